@@ -116,6 +116,9 @@ const struct broker_node *broker_node_by_id(struct broker *b, uint32_t node_id);
 // use, was forgotten, or is unknown. A queue with a member on the retired id gets a new replica, with a new
 // replica id, on this node.
 const struct broker_node *broker_node_successor(struct broker *b, uint32_t retired_id);
+// The id was given in what this worker has seen, and no node has it any more: it never comes back. False for one whose
+// record may only not have come here yet (law 3).
+bool broker_node_is_retired(struct broker *b, uint32_t node_id);
 // Command that makes a joining node known; the store gives it node and replica ids (node_id = low 32 bits of
 // the first id).
 void broker_node_put(struct broker *b, struct span name, struct span store_id, struct span address,

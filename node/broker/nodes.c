@@ -178,3 +178,9 @@ const struct broker_node *broker_node_successor(struct broker *b, uint32_t retir
     }
     return NULL;
 }
+
+bool broker_node_is_retired(struct broker *b, uint32_t node_id)
+{
+    return b->is_loaded && node_id < metastore_numbers(b->config.metastore, b->config.worker) &&
+           !broker_node_by_id(b, node_id);
+}

@@ -373,6 +373,14 @@ static void on_user(struct broker *b, struct span name, const struct meta_change
 
 // ---- the subscription --------------------------------------------------------------------------------------------
 
+static void tell_of_nodes(struct broker *b)
+{
+    membership_nodes_changed(b);
+    if (b->config.queues) {
+        queue_service_nodes_changed(b->config.queues);
+    }
+}
+
 static void on_change(void *ctx, const struct meta_change *c)
 {
     struct broker *b = ctx;
@@ -382,7 +390,7 @@ static void on_change(void *ctx, const struct meta_change *c)
         on_user(b, p->names[1], c);
     } else if (p->depth == 2 && span_equal(p->names[0], span_str("nodes"))) {
         nodes_change(b, p->names[1], c);
-        membership_nodes_changed(b);
+        tell_of_nodes(b);
     } else if (p->depth == 2 && span_equal(p->names[0], span_str("node_maintenance"))) {
         nodes_maintenance_change(b, p->names[1], c);
     } else if (p->depth >= 2 && span_equal(p->names[0], span_str("vhosts"))) {
@@ -471,7 +479,7 @@ static void on_loaded(void *ctx, uint64_t index)
     b->is_loaded = true;
     b->is_resetting = false;
     b->version++;
-    membership_nodes_changed(b);
+    tell_of_nodes(b);
 }
 
 // A snapshot replaced the tree and everything is told again. What exists stays in use meanwhile, so that queues go on

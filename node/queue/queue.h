@@ -146,10 +146,14 @@ struct queue_service_config {
     void (*led)(void *ctx, void *owner);
     // A replica of this worker has lost what it had promised. Likewise; also told again.
     void (*lost)(void *ctx, void *owner);
+    // The cluster has given this node id up for good: the node was forgotten, or has another one. May be NULL.
+    bool (*is_retired)(void *ctx, uint32_t node_id);
     void *led_ctx;
 };
 struct queue_service *queue_service_create(const struct queue_service_config *config);
 void queue_service_destroy(struct queue_service *q);
+// `is_retired` may answer otherwise than before: it is asked again in the next turn. The service's worker.
+void queue_service_nodes_changed(struct queue_service *q);
 // In the loop turn before host_turn: proposes what was handed in, sends session frames. And best once more between
 // host_turn and the net's flush: answers and deliveries that the applies caused leave here. Returns when it
 // wants to run again; 0: at once, because it proposed something that a host_turn must see.

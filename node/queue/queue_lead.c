@@ -148,6 +148,9 @@ static uint64_t node_down_at(struct queue_service *q, uint32_t node, uint64_t in
     if (n->is_known && n->verdict == NODE_DEAD && n->incarnation == incarnation) {
         return 0;
     }
+    if (q->config.is_retired && q->config.is_retired(q->config.led_ctx, node)) {
+        return 0;  // If we started after that node ended, no verdict on it ever comes.
+    }
     return n->since + (uint64_t)q->config.consumer_disconnected_timeout_ms * 1000000;
 }
 

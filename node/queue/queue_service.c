@@ -80,14 +80,11 @@ static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct 
     queue_lanes_frame(&q->lanes, q, node, f);
 }
 
-static void each_leading(struct queue_service *q, uint32_t node, bool is_reset)
+void queue_service_nodes_changed(struct queue_service *q)
 {
     list_each (l, &q->leading) {
         struct queue_leading *leading = list_entry(l, struct queue_leading, in_service);
-        if (is_reset) {
-            queue_replica_lane_reset(leading->replica, node);
-        } else if (queue_replica_state(leading->replica)->busy) {  // Idle queues know no node; they look when
-                                                                   // a session opens.
+        if (queue_replica_state(leading->replica)->busy) {  // Idle queues know no node; they look when a session opens.
             leading->nodes_at = 0;
             queue_replica_mark(leading->replica);
         }
@@ -114,7 +111,7 @@ static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, u
     if (verdict == NODE_DEAD) {
         queue_lanes_node_gone(&q->lanes, node);
     }
-    each_leading(q, node, false);
+    queue_service_nodes_changed(q);
     q->wants_turn = true;
 }
 
@@ -133,7 +130,9 @@ static void on_lane_reset(void *ctx, uint32_t node, enum net_lane lane)
     struct queue_service *q = ctx;
     if (lane == LANE_SESSION) {
         queue_lanes_reset(&q->lanes, node);
-        each_leading(q, node, true);
+        list_each (l, &q->leading) {
+            queue_replica_lane_reset(list_entry(l, struct queue_leading, in_service)->replica, node);
+        }
         attach_again(q, node);
     }
 }

@@ -508,8 +508,7 @@ static void on_peers_changed(void *ctx)
     worker_wake(((struct node *)ctx)->workers[0].worker);
 }
 
-// A node with an id of ours and no record: it was forgotten, if its id was given in what we have seen (else its
-// record may only not have come here yet).
+// A node that was forgotten is told so.
 static enum peer_refusal admit(void *ctx, const struct peer_hello *h, char *text)
 {
     struct node *n = ctx;
@@ -518,11 +517,7 @@ static enum peer_refusal admit(void *ctx, const struct peer_hello *h, char *text
     if (!h->is_blank && !identity_is_blank(&n->identity) && !is_of_ours) {
         return rejoin_admit(n, h, text);
     }
-    if (n->membership != MEMBERSHIP_MEMBER || !broker_is_loaded(b) || h->is_blank || !is_of_ours ||
-        broker_node_by_id(b, h->node_id)) {
-        return REFUSED_NONE;
-    }
-    if (h->node_id >= metastore_numbers(n->metastore, 0)) {
+    if (n->membership != MEMBERSHIP_MEMBER || h->is_blank || !is_of_ours || !broker_node_is_retired(b, h->node_id)) {
         return REFUSED_NONE;
     }
     snprintf(text, PEER_TEXT_MAX + 1,

@@ -105,6 +105,12 @@ static void on_led(void *ctx, void *owner)
     }
 }
 
+static bool is_retired(void *ctx, uint32_t node_id)
+{
+    struct node_worker *w = ctx;
+    return w->broker && broker_node_is_retired(w->broker, node_id);
+}
+
 static void on_lost(void *ctx, void *owner)
 {
     struct node_worker *w = ctx;
@@ -178,6 +184,7 @@ void node_worker_attach(struct node_worker *w)
         .consumer_disconnected_timeout_ms = n->config.consumer_disconnected_timeout_ms,
         .led = on_led,
         .lost = on_lost,
+        .is_retired = is_retired,
         .led_ctx = w,
     };
     w->queues = queue_service_create(&q);

@@ -109,6 +109,30 @@ def wipe_while_one_lags(c):
     return wrong
 
 
+def held_by_the_lost(c, is_forgotten):
+    """Decisions 7 and 8. No process that is running saw the node die: that its id was given up is all they know."""
+    queue = f"held-{is_forgotten}"
+    c.declare("n1", queue)
+    holder = Consumer(c, "n3", queue, ack=False)
+    p = Publisher(c, "n1", queue, limit=20)
+    for s in (holder, p): s.start()
+    assert until(lambda: len(holder.got) == 20 and is_whole(c, "n1", queue))
+    p.stop()
+    for n in ("n1", "n2"): c.do("kill", n)
+    c.do("wipe", "n3")
+    for verb in ("start", "await"):
+        for n in ("n1", "n2"): c.do(verb, n)
+    consumer = Consumer(c, "n1", queue)
+    consumer.start()
+    consumer.ready.wait(10)
+    wrong = ["they came back while the node may only be cut off"] if until(lambda: consumer.got, 0.3) else []
+    if is_forgotten: c.ctl("n1", "forget_cluster_node", "n3@localhost")
+    else: c.do("start", "n3"); c.do("await", "n3")
+    if not consumer.wait_for(range(20), 10): wrong.append(f"{len(consumer.got)} of 20 came back")
+    consumer.stop()
+    return wrong + check_deliveries(holder.got + consumer.got, range(20), 20)
+
+
 def wipe_two(c):
     """No cluster comes out of it, nobody confirms, and what is left stays as it is."""
     wrong = []
@@ -207,6 +231,8 @@ def takes_clients(c, node):
 with Cluster() as c:
     tap.run("a wiped node comes back by itself under load, every queue has three level members again, nothing confirmed is lost", wipe_under_load, c)
     tap.run("a wiped node and one that lags make no majority of what a third one knows (CL-02)", wipe_while_one_lags, c)
+    tap.run("what a lost node's consumers held comes back as soon as it is replaced", held_by_the_lost, c, False)
+    tap.run("what a lost node's consumers held comes back as soon as it is forgotten", held_by_the_lost, c, True)
     tap.run("two wiped of three found nothing and confirm nothing", wipe_two, c)
 with Cluster(nodes=4) as c:
     tap.run("a lost node is forgotten under load, by two members at once; every queue has exactly the wanted members (CL-05)", forget_under_load, c)

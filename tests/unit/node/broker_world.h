@@ -87,6 +87,18 @@ void *queue_replica_owner(struct queue_service *q, uint64_t group)
     (void)group;
     return world.has_group ? world.owner : NULL;
 }
+void queue_service_nodes_changed(struct queue_service *q)
+{
+    (void)q;
+}
+
+uint64_t metastore_numbers(struct metastore *m, uint32_t worker)
+{
+    (void)m;
+    (void)worker;
+    return 0;
+}
+
 bool queue_replica_leads(struct queue_service *q, uint64_t group)
 {
     (void)q;
