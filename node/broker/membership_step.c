@@ -348,6 +348,12 @@ static enum step step_member(struct change *c, struct group *g, const struct con
         d.members[i].is_lost = true;  // It acknowledged what it does not have.
         return write_record(c, &d);
     }
+    if (queue_member_is_lost(c->queue, i) && m->node_id == b->config.node_id && config_voters(s->config) == 1) {
+        struct draft d;
+        draft_init(&d, c->queue);
+        d.members[i].is_lost = false;  // It leads, alone: an operator has said that what it has is all there is (force_boot).
+        return write_record(c, &d);
+    }
     if (node_is_gone(b, m->node_id) || queue_member_is_lost(c->queue, i)) {
         return can_remove(b, c->queue, s->config, m->replica_id) ? propose(c, g, MEMBER_REMOVE, m) : STEP_NOTHING;
     }

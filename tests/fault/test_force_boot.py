@@ -197,6 +197,18 @@ def segment(c):
     return wrong + works(c, "broken", [])
 
 
+def known_as_lost(c):
+    """The queue's record says that this replica lost its memory, and then it is the last one."""
+    fill(c, "last")
+    for n in ("n2", "n1"): c.do("kill", n)
+    damage("n1", max)
+    c.do("start", "n1"); c.do("await", "n1")
+    assert until(lambda: "it is to be made anew" in log_of(c, "n1"))
+    fill(c, "behind the mark")
+    for n in ("n3", "n1"): c.do("kill", n)
+    return forced(c, "n1", 40) + works(c, "last", lambda old: old == list(range(len(old))) and 50 < len(old) < 150)
+
+
 def interrupted(c):
     """Killed again and again while it does all that, with a damaged log and with others that are gone."""
     fill(c, "again")
@@ -226,4 +238,6 @@ with Cluster(3) as c:
     t.run("while another member is there a node is refused, and replaced when they are a majority", refused, c)
     t.run("without the others it goes on in a cluster of its own, which they join as new nodes only", gone_for_good, c)
     t.run("a crash at any time on this way loses nothing", interrupted, c)
+with Cluster(3) as c:
+    t.run("a replica that the cluster knew as damaged is a whole one afterwards, and lets go of the others", known_as_lost, c)
 t.end()
