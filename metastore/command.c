@@ -125,6 +125,13 @@ void meta_ack_event(struct meta_command *c, uint64_t event_seq)
     c->ops_count++;
 }
 
+void meta_raise_level(struct meta_command *c, enum cluster_level level)
+{
+    buf_u8(&c->bytes, COMMAND_RAISE_LEVEL);
+    buf_u8(&c->bytes, (uint8_t)level);
+    c->ops_count++;
+}
+
 void command_encode_request(struct buf *to, const struct command_ref *ref, const struct meta_command *c)
 {
     buf_u32(to, ref->node);
@@ -249,6 +256,9 @@ enum rc command_next(struct reader *r, struct command_op *op)
     case COMMAND_ACK_EVENT:
         op->event_seq = reader_u64(r);
         return r->is_bad ? RC_MALFORMED : RC_OK;
+    case COMMAND_RAISE_LEVEL:
+        op->level = reader_u8(r);
+        return r->is_bad ? RC_MALFORMED : RC_OK;
     case COMMAND_KEEP:
     case COMMAND_IDS:  // Without a put before them.
     default:
@@ -272,6 +282,9 @@ enum rc command_validate(struct span request)
             break;
         }
         TRY(rc);
+        if (op.level > CLUSTER_LEVEL_OWN) {
+            return RC_INVALID;
+        }
         count++;
     }
     return count == c.ops_count ? RC_OK : RC_MALFORMED;

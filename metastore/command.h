@@ -11,6 +11,7 @@
 //   delete, require   u8 condition, u64 version, path
 //   set trigger  u32 id, u8 events, path
 //   ack event    u64 seq
+//   raise level  u8 level
 //
 // Everything that arrives from elsewhere is checked whole by command_validate before it is proposed (law 5).
 #pragma once
@@ -27,6 +28,7 @@ enum command_kind {
     COMMAND_REQUIRE = 5,
     COMMAND_SET_TRIGGER = 6,
     COMMAND_ACK_EVENT = 7,
+    COMMAND_RAISE_LEVEL = 8,
 };
 
 struct command_ref {
@@ -52,6 +54,7 @@ struct command_op {
     uint32_t trigger_id;
     uint8_t events;
     uint64_t event_seq;
+    uint8_t level;
 };
 
 struct command_modifier {

@@ -96,6 +96,7 @@ static void feed_ends(struct feed *f, const struct tree_meta *m)
 {
     f->index = m->applied_index;
     f->numbers = m->next_number;
+    f->level = m->level;
 }
 
 static void run_apply(struct meta_job *j)

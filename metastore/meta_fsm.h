@@ -15,6 +15,7 @@ struct feed {
     _Atomic uint32_t shared_refs;
     uint64_t index;    // Everything up to here has been told with it.
     uint64_t numbers;  // metastore_numbers, then.
+    uint32_t level;    // metastore_level, then.
     bool is_load;    // The whole tree.
     bool is_reset;   // Before that: forget what was told.
     struct buf changes;

@@ -77,6 +77,7 @@ static void delivery_done(struct worker *w, struct delivery *d)
     w->is_loaded |= f->is_load;
     w->seen = f->index > w->seen ? f->index : w->seen;
     w->numbers = f->numbers > w->numbers ? f->numbers : w->numbers;
+    w->level = f->level > w->level ? f->level : w->level;
     delivery_free(d);
     list_each(l, &w->waiting)
     {
@@ -495,6 +496,11 @@ uint64_t metastore_seen(struct metastore *m, uint32_t worker)
 uint64_t metastore_numbers(struct metastore *m, uint32_t worker)
 {
     return m->workers[worker].numbers;
+}
+
+uint32_t metastore_level(struct metastore *m, uint32_t worker)
+{
+    return m->workers[worker].level;
 }
 
 bool metastore_is_damaged(const struct metastore *m)

@@ -11,6 +11,7 @@
 // changes come to each worker in order, with the index of the command, through its subscription.
 #pragma once
 #include "consensus/host/host.h"
+#include "node/base/level.h"
 
 enum {
     // Bytes of a whole command: with a payload of META_PAYLOAD_MAX it passes as one frame.
@@ -75,6 +76,9 @@ enum meta_event { META_EVENT_CREATED = 1, META_EVENT_UPDATED = 2, META_EVENT_DEL
 void meta_set_trigger(struct meta_command *c, uint32_t trigger_id, const struct meta_path *prefix,
                       uint8_t events);
 void meta_ack_event(struct meta_command *c, uint64_t event_seq);  // Absent is fine.
+// From this operation on the cluster is at least at that level, even if a later one of the command fails. Only when every
+// node's program knows it: one that does not ends when it is to apply this, or, if it is of the first level, skips it.
+void meta_raise_level(struct meta_command *c, enum cluster_level level);
 
 struct meta_result {
     // RC_OK; a condition's code; RC_NO_QUORUM, RC_TIMEOUT (decision 18; nothing is known of the command);
@@ -104,6 +108,8 @@ uint64_t metastore_seen(struct metastore *m,
 // On that worker. Numbers below this one were given (meta_allocate_ids) in what this worker has seen: what has one of them and is
 // not here is gone for good. 0 before `loaded`.
 uint64_t metastore_numbers(struct metastore *m, uint32_t worker);
+// On that worker. The cluster's level (enum cluster_level) in what this worker has seen. 0 before `loaded`.
+uint32_t metastore_level(struct metastore *m, uint32_t worker);
 
 // ---- changes ----------------------------------------------------------------------------------------------
 
@@ -113,7 +119,7 @@ struct meta_change {
     bool is_deleted;  // Else created or updated.
     bool is_created;
     struct span payload;  // Of a put; of a deletion the last payload.
-    uint64_t version;     // Payload version: rises, and never comes again after a deletion.
+    uint64_t version;     // Payload version: rises; from CLUSTER_LEVEL_SECOND on none comes again after a deletion.
 };
 // Called on the worker for every change of a node with a payload, in order; at start-up first once for every
 // node there is (as created), parents before children, then `loaded`. After a snapshot install everything is

@@ -37,6 +37,7 @@ struct worker {
     bool has_subscriber;
     bool is_loaded;
     uint64_t seen, numbers;
+    uint32_t level;
     struct list waiting;     // Answered requests whose index is not seen yet.
     struct list deliveries;  // What is told to the subscriber, oldest first.
 };

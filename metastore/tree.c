@@ -24,7 +24,8 @@ enum rc tree_open(struct tree *t, struct kv *kv)
     struct span value;
     enum rc rc = kv_get(txn, KV_META, meta_row_key(), &value);
     if (rc == RC_NOT_FOUND) {
-        t->meta = (struct tree_meta){.next_id = 1, .next_event = 1, .next_number = META_NUMBER_FIRST};
+        t->meta = (struct tree_meta){
+            .level = CLUSTER_LEVEL_FIRST, .next_id = 1, .next_event = 1, .next_number = META_NUMBER_FIRST};
         rc = RC_OK;
     } else if (rc == RC_OK) {
         struct span body;
@@ -136,10 +137,10 @@ static void take_payload(struct tree *t, const struct command_op *op)
 }
 
 // Versions rise by the log, so that what is deleted and made anew has another than it ever had: a condition on what somebody
-// saw before holds for nothing that came after.
+// saw before holds for nothing that came after. At the first level they count from 1.
 static uint64_t next_version(const struct tree *t, uint64_t last)
 {
-    return last < t->meta.applied_index ? t->meta.applied_index : last + 1;
+    return t->meta.level >= CLUSTER_LEVEL_SECOND && last < t->meta.applied_index ? t->meta.applied_index : last + 1;
 }
 
 // Makes the missing parents and the node itself. Returns its id.
@@ -268,6 +269,13 @@ static enum rc run_op(struct tree *t, const struct command_op *op, struct tree_r
         }
         return RC_OK;
     }
+    case COMMAND_RAISE_LEVEL:
+        if (op->level > CLUSTER_LEVEL_OWN) {
+            t->rc = RC_UNSUPPORTED;  // To go on by other rules than the others would be worse than to end.
+        } else if (op->level > t->meta.level) {
+            t->meta.level = op->level;
+        }
+        return RC_OK;
     case COMMAND_KEEP:
     case COMMAND_IDS:
         break;

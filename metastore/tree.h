@@ -14,10 +14,11 @@
 #include "metastore/command.h"
 #include "metastore/kv.h"
 
-enum { TREE_SCHEMA = 1, TREE_DEDUP_MS = 60000, TREE_CONFIG_MAX = 1024 };
+enum { TREE_DEDUP_MS = 60000, TREE_CONFIG_MAX = 1024 };
 
 // The meta row, kept in memory and written at each commit.
 struct tree_meta {
+    uint8_t level;  // enum cluster_level; also says how the rows are laid out.
     uint64_t applied_index;
     uint64_t applied_term;
     uint64_t next_id;      // Of nodes; from 1.

@@ -205,7 +205,7 @@ struct span meta_row_key(void)
 
 void meta_row_encode(const struct tree_meta *m, struct buf *to)
 {
-    buf_u8(to, TREE_SCHEMA);
+    buf_u8(to, m->level);
     buf_u64(to, m->applied_index);
     buf_u64(to, m->applied_term);
     buf_u64(to, m->next_id);
@@ -222,8 +222,8 @@ void meta_row_encode(const struct tree_meta *m, struct buf *to)
 enum rc meta_row_decode(struct span body, struct tree_meta *m)
 {
     struct reader r = reader_of(body);
-    *m = (struct tree_meta){0};
-    if (reader_u8(&r) != TREE_SCHEMA) {
+    *m = (struct tree_meta){.level = reader_u8(&r)};
+    if (m->level < CLUSTER_LEVEL_FIRST || m->level > CLUSTER_LEVEL_OWN) {
         return RC_CORRUPT;
     }
     m->applied_index = reader_u64(&r);

@@ -7,11 +7,13 @@
 #include "consensus/peer/formation.h"
 #include "consensus/peer/liveness.h"
 #include "node/base/buf.h"
+#include "node/base/level.h"
 
 enum {
     PEER_MAGIC = 0x504e5257,  // "WRNP"
-    PEER_PROTOCOL_MIN = 1,    // Versions of the protocol between nodes that this build speaks.
-    PEER_PROTOCOL_MAX = 1,
+    // Versions of the protocol between nodes that this build speaks: one for each level of a cluster.
+    PEER_PROTOCOL_MIN = CLUSTER_LEVEL_FIRST,
+    PEER_PROTOCOL_MAX = CLUSTER_LEVEL_OWN,
     PEER_NAME_MAX = 255,     // Bytes of a node name.
     PEER_ADDRESS_MAX = 300,  // Bytes of "host:port".
     PEER_NONCE_BYTES = 32,

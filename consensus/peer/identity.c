@@ -14,18 +14,18 @@
 
 enum {
     IDENTITY_MAGIC = 0x44494e57,  // "WNID"
-    IDENTITY_VERSION = 1,
     IDENTITY_FILE_MAX = 4096,  // Far above what a file of this version can be.
     IDENTITY_FIXED_BYTES = 8 + STORE_ID_BYTES + CLUSTER_ID_BYTES + 4 + 8 + 8,
 };
 
-static enum rc identity_write(struct disk *disk, const struct identity *id)
+enum rc identity_write(struct disk *disk, const struct identity *id)
 {
     assert(id->incarnation > 0);
+    assert(id->level >= CLUSTER_LEVEL_FIRST);
     struct buf b;
     buf_init(&b);
     buf_u32(&b, IDENTITY_MAGIC);
-    buf_u16(&b, IDENTITY_VERSION);
+    buf_u16(&b, (uint16_t)id->level);
     buf_u16(&b, 0);
     buf_bytes(&b, id->store_id, STORE_ID_BYTES);
     buf_bytes(&b, id->cluster_id, CLUSTER_ID_BYTES);
@@ -53,11 +53,12 @@ static enum rc identity_decode(struct span bytes, struct identity *out)
     if (reader_u32(&r) != IDENTITY_MAGIC) {
         return RC_CORRUPT;
     }
-    if (reader_u16(&r) != IDENTITY_VERSION) {
+    const uint16_t level = reader_u16(&r);
+    if (level < CLUSTER_LEVEL_FIRST || level > CLUSTER_LEVEL_OWN) {
         return RC_UNSUPPORTED;
     }
     (void)reader_u16(&r);
-    *out = (struct identity){.node_id = 0};
+    *out = (struct identity){.level = level};
     memcpy(out->store_id, reader_take(&r, STORE_ID_BYTES), STORE_ID_BYTES);
     memcpy(out->cluster_id, reader_take(&r, CLUSTER_ID_BYTES), CLUSTER_ID_BYTES);
     out->node_id = reader_u32(&r);
@@ -108,7 +109,7 @@ enum rc identity_open(struct disk *disk, const char *name, void (*random)(void *
     enum rc rc = disk_read_all(disk, "identity", IDENTITY_FILE_MAX, &bytes, &len);
     if (rc == RC_NO_FILE) {
         TRY(check_blank(disk));
-        *out = (struct identity){.incarnation = 0};
+        *out = (struct identity){.level = CLUSTER_LEVEL_FIRST};
         random(out->store_id, STORE_ID_BYTES);
         memcpy(out->name, name, name_len);
     } else if (rc == RC_OK) {
@@ -130,7 +131,7 @@ enum rc identity_make(struct disk *disk, const char *name, const uint8_t *store_
 {
     assert(strlen(name) <= IDENTITY_NAME_MAX);
     TRY(check_blank(disk));
-    struct identity id = {.incarnation = incarnation};
+    struct identity id = {.incarnation = incarnation, .level = CLUSTER_LEVEL_FIRST};
     memcpy(id.store_id, store_id, STORE_ID_BYTES);
     memcpy(id.name, name, strlen(name));
     return identity_write(disk, &id);

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // The identity file of a data directory (decision 6): who this store is. "identity" in the directory's root.
 //
-// Read and raised at start-up, before the first packet; written again once, when the node founds or joins a cluster.
+// Read and raised at start-up, before the first packet; written again when the node founds or joins a cluster, and when
+// that raises its level.
 // Thread: one that may block.
 #pragma once
 #include "consensus/peer/formation.h"
 #include "consensus/peer/liveness.h"
 #include "consensus/wal/disk.h"
+#include "node/base/level.h"
 
 enum { IDENTITY_NAME_MAX = 255 };
 
@@ -16,6 +18,7 @@ struct identity {
     uint32_t node_id;                      // 0: blank.
     uint64_t replica_id;                   // Of this node in the metadata group; 0: blank.
     uint64_t incarnation;                  // Of this start; > 0.
+    uint32_t level;                        // Highest enum cluster_level seen here; the version of the file.
     char name[IDENTITY_NAME_MAX + 1];      // Node name the directory belongs to.
 };
 
@@ -34,6 +37,8 @@ MUST_USE enum rc identity_open(struct disk *disk, const char *name, void (*rando
 // Writes the file of a blank directory whose store id is known to others already, with the last incarnation
 // used with it. Before identity_open, which raises that. On disk when it returns RC_OK; disk errors as they are.
 MUST_USE enum rc identity_make(struct disk *disk, const char *name, const uint8_t *store_id, uint64_t incarnation);
+// Replaces the file. On disk when it returns RC_OK; else a disk error, and the file is the old or the new one.
+MUST_USE enum rc identity_write(struct disk *disk, const struct identity *id);
 // Becomes a member: sets the fields in `id` and writes the file. Only for a blank node.
 MUST_USE enum rc identity_set_member(struct disk *disk, struct identity *id, const uint8_t *cluster_id,
                                      uint32_t node_id, uint64_t replica_id);

@@ -145,7 +145,7 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
         .campaign_at_once = is_new && replica == group + 1,
     };
     queue_settings_from(q->pub.arguments, &spec.settings);
-    spec.settings.metadata_version = 1;  // The arguments of a queue never change.
+    spec.settings.metadata_version = 1;  // The arguments of a queue never change. Later settings need CLUSTER_LEVEL_SECOND.
     queue_founding(q, &spec.target);
     enum rc rc = queue_replica_add(c->queues, &spec);
     if (rc == RC_STALE) {

@@ -8,6 +8,7 @@
 // Thread: the worker of the channel's connection. No call back happens from inside a call.
 #pragma once
 #include "consensus/host/host.h"
+#include "node/base/level.h"
 
 struct queue_service;  // One per worker: its sessions, and the replicas' side of other nodes' and workers' sessions.
 struct queue_session;
@@ -148,11 +149,12 @@ struct queue_service_config {
     void (*lost)(void *ctx, void *owner);
     // The cluster has given this node id up for good: the node was forgotten, or has another one. May be NULL.
     bool (*is_retired)(void *ctx, uint32_t node_id);
+    uint32_t (*level)(void *ctx);  // The cluster is at this enum cluster_level at least. NULL: at our own.
     void *led_ctx;
 };
 struct queue_service *queue_service_create(const struct queue_service_config *config);
 void queue_service_destroy(struct queue_service *q);
-// `is_retired` may answer otherwise than before: it is asked again in the next turn. The service's worker.
+// `is_retired` or `level` may answer otherwise than before: they are asked again in the next turn. The service's worker.
 void queue_service_nodes_changed(struct queue_service *q);
 // In the loop turn before host_turn: proposes what was handed in, sends session frames. And best once more between
 // host_turn and the net's flush: answers and deliveries that the applies caused leave here. Returns when it

@@ -89,6 +89,7 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
     case QUEUE_COMMAND_GET:
     case QUEUE_COMMAND_PURGE:
     case QUEUE_COMMAND_CONTINUE:
+    case QUEUE_COMMAND_RESUME_ACTIVE:
         return reader_end(r);
     default:
         return RC_MALFORMED;

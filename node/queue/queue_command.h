@@ -24,6 +24,7 @@ enum queue_command_kind {
     QUEUE_COMMAND_CONFIGURE = 10,
     QUEUE_COMMAND_NODE_DOWN = 11,
     QUEUE_COMMAND_CONTINUE = 12,  // Nothing but another round of checkout.
+    QUEUE_COMMAND_RESUME_ACTIVE = 13,  // CLUSTER_LEVEL_SECOND. The single active consumer goes on if nobody is to take over.
 };
 
 struct queue_session_id {

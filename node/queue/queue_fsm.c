@@ -369,6 +369,9 @@ void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, s
         apply_configure(f, &c.configure);
     } else if (c.fixed.kind == QUEUE_COMMAND_NODE_DOWN) {
         queue_node_down_apply(f, c.node_down.node, c.node_down.incarnation, fx);
+    } else if (c.fixed.kind == QUEUE_COMMAND_RESUME_ACTIVE && queue_fsm_wants_resume(f)) {
+        f->busy->is_quiescing = false;
+        queue_consumer_refresh(f, f->busy->active);
     }
     queue_fsm_checkout(f, fx);
     enforce_limits(f);

@@ -138,6 +138,8 @@ void queue_fsm_deinit(struct queue_fsm *f);
 // Applies one command. `fx` may be NULL (followers). Order of effects is order of cause.
 // GONE and ENDED carry the `user` pointers of what was freed.
 void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, struct queue_effects *fx);
+// The single active consumer is held back for one that has left: it wants QUEUE_COMMAND_RESUME_ACTIVE.
+bool queue_fsm_wants_resume(const struct queue_fsm *f);
 
 struct queue_fsm_session *queue_fsm_session_find(const struct queue_fsm *f, struct queue_session_id id);
 struct queue_fsm_consumer *queue_fsm_consumer_find(struct queue_fsm_session *s, uint32_t consumer);

@@ -137,6 +137,11 @@ static bool is_outranked(const struct queue_busy *b)
     return false;
 }
 
+bool queue_fsm_wants_resume(const struct queue_fsm *f)
+{
+    return f->busy && f->busy->is_quiescing && f->busy->active && !is_outranked(f->busy);
+}
+
 // After attach, settle or cancel: who is the single active one?
 static void single_active_review(struct queue_fsm *f, struct queue_fsm_consumer *c)
 {
@@ -146,9 +151,6 @@ static void single_active_review(struct queue_fsm *f, struct queue_fsm_consumer 
     }
     if (!b->active || b->active->is_cancelled || (b->is_quiescing && b->active->held == 0)) {
         queue_consumer_choose_active(f);
-    } else if (b->is_quiescing && !is_outranked(b)) {
-        b->is_quiescing = false;  // Who was to take over has left.
-        queue_consumer_refresh(f, b->active);
     } else if (c && c->id != 0 && !c->is_cancelled && c->priority > b->active->priority) {
         // The active one finishes what it holds first (data-plane §1.12).
         b->is_quiescing = true;

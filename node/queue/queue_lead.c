@@ -88,8 +88,12 @@ static void configure(struct queue_replica *r)
 static void go_on(struct queue_replica *r)
 {
     struct queue_leading *l = r->leading;
-    if (queue_replica_state(r)->has_more && l->continue_index <= r->applied) {
-        if (propose_own(r, QUEUE_COMMAND_CONTINUE, (struct span){0}, &l->continue_index) != RC_OK) {
+    const struct queue_service_config *c = &r->service->config;
+    const struct queue_fsm *f = queue_replica_state(r);
+    const bool resumes = queue_fsm_wants_resume(f) && (!c->level || c->level(c->led_ctx) >= CLUSTER_LEVEL_SECOND);
+    if ((resumes || f->has_more) && l->continue_index <= r->applied) {
+        const enum queue_command_kind kind = resumes ? QUEUE_COMMAND_RESUME_ACTIVE : QUEUE_COMMAND_CONTINUE;
+        if (propose_own(r, kind, (struct span){0}, &l->continue_index) != RC_OK) {
             l->continue_index = 0;
         }
     }

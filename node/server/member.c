@@ -58,7 +58,7 @@ static void fill_hello(struct node *n, struct peer_hello *h)
     const char *names[CONFIG_PEERS_MAX];
     list_names(n, names);
     *h = (struct peer_hello){
-        .protocol_min = PEER_PROTOCOL_MIN,
+        .protocol_min = n->identity.level > PEER_PROTOCOL_MIN ? n->identity.level : PEER_PROTOCOL_MIN,
         .protocol_max = PEER_PROTOCOL_MAX,
         .node_id = n->identity.node_id,
         .incarnation = n->identity.incarnation,
@@ -739,6 +739,7 @@ uint64_t member_turn(struct node *n, uint64_t now)
     uint64_t next = reconcile(n, now);
     next = is_up ? next : earlier(next, wait_for_majority(n, now));
     next = earlier(next, force_turn(n, now, is_up));
+    next = earlier(next, level_turn(n, now));
     next = earlier(next, rejoin_turn(n, now));
     next = earlier(next, forget_turn(n, now));
     next = earlier(next, maintenance_turn(n, now));

@@ -60,6 +60,7 @@ struct node_worker {
     _Atomic(struct queue_service *) shared_queues;  // The same, for the other workers (release, acquire).
     _Atomic bool shared_is_fenced;  // The projection has been proven fresh once: listeners are open. Worker 0 looks.
     bool is_fencing;
+    uint32_t level;                 // The cluster's, as the queues were last told.
     _Atomic uint64_t shared_turns;  // Loop turns, for the beat (relaxed).
     _Atomic uint32_t shared_leading;  // Queues led here, as of the last turn, for the beat (relaxed).
     struct drain drain;             // Of an orderly stop.
@@ -77,6 +78,15 @@ struct force {
     uint32_t nodes;          // In the metadata as found.
     struct buf others;       // Of those the others: name, 0, address, 0.
     uint64_t at_ns, until_ns;  // Next look; end of waiting for queues.
+};
+
+// Raising the cluster's level, and following it (level.c). Worker 0's.
+struct level {
+    bool is_busy;           // The command or the job is under way.
+    uint64_t at_ns;         // Next look at the others.
+    struct job job;         // Writes `saved` and sets `rc`, which are the job's until it is back.
+    struct identity saved;
+    enum rc rc;
 };
 
 // A copy of what recovery found, kept until the group is taken over.
@@ -138,6 +148,7 @@ struct node {
     bool is_memory_lost;            // It concerns every replica, also those of which nothing was found.
     bool is_store_suspect;          // The mark of a failed disk was found (node.c).
     struct force force;
+    struct level level;
     bool is_founding;               // The founding command is under way.
     struct maintenance maintenance;
     uint32_t admitting;             // Records of nodes that are let in, under way.
@@ -213,6 +224,9 @@ MUST_USE enum rc force_prepare(struct node *n);
 MUST_USE enum rc force_repair(struct node *n, struct buf *error);  // Behind the store: makes it good if it is not.
 void force_dial(struct node *n);  // Worker 0, from here on.
 uint64_t force_turn(struct node *n, uint64_t now_ns, bool is_up);
+
+// level.c (worker 0 of a member). Returns when it wants to run again.
+uint64_t level_turn(struct node *n, uint64_t now_ns);
 
 // admission.c (worker 0): a JOIN frame arrived.
 void admission_asked(struct node *n, const struct frame *f);

@@ -111,6 +111,12 @@ static bool is_retired(void *ctx, uint32_t node_id)
     return w->broker && broker_node_is_retired(w->broker, node_id);
 }
 
+static uint32_t level_of_cluster(void *ctx)
+{
+    struct node_worker *w = ctx;
+    return metastore_level(w->node->metastore, w->number);
+}
+
 static void on_lost(void *ctx, void *owner)
 {
     struct node_worker *w = ctx;
@@ -185,6 +191,7 @@ void node_worker_attach(struct node_worker *w)
         .led = on_led,
         .lost = on_lost,
         .is_retired = is_retired,
+        .level = level_of_cluster,
         .led_ctx = w,
     };
     w->queues = queue_service_create(&q);
@@ -309,6 +316,10 @@ uint64_t node_worker_turn(void *ctx)
         }
         if (w->number == 0) {
             next = earlier(next, metastore_turn(n->metastore));
+        }
+        if (w->level != level_of_cluster(w)) {
+            w->level = level_of_cluster(w);
+            queue_service_nodes_changed(w->queues);
         }
         queue_service_turn(w->queues);
         next = earlier(next, broker_turn(w->broker));

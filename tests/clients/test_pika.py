@@ -161,6 +161,22 @@ def prefetch(c):
     return wrong
 
 
+def single_active_goes_on(c):
+    c.declare("n1", "single", dict(QUORUM, **{"x-single-active-consumer": True}))
+    active = Consumer(c, "n2", "single", ack=False)
+    active.start()
+    with c.connect("n3") as k:
+        ch = k.channel(); ch.confirm_delivery()
+        ch.basic_publish("", "single", b"p:0:")
+        assert active.wait_for([0], 10)
+        tag = ch.basic_consume("single", print, arguments={"x-priority": 5})
+        ch.basic_publish("", "single", b"p:1:")
+        ch.basic_cancel(tag)
+    came = active.wait_for([1], 10)
+    active.stop()
+    return [] if came else ["it gets nothing more"]
+
+
 def cancel_notify(c):
     k = c.connect("n1"); ch = k.channel()
     ch.queue_declare("doomed", durable=True, arguments=QUORUM)
@@ -195,6 +211,7 @@ with Cluster(3) as c:
     t.run("an unroutable mandatory message is returned, an ordinary one is dropped and confirmed", mandatory, c)
     t.run("requeue keeps order, flags and counts as RabbitMQ does", settling, c)
     t.run("prefetch bounds what is out unacknowledged", prefetch, c)
+    t.run("the single active consumer goes on when the one that was to take over is cancelled", single_active_goes_on, c)
     t.run("a consumer of a deleted queue is told", cancel_notify, c)
     t.run("counts in declare-ok, purge-ok and delete-ok", purge_and_counts, c)
     t.run("404 for a queue that is not there", expect_channel_error, c, "n1", 404, "NOT_FOUND - no queue 'nope' in vhost '/'", lambda ch: ch.queue_declare("nope", passive=True))

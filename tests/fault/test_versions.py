@@ -1,6 +1,6 @@
 #!/usr/bin/python3
-"""Versions side by side (CL-32), as far as there is one version today: what a node says to one that speaks others, and what it does
-with files that a later version has written. A level that the cluster raises together comes with the first change that needs one.
+"""Versions side by side (CL-32): what a node says to one that speaks others, what it does with files that a later version has
+written, and the level that the cluster raises together.
 
 OLD_BUILD=DIR also rolls a cluster of the build in DIR to this one node by node under load, and one node back half-way.
 """
@@ -10,6 +10,7 @@ from warren import *
 
 t = Tap()
 SECRET = b"local-cluster"
+LEVEL = 2  # node/base/level.h
 HELLO, CHALLENGE, PROOF, BEAT = 1, 2, 3, 4
 ROOT = os.path.join(build, "local-cluster")
 
@@ -72,6 +73,7 @@ class Identity:
 
     def __init__(self, node):
         with open(f"{ROOT}/{node}/identity", "rb") as f: data = f.read()
+        self.level = struct.unpack_from("<H", data, 4)[0]
         self.store_id, self.cluster_id, (self.node_id, _, self.incarnation) = data[8:24], data[24:40], struct.unpack_from("<IQQ", data, 40)
 
 
@@ -141,14 +143,21 @@ class Nobody:
     store_id, cluster_id, node_id, incarnation = b"a later version.", bytes(16), 0, 1
 
 
-def refused(c):
+def levels(): return [Identity(n).level for n in ("n1", "n2", "n3")]
+
+
+def raised():
+    return [] if until(lambda: levels() == [LEVEL] * 3) else [f"the nodes are at levels {levels()}"]
+
+
+def refused(c, node, low, high):
     """Cannot be understood: refused with a proof, and both are told which versions there are."""
     wrong = []
-    s = dialled("n1", "later@localhost", 2, 3, Nobody, field(10, 1))
-    if (s.hello[2], s.hello[3]) != (1, 1): wrong.append(f"n1 speaks {s.hello[2]} to {s.hello[3]}")
-    text = "later@localhost speaks versions 2 to 3 of the protocol between nodes, n1@localhost 1 to 1"
+    s = dialled(node, f"v{low}@localhost", low, high, Nobody, field(10, 1))
+    if (s.hello[2], s.hello[3]) != (LEVEL, LEVEL): wrong.append(f"{node} speaks {s.hello[2]} to {s.hello[3]}")
+    text = f"v{low}@localhost speaks versions {low} to {high} of the protocol between nodes, {node}@localhost {LEVEL} to {LEVEL}"
     if (s.refusal, s.text, s.is_proven) != (2, text, True): wrong.append(f"refusal {s.refusal}, {s.text!r}, proven {s.is_proven}")
-    if not until(lambda: text in c.do("logs", "n1").stdout, 5): wrong.append("n1's log does not say so")
+    if not until(lambda: text in c.do("logs", node).stdout, 5): wrong.append(f"{node}'s log does not say so")
     s.socket.close()
     return wrong
 
@@ -295,6 +304,10 @@ def changed_under_load(c, node, what):
     for s in (p, k): s.start(); s.ready.wait(10)
     wrong = what() or []
     if not until(lambda: is_whole(c, others[0]), 30, 0.2): wrong.append(f"{node}: not every queue is whole again")
+    for verb in ("delete_member", "add_member"):  # Writes on condition, and a new id: every program must make the same of them.
+        c.ctl(others[0], verb, queue, f"{others[1]}@localhost")
+    for n in (node, *others):
+        if not until(lambda: is_whole(c, n), 30, 0.2): wrong.append(f"{node}: {n} does not agree on the members")
     c.lead(queue, node, 20)  # It leads, and gives it back, in the mix.
     before = len(p.confirmed)
     until(lambda: len(p.confirmed) > before + 300 or p.error, 20)
@@ -308,6 +321,7 @@ def changed_under_load(c, node, what):
 
 
 def rolled(c, old):
+    first = levels()
     wrong = changed_under_load(c, "n3", lambda: (lambda said: [f"n3 does not come up: {said[-300:]}"] if said else [])(other_build(c, "n3", build)))
 
     def back():
@@ -320,7 +334,10 @@ def rolled(c, old):
 
     wrong += changed_under_load(c, "n3", back)
     for n in ("n2", "n3", "n1"):
+        if first != [LEVEL] * 3 and LEVEL in levels(): wrong.append(f"levels {levels()} while {n} has the older build")
         wrong += changed_under_load(c, n, lambda: (lambda said: [f"{n} does not come up: {said[-300:]}"] if said else [])(other_build(c, n, build)))
+    wrong += raised()
+    if first != [LEVEL] * 3 and "by a later version" not in (other_build(c, "n3", old, 10) or ""): wrong.append("the older build still starts")
     return wrong
 
 
@@ -333,7 +350,9 @@ with Cluster(3, conf="warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB
     p.stop()
     state["next"] = 1500
     assert until(lambda: all(files(pattern) for _, pattern, _ in FILES), 20), os.listdir(f"{ROOT}/n3/seg")
-    t.run("CL-32: a node that speaks only later versions of the protocol is refused, and both are told which", refused, c)
+    t.run("CL-32: a cluster whose nodes all know a level goes there by itself", raised)
+    t.run("CL-32: then a node that does not know it is refused", refused, c, "n2", 1, LEVEL - 1)
+    t.run("CL-32: a node that speaks only later versions of the protocol is refused, and both are told which", refused, c, "n1", LEVEL + 1, LEVEL + 2)
     t.run("CL-32: one that speaks ours too, and says what nobody here knows, is heard in ours", heard, c)
     for what, pattern, change in FILES:
         t.run(f"CL-32: {what} of a later version stops the start, changes nothing, and the way back is open", untouched, c, what, pattern, change)

@@ -38,6 +38,7 @@ struct meta_state {
     struct tree_copy undo;
     uint64_t next_number;
     uint64_t index;                 // Of the command that is applied.
+    bool is_raised;                 // To CLUSTER_LEVEL_SECOND.
     struct buf hashes;              // u64, by index from 1: the model's hash.
     struct map outcomes;            // Session hash ^ counter -> struct outcome.
     uint64_t acked;                 // Highest index anybody was told of.
@@ -209,7 +210,9 @@ static enum rc model_put(struct meta_state *x, const char *path, const struct co
         }
     }
     const struct model_node *old = copy_find(t, path);
-    struct model_node *n = copy_put(t, path, span_of(payload, op->payload.len), old && old->version >= x->index ? old->version + 1 : x->index);
+    const uint64_t last = old ? old->version : 0;
+    const uint64_t version = x->is_raised && last < x->index ? x->index : last + 1;
+    struct model_node *n = copy_put(t, path, span_of(payload, op->payload.len), version);
     r = reader_of(op->modifiers);
     while (command_next_modifier(&r, &m) == RC_OK) {
         if (m.kind == COMMAND_KEEP) {
@@ -230,6 +233,10 @@ static enum rc model_put(struct meta_state *x, const char *path, const struct co
 
 static enum rc model_op(struct meta_state *x, const struct command_op *op)
 {
+    if (op->kind == COMMAND_RAISE_LEVEL) {
+        x->is_raised = true;
+        return RC_OK;
+    }
     char path[PATH_MAX_BYTES];
     path_text(&op->path, path);
     TRY(model_check(&x->model, path, op->condition, op->version));
@@ -528,6 +535,9 @@ static void submit(struct sim *s, struct sim_node *n, bool is_final)
 {
     struct meta_command c;
     meta_command_init(&c);
+    if (sim_chance(s, 100)) {
+        meta_raise_level(&c, CLUSTER_LEVEL_SECOND);
+    }
     const uint64_t ops = sim_chance(s, 4) ? sim_range(s, 2, 3) : 1;
     for (uint64_t i = 0; i < ops; i++) {
         add_op(s, n, &c);

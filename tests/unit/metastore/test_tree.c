@@ -2,31 +2,8 @@
 // links: metastore node/base proto consensus consensus/raft consensus/solo gen
 // The tree: operations and conditions, keep-while and cascades (a test for each known way to get them wrong,
 // engine-notes §4.1), triggers, deduplication, replay.
-#include "meta_fixture.h"
+#include "tree_fixture.h"
 #include <time.h>
-
-static struct bench b;
-
-static void setup(void)
-{
-    bench_open(&b, kv_mem_create());
-}
-
-static void teardown(void)
-{
-    ck_assert_int_eq(tree_check(&b.tree), RC_OK);
-    ck_assert_int_eq(tree_commit(&b.tree), RC_OK);
-    ck_assert_int_eq(tree_verify(&b.tree), RC_OK);
-    bench_close(&b);
-}
-
-static struct tree_node_info info_of(const char *path)
-{
-    struct tree_node_info info = {0};
-    const struct meta_path p = path_text(path);
-    ck_assert(tree_get(&b.tree, &p, &info));
-    return info;
-}
 
 static uint32_t rows_in(enum kv_table table)
 {
@@ -123,28 +100,6 @@ START_TEST(conditions_answer_as_the_header_says)
     ck_assert_int_eq(bench_delete(&b, "q", META_IF_NO_CHILDREN), RC_OK);
     ck_assert_int_eq(bench_delete(&b, "q", META_IF_PRESENT), RC_NOT_FOUND);
     ck_assert_int_eq(bench_delete(&b, "q", META_IF_ANY), RC_OK);
-}
-END_TEST
-
-// Who saw a queue's record and writes it again may be behind: it was deleted, and another has its name.
-START_TEST(what_is_made_anew_has_no_version_that_was_there_before)
-{
-    uint64_t seen[6];
-    const struct meta_path p = path_text("q");
-    for (int i = 0; i < 6; i++) {
-        bench_put(&b, "q", "1", META_IF_ANY);
-        seen[i] = info_of("q").version;
-        if (i % 2 == 1) {
-            bench_delete(&b, "q", META_IF_PRESENT);
-        }
-    }
-    bench_put(&b, "q", "1", META_IF_ABSENT);
-    for (int i = 0; i < 6; i++) {
-        struct meta_command c;
-        meta_command_init(&c);
-        meta_put(&c, &p, span_str("late"), META_IF_VERSION, seen[i]);
-        ck_assert_int_eq(bench_run(&b, &c), RC_CONFLICT);
-    }
 }
 END_TEST
 
@@ -741,7 +696,6 @@ int main(void)
     tcase_add_test(t, a_parent_that_was_given_a_payload_stays_without_children);
     tcase_add_test(t, versions_rise_by_one_per_change);
     tcase_add_test(t, conditions_answer_as_the_header_says);
-    tcase_add_test(t, what_is_made_anew_has_no_version_that_was_there_before);
     tcase_add_test(t, a_parent_without_payload_counts_as_absent);
     tcase_add_test(t, one_failing_condition_takes_the_whole_command_back);
     tcase_add_test(t, operations_of_one_command_see_each_other);

@@ -23,6 +23,8 @@ struct model_node {
     uint32_t watches;
 };
 
+enum { RAISED_AT = 200 };  // The entry that raises the level.
+
 struct model {
     uint64_t index;  // Of the entry that is applied.
     struct model_node node[NODES];
@@ -139,7 +141,7 @@ static enum rc model_op(struct model *m, const struct op *op)
     model_create(m, op->node, false);
     n->is_auto = false;
     n->has_payload = true;
-    n->version = n->version < m->index ? m->index : n->version + 1;
+    n->version = m->index >= RAISED_AT && n->version < m->index ? m->index : n->version + 1;
     n->payload = op->payload;
     if (op->keeps > 0) {
         n->watches = 0;
@@ -284,6 +286,9 @@ static void random_entry(struct rng *rng, struct model *m, struct buf *payload, 
     meta_command_init(&c);
     struct model trial = *m;
     trial.index = step;
+    if (step == RAISED_AT) {
+        meta_raise_level(&c, CLUSTER_LEVEL_SECOND);
+    }
     *rc = RC_OK;
     const uint64_t ops = 1 + rng_below(rng, 3);
     for (uint64_t k = 0; k < ops; k++) {

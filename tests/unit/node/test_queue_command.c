@@ -112,7 +112,7 @@ START_TEST(every_kind_decodes_to_what_was_written)
 {
     struct buf b = {0};
     struct queue_command c;
-    for (int kind = QUEUE_COMMAND_ENQUEUE; kind <= QUEUE_COMMAND_CONTINUE; kind++) {
+    for (int kind = QUEUE_COMMAND_ENQUEUE; kind <= QUEUE_COMMAND_RESUME_ACTIVE; kind++) {
         sample(&b, (enum queue_command_kind)kind);
         ck_assert_int_eq(queue_command_decode(buf_span(&b), &c), RC_OK);
         ck_assert_int_eq(c.fixed.kind, kind);
@@ -165,7 +165,7 @@ START_TEST(no_prefix_of_a_command_is_a_command)
 {
     struct buf b = {0};
     struct queue_command c;
-    for (int kind = QUEUE_COMMAND_ENQUEUE; kind <= QUEUE_COMMAND_CONTINUE; kind++) {
+    for (int kind = QUEUE_COMMAND_ENQUEUE; kind <= QUEUE_COMMAND_RESUME_ACTIVE; kind++) {
         sample(&b, (enum queue_command_kind)kind);
         for (size_t n = 0; n < b.len; n++) {
             uint8_t *exact = mem_alloc(n);  // So that a sanitizer sees one byte too far.
@@ -184,7 +184,7 @@ START_TEST(no_flipped_bit_breaks_the_state_and_two_machines_agree)
 {
     struct buf b = {0};
     struct queue_message m;
-    for (int kind = QUEUE_COMMAND_ENQUEUE; kind <= QUEUE_COMMAND_CONTINUE; kind++) {
+    for (int kind = QUEUE_COMMAND_ENQUEUE; kind <= QUEUE_COMMAND_RESUME_ACTIVE; kind++) {
         sample(&b, (enum queue_command_kind)kind);
         for (size_t bit = 0; bit < b.len * 8; bit++) {
             struct kit x, y;

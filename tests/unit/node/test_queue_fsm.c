@@ -485,12 +485,18 @@ START_TEST(single_active_consumer_the_active_one_goes_on_if_the_one_that_was_to_
     kit_consume(&k, b, 2, 10, 2);
     kit_publish(&k, a, -1, "m");
     kit_control(&k, QUEUE_COMMAND_CANCEL, b, &(uint32_t){1}, 4);
+    kit_head(&k, QUEUE_COMMAND_RESUME_ACTIVE, kit_id(0, 0, 0), 0);
+    kit_apply(&k);
     ck_assert_uint_eq(kit_consumer(&k, a, 1)->held, 1);  // There is another one.
     if (_i == 0) {
         kit_control(&k, QUEUE_COMMAND_CANCEL, b, &(uint32_t){2}, 4);
     } else {
         kit_control(&k, QUEUE_COMMAND_END, b, NULL, 0);
     }
+    ck_assert_uint_eq(kit_consumer(&k, a, 1)->held, 1);  // As in a log of the first level.
+    ck_assert(queue_fsm_wants_resume(&k.fsm));
+    kit_head(&k, QUEUE_COMMAND_RESUME_ACTIVE, kit_id(0, 0, 0), 0);
+    kit_apply(&k);
     ck_assert_uint_eq(kit_consumer(&k, a, 1)->held, 2);  // Who acknowledges ten at a time would wait for ever.
 }
 END_TEST

@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+// Levels of a cluster: by which rules its state machines apply commands (decision 2, CL-32).
+//
+// All replicas must make the same of an entry, whichever program runs them and whenever it is replayed. So a change to what
+// a command does, or a new command, needs a new level here and waits for it. A cluster's level is raised by a committed
+// command once all its nodes know the new one (node/server/level.c), and never falls. What concerns only two nodes and
+// no log needs none: enum net_level.
+#pragma once
+
+enum cluster_level {
+    CLUSTER_LEVEL_FIRST = 1,
+    CLUSTER_LEVEL_SECOND = 2,  // Versions in the metadata rise by the log; QUEUE_COMMAND_RESUME_ACTIVE.
+    CLUSTER_LEVEL_OWN = CLUSTER_LEVEL_SECOND,  // The highest that this program knows.
+};
