@@ -24,9 +24,9 @@ PB_C    := $(PROTOS:proto/%.proto=$(B)/gen/proto/%.pb-c.c)
 PB_O    := $(PB_C:.c=.o)
 
 HAVE_PKGS := $(shell pkg-config --exists $(PKGS) check 2>/dev/null && command -v protoc-c >/dev/null && echo yes)
-PKG_CFLAGS := $(shell pkg-config --cflags $(PKGS))
-PKG_LIBS   := $(shell pkg-config --libs $(PKGS))
-CHECK_LIBS := $(shell pkg-config --libs check)
+PKG_CFLAGS := $(shell pkg-config --silence-errors --cflags $(PKGS))
+PKG_LIBS   := $(shell pkg-config --silence-errors --libs $(PKGS))
+CHECK_LIBS := $(shell pkg-config --silence-errors --libs check)
 
 # Flow-based warnings are unreliable in instrumented code (GCC manual, -fsanitize); the ordinary build has them as errors.
 SANFLAGS := $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all -Wno-format-truncation -Wno-maybe-uninitialized)
