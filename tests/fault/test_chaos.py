@@ -3,7 +3,7 @@
 one or several at a time, while clients on every node publish and consume and keep books (tests/ledger). After each healing
 every queue must be usable on every node within 5 s, to which the time is added in which the machine's own disk stood still.
 
-CHAOS_S=n seconds of faults (150; the full form is 1800, `make chaos`), CHAOS_SEED=n runs the same schedule again,
+CHAOS_S=n seconds of faults (180; the full form is 1800, `make chaos`), CHAOS_SEED=n runs the same schedule again,
 CHAOS_FAULTS=kind,kind… only these, CHAOS_SKIP=kind,kind… all but these, CHAOS_KEEP=1 keeps the nodes' logs. The events stand in BUILD/chaos-SEED.log.
 """
 import os, random, shutil, sys, time
@@ -11,7 +11,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 import netns
 from warren import *
 
-CHAOS_S = float(os.environ.get("CHAOS_S", "150"))
+CHAOS_S = float(os.environ.get("CHAOS_S", "180"))
 SEED = int(os.environ.get("CHAOS_SEED", random.SystemRandom().randrange(1, 1000000)))
 USABLE_S = 20.0 if "WARREN_SANITIZED" in os.environ else 5.0
 t = Tap()
