@@ -11,11 +11,12 @@ enum {
 void wal_pace_submitted(struct wal_pace *p, uint64_t bytes)
 {
     p->bytes += bytes;
+    p->is_expecting = false;
 }
 
 uint64_t wal_pace_wait(const struct wal_pace *p, uint64_t now_ns)
 {
-    if (p->bytes == 0 || p->crowd_x16 < CROWDED_X16 || p->bytes >= PACE_BYTES) {
+    if ((p->bytes == 0 && !p->is_expecting) || p->crowd_x16 < CROWDED_X16 || p->bytes >= PACE_BYTES) {
         return 0;
     }
     uint64_t gap = p->sync_ns * SHARE < PACE_MOST_NS ? p->sync_ns * SHARE : PACE_MOST_NS;
@@ -32,5 +33,6 @@ void wal_pace_written(struct wal_pace *p, uint64_t begun_ns, uint64_t ended_ns, 
         p->crowd_x16 = p->crowd_x16 == 0 ? crowd : (p->crowd_x16 * (SAMPLES - 1) + crowd) / SAMPLES;
     }
     p->begun_ns = begun_ns;
+    p->is_expecting = p->bytes > 0 && p->bytes < PACE_BYTES;
     p->bytes = 0;
 }

@@ -10,14 +10,16 @@
 //
 // The wait is relative to the disk: a batch begins no earlier than four times the usual sync after the last one began,
 // so the disk is busy a quarter of the time; at most PACE_MOST_NS. A slow disk is thereby never kept waiting, a fast one
-// hardly. What fills a batch well does not wait either, and ends the wait of a small one.
+// hardly. What fills a batch well does not wait either, and ends the wait of a small one. After a small batch the
+// wait begins before anything has come: else the thread is woken by the first record only to go to sleep again.
 //
 // No thread, no clock: the WAL thread tells it times (monotonic, nanoseconds). All calls from the WAL thread.
 #pragma once
+#include <stdbool.h>
 #include <stdint.h>
 
 enum {
-    PACE_MOST_NS = 700000,
+    PACE_MOST_NS = 900000,
     PACE_BYTES = 64 << 10,  // So much that waits is a good batch.
 };
 
@@ -27,6 +29,7 @@ struct wal_pace {
     uint64_t sync_ns;    // How long one takes, averaged over the last eight or so.
     uint32_t crowd_x16;  // Records in a batch, the same.
     uint64_t bytes;      // Submitted since the last batch began.
+    bool is_expecting;   // The last batch was a small one, and nothing has come since.
 };
 
 // `bytes` were submitted; 0: nothing that must be written.

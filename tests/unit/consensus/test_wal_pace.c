@@ -68,6 +68,18 @@ START_TEST(what_fills_a_batch_does_not_wait)
 }
 END_TEST
 
+START_TEST(the_wait_begins_before_anything_has_come_only_after_a_small_batch_of_a_crowd)
+{
+    (void)batches(50, 1, 1100, 200 * US);
+    ck_assert_uint_eq(wal_pace_wait(&p, now), 0);
+    (void)batches(50, 3, 1100, 200 * US);
+    ck_assert_uint_eq(wal_pace_wait(&p, now), 600 * US);
+    ck_assert_uint_eq(wal_pace_wait(&p, now + 600 * US), 0);  // Nothing came: an idle log sleeps.
+    (void)batch(3, 30000, 200 * US);
+    ck_assert_uint_eq(wal_pace_wait(&p, now), 0);
+}
+END_TEST
+
 START_TEST(after_a_pause_the_first_does_not_wait)
 {
     (void)batches(50, 3, 1100, 200 * US);
@@ -119,6 +131,7 @@ int main(void)
     tcase_add_test(t, where_several_share_a_batch_the_disk_is_busy_a_quarter_of_the_time);
     tcase_add_test(t, nobody_waits_longer_than_a_millisecond_from_batch_to_batch_and_none_for_a_slow_disk);
     tcase_add_test(t, what_fills_a_batch_does_not_wait);
+    tcase_add_test(t, the_wait_begins_before_anything_has_come_only_after_a_small_batch_of_a_crowd);
     tcase_add_test(t, after_a_pause_the_first_does_not_wait);
     tcase_add_test(t, a_crowd_that_is_gone_is_forgotten_within_a_few_batches);
     tcase_add_test(t, what_holds_nothing_is_no_crowd_and_does_not_wait);
