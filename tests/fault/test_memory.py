@@ -28,6 +28,7 @@ def keeps_up(c, idle):
 
 
 def restarts(c, limit_s):
+    if "WARREN_SANITIZED" in os.environ: limit_s *= 4  # A start replays the log, at a fraction of the speed.
     took = {n: restart_s(c, n, how) for n, how in zip(NODES, ("kill", "stop", "kill"))}
     print("# restarts: " + ", ".join(f"{n} {s * 1000:.0f} ms" for n, s in took.items()), flush=True)
     c.ctl("n1", "-q", "await_online_nodes", "3")
