@@ -15,9 +15,8 @@ PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson
 PACKAGES := gcc make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev check \
 	libpcre2-dev libjansson-dev libmicrohttpd-dev python3 amqp-tools python3-pika iproute2 iptables curl strace
 
-# Folders under src control, in dependency order (design.md: node/base <- proto <- consensus <- metastore <- node).
-DIRS    := node/base proto proto/amqp09 consensus consensus/raft consensus/solo consensus/wal consensus/store consensus/host consensus/peer \
-	metastore node/alarm node/broker node/queue node/amqp09 node/ctl node/server
+# Every source folder that has C files.
+DIRS    := $(sort $(patsubst %/,%,$(dir $(shell find node proto consensus metastore -name "*.c"))))
 SRCS    := $(foreach d,$(DIRS),$(filter-out %/main.c %/warrenctl.c,$(wildcard $(d)/*.c)))
 PROTOS  := $(wildcard proto/*.proto)
 PB_C    := $(PROTOS:proto/%.proto=$(B)/gen/proto/%.pb-c.c)

@@ -11,7 +11,7 @@
 #include "node/alarm/measure.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include "node/server/inbox.h"
+#include "node/base/inbox.h"
 #include <stdlib.h>
 
 enum { MEMORY_INTERVAL_MS = 1000 };

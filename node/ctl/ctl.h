@@ -7,7 +7,7 @@
 // guard the socket (0600).
 #pragma once
 #include "node/alarm/alarms.h"
-#include "node/amqp09/amqp09.h"
+#include "node/protocol/amqp09/amqp09.h"
 #include "node/broker/broker.h"
 #include <jansson.h>
 #include <uv.h>

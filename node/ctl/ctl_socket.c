@@ -5,7 +5,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/ctl/internal.h"
-#include "node/server/inbox.h"
+#include "node/base/inbox.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>

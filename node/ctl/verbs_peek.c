@@ -6,7 +6,7 @@
 // one. The message is read where it lies: in memory, or in the log's files on the cold thread.
 #include "node/base/mem.h"
 #include "node/ctl/internal.h"
-#include "node/queue/queue_command.h"
+#include "node/queue/fifo/queue_command.h"
 #include "proto/amqp09/content.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -2,7 +2,7 @@
 // One thread, one inbox, an eventfd to sleep on. A job carries its submitter's number through `job->submitter`.
 #include "node/server/executor.h"
 #include "node/base/mem.h"
-#include "node/server/inbox.h"
+#include "node/base/inbox.h"
 #include <assert.h>
 #include <errno.h>
 #include <pthread.h>

@@ -6,7 +6,7 @@
 #include "node/base/block.h"
 #include "node/base/env.h"
 #include "node/base/mem.h"
-#include "node/server/inbox.h"
+#include "node/base/inbox.h"
 #include <assert.h>
 #include <pthread.h>
 #include <stdlib.h>

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 proto/amqp09 node/base
 // Publishes and deliveries per second through the AMQP 0-9-1 layer alone: no sockets, and a queue that only
 // counts and confirms at the end of each turn. Bodies are therefore not copied on publishing, but once on
 // delivery.
 //
 //   bench_amqp09 [messages in millions] [body bytes]
 #include "node/base/log.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/protocol/amqp09_stub.h"
 #include <time.h>
 
 enum { READ_BYTES = 256 << 10 };

@@ -3,7 +3,7 @@
 """Every protocol scenario against a three-node cluster, frame by frame as RabbitMQ 4.3 answered them.
 
 The transcripts in expected/ were written by `diff_rabbitmq.py --store` from the real broker. Scenarios leave out what
-Warren does otherwise on purpose (node/amqp09/README.md).
+Warren does otherwise on purpose (node/protocol/amqp09/README.md).
 """
 import difflib, os, sys
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 proto/amqp09 node/base
 // Any bytes against the AMQP 0-9-1 port. The first byte chooses where they start: at the protocol header,
 // after the handshake, on an open channel, or with frames built from them so that they get deep. The second
 // chooses how the input is cut. Queues and broker answer by what the bytes say, in any order.
@@ -7,7 +7,7 @@
 // LLVMFuzzerTestOneInput for libFuzzer (-DFUZZ_ENGINE); otherwise main runs it over random bytes:
 //   fuzz_amqp09 [rounds] [seed]
 #include "node/base/log.h"
-#include "tests/unit/node/amqp09_stub.h"
+#include "tests/unit/node/protocol/amqp09_stub.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

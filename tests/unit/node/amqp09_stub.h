@@ -3,9 +3,9 @@
 // answer is given by the test when it likes. Included by one C file per program, for it defines the functions
 // of broker.h and queue.h.
 #pragma once
-#include "node/amqp09/channel.h"
-#include "node/amqp09/connection.h"
-#include "node/amqp09/service.h"
+#include "node/protocol/amqp09/channel.h"
+#include "node/protocol/amqp09/connection.h"
+#include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
 #include "proto/amqp09/table.h"
 #include <stdarg.h>

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands for tests of the queue's state machine, and a machine to apply them to.
 #pragma once
-#include "node/queue/queue_fsm.h"
+#include "node/queue/fifo/queue_fsm.h"
 #include <check.h>
 #include <stdlib.h>
 

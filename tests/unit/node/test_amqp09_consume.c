@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 proto/amqp09 node/base
 // Consuming and settling on a channel (data-plane §1.11, §1.12; case PR): orders of frames, codes, deliveries
 // and their tags.
-#include "tests/unit/node/amqp09_channel_fixture.h"
+#include "tests/unit/node/protocol/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
 
 // ---- consuming ----------------------------------------------------------------------------------

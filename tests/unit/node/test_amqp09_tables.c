@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 proto/amqp09 node/base
 // The two books of a channel: confirms (confirms.h) and unsettled deliveries (unacked.h), against simple
 // models.
-#include "node/amqp09/confirms.h"
-#include "node/amqp09/unacked.h"
+#include "node/protocol/amqp09/confirms.h"
+#include "node/protocol/amqp09/unacked.h"
 #include "node/base/env.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/method.h"

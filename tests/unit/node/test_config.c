@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // rabbitmq.conf: what is taken, what is refused with file and line, what is accepted with a warning.
-// links: node/server node/alarm node/base
-#include "node/server/config.h"
+// links: node/config node/alarm node/base
+#include "node/config/config.h"
 #include <check.h>
 #include <stdio.h>
 #include <stdlib.h>
