@@ -10,5 +10,6 @@
 enum cluster_level {
     CLUSTER_LEVEL_FIRST = 1,
     CLUSTER_LEVEL_SECOND = 2,  // Versions in the metadata rise by the log; QUEUE_COMMAND_RESUME_ACTIVE.
-    CLUSTER_LEVEL_OWN = CLUSTER_LEVEL_SECOND,  // The highest that this program knows.
+    CLUSTER_LEVEL_THIRD = 3,   // Classic queues, streams, expiry, dead-lettering, policies and vhosts.
+    CLUSTER_LEVEL_OWN = CLUSTER_LEVEL_THIRD,  // The highest that this program knows.
 };
