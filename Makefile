@@ -87,9 +87,11 @@ $(B)/obj/%.o: %.c | $(PB_H)
 # A unit test binary: the archives its "// links:" line names, and Check.
 links_of = $(foreach d,$(shell sed -n 's|^// links: *||p' $(1) | head -1),$(B)/lib/$(subst /,-,$(d)).a)
 .SECONDEXPANSION:
-$(B)/tests/unit/%: tests/unit/%.c $$(call links_of,tests/unit/$$*.c) | $(PB_H)
+.PRECIOUS: $(B)/obj/%.o
+$(B)/obj/tests/unit/%.o: WARN += -Wno-unused-parameter
+$(B)/tests/unit/%: $(B)/obj/tests/unit/%.o $$(call links_of,tests/unit/$$*.c) | $(PB_H)
 	@mkdir -p $(@D)
-	$(CC) $(CFLAGS_ALL) -Wno-unused-parameter -MMD -MP -MF $@.d -MT $@ $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(call links_of,$<) -Wl,--end-group $(LIBS_ALL) $(CHECK_LIBS)
+	$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(filter %.a,$^) -Wl,--end-group $(LIBS_ALL) $(CHECK_LIBS)
 
 unit-programs: $(UNIT_BIN)
 unit: deps
@@ -117,7 +119,7 @@ sanitized: deps
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(OPT)" programs unit-programs test-programs
 	@tests/run --build $(B)
 
--include tests/tests.mk
+-include tests/tests.mk $(wildcard node/*/build.mk deploy/*.mk)
 
 # House rules that need no compiler: includes, the injected world, licences, READMEs.
 tidy:

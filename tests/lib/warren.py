@@ -3,9 +3,17 @@ import json, os, subprocess, sys, threading, time, traceback
 
 import pika
 
+import sandbox
+
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-build = os.environ.get("WARREN_BUILD", os.path.join(top, "build"))
+build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
+WORKERS = int(os.environ.get("WARREN_TEST_WORKERS", "3"))
+
+
+def with_workers(conf):
+    """Nodes run several workers on any machine, unless the test sets a number of its own."""
+    return conf if "warren.workers" in conf else f"warren.workers = {WORKERS}\n{conf}"
 
 
 class Cluster:
@@ -13,14 +21,13 @@ class Cluster:
 
     def __init__(self, nodes=3, conf=None, env=None):
         self.nodes = nodes
-        self.env = {**os.environ, "WARREN_BUILD": build, **(env or {})}
-        if os.environ.get("WARREN_TEST_WORKERS"):  # Every node with so many workers, whatever the machine has.
-            conf = (conf or "") + f"warren.workers = {int(os.environ['WARREN_TEST_WORKERS'])}\n"
-        if conf:
-            path = os.path.join(build, "test.conf")
-            with open(path, "w") as f:
-                f.write(conf)
-            self.env["WARREN_CONF"] = path
+        self.sandbox = sandbox.take()
+        self.root = self.sandbox.root
+        self.env = {**os.environ, "WARREN_BUILD": build, **self.sandbox.env, **(env or {})}
+        path = os.path.join(self.sandbox.directory, "test.conf")
+        with open(path, "w") as f:
+            f.write(with_workers(conf or ""))
+        self.env.setdefault("WARREN_CONF", path)
 
     def do(self, *args, check=True, timeout=120, env=None):
         p = subprocess.run([os.path.join(top, "deploy/local-cluster"), *map(str, args)], capture_output=True, text=True,
@@ -30,7 +37,11 @@ class Cluster:
         return p
 
     def __enter__(self):
-        self.do("up", self.nodes)
+        try:
+            self.do("up", self.nodes)
+        except BaseException:
+            self.__exit__(*sys.exc_info())
+            raise
         return self
 
     def __exit__(self, kind, value, tb):
@@ -39,6 +50,7 @@ class Cluster:
                 log = self.do("logs", f"n{i}", check=False).stdout.splitlines()
                 print(f"# the end of n{i}'s log:", *("#   " + l for l in log[-12:]), sep="\n")
         self.do("down", check=False)
+        self.sandbox.release()
 
     def ctl(self, node, *args, check=True, timeout=60):
         return self.do("ctl", node, *args, check=check, timeout=timeout)
@@ -49,8 +61,8 @@ class Cluster:
     def pid(self, node):
         return int(self.do("pid", node).stdout)
 
-    def port(self, node):
-        return 5671 + int(node[1:])
+    def port(self, node, kind="amqp"):
+        return self.sandbox.port(node, kind)
 
     def memory(self, node):
         """RssAnon + RssShmem in bytes (design.md)."""

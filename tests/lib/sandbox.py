@@ -1,0 +1,81 @@
+"""Gives each test cluster a block of ports and a directory that no other process uses."""
+import atexit
+import os
+import shutil
+import socket
+
+TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+BUILD = os.path.abspath(os.environ.get("WARREN_BUILD", os.path.join(TOP, "build")))
+BLOCK = 200
+# These ranges avoid the broker's default ports and the kernel's ephemeral ones.
+BASES = [*range(16000, 25400, BLOCK), *range(26000, 32600, BLOCK), *range(10000, 15400, BLOCK)]
+# The order matches `port` in deploy/local-cluster, which takes the first 50 ports of a block.
+KINDS = ("amqp", "stream", "http", "prometheus", "cluster")
+
+
+def is_unused(port):
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(("127.0.0.1", port))
+        except OSError:
+            return False
+    return True
+
+
+def reserve():
+    """Returns a free block and its lock, an abstract socket that the kernel frees when we exit."""
+    for base in BASES:
+        lock = socket.socket(socket.AF_UNIX)
+        try:
+            lock.bind(f"\0warren-test-ports-{base}")
+            if all(is_unused(port) for port in range(base, base + BLOCK)):
+                return base, lock
+        except OSError:
+            pass
+        lock.close()
+    raise RuntimeError("every block of test ports is in use")
+
+
+class Sandbox:
+    def __init__(self):
+        self.base, self.lock = reserve()
+        parent = os.environ.get("WARREN_TEST_DIR", os.path.join(BUILD, "tmp"))
+        self.directory = os.path.join(parent, f"{os.getpid()}-{self.base}")
+        self.root = os.path.join(self.directory, "cluster")
+        self.env = {"WARREN_PORT_BASE": str(self.base), "WARREN_CLUSTER_DIR": self.root}
+        self.spares_given = 0
+        self.is_taken = False
+        os.makedirs(self.directory, exist_ok=True)
+        atexit.register(shutil.rmtree, self.directory, ignore_errors=True)
+
+    def port(self, node, kind="amqp"):
+        return self.base + 10 * KINDS.index(kind) + int(node[1:])
+
+    def spare_port(self):
+        """Returns the next port of the block that deploy/local-cluster does not use."""
+        self.spares_given += 1
+        return self.base + 50 + self.spares_given % (BLOCK - 50)
+
+    def release(self):
+        self.is_taken = False
+
+
+sandboxes = []
+
+
+def first():
+    """Returns the sandbox of a process that runs one cluster at a time."""
+    if not sandboxes:
+        sandboxes.append(Sandbox())
+    return sandboxes[0]
+
+
+def take():
+    """Returns the first sandbox of this process that is not taken, or a new one."""
+    box = next((b for b in sandboxes if not b.is_taken), None)
+    if box is None:
+        box = Sandbox()
+        sandboxes.append(box)
+    box.is_taken = True
+    return box
