@@ -2,8 +2,8 @@
 // An open connection with channel 1 over the stub, and what the tests of channels say and expect.
 // Every test runs with its input whole and byte by byte.
 #pragma once
-#include "tests/unit/node/protocol/amqp09_client.h"
-#include "tests/unit/node/protocol/amqp09_stub.h"
+#include "tests/unit/node/amqp09_client.h"
+#include "tests/unit/node/amqp09_stub.h"
 #include <check.h>
 
 #pragma GCC diagnostic ignored "-Wunused-function"  // Not every test file needs all of it.

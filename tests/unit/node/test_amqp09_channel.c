@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/protocol/amqp09 proto/amqp09 node/base
 // Topology, life of channels, transactions (data-plane §1.9, §1.13; case PR): orders of frames, codes.
-#include "tests/unit/node/protocol/amqp09_channel_fixture.h"
+#include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
 
 // ---- topology -----------------------------------------------------------------------------------

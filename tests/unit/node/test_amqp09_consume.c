@@ -2,7 +2,7 @@
 // links: node/protocol/amqp09 proto/amqp09 node/base
 // Consuming and settling on a channel (data-plane §1.11, §1.12; case PR): orders of frames, codes, deliveries
 // and their tags.
-#include "tests/unit/node/protocol/amqp09_channel_fixture.h"
+#include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
 
 // ---- consuming ----------------------------------------------------------------------------------

@@ -2,8 +2,8 @@
 // links: node/protocol/amqp09 proto/amqp09 node/base
 // The sockets: accepting, one write per turn, closing so that the peer sees everything, being held back.
 #include "node/protocol/amqp09/listener.h"
-#include "tests/unit/node/protocol/amqp09_client.h"
-#include "tests/unit/node/protocol/amqp09_stub.h"
+#include "tests/unit/node/amqp09_client.h"
+#include "tests/unit/node/amqp09_stub.h"
 #include "tests/unit/suite.h"
 #include <arpa/inet.h>
 #include <check.h>

@@ -3,7 +3,7 @@
 // Publishing on a channel (data-plane §1.9, §1.10, §1.17; cases PR, CF): orders of frames, codes, what
 // reaches the queues.
 #include "node/base/crc32c.h"
-#include "tests/unit/node/protocol/amqp09_channel_fixture.h"
+#include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
 
 START_TEST(a_message_reaches_the_queue_with_all_it_carries)
