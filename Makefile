@@ -12,8 +12,8 @@ OPT     ?= -O2 -g
 SAN     ?=
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion -Werror
 PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson
-PACKAGES := gcc make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev check \
-	libpcre2-dev libjansson-dev libmicrohttpd-dev python3 amqp-tools python3-pika iproute2 iptables curl strace
+PACKAGES := gcc make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
+	libpcre2-dev libjansson-dev libmicrohttpd-dev
 
 # Every source folder that has C files.
 DIRS    := $(sort $(patsubst %/,%,$(dir $(shell find node proto consensus metastore -name "*.c"))))
@@ -22,7 +22,7 @@ PROTOS  := $(wildcard proto/*.proto)
 PB_C    := $(PROTOS:proto/%.proto=$(B)/gen/proto/%.pb-c.c)
 PB_O    := $(PB_C:.c=.o)
 
-HAVE_PKGS := $(shell pkg-config --exists $(PKGS) check 2>/dev/null && command -v protoc-c >/dev/null && echo yes)
+HAVE_PKGS := $(shell pkg-config --exists $(PKGS) 2>/dev/null && command -v protoc-c >/dev/null && echo yes)
 PKG_CFLAGS := $(shell pkg-config --silence-errors --cflags $(PKGS))
 PKG_LIBS   := $(shell pkg-config --silence-errors --libs $(PKGS))
 CHECK_LIBS := $(shell pkg-config --silence-errors --libs check)
@@ -50,9 +50,6 @@ ifneq ($(HAVE_PKGS),yes)
 	@echo "installing Debian packages: $(PACKAGES)"
 	@SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); $$SUDO apt-get update -qq && \
 	  DEBIAN_FRONTEND=noninteractive $$SUDO apt-get install -y -qq --no-install-recommends $(PACKAGES) >/dev/null
-# Only the tests' JavaScript client needs it, and another build of Node.js may be there already.
-	@command -v npm >/dev/null || { SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); \
-	  DEBIAN_FRONTEND=noninteractive $$SUDO apt-get install -y -qq --no-install-recommends nodejs npm >/dev/null || true; }
 endif
 
 TSAN_O := $(if $(filter thread,$(SAN)),$(B)/obj/tests/tsan_syscall.o)
@@ -83,26 +80,6 @@ $(B)/obj/%.o: %.c | $(PB_H)
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS_ALL) -MMD -MP -c -o $@ $<
 
-# ---- tests -------------------------------------------------------------------------------------------------
-# A unit test binary: the archives its "// links:" line names, and Check.
-links_of = $(foreach d,$(shell sed -n 's|^// links: *||p' $(1) | head -1),$(B)/lib/$(subst /,-,$(d)).a)
-.SECONDEXPANSION:
-.PRECIOUS: $(B)/obj/%.o
-$(B)/obj/tests/unit/%.o: WARN += -Wno-unused-parameter
-$(B)/tests/unit/%: $(B)/obj/tests/unit/%.o $$(call links_of,tests/unit/$$*.c) | $(PB_H)
-	@mkdir -p $(@D)
-	$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(filter %.a,$^) -Wl,--end-group $(LIBS_ALL) $(CHECK_LIBS)
-
-unit-programs: $(UNIT_BIN)
-unit: deps
-	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) unit-programs
-	@tests/run --build $(B) unit
-
-# All tests. Ends with `N passed, N failed, N skipped`.
-test: deps
-	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) programs unit-programs test-programs
-	@tests/run --build $(B)
-
 # One command from nothing to a running cluster.
 cluster: all
 	@deploy/local-cluster up 3
@@ -111,23 +88,9 @@ cluster: all
 cluster-stop:
 	@deploy/local-cluster down
 
-asan:
-	@$(MAKE) --no-print-directory B=build/asan SAN=address,undefined OPT="-O1 -g" sanitized
-tsan:
-	@$(MAKE) --no-print-directory B=build/tsan SAN=thread OPT="-O1 -g" sanitized
-sanitized: deps
-	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(OPT)" programs unit-programs test-programs
-	@tests/run --build $(B)
-
--include tests/tests.mk $(wildcard node/*/build.mk deploy/*.mk)
-
-# House rules that need no compiler: includes, the injected world, licences, READMEs.
-tidy:
-	@tests/tidy/test_tidy
+-include tests/suites.mk tests/tests.mk $(wildcard node/*/build.mk deploy/*.mk)
 
 clean:
 	rm -rf $(B)
-format:
-	clang-format -i $$(git ls-files '*.c' '*.h')
 
 -include $(shell find $(B)/obj $(B)/tests -name '*.d' 2>/dev/null)

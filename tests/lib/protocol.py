@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs protocol scenarios against a port, several at a time: most of their time is waiting."""
-import os, random, traceback
+import glob, importlib, os, random, traceback
 from concurrent.futures import ThreadPoolExecutor
 from amqp_raw import Broker
 from protocol_scenarios import SCENARIOS
 
 EXPECTED = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "clients", "expected")
 AT_ONCE = 8
+
+# Each scenarios_*.py beside this file adds its own to SCENARIOS.
+for path in sorted(glob.glob(os.path.join(os.path.dirname(os.path.abspath(__file__)), "scenarios_*.py"))):
+    importlib.import_module(os.path.basename(path)[:-3])
 
 
 def run(fn, port, ctl):
