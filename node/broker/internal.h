@@ -6,7 +6,10 @@
 #pragma once
 #define PCRE2_CODE_UNIT_WIDTH 8
 #include "node/base/map.h"
-#include "node/broker/broker.h"
+#include "node/broker/nodes.h"
+#include "node/broker/route.h"
+#include "node/broker/users.h"
+#include "node/broker/vhosts.h"
 #include <pcre2.h>
 
 struct binding {

@@ -8,7 +8,10 @@
 #pragma once
 #include "node/alarm/alarms.h"
 #include "node/protocol/amqp09/amqp09.h"
-#include "node/broker/broker.h"
+#include "node/broker/nodes.h"
+#include "node/broker/route.h"
+#include "node/broker/users.h"
+#include "node/broker/vhosts.h"
 #include <jansson.h>
 #include <uv.h>
 

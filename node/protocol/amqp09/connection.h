@@ -13,7 +13,9 @@
 #include "node/base/list.h"
 #include "node/base/map.h"
 #include "node/base/rc.h"
-#include "node/broker/broker.h"
+#include "node/broker/route.h"
+#include "node/broker/users.h"
+#include "node/broker/vhosts.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/method.h"
 #include <sys/uio.h>

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+// Exchanges and bindings: lookups, declare, delete, bind and unbind.
+// broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
+#pragma once
+#include "node/broker/broker.h"
+
+enum exchange_type { EXCHANGE_DIRECT, EXCHANGE_FANOUT, EXCHANGE_TOPIC, EXCHANGE_HEADERS };
+
+struct broker_exchange {
+    struct span name;  // "" is the default exchange.
+    enum exchange_type type;
+    bool is_durable, is_auto_delete, is_internal;
+    struct span arguments;  // Field table, encoded, without its length.
+};
+const struct broker_exchange *broker_exchange_find(struct broker_vhost *v, struct span name);
+void broker_exchange_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_exchange *x),
+                          void *ctx);
+
+struct broker_binding {
+    struct span source, destination, key, arguments;
+    bool to_queue;  // Else to an exchange.
+};
+void broker_binding_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_binding *x),
+                         void *ctx);
+
+struct broker_exchange_declare {
+    struct span name, type;
+    bool is_passive, is_durable, is_auto_delete, is_internal;
+    struct span arguments;
+};
+void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct span user,
+                             const struct broker_exchange_declare *d, broker_done_fn *done, void *ctx);
+void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
+                            bool if_unused, broker_done_fn *done, void *ctx);
+struct broker_bind {
+    struct span source, destination, key, arguments;
+    bool to_queue;
+    bool is_unbind;
+};
+void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, const struct broker_bind *d,
+                 broker_done_fn *done, void *ctx);

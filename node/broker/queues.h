@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+// Queues: lookups, declare, delete, and changes to the members of a replicated queue.
+// broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
+#pragma once
+#include "node/broker/broker.h"
+
+enum queue_type { QUEUE_QUORUM, QUEUE_CLASSIC, QUEUE_STREAM };
+
+struct broker_queue {
+    struct span name;
+    enum queue_type type : 8;
+    bool is_durable : 1, is_single_active : 1;
+    uint8_t joining, non_voters;  // Members by position (bits): announced, not known to be in the group; not
+                                  // to be promoted.
+    uint8_t filling;              // Likewise: announced or in the group, not known to vote yet.
+    uint8_t lost;                 // Likewise: lost their memory, to be made anew.
+    uint8_t vacant;               // Likewise: places of forgotten nodes, no member of the group any more.
+    uint8_t successors;           // Likewise: joining, in the place of one that is gone.
+    struct span arguments;
+    const struct queue_target *target;  // Cut behind its last member; another one after a change of members.
+};
+const struct broker_queue *broker_queue_find(struct broker_vhost *v, struct span name);
+void broker_queue_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_queue *q),
+                       void *ctx);
+// The record of a queue could not be read, or its replica here not started: a group that no queue names may
+// be that one's.
+bool broker_has_unread(const struct broker *b);
+
+struct broker_queue_declare {
+    struct span name;
+    bool is_passive, is_durable, is_exclusive, is_auto_delete;
+    struct span arguments;
+};
+// On success the queue is in the projection and its group has been asked to start.
+void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span user,
+                          const struct broker_queue_declare *d, broker_done_fn *done, void *ctx);
+void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
+                         bool if_unused, bool if_empty, broker_done_fn *done, void *ctx);
+
+// Members of a quorum queue (README.md, "Members of a queue"). Asked on the worker that owns the group, on
+// the node that leads it; answered once, within `timeout_ms`. RC_OK: so it is now. RC_EXISTS: it was so.
+// RC_NOT_LEADER: ask the leader (if this node led and was to leave, it hands over first). RC_BUSY: another
+// request concerns this queue. RC_INVALID: the last member.
+// RC_NOT_CONNECTED: the node is not up. RC_NO_QUORUM, RC_TIMEOUT: not done, as far as this node knows.
+// RC_NOT_FOUND, RC_TOO_LARGE. All with a text.
+enum broker_member_how { MEMBER_PROMOTABLE, MEMBER_VOTER, MEMBER_NON_VOTER };
+struct broker_member_change {
+    uint64_t group;
+    bool is_removal;
+    uint32_t node_id;
+    enum broker_member_how how;  // When adding. MEMBER_VOTER: answered once it votes.
+};
+void broker_member_change(struct broker *b, const struct broker_member_change *c, uint32_t timeout_ms,
+                          broker_done_fn *done, void *ctx);
+// From queue_service_config.led. `owner` is a queue of this broker.
+void broker_queue_led(struct broker *b, void *owner);
+// From queue_service_config.lost, likewise: the record is to say so, that the leader replaces this node's
+// replica.
+void broker_queue_lost(struct broker *b, void *owner);
+// Does a majority of the queue's voters remember what it promised, on nodes that `is_here` says are there,
+// without what `node_id` holds? It lives as well if that node has no member. A member that is joining, being
+// filled, not to be promoted or lost is none, nor is a vacant place one to be counted; one that was being
+// filled and is not there may be a voter that is missing. It lives soon if it lived with those that are being
+// filled and without those that are not there: they may vote already, or their places be vacant, and the
+// record says so later.
+enum broker_queue_without { QUEUE_DIES, QUEUE_LIVES_SOON, QUEUE_LIVES };
+enum broker_queue_without broker_queue_without(const struct broker_queue *q, uint32_t node_id,
+                                               bool (*is_here)(void *ctx, uint32_t node_id), void *ctx);
+// The same of a group on this node, `own_id`, by what its status `s` says; true as well if that node has no
+// voter in it.
+struct consensus_status;
+bool broker_group_lives_without(const struct consensus_status *s, uint32_t node_id, uint32_t own_id,
+                                bool (*is_here)(void *ctx, uint32_t node_id), void *ctx);

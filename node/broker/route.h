@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+// Routing: which queues a published message goes to.
+// broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
+#pragma once
+#include "node/broker/exchanges.h"
+#include "node/broker/queues.h"
+
+enum { BROKER_ROUTE_INLINE = 16 };
+struct broker_route {
+    uint32_t count;
+    const struct broker_queue **queues;  // Each once. Borrowed until the next broker_route on this worker.
+};
+// All of an exchange graph, cycle safe, alternate exchange included. `headers` is the message's header table
+// (may be empty).
+void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
+                  const struct span *keys, uint32_t keys_count, struct span headers,
+                  struct broker_route *out);
