@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+// A publisher takes messages to queues: it checks permissions, routes, hands each queue its copy and gathers
+// the queues' answers into one confirm. AMQP channels, HTTP publish, dead-lettering and redrive all use it.
+//
+// Messages of one publisher reach each queue in the order in which they were published. Routes and
+// permissions are cached for as long as the metadata does not change.
+//
+// Thread: the worker's. No callback runs inside a call, except `full` inside a publish and `confirmed` inside
+// publisher_flush.
+#pragma once
+#include "node/broker/queues.h"
+#include "node/session/session.h"
+
+struct publisher;
+
+struct publisher_config {
+    struct span vhost;  // Copied.
+    // Copied. Empty for the broker itself, which needs no permission and may publish to internal exchanges.
+    struct span user;
+    // The message `number` has reached all its queues, or one of them refused it or lost touch with this node
+    // (is_rejected). A queue that is deleted meanwhile counts as reached, and a message without a queue is
+    // confirmed too. The callback may publish and may destroy the publisher. NULL: nothing is confirmed.
+    void (*confirmed)(void *ctx, uint64_t number, bool is_multiple, bool is_rejected);
+    // If set, one call with is_multiple may stand for all open numbers up to its own. If not, every number is
+    // reported by itself.
+    bool is_cumulative;
+    // A queue has too much outstanding (true), or none has any more (false). May be NULL.
+    void (*full)(void *ctx, bool is_full);
+    void *ctx;
+};
+struct publisher *publisher_create(struct session_service *s, const struct publisher_config *config);
+// What has been published is still sent to its queues. No callback follows.
+void publisher_destroy(struct publisher *p);
+
+struct publication {
+    struct queue_publish message;  // The exchange and the routing keys in it are what is routed by.
+    struct span headers;           // The message's header table, for headers exchanges; may be empty.
+    // Leaves out the queues for which it returns true, such as those in a dead-letter cycle. May be NULL.
+    bool (*skip)(void *ctx, const struct broker_queue *q);
+    void *skip_ctx;
+};
+
+enum publish_status {
+    PUBLISH_OK,
+    PUBLISH_NO_EXCHANGE,  // This worker does not know the exchange. No read barrier has proven its absence.
+    PUBLISH_REFUSED,      // A permission is missing, the exchange is internal or the vhost is gone.
+};
+struct publish_result {
+    uint32_t routed;  // Destinations that the message went to.
+    uint64_t number;  // As `confirmed` will report it, from 1; 0 without that callback.
+};
+// Routes and publishes one message, which is copied. With any status but PUBLISH_OK nothing is published, no
+// number is used and `error` is filled in. A full publisher still accepts messages; its owner should pause.
+MUST_USE enum publish_status publisher_publish(struct publisher *p, const struct publication *m,
+                                               struct publish_result *result, struct session_error *error);
+bool publisher_is_full(const struct publisher *p);
+uint64_t publisher_unconfirmed(const struct publisher *p);
+// Reports the outcomes that are known now. session_service_turn does this for every publisher.
+void publisher_flush(struct publisher *p);
+
+// A message as a client hands it in, with AMQP 0-9-1 properties (flags first).
+struct client_message {
+    struct span exchange, routing_key, properties, body;
+    const struct broker_user *user;  // The user-id property must name this user. NULL: not checked.
+    struct span reply_address;       // Replaces the reply-to "amq.rabbitmq.reply-to"; empty if there is none.
+};
+// Checks the properties (expiration, user-id, CC, BCC, reply-to) and prepares the message for publishing.
+// `out` points into `in` and into the service's scratch memory, until the next call on this worker. The code
+// of an error is 406, or 501 if the properties do not decode.
+MUST_USE bool publication_prepare(struct session_service *s, const struct client_message *in,
+                                  struct publication *out, struct session_error *error);

@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+// A session is one client connection, whatever its protocol: who is logged in, which vhost is open and what
+// the user may do there. Each worker has one session service, which lists and closes its sessions.
+//
+// A protocol embeds a struct session in its connection and calls session_init, session_login, session_open
+// and finally session_deinit. The service closes sessions whose user or vhost is deleted.
+//
+// Thread: the worker's, for everything. Other threads post to the worker.
+#pragma once
+#include "node/base/env.h"
+#include "node/base/list.h"
+#include "node/session/login.h"
+
+struct session;
+struct session_service;
+
+// A refusal, with AMQP 0-9-1's reply code and RabbitMQ's text. Other protocols translate the code.
+struct session_error {
+    uint16_t code;
+    char text[400];
+};
+
+// ---- the service --------------------------------------------------------------------------------
+
+struct session_service_config {
+    struct broker *broker;
+    struct queue_service *queues;
+    const struct clock *clock;
+    uint64_t rng_seed;  // For generated names.
+    struct login_config login;
+    // Whether this worker's projection has everything that is known to be committed. NULL means always.
+    bool (*is_current)(void *ctx);
+    void *ctx;
+};
+struct session_service *session_service_create(const struct session_service_config *config);
+// All sessions and publishers must be gone.
+void session_service_destroy(struct session_service *s);
+const struct session_service_config *session_service_config(const struct session_service *s);
+// Runs in every loop turn, after the queues and before sockets are written. It reports confirms and reacts to
+// changed users, vhosts and permissions. Returns the monotonic ns of the next run (UINT64_MAX: no wish).
+uint64_t session_service_turn(struct session_service *s);
+
+// Resource alarms of the cluster, as bits. Every session's `alarms_changed` is called.
+enum { SESSION_ALARM_MEMORY = 1, SESSION_ALARM_DISK = 2 };
+void session_service_set_alarms(struct session_service *s, uint32_t alarms);
+uint32_t session_service_alarms(const struct session_service *s);
+
+// ---- listing and closing ------------------------------------------------------------------------
+
+// What only the protocol knows of a connection. Spans are borrowed until the connection next runs.
+struct session_details {
+    const char *state;  // starting, tuning, opening, running, flow, blocked, closing or closed
+    uint32_t channels, channel_max, frame_max, heartbeat_s;
+    uint64_t recv_oct, recv_cnt, send_oct, send_cnt, send_pend;
+    struct span client_properties;  // An AMQP 0-9-1 field table without its length.
+    struct span client_name;        // The name that the client gave the connection; may be empty.
+};
+void session_describe(const struct session *session, struct session_details *out);
+// `each` may close the session that it is given.
+void session_each(struct session_service *s, void (*each)(void *ctx, struct session *session), void *ctx);
+uint32_t session_count(const struct session_service *s);
+
+// Selects the sessions that match every field that is not NULL.
+struct session_filter {
+    const struct span *name, *user, *vhost;
+    uint32_t limit;  // At most this many; 0: all.
+};
+// Closes sessions as an operator does (320 CONNECTION_FORCED in AMQP). Returns how many it closed.
+uint32_t session_close_matching(struct session_service *s, const struct session_filter *filter,
+                                const char *reason);
+
+// ---- one session --------------------------------------------------------------------------------
+
+// None of these may free the session before it returns.
+struct session_protocol {
+    const char *name;  // As listed: "AMQP 0-9-1", "Stream".
+    void (*describe)(const struct session *session, struct session_details *out);
+    // Tells the client `reason` and ends the connection.
+    void (*close)(struct session *session, const char *reason);
+    // Permissions may have changed since the session was opened. May be NULL.
+    void (*access_changed)(struct session *session);
+    // May be NULL.
+    void (*alarms_changed)(struct session *session, uint32_t alarms);
+};
+
+struct session_peer {
+    char host[64], peer_host[64];  // Numeric addresses.
+    uint16_t port, peer_port;
+    bool is_loopback;  // Of the peer's address.
+};
+
+// Fields are read by anyone on the worker and written by node/session only.
+struct session {
+    struct list link;  // session_service.sessions
+    struct session_service *service;
+    const struct session_protocol *protocol;
+    uint64_t id;     // Unique in the worker, never 0.
+    char name[160];  // "peer:port -> host:port"
+    struct session_peer peer;
+    int64_t connected_at_ms;  // Since 1970.
+    const char *mechanism;    // "" before the login.
+    struct broker_user user;
+    struct span user_name;       // Points into `user`; empty before the login.
+    struct span vhost_name;      // Owned; empty before session_open.
+    struct broker_vhost *vhost;  // Cached at `vhost_version`; use session_vhost.
+    uint64_t vhost_version;
+    uint32_t channels;  // Counted by session_channel_add.
+    bool is_logged_in, is_open;
+    bool is_closing;  // protocol->close was called.
+};
+
+// Registers the session. `peer` is copied.
+void session_init(struct session *session, struct session_service *s, const struct session_protocol *protocol,
+                  const struct session_peer *peer);
+void session_deinit(struct session *session);
+
+// `identity` is the user name in the client's verified TLS certificate, empty without one.
+bool session_offers(const struct session *session, struct span identity, enum login_mechanism m);
+MUST_USE enum login_result session_login(struct session *session, struct span identity, struct span mechanism,
+                                         struct span response);
+// Opens a vhost if it exists, the user has permissions in it and no connection limit is reached.
+MUST_USE bool session_open(struct session *session, struct span vhost, struct session_error *error);
+// Checks that the user may still use the open vhost, as connection.update-secret does.
+MUST_USE bool session_refresh(struct session *session, struct session_error *error);
+// Returns NULL once the vhost has been deleted. Valid until the end of the loop turn.
+struct broker_vhost *session_vhost(struct session *session);
+
+// Counts a channel against the user's and the node's limits; false if one of them is reached.
+MUST_USE bool session_channel_add(struct session *session, struct session_error *error);
+void session_channel_remove(struct session *session);
+
+// Checks a permission on a resource; `kind` is "queue" or "exchange". The code is 403, or 320 if the vhost is
+// gone.
+MUST_USE bool session_require(struct session *session, enum broker_access access, const char *kind,
+                              struct span name, struct session_error *error);
