@@ -9,6 +9,7 @@
 #pragma once
 #include "node/base/env.h"
 #include "node/base/list.h"
+#include "node/net/protocol.h"
 #include "node/session/login.h"
 
 struct session;
@@ -83,12 +84,6 @@ struct session_protocol {
     void (*alarms_changed)(struct session *session, uint32_t alarms);
 };
 
-struct session_peer {
-    char host[64], peer_host[64];  // Numeric addresses.
-    uint16_t port, peer_port;
-    bool is_loopback;  // Of the peer's address.
-};
-
 // Fields are read by anyone on the worker and written by node/session only.
 struct session {
     struct list link;  // session_service.sessions
@@ -96,7 +91,7 @@ struct session {
     const struct session_protocol *protocol;
     uint64_t id;     // Unique in the worker, never 0.
     char name[160];  // "peer:port -> host:port"
-    struct session_peer peer;
+    struct client_peer peer;
     int64_t connected_at_ms;  // Since 1970.
     const char *mechanism;    // "" before the login.
     struct broker_user user;
@@ -111,12 +106,11 @@ struct session {
 
 // Registers the session. `peer` is copied.
 void session_init(struct session *session, struct session_service *s, const struct session_protocol *protocol,
-                  const struct session_peer *peer);
+                  const struct client_peer *peer);
 void session_deinit(struct session *session);
 
-// `identity` is the user name in the client's verified TLS certificate, empty without one.
-bool session_offers(const struct session *session, struct span identity, enum login_mechanism m);
-MUST_USE enum login_result session_login(struct session *session, struct span identity, struct span mechanism,
+bool session_offers(const struct session *session, enum login_mechanism m);
+MUST_USE enum login_result session_login(struct session *session, struct span mechanism,
                                          struct span response);
 // Opens a vhost if it exists, the user has permissions in it and no connection limit is reached.
 MUST_USE bool session_open(struct session *session, struct span vhost, struct session_error *error);
