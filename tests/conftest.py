@@ -4,6 +4,8 @@ import pytest
 import sandbox
 from warren import Cluster
 
+pytest_plugins = ["programs", "schedule", "tally"]
+
 
 @pytest.fixture(scope="module")
 def single():

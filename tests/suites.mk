@@ -9,22 +9,47 @@ $(B)/tests/unit/%: $(B)/obj/tests/unit/%.o $$(call links_of,tests/unit/$$*.c) | 
 	$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(filter %.a,$^) -Wl,--end-group $(LIBS_ALL) $(CHECK_LIBS)
 
 unit-programs: $(UNIT_BIN)
+
+# Most process tests wait for deadlines, so more of them run at once than there are cores.
+TEST_JOBS ?= $(shell echo $$(($$(nproc) + 3)))
+SUBMAKE = $(MAKE) --no-print-directory -s -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(OPT)"
+PYTEST = WARREN_BUILD=$(abspath $(B)) /usr/bin/python3 -m pytest -q --dist loadgroup $(PYTEST_FLAGS)
+.PHONY: check test-long asan-unit releases
+
 unit: test-deps
-	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) unit-programs
-	@tests/run --build $(B) unit
+	@$(SUBMAKE) programs unit-programs
+	@$(PYTEST) -n $(TEST_JOBS) tests/unit
 
-# All tests. Ends with `N passed, N failed, N skipped`.
-test: test-deps
-	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) programs unit-programs test-programs
-	@tests/run --build $(B)
+# The inner loop: build, lint and unit tests.
+check: lint
+	@$(SUBMAKE) programs unit-programs
+	@$(PYTEST) -n $(TEST_JOBS) tests/tidy tests/unit
 
+# Every feature. Ends with `N passed, N failed, N skipped`.
+test sanitized: test-deps releases
+	@$(SUBMAKE) programs unit-programs test-programs
+	@$(PYTEST) -n $(TEST_JOBS)
+
+# Scale, soak and long chaos, one at a time.
+test-long: test-deps releases
+	@$(SUBMAKE) programs unit-programs test-programs
+	@$(PYTEST) -m long
+
+ASAN = B=build/asan SAN=address,undefined OPT="-O1 -g"
 asan:
-	@$(MAKE) --no-print-directory B=build/asan SAN=address,undefined OPT="-O1 -g" sanitized
+	@$(MAKE) --no-print-directory $(ASAN) sanitized
+asan-unit:
+	@$(MAKE) --no-print-directory $(ASAN) unit
 tsan:
 	@$(MAKE) --no-print-directory B=build/tsan SAN=thread OPT="-O1 -g" sanitized
-sanitized: test-deps
-	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) OPT="$(OPT)" programs unit-programs test-programs
-	@tests/run --build $(B)
+
+# The upgrade tests start from the programs of each release, compiled from the repository's history.
+RELEASES := 1a3e3d4
+releases: $(RELEASES:%=build/releases/%/build/warren)
+build/releases/%/build/warren: | deps
+	@echo "building release $* for the upgrade tests"
+	@mkdir -p build/releases/$* && git archive -o build/releases/$*.tar $* && tar -xf build/releases/$*.tar -C build/releases/$*
+	@$(MAKE) --no-print-directory -s -j$$(nproc) -C build/releases/$* B=build SAN= OPT=-O1 WARN=-w programs
 
 # House rules that need no compiler: includes, the injected world, licences, READMEs.
 tidy:

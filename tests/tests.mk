@@ -73,6 +73,11 @@ $(B)/tests/bench/%: tests/bench/%.c $$(call links_of,tests/bench/$$*.c) | $(PB_H
 	@mkdir -p $(@D)
 	$(CC) $(CFLAGS_ALL) -Wno-unused-parameter -MMD -MP -MF $@.d -MT $@ $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(call links_of,$<) -Wl,--end-group $(LIBS_ALL)
 bench-programs: $(BENCHES:%=$(B)/tests/bench/%)
+# The fault tests again, one at a time, with their times held against the targets. It needs a quiet machine.
+.PHONY: bench-faults
+bench-faults: test-deps
+	@$(SUBMAKE) programs test-programs
+	@WARREN_BENCH=1 $(PYTEST) -rP $$(grep -lE 'too_slow|IS_BENCH' tests/fault/test_*.py)
 # Parts by themselves, then a local cluster under load. Figures drift on a shared machine.
 bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs

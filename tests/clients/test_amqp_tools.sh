@@ -3,10 +3,9 @@
 cd "$(dirname "$0")/../.." || exit 1
 n=0; bad=0
 ok() { n=$((n + 1)); if [ "$1" = 0 ]; then echo "ok $n - $2"; else bad=$((bad + 1)); echo "not ok $n - $2"; shift 2; printf '#   %s\n' "$@"; fi; }
-command -v amqp-publish >/dev/null || { echo "ok 1 - amqp-tools # SKIP amqp-publish is not installed (Debian package amqp-tools)"; exit 0; }
 trap 'deploy/local-cluster down' EXIT
 deploy/local-cluster up 3 || { ok 1 "the cluster starts"; exit 1; }
-url() { echo "amqp://guest:guest@127.0.0.1:$((5671 + $1))"; }
+url() { echo "amqp://guest:guest@127.0.0.1:$((${WARREN_PORT_BASE:-5671} + $1))"; }
 
 out=$(amqp-declare-queue --url="$(url 1)" -d -q tools 2>&1); ok $? "amqp-declare-queue declares a quorum queue by default_queue_type" "$out"
 out=$(amqp-publish --url="$(url 1)" -r tools -p -b 'hello, warren' 2>&1); ok $? "amqp-publish publishes through n1" "$out"

@@ -1,24 +1,14 @@
 #!/usr/bin/env node
 // amqplib (npm) against a three-node cluster, while a node is killed: promises and confirm channels.
-// Installs amqplib into build/clients/node_modules by package name on first use.
-const { execFileSync, spawnSync } = require('child_process');
-const fs = require('fs');
+const { execFileSync } = require('child_process');
+const amqp = require('amqplib');
 const path = require('path');
 const top = path.resolve(__dirname, '../..');
-const dir = path.join(process.env.WARREN_BUILD || path.join(top, 'build'), 'clients');
 let n = 0, bad = 0;
 const ok = (good, text, why) => { n++; if (!good) bad++; console.log(`${good ? 'ok' : 'not ok'} ${n} - ${text}`); if (!good && why) console.log(`#   ${why}`); };
 
-function load() {
-  try { return require(path.join(dir, 'node_modules', 'amqplib')); } catch { /* not there yet */ }
-  fs.mkdirSync(dir, { recursive: true });
-  spawnSync('npm', ['install', '--silent', '--no-audit', '--no-fund', '--prefix', dir, 'amqplib@0.10'], { stdio: 'ignore', timeout: 120000 });
-  try { return require(path.join(dir, 'node_modules', 'amqplib')); } catch (e) { return null; }
-}
-const amqp = load();
-if (!amqp) { console.log('ok 1 - amqplib # SKIP the npm package amqplib cannot be installed here'); process.exit(0); }
 const cluster = (...args) => execFileSync(path.join(top, 'deploy/local-cluster'), args, { encoding: 'utf8' });
-const url = i => `amqp://guest:guest@127.0.0.1:${5671 + i}`;
+const url = i => `amqp://guest:guest@127.0.0.1:${Number(process.env.WARREN_PORT_BASE || 5671) + i}`;
 
 async function main() {
   cluster('up', '3');

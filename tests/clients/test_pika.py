@@ -226,7 +226,7 @@ with Cluster(3) as c:
     t.run("530 for a consumer tag used twice", expect_connection_error, c, "n1", 530, "attempt to reuse consumer tag 'one'", lambda ch: (ch.queue_declare("tags", durable=True, arguments=QUORUM), ch._impl.basic_consume("tags", print, consumer_tag="one"), ch._impl.consumer_tags.clear() if hasattr(ch._impl, "consumer_tags") else None, ch._impl._consumers.clear(), ch._impl.basic_consume("tags", print, consumer_tag="one"), ch.queue_declare("tags", passive=True)))
     def bad_login():
         try:
-            pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", 5672, credentials=pika.PlainCredentials("guest", "wrong")))
+            pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", node_port("n1"), credentials=pika.PlainCredentials("guest", "wrong")))
             return ["a wrong password was accepted"]
         except AMQPConnectionError as e:
             return [] if "ACCESS_REFUSED" in repr(e) or "403" in repr(e) or isinstance(e, ProbableAccessDeniedError) else [repr(e)]

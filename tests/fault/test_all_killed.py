@@ -96,9 +96,9 @@ if "WARREN_SANITIZED" in os.environ:
 
 # ---- power cuts --------------------------------------------------------------------------------------------------
 
-shim = os.path.join(build, "powercut.so")
+shim = scratch("powercut.so")
 subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", shim, os.path.join(top, "tests/fault/powercut.c"), "-ldl", "-lpthread"], check=True)
-root = os.path.join(build, "local-cluster")
+root = cluster_root()
 
 
 class CutCluster(Cluster):

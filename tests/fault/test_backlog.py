@@ -26,7 +26,7 @@ A_MESSAGE = 16        # Bytes of each message beyond the first million.
 AT_WORST = 128 * MB   # While they come, or what they may cost then if that is more.
 DRAIN = 48 * MB       # More than that while they go: what consumers read ahead and have not acknowledged,
 WINDOW = 200          # or, if that is more, a window of this many messages for each queue that a node leads.
-STALL_S = 5.0 if "WARREN_SANITIZED" in os.environ else 1.0
+STALL_S = 1.0
 CONF = None if IS_FULL else f"warren.memtable_bytes = {4 << 20}\nwarren.wal_file_bytes = {8 << 20}\n"
 MANY = 3  # Producers of more queues than one: each declares its share at a node of its own.
 t = Tap()
@@ -84,7 +84,7 @@ def drains(c, machine, queues):
     for what, spans in (("nothing came", load.pauses), ("nothing of one queue came, but much of the others", load.waits)):
         stalls = [(s, stood) for s, stood in ((s, machine.stalled(begun, begun + s)) for begun, s in spans) if s > STALL_S + stood]
         if spans: print(f"# {len(spans)} times for more than a second {what}, {len(stalls)} times beyond what the machine's disk stood still", flush=True)
-        wrong += [f"{what} for {s:.1f} s, {stood:.1f} s of them the disk's" for s, stood in stalls[:5]]
+        wrong += [w for s, stood in stalls[:5] for w in too_slow(what, s, STALL_S + stood)]
     if not until(lambda: not left(c), 10, 0.1): wrong.append(f"left: {left(c)}")
     return wrong
 
@@ -93,7 +93,7 @@ nodes = 3 if room_for(3) else 1
 if nodes == 1 and not room_for(1):
     t.skip("a backlog drains without stalls", f"{GB:.0f} GB have no room on this disk")
     t.end()
-machine = Machine(os.path.join(build, "machine"))
+machine = Machine(scratch("machine"))
 machine.start()
 for queues in QUEUES:
     with Cluster(nodes, conf=CONF) as c:

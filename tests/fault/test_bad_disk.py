@@ -18,7 +18,7 @@ def publish(c, node, queue, limit_s):
 
 def mark(c, node):
     c.do("stop", node)
-    with open(os.path.join(build, f"local-cluster/{node}/store.failed"), "w") as f:
+    with open(os.path.join(cluster_root(), f"{node}/store.failed"), "w") as f:
         f.write("fdatasync: Input/output error")
 
 
@@ -34,7 +34,7 @@ def failed_store(c):
         wrong.append(f"n3 does not say for whom it waits: {c.json('n3', 'status')['waiting_for']}")
     if publish(c, "n1", "failed", 3):
         wrong.append("a confirm with the help of the node whose disk failed")
-    if not os.path.exists(os.path.join(build, "local-cluster/n3/store.failed")):
+    if not os.path.exists(os.path.join(cluster_root(), "n3/store.failed")):
         wrong.append("the data was given up before anybody had agreed")
     return wrong
 
@@ -42,7 +42,7 @@ def failed_store(c):
 def healed(c):
     # As if killed as soon as it remembers that it heals, before the note that begins it.
     c.do("kill", "n3")
-    with open(os.path.join(build, "local-cluster/n3/healed"), "w") as f:
+    with open(os.path.join(cluster_root(), "n3/healed"), "w") as f:
         f.write(f"{int(time.time())}\n")
     c.do("start", "n3")
     c.do("start", "n2")
@@ -50,7 +50,7 @@ def healed(c):
     wrong = [] if publish(c, "n1", "failed", 20) else ["the two good nodes do not confirm"]
     c.do("await", "n3")
     c.ctl("n3", "-q", "await_online_nodes", "3")
-    if os.path.exists(os.path.join(build, "local-cluster/n3/store.failed")) or os.path.exists(os.path.join(build, "local-cluster/n3/rejoin")):
+    if os.path.exists(os.path.join(cluster_root(), "n3/store.failed")) or os.path.exists(os.path.join(cluster_root(), "n3/rejoin")):
         wrong.append("the mark or the note is left")
     c.declare("n3", "cured")
     return wrong + ([] if publish(c, "n3", "cured", 10) else ["a queue on all three takes nothing"])
@@ -62,7 +62,7 @@ def again(c):
     c.do("start", "n3")
     if not until(lambda: "has failed again" in c.do("logs", "n3").stdout, 10):
         return ["n3 does not say that this is the second time"]
-    os.remove(os.path.join(build, "local-cluster/n3/healed"))
+    os.remove(os.path.join(cluster_root(), "n3/healed"))
     c.do("stop", "n3")
     c.do("start", "n3")
     c.do("await", "n3")

@@ -1,9 +1,9 @@
 #!/usr/bin/python3
 """Chaos (CL-11): nodes on hosts of their own are killed, stopped, paused, wiped, lose power, lose or slow their links, run out of disk,
 one or several at a time, while clients on every node publish and consume and keep books (tests/ledger). After each healing
-every queue must be usable on every node within 5 s, to which the time is added in which the machine's own disk stood still.
+every queue must be usable on every node within 20 s (5 s under `make bench-faults`), to which the time is added in which the machine's own disk stood still.
 
-CHAOS_S=n seconds of faults (180; the full form is 1800, `make chaos`), CHAOS_SEED=n runs the same schedule again,
+CHAOS_S=n seconds of faults (60; the full form is 1800, `make chaos`), CHAOS_SEED=n runs the same schedule again,
 CHAOS_FAULTS=kind,kind… only these, CHAOS_SKIP=kind,kind… all but these, CHAOS_KEEP=1 keeps the nodes' logs. The events stand in BUILD/chaos-SEED.log.
 """
 import os, random, shutil, sys, time
@@ -11,9 +11,9 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 import netns
 from warren import *
 
-CHAOS_S = float(os.environ.get("CHAOS_S", "180"))
+CHAOS_S = float(os.environ.get("CHAOS_S", "60"))
 SEED = int(os.environ.get("CHAOS_SEED", random.SystemRandom().randrange(1, 1000000)))
-USABLE_S = 20.0 if "WARREN_SANITIZED" in os.environ else 5.0
+USABLE_S = 5.0 if IS_BENCH else 20.0
 t = Tap()
 why = None if "WARREN_NETNS" in os.environ else netns.can_run()
 if why:

@@ -17,7 +17,7 @@ t = Tap()
 
 def outside_wal(node):
     size = 0
-    for directory, _, files in os.walk(os.path.join(build, "local-cluster", node)):
+    for directory, _, files in os.walk(os.path.join(cluster_root(), node)):
         for name in files if not directory.endswith("/wal") else []:
             try:
                 size += os.stat(os.path.join(directory, name)).st_blocks * 512

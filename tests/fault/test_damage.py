@@ -5,8 +5,9 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 from warren import *
 
 t = Tap()
+DROPPED_GROUP = log_phrase("was deleted, or left this node, while it was away")
 rng = random.Random(5)
-root = os.path.join(build, "local-cluster")
+root = cluster_root()
 
 
 def flip(path, count, start=0, end=None):
@@ -45,7 +46,7 @@ def metadata_of_one(c):
         c.do("start", "n3")
         c.do("await", "n3")
         if not complete(c, "n3"): wrong.append(f"round {round}: n3 shows {len(c.json('n3', 'list_queues', 'name'))} queues")
-        if "was deleted while this node was away" in c.do("logs", "n3").stdout: wrong.append(f"round {round}: n3 took queues for deleted")
+        if DROPPED_GROUP in c.do("logs", "n3").stdout: wrong.append(f"round {round}: n3 took queues for deleted")
     # n3's replicas still hold the data: with n3 and n1 alone everything is served.
     c.do("kill", "n2")
     k = c.connect("n3"); ch = k.channel()
@@ -73,7 +74,7 @@ def metadata_of_two(c):
         if not complete(c, n): wrong.append(f"{n} serves {len(c.json(n, 'list_queues', 'name'))} of 20 queues")
     if not complete(c, "n1"): wrong.append("n1 lost queues")
     for n in ("n2", "n3"):
-        if "was deleted while this node was away" in c.do("logs", n).stdout: wrong.append(f"{n} took queues for deleted")
+        if DROPPED_GROUP in c.do("logs", n).stdout: wrong.append(f"{n} took queues for deleted")
     return wrong
 
 
@@ -138,7 +139,7 @@ def log_gone(c):
     c.do("await", "n1"); c.ctl("n1", "-q", "await_online_nodes", "3")
     served = len(c.json("n1", "list_queues", "name"))
     if served != 21: wrong.append(f"n1 is back and knows {served} of 21 queues")
-    if "was deleted while this node was away" in c.do("logs", "n1").stdout: wrong.append("n1 took queues for deleted")
+    if DROPPED_GROUP in c.do("logs", "n1").stdout: wrong.append("n1 took queues for deleted")
     consumer = Consumer(c, "n2", "gone"); consumer.start()
     if not consumer.wait_for(range(110), 20): wrong.append(f"{len(set(n for _, n, _ in consumer.got))} of 110 arrived")
     wrong += check_deliveries(consumer.got, range(110), 110)
@@ -236,7 +237,7 @@ def one_queue(c):
     wrong = []
     if q.confirmed: wrong.append(f"{len(q.confirmed)} confirmed with the help of a replica that lost its memory")
     log = c.do("logs", "n3").stdout.split("starting node")[-1]
-    if "has lost its memory" not in log or "asks its cluster to be replaced" in log:
+    if "has lost its memory" not in log or log_phrase("asks its cluster to be replaced") in log:
         wrong.append("n3 does not say that one replica, and only that one, has lost its memory: " + log[-600:])
     c.do("start", "n2"); c.do("await", "n2")
     if not until(lambda: len(q.confirmed) == 10, 20): wrong.append(f"{len(q.confirmed)} of 10 confirmed after n2 is back")

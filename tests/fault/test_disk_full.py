@@ -6,7 +6,8 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 from warren import *
 
 t = Tap()
-root = os.path.join(build, "local-cluster")
+root = cluster_root()
+LISTENERS = f"listeners.tcp.default = 127.0.0.1:{node_port('n9')}\nwarren.cluster.listener = 127.0.0.1:{node_port('n9', 'cluster')}\n{own_listeners()}"
 SMALL_MB = 96
 ROUNDS = int(os.environ.get("ROUNDS", "1"))  # Of the restarts.
 RESERVES = ["wal/reserve", "wal/reserve-last", "wal/free-*"]
@@ -231,12 +232,12 @@ def other_files(c):
 
 def measured():
     """AL-10: what a node reports is what is available to it, whatever the blocks, what is kept for root, bind mounts and names."""
-    top_dir = os.path.join(build, "measured")
+    top_dir = scratch("measured")
     place, data = f"{top_dir}/disk", f"{top_dir}/m\u00fc\u00dfig und leer"
     image, socket, conf = f"{top_dir}/img", f"{top_dir}/s", f"{top_dir}/conf"
     shutil.rmtree(top_dir, ignore_errors=True)
     os.makedirs(place); os.makedirs(data)
-    with open(conf, "w") as f: f.write(f"warren.data_dir = {data}\nwarren.control_socket = {socket}\nwarren.wal_file_bytes = 4MiB\ndisk_free_limit.absolute = 1MB\n")
+    with open(conf, "w") as f: f.write(f"warren.data_dir = {data}\nwarren.control_socket = {socket}\nwarren.wal_file_bytes = 4MiB\ndisk_free_limit.absolute = 1MB\n{LISTENERS}")
     p = None
     try:
         for command in (["truncate", "-s", f"{SMALL_MB}M", image], ["mkfs.ext4", "-q", "-F", "-b", "1024", "-m", "20", image], ["mount", "-o", "loop", image, place],
@@ -272,11 +273,11 @@ os.execv(sys.argv[1], sys.argv[1:])"""]
 
 def blank():
     """A node without a past, on a disk without a byte left."""
-    place = f"{build}/blank"
-    data, image, socket, conf, log = f"{place}/data", f"{build}/blank.img", f"{place}/s", f"{build}/blank.conf", f"{build}/blank.log"
+    place = scratch("blank")
+    data, image, socket, conf, log = f"{place}/data", scratch("blank.img"), f"{place}/s", scratch("blank.conf"), scratch("blank.log")
     shutil.rmtree(place, ignore_errors=True)
     os.makedirs(place)
-    with open(conf, "w") as f: f.write(f"warren.data_dir = {data}\nwarren.control_socket = {socket}\nwarren.wal_file_bytes = 4MiB\n")
+    with open(conf, "w") as f: f.write(f"warren.data_dir = {data}\nwarren.control_socket = {socket}\nwarren.wal_file_bytes = 4MiB\n{LISTENERS}")
     p, wrong = None, []
 
     def begin(before=()):
@@ -309,7 +310,7 @@ def blank():
 
 
 def probe():
-    d = os.path.join(build, "loop-probe")
+    d = scratch("loop-probe")
     os.makedirs(d, exist_ok=True)
     try:
         for command in (["truncate", "-s", "8M", d + ".img"], ["mkfs.ext4", "-q", "-F", d + ".img"], ["mount", "-o", "loop", d + ".img", d]):

@@ -67,7 +67,7 @@ def mass_disconnect(c):
 
 def clock_jumps(c):
     wrong = []
-    shim, path = os.path.join(build, "clockjump.so"), os.path.join(build, "clockjump")
+    shim, path = scratch("clockjump.so"), scratch("clockjump")
     subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", shim, os.path.join(top, "tests/fault/clockjump.c"), "-ldl"], check=True)
     with open(path, "wb") as f:
         f.write(struct.pack("<q", 0))
@@ -113,8 +113,7 @@ def clock_jumps(c):
                 wrong.append(f"{queue}: publisher {publisher.error}, consumer {consumer.error}, {len(publisher.by_tag)} not confirmed")
             consumer.wait_for(publisher.confirmed)
             wrong += [f"{queue}: {w}" for w in check_deliveries(consumer.got, publisher.confirmed, publisher.next)]
-            if publisher.longest_gap() > 1:
-                wrong.append(f"{queue}: no confirm for {publisher.longest_gap():.1f} s")
+            wrong += too_slow(f"{queue}: longest time without a confirm", publisher.longest_gap(), 1)
             publisher.stop()
             consumer.stop()
     return wrong

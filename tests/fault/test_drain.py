@@ -7,7 +7,6 @@ from warren import *
 from load import Load
 
 tap = Tap()
-SLOW = 10 if "WARREN_SANITIZED" in os.environ else 1
 QUEUES = [f"drain-{i}" for i in range(12)]
 
 
@@ -63,7 +62,7 @@ with Cluster() as c:
     tap.ok(c.ctl("n1", "drain", check=False).returncode == 0, "drain again does nothing and says so")
     until(lambda: p.longest_gap(began) and p.times[-1] > began + took)
     gap = p.longest_gap(began)
-    tap.ok(gap < 0.5 and not p.error, f"a publisher at another node waited {gap * 1000:.0f} ms at most (less than 500 ms)", p.error)
+    tap.ok(not too_slow("longest time without a confirm", gap, 0.5) and not p.error, "a publisher at another node goes on", p.error)
 
     # Its replicas go on: with a third of the nodes gone it is needed for the majority.
     c.do("kill", "n3")
@@ -121,7 +120,7 @@ with Cluster() as c:
     done = [len(p.confirmed) for p in publishers]
     until(lambda: all(len(p.confirmed) > n + 10 for p, n in zip(publishers, done)))
     gaps = [p.longest_gap(began) for p in publishers]
-    tap.ok(r.returncode == 0 and took < 1.5 * SLOW and "n1" not in led.values() and max(gaps) < 0.25 * SLOW and not any(p.error for p in publishers),
+    tap.ok(r.returncode == 0 and not too_slow("drain", took, 1.5) and "n1" not in led.values() and not too_slow("longest time without a confirm", max(gaps), 0.25) and not any(p.error for p in publishers),
            f"while a third node is filled again, the other one gets the leads at once: drained in {took:.2f} s, publishers waited {max(gaps) * 1000:.0f} ms at most",
            led, gaps)
     for p in publishers:

@@ -8,10 +8,11 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 from warren import *
 
 t = Tap()
+DROPPED_GROUP = log_phrase("was deleted, or left this node, while it was away")
 SEED = int(os.environ.get("FLIPS_SEED", time.time_ns() % 1000000))
 ROUNDS = int(os.environ.get("FLIPS_ROUNDS", "1"))
 rng = random.Random(SEED)
-root = os.path.join(build, "local-cluster")
+root = cluster_root()
 QUEUES = ["flips0", "flips1", "flips2"]
 KINDS = {"log": "wal/wal-*", "segment": "seg/seg-*[0-9a-f]", "checkpoint": "seg/groups-*[0-9a-f]", "metadata": "meta/**/data.mdb",
          "name of the metadata": "meta/CURRENT", "identity": "identity"}
@@ -72,7 +73,7 @@ def round_of(c, kind):
     healed = is_whole(c, "n3")
     log = c.do("logs", "n3").stdout[started:]
     if not healed and not says_what_to_do(log): wrong.append("n3 is not whole, and does not say what to do: " + " | ".join(log.splitlines()[-4:]))
-    if "was deleted while this node was away" in log: wrong.append("n3 took queues for deleted")
+    if DROPPED_GROUP in log: wrong.append("n3 took queues for deleted")
     if not healed:  # What it says to do: forget it, and let it come back empty.
         print(f"# {kind}: healed by hand; it said: {log.splitlines()[-1][:200] if log else ''}")
         c.do("wipe", "n3")

@@ -6,7 +6,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 from warren import *
 
 t = Tap()
-root = os.path.join(build, "local-cluster")
+root = cluster_root()
 FIRST_NEW = 100000  # Number of the first message that is published afterwards.
 
 

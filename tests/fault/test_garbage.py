@@ -52,7 +52,7 @@ def cluster_port(c):
         elif kind == 1: data = struct.pack("<IHHII", rng.choice([0, 15, 16, 4000, 2 << 20, 0xFFFFFFFF]), rng.randrange(100), 0, rng.randrange(1 << 20), 0) + rng.randbytes(100)
         elif kind == 2: data = struct.pack("<IHHII", 16 + 50, rng.randrange(100), 0, 50, rng.getrandbits(32)) + rng.randbytes(50)
         else: data = b"GET / HTTP/1.1\r\n\r\n"
-        throw(25671 + rng.choice([1, 2, 3]), data)
+        throw(node_port(rng.choice(["n1", "n2", "n3"]), "cluster"), data)
 
 
 VERBS = [("list_queues", 0), ("delete_queue", 1), ("quorum_status", 1), ("transfer_leadership", 2), ("add_member", 2), ("grow", 2), ("shrink", 1), ("rebalance", 1),
@@ -66,7 +66,7 @@ def command_socket(c):
     def ask(line, answered=True):
         s = socket.socket(socket.AF_UNIX)
         s.settimeout(20)
-        s.connect(f"{build}/local-cluster/{rng.choice(['n1', 'n2', 'n3'])}/control.sock")
+        s.connect(f"{cluster_root()}/{rng.choice(['n1', 'n2', 'n3'])}/control.sock")
         s.sendall(line + b"\n")
         got = b""
         while answered and not got.endswith(b"\n"):
@@ -88,7 +88,7 @@ def half_open(c):
     """Many connections that say nothing, or half of something."""
     kept = []
     for i in range(300):
-        s = socket.create_connection(("127.0.0.1", rng.choice([5672, 5673, 5674, 25672, 25673, 25674])), timeout=5)
+        s = socket.create_connection(("127.0.0.1", node_port(rng.choice(["n1", "n2", "n3"]), rng.choice(["amqp", "cluster"]))), timeout=5)
         s.sendall([b"", b"AM", LOGIN[:60], rng.randbytes(10)][i % 4])
         kept.append(s)
     time.sleep(0.5)

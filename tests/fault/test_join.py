@@ -8,7 +8,8 @@ import os, shutil, signal, socket, subprocess, sys, time
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../lib"))
 from warren import *
 
-root = os.path.join(build, "test-join")
+root = scratch("test-join")
+PORTS = [(sandbox.first().spare_port(), sandbox.first().spare_port()) for _ in range(12)]
 
 
 class Node:
@@ -18,13 +19,13 @@ class Node:
         self.name, self.number = f"{name}@localhost", number
         self.dir = os.path.join(root, name)
         self.conf = os.path.join(root, name + ".conf")
-        self.amqp, self.cluster = 5770 + number, 25770 + number
+        self.amqp, self.cluster = PORTS[number]
         self.process = None
         os.makedirs(root, exist_ok=True)
         with open(self.conf, "w") as f:
             f.write(f"nodename = {self.name}\nwarren.data_dir = {self.dir}\nlisteners.tcp.default = 127.0.0.1:{self.amqp}\n"
                     f"warren.cluster.listener = 127.0.0.1:{self.cluster}\nwarren.cluster_secret = test-join\n"
-                    f"default_queue_type = quorum\n")
+                    f"default_queue_type = quorum\n{own_listeners()}")
             # Nodes on different machines: 1, 2 and 3 workers, so that shards lie differently.
             f.write(f"warren.workers = {number + 1}\n")
 
@@ -261,7 +262,7 @@ def stopping_at_once(tap):
     if "WARREN_SANITIZED" in os.environ:
         tap.skip("stops that would wait", "a preloaded library and a sanitizer's do not mix")
         return
-    a, shim, stalls = Node("n", 3), os.path.join(build, "stall.so"), os.path.join(root, "stalls")
+    a, shim, stalls = Node("n", 3), scratch("stall.so"), os.path.join(root, "stalls")
     subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", shim, os.path.join(top, "tests/fault/stall.c"), "-ldl"], check=True)
     env = {"LD_PRELOAD": shim, "STALL_FILE": stalls}
     try:
@@ -271,7 +272,7 @@ def stopping_at_once(tap):
         a.start(**env).up()
         declare(a, "kept", 3)
         code, took = a.stop()
-        tap.ok(code == 0 and took < 2, "a stop does not wait for the look-up of a host name", code, f"{took:.1f} s")
+        tap.ok(code == 0 and took < 10 and not too_slow("a stop during a look-up", took, 2), "a stop does not wait for the look-up of a host name", code, f"{took:.1f} s")
         a.kill()
         for wait_s, when in ((0.3, "while clients are told"), (2, "after that")):
             a.start(**env).up()
@@ -282,7 +283,7 @@ def stopping_at_once(tap):
             c.process_data_events(0.1)
             first = a.stop(wait_s)[0]
             code, took = a.stop()
-            tap.ok(first is None and code == 0 and took < 1.5, f"a second signal ends a node whose disk stalls, {when}", first, code, f"{took:.1f} s")
+            tap.ok(first is None and code == 0 and took < 10 and not too_slow("a second signal", took, 1.5), f"a second signal ends a node whose disk stalls, {when}", first, code, f"{took:.1f} s")
             os.unlink(stalls)
             a.kill()
         a.start().up()

@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 """The leader's node is killed in mid-load: nothing confirmed is lost, nothing invented, order kept, short gap.
 
-RUNS=n says how often (3; from 10 on the median gap is judged: at most 100 ms). Prints the gaps.
+RUNS=n says how often (3). Prints the gaps; `make bench-faults` judges their median: at most 100 ms.
 """
 import os, statistics, sys, time
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
@@ -33,8 +33,8 @@ def one(c, run):
     if not drained: wrong.append(f"{len(publisher.by_tag)} publishes were never confirmed")
     if not arrived: wrong.append("not everything confirmed arrived in 30 s")
     if publisher.error or consumer.error: wrong.append(f"a client was disturbed: {publisher.error} {consumer.error}")
-    if len(publisher.confirmed) < 2000: wrong.append(f"only {len(publisher.confirmed)} were confirmed")
-    if gap > 1.0: wrong.append(f"{gap * 1000:.0f} ms without a confirm")
+    if not publisher.times[0] < before < publisher.times[-1]: wrong.append("confirms did not come both before and after the kill")
+    wrong += too_slow("longest time without a confirm", gap, 1.0)
     publisher.stop(); consumer.stop()
     c.do("start", "n2"); c.do("await", "n2")
     c.ctl("n2", "-q", "await_online_nodes", "3")
@@ -42,7 +42,7 @@ def one(c, run):
 
 
 def held(c):
-    """What a dead node's consumers held comes back within 2 s."""
+    """What a dead node's consumers held comes back at once, without waiting for the timeout."""
     c.declare("n1", "held")
     c.lead("held", "n1")
     holder = Consumer(c, "n3", "held", prefetch=10, ack=False)
@@ -57,7 +57,7 @@ def held(c):
     ok = taker.wait_for(range(10), timeout=10)
     took = time.monotonic() - killed
     backs.append(took)
-    wrong = [] if ok and took <= 2 else [f"{len(taker.got)} of 10 back after {took:.2f} s"]
+    wrong = too_slow("held messages return", took, 2) if ok else [f"{len(taker.got)} of 10 back after {took:.2f} s"]
     wrong += [f"{n} came back without the redelivered flag" for _, n, r in taker.got if not r]
     order = [n for _, n, _ in taker.got]
     if order != sorted(order): wrong.append(f"not in delivery order: {order}")
@@ -69,9 +69,10 @@ def held(c):
 with Cluster(3) as c:
     for run in range(RUNS):
         t.run(f"run {run + 1}: nothing confirmed is lost when the leader's node is killed under load", one, c, run)
-    t.run("what a dead node's consumers held is back in at most 2 s, flagged, in order", held, c)
+    t.run("what a dead node's consumers held is back, flagged, in order", held, c)
 print(f"# longest time without a confirm, ms: median {statistics.median(gaps) * 1000:.0f}, worst {max(gaps) * 1000:.0f}, all "
       + " ".join(f"{g * 1000:.0f}" for g in gaps))
-if RUNS >= 10:
-    t.ok(statistics.median(gaps) <= 0.100, "the median gap is at most 100 ms")
+slow = too_slow("median gap", statistics.median(gaps), 0.100)
+if IS_BENCH:
+    t.ok(not slow, "the median gap is at most 100 ms", *slow)
 t.end()

@@ -14,7 +14,7 @@ t = Tap()
 
 
 def small(c, seconds):
-    return Load(queue="small", publish_port=5672, consume_port=5674, rate=5000, window=5000, seconds=seconds, drain=10)
+    return Load(queue="small", publish_port=node_port("n1"), consume_port=node_port("n3"), rate=5000, window=5000, seconds=seconds, drain=10)
 
 
 def mixed(c, idle):
@@ -22,7 +22,7 @@ def mixed(c, idle):
     c.declare("n1", "large"); c.lead("large", "n2")
     alone = small(c, 3).result()
     with Watch(c, idle) as w:
-        big = Load(queue="large", publish_port=5672, consume_port=5674, size=16 * MIB, rate=RATE, window=2, prefetch=2, seconds=SECONDS + 1, drain=20)
+        big = Load(queue="large", publish_port=node_port("n1"), consume_port=node_port("n3"), size=16 * MIB, rate=RATE, window=2, prefetch=2, seconds=SECONDS + 1, drain=20)
         beside = small(c, SECONDS).result()
         big = big.result()
     print(f"# small alone: p99 {alone['delivery_ms']['p99']} ms, beside {big['published']} of 16 MiB: p50 {beside['delivery_ms']['p50']}, p99 {beside['delivery_ms']['p99']}, "
@@ -38,7 +38,7 @@ def huge(c, idle, leader, publish, consume):
     command, which it may have to send again, and on its way back as the log's."""
     queue = f"huge-{leader}-{publish}"
     c.declare("n1", queue); c.lead(queue, leader)
-    ports = {f"n{i}": 5671 + i for i in (1, 2, 3)}
+    ports = {f"n{i}": c.port(f"n{i}") for i in (1, 2, 3)}
     with Watch(c, idle) as w:
         r = Load(queue=queue, publish_port=ports[publish], consume_port=ports[consume], size=HUGE, count=1, window=1, prefetch=1, drain=60).result()
     print(f"# published in {r['confirm_ms']['max']:.0f} ms, delivered after {r['delivery_ms']['max']:.0f} ms", flush=True)

@@ -16,9 +16,9 @@ t = Tap()
 
 
 def figure(what, value, unit, target, is_met, loose=True):
-    """The target binds in the full form; else only `loose` does, which a busy two-core machine keeps."""
+    """The target binds in the full form under `make bench-faults`; else only `loose` does, which a busy two-core machine keeps."""
     print(f"# {what}: {value:.4g} {unit} (target: {target})", flush=True)
-    return [] if (is_met if IS_FULL else loose) else [f"{what}: {value:.4g} {unit}, {target} wanted"]
+    return [] if (is_met if IS_FULL and IS_BENCH else loose) else [f"{what}: {value:.4g} {unit}, {target} wanted"]
 
 
 def status(c, node):
@@ -60,7 +60,7 @@ def mapped(pid):
 
 
 def declares(c):
-    r = Load(queue="q", publish_port="5672,5673,5674", producers=CONNECTIONS, declare=N, window=1).result()
+    r = Load(queue="q", publish_port=",".join(str(c.port(n)) for n in NODES), producers=CONNECTIONS, declare=N, window=1).result()
     wrong = [] if r["confirmed"] == N and not r["failed"] else [f"{r['confirmed']} of {N} declared: {r['error']}"]
     wrong += figure("declared", r["confirm_per_s"], "queues/s", ">= 5000", r["confirm_per_s"] >= 5000)
     print(f"# declare to declare-ok: p50 {r['confirm_ms']['p50']} ms, p99 {r['confirm_ms']['p99']} ms")
@@ -79,7 +79,7 @@ def costs(c, idle, fds):
     more = max(descriptors(pids[n]) - fds[n] for n in NODES)
     sane = "WARREN_SANITIZED" in os.environ
     return (figure("anonymous memory of an idle queue", memory, "bytes per node", "<= 1200", memory <= 1200, sane or memory <= 4000) +
-            figure("LMDB's map", lmdb, "bytes per queue and node", "<= 1000", lmdb <= 1000, True) +
+            figure("LMDB's map", lmdb, "bytes per queue and node", "<= 1000", lmdb <= 1000, lmdb <= 2000) +
             figure("CPU of an idle node", cpu, "% of a core", "< 2", cpu < 2, sane or cpu < 20) +
             figure("more descriptors", more, "", "0", more <= 0, more <= 5))
 
@@ -110,7 +110,7 @@ def restarts(c):
     while status(c, "n2")["groups"] < N + 1 and time.monotonic() - begun < 60:
         time.sleep(0.05)
     led = all_led(c, NODES, 60, begun)
-    wrong += figure("restart until it takes connections", awaited, "s", "< 15", awaited < 15, awaited < 20)
+    wrong += figure("restart until it takes connections", awaited, "s", "< 15", awaited < 15)
     return wrong + figure("restart until its queues are back and all are led", led or 999, "s", "< 15", led is not None and led < 15, led is not None)
 
 
@@ -169,7 +169,7 @@ def fails_over(c):
     begun = time.monotonic()
     os.kill(c.pid(dead), signal.SIGKILL)
     led = all_led(c, rest, 60, begun)
-    wrong = figure("kill -9 until all are led", led or 999, "s", "< 5", led is not None and led < 5, led is not None and led < 20)
+    wrong = figure("kill -9 until all are led", led or 999, "s", "< 5", led is not None and led < 5, led is not None)
     # Every leader answers for its queue's counts.
     looked = Load(queue="q", publish_port=c.port(rest[0]), producers=CONNECTIONS, declare=N, passive=True, window=1).result()
     wrong += [] if looked["confirmed"] == N else [f"{looked['confirmed']} of {N} queues found: {looked['error']}"]

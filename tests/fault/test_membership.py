@@ -61,8 +61,7 @@ class Load:
         if p.nacked: wrong.append(f"{len(p.nacked)} nacks")
         if len(p.confirmed) < 20: wrong.append(f"only {len(p.confirmed)} were confirmed")
         gap = p.longest_gap()
-        print(f"# {self.queue}: {len(p.confirmed)} confirmed, longest time without a confirm {gap * 1000:.0f} ms", flush=True)
-        if gap > gap_s: wrong.append(f"{gap * 1000:.0f} ms without a confirm")
+        wrong += too_slow(f"{self.queue}: {len(p.confirmed)} confirmed, longest time without a confirm", gap, gap_s)
         p.stop()
         k.stop()
         return wrong

@@ -20,7 +20,7 @@ def keeps_up(c, idle):
     c.declare("n1", "up"); c.lead("up", "n2")
     held = Load(queue="held", size=1000, count=100, hold=1, drain=10 * SECONDS + 30)
     with Watch(c, idle) as w:
-        r = Load(queue="up", publish_port=5672, consume_port=5674, seconds=SECONDS, drain=20).result()
+        r = Load(queue="up", publish_port=node_port("n1"), consume_port=node_port("n3"), seconds=SECONDS, drain=20).result()
     held.stop()
     print(f"# {r['confirm_per_s']:.0f} confirmed and {r['consume_per_s']:.0f} consumed per second, {r['published'] / 1e6:.2f} GB", flush=True)
     # Four WAL files, as much again in segments that are not compacted yet, and the metadata.
@@ -28,16 +28,14 @@ def keeps_up(c, idle):
 
 
 def restarts(c, limit_s):
-    if "WARREN_SANITIZED" in os.environ: limit_s *= 4  # A start replays the log, at a fraction of the speed.
     took = {n: restart_s(c, n, how) for n, how in zip(NODES, ("kill", "stop", "kill"))}
-    print("# restarts: " + ", ".join(f"{n} {s * 1000:.0f} ms" for n, s in took.items()), flush=True)
     c.ctl("n1", "-q", "await_online_nodes", "3")
-    return [f"{n} took {s:.1f} s" for n, s in took.items() if s > limit_s]
+    return [w for n, s in took.items() for w in too_slow(f"restart of {n}", s, limit_s)]
 
 
 def no_consumer(c, idle):
     with Watch(c, idle) as w:
-        r = Load(queue="backlog", publish_port=5672, consumers=0, seconds=SECONDS, drain=20).result()
+        r = Load(queue="backlog", publish_port=node_port("n1"), consumers=0, seconds=SECONDS, drain=20).result()
     wrong = wrong_with(r) + w.wrong(AT_WORST)
     print(f"# {r['confirmed']} messages wait", flush=True)
     wrong += restarts(c, 2.0)
@@ -48,15 +46,15 @@ def no_consumer(c, idle):
 def backlog_is_read(c, idle):
     """What lies on disk comes back through the cold path, within the same bounds."""
     with Watch(c, idle) as w:
-        r = Load(queue="backlog", consume_port=5673, producers=0, seconds=SECONDS, drain=0).result()
+        r = Load(queue="backlog", consume_port=node_port("n2"), producers=0, seconds=SECONDS, drain=0).result()
     print(f"# {r['consume_per_s']:.0f} consumed per second from disk", flush=True)
     return w.wrong(AT_WORST) + ([] if r["consumed"] > 1000 else [f"only {r['consumed']} consumed"])
 
 
 def deaf_consumers(c, idle):
     with Watch(c, idle) as w:
-        loads = [Load(queue=f"deaf{i}", publish_port=5672, consume_port=port, deaf_consumers_after=5000, prefetch=0, seconds=SECONDS, drain=0)
-                 for i, port in enumerate((5672, 5674))]
+        loads = [Load(queue=f"deaf{i}", publish_port=node_port("n1"), consume_port=port, deaf_consumers_after=5000, prefetch=0, seconds=SECONDS, drain=0)
+                 for i, port in enumerate((c.port("n1"), c.port("n3")))]
         results = [l.result() for l in loads]
     return w.wrong(AT_WORST) + [f"only {r['consumed']} consumed" for r in results if r["consumed"] < 5000]
 
@@ -72,7 +70,7 @@ def deaf_publishers(c, idle):
 def follower_stopped(c, idle):
     c.declare("n1", "stopped"); c.lead("stopped", "n1")
     with Watch(c, idle) as w:
-        load = Load(queue="stopped", publish_port=5672, consume_port=5672, seconds=PAUSE_SECONDS + 4, drain=20)
+        load = Load(queue="stopped", publish_port=node_port("n1"), consume_port=node_port("n1"), seconds=PAUSE_SECONDS + 4, drain=20)
         time.sleep(1)
         c.do("pause", "n3")
         time.sleep(PAUSE_SECONDS)
@@ -90,10 +88,10 @@ with Cluster(3) as c:
     idle = idle_of(c)
     print("# idle: " + ", ".join(f"{n} {m / MB:.1f} MB" for n, m in idle.items()), flush=True)
     t.run("full rate with a consumer that keeps up: four WAL files, memory within 96 MB, data bounded", keeps_up, c, idle)
-    t.run("a node restarts within 2 s afterwards", restarts, c, 2.0)
+    t.run("every node restarts afterwards", restarts, c, 2.0)
     t.run("clients that stop reading their deliveries leave memory within 128 MB", deaf_consumers, c, idle)
     t.run("publishers that never read confirms leave memory within 128 MB", deaf_publishers, c, idle)
     t.run("full rate with a follower stopped: memory within 128 MB, and it catches up", follower_stopped, c, idle)
-    t.run("full rate without a consumer: memory within 128 MB, restarts within 2 s with the backlog there", no_consumer, c, idle)
+    t.run("full rate without a consumer: memory within 128 MB, restarts with the backlog there", no_consumer, c, idle)
     t.run("a backlog is read back within 128 MB", backlog_is_read, c, idle)
 t.end()

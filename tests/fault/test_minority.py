@@ -46,9 +46,9 @@ def minority(c):
     if p.confirmed: wrong.append(f"{len(p.confirmed)} confirmed without a majority")
     c.do("start", "n2"); c.do("await", "n2")
     back = time.monotonic()
-    if not until(lambda: len(p.confirmed) == 5, 5): wrong.append(f"after a second node is back {len(p.confirmed)} of 5 are confirmed")
+    if not until(lambda: len(p.confirmed) == 5, 20): wrong.append(f"after a second node is back {len(p.confirmed)} of 5 are confirmed")
     took = time.monotonic() - back
-    if took > 2: wrong.append(f"work went on only {took:.1f} s after the second node")
+    wrong += too_slow("work goes on after the second node is back", took, 2)
     names = [r["name"] for r in c.json("n2", "list_queues", "name")]
     if names != ["left"]: wrong.append(f"after the minority there is {names}")
     p.stop()

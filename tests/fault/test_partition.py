@@ -37,7 +37,7 @@ def silent_cut(c, run):
     wrong += check_deliveries(consumer.got, p.confirmed, p.next)
     print(f"# {gap * 1000:.0f} ms without a confirm after a silent cut of the leader's network")
     gaps.append(gap)
-    if gap > 3: wrong.append(f"{gap:.1f} s without a confirm")
+    wrong += too_slow("longest time without a confirm", gap, 3)
     p.stop(); consumer.stop()
     c.ctl("n2", "-q", "await_online_nodes", "3", "--timeout", "20")
     return wrong
@@ -147,7 +147,8 @@ def minority_deletes_nothing(c):
 with netns.NetCluster(3) as c:
     for run in range(CUTS):
         t.run("a silent cut of the leader's network: nothing confirmed is lost, work goes on elsewhere", silent_cut, c, run)
-    if CUTS >= 5: t.ok(statistics.median(gaps) <= 1.5, f"the median gap is at most 1.5 s ({statistics.median(gaps):.2f} s)")
+    slow = too_slow("median gap", statistics.median(gaps), 1.5)
+    if IS_BENCH: t.ok(not slow, "the median gap is at most 1.5 s", *slow)
     t.run("a leader that is deaf or mute is replaced", one_way, c)
     t.run("a partial partition has one leader and no endless elections", partial, c)
     t.run("CL-14: a deposed metadata leader proves nothing and changes nothing", deposed_read, c)

@@ -2,7 +2,7 @@
 """Restarts: all orders (CR-17), crashes while booting (CR-08), rolling without waiting (CL-17), foreign files (CR-11), a second
 process on one directory (CR-20). ROUNDS=n (5 rounds of crashes and rolls; the cases ask for 200 and 20),
 GAP_S=n (0.2 s until the second node is started; the case asks for 60 and 600 too)."""
-import itertools, os, random, shutil, subprocess, sys, time
+import itertools, os, random, re, shutil, subprocess, sys, time
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
 from warren import *
 
@@ -137,7 +137,7 @@ def deleted_while_away(c):
 def foreign(c):
     write(c)
     c.do("stop", "n3")
-    d = os.path.join(build, "local-cluster", "n3")
+    d = os.path.join(cluster_root(), "n3")
     for sub in [path for path, _, _ in os.walk(d)]:
         for name in (".DS_Store", ".nfs000", "00000.segment.bak", "seg-x", "wal-"):
             with open(os.path.join(sub, name), "wb") as f: f.write(b"not ours")
@@ -148,14 +148,16 @@ def foreign(c):
 
 
 def second_process(c):
-    p = subprocess.run([os.path.join(build, "warren"), "--config", os.path.join(build, "local-cluster", "n1.conf")], capture_output=True, text=True, timeout=20)
+    p = subprocess.run([os.path.join(build, "warren"), "--config", os.path.join(cluster_root(), "n1.conf")], capture_output=True, text=True, timeout=20)
     wrong = [] if p.returncode == 69 and "in use by another process" in p.stderr else [f"exit {p.returncode}: {p.stderr[-300:]}"]
     # A copy of the directory under the same name: the first stays, the copy is refused.
-    copy = os.path.join(build, "local-cluster", "copy")
-    shutil.copytree(os.path.join(build, "local-cluster", "n3"), copy, ignore=lambda d, names: [n for n in names if n in ("control.sock", "pipe")])
-    with open(os.path.join(build, "local-cluster", "n3.conf")) as f: conf = f.read()
-    conf = conf.replace("/local-cluster/n3", "/local-cluster/copy").replace("127.0.0.1:25674\nwarren.cluster_secret", "127.0.0.1:25699\nwarren.cluster_secret").replace("127.0.0.1:5674", "127.0.0.1:5699")
-    path = os.path.join(build, "local-cluster", "copy.conf")
+    copy = os.path.join(cluster_root(), "copy")
+    shutil.copytree(os.path.join(cluster_root(), "n3"), copy, ignore=lambda d, names: [n for n in names if n in ("control.sock", "pipe")])
+    with open(os.path.join(cluster_root(), "n3.conf")) as f: conf = f.read()
+    conf = conf.replace(f"{cluster_root()}/n3", copy)
+    for kind in sandbox.KINDS:  # The first mention of a port is its listener.
+        conf = re.sub(rf"\b{c.port('n3', kind)}$", str(c.sandbox.spare_port()), conf, count=1, flags=re.M)
+    path = os.path.join(cluster_root(), "copy.conf")
     with open(path, "w") as f: f.write(conf)
     q = subprocess.Popen([os.path.join(build, "warren"), "--config", path], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     time.sleep(3)

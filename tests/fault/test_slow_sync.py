@@ -43,7 +43,8 @@ def one_slow(c):
     k.close(); tracer.terminate(); tracer.wait()
     took.sort()
     print(f"# median confirm with one slow disk of three: {took[25] * 1000:.1f} ms")
-    return [] if took[25] < 0.1 else [f"median {took[25] * 1000:.0f} ms"]
+    # A confirm that waits for the slow disk cannot come in less than its delay.
+    return too_slow("median confirm", took[25], 0.1) if took[0] < 0.150 else ["every confirm waited for the slow disk"]
 
 
 def elects(c):

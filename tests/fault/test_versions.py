@@ -2,7 +2,8 @@
 """Versions side by side (CL-32): what a node says to one that speaks others, what it does with files that a later version has
 written, and the level that the cluster raises together.
 
-OLD_BUILD=DIR also rolls a cluster of the build in DIR to this one node by node under load, and one node back half-way.
+It also rolls a cluster of the first release to this build node by node under load, and one node back half-way. OLD_BUILD=DIR
+rolls from the build in DIR instead.
 """
 import glob, hashlib, hmac, os, shutil, socket, struct, sys, time
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
@@ -10,9 +11,9 @@ from warren import *
 
 t = Tap()
 SECRET = b"local-cluster"
-LEVEL = 2  # node/base/level.h
+LEVEL = 3  # node/base/level.h
 HELLO, CHALLENGE, PROOF, BEAT = 1, 2, 3, 4
-ROOT = os.path.join(build, "local-cluster")
+ROOT = cluster_root()
 
 
 def crc32c(data):
@@ -136,7 +137,7 @@ class Stranger:
 
 
 def dialled(node, *hello): return Stranger(socket.create_connection(("127.0.0.1", port_of(node)), 10), *hello).dial()
-def port_of(node): return 25671 + int(node[1:])
+def port_of(node): return node_port(node, "cluster")
 
 
 class Nobody:
@@ -356,8 +357,7 @@ with Cluster(3, conf="warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB
     t.run("CL-32: one that speaks ours too, and says what nobody here knows, is heard in ours", heard, c)
     for what, pattern, change in FILES:
         t.run(f"CL-32: {what} of a later version stops the start, changes nothing, and the way back is open", untouched, c, what, pattern, change)
-OLD = os.environ.get("OLD_BUILD")
-if OLD:
-    with Cluster(3, conf="warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB\n", env={"WARREN_BUILD": OLD, "WARREN_CLUSTER_DIR": ROOT}) as c:
-        t.run("CL-32: a cluster is rolled from an older build node by node, half-way back, and on, under load and without loss", rolled, c, OLD)
+OLD = os.environ.get("OLD_BUILD") or release_build()
+with Cluster(3, conf="warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB\n", env={"WARREN_BUILD": OLD, "WARREN_CLUSTER_DIR": ROOT}) as c:
+    t.run("CL-32: a cluster is rolled from an older build node by node, half-way back, and on, under load and without loss", rolled, c, OLD)
 t.end()

@@ -4,7 +4,7 @@ import json, os, queue, random, re, shutil, signal, subprocess, threading, time
 
 import netns
 from netns import NetCluster, PREFIX, sh
-from warren import QUORUM, build, pika, top, until
+from warren import QUORUM, build, pika, scratch, top, until
 
 # What a client may be told or see when nodes, disks and links break (reason of a connection's end).
 ALLOWED = re.compile(r"connect: |end of stream|Connection reset|Broken pipe|silence for two heartbeats|no handshake within"
@@ -64,13 +64,13 @@ class ChaosCluster(NetCluster):
 
     def __init__(self, nodes=3, conf="", power=True, disk_mib=0, name="chaos"):
         super().__init__(nodes, conf)
-        self.root = os.path.join(build, f"{name}-cluster")
+        self.root = scratch(f"{name}-cluster")
         self.power, self.disk_mib = power, disk_mib
         self.slow_links = {}
         self.ended = []  # Nodes that ended though nobody ended them.
 
     def __enter__(self):
-        self.shim, self.slow_program = os.path.join(build, "powercut.so"), os.path.join(build, "slowlink")
+        self.shim, self.slow_program = scratch("powercut.so"), scratch("slowlink")
         source = os.path.join(top, "tests/fault/")
         subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", self.shim, source + "powercut.c", "-ldl", "-lpthread"], check=True)
         subprocess.run(["cc", "-O1", "-o", self.slow_program, source + "slowlink.c"], check=True)

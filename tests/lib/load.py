@@ -1,17 +1,18 @@
 """warren-load (tests/tools) from Python, and what it does to a cluster: memory, WAL files, size of the data directories."""
 import json, os, subprocess, threading, time
 
-from warren import build
+from warren import build, cluster_root, node_port
 
 MB = 1000 * 1000
 MIB = 1 << 20
 
 
 class Load:
-    """A run of warren-load in the background; `result()` waits for it. Options by name: Load(size=1000, consume_port=5673)."""
+    """A run of warren-load in the background; `result()` waits for it. Options by name: Load(size=1000, consume_port=node_port("n2"))."""
 
     def __init__(self, stdin=subprocess.DEVNULL, **options):
         args = [os.path.join(build, "warren-load")]
+        options = {"publish_port": node_port("n1"), "consume_port": node_port("n1"), **options}
         for name, value in options.items():
             if value is not False: args += [f"--{name.replace('_', '-')}"] + ([] if value is True else [str(value)])
         self.process = subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, stdin=stdin)
@@ -118,7 +119,7 @@ def memory_of(pid):
 
 def data_of(node):
     """WAL files, and bytes of all files of a node."""
-    top = os.path.join(build, "local-cluster", node)
+    top = os.path.join(cluster_root(), node)
     wal, size = 0, 0
     for directory, _, files in os.walk(top):
         for name in files:

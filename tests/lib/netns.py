@@ -5,9 +5,9 @@ there). Host i is 10.77.0.i; all names start with the cluster's own prefix and a
 """
 import os, shutil, signal, subprocess, sys, time
 
-from warren import Cluster, build, pika
+from warren import Cluster, build, pika, scratch, with_workers
 
-PREFIX = f"wrn{os.getpid() % 10000}" if "WARREN_NETNS" not in os.environ else os.environ["WARREN_NETNS"]
+PREFIX = f"wrn{os.getpid() }" if "WARREN_NETNS" not in os.environ else os.environ["WARREN_NETNS"]
 
 
 def sh(command, check=True):
@@ -60,8 +60,8 @@ class NetCluster(Cluster):
 
     def __init__(self, nodes=3, conf=""):
         super().__init__(nodes)
-        self.conf = conf
-        self.root = os.path.join(build, "net-cluster")
+        self.conf = with_workers(conf)
+        self.root = scratch("net-cluster")
         self.processes = {}
 
     def host(self, node):

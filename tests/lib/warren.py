@@ -8,7 +8,50 @@ import sandbox
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
+IS_BENCH = "WARREN_BENCH" in os.environ
 WORKERS = int(os.environ.get("WARREN_TEST_WORKERS", "3"))
+
+
+def cluster_root():
+    """The data directory of the cluster of a program that runs one at a time."""
+    return sandbox.first().root
+
+
+def node_port(node, kind="amqp"):
+    """A port of that cluster."""
+    return sandbox.first().port(node, kind)
+
+
+def scratch(name):
+    """A path that no other test process uses. It is removed when this process ends."""
+    return os.path.join(sandbox.first().directory, name)
+
+
+def own_listeners(host="127.0.0.1"):
+    """Configuration lines that move the stream, HTTP and Prometheus listeners of a node to ports of this process."""
+    stream, http, prometheus = (sandbox.first().spare_port() for _ in range(3))
+    return (f"stream.listeners.tcp.1 = {host}:{stream}\nmanagement.tcp.ip = {host}\nmanagement.tcp.port = {http}\n"
+            f"prometheus.tcp.ip = {host}\nprometheus.tcp.port = {prometheus}\n")
+
+
+def log_phrase(text):
+    """Returns text that a test expects NOT to find in a log. Fails if the server cannot write it, since such a check always passes."""
+    with open(os.path.join(build, "warren"), "rb") as f:
+        assert text.encode() in f.read(), f"the server has no log line with {text!r}"
+    return text
+
+
+def too_slow(what, seconds, target_s):
+    """Prints a time. Returns a complaint if it misses its target under `make bench-faults`; tests never judge speed."""
+    print(f"# {what}: {seconds:.3f} s (target: {target_s:g} s)", flush=True)
+    return [f"{what}: {seconds:.3f} s, {target_s:g} s wanted"] if IS_BENCH and seconds > target_s else []
+
+
+def release_build(commit="1a3e3d4"):
+    """The build directory of a released commit, which `make test` compiles from the repository's history."""
+    directory = os.path.join(top, "build", "releases", commit, "build")
+    assert os.path.exists(os.path.join(directory, "warren")), f"{directory} is missing: run `make releases`"
+    return directory
 
 
 def with_workers(conf):

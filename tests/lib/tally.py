@@ -1,0 +1,73 @@
+"""Adds up a run, prints the closing line, and fails the run for what pytest alone would let pass.
+
+That is a report of the thread sanitizer, and in CI a skipped test.
+"""
+import os
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import sandbox
+
+TSAN_REPORTS = Path(sandbox.BUILD, "tsan-report")
+
+
+def configure_sanitizers():
+    """WARREN_SANITIZED tells the tests by which factor a build with sanitizers is slower."""
+    libraries = subprocess.run(["ldd", Path(sandbox.BUILD, "warren")], capture_output=True, text=True).stdout
+    factor = 10 if "libtsan" in libraries else 4 if "libasan" in libraries else 0
+    if factor:
+        os.environ["WARREN_SANITIZED"] = str(factor)
+        os.environ["ASAN_OPTIONS"] = "detect_leaks=0"  # A server that exits frees nothing, on purpose.
+        os.environ["TSAN_OPTIONS"] = f"log_path={TSAN_REPORTS} exitcode=0"
+    # Check's own limits are for an idle machine, and other tests run at the same time.
+    os.environ["CK_TIMEOUT_MULTIPLIER"] = str(5 * max(factor, 1))
+
+
+def tsan_reports():
+    return sorted(TSAN_REPORTS.parent.glob(TSAN_REPORTS.name + ".*"))
+
+
+class Tally:
+    def __init__(self):
+        self.passed = self.failed = 0
+        self.skips = []
+        self.complaints = []
+
+    def pytest_collectreport(self, report):
+        self.failed += report.failed
+        if report.skipped:
+            self.skips.append(f"{report.nodeid}: {report.longrepr[2]}")
+
+    def pytest_runtest_logreport(self, report):
+        inside = dict(report.user_properties) if report.when == "call" else {}
+        self.skips += [f"{report.nodeid}: {line}" for line in inside.get("skips", [])]
+        self.passed += inside.get("passed", report.passed and report.when == "call")
+        if report.failed:
+            self.failed += max(1, inside.get("failed", 0))
+        elif report.skipped:
+            self.skips.append(f"{report.nodeid}: {getattr(report, 'wasxfail', None) or report.longrepr[2]}")
+
+    def pytest_sessionfinish(self, session):
+        self.complaints = [path.read_text(errors="replace") for path in tsan_reports()]
+        # The only expected skips are those of preloaded libraries, which do not work with a sanitizer.
+        if self.skips and os.environ.get("CI") and "WARREN_SANITIZED" not in os.environ:
+            self.complaints.append("CI allows no skipped test")
+        self.failed += len(self.complaints)
+        if self.complaints:
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+    def pytest_unconfigure(self):
+        for line in [f"skipped: {skip}" for skip in self.skips] + self.complaints:
+            print(line)
+        print(f"{self.passed} passed, {self.failed} failed, {len(self.skips)} skipped")
+
+
+def pytest_configure(config):
+    if hasattr(config, "workerinput"):
+        return  # A worker inherits the environment, and reports to the main process.
+    configure_sanitizers()
+    for path in tsan_reports():
+        path.unlink()
+    config.pluginmanager.register(Tally())
