@@ -177,6 +177,4 @@ void binding_leaf(struct span key, struct span arguments, char leaf[LEAF_BYTES +
 
 const char *exchange_type_name(enum exchange_type t);
 bool exchange_type_parse(struct span name, enum exchange_type *out);
-const char *queue_type_name(enum queue_type t);
-bool queue_type_parse(struct span name, enum queue_type *out);
 void queue_settings_from(struct span arguments, struct queue_settings *out);

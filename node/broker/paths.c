@@ -84,7 +84,6 @@ void binding_leaf(struct span key, struct span arguments, char leaf[LEAF_BYTES +
 }
 
 static const char *const exchange_names[] = {"direct", "fanout", "topic", "headers"};
-static const char *const queue_names[] = {"quorum", "classic", "stream"};
 
 static bool parse_name(const char *const *names, int count, struct span name, int *out)
 {
@@ -108,21 +107,6 @@ bool exchange_type_parse(struct span name, enum exchange_type *out)
     bool ok = parse_name(exchange_names, 4, name, &i);
     if (ok) {
         *out = (enum exchange_type)i;
-    }
-    return ok;
-}
-
-const char *queue_type_name(enum queue_type t)
-{
-    return queue_names[t];
-}
-
-bool queue_type_parse(struct span name, enum queue_type *out)
-{
-    int i;
-    bool ok = parse_name(queue_names, 3, name, &i);
-    if (ok) {
-        *out = (enum queue_type)i;
     }
     return ok;
 }

@@ -6,6 +6,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/slab.h"
+#include "node/queue/queue_driver.h"
 #include "proto/broker.pb-c.h"
 #include <stdlib.h>
 
@@ -105,7 +106,7 @@ static const uint32_t *founders_of(const struct queue *q)
 
 void queue_founding(const struct queue *q, struct queue_target *out)
 {
-    *out = (struct queue_target){.group = q->pub.target->group, .members_count = q->founders_count};
+    *out = (struct queue_target){.group = q->pub.target->group, .members_count = q->founders_count, .type = q->pub.type};
     for (uint32_t i = 0; i < q->founders_count; i++) {
         const uint32_t node = q->has_founders ? founders_of(q)[i] : q->pub.target->members[i].node_id;
         out->members[i] = (struct member){.replica_id = out->group + 1 + i, .node_id = node, .is_voter = true};
@@ -126,7 +127,7 @@ static uint64_t own_replica(const struct broker *b, const struct queue_target *t
 static bool is_owned_here(const struct broker *b, const struct queue *q)
 {
     const struct broker_config *c = &b->config;
-    return q->pub.type == QUEUE_QUORUM && c->worker_of(c->ctx, q->pub.target->group) == c->worker;
+    return !queue_type_traits(q->pub.type)->has_driver && c->worker_of(c->ctx, q->pub.target->group) == c->worker;
 }
 
 // What an earlier replica left here is not taken over (host_group_add). What a later one left is not touched: LMDB
@@ -158,6 +159,22 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
     }
 }
 
+static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
+{
+    if (!queue_type_traits(q->pub.type)->has_driver) {
+        return;
+    }
+    struct queue_settings settings;
+    queue_settings_from(q->pub.arguments, &settings);
+    const struct queue_record record = {.vhost = span_str(q->vhost->name),
+                                        .name = q->pub.name,
+                                        .target = q->pub.target,
+                                        .settings = &settings,
+                                        .version = q->version,
+                                        .is_new = is_new};
+    queue_driver_changed(b->config.queues, &record);
+}
+
 static bool is_in_tail(const struct queue *q)
 {
     return (const void *)q->pub.target == (const void *)q->tail;
@@ -181,6 +198,7 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
     q->pub.joining = q->pub.filling = q->pub.non_voters = q->pub.lost = q->pub.vacant = q->pub.successors = 0;
     q->pub.target = t;
     t->group = group;
+    t->type = q->pub.type;
     if (r->n_members == 0) {
         t->members_count = q->founders_count;
         for (uint32_t i = 0; i < t->members_count; i++) {
@@ -238,6 +256,7 @@ static struct queue *queue_make(struct span name, const struct meta_change *c)
     struct queue *q = slab_zalloc(queue_size(target, name.len, arguments));
     uint64_t group;
     memcpy(&group, c->payload.ptr, 8);
+    q->pub.type = type;
     decode_members(r, group, q, (struct queue_target *)(void *)q->tail);
     uint8_t *at = (uint8_t *)q->tail + target;
     memcpy(at, name.ptr, name.len);
@@ -246,7 +265,6 @@ static struct queue *queue_make(struct span name, const struct meta_change *c)
         memcpy(at + name.len, r->arguments.data, arguments);
     }
     q->pub.arguments = span_of(at + name.len, arguments);
-    q->pub.type = type;
     q->pub.is_durable = r->durable;
     q->version = c->version;
     struct queue_settings settings;
@@ -295,6 +313,7 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
         }
         start_replica(b, q, false);
     }
+    tell_driver(b, q, false);
     membership_note(b, q);
 }
 
@@ -311,7 +330,9 @@ void queue_remove(struct broker_vhost *v, struct queue *q)
     membership_queue_gone(b, q);
     map_remove_bytes(&v->queues, q->pub.name);
     count_replicas(b, q->pub.target, -1);
-    if (!b->is_closing) {
+    if (!b->is_closing && queue_type_traits(q->pub.type)->has_driver) {
+        queue_driver_deleted(b->config.queues, q->pub.target);
+    } else if (!b->is_closing) {
         // Also without a replica here: sessions of this worker learn that the queue is gone.
         queue_replica_remove(b->config.queues, q->pub.target->group, true);
     }
@@ -348,4 +369,5 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     count_replicas(b, q->pub.target, 1);
     resolve_waiting(v, name, true);
     start_replica(b, q, b->is_loaded);
+    tell_driver(b, q, b->is_loaded);
 }

@@ -4,8 +4,6 @@
 #pragma once
 #include "node/broker/broker.h"
 
-enum queue_type { QUEUE_QUORUM, QUEUE_CLASSIC, QUEUE_STREAM };
-
 struct broker_queue {
     struct span name;
     enum queue_type type : 8;

@@ -9,6 +9,7 @@
 #pragma once
 #include "consensus/host/host.h"
 #include "node/base/level.h"
+#include "node/queue/queue_type.h"
 
 struct queue_service;  // One per worker: its sessions, and the replicas' side of other nodes' and workers' sessions.
 struct queue_session;
@@ -17,6 +18,7 @@ struct queue_session;
 struct queue_target {
     uint64_t group;        // Of the queue's consensus group. Names the queue for ever, unlike its name.
     uint32_t members_count;
+    enum queue_type type;
     struct member members[LIMIT_VOTERS];
 };
 // The broker keeps a target only as long as its members: one that is borrowed is copied with this, never by assignment.
@@ -24,6 +26,7 @@ static inline void queue_target_copy(struct queue_target *to, const struct queue
 {
     to->group = from->group;
     to->members_count = from->members_count;
+    to->type = from->type;
     memcpy(to->members, from->members, from->members_count * sizeof(from->members[0]));
 }
 

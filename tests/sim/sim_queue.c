@@ -189,7 +189,7 @@ static void tell_holders(struct sim *s, const struct queue_replica *r)
                 c->id, (unsigned long long)id.counter, id.node, (unsigned long long)id.incarnation, c->held,
                 (unsigned long long)c->next_number - 1, c->is_cancelled, at != NULL,
                 at ? (unsigned long long)at->cursor : 0, at ? (unsigned long long)(at->sent - at->taken) : 0);
-        const struct channel *o = q ? q->ctx : NULL;
+        const struct channel *o = q ? q->head.ctx : NULL;
         sim_log(s, "  channel %u: ended %d broken %d, holds %u", o ? o->number : 0, o ? o->is_ended : 0,
                 o ? o->is_broken : 0, o ? (unsigned)(o->held.len / sizeof(struct held)) : 0);
         sim_log(s,

@@ -18,14 +18,16 @@ static uint64_t new_counter(struct queue_service *q)
     return (uint64_t)q->config.worker << 48 | q->next_counter++;
 }
 
-struct queue_session *queue_session_open(struct queue_service *q, const struct queue_target *t,
-                                         const struct queue_callbacks *cb, void *ctx)
+static const struct queue_session_ops session_ops;
+
+struct queue_session *queue_client_open(void *service, const struct queue_target *t, const struct queue_callbacks *cb, void *ctx)
 {
+    struct queue_service *q = service;
     assert(t->members_count > 0 && t->members_count <= LIMIT_VOTERS);
     struct queue_session *s = mem_zalloc(sizeof(*s));
     s->service = q;
     s->cb = *cb;
-    s->ctx = ctx;
+    s->head = (struct queue_session_head){.ops = &session_ops, .ctx = ctx};
     s->id = (struct queue_session_id){.incarnation = q->config.incarnation,
                                       .counter = new_counter(q),
                                       .node = q->config.node_id};
@@ -43,12 +45,7 @@ struct queue_session *queue_session_open(struct queue_service *q, const struct q
     return s;
 }
 
-void *queue_session_ctx(struct queue_session *s)
-{
-    return s->ctx;
-}
-
-bool queue_session_is_led(const struct queue_session *s)
+static bool session_is_led(const struct queue_session *s)
 {
     return s->state == SESSION_ATTACHED || queue_service_now(s->service) - s->led_at < QUEUE_LEADERLESS_NS;
 }
@@ -89,7 +86,7 @@ void queue_session_destroy(struct queue_session *s)
 
 // ---- handing in ----------------------------------------------------------------------------------------------------
 
-bool queue_session_is_full(const struct queue_session *s)
+static bool session_is_full(const struct queue_session *s)
 {
     const struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
     return p->count >= LIMIT_FOR_PUBLISH(LIMIT_SESSION_COMMANDS) || p->bytes >= LIMIT_FOR_PUBLISH(LIMIT_SESSION_BYTES);
@@ -114,7 +111,7 @@ static bool publish_in_place(struct queue_session *s, const struct queue_publish
     return true;
 }
 
-uint64_t queue_session_publish(struct queue_session *s, const struct queue_publish *p)
+static uint64_t session_publish(struct queue_session *s, const struct queue_publish *p)
 {
     struct queue_pending *pending = &s->pending[QUEUE_STREAM_PUBLISH];
     s->service->metrics.published++;
@@ -128,7 +125,7 @@ uint64_t queue_session_publish(struct queue_session *s, const struct queue_publi
         uint8_t *to = queue_pending_push(pending, (uint32_t)size, QUEUE_COMMAND_ENQUEUE, 0);
         queue_enqueue_write(to, size, s->id, seq, s->applied[QUEUE_STREAM_PUBLISH], p);
     }
-    if (queue_session_is_full(s)) {
+    if (session_is_full(s)) {
         s->was_full = true;
     }
     queue_session_mark(s);
@@ -163,7 +160,7 @@ static struct queue_client_consumer *consumer_add(struct queue_session *s, uint3
 
 static void push_settles(struct queue_session *s);
 
-void queue_session_consume(struct queue_session *s, const struct queue_consume *c)
+static void session_consume(struct queue_session *s, const struct queue_consume *c)
 {
     assert(c->consumer > 0);
     assert(!map_get(&s->consumers, c->consumer));
@@ -181,7 +178,7 @@ void queue_session_consume(struct queue_session *s, const struct queue_consume *
     buf_deinit(&body);
 }
 
-void queue_session_cancel(struct queue_session *s, uint32_t consumer)
+static void session_cancel(struct queue_session *s, uint32_t consumer)
 {
     struct queue_client_consumer *c = map_get(&s->consumers, consumer);
     if (!c || c->is_cancelling || s->state == SESSION_ENDED) {
@@ -205,18 +202,17 @@ static void query_add(struct queue_session *s, uint8_t kind, uint64_t token, boo
     queue_session_mark(s);
 }
 
-void queue_session_get(struct queue_session *s, uint64_t token, bool is_no_ack)
+static void session_get(struct queue_session *s, uint64_t token, bool is_no_ack)
 {
     query_add(s, QUEUE_COMMAND_GET, token, is_no_ack);
 }
 
-void queue_session_purge(struct queue_session *s, uint64_t token)
+static void session_purge(struct queue_session *s, uint64_t token)
 {
     query_add(s, QUEUE_COMMAND_PURGE, token, false);
 }
 
-void queue_session_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
-                          enum queue_settle how)
+static void session_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last, enum queue_settle how)
 {
     assert(first <= last);
     if (s->state == SESSION_ENDED) {
@@ -243,7 +239,7 @@ void queue_session_settle(struct queue_session *s, uint32_t consumer, uint64_t f
     queue_session_mark(s);
 }
 
-void queue_session_taken(struct queue_session *s, uint32_t consumer, uint64_t bytes)
+static void session_taken(struct queue_session *s, uint32_t consumer, uint64_t bytes)
 {
     struct queue_client_consumer *c =
         s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
@@ -268,7 +264,7 @@ void queue_session_taken(struct queue_session *s, uint32_t consumer, uint64_t by
     }
 }
 
-void queue_session_pause(struct queue_session *s, bool is_paused)
+static void session_pause(struct queue_session *s, bool is_paused)
 {
     if (s->is_paused != is_paused) {
         s->is_paused = is_paused;
@@ -306,7 +302,7 @@ static void give_up_questions(struct queue_session *s)
     queue_pending_deinit(&old);
 }
 
-void queue_session_close(struct queue_session *s)
+static void session_close(struct queue_session *s)
 {
     assert(!s->is_closing);
     s->is_closing = true;
@@ -314,6 +310,20 @@ void queue_session_close(struct queue_session *s)
     give_up_questions(s);
     queue_session_mark(s);
 }
+
+static const struct queue_session_ops session_ops = {
+    .close = session_close,
+    .is_led = session_is_led,
+    .publish = session_publish,
+    .is_full = session_is_full,
+    .consume = session_consume,
+    .cancel = session_cancel,
+    .get = session_get,
+    .purge = session_purge,
+    .settle = session_settle,
+    .taken = session_taken,
+    .pause = session_pause,
+};
 
 // ---- a turn --------------------------------------------------------------------------------------------------------
 

@@ -45,14 +45,14 @@ static void publishes_applied(struct queue_session *s, uint64_t through,
     uint32_t n = (uint32_t)(list.len / sizeof(uint64_t));
     s->service->metrics.rejected += n;
     if (!s->is_closing && s->cb.settled) {
-        s->cb.settled(s->ctx, s, through, (const uint64_t *)(const void *)list.ptr, n);
+        s->cb.settled(s->head.ctx, s, through, (const uint64_t *)(const void *)list.ptr, n);
     }
     buf_deinit(&list);
     bool is_roomy = p->count <= LIMIT_SESSION_COMMANDS / 2 && p->bytes <= LIMIT_SESSION_BYTES / 2;
     if (s->was_full && is_roomy) {
         s->was_full = false;
         if (!s->is_closing && s->cb.writable) {
-            s->cb.writable(s->ctx, s);
+            s->cb.writable(s->head.ctx, s);
         }
     }
     if (s->is_closing || !list_is_empty(&s->queries)) {
@@ -74,7 +74,7 @@ static void cancel_done(struct queue_session *s, uint32_t id)
     free(c->sizes);
     free(c);
     if (!s->is_closing && s->cb.cancel_done) {
-        s->cb.cancel_done(s->ctx, s, id);
+        s->cb.cancel_done(s->head.ctx, s, id);
     }
 }
 
@@ -84,7 +84,7 @@ static void consume_done(struct queue_session *s, uint32_t id)
     if (c) {
         c->is_ready = true;
         if (!s->is_closing && s->cb.consume_done) {
-            s->cb.consume_done(s->ctx, s, id, RC_OK);
+            s->cb.consume_done(s->head.ctx, s, id, RC_OK);
         }
     }
 }
@@ -218,11 +218,11 @@ void queue_client_ended(struct queue_session *s, bool is_deleted)
     struct queue_client_consumer *c;
     while (!s->is_closing && (c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
         if (c->id != 0 && s->cb.consumer_lost) {
-            s->cb.consumer_lost(s->ctx, s, c->id);
+            s->cb.consumer_lost(s->head.ctx, s, c->id);
         }
     }
     if (!s->is_closing && s->cb.ended) {
-        s->cb.ended(s->ctx, s, is_deleted);
+        s->cb.ended(s->head.ctx, s, is_deleted);
     }
 }
 
@@ -247,12 +247,12 @@ static void query_done(struct queue_session *s, struct queue_query *y, enum rc r
     free(y);
     if (done.kind == QUEUE_COMMAND_PURGE) {
         if (!s->is_closing && s->cb.purge_done) {
-            s->cb.purge_done(s->ctx, s, done.token, done.number);
+            s->cb.purge_done(s->head.ctx, s, done.token, done.number);
         }
     } else {
         s->service->metrics.gets++;
         if (!s->is_closing && s->cb.get_done) {
-            s->cb.get_done(s->ctx, s, done.token, rc, m, done.ready);
+            s->cb.get_done(s->head.ctx, s, done.token, rc, m, done.ready);
         }
         if (m && done.is_no_ack && !s->is_closing) {
             queue_session_settle(s, 0, m->number, m->number, QUEUE_ACK);
@@ -346,7 +346,7 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
     c->last = m->number;
     bool is_no_ack = c->is_no_ack;
     size_push(c, (uint32_t)m->body.len);
-    s->cb.deliver(s->ctx, s, consumer, m);
+    s->cb.deliver(s->head.ctx, s, consumer, m);
     if (is_no_ack && !s->is_closing) {  // Closed meanwhile: the channel could not send it, so it goes back.
         queue_session_settle(s, consumer, m->number, m->number, QUEUE_ACK);
     }

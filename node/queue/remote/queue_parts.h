@@ -4,6 +4,7 @@
 // Thread: all of it belongs to the service's worker.
 #pragma once
 #include "node/queue/fifo/queue_fsm.h"
+#include "node/queue/queue_driver.h"
 #include "node/queue/remote/queue_lane.h"
 #include "node/queue/remote/queue_pending.h"
 
@@ -91,13 +92,13 @@ struct queue_query {
 };
 
 struct queue_session {
+    struct queue_session_head head;  // First.
     struct queue_service *service;
     struct queue_link *link;
     struct list in_link;
     struct list dirty;            // In service->dirty_sessions.
     struct queue_session_id id;
     struct queue_callbacks cb;
-    void *ctx;
     enum queue_session_state state;
     bool is_closing;              // Mute: no call backs.
     bool is_end_sent;             // END is among the pending commands.
@@ -122,6 +123,10 @@ struct queue_session {
     uint32_t settles_count, settles_cap;
     struct list queries;          // First may be handed in.
 };
+
+// The driver of quorum and classic queues (queue_driver.h); `service` is the struct queue_service.
+struct queue_session *queue_client_open(void *service, const struct queue_target *t, const struct queue_callbacks *cb, void *ctx);
+void queue_question_ask(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx);
 
 // queue_service_info.c
 void queue_question_item(struct queue_service *q, const struct queue_item *item);
@@ -311,6 +316,7 @@ struct queue_node {
 };
 
 struct queue_service {
+    struct queue_drivers drivers;  // First.
     struct queue_service_config config;
     struct queue_lanes lanes;
     struct host_watcher watcher;

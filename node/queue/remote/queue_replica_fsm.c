@@ -257,7 +257,7 @@ enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_sp
     q->metrics.replicas++;
     struct group_spec group = {
         .group = r->group,
-        .engine = "raft",
+        .engine = queue_type_traits(spec->target.type)->engine,
         .replica_id = spec->replica_id,
         .recovered = spec->recovered,
         .fsm = queue_replica_fsm_ops(),

@@ -154,6 +154,12 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     assert(config->worker < config->workers && config->workers <= UINT16_MAX);
     struct queue_service *q = mem_zalloc(sizeof(*q));
     q->config = *config;
+    static const struct queue_driver driver = {.open = queue_client_open, .info = queue_question_ask};
+    for (int type = 0; type < QUEUE_TYPES; type++) {
+        if (!queue_type_traits((enum queue_type)type)->has_driver) {
+            queue_driver_plug(q, (enum queue_type)type, &driver, q);
+        }
+    }
     q->lanes = (struct queue_lanes){
         .net = config->net,
         .node = config->node_id,

@@ -6,9 +6,9 @@
 
 enum { ASK_AGAIN_NS = 50000000 };
 
-void queue_info_get(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
-                    queue_info_fn *done, void *ctx)
+void queue_question_ask(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
 {
+    struct queue_service *q = service;
     struct queue_question *y = mem_zalloc(sizeof(*y));
     y->target = queue_link_get(q, t);
     y->token = (uint64_t)q->config.worker << 48 | q->next_token++;

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+// The session calls of queue.h. Each is one indirect call to the queue type's implementation
+// (queue_driver.h).
+#include "node/queue/queue_driver.h"
+
+static const struct queue_session_head *head_of(const struct queue_session *s)
+{
+    return (const struct queue_session_head *)(const void *)s;
+}
+
+struct queue_session *queue_session_open(struct queue_service *q, const struct queue_target *t,
+                                         const struct queue_callbacks *cb, void *ctx)
+{
+    const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;
+    assert(drivers->driver[t->type]);
+    return drivers->driver[t->type]->open(drivers->ctx[t->type], t, cb, ctx);
+}
+
+void queue_info_get(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
+                    queue_info_fn *done, void *ctx)
+{
+    const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;
+    assert(drivers->driver[t->type]);
+    drivers->driver[t->type]->info(drivers->ctx[t->type], t, timeout_ms, done, ctx);
+}
+
+void queue_session_close(struct queue_session *s)
+{
+    head_of(s)->ops->close(s);
+}
+
+void *queue_session_ctx(struct queue_session *s)
+{
+    return head_of(s)->ctx;
+}
+
+bool queue_session_is_led(const struct queue_session *s)
+{
+    return head_of(s)->ops->is_led(s);
+}
+
+uint64_t queue_session_publish(struct queue_session *s, const struct queue_publish *p)
+{
+    return head_of(s)->ops->publish(s, p);
+}
+
+bool queue_session_is_full(const struct queue_session *s)
+{
+    return head_of(s)->ops->is_full(s);
+}
+
+void queue_session_consume(struct queue_session *s, const struct queue_consume *c)
+{
+    head_of(s)->ops->consume(s, c);
+}
+
+void queue_session_cancel(struct queue_session *s, uint32_t consumer)
+{
+    head_of(s)->ops->cancel(s, consumer);
+}
+
+void queue_session_get(struct queue_session *s, uint64_t token, bool is_no_ack)
+{
+    assert(head_of(s)->ops->get);
+    head_of(s)->ops->get(s, token, is_no_ack);
+}
+
+void queue_session_purge(struct queue_session *s, uint64_t token)
+{
+    assert(head_of(s)->ops->purge);
+    head_of(s)->ops->purge(s, token);
+}
+
+void queue_session_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
+                          enum queue_settle how)
+{
+    head_of(s)->ops->settle(s, consumer, first, last, how);
+}
+
+void queue_session_taken(struct queue_session *s, uint32_t consumer, uint64_t bytes)
+{
+    head_of(s)->ops->taken(s, consumer, bytes);
+}
+
+void queue_session_pause(struct queue_session *s, bool is_paused)
+{
+    head_of(s)->ops->pause(s, is_paused);
+}

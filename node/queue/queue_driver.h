@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+// How a queue type implements queue.h. Only node/queue, the broker's projection and the server's wiring
+// include this header.
+//
+// The session calls of queue.h go through the table at the head of each session (queue_dispatch.c). Quorum
+// and classic queues share the implementation in node/queue/remote. Any other type sets `has_driver` in its
+// traits and is plugged into each worker's queue service at start-up.
+//
+// Thread: the worker of the queue service.
+#pragma once
+#include "node/queue/queue.h"
+
+// Each function has the contract of the function in queue.h that is named queue_session_NAME.
+struct queue_session_ops {
+    void (*close)(struct queue_session *s);
+    bool (*is_led)(const struct queue_session *s);
+    uint64_t (*publish)(struct queue_session *s, const struct queue_publish *p);
+    bool (*is_full)(const struct queue_session *s);
+    void (*consume)(struct queue_session *s, const struct queue_consume *c);
+    void (*cancel)(struct queue_session *s, uint32_t consumer);
+    void (*get)(struct queue_session *s, uint64_t token, bool is_no_ack);  // NULL if the type is a log.
+    void (*purge)(struct queue_session *s, uint64_t token);                // NULL if the type is a log.
+    void (*settle)(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
+                   enum queue_settle how);
+    void (*taken)(struct queue_session *s, uint32_t consumer, uint64_t bytes);
+    void (*pause)(struct queue_session *s, bool is_paused);
+};
+
+// The first member of every type's session struct. A driver casts that struct to `struct queue_session *`.
+struct queue_session_head {
+    const struct queue_session_ops *ops;
+    void *ctx;  // Passed to the session's callbacks.
+};
+
+// A queue as the metadata store describes it. Everything is borrowed for the call.
+struct queue_record {
+    struct span vhost, name;
+    const struct queue_target *target;      // Type, group id and today's members.
+    const struct queue_settings *settings;  // The effective settings.
+    uint64_t version;                       // Of the record.
+    bool is_new;                            // It was declared just now, not loaded at start-up.
+};
+
+struct queue_driver {
+    // As queue_session_open and queue_info_get.
+    struct queue_session *(*open)(void *driver_ctx, const struct queue_target *t,
+                                  const struct queue_callbacks *cb, void *ctx);
+    void (*info)(void *driver_ctx, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done,
+                 void *ctx);
+    // Called on every worker of every node when a queue of the type appears, and again whenever its members
+    // or settings change. The driver starts, updates or ends the local replica.
+    void (*changed)(void *driver_ctx, const struct queue_record *record);
+    // Called on every worker when the queue is deleted, but not when the node shuts down.
+    void (*deleted)(void *driver_ctx, uint64_t group);
+};
+
+// The first member of struct queue_service.
+struct queue_drivers {
+    const struct queue_driver *driver[QUEUE_TYPES];
+    void *ctx[QUEUE_TYPES];
+};
+
+// Call before the broker subscribes to the metadata store. `driver` must outlive the service.
+void queue_driver_plug(struct queue_service *q, enum queue_type type, const struct queue_driver *driver,
+                       void *driver_ctx);
+// Returns false if the type needs a driver and none is plugged in. Declaring such a queue is refused.
+bool queue_driver_is_ready(const struct queue_service *q, enum queue_type type);
+// The projection calls these two for the types that have a driver.
+void queue_driver_changed(struct queue_service *q, const struct queue_record *record);
+void queue_driver_deleted(struct queue_service *q, const struct queue_target *t);

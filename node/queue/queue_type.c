@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: Apache-2.0
+// The table of queue types (queue_type.h).
+#include "node/queue/queue_type.h"
+#include "node/queue/classic/classic_type.h"
+#include "node/queue/quorum/quorum_type.h"
+#include "node/queue/stream/stream_type.h"
+#include <assert.h>
+#include <string.h>
+
+static const struct queue_traits *const types[QUEUE_TYPES] = {
+    [QUEUE_QUORUM] = &quorum_traits,
+    [QUEUE_CLASSIC] = &classic_traits,
+    [QUEUE_STREAM] = &stream_traits,
+};
+
+const struct queue_traits *queue_type_traits(enum queue_type type)
+{
+    assert((unsigned)type < QUEUE_TYPES);
+    return types[type];
+}
+
+const char *queue_type_name(enum queue_type type)
+{
+    return queue_type_traits(type)->name;
+}
+
+bool queue_type_parse(struct span name, enum queue_type *out)
+{
+    for (int i = 0; i < QUEUE_TYPES; i++) {
+        if (span_equal(name, span_str(types[i]->name)) || span_equal(name, span_str(types[i]->module))) {
+            *out = (enum queue_type)i;
+            return true;
+        }
+    }
+    return false;
+}
+
+enum queue_type queue_type_fallback(void)
+{
+    return QUEUE_CLASSIC;
+}
+
+static bool knows_consumer_argument(const struct queue_traits *traits, const char *name)
+{
+    for (const char *const *known = traits->consumer_arguments; *known; known++) {
+        if (strcmp(*known, name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+const char *queue_type_foreign_consumer_argument(enum queue_type type,
+                                                 bool (*has)(void *ctx, const char *name), void *ctx)
+{
+    for (int i = 0; i < QUEUE_TYPES; i++) {
+        for (const char *const *name = types[i]->consumer_arguments; *name; name++) {
+            if (!knows_consumer_argument(queue_type_traits(type), *name) && has(ctx, *name)) {
+                return *name;
+            }
+        }
+    }
+    return NULL;
+}

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+// The registry of queue types. Code outside node/queue asks a type's traits and never compares types.
+//
+// A type is one folder under node/queue, one value of enum queue_type and one row in queue_type.c. Its
+// traits are constants, so any thread may read them. A type that does not run on the shared state machine
+// (node/queue/fifo) also brings a driver: see queue_driver.h and docs/adding-a-queue-type.md.
+#pragma once
+#include "node/base/level.h"
+#include "node/base/span.h"
+#include <stdbool.h>
+
+// The values are not stored anywhere: records name a type by its `name`.
+enum queue_type { QUEUE_QUORUM, QUEUE_CLASSIC, QUEUE_STREAM };
+enum { QUEUE_TYPES = QUEUE_STREAM + 1 };
+
+// What queue.delete does with its if-unused and if-empty flags.
+enum queue_delete_flags {
+    QUEUE_DELETE_FLAGS_REFUSED,
+    QUEUE_DELETE_FLAGS_CHECKED,
+    QUEUE_DELETE_FLAGS_IGNORED
+};
+
+struct queue_traits {
+    const char *name;          // The value of x-queue-type.
+    const char *module;        // RabbitMQ's name for the type in error texts, such as "rabbit_quorum_queue".
+    const char *engine;        // The consensus engine that keeps its log (consensus/consensus.h).
+    enum cluster_level level;  // Declaring is refused until the cluster has reached this level.
+    bool has_driver;           // It does not run on the shared state machine (queue_driver.h).
+
+    // Declaring and deleting.
+    bool can_be_temporary;  // It may be exclusive, auto-delete, transient or server-named.
+    enum queue_delete_flags delete_flags;
+
+    // Placement. A type that is not replicated lives on one node and is unavailable while that node is down.
+    bool is_replicated;
+    bool has_raft_members;      // Its members are a Raft group: add_member, grow, shrink and the like apply.
+    const char *size_argument;  // The argument that sets the initial number of replicas; NULL: there is one.
+    bool starts_on_all_nodes;   // Without that argument every node gets a replica, not quorum_cluster_size.
+
+    // Consuming. A log keeps messages after delivery: it has no basic.get and no purge, and its consumers
+    // must set a prefetch count and acknowledge.
+    bool is_log;
+    bool has_exclusive_consumers;           // Otherwise the exclusive flag of basic.consume has no effect.
+    bool has_delivery_counts;               // Redeliveries carry x-delivery-count and x-acquired-count.
+    const char *const *consumer_arguments;  // The arguments of basic.consume that it knows; ends with NULL.
+};
+
+const struct queue_traits *queue_type_traits(enum queue_type type);
+const char *queue_type_name(enum queue_type type);
+// Accepts a type's name or its module name. Returns false if no type has that name.
+bool queue_type_parse(struct span name, enum queue_type *out);
+// The type of a temporary queue that is declared without x-queue-type, and of any queue if no default is set.
+enum queue_type queue_type_fallback(void);
+// Returns the first consumer argument that `has` finds and that only other types know, or NULL.
+const char *queue_type_foreign_consumer_argument(enum queue_type type,
+                                                 bool (*has)(void *ctx, const char *name), void *ctx);

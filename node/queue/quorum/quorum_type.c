@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/queue/quorum/quorum_type.h"
+
+static const char *const consumer_arguments[] = {"x-priority", "x-consumer-timeout", NULL};
+
+const struct queue_traits quorum_traits = {
+    .name = "quorum",
+    .module = "rabbit_quorum_queue",
+    .engine = "raft",
+    .level = CLUSTER_LEVEL_FIRST,
+    .delete_flags = QUEUE_DELETE_FLAGS_REFUSED,
+    .is_replicated = true,
+    .has_raft_members = true,
+    .size_argument = "x-quorum-initial-group-size",
+    .has_delivery_counts = true,
+    .consumer_arguments = consumer_arguments,
+};

@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/queue/stream/stream_type.h"
+
+static const char *const consumer_arguments[] = {"x-stream-offset", "x-stream-filter",
+                                                 "x-stream-match-unfiltered", NULL};
+
+const struct queue_traits stream_traits = {
+    .name = "stream",
+    .module = "rabbit_stream_queue",
+    .engine = "follow",
+    .level = CLUSTER_LEVEL_THIRD,
+    .has_driver = true,
+    .delete_flags = QUEUE_DELETE_FLAGS_IGNORED,
+    .is_replicated = true,
+    .size_argument = "x-initial-cluster-size",
+    .starts_on_all_nodes = true,
+    .is_log = true,
+    .consumer_arguments = consumer_arguments,
+};
