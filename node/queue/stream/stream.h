@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: Apache-2.0
+// Streams as a client protocol sees them: publishers, readers and queries that work from any node and worker.
+//
+// A stream is named by its id, which is the group id of its queue record (broker_queue.target->group). The
+// service finds the leader and the replicas, and hides elections: calls only ever wait. Operator actions are
+// in stream_admin.h, and docs/stream-internals.md explains what happens underneath.
+//
+// Thread: every call is made on the worker that owns the service. Callbacks run on that worker during the
+// service's turn, never from inside a call. A callback may call any function here, and may close its object.
+#pragma once
+#include "node/base/limits.h"
+#include "node/base/list.h"
+#include "node/base/rc.h"
+#include "node/base/span.h"
+
+struct stream_service;  // One per worker.
+
+enum {
+    STREAM_REFERENCE_MAX = 255,  // Bytes in the name of a publisher or of a stored offset.
+    STREAM_CHUNK_HEADER_BYTES = 48,
+};
+
+// ---- where a stream lives ----
+
+struct stream_topology {
+    uint64_t epoch;
+    uint32_t leader_node;  // 0 while a leader is being chosen.
+    uint32_t members_count;
+    uint32_t member_nodes[LIMIT_VOTERS];  // The leader is one of them.
+    bool is_voter[LIMIT_VOTERS];          // False while a new replica catches up.
+    bool is_online[LIMIT_VOTERS];         // Whether this node can reach the member's node.
+};
+
+// Returns false if this worker knows no such stream.
+MUST_USE bool stream_topology(struct stream_service *s, uint64_t stream, struct stream_topology *out);
+
+// Reports that a stream has another leader or other members, or that it was deleted. Publishers and readers
+// need no watcher: they follow the leader by themselves and have their own `ended` callback.
+struct stream_watcher {
+    void (*changed)(void *ctx, uint64_t stream, bool is_deleted);
+    void *ctx;
+    struct list link;  // The service's.
+};
+void stream_watch(struct stream_service *s, struct stream_watcher *w);
+void stream_unwatch(struct stream_watcher *w);
+
+// ---- publishing ----
+
+struct stream_publisher;
+
+struct stream_publisher_callbacks {
+    // These entries are committed, or were duplicates of committed ones. Ids come in publishing order.
+    void (*confirmed)(void *ctx, const uint64_t *ids, uint32_t count);
+    // There is capacity again after stream_publisher_is_full returned true.
+    void (*writable)(void *ctx);
+    // The stream was deleted. Nothing more is confirmed, and the publisher must still be closed.
+    void (*ended)(void *ctx);
+};
+
+// One entry of a chunk: a single message, or a sub-batch that the client assembled.
+struct stream_entry {
+    uint64_t id;            // Given back by `confirmed`. With a reference it is the deduplication sequence.
+    struct span body;       // An AMQP 1.0 message, or the (compressed) bytes of a sub-batch.
+    struct span body_more;  // Continues `body`, so that a large message need not be joined first.
+    struct span filter;     // The filter value, if `has_filter`.
+    bool has_filter;
+    bool is_batch;
+    uint8_t compression;          // Sub-batch only: 0 to 7.
+    uint16_t records;             // Sub-batch only: at least 1.
+    uint32_t uncompressed_bytes;  // Sub-batch only.
+};
+
+// With a `reference`, an entry whose id is not above the last one stored under that reference is confirmed
+// without being stored. With or without one, a change of leader neither loses nor repeats an entry.
+struct stream_publisher *stream_publisher_open(struct stream_service *s, uint64_t stream,
+                                               struct span reference,
+                                               const struct stream_publisher_callbacks *callbacks, void *ctx);
+// No callback follows. Entries that were handed in are still sent, for up to a minute.
+void stream_publisher_close(struct stream_publisher *p);
+// Copies the entry. It never refuses: check stream_publisher_is_full before reading more from the client.
+void stream_publish(struct stream_publisher *p, const struct stream_entry *entry);
+bool stream_publisher_is_full(const struct stream_publisher *p);
+
+// ---- reading ----
+
+enum stream_start_kind {
+    STREAM_START_FIRST,
+    STREAM_START_LAST,       // The last chunk that holds messages.
+    STREAM_START_NEXT,       // Only what is committed from now on.
+    STREAM_START_OFFSET,     // The chunk that holds `offset`; below the range FIRST, above it NEXT.
+    STREAM_START_TIMESTAMP,  // The first chunk written at or after `timestamp_ms`; NEXT if there is none.
+};
+
+struct stream_start {
+    enum stream_start_kind kind;
+    uint64_t offset;
+    int64_t timestamp_ms;
+};
+
+struct stream_reader_options {
+    struct stream_start start;
+    const struct span *filters;  // Chunks that certainly hold none of these values are skipped.
+    uint32_t filters_count;      // 0: every chunk is delivered.
+    bool match_unfiltered;       // With filters: also deliver chunks that hold messages without a value.
+    bool can_sendfile;           // The caller accepts chunks whose data is given as a range of a file.
+};
+
+struct stream_hold;  // Keeps the memory or the descriptor of a chunk alive.
+
+// A committed chunk of messages whose checksums have been verified.
+struct stream_chunk {
+    uint8_t header[STREAM_CHUNK_HEADER_BYTES];  // As Deliver sends it, directly followed by the data.
+    uint64_t first_offset;
+    uint32_t records;
+    uint16_t entries;
+    int64_t timestamp_ms;
+    uint64_t committed_chunk_id;  // First offset of the newest committed chunk, for Deliver version 2.
+    uint32_t data_bytes;
+    const uint8_t *data;     // The entries, in the stream protocol's encoding. NULL if they are in a file:
+    int fd;                  // then this descriptor
+    uint64_t file_position;  // and this position are for transport_sendfile.
+    struct stream_hold *hold;
+};
+
+struct stream_reader;
+
+struct stream_reader_callbacks {
+    // The start has been resolved to `offset`, which may lie inside the first chunk. Whatever is published
+    // from now on will be delivered, so this is the moment to answer a subscription.
+    void (*opened)(void *ctx, uint64_t offset);
+    // stream_reader_peek has a chunk. Called after `opened`, and again whenever peek had returned NULL.
+    void (*readable)(void *ctx);
+    // Nothing more will come, and the reader must still be closed. RC_NOT_FOUND: the stream was deleted.
+    // RC_NO_QUORUM (instead of `opened`): no replica answered in 10 s. RC_CORRUPT: the next chunk is damaged
+    // on every replica.
+    void (*ended)(void *ctx, enum rc rc);
+};
+
+// Reads from the local replica if there is one, and otherwise through another node. `options` is copied.
+struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stream,
+                                         const struct stream_reader_options *options,
+                                         const struct stream_reader_callbacks *callbacks, void *ctx);
+void stream_reader_close(struct stream_reader *r);
+// Returns the next chunk, or NULL if there is none yet. It stays valid until advance or close. A reader that
+// is not advanced reads at most about 2 MiB ahead, so not calling advance is the flow control.
+const struct stream_chunk *stream_reader_peek(struct stream_reader *r);
+void stream_reader_advance(struct stream_reader *r);
+// Keeps `data` or `fd` of a chunk valid beyond advance and close, until it is released.
+struct stream_hold *stream_hold(const struct stream_chunk *chunk);
+void stream_hold_release(struct stream_hold *hold);
+
+// ---- queries ----
+//
+// The leader answers them. `done` is called exactly once unless the query is cancelled: with RC_OK, with
+// RC_NOT_FOUND if the stream does not exist, or with RC_NO_QUORUM if no leader answered in time (10 s).
+
+struct stream_query;  // Valid until `done` is called.
+void stream_query_cancel(struct stream_query *q);
+
+// `is_known` is false, and `value` 0, if nothing is stored under the reference.
+typedef void stream_value_fn(void *ctx, enum rc rc, bool is_known, uint64_t value);
+struct stream_query *stream_query_sequence(struct stream_service *s, uint64_t stream, struct span reference,
+                                           stream_value_fn *done, void *ctx);
+// Sees every earlier stream_store_offset of this worker.
+struct stream_query *stream_query_offset(struct stream_service *s, uint64_t stream, struct span reference,
+                                         stream_value_fn *done, void *ctx);
+// Answers with the offset at which a reader with this start would begin.
+struct stream_query *stream_query_start(struct stream_service *s, uint64_t stream,
+                                        const struct stream_start *start, stream_value_fn *done, void *ctx);
+// Stores a consumer's offset in the stream's log. There is no answer; it survives a change of leader.
+void stream_store_offset(struct stream_service *s, uint64_t stream, struct span reference, uint64_t offset);
+
+struct stream_stats {
+    uint32_t node;  // Who answered.
+    bool is_leader;
+    uint64_t epoch;
+    int64_t first_chunk_id;  // These three are -1 while the stream has never held a message.
+    int64_t last_chunk_id;   // Written, perhaps not committed.
+    int64_t committed_chunk_id;
+    uint64_t first_offset;  // The committed offsets are [first_offset, committed_end).
+    uint64_t committed_end;
+    uint64_t written_end;  // The offset that the next message gets.
+    uint64_t bytes;        // On this replica's disk.
+    uint32_t segments;
+    uint32_t readers;  // Open on this replica; in the leader's answer, on all replicas.
+};
+typedef void stream_stats_fn(void *ctx, enum rc rc, const struct stream_stats *stats);
+// `node` 0 asks the leader; any other value asks the replica on that node. `stats` is zeroed on an error.
+struct stream_query *stream_query_stats(struct stream_service *s, uint64_t stream, uint32_t node,
+                                        uint32_t timeout_ms, stream_stats_fn *done, void *ctx);
