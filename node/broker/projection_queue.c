@@ -89,9 +89,11 @@ void queue_settings_from(struct span arguments, struct queue_settings *out)
     }
     struct span overflow;
     if (table_find_string(arguments, "x-overflow", &overflow)) {
-        out->is_reject_publish = span_equal(overflow, span_str("reject-publish"));
+        out->overflow = span_equal(overflow, span_str("reject-publish")) ? QUEUE_OVERFLOW_REJECT_PUBLISH : QUEUE_OVERFLOW_DROP_HEAD;
     }
-    table_find_bool(arguments, "x-single-active-consumer", &out->is_single_active);
+    bool is_single_active = false;
+    table_find_bool(arguments, "x-single-active-consumer", &is_single_active);
+    out->is_single_active = is_single_active;
 }
 
 static size_t target_size(uint32_t members, uint32_t founders)

@@ -9,6 +9,8 @@
 #pragma once
 #include "consensus/host/host.h"
 #include "node/base/level.h"
+#include "node/message/message.h"
+#include "node/queue/queue_settings.h"
 #include "node/queue/queue_type.h"
 
 struct queue_service;  // One per worker: its sessions, and the replicas' side of other nodes' and workers' sessions.
@@ -36,6 +38,7 @@ struct queue_message {
     uint32_t delivery_count;  // Failed deliveries before (x-delivery-count).
     struct span exchange, routing_key;  // As first published (the first routing key).
     struct span header;     // Raw content header payload behind class/weight/size: property flags and properties.
+                            // It has x-death already; message_with_counts adds the counts if the queue's type shows them.
     struct span body;
     // All spans are borrowed for the call.
 };
@@ -44,7 +47,8 @@ enum queue_settle {
     QUEUE_ACK,       // Done.
     QUEUE_RELEASE,   // basic.nack requeue: back, acquired-count + 1.
     QUEUE_RETURN,    // basic.reject requeue: back, acquired and delivery-count + 1.
-    QUEUE_DISCARD,   // nack/reject without requeue: dropped (dead-lettered later).
+    QUEUE_DISCARD,   // nack/reject without requeue: dead-lettered or dropped.
+    QUEUE_UNSEEN,    // No client can have seen the delivery: it goes back to its place and no count changes.
 };
 
 struct queue_callbacks {
@@ -54,6 +58,7 @@ struct queue_callbacks {
     void (*deliver)(void *ctx, struct queue_session *s, uint32_t consumer, const struct queue_message *m);
     // Answers to consume / cancel / get / purge. get: message or NULL for empty; ready = what is left.
     // RC_CORRUPT: the message it took cannot be read; it goes back when the session is closed.
+    // consume: RC_CONFLICT if the queue is in exclusive use, RC_NOT_FOUND if it is being deleted. The consumer is then gone.
     void (*consume_done)(void *ctx, struct queue_session *s, uint32_t consumer, enum rc rc);
     void (*cancel_done)(void *ctx, struct queue_session *s, uint32_t consumer);
     void (*get_done)(void *ctx, struct queue_session *s, uint64_t token, enum rc rc,
@@ -62,6 +67,10 @@ struct queue_callbacks {
     // The queue took the consumer away (queue deleted, ...): basic.cancel to the client. Before `ended`, for
     // each consumer.
     void (*consumer_lost)(void *ctx, struct queue_session *s, uint32_t consumer);
+    // The consumer (0: basic.get) has held a delivery for longer than `timeout_ms`. The session has cancelled it and has
+    // given the overdue deliveries back; settling them later does nothing. Called at most once for each consumer but 0.
+    // If the channel has itself cancelled the consumer, cancel_done still comes. May be NULL.
+    void (*consumer_timed_out)(void *ctx, struct queue_session *s, uint32_t consumer, uint64_t timeout_ms);
     // The session ended from the other side (queue deleted: is_deleted; or our node was declared down). All publishes
     // not yet settled are in doubt: a deleted queue counts as confirmed, else the channel is to be closed.
     void (*ended)(void *ctx, struct queue_session *s, bool is_deleted);
@@ -73,7 +82,21 @@ struct queue_session *queue_session_open(struct queue_service *q, const struct q
                                          const struct queue_callbacks *cb, void *ctx);
 // Ends the session: what its consumers hold goes back with a failure (channel closed) in the queue's own time. Publishes are
 // still sent; of gets, purges and consumers only those take place that a log may hold already.
+// Deliveries that the `deliver` callback never saw go back without a count.
 void queue_session_close(struct queue_session *s);
+
+// Owned by the caller. To give up waiting, take `link` out of its list with list_remove.
+struct queue_wait {
+    struct list link;
+    void (*done)(struct queue_wait *w);  // `link` is in no list when this runs.
+    uint64_t publish_seq, control_seq;   // The session's.
+};
+// Calls w->done once the publishes, settles and cancels handed in so far are applied, or the session has ended. Returns
+// false, and calls nothing, if there is nothing to wait for.
+bool queue_session_sync(struct queue_session *s, struct queue_wait *w);
+// Closes the session and calls w->done once the queue has applied everything, the return of its deliveries included, or
+// is gone. Returns false, and calls nothing, if there is nothing to wait for.
+bool queue_session_close_then(struct queue_session *s, struct queue_wait *w);
 void *queue_session_ctx(struct queue_session *s);
 // False: no leader has answered for longer than elections take (QUEUE_LEADERLESS_NS), so there is no majority, and what was
 // handed in waits for one. True says nothing of how soon an answer comes.
@@ -85,6 +108,7 @@ struct queue_publish {
     const bool *bcc;                  // May be NULL.
     uint32_t routing_keys_count;
     struct span header;               // Property flags and properties, raw.
+    struct span annotations;          // As in struct stored_message; empty for a client's message.
     struct span body;                 // May come in two pieces:
     struct span body_more;            // ... continued.
     int64_t expiry_ms;                // Per-message TTL, -1 none.
@@ -108,6 +132,9 @@ struct queue_consume {
     bool is_exclusive;
     int32_t priority;
     struct span tag;        // For listings.
+    bool has_timeout;       // x-consumer-timeout, which overrides the queue's setting. Needs CLUSTER_LEVEL_THIRD.
+    uint64_t timeout_ms;
+    struct span arguments;  // The whole table of basic.consume, for queue types that have arguments of their own.
 };
 void queue_session_consume(struct queue_session *s, const struct queue_consume *c);
 void queue_session_cancel(struct queue_session *s, uint32_t consumer);
@@ -122,14 +149,43 @@ void queue_session_taken(struct queue_session *s, uint32_t consumer, uint64_t by
 // The client's socket is stuck / fine again: no deliveries meanwhile (beyond what is on its way).
 void queue_session_pause(struct queue_session *s, bool is_paused);
 
+// Why a queue has dropped a message. The first ones have the values of enum message_death_reason; they count messages
+// of a queue without a dead-letter exchange. The values are stored in snapshots.
+enum queue_drop {
+    QUEUE_DROP_REJECTED,
+    QUEUE_DROP_EXPIRED,
+    QUEUE_DROP_MAXLEN,
+    QUEUE_DROP_DELIVERY_LIMIT,
+    QUEUE_DROP_PURGED,
+    QUEUE_DROP_PUBLISH_REFUSED,     // By reject-publish; the publisher got a nack.
+    QUEUE_DROP_DEAD_LETTER_LOST,    // Dead-lettered, but it had no route, a target refused it or dead-lettering was turned off.
+    QUEUE_DROP_DEAD_LETTER_CYCLE,   // Dead-lettered, but a target was left out to break a cycle.
+};
+enum { QUEUE_DROPS = QUEUE_DROP_DEAD_LETTER_CYCLE + 1 };
+const char *queue_drop_name(enum queue_drop reason);  // Such as "delivery_limit".
+
+// Since the queue was declared. They are part of the replicated state.
+struct queue_counters {
+    uint64_t dropped[QUEUE_DROPS];
+    uint64_t dead_lettered[MESSAGE_DEATH_REASONS];
+};
+
 // Counts for declare-ok and listings: asks the leader, answers on this worker within `timeout_ms` (0s with the error).
 struct queue_info {
     uint64_t ready, unacked, consumers, ready_bytes, unacked_bytes;
+    uint64_t active_consumers;  // Without those that wait behind a single active consumer. This is declare-ok's count.
+    uint64_t delayed;           // Messages that wait for a delayed retry. They are not among `ready`.
+    uint64_t dead_letters;      // Messages that wait to be dead-lettered. They are not among `ready`.
+    struct queue_counters counters;
     uint32_t leader_node;  // Who answered; 0: nobody did.
 };
 typedef void queue_info_fn(void *ctx, enum rc rc, const struct queue_info *info);
 void queue_info_get(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
                     queue_info_fn *done, void *ctx);
+
+// The same for a declaration of the queue, which also counts as a use for x-expires.
+void queue_info_renew(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
+                      queue_info_fn *done, void *ctx);
 
 // ---- service -----------------------------------------------------------------------------------------------------
 
@@ -146,6 +202,8 @@ struct queue_service_config {
     // Looks a service up on another worker (start-up order is the driver's business).
     struct queue_service *(*peer)(void *ctx, uint32_t worker);
     uint32_t consumer_disconnected_timeout_ms;
+    // How long a consumer may hold a delivery if neither it nor its queue sets a time; 0: for ever.
+    uint64_t consumer_timeout_ms, classic_consumer_timeout_ms;
     // A replica of this worker leads now and is ready. May be NULL. Called from inside calls: only to be noted.
     void (*led)(void *ctx, void *owner);
     // A replica of this worker has lost what it had promised. Likewise; also told again.
@@ -156,6 +214,33 @@ struct queue_service_config {
     void *led_ctx;
 };
 struct queue_service *queue_service_create(const struct queue_service_config *config);
+
+// What became of a dead-lettered message.
+enum queue_forwarded {
+    QUEUE_FORWARDED,        // Every target has confirmed it.
+    QUEUE_FORWARD_CYCLE,    // The same, but at least one target was left out to break a cycle.
+    QUEUE_FORWARD_FAILED,   // It had no route, or a target refused it.
+};
+typedef void queue_forwarded_fn(void *ctx, uint64_t token, enum queue_forwarded outcome);
+
+// What the leader of a queue needs from the layers above. `owner` is that of struct queue_replica_spec. The hooks run inside
+// queue_service_turn. They may use sessions, but must not add or remove a replica before they return.
+struct queue_hooks {
+    void (*describe)(void *ctx, void *owner, struct span *vhost, struct span *name);
+    // The queue is auto-delete and has lost its last consumer, or x-expires has run out: delete it. Repeated every second
+    // for as long as that holds.
+    void (*unused)(void *ctx, void *owner);
+    // A forwarder publishes the dead-lettered messages of one queue. It reports each by one call of `done`, possibly
+    // inside `forward`. A token that is forwarded again goes only to the targets that have not confirmed it, if
+    // `is_retried` was set. No call of `done` follows forwarder_close; what was forwarded is still sent.
+    void *(*forwarder_open)(void *ctx, void *owner, queue_forwarded_fn *done, void *done_ctx);
+    void (*forward)(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried);
+    void (*forwarder_close)(void *forwarder);
+    size_t header_bytes_max;  // As in struct message_death.
+    void *ctx;
+};
+// Copies the hooks. Without them, dead-lettered messages and deletions wait. NULL takes them away and closes the forwarders.
+void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hooks);
 void queue_service_destroy(struct queue_service *q);
 // `is_retired` or `level` may answer otherwise than before: they are asked again in the next turn. The service's worker.
 void queue_service_nodes_changed(struct queue_service *q);
@@ -177,12 +262,6 @@ struct queue_metrics {  // Since start; read by others through the driver's publ
 void queue_service_metrics(const struct queue_service *q, struct queue_metrics *out);
 
 // The replicas' side: makes the state machine of a queue group on this worker (on projection of the queue record).
-struct queue_settings {
-    int64_t max_length, max_length_bytes;  // -1 none.
-    int64_t delivery_limit;                // -1 unlimited; default 20.
-    uint64_t metadata_version;             // Of the record these came from: an older one never overrides.
-    bool is_reject_publish, is_single_active;
-};
 struct queue_replica_spec {
     struct queue_target target;            // With the founding members, whoever is a member today.
     void *owner;                           // For queue_service_config.led and queue_replica_owner.

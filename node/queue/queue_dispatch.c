@@ -24,6 +24,31 @@ void queue_info_get(struct queue_service *q, const struct queue_target *t, uint3
     drivers->driver[t->type]->info(drivers->ctx[t->type], t, timeout_ms, done, ctx);
 }
 
+void queue_info_renew(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
+                      queue_info_fn *done, void *ctx)
+{
+    const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;
+    const struct queue_driver *driver = drivers->driver[t->type];
+    assert(driver);
+    (driver->renew ? driver->renew : driver->info)(drivers->ctx[t->type], t, timeout_ms, done, ctx);
+}
+
+bool queue_session_sync(struct queue_session *s, struct queue_wait *w)
+{
+    list_init(&w->link);
+    return head_of(s)->ops->sync && head_of(s)->ops->sync(s, w);
+}
+
+bool queue_session_close_then(struct queue_session *s, struct queue_wait *w)
+{
+    list_init(&w->link);
+    if (head_of(s)->ops->close_then) {
+        return head_of(s)->ops->close_then(s, w);
+    }
+    queue_session_close(s);
+    return false;
+}
+
 void queue_session_close(struct queue_session *s)
 {
     head_of(s)->ops->close(s);
@@ -85,4 +110,13 @@ void queue_session_taken(struct queue_session *s, uint32_t consumer, uint64_t by
 void queue_session_pause(struct queue_session *s, bool is_paused)
 {
     head_of(s)->ops->pause(s, is_paused);
+}
+
+const char *queue_drop_name(enum queue_drop reason)
+{
+    static const char *const names[QUEUE_DROPS] = {"rejected",         "expired",          "maxlen",
+                                                   "delivery_limit",   "purged",           "publish_refused",
+                                                   "dead_letter_lost", "dead_letter_cycle"};
+    assert((unsigned)reason < QUEUE_DROPS);
+    return names[reason];
 }

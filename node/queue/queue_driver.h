@@ -24,6 +24,9 @@ struct queue_session_ops {
                    enum queue_settle how);
     void (*taken)(struct queue_session *s, uint32_t consumer, uint64_t bytes);
     void (*pause)(struct queue_session *s, bool is_paused);
+    // Both may be NULL if the type never has anything to wait for.
+    bool (*sync)(struct queue_session *s, struct queue_wait *w);
+    bool (*close_then)(struct queue_session *s, struct queue_wait *w);
 };
 
 // The first member of every type's session struct. A driver casts that struct to `struct queue_session *`.
@@ -47,6 +50,9 @@ struct queue_driver {
                                   const struct queue_callbacks *cb, void *ctx);
     void (*info)(void *driver_ctx, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done,
                  void *ctx);
+    // As queue_info_renew. NULL: `info` serves for it.
+    void (*renew)(void *driver_ctx, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done,
+                  void *ctx);
     // Called on every worker of every node when a queue of the type appears, and again whenever its members
     // or settings change. The driver starts, updates or ends the local replica.
     void (*changed)(void *driver_ctx, const struct queue_record *record);

@@ -118,7 +118,7 @@ static void draw_settings(struct sim *s, struct queue_settings *q)
     *q = (struct queue_settings){.max_length = -1, .max_length_bytes = -1, .delivery_limit = -1, .metadata_version = 1};
     if (sim_chance(s, 5)) {
         q->max_length = (int64_t)sim_range(s, 1, 40);
-        q->is_reject_publish = true;
+        q->overflow = QUEUE_OVERFLOW_REJECT_PUBLISH;
     }
     q->is_single_active = sim_chance(s, 6);
 }

@@ -52,12 +52,12 @@ static enum rc decode_settle(struct reader *r, struct queue_command *out)
 
 static enum rc decode_configure(struct reader *r, struct queue_settings *s)
 {
-    s->max_length = (int64_t)reader_u64(r);
+    *s = (struct queue_settings){.max_length = (int64_t)reader_u64(r)};
     s->max_length_bytes = (int64_t)reader_u64(r);
     s->delivery_limit = (int64_t)reader_u64(r);
     s->metadata_version = reader_u64(r);
     uint8_t reject = reader_u8(r), single = reader_u8(r);
-    s->is_reject_publish = reject == 1;
+    s->overflow = reject;
     s->is_single_active = single == 1;
     return reject <= 1 && single <= 1 ? reader_end(r) : RC_MALFORMED;
 }
@@ -163,7 +163,8 @@ static size_t keys_size(const struct queue_publish *p)
 
 size_t queue_enqueue_size(const struct queue_publish *p)
 {
-    return QUEUE_ENQUEUE_FIXED + p->exchange.len + keys_size(p) + p->header.len + p->body.len + p->body_more.len;
+    return QUEUE_ENQUEUE_FIXED + p->exchange.len + keys_size(p) + p->header.len + p->annotations.len + p->body.len +
+           p->body_more.len;
 }
 
 size_t queue_publish_room(size_t exchange_len, size_t key_len, size_t properties_len)
@@ -203,6 +204,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
         .keys_count = (uint16_t)p->routing_keys_count,
         .keys_len = (uint32_t)keys_size(p),
         .header_len = (uint32_t)p->header.len,
+        .annotations_len = (uint32_t)p->annotations.len,
         .body_len = (uint32_t)(p->body.len + p->body_more.len),
     };
     uint8_t *at = put(to, &fixed, sizeof(fixed));
@@ -214,6 +216,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
         at = put(at, p->routing_keys[i].ptr, p->routing_keys[i].len);
     }
     at = put(at, p->header.ptr, p->header.len);
+    at = put(at, p->annotations.ptr, p->annotations.len);
     if (at == p->body.ptr) {
         at += p->body.len;  // Made in front of it.
     } else if (p->is_body_disposable && p->body.len >= BLOCK_BYTES_MIN) {
@@ -260,6 +263,6 @@ void queue_command_configure(struct buf *to, const struct queue_settings *s)
     buf_u64(to, (uint64_t)s->max_length_bytes);
     buf_u64(to, (uint64_t)s->delivery_limit);
     buf_u64(to, s->metadata_version);
-    buf_u8(to, s->is_reject_publish);
+    buf_u8(to, s->overflow);
     buf_u8(to, s->is_single_active);
 }

@@ -172,7 +172,7 @@ static bool is_low(const struct queue_fsm *f)
 // data-plane §4.2.
 static void enforce_limits(struct queue_fsm *f)
 {
-    if (f->settings.is_reject_publish) {
+    if (f->settings.overflow != QUEUE_OVERFLOW_DROP_HEAD) {
         f->is_rejecting = f->is_rejecting ? !is_low(f) : is_over(f);
         return;
     }

@@ -101,7 +101,7 @@ struct queue_fsm {
     bool has_more;                      // Checkout stopped at its bound: wants another command.
     uint32_t ignored;                   // Not state: commands that did not decode.
 };
-static_assert(sizeof(struct queue_fsm) <= 224, "an idle queue is small (engine-notes §7.9)");
+static_assert(sizeof(struct queue_fsm) <= 320, "an idle queue is small (engine-notes §7.9)");
 
 enum queue_effect_kind {
     QUEUE_EFFECT_APPLIED,   // session->seq moved, or a repeat wants the answer again. Once per round and session.

@@ -348,7 +348,7 @@ static enum rc restore_settings(struct queue_fsm *f, struct reader *in)
     s->max_length_bytes = (int64_t)reader_u64(in);
     s->delivery_limit = (int64_t)reader_u64(in);
     s->metadata_version = reader_u64(in);
-    s->is_reject_publish = reader_u8(in) != 0;
+    s->overflow = reader_u8(in) != 0;
     s->is_single_active = reader_u8(in) != 0;
     f->stamp_ms = (int64_t)reader_u64(in);
     f->is_rejecting = reader_u8(in) != 0;

@@ -35,6 +35,7 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     queue_pending_init(&s->pending[QUEUE_STREAM_CONTROL], CONTROL_BLOCK, 1);
     map_init_u64(&s->consumers);
     list_init(&s->queries);
+    list_init(&s->waits);
     list_init(&s->dirty);
     map_put(&q->sessions, s->id.counter, s);
     s->link = queue_link_get(q, t);
@@ -62,6 +63,9 @@ void queue_session_destroy(struct queue_session *s)
 {
     if (s->server) {
         queue_server_detach_local(s->server);
+    }
+    while (list_pop(&s->waits)) {
+        // The service is ending. A turn tells those who wait before it frees a session.
     }
     map_remove(&s->service->sessions, s->id.counter);
     list_remove(&s->dirty);
@@ -154,6 +158,7 @@ static struct queue_client_consumer *consumer_add(struct queue_session *s, uint3
 {
     struct queue_client_consumer *c = mem_zalloc(sizeof(*c));
     c->id = id;
+    s->has_consumed = true;
     map_put(&s->consumers, (uint64_t)id, c);
     return c;
 }
@@ -219,6 +224,9 @@ static void session_settle(struct queue_session *s, uint32_t consumer, uint64_t 
         return;
     }
     s->service->metrics.settled++;
+    if (how == QUEUE_UNSEEN) {
+        how = QUEUE_RELEASE;
+    }
     // Neighbours join; looking at the last few is enough for acknowledgements that alternate between consumers.
     for (uint32_t i = s->settles_count, tries = 4; i > 0 && tries > 0; i--, tries--) {
         struct queue_settle_wire *w = &s->settles[i - 1];
@@ -311,7 +319,53 @@ static void session_close(struct queue_session *s)
     queue_session_mark(s);
 }
 
+// ---- waiting -------------------------------------------------------------------------------------------------------
+
+static bool is_applied(const struct queue_session *s, const struct queue_wait *w)
+{
+    return s->state == SESSION_ENDED ||
+           (w->publish_seq <= s->applied[QUEUE_STREAM_PUBLISH] && w->control_seq <= s->applied[QUEUE_STREAM_CONTROL]);
+}
+
+void queue_session_end_waits(struct queue_session *s)
+{
+    while (!list_is_empty(&s->waits) && is_applied(s, list_entry(s->waits.next, struct queue_wait, link))) {
+        struct queue_wait *w = list_entry(list_pop(&s->waits), struct queue_wait, link);
+        w->done(w);
+    }
+}
+
+static bool session_sync(struct queue_session *s, struct queue_wait *w)
+{
+    push_settles(s);
+    w->publish_seq = queue_pending_last(&s->pending[QUEUE_STREAM_PUBLISH]);
+    w->control_seq = queue_pending_last(&s->pending[QUEUE_STREAM_CONTROL]);
+    if (is_applied(s, w)) {
+        return false;
+    }
+    list_add_tail(&s->waits, &w->link);
+    return true;
+}
+
+static bool session_close_then(struct queue_session *s, struct queue_wait *w)
+{
+    // The end of a session that only published changes nothing that a client could see.
+    const bool holds_messages = s->has_consumed;
+    session_close(s);
+    if (!holds_messages) {
+        return session_sync(s, w);
+    }
+    if (s->state == SESSION_ENDED || queue_session_is_untouched(s)) {
+        return false;
+    }
+    w->publish_seq = w->control_seq = UINT64_MAX;
+    list_add_tail(&s->waits, &w->link);
+    return true;
+}
+
 static const struct queue_session_ops session_ops = {
+    .sync = session_sync,
+    .close_then = session_close_then,
     .close = session_close,
     .is_led = session_is_led,
     .publish = session_publish,
@@ -523,6 +577,9 @@ void queue_session_turn(struct queue_session *s)
 {
     list_remove(&s->dirty);
     if ((s->is_closing && s->state == SESSION_ENDED) || queue_session_is_untouched(s)) {
+        queue_session_seek(s);
+        s->state = SESSION_ENDED;
+        queue_session_end_waits(s);
         queue_session_destroy(s);
         return;
     }

@@ -131,6 +131,7 @@ void queue_client_applied(struct queue_session *s, uint32_t attach, const uint64
     s->asked_at = queue_service_now(s->service);
     controls_applied(s, seq[QUEUE_STREAM_CONTROL]);
     publishes_applied(s, seq[QUEUE_STREAM_PUBLISH], rejected, rejected_count);
+    queue_session_end_waits(s);
 }
 
 // ---- attached or not -----------------------------------------------------------------------------------------------
@@ -224,6 +225,7 @@ void queue_client_ended(struct queue_session *s, bool is_deleted)
     if (!s->is_closing && s->cb.ended) {
         s->cb.ended(s->head.ctx, s, is_deleted);
     }
+    queue_session_end_waits(s);
 }
 
 void queue_client_expect(struct queue_session *s, uint32_t attach, uint32_t stream, uint64_t seq)

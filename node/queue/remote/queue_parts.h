@@ -103,6 +103,7 @@ struct queue_session {
     bool is_closing;              // Mute: no call backs.
     bool is_end_sent;             // END is among the pending commands.
     bool was_open;
+    bool has_consumed;            // It has had a consumer or a get, so it may hold messages.
     bool is_traced;               // A log may hold its open, for all we shall ever hear.
     bool was_full;                // queue_session_is_full said true.
     bool is_paused;
@@ -122,6 +123,7 @@ struct queue_session {
     struct queue_settle_wire *settles;
     uint32_t settles_count, settles_cap;
     struct list queries;          // First may be handed in.
+    struct list waits;            // struct queue_wait, in the order in which they end.
 };
 
 // The driver of quorum and classic queues (queue_driver.h); `service` is the struct queue_service.
@@ -160,6 +162,7 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
 void queue_client_expect(struct queue_session *s, uint32_t attach, uint32_t stream, uint64_t seq);
 void queue_client_item(struct queue_service *q, const struct queue_item *item);
 
+void queue_session_end_waits(struct queue_session *s);  // Those whose commands are applied; all once the session has ended.
 void queue_session_mark(struct queue_session *s);      // Wants a turn.
 void queue_session_turn(struct queue_session *s);      // Hands in what waits; may free a closed one.
 void queue_session_check(struct queue_session *s, uint64_t now);  // Time-outs.
@@ -340,7 +343,10 @@ struct queue_service {
     bool is_held_first;      // Fairness between local sessions and held publishes of others, turn about.
     bool is_stopping;
     struct queue_metrics metrics;
+    struct queue_hooks hooks;
+    bool is_third_level;     // The cluster is known to be at CLUSTER_LEVEL_THIRD; ask queue_service_is_third_level.
 };
+bool queue_service_is_third_level(struct queue_service *q);
 uint64_t queue_service_now(const struct queue_service *q);
 void queue_service_arm_check(struct queue_service *q);
 struct queue_node *queue_service_node(struct queue_service *q, uint32_t node);

@@ -12,10 +12,9 @@
 #include "node/queue/remote/queue_parts.h"
 #include <stdlib.h>
 
-#define FIRST_SETTINGS {.max_length = -1, .max_length_bytes = -1, .delivery_limit = 20}
-static const struct queue_settings first_settings = FIRST_SETTINGS;
+static const struct queue_settings first_settings = QUEUE_SETTINGS_DEFAULT;
 
-static const struct queue_fsm plain_state = {.settings = FIRST_SETTINGS};
+static const struct queue_fsm plain_state = {.settings = QUEUE_SETTINGS_DEFAULT};
 
 const struct queue_fsm *queue_replica_state(const struct queue_replica *r)
 {
@@ -52,7 +51,7 @@ static bool is_plain(const struct queue_fsm *f)
     return !f->busy && f->nodes_count == 0 && f->ready_count == 0 && f->unacked_count == 0 && !f->big &&
            !f->is_rejecting && !f->has_more && s->max_length == first->max_length &&
            s->max_length_bytes == first->max_length_bytes && s->delivery_limit == first->delivery_limit &&
-           !s->is_reject_publish && !s->is_single_active;
+           s->overflow == QUEUE_OVERFLOW_DROP_HEAD && !s->is_single_active;
 }
 
 // After a change: keeps a plain machine as what is particular about it.
@@ -392,6 +391,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .ready = f->ready_count,
         .unacked = f->unacked_count,
         .consumers = consumers,
+        .active_consumers = f->settings.is_single_active && consumers > 0 ? 1 : consumers,
         .ready_bytes = f->ready_bytes,
         .unacked_bytes = f->unacked_bytes,
     };

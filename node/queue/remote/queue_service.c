@@ -17,6 +17,14 @@ uint64_t queue_service_now(const struct queue_service *q)
     return host_now(q->config.host);
 }
 
+bool queue_service_is_third_level(struct queue_service *q)
+{
+    if (!q->is_third_level) {  // A level never falls.
+        q->is_third_level = !q->config.level || q->config.level(q->config.led_ctx) >= CLUSTER_LEVEL_THIRD;
+    }
+    return q->is_third_level;
+}
+
 void queue_service_arm_check(struct queue_service *q)
 {
     if (q->check_at == UINT64_MAX) {
@@ -191,6 +199,11 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
         .node_state = on_node_state, .lane_reset = on_lane_reset, .lane_writable = on_lane_writable, .ctx = q};
     host_watch(config->host, &q->watcher);
     return q;
+}
+
+void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hooks)
+{
+    q->hooks = hooks ? *hooks : (struct queue_hooks){0};
 }
 
 void queue_service_destroy(struct queue_service *q)

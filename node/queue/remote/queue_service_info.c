@@ -95,6 +95,7 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         info.consumers = reader_u64(&r);
         info.ready_bytes = reader_u64(&r);
         info.unacked_bytes = reader_u64(&r);
+        info.active_consumers = info.consumers;
         if (r.is_bad) {
             q->metrics.bad_items++;
         } else if (rc == RC_OK) {

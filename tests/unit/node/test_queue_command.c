@@ -130,7 +130,7 @@ START_TEST(every_kind_decodes_to_what_was_written)
     ck_assert_int_eq(queue_command_decode(buf_span(&b), &c), RC_OK);
     ck_assert_int_eq(c.configure.max_length, 5);
     ck_assert_int_eq(c.configure.max_length_bytes, -1);
-    ck_assert(c.configure.is_single_active && !c.configure.is_reject_publish);
+    ck_assert(c.configure.is_single_active && c.configure.overflow == QUEUE_OVERFLOW_DROP_HEAD);
     sample(&b, QUEUE_COMMAND_NODE_DOWN);
     ck_assert_int_eq(queue_command_decode(buf_span(&b), &c), RC_OK);
     ck_assert_uint_eq(c.node_down.node, 2);

@@ -289,7 +289,7 @@ START_TEST(reject_publish_keeps_the_one_that_went_over_and_accepts_again_at_80_p
 {
     struct queue_settings s = kit_settings();
     s.max_length = 10;
-    s.is_reject_publish = true;
+    s.overflow = QUEUE_OVERFLOW_REJECT_PUBLISH;
     s.metadata_version = 1;
     kit_configure(&k, s);
     for (int i = 0; i < 11; i++) {
@@ -319,7 +319,7 @@ START_TEST(rejections_are_remembered_until_the_sender_knows)
 {
     struct queue_settings s = kit_settings();
     s.max_length = 0;
-    s.is_reject_publish = true;
+    s.overflow = QUEUE_OVERFLOW_REJECT_PUBLISH;
     s.metadata_version = 1;
     kit_configure(&k, s);
     for (int i = 0; i < 5; i++) {

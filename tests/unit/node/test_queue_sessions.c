@@ -296,7 +296,7 @@ START_TEST(rejected_publishes_are_reported_once_whatever_is_lost)
 {
     struct queue_settings s = settings_plain();
     s.max_length = 2;
-    s.is_reject_publish = true;
+    s.overflow = QUEUE_OVERFLOW_REJECT_PUBLISH;
     for (uint64_t seed = 1; seed <= 100; seed++) {
         run(seed, FAULT_NONE, 0, (uint32_t)(seed % 8), 0, s, 0);
     }

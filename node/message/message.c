@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+// The headers that the broker adds to a message (message.h).
+//
+// The annotations of a dead-lettered message are exactly the headers that describe its deaths. Each death
+// rewrites them and copies them into the header table, so a delivery has nothing left to do.
+#include "node/message/message.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp09/table.h"
+
+static const char *const death_headers[] = {
+    "x-death",
+    "x-first-death-exchange",
+    "x-first-death-queue",
+    "x-first-death-reason",
+    "x-last-death-exchange",
+    "x-last-death-queue",
+    "x-last-death-reason",
+};
+enum { DEATHS_AT = 0, FIRST_DEATH_AT = 1, LAST_DEATH_AT = 4, DEATH_HEADERS = 7 };
+
+const char *message_death_reason_name(enum message_death_reason reason)
+{
+    static const char *const names[MESSAGE_DEATH_REASONS] = {"rejected", "expired", "maxlen",
+                                                             "delivery_limit"};
+    assert((unsigned)reason < MESSAGE_DEATH_REASONS);
+    return names[reason];
+}
+
+// The entries of x-death, the most recent first.
+static struct table_reader deaths_of(struct span annotations)
+{
+    struct table_value deaths;
+    const bool has_deaths = table_find(annotations, "x-death", &deaths) && deaths.type == TABLE_ARRAY;
+    return array_reader_of(has_deaths ? deaths.bytes : (struct span){0});
+}
+
+static bool entry_has(const struct table_value *entry, const char *key, struct span expected)
+{
+    struct span value;
+    return entry->type == TABLE_TABLE && table_find_string(entry->bytes, key, &value) &&
+           span_equal(value, expected);
+}
+
+static bool is_same_death(const struct table_value *entry, const struct message_death *death)
+{
+    return entry_has(entry, "queue", death->queue) &&
+           entry_has(entry, "reason", span_str(message_death_reason_name(death->reason)));
+}
+
+static void put_new_entry(struct buf *to, const struct stored_message *m, const struct message_death *death)
+{
+    struct span expiration;
+    if (content_find_expiration(m->header, &expiration)) {
+        table_put_string(to, "original-expiration", expiration);
+    }
+    table_put_i64(to, "count", 1);
+    table_put_text(to, "reason", message_death_reason_name(death->reason));
+    table_put_string(to, "queue", death->queue);
+    table_put_timestamp(to, "time", death->time_s);
+    table_put_string(to, "exchange", m->exchange);
+    const size_t keys = table_begin_array(to, "routing-keys");
+    for (uint32_t i = 0; i < m->routing_keys_count; i++) {
+        if (!m->bcc || !m->bcc[i]) {
+            array_put_string(to, m->routing_keys[i]);
+        }
+    }
+    table_end(to, keys);
+}
+
+static void put_counted_entry(struct buf *to, struct span entry)
+{
+    struct table_reader fields = table_reader_of(entry);
+    struct span key;
+    struct table_value value;
+    while (table_next(&fields, &key, &value)) {
+        if (value.type == TABLE_I64 && span_equal(key, span_str("count"))) {
+            value.i++;
+        }
+        table_put(to, key, &value);
+    }
+}
+
+// A queue and a reason have one entry. It moves to the front when the message dies there again.
+static void put_deaths(struct buf *to, const struct stored_message *m, const struct message_death *death)
+{
+    struct table_value entry;
+    struct table_reader earlier = deaths_of(m->annotations);
+    bool is_repeat = false;
+    while (!is_repeat && table_next(&earlier, NULL, &entry)) {
+        is_repeat = is_same_death(&entry, death);
+    }
+    const size_t array = table_begin_array(to, death_headers[DEATHS_AT]);
+    buf_u8(to, TABLE_TABLE);
+    const size_t newest = table_begin(to);
+    if (is_repeat) {
+        put_counted_entry(to, entry.bytes);
+    } else {
+        put_new_entry(to, m, death);
+    }
+    table_end(to, newest);
+    earlier = deaths_of(m->annotations);
+    while (table_next(&earlier, NULL, &entry)) {
+        if (!is_same_death(&entry, death)) {
+            array_put(to, &entry);
+        }
+    }
+    table_end(to, array);
+}
+
+static void put_annotations(struct buf *to, const struct stored_message *m, const struct message_death *death)
+{
+    put_deaths(to, m, death);
+    const struct span now[] = {m->exchange, death->queue, span_str(message_death_reason_name(death->reason))};
+    for (int i = 0; i < 3; i++) {
+        const char *key = death_headers[FIRST_DEATH_AT + i];
+        struct span first;
+        table_put_string(to, key, table_find_string(m->annotations, key, &first) ? first : now[i]);
+    }
+    for (int i = 0; i < 3; i++) {
+        table_put_string(to, death_headers[LAST_DEATH_AT + i], now[i]);
+    }
+}
+
+void message_record_death(const struct stored_message *m, const struct message_death *death,
+                          struct buf *header, struct buf *annotations)
+{
+    const size_t annotations_at = annotations->len, header_at = header->len;
+    put_annotations(annotations, m, death);
+    struct content_properties properties;
+    if (content_properties_read_checked(m->header, &properties) != RC_OK) {
+        buf_span_bytes(header, m->header);
+        return;
+    }
+    const struct span old_headers =
+        properties.flags & PROPERTY_HEADERS ? properties.headers : (struct span){0};
+    struct buf joined = {0}, sorted = {0};
+    table_put_sorted(&joined, old_headers, death_headers, DEATH_HEADERS);
+    const size_t own_len = joined.len;
+    buf_bytes(&joined, annotations->ptr + annotations_at, annotations->len - annotations_at);
+    table_put_sorted(&sorted, buf_span(&joined), NULL, 0);
+    properties.flags = (uint16_t)((properties.flags | PROPERTY_HEADERS) & ~PROPERTY_EXPIRATION);
+    properties.headers = buf_span(&sorted);
+    content_properties_put(header, &properties);
+    if (death->header_bytes_max > 0 && header->len - header_at > death->header_bytes_max) {
+        header->len = header_at;
+        properties.headers = span_of(joined.ptr, own_len);
+        content_properties_put(header, &properties);
+    }
+    buf_deinit(&joined);
+    buf_deinit(&sorted);
+}
+
+bool message_is_cycle(struct span annotations, struct span queue)
+{
+    struct table_reader deaths = deaths_of(annotations);
+    struct table_value entry;
+    while (table_next(&deaths, NULL, &entry)) {
+        if (entry_has(&entry, "reason", span_str(message_death_reason_name(MESSAGE_REJECTED)))) {
+            return false;
+        }
+        if (entry_has(&entry, "queue", queue)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct span message_with_counts(struct span header, uint32_t acquired_count, uint32_t delivery_count,
+                                struct buf *out, struct buf *scratch)
+{
+    if (acquired_count == 0 && delivery_count == 0) {
+        return header;
+    }
+    static const char *const counts[] = {"x-acquired-count", "x-delivery-count"};
+    struct span headers = {0};
+    (void)content_find_headers(header, &headers);  // Without the property the table stays empty.
+    out->len = scratch->len = 0;
+    table_put_sorted(out, headers, counts, 2);
+    if (acquired_count > 0) {
+        table_put_i64(out, counts[0], acquired_count);
+    }
+    if (delivery_count > 0) {
+        table_put_i64(out, counts[1], delivery_count);
+    }
+    table_put_sorted(scratch, buf_span(out), NULL, 0);
+    out->len = 0;
+    content_put_with_headers(out, header, buf_span(scratch));
+    return buf_span(out);
+}

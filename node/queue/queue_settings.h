@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+// The effective settings of a queue of any type: what its arguments, its policy and its operator policy come
+// to (policy.h). A zero means "not set" except where a field says otherwise; QUEUE_SETTINGS_DEFAULT fills in
+// the exceptions. A type ignores the fields that it does not have.
+#pragma once
+#include "node/base/span.h"
+
+// What happens to a publish that exceeds max_length or max_length_bytes. The values are stored in logs.
+enum queue_overflow {
+    QUEUE_OVERFLOW_DROP_HEAD = 0,
+    QUEUE_OVERFLOW_REJECT_PUBLISH = 1,
+    QUEUE_OVERFLOW_REJECT_PUBLISH_DLX = 2,  // Classic queues only; a quorum queue gets DROP_HEAD instead.
+};
+
+// The values are stored in logs.
+enum queue_dead_lettering {
+    QUEUE_DEAD_LETTER_NONE = 0,  // No dead-letter exchange is set.
+    QUEUE_DEAD_LETTER_AT_MOST_ONCE = 1,
+    QUEUE_DEAD_LETTER_AT_LEAST_ONCE = 2,  // Quorum queues with QUEUE_OVERFLOW_REJECT_PUBLISH only.
+};
+
+// Which requeued messages wait before their next delivery. The values are bits and are stored in logs.
+enum queue_retry {
+    QUEUE_RETRY_DISABLED = 0,
+    QUEUE_RETRY_FAILED = 1,    // Those whose delivery count went up.
+    QUEUE_RETRY_RETURNED = 2,  // Those whose delivery count did not.
+    QUEUE_RETRY_ALL = QUEUE_RETRY_FAILED | QUEUE_RETRY_RETURNED,
+};
+
+enum queue_locator { QUEUE_LOCATOR_DEFAULT, QUEUE_LOCATOR_CLIENT_LOCAL, QUEUE_LOCATOR_BALANCED };
+
+enum { QUEUE_DELIVERY_LIMIT_DEFAULT = 20 };
+
+struct queue_settings {
+    // Settings with a lower version never replace these. It must rise with every change, and be the same on
+    // every node.
+    uint64_t metadata_version;
+
+    int64_t max_length;               // Ready messages; -1: no limit. For a stream it is not used.
+    int64_t max_length_bytes;         // -1: no limit. For a stream it is the retention by size.
+    int64_t delivery_limit;           // Negative: no limit, as in every classic queue.
+    int64_t message_ttl_ms;           // Valid if has_message_ttl.
+    int64_t expires_ms;               // The queue is deleted after it has been unused for this long.
+    int64_t consumer_timeout_ms;      // Valid if has_consumer_timeout; otherwise the node's default applies.
+    int64_t disconnected_timeout_ms;  // Valid if has_disconnected_timeout; otherwise the node's default.
+    int64_t retry_min_ms;             // Delayed retry waits retry_min_ms times the delivery count,
+    int64_t retry_max_ms;             // but at most this long. 0: the same as retry_min_ms.
+
+    // Borrowed; whoever keeps the settings copies the bytes. Both are at most 255 bytes long.
+    struct span dead_letter_exchange;  // Valid unless dead_lettering is NONE. Empty: the default exchange.
+    struct span dead_letter_key;       // Valid if has_dead_letter_key.
+
+    // Streams.
+    int64_t max_age_ms;
+    uint32_t segment_bytes;
+    uint8_t filter_bytes;
+
+    // Placement.
+    uint8_t leader_locator;  // enum queue_locator.
+    uint8_t initial_size;    // Replicas at creation; larger values are stored as 255.
+    uint8_t target_size;     // Replicas that membership reconciliation aims for; likewise.
+
+    uint8_t overflow;        // enum queue_overflow.
+    uint8_t dead_lettering;  // enum queue_dead_lettering.
+    uint8_t retry;           // enum queue_retry.
+    uint8_t max_priority;    // Classic queues: the highest priority. 0: priorities are not used.
+    bool has_message_ttl : 1;
+    bool has_consumer_timeout : 1;
+    bool has_disconnected_timeout : 1;
+    bool has_dead_letter_key : 1;
+    bool is_single_active : 1;
+    // The queue asks to be deleted when its last consumer has gone. This comes from the declaration.
+    bool is_auto_delete : 1;
+    // The state machine follows the rules of classic queues (docs/quorum-queues.md lists the differences): a
+    // requeued message returns to its original position, length limits are exact and count bodies only,
+    // consumers can be exclusive, and deliveries carry no counts.
+    bool is_classic : 1;
+};
+
+#define QUEUE_SETTINGS_DEFAULT                                                                               \
+    {                                                                                                        \
+        .max_length = -1, .max_length_bytes = -1, .delivery_limit = QUEUE_DELIVERY_LIMIT_DEFAULT             \
+    }
