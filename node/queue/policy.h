@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+// Queue arguments and policy keys: which ones exist, which values they take, and which value wins when an
+// argument, a policy and an operator policy all set the same thing (docs/policies.md).
+//
+// Arguments and policy definitions are both AMQP field tables without their length, already checked with
+// table_check. A policy key is the argument's name without "x-". Every function is pure and may run on any
+// thread. Choosing the policy that matches a queue is the broker's job (node/broker/policies.h).
+#pragma once
+#include "node/queue/queue_settings.h"
+#include "node/queue/queue_type.h"
+#include "proto/amqp09/table.h"
+
+// Checks the arguments of a new queue. If one is wrong, returns false and appends RabbitMQ's explanation to
+// `why`; the reply code is always 406 and closes the channel. x-queue-type is the caller's to check.
+MUST_USE bool policy_check_arguments(enum queue_type type, struct span vhost, struct span queue,
+                                     struct span arguments, struct buf *why);
+// The arguments that a type knows, in the order in which a second declaration is compared with the first.
+// x-queue-type is among them. The list ends with NULL.
+const char *const *policy_arguments_of(enum queue_type type);
+// Returns an argument that must be refused until the cluster is at CLUSTER_LEVEL_THIRD, or NULL.
+const char *policy_argument_of_third_level(struct span arguments);
+
+// Checks the definition of a policy or an operator policy. If it is wrong, returns false and appends an
+// explanation that names the key to `why`.
+MUST_USE bool policy_check_definition(struct span definition, bool is_operator, struct buf *why);
+// The value of a policy's apply-to that selects this type alone, such as "quorum_queues".
+const char *policy_apply_to_name(enum queue_type type);
+// A policy with a key that only other queue types support does not apply to this type at all.
+bool policy_definition_fits(enum queue_type type, struct span definition);
+// Appends the effective definition: the keys of both, merged where both have one. Either may be empty.
+void policy_merge(struct span definition, struct span operator_definition, struct buf *effective);
+
+// What decides the behaviour of one queue. The definitions are empty if no policy matches.
+struct policy_sources {
+    enum queue_type type;
+    struct span arguments, definition, operator_definition;
+};
+// The effective value of one key, such as "max-length". Returns false if nothing sets it. A string points
+// into one of the sources.
+bool policy_value(const struct policy_sources *sources, const char *key, struct table_value *out);
+// Fills all of `out` except metadata_version and is_auto_delete; what nothing sets gets its default. Spans
+// in `out` point into the sources.
+void policy_resolve(const struct policy_sources *sources, struct queue_settings *out);

@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+// Every queue argument and policy key of RabbitMQ 4.3, and how to read their values.
+#include "node/queue/policy_keys.h"
+
+#define TEN_YEARS_MS 315360000000
+
+// The positions in the first three lists are the values of their enums in queue_settings.h.
+static const char *const overflows[] = {"drop-head", "reject-publish", "reject-publish-dlx", NULL};
+static const char *const retry_types[] = {"disabled", "failed", "returned", "all", NULL};
+static const char *const strategies[] = {"at-most-once", "at-least-once", NULL};
+// All but the first mean "balanced".
+static const char *const locators[] = {"client-local",  "balanced",    "random",
+                                       "least-leaders", "min-masters", NULL};
+static const char *const modes[] = {"default", "lazy", NULL};
+
+// clang-format off
+const struct policy_key policy_keys[] = {
+    {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .excludes = STREAM,
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    {"x-message-ttl", "message TTL", 0, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .excludes = STREAM,
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    {"x-dead-letter-exchange", "dead letter exchange name", .kind = KEY_NAME, .types = CLASSIC | QUORUM,
+     .excludes = STREAM, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-dead-letter-routing-key", "dead letter routing key", .kind = KEY_NAME, .types = CLASSIC | QUORUM,
+     .excludes = STREAM, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-dead-letter-strategy", "dead letter strategy", .kind = KEY_CHOICE, .choices = strategies,
+     .wrong_choice = "invalid_dlx_strategy", .types = QUORUM, .excludes = CLASSIC | STREAM,
+     .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-max-length", "maximum length", 0, INT64_MAX, .types = CLASSIC | QUORUM, .excludes = STREAM,
+     .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-length-bytes", "maximum length in bytes", 0, INT64_MAX, .types = CLASSIC | QUORUM | STREAM,
+     .with_policy = RULE_SMALLER, .policy_wins = STREAM, .with_operator_policy = RULE_SMALLER},
+    {"x-max-in-memory-length", "maximum number of messages in memory", 0, INT64_MAX, .types = QUORUM,
+     .excludes = CLASSIC | STREAM, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-in-memory-bytes", "maximum memory in bytes", 0, INT64_MAX, .types = QUORUM,
+     .excludes = CLASSIC | STREAM, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-priority", NULL, 0, UINT8_MAX, .types = CLASSIC},
+    {"x-overflow", "overflow value", .kind = KEY_CHOICE, .choices = overflows,
+     .wrong_choice = "invalid_overflow", .types = CLASSIC | QUORUM, .excludes = STREAM,
+     .with_policy = RULE_FIRST, .policy_wins = QUORUM, .with_operator_policy = RULE_SECOND},
+    {"x-queue-mode", "queue-mode value", .kind = KEY_CHOICE, .choices = modes, .is_unchecked_argument = true,
+     .types = CLASSIC, .excludes = QUORUM | STREAM, .with_policy = RULE_FIRST},
+    {"x-queue-version", "queue-version value", 1, 2, .types = CLASSIC, .with_policy = RULE_FIRST,
+     .with_operator_policy = RULE_SECOND},
+    {"x-single-active-consumer", .kind = KEY_FLAG, .types = CLASSIC | QUORUM},
+    {"x-consumer-timeout", "consumer timeout", 0, INT64_MAX, .types = QUORUM, .with_policy = RULE_SMALLER,
+     .policy_types = CLASSIC, .is_of_third_level = true},
+    {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX, .types = QUORUM,
+     .with_policy = RULE_SMALLER, .is_of_third_level = true},
+    {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .types = QUORUM},
+    {"x-max-age", "max age", .kind = KEY_AGE, .types = STREAM, .excludes = CLASSIC | QUORUM,
+     .with_policy = RULE_SECOND},
+    {"x-stream-max-segment-size-bytes", "segment size", 0, 3000000000, .types = STREAM,
+     .out_of_range = "Exceeded max value for x-stream-max-segment-size-bytes", .excludes = CLASSIC | QUORUM,
+     .with_policy = RULE_SECOND},
+    {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX, .types = STREAM,
+     .out_of_range = "Invalid value for x-stream-filter-size-bytes", .with_policy = RULE_SECOND},
+    {"x-initial-cluster-size", "cluster size", 1, INT64_MAX, .types = STREAM, .excludes = CLASSIC | QUORUM,
+     .with_policy = RULE_SECOND},
+    {"x-queue-leader-locator", "queue leader locator value", .kind = KEY_CHOICE, .choices = locators,
+     .wrong_choice = "invalid_queue_locator_arg", .types = CLASSIC | QUORUM | STREAM,
+     .with_policy = RULE_SECOND},
+    {"x-queue-master-locator", .kind = KEY_CHOICE, .choices = locators, .is_unchecked_argument = true,
+     .types = CLASSIC},
+    {"x-delivery-limit", "delivery limit", INT64_MIN, INT64_MAX, .types = QUORUM,
+     .excludes = CLASSIC | STREAM, .with_policy = RULE_STRICTER, .with_operator_policy = RULE_STRICTER},
+    {"x-delayed-retry-type", "delayed retry type. Must be one of: all, failed, returned, disabled",
+     .kind = KEY_CHOICE, .choices = retry_types, .is_unchecked_argument = true, .types = QUORUM,
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND, .is_of_third_level = true},
+    {"x-delayed-retry-min", "delayed retry minimum delay. Must be a positive integer", 1, INT64_MAX,
+     .is_unchecked_argument = true, .types = QUORUM, .with_policy = RULE_SMALLER,
+     .with_operator_policy = RULE_LARGER, .is_of_third_level = true},
+    {"x-delayed-retry-max", "delayed retry maximum delay. Must be a positive integer", 1, INT64_MAX,
+     .is_unchecked_argument = true, .types = QUORUM, .with_policy = RULE_SMALLER,
+     .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    // The last two are no arguments of any queue type.
+    {"x-target-group-size", "qq target count value", 1, INT64_MAX, .types = QUORUM,
+     .excludes = CLASSIC | STREAM, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
+    {"x-alternate-exchange", "alternate exchange name", .kind = KEY_NAME, .is_policy_only = true},
+    {0},
+};
+
+static const char *const classic_arguments[] = {
+    "x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-max-length",
+    "x-max-length-bytes", "x-max-priority", "x-overflow", "x-queue-mode", "x-queue-version",
+    "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator", NULL};
+static const char *const quorum_arguments[] = {
+    "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy", "x-expires",
+    "x-max-length", "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
+    "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-delivery-limit",
+    "x-message-ttl", "x-queue-leader-locator", "x-consumer-disconnected-timeout", "x-consumer-timeout",
+    "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", NULL};
+static const char *const stream_arguments[] = {
+    "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
+    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", NULL};
+// clang-format on
+
+const char *const *policy_arguments_of(enum queue_type type)
+{
+    static const char *const *const lists[QUEUE_TYPES] = {[QUEUE_CLASSIC] = classic_arguments,
+                                                          [QUEUE_QUORUM] = quorum_arguments,
+                                                          [QUEUE_STREAM] = stream_arguments};
+    return lists[type];
+}
+
+const char *policy_apply_to_name(enum queue_type type)
+{
+    static const char *const names[QUEUE_TYPES] = {
+        [QUEUE_CLASSIC] = "classic_queues", [QUEUE_QUORUM] = "quorum_queues", [QUEUE_STREAM] = "streams"};
+    return names[type];
+}
+
+const struct policy_key *policy_key_find(struct span key)
+{
+    for (const struct policy_key *k = policy_keys; k->argument; k++) {
+        if (span_equal(key, span_str(policy_key_name(k)))) {
+            return k;
+        }
+    }
+    return NULL;
+}
+
+int policy_choice(const char *const *choices, const struct table_value *value)
+{
+    for (int i = 0; value->type == TABLE_STRING && choices[i]; i++) {
+        if (span_equal(value->bytes, span_str(choices[i]))) {
+            return i;
+        }
+    }
+    return -1;
+}
+
+int64_t policy_age_ms(const struct table_value *value)
+{
+    static const char units[] = {'s', 'm', 'h', 'D', 'M', 'Y'};
+    static const int64_t seconds[] = {1, 60, 3600, 86400, 30 * 86400, 365 * 86400};
+    if (value->type != TABLE_STRING || value->bytes.len < 2) {
+        return 0;
+    }
+    const struct span text = value->bytes;
+    const char *unit = memchr(units, text.ptr[text.len - 1], sizeof(units));
+    if (!unit) {
+        return 0;
+    }
+    // Longer ages are cut to one that no stream will reach and that can be added to any time.
+    const int64_t unit_ms = seconds[unit - units] * 1000, count_max = 100 * TEN_YEARS_MS / unit_ms;
+    int64_t count = 0;
+    for (size_t i = 0; i + 1 < text.len; i++) {
+        if (text.ptr[i] < '0' || text.ptr[i] > '9') {
+            return 0;
+        }
+        count = count * 10 + (text.ptr[i] - '0');
+        count = count < count_max ? count : count_max;
+    }
+    return count * unit_ms;
+}

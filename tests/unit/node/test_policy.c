@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: Apache-2.0
+// Which value counts when arguments, a policy and an operator policy meet, and which definitions are refused.
+// The errors for arguments are compared with RabbitMQ's in tests/lib/scenarios_arguments.py.
+// links: node/queue proto/amqp09 node/base
+#include "node/queue/policy_keys.h"
+#include "tests/unit/suite.h"
+#include <stdlib.h>
+
+static struct buf tables[3];
+
+static void teardown(void)
+{
+    for (int i = 0; i < 3; i++) {
+        buf_deinit(&tables[i]);
+    }
+}
+
+// A table from "key=value key=value". A value that is all digits becomes an integer.
+static struct span table(int slot, const char *text)
+{
+    char *copy = strdup(text), *rest = copy;
+    tables[slot].len = 0;
+    for (char *key; (key = strsep(&rest, " ")) && *key;) {
+        char *value = strchr(key, '='), *end;
+        *value++ = '\0';
+        const long long n = strtoll(value, &end, 10);
+        if (*value && !*end) {
+            table_put_i64(&tables[slot], key, n);
+        } else {
+            table_put_text(&tables[slot], key, value);
+        }
+    }
+    free(copy);
+    return buf_span(&tables[slot]);
+}
+
+static struct queue_settings resolve(enum queue_type type, const char *arguments, const char *policy,
+                                     const char *operator_policy)
+{
+    const struct policy_sources sources = {type, table(0, arguments), table(1, policy),
+                                           table(2, operator_policy)};
+    struct queue_settings settings;
+    policy_resolve(&sources, &settings);
+    return settings;
+}
+
+START_TEST(nothing_set_gives_the_defaults)
+{
+    const struct queue_settings quorum = resolve(QUEUE_QUORUM, "x-foo=1", "", "");
+    ck_assert_int_eq(quorum.delivery_limit, 20);
+    ck_assert_int_eq(quorum.max_length, -1);
+    ck_assert(!quorum.has_message_ttl && !quorum.is_classic);
+    const struct queue_settings classic = resolve(QUEUE_CLASSIC, "x-queue-type=classic", "", "");
+    ck_assert_int_lt(classic.delivery_limit, 0);
+    ck_assert(classic.is_classic);
+}
+END_TEST
+
+START_TEST(the_smallest_limit_wins_wherever_it_is_set)
+{
+    ck_assert_int_eq(resolve(QUEUE_CLASSIC, "x-max-length=1", "max-length=2", "max-length=3").max_length, 1);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "x-max-length=3", "max-length=0", "max-length=2").max_length, 0);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "x-expires=3", "expires=2", "expires=1").expires_ms, 1);
+    const struct queue_settings ttl = resolve(QUEUE_CLASSIC, "x-message-ttl=9", "", "message-ttl=0");
+    ck_assert(ttl.has_message_ttl && ttl.message_ttl_ms == 0);
+}
+END_TEST
+
+START_TEST(an_unlimited_delivery_limit_loses)
+{
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "x-delivery-limit=-1", "delivery-limit=5", "").delivery_limit, 5);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "", "delivery-limit=5", "delivery-limit=-1").delivery_limit, 5);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "x-delivery-limit=3", "delivery-limit=5", "").delivery_limit, 3);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "", "delivery-limit=-1", "").delivery_limit, -1);
+}
+END_TEST
+
+START_TEST(overflow_depends_on_the_type)
+{
+    const char *argument = "x-overflow=reject-publish-dlx", *policy = "overflow=reject-publish";
+    ck_assert_int_eq(resolve(QUEUE_CLASSIC, argument, policy, "").overflow,
+                     QUEUE_OVERFLOW_REJECT_PUBLISH_DLX);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, argument, policy, "").overflow, QUEUE_OVERFLOW_REJECT_PUBLISH);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, argument, "", "").overflow, QUEUE_OVERFLOW_DROP_HEAD);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "", policy, "overflow=drop-head").overflow,
+                     QUEUE_OVERFLOW_DROP_HEAD);
+}
+END_TEST
+
+START_TEST(the_dead_letter_argument_wins_and_at_least_once_needs_reject_publish)
+{
+    const char *policy =
+        "dead-letter-exchange=p dead-letter-routing-key=k dead-letter-strategy=at-least-once";
+    const struct queue_settings s = resolve(QUEUE_QUORUM, "x-dead-letter-exchange=", policy, "");
+    ck_assert_int_eq(s.dead_lettering, QUEUE_DEAD_LETTER_AT_MOST_ONCE);
+    ck_assert_uint_eq(s.dead_letter_exchange.len, 0);
+    ck_assert(s.has_dead_letter_key && span_equal(s.dead_letter_key, span_str("k")));
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "x-overflow=reject-publish", policy, "").dead_lettering,
+                     QUEUE_DEAD_LETTER_AT_LEAST_ONCE);
+}
+END_TEST
+
+START_TEST(delayed_retry_needs_a_type_and_a_minimum)
+{
+    const struct queue_settings s = resolve(QUEUE_QUORUM, "x-delayed-retry-type=all x-delayed-retry-max=70",
+                                            "delayed-retry-type=failed delayed-retry-min=10",
+                                            "delayed-retry-min=20 delayed-retry-max=90");
+    ck_assert_int_eq(s.retry, QUEUE_RETRY_FAILED);
+    ck_assert_int_eq(s.retry_min_ms, 20);
+    ck_assert_int_eq(s.retry_max_ms, 70);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "x-delayed-retry-type=all", "", "").retry, QUEUE_RETRY_DISABLED);
+}
+END_TEST
+
+START_TEST(the_policy_wins_in_a_stream)
+{
+    const struct queue_settings s =
+        resolve(QUEUE_STREAM, "x-max-length-bytes=1 x-max-age=1s x-initial-cluster-size=1",
+                "max-length-bytes=9 max-age=2D initial-cluster-size=300 queue-leader-locator=random", "");
+    ck_assert_int_eq(s.max_length_bytes, 9);
+    ck_assert_int_eq(s.max_age_ms, 172800000);
+    ck_assert_int_eq(s.initial_size, 255);
+    ck_assert_int_eq(s.leader_locator, QUEUE_LOCATOR_BALANCED);
+    ck_assert_int_gt(resolve(QUEUE_STREAM, "x-max-age=99999999999999999999999Y", "", "").max_age_ms, 0);
+}
+END_TEST
+
+START_TEST(the_target_group_size_comes_from_policies_only)
+{
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "x-target-group-size=7", "", "").target_size, 0);
+    ck_assert_int_eq(resolve(QUEUE_QUORUM, "", "target-group-size=3", "target-group-size=5").target_size, 5);
+}
+END_TEST
+
+START_TEST(a_key_of_another_type_keeps_the_whole_policy_away)
+{
+    ck_assert(!policy_definition_fits(QUEUE_CLASSIC, table(0, "max-length=1 delivery-limit=1")));
+    ck_assert(policy_definition_fits(QUEUE_QUORUM, table(0, "max-length=1 delivery-limit=1")));
+    ck_assert(!policy_definition_fits(QUEUE_STREAM, table(0, "max-length-bytes=1 message-ttl=1")));
+    ck_assert(policy_definition_fits(QUEUE_STREAM, table(0, "max-length-bytes=1 alternate-exchange=x")));
+}
+END_TEST
+
+static const struct {
+    const char *definition;
+    bool is_operator;
+    const char *why;
+} wrong[] = {
+    {"", false, "no policy provided"},
+    {"max-length=-5", false, "max-length: '-5' is not a valid maximum length"},
+    {"max-length=five", false, "max-length"},
+    {"expires=0", false, "not a valid queue expiry"},
+    {"overflow=explode", true, "not a valid overflow value"},
+    {"max-age=7d", false, "not a valid max age"},
+    {"stream-filter-size-bytes=15", false, "Valid range is 16-255"},
+    {"dead-letter-exchange=5", false, "not a valid dead letter exchange name"},
+    {"dead-letter-exchange=x", true, "'dead-letter-exchange' is not a recognised operator policy setting"},
+    {"max-length=1 ha-mode=all", false, "'ha-mode' is not a recognised policy setting"},
+    {"max-priority=5", false, "only be set by the queue argument x-max-priority"},
+    {"delayed-retry-type=all", false, "delayed-retry-min is required"},
+    {"delayed-retry-min=2 delayed-retry-max=1", false, "must not be smaller"},
+};
+
+START_TEST(a_wrong_definition_is_refused_by_name)
+{
+    ck_assert(!policy_check_definition(table(0, wrong[_i].definition), wrong[_i].is_operator, &tables[1]));
+    buf_u8(&tables[1], 0);
+    ck_assert_msg(strstr((char *)tables[1].ptr, wrong[_i].why), "%s", (char *)tables[1].ptr);
+}
+END_TEST
+
+START_TEST(the_arguments_that_are_compared_are_those_that_are_accepted)
+{
+    size_t listed = 0, accepted = 1;  // x-queue-type is not in the table.
+    for (const char *const *name = policy_arguments_of(_i); *name; name++, listed++) {
+        const struct policy_key *k = policy_key_find(span_str(*name + 2));
+        ck_assert(k ? k->types & (1 << _i) : strcmp(*name, "x-queue-type") == 0);
+    }
+    for (const struct policy_key *k = policy_keys; k->argument; k++) {
+        accepted += !k->is_policy_only && (k->types & (1 << _i));
+    }
+    ck_assert_uint_eq(listed, accepted);
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tc = tcase_create("policy");
+    tcase_add_checked_fixture(tc, NULL, teardown);
+    tcase_add_test(tc, nothing_set_gives_the_defaults);
+    tcase_add_test(tc, the_smallest_limit_wins_wherever_it_is_set);
+    tcase_add_test(tc, an_unlimited_delivery_limit_loses);
+    tcase_add_test(tc, overflow_depends_on_the_type);
+    tcase_add_test(tc, the_dead_letter_argument_wins_and_at_least_once_needs_reject_publish);
+    tcase_add_test(tc, delayed_retry_needs_a_type_and_a_minimum);
+    tcase_add_test(tc, the_policy_wins_in_a_stream);
+    tcase_add_test(tc, the_target_group_size_comes_from_policies_only);
+    tcase_add_test(tc, a_key_of_another_type_keeps_the_whole_policy_away);
+    tcase_add_loop_test(tc, a_wrong_definition_is_refused_by_name, 0, sizeof(wrong) / sizeof(wrong[0]));
+    tcase_add_loop_test(tc, the_arguments_that_are_compared_are_those_that_are_accepted, 0, QUEUE_TYPES);
+    return suite_run("policy", tc);
+}
