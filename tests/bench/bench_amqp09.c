@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base
 // Publishes and deliveries per second through the AMQP 0-9-1 layer alone: no sockets, and a queue that only
 // counts and confirms at the end of each turn. Bodies are therefore not copied on publishing, but once on
 // delivery.

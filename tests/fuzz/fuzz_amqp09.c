@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base
 // Any bytes against the AMQP 0-9-1 port. The first byte chooses where they start: at the protocol header,
 // after the handshake, on an open channel, or with frames built from them so that they get deep. The second
 // chooses how the input is cut. Queues and broker answer by what the bytes say, in any order.

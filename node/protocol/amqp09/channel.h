@@ -11,7 +11,7 @@
 //
 // Owner thread: the connection's worker. Memory belongs to the connection.
 #pragma once
-#include "node/protocol/amqp09/confirms.h"
+#include "node/session/confirms.h"
 #include "node/protocol/amqp09/connection.h"
 #include "node/protocol/amqp09/unacked.h"
 #include "node/base/limits.h"

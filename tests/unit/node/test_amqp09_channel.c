@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base
 // Topology, life of channels, transactions (data-plane §1.9, §1.13; case PR): orders of frames, codes.
 #include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base
 // Consuming and settling on a channel (data-plane §1.11, §1.12; case PR): orders of frames, codes, deliveries
 // and their tags.
 #include "tests/unit/node/amqp09_channel_fixture.h"

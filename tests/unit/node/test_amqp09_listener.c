@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base
 // The sockets: accepting, one write per turn, closing so that the peer sees everything, being held back.
 #include "node/protocol/amqp09/listener.h"
 #include "tests/unit/node/amqp09_client.h"

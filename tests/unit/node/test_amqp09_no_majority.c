@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base
 // Operations on a queue that does not answer (decision 18): refused in time if it has no majority, else waited for.
 #include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"

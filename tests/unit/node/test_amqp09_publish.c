@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base
 // Publishing on a channel (data-plane §1.9, §1.10, §1.17; cases PR, CF): orders of frames, codes, what
 // reaches the queues.
 #include "node/base/crc32c.h"

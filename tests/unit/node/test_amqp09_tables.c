@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base
 // The two books of a channel: confirms (confirms.h) and unsettled deliveries (unacked.h), against simple
 // models.
-#include "node/protocol/amqp09/confirms.h"
+#include "node/session/confirms.h"
 #include "node/protocol/amqp09/unacked.h"
 #include "node/base/env.h"
 #include "proto/amqp09/frame.h"

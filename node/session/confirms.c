@@ -6,7 +6,7 @@
 //
 // A publish whose queue has no majority may stay open for hours, and the ring would hold all that came after it. So a
 // full ring in which little is open is emptied into `late`; while something is there no ack can be a multiple one.
-#include "node/protocol/amqp09/confirms.h"
+#include "node/session/confirms.h"
 #include "node/base/mem.h"
 #include "proto/amqp09/method.h"
 #include <stdlib.h>
