@@ -11,14 +11,14 @@ enum {
     ROOM_RETRY_MS = 1000,  // While the disk is short of room, what waits for it is tried again.
 };
 
-static_assert((int)ALARM_MEMORY == (int)AMQP09_ALARM_MEMORY, "one set of bits");
-static_assert((int)ALARM_DISK == (int)AMQP09_ALARM_DISK, "one set of bits");
+static_assert((int)ALARM_MEMORY == (int)SESSION_ALARM_MEMORY, "one set of bits");
+static_assert((int)ALARM_DISK == (int)SESSION_ALARM_DISK, "one set of bits");
 
 static void tell_worker(void *arg)
 {
     struct node_worker *w = arg;
-    if (w->amqp) {
-        amqp09_set_alarms(w->amqp, atomic_load_explicit(&w->node->shared_alarms, memory_order_relaxed));
+    if (w->sessions) {
+        session_service_set_alarms(w->sessions, atomic_load_explicit(&w->node->shared_alarms, memory_order_relaxed));
     }
 }
 

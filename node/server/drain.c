@@ -93,8 +93,9 @@ static void close_connections(struct node_worker *w, uint64_t now)
 {
     w->drain.phase = DRAIN_CONNECTIONS;
     w->drain.until = now + CONNECTIONS_MS * NS_PER_MS;
-    const uint32_t n = amqp09_close_connections(
-        w->amqp, 0, w->drain.is_maintenance ? "Node was put into maintenance mode" : "broker shutdown");
+    const uint32_t n = session_close_matching(
+        w->sessions, &(struct session_filter){0},
+        w->drain.is_maintenance ? "Node was put into maintenance mode" : "broker shutdown");
     if (n > 0) {
         log_notice("worker %u: closing %u connections", w->number, n);
     }
@@ -163,7 +164,7 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
     d->next_at = now + AGAIN_MS * NS_PER_MS;
     if (d->phase == DRAIN_LEADERS) {
         turn_leaders(w, now);
-    } else if (d->phase == DRAIN_CONNECTIONS && (amqp09_connections_count(w->amqp) == 0 || now >= d->until)) {
+    } else if (d->phase == DRAIN_CONNECTIONS && (session_count(w->sessions) == 0 || now >= d->until)) {
         finish(w);
     } else if (d->phase == DRAIN_KEPT) {
         d->next_at = now + (hand_over_all(w) > TRANSFERS_PER_ROUND ? AGAIN_MS : KEPT_AGAIN_MS) * NS_PER_MS;

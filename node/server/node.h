@@ -57,6 +57,7 @@ struct node_worker {
     struct host *host;              // These are NULL until the node is a member.
     struct queue_service *queues;
     struct broker *broker;
+    struct session_service *sessions;
     struct amqp09 *amqp;
     struct amqp09_listener *listeners[CONFIG_LISTENERS_MAX];
     uint32_t listeners_count;

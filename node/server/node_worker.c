@@ -126,17 +126,35 @@ static void on_lost(void *ctx, void *owner)
     }
 }
 
+static void make_sessions(struct node_worker *w)
+{
+    static const char *const loopback_users[] = {"guest"};
+    const struct node_config *config = &w->node->config;
+    uint64_t seed;
+    env_system_random(&seed, sizeof(seed));
+    const struct session_service_config c = {
+        .broker = w->broker,
+        .queues = w->queues,
+        .clock = env_system_clock(),
+        .rng_seed = seed,
+        .login = {.anonymous_user = "guest",
+                  .anonymous_pass = "guest",
+                  .loopback_users = loopback_users,
+                  .loopback_users_count = config->is_guest_remote ? 0 : 1},
+        .is_current = is_current,
+        .ctx = w,
+    };
+    w->sessions = session_service_create(&c);
+}
+
 static void make_amqp(struct node_worker *w)
 {
     struct node *n = w->node;
     uint64_t seed;
     env_system_random(&seed, sizeof(seed));
     struct amqp09_config c = {
-        .broker = w->broker,
-        .queues = w->queues,
-        .clock = env_system_clock(),
+        .sessions = w->sessions,
         .rng_seed = seed,
-        .node_name = n->config.node_name,
         .cluster_name = n->config.cluster_name,
         .version = "4.3.6",
         .max_message_size = n->config.max_message_size,
@@ -144,11 +162,6 @@ static void make_amqp(struct node_worker *w)
         .frame_max = n->config.frame_max,
         .heartbeat_s = (uint16_t)n->config.heartbeat_s,
         .handshake_timeout_ms = n->config.handshake_timeout_ms,
-        .is_guest_remote = n->config.is_guest_remote,
-        .anonymous_user = n->config.default_user,
-        .anonymous_pass = n->config.default_pass,
-        .is_current = is_current,
-        .ctx = w,
     };
     w->amqp = amqp09_create(&c);
     alarm_attach(w);
@@ -218,6 +231,7 @@ void node_worker_attach(struct node_worker *w)
     };
     w->broker = broker_create(&b);
     metastore_subscribe(n->metastore, w->number, broker_subscriber(w->broker));
+    make_sessions(w);
     make_amqp(w);
     net_share_listen(n->share, w->number, host_net_upcalls(w->host));
 }
@@ -330,7 +344,9 @@ uint64_t node_worker_turn(void *ctx)
         } else {
             host_net(w->host)->flush(host_net(w->host));
         }
+        next = earlier(next, session_service_turn(w->sessions));
         next = earlier(next, amqp09_turn_end(w->amqp));
+        next = earlier(next, queue_service_next(w->queues));
         for (uint32_t i = 0; i < w->listeners_count; i++) {
             next = earlier(next, amqp09_listener_flush(w->listeners[i]));
         }

@@ -8,7 +8,6 @@
 // full ring in which little is open is emptied into `late`; while something is there no ack can be a multiple one.
 #include "node/session/confirms.h"
 #include "node/base/mem.h"
-#include "proto/amqp09/method.h"
 #include <stdlib.h>
 
 enum { REJECTED = 1 << 30, TOLD = 1 << 29, OPEN_MASK = TOLD - 1 };
@@ -112,42 +111,30 @@ void confirms_settle(struct confirms *c, uint64_t number, bool is_rejected)
     }
 }
 
-static void ack(struct buf *out, uint16_t channel, uint64_t number, bool is_multiple)
+static void put(struct buf *out, uint64_t number, bool is_multiple, bool is_rejected)
 {
-    amqp_send_basic_ack(out, channel,
-                        &(struct amqp_basic_ack){.delivery_tag = number, .multiple = is_multiple});
+    const struct confirm outcome = {.number = number, .is_multiple = is_multiple, .is_rejected = is_rejected};
+    buf_bytes(out, &outcome, sizeof(outcome));
 }
 
-// `requeue` says nothing to a publisher; RabbitMQ sets it.
-static void nack(struct buf *out, uint16_t channel, uint64_t number, bool is_multiple)
+static void tell_one(struct confirms *c, struct buf *out, uint64_t number, uint32_t word)
 {
-    amqp_send_basic_nack(
-        out, channel,
-        &(struct amqp_basic_nack){.delivery_tag = number, .multiple = is_multiple, .requeue = true});
-}
-
-static void tell_one(struct confirms *c, struct buf *out, uint16_t channel, uint64_t number, uint32_t word)
-{
-    if (word & REJECTED) {
-        nack(out, channel, number, false);
-    } else {
-        ack(out, channel, number, false);
-    }
+    put(out, number, false, word & REJECTED);
     c->open--;
 }
 
-static void flush_late(struct confirms *c, struct buf *out, uint16_t channel)
+static void flush_late(struct confirms *c, struct buf *out)
 {
     for (uint32_t i = 0; i < c->done_count && map_count(&c->late) > 0; i++) {
         if (c->done[i] < c->head) {
-            tell_one(c, out, channel, c->done[i], late_word(c, c->done[i]));
+            tell_one(c, out, c->done[i], late_word(c, c->done[i]));
             (void)map_remove(&c->late, c->done[i]);  // Its value is the word.
         }
     }
 }
 
 // What is settled from head on, in runs.
-static void flush_runs(struct confirms *c, struct buf *out, uint16_t channel)
+static void flush_runs(struct confirms *c, struct buf *out)
 {
     uint64_t run_last = 0;
     uint32_t run = 0;
@@ -159,28 +146,28 @@ static void flush_runs(struct confirms *c, struct buf *out, uint16_t channel)
             run++;
         } else if ((word & TOLD) == 0) {
             if (run > 0) {
-                ack(out, channel, run_last, run > 1);
+                put(out, run_last, run > 1, false);
                 run = 0;
             }
-            nack(out, channel, c->head, true);  // Everything before is settled and told.
+            put(out, c->head, true, true);  // Everything before is settled and told.
         }
         c->head++;
     }
     if (run > 0) {
-        ack(out, channel, run_last, run > 1);
+        put(out, run_last, run > 1, false);
     }
 }
 
-void confirms_flush(struct confirms *c, struct buf *out, uint16_t channel)
+void confirms_flush(struct confirms *c, bool is_cumulative, struct buf *out)
 {
-    flush_late(c, out, channel);
-    if (map_count(&c->late) == 0) {
-        flush_runs(c, out, channel);
+    flush_late(c, out);
+    if (is_cumulative && map_count(&c->late) == 0) {
+        flush_runs(c, out);
     }
     for (uint32_t i = 0; i < c->done_count; i++) {
         if (c->done[i] >= c->head) {
             uint32_t *word = slot(c, c->done[i]);
-            tell_one(c, out, channel, c->done[i], *word);
+            tell_one(c, out, c->done[i], *word);
             *word |= TOLD;
         }
     }

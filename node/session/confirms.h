@@ -13,7 +13,6 @@
 #include "node/base/map.h"
 
 struct confirms {
-    bool is_on;
     uint64_t next;   // Number of the next publish; the first is 1.
     uint64_t head;   // Lowest number in the ring whose outcome has not been told.
     uint64_t open;   // Numbers whose outcome has not been told.
@@ -30,8 +29,14 @@ void confirms_deinit(struct confirms *c);
 uint64_t confirms_add(struct confirms *c, uint32_t queues);
 // One queue's outcome for `number`.
 void confirms_settle(struct confirms *c, uint64_t number, bool is_rejected);
-// Appends basic.ack and basic.nack frames for everything that got its outcome.
-void confirms_flush(struct confirms *c, struct buf *out, uint16_t channel);
+// An outcome to report.
+struct confirm {
+    uint64_t number;
+    bool is_multiple;  // It also stands for all lower numbers that have not been reported.
+    bool is_rejected;
+};
+// Appends a struct confirm for everything that got its outcome. Unless `is_cumulative`, none is a multiple.
+void confirms_flush(struct confirms *c, bool is_cumulative, struct buf *out);
 static inline bool confirms_has_news(const struct confirms *c)
 {
     return c->done_count > 0;

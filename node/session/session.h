@@ -15,6 +15,9 @@
 struct session;
 struct session_service;
 
+// The arguments for "%.*s".
+#define SPAN_TEXT(s) (int)(s).len, (s).ptr ? (const char *)(s).ptr : ""
+
 // A refusal, with AMQP 0-9-1's reply code and RabbitMQ's text. Other protocols translate the code.
 struct session_error {
     uint16_t code;
@@ -99,7 +102,8 @@ struct session {
     struct span vhost_name;      // Owned; empty before session_open.
     struct broker_vhost *vhost;  // Cached at `vhost_version`; use session_vhost.
     uint64_t vhost_version;
-    uint32_t channels;  // Counted by session_channel_add.
+    uint64_t vhost_serial;  // Tells the open vhost from a later one of the same name.
+    uint32_t channels;      // Counted by session_channel_add.
     bool is_logged_in, is_open;
     bool is_closing;  // protocol->close was called.
 };

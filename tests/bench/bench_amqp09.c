@@ -82,7 +82,7 @@ static void publish_all(struct amqp09 *s, struct connection *c, uint64_t count, 
         connection_input(c, span_of(in.ptr + cut, in.len - cut));
         done += batch;
         stub_settle("q", stub_session("q")->published);
-        amqp09_turn_end(s);
+        stub_turn_end(s);
         drain(c);
     }
     double took = seconds() - start;
@@ -118,7 +118,7 @@ static void deliver_all(struct amqp09 *s, struct connection *c, uint64_t count, 
         for (uint64_t tag = done - BATCH + 1; tag <= done; tag++) {
             amqp_send_basic_ack(&in, 1, &(struct amqp_basic_ack){.delivery_tag = tag});
         }
-        amqp09_turn_end(s);
+        stub_turn_end(s);
         drain(c);
         connection_input(c, buf_span(&in));
     }
@@ -137,18 +137,15 @@ int main(int argc, char **argv)
     stub_init();
     stub_queue_add("q");
     stub.service.is_quiet = true;
-    struct amqp09_config config = {.broker = &stub,
-                                   .queues = &stub.service,
-                                   .clock = &stub_clock,
-                                   .cluster_name = "c",
+    struct amqp09_config config = {.cluster_name = "c",
                                    .version = "4.3.6",
                                    .channel_max = 10,
                                    .frame_max = 131072};
-    struct amqp09 *s = amqp09_create(&config);
+    struct amqp09 *s = stub_amqp_create(&config);
     struct sink sink = {0};
     struct connection_io io = {
         .want_flush = nothing, .set_reading = nothing_reading, .close = note_close, .ctx = &sink};
-    struct connection *c = connection_create(s, &io, &(struct connection_peer){.is_loopback = true});
+    struct connection *c = connection_create(s, &io, &(struct client_peer){.is_loopback = true});
     open_connection(c);
     publish_all(s, c, count, body_len);
     deliver_all(s, c, count, body_len);
@@ -157,7 +154,7 @@ int main(int argc, char **argv)
         return 1;
     }
     connection_destroy(c);
-    amqp09_destroy(s);
+    stub_amqp_destroy(s);
     stub_deinit();
     return 0;
 }

@@ -217,7 +217,7 @@ static void run(struct amqp09 *s, struct connection *c, const bool *is_closed, u
         if (start == START_FRAMES) {
             happen(reader_u8(&r), reader_u8(&r));
         }
-        amqp09_turn_end(s);
+        stub_turn_end(s);
         connection_output_taken(c, connection_output(c).len);
         stub.now_ns += 100000000;
         connection_tick(c);
@@ -239,27 +239,23 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     stub.service.is_quiet = true;
     stub_queue_add("q");
     stub_queue_add("r");
-    struct amqp09_config config = {.broker = &stub,
-                                   .queues = &stub.service,
-                                   .clock = &stub_clock,
-                                   .cluster_name = "c",
+    struct amqp09_config config = {.cluster_name = "c",
                                    .version = "4.3.6",
                                    .channel_max = 5,
                                    .frame_max = 8192,
-                                   .max_message_size = 100000,
-                                   .is_current = stub_is_current};
-    struct amqp09 *s = amqp09_create(&config);
+                                   .max_message_size = 100000};
+    struct amqp09 *s = stub_amqp_create(&config);
     bool is_closed = false;
     struct connection_io io = {
         .want_flush = nothing, .set_reading = nothing_reading, .close = note_close, .ctx = &is_closed};
-    struct connection *c = connection_create(s, &io, &(struct connection_peer){.is_loopback = true});
+    struct connection *c = connection_create(s, &io, &(struct client_peer){.is_loopback = true});
     run(s, c, &is_closed, data[0] % STARTS, data[1], span_of(data + 2, size - 2));
     connection_destroy(c);
     amqp09_turn_begin(s);
     while (stub.ops_count > 0) {
         stub_ok();
     }
-    amqp09_destroy(s);
+    stub_amqp_destroy(s);
     stub_deinit();
     return 0;
 }

@@ -3,21 +3,15 @@
 //
 // Thread: the worker's, for everything. Other threads post to the worker.
 #pragma once
-#include "node/base/buf.h"
-#include "node/base/env.h"
-#include "node/base/span.h"
+#include "node/session/session.h"
 
 struct amqp09;
-struct broker;
-struct queue_service;
 struct connection;
 
 struct amqp09_config {
-    struct broker *broker;
-    struct queue_service *queues;
-    const struct clock *clock;
-    uint64_t rng_seed;      // For generated names.
-    const char *node_name;  // For listings. Strings are borrowed for the life of the service.
+    struct session_service *sessions;
+    uint64_t rng_seed;  // For generated names.
+    // Strings are borrowed for the life of the service.
     const char *cluster_name;
     const char *version;                          // As told to clients: "4.3.x", they parse it.
     uint64_t max_message_size;                    // Bytes of body; 0: LIMIT_MESSAGE_BYTES_DEFAULT.
@@ -25,14 +19,8 @@ struct amqp09_config {
     uint32_t frame_max;                           // 0: no limit, else >= 8192.
     uint16_t heartbeat_s;                         // Suggested to clients.
     uint32_t handshake_timeout_ms;                // 0: 10,000.
-    uint32_t connections_max;                     // Of this worker; 0: no limit.
     uint64_t partial_bytes_max;                   // Bodies still arriving, all connections of this worker; 0:
                                                   // LIMIT_PARTIAL_NODE_BYTES.
-    bool is_guest_remote;                         // `guest` may come from other than loopback addresses.
-    const char *anonymous_user, *anonymous_pass;  // Mechanism ANONYMOUS; NULL: not offered.
-    // Has this worker's projection seen all that is known to be committed (decision 16)? NULL: always.
-    bool (*is_current)(void *ctx);
-    void *ctx;
 };
 struct amqp09 *amqp09_create(const struct amqp09_config *config);
 // All connections must have been destroyed.
@@ -41,14 +29,10 @@ void amqp09_destroy(struct amqp09 *s);
 // Start of a loop turn's work, before queue_service_turn: frames that waited for an answer or for room go on,
 // sessions of closed channels are closed.
 void amqp09_turn_begin(struct amqp09 *s);
-// End of a turn, after host_turn and before outputs are written: confirms gathered in the turn become frames.
+// End of a turn, after session_service_turn and before outputs are written.
 // Returns the monotonic ns at which amqp09_turn_begin wants to run at the latest (0: at once, UINT64_MAX: no
 // wish).
 uint64_t amqp09_turn_end(struct amqp09 *s);
-
-// Resource alarms (data-plane §1.14): publishing connections are told and not read. 0: none.
-enum { AMQP09_ALARM_MEMORY = 1, AMQP09_ALARM_DISK = 2 };
-void amqp09_set_alarms(struct amqp09 *s, uint32_t alarms);
 
 // ---- listings: names of columns as in RabbitMQ (operator-plane §2.4) ----------------------------
 
@@ -92,9 +76,3 @@ struct amqp09_consumer_info {
 };
 typedef void amqp09_consumer_fn(void *ctx, const struct amqp09_consumer_info *info);
 void amqp09_consumers_each(struct amqp09 *s, amqp09_consumer_fn *each, void *ctx);
-
-uint32_t amqp09_connections_count(const struct amqp09 *s);
-// Closes with 320 CONNECTION_FORCED. `id` 0: all. Returns how many.
-uint32_t amqp09_close_connections(struct amqp09 *s, uint64_t id, const char *reason);
-// The same for the connections of one user (deleted or changed).
-uint32_t amqp09_close_user(struct amqp09 *s, struct span user, const char *reason);

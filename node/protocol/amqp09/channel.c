@@ -19,17 +19,13 @@ struct channel *channel_create(struct connection *c, uint16_t number)
     ch->connection = c;
     ch->number = number;
     ch->serial = ++c->service->ids;
-    ch->routes_generation = 1;
     list_init(&ch->link);
     list_init(&ch->ready_link);
     list_init(&ch->held_link);
-    list_init(&ch->dirty_link);
     list_init(&ch->unroutable_link);
-    list_init(&ch->queues);
-    map_init_u64(&ch->queues_by_group);
     map_init_bytes(&ch->consumers_by_tag);
     map_init_u64(&ch->consumers);
-    confirms_init(&ch->confirms);
+    channel_queues_create(ch);
     unacked_init(&ch->unacked);
     map_put(&c->channels, number, ch);
     list_add_tail(&c->channel_list, &ch->link);
@@ -71,8 +67,6 @@ static void end_everything(struct channel *ch)
     channel_consumers_free(ch);
     channel_tx_free(ch);
     channel_queues_release(ch);
-    channel_routes_free(ch);
-    confirms_deinit(&ch->confirms);
     unacked_deinit(&ch->unacked);
     buf_deinit(&ch->held);
     buf_deinit(&ch->body);
@@ -86,7 +80,6 @@ static void end_everything(struct channel *ch)
     ch->unroutable_until = 0;
     list_remove(&ch->ready_link);
     list_remove(&ch->held_link);
-    list_remove(&ch->dirty_link);
     list_remove(&ch->unroutable_link);
 }
 
@@ -103,7 +96,6 @@ void channel_free(struct channel *ch)
 {
     assert(ch->state == CHANNEL_GONE);
     list_remove(&ch->link);
-    map_deinit(&ch->queues_by_group);
     map_deinit(&ch->consumers_by_tag);
     map_deinit(&ch->consumers);
     free(ch);
@@ -160,9 +152,11 @@ void channel_fail(struct channel *ch, uint16_t code, uint32_t method, const char
         connection_fail(ch->connection, code, method, "%s", text);
         return;
     }
-    log_info("connection %s, channel %u: closing: %u %s: %s", ch->connection->name, ch->number, code,
+    log_info("connection %s, channel %u: closing: %u %s: %s", ch->connection->session.name, ch->number, code,
              reply_name(code), text);
-    channel_confirms_flush(ch);
+    if (ch->is_confirming) {
+        publisher_flush(ch->publisher);
+    }
     char reply[512];
     snprintf(reply, sizeof(reply), "%s - %s", reply_name(code), text);
     amqp_send_channel_close(channel_out(ch), ch->number,
@@ -178,6 +172,11 @@ void channel_fail(struct channel *ch, uint16_t code, uint32_t method, const char
         ch->is_close_owed = true;
         list_add_tail(&channel_service(ch)->ready, &ch->ready_link);
     }
+}
+
+void channel_fail_error(struct channel *ch, uint32_t method, const struct session_error *error)
+{
+    channel_fail(ch, error->code, method, "%s", error->text);
 }
 
 void channel_fail_result(struct channel *ch, uint32_t method, const struct broker_result *r)
@@ -211,6 +210,9 @@ void operation_end(struct operation *op)
     if (ch) {
         assert(ch->pending == op);
         ch->pending = NULL;
+        if (op->queue) {
+            publisher_queue_release(&op->queue->base, 1);
+        }
         if ((ch->waiting.len > 0 || ch->content != CONTENT_NONE) && list_is_empty(&ch->ready_link)) {
             list_add_tail(&channel_service(ch)->ready, &ch->ready_link);
         }
@@ -245,22 +247,22 @@ void operation_count(struct operation *op, const struct broker_queue *q)
 {
     enum { TIMEOUT_MS = 1000 };
     op->is_external = true;
-    queue_info_get(channel_service(op->channel)->config.queues, q->target, TIMEOUT_MS, counted, op);
+    queue_info_get(channel_service(op->channel)->shared->queues, q->target, TIMEOUT_MS, counted, op);
 }
 
 void operation_ask(struct operation *op, struct channel_queue *cq)
 {
     assert(!op->is_external && !op->queue);
     op->queue = cq;
-    cq->reply_count++;
-    list_add_tail(&cq->service->asked, &op->link);
+    cq->base.holds++;
+    list_add_tail(&channel_service(op->channel)->asked, &op->link);
 }
 
 void operation_look(struct operation *op)
 {
     struct channel *ch = op->channel;
     const struct channel_queue *cq = op->queue;
-    const uint64_t waited_ms = (amqp09_now(cq->service) - op->started_at) / 1000000u;
+    const uint64_t waited_ms = (amqp09_now(channel_service(ch)) - op->started_at) / 1000000u;
     if (op->method == AMQP_BASIC_CANCEL_ID) {
         if (waited_ms >= CANCEL_WAIT_MS) {
             channel_cancel_late(op);
@@ -268,14 +270,14 @@ void operation_look(struct operation *op)
         return;
     }
     // Behind a large message, or with a client that does not read, an answer may take as long as it likes.
-    if (waited_ms < OPERATION_WAIT_MS || queue_session_is_led(cq->session)) {
+    if (waited_ms < OPERATION_WAIT_MS || queue_session_is_led(cq->base.session)) {
         return;
     }
-    struct span vhost = ch->connection->vhost_name;
+    struct span vhost = ch->connection->session.vhost_name;
     channel_fail(ch, REPLY_INTERNAL_ERROR, op->method,
                  "queue '%.*s' in vhost '%.*s' has no majority of its replicas: start the missing nodes and try "
                  "again",
-                 (int)cq->name.len, (const char *)cq->name.ptr, (int)vhost.len, (const char *)vhost.ptr);
+                 (int)cq->base.name.len, (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
 }
 
 struct operation *channel_operation(struct channel *ch, uint32_t method)
@@ -288,22 +290,11 @@ struct operation *channel_operation(struct channel *ch, uint32_t method)
 bool channel_require(struct channel *ch, enum broker_access access, const char *kind, struct span name,
                      uint32_t method)
 {
-    static const char *const names[] = {
-        [ACCESS_CONFIGURE] = "configure", [ACCESS_WRITE] = "write", [ACCESS_READ] = "read"};
-    struct connection *c = ch->connection;
-    struct broker_vhost *v = connection_vhost(c);
-    if (!v) {
-        connection_fail(c, REPLY_CONNECTION_FORCED, method, "vhost '%.*s' is gone", (int)c->vhost_name.len,
-                        (const char *)c->vhost_name.ptr);
-        return false;
-    }
-    if (broker_allowed(c->service->config.broker, c->user_name, v, access, name)) {
+    struct session_error error;
+    if (session_require(&ch->connection->session, access, kind, name, &error)) {
         return true;
     }
-    channel_fail(ch, REPLY_ACCESS_REFUSED, method,
-                 "%s access to %s '%.*s' in vhost '%.*s' refused for user '%s'", names[access], kind,
-                 (int)name.len, (const char *)name.ptr, (int)c->vhost_name.len,
-                 (const char *)c->vhost_name.ptr, c->user.name);
+    channel_fail_error(ch, method, &error);
     return false;
 }
 
@@ -339,24 +330,12 @@ struct span channel_strip(struct span name, char *to)
 
 static void closed_by_client(struct channel *ch)
 {
-    channel_confirms_flush(ch);
+    if (ch->is_confirming && ch->publisher) {
+        publisher_flush(ch->publisher);
+    }
     amqp_send_channel_close_ok(channel_out(ch), ch->number, &(struct amqp_channel_close_ok){});
     channel_out_done(ch);
     channel_release(ch);
-}
-
-static void confirm_select(struct channel *ch, const struct amqp_confirm_select *m)
-{
-    if (ch->tx) {
-        channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_CONFIRM_SELECT_ID,
-                     "cannot switch from tx to confirm mode");
-        return;
-    }
-    ch->confirms.is_on = true;
-    if (!m->nowait) {
-        amqp_send_confirm_select_ok(channel_out(ch), ch->number, &(struct amqp_confirm_select_ok){});
-        channel_out_done(ch);
-    }
 }
 
 static void flow(struct channel *ch, bool is_active)
@@ -447,7 +426,7 @@ static void method(struct channel *ch, const struct amqp_method *m)
                               m->id);
         return;
     case AMQP_CONFIRM_SELECT_ID:
-        confirm_select(ch, &m->confirm_select);
+        channel_confirm_select(ch, &m->confirm_select);
         return;
     case AMQP_TX_SELECT_ID:
         channel_tx_select(ch);

@@ -11,10 +11,10 @@
 //
 // Owner thread: the connection's worker. Memory belongs to the connection.
 #pragma once
-#include "node/session/confirms.h"
 #include "node/protocol/amqp09/connection.h"
 #include "node/protocol/amqp09/unacked.h"
 #include "node/base/limits.h"
+#include "node/session/publisher_queue.h"
 #include "proto/amqp09/content.h"
 
 enum {
@@ -28,12 +28,6 @@ enum {
     CONNECTION_PARTIAL_BYTES = 128 << 20,
     // Messages and bytes of one transaction; above it the channel is closed with 406.
     CHANNEL_TX_BYTES = 64 << 20,
-    // Sessions of one channel: above it those without anything pending are closed before a new one is opened.
-    CHANNEL_QUEUES_MAX = 1024,
-    // Routes remembered per channel: the size of its direct-mapped table, doubled on collisions.
-    CHANNEL_ROUTES_LEAST = 8,
-    CHANNEL_ROUTES_MOST = 256,
-    CHANNEL_ROUTE_KEY_BYTES = 128,
 };
 
 enum channel_state {
@@ -49,6 +43,7 @@ enum content_state {
 };
 
 struct consumer {
+    struct list link;  // channel_queue.consumers
     struct channel *channel;
     struct channel_queue *queue;
     uint32_t id;            // Unique in the channel, never reused.
@@ -60,25 +55,21 @@ struct consumer {
     bool is_nowait;
 };
 
-// A queue this channel has to do with. Lives while it has a session, consumers or unsettled deliveries.
+// A queue that this channel uses. Each consumer, unsettled delivery and unanswered request holds it.
 struct channel_queue {
-    struct list link;        // channel.queues
-    struct list dying_link;  // amqp09.dying: its end is put off to the turn.
-    struct amqp09 *service;
-    struct channel *channel;        // NULL once the channel is gone or has dropped the queue.
-    struct queue_session *session;  // NULL once closed.
-    bool is_ended;                  // The session ended from the other side.
-    uint64_t group;
-    struct span name;             // Owned.
-    uint64_t *ring;               // Publish number by session sequence; 0: nobody waits for it.
-    uint32_t ring_cap;            // Power of two or 0.
-    uint64_t settled, published;  // Session sequences with an outcome / handed in.
-    uint32_t unacked_count, consumers_count;
-    uint32_t reply_count;  // gets and purges under way
-    bool is_full;          // Counted in connection.throttles.
-    bool is_paused;        // Deliveries are paused.
-    bool has_silent_loss;  // The queue took a consumer away and the client could not be told.
+    struct publisher_queue base;
+    struct list consumers;  // consumer.link; initialised only while consumers_count is above zero.
+    uint32_t consumers_count;
+    enum queue_type type;  // Set by channel_queue_open.
+    bool is_paused;         // Deliveries are paused.
+    bool has_silent_loss;   // The queue took a consumer away and the client could not be told.
 };
+
+// Returns NULL once the channel is gone or has dropped the queue.
+static inline struct channel *channel_of(const struct channel_queue *cq)
+{
+    return publisher_queue_owner(&cq->base);
+}
 
 // An answer the channel waits for. Outlives the channel (then `channel` is NULL) until the answer comes.
 struct operation {
@@ -103,23 +94,12 @@ struct operation {
     void (*counted)(struct operation *op, const struct queue_info *info);
 };
 
-struct route {
-    uint64_t hash;
-    uint64_t version;                      // broker_version it was made with.
-    uint64_t generation;                   // channel.routes_generation it was made with; 0: empty.
-    uint8_t key[CHANNEL_ROUTE_KEY_BYTES];  // Exchange, then routing key.
-    uint16_t exchange_len, key_len;
-    struct channel_queue **queues;  // Owned array; entries belong to the channel.
-    uint32_t queues_count, queues_cap;
-};
-
 struct transaction;  // channel_tx.c
 
 struct channel {
     struct list link;             // connection.channel_list, or amqp09.graves
     struct list ready_link;       // amqp09.ready
     struct list held_link;        // connection.held
-    struct list dirty_link;       // amqp09.dirty
     struct list unroutable_link;  // amqp09.unroutable
     struct connection *connection;
     uint64_t serial;  // Unique in the worker: numbers are reused, serials are not.
@@ -146,13 +126,10 @@ struct channel {
     bool is_close_owed;         // The client's close waited when an error closed the channel: close-ok at the turn.
 
     // Publishing
-    struct confirms confirms;
-    struct transaction *tx;  // NULL: not transactional.
-    struct route *routes;    // routes_cap and one for what is not remembered; NULL until the first publish.
-    uint32_t routes_cap;
-    uint64_t routes_generation;  // From 1; raised when a queue goes.
-    struct list queues;          // channel_queue.link
-    struct map queues_by_group;
+    struct publisher *publisher;  // It has the sessions with all the channel's queues. NULL unless open.
+    struct transaction *tx;       // NULL: not transactional.
+    bool is_confirming;
+    bool is_publisher_full;  // Counted in connection.throttles.
 
     // Consuming
     struct map consumers_by_tag;
@@ -181,6 +158,7 @@ void channel_hold(struct channel *ch);
 // channel.close with "NAME - text", or the connection's for a hard code.
 void channel_fail(struct channel *ch, uint16_t code, uint32_t method, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
+void channel_fail_error(struct channel *ch, uint32_t method, const struct session_error *error);
 // As the broker says it.
 void channel_fail_result(struct channel *ch, uint32_t method, const struct broker_result *r);
 bool channel_is_open(const struct channel *ch);
@@ -192,7 +170,7 @@ void channel_out_done(struct channel *ch);
 struct operation *operation_start(struct channel *ch, uint32_t method);
 // The answer has been dealt with: frees `op`; waiting frames go on at the next turn.
 void operation_end(struct operation *op);
-// The queue's session is asked now; its callbacks will answer. Counted in cq->reply_count until then.
+// The queue's session is asked now; its callbacks will answer. The operation holds the queue until it ends.
 void operation_ask(struct operation *op, struct channel_queue *cq);
 // Not answered yet: refuses what waits for a queue without a majority, answers a cancel in the queue's place.
 // Called by amqp09_turn_begin, now and then.
@@ -217,18 +195,12 @@ struct span channel_strip(struct span name, char *to);
 
 // ---- channel_queue.c ----------------------------------------------------------------------------
 
+// Creates the channel's publisher.
+void channel_queues_create(struct channel *ch);
+// Closes the sessions and destroys the publisher.
+void channel_queues_release(struct channel *ch);
 // The session with a queue, opened if need be.
 struct channel_queue *channel_queue_open(struct channel *ch, const struct broker_queue *q);
-// `publish_number` 0: nobody waits for the outcome; CHANNEL_TX_NUMBER: the transaction does.
-extern const uint64_t CHANNEL_TX_NUMBER;
-void channel_queue_published(struct channel_queue *cq, uint64_t session_seq, uint64_t publish_number);
-// Closes sessions nothing is pending in if there are too many.
-void channel_queues_trim(struct channel *ch);
-// Fewer references: frees an ended queue nobody refers to any more.
-void channel_queue_unref(struct channel_queue *cq);
-// Detaches everything from the channel and closes the sessions.
-void channel_queues_release(struct channel *ch);
-void channel_queue_close_now(struct channel_queue *cq);  // Called by amqp09_turn_begin.
 void channel_queues_pause(struct channel *ch, bool is_paused);
 
 // ---- channel_publish.c --------------------------------------------------------------------------
@@ -241,24 +213,7 @@ void channel_publish_retry(struct channel *ch);
 void channel_content_drop(struct channel *ch);
 void channel_return(struct channel *ch, struct span exchange, struct span key, struct span properties,
                     struct span body);
-void channel_confirms_dirty(struct channel *ch);
-void channel_confirms_flush(struct channel *ch);  // Called by amqp09_turn_end.
-
-// ---- channel_route.c ----------------------------------------------------------------------------
-
-struct route_request {
-    struct span exchange;
-    const struct span *keys;
-    uint32_t keys_count;
-    struct span headers;
-};
-enum route_result { ROUTE_OK, ROUTE_FAILED, ROUTE_NO_EXCHANGE };
-// The queues of a publish, after checking that the exchange may be published to. The array is valid until the
-// next call. ROUTE_FAILED: the channel has failed.
-enum route_result channel_route_check(struct channel *ch, struct span exchange);
-enum route_result channel_route(struct channel *ch, const struct route_request *r,
-                                struct channel_queue ***queues, uint32_t *count);
-void channel_routes_free(struct channel *ch);
+void channel_confirm_select(struct channel *ch, const struct amqp_confirm_select *m);
 
 // ---- channel_consume.c --------------------------------------------------------------------------
 
@@ -308,12 +263,10 @@ void channel_tx_commit(struct channel *ch);
 void channel_tx_rollback(struct channel *ch);
 void channel_tx_free(struct channel *ch);
 // Buffers a routed publish / a settle until commit.
-void channel_tx_publish(struct channel *ch, const struct queue_publish *p, struct channel_queue **queues,
-                        uint32_t count);
+void channel_tx_publish(struct channel *ch, const struct client_message *m, const struct publisher_route *route,
+                        bool is_returned);
 void channel_tx_settle(struct channel *ch, const struct unacked_entry *e, enum queue_settle how);
 // Settles outside any transaction.
 void channel_settle_entries(struct channel *ch, const struct unacked_entry *entries,
                             const enum queue_settle *how, uint32_t count);
-// A publish of the commit under way has its outcome.
-void channel_tx_settled(struct channel *ch, bool is_rejected);
 void channel_tx_counts(const struct channel *ch, uint64_t *publishes, uint64_t *acks);

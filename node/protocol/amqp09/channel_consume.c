@@ -46,10 +46,11 @@ static void consumer_remove(struct channel *ch, struct consumer *k)
     ch->consumer_last = NULL;
     (void)map_remove_bytes(&ch->consumers_by_tag, k->tag);
     (void)map_remove(&ch->consumers, k->id);
+    list_remove(&k->link);
     consumer_free(k);
     assert(cq->consumers_count > 0);
     cq->consumers_count--;
-    channel_queue_unref(cq);
+    publisher_queue_release(&cq->base, 1);
 }
 
 void channel_consumers_free(struct channel *ch)
@@ -79,7 +80,11 @@ static struct consumer *consumer_create(struct channel *ch, struct channel_queue
     k->is_nowait = op->is_nowait;
     map_put(&ch->consumers, k->id, k);
     map_put_bytes(&ch->consumers_by_tag, k->tag, k);
-    cq->consumers_count++;
+    if (cq->consumers_count++ == 0) {
+        list_init(&cq->consumers);
+    }
+    list_add_tail(&cq->consumers, &k->link);
+    cq->base.holds++;
     return k;
 }
 
@@ -100,7 +105,7 @@ static void tell_consume_ok(struct channel *ch, struct consumer *k)
 
 static void fail_argument(struct channel *ch, const char *name, struct span queue, const char *reason)
 {
-    struct span vhost = ch->connection->vhost_name;
+    struct span vhost = ch->connection->session.vhost_name;
     channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_CONSUME_ID,
                  "invalid arg '%s' for queue '%.*s' in vhost '%.*s'%s", name, (int)queue.len,
                  (const char *)queue.ptr, (int)vhost.len, (const char *)vhost.ptr, reason);
@@ -150,7 +155,7 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
     struct consumer *k = consumer_create(ch, cq, op);
     op->consumer = k->id;
     operation_ask(op, cq);
-    queue_session_consume(cq->session, &(struct queue_consume){.consumer = k->id,
+    queue_session_consume(cq->base.session, &(struct queue_consume){.consumer = k->id,
                                                                .prefetch = k->prefetch,
                                                                .is_no_ack = k->is_no_ack,
                                                                .is_exclusive = k->is_exclusive,
@@ -158,7 +163,7 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
                                                                .tag = k->tag});
     if (ch->connection->is_out_full && !cq->is_paused) {
         cq->is_paused = true;
-        queue_session_pause(cq->session, true);
+        queue_session_pause(cq->base.session, true);
     }
 }
 
@@ -207,29 +212,28 @@ void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
 static void fail_consume(struct channel *ch, const struct channel_queue *cq, enum rc rc)
 {
     const uint32_t method = AMQP_BASIC_CONSUME_ID;
-    struct span vhost = ch->connection->vhost_name;
+    struct span vhost = ch->connection->session.vhost_name;
     if (rc == RC_DENIED || rc == RC_CONFLICT || rc == RC_EXISTS || rc == RC_BUSY) {
         channel_fail(ch, REPLY_ACCESS_REFUSED, method, "queue '%.*s' in vhost '%.*s' in exclusive use",
-                     (int)cq->name.len, (const char *)cq->name.ptr, (int)vhost.len, (const char *)vhost.ptr);
+                     (int)cq->base.name.len, (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
     } else if (rc == RC_NOT_FOUND) {
-        channel_fail(ch, REPLY_NOT_FOUND, method, "no queue '%.*s' in vhost '%.*s'", (int)cq->name.len,
-                     (const char *)cq->name.ptr, (int)vhost.len, (const char *)vhost.ptr);
+        channel_fail(ch, REPLY_NOT_FOUND, method, "no queue '%.*s' in vhost '%.*s'", (int)cq->base.name.len,
+                     (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
     } else {
         channel_fail(ch, REPLY_INTERNAL_ERROR, method, "consume on queue '%.*s' in vhost '%.*s': %s",
-                     (int)cq->name.len, (const char *)cq->name.ptr, (int)vhost.len, (const char *)vhost.ptr,
+                     (int)cq->base.name.len, (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr,
                      rc_text(rc));
     }
 }
 
 void channel_consume_done(struct channel_queue *cq, uint32_t consumer, enum rc rc)
 {
-    struct channel *ch = cq->channel;
+    struct channel *ch = channel_of(cq);
     struct operation *op = channel_operation(ch, AMQP_BASIC_CONSUME_ID);
     struct consumer *k = channel_consumer(ch, consumer);
     if (!op || op->consumer != consumer || !k) {
         return;
     }
-    cq->reply_count--;
     if (rc != RC_OK) {
         fail_consume(ch, cq, rc);
         return;
@@ -252,7 +256,7 @@ static void tell_cancel_ok(struct channel *ch, struct span tag, bool is_nowait)
 void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m)
 {
     struct consumer *k = map_get_bytes(&ch->consumers_by_tag, m->consumer_tag);
-    if (!k || !k->queue->session || k->queue->is_ended) {
+    if (!k || !publisher_queue_is_open(&k->queue->base)) {
         if (k) {
             consumer_remove(ch, k);
         }
@@ -263,12 +267,11 @@ void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m)
     op->is_nowait = m->nowait;
     op->consumer = k->id;
     operation_ask(op, k->queue);
-    queue_session_cancel(k->queue->session, k->id);
+    queue_session_cancel(k->queue->base.session, k->id);
 }
 
 static void cancelled(struct channel *ch, struct operation *op, struct consumer *k)
 {
-    k->queue->reply_count--;
     tell_cancel_ok(ch, k->tag, op->is_nowait);
     consumer_remove(ch, k);
     operation_end(op);
@@ -276,7 +279,7 @@ static void cancelled(struct channel *ch, struct operation *op, struct consumer 
 
 void channel_cancel_done(struct channel_queue *cq, uint32_t consumer)
 {
-    struct channel *ch = cq->channel;
+    struct channel *ch = channel_of(cq);
     struct operation *op = channel_operation(ch, AMQP_BASIC_CANCEL_ID);
     struct consumer *k = channel_consumer(ch, consumer);
     if (op && op->consumer == consumer && k) {
@@ -301,7 +304,6 @@ static bool consumer_lost(struct channel *ch, struct consumer *k)
     }
     op = channel_operation(ch, AMQP_BASIC_CONSUME_ID);
     if (op && op->consumer == k->id) {
-        k->queue->reply_count--;
         tell_consume_ok(ch, k);
         operation_end(op);
     }
@@ -317,7 +319,7 @@ static bool consumer_lost(struct channel *ch, struct consumer *k)
 
 void channel_consumer_lost(struct channel_queue *cq, uint32_t consumer)
 {
-    struct channel *ch = cq->channel;
+    struct channel *ch = channel_of(cq);
     struct consumer *k = channel_consumer(ch, consumer);
     // Without the capability the consumer just goes silent (data-plane §1.12), unless `ended` finds that the queue lives on.
     if (k && !consumer_lost(ch, k)) {
@@ -328,13 +330,9 @@ void channel_consumer_lost(struct channel_queue *cq, uint32_t consumer)
 bool channel_consumers_lost(struct channel *ch, struct channel_queue *cq)
 {
     bool can_tell = true;
-    uint32_t pos = 0;
-    struct consumer *k;
     // `cq` itself stays: its session is still to be closed at the turn.
-    while ((k = map_next(&ch->consumers, &pos, NULL, NULL))) {
-        if (k->queue == cq) {
-            can_tell = consumer_lost(ch, k) && can_tell;
-        }
+    while (cq->consumers_count > 0) {
+        can_tell = consumer_lost(ch, list_entry(cq->consumers.next, struct consumer, link)) && can_tell;
     }
     return can_tell;
 }
@@ -385,18 +383,18 @@ static uint64_t give_tag(struct channel *ch, struct channel_queue *cq, uint32_t 
     if (is_no_ack) {
         return unacked_skip(&ch->unacked);
     }
-    cq->unacked_count++;
+    cq->base.holds++;
     return unacked_add(&ch->unacked, cq, consumer, number);
 }
 
 void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct queue_message *m)
 {
-    struct channel *ch = cq->channel;
+    struct channel *ch = channel_of(cq);
     struct consumer *k = channel_consumer(ch, consumer);
     if (!k) {
         // Cancelled or lost meanwhile: what still comes goes back.
-        if (cq->session && !cq->is_ended) {
-            queue_session_settle(cq->session, consumer, m->number, m->number, QUEUE_RELEASE);
+        if (publisher_queue_is_open(&cq->base)) {
+            queue_session_settle(cq->base.session, consumer, m->number, m->number, QUEUE_RELEASE);
         }
         return;
     }
@@ -424,7 +422,7 @@ static void get_found(struct operation *op, const struct broker_queue *q)
 {
     struct channel *ch = op->channel;
     if (q->is_single_active) {
-        struct span vhost = ch->connection->vhost_name;
+        struct span vhost = ch->connection->session.vhost_name;
         channel_fail(ch, REPLY_RESOURCE_LOCKED, op->method,
                      "cannot obtain access to locked queue '%.*s' in vhost '%.*s'. basic.get operations are "
                      "not supported by <<\"quorum\">> queues with single active consumer",
@@ -434,7 +432,7 @@ static void get_found(struct operation *op, const struct broker_queue *q)
     struct channel_queue *cq = channel_queue_open(ch, q);
     op->token = ++ch->tokens;
     operation_ask(op, cq);
-    queue_session_get(cq->session, op->token, op->is_no_ack);
+    queue_session_get(cq->base.session, op->token, op->is_no_ack);
 }
 
 void channel_get(struct channel *ch, const struct amqp_basic_get *m)
@@ -461,17 +459,16 @@ void channel_get(struct channel *ch, const struct amqp_basic_get *m)
 void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, const struct queue_message *m,
                       uint64_t ready)
 {
-    struct channel *ch = cq->channel;
+    struct channel *ch = channel_of(cq);
     struct operation *op = channel_operation(ch, AMQP_BASIC_GET_ID);
     if (!op || op->token != token) {
         return;
     }
-    cq->reply_count--;
     if (rc != RC_OK) {
-        struct span vhost = ch->connection->vhost_name;
+        struct span vhost = ch->connection->session.vhost_name;
         channel_fail(ch, REPLY_PRECONDITION_FAILED, op->method,
-                     "basic.get on queue '%.*s' in vhost '%.*s': %s", (int)cq->name.len,
-                     (const char *)cq->name.ptr, (int)vhost.len, (const char *)vhost.ptr, rc_text(rc));
+                     "basic.get on queue '%.*s' in vhost '%.*s': %s", (int)cq->base.name.len,
+                     (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr, rc_text(rc));
         return;
     }
     struct buf *out = channel_out(ch);

@@ -13,27 +13,11 @@
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
 #include "node/base/crc32c.h"
-#include "proto/amqp09/table.h"
 #include "proto/record.h"
-#include <stdarg.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 enum { PUBLISH = AMQP_BASIC_PUBLISH_ID };
-static const int64_t EXPIRATION_MAX_MS = 315360000000;
 enum { BODY_KEEP_BYTES = 64 << 10 };
-
-// What is known of the message at hand beside its frames.
-struct message {
-    struct content_properties properties;
-    struct span raw;      // Properties as they will be stored.
-    struct span headers;  // Header table as published.
-    uint32_t keys_count;  // In service->keys / bcc.
-    int64_t expiry_ms;
-    bool is_rewritten;  // properties differ from what was published
-    uint16_t error;  // 0 or the reply code of the first rule broken
-    char error_text[400];
-};
 
 // ---- assembling ---------------------------------------------------------------------------------
 
@@ -213,148 +197,6 @@ void channel_publish_body(struct channel *ch, struct span payload)
     }
 }
 
-// ---- looking at the message ---------------------------------------------------------------------
-
-static void set_error(struct message *m, uint16_t code, const char *format, ...)
-    __attribute__((format(printf, 3, 4)));
-static void set_error(struct message *m, uint16_t code, const char *format, ...)
-{
-    if (m->error != 0) {
-        return;  // The first rule broken decides.
-    }
-    va_list args;
-    va_start(args, format);
-    vsnprintf(m->error_text, sizeof(m->error_text), format, args);
-    va_end(args);
-    m->error = code;
-}
-
-// A decimal number with or without a sign, 0..EXPIRATION_MAX_MS, and nothing behind it. The message goes on
-// with the number alone: no sign, no leading zeros.
-static void read_expiration(struct message *m)
-{
-    struct span e = m->properties.expiration;
-    size_t at = e.len > 0 && (e.ptr[0] == '+' || e.ptr[0] == '-'), first = at;
-    bool is_negative = at > 0 && e.ptr[0] == '-';
-    int64_t value = 0;
-    while (at < e.len && e.ptr[at] >= '0' && e.ptr[at] <= '9') {
-        value = value <= EXPIRATION_MAX_MS ? value * 10 + (e.ptr[at] - '0') : value;
-        at++;
-    }
-    size_t digits = at - first;
-    while (first + 1 < at && e.ptr[first] == '0') {
-        first++;
-    }
-    char reason[300];
-    struct span number = span_of(e.ptr + first, at - first);
-    if (digits == 0) {
-        snprintf(reason, sizeof(reason), "no_integer");
-    } else if (at < e.len) {
-        snprintf(reason, sizeof(reason), "{leftover_string,\"%.*s\"}", (int)(e.len - at),
-                 (const char *)e.ptr + at);
-    } else if (is_negative && value > 0) {
-        snprintf(reason, sizeof(reason), "{value_negative,-%.*s}", (int)number.len, (const char *)number.ptr);
-    } else if (value > EXPIRATION_MAX_MS) {
-        snprintf(reason, sizeof(reason), "{value_too_large,%.*s}", (int)number.len, (const char *)number.ptr);
-    } else {
-        m->expiry_ms = value;
-        m->properties.expiration = number;
-        m->is_rewritten = number.len != e.len;
-        return;
-    }
-    set_error(m, REPLY_PRECONDITION_FAILED, "invalid expiration '%.*s': %s", (int)e.len, (const char *)e.ptr,
-              reason);
-}
-
-static void add_key(struct amqp09 *s, struct message *m, struct span key, bool is_bcc)
-{
-    if (m->keys_count == s->keys_cap) {
-        s->keys_cap = s->keys_cap == 0 ? 16 : s->keys_cap * 2;
-        s->keys = mem_realloc(s->keys, s->keys_cap * sizeof(*s->keys));
-        s->bcc = mem_realloc(s->bcc, s->keys_cap * sizeof(*s->bcc));
-    }
-    s->keys[m->keys_count] = key;
-    s->bcc[m->keys_count] = is_bcc;
-    m->keys_count++;
-}
-
-// CC and BCC: arrays of strings, more routing keys.
-static void read_keys(struct amqp09 *s, struct message *m, const char *header, bool is_bcc)
-{
-    struct table_value v, item;
-    if (!table_find(m->headers, header, &v)) {
-        return;
-    }
-    if (v.type != TABLE_ARRAY) {
-        set_error(m, REPLY_PRECONDITION_FAILED,
-                  "invalid message: {unacceptable_type_in_header,\"%s\",%s}", header,
-                  table_type_name(v.type));
-        return;
-    }
-    struct table_reader items = array_reader_of(v.bytes);
-    while (table_next(&items, NULL, &item)) {
-        if (item.type == TABLE_STRING && item.bytes.len <= UINT8_MAX) {  // What cannot be a key is passed over.
-            add_key(s, m, item.bytes, is_bcc);
-        }
-    }
-}
-
-// Keys sorted, BCC gone, unused flag bits clear: what is stored and delivered (data-plane §1.7, §1.8, §11).
-static void normalise(struct amqp09 *s, struct message *m, struct span raw, bool has_bcc)
-{
-    struct reader r = reader_of(raw);
-    bool has_unused_bits = reader_u16be(&r) & PROPERTY_UNUSED;
-    m->raw = raw;
-    if (!has_unused_bits && !has_bcc && !m->is_rewritten && content_headers_are_sorted(m->headers)) {
-        return;
-    }
-    static const char *const hidden[] = {"BCC"};
-    s->scratch.len = s->scratch_more.len = 0;
-    table_put_sorted(&s->scratch, m->headers, hidden, 1);
-    struct content_properties p = m->properties;
-    p.headers = buf_span(&s->scratch);
-    content_properties_put(&s->scratch_more, &p);
-    m->raw = buf_span(&s->scratch_more);
-}
-
-// False: the properties do not decode (the connection has failed). Broken rules are left in m->error.
-static bool look(struct channel *ch, struct message *m)
-{
-    struct amqp09 *s = channel_service(ch);
-    const struct connection *c = ch->connection;
-    m->error = 0;
-    m->expiry_ms = -1;
-    m->is_rewritten = false;
-    m->keys_count = 0;
-    if (content_properties_read(ch->properties, &m->properties) != RC_OK) {
-        channel_fail(ch, REPLY_FRAME_ERROR, PUBLISH, "cannot decode content properties");
-        return false;
-    }
-    const struct content_properties *p = &m->properties;
-    m->headers = p->headers;
-    if ((p->flags & PROPERTY_REPLY_TO) && span_equal(p->reply_to, span_str("amq.rabbitmq.reply-to"))) {
-        set_error(m, REPLY_PRECONDITION_FAILED, "fast reply consumer does not exist");
-    }
-    if (p->flags & PROPERTY_EXPIRATION) {
-        read_expiration(m);
-    }
-    add_key(s, m, ch->publish.routing_key, false);
-    bool has_bcc = false;
-    if (m->headers.len > 0) {
-        struct table_value v;
-        read_keys(s, m, "CC", false);
-        read_keys(s, m, "BCC", true);
-        has_bcc = table_find(m->headers, "BCC", &v);
-    }
-    if ((p->flags & PROPERTY_USER_ID) && !c->user.is_impersonator && !span_equal(p->user_id, c->user_name)) {
-        set_error(m, REPLY_PRECONDITION_FAILED,
-                  "user_id property set to '%.*s' but authenticated user was '%s'", (int)p->user_id.len,
-                  (const char *)p->user_id.ptr, c->user.name);
-    }
-    normalise(s, m, ch->properties, has_bcc);
-    return true;
-}
-
 // ---- waiting ------------------------------------------------------------------------------------
 
 // Keeps the whole message beyond the input it lies in.
@@ -384,7 +226,7 @@ static void fence_exchange(struct channel *ch, struct span body)
     op->done = exchange_fenced;
     op->is_external = true;
     struct broker_exchange_declare d = {.name = ch->publish.exchange, .is_passive = true};
-    broker_exchange_declare(s->config.broker, connection_vhost(ch->connection), span_of(NULL, 0), &d,
+    broker_exchange_declare(s->shared->broker, session_vhost(&ch->connection->session), span_of(NULL, 0), &d,
                             operation_answered, op);
 }
 
@@ -401,7 +243,7 @@ static void wait_for_projection(struct channel *ch, struct span body)
 void channel_publish_retry(struct channel *ch)
 {
     struct amqp09 *s = channel_service(ch);
-    bool is_over = amqp09_now(s) >= ch->unroutable_until || s->config.is_current(s->config.ctx);
+    bool is_over = amqp09_now(s) >= ch->unroutable_until || s->shared->is_current(s->shared->ctx);
     if (!is_over) {
         list_add_tail(&s->unroutable, &ch->unroutable_link);
         return;
@@ -435,100 +277,100 @@ void channel_return(struct channel *ch, struct span exchange, struct span key, s
     channel_out_done(ch);
 }
 
-void channel_confirms_dirty(struct channel *ch)
+static void confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
 {
-    if (confirms_has_news(&ch->confirms) && list_is_empty(&ch->dirty_link)) {
-        list_add_tail(&channel_service(ch)->dirty, &ch->dirty_link);
+    struct channel *ch = ctx;
+    if (!channel_is_open(ch)) {
+        return;
     }
+    if (is_rejected) {
+        // `requeue` means nothing to a publisher, but RabbitMQ sets it.
+        amqp_send_basic_nack(
+            channel_out(ch), ch->number,
+            &(struct amqp_basic_nack){.delivery_tag = number, .multiple = is_multiple, .requeue = true});
+    } else {
+        amqp_send_basic_ack(channel_out(ch), ch->number,
+                            &(struct amqp_basic_ack){.delivery_tag = number, .multiple = is_multiple});
+    }
+    channel_out_done(ch);
 }
 
-void channel_confirms_flush(struct channel *ch)
+void channel_confirm_select(struct channel *ch, const struct amqp_confirm_select *m)
 {
-    list_remove(&ch->dirty_link);
-    if (confirms_has_news(&ch->confirms)) {
-        confirms_flush(&ch->confirms, channel_out(ch), ch->number);
+    if (ch->tx) {
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_CONFIRM_SELECT_ID,
+                     "cannot switch from tx to confirm mode");
+        return;
+    }
+    ch->is_confirming = true;
+    publisher_confirm(ch->publisher, confirmed);
+    if (!m->nowait) {
+        amqp_send_confirm_select_ok(channel_out(ch), ch->number, &(struct amqp_confirm_select_ok){});
         channel_out_done(ch);
     }
 }
 
-static void publish(struct channel *ch, const struct message *m, struct span body,
-                    struct channel_queue **queues, uint32_t count)
+// Prepares and routes the message. As in RabbitMQ, a fault of the exchange is reported before one of the
+// properties.
+static enum publish_status route_message(struct channel *ch, const struct client_message *in,
+                                         struct publication *m, struct publisher_route *route,
+                                         struct session_error *error)
 {
-    struct amqp09 *s = channel_service(ch);
-    struct queue_publish p = {
-        .exchange = ch->publish.exchange,
-        .routing_keys = s->keys,
-        .bcc = m->keys_count > 1 ? s->bcc : NULL,
-        .routing_keys_count = m->keys_count,
-        .header = m->raw,
-        .body = body,
-        .expiry_ms = m->expiry_ms,
-        .priority = m->properties.priority,
-        .has_priority = m->properties.flags & PROPERTY_PRIORITY,
-        .is_persistent = m->properties.delivery_mode == 2,
-    };
-    if (ch->tx) {
-        channel_tx_publish(ch, &p, queues, count);
-        return;
+    if (publication_prepare(ch->connection->session.service, in, m, error)) {
+        return publisher_route(ch->publisher, m, route, error);
     }
-    uint64_t number = ch->confirms.is_on ? confirms_add(&ch->confirms, count) : 0;
-    struct block *block = count > 0 ? body_give(ch, &p.body) : NULL;
-    for (uint32_t i = 0; i < count; i++) {
-        // The last queue may have the memory of a body that was gathered here.
-        p.is_body_disposable = i == count - 1 && body.len > 0 && (block != NULL || body.ptr == ch->body.ptr);
-        if (block != NULL) {
-            block->is_disposable = i == count - 1;
-        }
-        uint64_t seq = queue_session_publish(queues[i]->session, &p);
-        channel_queue_published(queues[i], seq, number);
-    }
+    const enum publish_status status =
+        error->code == REPLY_FRAME_ERROR ? PUBLISH_OK : publisher_check(ch->publisher, in->exchange, error);
+    return status == PUBLISH_OK ? PUBLISH_REFUSED : status;
+}
+
+static void send_message(struct channel *ch, struct queue_publish *m, const struct publisher_route *route)
+{
+    // The last queue may have the memory of a body that was gathered here.
+    const bool is_gathered = m->body.len > 0 && m->body.ptr == ch->body.ptr;
+    struct block *block = route->count > 0 ? body_give(ch, &m->body) : NULL;
+    m->is_body_disposable = is_gathered || block != NULL;
+    publisher_send(ch->publisher, route, m, block);
     block_release(block);
-    if (count == 0) {
-        channel_confirms_dirty(ch);
-    }
 }
 
 // The content is complete: checks, routes, publishes. The message is done with afterwards, unless it has to
 // wait.
 static void complete(struct channel *ch, struct span body, bool is_last_try)
 {
-    struct amqp09 *s = channel_service(ch);
-    const struct connection *c = ch->connection;
-    struct message m;
-    if (!look(ch, &m)) {
-        return;
-    }
-    struct channel_queue **queues = NULL;
-    uint32_t count = 0;
-    struct route_request request = {
-        .exchange = ch->publish.exchange, .keys = s->keys, .keys_count = m.keys_count, .headers = m.headers};
-    enum route_result result =
-        m.error ? channel_route_check(ch, request.exchange) : channel_route(ch, &request, &queues, &count);
-    if (result == ROUTE_NO_EXCHANGE && !is_last_try) {
+    const struct session_service_config *shared = channel_service(ch)->shared;
+    const struct client_message in = {.exchange = ch->publish.exchange,
+                                      .routing_key = ch->publish.routing_key,
+                                      .properties = ch->properties,
+                                      .body = body,
+                                      .user = &ch->connection->session.user};
+    struct publication m;
+    struct publisher_route route;
+    struct session_error error;
+    const enum publish_status status = route_message(ch, &in, &m, &route, &error);
+    if (status == PUBLISH_NO_EXCHANGE && !is_last_try) {
         fence_exchange(ch, body);
         return;
     }
-    if (result == ROUTE_NO_EXCHANGE) {
-        channel_fail(ch, REPLY_NOT_FOUND, PUBLISH, "no exchange '%.*s' in vhost '%.*s'",
-                     (int)request.exchange.len, (const char *)request.exchange.ptr, (int)c->vhost_name.len,
-                     (const char *)c->vhost_name.ptr);
-    } else if (result == ROUTE_OK && m.error) {
-        channel_fail(ch, m.error, PUBLISH, "%s", m.error_text);
-    }
-    if (!channel_is_open(ch)) {
+    if (status != PUBLISH_OK) {
+        channel_fail_error(ch, PUBLISH, &error);
         return;
     }
-    if (count == 0 && !is_last_try && s->config.is_current &&
-        (request.exchange.len == 0 || !s->config.is_current(s->config.ctx))) {
+    if (route.count == 0 && !is_last_try && shared->is_current &&
+        (in.exchange.len == 0 || !shared->is_current(shared->ctx))) {
         wait_for_projection(ch, body);
         return;
     }
-    if (count == 0 && ch->publish.mandatory) {
-        channel_return(ch, request.exchange, ch->publish.routing_key, m.raw, body);
-        if (!channel_is_open(ch)) {
-            return;
+    const bool is_returned = route.count == 0 && ch->publish.mandatory;
+    if (ch->tx) {
+        channel_tx_publish(ch, &in, &route, is_returned);
+    } else {
+        if (is_returned) {
+            channel_return(ch, in.exchange, in.routing_key, m.message.header, body);
+        }
+        if (channel_is_open(ch)) {
+            send_message(ch, &m.message, &route);
         }
     }
-    publish(ch, &m, body, queues, count);
     channel_content_drop(ch);
 }

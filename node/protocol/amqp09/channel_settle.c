@@ -20,14 +20,11 @@ static void run_end(struct run *r)
     if (!cq) {
         return;
     }
-    if (cq->session && !cq->is_ended) {
-        queue_session_settle(cq->session, r->consumer, r->first, r->last, r->how);
+    if (publisher_queue_is_open(&cq->base)) {
+        queue_session_settle(cq->base.session, r->consumer, r->first, r->last, r->how);
     }
-    uint64_t n = r->last - r->first + 1;
-    assert(cq->unacked_count >= n);
-    cq->unacked_count -= (uint32_t)n;
     r->queue = NULL;
-    channel_queue_unref(cq);
+    publisher_queue_release(&cq->base, (uint32_t)(r->last - r->first + 1));
 }
 
 static void run_add(struct run *r, const struct unacked_entry *e)

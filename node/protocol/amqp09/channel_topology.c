@@ -23,10 +23,10 @@ static struct span name_of(const struct operation *op)
 // The broker, the vhost and the user of an operation; false: the vhost is gone (the connection has failed).
 static struct broker_vhost *vhost_of(struct channel *ch, uint32_t method)
 {
-    struct broker_vhost *v = connection_vhost(ch->connection);
+    struct broker_vhost *v = session_vhost(&ch->connection->session);
     if (!v) {
-        connection_fail(ch->connection, REPLY_CONNECTION_FORCED, method, "vhost '%.*s' is gone",
-                        (int)ch->connection->vhost_name.len, (const char *)ch->connection->vhost_name.ptr);
+        connection_fail(ch->connection, REPLY_CONNECTION_FORCED, method, "vhost '%.*s' is deleted",
+                        (int)ch->connection->session.vhost_name.len, (const char *)ch->connection->session.vhost_name.ptr);
     }
     return v;
 }
@@ -56,7 +56,7 @@ static void queue_fenced(struct operation *op, const struct broker_result *r)
         op->then(op, q);
         return;
     }
-    struct span vhost = ch->connection->vhost_name;
+    struct span vhost = ch->connection->session.vhost_name;
     channel_fail(ch, REPLY_NOT_FOUND, op->method, "no queue '%.*s' in vhost '%.*s'", op->name_len, op->name,
                  (int)vhost.len, (const char *)vhost.ptr);
 }
@@ -68,7 +68,7 @@ void channel_with_queue(struct channel *ch, struct operation *op,
     if (!v) {
         return;
     }
-    channel_queues_trim(ch);
+    publisher_trim(ch->publisher);
     const struct broker_queue *q = broker_queue_find(v, name_of(op));
     if (q) {
         then(op, q);
@@ -78,7 +78,7 @@ void channel_with_queue(struct channel *ch, struct operation *op,
     op->done = queue_fenced;
     op->is_external = true;
     struct broker_queue_declare d = {.name = name_of(op), .is_passive = true, .is_durable = true};
-    broker_queue_declare(channel_service(ch)->config.broker, v, span_of(NULL, 0), &d, operation_answered, op);
+    broker_queue_declare(channel_service(ch)->shared->broker, v, span_of(NULL, 0), &d, operation_answered, op);
 }
 
 // ---- exchanges ----------------------------------------------------------------------------------
@@ -116,7 +116,7 @@ void channel_exchange_declare(struct channel *ch, const struct amqp_exchange_dec
         .is_internal = m->internal,
         .arguments = m->arguments,
     };
-    broker_exchange_declare(channel_service(ch)->config.broker, v, ch->connection->user_name, &d,
+    broker_exchange_declare(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, &d,
                             operation_answered, op);
 }
 
@@ -144,7 +144,7 @@ void channel_exchange_delete(struct channel *ch, const struct amqp_exchange_dele
     op->is_nowait = m->nowait;
     op->done = exchange_deleted;
     op->is_external = true;
-    broker_exchange_delete(channel_service(ch)->config.broker, v, ch->connection->user_name,
+    broker_exchange_delete(channel_service(ch)->shared->broker, v, ch->connection->session.user_name,
                            channel_strip(m->exchange, stripped), m->if_unused, operation_answered, op);
 }
 
@@ -187,7 +187,7 @@ static void bind_start(struct channel *ch, const struct broker_bind *d, bool is_
     op->is_nowait = is_nowait;
     op->done = bound;
     op->is_external = true;
-    broker_bind(channel_service(ch)->config.broker, v, ch->connection->user_name, d, operation_answered, op);
+    broker_bind(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, d, operation_answered, op);
 }
 
 void channel_exchange_bind(struct channel *ch, const struct amqp_exchange_bind *m, uint32_t method)
@@ -254,7 +254,7 @@ static void queue_declared(struct operation *op, const struct broker_result *r)
     memcpy(ch->queue, op->name, op->name_len);
     ch->queue_len = op->name_len;
     ch->has_queue = true;
-    struct broker_vhost *v = connection_vhost(ch->connection);
+    struct broker_vhost *v = session_vhost(&ch->connection->session);
     const struct broker_queue *q = v ? broker_queue_find(v, name_of(op)) : NULL;
     bool was_there = op->count > 0;
     if (!was_there || op->is_nowait || !q) {
@@ -288,7 +288,7 @@ void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *
         .is_auto_delete = m->auto_delete,
         .arguments = m->arguments,
     };
-    broker_queue_declare(channel_service(ch)->config.broker, v, ch->connection->user_name, &d,
+    broker_queue_declare(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, &d,
                          operation_answered, op);
 }
 
@@ -318,7 +318,7 @@ static void delete_counted(struct operation *op, const struct queue_info *info)
     op->count = info->ready > UINT32_MAX ? UINT32_MAX : (uint32_t)info->ready;
     op->done = queue_deleted;
     op->is_external = true;
-    broker_queue_delete(channel_service(ch)->config.broker, v, ch->connection->user_name, name_of(op),
+    broker_queue_delete(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, name_of(op),
                         op->if_unused, op->if_empty, operation_answered, op);
 }
 
@@ -352,7 +352,7 @@ static void purge_found(struct operation *op, const struct broker_queue *q)
     struct channel_queue *cq = channel_queue_open(ch, q);
     op->token = ++ch->tokens;
     operation_ask(op, cq);
-    queue_session_purge(cq->session, op->token);
+    queue_session_purge(cq->base.session, op->token);
 }
 
 void channel_queue_purge(struct channel *ch, const struct amqp_queue_purge *m)
@@ -371,12 +371,11 @@ void channel_queue_purge(struct channel *ch, const struct amqp_queue_purge *m)
 
 void channel_purge_done(struct channel_queue *cq, uint64_t token, uint64_t count)
 {
-    struct channel *ch = cq->channel;
+    struct channel *ch = channel_of(cq);
     struct operation *op = channel_operation(ch, AMQP_QUEUE_PURGE_ID);
     if (!op || op->token != token) {
         return;
     }
-    cq->reply_count--;
     if (!op->is_nowait) {
         amqp_send_queue_purge_ok(channel_out(ch), ch->number,
                                  &(struct amqp_queue_purge_ok){

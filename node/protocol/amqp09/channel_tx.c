@@ -4,7 +4,7 @@
 // Publishes are routed when they come; commit hands them to the sessions, then settles, then waits until
 // every queue has said what became of them. It is not atomic across queues, as in RabbitMQ: one refused
 // publish makes the commit fail with 406, the others stay. Rollback forgets the publishes and makes the
-// settled deliveries unsettled again.
+// settled deliveries unsettled again. An unroutable mandatory message is returned at commit.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include <stdlib.h>
@@ -15,8 +15,9 @@ struct transaction {
     struct unacked_entry *settles;
     enum queue_settle *hows;
     uint32_t settles_count, settles_cap;
-    uint64_t open;     // Outcomes the commit under way waits for.
-    bool is_rejected;  // One of them was a refusal.
+    struct publisher_queue **queues;  // The routes of all messages, one after the other. Each entry is a hold.
+    uint32_t queues_count, queues_cap;
+    bool is_rejected;  // A queue has refused a message of the commit under way.
 };
 
 void channel_tx_free(struct channel *ch)
@@ -28,6 +29,7 @@ void channel_tx_free(struct channel *ch)
     buf_deinit(&tx->messages);
     free(tx->settles);
     free(tx->hows);
+    free(tx->queues);
     free(tx);
     ch->tx = NULL;
 }
@@ -38,15 +40,18 @@ void channel_tx_counts(const struct channel *ch, uint64_t *publishes, uint64_t *
     *acks = ch->tx ? ch->tx->settles_count : 0;
 }
 
+static void confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected);
+
 void channel_tx_select(struct channel *ch)
 {
-    if (ch->confirms.is_on) {
+    if (ch->is_confirming) {
         channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_TX_SELECT_ID,
                      "cannot switch from confirm to tx mode");
         return;
     }
     if (!ch->tx) {
         ch->tx = mem_zalloc(sizeof(*ch->tx));
+        publisher_confirm(ch->publisher, confirmed);
     }
     amqp_send_tx_select_ok(channel_out(ch), ch->number, &(struct amqp_tx_select_ok){});
     channel_out_done(ch);
@@ -62,33 +67,33 @@ static bool is_transactional(struct channel *ch, uint32_t method)
 
 // ---- keeping ------------------------------------------------------------------------------------
 
-void channel_tx_publish(struct channel *ch, const struct queue_publish *p, struct channel_queue **queues,
-                        uint32_t count)
+void channel_tx_publish(struct channel *ch, const struct client_message *m, const struct publisher_route *route,
+                        bool is_returned)
 {
-    struct buf *b = &ch->tx->messages;
-    if (b->len + p->header.len + p->body.len >
-        CHANNEL_TX_BYTES + channel_service(ch)->config.max_message_size) {
+    struct transaction *tx = ch->tx;
+    struct buf *b = &tx->messages;
+    const size_t bytes = b->len + tx->queues_count * sizeof(struct publisher_queue *);
+    if (bytes + m->properties.len + m->body.len > CHANNEL_TX_BYTES + channel_service(ch)->config.max_message_size) {
         channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_PUBLISH_ID,
                      "transaction of more than %u octets", CHANNEL_TX_BYTES);
         return;
     }
-    ch->tx->messages_count++;
-    buf_u32(b, count);
-    for (uint32_t i = 0; i < count; i++) {
-        buf_u64(b, queues[i]->group);
+    if (tx->queues_count + route->count > tx->queues_cap) {
+        tx->queues_cap = (tx->queues_count + route->count) * 2;
+        tx->queues = mem_realloc(tx->queues, tx->queues_cap * sizeof(struct publisher_queue *));
     }
-    buf_str32(b, p->exchange);
-    buf_u32(b, p->routing_keys_count);
-    for (uint32_t i = 0; i < p->routing_keys_count; i++) {
-        buf_u8(b, p->bcc && p->bcc[i]);
-        buf_str32(b, p->routing_keys[i]);
+    for (uint32_t i = 0; i < route->count; i++) {
+        route->queues[i]->holds++;
+        tx->queues[tx->queues_count++] = route->queues[i];
     }
-    buf_str32(b, p->header);
-    buf_str32(b, p->body);
-    buf_u64(b, (uint64_t)p->expiry_ms);
-    buf_u8(b, p->priority);
-    buf_u8(b, p->has_priority);
-    buf_u8(b, p->is_persistent);
+    tx->messages_count++;
+    buf_u32(b, route->count);
+    buf_u8(b, is_returned);
+    buf_str32(b, m->exchange);
+    buf_str32(b, m->routing_key);
+    buf_str32(b, m->properties);
+    buf_str32(b, m->body);
+    buf_str32(b, m->reply_address);
 }
 
 void channel_tx_settle(struct channel *ch, const struct unacked_entry *e, enum queue_settle how)
@@ -105,57 +110,53 @@ void channel_tx_settle(struct channel *ch, const struct unacked_entry *e, enum q
 
 // ---- commit -------------------------------------------------------------------------------------
 
-// Reads the next kept publish; its groups are left to be read from *groups. Keys go to the service's scratch.
-static void read_kept(struct amqp09 *s, struct reader *r, struct queue_publish *p, struct reader *groups,
-                      uint32_t *groups_count)
+// Publishes or returns the next kept message. `route` moves on to its queues.
+static void publish_next(struct channel *ch, struct reader *r, struct publisher_route *route)
 {
-    *p = (struct queue_publish){0};
-    *groups_count = reader_u32(r);
-    *groups = reader_of(reader_span(r, *groups_count * sizeof(uint64_t)));
-    p->exchange = reader_str32(r);
-    p->routing_keys_count = reader_u32(r);
-    assert(p->routing_keys_count <= s->keys_cap);  // They were there when the publish came.
-    for (uint32_t i = 0; i < p->routing_keys_count; i++) {
-        s->bcc[i] = reader_u8(r) != 0;
-        s->keys[i] = reader_str32(r);
+    route->queues += route->count;
+    route->count = reader_u32(r);
+    const bool is_returned = reader_u8(r) != 0;
+    struct client_message in = {0};
+    in.exchange = reader_str32(r);
+    in.routing_key = reader_str32(r);
+    in.properties = reader_str32(r);
+    in.body = reader_str32(r);
+    in.reply_address = reader_str32(r);
+    struct publication m;
+    struct session_error error;
+    const bool is_valid = publication_prepare(ch->connection->session.service, &in, &m, &error);
+    assert(is_valid && !r->is_bad);  // It was checked when it came.
+    if (is_returned) {
+        channel_return(ch, in.exchange, in.routing_key, m.message.header, in.body);
+    } else {
+        publisher_send(ch->publisher, route, &m.message, NULL);
     }
-    p->routing_keys = s->keys;
-    p->bcc = s->bcc;
-    p->header = reader_str32(r);
-    p->body = reader_str32(r);
-    p->expiry_ms = (int64_t)reader_u64(r);
-    p->priority = reader_u8(r);
-    p->has_priority = reader_u8(r) != 0;
-    p->is_persistent = reader_u8(r) != 0;
-    assert(!r->is_bad);
 }
 
-// False: a queue is gone (the connection has failed).
+// False: the channel or the connection has failed.
 static bool publish_kept(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
-    struct reader r = reader_of(buf_span(&tx->messages)), groups;
-    struct queue_publish p;
-    uint32_t groups_count;
-    while (reader_left(&r) > 0) {
-        read_kept(channel_service(ch), &r, &p, &groups, &groups_count);
-        for (uint32_t i = 0; i < groups_count; i++) {
-            struct channel_queue *cq = map_get(&ch->queues_by_group, reader_u64(&groups));
-            if (!cq) {
-                channel_fail(ch, REPLY_RESOURCE_ERROR, AMQP_TX_COMMIT_ID,
-                             "a queue of the transaction is gone");
-                return false;
-            }
-            uint64_t seq = queue_session_publish(cq->session, &p);
-            tx->open++;
-            channel_queue_published(cq, seq, CHANNEL_TX_NUMBER);
+    for (uint32_t i = 0; i < tx->queues_count; i++) {
+        if (!publisher_queue_is_open(tx->queues[i])) {
+            channel_fail(ch, REPLY_RESOURCE_ERROR, AMQP_TX_COMMIT_ID, "a queue of the transaction is gone");
+            return false;
         }
     }
-    return true;
+    struct reader r = reader_of(buf_span(&tx->messages));
+    struct publisher_route route = {.queues = tx->queues};
+    while (channel_is_open(ch) && reader_left(&r) > 0) {
+        publish_next(ch, &r, &route);
+    }
+    return channel_is_open(ch);
 }
 
 static void forget(struct transaction *tx)
 {
+    for (uint32_t i = 0; i < tx->queues_count; i++) {
+        publisher_queue_release(tx->queues[i], 1);
+    }
+    tx->queues_count = 0;
     tx->messages.len = 0;
     buf_shrink(&tx->messages, 0);
     tx->messages_count = 0;
@@ -185,19 +186,19 @@ void channel_tx_commit(struct channel *ch)
     channel_settle_entries(ch, tx->settles, tx->hows, tx->settles_count);
     forget(tx);
     struct operation *op = operation_start(ch, AMQP_TX_COMMIT_ID);
-    if (tx->open == 0) {
+    if (publisher_unconfirmed(ch->publisher) == 0) {
         committed(ch, op);
     }
 }
 
-void channel_tx_settled(struct channel *ch, bool is_rejected)
+static void confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
 {
-    struct transaction *tx = ch->tx;
-    assert(tx && tx->open > 0);
-    tx->open--;
-    tx->is_rejected = tx->is_rejected || is_rejected;
+    struct channel *ch = ctx;
+    (void)number;
+    (void)is_multiple;
+    ch->tx->is_rejected |= is_rejected;
     struct operation *op = channel_operation(ch, AMQP_TX_COMMIT_ID);
-    if (tx->open == 0 && op) {
+    if (op && publisher_unconfirmed(ch->publisher) == 0) {
         committed(ch, op);
     }
 }

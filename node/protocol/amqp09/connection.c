@@ -28,14 +28,26 @@ enum {
 
 // ---- life ---------------------------------------------------------------------------------------
 
+static void forced(struct session *session, const char *reason)
+{
+    connection_fail(container_of(session, struct connection, session), REPLY_CONNECTION_FORCED, 0, "%s", reason);
+}
+
+static void alarms_changed(struct session *session, uint32_t alarms)
+{
+    connection_set_blocked(container_of(session, struct connection, session), alarms);
+}
+
+static const struct session_protocol protocol = {
+    .name = "AMQP 0-9-1", .describe = connection_describe, .close = forced, .alarms_changed = alarms_changed};
+
 struct connection *connection_create(struct amqp09 *s, const struct connection_io *io,
-                                     const struct connection_peer *peer)
+                                     const struct client_peer *peer)
 {
     struct connection *c = mem_zalloc(sizeof(*c));
     c->service = s;
     c->io = *io;
-    c->peer = *peer;
-    c->id = ++s->ids;
+    session_init(&c->session, s->config.sessions, &protocol, peer);
     c->state = CONNECTION_HEADER;
     c->need = AMQP_HEADER_BYTES;
     c->payload_max = INITIAL_FRAME_MAX;
@@ -43,16 +55,12 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
     c->is_reading = true;
     c->state_deadline = amqp09_later(s, s->config.handshake_timeout_ms);
     c->beat_send_at = c->beat_check_at = UINT64_MAX;
-    c->connected_at_ms = clock_wall_ms(s->config.clock);
-    snprintf(c->name, sizeof(c->name), "%s:%u -> %s:%u", c->peer.peer_host, c->peer.peer_port, c->peer.host,
-             c->peer.port);
     list_init(&c->resume_link);
     list_init(&c->partial_link);
     list_init(&c->held);
     list_init(&c->channel_list);
     map_init_u64(&c->channels);
     list_add_tail(&s->connections, &c->link);
-    s->connections_count++;
     return c;
 }
 
@@ -76,13 +84,12 @@ void connection_destroy(struct connection *c)
     list_remove(&c->link);
     list_remove(&c->resume_link);
     list_remove(&c->partial_link);
-    c->service->connections_count--;
     map_deinit(&c->channels);
     buf_deinit(&c->rest);
     connection_output_drop(c);
     buf_deinit(&c->client_properties);
     free(c->marks);
-    free((void *)c->vhost_name.ptr);
+    session_deinit(&c->session);
     free(c);
 }
 
@@ -116,16 +123,6 @@ bool connection_is_open(const struct connection *c)
     return c->state == CONNECTION_RUNNING;
 }
 
-struct broker_vhost *connection_vhost(struct connection *c)
-{
-    uint64_t version = broker_version(c->service->config.broker);
-    if (c->vhost_version != version || !c->vhost) {
-        c->vhost = broker_vhost_find(c->service->config.broker, c->vhost_name);
-        c->vhost_version = version;
-    }
-    return c->vhost;
-}
-
 struct channel *connection_channel(struct connection *c, uint16_t number)
 {
     if (!c->channel_last || c->channel_last->number != number) {
@@ -141,6 +138,7 @@ void connection_forget_channel(struct connection *c, struct channel *ch)
     }
     (void)map_remove(&c->channels, ch->number);  // The value is `ch`.
     list_remove(&ch->link);
+    session_channel_remove(&c->session);
 }
 
 // ---- errors and closing -------------------------------------------------------------------------
@@ -168,7 +166,7 @@ void connection_fail(struct connection *c, uint16_t code, uint32_t method, const
     va_start(args, format);
     vsnprintf(text, sizeof(text), format, args);
     va_end(args);
-    log_warning("connection %s: closing: %u %s: %s", c->name, code, reply_name(code), text);
+    log_warning("connection %s: closing: %u %s: %s", c->session.name, code, reply_name(code), text);
     if (c->state == CONNECTION_HEADER || c->state == CONNECTION_STARTING) {
         handshake_drop(c);
         return;
@@ -239,11 +237,9 @@ static void fail_frame(struct connection *c, enum rc rc, const struct amqp_frame
 
 static void update_secret(struct connection *c)
 {
-    struct broker *b = c->service->config.broker;
-    struct broker_vhost *v = connection_vhost(c);
-    if (!v || !broker_user_exists(b, c->user_name) || !broker_may_enter(b, c->user_name, v)) {
-        connection_fail(c, REPLY_NOT_ALLOWED, AMQP_CONNECTION_UPDATE_SECRET_ID,
-                        "New secret was refused by one of the backends");
+    struct session_error error;
+    if (!session_refresh(&c->session, &error)) {
+        connection_fail(c, error.code, AMQP_CONNECTION_UPDATE_SECRET_ID, "%s", error.text);
         return;
     }
     amqp_send_connection_update_secret_ok(connection_out(c), 0, &(struct amqp_connection_update_secret_ok){});
@@ -361,6 +357,11 @@ static void open_channel(struct connection *c, const struct amqp_frame *f)
                         map_count(&c->channels), c->channel_max);
         return;
     }
+    struct session_error error;
+    if (!session_channel_add(&c->session, &error)) {
+        connection_fail(c, error.code, m.id, "%s", error.text);
+        return;
+    }
     struct channel *ch = channel_create(c, f->channel);
     amqp_send_channel_open_ok(channel_out(ch), ch->number, &(struct amqp_channel_open_ok){});
     channel_out_done(ch);
@@ -414,7 +415,7 @@ static void protocol_header(struct connection *c, const uint8_t *header)
         break;
     }
     connection_out_done(c);
-    log_info("connection %s: not AMQP 0-9-1, closed", c->name);
+    log_info("connection %s: not AMQP 0-9-1, closed", c->session.name);
     close_socket(c, false);
 }
 
@@ -567,7 +568,7 @@ static void beat_check(struct connection *c, uint64_t now)
     c->beat_missed = is_silent ? c->beat_missed + 1 : 0;
     c->beat_recv_seen = c->recv_oct;
     if (c->beat_missed >= 2) {
-        log_warning("connection %s: missed heartbeats from client, timeout: %us", c->name, c->heartbeat_s);
+        log_warning("connection %s: missed heartbeats from client, timeout: %us", c->session.name, c->heartbeat_s);
         close_socket(c, true);
     }
 }
@@ -580,7 +581,7 @@ void connection_tick(struct connection *c)
     }
     if (now >= c->state_deadline) {
         if (c->state != CONNECTION_SILENT && c->state != CONNECTION_CLOSING) {
-            log_warning("connection %s: handshake_timeout in state %s", c->name, connection_state_name(c));
+            log_warning("connection %s: handshake_timeout in state %s", c->session.name, connection_state_name(c));
         }
         close_socket(c, c->state != CONNECTION_SILENT);
         return;

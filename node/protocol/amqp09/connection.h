@@ -30,12 +30,6 @@ struct connection_io {
     void *ctx;
 };
 
-struct connection_peer {
-    char host[64], peer_host[64];  // Numeric addresses.
-    uint16_t port, peer_port;
-    bool is_loopback;  // The peer's address.
-};
-
 enum connection_state {
     CONNECTION_HEADER,    // Nothing or part of the protocol header has come.
     CONNECTION_STARTING,  // start sent
@@ -73,13 +67,12 @@ struct output_piece {
 };
 
 struct connection {
+    struct session session;
     struct list link;          // amqp09.connections
     struct list resume_link;   // amqp09.resumed: unpaused, with input left in `rest`.
     struct list partial_link;  // amqp09.partials: holds half-arrived bodies.
     struct amqp09 *service;
     struct connection_io io;
-    struct connection_peer peer;
-    uint64_t id;  // Unique in the worker.
     enum connection_state state;
 
     // Input
@@ -115,13 +108,6 @@ struct connection {
     bool is_blocked_told;
     struct buf client_properties;
     struct span client_name;  // connection_name of the client properties; points into them.
-    char mechanism[16];
-    struct broker_user user;
-    struct span user_name;       // Points into `user`.
-    struct span vhost_name;      // Owned.
-    struct broker_vhost *vhost;  // Looked up at `vhost_version`; see connection_vhost.
-    uint64_t vhost_version;
-    char name[160];  // "peer:port -> host:port"
 
     // Channels
     struct map channels;           // number -> struct channel
@@ -136,12 +122,11 @@ struct connection {
 
     // Counted
     uint64_t recv_oct, recv_cnt, send_oct, send_cnt;
-    int64_t connected_at_ms;
 };
 
 // `peer` is copied. The connection reads from the start.
 struct connection *connection_create(struct amqp09 *s, const struct connection_io *io,
-                                     const struct connection_peer *peer);
+                                     const struct client_peer *peer);
 void connection_destroy(struct connection *c);
 
 // Takes all of `in` (what cannot be parsed now is copied).
@@ -186,12 +171,13 @@ void connection_throttle(struct connection *c, int change);
 // Parses what was left while paused. Called by amqp09_turn_begin.
 void connection_resume(struct connection *c);
 struct channel *connection_channel(struct connection *c, uint16_t number);  // NULL if there is none.
-struct broker_vhost *connection_vhost(struct connection *c);                // NULL if it has been deleted.
 void connection_forget_channel(struct connection *c, struct channel *ch);
 // A content header or body has come: while an alarm is on the client is told and no longer read.
 void connection_note_publish(struct connection *c);
 void connection_set_blocked(struct connection *c, uint32_t alarms);  // Alarms changed.
 const char *connection_state_name(const struct connection *c);
+// listing.c: the session's `describe`.
+void connection_describe(const struct session *session, struct session_details *out);
 
 // connection_handshake.c: methods on channel 0 before the connection runs.
 void handshake_begin(struct connection *c);  // The header was ours: sends start.

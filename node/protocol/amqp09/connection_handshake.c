@@ -7,7 +7,6 @@
 // connection.close.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
-#include "node/base/log.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -45,16 +44,21 @@ void handshake_begin(struct connection *c)
     struct buf properties;
     buf_init(&properties);
     put_server_properties(c, &properties);
-    const char *mechanisms =
-        c->service->config.anonymous_user ? "AMQPLAIN ANONYMOUS PLAIN" : "AMQPLAIN PLAIN";
+    struct buf mechanisms = {0};
+    for (enum login_mechanism m = 0; m < LOGIN_MECHANISMS; m++) {
+        if (session_offers(&c->session, m)) {
+            buf_printf(&mechanisms, "%s%s", mechanisms.len > 0 ? " " : "", login_mechanism_name(m));
+        }
+    }
     amqp_send_connection_start(connection_out(c), 0,
                                &(struct amqp_connection_start){.version_major = 0,
                                                                .version_minor = 9,
                                                                .server_properties = buf_span(&properties),
-                                                               .mechanisms = span_str(mechanisms),
+                                                               .mechanisms = buf_span(&mechanisms),
                                                                .locales = span_str("en_US")});
     connection_out_done(c);
     buf_deinit(&properties);
+    buf_deinit(&mechanisms);
     c->state = CONNECTION_STARTING;
 }
 
@@ -83,51 +87,14 @@ static void keep_client_properties(struct connection *c, struct span properties)
     }
 }
 
-struct login {
-    struct span user, password;
-};
-
-// NUL user NUL password, nothing else.
-static bool read_plain(struct span response, struct login *out)
+static void refuse_login(struct connection *c)
 {
-    struct reader r = reader_of(response);
-    if (reader_u8(&r) != 0 || r.is_bad) {
-        return false;
-    }
-    struct span rest = reader_span(&r, reader_left(&r));
-    const uint8_t *nul = rest.len > 0 ? memchr(rest.ptr, 0, rest.len) : NULL;
-    if (!nul) {
-        return false;
-    }
-    size_t user_len = (size_t)(nul - rest.ptr);
-    out->user = span_of(rest.ptr, user_len);
-    out->password = span_of(nul + 1, rest.len - user_len - 1);
-    return out->password.len == 0 || !memchr(out->password.ptr, 0, out->password.len);
-}
-
-// A table's content: LOGIN and PASSWORD.
-static bool read_amqplain(struct span response, struct login *out)
-{
-    struct table_value password;
-    if (table_check(response) != RC_OK || !table_find_string(response, "LOGIN", &out->user) ||
-        !table_find(response, "PASSWORD", &password) ||
-        (password.type != TABLE_STRING && password.type != TABLE_BINARY)) {
-        return false;
-    }
-    out->password = password.bytes;
-    return true;
-}
-
-static void refuse_login(struct connection *c, struct span user)
-{
-    log_warning("connection %s: login of user '%.*s' refused using mechanism %s", c->name, (int)user.len,
-                (const char *)user.ptr, c->mechanism);
     if (c->has_close_on_login_failure) {
         c->state = CONNECTION_TUNING;  // Past the states in which errors are not told.
         connection_fail(
             c, REPLY_ACCESS_REFUSED, 0,
             "Login was refused using authentication mechanism %s. For details see the broker logfile.",
-            c->mechanism);
+            c->session.mechanism);
     } else {
         handshake_drop(c);
     }
@@ -146,38 +113,20 @@ static void send_tune(struct connection *c)
 
 static void start_ok(struct connection *c, const struct amqp_connection_start_ok *m)
 {
-    const struct amqp09_config *config = &c->service->config;
     keep_client_properties(c, m->client_properties);
-    snprintf(c->mechanism, sizeof(c->mechanism), "%.*s", (int)m->mechanism.len,
-             (const char *)m->mechanism.ptr);
-    struct login login;
-    bool is_read;
-    if (span_equal(m->mechanism, span_str("PLAIN"))) {
-        is_read = read_plain(m->response, &login);
-    } else if (span_equal(m->mechanism, span_str("AMQPLAIN"))) {
-        is_read = read_amqplain(m->response, &login);
-    } else if (span_equal(m->mechanism, span_str("ANONYMOUS")) && config->anonymous_user) {
-        login = (struct login){.user = span_str(config->anonymous_user),
-                               .password = span_str(config->anonymous_pass)};
-        is_read = true;
-    } else {
-        connection_fail(c, REPLY_COMMAND_INVALID, AMQP_CONNECTION_START_OK_ID,
-                        "unknown authentication mechanism '%s'", c->mechanism);
-        return;
+    switch (session_login(&c->session, m->mechanism, m->response)) {
+    case LOGIN_OK:
+        send_tune(c);
+        break;
+    case LOGIN_REFUSED:
+    case LOGIN_REFUSED_REMOTE:
+        refuse_login(c);
+        break;
+    case LOGIN_MALFORMED:
+    case LOGIN_UNKNOWN_MECHANISM:
+        handshake_drop(c);
+        break;
     }
-    if (!is_read) {
-        connection_fail(c, REPLY_SYNTAX_ERROR, AMQP_CONNECTION_START_OK_ID,
-                        "malformed response of mechanism %s", c->mechanism);
-        return;
-    }
-    bool is_guest_far =
-        span_equal(login.user, span_str("guest")) && !c->peer.is_loopback && !config->is_guest_remote;
-    if (is_guest_far || !broker_authenticate(config->broker, login.user, login.password, &c->user)) {
-        refuse_login(c, login.user);
-        return;
-    }
-    c->user_name = span_str(c->user.name);
-    send_tune(c);
 }
 
 // ---- tune-ok ------------------------------------------------------------------------------------
@@ -224,31 +173,15 @@ static void tune_ok(struct connection *c, const struct amqp_connection_tune_ok *
 
 static void open(struct connection *c, const struct amqp_connection_open *m)
 {
-    struct amqp09 *s = c->service;
-    const uint32_t id = AMQP_CONNECTION_OPEN_ID;
-    if (s->config.connections_max > 0 && s->connections_count > s->config.connections_max) {
-        connection_fail(c, REPLY_NOT_ALLOWED, id, "connection refused: node connection limit (%u) is reached",
-                        s->config.connections_max);
+    struct session_error error;
+    if (!session_open(&c->session, m->virtual_host, &error)) {
+        connection_fail(c, error.code, AMQP_CONNECTION_OPEN_ID, "%s", error.text);
         return;
     }
-    struct broker_vhost *v = broker_vhost_find(s->config.broker, m->virtual_host);
-    if (!v) {
-        connection_fail(c, REPLY_NOT_ALLOWED, id, "vhost %.*s not found", (int)m->virtual_host.len,
-                        (const char *)m->virtual_host.ptr);
-        return;
-    }
-    if (!broker_may_enter(s->config.broker, c->user_name, v)) {
-        connection_fail(c, REPLY_NOT_ALLOWED, id, "access to vhost '%.*s' refused for user '%s'",
-                        (int)m->virtual_host.len, (const char *)m->virtual_host.ptr, c->user.name);
-        return;
-    }
-    c->vhost_name = span_of(mem_strndup(m->virtual_host.ptr, m->virtual_host.len), m->virtual_host.len);
     c->state = CONNECTION_RUNNING;
     c->state_deadline = UINT64_MAX;
     amqp_send_connection_open_ok(connection_out(c), 0, &(struct amqp_connection_open_ok){});
     connection_out_done(c);
-    log_info("connection %s: user '%s' authenticated and granted access to vhost '%.*s'", c->name,
-             c->user.name, (int)c->vhost_name.len, (const char *)c->vhost_name.ptr);
 }
 
 void handshake_method(struct connection *c, const struct amqp_method *m)

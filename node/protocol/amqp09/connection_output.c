@@ -177,8 +177,8 @@ static void report_taken(struct connection *c)
         struct channel *ch = map_get(&c->channels, m->channel);
         struct consumer *consumer =
             ch && ch->serial == m->channel_serial ? channel_consumer(ch, m->consumer) : NULL;
-        if (consumer && consumer->queue->session) {
-            queue_session_taken(consumer->queue->session, m->consumer, m->bytes);
+        if (consumer && consumer->queue->base.session) {
+            queue_session_taken(consumer->queue->base.session, m->consumer, m->bytes);
         }
         c->marks_head = (c->marks_head + 1) & (c->marks_cap - 1);
         c->marks_count--;
@@ -276,13 +276,13 @@ void connection_throttle(struct connection *c, int change)
 
 void connection_note_publish(struct connection *c)
 {
-    uint32_t alarms = c->service->alarms;
+    uint32_t alarms = session_service_alarms(c->session.service);
     if (alarms == 0 || (c->pauses & PAUSE_BLOCKED)) {
         return;
     }
     if (c->has_blocked) {
-        const char *reason = alarms == AMQP09_ALARM_MEMORY ? "low on memory"
-                             : alarms == AMQP09_ALARM_DISK ? "low on disk"
+        const char *reason = alarms == SESSION_ALARM_MEMORY ? "low on memory"
+                             : alarms == SESSION_ALARM_DISK ? "low on disk"
                                                            : "low on memory & disk";
         amqp_send_connection_blocked(connection_out(c), 0,
                                      &(struct amqp_connection_blocked){.reason = span_str(reason)});

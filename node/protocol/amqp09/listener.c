@@ -320,7 +320,7 @@ uint64_t amqp09_listener_flush(struct amqp09_listener *l)
     uint64_t next = UINT64_MAX;
     if (has_written) {
         // Queues that learnt what was taken may have something to send or to propose; paused input may go on.
-        next = queue_service_next(l->service->config.queues);
+        next = queue_service_next(l->service->shared->queues);
         if (!list_is_empty(&l->service->resumed) || !list_is_empty(&l->service->graves) ||
             !list_is_empty(&l->to_flush)) {
             next = 0;
@@ -353,7 +353,7 @@ static void read_address(const struct sockaddr_storage *a, char *host, size_t ho
     }
 }
 
-static void describe_peer(int fd, struct connection_peer *p)
+static void describe_peer(int fd, struct client_peer *p)
 {
     struct sockaddr_storage ours = {0}, theirs = {0};
     socklen_t ours_len = sizeof(ours), theirs_len = sizeof(theirs);
@@ -390,7 +390,7 @@ static void client_create(struct amqp09_listener *l, int fd)
     k->poll.data = k->timer.data = k;
     k->handles = 2;
     l->handles += 2;
-    struct connection_peer peer = {0};
+    struct client_peer peer = {0};
     describe_peer(fd, &peer);
     struct connection_io io = {
         .want_flush = io_want_flush, .set_reading = io_set_reading, .close = io_close, .ctx = k};

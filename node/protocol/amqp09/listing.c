@@ -2,32 +2,22 @@
 // What there is, for list_connections, list_channels and list_consumers.
 #include "node/protocol/amqp09/service.h"
 
-static void connection_describe(const struct connection *c, struct amqp09_connection_info *i)
+void connection_describe(const struct session *session, struct session_details *out)
 {
-    *i = (struct amqp09_connection_info){
-        .id = c->id,
-        .name = span_str(c->name),
-        .user = c->user_name,
-        .vhost = c->vhost_name,
-        .peer_host = span_str(c->peer.peer_host),
-        .host = span_str(c->peer.host),
-        .peer_port = c->peer.peer_port,
-        .port = c->peer.port,
+    const struct connection *c = container_of(session, struct connection, session);
+    *out = (struct session_details){
         .state = connection_state_name(c),
-        .protocol = "AMQP 0-9-1",
-        .auth_mechanism = span_str(c->mechanism),
         .channels = map_count(&c->channels),
         .channel_max = c->channel_max,
         .frame_max = c->frame_max,
-        .timeout = c->heartbeat_s,
+        .heartbeat_s = c->heartbeat_s,
         .recv_oct = c->recv_oct,
         .recv_cnt = c->recv_cnt,
         .send_oct = c->send_oct,
         .send_cnt = c->send_cnt,
         .send_pend = connection_output_waiting(c),
-        .connected_at = c->connected_at_ms,
         .client_properties = buf_span(&c->client_properties),
-        .connection_name = c->client_name,
+        .client_name = c->client_name,
     };
 }
 
@@ -35,9 +25,19 @@ void amqp09_connections_each(struct amqp09 *s, amqp09_connection_fn *each, void 
 {
     list_each(item, &s->connections)
     {
-        struct amqp09_connection_info info;
-        connection_describe(list_entry(item, struct connection, link), &info);
-        each(ctx, &info);
+        const struct session *c = &list_entry(item, struct connection, link)->session;
+        struct session_details d;
+        session_describe(c, &d);
+        each(ctx, &(struct amqp09_connection_info){
+                      .id = c->id, .name = span_str(c->name), .user = c->user_name, .vhost = c->vhost_name,
+                      .peer_host = span_str(c->peer.peer_host), .host = span_str(c->peer.host),
+                      .peer_port = c->peer.peer_port, .port = c->peer.port, .state = d.state,
+                      .protocol = c->protocol->name, .auth_mechanism = span_str(c->mechanism),
+                      .channels = d.channels, .channel_max = d.channel_max, .frame_max = d.frame_max,
+                      .timeout = d.heartbeat_s, .recv_oct = d.recv_oct, .recv_cnt = d.recv_cnt,
+                      .send_oct = d.send_oct, .send_cnt = d.send_cnt, .send_pend = d.send_pend,
+                      .connected_at = c->connected_at_ms, .client_properties = d.client_properties,
+                      .connection_name = d.client_name});
     }
 }
 
@@ -45,17 +45,17 @@ static void channel_describe(const struct channel *ch, struct amqp09_channel_inf
 {
     const struct connection *c = ch->connection;
     *i = (struct amqp09_channel_info){
-        .connection_id = c->id,
-        .connection_name = span_str(c->name),
-        .user = c->user_name,
-        .vhost = c->vhost_name,
+        .connection_id = c->session.id,
+        .connection_name = span_str(c->session.name),
+        .user = c->session.user_name,
+        .vhost = c->session.vhost_name,
         .number = ch->number,
         .is_transactional = ch->tx != NULL,
-        .is_confirm = ch->confirms.is_on,
+        .is_confirm = ch->is_confirming,
         .consumer_count = map_count(&ch->consumers),
         .prefetch_count = ch->prefetch,
         .messages_unacknowledged = ch->unacked.count,
-        .messages_unconfirmed = ch->confirms.is_on ? confirms_open(&ch->confirms) : 0,
+        .messages_unconfirmed = ch->is_confirming && ch->publisher ? publisher_unconfirmed(ch->publisher) : 0,
         .state = ch->state == CHANNEL_CLOSING ? "closing"
                  : c->pauses || c->throttles  ? "flow"
                                               : "running",
@@ -86,7 +86,7 @@ static void consumers_of(const struct channel *ch, amqp09_consumer_fn *each, voi
     while ((k = map_next(&ch->consumers, &pos, NULL, NULL))) {
         struct amqp09_consumer_info info = {
             .channel = &channel,
-            .queue_name = k->queue->name,
+            .queue_name = k->queue->base.name,
             .consumer_tag = k->tag,
             .is_ack_required = !k->is_no_ack,
             .is_exclusive = k->is_exclusive,

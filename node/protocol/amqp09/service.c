@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // The connections of one worker. Work that callbacks put off is done at the start of a turn, in this order:
-// close sessions that ended, free released channels, let channels go on whose answer has come, parse what
-// paused connections have left. Confirms are told at the end, so that one frame covers a turn's publishes.
+// free released channels, let channels go on whose answer has come, parse what paused connections have left.
 #include "node/protocol/amqp09/service.h"
-#include "node/protocol/amqp09/reply.h"
 #include <stdlib.h>
 
 struct amqp09 *amqp09_create(const struct amqp09_config *config)
 {
     struct amqp09 *s = mem_zalloc(sizeof(*s));
     s->config = *config;
+    s->shared = session_service_config(config->sessions);
     if (s->config.max_message_size == 0) {
         s->config.max_message_size = LIMIT_MESSAGE_BYTES_DEFAULT;
     }
@@ -26,10 +25,8 @@ struct amqp09 *amqp09_create(const struct amqp09_config *config)
     list_init(&s->connections);
     list_init(&s->ready);
     list_init(&s->resumed);
-    list_init(&s->dying);
     list_init(&s->graves);
     list_init(&s->unroutable);
-    list_init(&s->dirty);
     list_init(&s->asked);
     list_init(&s->partials);
     return s;
@@ -37,10 +34,6 @@ struct amqp09 *amqp09_create(const struct amqp09_config *config)
 
 static void bury(struct amqp09 *s)
 {
-    list_each(item, &s->dying)
-    {
-        channel_queue_close_now(list_entry(item, struct channel_queue, dying_link));
-    }
     list_each(grave, &s->graves)
     {
         channel_free(list_entry(grave, struct channel, link));
@@ -53,8 +46,6 @@ void amqp09_destroy(struct amqp09 *s)
     bury(s);
     buf_deinit(&s->scratch);
     buf_deinit(&s->scratch_more);
-    free(s->keys);
-    free(s->bcc);
     free(s);
 }
 
@@ -105,11 +96,7 @@ uint64_t amqp09_turn_end(struct amqp09 *s)
     while ((item = list_pop(&now))) {
         channel_publish_retry(list_entry(item, struct channel, unroutable_link));
     }
-    while ((item = list_pop(&s->dirty))) {
-        channel_confirms_flush(list_entry(item, struct channel, dirty_link));
-    }
-    if (!list_is_empty(&s->ready) || !list_is_empty(&s->resumed) || !list_is_empty(&s->dying) ||
-        !list_is_empty(&s->graves)) {
+    if (!list_is_empty(&s->ready) || !list_is_empty(&s->resumed) || !list_is_empty(&s->graves)) {
         return 0;
     }
     const uint64_t look_at = list_is_empty(&s->asked) ? UINT64_MAX : s->look_at;
@@ -118,15 +105,6 @@ uint64_t amqp09_turn_end(struct amqp09 *s)
     }
     const uint64_t retry_at = amqp09_later(s, UNROUTABLE_RETRY_MS);
     return retry_at < look_at ? retry_at : look_at;
-}
-
-void amqp09_set_alarms(struct amqp09 *s, uint32_t alarms)
-{
-    s->alarms = alarms;
-    list_each(item, &s->connections)
-    {
-        connection_set_blocked(list_entry(item, struct connection, link), alarms);
-    }
 }
 
 void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to)
@@ -167,61 +145,4 @@ void amqp09_partial_changed(struct amqp09 *s, struct connection *c, int64_t chan
             is_first = false;
         }
     }
-}
-
-static void note_headers_exchange(void *ctx, const struct broker_exchange *x)
-{
-    *(bool *)ctx |= x->type == EXCHANGE_HEADERS;
-}
-
-bool amqp09_routes_by_headers(struct amqp09 *s, struct broker_vhost *v)
-{
-    uint64_t version = broker_version(s->config.broker);
-    if (s->headers_vhost != v || s->headers_version != version) {
-        s->headers_vhost = v;
-        s->headers_version = version;
-        s->has_headers_exchange = false;
-        broker_exchange_each(v, note_headers_exchange, &s->has_headers_exchange);
-    }
-    return s->has_headers_exchange;
-}
-
-// ---- closing from outside -----------------------------------------------------------------------
-
-static void force(struct connection *c, const char *reason)
-{
-    connection_fail(c, REPLY_CONNECTION_FORCED, 0, "%s", reason);
-}
-
-uint32_t amqp09_close_connections(struct amqp09 *s, uint64_t id, const char *reason)
-{
-    uint32_t n = 0;
-    list_each(item, &s->connections)
-    {
-        struct connection *c = list_entry(item, struct connection, link);
-        if (id == 0 || c->id == id) {
-            force(c, reason);
-            n++;
-        }
-    }
-    return n;
-}
-
-uint32_t amqp09_close_user(struct amqp09 *s, struct span user, const char *reason)
-{
-    uint32_t n = 0;
-    list_each(item, &s->connections)
-    {
-        struct connection *c = list_entry(item, struct connection, link);
-        if (c->state >= CONNECTION_TUNING && span_equal(c->user_name, user)) {
-            force(c, reason);
-            n++;
-        }
-    }
-    return n;
-}
-
-uint32_t amqp09_connections_count(const struct amqp09 *s)
-{
-    return s->connections_count;
 }

@@ -33,29 +33,22 @@ static void io_close(void *ctx, bool is_abrupt)
 static struct amqp09_config client_config(void)
 {
     return (struct amqp09_config){
-        .broker = &stub,
-        .queues = &stub.service,
-        .clock = &stub_clock,
         .rng_seed = 1,
-        .node_name = "n",
         .cluster_name = "c",
         .version = "4.3.6",
         .channel_max = 2047,
         .frame_max = 131072,
         .heartbeat_s = 60,
-        .anonymous_user = "guest",
-        .anonymous_pass = "secret",
-        .is_current = stub_is_current,
     };
 }
 
 static inline void client_start(struct test_client *t, const struct amqp09_config *config, bool is_loopback)
 {
     *t = (struct test_client){.is_reading = true, .frame_max = 131072, .chop = t->chop};
-    t->service = amqp09_create(config);
+    t->service = stub_amqp_create(config);
     struct connection_io io = {
         .want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = t};
-    struct connection_peer peer = {.host = "127.0.0.1",
+    struct client_peer peer = {.host = "127.0.0.1",
                                    .peer_host = "127.0.0.1",
                                    .port = 5672,
                                    .peer_port = 40000,
@@ -66,7 +59,7 @@ static inline void client_start(struct test_client *t, const struct amqp09_confi
 static inline void client_stop(struct test_client *t)
 {
     connection_destroy(t->connection);
-    amqp09_destroy(t->service);
+    stub_amqp_destroy(t->service);
     buf_deinit(&t->in);
     buf_deinit(&t->frame);
 }
@@ -94,7 +87,7 @@ static inline void turn(struct test_client *t)
 {
     for (int i = 0; i < 4; i++) {
         amqp09_turn_begin(t->service);
-        if (amqp09_turn_end(t->service) != 0) {
+        if (stub_turn_end(t->service) != 0) {
             break;
         }
     }

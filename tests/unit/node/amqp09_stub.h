@@ -7,6 +7,8 @@
 #include "node/protocol/amqp09/connection.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
+#include "node/broker/route.h"
+#include "node/broker/vhosts.h"
 #include "proto/amqp09/table.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -61,6 +63,8 @@ struct broker {
     struct buf log;
     uint64_t now_ns;
     bool is_current;
+    struct login_config login;
+    struct session_service *sessions;
 };
 
 struct broker_vhost {
@@ -123,6 +127,9 @@ static void stub_init(void)
     stub.version = 1;
     stub.has_vhost = true;
     stub.is_current = true;
+    static const char *const loopback_users[] = {"guest"};
+    stub.login = (struct login_config){
+        .anonymous_user = "guest", .anonymous_pass = "secret", .loopback_users = loopback_users, .loopback_users_count = 1};
     stub.now_ns = 1000000000;
     stub.exchanges[0] = (struct broker_exchange){.name = span_str(""), .type = EXCHANGE_DIRECT};
     stub.exchanges[1] = (struct broker_exchange){.name = span_str("x"), .type = EXCHANGE_FANOUT};
@@ -143,6 +150,33 @@ static bool stub_is_current(void *ctx)
 {
     (void)ctx;
     return stub.is_current;
+}
+
+static inline struct session_service *stub_sessions_create(void)
+{
+    stub.sessions = session_service_create(&(struct session_service_config){
+        .broker = &stub, .queues = &stub.service, .clock = &stub_clock, .login = stub.login, .is_current = stub_is_current});
+    return stub.sessions;
+}
+
+static inline struct amqp09 *stub_amqp_create(const struct amqp09_config *config)
+{
+    struct amqp09_config c = *config;
+    c.sessions = stub_sessions_create();
+    return amqp09_create(&c);
+}
+
+static inline void stub_amqp_destroy(struct amqp09 *s)
+{
+    struct session_service *sessions = s->config.sessions;
+    amqp09_destroy(s);
+    session_service_destroy(sessions);
+}
+
+static inline uint64_t stub_turn_end(struct amqp09 *s)
+{
+    const uint64_t sessions_at = session_service_turn(s->config.sessions), amqp_at = amqp09_turn_end(s);
+    return sessions_at < amqp_at ? sessions_at : amqp_at;
 }
 
 // ---- broker.h -----------------------------------------------------------------------------------

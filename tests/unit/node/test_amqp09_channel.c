@@ -242,6 +242,7 @@ START_TEST(a_commit_publishes_then_settles_then_waits_for_the_queues)
     stub_settle("q", 1);
     expect_nothing(t);
     stub_settle("q", 2);
+    turn(t);
     EXPECT(t, 1, TX_COMMIT_OK);
     SEND(t, 1, tx_commit, );
     EXPECT(t, 1, TX_COMMIT_OK);  // Nothing to wait for.
@@ -289,6 +290,7 @@ START_TEST(transactions_have_their_errors)
     publish(t, 4, "", "q", "refused");
     SEND(t, 4, tx_commit, );
     stub_reject("q", 1, 1);
+    turn(t);
     expect_channel_close(t, 4, 406, "PRECONDITION_FAILED - partial tx completion");
     end();
 }
@@ -299,7 +301,7 @@ START_TEST(a_transaction_reaches_more_queues_than_a_channel_keeps_sessions_with)
     begin(0);
     SEND(t, 1, tx_select, );
     EXPECT(t, 1, TX_SELECT_OK);
-    enum { COUNT = CHANNEL_QUEUES_MAX + 10 };
+    enum { COUNT = PUBLISHER_QUEUES_MAX + 10 };
     stub.service.is_quiet = true;
     char name[COUNT][16];
     for (int i = 0; i < COUNT; i++) {
@@ -315,6 +317,7 @@ START_TEST(a_transaction_reaches_more_queues_than_a_channel_keeps_sessions_with)
     for (int i = 0; i < COUNT; i++) {
         stub_settle(name[i], 1);
     }
+    turn(t);
     EXPECT(t, 1, TX_COMMIT_OK);
     end();
 }

@@ -192,7 +192,7 @@ START_TEST(guest_comes_from_loopback_only)
     start_ok("PLAIN", span_of("\0other\0secret", 13), false);
     EXPECT(t, 0, CONNECTION_TUNE);
     client_stop(t);
-    config.is_guest_remote = true;
+    stub.login.loopback_users_count = 0;
     client_start(t, &config, false);
     start_ok("PLAIN", span_of("\0guest\0secret", 13), false);
     EXPECT(t, 0, CONNECTION_TUNE);
@@ -518,7 +518,7 @@ START_TEST(an_alarm_blocks_publishers_only_and_tells_them_once)
     begin(_i);
     client_open(t, "u");
     client_channel(t, 1);
-    amqp09_set_alarms(t->service, AMQP09_ALARM_MEMORY | AMQP09_ALARM_DISK);
+    session_service_set_alarms(stub.sessions, SESSION_ALARM_MEMORY | SESSION_ALARM_DISK);
     expect_nothing(t);
     SEND(t, 1, basic_qos, .prefetch_count = 1);  // Consumers are not held back.
     EXPECT(t, 1, BASIC_QOS_OK);
@@ -528,7 +528,7 @@ START_TEST(an_alarm_blocks_publishers_only_and_tells_them_once)
     ck_assert(!t->is_reading);
     publish(t, 1, "", "q", "b");
     expect_nothing(t);
-    amqp09_set_alarms(t->service, 0);
+    session_service_set_alarms(stub.sessions, 0);
     EXPECT(t, 0, CONNECTION_UNBLOCKED);
     turn(t);
     ck_assert(t->is_reading);
@@ -541,8 +541,9 @@ START_TEST(an_operator_closes_with_320)
 {
     begin(_i);
     client_open(t, "u");
-    ck_assert_uint_eq(amqp09_close_user(t->service, span_str("someone"), "no"), 0);
-    ck_assert_uint_eq(amqp09_close_connections(t->service, 0, "shutdown"), 1);
+    const struct span other = span_str("someone");
+    ck_assert_uint_eq(session_close_matching(stub.sessions, &(struct session_filter){.user = &other}, "no"), 0);
+    ck_assert_uint_eq(session_close_matching(stub.sessions, &(struct session_filter){0}, "shutdown"), 1);
     expect_connection_close(t, 320, "CONNECTION_FORCED - shutdown");
     end();
 }

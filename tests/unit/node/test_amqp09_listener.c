@@ -31,7 +31,7 @@ static void setup(void)
     stub_init();
     stub_queue_add("q");
     struct amqp09_config config = client_config();
-    service = amqp09_create(&config);
+    service = stub_amqp_create(&config);
     uv_loop_init(&loop);
     uv_idle_init(&loop, &keep_awake);
     uv_idle_start(&keep_awake, idle);
@@ -44,7 +44,7 @@ static void run_turn(void)
 {
     uv_run(&loop, UV_RUN_NOWAIT);
     amqp09_turn_begin(service);
-    amqp09_turn_end(service);
+    stub_turn_end(service);
     (void)amqp09_listener_flush(listener);  // The wish for another turn: the test takes turns anyway.
 }
 
@@ -56,7 +56,7 @@ static void teardown(void)
     while (uv_run(&loop, UV_RUN_DEFAULT) != 0) {
     }
     ck_assert_int_eq(uv_loop_close(&loop), 0);
-    amqp09_destroy(service);
+    stub_amqp_destroy(service);
     stub_deinit();
     buf_deinit(&received);
 }
@@ -178,15 +178,15 @@ START_TEST(a_peer_that_goes_away_leaves_nothing_behind)
     dial();
     struct buf in = greeting();
     ck_assert(send_all(buf_span(&in), 1000));
-    for (int i = 0; i < 1000 && service->connections_count == 0; i++) {
+    for (int i = 0; i < 1000 && session_count(stub.sessions) == 0; i++) {
         run_turn();
     }
-    ck_assert_uint_eq(service->connections_count, 1);
+    ck_assert_uint_eq(session_count(stub.sessions), 1);
     close(fd);
-    for (int i = 0; i < 100000 && service->connections_count > 0; i++) {
+    for (int i = 0; i < 100000 && session_count(stub.sessions) > 0; i++) {
         run_turn();
     }
-    ck_assert_uint_eq(service->connections_count, 0);
+    ck_assert_uint_eq(session_count(stub.sessions), 0);
     dial();
     buf_deinit(&in);
 }

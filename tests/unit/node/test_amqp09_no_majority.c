@@ -10,7 +10,7 @@ static void pass_ms(uint64_t ms)
     const uint64_t until = stub.now_ns + ms * 1000000u;
     while (stub.now_ns < until && !t->is_closed) {
         amqp09_turn_begin(t->service);
-        const uint64_t next = amqp09_turn_end(t->service);
+        const uint64_t next = stub_turn_end(t->service);
         stub.now_ns = next > stub.now_ns && next < until ? next : next <= stub.now_ns ? stub.now_ns : until;
     }
     turn(t);
@@ -89,7 +89,7 @@ START_TEST(all_connections_that_wait_for_the_queue_are_refused)
     struct test_client other = {0}, *const o = &other;
     const struct connection_io io = {.want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = o};
     *o = (struct test_client){.service = t->service, .is_reading = true, .frame_max = 131072};
-    o->connection = connection_create(t->service, &io, &t->connection->peer);
+    o->connection = connection_create(t->service, &io, &t->connection->session.peer);
     client_open(o, "u");
     client_channel(o, 1);
     SEND(o, 1, basic_get, .queue = span_str("q"));

@@ -3,6 +3,7 @@
 // Publishing on a channel (data-plane §1.9, §1.10, §1.17; cases PR, CF): orders of frames, codes, what
 // reaches the queues.
 #include "node/base/crc32c.h"
+#include "node/session/service.h"
 #include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
 
@@ -427,8 +428,8 @@ START_TEST(cc_and_bcc_are_routing_keys_and_bcc_is_not_stored)
     expect_log("publish q x= key=q key=r bcc=s body=b\npublish r x= key=q key=r bcc=s body=b\npublish s x= "
                "key=q key=r bcc=s body=b\n");
     struct table_value v;
-    ck_assert(!table_find(buf_span(&t->service->scratch), "BCC", &v));
-    ck_assert(table_find(buf_span(&t->service->scratch), "CC", &v));
+    ck_assert(!table_find(buf_span(&stub.sessions->headers), "BCC", &v));
+    ck_assert(table_find(buf_span(&stub.sessions->headers), "CC", &v));
     buf_deinit(&headers);
     end();
 }
@@ -564,7 +565,7 @@ START_TEST(unfinished_bodies_are_bounded_and_the_oldest_goes_on)
     *o = (struct test_client){.is_reading = true, .frame_max = 131072, .service = t->service};
     struct connection_io io = {
         .want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = o};
-    o->connection = connection_create(t->service, &io, &(struct connection_peer){.is_loopback = true});
+    o->connection = connection_create(t->service, &io, &(struct client_peer){.is_loopback = true});
     client_open(o, "u");
     client_channel(o, 1);
     static char body[901];

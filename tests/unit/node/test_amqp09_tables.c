@@ -16,6 +16,22 @@
 // What a client makes of the frames: the state of each number.
 enum { OPEN, ACKED, NACKED };
 
+static void flush_frames(struct confirms *c, struct buf *out)
+{
+    struct buf outcomes = {0};
+    confirms_flush(c, true, &outcomes);
+    for (size_t at = 0; at < outcomes.len; at += sizeof(struct confirm)) {
+        const struct confirm *o = (const struct confirm *)(outcomes.ptr + at);
+        if (o->is_rejected) {
+            amqp_send_basic_nack(
+                out, 1, &(struct amqp_basic_nack){.delivery_tag = o->number, .multiple = o->is_multiple, .requeue = true});
+        } else {
+            amqp_send_basic_ack(out, 1, &(struct amqp_basic_ack){.delivery_tag = o->number, .multiple = o->is_multiple});
+        }
+    }
+    buf_deinit(&outcomes);
+}
+
 static void read_frames(struct buf *out, uint8_t *states, uint64_t count)
 {
     struct span rest = buf_span(out);
@@ -73,7 +89,7 @@ START_TEST(random_outcomes_are_told_truly_and_once)
                 }
             }
         } else {
-            confirms_flush(&c, &out, 1);
+            flush_frames(&c, &out);
             read_frames(&out, told, sent);
             for (uint64_t n = 1; n <= sent; n++) {
                 ck_assert_int_eq(told[n], open[n] > 0 ? OPEN : truth[n]);
@@ -98,7 +114,7 @@ START_TEST(a_run_is_one_frame_and_nacks_split_it)
     for (uint64_t n = 100; n >= 1; n--) {
         confirms_settle(&c, n, n == 40);
     }
-    confirms_flush(&c, &out, 1);
+    flush_frames(&c, &out);
     amqp_send_basic_ack(&expected, 1, &(struct amqp_basic_ack){.delivery_tag = 39, .multiple = true});
     amqp_send_basic_nack(&expected, 1,
                          &(struct amqp_basic_nack){.delivery_tag = 40, .multiple = true, .requeue = true});
@@ -143,7 +159,7 @@ START_TEST(outcomes_are_told_truly_and_once_though_some_stay_open_for_long)
             }
         }
         if (now == NEVER || rng_below(&rng, 10) == 0) {
-            confirms_flush(&c, &out, 1);
+            flush_frames(&c, &out);
             read_frames(&out, told, COUNT);
             ck_assert_mem_eq(told, truth, sizeof(told));
             ck_assert_uint_eq(confirms_open(&c), open);
@@ -165,7 +181,7 @@ START_TEST(one_publish_that_stays_open_does_not_grow_memory_with_those_behind_it
     confirms_settle(&c, stuck, true);
     for (int i = 0; i < 1000000; i++) {
         confirms_settle(&c, confirms_add(&c, 1), false);
-        confirms_flush(&c, &out, 1);
+        flush_frames(&c, &out);
         out.len = 0;
     }
     ck_assert_uint_le(c.cap, 4096);
@@ -174,7 +190,7 @@ START_TEST(one_publish_that_stays_open_does_not_grow_memory_with_those_behind_it
     for (int i = 0; i < 3; i++) {
         confirms_settle(&c, confirms_add(&c, 1), false);
     }
-    confirms_flush(&c, &out, 1);
+    flush_frames(&c, &out);
     struct buf expected;
     buf_init(&expected);
     amqp_send_basic_nack(&expected, 1, &(struct amqp_basic_nack){.delivery_tag = stuck, .requeue = true});

@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+// Turns a client's message into a publication: checks the properties that the broker acts on, collects the
+// CC and BCC routing keys, and brings the properties into the form in which they are stored.
+//
+// Properties that are already in that form are not copied.
+#include "node/session/publisher.h"
+#include "node/session/service.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp09/table.h"
+#include <stdio.h>
+
+enum { PRECONDITION_FAILED = 406, FRAME_ERROR = 501 };
+static const int64_t EXPIRATION_MAX_MS = 315360000000;  // Ten years, as in RabbitMQ.
+
+struct draft {
+    struct session_service *service;
+    struct content_properties properties;
+    uint32_t keys_count;  // In service->keys and service->bcc.
+    int64_t expiry_ms;
+    bool is_changed;  // The stored properties differ from the published ones.
+};
+
+// Accepts a decimal number from 0 to EXPIRATION_MAX_MS, with or without a sign. The message keeps the number
+// without the sign and without leading zeros.
+static bool read_expiration(struct draft *d, struct session_error *error)
+{
+    const struct span e = d->properties.expiration;
+    size_t at = e.len > 0 && (e.ptr[0] == '+' || e.ptr[0] == '-'), first = at;
+    const bool is_negative = at > 0 && e.ptr[0] == '-';
+    int64_t value = 0;
+    while (at < e.len && e.ptr[at] >= '0' && e.ptr[at] <= '9') {
+        value = value <= EXPIRATION_MAX_MS ? value * 10 + (e.ptr[at] - '0') : value;
+        at++;
+    }
+    const size_t digits = at - first;
+    while (first + 1 < at && e.ptr[first] == '0') {
+        first++;
+    }
+    char reason[300];
+    const struct span number = span_of(e.ptr + first, at - first);
+    if (digits == 0) {
+        snprintf(reason, sizeof(reason), "no_integer");
+    } else if (at < e.len) {
+        snprintf(reason, sizeof(reason), "{leftover_string,\"%.*s\"}", (int)(e.len - at),
+                 (const char *)e.ptr + at);
+    } else if (is_negative && value > 0) {
+        snprintf(reason, sizeof(reason), "{value_negative,-%.*s}", SPAN_TEXT(number));
+    } else if (value > EXPIRATION_MAX_MS) {
+        snprintf(reason, sizeof(reason), "{value_too_large,%.*s}", SPAN_TEXT(number));
+    } else {
+        d->expiry_ms = value;
+        d->properties.expiration = number;
+        d->is_changed |= number.len != e.len;
+        return true;
+    }
+    return session_refuse(error, PRECONDITION_FAILED, "invalid expiration '%.*s': %s", SPAN_TEXT(e), reason);
+}
+
+static void add_key(struct draft *d, struct span key, bool is_bcc)
+{
+    struct session_service *s = d->service;
+    if (d->keys_count == s->keys_cap) {
+        s->keys_cap = s->keys_cap == 0 ? 16 : s->keys_cap * 2;
+        s->keys = mem_realloc(s->keys, s->keys_cap * sizeof(*s->keys));
+        s->bcc = mem_realloc(s->bcc, s->keys_cap * sizeof(*s->bcc));
+    }
+    s->keys[d->keys_count] = key;
+    s->bcc[d->keys_count++] = is_bcc;
+}
+
+// The CC and BCC headers are arrays of further routing keys. Items that cannot be a key are passed over.
+static bool read_keys(struct draft *d, const char *header, bool is_bcc, struct session_error *error)
+{
+    struct table_value v, item;
+    if (!table_find(d->properties.headers, header, &v)) {
+        return true;
+    }
+    if (v.type != TABLE_ARRAY) {
+        return session_refuse(error, PRECONDITION_FAILED,
+                              "invalid message: {unacceptable_type_in_header,\"%s\",%s}", header,
+                              table_type_name(v.type));
+    }
+    struct table_reader items = array_reader_of(v.bytes);
+    while (table_next(&items, NULL, &item)) {
+        if (item.type == TABLE_STRING && item.bytes.len <= UINT8_MAX) {
+            add_key(d, item.bytes, is_bcc);
+        }
+    }
+    d->is_changed |= is_bcc;
+    return true;
+}
+
+static bool read_reply_to(struct draft *d, struct span address, struct session_error *error)
+{
+    if (!span_equal(d->properties.reply_to, span_str("amq.rabbitmq.reply-to"))) {
+        return true;
+    }
+    if (address.len == 0) {
+        return session_refuse(error, PRECONDITION_FAILED, "fast reply consumer does not exist");
+    }
+    d->properties.reply_to = address;
+    d->is_changed = true;
+    return true;
+}
+
+static bool check_user_id(const struct draft *d, const struct broker_user *user, struct session_error *error)
+{
+    if (!user || user->is_impersonator || span_equal(d->properties.user_id, span_str(user->name))) {
+        return true;
+    }
+    return session_refuse(error, PRECONDITION_FAILED,
+                          "user_id property set to '%.*s' but authenticated user was '%s'",
+                          SPAN_TEXT(d->properties.user_id), user->name);
+}
+
+// RabbitMQ delivers headers sorted by key, without BCC, and with the unused flag bits clear.
+static struct span stored_properties(const struct draft *d, struct span raw)
+{
+    struct reader r = reader_of(raw);
+    const bool has_unused_bits = reader_u16be(&r) & PROPERTY_UNUSED;
+    if (!has_unused_bits && !d->is_changed && content_headers_are_sorted(d->properties.headers)) {
+        return raw;
+    }
+    static const char *const hidden[] = {"BCC"};
+    struct session_service *s = d->service;
+    s->headers.len = s->properties.len = 0;
+    table_put_sorted(&s->headers, d->properties.headers, hidden, 1);
+    struct content_properties p = d->properties;
+    p.headers = buf_span(&s->headers);
+    content_properties_put(&s->properties, &p);
+    return buf_span(&s->properties);
+}
+
+bool publication_prepare(struct session_service *s, const struct client_message *in, struct publication *out,
+                         struct session_error *error)
+{
+    struct draft d;  // Not zeroed, since this runs for every message and the reader fills in the properties.
+    d.service = s;
+    d.keys_count = 0;
+    d.expiry_ms = -1;
+    d.is_changed = false;
+    if (content_properties_read(in->properties, &d.properties) != RC_OK) {
+        return session_refuse(error, FRAME_ERROR, "cannot decode content properties");
+    }
+    const struct content_properties *p = &d.properties;
+    add_key(&d, in->routing_key, false);
+    if (((p->flags & PROPERTY_REPLY_TO) && !read_reply_to(&d, in->reply_address, error)) ||
+        ((p->flags & PROPERTY_EXPIRATION) && !read_expiration(&d, error)) ||
+        (p->headers.len > 0 && (!read_keys(&d, "CC", false, error) || !read_keys(&d, "BCC", true, error))) ||
+        ((p->flags & PROPERTY_USER_ID) && !check_user_id(&d, in->user, error))) {
+        return false;
+    }
+    *out = (struct publication){.message = {.exchange = in->exchange,
+                                            .routing_keys = s->keys,
+                                            .bcc = d.keys_count > 1 ? s->bcc : NULL,
+                                            .routing_keys_count = d.keys_count,
+                                            .header = stored_properties(&d, in->properties),
+                                            .body = in->body,
+                                            .expiry_ms = d.expiry_ms,
+                                            .priority = p->priority,
+                                            .has_priority = p->flags & PROPERTY_PRIORITY,
+                                            .is_persistent = p->delivery_mode == 2},
+                                .headers = p->headers};
+    return true;
+}

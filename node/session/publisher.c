@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+// A publisher's life, sending to the queues of a route, and reporting confirms.
+//
+// Outcomes are gathered during a loop turn and reported at its end, so that one frame can confirm all of a
+// turn's messages. A destroyed publisher is freed at the turn too, which lets any callback destroy it.
+#include "node/base/block.h"
+#include "node/session/publisher_parts.h"
+#include <stdlib.h>
+
+static struct span copy_into(uint8_t *to, struct span s)
+{
+    if (s.len > 0) {
+        memcpy(to, s.ptr, s.len);
+    }
+    return span_of(to, s.len);
+}
+
+struct publisher *publisher_create(struct session_service *s, const struct publisher_config *config)
+{
+    struct publisher *p = mem_zalloc(sizeof(*p) + config->vhost.len + config->user.len);
+    uint8_t *strings = (uint8_t *)(p + 1);
+    p->service = s;
+    p->config = *config;
+    p->config.vhost = copy_into(strings, config->vhost);
+    p->config.user = copy_into(strings + config->vhost.len, config->user);
+    p->extension = &publisher_plain;
+    p->trim_at = PUBLISHER_QUEUES_MAX;
+    p->routes_generation = 1;
+    list_init(&p->turn_link);
+    list_init(&p->queues);
+    map_init_u64(&p->queues_by_group);
+    confirms_init(&p->confirms);
+    return p;
+}
+
+void publisher_extend(struct publisher *p, const struct publisher_extension *extension)
+{
+    assert(list_is_empty(&p->queues));
+    assert(extension->queue_bytes >= sizeof(struct publisher_queue));
+    p->extension = extension;
+}
+
+void publisher_destroy(struct publisher *p)
+{
+    assert(!p->is_destroyed);
+    p->is_destroyed = true;
+    publisher_queues_drop(p);
+    list_remove(&p->turn_link);
+    list_add_tail(&p->service->destroyed, &p->turn_link);
+}
+
+static void publisher_free(struct publisher *p)
+{
+    publisher_routes_free(p);
+    confirms_deinit(&p->confirms);
+    buf_deinit(&p->outcomes);
+    map_deinit(&p->queues_by_group);
+    free(p);
+}
+
+// ---- sending ------------------------------------------------------------------------------------
+
+uint64_t publisher_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
+                        struct block *block)
+{
+    const uint64_t number = p->config.confirmed ? confirms_add(&p->confirms, route->count) : 0;
+    const bool is_disposable = m->is_body_disposable;
+    for (uint32_t i = 0; i < route->count; i++) {
+        struct publisher_queue *pq = route->queues[i];
+        m->is_body_disposable = is_disposable && i == route->count - 1;
+        if (block) {
+            block->is_disposable = m->is_body_disposable;
+        }
+        publisher_queue_published(pq, queue_session_publish(pq->session, m), number);
+    }
+    if (route->count == 0) {
+        publisher_note_outcomes(p);
+    }
+    return number;
+}
+
+enum publish_status publisher_publish(struct publisher *p, const struct publication *m,
+                                      struct publish_result *result, struct session_error *error)
+{
+    struct publisher_route route;
+    const enum publish_status status = publisher_route(p, m, &route, error);
+    *result = (struct publish_result){0};
+    if (status == PUBLISH_OK) {
+        struct queue_publish message = m->message;
+        result->routed = route.count;
+        result->number = publisher_send(p, &route, &message, NULL);
+    }
+    return status;
+}
+
+bool publisher_is_full(const struct publisher *p)
+{
+    return p->full_count > 0;
+}
+
+// ---- confirms -----------------------------------------------------------------------------------
+
+void publisher_confirm(struct publisher *p,
+                       void (*confirmed)(void *ctx, uint64_t number, bool is_multiple, bool is_rejected))
+{
+    assert(!p->config.confirmed || p->config.confirmed == confirmed);
+    p->config.confirmed = confirmed;
+}
+
+uint64_t publisher_unconfirmed(const struct publisher *p)
+{
+    return confirms_open(&p->confirms) + (p->outcomes.len - p->outcomes_pos) / sizeof(struct confirm);
+}
+
+void publisher_note_outcomes(struct publisher *p)
+{
+    if (confirms_has_news(&p->confirms) && list_is_empty(&p->turn_link)) {
+        list_add_tail(&p->service->dirty, &p->turn_link);
+    }
+}
+
+// A callback may flush again. The inner call then continues where the outer one stopped.
+void publisher_flush(struct publisher *p)
+{
+    if (confirms_has_news(&p->confirms)) {
+        confirms_flush(&p->confirms, p->config.is_cumulative, &p->outcomes);
+    }
+    while (!p->is_destroyed && p->outcomes_pos < p->outcomes.len) {
+        struct confirm c;
+        memcpy(&c, p->outcomes.ptr + p->outcomes_pos, sizeof(c));
+        p->outcomes_pos += sizeof(c);
+        p->config.confirmed(p->config.ctx, c.number, c.is_multiple, c.is_rejected);
+    }
+    p->outcomes.len = p->outcomes_pos = 0;
+}
+
+void publishers_turn(struct session_service *s)
+{
+    struct list now;
+    struct list *item;
+    list_init(&now);
+    list_splice(&now, &s->dirty);
+    while ((item = list_pop(&now))) {
+        publisher_flush(list_entry(item, struct publisher, turn_link));
+    }
+    publisher_queues_turn(s);
+    while ((item = list_pop(&s->destroyed))) {
+        publisher_free(list_entry(item, struct publisher, turn_link));
+    }
+}

@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+// A publisher as the files that implement it see it. Owner thread: the worker's.
+#pragma once
+#include "node/session/confirms.h"
+#include "node/session/publisher_queue.h"
+#include "node/session/service.h"
+
+struct cached_route;  // publisher_route.c
+
+struct publisher {
+    struct list turn_link;  // session_service.dirty, or .destroyed
+    struct session_service *service;
+    struct publisher_config config;  // Its strings lie behind this struct.
+    const struct publisher_extension *extension;
+    bool is_destroyed;
+
+    struct confirms confirms;
+    struct buf outcomes;  // struct confirm: taken from `confirms` and being reported.
+    size_t outcomes_pos;  // Bytes reported.
+
+    struct list queues;          // publisher_queue.link
+    struct map queues_by_group;  // Those that have not ended.
+    uint32_t trim_at;            // The number of queues at which idle ones are closed next.
+    uint32_t full_count;         // Queues that are full.
+
+    struct cached_route
+        *routes;  // routes_cap of them and one for uncached results; NULL before the first use.
+    uint32_t routes_cap;
+    bool has_headers_exchange;  // In the vhost, as of headers_version.
+    uint64_t headers_version;
+    uint64_t routes_generation;  // From 1; raised whenever a queue is dropped or ends.
+};
+
+// Makes sure that new outcomes are reported at the end of the turn.
+void publisher_note_outcomes(struct publisher *p);
+void publisher_routes_free(struct publisher *p);
+// Records that a publish was handed to the queue's session.
+void publisher_queue_published(struct publisher_queue *pq, uint64_t session_seq, uint64_t number);
+void publisher_queues_drop(struct publisher *p);
+// Closes and frees what was put off.
+void publisher_queues_turn(struct session_service *s);
+extern const struct publisher_extension publisher_plain;

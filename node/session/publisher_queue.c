@@ -1,0 +1,240 @@
+// SPDX-License-Identifier: Apache-2.0
+// The queues that a publisher uses: their sessions, and which confirm each publish in them belongs to.
+//
+// A session that the publisher drops is closed at once, even inside one of its callbacks, so that nothing
+// more is delivered to it. The memory around it is freed at the turn. A session that the queue ends is closed
+// at the turn, and its publisher_queue stays for as long as it is held: a client may still acknowledge what
+// it got from a deleted queue.
+#include "node/session/publisher_parts.h"
+#include <stdlib.h>
+
+enum { NUMBERS_LEAST = 16 };
+
+static void finish_later(struct publisher_queue *pq)
+{
+    if (list_is_empty(&pq->dying_link)) {
+        list_add_tail(&pq->service->dying, &pq->dying_link);
+    }
+}
+
+static void set_full(struct publisher_queue *pq, bool is_full)
+{
+    struct publisher *p = pq->publisher;
+    if (pq->is_full == is_full) {
+        return;
+    }
+    pq->is_full = is_full;
+    p->full_count = is_full ? p->full_count + 1 : p->full_count - 1;
+    if (p->full_count == (is_full ? 1 : 0) && p->config.full && !p->is_destroyed) {
+        p->config.full(p->config.ctx, is_full);
+    }
+}
+
+static void close_session(struct publisher_queue *pq)
+{
+    if (pq->session) {
+        queue_session_close(pq->session);
+        pq->session = NULL;
+    }
+}
+
+static void free_if_unused(struct publisher_queue *pq)
+{
+    if (pq->session || pq->holds > 0) {
+        return;
+    }
+    list_remove(&pq->link);
+    list_remove(&pq->dying_link);
+    free((void *)pq->name.ptr);
+    free(pq->numbers);
+    free(pq);
+}
+
+void publisher_queue_release(struct publisher_queue *pq, uint32_t count)
+{
+    assert(pq->publisher);
+    assert(pq->holds >= count);
+    pq->holds -= count;
+    free_if_unused(pq);
+}
+
+void publisher_queues_turn(struct session_service *s)
+{
+    for (struct list *item; (item = list_pop(&s->dying));) {
+        struct publisher_queue *pq = list_entry(item, struct publisher_queue, dying_link);
+        close_session(pq);
+        free_if_unused(pq);
+    }
+}
+
+static void drop(struct publisher_queue *pq)
+{
+    struct publisher *p = pq->publisher;
+    set_full(pq, false);
+    if (!pq->is_ended) {
+        (void)map_remove(&p->queues_by_group, pq->group);  // The value is `pq`.
+    }
+    list_remove(&pq->link);
+    p->routes_generation++;
+    pq->publisher = NULL;
+    pq->holds = 0;
+    close_session(pq);
+    finish_later(pq);
+}
+
+void publisher_queues_drop(struct publisher *p)
+{
+    list_each(item, &p->queues)
+    {
+        drop(list_entry(item, struct publisher_queue, link));
+    }
+}
+
+void publisher_trim(struct publisher *p)
+{
+    if (map_count(&p->queues_by_group) < p->trim_at) {
+        return;
+    }
+    list_each(item, &p->queues)
+    {
+        struct publisher_queue *pq = list_entry(item, struct publisher_queue, link);
+        if (!pq->is_ended && pq->holds == 0 && pq->settled == pq->published) {
+            drop(pq);
+        }
+    }
+    // Waiting until the number has doubled keeps the cost per queue constant when most of them are in use.
+    const uint32_t twice = map_count(&p->queues_by_group) * 2;
+    p->trim_at = twice > PUBLISHER_QUEUES_MAX ? twice : PUBLISHER_QUEUES_MAX;
+}
+
+// ---- callbacks of the sessions ------------------------------------------------------------------
+
+static void settle_next(struct publisher_queue *pq, bool is_rejected)
+{
+    const uint64_t number = pq->numbers[++pq->settled & (pq->numbers_cap - 1)];
+    if (number > 0) {
+        confirms_settle(&pq->publisher->confirms, number, is_rejected);
+    }
+}
+
+void publisher_queue_settled(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected,
+                             uint32_t rejected_count)
+{
+    struct publisher_queue *pq = ctx;
+    (void)s;
+    if (!pq->publisher) {
+        return;
+    }
+    assert(through <= pq->published);
+    uint32_t next = 0;
+    while (pq->settled < through) {
+        while (next < rejected_count && rejected[next] <= pq->settled) {
+            next++;
+        }
+        settle_next(pq, next < rejected_count && rejected[next] == pq->settled + 1);
+    }
+    publisher_note_outcomes(pq->publisher);
+}
+
+void publisher_queue_writable(void *ctx, struct queue_session *s)
+{
+    struct publisher_queue *pq = ctx;
+    (void)s;
+    if (pq->publisher) {
+        set_full(pq, false);
+    }
+}
+
+bool publisher_queue_ended(struct publisher_queue *pq, bool is_deleted)
+{
+    struct publisher *p = pq->publisher;
+    if (!p || pq->is_ended) {
+        return true;
+    }
+    (void)map_remove(&p->queues_by_group, pq->group);  // The value is `pq`.
+    pq->is_ended = true;
+    p->routes_generation++;
+    finish_later(pq);
+    const bool is_known = is_deleted || pq->settled == pq->published;
+    while (pq->settled < pq->published) {
+        settle_next(pq, !is_deleted);
+    }
+    publisher_note_outcomes(p);
+    set_full(pq, false);
+    return is_known;
+}
+
+static void plain_ended(void *ctx, struct queue_session *s, bool is_deleted)
+{
+    (void)s;
+    (void)publisher_queue_ended(ctx, is_deleted);  // The owner learns of it through the confirms.
+}
+
+static const struct queue_callbacks plain_callbacks = {
+    .settled = publisher_queue_settled, .ended = plain_ended, .writable = publisher_queue_writable};
+const struct publisher_extension publisher_plain = {.queue_bytes = sizeof(struct publisher_queue),
+                                                    .callbacks = &plain_callbacks};
+
+// ---- use ----------------------------------------------------------------------------------------
+
+void *publisher_queue_owner(const struct publisher_queue *pq)
+{
+    return pq->publisher ? pq->publisher->config.ctx : NULL;
+}
+
+struct publisher_queue *publisher_queue_find(struct publisher *p, const struct broker_queue *q)
+{
+    return map_get(&p->queues_by_group, q->target->group);
+}
+
+struct publisher_queue *publisher_queue_open(struct publisher *p, const struct broker_queue *q)
+{
+    struct publisher_queue *pq = publisher_queue_find(p, q);
+    if (pq) {
+        return pq;
+    }
+    pq = mem_zalloc(p->extension->queue_bytes);
+    pq->service = p->service;
+    pq->publisher = p;
+    pq->group = q->target->group;
+    pq->name = span_of(mem_strndup(q->name.ptr, q->name.len), q->name.len);
+    list_init(&pq->dying_link);
+    list_add_tail(&p->queues, &pq->link);
+    map_put(&p->queues_by_group, pq->group, pq);
+    pq->session = queue_session_open(p->service->config.queues, q->target, p->extension->callbacks, pq);
+    assert(pq->session);
+    return pq;
+}
+
+void publisher_queue_each(struct publisher *p, void (*each)(void *ctx, struct publisher_queue *pq), void *ctx)
+{
+    list_each(item, &p->queues)
+    {
+        each(ctx, list_entry(item, struct publisher_queue, link));
+    }
+}
+
+static void numbers_grow(struct publisher_queue *pq)
+{
+    const uint32_t cap = pq->numbers_cap == 0 ? NUMBERS_LEAST : pq->numbers_cap * 2;
+    uint64_t *numbers = mem_alloc(cap * sizeof(*numbers));
+    for (uint64_t seq = pq->settled + 1; seq <= pq->published; seq++) {
+        numbers[seq & (cap - 1)] = pq->numbers[seq & (pq->numbers_cap - 1)];
+    }
+    free(pq->numbers);
+    pq->numbers = numbers;
+    pq->numbers_cap = cap;
+}
+
+void publisher_queue_published(struct publisher_queue *pq, uint64_t session_seq, uint64_t number)
+{
+    assert(session_seq == pq->published + 1);
+    if (pq->published - pq->settled == pq->numbers_cap) {
+        numbers_grow(pq);
+    }
+    pq->published = session_seq;
+    pq->numbers[session_seq & (pq->numbers_cap - 1)] = number;
+    if (!pq->is_full && queue_session_is_full(pq->session)) {
+        set_full(pq, true);
+    }
+}

@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+// The lower level of publisher.h, for a protocol that also consumes, or that routes and sends separately.
+//
+// A publisher has one queue session with each queue that it uses. A channel consumes over the same session,
+// so that the queue sees its publishes, gets and purges in order. To do so it extends struct publisher_queue
+// and supplies the session's callbacks.
+//
+// Thread: the worker's.
+#pragma once
+#include "node/session/publisher.h"
+
+struct block;
+
+// With this many queue sessions a publisher closes the idle ones before it opens another.
+enum { PUBLISHER_QUEUES_MAX = 1024 };
+
+// Lives until its publisher drops it or, once it has ended, until nothing holds it.
+struct publisher_queue {
+    struct list link;        // publisher.queues
+    struct list dying_link;  // session_service.dying
+    struct session_service *service;
+    struct publisher *publisher;    // NULL once the publisher has dropped the queue.
+    struct queue_session *session;  // NULL once it is closed.
+    uint64_t group;
+    struct span name;             // Owned.
+    uint64_t *numbers;            // Ring: the confirm number of each publish without an outcome; 0 for none.
+    uint32_t numbers_cap;         // A power of two, or 0.
+    uint32_t holds;               // The owner's references, such as consumers and unacknowledged deliveries.
+    uint64_t settled, published;  // Sequence numbers of the session: with an outcome, and handed in.
+    bool is_ended;                // The session was ended by the queue's side.
+    bool is_full;
+};
+
+struct publisher_extension {
+    size_t queue_bytes;  // The size of a struct that begins with a publisher_queue. The rest starts zeroed.
+    // Their ctx is that struct. `settled` and `writable` are the functions below; `ended` calls the one
+    // below.
+    const struct queue_callbacks *callbacks;
+};
+// Must be called before the first queue is opened. `extension` is borrowed for the publisher's life.
+void publisher_extend(struct publisher *p, const struct publisher_extension *extension);
+void publisher_queue_settled(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected,
+                             uint32_t rejected_count);
+void publisher_queue_writable(void *ctx, struct queue_session *s);
+// Returns false if the outcome of some publishes is unknown. They are reported as rejected.
+bool publisher_queue_ended(struct publisher_queue *pq, bool is_deleted);
+
+// The ctx of the publisher's configuration; NULL once the publisher has dropped the queue.
+void *publisher_queue_owner(const struct publisher_queue *pq);
+// Whether commands can be handed to its session.
+static inline bool publisher_queue_is_open(const struct publisher_queue *pq)
+{
+    return pq->session && !pq->is_ended;
+}
+// Opens a session if there is none. The result stays valid until the next publisher_route or publisher_trim,
+// or for as long as `holds` is above zero.
+struct publisher_queue *publisher_queue_open(struct publisher *p, const struct broker_queue *q);
+// Returns NULL if there is no open session with that queue.
+struct publisher_queue *publisher_queue_find(struct publisher *p, const struct broker_queue *q);
+// Gives up `count` holds, which may free `pq`.
+void publisher_queue_release(struct publisher_queue *pq, uint32_t count);
+void publisher_queue_each(struct publisher *p, void (*each)(void *ctx, struct publisher_queue *pq),
+                          void *ctx);
+// Closes the sessions that have nothing outstanding, if there are many.
+void publisher_trim(struct publisher *p);
+
+// Messages published from now on are numbered and reported to `confirmed`.
+void publisher_confirm(struct publisher *p,
+                       void (*confirmed)(void *ctx, uint64_t number, bool is_multiple, bool is_rejected));
+
+// Valid until the next publisher_route or publisher_trim.
+struct publisher_route {
+    struct publisher_queue *const *queues;
+    uint32_t count;
+};
+// Checks only that the user may publish to the exchange.
+MUST_USE enum publish_status publisher_check(struct publisher *p, struct span exchange,
+                                             struct session_error *error);
+MUST_USE enum publish_status publisher_route(struct publisher *p, const struct publication *m,
+                                             struct publisher_route *route, struct session_error *error);
+// Returns the message's confirm number, or 0. All queues of the route must be open. If the body is disposable
+// the last queue may take its memory; `block` is then the block that it lies in, or NULL.
+uint64_t publisher_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
+                        struct block *block);

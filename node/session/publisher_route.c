@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+// From an exchange and a routing key to queue sessions, with a cache.
+//
+// A cached route also means that the user may publish with that key to that exchange. All of this depends
+// only on the broker's version, so one comparison tells whether it still holds. Routes that depend on more
+// than the key, such as those through a headers exchange, are computed for every message.
+#include "node/broker/route.h"
+#include "node/broker/vhosts.h"
+#include "node/session/publisher_parts.h"
+#include <stdlib.h>
+
+enum {
+    // The cache is direct-mapped. It doubles when two live routes collide.
+    ROUTES_LEAST = 8,
+    ROUTES_MOST = 256,
+    ROUTE_KEY_BYTES = 128,  // Exchange and routing key together; longer ones are not cached.
+    ACCESS_REFUSED = 403,
+    NOT_FOUND = 404,
+};
+
+struct cached_route {
+    uint64_t hash;
+    uint64_t version;              // The broker_version that it was computed at.
+    uint64_t generation;           // The publisher's routes_generation at that time; 0: the slot is empty.
+    uint8_t key[ROUTE_KEY_BYTES];  // The exchange, then the routing key.
+    uint16_t exchange_len, key_len;
+    uint32_t queues_count, queues_cap;
+    struct publisher_queue **queues;  // The array is owned.
+};
+
+void publisher_routes_free(struct publisher *p)
+{
+    for (uint32_t i = 0; p->routes && i <= p->routes_cap; i++) {
+        free(p->routes[i].queues);
+    }
+    free(p->routes);
+    p->routes = NULL;
+    p->routes_cap = 0;
+}
+
+static void routes_resize(struct publisher *p, uint32_t cap)
+{
+    publisher_routes_free(p);
+    p->routes = mem_zalloc((cap + 1) * sizeof(*p->routes));
+    p->routes_cap = cap;
+}
+
+static bool is_of(const struct cached_route *r, uint64_t hash, struct span exchange, struct span key)
+{
+    return r->hash == hash && span_equal(span_of(r->key, r->exchange_len), exchange) &&
+           span_equal(span_of(r->key + r->exchange_len, r->key_len), key);
+}
+
+static void remember(const struct publisher *p, struct cached_route *to, uint64_t hash, struct span exchange,
+                     struct span key)
+{
+    to->hash = hash;
+    to->version = broker_version(p->service->config.broker);
+    to->generation = p->routes_generation;
+    to->exchange_len = (uint16_t)exchange.len;
+    to->key_len = (uint16_t)key.len;
+    if (exchange.len > 0) {
+        memcpy(to->key, exchange.ptr, exchange.len);
+    }
+    if (key.len > 0) {
+        memcpy(to->key + exchange.len, key.ptr, key.len);
+    }
+}
+
+// ---- checking -----------------------------------------------------------------------------------
+
+struct source {
+    struct broker_vhost *vhost;
+    const struct broker_exchange *exchange;
+};
+
+static enum publish_status find_source(struct publisher *p, struct span exchange, struct source *out,
+                                       struct session_error *error)
+{
+    struct broker *b = p->service->config.broker;
+    const struct span vhost = p->config.vhost;
+    out->vhost = broker_vhost_find(b, vhost);
+    if (!session_check_access(b, out->vhost, vhost, p->config.user, ACCESS_WRITE, "exchange",
+                              exchange.len > 0 ? exchange : span_str("amq.default"), error)) {
+        return PUBLISH_REFUSED;
+    }
+    out->exchange = broker_exchange_find(out->vhost, exchange);
+    if (!out->exchange) {
+        session_refuse(error, NOT_FOUND, "no exchange '%.*s' in vhost '%.*s'", SPAN_TEXT(exchange),
+                       SPAN_TEXT(vhost));
+        return PUBLISH_NO_EXCHANGE;
+    }
+    if (out->exchange->is_internal && p->config.user.len > 0) {
+        session_refuse(error, ACCESS_REFUSED, "cannot publish to internal exchange '%.*s' in vhost '%.*s'",
+                       SPAN_TEXT(exchange), SPAN_TEXT(vhost));
+        return PUBLISH_REFUSED;
+    }
+    return PUBLISH_OK;
+}
+
+enum publish_status publisher_check(struct publisher *p, struct span exchange, struct session_error *error)
+{
+    struct source source;
+    return find_source(p, exchange, &source, error);
+}
+
+// ---- routing ------------------------------------------------------------------------------------
+
+static void note_headers_exchange(void *ctx, const struct broker_exchange *x)
+{
+    *(bool *)ctx |= x->type == EXCHANGE_HEADERS;
+}
+
+static bool routes_by_headers(struct publisher *p)
+{
+    struct broker *b = p->service->config.broker;
+    if (p->headers_version != broker_version(b)) {
+        struct broker_vhost *v = broker_vhost_find(b, p->config.vhost);
+        p->headers_version = broker_version(b);
+        p->has_headers_exchange = false;
+        if (v) {
+            broker_exchange_each(v, note_headers_exchange, &p->has_headers_exchange);
+        }
+    }
+    return p->has_headers_exchange;
+}
+
+// Returns whether the result depends on the exchange and the key alone.
+static bool compute(struct publisher *p, const struct source *source, const struct publication *m,
+                    struct cached_route *to)
+{
+    struct broker_route found = {0};
+    broker_route(p->service->config.broker, source->vhost, source->exchange, m->message.routing_keys,
+                 m->message.routing_keys_count, m->headers, &found);
+    if (found.count > to->queues_cap) {
+        to->queues_cap = found.count;
+        to->queues = mem_realloc(to->queues, found.count * sizeof(struct publisher_queue *));
+    }
+    to->generation = 0;
+    to->queues_count = 0;
+    for (uint32_t i = 0; i < found.count; i++) {
+        if (!m->skip || !m->skip(m->skip_ctx, found.queues[i])) {
+            to->queues[to->queues_count++] = publisher_queue_open(p, found.queues[i]);
+        }
+    }
+    return true;
+}
+
+enum publish_status publisher_route(struct publisher *p, const struct publication *m,
+                                    struct publisher_route *route, struct session_error *error)
+{
+    assert(m->message.routing_keys_count > 0);
+    const struct span exchange = m->message.exchange, key = m->message.routing_keys[0];
+    const bool can_cache = m->message.routing_keys_count == 1 && !m->skip &&
+                           (m->headers.len == 0 || !routes_by_headers(p)) &&
+                           exchange.len + key.len <= ROUTE_KEY_BYTES;
+    if (!p->routes) {
+        routes_resize(p, ROUTES_LEAST);
+    }
+    uint64_t hash = 0;
+    struct cached_route *slot = &p->routes[p->routes_cap];
+    if (can_cache) {
+        hash = hash_bytes(exchange) * 31 + hash_bytes(key);
+        slot = &p->routes[hash & (p->routes_cap - 1)];
+        const bool is_live = slot->generation == p->routes_generation &&
+                             slot->version == broker_version(p->service->config.broker);
+        if (is_live && is_of(slot, hash, exchange, key)) {
+            *route = (struct publisher_route){.queues = slot->queues, .count = slot->queues_count};
+            return PUBLISH_OK;
+        }
+        if (is_live && p->routes_cap < ROUTES_MOST) {
+            routes_resize(p, p->routes_cap * 2);
+            slot = &p->routes[hash & (p->routes_cap - 1)];
+        }
+    }
+    struct source source;
+    const enum publish_status status = find_source(p, exchange, &source, error);
+    if (status != PUBLISH_OK) {
+        return status;
+    }
+    publisher_trim(p);
+    if (compute(p, &source, m, slot) && can_cache) {
+        remember(p, slot, hash, exchange, key);
+    }
+    *route = (struct publisher_route){.queues = slot->queues, .count = slot->queues_count};
+    return PUBLISH_OK;
+}

@@ -1,0 +1,198 @@
+// SPDX-License-Identifier: Apache-2.0
+// One session, from its login to its end. The refusals have RabbitMQ's texts, because applications and
+// operators search for them.
+#include "node/base/log.h"
+#include "node/broker/vhosts.h"
+#include "node/session/service.h"
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { CONNECTION_FORCED = 320, ACCESS_REFUSED = 403, NOT_ALLOWED = 530 };
+
+bool session_refuse(struct session_error *error, uint16_t code, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    vsnprintf(error->text, sizeof(error->text), format, args);
+    va_end(args);
+    error->code = code;
+    return false;
+}
+
+void session_init(struct session *session, struct session_service *s, const struct session_protocol *protocol,
+                  const struct client_peer *peer)
+{
+    *session = (struct session){.service = s,
+                                .protocol = protocol,
+                                .id = ++s->ids,
+                                .peer = *peer,
+                                .connected_at_ms = clock_wall_ms(s->config.clock),
+                                .mechanism = ""};
+    snprintf(session->name, sizeof(session->name), "%s:%u -> %s:%u", peer->peer_host, peer->peer_port,
+             peer->host, peer->port);
+    list_add_tail(&s->sessions, &session->link);
+    s->sessions_count++;
+}
+
+void session_deinit(struct session *session)
+{
+    assert(session->channels == 0);
+    list_remove(&session->link);
+    session->service->sessions_count--;
+    free((void *)session->vhost_name.ptr);
+}
+
+bool session_close(struct session *session, const char *reason)
+{
+    if (session->is_closing) {
+        return false;
+    }
+    session->is_closing = true;
+    session->protocol->close(session, reason);
+    return true;
+}
+
+// ---- logging in ---------------------------------------------------------------------------------
+
+static struct login_origin origin_of(const struct session *session)
+{
+    const struct client_tls *tls = session->peer.tls;
+    return (struct login_origin){.connection = session->name,
+                                 .is_loopback = session->peer.is_loopback,
+                                 .identity = span_str(tls && tls->login_name ? tls->login_name : "")};
+}
+
+bool session_offers(const struct session *session, enum login_mechanism m)
+{
+    const struct login_origin origin = origin_of(session);
+    return login_offers(&session->service->config.login, &origin, m);
+}
+
+enum login_result session_login(struct session *session, struct span mechanism, struct span response)
+{
+    const struct session_service_config *config = &session->service->config;
+    const struct login_origin origin = origin_of(session);
+    enum login_mechanism m;
+    if (login_mechanism_find(mechanism, &m)) {
+        session->mechanism = login_mechanism_name(m);
+    }
+    struct broker_user user;
+    const enum login_result result =
+        login_sasl(config->broker, &config->login, &origin, mechanism, response, &user);
+    if (result != LOGIN_OK) {
+        return result;
+    }
+    // A protocol may let a client present new credentials, but never those of another user.
+    if (session->is_logged_in && !span_equal(session->user_name, span_str(user.name))) {
+        log_warning("connection %s: login refused: the user cannot change from '%s' to '%s'", session->name,
+                    session->user.name, user.name);
+        return LOGIN_REFUSED;
+    }
+    session->user = user;
+    session->user_name = span_str(session->user.name);
+    session->is_logged_in = true;
+    return LOGIN_OK;
+}
+
+// ---- the vhost ----------------------------------------------------------------------------------
+
+bool session_open(struct session *session, struct span vhost, struct session_error *error)
+{
+    assert(session->is_logged_in && !session->is_open);
+    struct broker *b = session->service->config.broker;
+    struct broker_vhost *v = broker_vhost_find(b, vhost);
+    if (!v) {
+        return session_refuse(error, NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
+    }
+    if (!broker_may_enter(b, session->user_name, v)) {
+        return session_refuse(error, NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'",
+                              SPAN_TEXT(vhost), session->user.name);
+    }
+    session->vhost_name = span_of(mem_strndup(vhost.ptr, vhost.len), vhost.len);
+    session->is_open = true;
+    log_info("connection %s: user '%s' authenticated and granted access to vhost '%.*s'", session->name,
+             session->user.name, SPAN_TEXT(vhost));
+    return true;
+}
+
+struct broker_vhost *session_vhost(struct session *session)
+{
+    struct broker *b = session->service->config.broker;
+    const uint64_t version = broker_version(b);
+    if (session->vhost_version != version || !session->vhost) {
+        struct broker_vhost *v = broker_vhost_find(b, session->vhost_name);
+        session->vhost = v;
+        session->vhost_version = version;
+    }
+    return session->vhost;
+}
+
+bool session_refresh(struct session *session, struct session_error *error)
+{
+    struct broker *b = session->service->config.broker;
+    struct broker_vhost *v = session_vhost(session);
+    if (!v || !broker_user_exists(b, session->user_name) || !broker_may_enter(b, session->user_name, v)) {
+        return session_refuse(error, NOT_ALLOWED, "New secret was refused by one of the backends");
+    }
+    return true;
+}
+
+void session_recheck(struct session *session)
+{
+    if (!session->is_logged_in || session->is_closing) {
+        return;
+    }
+    char reason[400];
+    if (!broker_user_exists(session->service->config.broker, session->user_name)) {
+        snprintf(reason, sizeof(reason), "user '%s' is deleted", session->user.name);
+        session_close(session, reason);
+    } else if (session->is_open && !session_vhost(session)) {
+        snprintf(reason, sizeof(reason), "vhost '%.*s' is deleted", SPAN_TEXT(session->vhost_name));
+        session_close(session, reason);
+    } else if (session->is_open && session->protocol->access_changed) {
+        session->protocol->access_changed(session);
+    }
+}
+
+// ---- channels -----------------------------------------------------------------------------------
+
+bool session_channel_add(struct session *session, struct session_error *error)
+{
+    (void)error;
+    session->channels++;
+    return true;
+}
+
+void session_channel_remove(struct session *session)
+{
+    assert(session->channels > 0);
+    session->channels--;
+}
+
+// ---- permissions --------------------------------------------------------------------------------
+
+bool session_check_access(struct broker *b, struct broker_vhost *v, struct span vhost, struct span user,
+                          enum broker_access access, const char *kind, struct span name,
+                          struct session_error *error)
+{
+    static const char *const names[] = {
+        [ACCESS_CONFIGURE] = "configure", [ACCESS_WRITE] = "write", [ACCESS_READ] = "read"};
+    if (!v) {
+        return session_refuse(error, CONNECTION_FORCED, "vhost '%.*s' is deleted", SPAN_TEXT(vhost));
+    }
+    if (user.len == 0 || broker_allowed(b, user, v, access, name)) {
+        return true;
+    }
+    return session_refuse(error, ACCESS_REFUSED,
+                          "%s access to %s '%.*s' in vhost '%.*s' refused for user '%.*s'", names[access],
+                          kind, SPAN_TEXT(name), SPAN_TEXT(vhost), SPAN_TEXT(user));
+}
+
+bool session_require(struct session *session, enum broker_access access, const char *kind, struct span name,
+                     struct session_error *error)
+{
+    assert(session->is_open && session->user_name.len > 0);
+    return session_check_access(session->service->config.broker, session_vhost(session), session->vhost_name,
+                                session->user_name, access, kind, name, error);
+}
