@@ -227,6 +227,7 @@ struct store_worker {
     struct list closed;          // struct closed_file, ascending.
     uint64_t closed_seq;         // Highest told.
     struct harvest *harvest;     // In progress, or NULL.
+    bool is_file_stuck;          // The last harvest was of a WAL file and found no room: snapshots go first.
     bool is_harvest_blocked;     // The disk was full: tried again when the next file is closed, or by
                                  // store_worker_room.
     struct checkpoint_job *stuck_checkpoint;  // The disk was full: tried again likewise. NULL: none.
@@ -271,6 +272,8 @@ struct round {
     uint32_t lines_count;
 };
 
+enum reserve_place { RESERVE_WAL, RESERVE_SEG, RESERVE_PLACES };
+
 struct store {
     struct store_config config;
     struct wal *wal;
@@ -281,7 +284,7 @@ struct store {
     // Around whole disk operations: of the cold threads and the WAL's, never a worker's.
     pthread_mutex_t reserve_mutex;
     _Atomic bool shared_is_short;  // One of the reserves is not there (reserve.c). Relaxed; changed under reserve_mutex.
-    bool has_reserve, has_last;    // Under reserve_mutex.
+    bool has_reserve[RESERVE_PLACES], has_last[RESERVE_PLACES];  // Under reserve_mutex.
     uint64_t *recovered_files;  // WAL files met at recovery, ascending: retired by and by.
     uint32_t recovered_count;
     // Once per WAL file and worker, and per segment made, looked at or deleted; never on the data path.

@@ -627,6 +627,7 @@ static void harvest_done(struct job *job)
         exec_submit(w->exec, &h->job);
         return;
     }
+    w->is_file_stuck = h->rc != RC_OK && h->file_seq != 0;
     if (h->rc != RC_OK) {
         for (uint32_t i = 0; i < groups_count(h); i++) {
             struct glog *g = map_get(&w->groups, group_at(h, i)->group);
@@ -661,7 +662,10 @@ void harvest_pump(struct store_worker *w)
     // A large record that is about to be applied is not sent to a segment under its reader's hands.
     const bool waits =
         f != NULL && w->closed.prev == &f->link && arena_keeps_file(&w->arena, f->seq, store_worker_keeps, w);
-    if (f != NULL && f->after <= w->completed && !waits) {
+    // A snapshot is small, and may free the room that the file lacks.
+    const bool yields = w->is_file_stuck && map_count(&w->snapshot_wanted) > 0;
+    w->is_file_stuck = w->is_file_stuck && !yields;
+    if (f != NULL && f->after <= w->completed && !waits && !yields) {
         harvest_start(w, f->seq);
     } else if (map_count(&w->snapshot_wanted) > 0) {
         harvest_start(w, 0);

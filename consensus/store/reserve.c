@@ -14,28 +14,43 @@
 // settles. Half of it at most for one segment, so that the checkpoint behind it finds room too. If it was not enough it
 // is put back before anybody else can use the room.
 //
+// If the log has a file system of its own, giving up a file there helps no segment or checkpoint. Then `seg/` has the same two
+// files for those, and the ones in `wal/` serve the log alone.
+//
 // Threads: the cold ones, the WAL's, and the start. They have a mutex of their own: to make a reserve may take as long as
 // the disk likes, and the store's is taken by workers, who never wait for a disk.
 #include "consensus/store/core.h"
 
-#define RESERVE_PATH "wal/reserve"
-#define LAST_PATH "wal/reserve-last"
+static const struct {
+    const char *dir, *first, *last;
+} paths[RESERVE_PLACES] = {
+    [RESERVE_WAL] = {"wal", "wal/reserve", "wal/reserve-last"},
+    [RESERVE_SEG] = {"seg", "seg/reserve", "seg/reserve-last"},
+};
+
+// The place whose reserves make room for segments and checkpoints. It is also the last one in use.
+static enum reserve_place segment_place(const struct store *s)
+{
+    return s->config.is_wal_apart ? RESERVE_SEG : RESERVE_WAL;
+}
 
 void store_make_room(struct disk *d)
 {
-    if (d->unlink(d, RESERVE_PATH) == RC_OK) {
+    if (d->unlink(d, paths[RESERVE_SEG].first) == RC_OK || d->unlink(d, paths[RESERVE_WAL].first) == RC_OK) {
         log_notice("store: starting with the room that was kept in reserve");
     }
 }
 
 bool store_make_last_room(struct disk *d)
 {
-    if (d->unlink(d, RESERVE_PATH) != RC_OK && d->unlink(d, LAST_PATH) != RC_OK) {
-        return false;
+    for (int at = RESERVE_PLACES - 1; at >= 0; at--) {
+        if (d->unlink(d, paths[at].first) == RC_OK || d->unlink(d, paths[at].last) == RC_OK) {
+            (void)d->sync_dir(d, paths[at].dir);  // Some file systems give the room back only then.
+            log_notice("store: starting with the room that was kept in reserve");
+            return true;
+        }
     }
-    (void)d->sync_dir(d, "wal");  // Some file systems give the room back only then.
-    log_notice("store: starting with the room that was kept in reserve");
-    return true;
+    return false;
 }
 
 // The log's spare file comes after ours: it would take the room that was just given to retirement.
@@ -47,32 +62,34 @@ static void set_short(struct store *s, bool is_short)
     }
 }
 
-static bool release(struct store *s, bool *has, const char *path, const char *what)
+static bool release(struct store *s, enum reserve_place at, bool is_last)
 {
     struct disk *d = s->config.disk;
+    if ((is_last ? s->config.last_bytes : s->config.reserve_bytes) == 0) {
+        return false;
+    }
     pthread_mutex_lock(&s->reserve_mutex);
-    const bool was_there = *has && d->unlink(d, path) == RC_OK;
+    bool *has = is_last ? &s->has_last[at] : &s->has_reserve[at];
+    const bool was_there = *has && d->unlink(d, is_last ? paths[at].last : paths[at].first) == RC_OK;
     *has = false;
     set_short(s, true);
     pthread_mutex_unlock(&s->reserve_mutex);
     if (was_there) {
         // Some file systems give the room back only then. A failure shows in what comes next.
-        (void)d->sync_dir(d, "wal");
-        log_warning("store: the disk is full: going on with the %s", what);
+        (void)d->sync_dir(d, paths[at].dir);
+        log_warning("store: the disk is full: going on with the %sroom that was kept in reserve", is_last ? "last " : "");
     }
     return was_there;
 }
 
 bool reserve_release(struct store *s)
 {
-    return s->config.reserve_bytes != 0 &&
-           release(s, &s->has_reserve, RESERVE_PATH, "room that was kept in reserve");
+    return release(s, segment_place(s), false);
 }
 
 bool reserve_release_last(struct store *s, uint64_t bytes)
 {
-    return bytes <= s->config.last_bytes && s->config.last_bytes != 0 &&
-           release(s, &s->has_last, LAST_PATH, "last room that was kept in reserve");
+    return bytes <= s->config.last_bytes && release(s, segment_place(s), true);
 }
 
 bool reserve_for_segment(void *store, uint64_t bytes)
@@ -84,7 +101,7 @@ bool reserve_for_segment(void *store, uint64_t bytes)
 bool reserve_for_wal(void *store, uint64_t bytes)
 {
     struct store *s = store;
-    return reserve_release(s) || (bytes <= s->config.last_bytes / 2 && reserve_release_last(s, bytes));
+    return release(s, RESERVE_WAL, false) || (bytes <= s->config.last_bytes / 2 && release(s, RESERVE_WAL, true));
 }
 
 static bool make(struct store *s, const char *path, uint64_t bytes)
@@ -114,19 +131,25 @@ static bool is_there(struct disk *d, const char *path)
 
 void reserve_find(struct store *s)
 {
-    s->has_reserve = s->config.reserve_bytes != 0 && is_there(s->config.disk, RESERVE_PATH);
-    s->has_last = s->config.last_bytes != 0 && is_there(s->config.disk, LAST_PATH);
+    for (enum reserve_place at = 0; at <= segment_place(s); at++) {
+        s->has_reserve[at] = s->config.reserve_bytes != 0 && is_there(s->config.disk, paths[at].first);
+        s->has_last[at] = s->config.last_bytes != 0 && is_there(s->config.disk, paths[at].last);
+    }
 }
 
 void reserve_start(struct store *s)
 {
-    s->has_reserve = s->has_last = false;  // One that is there may not be whole.
+    for (enum reserve_place at = 0; at <= segment_place(s); at++) {
+        s->has_reserve[at] = s->has_last[at] = false;  // One that is there may not be whole.
+    }
     reserve_restore(s);
 }
 
 static void restore_last(struct store *s)
 {
-    s->has_last = s->has_last || (s->config.last_bytes != 0 && make(s, LAST_PATH, s->config.last_bytes));
+    for (enum reserve_place at = 0; at <= segment_place(s) && s->config.last_bytes != 0; at++) {
+        s->has_last[at] = s->has_last[at] || make(s, paths[at].last, s->config.last_bytes);
+    }
 }
 
 void reserve_restore_last(struct store *s)
@@ -146,8 +169,11 @@ void reserve_restore(struct store *s)
     pthread_mutex_lock(&s->reserve_mutex);
     const bool was_short = atomic_load_explicit(&s->shared_is_short, memory_order_relaxed);
     restore_last(s);
-    s->has_reserve = s->has_reserve || make(s, RESERVE_PATH, s->config.reserve_bytes);
-    const bool is_short = !s->has_reserve || (!s->has_last && s->config.last_bytes != 0);
+    bool is_short = false;
+    for (enum reserve_place at = 0; at <= segment_place(s); at++) {
+        s->has_reserve[at] = s->has_reserve[at] || make(s, paths[at].first, s->config.reserve_bytes);
+        is_short = is_short || !s->has_reserve[at] || (!s->has_last[at] && s->config.last_bytes != 0);
+    }
     set_short(s, is_short);
     pthread_mutex_unlock(&s->reserve_mutex);
     if (was_short && !is_short) {

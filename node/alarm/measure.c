@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/statvfs.h>
 
 enum { PATH_BYTES = 4096, TEXT_BYTES = 8192 };
@@ -109,6 +110,18 @@ uint64_t measure_memory_used(void)
     char text[TEXT_BYTES];
     read_text("/proc/self/status", text, sizeof(text));
     return kilobytes_of(text, "RssAnon:") + kilobytes_of(text, "RssShmem:");
+}
+
+bool measure_is_wal_apart(const char *data_dir)
+{
+    char wal_path[PATH_BYTES], seg_path[PATH_BYTES];
+    snprintf(wal_path, sizeof(wal_path), "%s/wal", data_dir);
+    snprintf(seg_path, sizeof(seg_path), "%s/seg", data_dir);
+    struct stat wal, seg;
+    if (stat(wal_path, &wal) != 0 || (stat(seg_path, &seg) != 0 && stat(data_dir, &seg) != 0)) {
+        return false;
+    }
+    return wal.st_dev != seg.st_dev;
 }
 
 enum rc measure_disk_free(const char *path, uint64_t *out)

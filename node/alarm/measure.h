@@ -3,6 +3,7 @@
 // kernel; never a worker.
 #pragma once
 #include "node/base/rc.h"
+#include <stdbool.h>
 #include <stdint.h>
 
 struct measured_total {
@@ -16,6 +17,8 @@ void measure_memory_total(uint64_t override_bytes, struct measured_total *out);
 uint64_t measure_memory_used(void);
 // Bytes that this process's user may still write below `path`. RC_SYSTEM.
 MUST_USE enum rc measure_disk_free(const char *path, uint64_t *out);
+// True if `wal/` in this data directory is a mount point or a link to another file system.
+bool measure_is_wal_apart(const char *data_dir);
 
 // For tests: the parts that read text. Control group files are looked for below `root`.
 uint64_t measure_group_limit(const char *root, const char *groups_text, char *source, uint64_t source_size);

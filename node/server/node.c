@@ -50,6 +50,7 @@ static void store_config_of(struct node *n, struct store_config *out)
         // once what is known of it is in the log.
         .reserve_bytes = 2 * n->config.wal_file_bytes + n->config.wal_file_bytes / 8,
         .last_bytes = n->config.wal_file_bytes / 8,
+        .is_wal_apart = measure_is_wal_apart(n->config.data_dir),
         .random = seed,
         .must_exist = !identity_is_blank(&n->identity),
     };

@@ -139,7 +139,7 @@ static void drained_on_a_full_disk(void)
     fixture_open(&fx);
     ck_assert(wal_top_up(store_wal(fx.store)));
     ck_assert_int_eq(fx.config.disk->unlink(fx.config.disk, "wal/reserve"), RC_OK);
-    fx.store->has_reserve = false;
+    fx.store->has_reserve[RESERVE_WAL] = false;
     no_room(0);
     fill_file();
     settle(&fx);
@@ -169,6 +169,25 @@ START_TEST(the_last_reserve_is_for_the_snapshot_of_a_drained_queue_and_frees_eve
     }
     ck_assert_uint_eq(wal_file_count(store_wal(fx.store)), 1);
     check_group(&fx, 1);
+    room();
+    crash_and_check(&fx, NULL);
+}
+END_TEST
+
+START_TEST(a_drained_queue_gets_its_snapshot_while_the_entries_of_another_find_no_room)
+{
+    drained_on_a_full_disk();
+    append_many(&fx, 2, 1, 5000, 3);
+    settle(&fx);
+    memset(fx.models[1].dead, 0, (fx.models[1].last + 1) * sizeof(fx.models[1].dead[0]));  // It keeps everything.
+    fx.models[2].committed = fx.models[2].last;
+    settle_messages(&fx, 2, 1, fx.models[2].last);
+    glog_snapshot_request(log_of(&fx, 2));
+    store_worker_room(fx.workers[0]);
+    settle(&fx);
+    ck_assert_uint_eq(fx.models[2].published, fx.models[2].last);
+    ck_assert_uint_eq(wal_file_count(store_wal(fx.store)), 2);
+    check_all(&fx);
     room();
     crash_and_check(&fx, NULL);
 }
@@ -293,6 +312,7 @@ int main(void)
     tcase_add_test(t, the_reserve_is_made_up_when_there_is_room);
     tcase_add_test(t, without_a_reserve_retirement_waits_and_goes_on_when_there_is_room);
     tcase_add_test(t, the_last_reserve_is_for_the_snapshot_of_a_drained_queue_and_frees_everything);
+    tcase_add_test(t, a_drained_queue_gets_its_snapshot_while_the_entries_of_another_find_no_room);
     tcase_add_test(t, the_last_reserve_is_not_for_much_and_is_back_after_it_was_in_vain);
     tcase_add_test(t, no_worker_waits_while_a_reserve_is_given_up_or_made);
     tcase_add_loop_test(t, a_checkpoint_without_room_is_written_later_and_files_stay_until_then, 0, 2);
