@@ -44,6 +44,8 @@ def huge(c, idle, leader, publish, consume):
     print(f"# published in {r['confirm_ms']['max']:.0f} ms, delivered after {r['delivery_ms']['max']:.0f} ms", flush=True)
     if publish != leader:
         w.above[publish] -= HUGE
+    if consume != leader:  # Its replica's copy, and the delivery from the leader, which another worker may receive.
+        w.above[consume] -= HUGE
     return wrong_with(r) + w.wrong(128 * MB + HUGE) + ([] if r["consumed"] == 1 else [f"it came {r['consumed']} times, redelivered {r['redelivered']}"])
 
 
