@@ -41,6 +41,7 @@ void peer_hello_encode(struct buf *to, const struct peer_hello *h, bool is_chall
     m.node_id = h->node_id;
     m.store_id = pb_borrow(h->store_id, STORE_ID_BYTES);
     m.incarnation = h->incarnation;
+    m.process_id = h->process_id;
     m.lane = h->lane;
     m.is_blank = h->is_blank;
     m.list_hash = h->list_hash;
@@ -67,6 +68,7 @@ static bool hello_take(const hello_pb *m, struct peer_hello *out)
         .protocol_max = m->protocol_max,
         .node_id = m->node_id,
         .incarnation = m->incarnation,
+        .process_id = m->process_id,
         .lane = m->lane,
         .is_blank = m->is_blank,
         .list_hash = m->list_hash,

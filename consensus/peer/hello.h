@@ -52,6 +52,7 @@ struct peer_hello {
     uint8_t store_id[STORE_ID_BYTES];
     uint32_t node_id;      // 0 while blank.
     uint64_t incarnation;  // > 0
+    uint64_t process_id;   // Random for each start; 0 from a program that sends none.
     uint64_t list_hash;
     uint32_t feature_level;
     uint32_t lane;  // enum net_lane.

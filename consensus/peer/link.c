@@ -299,6 +299,9 @@ static void greeting_failed(struct link *l, enum rc rc)
         // It knows the secret: what it says of itself is true even if it refuses us.
         struct peer_hello hello = h->peer;
         peer_hello_store(p, &hello);
+        if (h->refusal == REFUSED_STALE && n->hooks.found_stale) {
+            n->hooks.found_stale(n->hooks.ctx, p->name);
+        }
     }
     if (l->state == LINK_CLOSED) {
         return;

@@ -180,6 +180,28 @@ void peer_hello_store(struct peer *p, const struct peer_hello *h)
     }
 }
 
+void peer_lose_links(struct peer *p)
+{
+    for (int i = 0; i < LANE_COUNT; i++) {
+        struct link *old[2] = {p->lanes[i].out, p->lanes[i].in};
+        for (int k = 0; k < 2; k++) {
+            if (old[k] && old[k]->state == LINK_OPEN) {
+                link_lost(old[k]);
+            }
+        }
+    }
+}
+
+// Every start raises the incarnation on disk first, so two processes share one only if the directory was copied.
+static bool is_old_copy(const struct peer *p, const struct peer_hello *h)
+{
+    if (memcmp(p->liveness.store_id, h->store_id, STORE_ID_BYTES) != 0) {
+        return false;
+    }
+    const bool is_other_process = h->process_id != 0 && h->process_id != p->process_id;
+    return p->is_stale || (h->incarnation == p->liveness.incarnation && is_other_process);
+}
+
 enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *hello, char *text)
 {
     struct peer_hello h = *hello;  // Upcalls may free the link it lies in.
@@ -190,6 +212,11 @@ enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *hello, cha
                  "Delete it and start the node: it is taken in again as a new one and filled from the others",
                  h.name);
         return REFUSED_IDENTITY;
+    }
+    if (is_old_copy(p, &h)) {
+        snprintf(text, PEER_TEXT_MAX + 1, "%.255s has lost state that it had before: it runs on an old copy of its data directory",
+                 h.name);
+        return REFUSED_STALE;
     }
     struct liveness_out out;
     switch (liveness_hello(&p->liveness, net_now(p->net), h.incarnation, h.store_id, &out)) {
@@ -205,17 +232,12 @@ enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *hello, cha
         snprintf(text, PEER_TEXT_MAX + 1, "another process is alive as %s with the same identity", h.name);
         return REFUSED_IN_USE;
     }
+    p->is_stale = false;
+    p->process_id = h.process_id;
     if (out.changes_len > 0) {
         // Its former process is gone, and what is left of its links with it: all that are open, for this one has greeted
         // on none. Their incarnation says nothing: with another disk the counting starts anew.
-        for (int i = 0; i < LANE_COUNT; i++) {
-            struct link *old[2] = {p->lanes[i].out, p->lanes[i].in};
-            for (int k = 0; k < 2; k++) {
-                if (old[k] && old[k]->state == LINK_OPEN) {
-                    link_lost(old[k]);
-                }
-            }
-        }
+        peer_lose_links(p);
     }
     peer_verdicts(p, &out);
     if (is_stranger && !p->is_removed) {

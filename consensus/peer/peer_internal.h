@@ -79,6 +79,8 @@ struct peer {
     bool is_removed;
     bool has_store_id;      // store_id is binding.
     uint8_t store_id[STORE_ID_BYTES];
+    bool is_stale;          // The store in liveness.store_id has lost state that it had acknowledged.
+    uint64_t process_id;    // Of the last hello that was accepted.
     bool is_greeted;        // `hello` is valid.
     struct peer_hello hello;
     struct peer_beat beat;
@@ -141,6 +143,7 @@ struct peer *peer_find(struct peer_net *n, const char *name);
 // A stranger or known peer of that name; NULL if there are too many.
 struct peer *peer_obtain(struct peer_net *n, const char *name, const char *address);
 // Takes it out of the tables; freed by net_run, when nobody up the stack can hold it.
+void peer_lose_links(struct peer *p);  // Those that are open.
 void peer_drop(struct peer *p);
 void peer_free(struct peer *p);
 void peer_set_id(struct peer *p, uint32_t node_id);

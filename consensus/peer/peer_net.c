@@ -359,6 +359,7 @@ enum rc peer_net_create(const struct peer_net_config *c, struct peer_net **out)
     n->clock = c->clock;
     n->random = c->random;
     n->self = c->self;
+    n->random(&n->self.process_id, sizeof(n->self.process_id));
     n->upcalls = c->upcalls;
     n->hooks = c->hooks;
     n->listener_fd = -1;
@@ -517,12 +518,22 @@ void peer_net_remove(struct peer_net *n, const char *name)
     }
 }
 
+void peer_net_mark_stale(struct peer_net *n, uint32_t node_id)
+{
+    struct peer *p = map_get(&n->by_id, node_id);
+    if (p && !p->is_stale) {
+        p->is_stale = true;
+        peer_lose_links(p);
+    }
+}
+
 void peer_net_set_self(struct peer_net *n, const struct peer_hello *self)
 {
     assert(strcmp(self->name, n->self.name) == 0);
     assert(self->incarnation == n->self.incarnation);
-    n->self = *self;
     struct peer_hello h = *self;
+    h.process_id = n->self.process_id;
+    n->self = h;
     memset(h.nonce, 0, sizeof(h.nonce));
     list_each(item, &n->peers) {
         struct peer *p = list_entry(item, struct peer, item);

@@ -25,6 +25,8 @@ struct peer_net_hooks {  // Each may be NULL.
     // Also for a member of another cluster that says it is about to join ours (hello.joins): REFUSED_NONE tells it that
     // it may. Then it gives its own cluster up, so this node must not be about to do the same.
     enum peer_refusal (*admit)(void *ctx, const struct peer_hello *h, char *text);
+    // The node `name`, which proved the secret, says that our data directory is an old copy.
+    void (*found_stale)(void *ctx, const char *name);
     // Fills the last five fields of our next beat.
     void (*beat_fill)(void *ctx, struct peer_beat *b);
     // A beat of a node with an id arrived.
@@ -61,6 +63,8 @@ MUST_USE enum rc peer_net_add(struct peer_net *n, const char *name, const char *
                               const uint8_t *store_id);
 // Closes its links and forgets it. If it dials again it is a stranger: hooks.admit decides.
 void peer_net_remove(struct peer_net *n, const char *name);
+// That node has lost state that it had acknowledged. Closes its links, and refuses it until it has another store id.
+void peer_net_mark_stale(struct peer_net *n, uint32_t node_id);
 // Our identity changed (founded, joined, other versions): told to every peer on its lanes.
 void peer_net_set_self(struct peer_net *n, const struct peer_hello *self);
 

@@ -19,6 +19,7 @@
 #include "node/base/log.h"
 #include "node/server/node.h"
 #include "node/server/note.h"
+#include "node/server/note.h"
 #include "proto/broker.pb-c.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -332,7 +333,8 @@ uint64_t force_turn(struct node *n, uint64_t now, bool is_up)
         return n->force.at_ns;
     }
     n->force.is_on = false;
-    if (remove_file(n->disk, "store.failed") != RC_OK || remove_file(n->disk, FORCE_FILE) != RC_OK ||
+    if (remove_file(n->disk, "store.failed") != RC_OK || remove_file(n->disk, STALE_FILE) != RC_OK ||
+        remove_file(n->disk, FORCE_FILE) != RC_OK ||
         n->disk->sync_dir(n->disk, ".") != RC_OK) {
         log_error("force_boot: the files store.failed and " FORCE_FILE " in %s cannot be removed: do that by hand",
                   n->config.data_dir);

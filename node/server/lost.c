@@ -55,6 +55,9 @@ static const char *what_is_lost(struct node *n)
     if (n->is_store_suspect) {
         return "the disk failed under an earlier process";
     }
+    if (stale_is_marked(n)) {
+        return "the data directory is an old copy";
+    }
     const struct store_group *meta = node_recovered(n, META_GROUP_ID);
     if (meta ? meta->is_amnesiac : n->is_log_suspect) {
         return "the log of the metadata group is damaged";

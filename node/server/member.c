@@ -491,6 +491,7 @@ static uint64_t reconcile(struct node *n, uint64_t now)
             write_founding(n);
         }
         if (nodes > 0) {
+            stale_refuse_regressed(n, &s);
             remove_retired(&r, s.commit);
         }
         broker_node_each(n->workers[0].broker, add_or_promote, &r);
@@ -566,6 +567,7 @@ void member_peers_start(struct node *n)
         .hooks = {.changed = on_peers_changed,
                   .join_frame = on_join_frame,
                   .admit = admit,
+                  .found_stale = stale_refused_by,
                   .beat_fill = fill_beat,
                   .beat_seen = on_beat,
                   .ctx = n},

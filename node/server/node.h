@@ -222,6 +222,11 @@ void lost_ask(struct node *n);
 // Worker 0: it was (JOIN_OK). Leaves the note and starts the process anew, which wipes the data.
 void lost_granted(struct node *n, const struct join_reply *r);
 
+// stale.c
+bool stale_is_marked(struct node *n);                 // At start-up.
+void stale_refused_by(void *node, const char *name);  // A peer_net_hooks.found_stale.
+void stale_refuse_regressed(struct node *n, const struct consensus_status *metadata);  // On the metadata leader.
+
 // force.c: force_boot.
 // Start-up, between identity and store: looks whether it was asked for and may be done. Errors of the disk.
 MUST_USE enum rc force_prepare(struct node *n);

@@ -105,7 +105,7 @@ enum rc note_wipe(struct disk *d)
         TRY(d->sync_dir(d, dirs[i]));
     }
     // The identity last: without it what lies beside it counts as damage.
-    static const char *const files[] = {"store.failed", "metadata-members", "identity"};
+    static const char *const files[] = {"store.failed", STALE_FILE, "metadata-members", "identity"};
     for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {
         enum rc rc = d->unlink(d, files[i]);
         if (rc != RC_NO_FILE) {

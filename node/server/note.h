@@ -9,6 +9,7 @@
 #include "consensus/wal/disk.h"
 
 #define NOTE_FILE "rejoin"
+#define STALE_FILE "stale"  // Marks an old copy of a data directory (stale.c).
 
 enum note_kind { NOTE_WIPE, NOTE_JOIN, NOTE_LOST };
 struct note {
