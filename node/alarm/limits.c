@@ -7,6 +7,7 @@
 #include <math.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 enum {
     INTERVAL_MIN_MS = 100,
@@ -36,8 +37,8 @@ static bool unit_parse(const char *unit, uint64_t *factor)
     const char prefix = unit[0] == 'K' ? 'k' : (char)(unit[0] == 'k' ? 'k' : toupper((unsigned char)unit[0]));
     const char *at = strchr(prefixes, prefix);
     const char *rest = unit + 1;
-    const bool is_binary = rest[0] == '\0' || strcmp(rest, "iB") == 0 || strcmp(rest, "ib") == 0;
-    if (!at || !(is_binary || strcmp(rest, "B") == 0 || strcmp(rest, "b") == 0)) {
+    const bool is_binary = strcasecmp(rest, "i") == 0 || strcasecmp(rest, "iB") == 0;
+    if (!at || !(is_binary || rest[0] == '\0' || strcasecmp(rest, "B") == 0)) {
         return false;
     }
     for (const char *p = prefixes; p <= at; p++) {

@@ -1,57 +1,184 @@
 // SPDX-License-Identifier: Apache-2.0
-// Configuration: rabbitmq.conf syntax and key names (operator-plane §7), Warren's own keys under `warren.`.
+// A node's settings, read once at start-up from files in the syntax of rabbitmq.conf, the environment and the
+// command line (docs/configuration.md).
 //
-// An unknown key is an error that names file and line; a RabbitMQ key that has no meaning here is accepted with a
-// warning. Read once at start-up.
+// To add a setting, add a field here and a row to one of the keys_*.c tables, remove the key from
+// foreign_keys.c if it is listed there, and run `make config-reference`. The row holds the default and the
+// description. After node_config_load the struct does not change, so any thread may read it.
 #pragma once
 #include "node/alarm/limits.h"
 #include "node/base/buf.h"
 #include "node/base/rc.h"
+#include "node/config/types.h"
 
-enum { CONFIG_LISTENERS_MAX = 8, CONFIG_PEERS_MAX = 64 };
+enum { CONFIG_PEERS_MAX = 64 };
 
 struct config_peer {
     char *name;     // NAME@HOST
     char *address;  // host:port of its cluster listener
 };
 
-struct node_config {
-    char *node_name;   // --node, RABBITMQ_NODENAME, nodename; default warren@HOSTNAME
-    char *data_dir;    // --data-dir, warren.data_dir; default /var/lib/warren/NODE
-    char *amqp[CONFIG_LISTENERS_MAX];  // listeners.tcp.*: "host:port"
-    uint32_t amqp_count;
-    char *cluster_address;    // Where we listen for other nodes: "host:port".
-    char *advertised_address;  // What others dial, if not the above (warren.cluster.advertised_address).
-    struct config_peer peers[CONFIG_PEERS_MAX];  // cluster_formation.classic_config.nodes.*, ourselves
-                                                 // included if listed
-    uint32_t peers_count;
-    char *cluster_secret;     // warren.cluster_secret, WARREN_CLUSTER_SECRET, RABBITMQ_ERLANG_COOKIE, secret file
-    char *cluster_name;
-    char *control_socket;     // warren.control_socket; default DATA_DIR/control.sock
-    char *default_user, *default_pass, *default_vhost, *default_queue_type;
-    bool is_guest_remote;     // loopback_users = none, or a list without guest
-    uint32_t heartbeat_s, channel_max, frame_max, handshake_timeout_ms;
-    uint64_t max_message_size;
-    uint32_t quorum_initial_size;
-    bool is_leader_balanced;  // queue_leader_locator
-    bool is_reconciling;      // quorum_queue.continuous_membership_reconciliation.enabled, and its other keys:
-    uint32_t reconcile_target, reconcile_interval_ms, reconcile_trigger_ms;
-    uint32_t consumer_disconnected_timeout_ms;
-    uint64_t memtable_bytes, wal_file_bytes;
-    uint32_t wal_align;
-    uint32_t workers;         // 0: cores - 1, at least 1
-    struct alarm_limits alarm_limits;  // disk_free_limit.*, vm_memory_high_watermark.*
-    bool has_absolute_disk, has_absolute_memory;
-    uint64_t total_memory;    // total_memory_available_override_value; 0: as measured
-    int log_level;            // enum log_level
+// How a node without data finds the other members.
+struct config_discovery {
+    char *backend;  // "classic_config", "dns" or "k8s".
+    char *dns_hostname;
+    char *seed_node;
+    uint32_t ordinal_start;
+    uint32_t size_hint;  // 0: not set.
 };
 
-// Fills defaults, then the file (NULL: none), then the environment, then what the caller overrides. On an error `error`
-// says file, line and what to do. Warnings are appended to `warnings`, a line each.
-MUST_USE enum rc node_config_load(struct node_config *c, const char *file, struct buf *warnings, struct buf *error);
+// The steps of moving the links between nodes to TLS. Neighbouring steps can talk to each other.
+enum cluster_tls_mode { CLUSTER_TLS_OFF, CLUSTER_TLS_ACCEPT, CLUSTER_TLS_PREFER, CLUSTER_TLS_REQUIRE };
+
+struct config_stream {
+    struct config_listeners listeners;
+    char *advertised_host;  // NULL: the host of the node name.
+    char *advertised_tls_host;
+    uint32_t advertised_port;  // 0: the port of the first listener.
+    uint32_t advertised_tls_port;
+    uint32_t frame_max;
+    uint32_t heartbeat_s;
+    uint32_t initial_credits;
+    uint32_t credits_for_unblocking;
+    uint32_t super_stream_partitions_max;
+    uint32_t sub_entry_bytes_max;
+};
+
+struct config_log {
+    bool is_console_on;
+    char *console_formatter;  // "plaintext" or "json".
+    char *file;               // A whole path; NULL: no log file.
+    char *file_formatter;
+    char *dir;
+    int default_level;  // enum log_level, as are the next two.
+    int console_level;
+    int file_level;
+};
+
+// One effective value and where it came from.
+struct config_setting {
+    char *key;
+    char *value;
+    char *origin;     // "FILE, line N", "environment variable NAME", "command line" or "default".
+    uint32_t order;   // Higher for a setting that was read later.
+    bool is_secret;   // The value must not be shown.
+    bool is_ignored;  // A key of RabbitMQ that has no effect here.
+    bool is_bare;     // Read from a file without quotes.
+    bool is_literal;  // Not from a file, so $(NAME) and `encrypted:` mean nothing in it.
+};
+
+struct node_config {
+    // Node and cluster
+    char *node_name;
+    char *data_dir;
+    char *control_socket;
+    char *cluster_name;
+    char *cluster_secret;      // NULL: none.
+    char *cluster_secret_file;  // Already read into cluster_secret.
+    char *cluster_address;     // Where this node listens for other nodes: "host:port".
+    char *advertised_address;  // What other nodes dial.
+    char *cluster_interface;   // Already part of cluster_address, as is the next.
+    uint32_t cluster_port;
+    struct config_peer peers[CONFIG_PEERS_MAX];  // Includes this node if it is listed.
+    uint32_t peers_count;
+    struct config_discovery discovery;
+    struct config_tls cluster_tls;
+    int cluster_tls_mode;  // enum cluster_tls_mode
+    uint32_t workers;      // 0: chosen from the number of cores.
+
+    // Client connections
+    struct config_listeners amqp;
+    struct config_stream stream;
+    struct config_tls tls;  // Of AMQP and stream listeners.
+    struct config_cert_login cert_login;
+    bool is_proxy_protocol;
+    uint32_t tls_handshake_timeout_ms;
+    uint32_t handshake_timeout_ms;
+    uint32_t sockets_max;  // Client sockets of all protocols, or CONFIG_UNLIMITED.
+    uint32_t heartbeat_s;
+    uint32_t channel_max;  // 0: no limit.
+    uint32_t frame_max;
+    uint32_t channels_per_node_max;      // Or CONFIG_UNLIMITED.
+    uint32_t consumers_per_channel_max;  // Or CONFIG_UNLIMITED.
+    uint64_t max_message_size;
+
+    // Access
+    struct config_list auth_mechanisms;  // Any of PLAIN, AMQPLAIN, ANONYMOUS and EXTERNAL.
+    struct config_list loopback_users;   // These may log in from loopback addresses only.
+    char *anonymous_login_user;          // NULL: ANONYMOUS is off, and not in auth_mechanisms.
+    char *anonymous_login_pass;
+    char *password_hashing_module;  // "rabbit_password_hashing_sha256", "..._sha512" or "..._md5".
+
+    // What a new cluster starts with
+    char *default_user;
+    char *default_pass;
+    char *default_vhost;
+    struct config_list default_user_tags;
+    char *default_configure;  // The default user's permission patterns.
+    char *default_write;
+    char *default_read;
+    char *load_definitions;  // A file or directory; NULL: none.
+    bool is_unchanged_definitions_skipped;
+
+    // Queues
+    char *default_queue_type;
+    struct config_list permitted_features;  // Deprecated features, such as "transient_nonexcl_queues".
+    uint32_t consumer_timeout_ms;           // Or CONFIG_UNLIMITED.
+    uint32_t consumer_disconnected_timeout_ms;
+    uint32_t quorum_initial_size;
+    bool is_leader_balanced;
+    bool is_reconciling;
+    uint32_t reconcile_target;
+    uint32_t reconcile_interval_ms;
+    uint32_t reconcile_trigger_ms;
+
+    // Memory and disk
+    struct alarm_limits alarm_limits;
+    bool has_absolute_disk;
+    bool has_absolute_memory;
+    uint64_t total_memory;  // 0: as measured.
+    uint64_t memtable_bytes;
+    uint64_t wal_file_bytes;
+    uint32_t wal_align;
+
+    // Operators
+    struct config_http management;
+    char *management_path_prefix;  // NULL: none.
+    struct config_http prometheus;
+    char *prometheus_path;
+    bool is_prometheus_per_object;
+    bool is_prometheus_authenticated;
+    struct config_log log;
+
+    // Where all this came from
+    struct config_setting *settings;  // Every effective value, defaults included, sorted by key.
+    uint32_t settings_count;
+    struct config_list files;  // In the order in which they were read.
+    struct config_list owned;  // Every allocation that the fields point to.
+};
+
+struct config_sources {
+    const char *path;       // A file, or a directory to read as conf.d. NULL: the environment's, or default_dir.
+    const char *node_name;  // From the command line; NULL if not given.
+    const char *data_dir;
+    char *const *environment;  // "NAME=value" strings up to a NULL, like `environ`; may be NULL.
+    const char *default_dir;   // NULL: /etc/warren.
+    // For a tool that only looks for the node: settings that cannot be applied are skipped, since the tool
+    // may lack the node's permissions and variables.
+    bool is_lenient;
+};
+
+// Reads all sources and checks them. Changes nothing on disk. On an error, `error` names the file, the line
+// and the cause. Warnings are appended to `warnings`, one per line. Call node_config_deinit in either case.
+MUST_USE enum rc node_config_load(struct node_config *c, const struct config_sources *sources,
+                                  struct buf *warnings, struct buf *error);
 void node_config_deinit(struct node_config *c);
-// Parses one "key = value" line's content; exposed for tests.
-MUST_USE enum rc node_config_set(struct node_config *c, const char *key, const char *value,
-                                 struct buf *warnings, struct buf *error);
-// Derives what depends on several settings (own address from the peer list, socket path). Call last.
-MUST_USE enum rc node_config_finish(struct node_config *c, struct buf *error);
+
+// Where the value of `key` came from, or NULL if it has none.
+const char *node_config_origin(const struct node_config *c, const char *key);
+// The value of a setting as it may be shown: secrets are replaced.
+const char *config_setting_shown(const struct config_setting *s);
+// Adds a peer with the default address, unless it is listed. Returns NULL if the list is full.
+struct config_peer *node_config_add_peer(struct node_config *c, const char *name);
+// Appends the reference of all keys, in Markdown.
+void node_config_reference(struct buf *out);

@@ -184,8 +184,8 @@ static json_t *listeners_json(void *ctx)
     struct node *n = ctx;
     json_t *all = json_array();
     add_listener(all, n->config.cluster_address, "clustering", "inter-node and CLI tool communication");
-    for (uint32_t i = 0; i < n->config.amqp_count; i++) {
-        add_listener(all, n->config.amqp[i], "amqp", "AMQP 0-9-1");
+    for (uint32_t i = 0; i < n->config.amqp.tcp.count; i++) {
+        add_listener(all, n->config.amqp.tcp.items[i], "amqp", "AMQP 0-9-1");
     }
     return all;
 }

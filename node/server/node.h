@@ -59,7 +59,7 @@ struct node_worker {
     struct broker *broker;
     struct session_service *sessions;
     struct amqp09 *amqp;
-    struct amqp09_listener *listeners[CONFIG_LISTENERS_MAX];
+    struct amqp09_listener *listeners[64];
     uint32_t listeners_count;
     _Atomic(struct queue_service *) shared_queues;  // The same, for the other workers (release, acquire).
     _Atomic bool shared_is_fenced;  // The projection has been proven fresh once: listeners are open. Worker 0 looks.

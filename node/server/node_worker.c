@@ -126,9 +126,23 @@ static void on_lost(void *ctx, void *owner)
     }
 }
 
+static struct login_config login_config_of(const struct node_config *config)
+{
+    struct login_config login = {.anonymous_user = config->anonymous_login_user,
+                                 .anonymous_pass = config->anonymous_login_pass,
+                                 .loopback_users = (const char *const *)config->loopback_users.items,
+                                 .loopback_users_count = config->loopback_users.count};
+    for (uint32_t i = 0; i < config->auth_mechanisms.count; i++) {
+        enum login_mechanism m;
+        if (login_mechanism_find(span_str(config->auth_mechanisms.items[i]), &m)) {
+            login.mechanisms |= 1u << m;
+        }
+    }
+    return login;
+}
+
 static void make_sessions(struct node_worker *w)
 {
-    static const char *const loopback_users[] = {"guest"};
     const struct node_config *config = &w->node->config;
     uint64_t seed;
     env_system_random(&seed, sizeof(seed));
@@ -137,10 +151,7 @@ static void make_sessions(struct node_worker *w)
         .queues = w->queues,
         .clock = env_system_clock(),
         .rng_seed = seed,
-        .login = {.anonymous_user = "guest",
-                  .anonymous_pass = "guest",
-                  .loopback_users = loopback_users,
-                  .loopback_users_count = config->is_guest_remote ? 0 : 1},
+        .login = login_config_of(config),
         .is_current = is_current,
         .ctx = w,
     };
@@ -267,20 +278,19 @@ static void drop_deleted_groups(struct node_worker *w)
 void node_worker_listen(struct node_worker *w)
 {
     struct node *n = w->node;
-    for (uint32_t i = 0; i < n->config.amqp_count; i++) {
+    for (uint32_t i = 0; i < n->config.amqp.tcp.count; i++) {
         struct amqp09_listener_config c = {.service = w->amqp,
                                            .loop = worker_loop(w->worker),
-                                           .address = n->config.amqp[i],
+                                           .address = n->config.amqp.tcp.items[i],
                                            .is_shared = n->workers_count > 1};
         enum rc rc = amqp09_listener_open(&c, &w->listeners[w->listeners_count]);
         if (rc != RC_OK) {
-            log_critical("cannot listen on %s: %s; is another process using the port?", n->config.amqp[i], rc_text(rc));
+            log_critical("cannot listen on %s: %s; is another process using the port?", n->config.amqp.tcp.items[i], rc_text(rc));
             node_fail(n);
             return;
         }
         w->listeners_count++;
     }
-    log_notice("worker %u takes AMQP 0-9-1 connections on %s", w->number, n->config.amqp[0]);
 }
 
 static void on_fenced(void *ctx, const struct meta_result *r)

@@ -91,15 +91,16 @@ START_TEST(sizes_have_rabbitmqs_units)
 {
     expect_size("0", 0);
     expect_size("50000000", 50000000);
-    expect_size("5k", 5120);
-    expect_size("5K", 5120);
+    expect_size("5k", 5000);
+    expect_size("5K", 5000);
     expect_size("5kB", 5000);
     expect_size("5KiB", 5120);
     expect_size("5kiB", 5120);
-    expect_size("2M", 2ull << 20);
+    expect_size("2M", 2000000);
     expect_size("2MiB", 2ull << 20);
     expect_size("2MB", 2000000);
-    expect_size("2G", 2ull << 30);
+    expect_size("2G", 2000000000);
+    expect_size("2Gi", 2ull << 30);
     expect_size("2GiB", 2ull << 30);
     expect_size("2GB", 2000000000);
     expect_size("1TB", 1000000000000);
@@ -117,7 +118,7 @@ START_TEST(what_is_no_size_is_refused)
                                       "5 MB",
                                       "5MBx",
                                       "kB",
-                                      "5ki",
+                                      "5kj",
                                       "18446744073709551616",
                                       "18446744073709551615kB"};
     uint64_t n;

@@ -1,38 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // rabbitmq.conf: what is taken, what is refused with file and line, what is accepted with a warning.
 // links: node/config node/alarm node/base
-#include "node/config/config.h"
-#include <check.h>
-#include <stdio.h>
-#include <stdlib.h>
-#include <unistd.h>
-
-static struct node_config config;
-static struct buf warnings, error;
-
-static enum rc load(const char *text)
-{
-    char path[] = "/tmp/warren-test-conf-XXXXXX";
-    int fd = mkstemp(path);
-    ck_assert_int_ge(fd, 0);
-    ck_assert_int_eq(write(fd, text, strlen(text)), (ssize_t)strlen(text));
-    close(fd);
-    buf_init(&warnings);
-    buf_init(&error);
-    enum rc rc = node_config_load(&config, path, &warnings, &error);
-    unlink(path);
-    buf_u8(&error, 0);
-    buf_u8(&warnings, 0);
-    error.len--;
-    return rc;
-}
-
-static void done(void)
-{
-    node_config_deinit(&config);
-    buf_deinit(&warnings);
-    buf_deinit(&error);
-}
+#include "tests/unit/node/config_fixture.h"
 
 START_TEST(an_unknown_key_is_an_error_that_names_the_line)
 {
@@ -138,24 +107,18 @@ START_TEST(peers_are_listed_with_addresses_and_our_own_is_found)
                           "a@h1\ncluster_formation.classic_config.nodes.2 = b@h2\n"
                           "warren.peer_address.b@h2 = 127.0.0.1:4000\nwarren.cluster_secret = s\n"),
                      RC_OK);
-    ck_assert_int_eq(node_config_finish(&config, &error), RC_OK);
     ck_assert_uint_eq(config.peers_count, 2);
     ck_assert_str_eq(config.peers[0].address, "h1:25672");
     ck_assert_str_eq(config.peers[1].address, "127.0.0.1:4000");
     ck_assert_str_eq(config.advertised_address, "h1:25672");
-    ck_assert_str_eq(config.amqp[0], "0.0.0.0:5672");
+    ck_assert_str_eq(config.amqp.tcp.items[0], "[::]:5672");
     done();
 }
 END_TEST
 
 START_TEST(a_cluster_without_a_secret_is_refused)
 {
-    unsetenv("RABBITMQ_ERLANG_COOKIE");
-    unsetenv("WARREN_CLUSTER_SECRET");
-    ck_assert_int_eq(load("cluster_formation.classic_config.nodes.1 = "
-                          "a@h1\ncluster_formation.classic_config.nodes.2 = b@h2\n"),
-                     RC_OK);
-    ck_assert_int_eq(node_config_finish(&config, &error), RC_INVALID);
+    refused("cluster_formation.classic_config.nodes.1 = a@h1\ncluster_formation.classic_config.nodes.2 = b@h2\n", "needs a secret");
     done();
 }
 END_TEST
@@ -176,6 +139,7 @@ int main(void)
 {
     Suite *s = suite_create("config");
     TCase *t = tcase_create("config");
+    tcase_add_checked_fixture(t, config_setup, config_teardown);
     tcase_add_test(t, an_unknown_key_is_an_error_that_names_the_line);
     tcase_add_test(t, a_key_of_rabbitmq_without_meaning_here_is_a_warning);
     tcase_add_test(t, values_are_checked_and_the_error_says_what_fits);

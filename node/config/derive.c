@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+// Defaults that depend on the host or on other keys, and checks that involve several keys.
+#include "node/base/log.h"
+#include "node/config/loader.h"
+#include <unistd.h>
+
+static const char data_root[] = "/var/lib/warren";
+
+char *derived(struct node_config *c, const char *key, const char *value)
+{
+    const char *origin = node_config_origin(c, key);
+    return setting_put(c, key, value, origin ? origin : "default")->value;
+}
+
+static bool has_data(struct node_config *c, const char *node_name)
+{
+    return access(config_text(c, "%s/%s", data_root, node_name), F_OK) == 0;
+}
+
+static enum rc derive_name(struct loader *l)
+{
+    struct node_config *c = l->config;
+    char host[256] = "localhost";
+    gethostname(host, sizeof(host) - 1);
+    if (!c->node_name) {
+        // The name selects the data directory, so a node that has data under its short name keeps that name.
+        const char *short_name = config_text(c, "warren@%.*s", (int)strcspn(host, "."), host);
+        const char *use_long = environment_text(l, "RABBITMQ_USE_LONGNAME");
+        const bool is_long = use_long && strcmp(use_long, "true") == 0 && !has_data(c, short_name);
+        c->node_name = derived(c, "nodename", is_long ? config_text(c, "warren@%s", host) : short_name);
+    } else if (!strchr(c->node_name, '@')) {
+        c->node_name = derived(c, "nodename", config_text(c, "%s@%s", c->node_name, host));
+    }
+    if (strlen(c->node_name) > UINT8_MAX) {
+        return loader_fail(l, node_config_origin(c, "nodename"),
+                           "the node name '%s' is longer than 255 bytes", c->node_name);
+    }
+    if (!c->cluster_name) {
+        c->cluster_name = derived(c, "cluster_name", c->node_name);
+    }
+    return RC_OK;
+}
+
+// RabbitMQ's variables only replace the default, and never hide data that is already there.
+static void derive_paths(struct loader *l)
+{
+    struct node_config *c = l->config;
+    if (!c->data_dir) {
+        const char *dir = environment_text(l, "RABBITMQ_MNESIA_DIR");
+        const char *base = environment_text(l, "RABBITMQ_MNESIA_BASE");
+        const char *origin =
+            dir ? "environment variable RABBITMQ_MNESIA_DIR" : "environment variable RABBITMQ_MNESIA_BASE";
+        if ((dir || base) && has_data(c, c->node_name)) {
+            loader_warn(l, origin, "it has no effect, because this node has data in %s", data_root);
+            dir = base = NULL;
+        }
+        const char *path = dir ? dir : config_text(c, "%s/%s", base ? base : data_root, c->node_name);
+        c->data_dir = setting_put(c, "warren.data_dir", path, dir || base ? origin : "default")->value;
+    }
+    if (!c->control_socket) {
+        c->control_socket =
+            derived(c, "warren.control_socket", config_text(c, "%s/control.sock", c->data_dir));
+    }
+}
+
+// log.file.level also sets the console's level as long as the console is the only output.
+static void derive_log(struct node_config *c)
+{
+    struct config_log *log = &c->log;
+    if (log->file && strcmp(log->file, "false") == 0) {
+        log->file = NULL;
+    } else if (log->file ? log->file[0] != '/' : log->dir || !log->is_console_on) {
+        const char *name = log->file ? log->file : config_text(c, "%s.log", c->node_name);
+        log->file =
+            derived(c, "log.file", config_text(c, "%s/%s", log->dir ? log->dir : "/var/log/warren", name));
+    }
+    if (!setting_find(c, "log.file.level")) {
+        log->file_level = log->default_level;
+    }
+    if (!setting_find(c, "log.console.level")) {
+        log->console_level = log->file ? log->default_level : log->file_level;
+    }
+    log->console_level = log->console_level > LOG_CRITICAL ? LOG_CRITICAL : log->console_level;
+    log->file_level = log->file_level > LOG_CRITICAL ? LOG_CRITICAL : log->file_level;
+}
+
+// The origin of the first setting whose key starts with `prefix`.
+static const char *origin_under(const struct node_config *c, const char *prefix)
+{
+    for (uint32_t i = 0; i < c->settings_count; i++) {
+        if (span_starts_with(span_str(c->settings[i].key), prefix)) {
+            return c->settings[i].origin;
+        }
+    }
+    return NULL;
+}
+
+enum rc derive_check_tls(struct loader *l, const struct config_tls *tls, const char *prefix,
+                         const char *origin)
+{
+    if (!tls->certfile) {
+        return loader_fail(l, origin, "TLS needs a certificate: set %scertfile and %skeyfile", prefix,
+                           prefix);
+    }
+    if (tls->is_peer_verified && !tls->cacertfile) {
+        return loader_fail(l, origin, "verifying peers needs trusted certificates: set %scacertfile", prefix);
+    }
+    if (tls->is_peer_cert_required && !tls->is_peer_verified) {
+        const char *key = config_text(l->config, "%sfail_if_no_peer_cert", prefix);
+        return loader_fail(l, node_config_origin(l->config, key),
+                           "'%s = true' needs '%sverify = verify_peer'", key, prefix);
+    }
+    return RC_OK;
+}
+
+static enum rc derive_listeners(struct loader *l, struct config_listeners *listeners, const char *prefix,
+                                const char *default_port)
+{
+    struct node_config *c = l->config;
+    listeners->tcp.count = listeners->is_tcp_off ? 0 : listeners->tcp.count;
+    listeners->tls.count = listeners->is_tls_off ? 0 : listeners->tls.count;
+    if (listeners->tcp.count == 0 && !listeners->is_tcp_off) {
+        derived(c, config_text(c, "%slisteners.tcp.default", prefix), default_port);
+        config_list_add(c, &listeners->tcp, value_address(c, default_port));
+        listeners->is_tcp_default = true;
+    }
+    if (listeners->tls.count == 0) {
+        return RC_OK;
+    }
+    return derive_check_tls(l, &c->tls, "ssl_options.",
+                            origin_under(c, config_text(c, "%slisteners.ssl.", prefix)));
+}
+
+// As in RabbitMQ, configuring only the TLS port turns the plain one off.
+static enum rc derive_http(struct loader *l, struct config_http *http, const char *name,
+                           uint32_t default_port)
+{
+    struct node_config *c = l->config;
+    const char *port_key = config_text(c, "%s.tcp.port", name);
+    const bool is_set = setting_find(c, port_key) || setting_find(c, config_text(c, "%s.tcp.listener", name));
+    if (!is_set && http->tls_port == 0) {
+        http->port = default_port;
+        http->is_port_default = true;
+        derived(c, port_key, config_text(c, "%u", default_port));
+    }
+    if (http->tls_port == 0) {
+        return RC_OK;
+    }
+    return derive_check_tls(l, &http->tls, config_text(c, "%s.ssl.", name),
+                            node_config_origin(c, config_text(c, "%s.ssl.port", name)));
+}
+
+static enum rc derive_access(struct loader *l)
+{
+    struct node_config *c = l->config;
+    if (!setting_find(c, "loopback_users") && !setting_find(c, "loopback_users.guest")) {
+        derived(c, "loopback_users.guest", "true");
+    }
+    const struct config_setting *all = setting_find(c, "loopback_users");
+    if (all && strcmp(all->value, "none") == 0) {
+        c->loopback_users.count = 0;
+    }
+    if (strcmp(c->anonymous_login_user, "none") == 0) {
+        c->anonymous_login_user = NULL;
+        config_list_remove(&c->auth_mechanisms, "ANONYMOUS");
+    }
+    if (c->auth_mechanisms.count == 0) {
+        return loader_fail(l, origin_under(c, "auth_mechanisms."), "no authentication mechanism is left");
+    }
+    return RC_OK;
+}
+
+enum rc derive_all(struct loader *l)
+{
+    struct node_config *c = l->config;
+    TRY(derive_name(l));
+    derive_paths(l);
+    derive_log(c);
+    TRY(derive_cluster(l));
+    TRY(derive_access(l));
+    TRY(derive_listeners(l, &c->amqp, "", "5672"));
+    TRY(derive_listeners(l, &c->stream.listeners, "stream.", "5552"));
+    TRY(derive_http(l, &c->management, "management", 15672));
+    return derive_http(l, &c->prometheus, "prometheus", 15692);
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+// Environment variables. Each one stands for a key and overrides the files. An empty variable is not set.
+#include "node/config/loader.h"
+
+// Of two variables for one key, the later row wins.
+static const char *const variable_keys[][2] = {
+    {"RABBITMQ_NODENAME", "nodename"},
+    {"WARREN_NODENAME", "nodename"},
+    {"WARREN_DATA_DIR", "warren.data_dir"},
+    {"RABBITMQ_ERLANG_COOKIE", "warren.cluster_secret"},
+    {"WARREN_CLUSTER_SECRET", "warren.cluster_secret"},
+    {"RABBITMQ_DEFAULT_USER", "default_user"},
+    {"RABBITMQ_DEFAULT_PASS", "default_pass"},
+    {"RABBITMQ_DEFAULT_VHOST", "default_vhost"},
+    {"RABBITMQ_DIST_PORT", "distribution.listener.port_range.min"},
+    {"RABBITMQ_LOG_BASE", "log.dir"},
+};
+
+// RabbitMQ's Docker image refuses to start with these too. Ignoring them would leave guest or plain text.
+static const char *const removed_variables[][2] = {
+    {"RABBITMQ_DEFAULT_USER_FILE=", "default_user"},
+    {"RABBITMQ_DEFAULT_PASS_FILE=", "default_pass"},
+    {"RABBITMQ_SSL_", "listeners.ssl.default and ssl_options.*"},
+    {"RABBITMQ_MANAGEMENT_SSL_", "management.ssl.*"},
+    {"RABBITMQ_VM_MEMORY_HIGH_WATERMARK=", "vm_memory_high_watermark.relative"},
+};
+static const char removed_tls_endings[] = "CACERTFILE|CERTFILE|DEPTH|FAIL_IF_NO_PEER_CERT|KEYFILE|VERIFY";
+
+static const char *const ignored_variables[] = {
+    "RABBITMQ_ADVANCED_CONFIG_FILE", "RABBITMQ_CONF_ENV_FILE", "RABBITMQ_ENABLED_PLUGINS",
+    "RABBITMQ_ENABLED_PLUGINS_FILE", "RABBITMQ_FEATURE_FLAGS", "RABBITMQ_PID_FILE",
+    "RABBITMQ_QUORUM_DIR",           "RABBITMQ_STREAM_DIR",    "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
+    "RABBITMQ_SERVER_ERL_ARGS",
+};
+
+const char *environment_get(const struct loader *l, const char *name)
+{
+    const size_t n = strlen(name);
+    for (char *const *entry = l->sources->environment; entry && *entry; entry++) {
+        if (strncmp(*entry, name, n) == 0 && (*entry)[n] == '=') {
+            return *entry + n + 1;
+        }
+    }
+    return NULL;
+}
+
+const char *environment_text(const struct loader *l, const char *name)
+{
+    const char *value = environment_get(l, name);
+    return value && value[0] != '\0' ? value : NULL;
+}
+
+static const char *origin_of(struct loader *l, const char *name)
+{
+    return config_text(l->config, "environment variable %s", name);
+}
+
+static enum rc refuse_if_removed(struct loader *l, const char *entry)
+{
+    const size_t name_len = strcspn(entry, "=");
+    if (entry[name_len] == '\0' || entry[name_len + 1] == '\0') {
+        return RC_OK;
+    }
+    for (size_t i = 0; i < sizeof(removed_variables) / sizeof(removed_variables[0]); i++) {
+        const char *start = removed_variables[i][0];
+        const size_t n = strlen(start);
+        if (strncmp(entry, start, n) == 0 &&
+            (n > name_len ||
+             choice_index(span_str(removed_tls_endings), span_of(entry + n, name_len - n)) >= 0)) {
+            return loader_fail(l, NULL, "the environment variable %.*s is not supported; set %s in a file",
+                               (int)name_len, entry, removed_variables[i][1]);
+        }
+    }
+    return RC_OK;
+}
+
+// The two variables change one half each of the default listener.
+static void read_default_listener(struct loader *l)
+{
+    const char *port = environment_text(l, "RABBITMQ_NODE_PORT");
+    const char *host = environment_text(l, "RABBITMQ_NODE_IP_ADDRESS");
+    if (!port && !host) {
+        return;
+    }
+    const char *origin = origin_of(l, port ? "RABBITMQ_NODE_PORT" : "RABBITMQ_NODE_IP_ADDRESS");
+    const struct config_setting *s = setting_find(l->config, "listeners.tcp.default");
+    const char *old = s ? s->value : "5672";
+    const char *colon = strrchr(old, ':');
+    port = port ? port : colon ? colon + 1 : old;
+    host = host ? host : colon ? config_text(l->config, "%.*s", (int)(colon - old), old) : NULL;
+    const char *value = host ? config_text(l->config, "%s:%s", host, port) : port;
+    setting_put(l->config, "listeners.tcp.default", value, origin);
+}
+
+static void read_log_variables(struct loader *l)
+{
+    const char *target = environment_text(l, "RABBITMQ_LOGS");
+    if (target) {
+        const bool is_console = strcmp(target, "-") == 0;
+        setting_put(l->config, "log.file", is_console ? "false" : target, origin_of(l, "RABBITMQ_LOGS"));
+        if (is_console) {
+            setting_put(l->config, "log.console", "true", origin_of(l, "RABBITMQ_LOGS"));
+        }
+    }
+    // A list such as "debug,+color,connection=error", of which only the plain level has a meaning here.
+    const char *words = environment_text(l, "RABBITMQ_LOG");
+    for (size_t n; words && *words; words += n + (words[n] == ',')) {
+        n = strcspn(words, ",");
+        const char *word = config_text(l->config, "%.*s", (int)n, words);
+        if (strpbrk(word, "+-=")) {
+            loader_warn(l, origin_of(l, "RABBITMQ_LOG"), "'%s' has no effect in Warren", word);
+        } else {
+            setting_put(l->config, "log.console.level", word, origin_of(l, "RABBITMQ_LOG"));
+            setting_put(l->config, "log.file.level", word, origin_of(l, "RABBITMQ_LOG"));
+        }
+    }
+}
+
+enum rc environment_read(struct loader *l)
+{
+    for (char *const *entry = l->sources->environment; entry && *entry && !l->sources->is_lenient; entry++) {
+        TRY(refuse_if_removed(l, *entry));
+    }
+    for (size_t i = 0; i < sizeof(variable_keys) / sizeof(variable_keys[0]); i++) {
+        const char *value = environment_text(l, variable_keys[i][0]);
+        if (value) {
+            setting_put(l->config, variable_keys[i][1], value, origin_of(l, variable_keys[i][0]));
+        }
+    }
+    for (size_t i = 0; i < sizeof(ignored_variables) / sizeof(ignored_variables[0]); i++) {
+        if (environment_text(l, ignored_variables[i])) {
+            loader_warn(l, origin_of(l, ignored_variables[i]), "it has no effect in Warren");
+        }
+    }
+    read_default_listener(l);
+    read_log_variables(l);
+    return RC_OK;
+}

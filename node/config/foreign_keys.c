@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+// The keys of RabbitMQ that Warren does not implement.
+//
+// A key that bears on access, durability or cluster membership stops the start, unless its value asks for
+// what Warren does anyway. Any other gets a warning. A key that has a row in a keys_*.c table is never looked
+// up here. In families that Warren implements in part, the keys are spelt out so that typos are caught.
+#include "node/config/key.h"
+
+static const char erlang[] = "it tunes the Erlang runtime or RabbitMQ's internals";
+static const char plugin[] = "Warren does not have that plugin or protocol";
+static const char removed[] = "RabbitMQ 4.3 no longer uses it either";
+static const char logging[] = "Warren logs to the console and to one file, in a fixed format";
+static const char rotation[] = "Warren leaves rotation to logrotate and reopens its log file on SIGHUP";
+static const char discovery[] = "peer discovery waits for its peers and needs no locks, registration or API";
+static const char http_tuning[] = "the HTTP server does not have that option";
+static const char tls_fixed[] = "Warren never renegotiates, resumes no sessions, and logs every TLS failure";
+static const char internal_only[] = "Warren checks users against its internal database only";
+static const char inline_key[] = "keys and certificates must be given as PEM files";
+static const char old_listener[] = "Warren reads management.tcp.* and management.ssl.* instead";
+
+// clang-format off
+#define IGNORED(name, reason) {name, false, reason, NULL}
+#define IGNORED_UNLESS(name, agreed, reason) {name, false, reason, agreed}
+#define REFUSED(name, reason) {name, true, reason, NULL}
+#define REFUSED_UNLESS(name, agreed, reason) {name, true, reason, agreed}
+// clang-format on
+
+#define INTERNAL "internal|rabbit_auth_backend_internal"
+#define LOG_OUTPUTS "log.console|file|exchange|syslog."
+#define LOG_CATEGORIES "log.connection|channel|mirroring|queue|federation|upgrade|user|ra|default."
+#define TCP_OPTIONS                                                                                          \
+    "tcp_listen_options.buffer|delay_send|dontroute|exit_on_close|fd|high_msgq_watermark|high_watermark|"    \
+    "low_msgq_watermark|low_watermark|port|priority|send_timeout|send_timeout_close|tos"
+#define TLS_TUNING                                                                                           \
+    "honor_ecc_order|reuse_sessions|secure_renegotiate|client_renegotiation|log_alert|log_level|"            \
+    "bypass_pem_cache"
+#define HTTP_TUNING                                                                                          \
+    "backlog|max_connections|compress|idle_timeout|inactivity_timeout|request_timeout|shutdown_timeout|"     \
+    "max_keepalive"
+
+const struct foreign_key foreign_keys[] = {
+    // Access
+    REFUSED_UNLESS("auth_backends.**", INTERNAL, internal_only),
+    REFUSED_UNLESS("http_dispatch.auth_backends.**", INTERNAL, internal_only),
+    IGNORED("auth_ldap|auth_http|auth_oauth2|auth_cache.**", "that backend is not in auth_backends"),
+    REFUSED_UNLESS("credential_validator.validation_backend", "rabbit_credential_validator_accept_everything",
+                   "Warren does not check passwords against rules"),
+    IGNORED("credential_validator.min_length|regexp", "no credential validator is in use"),
+    REFUSED("default_users.*.vhost_pattern|password|configure|read|write|tags",
+            "Warren does not create users along with virtual hosts; use load_definitions"),
+    REFUSED("default_policies.operator.**",
+            "Warren does not create policies along with virtual hosts; use load_definitions"),
+    REFUSED("default_limits.vhosts.*.pattern|max_connections|max_queues",
+            "Warren does not set limits along with virtual hosts; use load_definitions"),
+    REFUSED_UNLESS("definitions.import_backend",
+                   "local_filesystem|local|rabbit_definitions_import_local_filesystem|"
+                   "rabbitmq_definitions_import_local_filesystem",
+                   "Warren imports definitions from local files only"),
+    REFUSED("definitions.https.url", "Warren imports definitions from local files only"),
+    IGNORED("definitions.tls|hashing.**", "Warren imports definitions from local files only"),
+    REFUSED_UNLESS("queue_types.classic|quorum|stream.enabled", "true", "queue types cannot be turned off"),
+    IGNORED("exchange_types.local_random.enabled", "exchange types cannot be turned on or off"),
+    IGNORED_UNLESS("vhost_max|cluster_queue_limit|cluster_exchange_limit", "infinity",
+                   "Warren has no such limit for the whole cluster"),
+    IGNORED("runtime_parameters.limits.*", "Warren has no such limit for the whole cluster"),
+    REFUSED_UNLESS("management.disable_basic_auth|oauth_enabled", "false",
+                   "the HTTP API uses basic authentication only"),
+    REFUSED_UNLESS("management.restrictions.*.disabled", "false", "the HTTP API has no such restriction"),
+    IGNORED("management.oauth_disable_basic_auth|oauth_provider_url|oauth_client_id|oauth_client_secret|"
+            "oauth_response_type|oauth_metadata_url|oauth_scopes|oauth_initiated_logon_type",
+            "OAuth 2 is not enabled"),
+    IGNORED("management.oauth_resource_servers|oauth_authorization_endpoint_params|"
+            "oauth_token_endpoint_params.**",
+            "OAuth 2 is not enabled"),
+
+    // TLS
+    REFUSED("trust_store.**", "Warren trusts client certificates by their authority only"),
+    REFUSED_UNLESS("ssl_options.crl_check", "false",
+                   "Warren reads revocation lists from ssl_options.crlfile"),
+    REFUSED("ssl_options.crl_sources.**", "Warren reads revocation lists from ssl_options.crlfile"),
+    REFUSED("ssl_options.cert|dh|psk_identity", inline_key),
+    REFUSED("ssl_options.key.*", inline_key),
+    IGNORED("ssl_options." TLS_TUNING, tls_fixed),
+    IGNORED("management|prometheus.ssl." TLS_TUNING, tls_fixed),
+    IGNORED_UNLESS("ssl_allow_poodle_attack", "false", "Warren never offers SSL 3"),
+    IGNORED_UNLESS("ssl_options|tcp_listen_options", "none", "it takes no other value than none"),
+    IGNORED_UNLESS("stream.tcp_listen_options", "none", "it takes no other value than none"),
+    IGNORED_UNLESS("stream.ssl_cert_login", "false", "certificate logins use the EXTERNAL mechanism"),
+    REFUSED_UNLESS("management.listener.ssl", "false", old_listener),
+
+    // Durability and membership
+    REFUSED_UNLESS("prevent_startup_if_node_was_reset", "false",
+                   "a node that lost its data rejoins its cluster as a new member"),
+    REFUSED("raft|stream.data_dir", "all data is kept in warren.data_dir; mount or link its subdirectories"),
+    IGNORED("cluster_partition_handling", "the side of a partition that has a majority always goes on"),
+    IGNORED("cluster_partition_handling.**", "the side of a partition that has a majority always goes on"),
+    IGNORED_UNLESS("cluster_formation.node_type", "disc|disk", "every node keeps its data on disk"),
+    REFUSED_UNLESS("cluster_formation.node_cleanup.only_log_warning", "true",
+                   "Warren never removes a member by itself; use forget_cluster_node"),
+    IGNORED("cluster_formation.node_cleanup.interval", "Warren never removes a member by itself"),
+    IGNORED("cluster_formation.internal_lock_retries|lock_retry_limit|lock_retry_timeout|"
+            "discovery_retry_limit|discovery_retry_interval",
+            discovery),
+    IGNORED("cluster_formation.registration|proxy|randomized_startup_delay_range.**", discovery),
+    IGNORED("cluster_formation.k8s.host|port|scheme|token_path|cert_path|namespace_path|service_name|"
+            "address_type|hostname_suffix",
+            discovery),
+    IGNORED("cluster_formation.k8s.tls.*", discovery),
+    IGNORED("cluster_formation.aws|consul|etcd.**", "that peer discovery backend is not selected"),
+    IGNORED("distribution.listener.port_range.max", "a node listens on one cluster port"),
+    IGNORED("quorum_queue.continuous_membership_reconciliation.auto_remove",
+            "replicas on forgotten nodes are always removed"),
+    IGNORED("quorum_queue.compute_checksums|wal_compute_checksums|segment_compute_checksums",
+            "Warren always computes checksums"),
+    IGNORED_UNLESS("quorum_queue.property_equivalence.relaxed_checks_on_redeclaration", "false",
+                   "a redeclaration is always checked in full"),
+    IGNORED("stream.replication.**", "streams replicate over the cluster port"),
+
+    // Logging
+    IGNORED_UNLESS("log.exchange|journald|syslog", "false", logging),
+    IGNORED_UNLESS("log.console.stdio", "stderr", "the console log goes to standard error"),
+    IGNORED_UNLESS("log.console.use_colors", "false|off", logging),
+    IGNORED("log.exchange|journald|syslog.**", logging),
+    IGNORED("log.console.color_esc_seqs.*", logging),
+    IGNORED("log.summarize_process_state|error_logger_format_depth", erlang),
+    IGNORED(LOG_OUTPUTS "formatter.**", logging),
+    IGNORED("log.file.rotation.date|compress|size|count", rotation),
+    IGNORED(LOG_CATEGORIES "level|file", "Warren has no log categories"),
+    IGNORED(LOG_CATEGORIES "rotation.date|compress|size|count", rotation),
+
+    // HTTP
+    IGNORED("management|prometheus.tcp|ssl." HTTP_TUNING, http_tuning),
+    IGNORED("management.listener.server.*", http_tuning),
+    IGNORED("management.listener.ssl_opts." TLS_TUNING, tls_fixed),
+    REFUSED("management.listener.ssl_opts", old_listener),
+    REFUSED("management.listener.ssl_opts.**", old_listener),
+    IGNORED("management.cors|csp|hsts|headers|http|definitions|sample_retention_policies.**", http_tuning),
+    IGNORED("management.http_log_dir|login_session_timeout|credential_encryption_secret|disable_stats|"
+            "enable_queue_totals|rates_mode|require_auth_for_api_reference",
+            http_tuning),
+    IGNORED("http_dispatch.access_log_dir", http_tuning),
+    IGNORED("management_agent.disable_metrics_collector|filter_aggregated_queue_metrics_pattern",
+            "Warren has no separate metrics collector"),
+    IGNORED("prometheus.filter_aggregated_queue_metrics_pattern", http_tuning),
+
+    // Features that Warren does not have
+    IGNORED("mqtt|stomp|web_mqtt|web_stomp|shovel|federation|event_exchange|tracing|aws.**", plugin),
+    IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),
+    IGNORED("session_max_per_connection|link_max_per_session", plugin),
+    IGNORED("cluster_tags|node_tags.*", "Warren does not tag nodes or clusters"),
+    IGNORED("product.name|version", "Warren's product name and banner are fixed"),
+    IGNORED("motd_file", "Warren's product name and banner are fixed"),
+    IGNORED_UNLESS("reverse_dns_lookups", "false", "Warren shows clients by their numeric address"),
+    IGNORED("channel_tx_message_max", "a transaction is limited by its size in memory"),
+    IGNORED("listeners.startup_delay", "listeners open as soon as the node is ready"),
+    IGNORED("initial_frame_max", "the frame limit before negotiation is fixed"),
+    IGNORED("stream.initial_frame_max", "the frame limit before negotiation is fixed"),
+    IGNORED("net_ticktime|cluster_keepalive_interval", "Warren's failure detector has fixed timing"),
+
+    // Erlang and RabbitMQ's internals
+    IGNORED("num_acceptors|socket_writer|erlang|sysmon_handler|credentials_obfuscation|raft|metadata_store|"
+            "classic_queue.**",
+            erlang),
+    IGNORED(TCP_OPTIONS, erlang),
+    IGNORED("stream." TCP_OPTIONS, erlang),
+    IGNORED("tcp_listen_options.linger.on|timeout", erlang),
+    IGNORED("stream.tcp_listen_options.linger.on|timeout", erlang),
+    IGNORED("stream.num_acceptors.tcp|ssl", erlang),
+    IGNORED("stream.read_ahead|read_ahead_limit", erlang),
+    IGNORED("management.delegate_count|db_cache_multiplier", erlang),
+    IGNORED(
+        "quorum_queue.commands_soft_limit|max_append_entries_rpc_batch_size|compress_mem_tables|"
+        "segment_max_size_bytes|segment_max_entries|wal_max_size_bytes|wal_max_entries|wal_max_batch_size|"
+        "snapshot_chunk_size",
+        erlang),
+    IGNORED("default_worker_pool_size|delegate_count|hipe_compile|background_gc_enabled|"
+            "background_gc_target_interval|collect_statistics|collect_statistics_interval|"
+            "memory_monitor_interval|vm_memory_calculation_strategy|message_store_shutdown_timeout|"
+            "queue_index_embed_msgs_below|vhost_restart_strategy|channel_operation_timeout",
+            erlang),
+    IGNORED("vm_memory_high_watermark_paging_ratio|mirroring_sync_batch_size|mirroring_sync_max_throughput|"
+            "mnesia_table_loading_retry_timeout|mnesia_table_loading_retry_limit|statistics_interval|"
+            "lazy_queue_explicit_gc_run_operation_threshold|queue_index_max_journal_entries|"
+            "msg_store_file_size_limit|msg_store_credit_disc_bound|msg_store_io_batch_size|"
+            "credit_flow_default_credit|default_consumer_prefetch|trace_vhosts|mirroring_flow_control",
+            removed),
+    IGNORED("feature_flags|default_consumer_prefetch|message_store.**", removed),
+    {.name = NULL},
+};

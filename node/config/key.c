@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+// Looking up a key in the tables, and finding the nearest one for a misspelt key.
+#include "node/config/key.h"
+#include <stdio.h>
+
+enum { KEY_BYTES_MAX = 200 };  // No suggestion is made for a longer key.
+
+#define AT(field) offsetof(struct node_config, field)
+
+const struct config_section config_sections[] = {
+    {"Node", "", 0, config_node_keys},
+    {"Cluster", "", 0, config_cluster_keys},
+    {NULL, "warren.cluster.tls.", 0, config_cluster_tls_keys},
+    {"Client connections", "", AT(amqp), config_listener_keys},
+    {NULL, "", 0, config_client_keys},
+    {"TLS for AMQP and streams", "ssl_options.", AT(tls), config_tls_keys},
+    {"Stream protocol", "stream.", AT(stream.listeners), config_listener_keys},
+    {NULL, "stream.", 0, config_stream_keys},
+    {"Users and access", "", 0, config_access_keys},
+    {"Queues", "", 0, config_queue_keys},
+    {"Memory and disk", "", 0, config_resource_keys},
+    {"Logging", "log.", 0, config_log_keys},
+    {"HTTP API and Prometheus", "", 0, config_operator_keys},
+    {NULL, "management.", AT(management), config_http_keys},
+    {NULL, "management.ssl.", AT(management.tls), config_tls_keys},
+    {NULL, "prometheus.", AT(prometheus), config_http_keys},
+    {NULL, "prometheus.ssl.", AT(prometheus.tls), config_tls_keys},
+    {.keys = NULL},
+};
+
+const char *key_canonical(const char *name)
+{
+    static const char *const aliases[][2] = {
+        {"max_channels_per_connection", "channel_max"},
+        {"connection_max", "max_connections"},
+        {"queue_master_locator", "queue_leader_locator"},
+        {"management.load_definitions", "load_definitions"},
+        {"management.listener.port", "management.tcp.port"},
+        {"management.listener.ip", "management.tcp.ip"},
+        {"definitions.local.path", "load_definitions"},
+    };
+    for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++) {
+        if (strcmp(name, aliases[i][0]) == 0) {
+            return aliases[i][1];
+        }
+    }
+    return name;
+}
+
+// Removes the text up to the next `separator` from the front of `rest`. A backslash escapes the separator.
+static struct span take(struct span *rest, uint8_t separator)
+{
+    size_t n = 0;
+    while (n < rest->len && rest->ptr[n] != separator) {
+        n += rest->ptr[n] == '\\' && n + 1 < rest->len ? 2 : 1;
+    }
+    const struct span front = span_of(rest->ptr, n);
+    const size_t used = n < rest->len ? n + 1 : n;
+    *rest = span_of(rest->ptr + used, rest->len - used);
+    return front;
+}
+
+int choice_index(struct span choices, struct span word)
+{
+    for (int i = 0; choices.len > 0; i++) {
+        if (span_equal(take(&choices, '|'), word)) {
+            return i;
+        }
+    }
+    return -1;
+}
+
+// Returns the part of `name` from the first wildcard on ("" if there is none), or NULL if it does not match.
+static const char *match(const char *pattern_text, const char *name)
+{
+    struct span pattern = span_str(pattern_text);
+    struct span rest = span_str(name);
+    const char *wild = NULL;
+    if (rest.len == 0 || name[rest.len - 1] == '.') {
+        return NULL;
+    }
+    while (pattern.len > 0 && rest.len > 0) {
+        const struct span wanted = take(&pattern, '.');
+        const struct span segment = take(&rest, '.');
+        if (wanted.ptr[0] == '*') {
+            wild = wild ? wild : (const char *)segment.ptr;
+            if (wanted.len == 2) {
+                return wild;
+            }
+        } else if (choice_index(wanted, segment) < 0) {
+            return NULL;
+        }
+    }
+    if (pattern.len > 0 || rest.len > 0) {
+        return NULL;
+    }
+    return wild ? wild : "";
+}
+
+bool key_find(const char *name, struct key_match *out)
+{
+    for (const struct config_section *s = config_sections; s->keys; s++) {
+        if (!span_starts_with(span_str(name), s->prefix)) {
+            continue;
+        }
+        for (const struct config_key *k = s->keys; k->name; k++) {
+            const char *rest = match(k->name, name + strlen(s->prefix));
+            if (rest) {
+                *out = (struct key_match){s, k, rest};
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+const struct foreign_key *key_find_foreign(const char *name)
+{
+    for (const struct foreign_key *k = foreign_keys; k->name; k++) {
+        if (match(k->name, name)) {
+            return k;
+        }
+    }
+    return NULL;
+}
+
+static size_t smaller(size_t a, size_t b)
+{
+    return a < b ? a : b;
+}
+
+// The Levenshtein distance, ignoring the case of letters. `b` is at most KEY_BYTES_MAX long.
+static size_t distance(struct span a, struct span b)
+{
+    size_t row[KEY_BYTES_MAX + 1];
+    assert(b.len <= KEY_BYTES_MAX);
+    for (size_t j = 0; j <= b.len; j++) {
+        row[j] = j;
+    }
+    for (size_t i = 0; i < a.len; i++) {
+        size_t diagonal = row[0]++;
+        for (size_t j = 0; j < b.len; j++) {
+            const size_t replaced = diagonal + ((a.ptr[i] | 0x20) != (b.ptr[j] | 0x20));
+            diagonal = row[j + 1];
+            row[j + 1] = smaller(replaced, smaller(row[j], row[j + 1]) + 1);
+        }
+    }
+    return row[b.len];
+}
+
+static struct span nearest_choice(struct span choices, struct span word)
+{
+    struct span best = take(&choices, '|');
+    while (choices.len > 0) {
+        const struct span other = take(&choices, '|');
+        best = distance(other, word) < distance(best, word) ? other : best;
+    }
+    return best;
+}
+
+struct suggestion {
+    struct span name;
+    struct buf best;
+    size_t distance;
+};
+
+// Spells `pattern` as closely to the misspelt name as it allows, and keeps it if it is the best so far.
+static void consider(struct suggestion *s, const char *pattern_text)
+{
+    struct span pattern = span_str(pattern_text);
+    struct span rest = s->name;
+    struct buf spelt = {0};
+    while (pattern.len > 0) {
+        const struct span wanted = take(&pattern, '.');
+        const struct span segment = wanted.len == 2 && wanted.ptr[0] == '*' ? rest : take(&rest, '.');
+        if (wanted.ptr[0] == '*') {
+            buf_span_bytes(&spelt, segment.len > 0 ? segment : span_str("NAME"));
+        } else {
+            buf_span_bytes(&spelt, nearest_choice(wanted, segment));
+        }
+        buf_bytes(&spelt, ".", pattern.len > 0);
+    }
+    const size_t d = distance(buf_span(&spelt), s->name);
+    if (d < s->distance) {
+        s->distance = d;
+        s->best.len = 0;
+        buf_span_bytes(&s->best, buf_span(&spelt));
+    }
+    buf_deinit(&spelt);
+}
+
+bool key_nearest(const char *name, struct buf *out)
+{
+    struct suggestion s = {.name = span_str(name), .distance = strlen(name) / 3 + 2};
+    if (s.name.len > KEY_BYTES_MAX) {
+        return false;
+    }
+    for (const struct config_section *section = config_sections; section->keys; section++) {
+        for (const struct config_key *k = section->keys; k->name; k++) {
+            char whole[KEY_BYTES_MAX];
+            snprintf(whole, sizeof(whole), "%s%s", section->prefix, k->name);
+            consider(&s, whole);
+        }
+    }
+    for (const struct foreign_key *k = foreign_keys; k->name; k++) {
+        consider(&s, k->name);
+    }
+    const bool is_found = s.best.len > 0;
+    buf_span_bytes(out, buf_span(&s.best));
+    buf_deinit(&s.best);
+    return is_found;
+}

@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+// The tables of configuration keys, and how a key is looked up in them.
+//
+// A key's name is a pattern of dot-separated segments. `*` matches one segment, a final `**` matches one or
+// more, and `a|b` matches either word.
+#pragma once
+#include "node/config/config.h"
+
+enum config_kind {
+    CONFIG_TEXT,      // char *, not empty
+    CONFIG_PATTERN,   // char *, a regular expression, which may be empty
+    CONFIG_SECRET,    // char *, never shown
+    CONFIG_FILE,      // char *, a path that must be readable
+    CONFIG_CHOICE,    // char *, one of `choices`
+    CONFIG_INDEX,     // int, the position of the value in `choices`
+    CONFIG_SWITCH,    // bool, true for the second of two `choices`
+    CONFIG_NONE,      // bool, true for the only value, `none`
+    CONFIG_U32,       // uint32_t from `min` to `max`
+    CONFIG_U64,       // uint64_t from `min` to `max`
+    CONFIG_LIMIT,     // uint32_t from `min`, or `infinity`
+    CONFIG_LIST,      // config_list of the values, ordered by key; limited to `choices` if there are any
+    CONFIG_NAMES,     // config_list of the last segments of those keys whose value is true
+    CONFIG_LISTENER,  // config_list of "host:port"
+    CONFIG_CALL,      // parsed by `call`; `choices` describes the valid values
+};
+
+// `rest` is the part of the key that the wildcard matched, or "". Returns false if the value is not valid.
+typedef bool config_call_fn(struct node_config *c, const char *rest, const char *value);
+
+struct config_type {
+    enum config_kind kind;
+    size_t offset;
+    uint64_t min;
+    uint64_t max;
+    const char *choices;  // Separated by '|'.
+    config_call_fn *call;
+};
+
+struct config_key {
+    const char *name;
+    struct config_type type;
+    const char *initial;  // The default, written as in a file; list items are separated by spaces. Or NULL.
+    const char *help;     // One or two sentences for the reference.
+};
+
+// The rows of a table name fields of CONFIG_OWNER, which the file defines. The type of the field is checked.
+// NOLINTNEXTLINE(bugprone-macro-parentheses)
+#define KEY_AT(type, f) .offset = _Generic(((CONFIG_OWNER *)0)->f, type : offsetof(CONFIG_OWNER, f))
+// clang-format off
+#define KEY_TEXT(f) {CONFIG_TEXT, KEY_AT(char *, f)}
+#define KEY_PATTERN(f) {CONFIG_PATTERN, KEY_AT(char *, f)}
+#define KEY_SECRET(f) {CONFIG_SECRET, KEY_AT(char *, f)}
+#define KEY_FILE(f) {CONFIG_FILE, KEY_AT(char *, f)}
+#define KEY_CHOICE(f, words) {CONFIG_CHOICE, KEY_AT(char *, f), .choices = (words)}
+#define KEY_INDEX(f, words) {CONFIG_INDEX, KEY_AT(int, f), .choices = (words)}
+#define KEY_SWITCH(f, words) {CONFIG_SWITCH, KEY_AT(bool, f), .choices = (words)}
+#define KEY_BOOL(f) KEY_SWITCH(f, "false|true")
+#define KEY_NONE(f) {CONFIG_NONE, KEY_AT(bool, f), .choices = "none"}
+#define KEY_U32(f, low, high) {CONFIG_U32, KEY_AT(uint32_t, f), .min = (low), .max = (high)}
+#define KEY_U64(f, low, high) {CONFIG_U64, KEY_AT(uint64_t, f), .min = (low), .max = (high)}
+#define KEY_LIMIT(f, low) {CONFIG_LIMIT, KEY_AT(uint32_t, f), .min = (low), .max = UINT64_MAX}
+#define KEY_LIST(f, words) {CONFIG_LIST, KEY_AT(struct config_list, f), .choices = (words)}
+#define KEY_NAMES(f) {CONFIG_NAMES, KEY_AT(struct config_list, f), .choices = "false|true"}
+#define KEY_LISTENER(f) {CONFIG_LISTENER, KEY_AT(struct config_list, f)}
+#define KEY_CALL(fn, expected) {CONFIG_CALL, .choices = (expected), .call = (fn)}
+#define KEY_END {.name = NULL}
+// clang-format on
+
+// A table, and where it is mounted. One table can serve several prefixes.
+struct config_section {
+    const char *title;   // The heading in the reference; NULL continues the previous section.
+    const char *prefix;  // Put before every name, with its final dot.
+    size_t offset;       // Of the table's CONFIG_OWNER in struct node_config.
+    const struct config_key *keys;
+};
+
+extern const struct config_section config_sections[];  // Ends with a row whose `keys` is NULL.
+extern const struct config_key config_node_keys[], config_cluster_keys[], config_resource_keys[];
+extern const struct config_key config_client_keys[], config_listener_keys[], config_stream_keys[];
+extern const struct config_key config_access_keys[], config_queue_keys[], config_tls_keys[];
+extern const struct config_key config_log_keys[], config_operator_keys[], config_http_keys[];
+extern const struct config_key config_cluster_tls_keys[];
+
+// A key of RabbitMQ that Warren does not implement.
+struct foreign_key {
+    const char *name;
+    bool is_refused;     // It stops the start. Otherwise it gets a warning.
+    const char *reason;  // Completes "... because ".
+    const char *agreed;  // Values that ask for what Warren does anyway, separated by '|'; or NULL.
+};
+extern const struct foreign_key foreign_keys[];  // The first match counts. Ends with a NULL name.
+
+struct key_match {
+    const struct config_section *section;
+    const struct config_key *key;
+    const char *rest;  // Points into the key that was looked up.
+};
+
+bool key_find(const char *name, struct key_match *out);
+const struct foreign_key *key_find_foreign(const char *name);
+// The current name of a key that RabbitMQ also knows by an older one, or `name` itself.
+const char *key_canonical(const char *name);
+// Appends the known key that is closest to `name`. Returns false if none is close.
+bool key_nearest(const char *name, struct buf *out);
+// The position of `word` in a list separated by '|', or -1.
+int choice_index(struct span choices, struct span word);

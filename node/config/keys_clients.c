@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+// The keys that clients notice: connections, streams, access and queues.
+#include "node/base/limits.h"
+#include "node/config/loader.h"
+
+#define CONFIG_OWNER struct node_config
+
+// For this key alone, RabbitMQ reads KB and MB as binary units.
+static bool set_frame_max(struct node_config *c, const char *rest, const char *value)
+{
+    (void)rest;
+    const int digits = (int)strspn(value, "0123456789");
+    uint64_t bytes;
+    if (!size_parse(value, &bytes) ||
+        (value[digits] && !size_parse(config_text(c, "%.*siB", digits + 1, value), &bytes))) {
+        return false;
+    }
+    c->frame_max = (uint32_t)bytes;
+    return bytes <= 1U << 30;
+}
+
+const struct config_key config_client_keys[] = {
+    {"ranch_connection_max", KEY_LIMIT(sockets_max, 0), "infinity",
+     "The most client sockets of all protocols. Further ones are closed at once."},
+    {"proxy_protocol", KEY_BOOL(is_proxy_protocol), "false",
+     "Requires a PROXY header, version 1 or 2, on every AMQP connection."},
+    {"handshake_timeout", KEY_U32(handshake_timeout_ms, 100, 3600000), "10000",
+     "The time in ms that a client has to log in."},
+    {"ssl_handshake_timeout", KEY_U32(tls_handshake_timeout_ms, 100, 3600000), "5000",
+     "The time in ms that a client has for the PROXY header and the TLS handshake."},
+    {"heartbeat", KEY_U32(heartbeat_s, 0, UINT16_MAX), "60", "The heartbeat timeout in seconds to propose."},
+    {"frame_max", KEY_CALL(set_frame_max, "a size from 0 to 1GiB"), "131072",
+     "The largest frame to propose. 0 means no limit."},
+    {"channel_max", KEY_U32(channel_max, 0, UINT16_MAX), "2047",
+     "The most channels on a connection. 0 means no limit. Also named `max_channels_per_connection`."},
+    {"channel_max_per_node", KEY_LIMIT(channels_per_node_max, 1), "infinity",
+     "The most channels on the node."},
+    {"consumer_max_per_channel", KEY_LIMIT(consumers_per_channel_max, 1), "infinity",
+     "The most consumers on a channel."},
+    {"max_message_size", KEY_U64(max_message_size, 1, LIMIT_MESSAGE_BYTES_MAX), "16MiB",
+     "The largest message body."},
+    KEY_END,
+};
+
+const struct config_key config_stream_keys[] = {
+    {"advertised_host", KEY_TEXT(stream.advertised_host), NULL,
+     "The host that clients are told to connect to. The default is the host of the node name."},
+    {"advertised_port", KEY_U32(stream.advertised_port, 1, UINT16_MAX), NULL,
+     "The port that clients are told to connect to. The default is the listener's."},
+    {"advertised_tls_host", KEY_TEXT(stream.advertised_tls_host), NULL,
+     "The advertised host for TLS clients."},
+    {"advertised_tls_port", KEY_U32(stream.advertised_tls_port, 1, UINT16_MAX), NULL,
+     "The advertised port for TLS clients."},
+    {"frame_max", KEY_U32(stream.frame_max, 0, INT32_MAX), "1048576",
+     "The largest frame to propose. 0 means no limit."},
+    {"heartbeat", KEY_U32(stream.heartbeat_s, 0, INT32_MAX), "60",
+     "The heartbeat timeout in seconds to propose."},
+    {"initial_credits", KEY_U32(stream.initial_credits, 1, INT32_MAX), "50000",
+     "The unconfirmed messages at which a connection is no longer read."},
+    {"credits_required_for_unblocking", KEY_U32(stream.credits_for_unblocking, 0, INT32_MAX), "12500",
+     "The confirms after which it is read again."},
+    {"max_super_stream_partitions", KEY_LIMIT(stream.super_stream_partitions_max, 1), "1000",
+     "The most partitions of a super stream."},
+    {"max_uncompressed_sub_entry_batch_size", KEY_U32(stream.sub_entry_bytes_max, 1, INT32_MAX), "64MiB",
+     "The largest size of a compressed batch after unpacking."},
+    KEY_END,
+};
+
+// `none`, or the whole list, separated by commas or spaces.
+static bool set_loopback_users(struct node_config *c, const char *rest, const char *value)
+{
+    static const char separators[] = ", []<>\"";
+    (void)rest;
+    c->loopback_users.count = 0;
+    for (size_t n; *(value += strspn(value, separators)); value += n) {
+        n = strcspn(value, separators);
+        config_list_add(c, &c->loopback_users, config_text(c, "%.*s", (int)n, value));
+    }
+    return true;
+}
+
+static bool set_loopback_user(struct node_config *c, const char *rest, const char *value)
+{
+    config_list_remove(&c->loopback_users, rest);
+    if (strcmp(value, "true") == 0) {
+        config_list_add(c, &c->loopback_users, config_text(c, "%s", rest));
+        return true;
+    }
+    return strcmp(value, "false") == 0 || strcmp(value, "none") == 0;
+}
+
+const struct config_key config_access_keys[] = {
+    {"auth_mechanisms.*", KEY_LIST(auth_mechanisms, "PLAIN|AMQPLAIN|ANONYMOUS|EXTERNAL"),
+     "PLAIN AMQPLAIN ANONYMOUS", "A SASL mechanism to offer."},
+    {"anonymous_login_user", KEY_TEXT(anonymous_login_user), "guest",
+     "The user that ANONYMOUS logs in as. `none` turns the mechanism off."},
+    {"anonymous_login_pass", KEY_SECRET(anonymous_login_pass), "guest", "That user's password."},
+    {"loopback_users.**", KEY_CALL(set_loopback_user, "true or false"), NULL,
+     "Whether the user NAME may log in from loopback addresses only. It is true for guest unless set."},
+    {"loopback_users", KEY_CALL(set_loopback_users, "none"), NULL,
+     "Lets every user log in from any address."},
+    {"ssl_cert_login_from",
+     KEY_CHOICE(cert_login.from, "distinguished_name|common_name|subject_alternative_name|subject_alt_name"),
+     "distinguished_name", "The part of a client certificate that names the user for EXTERNAL."},
+    {"ssl_cert_login_san_type", KEY_CHOICE(cert_login.san_type, "dns|ip|email|uri|other_name"), "dns",
+     "The type of subject alternative name to use."},
+    {"ssl_cert_login_san_index", KEY_U32(cert_login.san_index, 0, UINT16_MAX), "0",
+     "Which name of that type to use, counted from 0."},
+    {"password_hashing_module",
+     KEY_CHOICE(password_hashing_module,
+                "rabbit_password_hashing_sha256|rabbit_password_hashing_sha512|rabbit_password_hashing_md5"),
+     "rabbit_password_hashing_sha256", "How new passwords are hashed."},
+    {"default_vhost", KEY_TEXT(default_vhost), "/", "The virtual host that a new cluster starts with."},
+    {"default_user", KEY_TEXT(default_user), "guest", "The user that a new cluster starts with."},
+    {"default_pass", KEY_SECRET(default_pass), "guest", "That user's password."},
+    {"default_user_tags.*", KEY_NAMES(default_user_tags), "administrator", "Gives that user the tag NAME."},
+    {"default_permissions.configure", KEY_PATTERN(default_configure), ".*",
+     "What that user may declare and delete."},
+    {"default_permissions.write", KEY_PATTERN(default_write), ".*", "What that user may write to."},
+    {"default_permissions.read", KEY_PATTERN(default_read), ".*", "What that user may read from."},
+    {"load_definitions", KEY_FILE(load_definitions), NULL,
+     "A definitions file, or a directory of them, to import at start-up. Also named `definitions.local.path` "
+     "and `management.load_definitions`."},
+    {"definitions.skip_if_unchanged", KEY_BOOL(is_unchanged_definitions_skipped), "false",
+     "Skips the import if the same definitions were imported before."},
+    KEY_END,
+};
+
+static bool set_leader_locator(struct node_config *c, const char *rest, const char *value)
+{
+    (void)rest;
+    c->is_leader_balanced =
+        choice_index(span_str("balanced|random|least-leaders|min-masters"), span_str(value)) >= 0;
+    return c->is_leader_balanced || strcmp(value, "client-local") == 0;
+}
+
+static bool set_queue_type(struct node_config *c, const char *rest, const char *value)
+{
+    static const char *const types[] = {"classic", "quorum", "stream"};
+    (void)rest;
+    for (size_t i = 0; i < sizeof(types) / sizeof(types[0]); i++) {
+        if (strcmp(value, types[i]) == 0 || strcmp(value, config_text(c, "rabbit_%s_queue", types[i])) == 0) {
+            c->default_queue_type = config_text(c, "%s", types[i]);
+            return true;
+        }
+    }
+    return false;
+}
+
+#define RECONCILIATION "quorum_queue.continuous_membership_reconciliation."
+
+const struct config_key config_queue_keys[] = {
+    {"default_queue_type", KEY_CALL(set_queue_type, "classic, quorum or stream"), "classic",
+     "The type of a queue that is declared without one, unless its virtual host has a default."},
+    {"deprecated_features.permit.*", KEY_NAMES(permitted_features), NULL,
+     "Permits the deprecated feature NAME, such as `transient_nonexcl_queues`."},
+    {"consumer_timeout", KEY_LIMIT(consumer_timeout_ms, 1), "1800000",
+     "The time in ms that a consumer has to acknowledge a delivery."},
+    {"consumer_disconnected_timeout", KEY_U32(consumer_disconnected_timeout_ms, 0, 86400000), "60000",
+     "The time in ms after which messages held by consumers on an unreachable node return."},
+    {"queue_leader_locator", KEY_CALL(set_leader_locator, "client-local or balanced"), "client-local",
+     "Where the leader of a new queue is placed. Also named `queue_master_locator`."},
+    {"quorum_queue.initial_cluster_size", KEY_U32(quorum_initial_size, 1, LIMIT_VOTERS), "3",
+     "The number of replicas of a new quorum queue."},
+    {RECONCILIATION "enabled", KEY_BOOL(is_reconciling), "false",
+     "Adds replicas to quorum queues that have fewer than the target."},
+    {RECONCILIATION "target_group_size", KEY_U32(reconcile_target, 1, LIMIT_VOTERS), NULL,
+     "The target number of replicas."},
+    {RECONCILIATION "interval", KEY_U32(reconcile_interval_ms, 100, INT32_MAX), "3600000",
+     "The time in ms between two checks."},
+    {RECONCILIATION "trigger_interval", KEY_U32(reconcile_trigger_ms, 0, INT32_MAX), "10000",
+     "The time in ms from a change of the cluster to the next check."},
+    KEY_END,
+};

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+// The keys for logging, the HTTP API and Prometheus.
+#include "node/config/loader.h"
+#include <stdlib.h>
+
+#define CONFIG_OWNER struct node_config
+
+// In the order of enum log_level. The last three all mean that only critical lines are written.
+static const char levels[] = "debug|info|notice|warning|error|critical|alert|emergency|none";
+
+const struct config_key config_log_keys[] = {
+    {"default.level", KEY_INDEX(log.default_level, levels), "info", "The lowest level that is logged."},
+    {"console", KEY_BOOL(log.is_console_on), "true", "Logs to standard error."},
+    {"console.level", KEY_INDEX(log.console_level, levels), NULL, "The lowest level on the console."},
+    {"console.formatter", KEY_CHOICE(log.console_formatter, "plaintext|json"), "plaintext",
+     "The format on the console."},
+    {"file", KEY_TEXT(log.file), NULL,
+     "The log file, or `false`. If `log.dir` is set or the console is off, the default is the node name and "
+     "`.log`. SIGHUP reopens it."},
+    {"dir", KEY_TEXT(log.dir), NULL, "The directory of the log file. The default is `/var/log/warren`."},
+    {"file.level", KEY_INDEX(log.file_level, levels), NULL,
+     "The lowest level in the file, or on the console if there is no file."},
+    {"file.formatter", KEY_CHOICE(log.file_formatter, "plaintext|json"), "plaintext",
+     "The format in the file."},
+    KEY_END,
+};
+
+static bool set_prometheus_listener(struct node_config *c, const char *rest, const char *value)
+{
+    (void)rest;
+    if (strcmp(value, "none") == 0) {
+        return true;
+    }
+    char *address = value_address(c, value);
+    if (!address) {
+        return false;
+    }
+    const char *colon = strrchr(address, ':');
+    const int brackets = address[0] == '[';
+    c->prometheus.port = (uint32_t)strtoul(colon + 1, NULL, 10);
+    c->prometheus.ip = config_text(c, "%.*s", (int)(colon - address) - 2 * brackets, address + brackets);
+    return true;
+}
+
+const struct config_key config_operator_keys[] = {
+    {"prometheus.tcp.listener", KEY_CALL(set_prometheus_listener, "address:port or none"), NULL,
+     "The plain Prometheus listener, in one key."},
+    {"management.path_prefix", KEY_TEXT(management_path_prefix), NULL,
+     "A path to put before all routes of the HTTP API and the console."},
+    {"prometheus.path", KEY_TEXT(prometheus_path), "/metrics", "The path of the metrics."},
+    {"prometheus.return_per_object_metrics", KEY_BOOL(is_prometheus_per_object), "false",
+     "Returns one series per queue and connection instead of totals."},
+    {"prometheus.authentication.enabled", KEY_BOOL(is_prometheus_authenticated), "false",
+     "Requires a user with the monitoring tag."},
+    KEY_END,
+};

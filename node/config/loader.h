@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: Apache-2.0
+// The steps of loading a configuration. For the files of node/config and their tests only.
+//
+// Loading first collects settings from all sources, where a later one replaces an earlier one with the same
+// key. Then it applies each through its table row, and last it derives what depends on several keys.
+#pragma once
+#include "node/config/key.h"
+
+enum { CONFIG_CLUSTER_PORT = 25672 };
+
+struct loader {
+    struct node_config *config;
+    const struct config_sources *sources;
+    struct buf *warnings;
+    struct buf *error;
+    uint32_t include_depth;
+};
+
+// settings.c
+// Formats a string that the configuration owns.
+char *config_text(struct node_config *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
+// Appends `item`, which is not copied, unless the list has it already.
+void config_list_add(struct node_config *c, struct config_list *list, char *item);
+void config_list_remove(struct config_list *list, const char *item);
+struct config_setting *setting_find(const struct node_config *c, const char *key);
+// Copies its arguments. The result is valid until the next call.
+struct config_setting *setting_put(struct node_config *c, const char *key, const char *value,
+                                   const char *origin);
+// Writes "ORIGIN: text" as the error and returns RC_INVALID. `origin` may be NULL.
+MUST_USE enum rc loader_fail(struct loader *l, const char *origin, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+void loader_warn(struct loader *l, const char *origin, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+
+// syntax.c
+// Collects the settings in the text of one file.
+MUST_USE enum rc syntax_parse(struct loader *l, const char *path, struct span text);
+// Replaces each $(NAME) in the value by another key's value or by an environment variable.
+MUST_USE enum rc syntax_expand(struct loader *l, struct config_setting *s);
+
+// files.c
+MUST_USE enum rc files_read_all(struct loader *l);
+// Reads the files that match `pattern`, which is relative to the directory of the file `from`.
+MUST_USE enum rc files_include(struct loader *l, const char *from, const char *pattern, const char *origin);
+// Reads the first line of a file that holds a secret. Returns NULL, with errno set, if it cannot.
+char *files_read_secret(struct node_config *c, const char *path);
+
+// environment.c
+// The value of a variable, or NULL if it is not set.
+const char *environment_get(const struct loader *l, const char *name);
+// The same, but NULL also for an empty value.
+const char *environment_text(const struct loader *l, const char *name);
+MUST_USE enum rc environment_read(struct loader *l);
+
+// value.c
+MUST_USE enum rc value_apply(struct loader *l, const struct key_match *m, struct config_setting *s);
+void value_apply_default(struct node_config *c, const struct key_match *m);
+// Appends what a valid value looks like, such as "a number from 0 to 65535".
+void value_describe(const struct config_type *type, struct buf *out);
+// Turns "5672", "host:5672", "::1:5672" or "[::1]:5672" into "host:port". Returns NULL if it is none of them.
+char *value_address(struct node_config *c, const char *value);
+
+// config.c
+// Applies the collected settings and the defaults, then derives the rest.
+MUST_USE enum rc loader_finish(struct loader *l);
+
+// derive.c, derive_cluster.c
+MUST_USE enum rc derive_all(struct loader *l);
+MUST_USE enum rc derive_cluster(struct loader *l);
+// Records a value that was worked out, and returns the configuration's copy of it.
+char *derived(struct node_config *c, const char *key, const char *value);
+// Checks that the options under `prefix` are complete. `origin` is the setting that asks for TLS.
+MUST_USE enum rc derive_check_tls(struct loader *l, const struct config_tls *tls, const char *prefix,
+                                  const char *origin);
+// Finds or adds a peer, without giving it an address. Returns NULL for a bad name or a full list.
+struct config_peer *config_peer_named(struct node_config *c, const char *name);

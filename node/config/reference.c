@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+// The key reference of docs/configuration.md, generated from the tables.
+#include "node/config/loader.h"
+
+static void put_name(struct buf *out, const char *prefix, const char *name)
+{
+    const int stem_len = (int)strcspn(name, "*");
+    buf_printf(out, "`%s%.*s%s`", prefix, stem_len, name, name[stem_len] ? "NAME" : "");
+}
+
+static void put_row(struct buf *out, const struct config_section *section, const struct config_key *k)
+{
+    buf_printf(out, "| ");
+    put_name(out, section->prefix, k->name);
+    buf_printf(out, " | ");
+    value_describe(&k->type, out);
+    if (k->initial) {
+        buf_printf(out, " | `%s`", k->initial);
+    } else {
+        buf_printf(out, " |");
+    }
+    buf_printf(out, " | %s |\n", k->help);
+}
+
+// The first section that mounts the same table, which is `section` itself if there is no earlier one.
+static const struct config_section *first_mount(const struct config_section *section)
+{
+    const struct config_section *s = config_sections;
+    while (s->keys != section->keys) {
+        s++;
+    }
+    return s;
+}
+
+static void put_section(struct buf *out, const struct config_section *section)
+{
+    if (section->title) {
+        buf_printf(out, "\n### %s\n\n| Key | Value | Default | Meaning |\n|---|---|---|---|\n",
+                   section->title);
+    }
+    const struct config_section *first = first_mount(section);
+    if (first != section && first->prefix[0] != '\0') {
+        buf_printf(out, "| `%s*` | | | The same keys as", section->prefix);
+        for (const struct config_key *k = section->keys; k->name; k++) {
+            buf_printf(out, k == section->keys ? " " : ", ");
+            put_name(out, k == section->keys ? first->prefix : "", k->name);
+        }
+        buf_printf(out, ". |\n");
+        return;
+    }
+    for (const struct config_key *k = section->keys; k->name; k++) {
+        put_row(out, section, k);
+    }
+}
+
+// Alternatives within a segment are written in braces, as in a shell.
+static void put_pattern(struct buf *out, const char *pattern)
+{
+    for (size_t n; *pattern; pattern += n + (pattern[n] == '.')) {
+        n = strcspn(pattern, ".");
+        const bool has_alternatives = memchr(pattern, '|', n) != NULL;
+        buf_bytes(out, "{", has_alternatives);
+        for (size_t i = 0; i < (pattern[0] == '*' ? 1 : n); i++) {
+            buf_u8(out, pattern[i] == '|' ? ',' : (uint8_t)pattern[i]);
+        }
+        buf_bytes(out, "}", has_alternatives);
+        buf_bytes(out, ".", pattern[n] == '.');
+    }
+}
+
+static void put_refused(struct buf *out)
+{
+    buf_printf(out, "\n### Keys that stop the start\n\n| Key | Accepted value | Reason |\n|---|---|---|\n");
+    for (const struct foreign_key *k = foreign_keys; k->name; k++) {
+        if (!k->is_refused) {
+            continue;
+        }
+        buf_printf(out, "| `");
+        put_pattern(out, k->name);
+        buf_printf(out, "` |");
+        if (k->agreed) {
+            buf_printf(out, " `%.*s`", (int)strcspn(k->agreed, "|"), k->agreed);
+        }
+        buf_printf(out, " | %s |\n", k->reason);
+    }
+}
+
+void node_config_reference(struct buf *out)
+{
+    for (const struct config_section *section = config_sections; section->keys; section++) {
+        put_section(out, section);
+    }
+    put_refused(out);
+}

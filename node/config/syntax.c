@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: Apache-2.0
+// The syntax of rabbitmq.conf: `key = value` lines, `#` comments, single quotes, `include` and $(NAME).
+//
+// A line may end in LF, CRLF or CR. Messages never quote a line that cannot be parsed, because it may hold a
+// password.
+#include "node/config/loader.h"
+#include <ctype.h>
+
+enum {
+    SETTINGS_MAX = 10000,       // Lookups are linear; no real configuration comes near this.
+    EXPANSIONS_MAX = 64,        // Per value; more means that keys refer to each other in a circle.
+    VALUE_BYTES_MAX = 1 << 16,  // After expansion.
+};
+
+static const char byte_order_mark[] = "\xEF\xBB\xBF";
+static const char no_break_space[] = "\xC2\xA0";  // Comes with text that is copied from web pages.
+
+static char *skip_blanks(char *text)
+{
+    for (;;) {
+        if (isspace((unsigned char)*text)) {
+            text++;
+        } else if (strncmp(text, no_break_space, 2) == 0) {
+            text += 2;
+        } else if (strncmp(text, byte_order_mark, 3) == 0) {
+            text += 3;
+        } else {
+            return text;
+        }
+    }
+}
+
+static char *trim(char *text)
+{
+    text = skip_blanks(text);
+    size_t n = strlen(text);
+    for (;;) {
+        if (n > 0 && isspace((unsigned char)text[n - 1])) {
+            n--;
+        } else if (n > 1 && memcmp(text + n - 2, no_break_space, 2) == 0) {
+            n -= 2;
+        } else {
+            text[n] = '\0';
+            return text;
+        }
+    }
+}
+
+// Cuts off a comment that follows white space. Whether a '#' inside a word starts one depends on the key.
+static char *without_comment(char *text)
+{
+    for (char *at = text; (at = strchr(at, '#')) != NULL; at++) {
+        if (at > text && isspace((unsigned char)at[-1])) {
+            *at = '\0';
+            break;
+        }
+    }
+    return trim(text);
+}
+
+// Returns the text between single quotes, or NULL if the value is not quoted. The closing quote is the first
+// one that only a comment follows.
+static char *between_quotes(char *text)
+{
+    if (text[0] != '\'') {
+        return NULL;
+    }
+    for (char *end = text; (end = strchr(end + 1, '\'')) != NULL;) {
+        const char next = *skip_blanks(end + 1);
+        if (next == '\0' || next == '#') {
+            *end = '\0';
+            return text + 1;
+        }
+    }
+    return NULL;
+}
+
+static bool is_key(const char *text)
+{
+    for (const char *at = text; *at; at++) {
+        if ((unsigned char)*at <= ' ' || *at == '#') {
+            return false;
+        }
+    }
+    return text[0] != '\0';
+}
+
+static enum rc parse_line(struct loader *l, const char *path, char *line, const char *origin)
+{
+    if (strncmp(line, "include", 7) == 0 && isspace((unsigned char)line[7]) &&
+        *skip_blanks(line + 7) != '=') {
+        char *pattern = skip_blanks(line + 7);
+        const char *quoted = between_quotes(pattern);
+        return files_include(l, path, quoted ? quoted : without_comment(pattern), origin);
+    }
+    if (line[0] == '[' || line[0] == '{' || line[0] == '%') {
+        return loader_fail(l, origin, "expected 'key = value'; sections and Erlang terms are not supported");
+    }
+    char *equals = strchr(line, '=');
+    if (equals) {
+        *equals = '\0';
+    }
+    const char *key = trim(line);
+    if (!equals || !is_key(key)) {
+        return loader_fail(l, origin, "expected 'key = value'");
+    }
+    if (l->config->settings_count >= SETTINGS_MAX) {
+        return loader_fail(l, origin, "there are more than %d settings", SETTINGS_MAX);
+    }
+    char *value = skip_blanks(equals + 1);
+    const char *quoted = between_quotes(value);
+    struct config_setting *s =
+        setting_put(l->config, key_canonical(key), quoted ? quoted : without_comment(value), origin);
+    s->is_bare = !quoted;
+    s->is_literal = false;
+    return RC_OK;
+}
+
+enum rc syntax_parse(struct loader *l, const char *path, struct span text)
+{
+    struct buf line = {0};
+    enum rc rc = RC_OK;
+    size_t at = 0;
+    for (uint32_t number = 1; rc == RC_OK && at < text.len; number++) {
+        line.len = 0;
+        for (; at < text.len && text.ptr[at] != '\n' && text.ptr[at] != '\r'; at++) {
+            buf_u8(&line, text.ptr[at]);
+        }
+        at += at + 1 < text.len && text.ptr[at] == '\r' && text.ptr[at + 1] == '\n' ? 2 : 1;
+        buf_u8(&line, 0);
+        if (strlen((char *)line.ptr) + 1 < line.len) {
+            rc = loader_fail(l, config_text(l->config, "%s, line %u", path, number),
+                             "the file contains a NUL byte; if it is UTF-16, save it as UTF-8");
+            break;
+        }
+        char *content = trim((char *)line.ptr);
+        if (content[0] != '\0' && content[0] != '#') {
+            rc = parse_line(l, path, content, config_text(l->config, "%s, line %u", path, number));
+        }
+    }
+    buf_deinit(&line);
+    return rc;
+}
+
+struct expansion {
+    struct loader *loader;
+    const char *origin;
+    struct buf out;
+    uint32_t count;
+};
+
+// The text of a variable is taken as it is. The value of another key is expanded in turn.
+static enum rc expand(struct expansion *e, const char *text)
+{
+    struct loader *l = e->loader;
+    for (const char *start, *end; (start = strstr(text, "$(")) && (end = strchr(start, ')'));) {
+        buf_bytes(&e->out, text, (size_t)(start - text));
+        text = end + 1;
+        if (++e->count > EXPANSIONS_MAX || e->out.len > VALUE_BYTES_MAX) {
+            return loader_fail(l, e->origin, "the value refers to itself, or to too many others");
+        }
+        const char *name = config_text(l->config, "%.*s", (int)(end - start - 2), start + 2);
+        const struct config_setting *other = setting_find(l->config, key_canonical(name));
+        const char *value = other ? other->value : environment_get(l, name);
+        if (!value) {
+            return loader_fail(l, e->origin, "the environment variable %s is not set", name);
+        }
+        if (other && !other->is_literal) {
+            TRY(expand(e, value));
+        } else {
+            buf_span_bytes(&e->out, span_str(value));
+        }
+    }
+    buf_span_bytes(&e->out, span_str(text));
+    return RC_OK;
+}
+
+enum rc syntax_expand(struct loader *l, struct config_setting *s)
+{
+    if (s->is_literal) {
+        return RC_OK;
+    }
+    struct expansion e = {.loader = l, .origin = s->origin};
+    const enum rc rc = expand(&e, s->value);
+    if (rc == RC_OK && e.count > 0) {
+        buf_u8(&e.out, 0);
+        s->value = config_text(l->config, "%s", (const char *)e.out.ptr);
+        s->is_literal = true;
+        s->is_bare = false;
+    }
+    buf_deinit(&e.out);
+    return rc;
+}

@@ -1,0 +1,201 @@
+// SPDX-License-Identifier: Apache-2.0
+// Checking a value against the type of its key, and storing it in the key's field.
+#include "node/config/loader.h"
+#include <ctype.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <unistd.h>
+
+// In Warren's own numbers a unit of one letter is binary: 64M is 64 MiB.
+static bool parse_number(struct node_config *c, const struct config_type *type, const char *value,
+                         uint64_t *out)
+{
+    const size_t digits = strspn(value, "0123456789");
+    const bool has_short_unit = isalpha((unsigned char)value[digits]) && value[digits + 1] == '\0';
+    return size_parse(has_short_unit ? config_text(c, "%siB", value) : value, out) && *out >= type->min &&
+           *out <= type->max;
+}
+
+char *value_address(struct node_config *c, const char *value)
+{
+    const char *colon = strrchr(value, ':');
+    const char *port_text = colon ? colon + 1 : value;
+    uint64_t port;
+    if (port_text[strspn(port_text, "0123456789")] != '\0' || !size_parse(port_text, &port) || port == 0 ||
+        port > UINT16_MAX || strpbrk(value, " \t/,\"'")) {
+        return NULL;
+    }
+    const int host_len = colon ? (int)(colon - value) : 0;
+    if (host_len == 0) {
+        return config_text(c, "[::]:%" PRIu64, port);
+    }
+    if ((value[0] == '[') != (value[host_len - 1] == ']') || host_len > UINT8_MAX) {
+        return NULL;
+    }
+    const bool needs_brackets = value[0] != '[' && strchr(value, ':') != colon;
+    return config_text(c, needs_brackets ? "[%.*s]:%" PRIu64 : "%.*s:%" PRIu64, host_len, value, port);
+}
+
+// The name that a wildcard matched, without the backslashes that protect its dots.
+static char *unescaped(struct node_config *c, const char *rest)
+{
+    char *name = config_text(c, "%s", rest);
+    char *to = name;
+    for (const char *from = rest; *from; from++) {
+        if (from[0] != '\\' || from[1] != '.') {
+            *to++ = *from;
+        }
+    }
+    *to = '\0';
+    return name;
+}
+
+static bool store_number(struct node_config *c, const struct config_type *type, const char *value,
+                         void *field)
+{
+    uint64_t n = CONFIG_UNLIMITED;
+    const bool is_infinite = type->kind == CONFIG_LIMIT && strcmp(value, "infinity") == 0;
+    if (!is_infinite && !parse_number(c, type, value, &n)) {
+        return false;
+    }
+    if (type->kind == CONFIG_U64) {
+        *(uint64_t *)field = n;
+    } else {
+        *(uint32_t *)field = n < CONFIG_UNLIMITED ? (uint32_t)n : CONFIG_UNLIMITED;
+    }
+    return true;
+}
+
+// `value` belongs to the configuration. Returns false if it is not valid.
+static bool store(struct node_config *c, const struct key_match *m, char *value)
+{
+    const struct config_type *type = &m->key->type;
+    void *field = (char *)c + m->section->offset + type->offset;
+    if (type->kind == CONFIG_CALL) {
+        return type->call(c, unescaped(c, m->rest), value);
+    }
+    const int choice = type->choices ? choice_index(span_str(type->choices), span_str(value)) : 0;
+    if (choice < 0 || (value[0] == '\0' && type->kind != CONFIG_PATTERN)) {
+        return false;
+    }
+    switch (type->kind) {
+    case CONFIG_INDEX:
+        *(int *)field = choice;
+        return true;
+    case CONFIG_SWITCH:
+    case CONFIG_NONE:
+        *(bool *)field = choice == 1 || type->kind == CONFIG_NONE;
+        return true;
+    case CONFIG_U32:
+    case CONFIG_U64:
+    case CONFIG_LIMIT:
+        return store_number(c, type, value, field);
+    case CONFIG_NAMES:
+        if (choice == 1) {
+            config_list_add(c, field, unescaped(c, m->rest));
+        }
+        return true;
+    case CONFIG_LISTENER:
+    case CONFIG_LIST:
+        value = type->kind == CONFIG_LISTENER ? value_address(c, value) : value;
+        if (value) {
+            config_list_add(c, field, value);
+        }
+        return value != NULL;
+    default:
+        *(char **)field = value;
+        return true;
+    }
+}
+
+void value_describe(const struct config_type *type, struct buf *out)
+{
+    if (type->kind == CONFIG_CALL) {
+        buf_printf(out, "%s", type->choices);
+    } else if (type->kind == CONFIG_U32 || type->kind == CONFIG_U64) {
+        buf_printf(out, "a number from %" PRIu64 " to %" PRIu64, type->min, type->max);
+    } else if (type->kind == CONFIG_LIMIT) {
+        buf_printf(out, "a number from %" PRIu64 ", or infinity", type->min);
+    } else if (type->kind == CONFIG_LISTENER) {
+        buf_printf(out, "a port or address:port");
+    } else if (type->choices) {
+        const char *last = strrchr(type->choices, '|');
+        for (const char *at = type->choices; *at; at++) {
+            buf_span_bytes(out, *at != '|' ? span_of(at, 1) : span_str(at == last ? " or " : ", "));
+        }
+    } else {
+        buf_printf(out, type->kind == CONFIG_FILE      ? "a path"
+                        : type->kind == CONFIG_PATTERN ? "a regular expression"
+                                                       : "text");
+    }
+}
+
+static bool is_free_text(const struct config_key *key)
+{
+    const enum config_kind kind = key->type.kind;
+    return kind == CONFIG_TEXT || kind == CONFIG_PATTERN || kind == CONFIG_SECRET || kind == CONFIG_FILE;
+}
+
+// RabbitMQ ends an unquoted value at any '#'. Warren has always kept one that stands inside a word, and
+// passwords and cluster secrets depend on that. Other types cannot contain it, so there it starts a comment.
+static void cut_comment(struct loader *l, const struct config_key *key, struct config_setting *s)
+{
+    char *hash = s->is_bare ? strchr(s->value, '#') : NULL;
+    if (hash && is_free_text(key)) {
+        loader_warn(l, s->origin,
+                    "the '#' is part of the value of '%s', whereas RabbitMQ starts a comment there; put the "
+                    "value in single quotes",
+                    s->key);
+    } else if (hash) {
+        *hash = '\0';
+    }
+}
+
+enum rc value_apply(struct loader *l, const struct key_match *m, struct config_setting *s)
+{
+    const struct config_type *type = &m->key->type;
+    s->is_secret = type->kind == CONFIG_SECRET;
+    if (s->is_secret && !s->is_literal && span_starts_with(span_str(s->value), "encrypted:")) {
+        return loader_fail(l, s->origin,
+                           "the value of '%s' starts with 'encrypted:', and Warren cannot decrypt RabbitMQ's "
+                           "encrypted values; pass it in a variable, as in '%s = $(NAME)'",
+                           s->key, s->key);
+    }
+    cut_comment(l, m->key, s);
+    TRY(syntax_expand(l, s));
+    if (!store(l->config, m, s->value)) {
+        struct buf expected = {0};
+        value_describe(type, &expected);
+        const enum rc rc = loader_fail(l, s->origin, "the value '%s' of '%s' is not valid (expected %.*s)",
+                                       s->value, s->key, (int)expected.len, (const char *)expected.ptr);
+        buf_deinit(&expected);
+        return rc;
+    }
+    if (type->kind == CONFIG_FILE && access(s->value, R_OK) != 0) {
+        return loader_fail(l, s->origin, "cannot read %s, the value of '%s': %s (running as uid %u)",
+                           s->value, s->key, strerror(errno), (unsigned)geteuid());
+    }
+    return RC_OK;
+}
+
+void value_apply_default(struct node_config *c, const struct key_match *m)
+{
+    const struct config_key *key = m->key;
+    const char *star = strchr(key->name, '*');
+    const int stem_len = star ? (int)(star - key->name) : (int)strlen(key->name);
+    const bool is_named = key->type.kind == CONFIG_NAMES;
+    const char *rest = key->initial;
+    for (uint32_t number = 1; *rest; number++) {
+        const size_t n = star ? strcspn(rest, " ") : strlen(rest);
+        const char *item = config_text(c, "%.*s", (int)n, rest);
+        rest += n + (rest[n] == ' ');
+        struct key_match one = *m;
+        one.rest = !star ? "" : is_named ? item : config_text(c, "%u", number);
+        const char *name = config_text(c, "%s%.*s%s", m->section->prefix, stem_len, key->name, one.rest);
+        struct config_setting *s = setting_put(c, name, is_named ? "true" : item, "default");
+        s->is_secret = key->type.kind == CONFIG_SECRET;
+        const bool is_valid = store(c, &one, s->value);
+        assert(is_valid);
+    }
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+// The server's command line, and the options that do not start a node.
+#include "node/server/options.h"
+#include "node/base/log.h"
+#include "node/base/version.h"
+#include <getopt.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sysexits.h>
+#include <unistd.h>
+
+static const char usage_text[] =
+    "Usage: warren [--config PATH] [--data-dir DIR] [--node NAME@HOST]\n"
+    "\n"
+    "Runs one node of the Warren message broker in the foreground.\n"
+    "\n"
+    "  --config PATH       Read this file and the conf.d beside it, or all *.conf in this directory.\n"
+    "                      The default is /etc/warren/warren.conf and /etc/warren/conf.d.\n"
+    "  --data-dir DIR      Keep the node's data in DIR.\n"
+    "  --node NAME@HOST    Name the node.\n"
+    "  --check-config      Check the configuration, print the effective values and exit.\n"
+    "  --config-reference  Print the reference of all configuration keys and exit.\n"
+    "  --version           Print the version and exit.\n"
+    "  --help              Print this text and exit.\n";
+
+enum option_id { CONFIG = 1, DATA_DIR, NODE, CHECK_CONFIG, CONFIG_REFERENCE, VERSION, HELP };
+
+struct options {
+    struct config_sources sources;
+    bool is_check;
+};
+
+_Noreturn static void print_and_exit(struct span text)
+{
+    const bool is_written = fwrite(text.ptr, 1, text.len, stdout) == text.len && fflush(stdout) == 0;
+    exit(is_written ? EX_OK : EX_IOERR);
+}
+
+_Noreturn static void print_reference(void)
+{
+    static struct buf text;
+    node_config_reference(&text);
+    print_and_exit(buf_span(&text));
+}
+
+_Noreturn static void fail_usage(const char *word)
+{
+    fprintf(stderr, "warren: unknown or incomplete option '%s'\n\n%s", word, usage_text);
+    exit(EX_USAGE);
+}
+
+static void parse(int argc, char **argv, struct options *o)
+{
+    static const struct option known[] = {
+        {"config", required_argument, NULL, CONFIG},
+        {"data-dir", required_argument, NULL, DATA_DIR},
+        {"node", required_argument, NULL, NODE},
+        {"check-config", no_argument, NULL, CHECK_CONFIG},
+        {"config-reference", no_argument, NULL, CONFIG_REFERENCE},
+        {"version", no_argument, NULL, VERSION},
+        {"help", no_argument, NULL, HELP},
+        {NULL, 0, NULL, 0},
+    };
+    opterr = 0;
+    // The leading '-' keeps argv in its order, which the process needs when it restarts itself.
+    for (int id, at = optind; (id = getopt_long(argc, argv, "-", known, NULL)) != -1; at = optind) {
+        const bool is_operand = id == 1 && optarg == argv[at];
+        if (is_operand && o->is_check && !o->sources.path) {
+            o->sources.path = optarg;
+        } else if (is_operand || id == '?') {
+            fail_usage(argv[at]);
+        } else if (id == CONFIG) {
+            o->sources.path = optarg;
+        } else if (id == DATA_DIR) {
+            o->sources.data_dir = optarg;
+        } else if (id == NODE) {
+            o->sources.node_name = optarg;
+        } else if (id == CHECK_CONFIG) {
+            o->is_check = true;
+        } else if (id == CONFIG_REFERENCE) {
+            print_reference();
+        } else {
+            print_and_exit(span_str(id == HELP ? usage_text
+                                               : "warren " WARREN_VERSION
+                                                 " (compatible with RabbitMQ " RABBITMQ_VERSION ")\n"));
+        }
+    }
+}
+
+static void report(const struct options *o, enum log_level level, struct span lines)
+{
+    while (lines.len > 0) {
+        const uint8_t *end = memchr(lines.ptr, '\n', lines.len);
+        const size_t n = end ? (size_t)(end - lines.ptr) : lines.len;
+        if (o->is_check) {
+            fprintf(stderr, "%s: %.*s\n", level == LOG_WARNING ? "warning" : "error", (int)n, lines.ptr);
+        } else {
+            log_write(level, "%.*s", (int)n, lines.ptr);
+        }
+        lines = end ? span_of(end + 1, lines.len - n - 1) : span_of(NULL, 0);
+    }
+}
+
+_Noreturn static void print_settings(const struct node_config *c)
+{
+    static struct buf text;
+    for (uint32_t i = 0; i < c->settings_count; i++) {
+        const struct config_setting *s = &c->settings[i];
+        if (!s->is_ignored && strcmp(s->origin, "default") != 0) {
+            const char *quote = s->value[0] == '\0' || strpbrk(s->value, "# \t") ? "'" : "";
+            buf_printf(&text, "%s = %s%s%s  # %s\n", s->key, quote, config_setting_shown(s), quote,
+                       s->origin);
+        }
+    }
+    buf_printf(&text, "# The configuration is valid.\n");
+    print_and_exit(buf_span(&text));
+}
+
+void options_apply(int argc, char **argv, struct node_config *c)
+{
+    struct options o = {.sources = {.environment = environ}};
+    parse(argc, argv, &o);
+    static struct buf warnings, error;
+    if (node_config_load(c, &o.sources, &warnings, &error) != RC_OK) {
+        report(&o, LOG_CRITICAL, buf_span(&error));
+        exit(EX_CONFIG);
+    }
+    log_set_node(c->node_name);
+    log_set_level((enum log_level)c->log.console_level);
+    for (uint32_t i = 0; i < c->files.count && !o.is_check; i++) {
+        log_info("read the configuration file %s", c->files.items[i]);
+    }
+    report(&o, LOG_WARNING, buf_span(&warnings));
+    buf_deinit(&warnings);
+    if (o.is_check) {
+        print_settings(c);
+    }
+}
