@@ -4,7 +4,7 @@
 // its own loop only.
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include "node/base/inbox.h"
 #include <pthread.h>
 #include <stdio.h>

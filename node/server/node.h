@@ -19,7 +19,7 @@
 #include "node/broker/route.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
-#include "node/ctl/ctl.h"
+#include "node/mgmt/mgmt.h"
 #include "node/config/config.h"
 #include "node/server/executor.h"
 #include "node/server/worker.h"

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the files of node/ctl share.
 #pragma once
-#include "node/ctl/ctl.h"
+#include "node/mgmt/mgmt.h"
 #include <uv.h>
 
 struct ctl {

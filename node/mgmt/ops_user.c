@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about users and permissions (operator-plane §1.3).
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 
 static void on_result(void *ctx, const struct broker_result *result)
 {

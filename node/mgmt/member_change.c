@@ -6,7 +6,7 @@
 // Only answers that another try could change are asked again: no leader here, busy, on its way. Asking twice
 // does no harm, since what is asked for is a state ("the node has a replica"), not a step.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 

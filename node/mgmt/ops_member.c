@@ -2,7 +2,7 @@
 // Verbs that change who is a member of queues: add_member, delete_member, grow, grow_to_count, shrink (operator-plane §1.5).
 // Texts and exit codes as RabbitMQ 4.3.6 has them where it has them.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
 // What only another worker of this node knows: its replicas. A question is carried to the worker that owns
 // the group and back; the asker goes on on worker 0.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdlib.h>
 
 struct look {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about one queue: quorum_status, transfer_leadership, delete_queue, purge_queue (operator-plane §1.5).
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -4,7 +4,7 @@
 //
 // Each node does it for its own replicas, on the workers that own them, and answers when it is done.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 

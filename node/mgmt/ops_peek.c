@@ -5,7 +5,7 @@
 // Only the leader's state is that of the queue, so it is looked for and asked; if it has lost the lead meanwhile, the next
 // one. The message is read where it lies: in memory, or in the log's files on the cold thread.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include "node/queue/fifo/queue_command.h"
 #include "proto/amqp09/content.h"
 #include <stdio.h>

@@ -7,7 +7,7 @@
 // nodes are asked again; what did not move is planned anew, a few rounds at most (law 4). The metadata
 // group's leader runs it, so there is one run at a time.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -3,7 +3,7 @@
 // script that reads them finds what it looks for.
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Requests on worker 0: the table of verbs, the forms of an answer, and asking other nodes (FRAME_ADMIN).
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include "proto/cluster_admin.pb-c.h"
 #include <openssl/evp.h>
 #include <stdarg.h>

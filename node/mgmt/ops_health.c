@@ -5,7 +5,7 @@
 // Both begin with what should be, from the records, and strike out what the nodes or workers say is so. Who has no leader
 // is looked at again a little later: a lead that just changes hands is told by nobody.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 

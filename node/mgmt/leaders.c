@@ -4,7 +4,7 @@
 //
 // A lead that changes hands meanwhile may be told twice or by nobody: who needs to be sure asks again.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -2,7 +2,7 @@
 // The quorum queues that a verb is about: those whose names match a regular expression, in one virtual host or in
 // those that match another.
 #define PCRE2_CODE_UNIT_WIDTH 8
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <pcre2.h>
 
 // NULL: it does not compile (answered).

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about nodes: status, cluster_status, waiting, joining, stopping (operator-plane §1.3, §1.9).
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include "node/base/mem.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -5,7 +5,7 @@
 // Each worker looks at its groups in turn: critical is one with a voter here of whose n voters no more than
 // n/2 + 1 are up. A cluster of one node and a node in maintenance mode pass. Asked of the node concerned: its
 // own view counts.
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include "node/base/mem.h"
 #include <stdio.h>
 #include <stdlib.h>

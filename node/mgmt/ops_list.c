@@ -2,7 +2,7 @@
 // Lists of what exists (operator-plane §1.3). What other nodes know (connections, consumers) is asked there and joined;
 // a node that does not answer is left out and named in a warning.
 #include "node/base/mem.h"
-#include "node/ctl/internal.h"
+#include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
