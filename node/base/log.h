@@ -1,18 +1,51 @@
 // SPDX-License-Identifier: Apache-2.0
-// The node's log: one line per event to stderr or a file. Any thread; a line is written with one write(2).
-// Not for the message path: every call formats. In the simulator the sink is replaced.
+// The node's log: one line per event, as text or JSON, to standard error, a file or both (docs/logging.md).
+// Control characters in a message are escaped, so no input can forge a line. Any thread. A call never waits
+// for a reader of the log. Not for the message path: every call formats. In the simulator the sink is replaced.
 #pragma once
-#include <stdint.h>
+#include "node/base/span.h"
 
-enum log_level { LOG_DEBUG, LOG_INFO, LOG_NOTICE, LOG_WARNING, LOG_ERROR, LOG_CRITICAL };
+enum log_level { LOG_DEBUG, LOG_INFO, LOG_NOTICE, LOG_WARNING, LOG_ERROR, LOG_CRITICAL, LOG_NONE };
 
-void log_set_level(enum log_level level);  // At start-up or from the admin thread; default LOG_INFO.
-void log_set_node(const char *name);       // Shown in each line; copied. At start-up.
+struct log_output_config {
+    enum log_level level;  // LOG_NONE turns the output off.
+    bool is_json;
+};
+struct log_config {
+    struct log_output_config console, file;
+    const char *path;         // Of the file; copied. NULL or "" means no file.
+    uint64_t rotation_bytes;  // At this size the file is renamed to PATH.0, the older ones to PATH.1 and on.
+    uint32_t rotation_count;  // How many of those are kept. Either being 0 turns rotation off.
+};
+// Sets the outputs at start-up. Until then lines go to standard error. Returns 0, or the errno of opening the
+// file, in which case nothing has changed.
+int log_configure(const struct log_config *config);
+// Opens the file again by its path, after logrotate has moved it. If that fails, it logs why and keeps the
+// old file. Not for a signal handler.
+void log_reopen(void);
+const char *log_path(void);  // "" without a file.
+// Waits briefly until queued lines are written. exit() does this; call it before _exit() and exec.
+void log_flush(void);
+uint64_t log_dropped(void);  // Lines lost since the start because an output was stuck or full.
+
+void log_set_level(enum log_level level);  // Of all outputs that are on; default LOG_INFO.
+// Reads a level's name. RabbitMQ's "alert" and "emergency" mean critical.
+bool log_level_parse(const char *name, enum log_level *out);
+void log_set_node(const char *name);  // Shown in each line; copied. At start-up.
 typedef void log_sink_fn(void *ctx, enum log_level level, const char *line);
-void log_set_sink(log_sink_fn *sink, void *ctx);  // NULL restores stderr. At start-up.
+void log_set_sink(log_sink_fn *sink, void *ctx);  // NULL restores the outputs. At start-up.
 
 void log_write(enum log_level level, const char *format, ...) __attribute__((format(printf, 2, 3)));
-extern enum log_level log_level_now;
+extern _Atomic enum log_level log_level_now;  // The lowest level that any output takes.
+
+// Records who changed or deleted something, at level info. `failure` is NULL if it was done.
+struct log_actor {
+    struct span user;     // Empty for an operator at the command line.
+    const char *via;      // "warrenctl", "HTTP", "AMQP 0-9-1", "Stream"
+    const char *address;  // The client's address or connection name; may be NULL.
+};
+void log_audit(const struct log_actor *actor, const char *failure, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
 
 #define log_debug(...) (log_level_now <= LOG_DEBUG ? log_write(LOG_DEBUG, __VA_ARGS__) : (void)0)
 #define log_info(...) (log_level_now <= LOG_INFO ? log_write(LOG_INFO, __VA_ARGS__) : (void)0)

@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+// Counters of what clients do, for the HTTP API and Prometheus.
+//
+// Each thread counts in its own copy, without locks or atomics, and node/mgmt visits the workers to add them
+// up. Counters of a single queue or exchange are made on first use, so an idle object costs nothing.
+#pragma once
+#include "node/base/span.h"
+
+enum metrics_protocol { METRICS_AMQP091, METRICS_STREAM, METRICS_HTTP, METRICS_PROTOCOLS };
+enum { METRICS_QUEUE_TYPES = 3 };  // The values of enum queue_type.
+enum { METRICS_SIZE_BUCKETS = 9 };
+
+enum metrics_churn {
+    METRIC_CONNECTION_CREATED,
+    METRIC_CONNECTION_CLOSED,
+    METRIC_CHANNEL_CREATED,
+    METRIC_CHANNEL_CLOSED,
+    METRIC_QUEUE_DECLARED,
+    METRIC_QUEUE_CREATED,
+    METRIC_QUEUE_DELETED,
+    METRICS_CHURN
+};
+
+// Counted by protocol.
+enum metrics_client {
+    METRIC_AUTH_SUCCEEDED,
+    METRIC_AUTH_FAILED,
+    METRIC_RECEIVED,          // Messages from publishers.
+    METRIC_RECEIVED_BYTES,    // Their bodies.
+    METRIC_RECEIVED_CONFIRM,  // Those that expect a confirm.
+    METRIC_ROUTED,            // One for each queue that a message went to.
+    METRIC_UNROUTABLE_DROPPED,
+    METRIC_UNROUTABLE_RETURNED,
+    METRIC_CONFIRMED,
+    METRIC_PUBLISHERS,  // A gauge.
+    METRIC_CONSUMERS,   // A gauge.
+    METRICS_CLIENT
+};
+
+// Counted by queue, and by protocol and queue type.
+enum metrics_flow {
+    METRIC_PUBLISH,
+    METRIC_DELIVER,
+    METRIC_DELIVER_NO_ACK,
+    METRIC_GET,
+    METRIC_GET_NO_ACK,
+    METRIC_GET_EMPTY,
+    METRIC_REDELIVER,
+    METRIC_ACK,
+    METRICS_FLOW
+};
+
+struct metrics {
+    uint64_t churn[METRICS_CHURN];
+    int64_t client[METRICS_PROTOCOLS][METRICS_CLIENT];
+    uint64_t sizes[METRICS_PROTOCOLS][METRICS_SIZE_BUCKETS];  // Not cumulative; see metrics_size_limits.
+    uint64_t flow[METRICS_PROTOCOLS][METRICS_QUEUE_TYPES][METRICS_FLOW];
+};
+extern _Thread_local struct metrics metrics_own;
+// The largest body size of each bucket. The last one is UINT64_MAX.
+extern const uint64_t metrics_size_limits[METRICS_SIZE_BUCKETS];
+
+// The names that the HTTP API uses.
+extern const char *const metrics_protocol_names[METRICS_PROTOCOLS];
+extern const char *const metrics_churn_names[METRICS_CHURN];
+extern const char *const metrics_client_names[METRICS_CLIENT];
+extern const char *const metrics_flow_names[METRICS_FLOW];
+
+static inline void metrics_churn(enum metrics_churn event)
+{
+    metrics_own.churn[event]++;
+}
+
+// `n` is negative to lower a gauge.
+static inline void metrics_client(enum metrics_protocol protocol, enum metrics_client counter, int64_t n)
+{
+    metrics_own.client[protocol][counter] += n;
+}
+
+// Counts `count` received messages whose bodies have `bytes` each.
+void metrics_received(enum metrics_protocol protocol, uint64_t count, uint64_t bytes);
+// Counts `n` events of the queue with this group id.
+void metrics_flow(enum metrics_protocol protocol, unsigned queue_type, uint64_t group,
+                  enum metrics_flow event, uint64_t n);
+
+struct metrics_queue {
+    uint64_t group;
+    uint64_t flow[METRICS_FLOW];
+};
+// Returns NULL if this thread has counted nothing for the queue.
+const struct metrics_queue *metrics_queue_find(uint64_t group);
+void metrics_queue_each(void (*each)(void *ctx, const struct metrics_queue *q), void *ctx);
+void metrics_queue_forget(uint64_t group);  // The queue was deleted.
+
+struct metrics_exchange {
+    struct span vhost, name;  // Owned.
+    uint64_t publish_in, publish_out;
+};
+// Counts one message that was published to an exchange and reached `queues` queues.
+void metrics_exchange_publish(struct span vhost, struct span name, uint32_t queues);
+void metrics_exchange_each(void (*each)(void *ctx, const struct metrics_exchange *x), void *ctx);
+void metrics_exchange_forget(struct span vhost, struct span name);  // The exchange was deleted.
+
+// Frees this thread's per-object counters, before the thread ends.
+void metrics_release(void);
