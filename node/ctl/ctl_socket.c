@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The command socket on the admin thread: accepts, reads one line of JSON a request, hands it to worker 0 and writes
-// the answer back. A request is at most 1 MiB; a connection may send several, one after another. The thread blocks in
+// the answer back. A request is at most 128 MiB; a connection may send several, one after another. The thread blocks in
 // its own loop only.
+#include "node/ctl/ctl_socket.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include "node/mgmt/operation.h"
 #include "node/base/inbox.h"
 #include <pthread.h>
 #include <stdio.h>
@@ -12,10 +12,10 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { REQUEST_MAX_BYTES = 1 << 20 };
+enum { REQUEST_MAX_BYTES = 128 << 20 };
 
 struct ctl_socket {
-    struct ctl *ctl;
+    struct ctl_socket_config config;
     uv_loop_t loop;
     uv_pipe_t listener;
     uv_async_t async;
@@ -136,7 +136,7 @@ static void on_answer(void *ctx, json_t *answer)
 static void run_on_worker(void *arg)
 {
     struct exchange_job *e = arg;
-    ctl_run(e->client->socket->ctl, e->request, on_answer, e);
+    mgmt_run(e->client->socket->config.mgmt, e->request, on_answer, e);
 }
 
 // ---- requests, admin thread ----------------------------------------------------------------------------------------
@@ -161,7 +161,7 @@ static void client_next(struct client *c)
     struct exchange_job *e = mem_zalloc(sizeof(*e));
     *e = (struct exchange_job){.client = c, .request = request};
     c->is_busy = true;
-    const struct ctl_config *config = &c->socket->ctl->config;
+    const struct ctl_socket_config *config = &c->socket->config;
     config->post(config->ctx, 0, run_on_worker, e);
 }
 
@@ -204,40 +204,39 @@ static void *thread_main(void *arg)
 {
     struct ctl_socket *s = arg;
     pthread_setname_np(pthread_self(), "admin");
-    s->ctl->config.admin_started(s->ctl->config.ctx, &s->loop);
+    s->config.admin_started(s->config.ctx, &s->loop);
     uv_run(&s->loop, UV_RUN_DEFAULT);
     return NULL;
 }
 
-enum rc ctl_socket_start(struct ctl *c)
+enum rc ctl_socket_start(const struct ctl_socket_config *config, struct ctl_socket **out)
 {
     struct ctl_socket *s = mem_zalloc(sizeof(*s));
-    s->ctl = c;
-    c->socket = s;
+    s->config = *config;
+    *out = s;
     inbox_init(&s->inbox);
     uv_loop_init(&s->loop);
     uv_async_init(&s->loop, &s->async, on_async);
     s->async.data = s;
     uv_pipe_init(&s->loop, &s->listener, 0);
     s->listener.data = s;
-    unlink(c->config.socket_path);  // A left-over: the data directory's lock proves that nobody else serves it.
+    unlink(s->config.path);  // A left-over: the data directory's lock proves that nobody else serves it.
     mode_t old = umask(0077);
-    int rc = uv_pipe_bind(&s->listener, c->config.socket_path);
+    int rc = uv_pipe_bind(&s->listener, s->config.path);
     umask(old);
     if (rc != 0 || uv_listen((uv_stream_t *)&s->listener, 16, on_connection) != 0) {
-        log_error("cannot listen on the command socket %s: %s", c->config.socket_path,
+        log_error("cannot listen on the command socket %s: %s", s->config.path,
                   rc ? uv_strerror(rc) : "listen failed");
         return RC_SYSTEM;
     }
     return pthread_create(&s->thread, NULL, thread_main, s) == 0 ? RC_OK : RC_SYSTEM;
 }
 
-void ctl_socket_stop(struct ctl *c)
+void ctl_socket_stop(struct ctl_socket *s)
 {
-    struct ctl_socket *s = c->socket;
     atomic_store_explicit(&s->shared_stop, true, memory_order_release);
     uv_async_send(&s->async);
     pthread_join(s->thread, NULL);
-    unlink(c->config.socket_path);
+    unlink(s->config.path);
     // The process ends: handles still open end with it.
 }

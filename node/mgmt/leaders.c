@@ -13,8 +13,8 @@ enum { PAGE = 20000 };
 // ---- what a node leads -------------------------------------------------------------------------------------------
 
 struct led {
-    struct ctl_request *request;
-    struct ctl *ctl;
+    struct mgmt_request *request;
+    struct mgmt *mgmt;
     uint32_t worker;
     uint64_t after;
     uint64_t *groups;
@@ -37,7 +37,7 @@ static void led_answer(void *arg)
     for (uint32_t i = 0; i < l->count && i < PAGE; i++) {
         json_array_append_new(groups, json_integer((json_int_t)l->groups[i]));
     }
-    ctl_object(l->request, json_pack("{s:o, s:b}", "groups", groups, "more", l->count > PAGE));
+    mgmt_object(l->request, json_pack("{s:o, s:b}", "groups", groups, "more", l->count > PAGE));
     free(l->groups);
     free(l);
 }
@@ -60,26 +60,26 @@ static void add_led(void *ctx, void *owner)
 static void gather(void *arg)
 {
     struct led *l = arg;
-    const struct ctl_config *c = &l->ctl->config;
+    const struct mgmt_config *c = &l->mgmt->config;
     queue_leading_each(c->queues(c->ctx, l->worker), UINT32_MAX, add_led, l);
     l->worker++;
     c->post(c->ctx, l->worker < c->workers ? l->worker : 0, l->worker < c->workers ? gather : led_answer, l);
 }
 
-void verb_local_leaders(struct ctl_request *r)
+static void verb_local_leaders(struct mgmt_request *r)
 {
     struct led *l = mem_zalloc(sizeof(*l));
-    *l = (struct led){.request = r, .ctl = r->ctl, .after = strtoull(request_arg(r, 0), NULL, 10)};
-    r->ctl->config.post(r->ctl->config.ctx, 0, gather, l);
+    *l = (struct led){.request = r, .mgmt = r->mgmt, .after = strtoull(request_arg(r, 0), NULL, 10)};
+    r->mgmt->config.post(r->mgmt->config.ctx, 0, gather, l);
 }
 
 // ---- the asking side ---------------------------------------------------------------------------------------------
 
 struct leaders {
-    struct ctl *ctl;
+    struct mgmt *mgmt;
     uint32_t timeout_ms;
     uint32_t waiting;  // Pages.
-    ctl_leader_fn *each;
+    mgmt_leader_fn *each;
     void (*done)(void *ctx);
     void *ctx;
 };
@@ -121,26 +121,31 @@ static void ask_page(struct leaders *l, uint32_t node_id, uint64_t after)
     snprintf(text, sizeof(text), "%llu", (unsigned long long)after);
     json_t *request = json_pack("{s:s, s:[s], s:{}}", "verb", "local_leaders", "args", text, "options");
     l->waiting++;
-    if (node_id == l->ctl->config.node_id) {
-        ctl_run(l->ctl, request, on_page, p);  // Answers later: the workers are asked first.
+    if (node_id == l->mgmt->config.node_id) {
+        mgmt_run(l->mgmt, request, on_page, p);  // Answers later: the workers are asked first.
         json_decref(request);
     } else {
-        ctl_ask(l->ctl, node_id, request, l->timeout_ms, on_page, p);
+        mgmt_ask(l->mgmt, node_id, request, l->timeout_ms, on_page, p);
     }
 }
 
 static void ask_node(void *ctx, const struct broker_node *n)
 {
     struct leaders *l = ctx;
-    if (n->node_id != l->ctl->config.node_id && host_node_is_alive(l->ctl->config.host, n->node_id)) {
+    if (n->node_id != l->mgmt->config.node_id && host_node_is_alive(l->mgmt->config.host, n->node_id)) {
         ask_page(l, n->node_id, 0);
     }
 }
 
-void ctl_leaders(struct ctl *c, uint32_t timeout_ms, ctl_leader_fn *each, void (*done)(void *ctx), void *ctx)
+void mgmt_leaders(struct mgmt *c, uint32_t timeout_ms, mgmt_leader_fn *each, void (*done)(void *ctx), void *ctx)
 {
     struct leaders *l = mem_zalloc(sizeof(*l));
-    *l = (struct leaders){.ctl = c, .timeout_ms = timeout_ms, .each = each, .done = done, .ctx = ctx};
+    *l = (struct leaders){.mgmt = c, .timeout_ms = timeout_ms, .each = each, .done = done, .ctx = ctx};
     ask_page(l, c->config.node_id, 0);
     broker_node_each(c->broker, ask_node, l);
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "local_leaders", .run = verb_local_leaders, .usage = "AFTER", .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_leaders_ops, NULL, ops);

@@ -52,16 +52,16 @@ static enum rc code_parse(const char *name)
 // ---- the asking side ---------------------------------------------------------------------------------------------
 
 struct call {
-    struct ctl *ctl;
+    struct mgmt *mgmt;
     char *vhost, *queue;
     struct broker_member_change what;
     uint64_t deadline_ns;
     uint32_t leader, next_member;
     char text[256];
     enum rc rc;  // Of the latest try.
-    ctl_member_fn *done;
+    mgmt_member_fn *done;
     void *ctx;
-    struct ctl_timer timer;
+    struct mgmt_timer timer;
 };
 
 static void finish(struct call *c, enum rc rc, const char *text)
@@ -76,14 +76,14 @@ static void attempt(void *arg);
 
 static void again(struct call *c)
 {
-    const uint64_t now = host_now(c->ctl->config.host);
+    const uint64_t now = host_now(c->mgmt->config.host);
     if (now + AGAIN_MS * NS_PER_MS >= c->deadline_ns) {
         const bool has_leader = c->rc != RC_NOT_LEADER;
         finish(c, has_leader ? c->rc : RC_NO_QUORUM,
                has_leader ? c->text : "the queue has no leader: too few of its members are up");
         return;
     }
-    ctl_after(c->ctl, AGAIN_MS, attempt, c, &c->timer);
+    mgmt_after(c->mgmt, AGAIN_MS, attempt, c, &c->timer);
 }
 
 static void on_answer(void *ctx, json_t *answer)
@@ -105,8 +105,8 @@ static void on_answer(void *ctx, json_t *answer)
 
 static void ask(struct call *c, uint32_t node)
 {
-    struct ctl *ctl = c->ctl;
-    const uint64_t now = host_now(ctl->config.host),
+    struct mgmt *mgmt = c->mgmt;
+    const uint64_t now = host_now(mgmt->config.host),
                    left = c->deadline_ns > now ? (c->deadline_ns - now) / NS_PER_MS : 0;
     char group[32], kind[16], target[16], how[16], timeout[32];
     snprintf(group, sizeof(group), "%llu", (unsigned long long)c->what.group);
@@ -116,36 +116,36 @@ static void ask(struct call *c, uint32_t node)
     snprintf(timeout, sizeof(timeout), "%llu", (unsigned long long)left);
     json_t *request = json_pack("{s:s, s:[s, s, s, s, s], s:{}}", "verb", "local_change", "args", group, kind,
                                 target, how, timeout, "options");
-    if (node == ctl->config.node_id) {
-        ctl_run(ctl, request, on_answer, c);
+    if (node == mgmt->config.node_id) {
+        mgmt_run(mgmt, request, on_answer, c);
         json_decref(request);
     } else {
-        ctl_ask(ctl, node, request, (uint32_t)left + ASK_GRACE_MS, on_answer, c);
+        mgmt_ask(mgmt, node, request, (uint32_t)left + ASK_GRACE_MS, on_answer, c);
     }
 }
 
-static bool is_up(struct ctl *ctl, uint32_t node)
+static bool is_up(struct mgmt *mgmt, uint32_t node)
 {
-    return node == ctl->config.node_id || host_node_is_alive(ctl->config.host, node);
+    return node == mgmt->config.node_id || host_node_is_alive(mgmt->config.host, node);
 }
 
 // The leader if anybody knows it, else the members by turns.
 static void attempt(void *arg)
 {
     struct call *c = arg;
-    struct broker_vhost *v = broker_vhost_find(c->ctl->broker, span_str(c->vhost));
+    struct broker_vhost *v = broker_vhost_find(c->mgmt->broker, span_str(c->vhost));
     const struct broker_queue *q = v ? broker_queue_find(v, span_str(c->queue)) : NULL;
     if (!q || q->target->group != c->what.group) {
         finish(c, RC_NOT_FOUND, "the queue was deleted");
         return;
     }
-    if (c->leader != 0 && is_up(c->ctl, c->leader)) {
+    if (c->leader != 0 && is_up(c->mgmt, c->leader)) {
         ask(c, c->leader);
         return;
     }
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         const uint32_t node = q->target->members[c->next_member++ % q->target->members_count].node_id;
-        if (is_up(c->ctl, node)) {
+        if (is_up(c->mgmt, node)) {
             ask(c, node);
             return;
         }
@@ -154,28 +154,28 @@ static void attempt(void *arg)
     again(c);
 }
 
-void ctl_member_change(struct ctl *ctl, struct span vhost, const struct broker_queue *q,
-                       const struct broker_member_change *what, uint32_t timeout_ms, ctl_member_fn *done,
+void mgmt_member_change(struct mgmt *mgmt, struct span vhost, const struct broker_queue *q,
+                       const struct broker_member_change *what, uint32_t timeout_ms, mgmt_member_fn *done,
                        void *ctx)
 {
     struct call *c = mem_zalloc(sizeof(*c));
-    *c = (struct call){.ctl = ctl,
+    *c = (struct call){.mgmt = mgmt,
                        .vhost = mem_strndup(vhost.ptr, vhost.len),
                        .queue = mem_strndup(q->name.ptr, q->name.len),
                        .what = *what,
-                       .deadline_ns = host_now(ctl->config.host) + timeout_ms * NS_PER_MS,
+                       .deadline_ns = host_now(mgmt->config.host) + timeout_ms * NS_PER_MS,
                        .rc = RC_NOT_LEADER,
                        .done = done,
                        .ctx = ctx};
     c->what.group = q->target->group;
-    ctl_after(ctl, 0, attempt, c, &c->timer);
+    mgmt_after(mgmt, 0, attempt, c, &c->timer);
 }
 
 // ---- the leader's side -------------------------------------------------------------------------------------------
 
 struct local_change {
-    struct ctl_request *request;
-    struct ctl *ctl;
+    struct mgmt_request *request;
+    struct mgmt *mgmt;
     struct broker_member_change what;
     uint32_t worker, timeout_ms, leader;
     enum rc rc;
@@ -185,7 +185,7 @@ struct local_change {
 static void local_answer(void *arg)
 {
     struct local_change *l = arg;
-    ctl_object(l->request, json_pack("{s:s, s:o, s:I}", "result", code_name(l->rc), "text", json_text(l->text), "leader",
+    mgmt_object(l->request, json_pack("{s:s, s:o, s:I}", "result", code_name(l->rc), "text", json_text(l->text), "leader",
                                      (json_int_t)l->leader));
     free(l);
 }
@@ -193,7 +193,7 @@ static void local_answer(void *arg)
 static void on_changed(void *ctx, const struct broker_result *result)
 {
     struct local_change *l = ctx;
-    const struct ctl_config *c = &l->ctl->config;
+    const struct mgmt_config *c = &l->mgmt->config;
     struct queue_info info;
     struct consensus_status status;
     if (queue_replica_info(c->queues(c->ctx, l->worker), l->what.group, &info, &status)) {
@@ -207,16 +207,16 @@ static void on_changed(void *ctx, const struct broker_result *result)
 static void change_there(void *arg)
 {
     struct local_change *l = arg;
-    const struct ctl_config *c = &l->ctl->config;
+    const struct mgmt_config *c = &l->mgmt->config;
     broker_member_change(c->broker_of(c->ctx, l->worker), &l->what, l->timeout_ms, on_changed, l);
 }
 
-void verb_local_change(struct ctl_request *r)
+static void verb_local_change(struct mgmt_request *r)
 {
-    const struct ctl_config *c = &r->ctl->config;
+    const struct mgmt_config *c = &r->mgmt->config;
     struct local_change *l = mem_zalloc(sizeof(*l));
     l->request = r;
-    l->ctl = r->ctl;
+    l->mgmt = r->mgmt;
     l->what.group = strtoull(request_arg(r, 0), NULL, 10);
     l->what.is_removal = strcmp(request_arg(r, 1), "remove") == 0;
     l->what.node_id = (uint32_t)strtoul(request_arg(r, 2), NULL, 10);
@@ -225,3 +225,8 @@ void verb_local_change(struct ctl_request *r)
     l->worker = c->worker_of(c->ctx, l->what.group);
     c->post(c->ctx, l->worker, change_there, l);
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "local_change", .run = verb_local_change, .usage = "GROUP add|remove NODE HOW MS", .flags = MGMT_INTERNAL, .timeout_s = 120},
+};
+MGMT_SUBJECT(mgmt_member_change_ops, NULL, ops);

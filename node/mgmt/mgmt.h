@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Administration: requests of warrenctl, from the node's Unix socket or from another node.
+// The management layer as its callers see it: every operator action and listing, behind one function.
 //
-// A request is one line of JSON {"verb", "args": [...], "options": {...}, "node": NAME or absent}; the answer
-// is one line {"exit": N, ...} (see ctl/README.md). The socket is served by the admin thread (ctl_socket.c);
-// requests run on worker 0 (ctl_run.c), which asks other workers and nodes where it must. File permissions
-// guard the socket (0600).
+// Front ends (warrenctl, HTTP) parse their input into a request, call mgmt_run and print the answer. This
+// layer checks arguments and permissions, asks other workers and nodes, keeps the deadline and writes the
+// audit log. docs/management-protocol.md describes requests and answers; operation.h is for adding one.
+//
+// Thread: worker 0, unless a comment says otherwise.
 #pragma once
 #include "node/alarm/alarms.h"
 #include "node/protocol/amqp09/amqp09.h"
@@ -15,20 +16,18 @@
 #include <jansson.h>
 #include <uv.h>
 
-struct ctl;
+struct mgmt;
 struct monitor;
 
-struct ctl_config {
+struct mgmt_config {
     const char *node_name;
     const char *cluster_name;
     const char *data_dir;
-    const char *socket_path;
     uint32_t node_id, workers;
-    struct host *host;            // Worker 0's; NULL until the node has an identity: ctl_attach.
+    struct host *host;            // Worker 0's; NULL until the node has an identity: mgmt_attach.
     uv_loop_t *loop;              // Worker 0's.
     const struct alarms *alarms;  // Worker 0's.
     struct monitor *monitor;
-    void (*admin_started)(void *ctx, uv_loop_t *loop);  // First thing on the admin thread.
     // Runs fn on a worker.
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     // A worker's AMQP connections (NULL: not yet), to be called on that worker.
@@ -54,15 +53,33 @@ struct ctl_config {
     void *ctx;
 };
 
-MUST_USE enum rc ctl_start(const struct ctl_config *config, struct ctl **out);
-void ctl_stop(struct ctl *c);
+// Any thread, before the workers start and after they have ended.
+struct mgmt *mgmt_create(const struct mgmt_config *config);
+void mgmt_destroy(struct mgmt *c);
 // Worker 0: the node is a member now.
-void ctl_attach(struct ctl *c, struct host *host, struct broker *broker, struct queue_service *queues,
+void mgmt_attach(struct mgmt *c, struct host *host, struct broker *broker, struct queue_service *queues,
                 struct metastore *metastore, uint32_t node_id);
 
 // Worker 0, each turn: time-outs of what other nodes were asked. Returns when it wants to run again.
-uint64_t ctl_turn(struct ctl *c);
+uint64_t mgmt_turn(struct mgmt *c);
 
-// Runs a request on worker 0. `done` gets the answer (a new reference) once, on worker 0.
-typedef void ctl_done_fn(void *ctx, json_t *answer);
-void ctl_run(struct ctl *c, json_t *request, ctl_done_fn *done, void *ctx);
+// Exit codes of answers: those of sysexits.h, as RabbitMQ's tools use them.
+enum {
+    EXIT_OK = 0,
+    EXIT_USAGE = 64,
+    EXIT_DATAERR = 65,
+    EXIT_NOUSER = 67,
+    EXIT_UNAVAILABLE = 69,
+    EXIT_SOFTWARE = 70,
+    EXIT_TEMPFAIL = 75
+};
+
+// Runs a request, which is borrowed. `done` is given the answer (a new reference) exactly once, at the
+// latest shortly after the request's deadline, and possibly before mgmt_run returns.
+// A request without a "caller" may do everything: a front end that logs users in must always name one.
+typedef void mgmt_done_fn(void *ctx, json_t *answer);
+void mgmt_run(struct mgmt *c, json_t *request, mgmt_done_fn *done, void *ctx);
+// The same, but `progress` is also given lines of text for a person who waits. It is not called after `done`.
+typedef void mgmt_progress_fn(void *ctx, const char *text);
+void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progress, mgmt_done_fn *done,
+                      void *ctx);

@@ -1,122 +1,151 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the files of node/ctl share.
+// How to write an operation, and what it may use.
+//
+// Each ops_*.c file holds the operations of one subject and ends with their table (table.h; ops_user.c is a
+// short example). That table alone gives warrenctl its parser, help, completion and manual. By the time an
+// operation's function runs, its arguments have been counted and the caller's permission has been checked.
+// The function must end the request exactly once, now or later, with one of the calls under "Answers". If
+// the deadline passes first, the caller is told so and the request stays valid until that call.
+//
+// Thread: worker 0. Other workers may read a request that is passed to them with config.post.
 #pragma once
+#include "node/mgmt/json.h"
 #include "node/mgmt/mgmt.h"
+#include "node/mgmt/table.h"
 #include <uv.h>
 
-struct ctl {
-    struct ctl_config config;
+struct mgmt {
+    struct mgmt_config config;
     struct broker *broker;  // NULL until attached.
     struct queue_service *queues;
     struct metastore *metastore;
-    struct map remote;      // request id -> struct remote_call
-    uint64_t next_request;
+    struct remote *remote;  // Calls to and from other nodes.
     uint64_t started_ns;
-    struct ctl_socket *socket;
-    struct list timers;     // struct ctl_timer.
+    struct list timers;     // struct mgmt_timer.
     bool is_rebalancing;
 };
 
 // Runs fn once on worker 0, after `ms` and never from inside the call. The timer is the caller's until then.
-struct ctl_timer {
+struct mgmt_timer {
     struct list link;
     uint64_t due;
     void (*fn)(void *arg);
     void *arg;
 };
-void ctl_after(struct ctl *c, uint32_t ms, void (*fn)(void *arg), void *arg, struct ctl_timer *t);
+void mgmt_after(struct mgmt *c, uint32_t ms, void (*fn)(void *arg), void *arg, struct mgmt_timer *t);
 
-// One running request. Freed by ctl_answer.
-struct ctl_request {
-    struct ctl *ctl;
-    json_t *request;  // Owned.
-    ctl_done_fn *done;
+// One running request. Freed by mgmt_answer.
+struct mgmt_request {
+    struct mgmt *mgmt;
+    const struct mgmt_op *op;  // NULL until the request has been parsed.
+    json_t *request;           // Owned.
+    json_t *banner;            // NULL: the answer has its own, or none.
+    mgmt_progress_fn *progress;
+    mgmt_done_fn *done;  // NULL once the caller has been answered.
     void *ctx;
-    // For verbs that gather from several sources:
-    json_t *rows;
-    json_t *banner;  // NULL: the answer has its own, or none.
-    uint32_t waiting;
-    bool is_collecting;
-    uint64_t deadline_ns;
+    uint64_t deadline_ns;  // Monotonic.
+    uint64_t progress_at_ns;  // When progress was last reported.
+    uv_timer_t timer;      // Fires shortly after the deadline.
+    bool has_started;      // The operation's function was called, so a change may take effect.
 };
 
-const char *request_arg(struct ctl_request *r, size_t i);  // NULL if absent.
-const char *request_option(struct ctl_request *r, const char *name, const char *otherwise);
-struct broker_vhost *request_vhost(struct ctl_request *r);  // NULL: answered.
-// verbs_queue.c: the quorum queue that the first argument names; NULL: answered, for a classic one with that text.
-const struct broker_queue *request_quorum_queue(struct ctl_request *r, const char *not_classic);
+// ---- The request ----
 
-void request_banner(struct ctl_request *r, const char *banner);  // Printed before what the request ends with.
+size_t request_args_count(struct mgmt_request *r);
+const char *request_arg(struct mgmt_request *r, size_t i);  // NULL if absent.
+// Options are named as in the usage text, without the dashes.
+const char *request_option(struct mgmt_request *r, const char *name, const char *otherwise);
+bool request_flag(struct mgmt_request *r, const char *name);
+// The content of the file that an MGMT_READS_FILE operation was given.
+struct span request_body(struct mgmt_request *r);
+// The user on whose behalf the request runs, for the broker's own permission checks. Empty for an operator.
+struct span request_user(struct mgmt_request *r);
+// Whether the caller has a tag, or a stronger one.
+bool request_has_access(struct mgmt_request *r, enum mgmt_access access);
+// Whether the caller may run this operation in a vhost, which may be NULL for one that is gone. That takes
+// permissions there, the administrator tag or, for most operations that only read, the monitoring tag.
+bool request_may_see(struct mgmt_request *r, struct broker_vhost *v);
+// The time until the deadline. 0 means that the caller has given up, and that no further change should start.
+uint32_t request_left_ms(struct mgmt_request *r);
+// The deadline for an operation that waits for a condition. With "--timeout 0" it checks only once.
+uint64_t request_wait_deadline_ns(struct mgmt_request *r);
+struct broker_vhost *request_vhost(struct mgmt_request *r);  // NULL: answered.
+// ops_queue.c: the quorum queue that the first argument names; NULL: answered, for a classic one with that text.
+const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const char *not_classic);
 
-// Each ends the request. Exit codes: operator-plane §1.2.
-void ctl_answer(struct ctl_request *r, json_t *answer);  // Takes.
-void ctl_ok(struct ctl_request *r, const char *message);  // message may be NULL.
-void ctl_error(struct ctl_request *r, int exit_code, const char *format, ...) __attribute__((format(printf, 3, 4)));
-void ctl_object(struct ctl_request *r, json_t *object);  // Takes.
-// A list: banner, columns (a JSON array of names) and rows (arrays of values). Takes both.
-void ctl_list(struct ctl_request *r, const char *banner, json_t *columns, json_t *rows);
-// The chosen columns of args, or the default ones ("a b c"); NULL if one is unknown (answered). `known` likewise.
-json_t *request_columns(struct ctl_request *r, const char *otherwise, const char *known);
-// Picks the columns' values out of an object into an array (null where absent).
-json_t *row_of(json_t *columns, json_t *object);
+void request_banner(struct mgmt_request *r, const char *banner);  // Printed before what the request ends with.
+// Tells a waiting person how far the work is. Call it as often as is convenient.
+void request_progress(struct mgmt_request *r, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
-enum {
-    EXIT_OK = 0,
-    EXIT_USAGE = 64,
-    EXIT_DATAERR = 65,
-    EXIT_NOUSER = 67,
-    EXIT_UNAVAILABLE = 69,
-    EXIT_SOFTWARE = 70,
-    EXIT_TEMPFAIL = 75
-};
+// ---- Answers: each of these ends the request ----
 
-typedef void verb_fn(struct ctl_request *r);
-// Verbs by file.
-verb_fn verb_status, verb_cluster_status, verb_ping, verb_await_startup, verb_await_online_nodes,
-    verb_join_cluster, verb_forget_cluster_node, verb_stop;
-verb_fn verb_alarms, verb_check_alarms, verb_check_local_alarms, verb_set_disk_free_limit,
-    verb_set_vm_memory_high_watermark;
-verb_fn verb_list_queues, verb_list_exchanges, verb_list_bindings, verb_list_connections, verb_list_consumers,
-    verb_list_users, verb_list_vhosts, verb_list_permissions, verb_list_user_permissions, verb_list_channels;
-verb_fn verb_drain, verb_revive, verb_check_critical, verb_await_quorum_plus_one;
-verb_fn verb_quorum_status, verb_transfer_leadership, verb_delete_queue, verb_purge_queue;
-verb_fn verb_add_member, verb_delete_member, verb_grow, verb_shrink, verb_rebalance, verb_local_change,
-    verb_local_leaders;
-verb_fn verb_grow_to_count;
-verb_fn verb_peek, verb_local_peek;
-verb_fn verb_force_checkpoint, verb_reclaim_memory, verb_local_checkpoint, verb_local_reclaim;
-verb_fn verb_check_leaders, verb_check_replicas;
-verb_fn verb_add_user, verb_change_password, verb_delete_user, verb_set_permissions, verb_authenticate_user;
-verb_fn verb_local_connections, verb_local_channels, verb_local_member, verb_local_transfer,
-    verb_local_consumers;  // Asked by other nodes.
+void mgmt_answer(struct mgmt_request *r, json_t *answer);  // Takes.
+void mgmt_ok(struct mgmt_request *r, const char *message);  // message may be NULL.
+void mgmt_error(struct mgmt_request *r, int exit_code, const char *format, ...) __attribute__((format(printf, 3, 4)));
+// An error with a cause that HTTP maps to a status: RC_NOT_FOUND, RC_DENIED, RC_EXISTS, RC_CONFLICT,
+// RC_INVALID. RC_TIMEOUT and RC_NO_QUORUM from a change are reported as "outcome unknown".
+void mgmt_fail(struct mgmt_request *r, enum rc cause, int exit_code, const char *format, ...)
+    __attribute__((format(printf, 4, 5)));
+// A change that was never sent for lack of a majority, and so will never take effect.
+void mgmt_refuse(struct mgmt_request *r, const char *why);
+// A broker_done_fn whose ctx is the request: answers "ok", or the broker's error with the usual exit code.
+void mgmt_broker_done(void *ctx, const struct broker_result *result);
+void mgmt_object(struct mgmt_request *r, json_t *object);  // Takes.
+// A list: banner, columns (a JSON array of names) and rows (arrays of values). Takes both. For lists of
+// objects prefer a struct mgmt_listing (listing.h), which can also be filtered, sorted and paged.
+void mgmt_list(struct mgmt_request *r, const char *banner, json_t *columns, json_t *rows);
 
-// Asks another node; `done` gets its answer or an {"exit": 69, "error": ...} after a time-out. Takes `request`.
-void ctl_ask(struct ctl *c, uint32_t node_id, json_t *request, uint32_t timeout_ms, ctl_done_fn *done, void *ctx);
-void ctl_remote_attach(struct ctl *c);
-const char *node_name_of(struct ctl *c, uint32_t node_id);  // "?" if unknown; valid until the end of the turn.
+// ---- Other nodes and workers ----
 
-// ctl_member.c: one change of one queue's members, wherever its leader is; answered within timeout_ms, on
+// Runs a request, which it takes, on a node. Another node's answer never comes from inside the call; this
+// node's may. If the node is down or silent for timeout_ms, `done` gets {"exit": 69, "error": ...}.
+void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeout_ms, mgmt_done_fn *done, void *ctx);
+bool node_is_up(struct mgmt *c, uint32_t node_id);
+const char *node_name_of(struct mgmt *c, uint32_t node_id);  // "?" if unknown; valid until the end of the turn.
+
+// fan_out.c: runs a request, which it takes, on every node. `each` borrows every answer, errors included, and
+// `done` follows the last one. Neither is called from inside the call.
+typedef void mgmt_node_answer_fn(void *ctx, uint32_t node_id, json_t *answer);
+void mgmt_ask_all(struct mgmt *c, json_t *request, uint32_t timeout_ms, mgmt_node_answer_fn *each,
+                  void (*done)(void *ctx), void *ctx);
+// How long a listing waits for another node: five seconds, or less if the deadline is nearer.
+uint32_t request_node_timeout_ms(struct mgmt_request *r);
+// Calls `each` on every worker of this node, one after another, and then `done` on worker 0.
+void mgmt_visit_workers(struct mgmt *c, void (*each)(void *ctx, uint32_t worker), void (*done)(void *ctx),
+                        void *ctx);
+// Marks an answer as incomplete because of the nodes in `missing`, an array of names that it takes. Does
+// nothing more if the array is empty.
+void mgmt_note_missing(json_t *answer, json_t *missing);
+
+// member_change.c: one change of one queue's members, wherever its leader is; answered within timeout_ms, on
 // worker 0. Codes and texts of broker_member_change; RC_NO_QUORUM also when no leader was found.
-typedef void ctl_member_fn(void *ctx, enum rc rc, const char *text);
-void ctl_member_change(struct ctl *ctl, struct span vhost, const struct broker_queue *q,
-                       const struct broker_member_change *what, uint32_t timeout_ms, ctl_member_fn *done,
+typedef void mgmt_member_fn(void *ctx, enum rc rc, const char *text);
+void mgmt_member_change(struct mgmt *mgmt, struct span vhost, const struct broker_queue *q,
+                       const struct broker_member_change *what, uint32_t timeout_ms, mgmt_member_fn *done,
                        void *ctx);
 
-// ctl_leaders.c: tells of every queue which node leads it, by what the nodes that are up say within timeout_ms; then
+// leaders.c: tells of every queue which node leads it, by what the nodes that are up say within timeout_ms; then
 // `done`. On worker 0, later.
-typedef void ctl_leader_fn(void *ctx, uint32_t node_id, uint64_t group);
-void ctl_leaders(struct ctl *c, uint32_t timeout_ms, ctl_leader_fn *each, void (*done)(void *ctx), void *ctx);
+typedef void mgmt_leader_fn(void *ctx, uint32_t node_id, uint64_t group);
+void mgmt_leaders(struct mgmt *c, uint32_t timeout_ms, mgmt_leader_fn *each, void (*done)(void *ctx), void *ctx);
 
-// ctl_pattern.c: the quorum queues that --vhost-pattern and --queue-pattern name; false: one does not
+// pattern.c: matching names against a text of the request. NULL: it does not compile (answered).
+enum mgmt_match { MGMT_MATCH_REGEX, MGMT_MATCH_REGEX_ANY_CASE, MGMT_MATCH_SUBSTRING };
+struct mgmt_pattern *request_pattern(struct mgmt_request *r, const char *text, enum mgmt_match how);
+bool mgmt_pattern_matches(struct mgmt_pattern *p, struct span s);
+// Call this after the last match. False: matching cost too much and was given up (answered).
+MUST_USE bool request_pattern_finished(struct mgmt_request *r, const struct mgmt_pattern *p);
+void mgmt_pattern_destroy(struct mgmt_pattern *p);  // Accepts NULL.
+// The quorum queues that --vhost-pattern and --queue-pattern name; false: one does not
 // compile (answered).
 typedef void request_queue_fn(void *ctx, struct span vhost, const struct broker_queue *q);
-bool request_queues(struct ctl_request *r, request_queue_fn *each, void *ctx);
+bool request_queues(struct mgmt_request *r, request_queue_fn *each, void *ctx);
 // Those of one virtual host (NULL: of all) whose names match. Likewise.
-bool request_queues_named(struct ctl_request *r, const char *vhost, const char *pattern, request_queue_fn *each, void *ctx);
+bool request_queues_named(struct mgmt_request *r, const char *vhost, const char *pattern, request_queue_fn *each, void *ctx);
 
-// ctl_local.c: looks at the replica of a group on this node, whichever worker owns it, and with `transfer_to`
+// replica.c: looks at the replica of a group on this node, whichever worker owns it, and with `transfer_to`
 // asks it to hand leadership to that node. `done` is called on worker 0, later.
-struct ctl_replica {
+struct mgmt_replica {
     uint64_t group;
     bool is_here;
     bool is_asleep;  // Its machine is not restored yet: `info` is empty.
@@ -124,20 +153,13 @@ struct ctl_replica {
     struct consensus_status status;
     enum rc rc;  // Of the transfer: RC_EXISTS if it leads already.
 };
-typedef void ctl_look_fn(void *ctx, const struct ctl_replica *r);
-void ctl_look(struct ctl *c, uint64_t group, uint32_t transfer_to, ctl_look_fn *done, void *ctx);
+typedef void mgmt_look_fn(void *ctx, const struct mgmt_replica *r);
+void mgmt_look(struct mgmt *c, uint64_t group, uint32_t transfer_to, mgmt_look_fn *done, void *ctx);
 // For what the replica holds, where nobody else tells: one that is asleep is to wake, and is looked at again until it
-// has, for CTL_WAKE_MS at most.
-enum { CTL_WAKE_MS = 1000 };
-void ctl_look_awake(struct ctl *c, uint64_t group, ctl_look_fn *done, void *ctx);
+// has, for MGMT_WAKE_MS at most.
+enum { MGMT_WAKE_MS = 1000 };
+void mgmt_look_awake(struct mgmt *c, uint64_t group, mgmt_look_fn *done, void *ctx);
 
-// ctl_socket.c: worker 0 side and admin thread side of one exchange.
-MUST_USE enum rc ctl_socket_start(struct ctl *c);
-void ctl_socket_stop(struct ctl *c);
-// verbs_alarm.c: for status and cluster_status.
-json_t *alarms_json(struct ctl *c);  // New reference.
-void alarms_status(struct ctl *c, json_t *status);
-json_t *json_span(struct span s);  // Non-UTF-8 bytes become base64.
-json_t *json_text(const char *text);   // What was cut off inside a character loses the rest of it; other bytes that are not UTF-8 become '?'.
-// AMQP arguments as an array of [key, type, value], as RabbitMQ's JSON has them.
-json_t *json_table(struct span table);
+// ops_alarm.c: for status and cluster_status.
+json_t *alarms_json(struct mgmt *c);  // New reference.
+void alarms_status(struct mgmt *c, json_t *status);

@@ -21,7 +21,7 @@ static void add_object(void *ctx, const char *node, bool is_local, uint32_t bit)
                                          "resource", alarm_name(bit)));
 }
 
-json_t *alarms_json(struct ctl *c)
+json_t *alarms_json(struct mgmt *c)
 {
     json_t *all = json_array();
     alarms_each(c->config.alarms, add_object, all);
@@ -40,11 +40,11 @@ static void add_line(void *ctx, const char *node, bool is_local, uint32_t bit)
 }
 
 // `object` is for --formatter json, rows for people.
-static void answer_alarms(struct ctl_request *r, const char *banner, bool is_check)
+static void answer_alarms(struct mgmt_request *r, const char *banner, bool is_check)
 {
-    const char *node = r->ctl->config.node_name;
+    const char *node = r->mgmt->config.node_name;
     struct lines l = {json_array(), json_array(), json_array()};
-    alarms_each(r->ctl->config.alarms, add_line, &l);
+    alarms_each(r->mgmt->config.alarms, add_line, &l);
     const bool is_any = json_array_size(l.rows) > 0;
     json_t *object;
     if (is_any) {
@@ -62,28 +62,28 @@ static void answer_alarms(struct ctl_request *r, const char *banner, bool is_che
     }
     json_decref(l.local);
     json_decref(l.global);
-    ctl_answer(r, json_pack("{s:i, s:o, s:o, s:[], s:o}", "exit",
+    mgmt_answer(r, json_pack("{s:i, s:o, s:o, s:[], s:o}", "exit",
                             is_check && is_any ? EXIT_UNAVAILABLE : EXIT_OK, "object", object, "banner",
                             json_sprintf("Asking node %s to report any %s alarms ...", node, banner),
                             "columns", "rows", l.rows));
 }
 
-void verb_alarms(struct ctl_request *r)
+static void verb_alarms(struct mgmt_request *r)
 {
     answer_alarms(r, "known resource", false);
 }
 
-void verb_check_alarms(struct ctl_request *r)
+static void verb_check_alarms(struct mgmt_request *r)
 {
     answer_alarms(r, "local resource", true);
 }
 
 // Has always passed since 4.3: alarms are the cluster's, check_alarms is the check.
-void verb_check_local_alarms(struct ctl_request *r)
+static void verb_check_local_alarms(struct mgmt_request *r)
 {
     char text[512];
-    snprintf(text, sizeof(text), "Node %s reported no local alarms", r->ctl->config.node_name);
-    ctl_answer(r,
+    snprintf(text, sizeof(text), "Node %s reported no local alarms", r->mgmt->config.node_name);
+    mgmt_answer(r,
                json_pack("{s:i, s:{s:s}, s:s, s:[], s:[[s]]}", "exit", EXIT_OK, "object", "result", "ok",
                          "banner",
                          "This command is DEPRECATED and is a no-op. It will be removed in a future version.",
@@ -95,7 +95,7 @@ static json_t *number_or_nan(uint64_t n)
     return n == UINT64_MAX ? json_string("NaN") : json_integer((json_int_t)n);
 }
 
-void alarms_status(struct ctl *c, json_t *status)
+void alarms_status(struct mgmt *c, json_t *status)
 {
     const struct monitor_view *v = monitor_view(c->config.monitor);
     const struct alarm_limit *memory = &v->limits.memory;
@@ -112,35 +112,35 @@ void alarms_status(struct ctl *c, json_t *status)
 // ---- setting -------------------------------------------------------------------------------------------------------
 
 struct setting {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     char message[512];
 };
 
 static void on_set(void *arg)
 {
     struct setting *s = arg;
-    ctl_answer(s->request, json_pack("{s:i, s:{s:s, s:s}, s:s, s:[], s:[]}", "exit", EXIT_OK, "object",
-                                     "node", s->request->ctl->config.node_name, "result", "ok", "banner",
+    mgmt_answer(s->request, json_pack("{s:i, s:{s:s, s:s}, s:s, s:[], s:[]}", "exit", EXIT_OK, "object",
+                                     "node", s->request->mgmt->config.node_name, "result", "ok", "banner",
                                      s->message, "columns", "rows"));
     free(s);
 }
 
-static void set_limits(struct ctl_request *r, const struct alarm_limits *limits, struct setting *s)
+static void set_limits(struct mgmt_request *r, const struct alarm_limits *limits, struct setting *s)
 {
     s->request = r;
-    monitor_set_limits(r->ctl->config.monitor, limits, on_set, s);
+    monitor_set_limits(r->mgmt->config.monitor, limits, on_set, s);
 }
 
-static void refuse(struct ctl_request *r, int exit_code, const char *why)
+static void refuse(struct mgmt_request *r, int exit_code, const char *why)
 {
-    ctl_error(r, exit_code, "Error (argument validation): %s", why);
+    mgmt_error(r, exit_code, "Error (argument validation): %s", why);
 }
 
 // NUMBER[UNIT] | mem_relative FRACTION
-void verb_set_disk_free_limit(struct ctl_request *r)
+static void verb_set_disk_free_limit(struct mgmt_request *r)
 {
-    const char *node = r->ctl->config.node_name, *first = request_arg(r, 0), *second = request_arg(r, 1);
-    struct alarm_limits limits = monitor_view(r->ctl->config.monitor)->limits;
+    const char *node = r->mgmt->config.node_name, *first = request_arg(r, 0), *second = request_arg(r, 1);
+    struct alarm_limits limits = monitor_view(r->mgmt->config.monitor)->limits;
     struct alarm_limit *l = &limits.disk_free;
     l->is_relative = strcmp(first, "mem_relative") == 0;
     if ((second != NULL) != l->is_relative) {
@@ -160,10 +160,10 @@ void verb_set_disk_free_limit(struct ctl_request *r)
 }
 
 // FRACTION | absolute NUMBER[UNIT]
-void verb_set_vm_memory_high_watermark(struct ctl_request *r)
+static void verb_set_vm_memory_high_watermark(struct mgmt_request *r)
 {
-    const char *node = r->ctl->config.node_name, *first = request_arg(r, 0), *second = request_arg(r, 1);
-    struct alarm_limits limits = monitor_view(r->ctl->config.monitor)->limits;
+    const char *node = r->mgmt->config.node_name, *first = request_arg(r, 0), *second = request_arg(r, 1);
+    struct alarm_limits limits = monitor_view(r->mgmt->config.monitor)->limits;
     struct alarm_limit *l = &limits.memory;
     l->is_relative = strcmp(first, "absolute") != 0;
     if ((second != NULL) == l->is_relative) {
@@ -185,3 +185,34 @@ void verb_set_vm_memory_high_watermark(struct ctl_request *r)
              node, l->is_relative ? first : second);
     set_limits(r, &limits, s);
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "alarms",
+     .run = verb_alarms,
+     .help = "Lists the memory and disk alarms of all nodes.",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_alarms",
+     .run = verb_check_alarms,
+     .help = "Fails if any node has a memory or disk alarm.",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_local_alarms",
+     .run = verb_check_local_alarms,
+     .help = "Always succeeds, as in RabbitMQ 4.3. Use check_alarms.",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "set_disk_free_limit",
+     .run = verb_set_disk_free_limit,
+     .usage = "SIZE|mem_relative [FRACTION]",
+     .help = "Sets the free disk space below which publishers are blocked, until the next restart. Give a "
+             "size such as 2GB, or mem_relative and a multiple of the memory.",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
+    {.name = "set_vm_memory_high_watermark",
+     .run = verb_set_vm_memory_high_watermark,
+     .usage = "FRACTION|absolute [SIZE]",
+     .help = "Sets the memory use above which publishers are blocked, until the next restart. Give a "
+             "fraction of the memory, or absolute and a size such as 2GiB.",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
+};
+MGMT_SUBJECT(mgmt_alarm_ops, "Alarms", ops);

@@ -13,7 +13,7 @@
 enum { NAMED_MAX = 20, AGAIN_MS = 200 };
 
 struct critical {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     uint32_t worker;       // Whose groups are looked at.
     uint32_t count;        // Critical so far.
     uint64_t groups[NAMED_MAX];
@@ -25,7 +25,7 @@ struct critical {
 static void look_at_group(void *ctx, struct group *g)
 {
     struct critical *c = ctx;
-    const uint32_t self = c->request->ctl->config.node_id;
+    const uint32_t self = c->request->mgmt->config.node_id;
     struct consensus_status s;
     group_status(g, &s);
     const struct member *own = config_find_node(s.config, self);
@@ -72,7 +72,7 @@ static void name_vhost(void *ctx, struct broker_vhost *v, struct span name)
 
 static void fail(struct critical *c)
 {
-    struct ctl_request *r = c->request;
+    struct mgmt_request *r = c->request;
     struct buf names = {0};
     for (uint32_t i = 0; i < c->count && i < NAMED_MAX; i++) {
         if (c->groups[i] == META_GROUP_ID) {
@@ -80,12 +80,12 @@ static void fail(struct critical *c)
         }
     }
     struct namer n = {.critical = c, .out = &names};
-    broker_vhost_each(r->ctl->broker, name_vhost, &n);
+    broker_vhost_each(r->mgmt->broker, name_vhost, &n);
     if (c->count > NAMED_MAX) {
         buf_printf(&names, "\nand %u more", c->count - NAMED_MAX);
     }
-    ctl_error(r, EXIT_UNAVAILABLE, "%sNode %s reported local queues with minimum online quorum:%.*s",
-              c->is_waiting ? "Error: timed out. " : "", r->ctl->config.node_name, (int)names.len,
+    mgmt_error(r, EXIT_UNAVAILABLE, "%sNode %s reported local queues with minimum online quorum:%.*s",
+              c->is_waiting ? "Error: timed out. " : "", r->mgmt->config.node_name, (int)names.len,
               (const char *)names.ptr);
     buf_deinit(&names);
 }
@@ -114,11 +114,11 @@ static void on_timer(uv_timer_t *t)
 static void finish(void *arg)
 {
     struct critical *c = arg;
-    struct ctl_request *r = c->request;
+    struct mgmt_request *r = c->request;
     if (c->count == 0) {
         char text[400];
-        snprintf(text, sizeof(text), "Node %s reported no queues with minimum quorum", r->ctl->config.node_name);
-        ctl_ok(r, text);
+        snprintf(text, sizeof(text), "Node %s reported no queues with minimum quorum", r->mgmt->config.node_name);
+        mgmt_ok(r, text);
     } else if (c->is_waiting && clock_mono_ns(env_system_clock()) < c->deadline_ns) {
         uv_timer_start(&c->timer, on_timer, AGAIN_MS, 0);
         return;
@@ -131,7 +131,7 @@ static void finish(void *arg)
 static void look(void *arg)
 {
     struct critical *c = arg;
-    const struct ctl_config *config = &c->request->ctl->config;
+    const struct mgmt_config *config = &c->request->mgmt->config;
     host_group_each(config->host_of(config->ctx, c->worker), look_at_group, c);
     const bool is_last = ++c->worker == config->workers;
     config->post(config->ctx, is_last ? 0 : c->worker, is_last ? finish : look, c);
@@ -145,27 +145,40 @@ static void count_node(void *ctx, const struct broker_node *n)
 
 static void begin(struct critical *c)
 {
-    struct ctl *ctl = c->request->ctl;
+    struct mgmt *mgmt = c->request->mgmt;
     uint32_t nodes = 0;
-    broker_node_each(ctl->broker, count_node, &nodes);
+    broker_node_each(mgmt->broker, count_node, &nodes);
     c->worker = c->count = 0;
-    const bool passes = nodes < 2 || ctl->config.is_draining(ctl->config.ctx);
-    ctl->config.post(ctl->config.ctx, 0, passes ? finish : look, c);
+    const bool passes = nodes < 2 || mgmt->config.is_draining(mgmt->config.ctx);
+    mgmt->config.post(mgmt->config.ctx, 0, passes ? finish : look, c);
 }
 
-void verb_check_critical(struct ctl_request *r)
+static void verb_check_critical(struct mgmt_request *r)
 {
     struct critical *c = mem_zalloc(sizeof(*c));
     c->request = r;
     begin(c);
 }
 
-void verb_await_quorum_plus_one(struct ctl_request *r)
+static void verb_await_quorum_plus_one(struct mgmt_request *r)
 {
     struct critical *c = mem_zalloc(sizeof(*c));
     *c = (struct critical){.request = r, .is_waiting = true};
-    c->deadline_ns = clock_mono_ns(env_system_clock()) + (uint64_t)(atof(request_option(r, "timeout", "120")) * 1e9);
-    uv_timer_init(r->ctl->config.loop, &c->timer);
+    c->deadline_ns = request_wait_deadline_ns(r);
+    uv_timer_init(r->mgmt->config.loop, &c->timer);
     c->timer.data = c;
     begin(c);
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "check_if_node_is_quorum_critical",
+     .run = verb_check_critical,
+     .help = "Fails if stopping this node would leave a queue or the metadata store without a majority.",
+     .access = MGMT_MANAGEMENT},
+    {.name = "await_online_quorum_plus_one",
+     .run = verb_await_quorum_plus_one,
+     .help = "Waits until this node can stop without any queue or the metadata store losing its majority.",
+     .access = MGMT_MONITORING,
+     .timeout_s = 120},
+};
+MGMT_SUBJECT(mgmt_critical_ops, "Health checks", ops);

@@ -34,29 +34,29 @@ static void add_failed(struct failed *f, struct span vhost, const struct broker_
 }
 
 // Takes what `f` holds.
-static void answer_failed(struct ctl_request *r, const char *banner, struct failed *f, const char *message)
+static void answer_failed(struct mgmt_request *r, const char *banner, struct failed *f, const char *message)
 {
-    ctl_answer(r, json_pack("{s:i, s:{s:s, s:o, s:s}, s:o, s:[], s:o}", "exit", EXIT_UNAVAILABLE, "object", "result", "error",
+    mgmt_answer(r, json_pack("{s:i, s:{s:s, s:o, s:s}, s:o, s:[], s:o}", "exit", EXIT_UNAVAILABLE, "object", "result", "error",
                             "queues", f->queues, "message", message, "banner", json_text(banner), "columns", "rows", f->rows));
 }
 
 // Takes `object` and what `f` holds: nothing failed.
-static void answer_passed(struct ctl_request *r, const char *banner, struct failed *f, const char *message, json_t *object)
+static void answer_passed(struct mgmt_request *r, const char *banner, struct failed *f, const char *message, json_t *object)
 {
     json_decref(f->queues);
     json_array_append_new(f->rows, json_pack("[s]", message));
-    ctl_answer(r, json_pack("{s:i, s:o, s:o, s:[], s:o}", "exit", EXIT_OK, "object", object, "banner", json_text(banner), "columns", "rows",
+    mgmt_answer(r, json_pack("{s:i, s:o, s:o, s:[], s:o}", "exit", EXIT_OK, "object", object, "banner", json_text(banner), "columns", "rows",
                             f->rows));
 }
 
 // ---- check_for_quorum_queues_without_an_elected_leader -----------------------------------------------------------
 
 struct leaderless {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     const char *vhost;  // NULL: all.
     struct map groups;  // Nobody was heard to lead them yet.
     uint32_t looks;
-    struct ctl_timer timer;
+    struct mgmt_timer timer;
     struct failed failed;
 };
 
@@ -87,12 +87,12 @@ static void look_for_leaders(void *arg);
 static void on_leaders(void *ctx)
 {
     struct leaderless *l = ctx;
-    struct ctl_request *r = l->request;
+    struct mgmt_request *r = l->request;
     if (map_count(&l->groups) > 0 && ++l->looks < LOOKS) {
-        ctl_after(r->ctl, AGAIN_MS, look_for_leaders, l, &l->timer);
+        mgmt_after(r->mgmt, AGAIN_MS, look_for_leaders, l, &l->timer);
         return;
     }
-    const char *node = r->ctl->config.node_name, *pattern = request_arg(r, 0);
+    const char *node = r->mgmt->config.node_name, *pattern = request_arg(r, 0);
     char banner[700], message[400];
     snprintf(banner, sizeof(banner), "Checking leader replicas of quorum queues matching '%s' in %s%s ...", pattern,
              l->vhost ? "vhost " : "all vhosts", l->vhost ? l->vhost : "");
@@ -100,9 +100,10 @@ static void on_leaders(void *ctx)
                                 .rows = json_array(),
                                 .format = "%.*s has no elected leader, or it does not answer",
                                 .node = node};
-    const bool is_known = request_queues_named(r, l->vhost, pattern, list_leaderless, l);  // Deleted ones need none.
-    assert(is_known);
-    if (json_array_size(l->failed.rows) > 0) {
+    if (!request_queues_named(r, l->vhost, pattern, list_leaderless, l)) {  // Deleted ones need none.
+        json_decref(l->failed.queues);
+        json_decref(l->failed.rows);
+    } else if (json_array_size(l->failed.rows) > 0) {
         snprintf(message, sizeof(message), "Node %s reported quorum queues without a responsive leader replica", node);
         answer_failed(r, banner, &l->failed, message);
     } else {
@@ -116,10 +117,10 @@ static void on_leaders(void *ctx)
 static void look_for_leaders(void *arg)
 {
     struct leaderless *l = arg;
-    ctl_leaders(l->request->ctl, LEADERS_TIMEOUT_MS, has_leader, on_leaders, l);
+    mgmt_leaders(l->request->mgmt, LEADERS_TIMEOUT_MS, has_leader, on_leaders, l);
 }
 
-void verb_check_leaders(struct ctl_request *r)
+static void verb_check_leaders(struct mgmt_request *r)
 {
     struct leaderless *l = mem_zalloc(sizeof(*l));
     l->request = r;
@@ -136,7 +137,7 @@ void verb_check_leaders(struct ctl_request *r)
 // ---- check_if_new_quorum_queue_replicas_have_finished_initial_sync -----------------------------------------------
 
 struct voters {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     uint32_t worker;    // Whose groups are looked at.
     struct map groups;  // Those in which this node votes.
     struct failed failed;
@@ -147,7 +148,7 @@ static void add_voter(void *ctx, struct group *g)
     struct voters *v = ctx;
     struct consensus_status s;
     group_status(g, &s);
-    const struct member *own = config_find_node(s.config, v->request->ctl->config.node_id);
+    const struct member *own = config_find_node(s.config, v->request->mgmt->config.node_id);
     if (own && own->is_voter) {
         map_put(&v->groups, group_id(g), v);
     }
@@ -158,7 +159,7 @@ static void list_unfinished(void *ctx, struct span vhost, const struct broker_qu
     struct voters *v = ctx;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         const bool is_to_vote = !(q->non_voters >> i & 1);
-        if (q->target->members[i].node_id == v->request->ctl->config.node_id && is_to_vote &&
+        if (q->target->members[i].node_id == v->request->mgmt->config.node_id && is_to_vote &&
             !map_get(&v->groups, q->target->group)) {
             add_failed(&v->failed, vhost, q);
         }
@@ -168,8 +169,8 @@ static void list_unfinished(void *ctx, struct span vhost, const struct broker_qu
 static void answer_voters(void *arg)
 {
     struct voters *v = arg;
-    struct ctl_request *r = v->request;
-    const char *node = r->ctl->config.node_name;
+    struct mgmt_request *r = v->request;
+    const char *node = r->mgmt->config.node_name;
     char banner[400], message[400];
     snprintf(banner, sizeof(banner), "Checking if node %s runs promotable replicas of any queues ...", node);
     v->failed = (struct failed){.queues = json_array(),
@@ -193,16 +194,29 @@ static void answer_voters(void *arg)
 static void gather_voters(void *arg)
 {
     struct voters *v = arg;
-    const struct ctl_config *c = &v->request->ctl->config;
+    const struct mgmt_config *c = &v->request->mgmt->config;
     host_group_each(c->host_of(c->ctx, v->worker), add_voter, v);
     const bool is_last = ++v->worker == c->workers;
     c->post(c->ctx, is_last ? 0 : v->worker, is_last ? answer_voters : gather_voters, v);
 }
 
-void verb_check_replicas(struct ctl_request *r)
+static void verb_check_replicas(struct mgmt_request *r)
 {
     struct voters *v = mem_zalloc(sizeof(*v));
     v->request = r;
     map_init_u64(&v->groups);
-    r->ctl->config.post(r->ctl->config.ctx, 0, gather_voters, v);
+    r->mgmt->config.post(r->mgmt->config.ctx, 0, gather_voters, v);
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "check_for_quorum_queues_without_an_elected_leader",
+     .run = verb_check_leaders,
+     .usage = "PATTERN [--across-all-vhosts]",
+     .help = "Fails if a quorum queue whose name matches PATTERN has no leader.",
+     .access = MGMT_MONITORING},
+    {.name = "check_if_new_quorum_queue_replicas_have_finished_initial_sync",
+     .run = verb_check_replicas,
+     .help = "Fails while a replica that was added to this node is still catching up.",
+     .access = MGMT_MONITORING},
+};
+MGMT_SUBJECT(mgmt_health_ops, "Health checks", ops);

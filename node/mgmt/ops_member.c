@@ -14,33 +14,33 @@ enum {
 
 // ---- one queue ---------------------------------------------------------------------------------------------------
 
-static bool parse_how(struct ctl_request *r, enum broker_member_how *out)
+static bool parse_how(struct mgmt_request *r, enum broker_member_how *out)
 {
     const char *how = request_option(r, "membership", "promotable");
     *out = strcmp(how, "voter") == 0       ? MEMBER_VOTER
            : strcmp(how, "non_voter") == 0 ? MEMBER_NON_VOTER
                                            : MEMBER_PROMOTABLE;
     if (*out == MEMBER_PROMOTABLE && strcmp(how, "promotable") != 0) {
-        ctl_error(r, EXIT_USAGE, "Error (argument validation): \"voter status '%s' is not recognised.\"", how);
+        mgmt_error(r, EXIT_USAGE, "Error (argument validation): \"voter status '%s' is not recognised.\"", how);
         return false;
     }
     return true;
 }
 
-static const struct broker_node *request_node(struct ctl_request *r, size_t i, bool must_run)
+static const struct broker_node *request_node(struct mgmt_request *r, size_t i, bool must_run)
 {
     const char *name = request_arg(r, i);
-    const struct broker_node *n = broker_node_find(r->ctl->broker, span_str(name));
+    const struct broker_node *n = broker_node_find(r->mgmt->broker, span_str(name));
     if (!n) {
-        ctl_error(r, EXIT_USAGE, "Error: node %s is not a member of the cluster", name);
-    } else if (must_run && !host_node_is_alive(r->ctl->config.host, n->node_id)) {
-        ctl_error(r, EXIT_USAGE, "Error: node %s is not running", name);
+        mgmt_error(r, EXIT_USAGE, "Error: node %s is not a member of the cluster", name);
+    } else if (must_run && !host_node_is_alive(r->mgmt->config.host, n->node_id)) {
+        mgmt_error(r, EXIT_USAGE, "Error: node %s is not running", name);
         n = NULL;
     }
     return n;
 }
 
-static uint32_t request_timeout_ms(struct ctl_request *r)
+static uint32_t request_timeout_ms(struct mgmt_request *r)
 {
     const double ms = atof(request_option(r, "timeout", "0")) * 1000;
     return ms < 1 ? CHANGE_TIMEOUT_MS : ms < TIMEOUT_MAX_MS ? (uint32_t)ms : TIMEOUT_MAX_MS;
@@ -48,11 +48,11 @@ static uint32_t request_timeout_ms(struct ctl_request *r)
 
 static void on_changed(void *ctx, enum rc rc, const char *text)
 {
-    struct ctl_request *r = ctx;
+    struct mgmt_request *r = ctx;
     if (rc == RC_OK || rc == RC_EXISTS) {
-        ctl_ok(r, NULL);
+        mgmt_ok(r, NULL);
     } else {
-        ctl_error(r,
+        mgmt_error(r,
                   rc == RC_NO_QUORUM || rc == RC_TIMEOUT ? EXIT_TEMPFAIL
                   : rc == RC_NOT_FOUND                   ? EXIT_DATAERR
                                                          : EXIT_UNAVAILABLE,
@@ -60,7 +60,7 @@ static void on_changed(void *ctx, enum rc rc, const char *text)
     }
 }
 
-static void change_one(struct ctl_request *r, bool is_removal)
+static void change_one(struct mgmt_request *r, bool is_removal)
 {
     struct broker_vhost *v = request_vhost(r);
     if (!v) {
@@ -78,33 +78,33 @@ static void change_one(struct ctl_request *r, bool is_removal)
         return;
     }
     if (!q) {
-        ctl_error(r, EXIT_DATAERR, "queue '%s' was not found in virtual host '%s'", request_arg(r, 0),
+        mgmt_error(r, EXIT_DATAERR, "queue '%s' was not found in virtual host '%s'", request_arg(r, 0),
                   request_option(r, "vhost", "/"));
         return;
     }
     if (q->type != QUEUE_QUORUM) {
-        ctl_error(r, EXIT_UNAVAILABLE, "Cannot %s members %s a %s queue", is_removal ? "delete" : "add",
+        mgmt_error(r, EXIT_UNAVAILABLE, "Cannot %s members %s a %s queue", is_removal ? "delete" : "add",
                   is_removal ? "from" : "to", q->type == QUEUE_CLASSIC ? "classic" : "stream");
         return;
     }
-    if (is_removal && !broker_node_find(r->ctl->broker, span_str(request_arg(r, 1)))) {
-        ctl_ok(r, NULL);  // It has none, whoever that is.
+    if (is_removal && !broker_node_find(r->mgmt->broker, span_str(request_arg(r, 1)))) {
+        mgmt_ok(r, NULL);  // It has none, whoever that is.
         return;
     }
     const struct broker_node *n = request_node(r, 1, !is_removal);
     if (n) {
         what.node_id = n->node_id;
-        ctl_member_change(r->ctl, span_str(request_option(r, "vhost", "/")), q, &what, request_timeout_ms(r),
+        mgmt_member_change(r->mgmt, span_str(request_option(r, "vhost", "/")), q, &what, request_timeout_ms(r),
                           on_changed, r);
     }
 }
 
-void verb_add_member(struct ctl_request *r)
+static void verb_add_member(struct mgmt_request *r)
 {
     change_one(r, false);
 }
 
-void verb_delete_member(struct ctl_request *r)
+static void verb_delete_member(struct mgmt_request *r)
 {
     change_one(r, true);
 }
@@ -122,7 +122,7 @@ struct sweep_node {
 };
 
 struct sweep {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     struct broker_member_change what;  // With the item's node.
     bool only_even, only_errors;
     uint32_t size_wanted;              // grow_to_count; 0: `what` names the one node.
@@ -184,7 +184,7 @@ static void sweep_add(void *ctx, struct span vhost, const struct broker_queue *q
     struct sweep *s = ctx;
     uint32_t size = 0;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
-        size += broker_node_by_id(s->request->ctl->broker, q->target->members[i].node_id) != NULL;
+        size += broker_node_by_id(s->request->mgmt->broker, q->target->members[i].node_id) != NULL;
     }
     if (s->only_even && size % 2 != 0) {
         return;
@@ -214,7 +214,7 @@ static void sweep_end(struct sweep *s)
                  s->size_wanted > 0 ? "Growing %s quorum queues on %s nodes..." : "Growing %s queues on %s...",
                  request_arg(s->request, 1), request_arg(s->request, 0));
     }
-    ctl_list(s->request, banner, json_pack("[s, s, s, s]", "vhost", "name", "size", "result"), rows);
+    mgmt_list(s->request, banner, json_pack("[s, s, s, s]", "vhost", "name", "size", "result"), rows);
     free(s->items);
     free(s->nodes);
     free(s->rows);
@@ -250,7 +250,7 @@ static void sweep_pump(struct sweep *s)
         return;
     }
     s->is_pumping = true;
-    struct ctl *c = s->request->ctl;
+    struct mgmt *c = s->request->mgmt;
     while (s->next < s->count && s->in_flight < CHANGES_AT_ONCE) {
         struct sweep_call *call = mem_zalloc(sizeof(*call));
         *call = (struct sweep_call){s, s->next++};
@@ -261,7 +261,7 @@ static void sweep_pump(struct sweep *s)
         what.node_id = item->node_id;
         s->in_flight++;
         if (q) {
-            ctl_member_change(c, span_str(item->vhost), q, &what, CHANGE_TIMEOUT_MS, on_swept, call);
+            mgmt_member_change(c, span_str(item->vhost), q, &what, CHANGE_TIMEOUT_MS, on_swept, call);
         } else {
             on_swept(call, RC_NOT_FOUND, "the queue was deleted");
         }
@@ -274,7 +274,7 @@ static void sweep_pump(struct sweep *s)
 
 static void sweep_start(struct sweep *s)
 {
-    struct ctl_request *r = s->request;
+    struct mgmt_request *r = s->request;
     s->only_errors = strcmp(request_option(r, "errors-only", "false"), "true") == 0;
     if (!request_queues(r, sweep_add, s)) {
         free(s->nodes);
@@ -285,18 +285,18 @@ static void sweep_start(struct sweep *s)
     sweep_pump(s);
 }
 
-static bool parse_strategy(struct ctl_request *r, bool *only_even)
+static bool parse_strategy(struct mgmt_request *r, bool *only_even)
 {
     const char *strategy = request_arg(r, 1);
     *only_even = strcmp(strategy, "even") == 0;
     if (!*only_even && strcmp(strategy, "all") != 0) {
-        ctl_error(r, EXIT_USAGE, "Error (argument validation): \"strategy '%s' is not recognised.\"", strategy);
+        mgmt_error(r, EXIT_USAGE, "Error (argument validation): \"strategy '%s' is not recognised.\"", strategy);
         return false;
     }
     return true;
 }
 
-void verb_grow(struct ctl_request *r)
+static void verb_grow(struct mgmt_request *r)
 {
     struct broker_member_change what = {0};
     bool only_even;
@@ -315,13 +315,13 @@ void verb_grow(struct ctl_request *r)
 static void sweep_node_add(void *ctx, const struct broker_node *n)
 {
     struct sweep *s = ctx;
-    if (host_node_is_alive(s->request->ctl->config.host, n->node_id) && s->nodes_count < 64) {
+    if (host_node_is_alive(s->request->mgmt->config.host, n->node_id) && s->nodes_count < 64) {
         s->nodes = mem_realloc(s->nodes, (s->nodes_count + 1) * sizeof(*s->nodes));
         s->nodes[s->nodes_count++] = (struct sweep_node){.node_id = n->node_id};
     }
 }
 
-void verb_grow_to_count(struct ctl_request *r)
+static void verb_grow_to_count(struct mgmt_request *r)
 {
     const char *count = request_arg(r, 0);
     struct broker_member_change what = {0};
@@ -332,19 +332,19 @@ void verb_grow_to_count(struct ctl_request *r)
     char *end;
     const long n = strtol(count, &end, 10);
     if (end == count || *end != '\0' || n <= 0) {
-        ctl_error(r, EXIT_USAGE, "Error (argument validation): \"node count '%s' must be greater than 0.\"", count);
+        mgmt_error(r, EXIT_USAGE, "Error (argument validation): \"node count '%s' must be greater than 0.\"", count);
         return;
     }
     if (parse_how(r, &what.how)) {
         struct sweep *s = mem_zalloc(sizeof(*s));
         *s = (struct sweep){.request = r, .what = what, .only_even = only_even};
         s->size_wanted = n < LIMIT_VOTERS ? (uint32_t)n : LIMIT_VOTERS;
-        broker_node_each(r->ctl->broker, sweep_node_add, s);
+        broker_node_each(r->mgmt->broker, sweep_node_add, s);
         sweep_start(s);
     }
 }
 
-void verb_shrink(struct ctl_request *r)
+static void verb_shrink(struct mgmt_request *r)
 {
     const struct broker_node *n = request_node(r, 0, false);
     if (n) {
@@ -353,3 +353,39 @@ void verb_shrink(struct ctl_request *r)
         sweep_start(s);
     }
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "add_member",
+     .run = verb_add_member,
+     .usage = "QUEUE NODE [--membership promotable|voter|non_voter]",
+     .help = "Adds a replica of a quorum queue on NODE. A promotable replica starts to vote once it has "
+             "caught up; with voter the command waits for that.",
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+    {.name = "delete_member",
+     .run = verb_delete_member,
+     .usage = "QUEUE NODE",
+     .help = "Removes the replica of a quorum queue from NODE. The last replica cannot be removed.",
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+    {.name = "grow",
+     .run = verb_grow,
+     .usage = "NODE all|even [--vhost-pattern REGEX] [--queue-pattern REGEX]"
+              " [--membership promotable|voter|non_voter] [--errors-only]",
+     .help = "Adds a replica on NODE to all matching quorum queues, or to those with an even number of "
+             "replicas.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 3600},
+    {.name = "grow_to_count",
+     .run = verb_grow_to_count,
+     .usage = "COUNT all|even [--vhost-pattern REGEX] [--queue-pattern REGEX]"
+              " [--membership promotable|voter|non_voter] [--errors-only]",
+     .help = "Adds replicas to matching quorum queues until each has COUNT.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 3600},
+    {.name = "shrink",
+     .run = verb_shrink,
+     .usage = "NODE [--vhost-pattern REGEX] [--queue-pattern REGEX] [--errors-only]",
+     .help = "Removes the replicas of all matching quorum queues from NODE.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 3600},
+};
+MGMT_SUBJECT(mgmt_member_ops, "Replicas", ops);

@@ -9,9 +9,9 @@
 #define PRODUCT_VERSION "4.3.6"
 enum { POLL_MS = 50 };
 
-void verb_ping(struct ctl_request *r)
+static void verb_ping(struct mgmt_request *r)
 {
-    ctl_ok(r, "Ping succeeded");
+    mgmt_ok(r, "Ping succeeded");
 }
 
 static uint64_t resident_bytes(void)
@@ -29,7 +29,7 @@ static uint64_t resident_bytes(void)
 
 // Each worker adds its host's numbers, one after another.
 struct status {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     json_t *object;
     struct host_metrics sum;
     uint32_t worker;
@@ -41,20 +41,20 @@ static void status_answer(void *arg)
     const struct host_metrics *m = &s->sum;
     json_object_set_new(s->object, "warren",
                         json_pack("{s:I, s:I, s:I, s:I, s:I, s:I, s:I, s:I, s:I, s:I}", "workers",
-                                  (json_int_t)s->request->ctl->config.workers, "groups",
+                                  (json_int_t)s->request->mgmt->config.workers, "groups",
                                   (json_int_t)m->groups, "asleep", (json_int_t)m->asleep, "leaders", (json_int_t)m->leaders, "proposals",
                                   (json_int_t)m->proposals, "applied", (json_int_t)m->applied, "elections",
                                   (json_int_t)m->elections, "cold_reads", (json_int_t)m->cold_reads,
                                   "memtable_bytes", (json_int_t)m->memtable_bytes, "uncommitted_bytes",
                                   (json_int_t)m->uncommitted_bytes));
-    ctl_object(s->request, s->object);
+    mgmt_object(s->request, s->object);
     free(s);
 }
 
 static void status_step(void *arg)
 {
     struct status *s = arg;
-    struct ctl_config *c = &s->request->ctl->config;
+    struct mgmt_config *c = &s->request->mgmt->config;
     struct host_metrics m;
     host_metrics(c->host_of(c->ctx, s->worker), &m);
     s->sum.groups += m.groups;
@@ -71,9 +71,9 @@ static void status_step(void *arg)
     c->post(c->ctx, is_last ? 0 : s->worker, is_last ? status_answer : status_step, s);
 }
 
-void verb_status(struct ctl_request *r)
+static void verb_status(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     const char *waiting = c->config.waiting_for(c->config.ctx);
     uint64_t uptime = (clock_mono_ns(env_system_clock()) - c->started_ns) / 1000000000u;
     json_t *o =
@@ -87,7 +87,7 @@ void verb_status(struct ctl_request *r)
     json_object_set_new(o, "is_under_maintenance", json_boolean(c->config.is_draining(c->config.ctx)));
     json_object_set_new(o, "memory", json_pack("{s:{s:I}}", "total", "rss", (json_int_t)resident_bytes()));
     if (!c->config.host) {
-        ctl_object(r, o);
+        mgmt_object(r, o);
         return;
     }
     struct status *s = mem_zalloc(sizeof(*s));
@@ -96,12 +96,12 @@ void verb_status(struct ctl_request *r)
 }
 
 struct nodes_state {
-    struct ctl *ctl;
+    struct mgmt *mgmt;
     json_t *disk, *running;
     json_t *draining;  // Object: names of those in maintenance mode. May be NULL.
 };
 
-static bool node_runs(struct ctl *c, const struct broker_node *n)
+static bool node_runs(struct mgmt *c, const struct broker_node *n)
 {
     return n->node_id == c->config.node_id || host_node_is_alive(c->config.host, n->node_id);
 }
@@ -110,7 +110,7 @@ static void add_node(void *ctx, const struct broker_node *n)
 {
     struct nodes_state *s = ctx;
     json_array_append_new(s->disk, json_span(n->name));
-    if (node_runs(s->ctl, n)) {
+    if (node_runs(s->mgmt, n)) {
         json_array_append_new(s->running, json_span(n->name));
     }
     char name[256];
@@ -143,9 +143,9 @@ static json_t *sorted(json_t *names)
     return out;
 }
 
-void verb_cluster_status(struct ctl_request *r)
+static void verb_cluster_status(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     struct nodes_state s = {c, json_array(), json_array(), json_object()};
     broker_node_each(c->broker, add_node, &s);
     s.disk = sorted(s.disk);
@@ -173,15 +173,15 @@ void verb_cluster_status(struct ctl_request *r)
                           versions, "feature_flags", "cpu_cores");
     json_object_set_new(o, "listeners", json_pack("{s:o}", c->config.node_name, c->config.listeners(c->config.ctx)));
     json_object_set_new(o, "metadata_leader", json_string(leader));
-    ctl_object(r, o);
+    mgmt_object(r, o);
 }
 
 // ---- waiting -----------------------------------------------------------------------------------------------------
 
 // Waits are worked off by a timer of worker 0's loop through the mailbox: each look posts the next one.
 struct wait {
-    struct ctl_request *request;
-    bool (*is_met)(struct ctl_request *r);
+    struct mgmt_request *request;
+    bool (*is_met)(struct mgmt_request *r);
     uint64_t deadline_ns;
     int exit_code;
     const char *what;
@@ -196,12 +196,12 @@ static void wait_freed(uv_handle_t *h)
 static void wait_look(uv_timer_t *t)
 {
     struct wait *w = t->data;
-    struct ctl_request *r = w->request;
+    struct mgmt_request *r = w->request;
     if (w->is_met(r)) {
-        ctl_ok(r, NULL);
+        mgmt_ok(r, NULL);
     } else if (clock_mono_ns(env_system_clock()) > w->deadline_ns) {
-        const char *waiting = r->ctl->config.waiting_for(r->ctl->config.ctx);
-        ctl_error(r, w->exit_code, "Error: timed out waiting for %s (%s)", w->what,
+        const char *waiting = r->mgmt->config.waiting_for(r->mgmt->config.ctx);
+        mgmt_error(r, w->exit_code, "Error: timed out waiting for %s (%s)", w->what,
                   waiting && *waiting ? waiting : "not reached");
     } else {
         return;
@@ -210,21 +210,20 @@ static void wait_look(uv_timer_t *t)
     uv_close((uv_handle_t *)t, wait_freed);
 }
 
-static void wait_for(struct ctl_request *r, bool (*is_met)(struct ctl_request *r), const char *what, int exit_code)
+static void wait_for(struct mgmt_request *r, bool (*is_met)(struct mgmt_request *r), const char *what, int exit_code)
 {
     struct wait *w = mem_zalloc(sizeof(*w));
-    double seconds = atof(request_option(r, "timeout", "300"));
     *w = (struct wait){.request = r, .is_met = is_met, .exit_code = exit_code, .what = what};
-    w->deadline_ns = clock_mono_ns(env_system_clock()) + (uint64_t)(seconds * 1e9);
-    uv_timer_init(r->ctl->config.loop, &w->timer);
+    w->deadline_ns = request_wait_deadline_ns(r);
+    uv_timer_init(r->mgmt->config.loop, &w->timer);
     w->timer.data = w;
     uv_timer_start(&w->timer, wait_look, 0, POLL_MS);
 }
 
 // Up: a member, metadata here, and the metadata group has a leader, so that changes work.
-static bool is_up(struct ctl_request *r)
+static bool is_up(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     const char *waiting = c->config.waiting_for(c->config.ctx);
     if ((waiting && *waiting) || !c->broker || !broker_is_loaded(c->broker)) {
         return false;
@@ -236,33 +235,33 @@ static bool is_up(struct ctl_request *r)
     return s.leader != 0;
 }
 
-void verb_await_startup(struct ctl_request *r)
+static void verb_await_startup(struct mgmt_request *r)
 {
     wait_for(r, is_up, "the node to start", EXIT_TEMPFAIL);
 }
 
-static bool are_online(struct ctl_request *r)
+static bool are_online(struct mgmt_request *r)
 {
     if (!is_up(r)) {
         return false;
     }
-    struct nodes_state s = {r->ctl, json_array(), json_array(), NULL};
-    broker_node_each(r->ctl->broker, add_node, &s);
+    struct nodes_state s = {r->mgmt, json_array(), json_array(), NULL};
+    broker_node_each(r->mgmt->broker, add_node, &s);
     bool ok = json_array_size(s.running) >= strtoul(request_arg(r, 0), NULL, 10);
     // A node counts once it votes for metadata: only then does its loss, or that of another, change nothing.
     struct consensus_status m;
-    group_status(metastore_group(r->ctl->metastore), &m);
+    group_status(metastore_group(r->mgmt->metastore), &m);
     ok = ok && config_voters(m.config) >= strtoul(request_arg(r, 0), NULL, 10);
     json_decref(s.disk);
     json_decref(s.running);
     return ok;
 }
 
-void verb_await_online_nodes(struct ctl_request *r)
+static void verb_await_online_nodes(struct mgmt_request *r)
 {
     const char *count = request_arg(r, 0);
     if (strtoul(count, NULL, 10) == 0) {
-        ctl_error(r, EXIT_USAGE, "Error (argument validation): '%s' is not a number of nodes", count);
+        mgmt_error(r, EXIT_USAGE, "Error (argument validation): '%s' is not a number of nodes", count);
         return;
     }
     wait_for(r, are_online, "the nodes to be online", EXIT_SOFTWARE);
@@ -272,13 +271,13 @@ void verb_await_online_nodes(struct ctl_request *r)
 
 static void changed(void *arg, enum rc rc, const char *text)
 {
-    struct ctl_request *r = arg;
+    struct mgmt_request *r = arg;
     if (rc == RC_OK) {
-        ctl_ok(r, text);
+        mgmt_ok(r, text);
     } else if (rc == RC_PENDING) {
-        ctl_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "restarting", 1));
+        mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "restarting", 1));
     } else {
-        ctl_error(r,
+        mgmt_error(r,
                   rc == RC_INVALID                         ? EXIT_SOFTWARE
                   : rc == RC_TIMEOUT || rc == RC_NO_QUORUM ? EXIT_TEMPFAIL
                                                            : EXIT_UNAVAILABLE,
@@ -286,37 +285,99 @@ static void changed(void *arg, enum rc rc, const char *text)
     }
 }
 
-void verb_join_cluster(struct ctl_request *r)
+static void verb_join_cluster(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     c->config.join(c->config.ctx, request_arg(r, 0), changed, r);
 }
 
-void verb_forget_cluster_node(struct ctl_request *r)
+static void verb_forget_cluster_node(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     c->config.forget(c->config.ctx, request_arg(r, 0), changed, r);
 }
 
-static void maintenance_set(struct ctl_request *r, bool is_on)
+static void maintenance_set(struct mgmt_request *r, bool is_on)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     c->config.maintenance(c->config.ctx, is_on, changed, r);
 }
 
-void verb_drain(struct ctl_request *r)
+static void verb_drain(struct mgmt_request *r)
 {
     maintenance_set(r, true);
 }
 
-void verb_revive(struct ctl_request *r)
+static void verb_revive(struct mgmt_request *r)
 {
     maintenance_set(r, false);
 }
 
-void verb_stop(struct ctl_request *r)
+static void verb_stop(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
-    ctl_ok(r, NULL);
+    struct mgmt *c = r->mgmt;
+    mgmt_ok(r, NULL);
     c->config.stop(c->config.ctx);
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "status",
+     .run = verb_status,
+     .help = "Shows the node's version, memory, disk, alarms and listeners.",
+     .access = MGMT_MONITORING,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "cluster_status",
+     .run = verb_cluster_status,
+     .help = "Shows the cluster's nodes, their versions, alarms and listeners.",
+     .access = MGMT_MONITORING},
+    {.name = "ping",
+     .run = verb_ping,
+     .help = "Succeeds if the node's process answers. That does not mean that it serves clients: use "
+             "check_running for that.",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "await_startup",
+     .run = verb_await_startup,
+     .help = "Waits until the node is a cluster member and can make changes.",
+     .access = MGMT_MONITORING,
+     .flags = MGMT_BEFORE_READY,
+     .timeout_s = 300},
+    {.name = "await_online_nodes",
+     .run = verb_await_online_nodes,
+     .usage = "COUNT",
+     .help = "Waits until COUNT nodes are up and vote in the metadata store. Exits with 70 if the time "
+             "runs out.",
+     .access = MGMT_MONITORING,
+     .flags = MGMT_BEFORE_READY,
+     .timeout_s = 300},
+    {.name = "join_cluster",
+     .run = verb_join_cluster,
+     .usage = "NODE [--disc]",
+     .help = "Makes this node join the cluster of NODE. Write NODE=HOST:PORT if its cluster port is not "
+             "the default one. The node restarts and sets its own queues, users and messages aside.",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
+     .timeout_s = 120},
+    {.name = "forget_cluster_node",
+     .run = verb_forget_cluster_node,
+     .usage = "NODE",
+     .help = "Removes a node that is down from the cluster and from all its queues.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 600},
+    {.name = "drain",
+     .run = verb_drain,
+     .help = "Puts the node into maintenance mode. It hands over its leaders, stops listening and closes "
+             "its client connections.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 120},
+    {.name = "revive",
+     .run = verb_revive,
+     .help = "Ends maintenance mode.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 120},
+    {.name = "stop",
+     .run = verb_stop,
+     .usage = "[PIDFILE]",
+     .help = "Stops the node.",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
+};
+MGMT_SUBJECT(mgmt_node_ops, "Nodes", ops);

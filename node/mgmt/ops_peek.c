@@ -109,8 +109,8 @@ static json_t *message_json(const struct queue_message *m, struct span payload, 
 // ---- the leader's side -------------------------------------------------------------------------------------------
 
 struct look {
-    struct ctl_request *request;
-    struct ctl *ctl;
+    struct mgmt_request *request;
+    struct mgmt *mgmt;
     uint64_t group, position;
     uint32_t worker;
     struct queue_peek found;
@@ -123,9 +123,9 @@ static void look_answer(void *arg)
 {
     struct look *l = arg;
     if (l->message) {
-        ctl_object(l->request, json_pack("{s:o, s:o}", "message", l->message, "shown", l->shown));
+        mgmt_object(l->request, json_pack("{s:o, s:o}", "message", l->message, "shown", l->shown));
     } else {
-        ctl_object(l->request, json_pack("{s:b, s:s}", "is_elsewhere", l->rc == RC_NOT_LEADER, "error",
+        mgmt_object(l->request, json_pack("{s:b, s:s}", "is_elsewhere", l->rc == RC_NOT_LEADER, "error",
                                          l->rc == RC_NOT_FOUND ? "Target queue does not have a message at that position"
                                                                : rc_text(l->rc)));
     }
@@ -141,7 +141,7 @@ static void look_end(struct look *l, enum rc rc, struct span payload)
         l->message = message_json(&m, payload, l->found.delivery_count);
         l->shown = payload_shown(payload_start(&m));
     }
-    l->ctl->config.post(l->ctl->config.ctx, 0, look_answer, l);
+    l->mgmt->config.post(l->mgmt->config.ctx, 0, look_answer, l);
 }
 
 static void on_read(struct glog_read *read)
@@ -159,7 +159,7 @@ static void on_read(struct glog_read *read)
 static void look(void *arg)
 {
     struct look *l = arg;
-    const struct ctl_config *c = &l->ctl->config;
+    const struct mgmt_config *c = &l->mgmt->config;
     struct queue_service *queues = c->queues(c->ctx, l->worker);
     struct entry e = {0};
     enum rc rc = queue_replica_peek(queues, l->group, l->position, &l->found);
@@ -180,12 +180,12 @@ static void look(void *arg)
     look_end(l, rc, e.payload);
 }
 
-void verb_local_peek(struct ctl_request *r)
+static void verb_local_peek(struct mgmt_request *r)
 {
-    const struct ctl_config *c = &r->ctl->config;
+    const struct mgmt_config *c = &r->mgmt->config;
     struct look *l = mem_zalloc(sizeof(*l));
     l->request = r;
-    l->ctl = r->ctl;
+    l->mgmt = r->mgmt;
     l->group = strtoull(request_arg(r, 0), NULL, 10);
     l->position = strtoull(request_arg(r, 1), NULL, 10);
     l->worker = c->worker_of(c->ctx, l->group);
@@ -195,10 +195,10 @@ void verb_local_peek(struct ctl_request *r)
 // ---- the asking side ---------------------------------------------------------------------------------------------
 
 struct peek {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     struct queue_target target;
     uint64_t deadline_ns;
-    struct ctl_timer timer;
+    struct mgmt_timer timer;
 };
 
 static void find_leader(void *arg);
@@ -206,11 +206,11 @@ static void find_leader(void *arg);
 static void on_looked(void *ctx, json_t *answer)
 {
     struct peek *p = ctx;
-    struct ctl_request *r = p->request;
+    struct mgmt_request *r = p->request;
     json_t *o = json_object_get(answer, "object"), *message = json_object_get(o, "message");
     const char *error = json_string_value(json_object_get(o, "error"));
-    if (!message && (!o || json_is_true(json_object_get(o, "is_elsewhere"))) && host_now(r->ctl->config.host) < p->deadline_ns) {
-        ctl_after(r->ctl, AGAIN_MS, find_leader, p, &p->timer);
+    if (!message && (!o || json_is_true(json_object_get(o, "is_elsewhere"))) && host_now(r->mgmt->config.host) < p->deadline_ns) {
+        mgmt_after(r->mgmt, AGAIN_MS, find_leader, p, &p->timer);
     } else if (message) {
         json_t *rows = json_array(), *v;
         const char *key;
@@ -218,11 +218,11 @@ static void on_looked(void *ctx, json_t *answer)
         {
             json_array_append_new(rows, json_pack("[s, O]", key, strcmp(key, payload_name) == 0 ? json_object_get(o, "shown") : v));
         }
-        ctl_answer(r, json_pack("{s:i, s:[s, s], s:o, s:{s:O, s:s}}", "exit", EXIT_OK, "columns", "keys", "values", "rows", rows,
+        mgmt_answer(r, json_pack("{s:i, s:[s, s], s:o, s:{s:O, s:s}}", "exit", EXIT_OK, "columns", "keys", "values", "rows", rows,
                                 "object", "message", message, "result", "ok"));
         free(p);
     } else {
-        ctl_error(r, EXIT_UNAVAILABLE, "%s", error ? error : "the queue's leader did not answer");
+        mgmt_error(r, EXIT_UNAVAILABLE, "%s", error ? error : "the queue's leader did not answer");
         free(p);
     }
     json_decref(answer);
@@ -231,9 +231,9 @@ static void on_looked(void *ctx, json_t *answer)
 static void on_leader(void *ctx, enum rc rc, const struct queue_info *info)
 {
     struct peek *p = ctx;
-    struct ctl *c = p->request->ctl;
+    struct mgmt *c = p->request->mgmt;
     if (rc != RC_OK) {
-        ctl_error(p->request, EXIT_UNAVAILABLE, "%s",
+        mgmt_error(p->request, EXIT_UNAVAILABLE, "%s",
                   rc == RC_NOT_FOUND ? "the queue was deleted" : "the queue has no leader: too few of its members are up");
         free(p);
         return;
@@ -242,39 +242,49 @@ static void on_leader(void *ctx, enum rc rc, const struct queue_info *info)
     snprintf(group, sizeof(group), "%llu", (unsigned long long)p->target.group);
     json_t *request = json_pack("{s:s, s:[s, s], s:{}}", "verb", "local_peek", "args", group, request_arg(p->request, 1), "options");
     if (info->leader_node == c->config.node_id) {
-        ctl_run(c, request, on_looked, p);
+        mgmt_run(c, request, on_looked, p);
         json_decref(request);
     } else {
-        ctl_ask(c, info->leader_node, request, NODE_TIMEOUT_MS, on_looked, p);
+        mgmt_ask(c, info->leader_node, request, NODE_TIMEOUT_MS, on_looked, p);
     }
 }
 
 static void find_leader(void *arg)
 {
     struct peek *p = arg;
-    const uint64_t now = host_now(p->request->ctl->config.host);
+    const uint64_t now = host_now(p->request->mgmt->config.host);
     const uint64_t left = p->deadline_ns > now ? (p->deadline_ns - now) / NS_PER_MS : 0;
-    queue_info_get(p->request->ctl->queues, &p->target, (uint32_t)left, on_leader, p);
+    queue_info_get(p->request->mgmt->queues, &p->target, (uint32_t)left, on_leader, p);
 }
 
-void verb_peek(struct ctl_request *r)
+static void verb_peek(struct mgmt_request *r)
 {
     const char *position = request_arg(r, 1);
     const size_t digits = strspn(position, "0123456789");
     if (position[digits] != '\0' || digits > 18 || strtoull(position, NULL, 10) == 0) {
-        ctl_error(r, EXIT_USAGE, "Error (argument validation): \"position value must be a positive integer\"");
+        mgmt_error(r, EXIT_USAGE, "Error (argument validation): \"position value must be a positive integer\"");
         return;
     }
     char banner[700];
     snprintf(banner, sizeof(banner), "Peeking at quorum queue %s at position %s on node %s ...", request_arg(r, 0), position,
-             r->ctl->config.node_name);
+             r->mgmt->config.node_name);
     request_banner(r, banner);
     const struct broker_queue *q = request_quorum_queue(r, "Cannot peek into a classic queue");
     if (q) {
         struct peek *p = mem_zalloc(sizeof(*p));
         p->request = r;
-        p->deadline_ns = host_now(r->ctl->config.host) + PEEK_TIMEOUT_MS * NS_PER_MS;
+        p->deadline_ns = host_now(r->mgmt->config.host) + PEEK_TIMEOUT_MS * NS_PER_MS;
         queue_target_copy(&p->target, q->target);
         find_leader(p);
     }
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "peek",
+     .run = verb_peek,
+     .usage = "QUEUE POSITION",
+     .help = "Shows a ready message of a quorum queue without taking it. Position 1 is the next to be "
+             "delivered."},
+    {.name = "local_peek", .run = verb_local_peek, .usage = "GROUP POSITION", .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_peek_ops, "Queues", ops);

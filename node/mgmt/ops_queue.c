@@ -7,7 +7,7 @@
 
 enum { NODE_TIMEOUT_MS = 2000 };
 
-static const struct broker_queue *request_queue(struct ctl_request *r)
+static const struct broker_queue *request_queue(struct mgmt_request *r)
 {
     struct broker_vhost *v = request_vhost(r);
     if (!v) {
@@ -15,21 +15,21 @@ static const struct broker_queue *request_queue(struct ctl_request *r)
     }
     const struct broker_queue *q = broker_queue_find(v, span_str(request_arg(r, 0)));
     if (!q) {
-        ctl_error(r, EXIT_DATAERR, "queue '%s' was not found in virtual host '%s'", request_arg(r, 0),
+        mgmt_error(r, EXIT_DATAERR, "queue '%s' was not found in virtual host '%s'", request_arg(r, 0),
                   request_option(r, "vhost", "/"));
     }
     return q;
 }
 
-const struct broker_queue *request_quorum_queue(struct ctl_request *r, const char *not_classic)
+const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const char *not_classic)
 {
     const char *vhost = request_option(r, "vhost", "/");
-    struct broker_vhost *v = broker_vhost_find(r->ctl->broker, span_str(vhost));
+    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(vhost));
     const struct broker_queue *q = v ? broker_queue_find(v, span_str(request_arg(r, 0))) : NULL;
     if (!q) {
-        ctl_error(r, EXIT_UNAVAILABLE, "Target queue was not found in virtual host '%s'", vhost);
+        mgmt_error(r, EXIT_UNAVAILABLE, "Target queue was not found in virtual host '%s'", vhost);
     } else if (q->type != QUEUE_QUORUM) {
-        ctl_error(r, EXIT_UNAVAILABLE, "%s", q->type == QUEUE_CLASSIC ? not_classic : "not_quorum_queue");
+        mgmt_error(r, EXIT_UNAVAILABLE, "%s", q->type == QUEUE_CLASSIC ? not_classic : "not_quorum_queue");
         q = NULL;
     }
     return q;
@@ -43,7 +43,7 @@ static const char *const member_columns[] = {
 enum { MEMBER_COLUMNS = sizeof(member_columns) / sizeof(member_columns[0]) };
 
 struct members {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     json_t *rows[LIMIT_VOTERS];  // In the order of the members.
     uint32_t count, waiting;
     bool is_asking;
@@ -70,8 +70,8 @@ static void members_done(struct members *m)
     }
     char banner[600];
     snprintf(banner, sizeof(banner), "Status of quorum queue %s on node %s ...", request_arg(m->request, 0),
-             m->request->ctl->config.node_name);
-    ctl_list(m->request, banner, columns, rows);
+             m->request->mgmt->config.node_name);
+    mgmt_list(m->request, banner, columns, rows);
     free(m);
 }
 
@@ -97,9 +97,9 @@ static void on_member(void *ctx, json_t *answer)
     members_done(m);
 }
 
-void verb_quorum_status(struct ctl_request *r)
+static void verb_quorum_status(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     const struct broker_queue *q = request_queue(r);
     if (!q) {
         return;
@@ -123,56 +123,56 @@ void verb_quorum_status(struct ctl_request *r)
         json_t *request = json_pack("{s:s, s:[s], s:{}}", "verb", "local_member", "args", group, "options");
         m->waiting++;
         if (t.members[i].node_id == c->config.node_id) {
-            ctl_run(c, request, on_member, a);
+            mgmt_run(c, request, on_member, a);
             json_decref(request);
         } else {
-            ctl_ask(c, t.members[i].node_id, request, NODE_TIMEOUT_MS, on_member, a);
+            mgmt_ask(c, t.members[i].node_id, request, NODE_TIMEOUT_MS, on_member, a);
         }
     }
     m->is_asking = false;
     members_done(m);
 }
 
-static void on_local_member(void *ctx, const struct ctl_replica *p)
+static void on_local_member(void *ctx, const struct mgmt_replica *p)
 {
-    struct ctl_request *r = ctx;
-    struct ctl *c = r->ctl;
+    struct mgmt_request *r = ctx;
+    struct mgmt *c = r->mgmt;
     static const char *const roles[] = {"follower", "pre_vote", "candidate", "leader"};
     if (!p->is_here) {
-        ctl_error(r, EXIT_UNAVAILABLE, "no replica of group %llu here", (unsigned long long)p->group);
+        mgmt_error(r, EXIT_UNAVAILABLE, "no replica of group %llu here", (unsigned long long)p->group);
         return;
     }
     const struct consensus_status *s = &p->status;
     const struct member *self = config_find_node(s->config, c->config.node_id);
-    ctl_object(r, json_pack("{s:[s, s, s, I, I, I, I, I, I, i]}", "row", c->config.node_name, roles[s->role],
+    mgmt_object(r, json_pack("{s:[s, s, s, I, I, I, I, I, I, i]}", "row", c->config.node_name, roles[s->role],
                             self && self->is_voter ? "voter" : "", (json_int_t)s->last,
                             (json_int_t)s->durable, (json_int_t)s->applied, (json_int_t)s->commit,
                             (json_int_t)s->snapshot, (json_int_t)s->term, 1));
 }
 
-void verb_local_member(struct ctl_request *r)
+static void verb_local_member(struct mgmt_request *r)
 {
-    ctl_look(r->ctl, strtoull(request_arg(r, 0), NULL, 10), 0, on_local_member, r);
+    mgmt_look(r->mgmt, strtoull(request_arg(r, 0), NULL, 10), 0, on_local_member, r);
 }
 
 // ---- transfer_leadership -----------------------------------------------------------------------------------------
 
 static void on_transferred(void *ctx, json_t *answer)
 {
-    ctl_answer(ctx, answer);
+    mgmt_answer(ctx, answer);
 }
 
 struct transfer {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     struct queue_target target;
     uint32_t node;
 };
 
-static void on_leader_known(void *ctx, const struct ctl_replica *p)
+static void on_leader_known(void *ctx, const struct mgmt_replica *p)
 {
     struct transfer *t = ctx;
-    struct ctl_request *r = t->request;
-    struct ctl *c = r->ctl;
+    struct mgmt_request *r = t->request;
+    struct mgmt *c = r->mgmt;
     uint32_t leader = p->is_here ? p->status.leader_node : 0;
     // Without a replica of our own any member knows who leads; the first one that is up passes it on.
     for (uint32_t i = 0; leader == 0 && i < t->target.members_count; i++) {
@@ -185,62 +185,62 @@ static void on_leader_known(void *ctx, const struct ctl_replica *p)
     free(t);
     json_t *request = json_pack("{s:s, s:[s, s], s:{}}", "verb", "local_transfer", "args", group, node_id, "options");
     if (leader == c->config.node_id) {
-        ctl_run(c, request, on_transferred, r);
+        mgmt_run(c, request, on_transferred, r);
         json_decref(request);
     } else if (leader != 0) {
-        ctl_ask(c, leader, request, NODE_TIMEOUT_MS, on_transferred, r);
+        mgmt_ask(c, leader, request, NODE_TIMEOUT_MS, on_transferred, r);
     } else {
         json_decref(request);
-        ctl_error(r, EXIT_UNAVAILABLE, "Error: queue '%s' has no leader now", request_arg(r, 0));
+        mgmt_error(r, EXIT_UNAVAILABLE, "Error: queue '%s' has no leader now", request_arg(r, 0));
     }
 }
 
-void verb_transfer_leadership(struct ctl_request *r)
+static void verb_transfer_leadership(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_queue(r);
     if (!q) {
         return;
     }
     const char *to = request_arg(r, 1);
-    const struct broker_node *n = broker_node_find(r->ctl->broker, span_str(to));
+    const struct broker_node *n = broker_node_find(r->mgmt->broker, span_str(to));
     bool is_member = false;
     for (uint32_t i = 0; n && i < q->target->members_count; i++) {
         is_member = is_member || q->target->members[i].node_id == n->node_id;
     }
     if (!is_member) {
-        ctl_error(r, EXIT_DATAERR, "Error: node '%s' has no replica of queue '%s'", to, request_arg(r, 0));
+        mgmt_error(r, EXIT_DATAERR, "Error: node '%s' has no replica of queue '%s'", to, request_arg(r, 0));
         return;
     }
     struct transfer *t = mem_zalloc(sizeof(*t));
     *t = (struct transfer){.request = r, .node = n->node_id};
     queue_target_copy(&t->target, q->target);
-    ctl_look(r->ctl, q->target->group, 0, on_leader_known, t);
+    mgmt_look(r->mgmt, q->target->group, 0, on_leader_known, t);
 }
 
-static void on_local_transfer(void *ctx, const struct ctl_replica *p)
+static void on_local_transfer(void *ctx, const struct mgmt_replica *p)
 {
     if (p->rc == RC_OK || p->rc == RC_EXISTS) {
-        ctl_ok(ctx, p->rc == RC_EXISTS ? "the node leads the queue already" : NULL);
+        mgmt_ok(ctx, p->rc == RC_EXISTS ? "the node leads the queue already" : NULL);
     } else {
-        ctl_error(ctx, EXIT_UNAVAILABLE, "Error: leadership was not transferred: %s", rc_text(p->rc));
+        mgmt_error(ctx, EXIT_UNAVAILABLE, "Error: leadership was not transferred: %s", rc_text(p->rc));
     }
 }
 
-void verb_local_transfer(struct ctl_request *r)
+static void verb_local_transfer(struct mgmt_request *r)
 {
     uint64_t id = strtoull(request_arg(r, 0), NULL, 10);
     uint32_t node = (uint32_t)strtoul(request_arg(r, 1), NULL, 10);
     if (node == 0) {
-        ctl_error(r, EXIT_USAGE, "no node");
+        mgmt_error(r, EXIT_USAGE, "no node");
         return;
     }
-    ctl_look(r->ctl, id, node, on_local_transfer, r);
+    mgmt_look(r->mgmt, id, node, on_local_transfer, r);
 }
 
 // ---- delete, purge -----------------------------------------------------------------------------------------------
 
 struct removal {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     uint64_t ready;
 };
 
@@ -251,9 +251,9 @@ static void on_deleted(void *ctx, const struct broker_result *result)
         char text[100];
         snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages",
                  (unsigned long long)d->ready);
-        ctl_ok(d->request, text);
+        mgmt_ok(d->request, text);
     } else {
-        ctl_error(d->request, result->code == 541 ? EXIT_TEMPFAIL : EXIT_USAGE, "Error: %s", result->text);
+        mgmt_error(d->request, result->code == 541 ? EXIT_TEMPFAIL : EXIT_USAGE, "Error: %s", result->text);
     }
     free(d);
 }
@@ -267,17 +267,17 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
         return;
     }
     d->ready = rc == RC_OK ? info->ready : 0;
-    broker_queue_delete(d->request->ctl->broker, v, span_str(""), span_str(request_arg(d->request, 0)), false,
+    broker_queue_delete(d->request->mgmt->broker, v, span_str(""), span_str(request_arg(d->request, 0)), false,
                         false, on_deleted, d);
 }
 
-void verb_delete_queue(struct ctl_request *r)
+static void verb_delete_queue(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_queue(r);
     if (q) {
         struct removal *d = mem_zalloc(sizeof(*d));
         d->request = r;
-        queue_info_get(r->ctl->queues, q->target, NODE_TIMEOUT_MS, on_counted, d);
+        queue_info_get(r->mgmt->queues, q->target, NODE_TIMEOUT_MS, on_counted, d);
     }
 }
 
@@ -285,7 +285,7 @@ static void on_purged(void *ctx, struct queue_session *s, uint64_t token, uint64
 {
     (void)token;
     (void)count;
-    ctl_ok(ctx, NULL);
+    mgmt_ok(ctx, NULL);
     queue_session_close(s);
 }
 
@@ -293,15 +293,42 @@ static void on_purge_ended(void *ctx, struct queue_session *s, bool is_deleted)
 {
     (void)s;
     (void)is_deleted;
-    ctl_error(ctx, EXIT_UNAVAILABLE, "Error: the queue went away");
+    mgmt_error(ctx, EXIT_UNAVAILABLE, "Error: the queue went away");
 }
 
-void verb_purge_queue(struct ctl_request *r)
+static void verb_purge_queue(struct mgmt_request *r)
 {
     static const struct queue_callbacks callbacks = {.purge_done = on_purged, .ended = on_purge_ended};
     const struct broker_queue *q = request_queue(r);
     if (q) {
-        struct queue_session *s = queue_session_open(r->ctl->queues, q->target, &callbacks, r);
+        struct queue_session *s = queue_session_open(r->mgmt->queues, q->target, &callbacks, r);
         queue_session_purge(s, 1);
     }
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "delete_queue",
+     .run = verb_delete_queue,
+     .usage = "QUEUE",
+     .help = "Deletes a queue with its messages.",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "purge_queue",
+     .run = verb_purge_queue,
+     .usage = "QUEUE",
+     .help = "Deletes the ready messages of a queue.",
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+    {.name = "quorum_status",
+     .run = verb_quorum_status,
+     .usage = "QUEUE",
+     .help = "Shows the Raft state of each replica of a quorum queue.",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "transfer_leadership",
+     .run = verb_transfer_leadership,
+     .usage = "QUEUE NODE",
+     .help = "Moves the leader of a quorum queue to its replica on NODE.",
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+    {.name = "local_member", .run = verb_local_member, .usage = "GROUP", .flags = MGMT_INTERNAL},
+    {.name = "local_transfer", .run = verb_local_transfer, .usage = "GROUP NODE", .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_queue_ops, "Queues", ops);

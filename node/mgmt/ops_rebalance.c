@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // rebalance: leaders spread evenly over the nodes that have replicas (operator-plane §5.7).
 //
-// Every node tells which groups it leads (ctl_leaders.c). The plan is made on these and the records: while one node leads at
+// Every node tells which groups it leads (leaders.c). The plan is made on these and the records: while one node leads at
 // least two queues more than another member of a queue it leads, that queue is to move there. The transfers
 // go out a bounded number at a time; each is Raft's own, which refuses a target that is not level. Then the
 // nodes are asked again; what did not move is planned anew, a few rounds at most (law 4). The metadata
@@ -26,8 +26,8 @@ struct node_count {
 };
 
 struct rebalance {
-    struct ctl_request *request;
-    struct ctl *ctl;
+    struct mgmt_request *request;
+    struct mgmt *mgmt;
     struct item *items;
     uint32_t items_count;
     struct map by_group;
@@ -35,7 +35,7 @@ struct rebalance {
     uint32_t nodes_count;
     uint32_t next, in_flight, moved, round;
     bool is_pumping;
-    struct ctl_timer timer;
+    struct mgmt_timer timer;
 };
 
 static void ask_leaders(struct rebalance *b);
@@ -56,19 +56,19 @@ static void end(struct rebalance *b)
     json_t *rows = json_array(), *value = json_array();
     for (uint32_t i = 0; i < b->nodes_count; i++) {
         if (b->nodes[i].leads > 0) {
-            const char *name = node_name_of(b->ctl, b->nodes[i].node_id);
+            const char *name = node_name_of(b->mgmt, b->nodes[i].node_id);
             json_array_append_new(rows, json_pack("[s, i]", name, (int)b->nodes[i].leads));
             json_array_append_new(value, json_pack("{s:s, s:i}", "Node name", name, "Number of quorum queues",
                                                    (int)b->nodes[i].leads));
         }
     }
-    b->ctl->is_rebalancing = false;
+    b->mgmt->is_rebalancing = false;
     char banner[100];
     snprintf(banner, sizeof(banner), "Re-balancing leaders of %s queues...", request_arg(b->request, 0));
     json_t *columns = json_pack("[s, s]", "Node name", "Number of quorum queues");
-    ctl_answer(b->request, json_pack("{s:i, s:s, s:o, s:o, s:{s:s, s:o, s:s}}", "exit", EXIT_OK, "banner",
+    mgmt_answer(b->request, json_pack("{s:i, s:s, s:o, s:o, s:{s:s, s:o, s:s}}", "exit", EXIT_OK, "banner",
                                      banner, "columns", columns, "rows", rows, "object", "node",
-                                     b->ctl->config.node_name, "value", value, "result", "ok"));
+                                     b->mgmt->config.node_name, "value", value, "result", "ok"));
     map_deinit(&b->by_group);
     free(b->items);
     free(b->nodes);
@@ -142,7 +142,7 @@ static void pump(struct rebalance *b)
         return;
     }
     b->is_pumping = true;
-    struct ctl *c = b->ctl;
+    struct mgmt *c = b->mgmt;
     while (b->next < b->items_count && b->in_flight < MOVES_AT_ONCE) {
         const struct item *it = &b->items[b->next++];
         if (it->to == 0) {
@@ -154,15 +154,15 @@ static void pump(struct rebalance *b)
         json_t *request = json_pack("{s:s, s:[s, s], s:{}}", "verb", "local_transfer", "args", group, to, "options");
         b->in_flight++;
         if (it->leader == c->config.node_id) {
-            ctl_run(c, request, on_moved, b);
+            mgmt_run(c, request, on_moved, b);
             json_decref(request);
         } else {
-            ctl_ask(c, it->leader, request, NODE_TIMEOUT_MS, on_moved, b);
+            mgmt_ask(c, it->leader, request, NODE_TIMEOUT_MS, on_moved, b);
         }
     }
     b->is_pumping = false;
     if (b->next == b->items_count && b->in_flight == 0) {
-        ctl_after(c, SETTLE_MS, settled, b, &b->timer);
+        mgmt_after(c, SETTLE_MS, settled, b, &b->timer);
     }
 }
 
@@ -205,7 +205,7 @@ static void ask_leaders(struct rebalance *b)
     for (uint32_t i = 0; i < b->nodes_count; i++) {
         b->nodes[i].leads = 0;
     }
-    ctl_leaders(b->ctl, NODE_TIMEOUT_MS, add_lead, all_told, b);
+    mgmt_leaders(b->mgmt, NODE_TIMEOUT_MS, add_lead, all_told, b);
 }
 
 static void add_item(void *ctx, struct span vhost, const struct broker_queue *q)
@@ -223,23 +223,23 @@ static void add_item(void *ctx, struct span vhost, const struct broker_queue *q)
 static void add_node(void *ctx, const struct broker_node *n)
 {
     struct rebalance *b = ctx;
-    const bool is_up = host_node_is_alive(b->ctl->config.host, n->node_id);
+    const bool is_up = host_node_is_alive(b->mgmt->config.host, n->node_id);
     if (is_up) {
         b->nodes = mem_realloc(b->nodes, (b->nodes_count + 1) * sizeof(*b->nodes));
         b->nodes[b->nodes_count++] = (struct node_count){.node_id = n->node_id, .is_usable = !n->is_draining};
     }
 }
 
-static void start(struct ctl_request *r)
+static void start(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     if (c->is_rebalancing) {
-        ctl_error(r, EXIT_UNAVAILABLE, "rebalance_in_progress");
+        mgmt_error(r, EXIT_UNAVAILABLE, "rebalance_in_progress");
         return;
     }
     struct rebalance *b = mem_zalloc(sizeof(*b));
     b->request = r;
-    b->ctl = c;
+    b->mgmt = c;
     map_init_u64(&b->by_group);
     const bool is_quorum = strcmp(request_arg(r, 0), "all") == 0 || strcmp(request_arg(r, 0), "quorum") == 0;
     if (is_quorum && !request_queues(r, add_item, b)) {
@@ -255,28 +255,38 @@ static void start(struct ctl_request *r)
 
 static void on_forwarded(void *ctx, json_t *answer)
 {
-    ctl_answer(ctx, answer);
+    mgmt_answer(ctx, answer);
 }
 
-void verb_rebalance(struct ctl_request *r)
+static void verb_rebalance(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     const char *type = request_arg(r, 0);
     if (strcmp(type, "all") != 0 && strcmp(type, "quorum") != 0 && strcmp(type, "stream") != 0) {
-        ctl_error(r, EXIT_UNAVAILABLE, "type %s is not supported. Try one of all, quorum, stream.", type);
+        mgmt_error(r, EXIT_UNAVAILABLE, "type %s is not supported. Try one of all, quorum, stream.", type);
         return;
     }
     struct consensus_status s;
     group_status(metastore_group(c->metastore), &s);
     const bool is_forwarded = strcmp(request_option(r, "forwarded", "false"), "true") == 0;
     if (s.leader_node == 0) {
-        ctl_error(r, EXIT_TEMPFAIL, "the metadata group has no leader: too few nodes are up");
+        mgmt_error(r, EXIT_TEMPFAIL, "the metadata group has no leader: too few nodes are up");
     } else if (s.leader_node == c->config.node_id || is_forwarded) {
         start(r);
     } else {
         json_t *request = json_deep_copy(r->request);
         json_object_del(request, "node");
         json_object_set_new(json_object_get(request, "options"), "forwarded", json_string("true"));
-        ctl_ask(c, s.leader_node, request, 120000, on_forwarded, r);
+        mgmt_ask(c, s.leader_node, request, 120000, on_forwarded, r);
     }
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "rebalance",
+     .run = verb_rebalance,
+     .usage = "all|quorum|stream [--vhost-pattern REGEX] [--queue-pattern REGEX]",
+     .help = "Spreads the leaders of matching queues evenly over the nodes.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 120},
+};
+MGMT_SUBJECT(mgmt_rebalance_ops, "Replicas", ops);

@@ -14,13 +14,13 @@ enum { SNAPSHOTS_MS = 8000, NODE_GRACE_MS = 1000, AGAIN_MS = 100, BUSY_MAX = 200
 // ---- force_checkpoint: this node's replicas ----------------------------------------------------------------------
 
 struct snapshots {
-    struct ctl_request *request;
-    struct ctl *ctl;
+    struct mgmt_request *request;
+    struct mgmt *mgmt;
     uint64_t *groups;  // 0: done.
     uint32_t count, left;
     uint32_t worker;   // Whose groups are asked.
     uint64_t deadline_ns;
-    struct ctl_timer timer;
+    struct mgmt_timer timer;
 };
 
 static void add_own(void *ctx, struct span vhost, const struct broker_queue *q)
@@ -28,7 +28,7 @@ static void add_own(void *ctx, struct span vhost, const struct broker_queue *q)
     (void)vhost;
     struct snapshots *s = ctx;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
-        if (q->target->members[i].node_id == s->ctl->config.node_id) {
+        if (q->target->members[i].node_id == s->mgmt->config.node_id) {
             if ((s->count & (s->count - 1)) == 0) {
                 s->groups = mem_realloc(s->groups, (s->count ? s->count * 2 : 1) * sizeof(*s->groups));
             }
@@ -42,8 +42,8 @@ static void ask_workers(void *arg);
 static void on_workers_asked(void *arg)
 {
     struct snapshots *s = arg;
-    if (s->left > 0 && host_now(s->ctl->config.host) < s->deadline_ns) {
-        ctl_after(s->ctl, AGAIN_MS, ask_workers, s, &s->timer);
+    if (s->left > 0 && host_now(s->mgmt->config.host) < s->deadline_ns) {
+        mgmt_after(s->mgmt, AGAIN_MS, ask_workers, s, &s->timer);
         return;
     }
     json_t *busy = json_array();
@@ -52,7 +52,7 @@ static void on_workers_asked(void *arg)
             json_array_append_new(busy, json_integer((json_int_t)s->groups[i]));
         }
     }
-    ctl_object(s->request, json_pack("{s:o}", "busy", busy));
+    mgmt_object(s->request, json_pack("{s:o}", "busy", busy));
     free(s->groups);
     free(s);
 }
@@ -61,7 +61,7 @@ static void on_workers_asked(void *arg)
 static void ask_worker(void *arg)
 {
     struct snapshots *s = arg;
-    const struct ctl_config *c = &s->ctl->config;
+    const struct mgmt_config *c = &s->mgmt->config;
     for (uint32_t i = 0; i < s->count; i++) {
         if (s->groups[i] != 0 && c->worker_of(c->ctx, s->groups[i]) == s->worker) {
             struct group *g = host_group_find(c->host_of(c->ctx, s->worker), s->groups[i]);
@@ -78,14 +78,14 @@ static void ask_workers(void *arg)
 {
     struct snapshots *s = arg;
     s->worker = s->left = 0;
-    s->ctl->config.post(s->ctl->config.ctx, 0, ask_worker, s);
+    s->mgmt->config.post(s->mgmt->config.ctx, 0, ask_worker, s);
 }
 
-void verb_local_checkpoint(struct ctl_request *r)
+static void verb_local_checkpoint(struct mgmt_request *r)
 {
     struct snapshots *s = mem_zalloc(sizeof(*s));
-    *s = (struct snapshots){.request = r, .ctl = r->ctl};
-    s->deadline_ns = host_now(r->ctl->config.host) + SNAPSHOTS_MS * NS_PER_MS;
+    *s = (struct snapshots){.request = r, .mgmt = r->mgmt};
+    s->deadline_ns = host_now(r->mgmt->config.host) + SNAPSHOTS_MS * NS_PER_MS;
     if (!request_queues(r, add_own, s)) {
         free(s);
         return;
@@ -96,7 +96,7 @@ void verb_local_checkpoint(struct ctl_request *r)
 // ---- force_checkpoint: the cluster -------------------------------------------------------------------------------
 
 struct checkpoint {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     uint32_t waiting;
     uint32_t *nodes;  // That have done it.
     uint32_t nodes_count;
@@ -135,7 +135,7 @@ static void checkpoint_end(struct checkpoint *c)
     c->objects = json_array();
     const bool is_known = request_queues(c->request, add_result, c);  // The patterns were good before.
     assert(is_known);
-    ctl_answer(c->request, json_pack("{s:i, s:s, s:[s, s, s], s:o, s:o}", "exit", EXIT_OK, "banner",
+    mgmt_answer(c->request, json_pack("{s:i, s:s, s:[s, s, s], s:o, s:o}", "exit", EXIT_OK, "banner",
                                      "Forcing a checkpoint of all matching quorum queues...", "columns", "vhost", "name", "result",
                                      "rows", c->rows, "object", c->objects));
     map_deinit(&c->busy);
@@ -166,9 +166,9 @@ static void on_node_done(void *ctx, json_t *answer)
 static void ask_node(void *ctx, const struct broker_node *n)
 {
     struct checkpoint *c = ctx;
-    struct ctl *ctl = c->request->ctl;
-    const bool is_self = n->node_id == ctl->config.node_id;
-    if (!is_self && !host_node_is_alive(ctl->config.host, n->node_id)) {
+    struct mgmt *mgmt = c->request->mgmt;
+    const bool is_self = n->node_id == mgmt->config.node_id;
+    if (!is_self && !host_node_is_alive(mgmt->config.host, n->node_id)) {
         return;
     }
     struct checkpoint_ask *a = mem_zalloc(sizeof(*a));
@@ -177,10 +177,10 @@ static void ask_node(void *ctx, const struct broker_node *n)
                                 json_object_get(c->request->request, "options"));
     c->waiting++;
     if (is_self) {
-        ctl_run(ctl, request, on_node_done, a);
+        mgmt_run(mgmt, request, on_node_done, a);
         json_decref(request);
     } else {
-        ctl_ask(ctl, n->node_id, request, SNAPSHOTS_MS + NODE_GRACE_MS, on_node_done, a);
+        mgmt_ask(mgmt, n->node_id, request, SNAPSHOTS_MS + NODE_GRACE_MS, on_node_done, a);
     }
 }
 
@@ -191,7 +191,7 @@ static void nothing(void *ctx, struct span vhost, const struct broker_queue *q)
     (void)q;
 }
 
-void verb_force_checkpoint(struct ctl_request *r)
+static void verb_force_checkpoint(struct mgmt_request *r)
 {
     if (!request_queues(r, nothing, NULL)) {  // So that a wrong pattern is answered here, once.
         return;
@@ -200,7 +200,7 @@ void verb_force_checkpoint(struct ctl_request *r)
     *c = (struct checkpoint){.request = r, .waiting = 1};
     c->only_errors = strcmp(request_option(r, "errors-only", "false"), "true") == 0;
     map_init_u64(&c->busy);
-    broker_node_each(r->ctl->broker, ask_node, c);
+    broker_node_each(r->mgmt->broker, ask_node, c);
     if (--c->waiting == 0) {
         checkpoint_end(c);
     }
@@ -209,16 +209,16 @@ void verb_force_checkpoint(struct ctl_request *r)
 // ---- reclaim_quorum_memory ---------------------------------------------------------------------------------------
 
 struct reclaim {
-    struct ctl_request *request;
-    struct ctl *ctl;
+    struct mgmt_request *request;
+    struct mgmt *mgmt;
     uint32_t worker;
-    struct ctl_timer timer;
+    struct mgmt_timer timer;
 };
 
 static void reclaimed(void *arg)
 {
     struct reclaim *m = arg;
-    ctl_ok(m->request, NULL);
+    mgmt_ok(m->request, NULL);
     free(m);
 }
 
@@ -226,49 +226,49 @@ static void trim(void *arg)
 {
     struct reclaim *m = arg;
     mem_trim();
-    m->ctl->config.post(m->ctl->config.ctx, 0, reclaimed, m);
+    m->mgmt->config.post(m->mgmt->config.ctx, 0, reclaimed, m);
 }
 
 static void rested(void *arg)
 {
     struct reclaim *m = arg;
-    m->ctl->config.post(m->ctl->config.ctx, m->worker, trim, m);
+    m->mgmt->config.post(m->mgmt->config.ctx, m->worker, trim, m);
 }
 
 static void wait_for_rest(void *arg)
 {
     struct reclaim *m = arg;
-    ctl_after(m->ctl, HOST_REST_NS / NS_PER_MS, rested, m, &m->timer);
+    mgmt_after(m->mgmt, HOST_REST_NS / NS_PER_MS, rested, m, &m->timer);
 }
 
 static void rest(void *arg)
 {
     struct reclaim *m = arg;
-    const struct ctl_config *c = &m->ctl->config;
+    const struct mgmt_config *c = &m->mgmt->config;
     host_rest(c->host_of(c->ctx, m->worker));
     c->post(c->ctx, 0, wait_for_rest, m);
 }
 
-void verb_local_reclaim(struct ctl_request *r)
+static void verb_local_reclaim(struct mgmt_request *r)
 {
-    const struct ctl_config *c = &r->ctl->config;
+    const struct mgmt_config *c = &r->mgmt->config;
     struct reclaim *m = mem_zalloc(sizeof(*m));
-    *m = (struct reclaim){.request = r, .ctl = r->ctl};
+    *m = (struct reclaim){.request = r, .mgmt = r->mgmt};
     m->worker = c->worker_of(c->ctx, strtoull(request_arg(r, 0), NULL, 10));
     c->post(c->ctx, m->worker, rest, m);
 }
 
 struct reclaims {
-    struct ctl_request *request;
+    struct mgmt_request *request;
     uint32_t waiting, done;
 };
 
 static void reclaims_end(struct reclaims *a)
 {
     if (a->done > 0) {
-        ctl_ok(a->request, NULL);
+        mgmt_ok(a->request, NULL);
     } else {
-        ctl_error(a->request, EXIT_UNAVAILABLE, "no node with a replica of queue '%s' answered", request_arg(a->request, 0));
+        mgmt_error(a->request, EXIT_UNAVAILABLE, "no node with a replica of queue '%s' answered", request_arg(a->request, 0));
     }
     free(a);
 }
@@ -283,9 +283,9 @@ static void on_reclaimed(void *ctx, json_t *answer)
     }
 }
 
-void verb_reclaim_memory(struct ctl_request *r)
+static void verb_reclaim_memory(struct mgmt_request *r)
 {
-    struct ctl *c = r->ctl;
+    struct mgmt *c = r->mgmt;
     char banner[600], group[32];
     snprintf(banner, sizeof(banner), "Will give back memory held for quorum queue %s ...", request_arg(r, 0));
     request_banner(r, banner);
@@ -302,13 +302,27 @@ void verb_reclaim_memory(struct ctl_request *r)
         json_t *request = json_pack("{s:s, s:[s], s:{}}", "verb", "local_reclaim", "args", group, "options");
         a->waiting++;
         if (t.members[i].node_id == c->config.node_id) {
-            ctl_run(c, request, on_reclaimed, a);
+            mgmt_run(c, request, on_reclaimed, a);
             json_decref(request);
         } else {
-            ctl_ask(c, t.members[i].node_id, request, NODE_GRACE_MS, on_reclaimed, a);
+            mgmt_ask(c, t.members[i].node_id, request, NODE_GRACE_MS, on_reclaimed, a);
         }
     }
     if (--a->waiting == 0) {
         reclaims_end(a);
     }
 }
+
+static const struct mgmt_op ops[] = {
+    {.name = "force_checkpoint",
+     .run = verb_force_checkpoint,
+     .usage = "[--vhost-pattern REGEX] [--queue-pattern REGEX] [--errors-only]",
+     .help = "Takes a snapshot of each matching quorum queue, so that old log entries can be removed."},
+    {.name = "reclaim_quorum_memory",
+     .run = verb_reclaim_memory,
+     .usage = "QUEUE",
+     .help = "Makes the nodes of a quorum queue release the memory that they keep as a cache."},
+    {.name = "local_checkpoint", .run = verb_local_checkpoint, .flags = MGMT_INTERNAL},
+    {.name = "local_reclaim", .run = verb_local_reclaim, .usage = "GROUP", .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_upkeep_ops, "Queues", ops);

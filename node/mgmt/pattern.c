@@ -1,82 +1,140 @@
 // SPDX-License-Identifier: Apache-2.0
-// The quorum queues that a verb is about: those whose names match a regular expression, in one virtual host or in
-// those that match another.
+// Regular expressions from requests, and the quorum queues that a verb is about: those whose names match one, in one
+// virtual host or in those that match another. Matching runs on worker 0, so its cost is bounded.
 #define PCRE2_CODE_UNIT_WIDTH 8
+#include "node/base/mem.h"
+#include "node/broker/queues.h"
+#include "node/broker/vhosts.h"
 #include "node/mgmt/operation.h"
 #include <pcre2.h>
+#include <stdlib.h>
 
-// NULL: it does not compile (answered).
-static pcre2_code *compile(struct ctl_request *r, const char *text)
+// A match that needs more than CHEAP_STEPS is tried again with STEPS_MAX, at most COSTLY_MAX times a request.
+enum { CHEAP_STEPS = 1000, STEPS_MAX = 200000, COSTLY_MAX = 100 };
+
+struct mgmt_pattern {
+    pcre2_code *code;
+    pcre2_match_data *data;
+    pcre2_match_context *limits;
+    const char *text;
+    uint32_t costly;
+    bool has_given_up;
+};
+
+struct mgmt_pattern *request_pattern(struct mgmt_request *r, const char *text, enum mgmt_match how)
 {
+    const uint32_t options = how == MGMT_MATCH_REGEX       ? 0
+                             : how == MGMT_MATCH_SUBSTRING ? PCRE2_CASELESS | PCRE2_LITERAL
+                                                           : PCRE2_CASELESS;
     int error;
     PCRE2_SIZE at;
-    pcre2_code *code = pcre2_compile((PCRE2_SPTR)text, PCRE2_ZERO_TERMINATED, 0, &error, &at, NULL);
+    pcre2_code *code = pcre2_compile((PCRE2_SPTR)text, PCRE2_ZERO_TERMINATED, options, &error, &at, NULL);
     if (!code) {
-        ctl_error(r, EXIT_DATAERR, "the pattern '%s' is not a regular expression", text);
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the pattern '%s' is not a regular expression", text);
+        return NULL;
     }
-    return code;
+    struct mgmt_pattern *p = mem_alloc(sizeof(*p));
+    *p = (struct mgmt_pattern){code, pcre2_match_data_create(1, NULL), pcre2_match_context_create(NULL), text, 0, false};
+    return p;
 }
 
-static bool matches(const pcre2_code *code, struct span s)
+void mgmt_pattern_destroy(struct mgmt_pattern *p)
 {
-    pcre2_match_data *m = pcre2_match_data_create(1, NULL);
-    const int n = pcre2_match(code, s.ptr ? s.ptr : (PCRE2_SPTR) "", s.len, 0, 0, m, NULL);
-    pcre2_match_data_free(m);
+    if (p) {
+        pcre2_code_free(p->code);
+        pcre2_match_data_free(p->data);
+        pcre2_match_context_free(p->limits);
+        free(p);
+    }
+}
+
+static int match_within(struct mgmt_pattern *p, struct span s, uint32_t steps)
+{
+    pcre2_set_match_limit(p->limits, steps);
+    return pcre2_match(p->code, s.ptr ? s.ptr : (PCRE2_SPTR) "", s.len, 0, 0, p->data, p->limits);
+}
+
+bool mgmt_pattern_matches(struct mgmt_pattern *p, struct span s)
+{
+    if (p->has_given_up) {
+        return false;
+    }
+    int n = match_within(p, s, CHEAP_STEPS);
+    if (n == PCRE2_ERROR_MATCHLIMIT && p->costly++ < COSTLY_MAX) {
+        n = match_within(p, s, STEPS_MAX);
+    }
+    p->has_given_up = n == PCRE2_ERROR_MATCHLIMIT;
     return n >= 0;
 }
 
+bool request_pattern_finished(struct mgmt_request *r, const struct mgmt_pattern *p)
+{
+    if (p->has_given_up) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the pattern '%s' takes too long to match; simplify it", p->text);
+    }
+    return !p->has_given_up;
+}
+
+struct picked {
+    struct span vhost;
+    const struct broker_queue *queue;
+};
+
 struct pick {
-    pcre2_code *vhost, *queue;  // vhost NULL: whatever is walked.
+    struct mgmt_pattern *vhost, *queue;  // vhost NULL: whatever is walked.
     struct span vhost_name;
-    request_queue_fn *each;
-    void *ctx;
+    struct buf picked;  // struct picked
 };
 
 static void pick_queue(void *ctx, const struct broker_queue *q)
 {
     struct pick *p = ctx;
-    if (q->type == QUEUE_QUORUM && matches(p->queue, q->name)) {
-        p->each(p->ctx, p->vhost_name, q);
+    if (q->type == QUEUE_QUORUM && mgmt_pattern_matches(p->queue, q->name)) {
+        buf_bytes(&p->picked, &(struct picked){p->vhost_name, q}, sizeof(struct picked));
     }
 }
 
 static void pick_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
     struct pick *p = ctx;
-    if (!p->vhost || matches(p->vhost, name)) {
+    if (!p->vhost || mgmt_pattern_matches(p->vhost, name)) {
         p->vhost_name = name;
         broker_queue_each(v, pick_queue, p);
     }
 }
 
-bool request_queues(struct ctl_request *r, request_queue_fn *each, void *ctx)
+// Queues are passed on only once it is known that the patterns could be matched to the end.
+static bool pick_end(struct mgmt_request *r, struct pick *p, request_queue_fn *each, void *ctx)
 {
-    struct pick p = {.vhost = compile(r, request_option(r, "vhost-pattern", ".*")), .each = each, .ctx = ctx};
-    p.queue = p.vhost ? compile(r, request_option(r, "queue-pattern", ".*")) : NULL;
-    if (p.queue) {
-        broker_vhost_each(r->ctl->broker, pick_vhost, &p);
+    const bool ok = p->queue && request_pattern_finished(r, p->queue) && (!p->vhost || request_pattern_finished(r, p->vhost));
+    const struct picked *all = (const struct picked *)p->picked.ptr;
+    for (size_t i = 0; ok && i < p->picked.len / sizeof(*all); i++) {
+        each(ctx, all[i].vhost, all[i].queue);
     }
-    const bool ok = p.queue != NULL;
-    pcre2_code_free(p.vhost);
-    pcre2_code_free(p.queue);
+    buf_deinit(&p->picked);
+    mgmt_pattern_destroy(p->vhost);
+    mgmt_pattern_destroy(p->queue);
     return ok;
 }
 
-bool request_queues_named(struct ctl_request *r, const char *vhost, const char *pattern, request_queue_fn *each, void *ctx)
+bool request_queues(struct mgmt_request *r, request_queue_fn *each, void *ctx)
 {
-    struct pick p = {.queue = compile(r, pattern), .each = each, .ctx = ctx};
-    if (!p.queue) {
-        return false;
+    struct pick p = {.vhost = request_pattern(r, request_option(r, "vhost-pattern", ".*"), MGMT_MATCH_REGEX)};
+    p.queue = p.vhost ? request_pattern(r, request_option(r, "queue-pattern", ".*"), MGMT_MATCH_REGEX) : NULL;
+    if (p.queue) {
+        broker_vhost_each(r->mgmt->broker, pick_vhost, &p);
     }
-    if (vhost) {
-        struct broker_vhost *v = broker_vhost_find(r->ctl->broker, span_str(vhost));
-        p.vhost_name = span_str(vhost);
-        if (v) {
-            broker_queue_each(v, pick_queue, &p);
-        }
-    } else {
-        broker_vhost_each(r->ctl->broker, pick_vhost, &p);
+    return pick_end(r, &p, each, ctx);
+}
+
+bool request_queues_named(struct mgmt_request *r, const char *vhost, const char *pattern, request_queue_fn *each, void *ctx)
+{
+    struct pick p = {.queue = request_pattern(r, pattern, MGMT_MATCH_REGEX)};
+    struct broker_vhost *v = vhost ? broker_vhost_find(r->mgmt->broker, span_str(vhost)) : NULL;
+    if (p.queue && v) {
+        pick_vhost(&p, v, span_str(vhost));
+    } else if (p.queue && !vhost) {
+        broker_vhost_each(r->mgmt->broker, pick_vhost, &p);
     }
-    pcre2_code_free(p.queue);
-    return true;
+    return pick_end(r, &p, each, ctx);
 }

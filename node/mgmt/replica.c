@@ -6,14 +6,14 @@
 #include <stdlib.h>
 
 struct look {
-    struct ctl *ctl;
-    struct ctl_replica replica;
+    struct mgmt *mgmt;
+    struct mgmt_replica replica;
     struct config config;
     uint32_t transfer_to;  // 0: only look.
     bool must_wake;
     uint32_t waited_ms;
-    struct ctl_timer timer;
-    ctl_look_fn *done;
+    struct mgmt_timer timer;
+    mgmt_look_fn *done;
     void *ctx;
 };
 
@@ -24,16 +24,16 @@ static void look(void *arg);
 static void look_again(void *arg)
 {
     struct look *l = arg;
-    struct ctl_config *c = &l->ctl->config;
+    struct mgmt_config *c = &l->mgmt->config;
     c->post(c->ctx, c->worker_of(c->ctx, l->replica.group), look, l);
 }
 
 static void answer(void *arg)
 {
     struct look *l = arg;
-    if (l->must_wake && l->replica.is_asleep && l->waited_ms < CTL_WAKE_MS) {
+    if (l->must_wake && l->replica.is_asleep && l->waited_ms < MGMT_WAKE_MS) {
         l->waited_ms += AGAIN_MS;
-        ctl_after(l->ctl, AGAIN_MS, look_again, l, &l->timer);
+        mgmt_after(l->mgmt, AGAIN_MS, look_again, l, &l->timer);
         return;
     }
     l->done(l->ctx, &l->replica);
@@ -42,11 +42,11 @@ static void answer(void *arg)
 
 static void transfer(struct look *l, struct host *host)
 {
-    struct ctl_replica *r = &l->replica;
+    struct mgmt_replica *r = &l->replica;
     struct group *g = host_group_find(host, r->group);
     r->rc = RC_NOT_FOUND;
     if (g) {
-        bool is_done = r->status.role == ROLE_LEADER && l->transfer_to == l->ctl->config.node_id;
+        bool is_done = r->status.role == ROLE_LEADER && l->transfer_to == l->mgmt->config.node_id;
         r->rc = is_done ? RC_EXISTS : group_transfer(g, l->transfer_to);
     }
 }
@@ -55,9 +55,9 @@ static void transfer(struct look *l, struct host *host)
 static void look(void *arg)
 {
     struct look *l = arg;
-    struct ctl_config *c = &l->ctl->config;
+    struct mgmt_config *c = &l->mgmt->config;
     uint32_t worker = c->worker_of(c->ctx, l->replica.group);
-    struct ctl_replica *r = &l->replica;
+    struct mgmt_replica *r = &l->replica;
     r->is_here = queue_replica_info(c->queues(c->ctx, worker), r->group, &r->info, &r->status);
     if (r->is_here && r->status.config) {
         config_copy(&l->config, r->status.config);  // Borrowed from the replica while on its thread.
@@ -74,16 +74,16 @@ static void look(void *arg)
     c->post(c->ctx, 0, answer, l);
 }
 
-void ctl_look(struct ctl *c, uint64_t group, uint32_t transfer_to, ctl_look_fn *done, void *ctx)
+void mgmt_look(struct mgmt *c, uint64_t group, uint32_t transfer_to, mgmt_look_fn *done, void *ctx)
 {
     struct look *l = mem_zalloc(sizeof(*l));
-    *l = (struct look){.ctl = c, .replica = {.group = group}, .transfer_to = transfer_to, .done = done, .ctx = ctx};
+    *l = (struct look){.mgmt = c, .replica = {.group = group}, .transfer_to = transfer_to, .done = done, .ctx = ctx};
     look_again(l);
 }
 
-void ctl_look_awake(struct ctl *c, uint64_t group, ctl_look_fn *done, void *ctx)
+void mgmt_look_awake(struct mgmt *c, uint64_t group, mgmt_look_fn *done, void *ctx)
 {
     struct look *l = mem_zalloc(sizeof(*l));
-    *l = (struct look){.ctl = c, .replica = {.group = group}, .must_wake = true, .done = done, .ctx = ctx};
+    *l = (struct look){.mgmt = c, .replica = {.group = group}, .must_wake = true, .done = done, .ctx = ctx};
     look_again(l);
 }

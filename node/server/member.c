@@ -154,7 +154,7 @@ static void start_metadata(struct node *n)
         fail_start(n, "cannot start the metadata group", rc);
         return;
     }
-    ctl_attach(n->ctl, w->host, w->broker, w->queues, n->metastore, n->identity.node_id);
+    mgmt_attach(n->mgmt, w->host, w->broker, w->queues, n->metastore, n->identity.node_id);
 }
 
 // A worker has made its parts; after the last one the metadata may tell them what exists.

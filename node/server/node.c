@@ -389,11 +389,10 @@ enum rc node_start(struct node *n, struct buf *error)
     if (rc == RC_OK) {
         rc = start_threads(n);
     }
-    struct ctl_config c = {
+    struct mgmt_config c = {
         .node_name = n->config.node_name,
         .cluster_name = n->config.cluster_name,
         .data_dir = n->config.data_dir,
-        .socket_path = n->config.control_socket,
         .workers = n->workers_count,
         .loop = rc == RC_OK ? worker_loop(n->workers[0].worker) : NULL,
         .post = node_post,
@@ -410,13 +409,14 @@ enum rc node_start(struct node *n, struct buf *error)
         .forget = member_forget,
         .alarms = &n->alarms,
         .monitor = n->monitor,
-        .admin_started = on_admin_started,
         .listeners = listeners_json,
         .ctx = n,
     };
     node_wait_for(n, "starting");
     if (rc == RC_OK) {
-        rc = ctl_start(&c, &n->ctl);
+        n->mgmt = mgmt_create(&c);
+        const struct ctl_socket_config socket = {n->config.control_socket, n->mgmt, node_post, on_admin_started, n};
+        rc = ctl_socket_start(&socket, &n->ctl);
     }
     for (uint32_t i = 0; rc == RC_OK && i < n->workers_count; i++) {
         rc = worker_start(n->workers[i].worker);
@@ -437,7 +437,8 @@ void node_stop(struct node *n)
     for (uint32_t i = 0; i < n->workers_count; i++) {
         worker_join(n->workers[i].worker);
     }
-    ctl_stop(n->ctl);
+    ctl_socket_stop(n->ctl);
+    mgmt_destroy(n->mgmt);
     wal_thread_stop(n->wal);
     executor_stop(n->cold);
     executor_stop(n->removal);

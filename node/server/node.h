@@ -19,7 +19,7 @@
 #include "node/broker/route.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
-#include "node/mgmt/mgmt.h"
+#include "node/ctl/ctl_socket.h"
 #include "node/config/config.h"
 #include "node/server/executor.h"
 #include "node/server/worker.h"
@@ -113,7 +113,8 @@ struct node {
     struct metastore *metastore;
     struct peer_net *peers;         // Worker 0.
     struct net_share *share;        // All workers' way to `peers`.
-    struct ctl *ctl;
+    struct mgmt *mgmt;              // Worker 0.
+    struct ctl_socket *ctl;
     struct monitor *monitor;        // Admin thread's; asked on worker 0.
     _Atomic uint32_t shared_alarms;  // alarms.all, for the other workers (relaxed; a post follows each change).
     struct node_worker workers[WORKERS_MAX];

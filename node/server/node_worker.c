@@ -372,7 +372,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, member_turn(n, clock_mono_ns(env_system_clock())));
         next = earlier(next, alarm_turn(n, clock_mono_ns(env_system_clock())));
         if (n->ctl) {
-            next = earlier(next, ctl_turn(n->ctl));
+            next = earlier(next, mgmt_turn(n->mgmt));
         }
     }
     return next;

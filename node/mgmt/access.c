@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+// Who may run an operation, and the audit line that says who did.
+#include "node/base/escape.h"
+#include "node/base/log.h"
+#include "node/broker/users.h"
+#include "node/broker/vhosts.h"
+#include "node/mgmt/internal.h"
+
+enum { AUDIT_VALUE_MAX_BYTES = 300 };
+
+struct tag_search {
+    struct span user;
+    bool is_administrator;
+};
+
+static void match_user(void *ctx, struct span name, bool is_administrator)
+{
+    struct tag_search *search = ctx;
+    search->is_administrator |= is_administrator && span_equal(name, search->user);
+}
+
+static bool has_tag(struct broker *b, struct span user, const char *tag)
+{
+    struct tag_search search = {.user = user};
+    broker_user_each(b, match_user, &search);
+    return search.is_administrator && strcmp(tag, "administrator") == 0;
+}
+
+bool request_has_access(struct mgmt_request *r, enum mgmt_access access)
+{
+    struct broker *b = r->mgmt->broker;
+    const struct span user = request_user(r);
+    if (user.len == 0 || access == MGMT_ANYONE) {
+        return true;
+    }
+    if (!b) {
+        return false;
+    }
+    const bool is_any_tag = access == MGMT_MANAGEMENT;
+    return has_tag(b, user, "administrator") || (is_any_tag && has_tag(b, user, "management")) ||
+           ((is_any_tag || access == MGMT_MONITORING) && has_tag(b, user, "monitoring")) ||
+           ((is_any_tag || access == MGMT_POLICYMAKER) && has_tag(b, user, "policymaker"));
+}
+
+bool request_may_see(struct mgmt_request *r, struct broker_vhost *v)
+{
+    const bool is_reading = !(r->op->flags & MGMT_CHANGES) && r->op->access != MGMT_POLICYMAKER;
+    return request_has_access(r, is_reading ? MGMT_MONITORING : MGMT_ADMINISTRATOR) ||
+           (v && broker_may_enter(r->mgmt->broker, request_user(r), v));
+}
+
+bool access_check(struct mgmt_request *r)
+{
+    static const char *const refusals[] = {
+        [MGMT_ADMINISTRATOR] = "Not administrator user",
+        [MGMT_MONITORING] = "Not monitor user",
+        [MGMT_POLICYMAKER] = "Not policymaker user",
+        [MGMT_MANAGEMENT] = "Not management user",
+    };
+    if (!request_has_access(r, r->op->access)) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "%s", refusals[r->op->access]);
+        return false;
+    }
+    if (!(r->op->flags & MGMT_IN_VHOST) || (r->op->listing && request_flag(r, "global"))) {
+        return true;
+    }
+    struct broker_vhost *v = request_vhost(r);
+    if (v && !request_may_see(r, v)) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "User not authorised to access virtual host");
+        return false;
+    }
+    return v != NULL;
+}
+
+// ---- Audit ----
+
+static void add_value(struct buf *line, json_t *value)
+{
+    const size_t len = json_string_length(value);
+    buf_u8(line, ' ');
+    escape_json(line,
+                span_of(json_string_value(value), len < AUDIT_VALUE_MAX_BYTES ? len : AUDIT_VALUE_MAX_BYTES));
+}
+
+static void describe_request(struct mgmt_request *r, struct buf *line)
+{
+    json_t *args = json_object_get(r->request, "args"), *options = json_object_get(r->request, "options");
+    buf_printf(line, "%s", r->op->name);
+    for (size_t i = 0; i < json_array_size(args); i++) {
+        const struct span name = mgmt_usage_arg(r->op->usage, i);
+        if (span_equal(name, span_str("PASSWORD")) || span_equal(name, span_str("VALUE"))) {
+            buf_printf(line, " (hidden)");
+        } else {
+            add_value(line, json_array_get(args, i));
+        }
+    }
+    const char *usage = r->op->usage;
+    for (struct mgmt_usage_item item; mgmt_usage_next(&usage, &item);) {
+        json_t *value = json_object_getn(options, (const char *)item.name.ptr, item.name.len);
+        if (item.is_option && value) {
+            buf_printf(line, " --%.*s", (int)item.name.len, (const char *)item.name.ptr);
+            if (item.value.len > 0 && !span_equal(item.value, span_str("PASSWORD"))) {
+                add_value(line, value);
+            }
+        }
+    }
+    if (r->op->flags & MGMT_IN_VHOST) {
+        buf_printf(line, " in vhost ");
+        escape_json(line, span_str(request_option(r, "vhost", "/")));
+    }
+}
+
+void access_audit(struct mgmt_request *r, json_t *answer)
+{
+    if (!r->op || (r->op->flags & (MGMT_CHANGES | MGMT_INTERNAL)) != MGMT_CHANGES ||
+        json_object_get(answer, "restarting")) {
+        return;
+    }
+    json_t *caller = json_object_get(r->request, "caller");
+    const char *via = json_string_value(json_object_get(caller, "via"));
+    const char *origin = json_string_value(json_object_get(caller ? caller : r->request, "address"));
+    const char *error = json_string_value(json_object_get(answer, "error"));
+    const bool is_ok = json_integer_value(json_object_get(answer, "exit")) == EXIT_OK;
+    const struct log_actor actor = {
+        .user = request_user(r), .via = via ? via : "warrenctl", .address = origin};
+    struct buf action = {0};
+    describe_request(r, &action);
+    log_audit(&actor,
+              is_ok   ? NULL
+              : error ? error
+                      : "see the answer",
+              "%.*s", (int)action.len, (const char *)action.ptr);
+    buf_deinit(&action);
+}

@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the core files of node/mgmt share. Operations do not need it.
+#pragma once
+#include "node/mgmt/operation.h"
+
+// Gives the caller the answer (takes it), unless the caller has had one. The request stays valid.
+void request_reply(struct mgmt_request *r, json_t *answer);
+// An answer that says what went wrong. `cause` may be RC_OK for none.
+json_t *error_answer(enum rc cause, int exit_code, const char *text);
+// The answer for a change that may or may not take effect.
+json_t *unknown_outcome_answer(const char *why);
+
+// access.c. Returns false if it has refused and answered the request.
+bool access_check(struct mgmt_request *r);
+// Writes the audit line of a change.
+void access_audit(struct mgmt_request *r, json_t *answer);
+
+// remote.c
+void remote_init(struct mgmt *c);
+void remote_deinit(struct mgmt *c);
+void remote_attach(struct mgmt *c);
+uint64_t remote_turn(struct mgmt *c, uint64_t now_ns);  // Returns when it wants to run again.

@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: Apache-2.0
+// JSON values from bytes that clients chose. Results are new references and never NULL. Any thread.
+#pragma once
+#include "node/base/buf.h"
+#include <jansson.h>
+
+// Bytes that are not UTF-8 become base64, as in RabbitMQ's output.
+json_t *json_span(struct span s);
+// For messages. A character that was cut off at the end is dropped; other invalid bytes become '?'.
+json_t *json_text(const char *text);
+// An AMQP field table as an array of [key, type, value], as rabbitmqctl's JSON has it.
+json_t *json_table(struct span table);
+// An AMQP field table as an object, as the HTTP API has it.
+json_t *json_table_object(struct span table);
+
+// Appends a value of any type as compact JSON.
+void json_append(struct buf *out, const json_t *value);
+// Orders values for sorting: absent and empty ones first, then booleans, numbers, strings and the rest.
+int json_compare(const json_t *a, const json_t *b);

@@ -1,0 +1,354 @@
+// SPDX-License-Identifier: Apache-2.0
+// Runs a listing (listing.h). Rows are arrays that hold the requested columns and, behind them, those that
+// filtering and sorting need; the extra ones are cut off before the answer. Worker rows are fetched with one
+// "local_rows" request per node.
+#include "node/mgmt/listing.h"
+#include "node/base/mem.h"
+#include "node/broker/vhosts.h"
+#include "node/mgmt/parse.h"
+#include "node/mgmt/query.h"
+#include <stdlib.h>
+
+// ---- Rows ----
+
+bool request_is_http(struct mgmt_request *r)
+{
+    const char *style = json_string_value(json_object_get(r->request, "style"));
+    return style && strcmp(style, "http") == 0;
+}
+
+json_t *request_no_value(struct mgmt_request *r)
+{
+    return request_is_http(r) ? json_null() : json_string("");
+}
+
+static size_t position_of(json_t *columns, const char *name)
+{
+    size_t at = 0;
+    while (at < json_array_size(columns) &&
+           strcmp(json_string_value(json_array_get(columns, at)), name) != 0) {
+        at++;
+    }
+    return at;
+}
+
+bool mgmt_rows_wants(const struct mgmt_rows *out, const char *column)
+{
+    return position_of(out->columns, column) < json_array_size(out->columns);
+}
+
+json_t *mgmt_rows_table(const struct mgmt_rows *out, struct span table)
+{
+    return request_is_http(out->request) ? json_table_object(table) : json_table(table);
+}
+
+void mgmt_rows_add(struct mgmt_rows *out, json_t *object)
+{
+    json_t *row = json_array();
+    for (size_t i = 0; i < json_array_size(out->columns); i++) {
+        json_t *v = json_object_get(object, json_string_value(json_array_get(out->columns, i)));
+        json_array_append_new(row, v && !json_is_null(v) ? json_incref(v) : request_no_value(out->request));
+    }
+    json_array_append_new(out->rows, row);
+    json_decref(object);
+}
+
+// ---- The node that was asked ----
+
+struct listing_run {
+    struct mgmt_rows out;
+    const struct mgmt_listing *listing;
+    struct mgmt_query query;
+    size_t shown;                                // The first columns, which the caller asked for.
+    size_t name_at, sort_at, user_at, vhost_at;  // Positions in a row; SIZE_MAX if unused.
+    json_t *missing;                             // Names of the nodes that did not answer.
+    uint32_t waiting;                            // The fan-out, and each node that is asked a second time.
+};
+
+static size_t need_column(struct listing_run *l, const char *name)
+{
+    if (!name || !mgmt_has_word(l->listing->columns, name)) {
+        return SIZE_MAX;
+    }
+    const size_t at = position_of(l->out.columns, name);
+    if (at == json_array_size(l->out.columns)) {
+        json_array_append_new(l->out.columns, json_string(name));
+    }
+    return at;
+}
+
+static struct span text_at(json_t *row, size_t at)
+{
+    json_t *v = json_array_get(row, at);
+    return span_of(json_string_value(v), json_string_length(v));
+}
+
+// Whether a worker's row belongs in the answer.
+static bool is_visible(struct listing_run *l, json_t *row, bool sees_all)
+{
+    struct mgmt_request *r = l->out.request;
+    const bool is_of_one_vhost = (r->op->flags & MGMT_IN_VHOST) && !request_flag(r, "global");
+    if (is_of_one_vhost && l->vhost_at != SIZE_MAX &&
+        !span_equal(text_at(row, l->vhost_at), span_str(request_option(r, "vhost", "/")))) {
+        return false;
+    }
+    if (sees_all) {
+        return true;
+    }
+    if (l->user_at != SIZE_MAX) {
+        return span_equal(text_at(row, l->user_at), request_user(r));
+    }
+    return request_may_see(r, broker_vhost_find(r->mgmt->broker, text_at(row, l->vhost_at)));
+}
+
+struct sorted_row {
+    json_t *row, *key;
+    size_t position;  // Keeps the sort stable.
+};
+
+static int compare_rows(const void *a, const void *b)
+{
+    const struct sorted_row *x = a, *y = b;
+    const int order = json_compare(x->key, y->key);
+    return order != 0 ? order : (x->position > y->position) - (x->position < y->position);
+}
+
+static json_t *cut_to(json_t *array, size_t size)
+{
+    while (json_array_size(array) > size) {
+        json_array_remove(array, json_array_size(array) - 1);
+    }
+    return json_incref(array);
+}
+
+static void answer_rows(struct listing_run *l, struct sorted_row *kept, size_t count)
+{
+    size_t first, end;
+    if (!mgmt_query_range(&l->query, l->out.request, &first, &end)) {
+        return;
+    }
+    if (l->sort_at != SIZE_MAX) {
+        qsort(kept, count, sizeof(*kept), compare_rows);
+    }
+    json_t *rows = json_array();
+    for (size_t i = first; i < end; i++) {
+        json_array_append_new(rows, cut_to(kept[l->query.is_reversed ? count - 1 - i : i].row, l->shown));
+    }
+    json_t *answer = mgmt_query_answer(&l->query, cut_to(l->out.columns, l->shown), rows);
+    mgmt_note_missing(answer, json_incref(l->missing));
+    mgmt_answer(l->out.request, answer);
+}
+
+static void finish(void *ctx)
+{
+    struct listing_run *l = ctx;
+    if (--l->waiting > 0) {
+        return;
+    }
+    const bool sees_all = request_has_access(l->out.request, MGMT_MONITORING);
+    struct sorted_row *kept = mem_alloc((json_array_size(l->out.rows) + 1) * sizeof(*kept));
+    size_t count = 0;
+    for (size_t i = 0; i < json_array_size(l->out.rows); i++) {
+        json_t *row = json_array_get(l->out.rows, i);
+        if ((!l->listing->worker_rows || is_visible(l, row, sees_all)) &&
+            mgmt_query_admits(&l->query, text_at(row, l->name_at))) {
+            kept[count++] = (struct sorted_row){row, json_array_get(row, l->sort_at), i};
+        }
+    }
+    answer_rows(l, kept, count);
+    free(kept);
+    mgmt_query_deinit(&l->query);
+    json_decref(l->out.columns);
+    json_decref(l->out.rows);
+    json_decref(l->missing);
+    free(l);
+}
+
+struct released_call {
+    struct listing_run *run;
+    uint32_t node_id;
+};
+
+static void note_missing(struct listing_run *l, uint32_t node_id)
+{
+    json_array_append_new(l->missing, json_text(node_name_of(l->out.request->mgmt, node_id)));
+}
+
+static void on_released_rows(void *ctx, json_t *answer)
+{
+    struct released_call *call = ctx;
+    struct listing_run *l = call->run;
+    json_t *items = json_object_get(json_object_get(answer, "object"), "items");
+    const bool lacks_vhost = json_integer_value(json_object_get(answer, "exit")) == EXIT_DATAERR;
+    if (!items && !lacks_vhost) {
+        note_missing(l, call->node_id);
+    }
+    for (size_t i = 0; i < json_array_size(items); i++) {
+        json_t *item = json_array_get(items, i);
+        if (!json_object_get(item, "vhost")) {
+            json_object_set_new(item, "vhost", json_string("/"));  // The first release has no other.
+        }
+        mgmt_rows_add(&l->out, json_incref(item));
+    }
+    json_decref(answer);
+    free(call);
+    finish(l);
+}
+
+static void on_node_rows(void *ctx, uint32_t node_id, json_t *answer)
+{
+    struct listing_run *l = ctx;
+    struct mgmt_request *r = l->out.request;
+    json_t *rows = json_object_get(answer, "rows");
+    if (rows) {
+        json_array_extend(l->out.rows, rows);
+    } else if (json_integer_value(json_object_get(answer, "exit")) != EXIT_USAGE) {
+        note_missing(l, node_id);
+    } else if (l->listing->released_verb) {  // An older node. Without such a verb it has no such objects.
+        struct released_call *call = mem_alloc(sizeof(*call));
+        *call = (struct released_call){l, node_id};
+        l->waiting++;
+        mgmt_ask(r->mgmt, node_id,
+                 json_pack("{s:s, s:[], s:{}}", "verb", l->listing->released_verb, "args", "options"),
+                 request_node_timeout_ms(r), on_released_rows, call);
+    }
+}
+
+static void ask_nodes(struct listing_run *l)
+{
+    struct mgmt_request *r = l->out.request;
+    l->user_at = need_column(l, "user");
+    l->vhost_at = need_column(l, "vhost");
+    json_t *options = json_object_get(r->request, "options");
+    json_t *request = json_pack("{s:s, s:[s], s:o, s:o, s:s}", "verb", "local_rows", "args", r->op->name,
+                                "options", options ? json_deep_copy(options) : json_object(), "columns",
+                                json_deep_copy(l->out.columns), "style", request_is_http(r) ? "http" : "cli");
+    mgmt_ask_all(r->mgmt, request, request_node_timeout_ms(r), on_node_rows, finish, l);
+}
+
+static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    struct listing_run *l = ctx;
+    struct mgmt_request *r = l->out.request;
+    if (request_covers_vhost(r, v, name)) {
+        l->listing->vhost_rows(&l->out, v, name);
+    }
+}
+
+bool request_covers_vhost(struct mgmt_request *r, struct broker_vhost *v, struct span name)
+{
+    const bool is_global = !(r->op->flags & MGMT_IN_VHOST) || request_flag(r, "global");
+    return (is_global || span_equal(name, span_str(request_option(r, "vhost", "/")))) &&
+           request_may_see(r, v);
+}
+
+void mgmt_listing_run(struct mgmt_request *r)
+{
+    struct listing_run *l = mem_alloc(sizeof(*l));
+    *l = (struct listing_run){.listing = r->op->listing, .waiting = 1};
+    if (!mgmt_query_init(&l->query, r)) {
+        free(l);
+        return;
+    }
+    l->out = (struct mgmt_rows){
+        .request = r, .columns = mgmt_parse_columns(r->op, r->request), .rows = json_array()};
+    l->missing = json_array();
+    l->shown = json_array_size(l->out.columns);
+    char *first = mem_strndup(l->listing->columns, strcspn(l->listing->columns, " "));
+    const char *name = mgmt_has_word(l->listing->columns, "name") ? "name" : first;
+    l->name_at = need_column(l, l->query.name ? name : NULL);
+    l->sort_at = need_column(l, l->query.sort ? l->query.sort : l->query.page > 0 ? name : NULL);
+    free(first);
+    if (l->listing->worker_rows) {
+        ask_nodes(l);
+        return;
+    }
+    if (l->listing->vhost_rows) {
+        broker_vhost_each(r->mgmt->broker, add_vhost, l);
+    } else {
+        l->listing->rows(&l->out);
+    }
+    finish(l);
+}
+
+// ---- A node that contributes its workers' rows ----
+
+struct local_rows {
+    struct mgmt_rows out;
+    const struct mgmt_listing *listing;
+    bool is_for_released_node;
+};
+
+static void visit_worker(void *ctx, uint32_t worker)
+{
+    struct local_rows *l = ctx;
+    l->out.worker = worker;
+    l->listing->worker_rows(&l->out);
+}
+
+static json_t *rows_as_objects(const struct mgmt_rows *out)
+{
+    json_t *items = json_array();
+    for (size_t i = 0; i < json_array_size(out->rows); i++) {
+        json_t *item = json_object();
+        for (size_t k = 0; k < json_array_size(out->columns); k++) {
+            json_object_set(item, json_string_value(json_array_get(out->columns, k)),
+                            json_array_get(json_array_get(out->rows, i), k));
+        }
+        json_array_append_new(items, item);
+    }
+    return items;
+}
+
+static void answer_local_rows(void *ctx)
+{
+    struct local_rows *l = ctx;
+    if (l->is_for_released_node) {
+        mgmt_object(l->out.request, json_pack("{s:o}", "items", rows_as_objects(&l->out)));
+    } else {
+        mgmt_answer(l->out.request, json_pack("{s:i, s:O}", "exit", EXIT_OK, "rows", l->out.rows));
+    }
+    json_decref(l->out.columns);
+    json_decref(l->out.rows);
+    free(l);
+}
+
+static void collect(struct mgmt_request *r, const struct mgmt_op *op, json_t *columns,
+                    bool is_for_released_node)
+{
+    struct local_rows *l = mem_alloc(sizeof(*l));
+    *l = (struct local_rows){
+        {.request = r, .columns = columns, .rows = json_array()}, op->listing, is_for_released_node};
+    mgmt_visit_workers(r->mgmt, visit_worker, answer_local_rows, l);
+}
+
+static void local_rows(struct mgmt_request *r)
+{
+    const struct mgmt_op *op = mgmt_op_find(request_arg(r, 0));
+    json_t *columns = json_object_get(r->request, "columns");
+    if (!op || !op->listing || !op->listing->worker_rows || !json_is_array(columns)) {
+        mgmt_error(r, EXIT_USAGE, "there is no listing '%s'", request_arg(r, 0));
+        return;
+    }
+    collect(r, op, json_incref(columns), false);
+}
+
+// "local_connections" asks for all columns of "list_connections", and likewise the others.
+static void local_released_rows(struct mgmt_request *r)
+{
+    struct buf name = {0};
+    buf_printf(&name, "list_%s%c", r->op->name + strlen("local_"), '\0');
+    const struct mgmt_op *op = mgmt_op_find((const char *)name.ptr);
+    buf_deinit(&name);
+    json_t *all = json_pack("{s:s}", "columns", "*");
+    collect(r, op, mgmt_parse_columns(op, all), true);
+    json_decref(all);
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "local_rows", .run = local_rows, .usage = "VERB", .flags = MGMT_INTERNAL},
+    {.name = "local_connections", .run = local_released_rows, .flags = MGMT_INTERNAL},
+    {.name = "local_channels", .run = local_released_rows, .flags = MGMT_INTERNAL},
+    {.name = "local_consumers", .run = local_released_rows, .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_listing_ops, NULL, ops);

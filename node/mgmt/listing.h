@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+// Listings. An operation says which columns exist and how to produce one JSON object per row. This module
+// checks the requested columns, visits vhosts or the workers of all nodes, hides rows that the caller may not
+// see, filters, sorts and pages, and names the nodes that did not answer.
+#pragma once
+#include "node/mgmt/operation.h"
+
+// Collects rows. It belongs to the thread on which a listing's function is called.
+struct mgmt_rows {
+    struct mgmt_request *request;
+    json_t *columns;  // The keys that are kept of each object.
+    json_t *rows;     // Arrays of values in that order.
+    uint32_t worker;  // The worker that is being visited.
+};
+
+// Exactly one of the three functions is set.
+struct mgmt_listing {
+    const char *columns;   // All columns, separated by spaces. A name filter reads "name", or else the first.
+    const char *defaults;  // The columns shown when none is named; NULL means all.
+    // Is called once, on worker 0.
+    void (*rows)(struct mgmt_rows *out);
+    // Is called on worker 0 for each vhost that the caller may see. An MGMT_IN_VHOST operation covers only
+    // the vhost that -p names, unless --global is given.
+    void (*vhost_rows)(struct mgmt_rows *out, struct broker_vhost *v, struct span name);
+    // Is called on every worker of every node. Rows are kept by their "vhost" if the operation is
+    // MGMT_IN_VHOST. A user without the monitoring tag sees only those with their own name as "user", or,
+    // if the listing has no such column, those in vhosts where the user has permissions.
+    void (*worker_rows)(struct mgmt_rows *out);
+    // The verb with which nodes of the first release ask for and serve these worker rows, or NULL.
+    const char *released_verb;
+};
+
+void mgmt_rows_add(struct mgmt_rows *out, json_t *object);  // Takes the object.
+// Whether a column is needed, so that a costly one can be left out.
+bool mgmt_rows_wants(const struct mgmt_rows *out, const char *column);
+// An AMQP field table in the form that the caller asked for.
+json_t *mgmt_rows_table(const struct mgmt_rows *out, struct span table);
+
+// Whether the caller wants values as the HTTP API has them, rather than as rabbitmqctl prints them.
+bool request_is_http(struct mgmt_request *r);
+json_t *request_no_value(struct mgmt_request *r);  // null for HTTP, otherwise "".
+// Whether the request is about this vhost and the caller may see it.
+bool request_covers_vhost(struct mgmt_request *r, struct broker_vhost *v, struct span name);
+
+// Runs r->op->listing and answers. An operation without a function of its own does just this.
+void mgmt_listing_run(struct mgmt_request *r);

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+// The "query" of a listing request: a filter on the name, an order and a page.
+#pragma once
+#include "node/mgmt/operation.h"
+
+struct mgmt_query {
+    const char *name;  // Borrowed from the request; NULL means no filter.
+    struct mgmt_pattern *pattern;
+    const char *sort;  // A column, or NULL for the listing's own order. Borrowed.
+    bool is_reversed;
+    size_t page, page_size;  // Pages count from 1; 0 means all rows.
+    size_t total, filtered;  // Rows before and after the filter.
+};
+
+// Reads the request's query. Returns false if it is not valid, and has then answered the request.
+MUST_USE bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r);
+void mgmt_query_deinit(struct mgmt_query *q);
+// Counts a row, and says whether its name passes the filter.
+bool mgmt_query_admits(struct mgmt_query *q, struct span name);
+// Gives the range of the filtered rows that is on the page. Returns false if there is no such page or the
+// filter failed, and has then answered the request.
+MUST_USE bool mgmt_query_range(struct mgmt_query *q, struct mgmt_request *r, size_t *first, size_t *end);
+// Makes the answer of a listing. Takes `columns` and `rows`.
+json_t *mgmt_query_answer(const struct mgmt_query *q, json_t *columns, json_t *rows);

@@ -1,0 +1,300 @@
+// SPDX-License-Identifier: Apache-2.0
+// Requests between nodes (FRAME_ADMIN and FRAME_ADMIN_REPLY).
+//
+// They share the control lane with heartbeats and votes, so a long answer is not sent at once. The answering
+// node keeps it, and the asking node fetches one part after another. Nodes of the first release do not ask
+// for parts and cannot receive more than one frame.
+#include "node/base/mem.h"
+#include "node/mgmt/internal.h"
+#include "proto/cluster_admin.pb-c.h"
+#include <stdlib.h>
+
+enum {
+    FRAME_JSON_MAX = 1 << 20,
+    PART_BYTES = 128 << 10,
+    ANSWER_MAX_BYTES = 1 << 30,
+    PART_TIMEOUT_MS = 5000,  // Each part that arrives buys the next one this much time.
+    KEEP_MS = 15000,  // An answer that nobody fetches, or a frame that cannot be sent, is then dropped.
+    RETRY_MS = 5,
+};
+#define NS_PER_MS UINT64_C(1000000)
+
+struct remote {
+    struct map calls;  // Request id -> struct call.
+    uint64_t next_id;
+    struct list kept;    // struct kept: long answers that are being fetched.
+    struct list unsent;  // struct kept: frames for which the lane had no capacity.
+};
+
+// A request of this node that waits for its answer.
+struct call {
+    uint64_t id;
+    uint32_t node_id;
+    mgmt_done_fn *done;
+    void *ctx;
+    uint64_t deadline_ns;
+    const char *failure;  // Why the request was not sent; NULL if it was.
+    struct buf parts;
+};
+
+struct kept {
+    struct list link;
+    uint32_t node_id;
+    enum frame_type type;
+    Warren__AdminHeader header;
+    struct buf text;
+    uint64_t until_ns;
+};
+
+static uint64_t after_ms(struct mgmt *c, uint32_t ms)
+{
+    return host_now(c->config.host) + ms * NS_PER_MS;
+}
+
+static void kept_free(struct kept *k)
+{
+    list_remove(&k->link);
+    buf_deinit(&k->text);
+    free(k);
+}
+
+static enum rc try_send(struct mgmt *c, uint32_t node_id, enum frame_type type, const Warren__AdminHeader *h,
+                        struct span text)
+{
+    uint8_t envelope[64];
+    const size_t n = warren__admin_header__pack(h, envelope);
+    const struct iovec raw = {.iov_base = (void *)text.ptr, .iov_len = text.len};
+    struct net *net = host_net(c->config.host);
+    const enum rc rc = net->send(net, node_id, LANE_CONTROL, type, span_of(envelope, n), &raw, 1, true);
+    net->flush(net);  // `text` is borrowed until then.
+    return rc;
+}
+
+// A frame that is lost with its link is a request without an answer: the asking side times out.
+static void send_frame(struct mgmt *c, uint32_t node_id, enum frame_type type, const Warren__AdminHeader *h,
+                       struct span text)
+{
+    if (try_send(c, node_id, type, h, text) == RC_FULL) {
+        struct kept *k = mem_alloc(sizeof(*k));
+        *k = (struct kept){.node_id = node_id, .type = type, .header = *h, .until_ns = after_ms(c, KEEP_MS)};
+        buf_span_bytes(&k->text, text);
+        list_add_tail(&c->remote->unsent, &k->link);
+    }
+}
+
+// ---- The asking side ----
+
+void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeout_ms, mgmt_done_fn *done,
+              void *ctx)
+{
+    if (node_id == c->config.node_id) {
+        mgmt_run(c, request, done, ctx);
+        json_decref(request);
+        return;
+    }
+    struct call *call = mem_alloc(sizeof(*call));
+    *call = (struct call){.id = ++c->remote->next_id, .node_id = node_id, .done = done, .ctx = ctx};
+    map_put(&c->remote->calls, call->id, call);
+    struct buf text = {0};
+    json_append(&text, request);
+    json_decref(request);
+    // A failure is reported in the next turn, because the deadline stays 0.
+    if (!host_node_is_alive(c->config.host, node_id)) {
+        call->failure = "the node did not answer: it is down or unreachable";
+    } else if (text.len > FRAME_JSON_MAX) {
+        call->failure = "the request is too large to pass to another node: send it to that node directly";
+    } else {
+        Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
+        h.request = call->id;
+        h.accepts_parts = true;
+        call->deadline_ns = after_ms(c, timeout_ms);
+        send_frame(c, node_id, FRAME_ADMIN, &h, buf_span(&text));
+    }
+    buf_deinit(&text);
+}
+
+static void finish(struct mgmt *c, struct call *call, json_t *answer)
+{
+    map_remove(&c->remote->calls, call->id);
+    call->done(call->ctx, answer);
+    buf_deinit(&call->parts);
+    free(call);
+}
+
+static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader *h, struct span text)
+{
+    struct call *call = map_get(&c->remote->calls, h->request);
+    if (!call || call->node_id != node_id || h->offset != call->parts.len || h->total > ANSWER_MAX_BYTES) {
+        return;
+    }
+    buf_span_bytes(&call->parts, text);
+    if (call->parts.len < h->total && text.len > 0) {
+        Warren__AdminHeader next = WARREN__ADMIN_HEADER__INIT;
+        next.request = call->id;
+        next.offset = call->parts.len;
+        const uint64_t renewed = after_ms(c, PART_TIMEOUT_MS);
+        call->deadline_ns = renewed > call->deadline_ns ? renewed : call->deadline_ns;
+        send_frame(c, node_id, FRAME_ADMIN, &next, span_str("{}"));
+        return;
+    }
+    // Answers hold clients' names and messages, which may contain any byte.
+    json_t *answer = json_loadb((const char *)call->parts.ptr, call->parts.len, JSON_ALLOW_NUL, NULL);
+    finish(c, call, answer ? answer : error_answer(RC_OK, EXIT_SOFTWARE, "the node's answer is not JSON"));
+}
+
+// ---- The answering side ----
+
+struct asker {
+    struct mgmt *mgmt;
+    uint32_t node_id;
+    uint64_t id;
+    bool accepts_parts;
+};
+
+static void send_part(struct mgmt *c, struct kept *k, uint64_t offset)
+{
+    const size_t left = k->text.len - offset, n = left < PART_BYTES ? left : PART_BYTES;
+    k->header.offset = offset;
+    k->until_ns = after_ms(c, KEEP_MS);
+    send_frame(c, k->node_id, FRAME_ADMIN_REPLY, &k->header, span_of(k->text.ptr + offset, n));
+    if (n == left) {
+        kept_free(k);
+    }
+}
+
+static void answer_asker(void *ctx, json_t *answer)
+{
+    struct asker *to = ctx;
+    struct mgmt *c = to->mgmt;
+    Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
+    h.request = to->id;
+    struct buf text = {0};
+    json_append(&text, answer);
+    json_decref(answer);
+    if (text.len > (to->accepts_parts ? ANSWER_MAX_BYTES : FRAME_JSON_MAX)) {
+        text.len = 0;
+        buf_printf(&text, "{\"exit\":70,\"error\":\"the answer is too large to be sent between nodes\"}");
+    }
+    if (to->accepts_parts && text.len > PART_BYTES) {
+        h.total = text.len;
+        struct kept *k = mem_alloc(sizeof(*k));
+        *k = (struct kept){.node_id = to->node_id, .header = h, .text = text};
+        list_add_tail(&c->remote->kept, &k->link);
+        send_part(c, k, 0);
+    } else {
+        send_frame(c, to->node_id, FRAME_ADMIN_REPLY, &h, buf_span(&text));
+        buf_deinit(&text);
+    }
+    free(to);
+}
+
+static void on_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader *h, struct span text)
+{
+    if (h->offset > 0) {
+        list_each(l, &c->remote->kept)
+        {
+            struct kept *k = list_entry(l, struct kept, link);
+            if (k->node_id == node_id && k->header.request == h->request && h->offset < k->text.len) {
+                send_part(c, k, h->offset);
+                break;
+            }
+        }
+        return;
+    }
+    json_t *request = json_loadb((const char *)text.ptr, text.len, JSON_ALLOW_NUL, NULL);
+    struct asker *to = mem_alloc(sizeof(*to));
+    *to = (struct asker){c, node_id, h->request, h->accepts_parts};
+    json_object_del(request, "node");
+    mgmt_run(c, request, answer_asker, to);
+    json_decref(request);
+}
+
+static void on_frame(void *ctx, uint32_t node_id, enum net_lane lane, const struct frame *f)
+{
+    (void)lane;
+    Warren__AdminHeader *h = warren__admin_header__unpack(NULL, f->envelope.len, f->envelope.ptr);
+    if (h) {
+        (f->type == FRAME_ADMIN ? on_request : on_reply)(ctx, node_id, h, f->raw);
+        warren__admin_header__free_unpacked(h, NULL);
+    }
+}
+
+// ---- Time and life ----
+
+static uint64_t earlier(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+// Ends at most one call, since its callback may start others and so change the map.
+static uint64_t expire_call(struct mgmt *c, uint64_t now_ns)
+{
+    uint64_t next = UINT64_MAX;
+    uint32_t pos = 0;
+    for (struct call *call; (call = map_next(&c->remote->calls, &pos, NULL, NULL));) {
+        if (call->deadline_ns <= now_ns) {
+            json_t *answer = error_answer(RC_NOT_CONNECTED, EXIT_UNAVAILABLE,
+                                          call->failure ? call->failure : "the node did not answer in time");
+            if (!call->failure) {
+                json_object_set_new(answer, "unanswered", json_true());
+            }
+            finish(c, call, answer);
+            return now_ns;
+        }
+        next = earlier(next, call->deadline_ns);
+    }
+    return next;
+}
+
+uint64_t remote_turn(struct mgmt *c, uint64_t now_ns)
+{
+    uint64_t next = map_count(&c->remote->calls) > 0 ? expire_call(c, now_ns) : UINT64_MAX;
+    list_each(l, &c->remote->kept)
+    {
+        struct kept *k = list_entry(l, struct kept, link);
+        if (k->until_ns <= now_ns) {
+            kept_free(k);
+        } else {
+            next = earlier(next, k->until_ns);
+        }
+    }
+    list_each(l, &c->remote->unsent)
+    {
+        struct kept *k = list_entry(l, struct kept, link);
+        if (k->until_ns <= now_ns ||
+            try_send(c, k->node_id, k->type, &k->header, buf_span(&k->text)) != RC_FULL) {
+            kept_free(k);
+        } else {
+            next = earlier(next, now_ns + RETRY_MS * NS_PER_MS);
+        }
+    }
+    return next;
+}
+
+void remote_init(struct mgmt *c)
+{
+    c->remote = mem_zalloc(sizeof(*c->remote));
+    c->remote->next_id = c->started_ns;  // A late answer to the previous process must not match a new call.
+    map_init_u64(&c->remote->calls);
+    list_init(&c->remote->kept);
+    list_init(&c->remote->unsent);
+}
+
+void remote_attach(struct mgmt *c)
+{
+    host_on_frames(c->config.host, FRAME_ADMIN, FRAME_ADMIN_REPLY, on_frame, c);
+}
+
+void remote_deinit(struct mgmt *c)
+{
+    list_each(l, &c->remote->kept)
+    {
+        kept_free(list_entry(l, struct kept, link));
+    }
+    list_each(l, &c->remote->unsent)
+    {
+        kept_free(list_entry(l, struct kept, link));
+    }
+    map_deinit(&c->remote->calls);
+    free(c->remote);
+}

@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+// The list of subjects, and the reader of usage texts.
+#include "node/mgmt/table.h"
+
+enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
+
+// One subject per line, in the order of the help.
+// clang-format off
+#define SUBJECTS(X) \
+    X(mgmt_node_ops) \
+    X(mgmt_alarm_ops) \
+    X(mgmt_critical_ops) \
+    X(mgmt_health_ops) \
+    X(mgmt_user_ops) \
+    X(mgmt_list_ops) \
+    X(mgmt_queue_ops) \
+    X(mgmt_peek_ops) \
+    X(mgmt_upkeep_ops) \
+    X(mgmt_member_ops) \
+    X(mgmt_rebalance_ops) \
+    X(mgmt_member_change_ops) \
+    X(mgmt_leaders_ops) \
+    X(mgmt_listing_ops)
+// clang-format on
+
+#define DECLARE(subject) extern const struct mgmt_subject subject;
+SUBJECTS(DECLARE)
+#define ADDRESS(subject) &(subject),
+static const struct mgmt_subject *const subjects[] = {SUBJECTS(ADDRESS)};
+
+const struct mgmt_subject *mgmt_subject_at(size_t i)
+{
+    return i < sizeof(subjects) / sizeof(subjects[0]) ? subjects[i] : NULL;
+}
+
+const struct mgmt_op *mgmt_op_find(const char *name)
+{
+    const struct mgmt_subject *subject;
+    for (size_t i = 0; (subject = mgmt_subject_at(i)); i++) {
+        for (size_t k = 0; k < subject->count; k++) {
+            if (strcmp(subject->ops[k].name, name) == 0) {
+                return &subject->ops[k];
+            }
+        }
+    }
+    return NULL;
+}
+
+uint32_t mgmt_op_timeout_s(const struct mgmt_op *op)
+{
+    if (op->timeout_s > 0) {
+        return op->timeout_s;
+    }
+    return op->flags & MGMT_CHANGES ? CHANGE_TIMEOUT_S : READ_TIMEOUT_S;
+}
+
+bool mgmt_usage_next(const char **usage, struct mgmt_usage_item *out)
+{
+    const char *p = *usage ? *usage + strspn(*usage, " ") : "";
+    if (*p == '\0') {
+        return false;
+    }
+    *out = (struct mgmt_usage_item){.is_optional = *p == '['};
+    p += out->is_optional;
+    out->is_option = *p == '-';
+    if (out->is_option && p[1] != '-') {
+        out->letter = p[1];
+        p += strlen("-x|");
+    }
+    p += out->is_option ? strlen("--") : 0;
+    out->name = span_of(p, strcspn(p, " ]"));
+    p += out->name.len;
+    // A required option, such as "--stream NAME", always has a value.
+    if (out->is_option && *p == ' ') {
+        p++;
+        out->value = span_of(p, strcspn(p, " ]"));
+        p += out->value.len;
+    }
+    if (out->name.len > 3 && memcmp(out->name.ptr + out->name.len - 3, "...", 3) == 0) {
+        out->is_repeated = true;
+        out->name.len -= 3;
+    }
+    *usage = p + (*p == ']');
+    return true;
+}
+
+void mgmt_usage_count(const char *usage, size_t *args_min, size_t *args_max)
+{
+    *args_min = *args_max = 0;
+    for (struct mgmt_usage_item item; mgmt_usage_next(&usage, &item);) {
+        if (!item.is_option) {
+            *args_min += !item.is_optional;
+            *args_max += item.is_repeated ? REPEATED_MAX : 1;
+        }
+    }
+}
+
+struct span mgmt_usage_arg(const char *usage, size_t position)
+{
+    for (struct mgmt_usage_item item; mgmt_usage_next(&usage, &item);) {
+        if (!item.is_option && (item.is_repeated || position-- == 0)) {
+            return item.name;
+        }
+    }
+    return span_str("");
+}
