@@ -46,15 +46,17 @@ static void delivery_free(struct delivery *d)
 }
 
 // Tells at most *budget changes. True: all have been told.
-static bool tell_changes(const struct meta_subscriber *s, struct delivery *d, uint32_t *budget)
+static bool tell_changes(const struct worker *w, struct delivery *d, uint32_t *budget)
 {
     const struct buf *changes = &d->feed->changes;
     struct reader r = reader_of(span_of(changes->ptr + d->at, changes->len - d->at));
     struct meta_path path;
     struct meta_change change;
     while (*budget > 0 && change_next(&r, &change, &path) == RC_OK) {
-        if (s->change) {
-            s->change(s->ctx, &change);
+        for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
+            if (s->change) {
+                s->change(s->ctx, &change);
+            }
         }
         (*budget)--;
     }
@@ -65,8 +67,7 @@ static bool tell_changes(const struct meta_subscriber *s, struct delivery *d, ui
 static void delivery_done(struct worker *w, struct delivery *d)
 {
     const struct feed *f = d->feed;
-    if (w->has_subscriber) {
-        const struct meta_subscriber *s = &w->subscriber;
+    for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
         w->seen = f->index > w->seen ? f->index : w->seen;
         if (f->is_load && s->loaded) {
             s->loaded(s->ctx, f->index);
@@ -100,11 +101,12 @@ static void deliver_more(void *arg)
     uint32_t budget = m->config.post ? DELIVER_CHANGES : UINT32_MAX;
     while (!list_is_empty(&w->deliveries)) {
         struct delivery *d = list_entry(w->deliveries.next, struct delivery, link);
-        const struct meta_subscriber *s = &w->subscriber;
-        if (w->has_subscriber && d->at == 0 && d->feed->is_reset && w->is_loaded && s->reset) {
-            s->reset(s->ctx);
+        for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
+            if (d->at == 0 && d->feed->is_reset && w->is_loaded && s->reset) {
+                s->reset(s->ctx);
+            }
         }
-        if (w->has_subscriber && !tell_changes(s, d, &budget)) {
+        if (w->subscribers_count > 0 && !tell_changes(w, d, &budget)) {
             m->config.post(m->config.post_ctx, worker, deliver_more, d);
             return;
         }
@@ -402,9 +404,8 @@ void metastore_close(struct metastore *m)
 
 void metastore_subscribe(struct metastore *m, uint32_t worker, const struct meta_subscriber *s)
 {
-    assert(worker < m->config.workers && !m->workers[worker].has_subscriber);
-    m->workers[worker].subscriber = *s;
-    m->workers[worker].has_subscriber = true;
+    assert(worker < m->config.workers && m->workers[worker].subscribers_count < META_SUBSCRIBERS_MAX);
+    m->workers[worker].subscribers[m->workers[worker].subscribers_count++] = *s;
 }
 
 void metastore_on_trigger(struct metastore *m, void (*fn)(void *ctx, const struct meta_trigger_event *e),

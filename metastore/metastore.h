@@ -159,6 +159,8 @@ MUST_USE enum rc metastore_start_over(const char *dir, uint64_t map_bytes);
 // Worker 0, before the meta thread is stopped: its last job ends the open LMDB transaction on that thread.
 void metastore_flush(struct metastore *m);
 void metastore_close(struct metastore *m);  // After the meta thread has ended and all jobs are back.
+// All of a worker's subscribers register in the same loop turn. They are told of each change in that order.
+enum { META_SUBSCRIBERS_MAX = 4 };
 void metastore_subscribe(struct metastore *m, uint32_t worker, const struct meta_subscriber *s);
 // Starts this node's replica of the metadata group on worker 0's host.
 MUST_USE enum rc metastore_start(struct metastore *m, struct host *h, uint64_t replica_id,

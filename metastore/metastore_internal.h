@@ -33,8 +33,8 @@ struct request {
 };
 
 struct worker {
-    struct meta_subscriber subscriber;
-    bool has_subscriber;
+    struct meta_subscriber subscribers[META_SUBSCRIBERS_MAX];
+    uint32_t subscribers_count;
     bool is_loaded;
     uint64_t seen, numbers;
     uint32_t level;
