@@ -16,6 +16,7 @@ static const char *const death_headers[] = {
     "x-last-death-queue",
     "x-last-death-reason",
 };
+static const char *const count_headers[] = {"x-acquired-count", "x-delivery-count"};
 enum { DEATHS_AT = 0, FIRST_DEATH_AT = 1, LAST_DEATH_AT = 4, DEATH_HEADERS = 7 };
 
 const char *message_death_reason_name(enum message_death_reason reason)
@@ -121,6 +122,16 @@ static void put_annotations(struct buf *to, const struct stored_message *m, cons
     }
 }
 
+static void put_counts(struct buf *to, uint32_t acquired_count, uint32_t delivery_count)
+{
+    if (acquired_count > 0) {
+        table_put_i64(to, count_headers[0], acquired_count);
+    }
+    if (delivery_count > 0) {
+        table_put_i64(to, count_headers[1], delivery_count);
+    }
+}
+
 void message_record_death(const struct stored_message *m, const struct message_death *death,
                           struct buf *header, struct buf *annotations)
 {
@@ -134,8 +145,10 @@ void message_record_death(const struct stored_message *m, const struct message_d
     const struct span old_headers =
         properties.flags & PROPERTY_HEADERS ? properties.headers : (struct span){0};
     struct buf joined = {0}, sorted = {0};
+    put_counts(&joined, death->acquired_count, death->delivery_count);  // Of equal keys, the first is kept.
+    const size_t own_at = joined.len;
     table_put_sorted(&joined, old_headers, death_headers, DEATH_HEADERS);
-    const size_t own_len = joined.len;
+    const size_t own_len = joined.len - own_at;
     buf_bytes(&joined, annotations->ptr + annotations_at, annotations->len - annotations_at);
     table_put_sorted(&sorted, buf_span(&joined), NULL, 0);
     properties.flags = (uint16_t)((properties.flags | PROPERTY_HEADERS) & ~PROPERTY_EXPIRATION);
@@ -143,7 +156,7 @@ void message_record_death(const struct stored_message *m, const struct message_d
     content_properties_put(header, &properties);
     if (death->header_bytes_max > 0 && header->len - header_at > death->header_bytes_max) {
         header->len = header_at;
-        properties.headers = span_of(joined.ptr, own_len);
+        properties.headers = span_of(joined.ptr + own_at, own_len);
         content_properties_put(header, &properties);
     }
     buf_deinit(&joined);
@@ -165,23 +178,30 @@ bool message_is_cycle(struct span annotations, struct span queue)
     return false;
 }
 
+bool message_was_delivered(struct span annotations)
+{
+    struct table_reader deaths = deaths_of(annotations);
+    struct table_value entry;
+    while (table_next(&deaths, NULL, &entry)) {
+        if (entry_has(&entry, "reason", span_str(message_death_reason_name(MESSAGE_REJECTED))) ||
+            entry_has(&entry, "reason", span_str(message_death_reason_name(MESSAGE_DELIVERY_LIMIT)))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 struct span message_with_counts(struct span header, uint32_t acquired_count, uint32_t delivery_count,
                                 struct buf *out, struct buf *scratch)
 {
     if (acquired_count == 0 && delivery_count == 0) {
         return header;
     }
-    static const char *const counts[] = {"x-acquired-count", "x-delivery-count"};
     struct span headers = {0};
     (void)content_find_headers(header, &headers);  // Without the property the table stays empty.
     out->len = scratch->len = 0;
-    table_put_sorted(out, headers, counts, 2);
-    if (acquired_count > 0) {
-        table_put_i64(out, counts[0], acquired_count);
-    }
-    if (delivery_count > 0) {
-        table_put_i64(out, counts[1], delivery_count);
-    }
+    table_put_sorted(out, headers, count_headers, 2);
+    put_counts(out, acquired_count, delivery_count);
     table_put_sorted(scratch, buf_span(out), NULL, 0);
     out->len = 0;
     content_put_with_headers(out, header, buf_span(scratch));

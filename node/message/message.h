@@ -37,7 +37,8 @@ struct stored_message {
 struct message_death {
     enum message_death_reason reason;
     struct span queue;
-    uint64_t time_s;  // Seconds since 1970.
+    uint64_t time_s;                          // Seconds since 1970.
+    uint32_t acquired_count, delivery_count;  // Each is written into the headers unless it is zero.
     // The new properties must fit into this many bytes; 0: no limit. If they would not, the death is recorded
     // in the annotations only, so that the message can still be delivered.
     size_t header_bytes_max;
@@ -50,6 +51,8 @@ void message_record_death(const struct stored_message *m, const struct message_d
 // True if the message has died in `queue` before and no consumer has rejected it since. Dead-lettering it to
 // that queue would repeat for ever.
 bool message_is_cycle(struct span annotations, struct span queue);
+// True if a consumer has had the message in a queue that then dead-lettered it.
+bool message_was_delivered(struct span annotations);
 
 // A delivery adds at most this many bytes to the stored properties: a header table with two counts.
 enum { MESSAGE_COUNTS_BYTES_MAX = 56 };

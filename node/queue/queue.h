@@ -36,6 +36,7 @@ struct queue_message {
     uint64_t number;        // Delivery number, consecutive per consumer, from 1.
     uint32_t acquired_count;  // Times it came back before: redelivered if > 0 (x-acquired-count).
     uint32_t delivery_count;  // Failed deliveries before (x-delivery-count).
+    bool was_delivered;     // By a queue that then dead-lettered it. It counts as redelivered too.
     struct span exchange, routing_key;  // As first published (the first routing key).
     struct span header;     // Raw content header payload behind class/weight/size: property flags and properties.
                             // It has x-death already; message_with_counts adds the counts if the queue's type shows them.
@@ -47,8 +48,9 @@ enum queue_settle {
     QUEUE_ACK,       // Done.
     QUEUE_RELEASE,   // basic.nack requeue: back, acquired-count + 1.
     QUEUE_RETURN,    // basic.reject requeue: back, acquired and delivery-count + 1.
-    QUEUE_DISCARD,   // nack/reject without requeue: dead-lettered or dropped.
+    QUEUE_DISCARD,   // basic.nack without requeue: dead-lettered or dropped.
     QUEUE_UNSEEN,    // No client can have seen the delivery: it goes back to its place and no count changes.
+    QUEUE_REJECT,    // basic.reject without requeue: as QUEUE_DISCARD, and the dead letter shows a failed delivery.
 };
 
 struct queue_callbacks {
@@ -160,8 +162,9 @@ enum queue_drop {
     QUEUE_DROP_PUBLISH_REFUSED,     // By reject-publish; the publisher got a nack.
     QUEUE_DROP_DEAD_LETTER_LOST,    // Dead-lettered, but it had no route, a target refused it or dead-lettering was turned off.
     QUEUE_DROP_DEAD_LETTER_CYCLE,   // Dead-lettered, but a target was left out to break a cycle.
+    QUEUE_DROP_TRANSIENT,           // Not persistent, and the node of its classic queue restarted.
 };
-enum { QUEUE_DROPS = QUEUE_DROP_DEAD_LETTER_CYCLE + 1 };
+enum { QUEUE_DROPS = QUEUE_DROP_TRANSIENT + 1 };
 const char *queue_drop_name(enum queue_drop reason);  // Such as "delivery_limit".
 
 // Since the queue was declared. They are part of the replicated state.

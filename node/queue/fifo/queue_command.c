@@ -36,6 +36,7 @@ static enum rc decode_checkout(struct reader *r, struct queue_command *out)
     out->checkout.prefetch = reader_u32(r);
     out->checkout.priority = (int32_t)reader_u32(r);
     out->checkout.tag = reader_str16(r);
+    out->checkout.timeout_ms = out->fixed.flags & QUEUE_FLAG_HAS_TIMEOUT ? reader_u64(r) : 0;
     TRY(reader_end(r));
     return out->checkout.consumer > 0 && out->checkout.tag.len <= UINT8_MAX ? RC_OK : RC_MALFORMED;
 }
@@ -62,6 +63,14 @@ static enum rc decode_configure(struct reader *r, struct queue_settings *s)
     return reject <= 1 && single <= 1 ? reader_end(r) : RC_MALFORMED;
 }
 
+static enum rc decode_forwarded(struct reader *r, struct queue_command *out)
+{
+    out->forwarded.lost = reader_u32(r);
+    out->forwarded.cycles = reader_u32(r);
+    out->forwarded.indexes = reader_span(r, (size_t)reader_u32(r) * sizeof(uint64_t));
+    return reader_end(r);
+}
+
 static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
 {
     switch (out->fixed.kind) {
@@ -80,6 +89,14 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         return reader_end(r);
     case QUEUE_COMMAND_CONFIGURE:
         return decode_configure(r, &out->configure);
+    case QUEUE_COMMAND_SETTINGS:
+        TRY(queue_settings_read(r, &out->configure));
+        return reader_end(r);
+    case QUEUE_COMMAND_TICK:
+        out->clock_offset_ms = (int64_t)reader_u64(r);
+        return reader_end(r);
+    case QUEUE_COMMAND_FORWARDED:
+        return decode_forwarded(r, out);
     case QUEUE_COMMAND_NODE_DOWN:
         out->node_down.node = reader_u32(r);
         out->node_down.incarnation = reader_u64(r);
@@ -126,9 +143,37 @@ enum rc queue_message_decode(struct span payload, struct queue_message *out)
     struct reader keys = reader_of(reader_span(&r, e->keys_len));
     out->routing_key = reader_span(&keys, reader_u16(&keys) & QUEUE_KEY_MAX);
     out->header = reader_span(&r, e->header_len);
-    (void)reader_take(&r, e->annotations_len);
+    const struct span annotations = reader_span(&r, e->annotations_len);
+    out->was_delivered = annotations.len > 0 && message_was_delivered(annotations);
     out->body = reader_span(&r, e->body_len);
     return keys.is_bad ? RC_MALFORMED : reader_end(&r);
+}
+
+enum rc queue_stored_message_decode(struct span payload, struct buf *keys, struct stored_message *out)
+{
+    struct queue_command c;
+    TRY(queue_command_decode(payload, &c));
+    if (c.fixed.kind != QUEUE_COMMAND_ENQUEUE) {
+        return RC_MALFORMED;
+    }
+    const struct queue_enqueue_wire *e = &c.enqueue.fixed;
+    struct reader r = reader_of(payload);
+    (void)reader_take(&r, QUEUE_ENQUEUE_FIXED);  // Was there: decoded above.
+    keys->len = 0;
+    struct span *names = (void *)buf_extend(keys, e->keys_count * (sizeof(struct span) + sizeof(bool)));
+    bool *bcc = (bool *)(names + e->keys_count);
+    *out = (struct stored_message){.routing_keys = names, .bcc = bcc, .routing_keys_count = e->keys_count};
+    out->exchange = reader_span(&r, e->exchange_len);
+    struct reader encoded = reader_of(reader_span(&r, e->keys_len));
+    for (uint32_t i = 0; i < e->keys_count; i++) {
+        const uint16_t len = reader_u16(&encoded);
+        bcc[i] = (len & QUEUE_KEY_BCC) != 0;
+        names[i] = reader_span(&encoded, len & QUEUE_KEY_MAX);
+    }
+    out->header = reader_span(&r, e->header_len);
+    out->annotations = reader_span(&r, e->annotations_len);
+    out->body = reader_span(&r, e->body_len);
+    return encoded.is_bad ? RC_MALFORMED : reader_end(&r);
 }
 
 struct reader queue_message_keys(struct span payload)
@@ -255,6 +300,9 @@ void queue_command_checkout(struct buf *to, const struct queue_consume *c)
     buf_u32(to, c->is_no_ack ? 0 : c->prefetch);
     buf_u32(to, (uint32_t)c->priority);
     buf_str16(to, tag);
+    if (c->has_timeout) {
+        buf_u64(to, c->timeout_ms);
+    }
 }
 
 void queue_command_configure(struct buf *to, const struct queue_settings *s)
@@ -263,6 +311,6 @@ void queue_command_configure(struct buf *to, const struct queue_settings *s)
     buf_u64(to, (uint64_t)s->max_length_bytes);
     buf_u64(to, (uint64_t)s->delivery_limit);
     buf_u64(to, s->metadata_version);
-    buf_u8(to, s->overflow);
+    buf_u8(to, s->overflow != QUEUE_OVERFLOW_DROP_HEAD);
     buf_u8(to, s->is_single_active);
 }

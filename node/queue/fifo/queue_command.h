@@ -25,6 +25,10 @@ enum queue_command_kind {
     QUEUE_COMMAND_NODE_DOWN = 11,
     QUEUE_COMMAND_CONTINUE = 12,  // Nothing but another round of checkout.
     QUEUE_COMMAND_RESUME_ACTIVE = 13,  // CLUSTER_LEVEL_SECOND. The single active consumer goes on if nobody is to take over.
+    // The rest need CLUSTER_LEVEL_THIRD.
+    QUEUE_COMMAND_SETTINGS = 14,   // As CONFIGURE, with the settings that CONFIGURE has no room for.
+    QUEUE_COMMAND_TICK = 15,       // Time has passed. i64: the stamp minus the leader's wall clock.
+    QUEUE_COMMAND_FORWARDED = 16,  // Dead letters leave. u32 lost, u32 cycles (both only counted), u32 n, n x u64 index.
 };
 
 struct queue_session_id {
@@ -52,7 +56,7 @@ struct queue_command_wire {
     uint64_t counter;
     uint64_t seq;         // In the kind's sequence.
     uint64_t known;       // Publishes up to this seq are settled at the sender: their rejections may be forgotten.
-    int64_t stamp_ms;     // Leader's wall clock, never falling within a group.
+    int64_t stamp_ms;     // The queue's time (queue_clock.h). It never falls within a group.
 };
 static_assert(sizeof(struct queue_command_wire) == 48, "fixed part");
 enum { QUEUE_COMMAND_STAMP_AT = 40 };
@@ -63,6 +67,10 @@ enum queue_command_flag {
     QUEUE_FLAG_HAS_PRIORITY = 2,
     QUEUE_FLAG_NO_ACK = 4,     // CHECKOUT, GET: for listings; the sender settles by itself.
     QUEUE_FLAG_EXCLUSIVE = 8,  // CHECKOUT.
+    QUEUE_FLAG_HAS_TIMEOUT = 16,  // CHECKOUT: a u64 follows the tag. Needs CLUSTER_LEVEL_THIRD.
+    // Set by the leader from CLUSTER_LEVEL_THIRD on. A command without it does exactly what the released version made of
+    // it: a message's own TTL is ignored, and nothing is kept that a version 1 snapshot cannot hold.
+    QUEUE_FLAG_THIRD_LEVEL = 32,
 };
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.
@@ -103,6 +111,7 @@ struct queue_command {
             uint32_t consumer, prefetch;
             int32_t priority;
             struct span tag;
+            uint64_t timeout_ms;  // With QUEUE_FLAG_HAS_TIMEOUT.
         } checkout;
         struct {
             uint32_t consumer, add;
@@ -112,7 +121,12 @@ struct queue_command {
             uint32_t count;
         } settle;
         uint32_t cancel_consumer;
-        struct queue_settings configure;
+        struct queue_settings configure;  // Of CONFIGURE and SETTINGS.
+        int64_t clock_offset_ms;
+        struct {
+            uint32_t lost, cycles;
+            struct span indexes;  // Whole u64, not aligned, in the order of the dead letters.
+        } forwarded;
         struct {
             uint32_t node;
             uint64_t incarnation;
@@ -130,6 +144,9 @@ static inline bool queue_command_has_session(uint8_t kind)
 MUST_USE enum rc queue_command_decode(struct span payload, struct queue_command *out);
 // The parts of an enqueue a consumer sees. RC_MALFORMED.
 MUST_USE enum rc queue_message_decode(struct span payload, struct queue_message *out);
+// All of an enqueue, for dead-lettering. The routing keys and their BCC marks are kept in `keys`, which is overwritten.
+// RC_MALFORMED.
+MUST_USE enum rc queue_stored_message_decode(struct span payload, struct buf *keys, struct stored_message *out);
 // All routing keys of an enqueue that was decoded before, the published one first.
 struct reader queue_message_keys(struct span payload);
 bool queue_message_key_next(struct reader *keys, struct span *key);
@@ -143,3 +160,11 @@ void queue_command_head(struct buf *to, enum queue_command_kind kind, uint16_t f
                         struct queue_session_id id, uint64_t seq, uint64_t known);
 void queue_command_checkout(struct buf *to, const struct queue_consume *c);  // Behind the head.
 void queue_command_configure(struct buf *to, const struct queue_settings *s);
+// True if the state machine uses a setting that only QUEUE_COMMAND_SETTINGS can carry.
+bool queue_settings_need_third_level(const struct queue_settings *s);
+// The body of QUEUE_COMMAND_SETTINGS, which snapshots hold too. The spans of what is read borrow from the input.
+void queue_settings_write(struct buf *to, const struct queue_settings *s);
+MUST_USE enum rc queue_settings_read(struct reader *r, struct queue_settings *out);
+// Copies the settings with the bytes of their spans; queue_settings_release frees those.
+void queue_settings_copy(struct queue_settings *to, const struct queue_settings *from);
+void queue_settings_release(struct queue_settings *s);

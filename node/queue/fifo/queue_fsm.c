@@ -18,6 +18,7 @@ void queue_effects_init(struct queue_effects *fx)
 void queue_effects_reset(struct queue_effects *fx)
 {
     fx->count = 0;
+    fx->poisoned = 0;
     fx->round++;
 }
 
@@ -71,7 +72,8 @@ void queue_effect_applied(struct queue_effects *fx, struct queue_fsm_session *s)
 
 void queue_fsm_init(struct queue_fsm *f, const struct queue_settings *settings)
 {
-    *f = (struct queue_fsm){.settings = *settings};
+    *f = (struct queue_fsm){0};
+    queue_settings_copy(&f->settings, settings);
     queue_ready_init(&f->ready);
 }
 
@@ -83,6 +85,14 @@ void queue_fsm_deinit(struct queue_fsm *f)
     }
     queue_ready_clear(&f->ready);
     queue_returns_clear(&f->returns);
+    if (f->extra) {
+        queue_heap_clear(&f->extra->requeued);
+        queue_heap_clear(&f->extra->delayed);
+        queue_bucket_clear(&f->extra->dead);
+        free(f->extra->window);
+        free(f->extra);
+    }
+    queue_settings_release(&f->settings);
     if (f->big) {
         map_deinit(f->big);
         free(f->big);
@@ -91,124 +101,16 @@ void queue_fsm_deinit(struct queue_fsm *f)
     *f = (struct queue_fsm){0};
 }
 
-// ---- messages ----------------------------------------------------------------------------------------------------
-
-bool queue_fsm_peek(const struct queue_fsm *f, uint64_t position, struct queue_returned *out)
-{
-    if (position == 0 || position > f->ready_count) {
-        return false;
-    }
-    *out = position <= f->returns.count
-               ? *queue_returns_at(&f->returns, (uint32_t)position - 1)
-               : (struct queue_returned){.ref = queue_ready_at(&f->ready, position - 1 - f->returns.count)};
-    assert(out->ref != 0);
-    return true;
-}
-
-uint64_t queue_fsm_size(const struct queue_fsm *f, queue_ref ref)
-{
-    uint32_t size = queue_ref_size(ref);
-    if (size < QUEUE_REF_SIZE_MAX) {
-        return size;
-    }
-    void *known = f->big ? map_get(f->big, queue_ref_index(ref)) : NULL;
-    return known ? (uint64_t)(uintptr_t)known : size;
-}
-
-void queue_fsm_drop(struct queue_fsm *f, queue_ref ref)
-{
-    if (queue_ref_size(ref) == QUEUE_REF_SIZE_MAX && f->big) {
-        map_remove(f->big, queue_ref_index(ref));
-        if (map_count(f->big) == 0) {
-            map_deinit(f->big);
-            free(f->big);
-            f->big = NULL;
-        }
-    }
-}
-
-bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out)
-{
-    if (!queue_returns_pop(&f->returns, out)) {
-        *out = (struct queue_returned){.ref = queue_ready_pop(&f->ready)};
-        if (out->ref == 0) {
-            return false;
-        }
-    }
-    assert(f->ready_count > 0);
-    f->ready_count--;
-    f->ready_bytes -= queue_fsm_size(f, out->ref);
-    return true;
-}
-
-void queue_fsm_return(struct queue_fsm *f, const struct queue_unsettled *u, bool is_acquired, bool is_failed)
-{
-    struct queue_returned m = {.ref = u->ref, .acquired = u->acquired + is_acquired, .failed = u->failed + is_failed};
-    if (is_failed && f->settings.delivery_limit >= 0 && m.failed > (uint64_t)f->settings.delivery_limit) {
-        queue_fsm_drop(f, m.ref);  // Poison (data-plane §4.4).
-        return;
-    }
-    queue_returns_push(&f->returns, m);
-    f->ready_count++;
-    f->ready_bytes += queue_fsm_size(f, m.ref);
-}
-
-static bool is_over(const struct queue_fsm *f)
-{
-    const struct queue_settings *s = &f->settings;
-    return (s->max_length >= 0 && f->ready_count > (uint64_t)s->max_length) ||
-           (s->max_length_bytes >= 0 && f->ready_bytes > (uint64_t)s->max_length_bytes);
-}
-
-static bool is_low(const struct queue_fsm *f)
-{
-    const struct queue_settings *s = &f->settings;
-    return (s->max_length < 0 ||
-            f->ready_count <= (uint64_t)s->max_length / 5 * 4 + (uint64_t)s->max_length % 5 * 4 / 5) &&
-           (s->max_length_bytes < 0 || f->ready_bytes <= (uint64_t)s->max_length_bytes / 5 * 4 +
-                                                             (uint64_t)s->max_length_bytes % 5 * 4 / 5);
-}
-
-// data-plane §4.2.
-static void enforce_limits(struct queue_fsm *f)
-{
-    if (f->settings.overflow != QUEUE_OVERFLOW_DROP_HEAD) {
-        f->is_rejecting = f->is_rejecting ? !is_low(f) : is_over(f);
-        return;
-    }
-    f->is_rejecting = false;
-    struct queue_returned m;
-    while (!f->has_more && is_over(f) && queue_fsm_pop_head(f, &m)) {
-        queue_fsm_drop(f, m.ref);
-    }
-}
+// ---- session commands ----------------------------------------------------------------------------------------------
 
 static void apply_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
                           struct queue_fsm_session *s, struct queue_effects *fx)
 {
-    if (f->is_rejecting) {
+    if (!queue_fsm_enqueue(f, index, c)) {
         queue_session_reject(s, c->fixed.seq);
         effect_session(fx, QUEUE_EFFECT_REJECTED, s, c->fixed.seq);
-        return;
     }
-    uint32_t size = c->enqueue.size;
-    if (size >= QUEUE_REF_SIZE_MAX) {
-        if (!f->big) {
-            f->big = mem_alloc(sizeof(*f->big));
-            map_init_u64(f->big);
-        }
-        map_put(f->big, index, (void *)(uintptr_t)size);
-    }
-    uint32_t priority = QUEUE_PRIORITY_ABSENT;
-    if (c->fixed.flags & QUEUE_FLAG_HAS_PRIORITY) {
-        priority = c->enqueue.fixed.priority < QUEUE_PRIORITIES ? c->enqueue.fixed.priority : QUEUE_PRIORITIES - 1;
-    }
-    queue_ready_push(&f->ready, priority, queue_ref_make(index, size));
-    f->ready_count++;
-    f->ready_bytes += size;
 }
-
-// ---- session commands ----------------------------------------------------------------------------------------------
 
 static void apply_settle(struct queue_fsm *f, const struct queue_command *c, struct queue_fsm_session *s,
                          struct queue_effects *fx)
@@ -217,7 +119,7 @@ static void apply_settle(struct queue_fsm *f, const struct queue_command *c, str
         struct queue_settle_wire w;
         memcpy(&w, c->settle.ranges.ptr + i * sizeof(w), sizeof(w));
         struct queue_fsm_consumer *consumer = queue_fsm_consumer_find(s, w.consumer);
-        if (consumer && w.how <= QUEUE_DISCARD) {
+        if (consumer && w.how <= QUEUE_REJECT) {
             queue_consumer_settle(f, consumer, &w, fx);
         }
     }
@@ -226,6 +128,7 @@ static void apply_settle(struct queue_fsm *f, const struct queue_command *c, str
 static void apply_get(struct queue_fsm *f, struct queue_fsm_session *s, struct queue_effects *fx)
 {
     s->query_number = 0;
+    queue_fsm_expire_head(f, 0);
     // A queue with a single active consumer gives nothing to others (the channel refuses before; law 5).
     if (f->ready_count > 0 && !f->settings.is_single_active) {
         struct queue_fsm_consumer *c = queue_fsm_consumer_find(s, 0);
@@ -235,21 +138,6 @@ static void apply_get(struct queue_fsm *f, struct queue_fsm_session *s, struct q
         s->query_number = queue_consumer_take(f, c, fx);
     }
     s->query_ready = f->ready_count;
-}
-
-static void apply_purge(struct queue_fsm *f, struct queue_fsm_session *s)
-{
-    s->query_number = f->ready_count;
-    s->query_ready = 0;
-    struct queue_returned m;
-    if (!f->big) {
-        queue_ready_clear(&f->ready);
-        queue_returns_clear(&f->returns);
-        f->ready_count = f->ready_bytes = 0;
-    }
-    while (f->ready_count > 0 && queue_fsm_pop_head(f, &m)) {
-        queue_fsm_drop(f, m.ref);
-    }
 }
 
 static void answer_query(struct queue_fsm_session *s, uint64_t seq, struct queue_effects *fx)
@@ -265,7 +153,7 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
     struct queue_fsm_consumer *consumer;
     switch (c->fixed.kind) {
     case QUEUE_COMMAND_CHECKOUT:
-        queue_consumer_attach(f, s, c, fx);
+        queue_consumer_attach(f, s, c);
         return;
     case QUEUE_COMMAND_CREDIT:
         consumer = queue_fsm_consumer_find(s, c->credit.consumer);
@@ -283,6 +171,7 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
         if (consumer) {
             queue_consumer_cancel(f, consumer, fx);
         }
+        queue_session_forget_refusal(s, c->cancel_consumer);
         return;
     case QUEUE_COMMAND_GET:
     case QUEUE_COMMAND_PURGE:
@@ -291,7 +180,8 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
         if (c->fixed.kind == QUEUE_COMMAND_GET) {
             apply_get(f, s, fx);
         } else {
-            apply_purge(f, s);
+            s->query_number = queue_fsm_purge(f);
+            s->query_ready = 0;
         }
         answer_query(s, c->fixed.seq, fx);
         return;
@@ -339,7 +229,11 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
         return;  // An older one never overrides.
     }
     const bool is_same_rule = s->is_single_active == f->settings.is_single_active;
-    f->settings = *s;
+    queue_settings_release(&f->settings);
+    queue_settings_copy(&f->settings, s);
+    if (s->dead_lettering == QUEUE_DEAD_LETTER_NONE) {
+        queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, queue_dead_drop_all(f));
+    }
     if (!f->busy || is_same_rule) {
         return;  // Who is active, or is to take over, stays.
     }
@@ -353,6 +247,33 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
     }
 }
 
+static void apply_leader_command(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx)
+{
+    switch (c->fixed.kind) {
+    case QUEUE_COMMAND_CONFIGURE:
+    case QUEUE_COMMAND_SETTINGS:
+        apply_configure(f, &c->configure);
+        return;
+    case QUEUE_COMMAND_NODE_DOWN:
+        queue_node_down_apply(f, c->node_down.node, c->node_down.incarnation, fx);
+        return;
+    case QUEUE_COMMAND_RESUME_ACTIVE:
+        if (queue_fsm_wants_resume(f)) {
+            f->busy->is_quiescing = false;
+            queue_consumer_refresh(f, f->busy->active);
+        }
+        return;
+    case QUEUE_COMMAND_TICK:
+        queue_fsm_tick(f, c->clock_offset_ms);
+        return;
+    case QUEUE_COMMAND_FORWARDED:
+        queue_dead_forwarded(f, c);
+        return;
+    default:
+        assert(c->fixed.kind == QUEUE_COMMAND_CONTINUE);
+    }
+}
+
 void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, struct queue_effects *fx)
 {
     struct queue_command c;
@@ -363,18 +284,20 @@ void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, s
     if (c.fixed.stamp_ms > f->stamp_ms) {
         f->stamp_ms = c.fixed.stamp_ms;
     }
+    f->is_third_level = (c.fixed.flags & QUEUE_FLAG_THIRD_LEVEL) != 0 || queue_settings_need_third_level(&f->settings);
     if (queue_command_has_session(c.fixed.kind)) {
         apply_session_command(f, index, &c, fx);
-    } else if (c.fixed.kind == QUEUE_COMMAND_CONFIGURE) {
-        apply_configure(f, &c.configure);
-    } else if (c.fixed.kind == QUEUE_COMMAND_NODE_DOWN) {
-        queue_node_down_apply(f, c.node_down.node, c.node_down.incarnation, fx);
-    } else if (c.fixed.kind == QUEUE_COMMAND_RESUME_ACTIVE && queue_fsm_wants_resume(f)) {
-        f->busy->is_quiescing = false;
-        queue_consumer_refresh(f, f->busy->active);
+    } else {
+        apply_leader_command(f, &c, fx);
     }
-    queue_fsm_checkout(f, fx);
-    enforce_limits(f);
+    queue_fsm_checkout(f, index, fx);
+    if (f->may_expire && !f->has_more) {
+        queue_fsm_expire_head(f, 0);
+    }
+    queue_fsm_enforce_limits(f);
+    if (f->has_had_consumer && !queue_fsm_has_consumers(f)) {
+        f->is_abandoned = true;
+    }
 }
 
 // ---- invariant -----------------------------------------------------------------------------------------------------
@@ -400,10 +323,18 @@ static void check_consumer(const struct queue_fsm *f, const struct queue_fsm_con
 
 void queue_fsm_check(const struct queue_fsm *f)
 {
-    uint64_t held = 0, bytes = 0, count = f->ready.normal.count + f->returns.count;
-    for (uint32_t i = 0; f->ready.others && i < QUEUE_PRIORITIES; i++) {
-        count += f->ready.others[i].count;
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    uint64_t held = 0, bytes = 0, count = (uint64_t)f->returns.count + extra->requeued.count;
+    uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
+    for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {
+        assert(b->count > 0 && priority < f->ready.top);
+        count += b->count;
     }
+    assert(extra->delayed.count > 0 || extra->delayed_bytes == 0);
+    assert(extra->window_count > 0 || extra->dead_bytes == 0);
+    assert(extra->dead.count == 0 || extra->window_count == QUEUE_DEAD_WINDOW);
+    assert(extra->window_count == 0 || f->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE);
+    assert(f->transient_count <= queue_fsm_live_count(f));
     assert(count == f->ready_count);
     assert(f->ready_count > 0 || f->ready_bytes == 0);
     uint32_t sessions = 0, consumers = 0;

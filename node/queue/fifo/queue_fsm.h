@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The quorum queue's state machine: pure, total, deterministic (law 5). Input: committed commands in order. Output: the
+// The state machine of quorum and classic queues: pure, total, deterministic (law 5). Input: committed commands in order. Output: the
 // next state, and effects for the leader's replica. No clock, no log, no allocation per message beyond list growth.
 //
 // Rules: data-plane §1.13, §4. Thread: the worker of the group; fields are read-only for others.
@@ -7,7 +7,7 @@
 #include "node/base/list.h"
 #include "node/base/map.h"
 #include "node/queue/fifo/queue_command.h"
-#include "node/queue/fifo/queue_ready.h"
+#include "node/queue/fifo/queue_heap.h"
 
 enum { QUEUE_FSM_VERSION = 1 };
 
@@ -15,6 +15,7 @@ struct queue_unsettled {
     uint64_t number;  // Delivery number; ascending in the array.
     queue_ref ref;    // 0: settled (a hole until the array is closed up).
     uint32_t acquired, failed;
+    struct queue_terms terms;
 };
 
 struct queue_fsm_consumer {
@@ -26,6 +27,8 @@ struct queue_fsm_consumer {
     bool is_no_ack, is_exclusive;
     bool is_cancelled;     // Gets nothing more; lives until it holds nothing.
     uint8_t tag_len;
+    bool has_timeout;      // Its own consumer timeout, which the leader watches.
+    uint64_t timeout_ms;
     uint64_t next_number;
     struct queue_unsettled *unsettled;  // [start, len): ascending numbers, with holes; [start] is none.
     uint32_t start, len, cap;
@@ -49,6 +52,12 @@ struct queue_seq_range {
     uint64_t first, last;
 };
 
+// A consumer that was not attached. The session acknowledges the answer with a cancel.
+struct queue_refusal {
+    uint32_t consumer;
+    uint32_t is_deleted;  // 1: the queue is being deleted; 0: it is in exclusive use.
+};
+
 struct queue_fsm_session {
     struct queue_session_id id;
     struct queue_fsm_session *same_key;  // Next with the same hash.
@@ -57,6 +66,8 @@ struct queue_fsm_session {
     uint64_t known;
     struct queue_seq_range *rejected;    // Publishes not accepted, above `known`.
     uint32_t rejected_count, rejected_cap;
+    struct queue_refusal *refusals;
+    uint32_t refusals_count;
     uint8_t query_kind;                  // Last get or purge, to answer it again: 0, GET, PURGE.
     uint64_t query_seq;
     uint64_t query_number;               // GET: delivery number of consumer 0, 0 = empty. PURGE: messages.
@@ -86,8 +97,35 @@ struct queue_busy {  // Only while there are sessions.
     struct queue_fsm_session *recent;   // Not state.
 };
 
+// A message that has died and waits until the leader has forwarded it to the dead-letter exchange.
+struct queue_dead_letter {
+    queue_ref ref;
+    struct queue_death {
+        uint64_t reason : 8;     // enum message_death_reason.
+        uint64_t acquired : 28;  // The counts that it shows from now on; 0: those that it had.
+        uint64_t failed : 28;
+    } death;
+};
+static_assert(sizeof(struct queue_death) == 8, "the word beside a reference");
+// The leader works on this many dead letters at a time. They may leave in any order, so that one without a route does not
+// hold up the next.
+enum { QUEUE_DEAD_WINDOW = 1024 };
+
+// What only some queues need. It is made on first use.
+struct queue_extra {
+    struct queue_heap requeued;  // Ready messages that are back at their original position; the key is the priority.
+    struct queue_heap delayed;   // Messages that wait for a delayed retry; the key is the time when they are due.
+    uint64_t delayed_bytes;
+    struct queue_dead_letter *window;  // The oldest dead letters.
+    uint32_t window_count, window_cap;
+    struct queue_bucket dead;          // The other dead letters. It is empty unless the window is full.
+    uint64_t dead_bytes;
+    int64_t clock_offset_ms;           // From the last tick.
+    struct queue_counters counters;
+};
+
 struct queue_fsm {
-    struct queue_settings settings;
+    struct queue_settings settings;  // It owns the bytes of the spans.
     struct queue_ready ready;
     struct queue_returns returns;
     uint64_t ready_count, ready_bytes;  // Returned ones included.
@@ -95,10 +133,16 @@ struct queue_fsm {
     struct map *big;                    // Index -> size of messages of 1 MiB and more; NULL if none.
     struct queue_busy *busy;
     struct queue_fsm_node *nodes;
-    int64_t stamp_ms;
+    struct queue_extra *extra;          // May be NULL; read it through queue_fsm_extra.
+    uint64_t transient_count;           // Live messages with QUEUE_REF_TRANSIENT.
+    int64_t stamp_ms;                   // The queue's time.
     uint32_t nodes_count;
     bool is_rejecting;                  // Over the limit under reject-publish, until at 80 %.
     bool has_more;                      // Checkout stopped at its bound: wants another command.
+    bool has_had_consumer;              // Of an auto-delete queue.
+    bool is_abandoned;                  // An auto-delete queue has lost its last consumer. It takes no new one.
+    bool may_expire;                    // Not state: false only if no message has a deadline.
+    bool is_third_level;                // Not state: the command being applied follows the rules of CLUSTER_LEVEL_THIRD.
     uint32_t ignored;                   // Not state: commands that did not decode.
 };
 static_assert(sizeof(struct queue_fsm) <= 320, "an idle queue is small (engine-notes §7.9)");
@@ -128,6 +172,7 @@ struct queue_effects {
     struct queue_effect *items;
     uint32_t count, cap;
     uint64_t round;
+    uint32_t poisoned;  // Messages that were dropped at the delivery limit in this round.
 };
 void queue_effects_init(struct queue_effects *fx);
 void queue_effects_reset(struct queue_effects *fx);  // Starts the next round.
@@ -140,6 +185,17 @@ void queue_fsm_deinit(struct queue_fsm *f);
 void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, struct queue_effects *fx);
 // The single active consumer is held back for one that has left: it wants QUEUE_COMMAND_RESUME_ACTIVE.
 bool queue_fsm_wants_resume(const struct queue_fsm *f);
+
+// The node of a classic queue has started. All sessions end, their messages return, and transient messages are dropped.
+void queue_fsm_restart(struct queue_fsm *f);
+
+const struct queue_extra *queue_fsm_extra(const struct queue_fsm *f);  // Never NULL.
+uint64_t queue_fsm_dead_count(const struct queue_fsm *f);
+uint64_t queue_fsm_live_count(const struct queue_fsm *f);  // The messages whose log entries are still needed.
+uint64_t queue_fsm_persistent_count(const struct queue_fsm *f);  // Those of them that are not transient.
+bool queue_fsm_has_consumers(const struct queue_fsm *f);  // That are not cancelled.
+// The queue's time at which a tick will expire a message or end a delay; INT64_MAX if none will.
+int64_t queue_fsm_due(const struct queue_fsm *f);
 
 struct queue_fsm_session *queue_fsm_session_find(const struct queue_fsm *f, struct queue_session_id id);
 struct queue_fsm_consumer *queue_fsm_consumer_find(struct queue_fsm_session *s, uint32_t consumer);
@@ -161,7 +217,6 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f);
 struct queue_restore {
     struct queue_fsm *fsm;  // Emptied at begin.
     struct buf rest;
-    bool has_rest;
 };
 void queue_restore_begin(struct queue_restore *r, struct queue_fsm *f);
 MUST_USE enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk);

@@ -151,7 +151,7 @@ static void single_active_review(struct queue_fsm *f, struct queue_fsm_consumer 
     }
     if (!b->active || b->active->is_cancelled || (b->is_quiescing && b->active->held == 0)) {
         queue_consumer_choose_active(f);
-    } else if (c && c->id != 0 && !c->is_cancelled && c->priority > b->active->priority) {
+    } else if (c && c->id != 0 && !c->is_cancelled && c->priority > b->active->priority && !f->settings.is_classic) {
         // The active one finishes what it holds first (data-plane §1.12).
         b->is_quiescing = true;
         queue_consumer_refresh(f, b->active);
@@ -161,10 +161,42 @@ static void single_active_review(struct queue_fsm *f, struct queue_fsm_consumer 
     }
 }
 
-void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, const struct queue_command *c,
-                           struct queue_effects *fx)
+static const struct queue_fsm_consumer *first_attached(const struct queue_fsm *f)
 {
-    (void)fx;
+    if (!f->busy) {
+        return NULL;
+    }
+    list_each (l, &f->busy->consumers) {
+        const struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
+        if (c->id != 0 && !c->is_cancelled) {
+            return c;
+        }
+    }
+    return NULL;
+}
+
+bool queue_fsm_has_consumers(const struct queue_fsm *f)
+{
+    return first_attached(f) != NULL;
+}
+
+// An exclusive consumer is the only one, so it is enough to look at the first. Quorum queues ignore the flag.
+static bool is_in_exclusive_use(const struct queue_fsm *f, bool wants_exclusive)
+{
+    if (!f->settings.is_classic) {
+        return false;
+    }
+    const struct queue_fsm_consumer *other = first_attached(f);
+    return wants_exclusive ? other || f->settings.is_single_active : other && other->is_exclusive;
+}
+
+void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, const struct queue_command *c)
+{
+    if (f->is_abandoned || is_in_exclusive_use(f, (c->fixed.flags & QUEUE_FLAG_EXCLUSIVE) != 0)) {
+        queue_session_refuse(s, (struct queue_refusal){.consumer = c->checkout.consumer, .is_deleted = f->is_abandoned});
+        return;
+    }
+    f->has_had_consumer = f->settings.is_auto_delete;
     struct queue_fsm_consumer *consumer = queue_fsm_consumer_find(s, c->checkout.consumer);
     if (!consumer) {
         consumer = queue_consumer_add(f, s, c->checkout.consumer, c->checkout.priority, c->checkout.tag);
@@ -176,6 +208,8 @@ void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, con
     consumer->credit = c->checkout.prefetch == 0 ? LIMIT_PREFETCH_UNLIMITED : 0;
     consumer->is_no_ack = (c->fixed.flags & QUEUE_FLAG_NO_ACK) != 0;
     consumer->is_exclusive = (c->fixed.flags & QUEUE_FLAG_EXCLUSIVE) != 0;
+    consumer->has_timeout = (c->fixed.flags & QUEUE_FLAG_HAS_TIMEOUT) != 0;
+    consumer->timeout_ms = c->checkout.timeout_ms;
     consumer->is_cancelled = false;
     single_active_review(f, consumer);
     queue_consumer_refresh(f, consumer);
@@ -269,15 +303,16 @@ const struct queue_unsettled *queue_fsm_next(const struct queue_fsm_consumer *c,
     return NULL;
 }
 
-static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, uint32_t how)
+static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, enum queue_settle how, struct queue_effects *fx)
 {
     assert(f->unacked_count > 0);
     f->unacked_count--;
     f->unacked_bytes -= queue_fsm_size(f, u->ref);
-    if (how == QUEUE_RELEASE || how == QUEUE_RETURN) {
-        queue_fsm_return(f, u, true, how == QUEUE_RETURN);
-    } else {
+    if (how == QUEUE_ACK) {
         queue_fsm_drop(f, u->ref);
+    } else {
+        const struct queue_returned m = {.ref = u->ref, .acquired = u->acquired, .failed = u->failed, .terms = u->terms};
+        queue_fsm_return(f, m, how, fx);
     }
     u->ref = 0;
 }
@@ -287,7 +322,7 @@ void queue_consumer_settle(struct queue_fsm *f, struct queue_fsm_consumer *c,
 {
     for (uint32_t i = lower_bound(c, w->first); i < c->len && c->unsettled[i].number <= w->last; i++) {
         if (c->unsettled[i].ref != 0) {
-            settle_one(f, &c->unsettled[i], w->how);
+            settle_one(f, &c->unsettled[i], (enum queue_settle)w->how, fx);
             c->held--;
         }
     }
@@ -303,7 +338,7 @@ void queue_consumer_end(struct queue_fsm *f, struct queue_fsm_consumer *c, bool 
 {
     for (uint32_t i = c->start; i < c->len; i++) {
         if (c->unsettled[i].ref != 0) {
-            settle_one(f, &c->unsettled[i], is_failed ? QUEUE_RETURN : QUEUE_RELEASE);
+            settle_one(f, &c->unsettled[i], is_failed ? QUEUE_RETURN : QUEUE_RELEASE, fx);
         }
     }
     c->held = 0;
@@ -327,7 +362,7 @@ uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, 
     uint64_t number = c->next_number++;
     queue_consumer_push(
         c,
-        (struct queue_unsettled){.number = number, .ref = m.ref, .acquired = m.acquired, .failed = m.failed});
+        (struct queue_unsettled){.number = number, .ref = m.ref, .acquired = m.acquired, .failed = m.failed, .terms = m.terms});
     f->unacked_count++;
     f->unacked_bytes += queue_fsm_size(f, m.ref);
     if (fx && c->mark != fx->round) {
@@ -351,7 +386,7 @@ static struct queue_fsm_consumer *first_waiting(const struct queue_busy *b)
     return NULL;
 }
 
-void queue_fsm_checkout(struct queue_fsm *f, struct queue_effects *fx)
+void queue_fsm_checkout(struct queue_fsm *f, uint64_t index, struct queue_effects *fx)
 {
     f->has_more = false;
     if (!f->busy) {
@@ -359,6 +394,12 @@ void queue_fsm_checkout(struct queue_fsm *f, struct queue_effects *fx)
     }
     struct queue_fsm_consumer *c;
     for (uint32_t n = 0; f->ready_count > 0 && (c = first_waiting(f->busy)) != NULL; n++) {
+        if (f->may_expire) {
+            queue_fsm_expire_head(f, index);  // A message with a TTL of 0 can go to a consumer that waits.
+            if (f->ready_count == 0) {
+                return;
+            }
+        }
         if (n == LIMIT_CHECKOUT_MESSAGES) {
             f->has_more = true;
             return;

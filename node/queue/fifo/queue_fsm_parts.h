@@ -6,16 +6,41 @@
 struct queue_effect *queue_effect_push(struct queue_effects *fx, enum queue_effect_kind kind);  // NULL if fx is.
 void queue_effect_applied(struct queue_effects *fx, struct queue_fsm_session *s);
 
-// queue_fsm.c: where messages go.
+// queue_fsm_message.c: where messages go.
+struct queue_extra *queue_fsm_make_extra(struct queue_fsm *f);
+void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t count);
+bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c);  // False: it is refused.
 bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out);  // Off the ready list, in delivery order.
+bool queue_fsm_is_requeued_next(const struct queue_fsm *f);  // Once `returns` is empty, the heap comes before the buckets.
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref);                   // The message is gone for good.
-void queue_fsm_return(struct queue_fsm *f, const struct queue_unsettled *u, bool is_acquired, bool is_failed);
+void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how, struct queue_effects *fx);
+void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m);   // Behind the other returned ones.
+void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m);   // To its original position.
+void queue_fsm_enforce_limits(struct queue_fsm *f);
+uint64_t queue_fsm_purge(struct queue_fsm *f);  // Returns how many messages went.
+
+// queue_fsm_time.c
+// Expires messages until the next one to be delivered is alive. The one at `spared_index` counts as alive.
+void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index);
+void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms);
+bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed);  // False: no delay applies.
+
+// queue_fsm_dead.c
+void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death);  // Dead-letters it or drops it.
+void queue_dead_push(struct queue_fsm *f, struct queue_dead_letter letter);
+void queue_dead_forwarded(struct queue_fsm *f, const struct queue_command *c);
+uint64_t queue_dead_drop_all(struct queue_fsm *f);  // Returns how many there were.
+void queue_dead_drop_transient(struct queue_fsm *f);
+
+// queue_fsm_snapshot_extra.c: the state that a version 1 snapshot has no room for.
+// Returns false, and writes nothing, if there is no such state.
+bool queue_extra_encode(const struct queue_fsm *f, struct buf *to);
+MUST_USE enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in);  // After the version 1 part.
 
 // queue_fsm_consumer.c
 struct queue_fsm_consumer *queue_consumer_add(struct queue_fsm *f, struct queue_fsm_session *s, uint32_t id,
                                               int32_t priority, struct span tag);
-void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, const struct queue_command *c,
-                           struct queue_effects *fx);
+void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, const struct queue_command *c);
 void queue_consumer_cancel(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx);
 void queue_consumer_settle(struct queue_fsm *f, struct queue_fsm_consumer *c,
                            const struct queue_settle_wire *w, struct queue_effects *fx);
@@ -25,7 +50,7 @@ uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, 
 void queue_consumer_push(struct queue_fsm_consumer *c, struct queue_unsettled u);
 void queue_consumer_refresh(struct queue_fsm *f, struct queue_fsm_consumer *c);  // In or out of the waiting list.
 void queue_consumer_choose_active(struct queue_fsm *f);
-void queue_fsm_checkout(struct queue_fsm *f, struct queue_effects *fx);
+void queue_fsm_checkout(struct queue_fsm *f, uint64_t index, struct queue_effects *fx);  // After the command at `index`.
 
 // queue_fsm_session.c
 struct queue_fsm_session *queue_session_add(struct queue_fsm *f, struct queue_session_id id);
@@ -34,4 +59,6 @@ struct queue_fsm_node *queue_node_record(struct queue_fsm *f, uint32_t node, uin
 void queue_session_open_apply(struct queue_fsm *f, struct queue_session_id id, struct queue_effects *fx);
 void queue_node_down_apply(struct queue_fsm *f, uint32_t node, uint64_t incarnation, struct queue_effects *fx);
 void queue_session_reject(struct queue_fsm_session *s, uint64_t seq);
+void queue_session_refuse(struct queue_fsm_session *s, struct queue_refusal refusal);
+void queue_session_forget_refusal(struct queue_fsm_session *s, uint32_t consumer);
 void queue_session_known(struct queue_fsm_session *s, uint64_t known);

@@ -104,6 +104,7 @@ void queue_session_remove(struct queue_fsm *f, struct queue_fsm_session *s, bool
         b->recent = NULL;
     }
     free(s->rejected);
+    free(s->refusals);
     free(s);
     if (--b->sessions_count == 0) {
         assert(b->consumers_count == 0);
@@ -176,6 +177,23 @@ void queue_session_reject(struct queue_fsm_session *s, uint64_t seq)
         s->rejected = mem_realloc(s->rejected, s->rejected_cap * sizeof(*s->rejected));
     }
     s->rejected[s->rejected_count++] = (struct queue_seq_range){.first = seq, .last = seq};
+}
+
+void queue_session_refuse(struct queue_fsm_session *s, struct queue_refusal refusal)
+{
+    s->refusals = mem_realloc(s->refusals, (s->refusals_count + 1) * sizeof(*s->refusals));
+    s->refusals[s->refusals_count++] = refusal;
+}
+
+void queue_session_forget_refusal(struct queue_fsm_session *s, uint32_t consumer)
+{
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < s->refusals_count; i++) {
+        if (s->refusals[i].consumer != consumer) {
+            s->refusals[kept++] = s->refusals[i];
+        }
+    }
+    s->refusals_count = kept;
 }
 
 void queue_session_known(struct queue_fsm_session *s, uint64_t known)

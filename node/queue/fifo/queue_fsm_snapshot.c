@@ -4,20 +4,24 @@
 // A frozen state is the ready list's chunks by reference and everything else encoded at once ("the rest"): settings,
 // sessions, consumers, unsettled and returned messages, big sizes. Chunks of a snapshot: u8 tag; PART: bytes
 // of the rest, to be joined; READY: u32 priority, u32 count, references. Ready chunks of a priority come in
-// order, the rest last.
+// order, the rest last. READY_WORDS is as READY, with a word behind each reference; its priority may be DEAD_LETTERS.
+//
+// The rest starts with its version. Version 2 is the whole of version 1 as a string, then what queue_fsm_snapshot_extra.c
+// writes. It is used only when there is such state, so a queue stays readable by older nodes while the cluster has any.
 // The digest is the sum over what a snapshot would hold, with references in list order, so it knows nothing of memory.
 #include "node/base/crc32c.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
-enum { TAG_PART = 1, TAG_READY = 2, PART_BYTES = LIMIT_SNAPSHOT_CHUNK_BYTES - 64, REST_VERSION = 1 };
+enum { TAG_PART = 1, TAG_READY = 2, TAG_READY_WORDS = 3, PART_BYTES = LIMIT_SNAPSHOT_CHUNK_BYTES - 64 };
+enum { REST_VERSION = 1, REST_VERSION_EXTRA = 2, DEAD_LETTERS = QUEUE_PRIORITIES_CLASSIC };
 
 struct queue_snapshot {
     struct buf runs;      // struct queue_run.
     size_t runs_at;
     struct buf rest;
     size_t rest_at;
-    struct buf others;    // queue_ref of returned and unsettled, for the live set.
+    struct buf others;    // queue_ref of every message that is not in a run, for the live set.
 };
 
 static void encode_settings(const struct queue_fsm *f, struct buf *to)
@@ -140,6 +144,16 @@ static void collect_refs(const struct queue_fsm *f, struct buf *to)
     for (uint32_t i = 0; i < f->returns.count; i++) {
         buf_u64(to, queue_returns_at(&f->returns, i)->ref);
     }
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    for (uint32_t i = 0; i < extra->requeued.count; i++) {
+        buf_u64(to, extra->requeued.items[i].message.ref);
+    }
+    for (uint32_t i = 0; i < extra->delayed.count; i++) {
+        buf_u64(to, extra->delayed.items[i].message.ref);
+    }
+    for (uint32_t i = 0; i < extra->window_count; i++) {
+        buf_u64(to, extra->window[i].ref);
+    }
     if (!f->busy) {
         return;
     }
@@ -159,6 +173,17 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f)
     queue_ready_freeze(&f->ready, &s->runs);
     encode_settings(f, &s->rest);
     encode_busy(f->busy, &s->rest);
+    queue_bucket_freeze(&queue_fsm_extra(f)->dead, DEAD_LETTERS, &s->runs);
+    struct buf extra = {0};
+    if (queue_extra_encode(f, &extra)) {
+        struct buf first = s->rest;
+        buf_init(&s->rest);
+        buf_u8(&s->rest, REST_VERSION_EXTRA);
+        buf_str32(&s->rest, buf_span(&first));
+        buf_span_bytes(&s->rest, buf_span(&extra));
+        buf_deinit(&first);
+    }
+    buf_deinit(&extra);
     collect_refs(f, &s->others);
     return s;
 }
@@ -168,18 +193,25 @@ static bool write_runs(struct queue_snapshot *s, struct buf *to)
     struct queue_run run;
     memcpy(&run, s->runs.ptr + s->runs_at, sizeof(run));
     uint32_t priority = run.priority;
-    buf_u8(to, TAG_READY);
+    const bool has_words = run.chunk->has_words;
+    buf_u8(to, has_words ? TAG_READY_WORDS : TAG_READY);
     buf_u32(to, priority);
     size_t count_at = to->len;
     buf_u32(to, 0);
     uint32_t count = 0;
-    size_t room = PART_BYTES / sizeof(queue_ref);
+    size_t room = PART_BYTES / sizeof(queue_ref) / (has_words ? 2 : 1);
     while (s->runs_at < s->runs.len) {
         memcpy(&run, s->runs.ptr + s->runs_at, sizeof(run));
-        if (run.priority != priority || count + (run.to - run.from) > room) {
+        if (run.priority != priority || run.chunk->has_words != has_words || count + (run.to - run.from) > room) {
             break;
         }
-        buf_bytes(to, run.chunk->items + run.from, (run.to - run.from) * sizeof(queue_ref));
+        for (uint32_t i = run.from; has_words && i < run.to; i++) {
+            buf_u64(to, run.chunk->items[i]);
+            buf_u64(to, queue_chunk_word(run.chunk, i));
+        }
+        if (!has_words) {
+            buf_bytes(to, run.chunk->items + run.from, (run.to - run.from) * sizeof(queue_ref));
+        }
         count += run.to - run.from;
         s->runs_at += sizeof(run);
     }
@@ -274,6 +306,9 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
 {
     uint64_t n = 128 + f->ready_count * 8 + (uint64_t)f->returns.count * 16 + f->unacked_count * 24 +
                  f->nodes_count * 24ull;
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    n += (f->may_expire ? f->ready_count * 8 : 0) + extra->requeued.count * 24ull + extra->delayed.count * 32ull +
+         queue_fsm_dead_count(f) * 16;
     if (f->busy) {
         n += f->busy->sessions_count * 80ull + f->busy->consumers_count * 80ull;
     }
@@ -290,6 +325,8 @@ uint64_t queue_fsm_digest(struct queue_fsm *f)
         for (uint32_t i = run.from; i < run.to; i++) {
             ready = crc32c(ready, &run.priority, sizeof(run.priority));
             ready = crc32c(ready, &run.chunk->items[i], sizeof(queue_ref));
+            const uint64_t word = queue_chunk_word(run.chunk, i);
+            ready = crc32c(ready, &word, word != 0 ? sizeof(word) : 0);
         }
     }
     queue_snapshot_free(s);
@@ -300,24 +337,30 @@ uint64_t queue_fsm_digest(struct queue_fsm *f)
 
 void queue_restore_begin(struct queue_restore *r, struct queue_fsm *f)
 {
-    struct queue_settings settings = f->settings;
+    const struct queue_settings settings = QUEUE_SETTINGS_DEFAULT;
     *r = (struct queue_restore){.fsm = f};
     queue_fsm_deinit(f);
     queue_fsm_init(f, &settings);
 }
 
-static enum rc restore_ready(struct queue_restore *r, struct reader *in)
+static enum rc restore_ready(struct queue_restore *r, struct reader *in, bool has_words)
 {
     uint32_t priority = reader_u32(in), count = reader_u32(in);
-    if (in->is_bad || priority >= QUEUE_PRIORITIES || reader_left(in) != (uint64_t)count * sizeof(queue_ref)) {
+    if (in->is_bad || priority > DEAD_LETTERS || reader_left(in) != (uint64_t)count * sizeof(queue_ref) * (has_words ? 2 : 1)) {
         return RC_MALFORMED;
     }
     for (uint32_t i = 0; i < count; i++) {
         queue_ref ref = reader_u64(in);
-        if (queue_ref_index(ref) == 0) {
+        const uint64_t word = has_words ? reader_u64(in) : 0;
+        if (queue_ref_index(ref) == 0 || (priority == DEAD_LETTERS ? (uint8_t)word >= MESSAGE_DEATH_REASONS : word > QUEUE_TIME_MAX)) {
             return RC_MALFORMED;
         }
-        queue_ready_push(&r->fsm->ready, priority, ref);
+        if (priority == DEAD_LETTERS) {
+            queue_bucket_push(&queue_fsm_make_extra(r->fsm)->dead, ref, word);
+            continue;
+        }
+        queue_ready_push(&r->fsm->ready, priority, ref, word);
+        r->fsm->may_expire |= word != 0;
         r->fsm->ready_count++;
     }
     return RC_OK;
@@ -328,9 +371,10 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
     struct reader in = reader_of(chunk);
     switch (reader_u8(&in)) {
     case TAG_READY:
-        return restore_ready(r, &in);
+        return restore_ready(r, &in, false);
+    case TAG_READY_WORDS:
+        return restore_ready(r, &in, true);
     case TAG_PART:
-        r->has_rest = true;
         buf_span_bytes(&r->rest, reader_span(&in, reader_left(&in)));
         return RC_OK;
     default:
@@ -490,32 +534,49 @@ static enum rc restore_busy(struct queue_fsm *f, struct reader *in)
 }
 
 // Sizes are known only now that the side table is there.
-static void count_ready_bytes(struct queue_fsm *f)
+static void count_messages(struct queue_fsm *f)
 {
-    struct buf runs = {0};
+    struct buf runs = {0}, others = {0};
+    const struct queue_extra *extra = queue_fsm_extra(f);
     queue_ready_freeze(&f->ready, &runs);
-    f->ready_bytes = 0;
+    queue_bucket_freeze(&extra->dead, DEAD_LETTERS, &runs);
     struct queue_run run;
     for (size_t at = 0; at < runs.len; at += sizeof(run)) {
         memcpy(&run, runs.ptr + at, sizeof(run));
+        uint64_t *bytes = run.priority == DEAD_LETTERS ? &f->extra->dead_bytes : &f->ready_bytes;
         for (uint32_t i = run.from; i < run.to; i++) {
-            f->ready_bytes += queue_fsm_size(f, run.chunk->items[i]);
+            *bytes += queue_fsm_size(f, run.chunk->items[i]);
+            f->transient_count += (run.chunk->items[i] & QUEUE_REF_TRANSIENT) != 0;
         }
     }
     queue_runs_release(&runs);
     for (uint32_t i = 0; i < f->returns.count; i++) {
         f->ready_bytes += queue_fsm_size(f, queue_returns_at(&f->returns, i)->ref);
     }
+    collect_refs(f, &others);
+    for (struct reader refs = reader_of(buf_span(&others)); reader_left(&refs) > 0;) {
+        f->transient_count += (reader_u64(&refs) & QUEUE_REF_TRANSIENT) != 0;
+    }
+    buf_deinit(&others);
+}
+
+static enum rc restore_rest(struct queue_fsm *f, struct span rest)
+{
+    struct reader extra = reader_of(rest);
+    const bool has_extra = reader_u8(&extra) == REST_VERSION_EXTRA;
+    struct reader first = reader_of(has_extra ? reader_str32(&extra) : rest);
+    TRY(restore_settings(f, &first));
+    TRY(restore_busy(f, &first));
+    if (has_extra) {
+        return queue_extra_restore(f, &extra);
+    }
+    return f->extra ? RC_MALFORMED : RC_OK;  // Dead letters without their settings.
 }
 
 enum rc queue_restore_end(struct queue_restore *r)
 {
-    struct reader in = reader_of(buf_span(&r->rest));
-    enum rc rc = r->has_rest ? restore_settings(r->fsm, &in) : RC_MALFORMED;
-    if (rc == RC_OK) {
-        rc = restore_busy(r->fsm, &in);
-    }
-    count_ready_bytes(r->fsm);
+    const enum rc rc = restore_rest(r->fsm, buf_span(&r->rest));
+    count_messages(r->fsm);
     buf_deinit(&r->rest);
     return rc;
 }

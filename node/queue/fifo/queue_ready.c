@@ -8,22 +8,12 @@
 #include "node/base/mem.h"
 #include <stdlib.h>
 
-void queue_ready_init(struct queue_ready *r)
-{
-    *r = (struct queue_ready){0};
-}
-
-static struct queue_bucket *bucket_of(struct queue_ready *r, uint32_t priority)
-{
-    assert(priority < QUEUE_PRIORITIES);
-    if (priority == QUEUE_PRIORITY_ABSENT) {
-        return &r->normal;
-    }
-    if (!r->others) {
-        r->others = mem_zalloc(QUEUE_PRIORITIES * sizeof(*r->others));
-    }
-    return &r->others[priority];
-}
+// A bucket is initialised when its bit is set, so that a message with a priority does not cost clearing all of them.
+struct queue_levels {
+    uint64_t bitmap[QUEUE_PRIORITIES_CLASSIC / 64];  // The buckets that are not empty, apart from the normal one.
+    uint32_t cap;
+    struct queue_bucket buckets[];
+};
 
 static void chunk_release(struct queue_chunk *c)
 {
@@ -33,13 +23,16 @@ static void chunk_release(struct queue_chunk *c)
     }
 }
 
-static void bucket_grow(struct queue_bucket *b)
+static void bucket_grow(struct queue_bucket *b, bool has_words)
 {
-    uint32_t cap = b->count < 16 ? 16 : b->count < QUEUE_CHUNK_REFS / 2 ? 128 : QUEUE_CHUNK_REFS;
-    struct queue_chunk *c = mem_alloc(sizeof(*c) + cap * sizeof(c->items[0]));
+    uint16_t cap = b->count < 16 ? 16 : b->count < QUEUE_CHUNK_REFS / 2 ? 128 : QUEUE_CHUNK_REFS;
+    // Once a bucket has words it keeps them, or mixed messages would leave many chunks half empty.
+    has_words = has_words || (b->tail && b->tail->has_words);
+    struct queue_chunk *c = mem_alloc(sizeof(*c) + cap * sizeof(c->items[0]) * (has_words ? 2 : 1));
     c->next = NULL;
     c->refs = 1;
     c->cap = cap;
+    c->has_words = has_words;
     if (b->tail) {
         b->tail->next = c;
     } else {
@@ -50,71 +43,123 @@ static void bucket_grow(struct queue_bucket *b)
     b->tail_at = 0;
 }
 
-void queue_ready_push(struct queue_ready *r, uint32_t priority, queue_ref ref)
+void queue_bucket_push(struct queue_bucket *b, queue_ref ref, uint64_t word)
 {
     assert(ref != 0);
-    struct queue_bucket *b = bucket_of(r, priority);
+    if (word != 0 && b->tail && !b->tail->has_words) {
+        b->tail->cap = (uint16_t)b->tail_at;  // It ends here. A snapshot reads `cap` only of chunks with words.
+    }
     if (!b->tail || b->tail_at == b->tail->cap) {
-        bucket_grow(b);
+        bucket_grow(b, word != 0);
+    }
+    if (b->tail->has_words) {
+        b->tail->items[b->tail->cap + b->tail_at] = word;
     }
     b->tail->items[b->tail_at++] = ref;
     b->count++;
-    r->bitmap |= 1u << priority;
 }
 
-static void bucket_drop_head(struct queue_bucket *b)
+queue_ref queue_bucket_pop(struct queue_bucket *b, uint64_t *word)
 {
-    struct queue_chunk *c = b->head;
-    b->head = c->next;
-    b->head_at = 0;
-    if (!b->head) {
-        b->tail = NULL;
-        b->tail_at = 0;
-    }
-    chunk_release(c);
-}
-
-queue_ref queue_ready_pop(struct queue_ready *r)
-{
-    if (r->bitmap == 0) {
-        return 0;
-    }
-    uint32_t priority = 31u - (uint32_t)__builtin_clz(r->bitmap);
-    struct queue_bucket *b = bucket_of(r, priority);
     assert(b->count > 0);
-    queue_ref ref = b->head->items[b->head_at++];
-    b->count--;
-    if (b->count == 0) {
-        r->bitmap &= ~(1u << priority);
-        bucket_drop_head(b);
-        assert(!b->head);
-        if (r->bitmap == 0) {
-            free(r->others);
-            r->others = NULL;
-        }
-    } else if (b->head_at == b->head->cap) {
-        bucket_drop_head(b);
+    struct queue_chunk *c = b->head;
+    *word = queue_chunk_word(c, b->head_at);
+    const queue_ref ref = c->items[b->head_at++];
+    if (--b->count == 0) {
+        assert(!c->next);
+        *b = (struct queue_bucket){0};
+        chunk_release(c);
+    } else if (b->head_at == c->cap) {
+        b->head = c->next;
+        b->head_at = 0;
+        chunk_release(c);
     }
     return ref;
 }
 
+void queue_ready_init(struct queue_ready *r)
+{
+    *r = (struct queue_ready){0};
+}
+
+static struct queue_bucket *other_bucket(struct queue_ready *r, uint32_t priority)
+{
+    assert(priority < QUEUE_PRIORITIES_CLASSIC);
+    if (!r->others || priority >= r->others->cap) {
+        const bool is_new = !r->others;
+        const uint32_t cap = priority < QUEUE_PRIORITIES ? QUEUE_PRIORITIES : QUEUE_PRIORITIES_CLASSIC;
+        r->others = mem_realloc(r->others, sizeof(*r->others) + cap * sizeof(r->others->buckets[0]));
+        r->others->cap = cap;
+        if (is_new) {
+            memset(r->others->bitmap, 0, sizeof(r->others->bitmap));
+        }
+    }
+    uint64_t *bits = &r->others->bitmap[priority / 64];
+    if (!(*bits >> priority % 64 & 1)) {
+        *bits |= 1ull << priority % 64;
+        r->others->buckets[priority] = (struct queue_bucket){0};
+    }
+    return &r->others->buckets[priority];
+}
+
+void queue_ready_push(struct queue_ready *r, uint32_t priority, queue_ref ref, uint64_t word)
+{
+    queue_bucket_push(priority == QUEUE_PRIORITY_ABSENT ? &r->normal : other_bucket(r, priority), ref, word);
+    if (priority >= r->top) {
+        r->top = priority + 1;
+    }
+}
+
 static const struct queue_bucket *bucket_at(const struct queue_ready *r, uint32_t priority)
 {
-    return priority == QUEUE_PRIORITY_ABSENT ? &r->normal : &r->others[priority];
+    return priority == QUEUE_PRIORITY_ABSENT ? &r->normal : &r->others->buckets[priority];
 }
 
-static const struct queue_bucket *highest(const struct queue_ready *r)
+// As r->top, but counting only the priorities below `end`.
+static uint32_t top_below(const struct queue_ready *r, uint32_t end)
 {
-    return bucket_at(r, 31u - (uint32_t)__builtin_clz(r->bitmap));
-}
-
-queue_ref queue_ready_peek(const struct queue_ready *r)
-{
-    if (r->bitmap == 0) {
-        return 0;
+    const uint32_t normal = r->normal.count > 0 && end > QUEUE_PRIORITY_ABSENT ? QUEUE_PRIORITY_ABSENT + 1 : 0;
+    for (; r->others && end > 0; end = (end - 1) / 64 * 64) {
+        const uint64_t bits = r->others->bitmap[(end - 1) / 64] << (63 - (end - 1) % 64);
+        if (bits != 0) {
+            const uint32_t top = end - (uint32_t)__builtin_clzll(bits);
+            return top > normal ? top : normal;
+        }
     }
-    const struct queue_bucket *b = highest(r);
-    return b->head->items[b->head_at];
+    return normal;
+}
+
+queue_ref queue_ready_pop(struct queue_ready *r, uint32_t priority, uint64_t *word)
+{
+    struct queue_bucket *b = priority == QUEUE_PRIORITY_ABSENT ? &r->normal : &r->others->buckets[priority];
+    const queue_ref ref = queue_bucket_pop(b, word);
+    if (b->count > 0) {
+        return ref;
+    }
+    if (priority != QUEUE_PRIORITY_ABSENT) {
+        r->others->bitmap[priority / 64] &= ~(1ull << priority % 64);
+    }
+    r->top = top_below(r, r->top);
+    if (r->top == 0 && r->others) {
+        free(r->others);
+        r->others = NULL;
+    }
+    return ref;
+}
+
+const struct queue_bucket *queue_ready_below(const struct queue_ready *r, uint32_t *priority)
+{
+    const uint32_t top = top_below(r, *priority);
+    if (top == 0) {
+        return NULL;
+    }
+    *priority = top - 1;
+    return bucket_at(r, top - 1);
+}
+
+const struct queue_bucket *queue_ready_top(const struct queue_ready *r)
+{
+    return r->top > 0 ? bucket_at(r, r->top - 1) : NULL;
 }
 
 static uint32_t bucket_look(const struct queue_bucket *b, uint64_t skip, queue_ref *out, uint32_t n)
@@ -138,25 +183,22 @@ static uint32_t bucket_look(const struct queue_bucket *b, uint64_t skip, queue_r
 
 uint32_t queue_ready_look(const struct queue_ready *r, uint64_t skip, queue_ref *out, uint32_t n)
 {
-    return r->bitmap == 0 ? 0 : bucket_look(highest(r), skip, out, n);
+    return r->top == 0 ? 0 : bucket_look(queue_ready_top(r), skip, out, n);
 }
 
 queue_ref queue_ready_at(const struct queue_ready *r, uint64_t skip)
 {
-    for (uint32_t left = r->bitmap; left != 0;) {
-        const uint32_t priority = 31u - (uint32_t)__builtin_clz(left);
-        const struct queue_bucket *b = bucket_at(r, priority);
+    uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
+    for (const struct queue_bucket *b; (b = queue_ready_below(r, &priority)) != NULL; skip -= b->count) {
         queue_ref ref;
         if (skip < b->count && bucket_look(b, skip, &ref, 1) == 1) {
             return ref;
         }
-        skip -= b->count;
-        left &= ~(1u << priority);
     }
     return 0;
 }
 
-static void bucket_clear(struct queue_bucket *b)
+void queue_bucket_clear(struct queue_bucket *b)
 {
     for (struct queue_chunk *c = b->head, *next; c; c = next) {
         next = c->next;
@@ -167,15 +209,15 @@ static void bucket_clear(struct queue_bucket *b)
 
 void queue_ready_clear(struct queue_ready *r)
 {
-    bucket_clear(&r->normal);
-    for (uint32_t i = 0; r->others && i < QUEUE_PRIORITIES; i++) {
-        bucket_clear(&r->others[i]);
+    queue_bucket_clear(&r->normal);
+    for (uint32_t priority = r->top; queue_ready_below(r, &priority);) {
+        queue_bucket_clear(&r->others->buckets[priority]);
     }
     free(r->others);
     *r = (struct queue_ready){0};
 }
 
-static void bucket_freeze(const struct queue_bucket *b, uint32_t priority, struct buf *runs)
+void queue_bucket_freeze(const struct queue_bucket *b, uint32_t priority, struct buf *runs)
 {
     for (struct queue_chunk *c = b->head; c; c = c->next) {
         struct queue_run run = {
@@ -191,9 +233,9 @@ static void bucket_freeze(const struct queue_bucket *b, uint32_t priority, struc
 
 void queue_ready_freeze(struct queue_ready *r, struct buf *runs)
 {
-    for (uint32_t i = 0; i < QUEUE_PRIORITIES; i++) {
-        if (r->bitmap & 1u << i) {
-            bucket_freeze(bucket_of(r, i), i, runs);
+    for (uint32_t i = 0; i < r->top; i++) {
+        if (top_below(r, i + 1) == i + 1) {
+            queue_bucket_freeze(bucket_at(r, i), i, runs);
         }
     }
 }

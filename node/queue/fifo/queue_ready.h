@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The ready list of a queue: 32 first-in first-out buckets of 8-byte references, and the messages that came back.
+// The ready list of a queue: up to 256 first-in first-out buckets of 8-byte references, and the messages that came back.
+// A reference can have a second word beside it, such as its deadline. Chunks without any such word do not pay for it.
 //
 // References lie in chunks whose filled places never change: a snapshot holds the chunks by count and reads them on
 // another thread while the list goes on (engine-notes §2.5, §2.6). Counts are changed on the worker only.
@@ -7,19 +8,20 @@
 #pragma once
 #include "node/base/buf.h"
 
-enum { QUEUE_PRIORITIES = 32, QUEUE_PRIORITY_ABSENT = 4, QUEUE_CHUNK_REFS = 512 };
+enum { QUEUE_PRIORITIES = 32, QUEUE_PRIORITIES_CLASSIC = 256, QUEUE_PRIORITY_ABSENT = 4, QUEUE_CHUNK_REFS = 512 };
 enum { QUEUE_REF_SIZE_BITS = 20, QUEUE_REF_SIZE_MAX = (1 << QUEUE_REF_SIZE_BITS) - 1 };
 
-// 44-bit log index, 20-bit size. QUEUE_REF_SIZE_MAX: the size stands in the side table. Never 0: indexes start at 1.
+// 1-bit transient flag, 43-bit log index, 20-bit size. QUEUE_REF_SIZE_MAX: the size stands in the side table. Never 0: indexes start at 1.
 typedef uint64_t queue_ref;
+#define QUEUE_REF_TRANSIENT (1ull << 63)  // Set only in classic queues.
 static inline queue_ref queue_ref_make(uint64_t index, uint64_t size)
 {
-    assert(index > 0 && index >> 44 == 0);
+    assert(index > 0 && index >> 43 == 0);
     return index << QUEUE_REF_SIZE_BITS | (size < QUEUE_REF_SIZE_MAX ? size : QUEUE_REF_SIZE_MAX);
 }
 static inline uint64_t queue_ref_index(queue_ref r)
 {
-    return r >> QUEUE_REF_SIZE_BITS;
+    return (r & ~QUEUE_REF_TRANSIENT) >> QUEUE_REF_SIZE_BITS;
 }
 static inline uint32_t queue_ref_size(queue_ref r)
 {
@@ -29,9 +31,14 @@ static inline uint32_t queue_ref_size(queue_ref r)
 struct queue_chunk {
     struct queue_chunk *next;
     uint32_t refs;  // The list and each snapshot that needs it.
-    uint32_t cap;   // Places.
+    uint16_t cap;   // Places.
+    bool has_words;  // `cap` words follow the references.
     queue_ref items[];
 };
+static inline uint64_t queue_chunk_word(const struct queue_chunk *c, uint32_t at)
+{
+    return c->has_words ? c->items[c->cap + at] : 0;
+}
 
 struct queue_bucket {
     struct queue_chunk *head, *tail;  // NULL while empty.
@@ -39,17 +46,30 @@ struct queue_bucket {
     uint64_t count;
 };
 
+void queue_bucket_push(struct queue_bucket *b, queue_ref ref, uint64_t word);
+queue_ref queue_bucket_pop(struct queue_bucket *b, uint64_t *word);  // It must not be empty.
+void queue_bucket_clear(struct queue_bucket *b);
+// The word of the first reference. The bucket must not be empty.
+static inline uint64_t queue_bucket_word(const struct queue_bucket *b)
+{
+    return queue_chunk_word(b->head, b->head_at);
+}
+
+struct queue_levels;
 struct queue_ready {
     struct queue_bucket normal;    // QUEUE_PRIORITY_ABSENT.
-    struct queue_bucket *others;   // QUEUE_PRIORITIES of them, from the first use of another priority on.
-    uint32_t bitmap;               // Buckets that are not empty.
+    struct queue_levels *others;   // The other buckets, from the first use of one until the list is empty.
+    uint32_t top;                  // The highest priority that has messages, plus 1; 0: the list is empty.
 };
 
 void queue_ready_init(struct queue_ready *r);
 void queue_ready_clear(struct queue_ready *r);  // Drops everything and frees the memory.
-void queue_ready_push(struct queue_ready *r, uint32_t priority, queue_ref ref);
-queue_ref queue_ready_pop(struct queue_ready *r);  // Highest priority first; 0 if empty.
-queue_ref queue_ready_peek(const struct queue_ready *r);
+void queue_ready_push(struct queue_ready *r, uint32_t priority, queue_ref ref, uint64_t word);
+queue_ref queue_ready_pop(struct queue_ready *r, uint32_t priority, uint64_t *word);  // That bucket must not be empty.
+// Walks the buckets that are not empty, the highest priority first: start with *priority = QUEUE_PRIORITIES_CLASSIC. NULL
+// at the end. Buckets may be changed between two calls.
+const struct queue_bucket *queue_ready_below(const struct queue_ready *r, uint32_t *priority);
+const struct queue_bucket *queue_ready_top(const struct queue_ready *r);  // NULL if the list is empty.
 // What pop would give after `skip` others, at most n of them and only of the highest priority there is; how many.
 uint32_t queue_ready_look(const struct queue_ready *r, uint64_t skip, queue_ref *out, uint32_t n);
 // What pop would give after `skip` others of whatever priority; 0 if there are no more. Passes a chunk at a time.
@@ -62,13 +82,22 @@ struct queue_run {
     uint32_t priority;
 };
 void queue_ready_freeze(struct queue_ready *r, struct buf *runs);  // Appends struct queue_run.
+void queue_bucket_freeze(const struct queue_bucket *b, uint32_t priority, struct buf *runs);
 void queue_runs_release(struct buf *runs);
 
-// Messages that came back, in order of return; served before every priority.
+// What a message keeps while it is outside its bucket. Both are 0 for one that left it before CLUSTER_LEVEL_THIRD.
+struct queue_terms {
+    uint64_t expires_at : 55;  // In the queue's time; 0: never.
+    uint64_t level : 9;        // Its priority plus 1; 0: not known.
+};
+#define QUEUE_TIME_MAX ((1ll << 55) - 1)
+
 struct queue_returned {
     queue_ref ref;
     uint32_t acquired, failed;
+    struct queue_terms terms;
 };
+// Messages that came back, in order of return; served before every priority.
 struct queue_returns {
     struct queue_returned *items;  // Ring.
     uint32_t head, count, cap;     // cap: 0 or a power of two.

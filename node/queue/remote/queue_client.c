@@ -224,8 +224,8 @@ static void session_settle(struct queue_session *s, uint32_t consumer, uint64_t 
         return;
     }
     s->service->metrics.settled++;
-    if (how == QUEUE_UNSEEN) {
-        how = QUEUE_RELEASE;
+    if (how > QUEUE_DISCARD && !queue_service_is_third_level(s->service)) {
+        how = how == QUEUE_UNSEEN ? QUEUE_RELEASE : QUEUE_DISCARD;  // The nearest that an older replica knows.
     }
     // Neighbours join; looking at the last few is enough for acknowledgements that alternate between consumers.
     for (uint32_t i = s->settles_count, tries = 4; i > 0 && tries > 0; i--, tries--) {

@@ -43,6 +43,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     *stamp = wall > *stamp ? wall : *stamp;
     *stamp = applied > *stamp ? applied : *stamp;
     fixed.stamp_ms = *stamp;
+    fixed.flags |= queue_service_is_third_level(r->service) ? QUEUE_FLAG_THIRD_LEVEL : 0;
     struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
     uint64_t term;
@@ -77,9 +78,13 @@ static void configure(struct queue_replica *r)
     if (l->configure_index > r->applied || !r->wanted) {
         return;
     }
+    const bool is_new_kind = queue_settings_need_third_level(r->wanted);
+    if (is_new_kind && !queue_service_is_third_level(r->service)) {
+        return;  // queue_service_nodes_changed brings us back.
+    }
     struct buf body = {0};
-    queue_command_configure(&body, r->wanted);
-    if (propose_own(r, QUEUE_COMMAND_CONFIGURE, buf_span(&body), &l->configure_index) != RC_OK) {
+    (is_new_kind ? queue_settings_write : queue_command_configure)(&body, r->wanted);
+    if (propose_own(r, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, buf_span(&body), &l->configure_index) != RC_OK) {
         l->configure_index = 0;
     }
     buf_deinit(&body);

@@ -48,7 +48,7 @@ static bool is_plain(const struct queue_fsm *f)
     if (s->metadata_version > UINT32_MAX) {
         return false;  // The replica keeps it as 32 bits.
     }
-    return !f->busy && f->nodes_count == 0 && f->ready_count == 0 && f->unacked_count == 0 && !f->big &&
+    return !f->extra && !queue_settings_need_third_level(s) && !f->busy && f->nodes_count == 0 && f->ready_count == 0 && f->unacked_count == 0 && !f->big &&
            !f->is_rejecting && !f->has_more && s->max_length == first->max_length &&
            s->max_length_bytes == first->max_length_bytes && s->delivery_limit == first->delivery_limit &&
            s->overflow == QUEUE_OVERFLOW_DROP_HEAD && !s->is_single_active;
@@ -69,6 +69,9 @@ static void settle(struct queue_replica *r)
 
 static void drop_wanted(struct queue_replica *r)
 {
+    if (r->wanted) {
+        queue_settings_release(r->wanted);
+    }
     free(r->wanted);
     r->wanted = NULL;
 }
@@ -87,10 +90,9 @@ static void want(struct queue_replica *r, const struct queue_settings *settings)
     if (version <= (r->wanted ? r->wanted->metadata_version : state_version(r))) {
         return;
     }
-    if (!r->wanted) {
-        r->wanted = mem_alloc(sizeof(*r->wanted));
-    }
-    *r->wanted = *settings;
+    drop_wanted(r);
+    r->wanted = mem_alloc(sizeof(*r->wanted));
+    queue_settings_copy(r->wanted, settings);
     r->wanted->metadata_version = version;
 }
 
@@ -168,8 +170,7 @@ static void restore_begin(void *ctx)
     } else {
         buf_deinit(&restore->rest);  // A load that was given up.
     }
-    queue_replica_machine(r)->settings = first_settings;
-    queue_restore_begin(restore, r->fsm);
+    queue_restore_begin(restore, queue_replica_machine(r));
 }
 
 static enum rc restore_chunk(void *ctx, struct span chunk)
@@ -200,8 +201,7 @@ static uint64_t size_estimate(void *ctx)
 static uint64_t live_count(void *ctx)
 {
     struct queue_replica *r = ctx;
-    const struct queue_fsm *f = queue_replica_state(r);
-    return f->ready_count + f->unacked_count;
+    return queue_fsm_live_count(queue_replica_state(r));
 }
 
 const struct fsm_ops *queue_replica_fsm_ops(void)

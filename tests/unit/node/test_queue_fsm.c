@@ -262,7 +262,7 @@ START_TEST(drop_head_eats_returned_messages_first_and_then_the_highest_priority)
     s.max_length = 1;
     s.metadata_version = 2;
     kit_configure(&k, s);
-    ck_assert_uint_eq(k.fsm.ready.bitmap, 1u << 1);  // The one of priority 9 went.
+    ck_assert_uint_eq(k.fsm.ready.top, 1 + 1);  // The one of priority 9 went.
 }
 END_TEST
 
@@ -674,23 +674,23 @@ START_TEST(a_million_ready_messages_cost_eight_bytes_each)
     queue_ready_init(&r);
     size_t before = mallinfo2().uordblks + mallinfo2().hblkhd;  // 0 under a sanitizer.
     for (uint64_t i = 1; i <= 1000000; i++) {
-        queue_ready_push(&r, QUEUE_PRIORITY_ABSENT, queue_ref_make(i, 1000));
+        queue_ready_push(&r, QUEUE_PRIORITY_ABSENT, queue_ref_make(i, 1000), 0);
     }
     size_t used = mallinfo2().uordblks + mallinfo2().hblkhd - before;
     ck_assert_uint_le(used, 8200000);
     for (uint64_t i = 1; i <= 1000000; i++) {
-        if (queue_ref_index(queue_ready_pop(&r)) != i) {
+        if (queue_ref_index(queue_ready_pop(&r, QUEUE_PRIORITY_ABSENT, &(uint64_t){0})) != i) {
             ck_abort_msg("out of order at %llu", (unsigned long long)i);
         }
     }
-    ck_assert_uint_eq(queue_ready_pop(&r), 0);
+    ck_assert_uint_eq(r.top, 0);
     queue_ready_clear(&r);
 }
 END_TEST
 
 START_TEST(a_queue_without_sessions_holds_no_memory_beyond_its_struct)
 {
-    ck_assert_uint_le(sizeof(struct queue_fsm), 224);
+    ck_assert_uint_le(sizeof(struct queue_fsm), 320);
     kit_publish(&k, a, 9, "m");
     kit_consume(&k, b, 1, 1, 0);
     kit_settle(&k, b, 1, 1, 1, QUEUE_ACK);

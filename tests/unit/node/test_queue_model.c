@@ -308,7 +308,7 @@ START_TEST(a_large_state_is_cut_into_chunks_within_the_limit)
     struct queue_session_id id = kit_id(1, 1, 1);
     kit_open(&x, id);
     for (uint64_t i = 1; i <= 300000; i++) {
-        queue_ready_push(&x.fsm.ready, (uint32_t)(i % 3), queue_ref_make(i, 10));
+        queue_ready_push(&x.fsm.ready, (uint32_t)(i % 3), queue_ref_make(i, 10), 0);
         x.fsm.ready_count++;
         x.fsm.ready_bytes += 10;
     }

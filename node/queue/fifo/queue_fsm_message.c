@@ -1,0 +1,365 @@
+// SPDX-License-Identifier: Apache-2.0
+// Where the messages of a queue go: in, out in delivery order, back again, and away at a length limit.
+//
+// Ready messages lie in three places. `returns` holds what consumers of a quorum queue gave back, and is
+// served first. The buckets hold messages that were never delivered. The `requeued` heap holds messages that
+// are back at their original position, which is in front of the bucket of their priority.
+#include "node/queue/fifo/queue_fsm_parts.h"
+#include <stdlib.h>
+
+const struct queue_extra *queue_fsm_extra(const struct queue_fsm *f)
+{
+    static const struct queue_extra none;
+    return f->extra ? f->extra : &none;
+}
+
+struct queue_extra *queue_fsm_make_extra(struct queue_fsm *f)
+{
+    if (!f->extra) {
+        f->extra = mem_zalloc(sizeof(*f->extra));
+    }
+    return f->extra;
+}
+
+void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t count)
+{
+    if (f->is_third_level && count > 0) {
+        queue_fsm_make_extra(f)->counters.dropped[reason] += count;
+    }
+}
+
+uint64_t queue_fsm_live_count(const struct queue_fsm *f)
+{
+    return f->ready_count + f->unacked_count + queue_fsm_extra(f)->delayed.count + queue_fsm_dead_count(f);
+}
+
+uint64_t queue_fsm_persistent_count(const struct queue_fsm *f)
+{
+    return queue_fsm_live_count(f) - f->transient_count;
+}
+
+uint64_t queue_fsm_size(const struct queue_fsm *f, queue_ref ref)
+{
+    const uint32_t size = queue_ref_size(ref);
+    if (size < QUEUE_REF_SIZE_MAX) {
+        return size;
+    }
+    void *known = f->big ? map_get(f->big, queue_ref_index(ref)) : NULL;
+    return known ? (uint64_t)(uintptr_t)known : size;
+}
+
+void queue_fsm_drop(struct queue_fsm *f, queue_ref ref)
+{
+    f->transient_count -= (ref & QUEUE_REF_TRANSIENT) != 0;
+    if (queue_ref_size(ref) == QUEUE_REF_SIZE_MAX && f->big) {
+        map_remove(f->big, queue_ref_index(ref));
+        if (map_count(f->big) == 0) {
+            map_deinit(f->big);
+            free(f->big);
+            f->big = NULL;
+        }
+    }
+}
+
+// ---- length limits ----
+
+static bool exceeds(int64_t limit, uint64_t value)
+{
+    return limit >= 0 && value > (uint64_t)limit;
+}
+
+static int64_t four_fifths(int64_t limit)
+{
+    return limit < 0 ? limit : limit / 5 * 4 + limit % 5 * 4 / 5;
+}
+
+// Unacknowledged messages do not count. Dead letters do if the queue has promised to keep them.
+static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_bytes)
+{
+    uint64_t count = f->ready_count, bytes = f->ready_bytes;
+    if (f->extra) {
+        const bool keeps_dead = f->settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE;
+        count += f->extra->delayed.count + (keeps_dead ? queue_fsm_dead_count(f) : 0);
+        bytes += f->extra->delayed_bytes + (keeps_dead ? f->extra->dead_bytes : 0);
+    }
+    return exceeds(max_length, count) || exceeds(max_bytes, bytes);
+}
+
+void queue_fsm_enforce_limits(struct queue_fsm *f)
+{
+    const struct queue_settings *s = &f->settings;
+    if (s->max_length < 0 && s->max_length_bytes < 0) {
+        f->is_rejecting = false;
+    } else if (s->overflow == QUEUE_OVERFLOW_DROP_HEAD) {
+        f->is_rejecting = false;
+        struct queue_returned m;
+        while (!f->has_more && is_over(f, s->max_length, s->max_length_bytes) && queue_fsm_pop_head(f, &m)) {
+            queue_fsm_die(f, m.ref, (struct queue_death){.reason = MESSAGE_MAXLEN});
+        }
+    } else if (f->is_rejecting) {
+        f->is_rejecting = is_over(f, four_fifths(s->max_length), four_fifths(s->max_length_bytes));
+    } else {
+        f->is_rejecting = !s->is_classic && is_over(f, s->max_length, s->max_length_bytes);
+    }
+}
+
+// A quorum queue refuses publishes after one has taken it over a limit. A classic queue refuses the one that
+// would.
+static bool refuses(const struct queue_fsm *f, uint64_t size)
+{
+    const struct queue_settings *s = &f->settings;
+    if (!s->is_classic) {
+        return f->is_rejecting;
+    }
+    return s->overflow != QUEUE_OVERFLOW_DROP_HEAD && (exceeds(s->max_length, f->ready_count + 1) ||
+                                                       exceeds(s->max_length_bytes, f->ready_bytes + size));
+}
+
+// ---- in ----
+
+static uint32_t priority_of(const struct queue_settings *s, const struct queue_command *c)
+{
+    const bool has_priority = (c->fixed.flags & QUEUE_FLAG_HAS_PRIORITY) != 0;
+    if (s->is_classic ? s->max_priority == 0 : !has_priority) {
+        return QUEUE_PRIORITY_ABSENT;
+    }
+    const uint32_t max = s->is_classic ? s->max_priority : QUEUE_PRIORITIES - 1;
+    const uint32_t priority = has_priority ? c->enqueue.fixed.priority : 0;
+    return priority < max ? priority : max;
+}
+
+// Returns 0 for a message without a TTL.
+static uint64_t deadline_of(const struct queue_fsm *f, const struct queue_command *c)
+{
+    int64_t ttl = f->is_third_level ? c->enqueue.fixed.expiry_ms : -1;
+    if (f->settings.has_message_ttl && (ttl < 0 || f->settings.message_ttl_ms < ttl)) {
+        ttl = f->settings.message_ttl_ms;
+    }
+    if (ttl < 0 || ttl >= QUEUE_TIME_MAX - f->stamp_ms) {
+        return 0;
+    }
+    // Stamps are rounded down, so one more millisecond keeps a message from expiring early.
+    const int64_t deadline = f->stamp_ms + (ttl > 0 ? ttl + 1 : 0);
+    return deadline > 0 ? (uint64_t)deadline : 1;
+}
+
+static queue_ref admit(struct queue_fsm *f, uint64_t index, const struct queue_command *c, uint32_t size)
+{
+    if (size >= QUEUE_REF_SIZE_MAX) {
+        if (!f->big) {
+            f->big = mem_alloc(sizeof(*f->big));
+            map_init_u64(f->big);
+        }
+        map_put(f->big, index, (void *)(uintptr_t)size);  // NOLINT(performance-no-int-to-ptr)
+    }
+    const bool is_transient = f->settings.is_classic && !(c->fixed.flags & QUEUE_FLAG_PERSISTENT);
+    f->transient_count += is_transient;
+    return queue_ref_make(index, size) | (is_transient ? QUEUE_REF_TRANSIENT : 0);
+}
+
+bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c)
+{
+    const uint32_t size = f->settings.is_classic ? c->enqueue.fixed.body_len : c->enqueue.size;
+    if (refuses(f, size)) {
+        if (f->settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX &&
+            f->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE) {
+            queue_fsm_die(f, admit(f, index, c, size), (struct queue_death){.reason = MESSAGE_MAXLEN});
+        } else {
+            queue_fsm_count_drops(f, QUEUE_DROP_PUBLISH_REFUSED, 1);
+        }
+        return false;
+    }
+    const uint64_t deadline = deadline_of(f, c);
+    f->may_expire = deadline != 0 || (f->may_expire && queue_fsm_live_count(f) > 0);
+    queue_ready_push(&f->ready, priority_of(&f->settings, c), admit(f, index, c, size), deadline);
+    f->ready_count++;
+    f->ready_bytes += size;
+    return true;
+}
+
+// ---- out ----
+
+bool queue_fsm_is_requeued_next(const struct queue_fsm *f)
+{
+    return f->extra && f->extra->requeued.count > 0 &&
+           f->extra->requeued.items[0].message.terms.level >= f->ready.top;
+}
+
+bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out)
+{
+    if (f->ready_count == 0) {
+        return false;
+    }
+    if (f->returns.count > 0) {
+        queue_returns_pop(&f->returns, out);
+    } else if (queue_fsm_is_requeued_next(f)) {
+        *out = queue_heap_pop(&f->extra->requeued);
+    } else {
+        const uint32_t level = f->ready.top;
+        uint64_t deadline;
+        *out = (struct queue_returned){.ref = queue_ready_pop(&f->ready, level - 1, &deadline)};
+        out->terms = (struct queue_terms){.expires_at = deadline & QUEUE_TIME_MAX,
+                                          .level = (f->is_third_level ? level : 0) & 0x1ff};
+    }
+    f->ready_count--;
+    f->ready_bytes -= queue_fsm_size(f, out->ref);
+    return true;
+}
+
+static uint64_t count_above(const struct queue_ready *ready, uint32_t level)
+{
+    uint64_t count = 0;
+    uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
+    for (const struct queue_bucket *b; (b = queue_ready_below(ready, &priority)) && priority >= level;) {
+        count += b->count;
+    }
+    return count;
+}
+
+bool queue_fsm_peek(const struct queue_fsm *f, uint64_t position, struct queue_returned *out)
+{
+    if (position == 0 || position > f->ready_count) {
+        return false;
+    }
+    if (position <= f->returns.count) {
+        *out = *queue_returns_at(&f->returns, (uint32_t)position - 1);
+        return true;
+    }
+    // Passes the requeued messages in their order, until one is at the position or behind it.
+    const struct queue_heap *requeued = &queue_fsm_extra(f)->requeued;
+    struct queue_heap copy = {0};
+    for (uint32_t i = 0; i < requeued->count; i++) {
+        queue_heap_push(&copy, requeued->items[i].key, requeued->items[i].message);
+    }
+    uint64_t skip = position - 1 - f->returns.count, ahead = UINT64_MAX;
+    while (copy.count > 0) {
+        *out = queue_heap_pop(&copy);
+        ahead = count_above(&f->ready, out->terms.level);
+        if (ahead >= skip) {
+            break;
+        }
+        ahead = UINT64_MAX;
+        skip--;
+    }
+    queue_heap_clear(&copy);
+    if (ahead != skip) {
+        *out = (struct queue_returned){.ref = queue_ready_at(&f->ready, skip)};
+    }
+    assert(out->ref != 0);
+    return true;
+}
+
+// ---- back ----
+
+void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m)
+{
+    queue_returns_push(&f->returns, m);
+    f->ready_count++;
+    f->ready_bytes += queue_fsm_size(f, m.ref);
+}
+
+void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m)
+{
+    assert(m.terms.level > 0);
+    queue_heap_push(&queue_fsm_make_extra(f)->requeued, (uint64_t)(QUEUE_PRIORITIES_CLASSIC - m.terms.level),
+                    m);
+    f->ready_count++;
+    f->ready_bytes += queue_fsm_size(f, m.ref);
+}
+
+static void die_delivered(struct queue_fsm *f, struct queue_returned m, enum message_death_reason reason)
+{
+    struct queue_death death = {.reason = reason & 0xff};
+    if (!f->settings.is_classic) {
+        death.acquired = m.acquired & 0xfffffff;
+        death.failed = m.failed & 0xfffffff;
+    }
+    queue_fsm_die(f, m.ref, death);
+}
+
+void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how,
+                      struct queue_effects *fx)
+{
+    assert(how != QUEUE_ACK);
+    const struct queue_settings *s = &f->settings;
+    const bool is_seen = how != QUEUE_UNSEEN, is_failed = how == QUEUE_RETURN || how == QUEUE_REJECT;
+    m.acquired += is_seen;
+    m.failed += is_failed;
+    if (how == QUEUE_DISCARD || how == QUEUE_REJECT) {
+        die_delivered(f, m, MESSAGE_REJECTED);
+    } else if (is_failed && exceeds(s->delivery_limit, m.failed)) {
+        die_delivered(f, m, MESSAGE_DELIVERY_LIMIT);
+        if (fx && s->dead_lettering == QUEUE_DEAD_LETTER_NONE) {
+            fx->poisoned++;
+        }
+    } else if (m.terms.level > 0 && (s->is_classic || m.acquired == 0)) {
+        queue_fsm_push_requeued(f, m);
+    } else if (!is_seen || !queue_fsm_delay(f, m, is_failed)) {
+        queue_fsm_push_returned(f, m);
+    }
+}
+
+// ---- purge and restart ----
+
+uint64_t queue_fsm_purge(struct queue_fsm *f)
+{
+    uint64_t count = f->ready_count + queue_dead_drop_all(f);
+    if (f->extra) {
+        count += f->extra->delayed.count;
+        while (f->extra->delayed.count > 0) {
+            queue_fsm_drop(f, queue_heap_pop(&f->extra->delayed).ref);
+        }
+        f->extra->delayed_bytes = 0;
+    }
+    // Without large or transient messages there is nothing to undo for each one.
+    if (!f->big && f->transient_count == 0 && queue_fsm_extra(f)->requeued.count == 0) {
+        queue_ready_clear(&f->ready);
+        queue_returns_clear(&f->returns);
+        f->ready_count = f->ready_bytes = 0;
+    }
+    for (struct queue_returned m; queue_fsm_pop_head(f, &m);) {
+        queue_fsm_drop(f, m.ref);
+    }
+    queue_fsm_count_drops(f, QUEUE_DROP_PURGED, count);
+    return count;
+}
+
+static void drop_transient(struct queue_fsm *f)
+{
+    struct queue_ready kept = {0};
+    struct queue_heap requeued = {0};
+    uint64_t kept_count = 0, kept_bytes = 0;
+    for (struct queue_returned m; queue_fsm_pop_head(f, &m);) {
+        if (m.ref & QUEUE_REF_TRANSIENT) {
+            queue_fsm_drop(f, m.ref);
+        } else if (m.acquired > 0) {
+            queue_heap_push(&requeued, 0, m);
+        } else {
+            queue_ready_push(&kept, m.terms.level - 1u, m.ref, m.terms.expires_at);
+            kept_count++;
+            kept_bytes += queue_fsm_size(f, m.ref);
+        }
+    }
+    f->ready = kept;
+    f->ready_count = kept_count;
+    f->ready_bytes = kept_bytes;
+    while (requeued.count > 0) {
+        queue_fsm_push_requeued(f, queue_heap_pop(&requeued));
+    }
+    queue_dead_drop_transient(f);
+}
+
+void queue_fsm_restart(struct queue_fsm *f)
+{
+    f->is_third_level = true;
+    while (f->busy) {
+        queue_session_remove(f, list_entry(f->busy->sessions.next, struct queue_fsm_session, link), false,
+                             NULL);
+    }
+    f->has_had_consumer = f->has_more = false;
+    if (f->transient_count > 0) {
+        queue_fsm_count_drops(f, QUEUE_DROP_TRANSIENT, f->transient_count);
+        drop_transient(f);
+    }
+    assert(f->transient_count == 0);
+}

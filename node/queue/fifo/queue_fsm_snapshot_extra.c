@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+// The part of a snapshot that version 2 adds (queue_fsm_snapshot.c).
+//
+// It holds, in this order: the settings, two flags, the clock offset, the counters, the requeued and the
+// delayed messages, the window of dead letters, and then further fields for the returned messages, sessions,
+// consumers and unsettled deliveries of the version 1 part, in the order that they have there. A state that
+// version 1 can hold encodes as nothing but zeros.
+#include "node/queue/fifo/queue_fsm_parts.h"
+
+static void put_terms(struct buf *to, struct queue_terms terms)
+{
+    buf_u64(to, (uint64_t)terms.level << 55 | terms.expires_at);
+}
+
+static void put_heap(struct buf *to, const struct queue_heap *h)
+{
+    buf_u32(to, h->count);
+    for (uint32_t i = 0; i < h->count; i++) {
+        buf_u64(to, h->items[i].key);
+        buf_u64(to, h->items[i].message.ref);
+        buf_u32(to, h->items[i].message.acquired);
+        buf_u32(to, h->items[i].message.failed);
+        put_terms(to, h->items[i].message.terms);
+    }
+}
+
+static void put_busy(struct buf *to, const struct queue_busy *b)
+{
+    list_each(l, &b->sessions)
+    {
+        const struct queue_fsm_session *s = list_entry(l, struct queue_fsm_session, link);
+        buf_u32(to, s->refusals_count);
+        buf_bytes(to, s->refusals, s->refusals_count * sizeof(*s->refusals));
+    }
+    list_each(l, &b->consumers)
+    {
+        const struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
+        buf_u8(to, c->has_timeout);
+        buf_u64(to, c->timeout_ms);
+        for (uint32_t i = c->start; i < c->len; i++) {
+            if (c->unsettled[i].ref != 0) {
+                put_terms(to, c->unsettled[i].terms);
+            }
+        }
+    }
+}
+
+bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
+{
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    const size_t start = to->len;
+    const bool has_settings = queue_settings_need_third_level(&f->settings);
+    buf_u8(to, has_settings);
+    if (has_settings) {
+        queue_settings_write(to, &f->settings);
+    }
+    buf_u8(to, f->has_had_consumer);
+    buf_u8(to, f->is_abandoned);
+    buf_u64(to, (uint64_t)extra->clock_offset_ms);
+    static_assert(sizeof(extra->counters) == 13 * sizeof(uint64_t), "a new counter needs a new version");
+    buf_bytes(to, &extra->counters, sizeof(extra->counters));
+    put_heap(to, &extra->requeued);
+    put_heap(to, &extra->delayed);
+    buf_u32(to, extra->window_count);
+    buf_bytes(to, extra->window, extra->window_count * sizeof(*extra->window));
+    for (uint32_t i = 0; i < f->returns.count; i++) {
+        put_terms(to, queue_returns_at(&f->returns, i)->terms);
+    }
+    if (f->busy) {
+        put_busy(to, f->busy);
+    }
+    for (size_t at = start; at < to->len; at++) {
+        if (to->ptr[at] != 0) {
+            return true;
+        }
+    }
+    to->len = start;
+    return false;
+}
+
+static struct queue_terms read_terms(struct queue_fsm *f, struct reader *in)
+{
+    const uint64_t word = reader_u64(in);
+    const struct queue_terms terms = {.expires_at = word & QUEUE_TIME_MAX,
+                                      .level = (uint32_t)(word >> 55) & 0x1ffu};
+    in->is_bad |= terms.level > QUEUE_PRIORITIES_CLASSIC || (terms.level == 0 && f->settings.is_classic);
+    f->may_expire |= terms.expires_at != 0;
+    return terms;
+}
+
+static enum rc restore_heap(struct queue_fsm *f, struct reader *in, bool is_delayed)
+{
+    for (uint32_t n = reader_u32(in); n > 0; n--) {
+        const uint64_t key = reader_u64(in);
+        struct queue_returned m = {.ref = reader_u64(in)};
+        m.acquired = reader_u32(in);
+        m.failed = reader_u32(in);
+        m.terms = read_terms(f, in);
+        const bool is_valid = is_delayed ? key > 0 && key <= QUEUE_TIME_MAX : m.terms.level > 0;
+        if (in->is_bad || queue_ref_index(m.ref) == 0 || !is_valid) {
+            return RC_MALFORMED;
+        }
+        if (is_delayed) {
+            queue_heap_push(&f->extra->delayed, key, m);
+            f->extra->delayed_bytes += queue_fsm_size(f, m.ref);
+        } else {
+            queue_fsm_push_requeued(f, m);
+        }
+    }
+    return RC_OK;
+}
+
+static enum rc restore_window(struct queue_fsm *f, struct reader *in)
+{
+    const uint32_t count = reader_u32(in);
+    if (count > QUEUE_DEAD_WINDOW || (count < QUEUE_DEAD_WINDOW && f->extra->dead.count > 0) ||
+        (count > 0 && f->settings.dead_lettering == QUEUE_DEAD_LETTER_NONE)) {
+        return RC_MALFORMED;
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        struct queue_dead_letter letter;
+        const uint8_t *bytes = reader_take(in, sizeof(letter));
+        if (!bytes) {
+            return RC_MALFORMED;
+        }
+        memcpy(&letter, bytes, sizeof(letter));
+        if (queue_ref_index(letter.ref) == 0 || letter.death.reason >= MESSAGE_DEATH_REASONS) {
+            return RC_MALFORMED;
+        }
+        queue_dead_push(f, letter);
+    }
+    return RC_OK;
+}
+
+static void restore_busy(struct queue_fsm *f, struct reader *in)
+{
+    list_each(l, &f->busy->sessions)
+    {
+        for (uint32_t n = reader_u32(in); n > 0 && !in->is_bad; n--) {
+            struct queue_refusal refusal = {.consumer = reader_u32(in)};
+            refusal.is_deleted = reader_u32(in);
+            queue_session_refuse(list_entry(l, struct queue_fsm_session, link), refusal);
+        }
+    }
+    list_each(l, &f->busy->consumers)
+    {
+        struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
+        c->has_timeout = reader_u8(in) != 0;
+        c->timeout_ms = reader_u64(in);
+        for (uint32_t i = c->start; i < c->len; i++) {
+            c->unsettled[i].terms = read_terms(f, in);
+        }
+    }
+}
+
+enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in)
+{
+    if (reader_u8(in) != 0) {
+        struct queue_settings settings;
+        TRY(queue_settings_read(in, &settings));
+        queue_settings_copy(&f->settings, &settings);  // The version 1 part has no spans to release.
+    }
+    f->has_had_consumer = reader_u8(in) != 0;
+    f->is_abandoned = reader_u8(in) != 0;
+    struct queue_extra *extra = queue_fsm_make_extra(f);
+    extra->clock_offset_ms = (int64_t)reader_u64(in);
+    const uint8_t *counters = reader_take(in, sizeof(extra->counters));
+    if (!counters) {
+        return RC_MALFORMED;
+    }
+    memcpy(&extra->counters, counters, sizeof(extra->counters));
+    TRY(restore_heap(f, in, false));
+    TRY(restore_heap(f, in, true));
+    TRY(restore_window(f, in));
+    for (uint32_t i = 0; i < f->returns.count; i++) {
+        f->returns.items[(f->returns.head + i) & (f->returns.cap - 1)].terms = read_terms(f, in);
+    }
+    if (f->busy) {
+        restore_busy(f, in);
+    }
+    return reader_end(in);
+}

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+// Time in the state machine: message expiry and delayed retry. The stamp of the last command is the only
+// clock.
+//
+// As in RabbitMQ, a message expires only at the head of its list. A checkout looks at the next message to be
+// delivered, so nothing is delivered after its deadline. A tick looks at the head of every list, and the
+// leader proposes one when queue_fsm_due has come.
+#include "node/queue/fifo/queue_fsm_parts.h"
+
+static bool has_passed(const struct queue_fsm *f, uint64_t deadline)
+{
+    return deadline != 0 && (int64_t)deadline <= f->stamp_ms;
+}
+
+static void expire(struct queue_fsm *f, queue_ref ref)
+{
+    queue_fsm_die(f, ref, (struct queue_death){.reason = MESSAGE_EXPIRED});
+}
+
+static void expire_ready(struct queue_fsm *f, queue_ref ref)
+{
+    f->ready_count--;
+    f->ready_bytes -= queue_fsm_size(f, ref);
+    expire(f, ref);
+}
+
+static bool is_head_expired(const struct queue_fsm *f, uint64_t spared_index)
+{
+    if (f->returns.count > 0) {
+        return has_passed(f, queue_returns_at(&f->returns, 0)->terms.expires_at);
+    }
+    if (queue_fsm_is_requeued_next(f)) {
+        return has_passed(f, f->extra->requeued.items[0].message.terms.expires_at);
+    }
+    const struct queue_bucket *b = queue_ready_top(&f->ready);
+    return b && has_passed(f, queue_bucket_word(b)) &&
+           queue_ref_index(b->head->items[b->head_at]) != spared_index;
+}
+
+void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index)
+{
+    for (struct queue_returned m; is_head_expired(f, spared_index) && queue_fsm_pop_head(f, &m);) {
+        expire(f, m.ref);
+    }
+}
+
+static void expire_bucket(struct queue_fsm *f, const struct queue_bucket *b, uint32_t priority)
+{
+    // The bucket may be freed with its last message.
+    for (uint64_t left = b->count; left > 0 && has_passed(f, queue_bucket_word(b)); left--) {
+        uint64_t deadline;
+        expire_ready(f, queue_ready_pop(&f->ready, priority, &deadline));
+    }
+}
+
+void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms)
+{
+    if (!f->extra && clock_offset_ms != 0) {
+        queue_fsm_make_extra(f);
+    }
+    struct queue_extra *extra = f->extra;
+    if (extra) {
+        extra->clock_offset_ms = clock_offset_ms;
+        while (extra->delayed.count > 0 && has_passed(f, extra->delayed.items[0].key)) {
+            const struct queue_returned m = queue_heap_pop(&extra->delayed);
+            extra->delayed_bytes -= queue_fsm_size(f, m.ref);
+            queue_fsm_push_returned(f, m);
+        }
+    }
+    queue_fsm_expire_head(f, 0);
+    while (extra && extra->requeued.count > 0 &&
+           has_passed(f, extra->requeued.items[0].message.terms.expires_at)) {
+        expire_ready(f, queue_heap_pop(&extra->requeued).ref);
+    }
+    uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
+    for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {
+        expire_bucket(f, b, priority);
+    }
+}
+
+static int64_t sooner(int64_t due, uint64_t deadline)
+{
+    return deadline != 0 && (int64_t)deadline < due ? (int64_t)deadline : due;
+}
+
+int64_t queue_fsm_due(const struct queue_fsm *f)
+{
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    int64_t due = extra->delayed.count > 0 ? (int64_t)extra->delayed.items[0].key : INT64_MAX;
+    if (!f->may_expire) {
+        return due;
+    }
+    if (f->returns.count > 0) {
+        due = sooner(due, queue_returns_at(&f->returns, 0)->terms.expires_at);
+    }
+    if (extra->requeued.count > 0) {
+        due = sooner(due, extra->requeued.items[0].message.terms.expires_at);
+    }
+    uint32_t priority = f->ready.top;
+    for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {
+        due = sooner(due, queue_bucket_word(b));
+    }
+    return due;
+}
+
+bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed)
+{
+    const struct queue_settings *s = &f->settings;
+    if (!(s->retry & (is_failed ? QUEUE_RETRY_FAILED : QUEUE_RETRY_RETURNED)) || s->retry_min_ms <= 0) {
+        return false;
+    }
+    const int64_t max = s->retry_max_ms > 0 ? s->retry_max_ms : s->retry_min_ms;
+    const int64_t times = m.failed > 1 ? m.failed : 1;
+    const int64_t delay = times > max / s->retry_min_ms ? max : times * s->retry_min_ms;
+    const int64_t due = delay < QUEUE_TIME_MAX - f->stamp_ms ? f->stamp_ms + delay + 1 : QUEUE_TIME_MAX;
+    struct queue_extra *extra = queue_fsm_make_extra(f);
+    queue_heap_push(&extra->delayed, (uint64_t)due, m);
+    extra->delayed_bytes += queue_fsm_size(f, m.ref);
+    return true;
+}

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// A binary heap of messages (queue_heap.h).
+#include "node/queue/fifo/queue_heap.h"
+#include "node/base/mem.h"
+#include <stdlib.h>
+
+static bool is_before(const struct queue_heap_item *a, const struct queue_heap_item *b)
+{
+    return a->key != b->key ? a->key < b->key
+                            : queue_ref_index(a->message.ref) < queue_ref_index(b->message.ref);
+}
+
+void queue_heap_push(struct queue_heap *h, uint64_t key, struct queue_returned message)
+{
+    if (h->count == h->cap) {
+        h->cap = h->cap ? h->cap * 2 : 8;
+        h->items = mem_realloc(h->items, h->cap * sizeof(*h->items));
+    }
+    const struct queue_heap_item item = {.key = key, .message = message};
+    uint32_t at = h->count++;
+    for (; at > 0 && is_before(&item, &h->items[(at - 1) / 2]); at = (at - 1) / 2) {
+        h->items[at] = h->items[(at - 1) / 2];
+    }
+    h->items[at] = item;
+}
+
+struct queue_returned queue_heap_pop(struct queue_heap *h)
+{
+    assert(h->count > 0);
+    const struct queue_returned first = h->items[0].message;
+    const struct queue_heap_item last = h->items[--h->count];
+    if (h->count == 0) {
+        queue_heap_clear(h);
+        return first;
+    }
+    size_t at = 0;
+    for (size_t child = 1; child < h->count; child = 2 * at + 1) {
+        child += child + 1 < h->count && is_before(&h->items[child + 1], &h->items[child]);
+        if (!is_before(&h->items[child], &last)) {
+            break;
+        }
+        h->items[at] = h->items[child];
+        at = child;
+    }
+    h->items[at] = last;
+    return first;
+}
+
+void queue_heap_clear(struct queue_heap *h)
+{
+    free(h->items);
+    *h = (struct queue_heap){0};
+}
