@@ -189,6 +189,7 @@ struct engine_traits {
     bool elects_itself;      // Else epochs are granted from outside.
     bool commit_is_synced;   // Commit means fsynced on a majority.
     bool unit_is_chunk;      // Else an entry.
+    bool is_single;          // A group never has more than one replica.
 };
 
 // State recovered from the log, to start a replica with.

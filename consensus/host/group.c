@@ -567,6 +567,11 @@ uint64_t group_id(const struct group *g)
     return g->id;
 }
 
+bool group_can_replicate(const struct group *g)
+{
+    return !g->ops->traits.is_single;
+}
+
 void *group_fsm(const struct group *g)
 {
     return g->fsm_ctx;

@@ -62,6 +62,7 @@ void host_group_remove(struct group *g, bool is_deleted);
 struct group *host_group_find(struct host *h, uint64_t group);
 void host_group_each(struct host *h, void (*each)(void *ctx, struct group *g), void *ctx);
 uint64_t group_id(const struct group *g);
+bool group_can_replicate(const struct group *g);  // False if its engine only ever has one replica.
 void *group_fsm(const struct group *g);
 // The machine has not been restored since the start: its state is not that of any index.
 bool group_is_asleep(const struct group *g);

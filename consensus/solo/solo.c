@@ -322,7 +322,7 @@ static void solo_check(const struct replica *r)
 
 const struct consensus_ops solo_ops = {
     .name = "solo",
-    .traits = {.elects_itself = true, .commit_is_synced = true, .unit_is_chunk = false},
+    .traits = {.elects_itself = true, .commit_is_synced = true, .unit_is_chunk = false, .is_single = true},
     .create = solo_create,
     .destroy = solo_destroy,
     .propose = solo_propose,

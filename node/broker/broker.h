@@ -24,6 +24,9 @@ struct broker_config {
     struct host *host;
     const char *default_queue_type;  // "quorum", "classic", "stream"
     uint32_t quorum_initial_size;    // 3
+    bool permits_transient_queues;   // deprecated_features.permit.transient_nonexcl_queues
+    bool permits_master_locator;     // deprecated_features.permit.queue_master_locator
+    bool is_redeclare_relaxed;       // quorum_queue.property_equivalence.relaxed_checks_on_redeclaration
     bool is_leader_balanced;         // queue_leader_locator = balanced; else client-local.
     // quorum_queue.continuous_membership_reconciliation.*: members are added up to a target (0: none).
     bool is_reconciling;
@@ -71,6 +74,7 @@ struct broker_result {
     uint16_t code;         // AMQP reply code (0 if RC_OK).
     bool is_connection_error;  // Else a channel error.
     char text[256];        // Explanation part of the reply text.
+    uint64_t messages, consumers;  // Of a queue that was declared or deleted with `wants_counts`; else 0.
 };
 
 // Every operation checks, in RabbitMQ's order: names, permissions (user), existence, equivalence. `user` may

@@ -341,6 +341,9 @@ static void bind_again(struct op *op)
                   SPAN_ARGS(!source ? op->source : op->destination), op->vhost);
         return;
     }
+    if (op_is_locked_out(op, op->to_queue ? vhost_queue(v, op->destination) : NULL)) {
+        return;
+    }
     char why[256];
     if (source->pub.type == EXCHANGE_TOPIC && hash_words(op->key) > 2) {
         op_refuse(op, RC_INVALID, 406, "Topic binding key '%.*s' uses %u '#' wildcards, at most 2 are allowed",
@@ -370,6 +373,7 @@ void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, con
     op->arguments = op_copy(op, d->arguments);
     op->to_queue = d->to_queue;
     op->is_unbind = d->is_unbind;
+    op->connection = d->connection;
     op->again = bind_again;
     if (!op_allowed(op, ACCESS_WRITE, op->to_queue ? "queue" : "exchange", op->destination)) {
         return;
@@ -379,6 +383,9 @@ void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, con
         return;
     }
     if (!op_allowed(op, ACCESS_READ, "exchange", op->source)) {
+        return;
+    }
+    if (op->is_unbind && op_is_locked_out(op, op->to_queue ? vhost_queue(v, op->destination) : NULL)) {
         return;
     }
     if (op->is_unbind) {

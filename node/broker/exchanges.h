@@ -36,6 +36,7 @@ struct broker_bind {
     struct span source, destination, key, arguments;
     bool to_queue;
     bool is_unbind;
+    uint64_t connection;  // Who asks (queues.h): only its owner may bind or unbind an exclusive queue.
 };
 void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, const struct broker_bind *d,
                  broker_done_fn *done, void *ctx);

@@ -53,12 +53,14 @@ struct queue {
     uint64_t version;                   // Of the record.
     uint32_t told;                      // As in the other structs, cut.
     uint8_t founders_count;
+    bool is_doomed;                     // This worker is deleting it (queue_reaper.c).
     bool has_founders;                  // Nodes of the founding members are not those of pub.target: they stand behind it.
     struct change *change;              // Its members are not as they should be and this worker leads it
                                         // (membership.c); else NULL.
     struct telling *telling;            // Its replica here is lost, and the record does not say so yet; else NULL
                                         // (membership_lost.c).
-    uint64_t tail[];                    // The first pub.target, pub.name and pub.arguments.
+    uint64_t tail[];                    // The first pub.target, pub.name, pub.arguments and, unless it
+                                        // is durable, a struct queue_origin.
 };
 static_assert(sizeof(struct queue) <= 112, "an idle queue costs one small struct (engine-notes 7.9)");
 
@@ -106,6 +108,8 @@ struct broker {
     bool has_unread;  // broker_has_unread.
     bool is_resetting;  // Everything is being told again.
     struct membership *membership;
+    struct reaper *reaper;
+    struct map foreign_records;  // group -> struct buf: the record of a queue, if it has fields that we do not know
     uint64_t route_number;
     const struct broker_queue **route;  // Result of the last broker_route.
     uint32_t route_count, route_cap;
@@ -128,12 +132,18 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
 void queue_remove(struct broker_vhost *v, struct queue *q);  // Its replica here and its data go, too.
 // The group's members when it was made: where every replica begins, whenever it is made.
 void queue_founding(const struct queue *q, struct queue_target *out);
+// The effective settings of a queue with this name and these arguments.
+void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name, struct span arguments,
+                          struct queue_settings *out);
+void queue_settings_changed(struct broker *b, struct queue *q);  // A policy has changed its effective settings.
+void queue_settings_of(const struct queue *q, struct queue_settings *out);
 
 // membership.c
 void membership_init(struct broker *b);
 void membership_deinit(struct broker *b);
 void membership_note(struct broker *b, struct queue *q);     // Look at its members soon, if it is led here.
 void membership_queue_gone(struct broker *b, struct queue *q);
+void membership_check_size(struct broker *b, const struct queue *q);  // Its target size may be above its size now.
 void membership_nodes_changed(struct broker *b);            // Look at all that are led here.
 
 // nodes.c
@@ -177,4 +187,3 @@ void binding_leaf(struct span key, struct span arguments, char leaf[LEAF_BYTES +
 
 const char *exchange_type_name(enum exchange_type t);
 bool exchange_type_parse(struct span name, enum exchange_type *out);
-void queue_settings_from(struct span arguments, struct queue_settings *out);

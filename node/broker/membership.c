@@ -17,6 +17,7 @@
 // has let in.
 #include "node/broker/membership.h"
 #include "node/base/mem.h"
+#include "node/broker/queue_parts.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -188,7 +189,7 @@ static void look(struct broker *b, struct queue *q)
         return;
     }
     group_status(g, &s);
-    const bool is_small = m->is_filling && q->pub.target->members_count < b->config.reconcile_target;
+    const bool is_small = m->is_filling && q->pub.target->members_count < queue_target_size(b, q);
     if (!is_settled(b, q, &s) || is_small) {
         struct change *c = change_of(b, q);
         c->wants_more = c->wants_more || m->is_filling;
@@ -240,12 +241,21 @@ void membership_nodes_changed(struct broker *b)
     if (!b->config.host) {
         return;
     }
+    reaper_nodes_changed(b);
     struct membership *m = b->membership;
     const uint64_t now = membership_now(b), at = now + SCAN_DELAY_MS * NS_PER_MS;
     m->scan_at = at < m->scan_at ? at : m->scan_at;
     const uint64_t fill = now + b->config.reconcile_trigger_ms * NS_PER_MS;
     if (b->config.is_reconciling && fill < m->fill_at) {
         m->fill_at = fill;
+    }
+}
+
+void membership_check_size(struct broker *b, const struct queue *q)
+{
+    if (b->config.host && b->config.is_reconciling && q->pub.target->members_count < queue_target_size(b, q)) {
+        const uint64_t fill = membership_now(b) + b->config.reconcile_trigger_ms * NS_PER_MS;
+        b->membership->fill_at = fill < b->membership->fill_at ? fill : b->membership->fill_at;
     }
 }
 
@@ -309,6 +319,8 @@ uint64_t broker_turn(struct broker *b)
     }
     const uint64_t lost = lost_turn(b, now);
     next = lost < next ? lost : next;
+    const uint64_t reaped = reaper_turn(b, now);
+    next = reaped < next ? reaped : next;
     const struct list *due[] = {soon, later};
     for (size_t i = 0; i < 2; i++) {
         if (!list_is_empty(due[i])) {
@@ -329,6 +341,8 @@ void membership_init(struct broker *b)
     m->scan_at = UINT64_MAX;
     m->fill_at = UINT64_MAX;
     lost_init(b);
+    reaper_init(b);
+    map_init_u64(&b->foreign_records);
     if (b->config.host) {
         m->watcher = (struct host_watcher){.node_state = on_node_state, .ctx = b};
         host_watch(b->config.host, &m->watcher);
@@ -344,6 +358,8 @@ void membership_deinit(struct broker *b)
         free(list_entry(l, struct change, link));
     }
     lost_deinit(b);
+    reaper_deinit(b);
+    map_deinit(&b->foreign_records);
     if (b->config.host) {
         list_remove(&m->watcher.link);
     }

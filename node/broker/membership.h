@@ -72,6 +72,8 @@ __attribute__((format(printf, 3, 4))) void change_answer(struct change *c, enum 
 
 // membership_step.c
 enum step change_step(struct change *c);
+// The number of members that reconciliation aims for: the largest of the configured, the argument and the policy.
+uint32_t queue_target_size(const struct broker *b, const struct queue *q);
 bool node_is_gone(struct broker *b, uint32_t node_id);
 bool queue_member_is_joining(const struct queue *q, uint32_t i);
 bool queue_member_is_filling(const struct queue *q, uint32_t i);

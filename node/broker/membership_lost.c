@@ -8,6 +8,7 @@
 #include "node/broker/membership.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/broker/op.h"
 #include <stdlib.h>
 
 enum { AGAIN_MS = 1000 };  // Without a majority of the store.
@@ -50,7 +51,7 @@ enum broker_queue_without broker_queue_without(const struct broker_queue *q, uin
         all += is_there;
         all_here += counts;
     }
-    if (!is_member || here * 2 > voters) {
+    if (!is_member || !q->is_durable || here * 2 > voters) {
         return QUEUE_LIVES;
     }
     return all_here * 2 > all ? QUEUE_LIVES_SOON : QUEUE_DIES;
@@ -106,9 +107,9 @@ static void tell(struct broker *b, struct telling *t)
         telling_free(t);
         return;
     }
-    log_warning("queue '%.*s': this node's replica has lost its memory and takes part in nothing; it is to "
-                "be made anew",
-                (int)q->pub.name.len, (const char *)q->pub.name.ptr);
+    log_warning("queue '%.*s': this node's replica has lost its memory and takes part in nothing; %s", SPAN_ARGS(q->pub.name),
+                queue_type_traits(q->pub.type)->is_replicated ? "it is to be made anew"
+                                                              : "there is no other, so the queue is unavailable until it is deleted");
     t->is_written = true;
     list_remove(&t->link);
     list_add_tail(&b->membership->tellings, &t->link);

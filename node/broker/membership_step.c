@@ -4,7 +4,7 @@
 // follows: README.md.
 #include "node/broker/membership.h"
 #include "node/base/log.h"
-#include "proto/broker.pb-c.h"
+#include "node/broker/queue_parts.h"
 
 // ---- looking -----------------------------------------------------------------------------------------------------
 
@@ -18,6 +18,22 @@ static bool is_up(struct broker *b, uint32_t node_id)
 bool node_is_gone(struct broker *b, uint32_t node_id)
 {
     return !broker_node_by_id(b, node_id);
+}
+
+uint32_t queue_target_size(const struct broker *b, const struct queue *q)
+{
+    if (!queue_type_traits(q->pub.type)->has_raft_members) {
+        return 0;
+    }
+    struct queue_settings settings;
+    queue_settings_of(q, &settings);
+    int64_t size = settings.target_size > b->config.reconcile_target ? settings.target_size : b->config.reconcile_target;
+    int64_t asked;
+    struct table_value argument;
+    if (table_find(q->pub.arguments, "x-quorum-target-group-size", &argument) && table_value_integer(&argument, &asked) && asked > size) {
+        size = asked;
+    }
+    return size < LIMIT_VOTERS ? (uint32_t)size : LIMIT_VOTERS;
 }
 
 int queue_place_of_node(const struct queue *q, uint32_t node_id)
@@ -169,30 +185,10 @@ static void on_written(void *ctx, const struct meta_result *r)
 
 static void record_command(const struct queue *q, struct draft *d, struct meta_command *m)
 {
-    Warren__QueueMember *members[LIMIT_VOTERS];
-    for (uint32_t i = 0; i < d->count; i++) {
-        members[i] = &d->members[i];
-    }
     struct queue_target founding;
     queue_founding(q, &founding);
-    uint32_t founders[LIMIT_VOTERS];
-    for (uint32_t i = 0; i < founding.members_count; i++) {
-        founders[i] = founding.members[i].node_id;
-    }
-    Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
-    r.type = (char *)(uintptr_t)queue_type_name(q->pub.type);
-    r.durable = q->pub.is_durable;
-    r.arguments.data = (uint8_t *)(uintptr_t)q->pub.arguments.ptr;
-    r.arguments.len = q->pub.arguments.len;
-    r.n_member_nodes = founding.members_count;
-    r.member_nodes = founders;
-    r.n_members = d->count;
-    r.members = members;
-    r.announced_id = d->is_announcing ? UINT64_MAX : 0;  // Not 0, so that it has its place; the store writes
-                                                         // the id there.
     struct buf payload = {0};
-    buf_u64(&payload, q->pub.target->group);
-    warren__queue_record__pack(&r, buf_extend(&payload, warren__queue_record__get_packed_size(&r)));
+    queue_record_encode(q, &founding, d->members, d->count, d->is_announcing, &payload);
     struct meta_path path = path_queue(span_str(q->vhost->name), q->pub.name);
     meta_command_init(m);
     meta_put(m, &path, buf_span(&payload), META_IF_VERSION, q->version);
@@ -480,8 +476,7 @@ static enum step fill(struct change *c, const struct consensus_status *s)
     for (uint32_t i = 0; i < c->queue->pub.target->members_count; i++) {
         size += !node_is_gone(b, c->queue->pub.target->members[i].node_id);
     }
-    const uint32_t target = b->config.reconcile_target < LIMIT_VOTERS ? b->config.reconcile_target : LIMIT_VOTERS;
-    const uint32_t node = size < target ? candidate(b, c->queue, 0) : 0;
+    const uint32_t node = size < queue_target_size(b, c->queue) ? candidate(b, c->queue, 0) : 0;
     return node != 0 ? announce(c, s, node, false) : STEP_NOTHING;
 }
 

@@ -81,7 +81,7 @@ void op_fail(struct op *op, enum rc rc, uint16_t code, bool is_connection_error,
 
 void op_ok(struct op *op)
 {
-    op->result = (struct broker_result){.rc = RC_OK};
+    op->result = (struct broker_result){.rc = RC_OK, .messages = op->result.messages, .consumers = op->result.consumers};
     end(op);
 }
 

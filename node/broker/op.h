@@ -16,6 +16,9 @@ struct op {
     // Strings asked with, copied behind the struct's life: freed by op_end.
     struct span user, name, type, source, destination, key, arguments;
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
+    bool is_server_named, wants_counts, if_unused, if_empty, is_operator;  // As in queues.h.
+    uint64_t connection;
+    uint64_t group;     // Of the queue that is being counted.
     uint32_t declared;  // How often: others may make and delete the same meanwhile.
 };
 
@@ -45,6 +48,10 @@ void op_delete(struct broker *b, struct span name, struct meta_path (*path_of)(s
 MUST_USE bool op_allowed(struct op *op, enum broker_access access, const char *kind, struct span name);
 
 #define SPAN_ARGS(s) (int)((s).len < 255 ? (s).len : 255), (const char *)((s).ptr ? (s).ptr : (const uint8_t *)"")
+
+// queue_access.c
+// If the queue, which may be NULL, is exclusive to another connection: answers 405 and returns true.
+bool op_is_locked_out(struct op *op, const struct queue *q);
 
 // exchange_ops.c
 // True if the user has any permission on it: enough for a passive declaration.

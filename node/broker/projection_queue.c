@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queues of the projection. On the worker that owns a queue's group, the queue's record also starts and ends the local
 // replica: that is the only way replicas come and go (law 3).
-#include "node/broker/internal.h"
 #include "node/broker/membership.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/slab.h"
+#include "node/broker/queue_parts.h"
+#include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
-#include "proto/broker.pb-c.h"
 #include <stdlib.h>
 
 uint32_t node_replica_count(struct broker *b, uint32_t node_id)
@@ -74,26 +74,27 @@ static void count_replicas(struct broker *b, const struct queue_target *t, int b
     }
 }
 
-void queue_settings_from(struct span arguments, struct queue_settings *out)
+void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name, struct span arguments,
+                          struct queue_settings *out)
 {
-    *out = (struct queue_settings){.max_length = -1, .max_length_bytes = -1, .delivery_limit = 20};
-    struct table_value v;
-    if (table_find(arguments, "x-max-length", &v)) {
-        table_value_integer(&v, &out->max_length);
+    (void)v, (void)name;
+    policy_resolve(&(struct policy_sources){.type = type, .arguments = arguments}, out);
+    out->metadata_version = 1;
+}
+
+void queue_settings_of(const struct queue *q, struct queue_settings *out)
+{
+    vhost_queue_settings(q->vhost, q->pub.type, q->pub.name, q->pub.arguments, out);
+    out->is_auto_delete = q->pub.is_auto_delete;
+}
+
+struct queue_origin queue_origin_of(const struct queue *q)
+{
+    struct queue_origin origin = {0};
+    if (!q->pub.is_durable) {
+        memcpy(&origin, q->pub.arguments.ptr + q->pub.arguments.len, sizeof(origin));
     }
-    if (table_find(arguments, "x-max-length-bytes", &v)) {
-        table_value_integer(&v, &out->max_length_bytes);
-    }
-    if (table_find(arguments, "x-delivery-limit", &v)) {
-        table_value_integer(&v, &out->delivery_limit);
-    }
-    struct span overflow;
-    if (table_find_string(arguments, "x-overflow", &overflow)) {
-        out->overflow = span_equal(overflow, span_str("reject-publish")) ? QUEUE_OVERFLOW_REJECT_PUBLISH : QUEUE_OVERFLOW_DROP_HEAD;
-    }
-    bool is_single_active = false;
-    table_find_bool(arguments, "x-single-active-consumer", &is_single_active);
-    out->is_single_active = is_single_active;
+    return origin;
 }
 
 static size_t target_size(uint32_t members, uint32_t founders)
@@ -141,14 +142,17 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
     if (replica == 0 || !is_owned_here(b, q)) {
         return;
     }
+    if (!q->pub.is_durable && queue_origin_of(q).incarnation != queue_node_incarnation(c->queues, c->node_id)) {
+        return;  // It ended with an earlier run of this node. What it wrote goes with all logs that nobody claims.
+    }
     struct queue_replica_spec spec = {
         .owner = q,
         .replica_id = replica,
-        .recovered = c->recovered ? c->recovered(c->ctx, group, replica) : NULL,
+        .recovered = c->recovered && q->pub.is_durable ? c->recovered(c->ctx, group, replica) : NULL,
+        .is_volatile = !q->pub.is_durable,
         .campaign_at_once = is_new && replica == group + 1,
     };
-    queue_settings_from(q->pub.arguments, &spec.settings);
-    spec.settings.metadata_version = 1;  // The arguments of a queue never change. Later settings need CLUSTER_LEVEL_SECOND.
+    queue_settings_of(q, &spec.settings);
     queue_founding(q, &spec.target);
     enum rc rc = queue_replica_add(c->queues, &spec);
     if (rc == RC_STALE) {
@@ -167,7 +171,7 @@ static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
         return;
     }
     struct queue_settings settings;
-    queue_settings_from(q->pub.arguments, &settings);
+    queue_settings_of(q, &settings);
     const struct queue_record record = {.vhost = span_str(q->vhost->name),
                                         .name = q->pub.name,
                                         .target = q->pub.target,
@@ -175,6 +179,17 @@ static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
                                         .version = q->version,
                                         .is_new = is_new};
     queue_driver_changed(b->config.queues, &record);
+}
+
+void queue_settings_changed(struct broker *b, struct queue *q)
+{
+    if (own_replica(b, q->pub.target) != 0 && is_owned_here(b, q)) {
+        struct queue_settings settings;
+        queue_settings_of(q, &settings);
+        queue_replica_settings(b->config.queues, q->pub.target->group, &settings);
+        membership_check_size(b, q);
+    }
+    tell_driver(b, q, false);
 }
 
 static bool is_in_tail(const struct queue *q)
@@ -201,6 +216,7 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
     q->pub.target = t;
     t->group = group;
     t->type = q->pub.type;
+    t->is_damaged = false;
     if (r->n_members == 0) {
         t->members_count = q->founders_count;
         for (uint32_t i = 0; i < t->members_count; i++) {
@@ -223,6 +239,7 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
         q->pub.vacant |= (uint8_t)(m->is_vacant << i);
         q->pub.successors |= (uint8_t)(m->is_successor << i);
     }
+    t->is_damaged = q->pub.lost && !queue_type_traits(t->type)->is_replicated;
     if (q->founders_count > 0) {
         memcpy((uint32_t *)(uintptr_t)founders_of(q), r->member_nodes, q->founders_count * sizeof(uint32_t));
     }
@@ -234,20 +251,20 @@ static Warren__QueueRecord *unpack_queue(const struct meta_change *c, enum queue
                                  ? NULL
                                  : warren__queue_record__unpack(NULL, c->payload.len - 8, c->payload.ptr + 8);
     if (r && (!queue_type_parse(span_str(r->type), type) || r->n_member_nodes > LIMIT_VOTERS ||
-              r->n_members > LIMIT_VOTERS)) {
+              r->n_members > LIMIT_VOTERS || (r->n_member_nodes != 1 && !queue_type_traits(*type)->is_replicated))) {
         warren__queue_record__free_unpacked(r, NULL);
         r = NULL;
     }
     return r;
 }
 
-static size_t queue_size(size_t target, size_t name, size_t arguments)
+static size_t queue_size(size_t target, size_t name, size_t arguments, bool is_durable)
 {
-    return sizeof(struct queue) + target + name + arguments;
+    return sizeof(struct queue) + target + name + arguments + (is_durable ? 0 : sizeof(struct queue_origin));
 }
 
 // One block for all that an unchanging record says. NULL: it does not decode.
-static struct queue *queue_make(struct span name, const struct meta_change *c)
+static struct queue *queue_make(struct broker *b, struct span name, const struct meta_change *c)
 {
     enum queue_type type;
     Warren__QueueRecord *r = unpack_queue(c, &type);
@@ -255,7 +272,7 @@ static struct queue *queue_make(struct span name, const struct meta_change *c)
         return NULL;
     }
     const size_t target = record_target_size(r), arguments = r->arguments.len;
-    struct queue *q = slab_zalloc(queue_size(target, name.len, arguments));
+    struct queue *q = slab_zalloc(queue_size(target, name.len, arguments, r->durable));
     uint64_t group;
     memcpy(&group, c->payload.ptr, 8);
     q->pub.type = type;
@@ -269,9 +286,16 @@ static struct queue *queue_make(struct span name, const struct meta_change *c)
     q->pub.arguments = span_of(at + name.len, arguments);
     q->pub.is_durable = r->durable;
     q->version = c->version;
-    struct queue_settings settings;
-    queue_settings_from(q->pub.arguments, &settings);
-    q->pub.is_single_active = settings.is_single_active;
+    q->pub.is_auto_delete = r->auto_delete;
+    q->pub.is_exclusive = !r->durable && r->owner != 0;
+    if (!r->durable) {
+        const struct queue_origin origin = {.incarnation = r->incarnation, .owner = r->owner};
+        memcpy(at + name.len + arguments, &origin, sizeof(origin));
+    }
+    bool is_single_active = false;
+    table_find_bool(q->pub.arguments, "x-single-active-consumer", &is_single_active);
+    q->pub.is_single_active = is_single_active;
+    queue_record_note(b, group, r, c->payload);
     list_init(&q->incoming);
     warren__queue_record__free_unpacked(r, NULL);
     return q;
@@ -305,6 +329,7 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
     decode_members(r, group, q, mem_alloc(record_target_size(r)));
     q->version = c->version;
     count_replicas(b, q->pub.target, 1);
+    queue_record_note(b, group, r, c->payload);
     warren__queue_record__free_unpacked(r, NULL);
     const uint64_t now = own_replica(b, q->pub.target);
     queue_members_changed(b->config.queues, q->pub.target);
@@ -323,13 +348,15 @@ static void queue_free(struct queue *q)
 {
     forget_destination(&q->incoming);
     target_free(q);
-    slab_free(q, queue_size(first_target_size(q), q->pub.name.len, q->pub.arguments.len));
+    slab_free(q, queue_size(first_target_size(q), q->pub.name.len, q->pub.arguments.len, q->pub.is_durable));
 }
 
 void queue_remove(struct broker_vhost *v, struct queue *q)
 {
     struct broker *b = v->broker;
     membership_queue_gone(b, q);
+    reaper_queue_removed(b, q);
+    queue_record_note(b, q->pub.target->group, NULL, (struct span){0});
     map_remove_bytes(&v->queues, q->pub.name);
     count_replicas(b, q->pub.target, -1);
     if (!b->is_closing && queue_type_traits(q->pub.type)->has_driver) {
@@ -358,7 +385,7 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     if (q) {
         queue_remove(v, q);  // Another queue of the same name, made while this node was behind.
     }
-    q = queue_make(name, c);
+    q = queue_make(b, name, c);
     if (!q) {
         log_error("the record of queue '%.*s' does not decode; the queue is left alone", (int)name.len,
                   (const char *)name.ptr);
@@ -372,4 +399,6 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     resolve_waiting(v, name, true);
     start_replica(b, q, b->is_loaded);
     tell_driver(b, q, b->is_loaded);
+    reaper_queue_added(b, q);
+    membership_check_size(b, q);
 }

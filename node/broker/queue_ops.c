@@ -1,403 +1,379 @@
 // SPDX-License-Identifier: Apache-2.0
-// queue.declare and queue.delete (data-plane §1.10, §3).
+// queue.declare for every queue type.
 //
-// A quorum queue is one record: the store gives the group id and the replica ids in the same command that
-// creates it, so a queue either exists with its members or not at all. The declaring node is the first member
-// and campaigns at once.
-// Classic, stream, exclusive and auto-delete queues are refused with 540 until they come, naming what is missing.
-#include "node/broker/op.h"
-#include "node/base/mem.h"
-#include "proto/broker.pb-c.h"
-#include <stdio.h>
-#include <stdlib.h>
+// A queue is one record: the store gives the group id and the replica ids in the same command that creates
+// it, so a queue either exists with its members or not at all. The checks run in RabbitMQ's order, because
+// clients see which of several faults is reported. What differs between types comes from their traits
+// (queue_type.h) and from the table of arguments (policy.h).
+#include "node/broker/queue_parts.h"
+#include "node/queue/policy.h"
+#include "node/queue/queue_driver.h"
 
-enum argument_kind { ARG_COUNT, ARG_COUNT_POSITIVE, ARG_INTEGER, ARG_STRING, ARG_BOOL, ARG_ANY };
-enum argument_state { ARG_WORKS, ARG_MISSING, ARG_OTHER_TYPE };
+static void declare_again(struct op *op);
 
-// data-plane §3.2, in its order, which is also that of the equivalence check.
-static const struct argument {
-    const char *name;
-    enum argument_kind kind;
-    enum argument_state state;
-} queue_arguments[] = {
-    {"x-expires", ARG_COUNT_POSITIVE, ARG_MISSING},
-    {"x-message-ttl", ARG_COUNT, ARG_MISSING},
-    {"x-dead-letter-exchange", ARG_STRING, ARG_MISSING},
-    {"x-dead-letter-routing-key", ARG_STRING, ARG_MISSING},
-    {"x-dead-letter-strategy", ARG_STRING, ARG_MISSING},
-    {"x-max-length", ARG_COUNT, ARG_WORKS},
-    {"x-max-length-bytes", ARG_COUNT, ARG_WORKS},
-    {"x-overflow", ARG_STRING, ARG_WORKS},
-    {"x-max-priority", ARG_ANY, ARG_OTHER_TYPE},
-    {"x-queue-mode", ARG_ANY, ARG_OTHER_TYPE},
-    {"x-queue-master-locator", ARG_ANY, ARG_OTHER_TYPE},
-    {"x-queue-version", ARG_ANY, ARG_OTHER_TYPE},
-    {"x-single-active-consumer", ARG_BOOL, ARG_WORKS},
-    {"x-queue-leader-locator", ARG_STRING, ARG_WORKS},
-    {"x-quorum-initial-group-size", ARG_COUNT_POSITIVE, ARG_WORKS},
-    {"x-delivery-limit", ARG_INTEGER, ARG_WORKS},
-    {"x-max-in-memory-length", ARG_COUNT, ARG_WORKS},
-    {"x-max-in-memory-bytes", ARG_COUNT, ARG_WORKS},
-    {"x-consumer-timeout", ARG_COUNT, ARG_MISSING},
-    {"x-consumer-disconnected-timeout", ARG_COUNT, ARG_MISSING},
-    {"x-delayed-retry-type", ARG_STRING, ARG_MISSING},
-    {"x-delayed-retry-min", ARG_COUNT, ARG_MISSING},
-    {"x-delayed-retry-max", ARG_COUNT, ARG_MISSING},
-    {"x-max-age", ARG_ANY, ARG_OTHER_TYPE},
-    {"x-stream-max-segment-size-bytes", ARG_ANY, ARG_OTHER_TYPE},
-    {"x-stream-filter-size-bytes", ARG_ANY, ARG_OTHER_TYPE},
-    {"x-initial-cluster-size", ARG_ANY, ARG_OTHER_TYPE},
-};
-enum { ARGUMENTS_COUNT = sizeof(queue_arguments) / sizeof(queue_arguments[0]) };
-
-static bool refuse_value(struct op *op, const char *name, const char *format, const char *detail)
+static struct queue *queue_of(struct op *op)
 {
-    char reason[160];
-    snprintf(reason, sizeof(reason), format, detail);
-    op_refuse(op, RC_INVALID, 406, "invalid arg '%s' for queue '%.*s' in vhost '%s': %s", name,
-              SPAN_ARGS(op->name), op->vhost, reason);
-    return false;
+    struct broker_vhost *v = op_vhost(op);
+    return v ? vhost_queue(v, op->name) : NULL;
 }
 
-static bool check_value(struct op *op, const struct argument *a, const struct table_value *v)
+static bool is_temporary(const struct op *op)
 {
-    int64_t n = 0;
-    char number[32];
-    switch (a->kind) {
-    case ARG_STRING:
-        return v->type == TABLE_STRING || refuse_value(op, a->name, "{unacceptable_type,%s}", table_type_name(v->type));
-    case ARG_BOOL:
-        return v->type == TABLE_BOOL || refuse_value(op, a->name, "{unacceptable_type,%s}", table_type_name(v->type));
-    case ARG_COUNT:
-    case ARG_COUNT_POSITIVE:
-    case ARG_INTEGER:
-        if (!table_value_integer(v, &n)) {
-            return refuse_value(op, a->name, "\"expected integer, got %s\"", table_type_name(v->type));
-        }
-        snprintf(number, sizeof(number), "%lld", (long long)n);
-        if (n < 0 && a->kind != ARG_INTEGER) {
-            return refuse_value(op, a->name, "{value_negative,%s}", number);
-        }
-        return n != 0 || a->kind != ARG_COUNT_POSITIVE || refuse_value(op, a->name, "{value_zero,%s}", number);
-    case ARG_ANY:
-        break;
-    }
-    return true;
+    return !op->is_durable || op->is_exclusive || op->is_auto_delete;
 }
 
-static bool check_arguments(struct op *op)
-{
-    for (int i = 0; i < ARGUMENTS_COUNT; i++) {
-        const struct argument *a = &queue_arguments[i];
-        struct table_value v;
-        if (!table_find(op->arguments, a->name, &v)) {
-            continue;
-        }
-        if (a->state == ARG_OTHER_TYPE) {
-            op_refuse(op, RC_INVALID, 406,
-                      "invalid arg '%s' for queue '%.*s' in vhost '%s' of queue type rabbit_quorum_queue",
-                      a->name, SPAN_ARGS(op->name), op->vhost);
-            return false;
-        }
-        if (!check_value(op, a, &v)) {
-            return false;
-        }
-        if (a->state == ARG_MISSING) {
-            op_fail(op, RC_UNSUPPORTED, 540, true,
-                    "queue argument '%s' is not supported by this version of Warren (queue '%.*s')", a->name,
-                    SPAN_ARGS(op->name));
-            return false;
-        }
-    }
-    struct span overflow;
-    if (table_find_string(op->arguments, "x-overflow", &overflow) && !span_equal(overflow, span_str("drop-head")) &&
-        !span_equal(overflow, span_str("reject-publish")) && !span_equal(overflow, span_str("reject-publish-dlx"))) {
-        return refuse_value(op, "x-overflow", "%s", "invalid_overflow");
-    }
-    struct span locator;
-    static const char *const locators[] = {"client-local", "balanced", "random", "least-leaders", "min-masters"};
-    if (table_find_string(op->arguments, "x-queue-leader-locator", &locator)) {
-        bool is_known = false;
-        for (int i = 0; i < 5; i++) {
-            is_known = is_known || span_equal(locator, span_str(locators[i]));
-        }
-        return is_known || refuse_value(op, "x-queue-leader-locator", "%s", "invalid_queue_locator_arg");
-    }
-    return true;
-}
+// ---- checks ---------------------------------------------------------------------------------------------
+// Each returns false if it has answered the operation.
 
-// The type asked for, or the vhost's, or the node's; exclusive and the like fall back to classic (data-plane §1.10).
-static bool resolve_type(struct op *op, struct broker_vhost *v, enum queue_type *out)
+// The type that was asked for, or else the default of the vhost or the node if that can hold the queue.
+static bool resolve_type(struct op *op, enum queue_type *out)
 {
     struct table_value asked;
     if (table_find(op->arguments, "x-queue-type", &asked)) {
         if (asked.type != TABLE_STRING) {
-            return refuse_value(op, "x-queue-type", "{unacceptable_type,%s}", table_type_name(asked.type));
+            op_refuse(op, RC_INVALID, 406,
+                      "invalid arg 'x-queue-type' for queue '%.*s' in vhost '%s': {unacceptable_type,%s}",
+                      SPAN_ARGS(op->name), op->vhost, table_type_name(asked.type));
+            return false;
+        }
+        if (queue_type_parse(asked.bytes, out)) {
+            return true;
         }
         if (asked.bytes.len > 0 && !span_equal(asked.bytes, span_str("undefined"))) {
-            char name[128];
-            snprintf(name, sizeof(name), "%.*s", (int)asked.bytes.len, (const char *)asked.bytes.ptr);
-            return queue_type_parse(asked.bytes, out) ||
-                   refuse_value(op, "x-queue-type", "\"unsupported queue type '%s'\"", name);
+            op_refuse(op, RC_INVALID, 406,
+                      "invalid arg 'x-queue-type' for queue '%.*s' in vhost '%s': "
+                      "\"unsupported queue type '%.*s'\"",
+                      SPAN_ARGS(op->name), op->vhost, SPAN_ARGS(asked.bytes));
+            return false;
         }
     }
-    const char *name = v->default_queue_type ? v->default_queue_type : op->broker->config.default_queue_type;
-    if (!queue_type_parse(span_str(name), out)) {
-        *out = QUEUE_CLASSIC;
-    }
-    if (!op->is_durable || op->is_exclusive || op->is_auto_delete) {
-        *out = QUEUE_CLASSIC;
+    const char *of_vhost = op_vhost(op)->default_queue_type;
+    const bool has_default = (of_vhost && queue_type_parse(span_str(of_vhost), out)) ||
+                             queue_type_parse(span_str(op->broker->config.default_queue_type), out);
+    if (!has_default || (is_temporary(op) && !queue_type_traits(*out)->can_be_temporary)) {
+        *out = queue_type_fallback();
     }
     return true;
 }
 
-static bool check_type(struct op *op, enum queue_type type)
+// Dead-lettering reads from the queue and publishes to the exchange in the declaring user's name.
+static bool check_dead_letter_access(struct op *op)
 {
-    const char *missing = op->is_exclusive     ? "exclusive queues are"
-                          : op->is_auto_delete ? "auto-delete queues are"
-                          : !op->is_durable    ? "transient queues are"
-                                               : NULL;
-    if (type == QUEUE_QUORUM) {
-        const char *bad = !op->is_durable      ? "non-durable"
-                          : op->is_exclusive   ? "exclusive-owner"
-                          : op->is_auto_delete ? "auto-delete"
-                                               : NULL;
-        if (bad) {
-            op_refuse(op, RC_INVALID, 406, "invalid property '%s' for queue '%.*s' in vhost '%s'", bad,
-                      SPAN_ARGS(op->name), op->vhost);
-            return false;
-        }
-        if (op->name.len == 0) {
-            op_refuse(op, RC_INVALID, 406, "Cannot declare a server-named queue for type rabbit_quorum_queue");
-            return false;
-        }
+    struct table_value exchange;
+    if (!table_find(op->arguments, "x-dead-letter-exchange", &exchange)) {
         return true;
     }
-    op_fail(op, RC_UNSUPPORTED, 540, true,
-            "%s not supported by this version of Warren; declare a durable queue with x-queue-type=quorum",
-            missing                 ? missing
-            : type == QUEUE_CLASSIC ? "queue type 'classic' is"
-                                    : "queue type 'stream' is");
-    return false;
+    if (exchange.type != TABLE_STRING) {
+        op_refuse(op, RC_INVALID, 406,
+                  "invalid type '%s' for arg 'x-dead-letter-exchange' in queue '%.*s' in vhost '%s'",
+                  table_type_name(exchange.type), SPAN_ARGS(op->name), op->vhost);
+        return false;
+    }
+    return op_allowed(op, ACCESS_READ, "queue", op->name) &&
+           op_allowed(op, ACCESS_WRITE, "exchange", exchange.bytes);
 }
 
-static bool queue_equivalent(struct op *op, const struct broker_queue *q)
+static bool check_arguments(struct op *op, enum queue_type type)
 {
-    static const char format[] =
-        "inequivalent arg '%s' for queue '%.*s' in vhost '%s': received '%s' but current is '%s'";
-    if (op->is_exclusive) {
-        op_refuse(op, RC_CONFLICT, 405,
-                  "cannot obtain exclusive access to locked queue '%.*s' in vhost '%s'. It could be "
-                  "originally declared on another connection or the exclusive property value does not match "
-                  "that of the original declaration.",
+    struct buf why = {0};
+    const bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why);
+    if (!is_valid) {
+        op_refuse(op, RC_INVALID, 406, "%.*s", (int)why.len, (const char *)why.ptr);
+    }
+    buf_deinit(&why);
+    return is_valid;
+}
+
+static bool check_server_name(struct op *op, const struct queue_traits *traits)
+{
+    if (op->name.len == 0 || (op->is_server_named && !traits->can_be_temporary)) {
+        op_refuse(op, RC_INVALID, 406, "Cannot declare a server-named queue for type %s", traits->module);
+        return false;
+    }
+    return true;
+}
+
+static bool check_properties(struct op *op, const struct queue_traits *traits)
+{
+    const char *property = op->is_auto_delete ? "auto-delete"
+                           : op->is_exclusive ? "exclusive-owner"
+                           : !op->is_durable  ? "non-durable"
+                                              : NULL;
+    if ((property && !traits->can_be_temporary) || (op->is_exclusive && op->connection == 0)) {
+        op_refuse(op, RC_INVALID, 406, "invalid property '%s' for queue '%.*s' in vhost '%s'", property,
                   SPAN_ARGS(op->name), op->vhost);
         return false;
     }
-    if (op->is_durable != q->is_durable) {
-        op_refuse(op, RC_CONFLICT, 406, format, "durable", SPAN_ARGS(op->name), op->vhost,
-                  op->is_durable ? "true" : "false", q->is_durable ? "true" : "false");
+    return true;
+}
+
+static bool check_deprecated(struct op *op)
+{
+    const struct broker_config *c = &op->broker->config;
+    struct table_value locator;
+    const char *feature = NULL;
+    if (!op->is_durable && !op->is_exclusive && !c->permits_transient_queues) {
+        feature = "transient_nonexcl_queues";
+    } else if (table_find(op->arguments, "x-queue-master-locator", &locator) && !c->permits_master_locator) {
+        feature = "queue_master_locator";
+    }
+    if (feature) {
+        op_fail(op, RC_UNSUPPORTED, 541, true,
+                "Feature `%s` is deprecated.\nBy default, this feature is not permitted anymore.\nTo permit it, "
+                "set deprecated_features.permit.%s = true",
+                feature, feature);
+    }
+    return feature == NULL;
+}
+
+static void level_awaited(struct op *op, const struct meta_result *r)
+{
+    (void)r;
+    declare_again(op);
+}
+
+// The command that raises the level may be on its way, as it is in a cluster that has just been formed. A
+// command that changes nothing is applied after it. Returns false if that has been done already.
+static bool await_level(struct op *op)
+{
+    if (op->committed == level_awaited) {
         return false;
     }
-    if (op->is_auto_delete) {
-        op_refuse(op, RC_CONFLICT, 406, format, "auto_delete", SPAN_ARGS(op->name), op->vhost, "true", "false");
+    struct meta_path vhost = path_vhost(span_str(op->vhost));
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_require(&c, &vhost, META_IF_PRESENT, 0);
+    op->committed = level_awaited;
+    op_submit(op, &c);
+    return true;
+}
+
+// A node that runs an older version must never meet a queue that it cannot handle.
+static bool check_level(struct op *op, enum queue_type type)
+{
+    const struct broker_config *c = &op->broker->config;
+    const struct queue_traits *traits = queue_type_traits(type);
+    const char *argument = policy_argument_of_third_level(op->arguments);
+    const bool is_type_new = metastore_level(c->metastore, c->worker) < traits->level &&
+                             traits->level > CLUSTER_LEVEL_FIRST;
+    if (is_type_new || (argument && metastore_level(c->metastore, c->worker) < CLUSTER_LEVEL_THIRD)) {
+        if (!await_level(op)) {
+            op_fail(op, RC_UNSUPPORTED, 540, true,
+                    "queue %s '%s' is not available until every node of the cluster runs this version of "
+                    "Warren (queue '%.*s')",
+                    is_type_new ? "type" : "argument", is_type_new ? traits->name : argument,
+                    SPAN_ARGS(op->name));
+        }
+        return false;
+    }
+    if (!queue_driver_is_ready(c->queues, type)) {
+        op_fail(op, RC_UNSUPPORTED, 540, true, "queue type '%s' is not supported by this version of Warren",
+                traits->name);
+        return false;
+    }
+    return true;
+}
+
+// ---- a queue that exists --------------------------------------------------------------------------------
+
+static bool is_same(struct op *op, const char *what, const char *received, const char *current)
+{
+    if (strcmp(received, current) != 0) {
+        op_refuse(op, RC_CONFLICT, 406,
+                  "inequivalent arg '%s' for queue '%.*s' in vhost '%s': received '%s' but current is '%s'", what,
+                  SPAN_ARGS(op->name), op->vhost, received, current);
+        return false;
+    }
+    return true;
+}
+
+static bool is_same_flag(struct op *op, const char *what, bool received, bool current)
+{
+    return is_same(op, what, received ? "true" : "false", current ? "true" : "false");
+}
+
+static bool is_same_argument(struct op *op, const struct queue *q, const char *name)
+{
+    struct buf text = {0};
+    const bool differs = argument_differs(op->arguments, q->pub.arguments, name, &text);
+    if (differs) {
+        op_refuse(op, RC_CONFLICT, 406, "inequivalent arg '%s' for queue '%.*s' in vhost '%s': %.*s", name,
+                  SPAN_ARGS(op->name), op->vhost, (int)text.len, (const char *)text.ptr);
+    }
+    buf_deinit(&text);
+    return !differs;
+}
+
+// With relaxed checks, an application that was written for classic queues may declare a queue that an
+// operator has replaced with a quorum queue. Only these arguments are compared then.
+static const char *const relaxed_arguments[] = {
+    "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-expires",     "x-max-length",
+    "x-max-length-bytes",     "x-single-active-consumer",  "x-message-ttl", NULL};
+
+static bool check_equivalent(struct op *op, const struct queue *q)
+{
+    if (op->is_exclusive != q->pub.is_exclusive) {
+        struct broker_result why;
+        queue_locked_result(q, &why);
+        op_refuse(op, why.rc, why.code, "%s", why.text);
         return false;
     }
     enum queue_type type;
-    if (!resolve_type(op, op_vhost(op), &type)) {
+    if (op_is_locked_out(op, q) || !resolve_type(op, &type)) {
         return false;
     }
-    if (type != q->type) {
-        op_refuse(op, RC_CONFLICT, 406, format, "x-queue-type", SPAN_ARGS(op->name), op->vhost,
-                  queue_type_name(type), queue_type_name(q->type));
+    const bool is_relaxed = op->broker->config.is_redeclare_relaxed && type == queue_type_fallback() &&
+                            queue_type_traits(q->pub.type)->has_raft_members;
+    if (!is_relaxed && (!is_same_flag(op, "durable", op->is_durable, q->pub.is_durable) ||
+                        !is_same_flag(op, "auto_delete", op->is_auto_delete, q->pub.is_auto_delete))) {
         return false;
     }
-    for (int i = 0; i < ARGUMENTS_COUNT; i++) {
-        if (queue_arguments[i].state == ARG_OTHER_TYPE) {
-            continue;
-        }
-        struct buf text = {0};
-        bool differs = argument_differs(op->arguments, q->arguments, queue_arguments[i].name, &text);
-        if (differs) {
-            op_refuse(op, RC_CONFLICT, 406, "inequivalent arg '%s' for queue '%.*s' in vhost '%s': %.*s",
-                      queue_arguments[i].name, SPAN_ARGS(op->name), op->vhost, (int)text.len,
-                      (const char *)text.ptr);
-        }
-        buf_deinit(&text);
-        if (differs) {
+    for (const char *const *name = is_relaxed ? relaxed_arguments : policy_arguments_of(q->pub.type); *name;
+         name++) {
+        const bool is_equal = strcmp(*name, "x-queue-type") == 0
+                                  ? is_same(op, *name, queue_type_name(type), queue_type_name(q->pub.type))
+                                  : is_same_argument(op, q, *name);
+        if (!is_equal) {
             return false;
         }
     }
     return true;
 }
 
-// ---- choosing members --------------------------------------------------------------------------------------------
-
-struct candidate {
-    uint32_t node_id;
-    bool is_local, is_alive, is_draining;
-    uint32_t replicas;
-    int64_t leads;
-};
-
-static int candidate_order(const void *a, const void *b)
+static void counted(void *ctx, enum rc rc, const struct queue_info *info)
 {
-    const struct candidate *x = a, *y = b;
-    if (x->is_local != y->is_local) {
-        return y->is_local - x->is_local;
-    }
-    if (x->is_alive != y->is_alive) {
-        return y->is_alive - x->is_alive;
-    }
-    if (x->is_draining != y->is_draining) {
-        return x->is_draining - y->is_draining;
-    }
-    if (x->replicas != y->replicas) {
-        return x->replicas < y->replicas ? -1 : 1;
-    }
-    return (x->node_id > y->node_id) - (x->node_id < y->node_id);
-}
-
-// Which of the chosen leads first: the local one, or (balanced) the one that leads the fewest queues;
-// none in maintenance mode while there is another.
-static uint32_t choose_leader(struct op *op, const struct candidate *all, uint32_t n)
-{
-    struct span locator;
-    const bool is_asked = table_find_string(op->arguments, "x-queue-leader-locator", &locator);
-    const bool is_balanced =
-        is_asked ? !span_equal(locator, span_str("client-local")) : op->broker->config.is_leader_balanced;
-    uint32_t first = 0;
-    for (uint32_t i = 1; i < n; i++) {
-        const bool is_usable = all[i].is_alive && !all[i].is_draining;
-        if (is_usable && (all[first].is_draining || (is_balanced && all[i].leads < all[first].leads))) {
-            first = i;
-        }
-    }
-    return first;
-}
-
-// The local node first, then running nodes with the fewest replicas (data-plane §4.8).
-static uint32_t choose_members(struct op *op, uint32_t *nodes)
-{
-    struct broker *b = op->broker;
-    uint32_t count = 0, pos = 0;
-    struct candidate *all = mem_alloc((map_count(&b->nodes) + 1) * sizeof(*all));
-    for (struct node *n; (n = map_next(&b->nodes, &pos, NULL, NULL));) {
-        uint32_t id = n->pub.node_id;
-        bool is_local = id == b->config.node_id;
-        all[count++] = (struct candidate){.node_id = id,
-                                          .is_local = is_local,
-                                          .is_alive = is_local || host_node_is_alive(b->config.host, id),
-                                          .is_draining = n->pub.is_draining,
-                                          .replicas = node_replica_count(b, id),
-                                          .leads = node_lead_count(b, id)};
-    }
-    qsort(all, count, sizeof(*all), candidate_order);
-    int64_t size = b->config.quorum_initial_size;
-    struct table_value v;
-    if (table_find(op->arguments, "x-quorum-initial-group-size", &v)) {
-        table_value_integer(&v, &size);
-    }
-    uint32_t n = size > LIMIT_VOTERS ? LIMIT_VOTERS : (uint32_t)size;
-    n = n > count ? count : n;
-    const uint32_t first = choose_leader(op, all, n);
-    for (uint32_t i = 0; i < n; i++) {
-        nodes[i] = all[(i + first) % n].node_id;
-    }
-    free(all);
-    return n;
-}
-
-// ---- declare -----------------------------------------------------------------------------------------------------
-
-static void queue_declare_again(struct op *op);
-
-static void queue_committed(struct op *op, const struct meta_result *r)
-{
-    if (r->rc == RC_OK) {
-        op_ok(op);
-    } else if (r->rc == RC_EXISTS && ++op->declared < OP_DECLARE_MAX) {
-        // Somebody was faster: compare with theirs, if it is still there.
-        op->has_fenced = true;  // What was there then has been told here.
-        queue_declare_again(op);
-    } else {
-        op_fail(op, r->rc, 541, true, "Cannot declare quorum queue '%.*s' in vhost '%s': %s",
-                SPAN_ARGS(op->name), op->vhost, rc_text(r->rc));
-    }
-}
-
-static void queue_create_submit(struct op *op)
-{
-    uint32_t nodes[LIMIT_VOTERS];
-    Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
-    r.type = "quorum";
-    r.durable = true;
-    r.arguments.data = (uint8_t *)(uintptr_t)op->arguments.ptr;
-    r.arguments.len = op->arguments.len;
-    r.n_member_nodes = choose_members(op, nodes);
-    r.member_nodes = nodes;
-    if (r.n_member_nodes == 0) {
-        op_fail(op, RC_NO_QUORUM, 541, true,
-                "Cannot declare quorum queue '%.*s': this node does not know its cluster yet",
-                SPAN_ARGS(op->name));
+    struct op *op = ctx;
+    if (rc == RC_NOT_FOUND && ++op->declared < OP_DECLARE_MAX) {
+        op->has_fenced = false;  // It has been deleted, and this projection may not know that yet.
+        (void)op_fence_first(op);
         return;
     }
+    // A replicated queue without a majority exists all the same, and reports zeros as in RabbitMQ.
+    const struct queue *q = rc == RC_OK || rc == RC_SHUTDOWN ? NULL : queue_of(op);
+    if (!q || !op_finds_queue_down(op, q)) {
+        op->result.messages = info->ready;
+        op->result.consumers = info->active_consumers;
+        op_ok(op);
+    }
+}
+
+static void declare_existing(struct op *op, const struct queue *q)
+{
+    if (!op->is_passive && op_fence_first(op)) {
+        return;  // It may have been deleted through another node a moment ago.
+    }
+    if (op_finds_queue_down(op, q) || (op->is_passive ? op_is_locked_out(op, q) : !check_equivalent(op, q))) {
+        return;
+    }
+    if (op->wants_counts) {
+        queue_info_renew(op->broker->config.queues, q->pub.target, QUEUE_COUNT_TIMEOUT_MS, counted, op);
+    } else {
+        op_ok(op);
+    }
+}
+
+// ---- a new queue ----------------------------------------------------------------------------------------
+
+static void created(struct op *op, const struct meta_result *r)
+{
+    const bool has_met_another = r->rc == RC_EXISTS || r->rc == RC_CONFLICT ||
+                                 (r->rc == RC_NOT_FOUND && r->failed_op > 0);
+    if (r->rc == RC_OK) {
+        op_ok(op);
+    } else if (has_met_another && ++op->declared < OP_DECLARE_MAX) {
+        // Somebody was faster: compare with theirs, if it is still there.
+        op->has_fenced = true;  // What was there then has been told here.
+        declare_again(op);
+    } else {
+        op_fail(op, r->rc, 541, true, "Cannot declare queue '%.*s' in vhost '%s': %s", SPAN_ARGS(op->name),
+                op->vhost, rc_text(r->rc));
+    }
+}
+
+// `ended` is a queue of the same name whose record is still there, or NULL. It goes in the same command.
+static void submit_record(struct op *op, Warren__QueueRecord *r, const struct queue *ended)
+{
     struct buf payload = {0};
     buf_u64(&payload, 0);
-    warren__queue_record__pack(&r, buf_extend(&payload, warren__queue_record__get_packed_size(&r)));
+    warren__queue_record__pack(r, buf_extend(&payload, warren__queue_record__get_packed_size(r)));
     struct meta_path vhost = path_vhost(span_str(op->vhost));
     struct meta_path path = path_queue(span_str(op->vhost), op->name);
     struct meta_command c;
     meta_command_init(&c);
     meta_require(&c, &vhost, META_IF_PRESENT, 0);
+    if (ended) {
+        meta_delete(&c, &path, META_IF_VERSION, ended->version);
+    }
     meta_put(&c, &path, buf_span(&payload), META_IF_ABSENT, 0);
-    meta_allocate_ids(&c, 0, 1 + (uint32_t)r.n_member_nodes);
+    meta_allocate_ids(&c, 0, 1 + (uint32_t)r->n_member_nodes);
     buf_deinit(&payload);
-    op->committed = queue_committed;
-    op->leader = nodes[0];
+    op->committed = created;
+    op->leader = r->member_nodes[0];
     node_lead_coming(op->broker, op->leader, 1);
     op_submit(op, &c);
 }
 
-static void queue_declare_again(struct op *op)
+static void create(struct op *op, enum queue_type type, const struct queue *ended)
 {
-    struct broker_vhost *v = op_vhost(op);
-    struct queue *q = v ? vhost_queue(v, op->name) : NULL;
-    if (!q && !v) {
-        op_refuse(op, RC_NOT_FOUND, 404, "no vhost '%s'", op->vhost);
+    struct broker *b = op->broker;
+    struct queue_settings settings;
+    vhost_queue_settings(op_vhost(op), type, op->name, op->arguments, &settings);
+    uint32_t nodes[LIMIT_VOTERS];
+    Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
+    r.n_member_nodes = queue_place(b, type, &settings, op->is_exclusive, nodes);
+    r.member_nodes = nodes;
+    if (r.n_member_nodes == 0) {
+        op_fail(op, RC_NO_QUORUM, 541, true,
+                "Cannot declare queue '%.*s': this node does not know its cluster yet", SPAN_ARGS(op->name));
         return;
     }
-    if (op->is_passive) {
-        if (!op_allowed_to_look(op, "queue", op->name)) {
-            return;
-        }
-        if (q) {
-            op_ok(op);
-        } else if (!op_fence_first(op)) {
-            op_refuse(op, RC_NOT_FOUND, 404, "no queue '%.*s' in vhost '%s'", SPAN_ARGS(op->name), op->vhost);
-        }
-        return;
-    }
-    if (!q && span_starts_with(op->name, "amq.")) {
+    r.type = (char *)(uintptr_t)queue_type_name(type);
+    r.durable = op->is_durable;
+    r.auto_delete = op->is_auto_delete;
+    r.arguments.data = (uint8_t *)(uintptr_t)op->arguments.ptr;
+    r.arguments.len = op->arguments.len;
+    r.incarnation = op->is_durable ? 0 : queue_node_incarnation(b->config.queues, nodes[0]);
+    r.owner = op->is_exclusive ? queue_owner_id(b, op->connection) : 0;
+    submit_record(op, &r, ended);
+}
+
+static void declare_new(struct op *op, const struct queue *ended)
+{
+    if (!op->is_server_named && span_starts_with(op->name, "amq.")) {
         op_refuse(op, RC_DENIED, 403, "queue name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
         return;
     }
-    if (!op_allowed(op, ACCESS_CONFIGURE, "queue", op->name)) {
-        return;
-    }
-    if (q) {
-        if (op_fence_first(op)) {
-            return;  // It may have been deleted through another node a moment ago.
-        }
-        if (queue_equivalent(op, &q->pub)) {
-            op_ok(op);
-        }
-        return;
-    }
     enum queue_type type;
-    if (!resolve_type(op, v, &type) || !check_type(op, type) || !check_arguments(op)) {
+    if (!op_allowed(op, ACCESS_CONFIGURE, "queue", op->name) || !resolve_type(op, &type)) {
         return;
     }
-    queue_create_submit(op);
+    const struct queue_traits *traits = queue_type_traits(type);
+    if (check_server_name(op, traits) && check_dead_letter_access(op) && check_arguments(op, type) &&
+        check_properties(op, traits) && check_deprecated(op) && check_level(op, type)) {
+        create(op, type, ended);
+    }
+}
+
+static void declare_again(struct op *op)
+{
+    if (!op_vhost(op)) {
+        op_refuse(op, RC_NOT_FOUND, 404, "no vhost '%s'", op->vhost);
+        return;
+    }
+    const struct queue *q = queue_of(op);
+    const bool exists = q && !queue_has_ended(op->broker, q);
+    if (op->is_passive && !op_allowed_to_look(op, "queue", op->name)) {
+        return;
+    }
+    if (exists) {
+        if (op->is_passive || op_allowed(op, ACCESS_CONFIGURE, "queue", op->name)) {
+            declare_existing(op, q);
+        }
+    } else if (!op->is_passive) {
+        declare_new(op, q);
+    } else if (!op_fence_first(op)) {
+        op_refuse(op, RC_NOT_FOUND, 404, "no queue '%.*s' in vhost '%s'", SPAN_ARGS(op->name), op->vhost);
+    }
 }
 
 void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span user,
@@ -407,45 +383,15 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span 
     op->name = op_copy_name(op, d->name);
     op->arguments = op_copy(op, d->arguments);
     op->is_passive = d->is_passive;
-    op->is_durable = d->is_durable;
+    op->is_durable = d->is_durable && !d->is_exclusive;
     op->is_exclusive = d->is_exclusive;
     op->is_auto_delete = d->is_auto_delete;
-    op->again = queue_declare_again;
-    queue_declare_again(op);
-}
-
-// ---- delete ------------------------------------------------------------------------------------------------------
-
-// Auto-delete exchanges that lose their last binding with this queue go too.
-static void queue_deleted(struct op *op, const struct meta_result *r)
-{
-    if (r->rc != RC_OK && r->rc != RC_NOT_FOUND) {
-        op_fail(op, r->rc, 541, true, "cannot delete queue '%.*s': %s", SPAN_ARGS(op->name), rc_text(r->rc));
-        return;
+    op->is_server_named = d->is_server_named;
+    op->wants_counts = d->wants_counts;
+    op->connection = d->connection;
+    op->again = declare_again;
+    if (d->is_exclusive && !d->is_passive && d->connection != 0) {
+        reaper_expect_owner(b, d->connection);
     }
-    op_ok_without_idle(op);
-}
-
-void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
-                         bool if_unused, bool if_empty, broker_done_fn *done, void *ctx)
-{
-    struct op *op = op_create(b, v, user, done, ctx);
-    op->name = op_copy_name(op, name);
-    struct queue *q = vhost_queue(v, op->name);
-    if (q && q->pub.type == QUEUE_QUORUM && (if_unused || if_empty)) {
-        op_fail(op, RC_UNSUPPORTED, 540, true,
-                "cannot delete queue '%.*s' in vhost '%s'. queue.delete operations with %s flag set are not "
-                "supported by quorum queues",
-                SPAN_ARGS(op->name), op->vhost, if_unused ? "if-unused" : "if-empty");
-        return;
-    }
-    if (!op_allowed(op, ACCESS_CONFIGURE, "queue", op->name)) {
-        return;
-    }
-    struct meta_path path = path_queue(span_str(op->vhost), op->name);
-    struct meta_command c;
-    meta_command_init(&c);
-    meta_delete(&c, &path, META_IF_ANY, 0);
-    op->committed = queue_deleted;
-    op_submit(op, &c);
+    declare_again(op);
 }

@@ -8,6 +8,7 @@ struct broker_queue {
     struct span name;
     enum queue_type type : 8;
     bool is_durable : 1, is_single_active : 1;
+    bool is_exclusive : 1, is_auto_delete : 1;  // An exclusive queue is never durable.
     uint8_t joining, non_voters;  // Members by position (bits): announced, not known to be in the group; not
                                   // to be promoted.
     uint8_t filling;              // Likewise: announced or in the group, not known to vote yet.
@@ -24,16 +25,50 @@ void broker_queue_each(struct broker_vhost *v, void (*each)(void *ctx, const str
 // be that one's.
 bool broker_has_unread(const struct broker *b);
 
+// Below, `connection` identifies a client connection: any number but 0 that is never used for another
+// connection of the same worker. 0 stands for a caller that has no connection and so owns no queue.
+
 struct broker_queue_declare {
     struct span name;
     bool is_passive, is_durable, is_exclusive, is_auto_delete;
+    bool is_server_named;  // The caller generated `name` because the client sent an empty one.
+    // If the queue exists, ask it for the result's `messages` and `consumers`. This also renews x-expires.
+    bool wants_counts;
     struct span arguments;
+    uint64_t connection;  // Owns the queue if it is exclusive.
 };
 // On success the queue is in the projection and its group has been asked to start.
 void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span user,
                           const struct broker_queue_declare *d, broker_done_fn *done, void *ctx);
-void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
-                         bool if_unused, bool if_empty, broker_done_fn *done, void *ctx);
+
+struct broker_queue_delete {
+    struct span name;
+    bool if_unused, if_empty;
+    bool wants_counts;  // Ask the queue for the result's `messages` first.
+    bool is_operator;   // Also delete a queue that a connection owns, or whose node is down.
+    uint64_t connection;
+};
+// Deleting a queue that does not exist succeeds.
+void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user,
+                         const struct broker_queue_delete *d, broker_done_fn *done, void *ctx);
+
+// Whether a connection may consume from, get from, purge or bind the queue now. Returns true and fills `why`
+// if not: 405 if another connection owns it, 404 if it is not replicated and its node is down.
+bool broker_queue_refuses(struct broker *b, const struct broker_queue *q, uint64_t connection,
+                          struct broker_result *why);
+// Call when a connection ends, however it ends. Returns false if it owns no queue. Otherwise its exclusive
+// queues are deleted, and `done` (which may be NULL) runs once they are gone or the first attempt has failed.
+// The broker keeps trying until they are gone.
+bool broker_connection_closed(struct broker *b, uint64_t connection, broker_done_fn *done, void *ctx);
+// Call after an auto-delete queue has applied a consumer's cancellation or the end of its session. If that
+// was the last consumer, `done` runs after the queue has gone from this worker's projection. The queue is
+// deleted whether or not this is called; it only lets a reply wait for the deletion. The result is RC_OK.
+void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue *q, broker_done_fn *done,
+                                     void *ctx);
+// For struct queue_hooks. `owner` is a queue of this broker. Deleting is retried until the queue is gone, and
+// never hits a later queue of the same name.
+void broker_queue_delete_unused(struct broker *b, void *owner);
+void broker_queue_describe(const void *owner, struct span *vhost, struct span *name);
 
 // Members of a quorum queue (README.md, "Members of a queue"). Asked on the worker that owns the group, on
 // the node that leads it; answered once, within `timeout_ms`. RC_OK: so it is now. RC_EXISTS: it was so.
@@ -60,7 +95,7 @@ void broker_queue_lost(struct broker *b, void *owner);
 // filled, not to be promoted or lost is none, nor is a vacant place one to be counted; one that was being
 // filled and is not there may be a voter that is missing. It lives soon if it lived with those that are being
 // filled and without those that are not there: they may vote already, or their places be vacant, and the
-// record says so later.
+// record says so later. A queue that would not survive a restart of its node has nothing to lose: it lives.
 enum broker_queue_without { QUEUE_DIES, QUEUE_LIVES_SOON, QUEUE_LIVES };
 enum broker_queue_without broker_queue_without(const struct broker_queue *q, uint32_t node_id,
                                                bool (*is_here)(void *ctx, uint32_t node_id), void *ctx);

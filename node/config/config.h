@@ -127,6 +127,7 @@ struct node_config {
     uint32_t consumer_disconnected_timeout_ms;
     uint32_t quorum_initial_size;
     bool is_leader_balanced;
+    bool is_redeclare_relaxed;
     bool is_reconciling;
     uint32_t reconcile_target;
     uint32_t reconcile_interval_ms;

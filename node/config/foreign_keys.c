@@ -112,8 +112,6 @@ const struct foreign_key foreign_keys[] = {
             "replicas on forgotten nodes are always removed"),
     IGNORED("quorum_queue.compute_checksums|wal_compute_checksums|segment_compute_checksums",
             "Warren always computes checksums"),
-    IGNORED_UNLESS("quorum_queue.property_equivalence.relaxed_checks_on_redeclaration", "false",
-                   "a redeclaration is always checked in full"),
     IGNORED("stream.replication.**", "streams replicate over the cluster port"),
 
     // Logging

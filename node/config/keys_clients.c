@@ -162,6 +162,8 @@ const struct config_key config_queue_keys[] = {
      "Where the leader of a new queue is placed. Also named `queue_master_locator`."},
     {"quorum_queue.initial_cluster_size", KEY_U32(quorum_initial_size, 1, LIMIT_VOTERS), "3",
      "The number of replicas of a new quorum queue."},
+    {"quorum_queue.property_equivalence.relaxed_checks_on_redeclaration", KEY_BOOL(is_redeclare_relaxed),
+     "false", "Lets a client declare an existing quorum queue as a classic queue."},
     {RECONCILIATION "enabled", KEY_BOOL(is_reconciling), "false",
      "Adds replicas to quorum queues that have fewer than the target."},
     {RECONCILIATION "target_group_size", KEY_U32(reconcile_target, 1, LIMIT_VOTERS), NULL,

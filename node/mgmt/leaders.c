@@ -46,7 +46,7 @@ static void add_led(void *ctx, void *owner)
 {
     struct led *l = ctx;
     const struct broker_queue *q = owner;
-    if (q->target->group <= l->after) {
+    if (q->target->group <= l->after || !queue_type_traits(q->type)->is_replicated) {
         return;
     }
     if (l->count == l->cap) {

@@ -29,7 +29,7 @@ static void look_at_group(void *ctx, struct group *g)
     struct consensus_status s;
     group_status(g, &s);
     const struct member *own = config_find_node(s.config, self);
-    if (!own || !own->is_voter) {
+    if (!own || !own->is_voter || !group_can_replicate(g)) {
         return;
     }
     uint32_t up = 0;

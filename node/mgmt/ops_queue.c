@@ -267,8 +267,8 @@ static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
         return;
     }
     d->ready = rc == RC_OK ? info->ready : 0;
-    broker_queue_delete(d->request->mgmt->broker, v, span_str(""), span_str(request_arg(d->request, 0)), false,
-                        false, on_deleted, d);
+    const struct broker_queue_delete what = {.name = span_str(request_arg(d->request, 0)), .is_operator = true};
+    broker_queue_delete(d->request->mgmt->broker, v, span_str(""), &what, on_deleted, d);
 }
 
 static void verb_delete_queue(struct mgmt_request *r)

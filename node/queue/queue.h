@@ -20,7 +20,8 @@ struct queue_session;
 struct queue_target {
     uint64_t group;        // Of the queue's consensus group. Names the queue for ever, unlike its name.
     uint32_t members_count;
-    enum queue_type type;
+    enum queue_type type : 8;
+    bool is_damaged;       // It is not replicated and its log cannot be read, so it will never have a leader.
     struct member members[LIMIT_VOTERS];
 };
 // The broker keeps a target only as long as its members: one that is borrowed is copied with this, never by assignment.
@@ -29,6 +30,7 @@ static inline void queue_target_copy(struct queue_target *to, const struct queue
     to->group = from->group;
     to->members_count = from->members_count;
     to->type = from->type;
+    to->is_damaged = from->is_damaged;
     memcpy(to->members, from->members, from->members_count * sizeof(from->members[0]));
 }
 
@@ -247,6 +249,12 @@ void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hook
 void queue_service_destroy(struct queue_service *q);
 // `is_retired` or `level` may answer otherwise than before: they are asked again in the next turn. The service's worker.
 void queue_service_nodes_changed(struct queue_service *q);
+// What this worker knows of a node, for the queues that live only there. Down: its process is gone, or it has been silent
+// for 10 s.
+bool queue_node_is_down(struct queue_service *q, uint32_t node_id);
+uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node_id);  // The latest; 0 if it was never heard of.
+// From when on that run of the node counts as over (decision 8): 0 if that is certain, UINT64_MAX if it is running.
+uint64_t queue_node_ends_at(struct queue_service *q, uint32_t node_id, uint64_t incarnation);
 // In the loop turn before host_turn: proposes what was handed in, sends session frames. And best once more between
 // host_turn and the net's flush: answers and deliveries that the applies caused leave here. Returns when it
 // wants to run again; 0: at once, because it proposed something that a host_turn must see.
@@ -272,6 +280,7 @@ struct queue_replica_spec {
     const struct store_group *recovered;   // NULL: brand-new.
     struct queue_settings settings;
     bool campaign_at_once;
+    bool is_volatile;                      // The queue ends with this run of the node, so it syncs nothing.
 };
 MUST_USE enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_spec *spec);
 void queue_replica_settings(struct queue_service *q, uint64_t group, const struct queue_settings *settings);

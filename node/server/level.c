@@ -95,11 +95,10 @@ uint64_t level_turn(struct node *n, uint64_t now)
     }
     if (level > n->identity.level) {
         follow(n, level);
-    } else if (level < CLUSTER_LEVEL_OWN && now >= n->level.at_ns) {
+    } else if (level < CLUSTER_LEVEL_OWN && now >= n->level.at_ns && may_raise(n)) {
+        // A new cluster gets here before its listeners open, so its first client already finds the level raised.
         n->level.at_ns = now + AGAIN_NS;
-        if (may_raise(n)) {
-            raise_level(n);
-        }
+        raise_level(n);
     }
-    return level < CLUSTER_LEVEL_OWN ? n->level.at_ns : UINT64_MAX;
+    return level < CLUSTER_LEVEL_OWN ? now + AGAIN_NS : UINT64_MAX;
 }

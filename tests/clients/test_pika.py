@@ -221,8 +221,8 @@ with Cluster(3) as c:
     t.run("406 for an unknown delivery tag", expect_channel_error, c, "n1", 406, "unknown delivery tag 7", lambda ch: (ch.basic_ack(7), ch.queue_declare("still-here", passive=True)))
     t.run("403 for a reserved name", expect_channel_error, c, "n1", 403, "queue name 'amq.mine' contains reserved prefix 'amq.*'", lambda ch: ch.queue_declare("amq.mine", durable=True, arguments=QUORUM))
     t.run("406 for an unknown exchange type", expect_channel_error, c, "n1", 406, "unknown exchange type 'x-odd'", lambda ch: ch.exchange_declare("odd", "x-odd"))
-    t.run("540 names what is missing: classic queues", expect_connection_error, c, "n1", 540, "classic", lambda ch: ch.queue_declare("old", durable=True, arguments={"x-queue-type": "classic"}))
-    t.run("540 names what is missing: exclusive queues", expect_connection_error, c, "n2", 540, "exclusive", lambda ch: ch.queue_declare("mine", exclusive=True))
+    t.run("541 for the deprecated master locator", expect_connection_error, c, "n1", 541, "queue_master_locator", lambda ch: ch.queue_declare("old", durable=True, arguments={"x-queue-type": "classic", "x-queue-master-locator": "client-local"}))
+    t.run("406 for an exclusive quorum queue", expect_channel_error, c, "n2", 406, "invalid property 'exclusive-owner'", lambda ch: ch.queue_declare("mine", exclusive=True, arguments=QUORUM))
     t.run("530 for a consumer tag used twice", expect_connection_error, c, "n1", 530, "attempt to reuse consumer tag 'one'", lambda ch: (ch.queue_declare("tags", durable=True, arguments=QUORUM), ch._impl.basic_consume("tags", print, consumer_tag="one"), ch._impl.consumer_tags.clear() if hasattr(ch._impl, "consumer_tags") else None, ch._impl._consumers.clear(), ch._impl.basic_consume("tags", print, consumer_tag="one"), ch.queue_declare("tags", passive=True)))
     def bad_login():
         try:

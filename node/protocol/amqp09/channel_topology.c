@@ -318,8 +318,8 @@ static void delete_counted(struct operation *op, const struct queue_info *info)
     op->count = info->ready > UINT32_MAX ? UINT32_MAX : (uint32_t)info->ready;
     op->done = queue_deleted;
     op->is_external = true;
-    broker_queue_delete(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, name_of(op),
-                        op->if_unused, op->if_empty, operation_answered, op);
+    const struct broker_queue_delete d = {.name = name_of(op), .if_unused = op->if_unused, .if_empty = op->if_empty};
+    broker_queue_delete(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, &d, operation_answered, op);
 }
 
 void channel_queue_delete(struct channel *ch, const struct amqp_queue_delete *m)

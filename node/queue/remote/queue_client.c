@@ -323,7 +323,7 @@ static void session_close(struct queue_session *s)
 
 static bool is_applied(const struct queue_session *s, const struct queue_wait *w)
 {
-    return s->state == SESSION_ENDED ||
+    return s->state == SESSION_ENDED || s->has_given_up ||
            (w->publish_seq <= s->applied[QUEUE_STREAM_PUBLISH] && w->control_seq <= s->applied[QUEUE_STREAM_CONTROL]);
 }
 

@@ -15,8 +15,7 @@ static bool is_current(const struct queue_session *s, uint32_t attach)
 
 // ---- applied -------------------------------------------------------------------------------------------------------
 
-static void publishes_applied(struct queue_session *s, uint64_t through,
-                              const struct queue_seq_range *rejected, uint32_t count)
+void queue_client_publishes_applied(struct queue_session *s, uint64_t through, const struct queue_seq_range *rejected, uint32_t count)
 {
     struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
     uint64_t before = s->applied[QUEUE_STREAM_PUBLISH];
@@ -130,7 +129,7 @@ void queue_client_applied(struct queue_session *s, uint32_t attach, const uint64
     }
     s->asked_at = queue_service_now(s->service);
     controls_applied(s, seq[QUEUE_STREAM_CONTROL]);
-    publishes_applied(s, seq[QUEUE_STREAM_PUBLISH], rejected, rejected_count);
+    queue_client_publishes_applied(s, seq[QUEUE_STREAM_PUBLISH], rejected, rejected_count);
     queue_session_end_waits(s);
 }
 
@@ -204,17 +203,8 @@ void queue_client_refused(struct queue_session *s, uint32_t attach)
     }
 }
 
-void queue_client_ended(struct queue_session *s, bool is_deleted)
+void queue_client_tell_ended(struct queue_session *s, bool is_deleted)
 {
-    if (s->state == SESSION_ENDED) {
-        return;
-    }
-    queue_session_seek(s);
-    s->state = SESSION_ENDED;
-    if (s->is_closing) {
-        queue_session_mark(s);
-        return;
-    }
     uint32_t pos = 0;
     struct queue_client_consumer *c;
     while (!s->is_closing && (c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
@@ -224,6 +214,25 @@ void queue_client_ended(struct queue_session *s, bool is_deleted)
     }
     if (!s->is_closing && s->cb.ended) {
         s->cb.ended(s->head.ctx, s, is_deleted);
+    }
+}
+
+void queue_client_ended(struct queue_session *s, bool is_deleted)
+{
+    if (s->state == SESSION_ENDED) {
+        return;
+    }
+    queue_session_seek(s);
+    if (!is_deleted) {
+        queue_home_reject_publishes(s);
+    }
+    s->state = SESSION_ENDED;
+    if (s->is_closing) {
+        queue_session_mark(s);
+        return;
+    }
+    if (!s->has_given_up) {
+        queue_client_tell_ended(s, is_deleted);
     }
     queue_session_end_waits(s);
 }

@@ -141,7 +141,7 @@ static void propose_held(struct queue_replica *r)
 }
 
 // When is this (node, incarnation) down: 0 now, a time, or UINT64_MAX: not at all as things are (decisions 7, 8).
-static uint64_t node_down_at(struct queue_service *q, uint32_t node, uint64_t incarnation)
+uint64_t queue_node_ends_at(struct queue_service *q, uint32_t node, uint64_t incarnation)
 {
     if (node == q->config.node_id) {
         return incarnation < q->config.incarnation ? 0 : UINT64_MAX;
@@ -166,7 +166,7 @@ static uint64_t node_down_at(struct queue_service *q, uint32_t node, uint64_t in
 // Its node may have gone while the open was on its way: whoever looked at the nodes then saw no session of it.
 void queue_replica_session_opened(struct queue_replica *r, struct queue_session_id id)
 {
-    if (node_down_at(r->service, id.node, id.incarnation) != UINT64_MAX) {
+    if (queue_node_ends_at(r->service, id.node, id.incarnation) != UINT64_MAX) {
         r->leading->nodes_at = 0;
         queue_replica_mark(r);
     }
@@ -192,7 +192,7 @@ static void look_at_nodes(struct queue_replica *r, uint64_t now)
         }
         seen_node = id.node;
         seen_incarnation = id.incarnation;
-        uint64_t at = node_down_at(r->service, id.node, id.incarnation);
+        uint64_t at = queue_node_ends_at(r->service, id.node, id.incarnation);
         if (at > now) {
             l->nodes_at = at < l->nodes_at ? at : l->nodes_at;
             continue;

@@ -119,7 +119,11 @@ bool queue_link_turn(struct queue_link *l, uint64_t now)
         return true;
     }
     struct queue_place place;
-    if (!queue_link_place(l, &place)) {
+    const bool is_down = queue_home_is_down(l);
+    if (is_down) {
+        queue_home_give_up(l);
+    }
+    if (is_down || !queue_link_place(l, &place)) {
         back_off(l);
         l->retry_at = now + l->retry_ns;
         return false;

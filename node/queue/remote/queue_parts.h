@@ -103,6 +103,7 @@ struct queue_session {
     bool is_closing;              // Mute: no call backs.
     bool is_end_sent;             // END is among the pending commands.
     bool was_open;
+    bool has_given_up;            // `ended` was called because the queue's only node is down (queue_home.c).
     bool has_consumed;            // It has had a consumer or a get, so it may hold messages.
     bool is_traced;               // A log may hold its open, for all we shall ever hear.
     bool was_full;                // queue_session_is_full said true.
@@ -163,6 +164,14 @@ void queue_client_expect(struct queue_session *s, uint32_t attach, uint32_t stre
 void queue_client_item(struct queue_service *q, const struct queue_item *item);
 
 void queue_session_end_waits(struct queue_session *s);  // Those whose commands are applied; all once the session has ended.
+void queue_client_publishes_applied(struct queue_session *s, uint64_t through, const struct queue_seq_range *rejected, uint32_t count);
+void queue_client_tell_ended(struct queue_session *s, bool is_deleted);  // Calls consumer_lost and ended.
+
+// queue_home.c
+bool queue_home_is_down(const struct queue_link *l);        // Always false for a replicated queue.
+void queue_home_reject_publishes(struct queue_session *s);  // Does nothing for a replicated queue.
+void queue_home_give_up(struct queue_link *l);
+
 void queue_session_mark(struct queue_session *s);      // Wants a turn.
 void queue_session_turn(struct queue_session *s);      // Hands in what waits; may free a closed one.
 void queue_session_check(struct queue_session *s, uint64_t now);  // Time-outs.

@@ -40,6 +40,8 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
     y->ask_at = now + ASK_AGAIN_NS;
     if (map_get(&q->deleted, y->target->group)) {
         answer(y, RC_NOT_FOUND, &info);
+    } else if (queue_home_is_down(y->target)) {
+        answer(y, RC_NOT_CONNECTED, &info);
     } else if (!queue_link_place(y->target, &place)) {
         y->ask_at = now + QUEUE_RETRY_MIN_NS;
     } else if (place.local) {

@@ -318,14 +318,14 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span 
     stub_log("queue.declare %.*s%s\n", STUB_SPAN(d->name), d->is_passive ? " passive" : "");
     stub_op_add(done, NULL, ctx);
 }
-void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
-                         bool if_unused, bool if_empty, broker_done_fn *done, void *ctx)
+void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user,
+                         const struct broker_queue_delete *d, broker_done_fn *done, void *ctx)
 {
     (void)b;
     (void)v;
     (void)user;
-    stub_log("queue.delete %.*s%s%s\n", STUB_SPAN(name), if_unused ? " if-unused" : "",
-             if_empty ? " if-empty" : "");
+    stub_log("queue.delete %.*s%s%s\n", STUB_SPAN(d->name), d->if_unused ? " if-unused" : "",
+             d->if_empty ? " if-empty" : "");
     stub_op_add(done, NULL, ctx);
 }
 void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, const struct broker_bind *d,

@@ -26,7 +26,12 @@ static struct world {
     uint64_t started_id;
     enum rc add_rc;  // What starting one is answered.
     struct queue_target started_from;
+    struct queue_settings settings;  // The latest that a replica was given.
+    queue_info_fn *info_done;        // A question for counts that waits.
+    void *info_ctx;
+    uint32_t restarts[4096];
     // The store.
+    uint32_t level;  // 0: our own.
     bool is_store_lost;
     struct buf payload;
     uint64_t payload_version, ids_offset, next_id;
@@ -86,6 +91,40 @@ void *queue_replica_owner(struct queue_service *q, uint64_t group)
     (void)q;
     (void)group;
     return world.has_group ? world.owner : NULL;
+}
+void queue_replica_settings(struct queue_service *q, uint64_t group, const struct queue_settings *settings)
+{
+    (void)q, (void)group;
+    world.settings = *settings;
+}
+bool queue_node_is_down(struct queue_service *q, uint32_t node_id)
+{
+    (void)q;
+    return world.is_down[node_id];
+}
+uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node_id)
+{
+    (void)q;
+    return 1 + world.restarts[node_id];
+}
+uint64_t queue_node_ends_at(struct queue_service *q, uint32_t node_id, uint64_t incarnation)
+{
+    return world.is_down[node_id] || incarnation < queue_node_incarnation(q, node_id) ? 0 : UINT64_MAX;
+}
+void queue_info_get(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    (void)q, (void)t, (void)timeout_ms;
+    world.info_done = done;
+    world.info_ctx = ctx;
+}
+void queue_info_renew(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    queue_info_get(q, t, timeout_ms, done, ctx);
+}
+uint32_t metastore_level(struct metastore *m, uint32_t worker)
+{
+    (void)m, (void)worker;
+    return world.level ? world.level : CLUSTER_LEVEL_OWN;
 }
 void queue_service_nodes_changed(struct queue_service *q)
 {

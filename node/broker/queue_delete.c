@@ -1,0 +1,162 @@
+// SPDX-License-Identifier: Apache-2.0
+// queue.delete: checks who may delete the queue, asks its leader for counts if they are needed, and deletes
+// its record. The record's deletion ends the replicas and removes the bindings.
+//
+// if-unused and if-empty are judged by counts taken just before the deletion, not atomically with it.
+#include "node/broker/queue_parts.h"
+
+// Without counts a conditional deletion fails, so it waits longer for them.
+enum { CONDITIONS_TIMEOUT_MS = 5000 };
+
+static void delete_again(struct op *op);
+
+void op_submit_queue_delete(struct op *op, const struct queue *q)
+{
+    struct meta_path path = path_queue(span_str(op->vhost), op->name);
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_delete(&c, &path, META_IF_VERSION, q->version);
+    op_submit(op, &c);
+}
+
+static void deleted(struct op *op, const struct meta_result *r)
+{
+    if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {
+        op_ok_without_idle(op);
+    } else if ((r->rc == RC_CONFLICT || r->rc == RC_EXISTS) && ++op->declared < OP_DECLARE_MAX) {
+        delete_again(op);  // The record has changed, or belongs to another queue now: check again.
+    } else {
+        op_fail(op, r->rc, 541, true, "cannot delete queue '%.*s': %s", SPAN_ARGS(op->name), rc_text(r->rc));
+    }
+}
+
+static struct queue *queue_of(struct op *op)
+{
+    struct broker_vhost *v = op_vhost(op);
+    return v ? vhost_queue(v, op->name) : NULL;
+}
+
+static bool has_conditions(const struct op *op, const struct queue *q)
+{
+    return (op->if_unused || op->if_empty) &&
+           queue_type_traits(q->pub.type)->delete_flags == QUEUE_DELETE_FLAGS_CHECKED;
+}
+
+static void counted(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    struct op *op = ctx;
+    if (rc == RC_SHUTDOWN) {
+        op_fail(op, rc, 541, true, "cannot delete queue '%.*s': %s", SPAN_ARGS(op->name), rc_text(rc));
+        return;
+    }
+    const struct queue *q = queue_of(op);
+    if (!q || q->pub.target->group != op->group) {
+        op_ok(op);  // Somebody else has deleted it meanwhile.
+        return;
+    }
+    const bool is_checked = has_conditions(op, q);
+    if (is_checked && rc != RC_OK) {
+        op_refuse(op, rc, 404, "failed to perform operation on queue '%.*s' in vhost '%s' due to timeout",
+                  SPAN_ARGS(op->name), op->vhost);
+    } else if (is_checked && op->if_empty && info->ready > 0) {
+        op_refuse(op, RC_CONFLICT, 406, "queue '%.*s' in vhost '%s' not empty", SPAN_ARGS(op->name),
+                  op->vhost);
+    } else if (is_checked && op->if_unused && info->consumers > 0) {
+        op_refuse(op, RC_CONFLICT, 406, "queue '%.*s' in vhost '%s' in use", SPAN_ARGS(op->name), op->vhost);
+    } else {
+        op->result.messages = info->ready;
+        op_submit_queue_delete(op, q);
+    }
+}
+
+// Returns false if it has refused the deletion.
+static bool may_delete(struct op *op, const struct queue *q)
+{
+    const struct queue_traits *traits = queue_type_traits(q->pub.type);
+    if ((op->if_unused || op->if_empty) && traits->delete_flags == QUEUE_DELETE_FLAGS_REFUSED) {
+        op_fail(op, RC_UNSUPPORTED, 540, true,
+                "cannot delete queue '%.*s' in vhost '%s'. queue.delete operations with %s flag set are not "
+                "supported by %s queues",
+                SPAN_ARGS(op->name), op->vhost, op->if_unused ? "if-unused" : "if-empty", traits->name);
+        return false;
+    }
+    if (!op->is_operator && op_is_locked_out(op, q)) {
+        return false;
+    }
+    // A damaged queue can always be deleted. One whose node is merely down still holds its messages.
+    const bool is_forced = (op->is_operator || q->pub.lost) && !has_conditions(op, q);
+    return is_forced || !op_finds_queue_down(op, q);
+}
+
+// The projection has no such queue. It may be behind, or the record may be one that this node cannot read.
+static void delete_unknown(struct op *op)
+{
+    struct meta_path path = path_queue(span_str(op->vhost), op->name);
+    struct meta_command c;
+    meta_command_init(&c);
+    if (broker_has_unread(op->broker)) {
+        meta_delete(&c, &path, META_IF_ANY, 0);
+    } else {
+        meta_require(&c, &path, META_IF_ABSENT, 0);  // Only a majority can tell that it does not exist.
+    }
+    op_submit(op, &c);
+}
+
+static void delete_again(struct op *op)
+{
+    const struct queue *q = queue_of(op);
+    struct broker_result why;
+    if (!q) {
+        delete_unknown(op);
+    } else if (queue_has_ended(op->broker, q)) {
+        op_submit_queue_delete(op, q);
+    } else if (!may_delete(op, q)) {
+        return;
+    } else if ((op->wants_counts || has_conditions(op, q)) && !queue_is_down(op->broker, q, &why)) {
+        op->group = q->pub.target->group;
+        const uint32_t timeout_ms = has_conditions(op, q) ? CONDITIONS_TIMEOUT_MS : QUEUE_COUNT_TIMEOUT_MS;
+        queue_info_get(op->broker->config.queues, q->pub.target, timeout_ms, counted, op);
+    } else {
+        op_submit_queue_delete(op, q);
+    }
+}
+
+void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user,
+                         const struct broker_queue_delete *d, broker_done_fn *done, void *ctx)
+{
+    struct op *op = op_create(b, v, user, done, ctx);
+    op->name = op_copy_name(op, d->name);
+    op->if_unused = d->if_unused;
+    op->if_empty = d->if_empty;
+    op->wants_counts = d->wants_counts;
+    op->is_operator = d->is_operator;
+    op->connection = d->connection;
+    op->committed = deleted;
+    if (op_allowed(op, ACCESS_CONFIGURE, "queue", op->name)) {
+        delete_again(op);
+    }
+}
+
+// ---- waiting for an auto-delete queue -------------------------------------------------------------------
+
+static void consumers_counted(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    (void)info;
+    struct op *op = ctx;
+    // A queue that is about to be deleted answers only when it is gone. If that answer came from another
+    // node or worker, a read barrier brings this projection up to date.
+    const struct queue *q = rc == RC_SHUTDOWN ? NULL : queue_of(op);
+    if (rc != RC_NOT_FOUND || !q || q->pub.target->group != op->group || !op_fence_first(op)) {
+        op_ok(op);
+    }
+}
+
+void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue *q, broker_done_fn *done,
+                                     void *ctx)
+{
+    struct op *op = op_create(b, ((const struct queue *)q)->vhost, span_str(""), done, ctx);
+    op->name = op_copy(op, q->name);
+    op->group = q->target->group;
+    op->again = op_ok;
+    queue_info_get(b->config.queues, q->target, QUEUE_COUNT_TIMEOUT_MS, consumers_counted, op);
+}

@@ -1,0 +1,399 @@
+// SPDX-License-Identifier: Apache-2.0
+// Deletes the records of queues that have ended although no client has deleted them (docs/classic-queues.md):
+//
+// - an exclusive queue whose connection has closed, noticed by the worker of that connection;
+// - an auto-delete or expired queue, noticed by its leader;
+// - a queue that is not durable and whose node has stopped or restarted, noticed by every node;
+// - a queue that is not replicated and whose node was forgotten, noticed by every node.
+//
+// A durable queue that is not replicated and whose node came back with an empty disk starts again there,
+// empty and with its bindings.
+//
+// Every command names the version of the record, so it never hits a later queue of the same name. A command
+// that fails is tried again until the queue is gone. Nothing here has to survive a restart: the same facts
+// are found again by the scan that follows the start.
+#include "node/base/log.h"
+#include "node/base/mem.h"
+#include "node/broker/membership.h"
+#include "node/broker/queue_parts.h"
+#include <stdlib.h>
+
+enum {
+    COMMANDS_AT_ONCE = 256,
+    RETRY_MS = 500,
+    // A node that has just regained its majority has not heard from everybody yet. For this long it does not
+    // conclude anything from another node's silence.
+    SETTLE_MS = 10000,
+};
+
+// A connection of this worker that has declared an exclusive queue.
+struct owner {
+    uint64_t id;        // First: the key in reaper.owners.
+    struct map queues;  // group -> struct queue.
+    bool is_closed;
+    struct op *waiting;  // Answered when `queues` is empty or a deletion has failed. May be NULL.
+};
+
+// A queue that this worker wants to delete or to start again.
+struct task {
+    uint64_t group;  // First: the key in reaper.tasks.
+    struct broker *broker;
+    struct queue *queue;  // NULL if it went while the command was under way.
+    struct list link;     // In reaper.due, unless the command is under way.
+};
+
+struct reaper {
+    struct map owners, tasks;
+    struct list due;
+    uint32_t running;
+    bool is_posted;     // run_due is about to run.
+    uint64_t retry_at;  // No command starts before this time.
+    uint64_t scan_at;   // UINT64_MAX: no scan is wanted.
+    uint64_t
+        majority_since;  // Since when this node has seen a majority of the nodes; UINT64_MAX: it does not.
+};
+
+// ---- which queues have ended ----------------------------------------------------------------------------
+
+// The time from which a queue that is not replicated counts as ended by the fate of its node, or UINT64_MAX.
+static uint64_t ends_at(struct broker *b, const struct queue *q)
+{
+    const uint32_t home = queue_home(&q->pub);
+    if (b->is_loaded && !b->is_resetting && node_is_gone(b, home)) {
+        return q->pub.is_durable && broker_node_successor(b, home) ? UINT64_MAX : 0;
+    }
+    if (q->pub.is_durable) {
+        return UINT64_MAX;
+    }
+    const uint64_t at = queue_node_ends_at(b->config.queues, home, queue_origin_of(q).incarnation);
+    const uint64_t since = b->reaper->majority_since;
+    if (home == b->config.node_id || at == UINT64_MAX) {
+        return at;
+    }
+    if (since == UINT64_MAX) {
+        return UINT64_MAX;  // It may be this node that is cut off.
+    }
+    return at == 0 || at > since + SETTLE_MS * NS_PER_MS ? at : since + SETTLE_MS * NS_PER_MS;
+}
+
+bool queue_has_ended(struct broker *b, const struct queue *q)
+{
+    return q->is_doomed ||
+           (!queue_type_traits(q->pub.type)->is_replicated && ends_at(b, q) <= membership_now(b));
+}
+
+// The queue lived on this node under an id that went with a lost disk.
+static bool is_inherited(struct broker *b, const struct queue *q)
+{
+    const struct broker_node *heir = q->pub.is_durable ? broker_node_successor(b, queue_home(&q->pub)) : NULL;
+    return heir && heir->node_id == b->config.node_id && !queue_type_traits(q->pub.type)->is_replicated;
+}
+
+// ---- owners ---------------------------------------------------------------------------------------------
+
+static bool is_owned_by_this_worker(struct broker *b, const struct queue *q)
+{
+    if (!q->pub.is_exclusive || queue_home(&q->pub) != b->config.node_id) {
+        return false;
+    }
+    const struct queue_origin origin = queue_origin_of(q);
+    return origin.owner >> 48 == b->config.worker &&
+           origin.incarnation == queue_node_incarnation(b->config.queues, b->config.node_id);
+}
+
+static struct owner *owner_of(struct broker *b, const struct queue *q)
+{
+    return is_owned_by_this_worker(b, q) ? map_get(&b->reaper->owners, queue_origin_of(q).owner) : NULL;
+}
+
+static void owner_answer(struct owner *o)
+{
+    if (o && o->waiting) {
+        op_ok(o->waiting);
+        o->waiting = NULL;
+    }
+}
+
+static void owner_free(struct broker *b, struct owner *o)
+{
+    owner_answer(o);
+    map_remove(&b->reaper->owners, o->id);
+    map_deinit(&o->queues);
+    free(o);
+}
+
+void reaper_expect_owner(struct broker *b, uint64_t connection)
+{
+    assert(connection != 0 && connection >> 48 == 0);
+    const uint64_t id = queue_owner_id(b, connection);
+    if (!map_get(&b->reaper->owners, id)) {
+        struct owner *o = mem_zalloc(sizeof(*o));
+        o->id = id;
+        map_init_u64(&o->queues);
+        map_put(&b->reaper->owners, id, o);
+    }
+}
+
+// ---- tasks ----------------------------------------------------------------------------------------------
+
+static void task_free(struct task *t)
+{
+    map_remove(&t->broker->reaper->tasks, t->group);
+    list_remove(&t->link);
+    free(t);
+}
+
+static void task_done(void *ctx, const struct broker_result *r)
+{
+    struct task *t = ctx;
+    struct broker *b = t->broker;
+    b->reaper->running--;
+    if (!t->queue) {
+        task_free(t);
+        return;
+    }
+    if (r->rc != RC_OK) {
+        b->reaper->retry_at = membership_now(b) + RETRY_MS * NS_PER_MS;
+        owner_answer(owner_of(b, t->queue));
+    }
+    list_add_tail(&b->reaper->due, &t->link);
+}
+
+static void task_committed(struct op *op, const struct meta_result *r)
+{
+    if (r->rc == RC_OK) {
+        op_ok_without_idle(op);
+    } else {
+        op_refuse(op, r->rc, 541, "%s", rc_text(r->rc));
+    }
+}
+
+static void submit_restart(struct op *op, const struct queue *q)
+{
+    struct broker *b = op->broker;
+    log_warning(
+        "queue '%.*s' in vhost '%s' lost its messages with this node's former disk and starts again empty",
+        SPAN_ARGS(q->pub.name), op->vhost);
+    const struct queue_target founding = {.members_count = 1, .members = {{.node_id = b->config.node_id}}};
+    struct buf payload = {0};
+    queue_record_encode(q, &founding, NULL, 0, false, &payload);
+    struct meta_path path = path_queue(span_str(op->vhost), op->name);
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_put(&c, &path, buf_span(&payload), META_IF_VERSION, q->version);
+    meta_allocate_ids(&c, 0, 2);
+    buf_deinit(&payload);
+    op_submit(op, &c);
+}
+
+// The reason is checked again before each attempt, because a silent node may have come back meanwhile.
+static void task_run(struct task *t)
+{
+    struct broker *b = t->broker;
+    const struct queue *q = t->queue;
+    const bool has_ended = queue_has_ended(b, q);
+    if (!has_ended && !is_inherited(b, q)) {
+        task_free(t);
+        return;
+    }
+    struct op *op = op_create(b, q->vhost, span_str(""), task_done, t);
+    op->name = op_copy(op, q->pub.name);
+    op->committed = task_committed;
+    b->reaper->running++;
+    if (!has_ended) {
+        submit_restart(op, q);
+        return;
+    }
+    if (q->pub.is_durable && !q->is_doomed) {
+        log_warning("queue '%.*s' in vhost '%s' is deleted because its only node has left the cluster",
+                    SPAN_ARGS(q->pub.name), op->vhost);
+    }
+    op_submit_queue_delete(op, q);
+}
+
+static void run_due(void *broker)
+{
+    struct broker *b = broker;
+    struct reaper *r = b->reaper;
+    r->is_posted = false;
+    while (!list_is_empty(&r->due) && r->running < COMMANDS_AT_ONCE && membership_now(b) >= r->retry_at) {
+        task_run(list_entry(list_pop(&r->due), struct task, link));
+    }
+}
+
+// Commands are not submitted from inside a change of the projection.
+static void run_soon(struct broker *b)
+{
+    if (!b->reaper->is_posted) {
+        b->reaper->is_posted = true;
+        b->config.post(b->config.ctx, b->config.worker, run_due, b);
+    }
+}
+
+static void task_add(struct broker *b, struct queue *q)
+{
+    struct reaper *r = b->reaper;
+    if (!map_get(&r->tasks, q->pub.target->group)) {
+        struct task *t = mem_zalloc(sizeof(*t));
+        *t = (struct task){.group = q->pub.target->group, .broker = b, .queue = q};
+        map_put(&r->tasks, t->group, t);
+        list_add_tail(&r->due, &t->link);
+        run_soon(b);
+    }
+}
+
+static void doom(struct broker *b, struct queue *q)
+{
+    q->is_doomed = true;
+    task_add(b, q);
+}
+
+void broker_queue_delete_unused(struct broker *b, void *owner)
+{
+    doom(b, owner);
+}
+
+void broker_queue_describe(const void *owner, struct span *vhost, struct span *name)
+{
+    const struct queue *q = owner;
+    *vhost = span_str(q->vhost->name);
+    *name = q->pub.name;
+}
+
+bool broker_connection_closed(struct broker *b, uint64_t connection, broker_done_fn *done, void *ctx)
+{
+    struct owner *o = map_get(&b->reaper->owners, queue_owner_id(b, connection));
+    if (!o || o->is_closed) {
+        return false;
+    }
+    if (map_count(&o->queues) == 0) {
+        owner_free(b, o);
+        return false;
+    }
+    o->is_closed = true;
+    o->waiting = done ? op_create(b, NULL, span_str(""), done, ctx) : NULL;
+    uint32_t pos = 0;
+    for (struct queue *q; (q = map_next(&o->queues, &pos, NULL, NULL));) {
+        doom(b, q);
+    }
+    return true;
+}
+
+// ---- following the projection ---------------------------------------------------------------------------
+
+// Worker 0 watches the nodes on behalf of all workers.
+static void look_at(struct broker *b, struct queue *q)
+{
+    if (b->config.worker != 0 || queue_type_traits(q->pub.type)->is_replicated) {
+        return;
+    }
+    const uint64_t at = ends_at(b, q);
+    if (at <= membership_now(b) || is_inherited(b, q)) {
+        task_add(b, q);
+    } else if (at < b->reaper->scan_at) {
+        b->reaper->scan_at = at;
+    }
+}
+
+void reaper_queue_added(struct broker *b, struct queue *q)
+{
+    struct owner *o = owner_of(b, q);
+    if (o && !o->is_closed) {
+        map_put(&o->queues, q->pub.target->group, q);
+    } else if (is_owned_by_this_worker(b, q)) {
+        doom(b, q);  // Its connection closed while the declaration was under way.
+    } else if (b->is_loaded && !b->is_resetting) {
+        look_at(b, q);
+    }
+}
+
+void reaper_queue_removed(struct broker *b, struct queue *q)
+{
+    struct task *t = map_get(&b->reaper->tasks, q->pub.target->group);
+    if (t && list_is_empty(&t->link)) {
+        t->queue = NULL;
+    } else if (t) {
+        task_free(t);
+    }
+    struct owner *o = b->is_closing ? NULL : owner_of(b, q);
+    if (o) {
+        map_remove(&o->queues, q->pub.target->group);
+        if (o->is_closed && map_count(&o->queues) == 0) {
+            owner_free(b, o);
+        }
+    }
+}
+
+void reaper_nodes_changed(struct broker *b)
+{
+    uint32_t pos = 0, alive = 0;
+    for (struct node *n; (n = map_next(&b->nodes, &pos, NULL, NULL));) {
+        alive += host_node_is_alive(b->config.host, n->pub.node_id);
+    }
+    struct reaper *r = b->reaper;
+    if (alive * 2 <= map_count(&b->nodes)) {
+        r->majority_since = UINT64_MAX;
+    } else if (r->majority_since == UINT64_MAX) {
+        r->majority_since = membership_now(b);
+    }
+    r->scan_at = b->config.worker == 0 ? 0 : UINT64_MAX;
+}
+
+static void scan(struct broker *b)
+{
+    uint32_t pos = 0;
+    for (struct broker_vhost *v; (v = map_next(&b->vhosts, &pos, NULL, NULL));) {
+        uint32_t at = 0;
+        for (struct queue *q; (q = map_next(&v->queues, &at, NULL, NULL));) {
+            look_at(b, q);
+        }
+    }
+}
+
+uint64_t reaper_turn(struct broker *b, uint64_t now)
+{
+    struct reaper *r = b->reaper;
+    if (!b->is_loaded || b->is_resetting) {
+        return UINT64_MAX;  // The end of loading asks for a scan.
+    }
+    if (now >= r->scan_at) {
+        r->scan_at = UINT64_MAX;
+        scan(b);
+    }
+    if (list_is_empty(&r->due) || r->running == COMMANDS_AT_ONCE) {
+        return r->scan_at;
+    }
+    if (now >= r->retry_at) {
+        run_soon(b);
+        return r->scan_at;
+    }
+    return r->retry_at < r->scan_at ? r->retry_at : r->scan_at;
+}
+
+void reaper_init(struct broker *b)
+{
+    struct reaper *r = mem_zalloc(sizeof(*r));
+    map_init_keyed(&r->owners);
+    map_init_keyed(&r->tasks);
+    list_init(&r->due);
+    r->scan_at = r->majority_since = UINT64_MAX;
+    b->reaper = r;
+}
+
+// The process is about to end, so whoever still waits gets no answer.
+void reaper_deinit(struct broker *b)
+{
+    struct reaper *r = b->reaper;
+    uint32_t pos = 0;
+    for (struct owner *o; (o = map_next(&r->owners, &pos, NULL, NULL));) {
+        o->waiting = NULL;
+        owner_free(b, o);
+    }
+    pos = 0;
+    for (struct task *t; (t = map_next(&r->tasks, &pos, NULL, NULL));) {
+        task_free(t);
+    }
+    map_deinit(&r->owners);
+    map_deinit(&r->tasks);
+    free(r);
+}

@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+// Rewrites a queue's record without losing the fields that a later version has added.
+//
+// The projection keeps only what it understands. If a record has unknown fields, its bytes are also kept in
+// broker.foreign_records, and a rewrite copies those fields from there.
+#include "node/base/mem.h"
+#include "node/broker/queue_parts.h"
+#include <stdlib.h>
+
+enum { ANNOUNCED_ID_TAG = 6 << 3 | PROTOBUF_C_WIRE_TYPE_64BIT };
+
+static bool has_unknown_fields(const Warren__QueueRecord *r)
+{
+    bool has = r->base.n_unknown_fields > 0;
+    for (size_t i = 0; i < r->n_members; i++) {
+        has = has || r->members[i]->base.n_unknown_fields > 0;
+    }
+    return has;
+}
+
+void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueRecord *r, struct span payload)
+{
+    struct buf *kept = map_remove(&b->foreign_records, group);
+    if (kept) {
+        buf_deinit(kept);
+        free(kept);
+    }
+    if (r && has_unknown_fields(r)) {
+        kept = mem_zalloc(sizeof(*kept));
+        buf_bytes(kept, payload.ptr + 8, payload.len - 8);
+        map_put(&b->foreign_records, group, kept);
+    }
+}
+
+static void borrow_unknown_fields(ProtobufCMessage *to, const ProtobufCMessage *from)
+{
+    to->n_unknown_fields = from->n_unknown_fields;
+    to->unknown_fields = from->unknown_fields;
+}
+
+static void borrow_from_record(Warren__QueueRecord *to, const Warren__QueueRecord *from)
+{
+    borrow_unknown_fields(&to->base, &from->base);
+    for (size_t i = 0; i < to->n_members; i++) {
+        for (size_t k = 0; k < from->n_members; k++) {
+            const Warren__QueueMember *old = from->members[k];
+            if (to->members[i]->replica_id == (old->replica_id ? old->replica_id : from->announced_id)) {
+                borrow_unknown_fields(&to->members[i]->base, &old->base);
+            }
+        }
+    }
+}
+
+void queue_record_encode(const struct queue *q, const struct queue_target *founding,
+                         Warren__QueueMember *members, uint32_t members_count, bool is_announcing,
+                         struct buf *payload)
+{
+    assert(members_count <= LIMIT_VOTERS);
+    Warren__QueueMember copies[LIMIT_VOTERS], *pointers[LIMIT_VOTERS];
+    for (uint32_t i = 0; i < members_count; i++) {
+        copies[i] = members[i];
+        pointers[i] = &copies[i];
+    }
+    uint32_t founders[LIMIT_VOTERS];
+    for (uint32_t i = 0; i < founding->members_count; i++) {
+        founders[i] = founding->members[i].node_id;
+    }
+    const struct queue_origin origin = queue_origin_of(q);
+    Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
+    r.type = (char *)(uintptr_t)queue_type_name(q->pub.type);
+    r.durable = q->pub.is_durable;
+    r.arguments.data = (uint8_t *)(uintptr_t)q->pub.arguments.ptr;
+    r.arguments.len = q->pub.arguments.len;
+    r.n_member_nodes = founding->members_count;
+    r.member_nodes = founders;
+    r.n_members = members_count;
+    r.members = pointers;
+    r.auto_delete = q->pub.is_auto_delete;
+    r.incarnation = origin.incarnation;
+    r.owner = origin.owner;
+
+    const struct buf *kept = map_get(&q->vhost->broker->foreign_records, q->pub.target->group);
+    Warren__QueueRecord *old = kept ? warren__queue_record__unpack(NULL, kept->len, kept->ptr) : NULL;
+    if (old) {
+        borrow_from_record(&r, old);
+    }
+    buf_u64(payload, q->pub.target->group);
+    warren__queue_record__pack(&r, buf_extend(payload, warren__queue_record__get_packed_size(&r)));
+    if (old) {
+        warren__queue_record__free_unpacked(old, NULL);
+    }
+    // Protocol buffers allow fields in any order. This one comes last, where the store can fill it in.
+    if (is_announcing) {
+        buf_u8(payload, ANNOUNCED_ID_TAG);
+        buf_u64(payload, UINT64_MAX);
+    }
+}

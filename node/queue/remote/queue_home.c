@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sessions with a queue that is not replicated, while its node is down (docs/classic-queues.md).
+//
+// A session with a quorum queue waits for the next leader. A classic queue has no other leader to wait for,
+// so its sessions give up: unconfirmed publishes are rejected and consumers are cancelled. The node may only
+// be cut off, so a session that has given up still ends itself in the queue's log when it can.
+#include "node/queue/remote/queue_parts.h"
+
+// A node that is silent for this long counts as down. A node whose process is known to be gone counts at
+// once.
+#define SILENCE_NS 10000000000ull
+
+bool queue_node_is_down(struct queue_service *q, uint32_t node)
+{
+    if (node == q->config.node_id) {
+        return false;
+    }
+    const struct queue_node *n = map_get(&q->nodes, node);
+    if (!n || !n->is_known) {
+        return !host_node_is_alive(q->config.host, node);
+    }
+    return n->verdict == NODE_DEAD ||
+           (n->verdict != NODE_ALIVE && queue_service_now(q) - n->since >= SILENCE_NS);
+}
+
+uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node)
+{
+    const struct queue_node *n = map_get(&q->nodes, node);
+    return node == q->config.node_id ? q->config.incarnation : n ? n->incarnation : 0;
+}
+
+bool queue_home_is_down(const struct queue_link *l)
+{
+    return !queue_type_traits(l->target.type)->is_replicated &&
+           (l->target.is_damaged || queue_node_is_down(l->service, l->target.members[0].node_id));
+}
+
+// A rejected publish may still have reached the queue. That is what basic.nack means to a client.
+void queue_home_reject_publishes(struct queue_session *s)
+{
+    struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
+    if (p->count == 0 || queue_type_traits(s->link->target.type)->is_replicated) {
+        return;
+    }
+    const uint64_t last = queue_pending_last(p);
+    const struct queue_seq_range all = {.first = p->first, .last = last};
+    queue_client_publishes_applied(s, last, &all, 1);
+}
+
+void queue_home_give_up(struct queue_link *l)
+{
+    list_each(item, &l->sessions)
+    {
+        struct queue_session *s = list_entry(item, struct queue_session, in_link);
+        if (s->state != SESSION_SEEKING) {
+            continue;
+        }
+        queue_home_reject_publishes(s);
+        if (!s->has_given_up) {
+            s->has_given_up = true;
+            queue_client_tell_ended(s, false);
+        }
+        queue_session_end_waits(s);
+    }
+}
