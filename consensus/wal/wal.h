@@ -141,7 +141,6 @@ struct wal_thread_config {
     void (*wake)(void *ctx, uint32_t worker);  // Any thread: completions wait for this worker.
     void *wake_ctx;
     void (*on_file_closed)(void *ctx, uint64_t file_seq);  // WAL thread.
-    uint64_t pace_ns;  // From one batch to the next where several records share one (pace.h); 0: by the disk's speed.
 };
 MUST_USE enum rc wal_thread_start(const struct wal_thread_config *config, struct wal *w, struct wal_thread **out);
 void wal_thread_stop(struct wal_thread *t);  // Completes what was submitted, then joins.

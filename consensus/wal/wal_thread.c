@@ -3,8 +3,7 @@
 //
 // Problem: workers never block, syncs do. Idea: each worker has a ring towards this thread and one back. The
 // thread takes everything the rings hold, makes a batch of it, writes and syncs it, hands the completions
-// back and wakes each worker concerned once. What arrives meanwhile is the next batch, which may wait a little for more
-// (pace.h).
+// back and wakes each worker concerned once. What arrives meanwhile is the next batch.
 //
 // Sleeping: the thread raises `shared_is_asleep`, looks at the rings once more and waits on an eventfd. A
 // submitter writes to the eventfd only if it lowers that flag, so a busy thread costs its submitters no
@@ -21,7 +20,6 @@
 //
 // A failed disk ends the process here (P6): nothing that was not acknowledged may be taken for done, and no vote given.
 #include "consensus/wal/internal.h"
-#include "consensus/wal/pace.h"
 #include "node/base/log.h"
 #include "node/base/ring.h"
 #include <errno.h>
@@ -67,11 +65,10 @@ struct wal_thread {
     struct wal_worker *workers;
     uint32_t tries;     // In vain, of the composed batch,
     uint64_t retry_ns;  // which is written again then; 0: at once.
-    struct wal_pace pace;
+    uint64_t sync_ns;   // How long a batch takes, averaged over the last eight or so.
     bool wants_fill;    // A new file may have places that were never written.
     uint64_t fill_ns;   // When the last slice was written.
     _Alignas(64) _Atomic bool shared_is_asleep;  // See above.
-    _Atomic int64_t shared_wanted;               // Bytes that are missing for a good batch; 0 or less: nobody waits for them.
     _Atomic bool shared_must_stop;               // Release by wal_thread_stop.
     _Atomic(struct retirement *) shared_retired; // Stack; pushed by anyone, taken whole by the WAL thread.
     _Atomic uint64_t shared_batch_start_ns;      // 0: no batch is being written. Relaxed: a gauge.
@@ -97,16 +94,6 @@ static void wake(struct wal_thread *t)
     }
 }
 
-// Tells a WAL thread that lets more come for its next batch (keep_pace) when there is enough. What was submitted before it
-// began to wait it sees by itself: both sides change the counter.
-static void hasten(struct wal_thread *t, int64_t bytes)
-{
-    const int64_t wanted = atomic_fetch_sub_explicit(&t->shared_wanted, bytes, memory_order_acq_rel);
-    if (wanted > 0 && wanted <= bytes) {
-        signal_thread(t);
-    }
-}
-
 static void push_waiting(struct wal_worker *k)
 {
     while (!list_is_empty(&k->in_waiting)) {
@@ -125,12 +112,10 @@ void wal_thread_submit(struct wal_thread *t, uint32_t worker, struct wal_submiss
 {
     assert(worker < t->config.workers);
     struct wal_worker *k = &t->workers[worker];
-    const int64_t bytes = s->ranges_count > 0 ? (int64_t)s->bytes : 0;
     s->worker = (uint16_t)worker;
     list_add_tail(&k->in_waiting, &s->link);
     push_waiting(k);
     wake(t);
-    hasten(t, bytes);
 }
 
 struct wal_submission *wal_thread_poll(struct wal_thread *t, uint32_t worker)
@@ -238,7 +223,6 @@ static bool take(struct wal_thread *t, bool must_stop)
     for (uint32_t i = 0; i < t->config.workers; i++) {
         struct wal_submission *s;
         while ((s = ring_pop(&t->workers[i].in)) != NULL) {
-            wal_pace_submitted(&t->pace, s->ranges_count > 0 ? s->bytes : 0);
             wal_submit(t->wal, s);
             any = true;
         }
@@ -329,7 +313,9 @@ static bool write_batch(struct wal_thread *t)
     if (rc != RC_OK) {
         die(t, rc);
     }
-    wal_pace_written(&t->pace, now, clock_mono_ns(env_system_clock()), records);
+    if (records > 0) {
+        t->sync_ns = t->sync_ns - t->sync_ns / 8 + (clock_mono_ns(env_system_clock()) - now) / 8;
+    }
     wal_complete(t->wal, rc);
     atomic_store_explicit(&t->shared_batch_start_ns, 0, memory_order_relaxed);
     if (t->wal->has_failed) {
@@ -376,7 +362,7 @@ static void fill(struct wal_thread *t, bool is_idle)
 // After a batch of so many bytes, while more of them come.
 static void fill_beside(struct wal_thread *t, uint64_t batch_bytes)
 {
-    if (t->wants_fill && batch_bytes <= FILL_BATCH_MAX && t->pace.sync_ns <= FILL_SYNC_MAX_NS &&
+    if (t->wants_fill && batch_bytes <= FILL_BATCH_MAX && t->sync_ns <= FILL_SYNC_MAX_NS &&
         clock_mono_ns(env_system_clock()) - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
         fill(t, false);
     }
@@ -418,38 +404,6 @@ static bool sleep_until_woken(struct wal_thread *t)
     return is_woken;
 }
 
-static bool has_submissions(struct wal_thread *t)
-{
-    bool has = false;
-    for (uint32_t i = 0; i < t->config.workers && !has; i++) {
-        has = ring_count(&t->workers[i].in) > 0;
-    }
-    return has;
-}
-
-// Lets more come for the next batch, until there is enough for a good one. Nobody else needs to wake us meanwhile: the flag
-// of sleeping is down.
-static void keep_pace(struct wal_thread *t)
-{
-    uint64_t wait;
-    while (!t->wal->batch.is_composed && t->wal->region.of == NULL &&
-           (wait = wal_pace_wait(&t->pace, clock_mono_ns(env_system_clock()))) > 0) {
-        (void)atomic_exchange_explicit(&t->shared_wanted, (int64_t)(PACE_BYTES - t->pace.bytes), memory_order_acq_rel);
-        if (!has_submissions(t) && !atomic_load_explicit(&t->shared_must_stop, memory_order_relaxed)) {
-            const struct timespec d = {.tv_sec = (time_t)(wait / 1000000000), .tv_nsec = (long)(wait % 1000000000)};
-            struct pollfd p = {.fd = t->wake_fd, .events = POLLIN};
-            (void)ppoll(&p, 1, &d, NULL);
-        }
-        if (atomic_exchange_explicit(&t->shared_wanted, 0, memory_order_acq_rel) <= 0) {
-            take_signal(t);
-        }
-        if (atomic_load_explicit(&t->shared_must_stop, memory_order_relaxed)) {
-            return;
-        }
-        (void)take(t, false);
-    }
-}
-
 static void *run(void *arg)
 {
     struct wal_thread *t = arg;
@@ -457,9 +411,6 @@ static void *run(void *arg)
     for (;;) {
         bool must_stop = atomic_load_explicit(&t->shared_must_stop, memory_order_acquire);
         bool any = take(t, must_stop);
-        if (!must_stop) {
-            keep_pace(t);
-        }
         const bool has_batch = t->wal->batch.is_composed || wal_compose(t->wal);
         const uint64_t bytes = t->wal->batch.padded_bytes + t->wal->batch.slice_bytes;
         if (has_batch) {
@@ -528,7 +479,6 @@ enum rc wal_thread_start(const struct wal_thread_config *config, struct wal *w, 
     assert(config->wake != NULL);
     struct wal_thread *t = alloc_aligned(sizeof(*t));
     t->config = *config;
-    t->pace.gap_ns = config->pace_ns;
     t->wal = w;
     t->workers = alloc_aligned(config->workers * sizeof(*t->workers));
     for (uint32_t i = 0; i < config->workers; i++) {
@@ -553,7 +503,6 @@ void wal_thread_stop(struct wal_thread *t)
 {
     atomic_store_explicit(&t->shared_must_stop, true, memory_order_release);
     wake(t);
-    hasten(t, PACE_BYTES);
     pthread_join(t->thread, NULL);
     thread_free(t);
 }

@@ -50,7 +50,6 @@ static void on_file_closed(void *ctx, uint64_t seq)
     }
 }
 
-static uint64_t pace_ns;
 static uint64_t replayed;
 static enum rc on_replay(void *ctx, const struct wal_recovered *r)
 {
@@ -68,7 +67,7 @@ static void open_all(uint64_t file_bytes)
     replayed = 0;
     ck_assert_int_eq(wal_open(&config, 1, on_replay, NULL, NULL, &report, &wal), RC_OK);
     ck_assert(!report.is_corrupt);
-    struct wal_thread_config tc = {.workers = WORKERS, .wake = wake, .on_file_closed = on_file_closed, .pace_ns = pace_ns};
+    struct wal_thread_config tc = {.workers = WORKERS, .wake = wake, .on_file_closed = on_file_closed};
     ck_assert_int_eq(wal_thread_start(&tc, wal, &thread), RC_OK);
 }
 
@@ -165,36 +164,6 @@ START_TEST(every_submission_of_every_worker_comes_back_in_order)
     ck_assert_uint_lt(atomic_load(&shared_wakes), WORKERS * EACH / 2);  // Batched.
     close_all();
     free(workers);
-}
-END_TEST
-
-// With an hour from batch to batch, so that a wait which is not cut short ends the test by its time limit.
-START_TEST(a_good_batch_does_not_wait_for_the_pace_that_a_small_one_keeps)
-{
-    pace_ns = 3600000000000u;
-    open_all(1 << 20);
-    struct worker *w = mem_zalloc(sizeof(*w));
-    worker_prepare(w);
-    struct wal_submission some = {.ranges = w->ranges, .ranges_count = 5, .bytes = 5 * 48};
-    struct wal_submission few = some, much = {.ranges = w->ranges, .ranges_count = 1500, .bytes = 1500 * 48};
-    wal_thread_submit(thread, 0, &some);
-    while (wal_thread_poll(thread, 0) != &some) {
-        wait_wake(0);
-    }
-    wal_thread_submit(thread, 0, &few);
-    usleep(20000);  // It waits by now, as a rule; that it has not begun to must make no difference.
-    ck_assert_ptr_null(wal_thread_poll(thread, 0));
-    wal_thread_submit(thread, 1, &much);
-    while (wal_thread_poll(thread, 0) != &few) {
-        wait_wake(0);
-    }
-    while (wal_thread_poll(thread, 1) != &much) {
-        wait_wake(1);
-    }
-    wal_thread_submit(thread, 0, &few);
-    close_all();  // Nor does the end.
-    pace_ns = 0;
-    free(w);
 }
 END_TEST
 
@@ -466,7 +435,6 @@ int main(void)
     tcase_set_timeout(t, 60);
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, every_submission_of_every_worker_comes_back_in_order);
-    tcase_add_test(t, a_good_batch_does_not_wait_for_the_pace_that_a_small_one_keeps);
     tcase_add_test(t, stopping_completes_what_was_submitted);
     tcase_add_test(t, a_quiet_log_vouches_for_its_last_batch);
     tcase_add_test(t, a_failed_sync_ends_the_process_and_leaves_a_mark);
