@@ -154,8 +154,9 @@ const struct config_key config_queue_keys[] = {
      "The type of a queue that is declared without one, unless its virtual host has a default."},
     {"deprecated_features.permit.*", KEY_NAMES(permitted_features), NULL,
      "Permits the deprecated feature NAME, such as `transient_nonexcl_queues`."},
-    {"consumer_timeout", KEY_LIMIT(consumer_timeout_ms, 1), "1800000",
-     "The time in ms that a consumer has to acknowledge a delivery."},
+    {"consumer_timeout", KEY_LIMIT(consumer_timeout_ms, 1), NULL,
+     "The time in ms that a consumer has to acknowledge a delivery. If it is not set, quorum queues allow "
+     "1800000 and classic queues have no limit."},
     {"consumer_disconnected_timeout", KEY_U32(consumer_disconnected_timeout_ms, 0, 86400000), "60000",
      "The time in ms after which messages held by consumers on an unreachable node return."},
     {"queue_leader_locator", KEY_CALL(set_leader_locator, "client-local or balanced"), "client-local",

@@ -72,8 +72,8 @@ struct queue_callbacks {
     // each consumer.
     void (*consumer_lost)(void *ctx, struct queue_session *s, uint32_t consumer);
     // The consumer (0: basic.get) has held a delivery for longer than `timeout_ms`. The session has cancelled it and has
-    // given the overdue deliveries back; settling them later does nothing. Called at most once for each consumer but 0.
-    // If the channel has itself cancelled the consumer, cancel_done still comes. May be NULL.
+    // given the overdue deliveries back; settling them later does nothing. Called at most once for each consumer but 0,
+    // and not for one that the channel has cancelled. May be NULL.
     void (*consumer_timed_out)(void *ctx, struct queue_session *s, uint32_t consumer, uint64_t timeout_ms);
     // The session ended from the other side (queue deleted: is_deleted; or our node was declared down). All publishes
     // not yet settled are in doubt: a deleted queue counts as confirmed, else the channel is to be closed.
@@ -121,6 +121,8 @@ struct queue_publish {
     bool is_persistent;
     bool is_body_disposable;          // The bytes of `body` may be destroyed: they are not read after this call.
 };
+// A stored message as a publish, with the priority and delivery mode of its properties, and without a TTL.
+struct queue_publish queue_publish_of(const struct stored_message *m);
 // So much room in front of a large body that is given away (in a block with has_room, and RECORD_ALIGN behind
 // it) lets it stay where it is on its way into the log.
 size_t queue_publish_room(size_t exchange_len, size_t key_len, size_t properties_len);
@@ -130,7 +132,7 @@ uint64_t queue_session_publish(struct queue_session *s, const struct queue_publi
 bool queue_session_is_full(const struct queue_session *s);
 
 struct queue_consume {
-    uint32_t consumer;      // Chosen by the channel, unique in the session, not reused while it holds messages.
+    uint32_t consumer;      // Chosen by the channel, and used only once in the session.
     uint32_t prefetch;      // 0: unlimited (decision 9).
     bool is_no_ack;
     bool is_exclusive;
@@ -178,7 +180,7 @@ struct queue_counters {
 // Counts for declare-ok and listings: asks the leader, answers on this worker within `timeout_ms` (0s with the error).
 struct queue_info {
     uint64_t ready, unacked, consumers, ready_bytes, unacked_bytes;
-    uint64_t active_consumers;  // Without those that wait behind a single active consumer. This is declare-ok's count.
+    uint64_t active_consumers;  // declare-ok's count: in a quorum queue, without those behind a single active consumer.
     uint64_t delayed;           // Messages that wait for a delayed retry. They are not among `ready`.
     uint64_t dead_letters;      // Messages that wait to be dead-lettered. They are not among `ready`.
     struct queue_counters counters;

@@ -6,6 +6,7 @@
 // one made ready.
 #include "node/base/log.h"
 #include "node/server/node.h"
+#include "node/server/queue_hooks.h"
 #include <stdlib.h>
 
 uint32_t node_worker_of(void *ctx, uint64_t group)
@@ -218,6 +219,7 @@ void node_worker_attach(struct node_worker *w)
         .level = level_of_cluster,
         .led_ctx = w,
     };
+    queue_hooks_configure(&n->config, &q);
     w->queues = queue_service_create(&q);
     atomic_store_explicit(&w->shared_queues, w->queues, memory_order_release);
     struct broker_config b = {
@@ -246,6 +248,7 @@ void node_worker_attach(struct node_worker *w)
     w->broker = broker_create(&b);
     metastore_subscribe(n->metastore, w->number, broker_subscriber(w->broker));
     make_sessions(w);
+    queue_hooks_attach(w);
     make_amqp(w);
     net_share_listen(n->share, w->number, host_net_upcalls(w->host));
 }

@@ -6,6 +6,7 @@
 // costs the same for any body. Messages are taken apart only when they are delivered.
 #include "node/queue/fifo/queue_command.h"
 #include "node/base/block.h"
+#include "proto/amqp09/content.h"
 #include "proto/record.h"
 
 enum queue_stream queue_command_stream(uint8_t kind)
@@ -101,8 +102,10 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         out->node_down.node = reader_u32(r);
         out->node_down.incarnation = reader_u64(r);
         return reader_end(r);
-    case QUEUE_COMMAND_OPEN:
     case QUEUE_COMMAND_END:
+        out->settle.count = 0;
+        return reader_left(r) > 0 ? decode_settle(r, out) : RC_OK;
+    case QUEUE_COMMAND_OPEN:
     case QUEUE_COMMAND_GET:
     case QUEUE_COMMAND_PURGE:
     case QUEUE_COMMAND_CONTINUE:
@@ -210,6 +213,22 @@ size_t queue_enqueue_size(const struct queue_publish *p)
 {
     return QUEUE_ENQUEUE_FIXED + p->exchange.len + keys_size(p) + p->header.len + p->annotations.len + p->body.len +
            p->body_more.len;
+}
+
+struct queue_publish queue_publish_of(const struct stored_message *m)
+{
+    struct queue_publish p = {.exchange = m->exchange,
+                              .routing_keys = m->routing_keys,
+                              .bcc = m->bcc,
+                              .routing_keys_count = m->routing_keys_count,
+                              .header = m->header,
+                              .annotations = m->annotations,
+                              .body = m->body,
+                              .expiry_ms = -1};
+    uint8_t mode;
+    p.is_persistent = content_find_delivery_mode(m->header, &mode) && mode == 2;
+    p.has_priority = content_find_priority(m->header, &p.priority);
+    return p;
 }
 
 size_t queue_publish_room(size_t exchange_len, size_t key_len, size_t properties_len)

@@ -13,7 +13,8 @@ enum { QUEUE_COMMAND_VERSION = 1 };
 enum queue_command_kind {
     QUEUE_COMMAND_ENQUEUE = 1,   // Publish sequence; all other session commands: control sequence.
     QUEUE_COMMAND_OPEN = 2,      // seq 0.
-    QUEUE_COMMAND_END = 3,       // Channel closed: held messages return with a failure.
+    QUEUE_COMMAND_END = 3,       // Channel closed: held messages return with a failure. From CLUSTER_LEVEL_THIRD on the body
+                                 // of a SETTLE may follow, which is applied first.
     QUEUE_COMMAND_CHECKOUT = 4,  // Attaches a consumer.
     QUEUE_COMMAND_CREDIT = 5,
     QUEUE_COMMAND_SETTLE = 6,
@@ -56,7 +57,7 @@ struct queue_command_wire {
     uint64_t counter;
     uint64_t seq;         // In the kind's sequence.
     uint64_t known;       // Publishes up to this seq are settled at the sender: their rejections may be forgotten.
-    int64_t stamp_ms;     // The queue's time (queue_clock.h). It never falls within a group.
+    int64_t stamp_ms;     // The queue's time (remote/queue_clock.c). It never falls within a group.
 };
 static_assert(sizeof(struct queue_command_wire) == 48, "fixed part");
 enum { QUEUE_COMMAND_STAMP_AT = 40 };

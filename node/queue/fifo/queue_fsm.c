@@ -187,6 +187,7 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
         return;
     default:
         assert(c->fixed.kind == QUEUE_COMMAND_END);
+        apply_settle(f, c, s, fx);
         queue_session_remove(f, s, true, fx);
     }
 }

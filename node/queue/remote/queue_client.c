@@ -36,6 +36,7 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     map_init_u64(&s->consumers);
     list_init(&s->queries);
     list_init(&s->waits);
+    list_init(&s->due_consumers);
     list_init(&s->dirty);
     map_put(&q->sessions, s->id.counter, s);
     s->link = queue_link_get(q, t);
@@ -57,6 +58,14 @@ void queue_session_mark(struct queue_session *s)
     if (list_is_empty(&s->dirty)) {
         list_add_tail(&s->service->dirty_sessions, &s->dirty);
     }
+}
+
+void queue_session_mark_consumer(struct queue_session *s, struct queue_client_consumer *c)
+{
+    if (list_is_empty(&c->due)) {
+        list_add_tail(&s->due_consumers, &c->due);
+    }
+    queue_session_mark(s);
 }
 
 void queue_session_destroy(struct queue_session *s)
@@ -158,6 +167,7 @@ static struct queue_client_consumer *consumer_add(struct queue_session *s, uint3
 {
     struct queue_client_consumer *c = mem_zalloc(sizeof(*c));
     c->id = id;
+    list_init(&c->due);
     s->has_consumed = true;
     map_put(&s->consumers, (uint64_t)id, c);
     return c;
@@ -176,9 +186,12 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     struct queue_client_consumer *consumer = consumer_add(s, c->consumer);
     consumer->is_no_ack = c->is_no_ack;
     consumer->has_credit = c->is_no_ack || c->prefetch == 0;
+    struct queue_consume known = *c;
+    known.has_timeout = c->has_timeout && queue_service_is_third_level(s->service);  // An older leader would refuse it.
     struct buf body = {0};
-    queue_command_checkout(&body, c);
-    uint16_t flags = (uint16_t)((c->is_no_ack ? QUEUE_FLAG_NO_ACK : 0) | (c->is_exclusive ? QUEUE_FLAG_EXCLUSIVE : 0));
+    queue_command_checkout(&body, &known);
+    uint16_t flags = (uint16_t)((c->is_no_ack ? QUEUE_FLAG_NO_ACK : 0) | (c->is_exclusive ? QUEUE_FLAG_EXCLUSIVE : 0) |
+                                (known.has_timeout ? QUEUE_FLAG_HAS_TIMEOUT : 0));
     push_control(s, QUEUE_COMMAND_CHECKOUT, flags, c->consumer, buf_span(&body));
     buf_deinit(&body);
 }
@@ -268,7 +281,7 @@ static void session_taken(struct queue_session *s, uint32_t consumer, uint64_t b
         c->carry = 0;  // Frames counted with the bodies.
     }
     if (c->taken - c->told >= QUEUE_TAKEN_STEP_BYTES || (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP)) {
-        queue_session_mark(s);
+        queue_session_mark_consumer(s, c);
     }
 }
 
@@ -445,9 +458,9 @@ static void send_pause(struct queue_session *s)
 
 static void flow_control(struct queue_session *s)
 {
-    uint32_t pos = 0;
-    struct queue_client_consumer *c;
-    while ((c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
+    struct list *item;
+    while ((item = list_pop(&s->due_consumers)) != NULL) {
+        struct queue_client_consumer *c = list_entry(item, struct queue_client_consumer, due);
         if (c->wants_resume) {
             send_resume(s, c);
         }
@@ -481,13 +494,29 @@ static void push_query(struct queue_session *s)
     }
 }
 
+// The end says which deliveries the channel has seen. The queue takes them back in the same step as the consumers, so a
+// message cannot pass from one dying consumer to the next and be counted each time.
 static void push_end(struct queue_session *s)
 {
-    if (s->is_closing && !s->is_end_sent && s->pending[QUEUE_STREAM_PUBLISH].count == 0 &&
-        s->pending[QUEUE_STREAM_CONTROL].count == 0) {
-        s->is_end_sent = true;
-        push_control(s, QUEUE_COMMAND_END, 0, 0, (struct span){0});
+    if (!s->is_closing || s->is_end_sent || s->pending[QUEUE_STREAM_PUBLISH].count > 0 ||
+        s->pending[QUEUE_STREAM_CONTROL].count > 0) {
+        return;
     }
+    struct buf body = {0};
+    if (map_count(&s->consumers) > 0 && queue_service_is_third_level(s->service)) {
+        buf_u32(&body, 2 * map_count(&s->consumers));
+        uint32_t pos = 0;
+        const struct queue_client_consumer *c;
+        while ((c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
+            const struct queue_settle_wire ranges[] = {
+                {.first = 0, .last = c->last, .consumer = c->id, .how = QUEUE_RETURN},
+                {.first = c->last + 1, .last = UINT64_MAX, .consumer = c->id, .how = QUEUE_UNSEEN}};
+            buf_bytes(&body, ranges, sizeof(ranges));
+        }
+    }
+    s->is_end_sent = true;
+    push_control(s, QUEUE_COMMAND_END, 0, 0, buf_span(&body));
+    buf_deinit(&body);
 }
 
 // Sends what is pending above sent[stream] as COMMANDS items. False: the lane is full, go on later.

@@ -66,25 +66,72 @@ static void cancel_done(struct queue_session *s, uint32_t id)
         return;
     }
     // What the queue set aside for it and the client has not seen goes back: nothing is delivered behind cancel-ok.
-    queue_session_settle(s, id, c->last + 1, UINT64_MAX, QUEUE_RELEASE);
+    queue_session_settle(s, id, c->last + 1, UINT64_MAX, QUEUE_UNSEEN);
     if (s->recent == c) {
         s->recent = NULL;
     }
+    const bool is_withdrawn = c->is_withdrawn;
+    list_remove(&c->due);
     free(c->sizes);
     free(c);
-    if (!s->is_closing && s->cb.cancel_done) {
+    if (!s->is_closing && !is_withdrawn && s->cb.cancel_done) {
         s->cb.cancel_done(s->head.ctx, s, id);
+    }
+}
+
+// Cancels a consumer that the channel has not asked to cancel.
+static void withdraw(struct queue_session *s, struct queue_client_consumer *c)
+{
+    if (!c->is_cancelling && !s->is_end_sent) {
+        c->is_withdrawn = true;
+        queue_session_cancel(s, c->id);
     }
 }
 
 static void consume_done(struct queue_session *s, uint32_t id)
 {
     struct queue_client_consumer *c = map_get(&s->consumers, id);
-    if (c) {
-        c->is_ready = true;
-        if (!s->is_closing && s->cb.consume_done) {
-            s->cb.consume_done(s->head.ctx, s, id, RC_OK);
+    if (!c) {
+        return;
+    }
+    c->is_ready = c->refusal == RC_OK;
+    if (!c->is_ready) {
+        withdraw(s, c);  // Which also lets the queue forget the refusal.
+    }
+    if (!s->is_closing && s->cb.consume_done) {
+        s->cb.consume_done(s->head.ctx, s, id, c->refusal);
+    }
+}
+
+void queue_client_refusals(struct queue_session *s, uint32_t attach, struct span refusals)
+{
+    for (struct reader r = reader_of(refusals); reader_left(&r) >= sizeof(struct queue_refusal) && is_current(s, attach);) {
+        struct queue_client_consumer *c = map_get(&s->consumers, reader_u32(&r));
+        const bool is_deleted = reader_u32(&r) != 0;
+        if (c && !c->is_ready) {
+            c->refusal = is_deleted ? RC_NOT_FOUND : RC_CONFLICT;
         }
+    }
+}
+
+// The cancel goes first, so that the consumer does not get the overdue messages again.
+void queue_client_timed_out(struct queue_session *s, uint32_t attach, const struct queue_timeout_wire *w)
+{
+    if (!is_current(s, attach) || s->is_closing) {
+        return;
+    }
+    struct queue_client_consumer *c = map_get(&s->consumers, w->consumer);
+    const uint64_t through = c && c->last < w->through ? c->last : w->through;
+    if (through == 0) {
+        return;
+    }
+    const bool is_news = c && !c->is_cancelling;
+    if (is_news && c->id != 0) {
+        withdraw(s, c);
+    }
+    queue_session_settle(s, w->consumer, 1, through, QUEUE_RELEASE);
+    if (is_news && s->cb.consumer_timed_out) {
+        s->cb.consumer_timed_out(s->head.ctx, s, w->consumer, w->timeout_ms);
     }
 }
 
@@ -208,7 +255,7 @@ void queue_client_tell_ended(struct queue_session *s, bool is_deleted)
     uint32_t pos = 0;
     struct queue_client_consumer *c;
     while (!s->is_closing && (c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
-        if (c->id != 0 && s->cb.consumer_lost) {
+        if (c->id != 0 && !c->is_withdrawn && s->cb.consumer_lost) {
             s->cb.consumer_lost(s->head.ctx, s, c->id);
         }
     }
@@ -329,7 +376,7 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
     }
     struct queue_client_consumer *c =
         s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
-    if (!c || !c->is_ready) {
+    if (!c || !c->is_ready || c->is_withdrawn) {
         return;
     }
     s->recent = c;
@@ -342,7 +389,7 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
         s->service->metrics.gaps++;
         if (!c->wants_resume && (c->resumed_at == 0 || now - c->resumed_at >= RESUME_AGAIN_NS)) {
             c->wants_resume = true;
-            queue_session_mark(s);
+            queue_session_mark_consumer(s, c);
         }
         return;
     }
@@ -441,6 +488,24 @@ static bool item_deliver(struct queue_session *s, const struct queue_item *item,
     return rc == RC_MORE;
 }
 
+static bool item_refusals(struct queue_session *s, const struct queue_item *item, struct reader *r)
+{
+    const uint8_t type = reader_u8(r);
+    queue_client_refusals(s, item->attach, reader_str32(r));
+    return type == QUEUE_ITEM_ATTACHED ? item_attached(s, item, r) : type == QUEUE_ITEM_APPLIED && item_applied(s, item, r);
+}
+
+static bool item_timed_out(struct queue_session *s, const struct queue_item *item, struct reader *r)
+{
+    struct queue_timeout_wire w;
+    const uint8_t *p = reader_take(r, sizeof(w));
+    if (p) {
+        memcpy(&w, p, sizeof(w));
+        queue_client_timed_out(s, item->attach, &w);
+    }
+    return p != NULL;
+}
+
 void queue_client_item(struct queue_service *q, const struct queue_item *item)
 {
     struct queue_session *s = map_get(&q->sessions, item->session.counter);
@@ -466,6 +531,12 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
         break;
     case QUEUE_ITEM_APPLIED:
         is_good = item_applied(s, item, &r);
+        break;
+    case QUEUE_ITEM_REFUSALS:
+        is_good = item_refusals(s, item, &r);
+        break;
+    case QUEUE_ITEM_TIMED_OUT:
+        is_good = item_timed_out(s, item, &r);
         break;
     case QUEUE_ITEM_QUERY:
         is_good = read_query(s, item->attach, &r);

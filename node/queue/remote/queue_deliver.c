@@ -10,7 +10,7 @@
 // a read a message. Where many have some it is not: they would hold it as long as they work on their messages. Deliveries
 // of a consumer never overtake one another.
 #include "node/base/log.h"
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/remote/queue_leader.h"
 #include "proto/record.h"
 #include <stdlib.h>
 
@@ -250,7 +250,7 @@ static void encode(struct buf *to, const struct queue_server_consumer *c, const 
         .acquired = m->acquired_count,
         .failed = m->delivery_count,
         .exchange_len = (uint16_t)m->exchange.len,
-        .key_len = (uint16_t)m->routing_key.len,
+        .key_len = (uint16_t)(m->routing_key.len | (m->was_delivered ? QUEUE_DELIVERY_WAS_DELIVERED : 0)),
         .header_len = (uint32_t)m->header.len,
         .body_len = (uint32_t)m->body.len,
     };
@@ -369,4 +369,5 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         cold_drop(c);  // A consumer whose queue is empty keeps nothing of it.
     }
     cold_start_next(c);
+    queue_timeout_sent(c);
 }

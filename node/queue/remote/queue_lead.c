@@ -6,10 +6,14 @@
 // when there is room. Each of these is proposed once and looked at again when that index is applied.
 #include "node/base/log.h"
 #include "node/base/slab.h"
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/remote/queue_leader.h"
+#include <stdio.h>
 #include <stdlib.h>
 
 enum { HELD_BLOCK = 64 << 10 };
+// Drops at the delivery limit are logged at most this often for one queue, and for all queues of a worker.
+#define POISONED_LOG_QUEUE_NS 10000000000ull
+#define POISONED_LOG_WORKER_NS 100000000ull
 
 void queue_replica_mark(struct queue_replica *r)
 {
@@ -30,6 +34,28 @@ uint32_t queue_replica_leader_hint(const struct queue_replica *r)
     return status.leader_node;
 }
 
+struct queue_duties *queue_lead_duties(struct queue_replica *r)
+{
+    if (!r->leading->duties) {
+        r->leading->duties = mem_zalloc(sizeof(*r->leading->duties));
+    }
+    return r->leading->duties;
+}
+
+struct queue_title queue_lead_title(const struct queue_replica *r)
+{
+    const struct queue_hooks *hooks = &r->service->hooks;
+    struct queue_title title;
+    if (!hooks->describe) {
+        snprintf(title.text, sizeof(title.text), "queue group %llu", (unsigned long long)r->group);
+        return title;
+    }
+    struct span vhost, name;
+    hooks->describe(hooks->ctx, r->owner, &vhost, &name);
+    snprintf(title.text, sizeof(title.text), "queue '%s' in vhost '%s'", escape_name(name).text, escape_name(vhost).text);
+    return title;
+}
+
 // ---- proposing -----------------------------------------------------------------------------------------------------
 
 enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool is_reserved, uint64_t *index)
@@ -38,11 +64,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     assert(payload.len >= sizeof(fixed));
     memcpy(&fixed, payload.ptr, sizeof(fixed));
     assert(r->leading);
-    int64_t *stamp = &r->leading->stamp_ms;
-    const int64_t wall = host_wall_ms(r->service->config.host), applied = queue_replica_state_stamp(r);
-    *stamp = wall > *stamp ? wall : *stamp;
-    *stamp = applied > *stamp ? applied : *stamp;
-    fixed.stamp_ms = *stamp;
+    fixed.stamp_ms = queue_clock_now(r);
     fixed.flags |= queue_service_is_third_level(r->service) ? QUEUE_FLAG_THIRD_LEVEL : 0;
     struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
@@ -56,8 +78,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     return rc;
 }
 
-// A command of the leader itself: head, then `body`.
-static enum rc propose_own(struct queue_replica *r, enum queue_command_kind kind, struct span body, uint64_t *index)
+enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind, struct span body, uint64_t *index)
 {
     struct buf *scratch = &r->service->scratch;
     scratch->len = 0;
@@ -84,7 +105,7 @@ static void configure(struct queue_replica *r)
     }
     struct buf body = {0};
     (is_new_kind ? queue_settings_write : queue_command_configure)(&body, r->wanted);
-    if (propose_own(r, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, buf_span(&body), &l->configure_index) != RC_OK) {
+    if (queue_lead_propose(r, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, buf_span(&body), &l->configure_index) != RC_OK) {
         l->configure_index = 0;
     }
     buf_deinit(&body);
@@ -98,7 +119,7 @@ static void go_on(struct queue_replica *r)
     const bool resumes = queue_fsm_wants_resume(f) && (!c->level || c->level(c->led_ctx) >= CLUSTER_LEVEL_SECOND);
     if ((resumes || f->has_more) && l->continue_index <= r->applied) {
         const enum queue_command_kind kind = resumes ? QUEUE_COMMAND_RESUME_ACTIVE : QUEUE_COMMAND_CONTINUE;
-        if (propose_own(r, kind, (struct span){0}, &l->continue_index) != RC_OK) {
+        if (queue_lead_propose(r, kind, (struct span){0}, &l->continue_index) != RC_OK) {
             l->continue_index = 0;
         }
     }
@@ -141,7 +162,7 @@ static void propose_held(struct queue_replica *r)
 }
 
 // When is this (node, incarnation) down: 0 now, a time, or UINT64_MAX: not at all as things are (decisions 7, 8).
-uint64_t queue_node_ends_at(struct queue_service *q, uint32_t node, uint64_t incarnation)
+static uint64_t node_ends_at(struct queue_service *q, uint32_t node, uint64_t incarnation, uint64_t timeout_ms)
 {
     if (node == q->config.node_id) {
         return incarnation < q->config.incarnation ? 0 : UINT64_MAX;
@@ -160,7 +181,12 @@ uint64_t queue_node_ends_at(struct queue_service *q, uint32_t node, uint64_t inc
     if (q->config.is_retired && q->config.is_retired(q->config.led_ctx, node)) {
         return 0;  // If we started after that node ended, no verdict on it ever comes.
     }
-    return n->since + (uint64_t)q->config.consumer_disconnected_timeout_ms * 1000000;
+    return n->since + timeout_ms * QUEUE_NS_PER_MS;
+}
+
+uint64_t queue_node_ends_at(struct queue_service *q, uint32_t node, uint64_t incarnation)
+{
+    return node_ends_at(q, node, incarnation, q->config.consumer_disconnected_timeout_ms);
 }
 
 // Its node may have gone while the open was on its way: whoever looked at the nodes then saw no session of it.
@@ -183,6 +209,9 @@ static void look_at_nodes(struct queue_replica *r, uint64_t now)
     if (!busy) {
         return;
     }
+    const struct queue_settings *settings = &queue_replica_state(r)->settings;
+    const uint64_t timeout_ms = settings->has_disconnected_timeout ? (uint64_t)settings->disconnected_timeout_ms
+                                                                   : r->service->config.consumer_disconnected_timeout_ms;
     uint32_t seen_node = 0;
     uint64_t seen_incarnation = 0;
     list_each (item, &busy->sessions) {
@@ -192,7 +221,7 @@ static void look_at_nodes(struct queue_replica *r, uint64_t now)
         }
         seen_node = id.node;
         seen_incarnation = id.incarnation;
-        uint64_t at = queue_node_ends_at(r->service, id.node, id.incarnation);
+        uint64_t at = node_ends_at(r->service, id.node, id.incarnation, timeout_ms);
         if (at > now) {
             l->nodes_at = at < l->nodes_at ? at : l->nodes_at;
             continue;
@@ -201,7 +230,7 @@ static void look_at_nodes(struct queue_replica *r, uint64_t now)
         struct buf body = {0};
         buf_u32(&body, id.node);
         buf_u64(&body, id.incarnation);
-        if (propose_own(r, QUEUE_COMMAND_NODE_DOWN, buf_span(&body), &l->down_index) == RC_OK) {
+        if (queue_lead_propose(r, QUEUE_COMMAND_NODE_DOWN, buf_span(&body), &l->down_index) == RC_OK) {
             r->service->metrics.node_downs++;
             log_info("queue group %llu: node %u (incarnation %llu) is down, its consumers' messages return",
                      (unsigned long long)r->group, id.node, (unsigned long long)id.incarnation);
@@ -224,6 +253,7 @@ struct queue_serving *queue_replica_serving(struct queue_replica *r)
         list_init(&l->serving->dirty_consumers);
         list_init(&l->serving->stopped);
         queue_pending_init(&l->serving->held, HELD_BLOCK, 1);
+        l->serving->timeouts_at = UINT64_MAX;
     }
     return l->serving;
 }
@@ -238,6 +268,28 @@ static void give_back_serving(struct queue_replica *r)
     }
 }
 
+static uint64_t log_poisoned(struct queue_replica *r, uint64_t now)
+{
+    struct queue_service *q = r->service;
+    struct queue_duties *d = r->leading->duties;
+    if (!d || d->poisoned == 0) {
+        return UINT64_MAX;
+    }
+    if (now < d->poisoned_log_at) {
+        return d->poisoned_log_at;
+    }
+    if (now < q->poisoned_log_at) {
+        return now + POISONED_LOG_QUEUE_NS / 10;
+    }
+    log_warning("%s dropped %llu message%s at its delivery limit of %lld, because it has no dead-letter exchange",
+                queue_lead_title(r).text, (unsigned long long)d->poisoned, d->poisoned == 1 ? "" : "s",
+                (long long)queue_replica_state(r)->settings.delivery_limit);
+    d->poisoned = 0;
+    d->poisoned_log_at = now + POISONED_LOG_QUEUE_NS;
+    q->poisoned_log_at = now + POISONED_LOG_WORKER_NS;
+    return UINT64_MAX;
+}
+
 void queue_replica_turn(struct queue_replica *r, uint64_t now)
 {
     assert(r->leading);
@@ -248,9 +300,14 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     go_on(r);
     queue_replica_flush(r);
     give_back_serving(r);
-    if (r->leading->nodes_at > now && r->leading->nodes_at < r->service->nodes_at) {
-        r->service->nodes_at = r->leading->nodes_at;
+    static uint64_t (*const duties[])(struct queue_replica *, uint64_t) = {
+        queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned, queue_unused_turn};
+    uint64_t wake_at = r->leading->nodes_at > now ? r->leading->nodes_at : UINT64_MAX;
+    for (size_t i = 0; i < sizeof(duties) / sizeof(duties[0]); i++) {
+        const uint64_t at = duties[i](r, now);
+        wake_at = at < wake_at ? at : wake_at;
     }
+    queue_timer_set(r->leading, wake_at);
 }
 
 // ---- the lead ------------------------------------------------------------------------------------------------------
@@ -264,6 +321,7 @@ void queue_replica_lead_start(struct queue_replica *r)
     l->replica = r;
     r->leading = l;
     r->service->metrics.leading++;
+    queue_clock_start(r);
     queue_replica_mark(r);
     queue_link_leader(r->service, r->group, r->service->config.node_id);
     if (r->service->config.led) {
@@ -278,6 +336,9 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     if (!l) {
         return;
     }
+    queue_forward_stop(r, is_deleted);
+    queue_timer_set(l, UINT64_MAX);
+    free(l->duties);
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.
     queue_doubts_lead_stop(r);
     struct queue_serving *serving = l->serving;

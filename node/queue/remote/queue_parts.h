@@ -68,6 +68,9 @@ struct queue_client_consumer {
     bool has_credit;       // Prefetch 0: topped up by credit commands.
     bool is_ready;         // consume_done was called.
     bool is_cancelling;
+    bool is_withdrawn;     // The session has cancelled it by itself, so the channel hears no more of it.
+    enum rc refusal;       // Why the queue has not attached it; RC_OK if it has.
+    struct list due;       // In the session's due_consumers while the leader is to be told something of it.
     bool wants_resume;     // A gap was seen; to be reported in the next turn.
     uint64_t resumed_at;   // When a gap was last reported; 0: nothing is missing.
     uint64_t last;         // Delivery number.
@@ -121,6 +124,7 @@ struct queue_session {
     uint64_t applied[QUEUE_STREAMS];
     struct map consumers;         // id -> struct queue_client_consumer.
     struct queue_client_consumer *recent;
+    struct list due_consumers;
     struct queue_settle_wire *settles;
     uint32_t settles_count, settles_cap;
     struct list queries;          // First may be handed in.
@@ -131,7 +135,10 @@ struct queue_session {
 struct queue_session *queue_client_open(void *service, const struct queue_target *t, const struct queue_callbacks *cb, void *ctx);
 void queue_question_ask(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx);
 
+void queue_question_renew(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx);
+
 // queue_service_info.c
+void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, const struct queue_item *item);  // `r` may be NULL.
 void queue_question_item(struct queue_service *q, const struct queue_item *item);
 void queue_questions_turn(struct queue_service *q, uint64_t now);
 uint64_t queue_questions_next(const struct queue_service *q);  // When the next one wants a turn.
@@ -144,6 +151,7 @@ struct queue_question {  // queue_info_get.
     uint64_t deadline;
     uint64_t ask_at;
     uint32_t asked_node;
+    bool is_renewal;  // queue_info_renew.
     queue_info_fn *done;
     void *ctx;
 };
@@ -161,6 +169,9 @@ void queue_client_applied(struct queue_session *s, uint32_t attach, const uint64
 void queue_client_query(struct queue_session *s, uint32_t attach, const struct queue_query_wire *w);
 void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t consumer, uint64_t before, const struct queue_message *m);
 void queue_client_expect(struct queue_session *s, uint32_t attach, uint32_t stream, uint64_t seq);
+// Before the answer that covers their checkouts. `refusals` is an array of struct queue_refusal; it need not be aligned.
+void queue_client_refusals(struct queue_session *s, uint32_t attach, struct span refusals);
+void queue_client_timed_out(struct queue_session *s, uint32_t attach, const struct queue_timeout_wire *w);
 void queue_client_item(struct queue_service *q, const struct queue_item *item);
 
 void queue_session_end_waits(struct queue_session *s);  // Those whose commands are applied; all once the session has ended.
@@ -172,6 +183,7 @@ bool queue_home_is_down(const struct queue_link *l);        // Always false for 
 void queue_home_reject_publishes(struct queue_session *s);  // Does nothing for a replicated queue.
 void queue_home_give_up(struct queue_link *l);
 
+void queue_session_mark_consumer(struct queue_session *s, struct queue_client_consumer *c);  // Its flow control wants a turn.
 void queue_session_mark(struct queue_session *s);      // Wants a turn.
 void queue_session_turn(struct queue_session *s);      // Hands in what waits; may free a closed one.
 void queue_session_check(struct queue_session *s, uint64_t now);  // Time-outs.
@@ -205,6 +217,7 @@ struct queue_server_consumer {
     uint64_t sent, taken;    // Bytes, since attach or resume.
     uint64_t retry_at;       // Cold read failed: not before.
     struct queue_cold *cold, *cold_next;  // The second only beside the first; it holds what comes after.
+    struct buf steps;        // When its unsettled deliveries were sent (queue_timeout.c).
 };
 
 // One attached session at the leader.
@@ -233,6 +246,8 @@ struct queue_serving {  // What a leader needs for sessions.
     struct list opening;            // Those of servers whose session is not in the state yet.
     struct list dirty_servers, dirty_consumers, stopped;
     struct queue_pending held;      // Publishes that found the group full.
+    uint64_t timeouts_at;           // When to look for consumers that have timed out.
+    uint64_t timeouts_version;      // Of the settings, at the last look.
 };
 
 struct queue_leading {
@@ -240,11 +255,13 @@ struct queue_leading {
     struct list in_service;         // service->leading.
     struct list dirty;              // service->dirty_leads.
     struct queue_replica *replica;
-    int64_t stamp_ms;               // Last one given out.
+    struct queue_duties *duties;    // queue_leader.h; may be NULL.
+    int64_t clock_base_ms;          // The queue's time minus this node's monotonic clock.
     uint64_t nodes_at;              // When to look at the nodes again; 0 now.
     uint64_t continue_index;        // A CONTINUE is on its way.
     uint64_t configure_index;
     uint64_t down_index;            // A NODE_DOWN is.
+    uint32_t timer_place;           // In service->timers, plus 1; 0: it has no timer.
 };
 
 struct queue_replica {
@@ -347,7 +364,9 @@ struct queue_service {
     uint64_t next_counter, next_token;
     uint32_t cold_count;     // Read-aheads of consumers, under way or held (queue_deliver.c).
     uint64_t check_at;       // Waiting sessions and questions are looked at; UINT64_MAX: none wait.
-    uint64_t nodes_at;       // The earliest of the leading replicas' nodes_at.
+    struct buf timers;       // queue_timer.c
+    struct list stopped_forwardings;  // queue_forward.c
+    uint64_t poisoned_log_at;  // No queue logs drops at its delivery limit before this.
     bool wants_turn;         // Something came up since the last turn.
     bool is_held_first;      // Fairness between local sessions and held publishes of others, turn about.
     bool is_stopping;

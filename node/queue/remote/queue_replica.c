@@ -8,7 +8,7 @@
 // Order: a command is proposed only if it is the next of its sequence. Publishes that find the group full wait in one list
 // for all sessions of other nodes, up to a bound; control commands use the reserve and wait for nobody (decision 10).
 // A session on this worker keeps its own commands, so nothing of it is held here.
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
 
 static enum rc propose_open(struct queue_replica *r, struct queue_session_id id)
@@ -43,11 +43,20 @@ static struct queue_query_wire query_wire(const struct queue_fsm_session *s)
     return (struct queue_query_wire){.seq = s->query_seq, .number = s->query_number, .ready = s->query_ready, .kind = s->query_kind};
 }
 
+static struct span refusals_of(const struct queue_fsm_session *s)
+{
+    return span_of(s->refusals, s->refusals_count * sizeof(*s->refusals));
+}
+
 static void send_state(struct queue_server *v, enum queue_item_type type)
 {
     const struct queue_fsm_session *s = v->fsm;
     struct queue_lane *lane = v->lane;
-    size_t at = queue_lane_begin(lane, type, v->replica->group, v->id, v->attach);
+    size_t at = queue_lane_begin(lane, s->refusals_count > 0 ? QUEUE_ITEM_REFUSALS : type, v->replica->group, v->id, v->attach);
+    if (s->refusals_count > 0) {
+        buf_u8(&lane->out, (uint8_t)type);
+        buf_str32(&lane->out, refusals_of(s));
+    }
     struct queue_applied_wire w = {
         .publish = s->seq[QUEUE_STREAM_PUBLISH], .control = s->seq[QUEUE_STREAM_CONTROL], .rejected_count = s->rejected_count};
     if (type == QUEUE_ITEM_ATTACHED && v->accepted[QUEUE_STREAM_PUBLISH] > w.publish) {
@@ -99,6 +108,7 @@ static void answer_attached(struct queue_server *v)
         queue_client_query(v->local, v->attach, &w);
     }
     v->local->server = v;
+    queue_client_refusals(v->local, v->attach, refusals_of(s));
     queue_client_attached(v->local, v->attach, s->seq, 0, s->rejected, s->rejected_count);
 }
 
@@ -106,6 +116,7 @@ static void answer_applied(struct queue_server *v)
 {
     v->send_applied = false;
     if (v->local) {
+        queue_client_refusals(v->local, v->attach, refusals_of(v->fsm));
         queue_client_applied(v->local, v->attach, v->fsm->seq, v->fsm->rejected, v->fsm->rejected_count);
     } else {
         send_state(v, QUEUE_ITEM_APPLIED);
@@ -136,6 +147,7 @@ static void server_mark(struct queue_server *v)
 static void consumer_free(struct queue_server_consumer *c)
 {
     queue_deliver_forget(c);
+    buf_deinit(&c->steps);
     list_remove(&c->link);
     list_remove(&c->dirty);
     if (c->fsm) {
@@ -364,6 +376,9 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
         v->proposed_index = index;
         v->is_expecting[stream] = false;
     }
+    if (c.fixed.kind == QUEUE_COMMAND_GET || c.fixed.kind == QUEUE_COMMAND_CHECKOUT) {
+        queue_unused_renew(r);
+    }
     return rc;
 }
 
@@ -457,24 +472,6 @@ static void item_attach(struct queue_replica *r, struct queue_lane *lane, const 
     queue_replica_attach(r, NULL, lane, item->session, item->attach, was_open, (const void *)cursors.ptr, count);
 }
 
-static void item_info(struct queue_replica *r, struct queue_lane *lane, const struct queue_item *item)
-{
-    struct queue_info info = {0};
-    enum rc rc = r && queue_replica_serves(r) ? RC_OK : RC_NOT_LEADER;
-    if (rc == RC_OK) {
-        queue_replica_info(r->service, r->group, &info, NULL);
-    }
-    size_t at = queue_lane_begin(lane, QUEUE_ITEM_INFO_REPLY, item->group, item->session, item->attach);
-    buf_u32(&lane->out, rc);
-    buf_u32(&lane->out, r ? queue_replica_leader_hint(r) : 0);
-    buf_u64(&lane->out, info.ready);
-    buf_u64(&lane->out, info.unacked);
-    buf_u64(&lane->out, info.consumers);
-    buf_u64(&lane->out, info.ready_bytes);
-    buf_u64(&lane->out, info.unacked_bytes);
-    queue_lane_end(lane, at);
-}
-
 static void item_to_server(struct queue_server *v, const struct queue_item *item)
 {
     struct reader in = reader_of(item->body);
@@ -512,7 +509,7 @@ void queue_replica_item(struct queue_service *q, const struct queue_item *item)
     struct queue_replica *r = map_get(&q->replicas, item->group);
     struct queue_lane *lane = queue_lane_to(&q->lanes, item->session.node, queue_session_id_worker(item->session));
     if (item->type == QUEUE_ITEM_INFO) {
-        item_info(r, lane, item);
+        queue_question_serve(r, lane, item);
         return;
     }
     if (!r) {
@@ -642,6 +639,9 @@ static void applied_is_accepted(struct queue_server *v)
 
 void queue_replica_effects(struct queue_replica *r, struct queue_effects *fx)
 {
+    if (fx->poisoned > 0) {
+        queue_lead_duties(r)->poisoned += fx->poisoned;
+    }
     for (uint32_t i = 0; i < fx->count && r->leading; i++) {
         const struct queue_effect *e = &fx->items[i];
         struct queue_server *v = e->user;

@@ -81,6 +81,9 @@ static void check_wanted(struct queue_replica *r)
 {
     if (r->wanted && r->wanted->metadata_version <= state_version(r)) {
         drop_wanted(r);
+        if (r->leading) {
+            r->leading->nodes_at = 0;  // The time after which a silent node is given up may have changed.
+        }
     }
 }
 
@@ -391,7 +394,10 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .ready = f->ready_count,
         .unacked = f->unacked_count,
         .consumers = consumers,
-        .active_consumers = f->settings.is_single_active && consumers > 0 ? 1 : consumers,
+        .active_consumers = f->settings.is_single_active && !f->settings.is_classic && consumers > 0 ? 1 : consumers,
+        .delayed = queue_fsm_extra(f)->delayed.count,
+        .dead_letters = queue_fsm_dead_count(f),
+        .counters = queue_fsm_extra(f)->counters,
         .ready_bytes = f->ready_bytes,
         .unacked_bytes = f->unacked_bytes,
     };

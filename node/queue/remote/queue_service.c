@@ -7,7 +7,7 @@
 // that waits for room and is polled. Applies happen in host_turn; what they caused leaves in the next turn,
 // all at once, which queue_service_next asks for.
 #include "node/base/log.h"
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
 
 enum { TURN_ROUNDS = 3 };
@@ -163,7 +163,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     assert(config->worker < config->workers && config->workers <= UINT16_MAX);
     struct queue_service *q = mem_zalloc(sizeof(*q));
     q->config = *config;
-    static const struct queue_driver driver = {.open = queue_client_open, .info = queue_question_ask};
+    static const struct queue_driver driver = {.open = queue_client_open, .info = queue_question_ask, .renew = queue_question_renew};
     for (int type = 0; type < QUEUE_TYPES; type++) {
         if (!queue_type_traits((enum queue_type)type)->has_driver) {
             queue_driver_plug(q, (enum queue_type)type, &driver, q);
@@ -192,9 +192,10 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     list_init(&q->dirty_leads);
     list_init(&q->leading);
     list_init(&q->doubts);
+    list_init(&q->stopped_forwardings);
     queue_effects_init(&q->effects);
     q->next_counter = q->next_token = 1;
-    q->check_at = q->nodes_at = UINT64_MAX;
+    q->check_at = UINT64_MAX;
     host_on_frames(config->host, FRAME_SESSION_FIRST, FRAME_SESSION_LAST, on_frame, q);
     q->watcher = (struct host_watcher){
         .node_state = on_node_state, .lane_reset = on_lane_reset, .lane_writable = on_lane_writable, .ctx = q};
@@ -204,11 +205,18 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
 
 void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hooks)
 {
+    list_each (l, &q->leading) {
+        struct queue_replica *r = list_entry(l, struct queue_leading, in_service)->replica;
+        queue_forward_stop(r, false);
+        queue_replica_mark(r);
+    }
+    queue_forward_finish(q);
     q->hooks = hooks ? *hooks : (struct queue_hooks){0};
 }
 
 void queue_service_destroy(struct queue_service *q)
 {
+    queue_service_hooks(q, NULL);
     queue_questions_abort(q);
     queue_doubts_abandon(q);
     uint32_t pos = 0;
@@ -236,6 +244,7 @@ void queue_service_destroy(struct queue_service *q)
     queue_effects_deinit(&q->effects);
     buf_deinit(&q->scratch);
     buf_deinit(&q->ranges);
+    buf_deinit(&q->timers);
     queue_lanes_deinit(&q->lanes);
     free(q);
 }
@@ -316,29 +325,13 @@ static void check_lanes(struct queue_service *q, uint64_t now)
     }
 }
 
-static void check_nodes(struct queue_service *q, uint64_t now)
-{
-    if (now < q->nodes_at) {
-        return;
-    }
-    q->nodes_at = UINT64_MAX;
-    list_each (l, &q->leading) {
-        struct queue_leading *leading = list_entry(l, struct queue_leading, in_service);
-        if (leading->nodes_at <= now) {
-            queue_replica_mark(leading->replica);
-        } else if (leading->nodes_at < q->nodes_at) {
-            q->nodes_at = leading->nodes_at;
-        }
-    }
-}
-
 uint64_t queue_service_turn(struct queue_service *q)
 {
     uint64_t now = queue_service_now(q), proposed = q->metrics.commands_proposed;
     queue_lanes_recycle(&q->lanes);
     check_lanes(q, now);
     check_clocks(q, now);
-    check_nodes(q, now);
+    queue_timers_fire(q, now);
     q->is_held_first = !q->is_held_first;
     for (int i = 0; i < TURN_ROUNDS; i++) {
         q->wants_turn = false;
@@ -348,6 +341,7 @@ uint64_t queue_service_turn(struct queue_service *q)
         }
         turn_sessions(q);
         turn_replicas(q, now);
+        queue_forward_finish(q);
         queue_questions_turn(q, now);
         if (!q->wants_turn) {
             break;
@@ -380,7 +374,7 @@ uint64_t queue_service_next(const struct queue_service *q)
         sooner(&at, retry_at > now ? retry_at : now + QUEUE_POLL_NS);
     }
     sooner(&at, q->check_at);
-    sooner(&at, q->nodes_at);
+    sooner(&at, queue_timers_next(q));
     sooner(&at, queue_questions_next(q));
     return at;
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Questions for a queue's counts (queue_info_get): asked of the leader, wherever it is, again and again until
 // it answers or the asker's time is over. A question has no session; its token takes the place of a session's counter.
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
 
 enum { ASK_AGAIN_NS = 50000000 };
@@ -17,6 +17,62 @@ void queue_question_ask(void *service, const struct queue_target *t, uint32_t ti
     y->ctx = ctx;
     list_add_tail(&q->questions, &y->link);
     q->wants_turn = true;
+}
+
+void queue_question_renew(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    struct queue_service *q = service;
+    queue_question_ask(q, t, timeout_ms, done, ctx);
+    list_entry(q->questions.prev, struct queue_question, link)->is_renewal = true;
+}
+
+// RC_BUSY: the queue is about to be deleted. A declaration asks again until it is gone, and can then make a new one.
+static enum rc leader_info(struct queue_replica *r, bool is_renewal, struct queue_info *info)
+{
+    if (is_renewal && queue_unused_is_ending(r)) {
+        return RC_BUSY;
+    }
+    if (is_renewal) {
+        queue_unused_renew(r);
+    }
+    queue_replica_info(r->service, r->group, info, NULL);
+    return RC_OK;
+}
+
+void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, const struct queue_item *item)
+{
+    struct queue_info info = {0};
+    const bool is_renewal = item->body.len > 0 && item->body.ptr[0] == 1;
+    const enum rc rc = r && queue_replica_serves(r) ? leader_info(r, is_renewal, &info) : RC_NOT_LEADER;
+    size_t at = queue_lane_begin(lane, QUEUE_ITEM_INFO_REPLY, item->group, item->session, item->attach);
+    buf_u32(&lane->out, rc);
+    buf_u32(&lane->out, r ? queue_replica_leader_hint(r) : 0);
+    buf_u64(&lane->out, info.ready);
+    buf_u64(&lane->out, info.unacked);
+    buf_u64(&lane->out, info.consumers);
+    buf_u64(&lane->out, info.ready_bytes);
+    buf_u64(&lane->out, info.unacked_bytes);
+    buf_u64(&lane->out, info.active_consumers);
+    buf_u64(&lane->out, info.delayed);
+    buf_u64(&lane->out, info.dead_letters);
+    buf_bytes(&lane->out, &info.counters, sizeof(info.counters));
+    queue_lane_end(lane, at);
+}
+
+// An older program sends none of these.
+static void read_newer_counts(struct reader *r, struct queue_info *info)
+{
+    info->active_consumers = info->consumers;
+    if (reader_left(r) == 0) {
+        return;
+    }
+    info->active_consumers = reader_u64(r);
+    info->delayed = reader_u64(r);
+    info->dead_letters = reader_u64(r);
+    const uint8_t *counters = reader_take(r, sizeof(info->counters));
+    if (counters) {
+        memcpy(&info->counters, counters, sizeof(info->counters));
+    }
 }
 
 static void answer(struct queue_question *y, enum rc rc, const struct queue_info *info)
@@ -45,7 +101,10 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
     } else if (!queue_link_place(y->target, &place)) {
         y->ask_at = now + QUEUE_RETRY_MIN_NS;
     } else if (place.local) {
-        queue_replica_info(q, y->target->group, &info, NULL);
+        if (leader_info(place.local, y->is_renewal, &info) != RC_OK) {
+            y->ask_at = now + QUEUE_RETRY_MIN_NS;
+            return;
+        }
         info.leader_node = q->config.node_id;
         answer(y, RC_OK, &info);
     } else {
@@ -53,7 +112,9 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
                                       .counter = y->token,
                                       .node = q->config.node_id};
         y->asked_node = place.node;
-        queue_lane_end(place.lane, queue_lane_begin(place.lane, QUEUE_ITEM_INFO, y->target->group, id, 0));
+        const size_t at = queue_lane_begin(place.lane, QUEUE_ITEM_INFO, y->target->group, id, 0);
+        buf_u8(&place.lane->out, y->is_renewal);
+        queue_lane_end(place.lane, at);
     }
 }
 
@@ -97,7 +158,7 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
         info.consumers = reader_u64(&r);
         info.ready_bytes = reader_u64(&r);
         info.unacked_bytes = reader_u64(&r);
-        info.active_consumers = info.consumers;
+        read_newer_counts(&r, &info);
         if (r.is_bad) {
             q->metrics.bad_items++;
         } else if (rc == RC_OK) {

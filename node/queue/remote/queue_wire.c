@@ -65,8 +65,9 @@ enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, s
         .number = out->number,
         .acquired_count = out->acquired,
         .delivery_count = out->failed,
+        .was_delivered = (out->key_len & QUEUE_DELIVERY_WAS_DELIVERED) != 0,
         .exchange = reader_span(r, out->exchange_len),
-        .routing_key = reader_span(r, out->key_len),
+        .routing_key = reader_span(r, out->key_len & QUEUE_KEY_MAX),
         .header = reader_span(r, out->header_len),
         .body = reader_span(r, out->body_len),
     };

@@ -15,7 +15,7 @@ enum queue_item_type {
     QUEUE_ITEM_TAKEN = 3,     // u32 consumer, u64 bytes since attach or resume.
     QUEUE_ITEM_RESUME = 4,    // queue_cursor_wire: a gap; send again what is above it.
     QUEUE_ITEM_PAUSE = 5,     // u8 is_paused.
-    QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token.
+    QUEUE_ITEM_INFO = 6,      // The session's counter is the asker's token. u8 is_renewal (none from an older program).
     QUEUE_ITEM_UP_LAST = 15,
     // Down.
     QUEUE_ITEM_ATTACHED = 16,    // State of the session: queue_applied_wire, ranges; then a query as QUEUE_ITEM_QUERY.
@@ -26,7 +26,10 @@ enum queue_item_type {
     QUEUE_ITEM_QUERY = 21,       // queue_query_wire.
     QUEUE_ITEM_DELIVER = 22,     // {queue_delivery_wire, exchange, key, header, body}...
     QUEUE_ITEM_EXPECT = 23,      // u32 stream, u64 seq: go on from there.
-    QUEUE_ITEM_INFO_REPLY = 24,  // u32 rc, u32 hint node, 5 x u64.
+    QUEUE_ITEM_INFO_REPLY = 24,  // u32 rc, u32 hint node, 5 x u64; not from an older program: 3 x u64, struct queue_counters.
+    // From CLUSTER_LEVEL_THIRD on.
+    QUEUE_ITEM_TIMED_OUT = 25,   // queue_timeout_wire.
+    QUEUE_ITEM_REFUSALS = 26,    // u8 ATTACHED or APPLIED, u32 length, struct queue_refusal...; then the body of that type.
 };
 
 struct queue_item_wire {
@@ -59,6 +62,13 @@ struct queue_query_wire {
     uint32_t kind;
     uint32_t is_unreadable;  // GET: `number` exists and cannot be read. 0 from an older program.
 };
+struct queue_timeout_wire {
+    uint64_t through;  // The deliveries up to this number are overdue.
+    uint64_t timeout_ms;
+    uint32_t consumer;
+    uint32_t reserved;
+};
+enum { QUEUE_DELIVERY_WAS_DELIVERED = 0x8000 };  // In key_len; only dead-lettered messages have it.
 struct queue_delivery_wire {
     uint64_t before;  // Number sent before this one to the same consumer.
     uint64_t number;

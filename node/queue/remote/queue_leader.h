@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the leader of a queue does as time passes, apart from serving sessions. For node/queue/remote only.
+//
+// All of this is volatile: a new leader starts again from the replicated state. Each `_turn` function runs in
+// the turn of a replica that leads, and returns the monotonic time at which it wants to run again, or
+// UINT64_MAX. Thread: the service's worker.
+#pragma once
+#include "node/base/escape.h"
+#include "node/queue/remote/queue_parts.h"
+
+enum { QUEUE_NS_PER_MS = 1000000 };
+
+// Made when a leader first needs it, so that an idle queue does not pay for it.
+struct queue_duties {
+    uint64_t tick_index;  // Of the last tick that this leader proposed.
+    uint64_t ticked_at;
+
+    int64_t expires_ms;    // The setting that `used_at` counts for.
+    uint64_t used_at;      // UINT64_MAX while the queue has consumers.
+    uint64_t proof_index;  // Of a tick that was proposed after x-expires ran out; 0: none.
+    uint64_t ask_at;       // When to ask for the deletion again; 0: it was never asked for.
+
+    uint64_t poisoned;  // Messages dropped at the delivery limit and not logged yet.
+    uint64_t poisoned_log_at;
+
+    struct queue_forwarding *forwarding;
+};
+struct queue_duties *queue_lead_duties(struct queue_replica *r);
+// Proposes a command that has no session. On failure the replica gets another turn.
+MUST_USE enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind, struct span body,
+                                    uint64_t *index);
+// "queue 'NAME' in vhost 'VHOST'", for a log line.
+struct queue_title {
+    char text[2 * sizeof(struct escaped_name) + 32];
+};
+struct queue_title queue_lead_title(const struct queue_replica *r);
+
+// queue_timer.c: one timer for each leader that waits for something.
+void queue_timer_set(struct queue_leading *l, uint64_t at);     // UINT64_MAX removes it.
+void queue_timers_fire(struct queue_service *q, uint64_t now);  // Gives those that are due a turn.
+uint64_t queue_timers_next(const struct queue_service *q);
+
+// queue_clock.c: the queue's time, and ticks.
+void queue_clock_start(struct queue_replica *r);  // When the replica begins to lead.
+int64_t queue_clock_now(const struct queue_replica *r);
+uint64_t queue_clock_turn(struct queue_replica *r, uint64_t now);
+MUST_USE enum rc queue_clock_tick(struct queue_replica *r, uint64_t now);
+
+// queue_unused.c: x-expires and auto-delete.
+void queue_unused_renew(struct queue_replica *r);
+bool queue_unused_is_ending(const struct queue_replica *r);  // Its deletion is certain.
+uint64_t queue_unused_turn(struct queue_replica *r, uint64_t now);
+
+// queue_timeout.c: consumer timeouts.
+void queue_timeout_sent(struct queue_server_consumer *c);  // After deliveries were sent.
+uint64_t queue_timeout_turn(struct queue_replica *r, uint64_t now);
+
+// queue_forward.c: dead-lettering.
+uint64_t queue_forward_turn(struct queue_replica *r, uint64_t now);
+void queue_forward_stop(struct queue_replica *r, bool is_deleted);  // Before the replica stops leading.
+// Sends what stopped leaders still owe, and closes their forwarders.
+void queue_forward_finish(struct queue_service *q);

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+// The hooks of a worker's queue service (queue_hooks.h).
+#include "node/server/queue_hooks.h"
+#include "node/session/dead_letter.h"
+#include "proto/amqp09/content.h"
+
+enum { QUORUM_CONSUMER_TIMEOUT_MS = 30 * 60 * 1000, FRAME_OVERHEAD_BYTES = 8 };
+
+// RabbitMQ 4.3 has no timeout for consumers of classic queues, so they get one only if the operator sets it.
+void queue_hooks_configure(const struct node_config *config, struct queue_service_config *out)
+{
+    const uint32_t ms = config->consumer_timeout_ms;
+    out->classic_consumer_timeout_ms = ms == CONFIG_UNLIMITED ? 0 : ms;
+    out->consumer_timeout_ms = ms == 0 ? QUORUM_CONSUMER_TIMEOUT_MS : out->classic_consumer_timeout_ms;
+}
+
+static void describe(void *ctx, void *owner, struct span *vhost, struct span *name)
+{
+    (void)ctx;
+    broker_queue_describe(owner, vhost, name);
+}
+
+static void delete_unused(void *ctx, void *owner)
+{
+    struct node_worker *w = ctx;
+    broker_queue_delete_unused(w->broker, owner);
+    worker_wake(w->worker);
+}
+
+static void *open_forwarder(void *ctx, void *owner, queue_forwarded_fn *done, void *done_ctx)
+{
+    const struct node_worker *w = ctx;
+    struct span vhost, name;
+    broker_queue_describe(owner, &vhost, &name);
+    return dead_letter_open(w->sessions, vhost, done, done_ctx);
+}
+
+void queue_hooks_attach(struct node_worker *w)
+{
+    const uint32_t frame_max = w->node->config.frame_max;
+    const uint32_t reserved = FRAME_OVERHEAD_BYTES + CONTENT_HEADER_FIXED_BYTES + MESSAGE_COUNTS_BYTES_MAX;
+    const struct queue_hooks hooks = {
+        .describe = describe,
+        .unused = delete_unused,
+        .forwarder_open = open_forwarder,
+        .forward = dead_letter_forward,
+        .forwarder_close = dead_letter_close,
+        .header_bytes_max = frame_max > reserved ? frame_max - reserved : 0,
+        .ctx = w,
+    };
+    queue_service_hooks(w->queues, &hooks);
+}

@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: Apache-2.0
+// Publishes the dead-lettered messages of one queue. These are the forwarder hooks of struct queue_hooks,
+// which has their contract.
+//
+// Thread: the worker that leads the queue.
+#pragma once
+#include "node/session/publisher.h"
+
+// `vhost` is copied.
+void *dead_letter_open(struct session_service *s, struct span vhost, queue_forwarded_fn *done, void *ctx);
+void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried);
+void dead_letter_close(void *forwarder);
