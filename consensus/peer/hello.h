@@ -24,6 +24,9 @@ enum {
     PEER_GREETING_MAX = 4096  // Bytes of one frame, and all that is buffered, before the proof.
 };
 
+// The name with which a command line tool greets. No node has it, since a node's name contains '@'.
+#define PEER_TOOL_NAME "warrenctl"
+
 // As proto/cluster_peer.proto's Refusal.
 enum peer_refusal {
     REFUSED_NONE,

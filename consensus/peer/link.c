@@ -312,6 +312,21 @@ static void greeting_failed(struct link *l, enum rc rc)
     link_lost(l);
 }
 
+// A tool is no peer: its connection leaves the net. It sends nothing before it has our proof.
+static void hand_over_tool(struct link *l, struct buf *to)
+{
+    struct peer_net *n = l->net;
+    handshake_accept(l->greeting, to);
+    if (!greeting_write(l, to)) {
+        link_lost(l);
+        return;
+    }
+    const struct transport taken = l->transport;
+    l->transport.fd = -1;
+    link_close(l);
+    n->hooks.tool_connected(n->hooks.ctx, &taken);
+}
+
 static void greet(struct link *l, const struct frame *f)
 {
     struct handshake *h = l->greeting;
@@ -319,7 +334,8 @@ static void greet(struct link *l, const struct frame *f)
     buf_init(&to);
     enum rc rc = handshake_step(h, f, &to);
     if (rc == RC_OK && h->state == HANDSHAKE_JUDGE) {
-        judge(l, &to);
+        const bool is_tool = l->net->hooks.tool_connected && strcmp(h->peer.name, PEER_TOOL_NAME) == 0;
+        (is_tool ? hand_over_tool : judge)(l, &to);
         if (l->state == LINK_CLOSED) {
             buf_deinit(&to);
             return;

@@ -10,6 +10,7 @@
 #include "consensus/host/net.h"
 #include "consensus/peer/hello.h"
 #include "node/base/env.h"
+#include "node/base/transport.h"
 #include <uv.h>
 
 struct peer_net;
@@ -27,6 +28,8 @@ struct peer_net_hooks {  // Each may be NULL.
     enum peer_refusal (*admit)(void *ctx, const struct peer_hello *h, char *text);
     // The node `name`, which proved the secret, says that our data directory is an old copy.
     void (*found_stale)(void *ctx, const char *name);
+    // A command line tool has proven the secret. The hook takes the connection.
+    void (*tool_connected)(void *ctx, const struct transport *t);
     // Fills the last five fields of our next beat.
     void (*beat_fill)(void *ctx, struct peer_beat *b);
     // A beat of a node with an id arrived.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Looking up a key in the tables, and finding the nearest one for a misspelt key.
 #include "node/config/key.h"
+#include "node/base/edit_distance.h"
 #include <stdio.h>
 
 enum { KEY_BYTES_MAX = 200 };  // No suggestion is made for a longer key.
@@ -124,36 +125,12 @@ const struct foreign_key *key_find_foreign(const char *name)
     return NULL;
 }
 
-static size_t smaller(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
-
-// The Levenshtein distance, ignoring the case of letters. `b` is at most KEY_BYTES_MAX long.
-static size_t distance(struct span a, struct span b)
-{
-    size_t row[KEY_BYTES_MAX + 1];
-    assert(b.len <= KEY_BYTES_MAX);
-    for (size_t j = 0; j <= b.len; j++) {
-        row[j] = j;
-    }
-    for (size_t i = 0; i < a.len; i++) {
-        size_t diagonal = row[0]++;
-        for (size_t j = 0; j < b.len; j++) {
-            const size_t replaced = diagonal + ((a.ptr[i] | 0x20) != (b.ptr[j] | 0x20));
-            diagonal = row[j + 1];
-            row[j + 1] = smaller(replaced, smaller(row[j], row[j + 1]) + 1);
-        }
-    }
-    return row[b.len];
-}
-
 static struct span nearest_choice(struct span choices, struct span word)
 {
     struct span best = take(&choices, '|');
     while (choices.len > 0) {
         const struct span other = take(&choices, '|');
-        best = distance(other, word) < distance(best, word) ? other : best;
+        best = edit_distance(other, word) < edit_distance(best, word) ? other : best;
     }
     return best;
 }
@@ -180,7 +157,7 @@ static void consider(struct suggestion *s, const char *pattern_text)
         }
         buf_bytes(&spelt, ".", pattern.len > 0);
     }
-    const size_t d = distance(buf_span(&spelt), s->name);
+    const size_t d = edit_distance(buf_span(&spelt), s->name);
     if (d < s->distance) {
         s->distance = d;
         s->best.len = 0;

@@ -1,202 +1,290 @@
 // SPDX-License-Identifier: Apache-2.0
 // The command socket on the admin thread: accepts, reads one line of JSON a request, hands it to worker 0 and writes
-// the answer back. A request is at most 128 MiB; a connection may send several, one after another. The thread blocks in
-// its own loop only.
+// the answer back. Connections that proved the secret on the cluster port are served in the same way. A connection
+// may send several requests, one after another; it is not read while one is under way or its answer is unsent.
+// JSON is parsed, printed and freed here, so that large answers cost the worker little.
 #include "node/ctl/ctl_socket.h"
+#include "node/base/inbox.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include "node/base/inbox.h"
+#include "node/ctl/socket_path.h"
+#include "node/mgmt/json.h"
+#include <errno.h>
 #include <pthread.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
-enum { REQUEST_MAX_BYTES = 128 << 20 };
+enum {
+    REQUEST_MAX_BYTES = 128 << 20,  // A file of definitions is one request.
+    READ_BYTES = 64 << 10,
+    CLIENTS_MAX = 24,  // Each takes a descriptor. Further local ones wait in the backlog.
+    BACKLOG = 256,
+    IDLE_MS = 10000,  // A client that neither sends a request nor takes its answer is then closed.
+    ACCEPT_AGAIN_MS = 50,
+};
 
 struct ctl_socket {
     struct ctl_socket_config config;
     uv_loop_t loop;
-    uv_pipe_t listener;
+    int fd;
+    uv_poll_t listener;
+    uv_timer_t accept_timer;
     uv_async_t async;
-    struct inbox inbox;  // Answers from worker 0.
+    struct inbox inbox;  // Messages from worker 0.
+    uint32_t clients;
     _Atomic bool shared_stop;
     pthread_t thread;
 };
 
-// A client. Freed when its handle is closed and no request is under way.
+// A client. Freed when its handles are closed and no request is under way.
 struct client {
     struct ctl_socket *socket;
-    uv_pipe_t pipe;
-    struct buf in;
-    bool is_closed, is_busy;
+    struct transport transport;
+    uv_poll_t poll;
+    uv_timer_t idle;
+    struct buf in, out;
+    size_t searched, sent;  // Bytes of `in` without a newline; bytes of `out` that were written.
+    char address[64];       // Of a client on the cluster port; otherwise empty.
+    json_t *request;        // Worker 0's while it is under way.
+    uint32_t handles;
+    bool is_busy;
 };
 
-// One request on its way to worker 0 and back.
-struct exchange_job {
+// Something for the admin thread: a line for a client, or a client itself.
+struct message {
     struct job job;
     struct client *client;
-    json_t *request, *answer;
+    json_t *line;
+    bool is_answer;
 };
 
-static void client_free(struct client *c)
+static void client_release(struct client *c)
 {
-    if (c->is_closed && !c->is_busy) {
+    if (c->handles == 0 && !c->is_busy) {
         buf_deinit(&c->in);
+        buf_deinit(&c->out);
         free(c);
     }
 }
 
-static void on_client_closed(uv_handle_t *h)
+static void on_handle_closed(uv_handle_t *h)
 {
     struct client *c = h->data;
-    c->is_closed = true;
-    client_free(c);
+    c->handles--;
+    client_release(c);
 }
 
 static void client_close(struct client *c)
 {
-    if (!uv_is_closing((uv_handle_t *)&c->pipe)) {
-        uv_close((uv_handle_t *)&c->pipe, on_client_closed);
-    }
+    c->socket->clients--;
+    uv_close((uv_handle_t *)&c->poll, on_handle_closed);
+    uv_close((uv_handle_t *)&c->idle, on_handle_closed);
+    transport_close(&c->transport);
 }
 
-// ---- answers, admin thread -----------------------------------------------------------------------------------------
-
-struct reply {
-    uv_write_t write;
-    char *text;
-};
-
-static void on_written(uv_write_t *w, int status)
+static void post_to_admin(struct client *c, void (*done)(struct job *j), json_t *line, bool is_answer)
 {
-    struct reply *r = (struct reply *)w;
-    (void)status;
-    free(r->text);
-    free(r);
+    struct ctl_socket *s = c->socket;
+    struct message *m = mem_alloc(sizeof(*m));
+    *m = (struct message){.job = {.done = done}, .client = c, .line = line, .is_answer = is_answer};
+    inbox_push(&s->inbox, &m->job);
+    uv_async_send(&s->async);
 }
 
-static void client_next(struct client *c);
+// ---- worker 0 ------------------------------------------------------------------------------------------------------
 
-static void answered(struct job *j)
+static void on_line(struct job *j);
+
+static void on_progress(void *ctx, const char *text)
 {
-    struct exchange_job *e = container_of(j, struct exchange_job, job);
-    struct client *c = e->client;
-    c->is_busy = false;
-    char *line = json_dumps(e->answer, JSON_COMPACT | JSON_ENCODE_ANY);
-    json_decref(e->answer);
-    free(e);
-    if (c->is_closed || uv_is_closing((uv_handle_t *)&c->pipe)) {
-        free(line);
-        client_free(c);
-        return;
+    post_to_admin(ctx, on_line, json_pack("{s:o}", "progress", json_text(text)), false);
+}
+
+static void on_answer(void *ctx, json_t *answer)
+{
+    post_to_admin(ctx, on_line, answer, true);
+}
+
+static void run_on_worker(void *arg)
+{
+    struct client *c = arg;
+    json_t *request = c->request;
+    const bool wants_progress = json_is_true(json_object_get(request, "progress"));
+    mgmt_run_watched(c->socket->config.mgmt, request, wants_progress ? on_progress : NULL, on_answer, c);
+    json_decref(request);
+}
+
+// ---- one client, admin thread --------------------------------------------------------------------------------------
+
+static enum rc write_output(struct client *c)
+{
+    while (c->sent < c->out.len) {
+        const struct iovec rest = {.iov_base = c->out.ptr + c->sent, .iov_len = c->out.len - c->sent};
+        size_t taken = 0;
+        TRY(transport_writev(&c->transport, &rest, 1, &taken));
+        c->sent += taken;
     }
-    struct reply *r = mem_zalloc(sizeof(*r));
-    size_t n = strlen(line);
-    r->text = mem_alloc(n + 1);
-    memcpy(r->text, line, n);
-    r->text[n] = '\n';
-    free(line);
-    uv_buf_t b = uv_buf_init(r->text, (unsigned)(n + 1));
-    if (uv_write(&r->write, (uv_stream_t *)&c->pipe, &b, 1, on_written) != 0) {
-        free(r->text);
-        free(r);
+    c->sent = c->out.len = 0;
+    buf_shrink(&c->out, READ_BYTES);
+    return RC_OK;
+}
+
+// Reads until a whole line is there, and starts its request.
+static enum rc read_request(struct client *c)
+{
+    const uint8_t *end;
+    while (c->searched == c->in.len || !(end = memchr(c->in.ptr + c->searched, '\n', c->in.len - c->searched))) {
+        c->searched = c->in.len;
+        if (c->in.len > REQUEST_MAX_BYTES) {
+            return RC_TOO_LARGE;
+        }
+        buf_reserve(&c->in, READ_BYTES);
+        size_t got = 0;
+        TRY(transport_read(&c->transport, c->in.ptr + c->in.len, READ_BYTES, &got));
+        c->in.len += got;
+    }
+    const size_t n = (size_t)(end - c->in.ptr);
+    c->request = json_loadb((const char *)c->in.ptr, n, JSON_ALLOW_NUL, NULL);
+    buf_consume(&c->in, n + 1);
+    buf_shrink(&c->in, 0);
+    c->searched = 0;
+    if (!json_is_object(c->request)) {
+        json_decref(c->request);
+        return RC_MALFORMED;
+    }
+    if (c->address[0] != '\0') {
+        json_object_set_new(c->request, "address", json_text(c->address));
+    }
+    c->is_busy = true;
+    c->socket->config.post(c->socket->config.ctx, 0, run_on_worker, c);
+    return RC_OK;
+}
+
+static void on_idle(uv_timer_t *t)
+{
+    client_close(t->data);
+}
+
+static void on_poll(uv_poll_t *h, int status, int events);
+
+static void client_run(struct client *c)
+{
+    enum rc rc = write_output(c);
+    if (rc == RC_OK && !c->is_busy) {
+        rc = read_request(c);
+    }
+    if (rc != RC_OK && rc != RC_PENDING) {
         client_close(c);
         return;
     }
-    client_next(c);
+    const int events = rc == RC_OK ? UV_DISCONNECT : c->transport.want == TRANSPORT_WANT_WRITE ? UV_WRITABLE : UV_READABLE;
+    uv_poll_start(&c->poll, events, on_poll);
+    if (c->is_busy) {
+        uv_timer_stop(&c->idle);
+    } else {
+        uv_timer_start(&c->idle, on_idle, IDLE_MS, 0);
+    }
 }
+
+static void on_poll(uv_poll_t *h, int status, int events)
+{
+    if (status < 0 || (events & UV_DISCONNECT)) {
+        client_close(h->data);
+    } else {
+        client_run(h->data);
+    }
+}
+
+static void on_line(struct job *j)
+{
+    struct message *m = container_of(j, struct message, job);
+    struct client *c = m->client;
+    c->is_busy = !m->is_answer;
+    if (c->transport.fd < 0) {
+        client_release(c);
+    } else if (m->is_answer || c->out.len == 0) {  // Progress is skipped for a client that does not read.
+        json_append(&c->out, m->line);
+        buf_u8(&c->out, '\n');
+        client_run(c);
+    }
+    json_decref(m->line);
+    free(m);
+}
+
+static void client_start(struct client *c)
+{
+    struct ctl_socket *s = c->socket;
+    if (uv_poll_init(&s->loop, &c->poll, c->transport.fd) != 0) {
+        transport_close(&c->transport);
+        free(c);
+        return;
+    }
+    uv_timer_init(&s->loop, &c->idle);
+    c->poll.data = c->idle.data = c;
+    c->handles = 2;
+    s->clients++;
+    client_run(c);
+}
+
+// ---- new clients ---------------------------------------------------------------------------------------------------
+
+static void on_adopted(struct job *j)
+{
+    struct message *m = container_of(j, struct message, job);
+    client_start(m->client);
+    free(m);
+}
+
+void ctl_socket_adopt(struct ctl_socket *s, const struct transport *transport)
+{
+    struct client *c = mem_alloc(sizeof(*c));
+    *c = (struct client){.socket = s, .transport = *transport, .address = "cluster port"};
+    struct sockaddr_storage peer;
+    if (getpeername(transport->fd, (struct sockaddr *)&peer, &(socklen_t){sizeof(peer)}) == 0) {
+        uv_ip_name((struct sockaddr *)&peer, c->address, sizeof(c->address));
+    }
+    post_to_admin(c, on_adopted, NULL, false);
+}
+
+static void on_connection(uv_poll_t *listener, int status, int events);
+
+static void accept_again(uv_timer_t *t)
+{
+    struct ctl_socket *s = t->data;
+    uv_poll_start(&s->listener, UV_READABLE, on_connection);
+}
+
+static void on_connection(uv_poll_t *listener, int status, int events)
+{
+    (void)status;
+    (void)events;
+    struct ctl_socket *s = listener->data;
+    const int fd = s->clients < CLIENTS_MAX ? accept4(s->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC) : -1;
+    if (fd < 0) {
+        uv_poll_stop(listener);  // The connection stays in the backlog, so polling would spin.
+        uv_timer_start(&s->accept_timer, accept_again, ACCEPT_AGAIN_MS, 0);
+        return;
+    }
+    struct client *c = mem_zalloc(sizeof(*c));
+    c->socket = s;
+    transport_init_plain(&c->transport, fd);
+    client_start(c);
+}
+
+// ---- life ----------------------------------------------------------------------------------------------------------
 
 static void on_async(uv_async_t *a)
 {
     struct ctl_socket *s = a->data;
+    const bool is_last = atomic_load_explicit(&s->shared_stop, memory_order_acquire);
     for (struct job *j = inbox_take(&s->inbox); j;) {
         struct job *next = inbox_next(j);
         j->done(j);
         j = next;
     }
-    if (atomic_load_explicit(&s->shared_stop, memory_order_acquire)) {
+    if (is_last) {
         uv_stop(&s->loop);
-    }
-}
-
-// ---- worker 0 ------------------------------------------------------------------------------------------------------
-
-static void on_answer(void *ctx, json_t *answer)
-{
-    struct exchange_job *e = ctx;
-    struct ctl_socket *s = e->client->socket;
-    json_decref(e->request);
-    e->answer = answer;
-    e->job.done = answered;
-    inbox_push(&s->inbox, &e->job);
-    uv_async_send(&s->async);
-}
-
-static void run_on_worker(void *arg)
-{
-    struct exchange_job *e = arg;
-    mgmt_run(e->client->socket->config.mgmt, e->request, on_answer, e);
-}
-
-// ---- requests, admin thread ----------------------------------------------------------------------------------------
-
-static void client_next(struct client *c)
-{
-    uint8_t *end = c->in.len ? memchr(c->in.ptr, '\n', c->in.len) : NULL;
-    if (c->is_busy || !end) {
-        if (!c->is_busy && c->in.len > REQUEST_MAX_BYTES) {
-            client_close(c);
-        }
-        return;
-    }
-    size_t n = (size_t)(end - c->in.ptr);
-    json_t *request = json_loadb((const char *)c->in.ptr, n, 0, NULL);
-    buf_consume(&c->in, n + 1);
-    if (!json_is_object(request)) {
-        json_decref(request);
-        client_close(c);
-        return;
-    }
-    struct exchange_job *e = mem_zalloc(sizeof(*e));
-    *e = (struct exchange_job){.client = c, .request = request};
-    c->is_busy = true;
-    const struct ctl_socket_config *config = &c->socket->config;
-    config->post(config->ctx, 0, run_on_worker, e);
-}
-
-static void on_alloc(uv_handle_t *h, size_t suggested, uv_buf_t *b)
-{
-    struct client *c = h->data;
-    buf_reserve(&c->in, suggested);
-    *b = uv_buf_init((char *)c->in.ptr + c->in.len, (unsigned)(c->in.cap - c->in.len));
-}
-
-static void on_read(uv_stream_t *stream, ssize_t n, const uv_buf_t *b)
-{
-    struct client *c = stream->data;
-    (void)b;
-    if (n < 0) {
-        client_close(c);
-        return;
-    }
-    c->in.len += (size_t)n;
-    client_next(c);
-}
-
-static void on_connection(uv_stream_t *listener, int status)
-{
-    struct ctl_socket *s = listener->data;
-    if (status != 0) {
-        return;
-    }
-    struct client *c = mem_zalloc(sizeof(*c));
-    c->socket = s;
-    uv_pipe_init(&s->loop, &c->pipe, 0);
-    c->pipe.data = c;
-    if (uv_accept(listener, (uv_stream_t *)&c->pipe) != 0 ||
-        uv_read_start((uv_stream_t *)&c->pipe, on_alloc, on_read) != 0) {
-        client_close(c);
     }
 }
 
@@ -209,26 +297,40 @@ static void *thread_main(void *arg)
     return NULL;
 }
 
+// Returns 0 or an errno. Nobody can connect before listen(), so there is time to set the mode.
+static int open_listener(struct ctl_socket *s)
+{
+    struct socket_path at;
+    int error = socket_path_open(&at, s->config.path);
+    if (error != 0) {
+        return error;
+    }
+    unlink(s->config.path);  // A left-over: the data directory's lock proves that nobody else serves it.
+    s->fd = socket(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+    const bool ok = s->fd >= 0 && bind(s->fd, (struct sockaddr *)&at.address, sizeof(at.address)) == 0 &&
+                    chmod(s->config.path, 0600) == 0 && listen(s->fd, BACKLOG) == 0;
+    error = ok ? 0 : errno;
+    socket_path_close(&at);
+    return error;
+}
+
 enum rc ctl_socket_start(const struct ctl_socket_config *config, struct ctl_socket **out)
 {
     struct ctl_socket *s = mem_zalloc(sizeof(*s));
     s->config = *config;
     *out = s;
+    const int error = open_listener(s);
+    if (error != 0) {
+        log_error("cannot listen on the command socket %s: %s", s->config.path, strerror(error));
+        return RC_SYSTEM;
+    }
     inbox_init(&s->inbox);
     uv_loop_init(&s->loop);
     uv_async_init(&s->loop, &s->async, on_async);
-    s->async.data = s;
-    uv_pipe_init(&s->loop, &s->listener, 0);
-    s->listener.data = s;
-    unlink(s->config.path);  // A left-over: the data directory's lock proves that nobody else serves it.
-    mode_t old = umask(0077);
-    int rc = uv_pipe_bind(&s->listener, s->config.path);
-    umask(old);
-    if (rc != 0 || uv_listen((uv_stream_t *)&s->listener, 16, on_connection) != 0) {
-        log_error("cannot listen on the command socket %s: %s", s->config.path,
-                  rc ? uv_strerror(rc) : "listen failed");
-        return RC_SYSTEM;
-    }
+    uv_timer_init(&s->loop, &s->accept_timer);
+    uv_poll_init(&s->loop, &s->listener, s->fd);
+    s->async.data = s->accept_timer.data = s->listener.data = s;
+    accept_again(&s->accept_timer);
     return pthread_create(&s->thread, NULL, thread_main, s) == 0 ? RC_OK : RC_SYSTEM;
 }
 

@@ -43,6 +43,27 @@ static void fail_usage(struct mgmt_request *r, struct buf *error)
 
 // ---- Requests for another node ----
 
+// A name without a host stands for the node whose name has that part before the '@'.
+static bool is_name_of(const char *given, struct span node)
+{
+    const size_t n = strlen(given);
+    return span_starts_with(node, given) && (node.len == n || node.ptr[n] == '@');
+}
+
+struct node_search {
+    const char *name;
+    uint32_t node_id, count;
+};
+
+static void match_node(void *ctx, const struct broker_node *n)
+{
+    struct node_search *search = ctx;
+    if (is_name_of(search->name, n->name)) {
+        search->node_id = n->node_id;
+        search->count++;
+    }
+}
+
 static void on_forwarded(void *ctx, json_t *answer)
 {
     struct mgmt_request *r = ctx;
@@ -51,6 +72,7 @@ static void on_forwarded(void *ctx, json_t *answer)
         json_decref(answer);
         answer = unknown_outcome_answer("the node was asked but did not answer");
     }
+    json_object_set_new(answer, "forwarded", json_true());
     mgmt_answer(r, answer);
 }
 
@@ -58,10 +80,17 @@ static void on_forwarded(void *ctx, json_t *answer)
 static void forward(struct mgmt_request *r, const struct mgmt_op *op, const char *node)
 {
     struct mgmt *c = r->mgmt;
-    const struct broker_node *n = c->broker ? broker_node_find(c->broker, span_str(node)) : NULL;
-    if (!n) {
-        mgmt_fail(r, RC_NOT_FOUND, EXIT_UNAVAILABLE, "node '%s' is not known to %s: it is not a member of this cluster",
-                  node, c->config.node_name);
+    struct node_search search = {.name = node};
+    if (c->broker) {
+        broker_node_each(c->broker, match_node, &search);
+    }
+    if (search.count != 1) {
+        char text[800];
+        snprintf(text, sizeof(text), "node '%.255s' is not known to %s: %s", node, c->config.node_name,
+                 search.count > 1 ? "several members begin so" : "it is not a member of this cluster");
+        json_t *answer = error_answer(RC_NOT_FOUND, EXIT_UNAVAILABLE, text);
+        json_object_set_new(answer, "unknown_node", json_true());
+        mgmt_answer(r, answer);
         return;
     }
     // Nodes of the first release ignore the caller, so the permission is checked here as well.
@@ -77,7 +106,7 @@ static void forward(struct mgmt_request *r, const struct mgmt_op *op, const char
         r->op = NULL;
     }
     const uint64_t ms = timeout_ms_of(r, op) + 2 * GRACE_MS;
-    mgmt_ask(c, n->node_id, json_deep_copy(r->request), ms < INT32_MAX ? (uint32_t)ms : INT32_MAX, on_forwarded, r);
+    mgmt_ask(c, search.node_id, json_deep_copy(r->request), ms < INT32_MAX ? (uint32_t)ms : INT32_MAX, on_forwarded, r);
 }
 
 // ---- Requests for this node ----
@@ -156,7 +185,7 @@ void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progres
     const char *verb = json_string_value(json_object_get(request, "verb"));
     const char *node = json_string_value(json_object_get(request, "node"));
     const struct mgmt_op *op = mgmt_op_find(verb);
-    if (node && strcmp(node, c->config.node_name) != 0) {
+    if (node && !is_name_of(node, span_str(c->config.node_name))) {
         forward(r, op, node);
     } else if (!op || (op->flags & MGMT_IN_CLI)) {
         mgmt_error(r, EXIT_USAGE, "Command '%s' not found", verb);

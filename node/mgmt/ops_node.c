@@ -353,6 +353,7 @@ static const struct mgmt_op ops[] = {
     {.name = "join_cluster",
      .run = verb_join_cluster,
      .usage = "NODE [--disc]",
+     .banner = "Clustering node {node} with {0}",
      .help = "Makes this node join the cluster of NODE. Write NODE=HOST:PORT if its cluster port is not "
              "the default one. The node restarts and sets its own queues, users and messages aside.",
      .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
@@ -376,7 +377,7 @@ static const struct mgmt_op ops[] = {
      .timeout_s = 120},
     {.name = "stop",
      .run = verb_stop,
-     .usage = "[PIDFILE]",
+     .usage = "[PIDFILE] [--idempotent]",
      .help = "Stops the node.",
      .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
 };

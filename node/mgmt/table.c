@@ -8,9 +8,11 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
 // clang-format off
 #define SUBJECTS(X) \
     X(mgmt_node_ops) \
+    X(mgmt_cli_node_ops) \
     X(mgmt_alarm_ops) \
     X(mgmt_critical_ops) \
     X(mgmt_health_ops) \
+    X(mgmt_cli_check_ops) \
     X(mgmt_user_ops) \
     X(mgmt_list_ops) \
     X(mgmt_queue_ops) \
@@ -18,6 +20,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_upkeep_ops) \
     X(mgmt_member_ops) \
     X(mgmt_rebalance_ops) \
+    X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \
     X(mgmt_listing_ops)

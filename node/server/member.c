@@ -553,6 +553,11 @@ static void fill_beat(void *ctx, struct peer_beat *b)
     }
 }
 
+static void on_tool_connected(void *ctx, const struct transport *t)
+{
+    ctl_socket_adopt(((struct node *)ctx)->ctl, t);
+}
+
 void member_peers_start(struct node *n)
 {
     // Without a secret of its own cluster a node knows nobody, and nobody may know what would let him in.
@@ -568,6 +573,7 @@ void member_peers_start(struct node *n)
                   .join_frame = on_join_frame,
                   .admit = admit,
                   .found_stale = stale_refused_by,
+                  .tool_connected = on_tool_connected,
                   .beat_fill = fill_beat,
                   .beat_seen = on_beat,
                   .ctx = n},

@@ -116,6 +116,21 @@ _Noreturn static void print_settings(const struct node_config *c)
     print_and_exit(buf_span(&text));
 }
 
+static void open_log(const struct config_log *log)
+{
+    const struct log_config config = {
+        .console = {log->is_console_on ? (enum log_level)log->console_level : LOG_NONE,
+                    strcmp(log->console_formatter, "json") == 0},
+        .file = {(enum log_level)log->file_level, strcmp(log->file_formatter, "json") == 0},
+        .path = log->file,
+    };
+    const int error = log_configure(&config);
+    if (error != 0) {
+        log_critical("cannot open the log file %s: %s", log->file, strerror(error));
+        exit(EX_CONFIG);
+    }
+}
+
 void options_apply(int argc, char **argv, struct node_config *c)
 {
     struct options o = {.sources = {.environment = environ}};
@@ -126,7 +141,9 @@ void options_apply(int argc, char **argv, struct node_config *c)
         exit(EX_CONFIG);
     }
     log_set_node(c->node_name);
-    log_set_level((enum log_level)c->log.console_level);
+    if (!o.is_check) {
+        open_log(&c->log);
+    }
     for (uint32_t i = 0; i < c->files.count && !o.is_check; i++) {
         log_info("read the configuration file %s", c->files.items[i]);
     }

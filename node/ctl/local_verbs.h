@@ -1,0 +1,7 @@
+// SPDX-License-Identifier: Apache-2.0
+// Verbs of which warrenctl does a part itself, because they concern this host or a node that does not run.
+#pragma once
+#include "node/ctl/target.h"
+
+// Runs the command and gives its answer. Any other verb is simply sent to the node.
+json_t *local_verbs_run(struct target *t);

@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: Apache-2.0
+// Prints a node's answer in the chosen format. Every text from the node is escaped for that format.
+#pragma once
+#include "node/ctl/arguments.h"
+
+// Returns the exit code.
+int print_answer(const struct command *c, json_t *answer);
+
+// print_status.c: the text form of an answer's object, which `out` is given.
+void print_object_text(struct buf *out, const struct command *c, json_t *object);
+// A value as it stands in a table.
+void print_cell(struct buf *out, json_t *value);

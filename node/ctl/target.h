@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+// Finds the node that a command is for, and asks it. Failures are answers like any other.
+#pragma once
+#include "node/ctl/arguments.h"
+#include "node/ctl/client.h"
+
+struct target {
+    const struct command *command;
+    struct node_config config;  // As a node of that name would read it on this host.
+    char *name;                 // As given with -n or in the environment; NULL means the local node.
+    const char *socket;
+    char *address;        // Of its cluster port.
+    bool is_local;        // The last answer came through a command socket.
+    bool shows_progress;  // A line of progress stands on the terminal.
+    uint64_t progress_at_ms;
+};
+
+void target_init(struct target *t, const struct command *c);
+void target_deinit(struct target *t);
+// The node's name, as far as it is known without asking.
+const char *target_name(const struct target *t);
+// Gives the answer to `request`, after `timeout_ms` and a little more at the latest. The answer has
+// "unreachable" if the request was never sent.
+json_t *target_ask(struct target *t, json_t *request, uint64_t timeout_ms);
+// The same for a verb without arguments.
+json_t *target_ask_verb(struct target *t, const char *verb, uint64_t timeout_ms);
+// If the node says that it restarts, asks again, with "repeated" set, until the new process answers.
+json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout_ms);
+
+json_t *cli_error(int exit_code, const char *format, ...) __attribute__((format(printf, 2, 3)));

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+// The verbs that run inside warrenctl (node/ctl). They are listed here so that one table has every verb.
+#include "node/mgmt/table.h"
+
+static const struct mgmt_op node_ops[] = {
+    {.name = "shutdown",
+     .usage = "[--wait] [--no-wait]",
+     .help = "Stops the node and waits until its process has ended. Waiting is the default, and needs the "
+             "node's own command socket.",
+     .flags = MGMT_IN_CLI,
+     .timeout_s = 120},
+    {.name = "wait",
+     .usage = "[PIDFILE] [-P|--pid PID]",
+     .help = "Waits for a process that is starting until its node is up. Fails if the process ends.",
+     .flags = MGMT_IN_CLI,
+     .timeout_s = 10},
+    {.name = "force_boot",
+     .help = "Lets a node start alone with the data it has, after the rest of its cluster is lost for good. "
+             "It takes effect at the next start, and confirmed messages may be missing.",
+     .flags = MGMT_IN_CLI},
+    {.name = "log_tail",
+     .usage = "[-N|--number LINES]",
+     .help = "Prints the last 50 lines of the node's log file.",
+     .flags = MGMT_IN_CLI},
+};
+MGMT_SUBJECT(mgmt_cli_node_ops, "Nodes", node_ops);
+
+static const struct mgmt_op check_ops[] = {
+    {.name = "check_port_connectivity",
+     .usage = "[--address HOST]",
+     .help = "Fails unless this host can open a TCP connection to every listener of the node.",
+     .flags = MGMT_IN_CLI,
+     .timeout_s = 30},
+};
+MGMT_SUBJECT(mgmt_cli_check_ops, "Health checks", check_ops);
+
+static const struct mgmt_op own_ops[] = {
+    {.name = "help",
+     .usage = "[VERB] [--markdown]",
+     .help = "Lists all verbs, or explains one. With --markdown it prints this reference.",
+     .flags = MGMT_IN_CLI},
+    {.name = "version",
+     .help = "Prints the version of RabbitMQ that this program is compatible with. The option --version also "
+             "prints Warren's own.",
+     .flags = MGMT_IN_CLI},
+    {.name = "completion",
+     .usage = "bash|zsh|fish",
+     .help = "Prints the script that sets up completion in a shell.",
+     .flags = MGMT_IN_CLI},
+    {.name = "autocomplete",
+     .usage = "[WORD...]",
+     .help = "Prints the completions of the last word, for that script.",
+     .flags = MGMT_IN_CLI},
+};
+MGMT_SUBJECT(mgmt_cli_own_ops, "This program", own_ops);
