@@ -339,10 +339,6 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
 
 static void declare_new(struct op *op, const struct queue *ended)
 {
-    if (!op->is_server_named && span_starts_with(op->name, "amq.")) {
-        op_refuse(op, RC_DENIED, 403, "queue name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
-        return;
-    }
     enum queue_type type;
     if (!op_allowed(op, ACCESS_CONFIGURE, "queue", op->name) || !resolve_type(op, &type)) {
         return;
@@ -390,6 +386,10 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span 
     op->wants_counts = d->wants_counts;
     op->connection = d->connection;
     op->again = declare_again;
+    if (!d->is_passive && !d->is_server_named && span_starts_with(op->name, "amq.")) {
+        op_refuse(op, RC_DENIED, 403, "queue name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
+        return;
+    }
     if (d->is_exclusive && !d->is_passive && d->connection != 0) {
         reaper_expect_owner(b, d->connection);
     }
