@@ -475,12 +475,16 @@ enum rc host_group_add(struct host *h, const struct group_spec *spec, struct gro
     if (g->log == NULL) {
         g->log = store_glog_find(h->store, spec->group);
     }
-    if (g->log == NULL) {
+    const bool starts_lazily = spec->is_volatile && g->log == NULL;
+    if (g->log == NULL && !starts_lazily) {
         g->log = start.is_amnesiac ? store_glog_create_lost(h->store, spec->group)
                                    : store_glog_create(h->store, spec->group);
     }
-    glog_set_replica(g->log, spec->replica_id);
     g->replica = ops->create(&start);
+    if (starts_lazily) {
+        host_lazy_start(g);
+    }
+    glog_set_replica(g->log, spec->replica_id);
     keep_applied_config(g, spec, recovered, &start);
     list_add_tail(&h->groups, &g->all);
     map_put(&h->map, g->id, g);
@@ -620,8 +624,8 @@ bool group_is_full(const struct group *g)
     return is_over((struct group *)g, 0, false);
 }
 
-enum rc group_propose(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
-                      uint64_t *index_out, uint64_t *term_out)
+static enum rc propose(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved, bool is_lazy,
+                       uint64_t *index_out, uint64_t *term_out)
 {
     if (group_is_gone(g) || g->host->is_failed) {
         return RC_SHUTDOWN;
@@ -636,24 +640,49 @@ enum rc group_propose(struct group *g, const struct glog_part *parts, uint32_t p
     if (is_over(g, record_size((uint32_t)len), is_reserved)) {
         return RC_FULL;
     }
+    if (g->ops->traits.is_single && !(is_lazy ? glog_admits_lazy(g->log, len) : glog_write_lazy(g->log))) {
+        return RC_FULL;
+    }
     struct consensus_out out;
     consensus_out_reset(&out);
     TRY(g->ops->propose(g->replica, 1, index_out, term_out, &out));
     host_wake(g, true);
     // Room was checked above: from here on nothing can refuse (an index given out is always filled).
-    const enum rc rc = glog_append(g->log, *index_out, *term_out, RECORD_ENTRY, 0, parts, parts_count, true);
-    assert(rc == RC_OK);
+    if (is_lazy) {
+        glog_append_lazy(g->log, *index_out, *term_out, RECORD_ENTRY, parts, parts_count);
+    } else {
+        const enum rc rc = glog_append(g->log, *index_out, *term_out, RECORD_ENTRY, 0, parts, parts_count, true);
+        assert(rc == RC_OK);
+    }
     struct group_work *w = group_work(g);
     w->uncommitted += record_size((uint32_t)len);
     if (w->proposed_first == UINT64_MAX) {
         w->proposed_first = *index_out;
     }
     g->host->metrics.proposals++;
+    if (is_lazy) {
+        g->host->wrote_at = host_now(g->host);
+        host_lazy_commit(g);
+        return RC_OK;
+    }
     g->flags |= GROUP_WROTE;
     group_mark_dirty(g);
     group_execute(g, &out, span_of(NULL, 0), 0);
     group_ready(g, GROUP_SEND);
     return RC_OK;
+}
+
+enum rc group_propose(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
+                      uint64_t *index_out, uint64_t *term_out)
+{
+    return propose(g, parts, parts_count, is_reserved, false, index_out, term_out);
+}
+
+enum rc group_propose_lazy(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
+                           uint64_t *index_out, uint64_t *term_out)
+{
+    assert(g->ops->traits.is_single);
+    return propose(g, parts, parts_count, is_reserved, true, index_out, term_out);
 }
 
 enum rc group_transfer(struct group *g, uint32_t node_id)

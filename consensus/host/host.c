@@ -204,6 +204,9 @@ static void note_group_done(struct host *h, struct note *n)
             group_execute(g, &out, span_of(NULL, 0), 0);
             group_ready(g, GROUP_APPLY);
         }
+        if (!group_is_gone(g) && g->ops->traits.is_single) {
+            host_lazy_commit(g);
+        }
     }
     gated_free(h, n->gated);
     group_rest(g);
@@ -591,6 +594,12 @@ static uint64_t hook_applied(void *ctx, uint64_t group)
     return g != NULL ? g->handed : UINT64_MAX;
 }
 
+static uint64_t hook_live_count(void *ctx, uint64_t group)
+{
+    struct group *g = host_group_find(ctx, group);
+    return g != NULL && g->fsm->live_count != NULL ? g->fsm->live_count(g->fsm_ctx) : UINT32_MAX;
+}
+
 static void hook_snapshot_taken(void *ctx, uint64_t group, uint64_t index, uint64_t term)
 {
     struct group *g = host_group_find(ctx, group);
@@ -643,6 +652,7 @@ struct host *host_create(const struct host_config *config)
         .snapshot_begin = hook_snapshot_begin,
         .snapshot_taken = hook_snapshot_taken,
         .applied = hook_applied,
+        .live_count = hook_live_count,
         .wal_retired = hook_wal_retired,
         .damaged = hook_damaged,
         .removal = config->removal,

@@ -51,6 +51,8 @@ struct group_spec {
     const struct fsm_ops *fsm;
     void *fsm_ctx;
     bool campaign_at_once;       // Brand-new group: this member is the one that starts.
+    bool is_volatile;            // Brand-new, with a single replica, and never added again after a restart. It leads
+                                 // at once and writes nothing until it has to.
     bool may_sleep;              // What was found on disk stays there until something needs the machine: until then
                                  // apply and restore_* are not called (host_sleep.c).
 };
@@ -79,6 +81,10 @@ struct host *group_host(const struct group *g);
 // RC_NOT_LEADER, RC_BUSY (transfer), RC_FULL (bounds; is_reserved commands have a fifth of them for themselves).
 MUST_USE enum rc group_propose(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
                                uint64_t *index_out, uint64_t *term_out);
+// The same for a command that a crash may take back, in a group with a single replica. It is committed as soon as all
+// before it are, and is written only before a later ordinary command or to free memory.
+MUST_USE enum rc group_propose_lazy(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
+                                    uint64_t *index_out, uint64_t *term_out);
 // True while publishes should not be proposed to this group (a later group_propose may answer RC_FULL).
 bool group_is_full(const struct group *g);
 

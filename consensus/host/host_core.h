@@ -442,3 +442,7 @@ void host_liveness_reset(struct host *h, struct peer *p);
 bool host_liveness_turn(struct host *h);  // True while there is more to do.
 void host_liveness_list(struct group *g, uint32_t leader_node);
 void host_liveness_unlist(struct group *g);
+
+// host_lazy.c
+void host_lazy_start(struct group *g);   // Makes the log of a volatile group, which then leads.
+void host_lazy_commit(struct group *g);  // Commits the lazy entries if no ordinary one is on its way to the disk.

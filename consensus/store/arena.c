@@ -150,7 +150,8 @@ static void chunk_free(struct arena *a, struct chunk *c)
 
 static void chunk_settle(struct arena *a, struct chunk *c)
 {
-    if (c->is_pinned && c != a->lanes[c->lane].current && c->durable == c->used) {
+    const bool needs_memory = c->lane == LANE_LAZY ? c->refs > 0 : c->durable < c->used;
+    if (c->is_pinned && c != a->lanes[c->lane].current && !needs_memory) {
         c->is_pinned = false;
         a->lanes[c->lane].pinned_bytes -= c->cap;
     }
@@ -207,8 +208,8 @@ void arena_ref_drop(struct arena *a, uint64_t ref)
 {
     struct chunk *c = arena_chunk(a, ref);
     assert(c->refs > 0);
-    if (--c->refs == 0 && !c->is_pinned) {
-        chunk_free(a, c);
+    if (--c->refs == 0 && (!c->is_pinned || c->lane == LANE_LAZY)) {
+        chunk_settle(a, c);
     }
 }
 
@@ -251,7 +252,9 @@ uint8_t *arena_alloc(struct arena *a, enum arena_lane_id lane, uint64_t group, u
     }
     uint32_t offset = c->used;
     c->used += size;
-    pending_add(a, c, group, offset, size);
+    if (lane != LANE_LAZY) {
+        pending_add(a, c, group, offset, size);
+    }
     *ref = ref_of(c->id, offset);
     return c->mem + offset;
 }

@@ -52,7 +52,9 @@ struct arena_range {
 };
 
 // Two ways to the WAL (wal.h): what must stay behind a large record goes the way of the large ones.
-enum arena_lane_id { LANE_ORDINARY, LANE_LARGE, LANES };
+// The lazy lane does not lead to the WAL (lazy.c): its chunks are pinned until nothing refers to them.
+enum arena_lane_id { LANE_ORDINARY, LANE_LARGE, LANE_LAZY };
+enum { LANES = LANE_LAZY };  // Those that lead to the WAL.
 
 struct arena_lane {
     struct chunk *current;  // NULL before the first record.
@@ -74,7 +76,7 @@ struct arena {
     uint32_t table_cap;
     uint32_t table_gone;    // NULLs at the front.
     struct list memory;     // struct chunk with memory, oldest first.
-    struct arena_lane lanes[LANES];
+    struct arena_lane lanes[LANE_LAZY + 1];
     uint64_t budget;
     bool is_sparing;       // Something leaves memory in the next turn: there should be one.
     bool is_idle;          // Nothing is written: what is durable needs no memory,

@@ -94,6 +94,12 @@ struct glog {
     bool is_harvested : 1;       // Is in the harvest in progress,
     bool is_snapshot_coming : 1; // with a snapshot.
     bool is_amnesiac : 1;        // Damage was found; stays until the group is deleted.
+    bool has_lazy : 1;           // In worker->lazy. This and the next five: lazy.c.
+    bool is_thinned : 1;         // Lazy entries behind the snapshot were dropped without being written.
+    bool is_bridging : 1;        // The snapshot that is being written will leave a gap in the WAL.
+    bool is_spilling : 1;        // Its backlog did not fit in memory, so new lazy entries are written at once.
+    bool is_unwritten : 1;       // Nothing of it has gone to disk, not even a hard state.
+    bool is_applied_early : 1;   // Its machine may have applied entries that are not durable.
     struct run *runs;            // Ascending and disjoint; NULL while there is none. Behind a struct runs_head.
     uint64_t bytes_since;        // Appended since the current snapshot's state was frozen, or since the start.
     uint64_t segment_floor;      // Segments of a lower number are of an earlier life of the group: void.
@@ -123,6 +129,11 @@ enum glog_where glog_find(const struct glog *g, uint64_t index, uint64_t *ref, c
 struct glog *glog_create(struct store_worker *w, uint64_t group);
 void glog_free(struct glog *g);  // Without a trace on disk.
 void glog_window_push(struct glog *g, uint64_t ref);
+void glog_window_replace(struct glog *g, uint64_t index, uint64_t ref);  // The entry's record has been copied there.
+uint8_t *glog_lay(struct glog *g, uint32_t size, uint64_t *ref);         // Room for the group's next record to the WAL.
+// glog_append without its checks. With `is_lazy` the record goes into the lazy lane.
+void glog_append_parts(struct glog *g, uint64_t index, uint64_t term, enum record_kind kind, uint32_t aux, const struct glog_part *parts,
+                       uint32_t parts_count, bool is_lazy);
 // Sets window references to REF_NONE (dropping the chunk's count) and gives up the empty front.
 void glog_window_drop(struct glog *g, uint64_t first, uint64_t last);
 void glog_window_trim(struct glog *g);
@@ -232,6 +243,8 @@ struct store_worker {
                                  // store_worker_room.
     struct checkpoint_job *stuck_checkpoint;  // The disk was full: tried again likewise. NULL: none.
     struct map snapshot_wanted;  // u64 -> struct glog.
+    struct map lazy;             // u64 -> struct glog: those with lazy entries.
+    uint64_t lazy_swept_bytes;   // Memory of the lazy lane after the last sweep, or less if it was less since.
     struct map receives;         // u64 -> struct receive: the snapshot that a group is receiving.
     struct compacting compacting;
     struct removing removing;

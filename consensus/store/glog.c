@@ -6,7 +6,7 @@
 // Invariants (glog_check): the window, if not empty, ends at `last`; runs are ascending, disjoint and lie
 // before the window's references; every reference counts in its chunk, every run in its segment; an index at
 // or below the snapshot exists only if it is in the snapshot's live set.
-#include "consensus/store/core.h"
+#include "consensus/store/lazy.h"
 #include "node/base/slab.h"
 
 struct glog *glog_create(struct store_worker *w, uint64_t group)
@@ -97,6 +97,7 @@ void glog_free(struct glog *g)
 {
     glog_cut(g, 1);
     free_snapshot(g);
+    lazy_forget(g);
     map_remove(&g->worker->snapshot_wanted, g->group);
     map_remove(&g->worker->groups, g->group);
     glog_snapshot_write_abort(g);
@@ -124,6 +125,10 @@ void glog_delete(struct glog *g)
 {
     // All segments up to now are of this life of the group; should it come back, under another replica id,
     // they are void.
+    if (g->is_unwritten) {
+        glog_free(g);
+        return;
+    }
     glog_put_control(g, RECORD_TOMBSTONE, 0, atomic_load(&g->worker->store->shared_next_segment), 0,
                      (struct span){0});
     glog_free(g);
@@ -274,6 +279,14 @@ void glog_window_push(struct glog *g, uint64_t ref)
     if (ref != REF_NONE) {
         arena_ref_add(&g->worker->arena, ref);
     }
+}
+
+void glog_window_replace(struct glog *g, uint64_t index, uint64_t ref)
+{
+    uint64_t *s = slot(g, index);
+    arena_ref_add(&g->worker->arena, ref);
+    arena_ref_drop(&g->worker->arena, *s);
+    *s = ref;
 }
 
 void glog_window_trim(struct glog *g)
@@ -513,7 +526,7 @@ static enum arena_lane_id lane_take(struct glog *g, uint64_t size)
     return LANE_LARGE;
 }
 
-static uint8_t *lay(struct glog *g, uint32_t size, uint64_t *ref)
+uint8_t *glog_lay(struct glog *g, uint32_t size, uint64_t *ref)
 {
     const enum arena_lane_id lane = lane_take(g, size);
     return arena_alloc(&g->worker->arena, lane, lane == LANE_LARGE ? g->group : 0, size, ref);
@@ -526,6 +539,9 @@ bool glog_is_large(const struct glog *g)
 
 bool glog_is_over_budget(const struct glog *g, uint64_t bytes)
 {
+    if (g->is_applied_early && arena_is_over_budget(&g->worker->arena, LANE_LAZY)) {
+        return true;
+    }
     return arena_is_over_budget(&g->worker->arena, glog_goes_large(g, bytes) ? LANE_LARGE : LANE_ORDINARY);
 }
 
@@ -534,7 +550,7 @@ void glog_put_control(struct glog *g, uint16_t kind, uint16_t flags, uint64_t in
 {
     uint64_t ref = 0;
     uint32_t size = (uint32_t)record_size((uint32_t)payload.len);
-    uint8_t *to = lay(g, size, &ref);
+    uint8_t *to = glog_lay(g, size, &ref);
     struct record_disk r = {.len = (uint32_t)payload.len,
                             .group = g->group,
                             .index = index,
@@ -623,32 +639,35 @@ static bool append_in_place(struct glog *g, struct record_disk *r, const struct 
     return true;
 }
 
-enum rc glog_append(struct glog *g, uint64_t index, uint64_t term, enum record_kind kind, uint32_t aux,
-                    const struct glog_part *parts, uint32_t parts_count, bool is_reserved)
+static uint32_t parts_len(const struct glog_part *parts, uint32_t parts_count)
 {
-    assert(index == g->last + 1);
-    assert(record_has_index((uint16_t)kind));
     uint64_t len = 0;
     for (uint32_t i = 0; i < parts_count; i++) {
         len += parts[i].len;
     }
     assert(len <= RECORD_PAYLOAD_MAX);
-    uint32_t size = (uint32_t)record_size((uint32_t)len);
-    if (!is_reserved && glog_is_over_budget(g, size)) {
-        return RC_FULL;
-    }
+    return (uint32_t)len;
+}
+
+void glog_append_parts(struct glog *g, uint64_t index, uint64_t term, enum record_kind kind, uint32_t aux, const struct glog_part *parts,
+                       uint32_t parts_count, bool is_lazy)
+{
+    assert(index == g->last + 1);
+    assert(record_has_index((uint16_t)kind));
+    assert(is_lazy || !(g->has_lazy || g->is_thinned || g->is_unwritten));
     uint64_t ref = 0;
-    struct record_disk r = {.len = (uint32_t)len,
+    struct record_disk r = {.len = parts_len(parts, parts_count),
                             .group = g->group,
                             .index = index,
                             .term = term,
                             .kind = (uint16_t)kind,
                             .aux = aux};
-    if (append_in_place(g, &r, parts, parts_count, &ref)) {
+    const uint32_t size = (uint32_t)record_size(r.len);
+    if (!is_lazy && append_in_place(g, &r, parts, parts_count, &ref)) {
         append_ref(g, index, ref, size);
-        return RC_OK;
+        return;
     }
-    uint8_t *to = lay(g, size, &ref);
+    uint8_t *to = is_lazy ? arena_alloc(&g->worker->arena, LANE_LAZY, 0, size, &ref) : glog_lay(g, size, &ref);
     uint32_t crc = crc32c(0, (const uint8_t *)&r + 4, RECORD_HEADER_BYTES - 4);
     uint8_t *at = to + RECORD_HEADER_BYTES;
     for (uint32_t i = 0; i < parts_count; i++) {
@@ -658,7 +677,16 @@ enum rc glog_append(struct glog *g, uint64_t index, uint64_t term, enum record_k
     r.crc = crc;
     memcpy(to, &r, sizeof(r));
     memset(at, 0, (size_t)(to + size - at));
-    append_ref(g, index, ref, size);
+    append_ref(g, index, ref, is_lazy ? 0 : size);
+}
+
+enum rc glog_append(struct glog *g, uint64_t index, uint64_t term, enum record_kind kind, uint32_t aux,
+                    const struct glog_part *parts, uint32_t parts_count, bool is_reserved)
+{
+    if (!is_reserved && glog_is_over_budget(g, record_size(parts_len(parts, parts_count)))) {
+        return RC_FULL;
+    }
+    glog_append_parts(g, index, term, kind, aux, parts, parts_count, false);
     return RC_OK;
 }
 
@@ -680,7 +708,7 @@ enum rc glog_append_record(struct glog *g, struct span record)
         return RC_OK;
     }
     const uint64_t large_before = g->large_until;
-    uint8_t *to = lay(g, (uint32_t)size, &ref);
+    uint8_t *to = glog_lay(g, (uint32_t)size, &ref);
     if (record_copy_checked(to, record, &size) != RC_OK) {
         arena_undo(&g->worker->arena, (uint32_t)size, ref);
         g->large_until = large_before;

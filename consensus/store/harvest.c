@@ -17,7 +17,7 @@
 //
 // Between plan and publication the log may be truncated (harvest_group.cut), replaced by an installed snapshot
 // (the same, cut at 1), or deleted (not found; or found again without is_harvested).
-#include "consensus/store/core.h"
+#include "consensus/store/lazy.h"
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -42,6 +42,8 @@ struct harvest_group {
     bool is_asked;  // It was: if nothing comes of this harvest it is taken by the next.
     struct store_snapshot_source source;
     struct buf live;    // struct live_range; of the snapshot.
+    bool is_bridge;     // The snapshot takes the place of lazy entries (lazy.c),
+    struct buf lazy;    // of which these records are live.
     uint64_t bytes_before;  // glog.bytes_since when it was frozen.
     uint64_t cut;           // Lowest index truncated since this was planned. Owner thread: the worker's.
     // Results.
@@ -60,6 +62,8 @@ struct harvest {
     uint64_t file_seq;  // 0: only snapshots.
     bool is_part;       // Not of all groups: the file needs another.
     uint64_t segment_seq;
+    // Writing waits for this submission, because a snapshot refers to entries in it. 0: it does not wait.
+    uint64_t after;
     struct buf groups;  // struct harvest_group.
     struct buf items;   // struct harvest_item.
     uint64_t spread;    // In how many bytes of the file they lie, or fewer by one record a group.
@@ -94,6 +98,7 @@ static void harvest_free(struct store_worker *w, struct plan *p)
             hg->source.ops->snapshot_end(hg->source.handle);
         }
         buf_deinit(&hg->live);
+        buf_deinit(&hg->lazy);
     }
     buf_deinit(&h->groups);
     buf_deinit(&h->items);
@@ -258,6 +263,11 @@ static void plan_group(struct store_worker *w, struct harvest *h, struct glog *g
     buf_init(&hg.live);
     bool is_in_file = has_entries_in(g, h->file_seq);
     plan_snapshot(w, g, &hg, is_asked);
+    if (hg.has_snapshot && g->is_applied_early) {
+        hg.is_bridge = lazy_plan_snapshot(g, hg.source.index, buf_span(&hg.live), &hg.lazy);
+        hg.bytes_before = g->bytes_since;
+        h->after = w->submitted + arena_has_pending(&w->arena);
+    }
     hg.committed = hg.has_snapshot ? hg.source.index : glog_snapshot_index(g);
     if (is_in_file) {
         plan_entries(h, &hg, g);
@@ -350,7 +360,10 @@ static void harvest_start(struct store_worker *w, uint64_t file_seq)
     qsort(h->groups.ptr, groups_count(h), sizeof(struct harvest_group), compare_groups);
     h->segment_seq = store_next_segment(w->store);
     h->job = (struct job){.run = harvest_run, .done = harvest_done};
-    exec_submit(w->exec, &h->job);
+    if (h->after <= w->completed) {
+        h->after = 0;
+        exec_submit(w->exec, &h->job);
+    }
 }
 
 bool glog_snapshot_is_coming(const struct glog *g)
@@ -435,6 +448,24 @@ static enum rc write_entry(struct harvest *h, struct harvest_group *hg, const st
     return rc == RC_OK ? hg->damage : rc;
 }
 
+// These come from no WAL file, so they count at a start whether or not a checkpoint covers this harvest's file.
+static enum rc write_lazy(struct segment_writer *w, const struct harvest_group *hg)
+{
+    const uint64_t origin = w->origin;
+    enum rc rc = RC_OK;
+    w->origin = 0;
+    for (struct span left = buf_span(&hg->lazy); left.len > 0 && rc == RC_OK;) {
+        struct record_disk r;
+        memcpy(&r, left.ptr, sizeof(r));
+        const size_t size = (size_t)record_size(r.len);
+        rc = segment_write_entry(w, &r, span_of(left.ptr, size), true);
+        left = span_of(left.ptr + size, left.len - size);
+    }
+    segment_end_run(w);
+    w->origin = origin;
+    return rc;
+}
+
 // Goes on with a group's entries. RC_MORE: the slice is full.
 static enum rc write_entries(struct harvest *h, struct harvest_group *hg, uint64_t stop)
 {
@@ -456,6 +487,7 @@ static enum rc write_entries(struct harvest *h, struct harvest_group *hg, uint64
         TRY(rc);
     }
     segment_end_run(w);
+    TRY(write_lazy(w, hg));
     hg->runs_count = segment_runs_count(w) - hg->runs_at;
     return RC_OK;
 }
@@ -598,6 +630,9 @@ static bool publish_group(struct store_worker *w, const struct harvest *h, struc
             snapshot_create(hg->source.index, hg->source.term, &hg->source.config, buf_span(&hg->live));
         snapshot_place(snap, s, hg->position, hg->bytes, hg->chunks);
         glog_publish_snapshot(g, snap, hg->bytes_before);
+        if (hg->is_bridge) {
+            lazy_bridged(g);
+        }
     }
     return is_current;
 }
@@ -654,6 +689,10 @@ static void harvest_done(struct job *job)
 void harvest_pump(struct store_worker *w)
 {
     leave_pump(w);
+    if (w->harvest != NULL && w->harvest->after != 0 && w->harvest->after <= w->completed) {
+        w->harvest->after = 0;
+        exec_submit(w->exec, &w->harvest->job);
+    }
     if (w->harvest != NULL || w->is_harvest_blocked) {
         return;
     }

@@ -57,6 +57,9 @@ void leave_begin(struct store_worker *w, uint64_t seq)
     uint32_t pos = 0;
     const struct glog *g;
     while ((g = map_next(&w->groups, &pos, NULL, NULL)) != NULL) {
+        if (g->is_unwritten) {
+            continue;
+        }
         checkpoint_add(&l->lines, g, g->runs_count == 0 ? 0 : run_last(&g->runs[g->runs_count - 1]));
         l->lines_count++;
     }

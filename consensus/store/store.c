@@ -5,7 +5,7 @@
 // always told by such a number, once both lanes have come so far: retirement and deletion wait for it,
 // because what they act on (truncations, deletions) may itself not be durable yet, and a crash would bring
 // back a log whose segments are gone.
-#include "consensus/store/core.h"
+#include "consensus/store/lazy.h"
 
 enum { RECOVERED_FILES_KEPT = 2 };
 
@@ -275,7 +275,8 @@ uint64_t store_worker_tidy(struct store_worker *w, uint64_t now_ns)
 {
     const uint64_t compact = compact_turn(w, now_ns);
     const uint64_t removal = removal_turn(w, now_ns);
-    return w->arena.is_sparing ? now_ns : compact < removal ? compact : removal;
+    // Planning a snapshot may have laid down lazy entries after this turn's submission.
+    return w->arena.is_sparing || (arena_has_pending(&w->arena) && !w->has_failed) ? now_ns : compact < removal ? compact : removal;
 }
 
 static bool has_any(const struct list *l)
@@ -286,6 +287,7 @@ static bool has_any(const struct list *l)
 void store_worker_flush(struct store_worker *w, struct list *notes, struct list *large_notes)
 {
     assert(w->exec != NULL);  // Bound.
+    lazy_turn(w);
     if (arena_has_pending(&w->arena) || has_any(notes) || has_any(large_notes)) {
         w->submitted++;
         submit(w, notes);
@@ -356,6 +358,7 @@ uint64_t store_worker_submission(const struct store_worker *w)
 void store_worker_idle(struct store_worker *w, bool is_idle)
 {
     if (is_idle && !w->arena.is_idle) {
+        lazy_rest(w);
         arena_lane_end(&w->arena, LANE_ORDINARY);  // Also the chunk that is being filled need not stay.
         struct list *item;
         while ((item = list_pop(&w->free_submissions)) != NULL) {
@@ -410,6 +413,7 @@ static void worker_close(struct store_worker *w)
     }
     map_deinit(&w->groups);
     map_deinit(&w->snapshot_wanted);
+    map_deinit(&w->lazy);
     map_deinit(&w->receives);
     arena_deinit(&w->arena);
     cold_deinit(&w->cold);

@@ -109,6 +109,8 @@ struct store_hooks {
     // Up to where the group's machine has been given its entries: a large record behind it stays in memory
     // (bounded). NULL: not known, nothing is kept for it.
     uint64_t (*applied)(void *ctx, uint64_t group);
+    // How many entries the group's machine refers to now, or more. Needed only with lazy entries.
+    uint64_t (*live_count)(void *ctx, uint64_t group);
     // A record that the group needs does not check, whoever read it: its replica has lost its memory and must
     // neither vote nor acknowledge from now on (law 2). Told once; recorded: the next start finds it
     // amnesiac. NULL: nobody asks.
@@ -176,6 +178,20 @@ struct glog_part {
 // RC_FULL: over budget (never for is_reserved).
 MUST_USE enum rc glog_append(struct glog *g, uint64_t index, uint64_t term, enum record_kind kind, uint32_t aux,
                              const struct glog_part *parts, uint32_t parts_count, bool is_reserved);
+
+// Lazy entries (lazy.c) stay in memory until an ordinary entry follows them or memory is short, so a crash may take them
+// from the end of the log. They are for logs that are never truncated or sent. The caller may apply them at once.
+// Returns false if a lazy entry with a payload of `bytes` has to wait, for the reason given at glog_write_lazy.
+bool glog_admits_lazy(struct glog *g, uint64_t bytes);
+// Only after glog_admits_lazy, with nothing in between.
+void glog_append_lazy(struct glog *g, uint64_t index, uint64_t term, enum record_kind kind, const struct glog_part *parts,
+                      uint32_t parts_count);
+// Must return true before an ordinary entry is appended to a log that may have lazy ones: it lays those down. False: some
+// were dropped, so a snapshot must take their place first. It has been requested; ask again later.
+bool glog_write_lazy(struct glog *g);
+// A new log that leaves no trace on disk, not even when it is deleted, unless some of its entries have to be written.
+struct glog *store_glog_create_unwritten(struct store_worker *w, uint64_t group, struct hard_state hs);
+
 // Lays down a whole record received from the leader (must be last + 1). RC_CORRUPT: sum differs, nothing was appended.
 // A large one that lies in a block of its own is shared, not copied.
 MUST_USE enum rc glog_append_record(struct glog *g, struct span record);

@@ -58,6 +58,19 @@ struct queue_title queue_lead_title(const struct queue_replica *r)
 
 // ---- proposing -----------------------------------------------------------------------------------------------------
 
+// Whether a crash may take the command back. That is so in a classic queue as long as no persistent message is affected,
+// because a restart ends all of its sessions and drops its transient messages anyway.
+static bool is_lazy(const struct queue_replica *r, const struct queue_command_wire *command)
+{
+    if (!r->is_single || r->is_volatile) {
+        return r->is_volatile;
+    }
+    if (command->kind == QUEUE_COMMAND_ENQUEUE) {
+        return !(command->flags & QUEUE_FLAG_PERSISTENT);
+    }
+    return r->leading->synced_index <= r->applied && queue_fsm_persistent_count(queue_replica_state(r)) == 0;
+}
+
 enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool is_reserved, uint64_t *index)
 {
     struct queue_command_wire fixed;
@@ -69,7 +82,11 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     struct glog_part parts[2] = {{.ptr = &fixed, .len = sizeof(fixed)},
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
     uint64_t term;
-    enum rc rc = group_propose(r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
+    const bool lazy = is_lazy(r, &fixed);
+    enum rc rc = (lazy ? group_propose_lazy : group_propose)(r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
+    if (rc == RC_OK && !lazy && fixed.kind == QUEUE_COMMAND_ENQUEUE) {
+        r->leading->synced_index = *index;
+    }
     if (rc == RC_OK) {
         r->service->metrics.commands_proposed++;
     } else {

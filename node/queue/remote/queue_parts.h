@@ -260,6 +260,7 @@ struct queue_leading {
     uint64_t nodes_at;              // When to look at the nodes again; 0 now.
     uint64_t continue_index;        // A CONTINUE is on its way.
     uint64_t configure_index;
+    uint64_t synced_index;          // Of the last enqueue that was not proposed lazily.
     uint64_t down_index;            // A NODE_DOWN is.
     uint32_t timer_place;           // In service->timers, plus 1; 0: it has no timer.
 };
@@ -277,6 +278,8 @@ struct queue_replica {
     uint64_t applied;
     uint32_t plain_version;           // settings.metadata_version of a plain state.
     bool is_leader;                   // By the last role call; maybe not ready.
+    bool is_single : 1;               // The queue is not replicated.
+    bool is_volatile : 1;             // As in struct queue_replica_spec.
     bool is_restoring;                // A snapshot is being loaded: service->restores has its struct queue_restore.
 };
 static_assert(sizeof(struct queue_replica) <= 88, "an idle queue costs one small struct (engine-notes 7.9)");

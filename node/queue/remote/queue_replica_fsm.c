@@ -117,6 +117,10 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
                 queue_replica_effects(r, fx);
             }
         }
+        // The solo engine writes one no-op at each start of the node.
+        if (e->kind == RECORD_NOOP && r->is_single && r->fsm) {
+            queue_fsm_restart(r->fsm);
+        }
         // The first entry of its own term: everything committed before is in the state now.
         if (r->is_leader && !r->leading && r->handle && e->term == r->term) {
             queue_replica_lead_start(r);
@@ -254,6 +258,8 @@ enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_sp
     r->service = q;
     r->owner = spec->owner;
     r->group = spec->target.group;
+    r->is_single = !queue_type_traits(spec->target.type)->is_replicated;
+    r->is_volatile = r->is_single && spec->is_volatile;
     want(r, &spec->settings);
     map_put(&q->replicas, r->group, r);
     q->metrics.replicas++;
@@ -265,6 +271,7 @@ enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_sp
         .fsm = queue_replica_fsm_ops(),
         .fsm_ctx = r,
         .campaign_at_once = spec->campaign_at_once,
+        .is_volatile = r->is_volatile,
         .may_sleep = true,
     };
     group.initial.count = spec->target.members_count;

@@ -224,6 +224,10 @@ enum rc group_propose(struct group *g, const struct glog_part *parts, uint32_t c
     *term = w->term;
     return RC_OK;
 }
+enum rc group_propose_lazy(struct group *g, const struct glog_part *parts, uint32_t count, bool is_reserved, uint64_t *index, uint64_t *term)
+{
+    return group_propose(g, parts, count, is_reserved, index, term);
+}
 enum rc group_entry(struct group *g, uint64_t index, struct entry *out)
 {
     struct world *w = g->w;
