@@ -28,6 +28,7 @@ struct options {
     double rate;      // Messages per second and producer; 0: as fast as the window allows.
     uint64_t count;   // Messages per producer; 0: until `seconds` are over.
     double seconds, drain_s;
+    bool is_transient;
     uint64_t hold;                 // First deliveries of each consumer that are never acknowledged.
     bool is_deaf_producer;         // Never reads its socket once it publishes.
     uint64_t deaf_consumer_after;  // Deliveries after which a consumer reads no more; UINT64_MAX: never.

@@ -80,7 +80,7 @@ static void put_message(struct connection *c, uint64_t now)
     buf_u16be(&c->out, 0);
     buf_u64be(&c->out, o->size);
     content_properties_put(&c->out,
-                           &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = 2});
+                           &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = o->is_transient ? 1 : 2});
     amqp_frame_end(&c->out, at);
     for (uint64_t done = 0; done < o->size;) {
         uint64_t n = o->size - done < FRAME_MAX - AMQP_FRAME_EMPTY_BYTES ? o->size - done

@@ -34,6 +34,7 @@ static const char usage_text[] =
     "  --count N                messages per producer; 0: for --seconds S (10)\n"
     "  --drain S                wait this long for confirms and deliveries that are missing (5)\n"
     "  --prefetch N             1000   --ack-every N      1\n"
+    "  --transient              publishes with delivery mode 1 instead of 2\n"
     "  --hold N                 the first N deliveries of each consumer are never acknowledged\n"
     "  --deaf-producers         producers never read their sockets and know no window\n"
     "  --deaf-consumers-after N consumers read no more after N deliveries\n"
@@ -72,6 +73,7 @@ enum {
     OPT_PREFETCH,
     OPT_ACK_EVERY,
     OPT_HOLD,
+    OPT_TRANSIENT,
     OPT_DEAF_PRODUCERS,
     OPT_DEAF_CONSUMERS,
     OPT_DECLARE,
@@ -96,6 +98,7 @@ static const struct option long_options[] = {{"publish-port", 1, NULL, OPT_PUBLI
                                              {"prefetch", 1, NULL, OPT_PREFETCH},
                                              {"ack-every", 1, NULL, OPT_ACK_EVERY},
                                              {"hold", 1, NULL, OPT_HOLD},
+                                             {"transient", 0, NULL, OPT_TRANSIENT},
                                              {"deaf-producers", 0, NULL, OPT_DEAF_PRODUCERS},
                                              {"deaf-consumers-after", 1, NULL, OPT_DEAF_CONSUMERS},
                                              {"declare", 1, NULL, OPT_DECLARE},
@@ -149,6 +152,9 @@ static bool option_set(struct options *o, int option, const char *value)
         break;
     case OPT_ACK_EVERY:
         o->ack_every = atoi(value);
+        break;
+    case OPT_TRANSIENT:
+        o->is_transient = true;
         break;
     case OPT_HOLD:
         o->hold = strtoull(value, NULL, 10);
