@@ -2,14 +2,15 @@
 // The broker of one worker: what exists (vhosts, exchanges, queues, bindings, users, permissions), as
 // projected from the metadata store, routing over it, and the operations that change it. Protocol sessions
 // know queues and exchanges only through this header and those beside it, one per subject: vhosts.h,
-// exchanges.h, queues.h, route.h, users.h and nodes.h.
+// exchanges.h, queues.h, route.h, users.h, policies.h, parameters.h and nodes.h.
 //
 // Lookups return records of the worker's own projection: borrowed until the end of the loop turn, no lock, no LMDB.
 // Operations are asynchronous: `done` is called once on the same worker, never from inside the call, with a
 // `broker_result` that already has RabbitMQ's reply code and text (data-plane §1.10), so sessions only pass it on.
-// Records and paths: broker/README.md (RabbitMQ's layout, operator-plane §4.2). Thread: the worker's.
+// Records and paths: paths.c (RabbitMQ's layout, operator-plane §4.2). Thread: the worker's.
 #pragma once
 #include "metastore/metastore.h"
+#include "node/broker/password.h"
 #include "node/queue/queue.h"
 #include "proto/amqp09/table.h"
 
@@ -19,6 +20,8 @@ struct broker_config {
     uint32_t worker;
     uint32_t node_id;
     const char *node_name;
+    const char *cluster_name;  // Unless the parameter cluster_name is set.
+    enum password_algorithm password_algorithm;  // For new passwords.
     struct metastore *metastore;
     struct queue_service *queues;
     struct host *host;
@@ -46,13 +49,17 @@ struct broker_config {
 struct broker *broker_create(const struct broker_config *config);
 void broker_destroy(struct broker *b);
 const struct meta_subscriber *broker_subscriber(struct broker *b);  // To be given to metastore_subscribe.
-// Writes what a new cluster starts with, in one command (decision 6): the founding node, vhost "/", its predeclared
-// exchanges, the default user with its permissions. RC_EXISTS: it has been written before.
+// Writes what a new cluster starts with, in one command (decision 6): the founding node, the default vhost with its
+// predeclared exchanges, and the default user with its permissions. RC_EXISTS: it has been written before.
 struct broker_founding {
     struct span node_name, store_id, address;
     uint32_t node_id;
     uint64_t replica_id;
-    struct span user, password;
+    bool has_defaults;  // False: there is no default vhost or user, and the rest is ignored.
+    const char *vhost, *user, *password;
+    const char *const *tags;
+    uint32_t tags_count;
+    const char *configure, *write, *read;
 };
 void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx);
 
@@ -68,6 +75,12 @@ uint64_t broker_version(const struct broker *b);
 bool broker_is_loaded(const struct broker *b);  // The metastore's content is here: listeners may open.
 
 // ---- operations --------------------------------------------------------------------------------------------------
+
+// What an operation that writes a record expects to find.
+enum broker_put { PUT_ANY, PUT_NEW, PUT_EXISTING };
+#define BROKER_NO_LIMIT INT64_MIN  // The value of a limit that was never set or was cleared.
+// Whether every node runs a version that knows policies, vhost metadata and the like (node/base/level.h).
+bool broker_is_at_third_level(const struct broker *b);
 
 struct broker_result {
     enum rc rc;            // RC_OK or the kind of failure.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one command each.
+#include "node/broker/exchange_type.h"
 #include "node/broker/op.h"
 #include "proto/broker.pb-c.h"
 #include <stdio.h>
@@ -51,9 +52,13 @@ static const char *bool_text(bool b)
 static bool exchange_equivalent(struct op *op, const struct broker_exchange *x)
 {
     if (!span_equal(op->type, span_str(exchange_type_name(x->type)))) {
-        char type[64];
-        snprintf(type, sizeof(type), "%.*s", SPAN_ARGS(op->type));
-        return refuse_property(op, "type", type, exchange_type_name(x->type));
+        // RabbitMQ prints types as Erlang atoms, which are quoted if they have a hyphen.
+        const char *name = exchange_type_name(x->type);
+        const char *quote = memchr(op->type.ptr, '-', op->type.len) ? "'" : "", *own_quote = strchr(name, '-') ? "'" : "";
+        char received[64], current[64];
+        snprintf(received, sizeof(received), "%s%.*s%s", quote, SPAN_ARGS(op->type), quote);
+        snprintf(current, sizeof(current), "%s%s%s", own_quote, name, own_quote);
+        return refuse_property(op, "type", received, current);
     }
     if (op->is_durable != x->is_durable) {
         return refuse_property(op, "durable", bool_text(op->is_durable), bool_text(x->is_durable));
@@ -120,7 +125,7 @@ static void exchange_declare_again(struct op *op)
 {
     struct broker_vhost *v = op_vhost(op);
     struct exchange *x = v ? vhost_exchange(v, op->name) : NULL;
-    enum exchange_type type;
+    enum exchange_type type = EXCHANGE_DIRECT;
     if (!op->is_passive && !exchange_type_parse(op->type, &type)) {
         op_refuse(op, RC_UNSUPPORTED, 406, "%s exchange type '%.*s'",
                   op->type.len > 0 ? "unknown" : "invalid", SPAN_ARGS(op->type));
@@ -170,7 +175,15 @@ static void exchange_declare_again(struct op *op)
         op_refuse(op, RC_DENIED, 403, "exchange name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
         return;
     }
-    exchange_create_submit(op);
+    struct buf why = {0};
+    if (!exchange_type_check_arguments(type, op->arguments, &why)) {
+        op_refuse(op, RC_INVALID, 406, "%.*s", SPAN_ARGS(why));
+    } else if (!exchange_kind(type)->is_of_third_level || broker_is_at_third_level(op->broker)) {
+        exchange_create_submit(op);
+    } else if (!op_fence_first(op)) {
+        op_refuse_until_upgraded(op, "hash and random exchanges");
+    }
+    buf_deinit(&why);
 }
 
 void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct span user,
@@ -203,19 +216,17 @@ static void idle_committed(struct op *op, const struct meta_result *r)
 void op_ok_without_idle(struct op *op)
 {
     struct broker_vhost *v = op_vhost(op);
-    uint32_t pos = 0;
-    for (struct exchange *x; v && (x = map_next(&v->exchanges, &pos, NULL, NULL));) {
-        if (x->pub.is_auto_delete && x->had_binding && list_is_empty(&x->bindings)) {
-            struct meta_path path = path_exchange(span_str(op->vhost), x->pub.name);
-            struct meta_command c;
-            meta_command_init(&c);
-            meta_delete(&c, &path, META_IF_NO_CHILDREN, 0);
-            op->committed = idle_committed;
-            op_submit(op, &c);
-            return;
-        }
+    if (!v || list_is_empty(&v->idle_exchanges)) {
+        op_ok(op);
+        return;
     }
-    op_ok(op);
+    const struct exchange *x = list_entry(v->idle_exchanges.next, struct exchange, in_idle);
+    struct meta_path path = path_exchange(span_str(op->vhost), x->pub.name);
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_delete(&c, &path, META_IF_NO_CHILDREN, 0);
+    op->committed = idle_committed;
+    op_submit(op, &c);
 }
 
 // ---- delete ------------------------------------------------------------------------------------------------------
@@ -305,25 +316,36 @@ static void bind_submit(struct op *op)
     op_submit(op, &c);
 }
 
-static uint32_t hash_words(struct span key)
+static bool has_binding(const struct exchange *x, const struct op *op)
 {
-    uint32_t n = 0;
-    for (size_t i = 0; i < key.len; i++) {
-        bool starts = i == 0 || key.ptr[i - 1] == '.', ends = i + 1 == key.len || key.ptr[i + 1] == '.';
-        n += key.ptr[i] == '#' && starts && ends;
-    }
-    return n;
+    char leaf[LEAF_BYTES + 1];
+    binding_leaf(op->key, op->arguments, leaf);
+    return exchange_has_binding(x, op->to_queue, op->destination, span_str(leaf));
 }
 
-static bool has_binding(struct exchange *x, struct op *op)
+// Answers 406 and returns false if the type of the source does not accept the binding.
+static bool check_binding(struct op *op, const struct exchange *source)
 {
-    list_each(item, &x->bindings) {
-        struct binding *b = list_entry(item, struct binding, in_source);
-        if (b->is_to_queue == op->to_queue && span_equal(b->destination, op->destination) &&
-            span_equal(b->key, op->key) && span_equal(b->arguments, op->arguments)) {
-            return true;
-        }
+    const enum queue_type type = op->to_queue ? vhost_queue(source->vhost, op->destination)->pub.type : 0;
+    struct buf why = {0};
+    const bool is_valid =
+        exchange_type_check_binding(source->pub.type, op->key, op->arguments, op->to_queue ? &type : NULL, &why);
+    if (!is_valid) {
+        op_refuse(op, RC_INVALID, 406, "%.*s", SPAN_ARGS(why));
     }
+    buf_deinit(&why);
+    return is_valid;
+}
+
+// Answers 403 and returns false if a topic permission keeps the user from this key.
+static bool check_topic(struct op *op, const struct exchange *source)
+{
+    if (!source || source->pub.type != EXCHANGE_TOPIC ||
+        broker_topic_allowed(op->broker, op->user, source->vhost, ACCESS_READ, op->source, op->key)) {
+        return true;
+    }
+    op_refuse(op, RC_DENIED, 403, "read access to topic '%.*s' in exchange '%.*s' in vhost '%s' refused for user '%.*s'",
+              SPAN_ARGS(op->key), SPAN_ARGS(op->source), op->vhost, SPAN_ARGS(op->user));
     return false;
 }
 
@@ -331,6 +353,9 @@ static void bind_again(struct op *op)
 {
     struct broker_vhost *v = op_vhost(op);
     struct exchange *source = v ? vhost_exchange(v, op->source) : NULL;
+    if (!check_topic(op, source)) {
+        return;
+    }
     bool has_destination =
         v && (op->to_queue ? vhost_queue(v, op->destination) != NULL : vhost_exchange(v, op->destination) != NULL);
     if (!source || !has_destination) {
@@ -344,14 +369,7 @@ static void bind_again(struct op *op)
     if (op_is_locked_out(op, op->to_queue ? vhost_queue(v, op->destination) : NULL)) {
         return;
     }
-    char why[256];
-    if (source->pub.type == EXCHANGE_TOPIC && hash_words(op->key) > 2) {
-        op_refuse(op, RC_INVALID, 406, "Topic binding key '%.*s' uses %u '#' wildcards, at most 2 are allowed",
-                  SPAN_ARGS(op->key), hash_words(op->key));
-        return;
-    }
-    if (source->pub.type == EXCHANGE_HEADERS && headers_check(op->arguments, why, sizeof(why))) {
-        op_refuse(op, RC_INVALID, 406, "%s", why);
+    if (!check_binding(op, source)) {
         return;
     }
     if (has_binding(source, op)) {
@@ -388,9 +406,9 @@ void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, con
     if (op->is_unbind && op_is_locked_out(op, op->to_queue ? vhost_queue(v, op->destination) : NULL)) {
         return;
     }
-    if (op->is_unbind) {
-        bind_submit(op);  // Whatever is known here: what is not there is unbound, and only the store knows.
-    } else {
+    if (!op->is_unbind) {
         bind_again(op);
+    } else if (check_topic(op, vhost_exchange(v, op->source))) {
+        bind_submit(op);  // Whatever is known here: what is not there is unbound, and only the store knows.
     }
 }

@@ -4,7 +4,25 @@
 #pragma once
 #include "node/broker/broker.h"
 
-enum exchange_type { EXCHANGE_DIRECT, EXCHANGE_FANOUT, EXCHANGE_TOPIC, EXCHANGE_HEADERS };
+enum exchange_type {
+    EXCHANGE_DIRECT,
+    EXCHANGE_FANOUT,
+    EXCHANGE_TOPIC,
+    EXCHANGE_HEADERS,
+    EXCHANGE_CONSISTENT_HASH,
+    EXCHANGE_MODULUS_HASH,
+    EXCHANGE_RANDOM,
+    EXCHANGE_LOCAL_RANDOM,
+};
+enum { EXCHANGE_TYPES = EXCHANGE_LOCAL_RANDOM + 1 };
+
+// These four are pure. The checks return false and append RabbitMQ's explanation to `why`.
+const char *exchange_type_name(enum exchange_type type);
+bool exchange_type_parse(struct span name, enum exchange_type *out);
+MUST_USE bool exchange_type_check_arguments(enum exchange_type type, struct span arguments, struct buf *why);
+// `queue` is the type of the destination, or NULL if that is an exchange.
+MUST_USE bool exchange_type_check_binding(enum exchange_type type, struct span key, struct span arguments,
+                                          const enum queue_type *queue, struct buf *why);
 
 struct broker_exchange {
     struct span name;  // "" is the default exchange.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Headers exchanges (data-plane §2.2): binding arguments against the message's header table.
-#include "node/broker/internal.h"
-#include <stdio.h>
+#include "node/broker/exchange_type.h"
 
 enum match_kind { MATCH_ALL, MATCH_ANY, MATCH_ALL_X, MATCH_ANY_X };
 
@@ -24,15 +23,17 @@ static bool parse_kind(struct span arguments, enum match_kind *kind, struct tabl
     return false;
 }
 
-const char *headers_check(struct span arguments, char *text, size_t text_size)
+static bool headers_check(struct span key, struct span arguments, const enum queue_type *queue, struct buf *why)
 {
+    (void)key;
+    (void)queue;
     enum match_kind kind;
     struct table_value bad;
     if (parse_kind(arguments, &kind, &bad)) {
-        return NULL;
+        return true;
     }
     if (bad.type == TABLE_STRING) {
-        snprintf(text, text_size,
+        buf_printf(why,
                  "Invalid x-match field value <<\"%.*s\">>; expected all, any, all-with-x, or any-with-x",
                  (int)(bad.bytes.len < 100 ? bad.bytes.len : 100), (const char *)bad.bytes.ptr);
     } else {
@@ -42,15 +43,15 @@ const char *headers_check(struct span arguments, char *text, size_t text_size)
         if (shown.len >= 2 && shown.ptr[0] == '\'') {
             shown = span_of(shown.ptr + 1, shown.len - 2);  // Numbers stand here without quotes.
         }
-        snprintf(text, text_size, "Invalid x-match field type %s (value %.*s); expected longstr",
+        buf_printf(why, "Invalid x-match field type %s (value %.*s); expected longstr",
                  table_type_name(bad.type), (int)(shown.len < 100 ? shown.len : 100),
                  (const char *)shown.ptr);
         buf_deinit(&value);
     }
-    return text;
+    return false;
 }
 
-bool headers_match(struct span arguments, struct span headers)
+static bool headers_match(struct span arguments, struct span headers)
 {
     enum match_kind kind;
     struct table_value value, header;
@@ -76,3 +77,16 @@ bool headers_match(struct span arguments, struct span headers)
     }
     return !is_any;
 }
+
+static void headers_route(struct exchange *x, struct routing *r)
+{
+    r->is_cacheable = false;
+    list_each(item, &x->bindings) {
+        const struct binding *b = list_entry(item, struct binding, in_source);
+        if (headers_match(b->arguments, r->headers)) {
+            routing_follow(r, b);
+        }
+    }
+}
+
+const struct exchange_kind headers_exchange = {.name = "headers", .check_binding = headers_check, .match = headers_route};

@@ -4,27 +4,26 @@
 // Owner thread: the broker's worker. Everything hangs off struct broker and is changed only by projection.c,
 // from changes that the metadata store tells in order.
 #pragma once
-#define PCRE2_CODE_UNIT_WIDTH 8
+#include "node/base/env.h"
 #include "node/base/map.h"
 #include "node/broker/nodes.h"
+#include "node/broker/pattern.h"
 #include "node/broker/route.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
-#include <pcre2.h>
 
 struct binding {
     struct list in_source;       // Of source->bindings, in order of arrival.
-    struct list in_destination;  // Of the destination's `incoming`; empty while the destination is unknown.
+    struct list in_destination;  // Of the destination's `incoming`, or of a list in the vhost's `waiting`.
     struct exchange *source;
     struct exchange *to_exchange;  // One of the two, or neither while the destination is not (yet) known.
     struct queue *to_queue;
     bool is_to_queue;
+    uint32_t slot;               // Its position in a struct binding_set.
     uint64_t told;               // Generation of the projection that last told of it.
-    char *leaf;                  // Name in the store.
+    uint64_t version;            // Of the record: a later binding has a higher one.
     struct span destination, key, arguments;  // Owned copies.
 };
-
-struct topic_node;
 
 struct exchange {
     struct broker_exchange pub;  // First.
@@ -32,17 +31,12 @@ struct exchange {
     struct list bindings;   // struct binding.in_source
     struct list incoming;   // struct binding.in_destination of exchange-to-exchange bindings
     struct map by_leaf;     // "kind/destination/leaf" -> binding
-    struct map by_key;      // direct: key -> struct binding_set
-    struct topic_node *topic;
-    struct span alternate;  // Inside pub.arguments; len 0 and ptr NULL: none.
+    struct list in_idle;    // Of the vhost's idle_exchanges.
+    void *index;            // Belongs to its type (exchange_type.h).
+    struct span alternate;  // Inside pub.arguments or a policy.
+    bool has_alternate;
     uint64_t visited;       // Route number that has been here.
     uint64_t told;
-    bool had_binding;       // Was a source once: an auto-delete exchange goes only then.
-};
-
-struct binding_set {
-    struct binding **items;
-    uint32_t count, cap;
 };
 
 struct queue {
@@ -64,27 +58,31 @@ struct queue {
 };
 static_assert(sizeof(struct queue) <= 112, "an idle queue costs one small struct (engine-notes 7.9)");
 
-struct permission {
-    char *patterns[3];  // Configure, write, read.
-    pcre2_code *code[3];
-    uint64_t told;
+struct policy_list {
+    struct policy **items;
+    uint32_t count, cap;
+};
+
+// The policies of a vhost (policies.c). Index 0 is for policies and 1 for operator policies.
+struct policies {
+    struct map by_name[2];
+    struct policy_list ranked[2];       // In the order in which they are tried.
+    struct policy_list added, retired;  // Changes that have not been applied yet. It owns the retired ones.
+    uint64_t version;                   // Of the policy_version record; 0 without one.
 };
 
 struct broker_vhost {
     struct broker *broker;
     char *name;
-    char *default_queue_type;  // NULL: the node's.
-    struct map exchanges, queues, permissions;
-    struct list waiting;  // struct binding.in_destination: destination not there (yet).
-    uint64_t told;
+    const char *default_queue_type;  // NULL: the node's.
+    struct broker_vhost_info info;   // Points into `record`.
+    struct Warren__VhostRecord *record;
+    struct map exchanges, queues, permissions, topic_permissions;
+    struct policies policies;
+    // Bindings whose destination is not there: its name -> a list of them. Index 1 is for queues.
+    struct map waiting[2];
+    struct list idle_exchanges;         // Auto-delete exchanges that have lost their last binding.
     struct exchange *default_exchange;  // Not stored; there in every vhost.
-};
-
-struct user {
-    uint8_t *hash;
-    size_t hash_len;
-    bool is_impersonator, is_administrator;
-    uint64_t told;
 };
 
 struct node {
@@ -96,7 +94,9 @@ struct node {
 struct broker {
     struct broker_config config;
     struct meta_subscriber subscriber;
-    struct map vhosts, users, nodes;
+    struct map vhosts, users, nodes, parameters;
+    struct map records;  // record.h
+    uint64_t access_version;
     struct map draining;  // Name of a node in maintenance mode -> generation that told of it (uint64_t)
     struct map replicas_by_node, leads_by_node;  // node id -> queues with a member, a first member there (a
                                                  // number in the pointer)
@@ -113,14 +113,23 @@ struct broker {
     uint64_t route_number;
     const struct broker_queue **route;  // Result of the last broker_route.
     uint32_t route_count, route_cap;
-    pcre2_match_data *match;
+    struct matcher matcher;
+    struct rng rng;  // For the random exchange types.
 };
 
 // projection.c
-struct exchange *vhost_exchange(struct broker_vhost *v, struct span name);
 struct queue *vhost_queue(struct broker_vhost *v, struct span name);
 struct span copy_span(struct span s);
 void free_span(struct span s);
+
+// projection_exchange.c
+void exchanges_init(struct broker_vhost *v);
+void exchanges_deinit(struct broker_vhost *v);
+void exchanges_sweep(struct broker_vhost *v);  // Drops what a reset did not tell again.
+void exchange_told(struct broker_vhost *v, struct span name, const struct meta_change *c);
+void binding_told(struct broker_vhost *v, const struct meta_change *c);
+struct exchange *vhost_exchange(struct broker_vhost *v, struct span name);
+bool exchange_has_binding(const struct exchange *x, bool is_to_queue, struct span destination, struct span leaf);
 void resolve_waiting(struct broker_vhost *v, struct span name, bool is_queue);  // A destination came.
 void forget_destination(struct list *incoming);
 
@@ -153,29 +162,41 @@ void nodes_sweep(struct broker *b);
 void nodes_change(struct broker *b, struct span name, const struct meta_change *c);
 void nodes_maintenance_change(struct broker *b, struct span name, const struct meta_change *c);
 // Puts a node's record, with ids if they are not 0; with `known` in its place, and its node id is retired.
-void node_record_put(struct meta_command *c, struct span name, struct span store_id, struct span address,
+void node_record_put(struct broker *b, struct meta_command *c, struct span name, struct span store_id, struct span address,
                      uint32_t node_id, uint64_t replica_id, const struct broker_node *known);
 
-// topic.c
-struct topic_node *topic_create(void);
-void topic_destroy(struct topic_node *t);
-void topic_add(struct topic_node *t, struct binding *b);
-void topic_remove(struct topic_node *t, struct binding *b);
-void topic_match(struct topic_node *t, struct span key, void (*each)(void *ctx, struct binding *b), void *ctx);
+// vhosts.c, users.c, permissions.c, parameters.c. The *_record_put functions are for the first command.
+void vhost_told(struct broker *b, struct span name, const struct meta_change *c);
+void vhost_free(struct broker_vhost *v);
+void vhost_record_put(struct meta_command *c, const char *name, const char *description);
+void user_told(struct broker *b, struct span name, const struct meta_change *c);
+void users_deinit(struct broker *b);
+void user_record_put(struct meta_command *c, const struct broker_user_info *u);
+// `exchange` is NULL unless it is a topic permission.
+void permission_told(struct broker_vhost *v, struct span user, const struct span *exchange, const struct meta_change *c);
+void permissions_free(struct map *permissions);
+void permission_record_put(struct meta_command *c, const struct broker_permission *p);
+void parameter_told(struct broker *b, struct span name, const struct meta_change *c);
+void parameters_deinit(struct broker *b);
 
-// headers.c
-bool headers_match(struct span arguments, struct span headers);
-// NULL, or why the binding arguments are refused (406).
-const char *headers_check(struct span arguments, char *text, size_t text_size);
-
-void binding_set_add(struct binding_set *s, struct binding *b);
-bool binding_set_remove(struct binding_set *s, struct binding *b);  // True if it is empty afterwards.
+// policies.c
+void policies_init(struct broker_vhost *v);
+void policies_deinit(struct broker_vhost *v);
+void policy_told(struct broker_vhost *v, struct span name, bool is_operator, const struct meta_change *c);
+void policy_version_told(struct broker_vhost *v, const struct meta_change *c);
+void exchange_find_alternate(struct exchange *x);
 
 // paths.c
 struct meta_path path_node(struct span name);
 struct meta_path path_maintenance(struct span name);
 struct meta_path path_user(struct span name);
 struct meta_path path_vhost(struct span vhost);
+struct meta_path path_parameter(struct span name);
+#define PATH_POLICY "policy:"
+#define PATH_OPERATOR_POLICY "operator:"
+#define PATH_POLICY_VERSION "policy_version"
+struct meta_path path_in_vhost(struct span vhost, struct span leaf);
+struct meta_path path_topic_permissions(struct span vhost, struct span user);
 struct meta_path path_permission(struct span vhost, struct span user);
 struct meta_path path_exchange(struct span vhost, struct span name);
 struct meta_path path_queue(struct span vhost, struct span name);
@@ -184,6 +205,3 @@ struct meta_path path_binding(struct span vhost, struct span source, bool to_que
 enum { LEAF_BYTES = 64 };
 // The binding's name among those of the same source and destination: hex of SHA-256 over key and sorted arguments.
 void binding_leaf(struct span key, struct span arguments, char leaf[LEAF_BYTES + 1]);
-
-const char *exchange_type_name(enum exchange_type t);
-bool exchange_type_parse(struct span name, enum exchange_type *out);

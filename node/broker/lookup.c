@@ -2,11 +2,6 @@
 // Lookups and listings over the projection: what sessions and administration read. Nothing here changes anything.
 #include "node/broker/internal.h"
 
-struct broker_vhost *broker_vhost_find(struct broker *b, struct span name)
-{
-    return map_get_bytes(&b->vhosts, name);
-}
-
 const struct broker_exchange *broker_exchange_find(struct broker_vhost *v, struct span name)
 {
     struct exchange *x = vhost_exchange(v, name);
@@ -17,15 +12,6 @@ const struct broker_queue *broker_queue_find(struct broker_vhost *v, struct span
 {
     struct queue *q = vhost_queue(v, name);
     return q ? &q->pub : NULL;
-}
-
-void broker_vhost_each(struct broker *b, void (*each)(void *ctx, struct broker_vhost *v, struct span name), void *ctx)
-{
-    uint32_t pos = 0;
-    struct span name;
-    for (struct broker_vhost *v; (v = map_next(&b->vhosts, &pos, NULL, &name));) {
-        each(ctx, v, name);
-    }
 }
 
 void broker_exchange_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_exchange *x), void *ctx)
@@ -69,25 +55,9 @@ void broker_binding_each(struct broker_vhost *v, void (*each)(void *ctx, const s
     }
 }
 
-void broker_user_each(struct broker *b, void (*each)(void *ctx, struct span name, bool is_administrator), void *ctx)
+bool broker_is_at_third_level(const struct broker *b)
 {
-    uint32_t pos = 0;
-    struct span name;
-    for (struct user *u; (u = map_next(&b->users, &pos, NULL, &name));) {
-        each(ctx, name, u->is_administrator);
-    }
-}
-
-void broker_permission_each(struct broker_vhost *v,
-                            void (*each)(void *ctx, struct span user, const char *const patterns[3]),
-                            void *ctx)
-{
-    uint32_t pos = 0;
-    struct span user;
-    for (struct permission *p; (p = map_next(&v->permissions, &pos, NULL, &user));) {
-        const char *patterns[3] = {p->patterns[0], p->patterns[1], p->patterns[2]};
-        each(ctx, user, patterns);
-    }
+    return metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_THIRD;
 }
 
 uint64_t broker_version(const struct broker *b)

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Commands about nodes: made known, replaced, forgotten, in maintenance mode (nodes.c projects what comes of them).
-#include "node/broker/op.h"
+#include "node/broker/record.h"
 #include "node/base/mem.h"
 #include "proto/broker.pb-c.h"
 #include <stdlib.h>
 
-void node_record_put(struct meta_command *c, struct span name, struct span store_id, struct span address,
+void node_record_put(struct broker *b, struct meta_command *c, struct span name, struct span store_id, struct span address,
                      uint32_t node_id, uint64_t replica_id, const struct broker_node *known)
 {
     char *text = mem_strndup(address.ptr, address.len);
@@ -24,8 +24,10 @@ void node_record_put(struct meta_command *c, struct span name, struct span store
     }
     struct buf payload = {0};
     buf_u64(&payload, 0);  // Place for the ids given by the store, if the record names none.
-    warren__node_record__pack(&r, buf_extend(&payload, warren__node_record__get_packed_size(&r)));
     struct meta_path path = path_node(name);
+    const struct span old = record_find(b, &path);
+    record_merge(&payload, known && old.len >= 8 ? span_of(old.ptr + 8, old.len - 8) : span_str(""), &r.base,
+                 RECORD_KNOWN_FIELDS);
     meta_put(c, &path, buf_span(&payload), known ? META_IF_VERSION : META_IF_ABSENT, known ? known->version : 0);
     buf_deinit(&payload);
     free(r.former_ids);
@@ -49,7 +51,7 @@ void broker_node_put(struct broker *b, struct span name, struct span store_id, s
     op->committed = node_committed;
     struct meta_command c;
     meta_command_init(&c);
-    node_record_put(&c, op->name, store_id, address, 0, 0, NULL);
+    node_record_put(b, &c, op->name, store_id, address, 0, 0, NULL);
     meta_allocate_ids(&c, 0, 2);
     op_submit(op, &c);
 }
@@ -71,7 +73,7 @@ void broker_node_replace(struct broker *b, const struct broker_node *known, stru
     op->committed = node_replaced;
     struct meta_command c;
     meta_command_init(&c);
-    node_record_put(&c, op->name, store_id, address, 0, 0, known);
+    node_record_put(b, &c, op->name, store_id, address, 0, 0, known);
     meta_allocate_ids(&c, 0, 2);
     op_submit(op, &c);
 }
@@ -120,7 +122,7 @@ void broker_node_maintenance(struct broker *b, struct span name, bool is_drainin
         Warren__MaintenanceRecord r = WARREN__MAINTENANCE_RECORD__INIT;
         r.is_draining = true;
         struct buf payload = {0};
-        warren__maintenance_record__pack(&r, buf_extend(&payload, warren__maintenance_record__get_packed_size(&r)));
+        record_merge(&payload, record_find(b, &path), &r.base, RECORD_KNOWN_FIELDS);
         meta_put(&c, &path, buf_span(&payload), META_IF_ANY, 0);
         meta_keep_while(&c, &node, false);
         buf_deinit(&payload);

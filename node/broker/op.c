@@ -134,17 +134,10 @@ void op_submit(struct op *op, struct meta_command *c)
     meta_command_deinit(c);
 }
 
-void op_delete(struct broker *b, struct span name, struct meta_path (*path_of)(struct span name),
-               void (*committed)(struct op *op, const struct meta_result *r), broker_done_fn *done, void *ctx)
+void op_refuse_until_upgraded(struct op *op, const char *features)
 {
-    struct op *op = op_create(b, NULL, span_str(""), done, ctx);
-    op->name = op_copy(op, name);
-    op->committed = committed;
-    struct meta_path path = path_of(op->name);
-    struct meta_command c;
-    meta_command_init(&c);
-    meta_delete(&c, &path, META_IF_PRESENT, 0);
-    op_submit(op, &c);
+    op_fail(op, RC_UNSUPPORTED, 540, true,
+            "%s are not available until every node of the cluster runs this version of Warren", features);
 }
 
 bool op_allowed(struct op *op, enum broker_access access, const char *kind, struct span name)

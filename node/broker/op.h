@@ -41,9 +41,8 @@ bool op_fence_first(struct op *op);
 // Takes the command; op->committed is called with the outcome unless there was no majority (answered here,
 // decision 18).
 void op_submit(struct op *op, struct meta_command *c);
-// Deletes the record at path_of(name), which must be there: RC_NOT_FOUND to `committed` otherwise.
-void op_delete(struct broker *b, struct span name, struct meta_path (*path_of)(struct span name),
-               void (*committed)(struct op *op, const struct meta_result *r), broker_done_fn *done, void *ctx);
+// Answers 540: `features`, in the plural, need a cluster at CLUSTER_LEVEL_THIRD.
+void op_refuse_until_upgraded(struct op *op, const char *features);
 // Checks one permission, answering 403 and returning false if it is missing. `kind` is "queue" or "exchange".
 MUST_USE bool op_allowed(struct op *op, enum broker_access access, const char *kind, struct span name);
 
@@ -52,6 +51,10 @@ MUST_USE bool op_allowed(struct op *op, enum broker_access access, const char *k
 // queue_access.c
 // If the queue, which may be NULL, is exclusive to another connection: answers 405 and returns true.
 bool op_is_locked_out(struct op *op, const struct queue *q);
+
+// vhosts.c
+// Whether the vhost's max-queues allows another queue. If not, it has answered or will run op->again.
+MUST_USE bool op_queue_fits(struct op *op);
 
 // exchange_ops.c
 // True if the user has any permission on it: enough for a passive declaration.

@@ -1,13 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// Where things stand in the metadata store (RabbitMQ's layout, operator-plane §4.2), and the names of types.
+// Where things stand in the metadata store (RabbitMQ's layout, operator-plane §4.2).
 //
 //   nodes/NODE                                   NodeRecord
 //   users/USER                                   UserRecord
+//   runtime_params/NAME                          ParameterRecord
 //   vhosts/V                                     VhostRecord
 //   vhosts/V/user_permissions/USER               PermissionRecord, kept while users/USER is
+//   vhosts/V/topic_permissions/USER/X            PermissionRecord, kept while the user and the exchange are
+//   vhosts/V/operator:NAME                       PolicyRecord
+//   vhosts/V/policy:NAME                         PolicyRecord
+//   vhosts/V/policy_version                      empty; only its version counts (policies.c)
 //   vhosts/V/exchanges/X                         ExchangeRecord
 //   vhosts/V/exchanges/X/bindings/KIND/DST/LEAF  BindingRecord, kept while the destination is; KIND = queue | exchange
 //   vhosts/V/queues/Q                            8 bytes of ids, QueueRecord
+//
+// When the store tells everything, it tells all children of a node, sorted by name, before any grandchild. Policies
+// are children of the vhost so that they are known before a queue starts: a stream would otherwise apply the wrong
+// retention for a moment. Their prefixes sort before "policy_version".
 #include "node/broker/internal.h"
 #include <openssl/evp.h>
 #include <stdio.h>
@@ -37,6 +46,16 @@ struct meta_path path_vhost(struct span vhost)
     return path2("vhosts", vhost);
 }
 
+struct meta_path path_parameter(struct span name)
+{
+    return path2("runtime_params", name);
+}
+
+struct meta_path path_in_vhost(struct span vhost, struct span leaf)
+{
+    return (struct meta_path){.depth = 3, .names = {span_str("vhosts"), vhost, leaf}};
+}
+
 static struct meta_path below_vhost(struct span vhost, const char *kind, struct span name)
 {
     return (struct meta_path){.depth = 4, .names = {span_str("vhosts"), vhost, span_str(kind), name}};
@@ -45,6 +64,11 @@ static struct meta_path below_vhost(struct span vhost, const char *kind, struct 
 struct meta_path path_permission(struct span vhost, struct span user)
 {
     return below_vhost(vhost, "user_permissions", user);
+}
+
+struct meta_path path_topic_permissions(struct span vhost, struct span user)
+{
+    return below_vhost(vhost, "topic_permissions", user);
 }
 
 struct meta_path path_exchange(struct span vhost, struct span name)
@@ -81,32 +105,4 @@ void binding_leaf(struct span key, struct span arguments, char leaf[LEAF_BYTES +
         snprintf(leaf + 2 * i, 3, "%02x", sum[i]);
     }
     buf_deinit(&b);
-}
-
-static const char *const exchange_names[] = {"direct", "fanout", "topic", "headers"};
-
-static bool parse_name(const char *const *names, int count, struct span name, int *out)
-{
-    for (int i = 0; i < count; i++) {
-        if (span_equal(name, span_str(names[i]))) {
-            *out = i;
-            return true;
-        }
-    }
-    return false;
-}
-
-const char *exchange_type_name(enum exchange_type t)
-{
-    return exchange_names[t];
-}
-
-bool exchange_type_parse(struct span name, enum exchange_type *out)
-{
-    int i;
-    bool ok = parse_name(exchange_names, 4, name, &i);
-    if (ok) {
-        *out = (enum exchange_type)i;
-    }
-    return ok;
 }

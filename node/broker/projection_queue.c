@@ -74,14 +74,6 @@ static void count_replicas(struct broker *b, const struct queue_target *t, int b
     }
 }
 
-void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name, struct span arguments,
-                          struct queue_settings *out)
-{
-    (void)v, (void)name;
-    policy_resolve(&(struct policy_sources){.type = type, .arguments = arguments}, out);
-    out->metadata_version = 1;
-}
-
 void queue_settings_of(const struct queue *q, struct queue_settings *out)
 {
     vhost_queue_settings(q->vhost, q->pub.type, q->pub.name, q->pub.arguments, out);

@@ -345,7 +345,8 @@ static void declare_new(struct op *op, const struct queue *ended)
     }
     const struct queue_traits *traits = queue_type_traits(type);
     if (check_server_name(op, traits) && check_dead_letter_access(op) && check_arguments(op, type) &&
-        check_properties(op, traits) && check_deprecated(op) && check_level(op, type)) {
+        check_properties(op, traits) && check_deprecated(op) && check_level(op, type) &&
+        (ended || op_queue_fits(op))) {
         create(op, type, ended);
     }
 }

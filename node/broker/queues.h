@@ -70,7 +70,7 @@ void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue
 void broker_queue_delete_unused(struct broker *b, void *owner);
 void broker_queue_describe(const void *owner, struct span *vhost, struct span *name);
 
-// Members of a quorum queue (README.md, "Members of a queue"). Asked on the worker that owns the group, on
+// Members of a quorum queue (docs/queue-membership.md). Asked on the worker that owns the group, on
 // the node that leads it; answered once, within `timeout_ms`. RC_OK: so it is now. RC_EXISTS: it was so.
 // RC_NOT_LEADER: ask the leader (if this node led and was to leave, it hands over first). RC_BUSY: another
 // request concerns this queue. RC_INVALID: the last member.

@@ -8,10 +8,12 @@
 enum { BROKER_ROUTE_INLINE = 16 };
 struct broker_route {
     uint32_t count;
+    // The same exchange and keys give the same result for as long as broker_version stays the same.
+    bool is_cacheable;
     const struct broker_queue **queues;  // Each once. Borrowed until the next broker_route on this worker.
 };
 // All of an exchange graph, cycle safe, alternate exchange included. `headers` is the message's header table
-// (may be empty).
+// and `properties` are its raw properties (proto/amqp09/content.h); both may be empty.
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
-                  const struct span *keys, uint32_t keys_count, struct span headers,
+                  const struct span *keys, uint32_t keys_count, struct span headers, struct span properties,
                   struct broker_route *out);

@@ -4,7 +4,8 @@
 // Keys are split at '.'; an empty key has zero words; '*' matches one word, '#' any number. Matching walks the trie
 // with the words left. A binding may be reached on several ways ('#'), so the caller must take repeats; the number of
 // ways is bounded because at most two '#' are accepted in a binding key.
-#include "node/broker/internal.h"
+#include "node/broker/exchange_type.h"
+#include "node/broker/op.h"
 #include "node/base/mem.h"
 #include <stdlib.h>
 
@@ -13,24 +14,17 @@ struct topic_node {
     struct binding_set ends;
 };
 
-struct topic_node *topic_create(void)
+static struct topic_node *topic_create(void)
 {
     struct topic_node *t = mem_zalloc(sizeof(*t));
     map_init_bytes(&t->words);
     return t;
 }
 
-void topic_destroy(struct topic_node *t)
+// Frees a node that has no children and no bindings.
+static void topic_destroy(struct topic_node *t)
 {
-    if (!t) {
-        return;
-    }
-    uint32_t pos = 0;
-    for (struct topic_node *c; (c = map_next(&t->words, &pos, NULL, NULL));) {
-        topic_destroy(c);
-    }
     map_deinit(&t->words);
-    free(t->ends.items);
     free(t);
 }
 
@@ -58,8 +52,12 @@ static bool starts_done(struct span key)
     return key.len == 0;
 }
 
-void topic_add(struct topic_node *t, struct binding *b)
+static void topic_add(struct exchange *x, struct binding *b)
 {
+    if (!x->index) {
+        x->index = topic_create();
+    }
+    struct topic_node *t = x->index;
     struct span rest = b->key, word;
     bool is_done = starts_done(rest);
     while (next_word(&rest, &is_done, &word)) {
@@ -89,17 +87,15 @@ static bool remove_from(struct topic_node *t, struct span rest, bool is_done, st
     return t->ends.count == 0 && map_count(&t->words) == 0;
 }
 
-void topic_remove(struct topic_node *t, struct binding *b)
+static void topic_remove(struct exchange *x, struct binding *b)
 {
-    remove_from(t, b->key, starts_done(b->key), b);
+    if (remove_from(x->index, b->key, starts_done(b->key), b)) {
+        topic_destroy(x->index);
+        x->index = NULL;
+    }
 }
 
-struct match {
-    void (*each)(void *ctx, struct binding *b);
-    void *ctx;
-};
-
-static void match_from(const struct topic_node *t, struct span rest, bool is_done, const struct match *m)
+static void match_from(const struct topic_node *t, struct span rest, bool is_done, struct routing *m)
 {
     struct topic_node *hash = map_get_bytes(&t->words, span_str("#"));
     if (hash) {
@@ -112,9 +108,7 @@ static void match_from(const struct topic_node *t, struct span rest, bool is_don
     }
     struct span word;
     if (!next_word(&rest, &is_done, &word)) {
-        for (uint32_t i = 0; i < t->ends.count; i++) {
-            m->each(m->ctx, t->ends.items[i]);
-        }
+        binding_set_follow(&t->ends, m);
         return;
     }
     struct topic_node *same = map_get_bytes(&t->words, word);
@@ -129,8 +123,27 @@ static void match_from(const struct topic_node *t, struct span rest, bool is_don
     }
 }
 
-void topic_match(struct topic_node *t, struct span key, void (*each)(void *ctx, struct binding *b), void *ctx)
+static void topic_match(struct exchange *x, struct routing *r)
 {
-    struct match m = {each, ctx};
-    match_from(t, key, starts_done(key), &m);
+    for (uint32_t i = 0; x->index && i < r->keys_count; i++) {
+        match_from(x->index, r->keys[i], starts_done(r->keys[i]), r);
+    }
 }
+
+static bool topic_check(struct span key, struct span arguments, const enum queue_type *queue, struct buf *why)
+{
+    (void)arguments;
+    (void)queue;
+    uint32_t hashes = 0;
+    struct span rest = key, word;
+    for (bool is_done = starts_done(key); next_word(&rest, &is_done, &word);) {
+        hashes += span_equal(word, span_str("#"));
+    }
+    if (hashes > 2) {
+        buf_printf(why, "Topic binding key '%.*s' uses %u '#' wildcards, at most 2 are allowed", SPAN_ARGS(key), hashes);
+    }
+    return hashes <= 2;
+}
+
+const struct exchange_kind topic_exchange = {
+    .name = "topic", .check_binding = topic_check, .add = topic_add, .remove = topic_remove, .match = topic_match};

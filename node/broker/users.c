@@ -1,29 +1,74 @@
 // SPDX-License-Identifier: Apache-2.0
-// Users, passwords and permissions (operator-plane §6.1, §6.2), and what a new cluster starts with.
-//
-// Passwords are stored as RabbitMQ stores them: 4 bytes of salt and SHA-256 over salt and password. Permission patterns
-// are PCRE2 expressions matched anywhere in the name; an empty one matches nothing. A pattern is compiled at its first
-// use; its match is bounded (match limit), and a match that hits the bound counts as no.
-#include "node/broker/op.h"
-#include "node/base/env.h"
-#include "node/base/mem.h"
-#include "proto/broker.pb-c.h"
-#include <openssl/crypto.h>
-#include <openssl/evp.h>
-#include <stdio.h>
+// Users: their projection, logging in, and changes to them.
+#include "node/broker/record.h"
 #include <stdlib.h>
 
-enum { SALT_BYTES = 4, HASH_BYTES = 32, PATTERN_MATCH_LIMIT = 100000 };
+struct user {
+    struct broker_user_info info;  // Its tags point into `record`.
+    char *name;
+    Warren__UserRecord *record;
+    uint64_t serial;
+};
 
-static void hash_password(const uint8_t salt[SALT_BYTES], struct span password, uint8_t out[SALT_BYTES + HASH_BYTES])
+static void user_free(struct user *u)
 {
-    memcpy(out, salt, SALT_BYTES);
-    EVP_MD_CTX *md = EVP_MD_CTX_new();
-    unsigned int n = 0;
-    bool ok = md && EVP_DigestInit_ex(md, EVP_sha256(), NULL) && EVP_DigestUpdate(md, salt, SALT_BYTES) &&
-              EVP_DigestUpdate(md, password.ptr, password.len) && EVP_DigestFinal_ex(md, out + SALT_BYTES, &n);
-    assert(ok && n == HASH_BYTES);
-    EVP_MD_CTX_free(md);
+    if (u) {
+        warren__user_record__free_unpacked(u->record, NULL);
+        free(u->name);
+        free(u);
+    }
+}
+
+// A hash that this version cannot check becomes no password.
+static struct password_hash password_of(const Warren__UserRecord *r)
+{
+    struct password_hash hash = {.algorithm = PASSWORD_SHA256};
+    const bool is_known =
+        r->hashing_algorithm[0] == '\0' || password_algorithm_parse(r->hashing_algorithm, &hash.algorithm);
+    if (is_known && r->password_hash.len == password_hash_bytes(hash.algorithm)) {
+        hash.len = (uint32_t)r->password_hash.len;
+        memcpy(hash.bytes, r->password_hash.data, hash.len);
+    }
+    return hash;
+}
+
+void user_told(struct broker *b, struct span name, const struct meta_change *c)
+{
+    struct user *old = map_get_bytes(&b->users, name);
+    Warren__UserRecord *r =
+        c->is_deleted ? NULL : warren__user_record__unpack(NULL, c->payload.len, c->payload.ptr);
+    if (r) {
+        struct user *u = mem_alloc(sizeof(*u));
+        u->name = mem_strndup(name.ptr, name.len);
+        u->record = r;
+        u->serial = old ? old->serial : b->access_version;
+        u->info = (struct broker_user_info){.name = u->name,
+                                            .password = password_of(r),
+                                            .tags = (const char *const *)r->tags,
+                                            .tags_count = (uint32_t)r->n_tags,
+                                            .max_connections = record_limit_value(r->max_connections),
+                                            .max_channels = record_limit_value(r->max_channels)};
+        map_put_bytes(&b->users, name, u);
+    } else {
+        map_remove_bytes(&b->users, name);
+    }
+    user_free(old);
+}
+
+void users_deinit(struct broker *b)
+{
+    uint32_t pos = 0;
+    for (struct user *u; (u = map_next(&b->users, &pos, NULL, NULL));) {
+        user_free(u);
+    }
+    map_deinit(&b->users);
+}
+
+// ---- lookups ----
+
+uint64_t broker_access_version(const struct broker *b)
+{
+    return b->access_version;
 }
 
 bool broker_user_exists(struct broker *b, struct span user)
@@ -31,212 +76,145 @@ bool broker_user_exists(struct broker *b, struct span user)
     return map_get_bytes(&b->users, user) != NULL;
 }
 
-bool broker_authenticate(struct broker *b, struct span user, struct span password, struct broker_user *out)
+const struct broker_user_info *broker_user_info(struct broker *b, struct span user)
 {
-    static const struct user nobody;
     const struct user *u = map_get_bytes(&b->users, user);
-    uint8_t salt[SALT_BYTES] = {0}, computed[SALT_BYTES + HASH_BYTES];
-    bool is_usable = u && u->hash_len == SALT_BYTES + HASH_BYTES && password.len > 0;
-    if (is_usable) {
-        memcpy(salt, u->hash, SALT_BYTES);
-    } else {
-        u = &nobody;
+    return u ? &u->info : NULL;
+}
+
+void broker_user_each(struct broker *b, void (*each)(void *ctx, const struct broker_user_info *u), void *ctx)
+{
+    uint32_t pos = 0;
+    for (const struct user *u; (u = map_next(&b->users, &pos, NULL, NULL));) {
+        each(ctx, &u->info);
     }
-    hash_password(salt, password, computed);  // Also for unknown users: the same time.
-    if (!is_usable || CRYPTO_memcmp(computed, u->hash, sizeof(computed)) != 0 || user.len >= sizeof(out->name)) {
+}
+
+static uint8_t roles_of(const char *tag)
+{
+    if (strcmp(tag, "administrator") == 0) {
+        return USER_ADMINISTRATOR | USER_MONITORING | USER_POLICYMAKER | USER_MANAGEMENT;
+    }
+    if (strcmp(tag, "monitoring") == 0) {
+        return USER_MONITORING | USER_MANAGEMENT;
+    }
+    if (strcmp(tag, "policymaker") == 0) {
+        return USER_POLICYMAKER | USER_MANAGEMENT;
+    }
+    return strcmp(tag, "management") == 0 ? USER_MANAGEMENT : 0;
+}
+
+bool broker_user_find(struct broker *b, struct span user, struct broker_user *out)
+{
+    const struct user *u = map_get_bytes(&b->users, user);
+    if (!u) {
         return false;
     }
-    *out = (struct broker_user){.is_impersonator = u->is_impersonator};
-    memcpy(out->name, user.ptr, user.len);
+    const struct broker_user_info *info = &u->info;
+    struct broker_user found = {.serial = u->serial,
+                                .max_connections = info->max_connections < 0 ? -1 : info->max_connections,
+                                .max_channels = info->max_channels < 0 ? -1 : info->max_channels};
+    static_assert(sizeof(found.name) > META_NAME_MAX, "a name that the store accepts fits");
+    memcpy(found.name, user.ptr, user.len);
+    for (uint32_t i = 0; i < info->tags_count; i++) {
+        found.roles |= roles_of(info->tags[i]);
+        found.is_impersonator |= strcmp(info->tags[i], "impersonator") == 0;
+    }
+    *out = found;
     return true;
 }
 
-bool broker_may_enter(struct broker *b, struct span user, struct broker_vhost *v)
+bool broker_authenticate(struct broker *b, struct span user, struct span password, struct broker_user *out)
 {
-    (void)b;
-    return map_get_bytes(&v->permissions, user) != NULL;
+    // An unknown user costs a digest too, so the time does not tell which users exist.
+    const struct password_hash nobody = {.algorithm = b->config.password_algorithm};
+    const struct broker_user_info *u = broker_user_info(b, user);
+    return password_matches(u ? &u->password : &nobody, password) && broker_user_find(b, user, out);
 }
 
-static pcre2_code *compile(const char *pattern)
+enum password_algorithm broker_password_algorithm(const struct broker *b)
 {
-    int error;
-    PCRE2_SIZE at;
-    return pcre2_compile((PCRE2_SPTR)pattern, PCRE2_ZERO_TERMINATED, 0, &error, &at, NULL);
+    return b->config.password_algorithm;
 }
 
-bool broker_allowed(struct broker *b, struct span user, struct broker_vhost *v, enum broker_access access,
-                    struct span name)
+// ---- changes ----
+
+bool broker_user_check(const struct broker_user_info *u, struct buf *why)
 {
-    struct permission *p = map_get_bytes(&v->permissions, user);
-    if (!p || p->patterns[access][0] == '\0') {
+    const uint32_t hash_bytes = password_hash_bytes(u->password.algorithm);
+    if (u->password.len != 0 && u->password.len != hash_bytes) {
+        buf_printf(why, "a password hash of %s has %u bytes, not %u",
+                   password_algorithm_name(u->password.algorithm), hash_bytes, u->password.len);
         return false;
     }
-    if (strcmp(p->patterns[access], ".*") == 0) {
-        return true;
+    if (u->tags_count > USER_TAGS_MAX) {
+        buf_printf(why, "a user has at most %d tags", USER_TAGS_MAX);
+        return false;
     }
-    if (!p->code[access]) {
-        p->code[access] = compile(p->patterns[access]);
-        if (!p->code[access]) {
-            return false;
+    return record_check_name("a user name", u->name, META_NAME_MAX, why);
+}
+
+// `limits` is storage for the record. Returns the fields that `parts` stand for.
+static uint32_t fill_record(Warren__UserRecord *r, Warren__Limit limits[2], const struct broker_user_info *u,
+                            uint32_t parts)
+{
+    uint32_t mask = RECORD_FIELD(0);  // No field has this number, so without parts nothing is replaced.
+    warren__user_record__init(r);
+    if (parts & USER_PASSWORD) {
+        r->password_hash = record_bytes(span_of(u->password.bytes, u->password.len));
+        if (u->password.algorithm != PASSWORD_SHA256) {
+            r->hashing_algorithm = record_text(password_algorithm_name(u->password.algorithm));
         }
+        mask |= RECORD_FIELD(1) | RECORD_FIELD(3);
     }
-    pcre2_match_context *limits = pcre2_match_context_create(NULL);
-    pcre2_set_match_limit(limits, PATTERN_MATCH_LIMIT);
-    int rc = pcre2_match(p->code[access], name.ptr ? name.ptr : (const uint8_t *)"", name.len, 0, 0, b->match, limits);
-    pcre2_match_context_free(limits);
-    return rc >= 0;
+    if (parts & USER_TAGS) {
+        r->tags = (char **)(uintptr_t)u->tags;
+        r->n_tags = u->tags_count;
+        mask |= RECORD_FIELD(2);
+    }
+    if (parts & USER_MAX_CONNECTIONS) {
+        r->max_connections = record_limit(&limits[0], u->max_connections);
+        mask |= RECORD_FIELD(4);
+    }
+    if (parts & USER_MAX_CHANNELS) {
+        r->max_channels = record_limit(&limits[1], u->max_channels);
+        mask |= RECORD_FIELD(5);
+    }
+    return mask;
 }
 
-// ---- changes -----------------------------------------------------------------------------------------------------
-
-static void put_user(struct meta_command *c, struct span name, struct span password, bool is_administrator,
-                     bool is_impersonator, enum meta_if condition)
+void user_record_put(struct meta_command *c, const struct broker_user_info *u)
 {
-    uint8_t salt[SALT_BYTES], hash[SALT_BYTES + HASH_BYTES];
-    env_system_random(salt, sizeof(salt));
-    hash_password(salt, password, hash);
-    Warren__UserRecord r = WARREN__USER_RECORD__INIT;
-    r.password_hash.data = hash;
-    r.password_hash.len = sizeof(hash);
-    char *tags[2];
-    r.tags = tags;
-    if (is_administrator) {
-        tags[r.n_tags++] = "administrator";
-    }
-    if (is_impersonator) {
-        tags[r.n_tags++] = "impersonator";
-    }
+    Warren__UserRecord r;
+    fill_record(&r, NULL, u, USER_PASSWORD | USER_TAGS);
     struct buf payload = {0};
-    warren__user_record__pack(&r, buf_extend(&payload, warren__user_record__get_packed_size(&r)));
-    struct meta_path path = path_user(name);
-    meta_put(c, &path, buf_span(&payload), condition, 0);
+    record_pack(&payload, &r.base);
+    const struct meta_path path = path_user(span_str(u->name));
+    meta_put(c, &path, buf_span(&payload), META_IF_ABSENT, 0);
     buf_deinit(&payload);
 }
 
-static void put_permission(struct meta_command *c, struct span vhost, struct span user, char *configure,
-                           char *write, char *read)
+void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_t parts, enum broker_put how,
+                     broker_done_fn *done, void *ctx)
 {
-    Warren__PermissionRecord r = WARREN__PERMISSION_RECORD__INIT;
-    r.configure = configure;
-    r.write = write;
-    r.read = read;
-    struct buf payload = {0};
-    warren__permission_record__pack(&r, buf_extend(&payload, warren__permission_record__get_packed_size(&r)));
-    struct meta_path path = path_permission(vhost, user), watched = path_user(user);
-    meta_put(c, &path, buf_span(&payload), META_IF_ANY, 0);
-    meta_keep_while(c, &watched, false);
-    buf_deinit(&payload);
-}
-
-static void put_exchange(struct meta_command *c, struct span vhost, const char *name, const char *type,
-                         bool is_internal)
-{
-    Warren__ExchangeRecord r = WARREN__EXCHANGE_RECORD__INIT;
-    r.type = (char *)(uintptr_t)type;
-    r.durable = true;
-    r.internal = is_internal;
-    struct buf payload = {0};
-    warren__exchange_record__pack(&r, buf_extend(&payload, warren__exchange_record__get_packed_size(&r)));
-    struct meta_path path = path_exchange(vhost, span_str(name));
-    meta_put(c, &path, buf_span(&payload), META_IF_ANY, 0);
-    buf_deinit(&payload);
-}
-
-void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx)
-{
-    struct meta_command c;
-    meta_command_init(&c);
-    struct span vhost = span_str("/");
-    struct meta_path path = path_vhost(vhost);
-    Warren__VhostRecord r = WARREN__VHOST_RECORD__INIT;
-    r.description = "Default virtual host";
-    struct buf payload = {0};
-    warren__vhost_record__pack(&r, buf_extend(&payload, warren__vhost_record__get_packed_size(&r)));
-    meta_put(&c, &path, buf_span(&payload), META_IF_ABSENT, 0);
-    buf_deinit(&payload);
-    node_record_put(&c, f->node_name, f->store_id, f->address, f->node_id, f->replica_id, NULL);
-    put_user(&c, f->user, f->password, true, false, META_IF_ABSENT);
-    put_permission(&c, vhost, f->user, ".*", ".*", ".*");
-    put_exchange(&c, vhost, "amq.direct", "direct", false);
-    put_exchange(&c, vhost, "amq.fanout", "fanout", false);
-    put_exchange(&c, vhost, "amq.topic", "topic", false);
-    put_exchange(&c, vhost, "amq.headers", "headers", false);
-    put_exchange(&c, vhost, "amq.match", "headers", false);
-    put_exchange(&c, vhost, "amq.rabbitmq.trace", "topic", true);
-    metastore_submit(b->config.metastore, b->config.worker, &c, 10000, done, ctx);
-    meta_command_deinit(&c);
-}
-
-static void user_committed(struct op *op, const struct meta_result *r)
-{
-    if (r->rc == RC_OK) {
-        op_ok(op);
-    } else if (r->rc == RC_EXISTS) {
-        op_refuse(op, RC_EXISTS, 406, "User \"%.*s\" already exists", SPAN_ARGS(op->name));
-    } else if (r->rc == RC_NOT_FOUND) {
-        op_refuse(op, RC_NOT_FOUND, 404, "User \"%.*s\" does not exist", SPAN_ARGS(op->name));
-    } else {
-        op_fail(op, r->rc, 541, true, "the user was not changed: %s", rc_text(r->rc));
-    }
-}
-
-void broker_user_put(struct broker *b, struct span name, struct span password, bool must_exist,
-                     bool must_be_new, broker_done_fn *done, void *ctx)
-{
-    struct op *op = op_create(b, NULL, span_str(""), done, ctx);
-    op->name = op_copy(op, name);
-    op->committed = user_committed;
-    if (name.len == 0 || name.len > META_NAME_MAX) {
-        op_refuse(op, RC_INVALID, 406, "a user name has 1 to 255 bytes");
+    struct buf why = {0};
+    if (!broker_user_check(u, &why)) {
+        record_refuse(b, &why, done, ctx);
         return;
     }
-    struct meta_command c;
-    meta_command_init(&c);
-    const struct user *old = must_be_new ? NULL : map_get_bytes(&b->users, op->name);  // A new password keeps the tags.
-    put_user(&c, op->name, password, old && old->is_administrator, old && old->is_impersonator,
-             must_be_new  ? META_IF_ABSENT
-             : must_exist ? META_IF_PRESENT
-                          : META_IF_ANY);
-    op_submit(op, &c);
-}
-
-void broker_user_delete(struct broker *b, struct span name, broker_done_fn *done, void *ctx)
-{
-    op_delete(b, name, path_user, user_committed, done, ctx);
-}
-
-static void permission_committed(struct op *op, const struct meta_result *r)
-{
-    if (r->rc == RC_NOT_FOUND && r->failed_op == 1) {
-        op_refuse(op, RC_NOT_FOUND, 404, "Virtual host '%.*s' does not exist", SPAN_ARGS(op->source));
-    } else {
-        user_committed(op, r);
+    Warren__UserRecord r;
+    Warren__Limit limits[2];
+    struct record_edit edit = {.path = path_user(span_str(u->name)), .fields = &r.base, .how = how};
+    edit.mask = fill_record(&r, limits, u, parts);
+    if (parts != USER_PASSWORD) {
+        edit.feature = "user tags and limits";
+    } else if (u->password.algorithm != PASSWORD_SHA256) {
+        edit.feature = "password hashes other than SHA-256";
     }
+    record_edit(b, &edit, done, ctx);
 }
 
-void broker_permissions_put(struct broker *b, struct span user, struct span vhost, struct span configure,
-                            struct span write, struct span read, broker_done_fn *done, void *ctx)
+void broker_user_delete(struct broker *b, const char *name, broker_done_fn *done, void *ctx)
 {
-    struct op *op = op_create(b, NULL, span_str(""), done, ctx);
-    op->name = op_copy(op, user);
-    op->source = op_copy(op, vhost);
-    struct span patterns[3] = {op_copy(op, configure), op_copy(op, write), op_copy(op, read)};
-    op->committed = permission_committed;
-    for (int i = 0; i < 3; i++) {
-        pcre2_code *code = compile((const char *)patterns[i].ptr);
-        if (!code) {
-            op_refuse(op, RC_INVALID, 406, "the pattern '%.*s' is not a valid regular expression",
-                      SPAN_ARGS(patterns[i]));
-            return;
-        }
-        pcre2_code_free(code);
-    }
-    struct meta_path user_path = path_user(op->name), vhost_path = path_vhost(op->source);
-    struct meta_command c;
-    meta_command_init(&c);
-    meta_require(&c, &user_path, META_IF_PRESENT, 0);
-    meta_require(&c, &vhost_path, META_IF_PRESENT, 0);
-    put_permission(&c, op->source, op->name, (char *)(uintptr_t)patterns[0].ptr, (char *)(uintptr_t)patterns[1].ptr,
-                   (char *)(uintptr_t)patterns[2].ptr);
-    op_submit(op, &c);
+    record_edit(b, &(struct record_edit){.path = path_user(span_str(name)), .how = PUT_EXISTING}, done, ctx);
 }

@@ -1,31 +1,74 @@
 // SPDX-License-Identifier: Apache-2.0
-// Users, their passwords and their permissions.
+// Users, their passwords and their permissions (docs/access-control.md).
 // broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
 #pragma once
 #include "node/broker/broker.h"
+#include "node/broker/password.h"
 
-// Checks a password against the salted hash (operator-plane §6.1). Copied fields into *out.
+// Rises whenever a user, a vhost, a permission or a limit changes, and only then.
+uint64_t broker_access_version(const struct broker *b);
+
+// What a user's tags allow in management. A higher role includes the bits of those it implies.
+enum { USER_MANAGEMENT = 1, USER_POLICYMAKER = 2, USER_MONITORING = 4, USER_ADMINISTRATOR = 8 };
+
+// What a session keeps of its user.
 struct broker_user {
     char name[256];
+    uint64_t serial;  // On one worker, a user that is deleted and added again has another one.
+    int64_t max_connections, max_channels;  // -1: no limit.
+    uint8_t roles;
     bool is_impersonator;
 };
 MUST_USE bool broker_authenticate(struct broker *b, struct span user, struct span password,
                                   struct broker_user *out);
-void broker_user_each(struct broker *b, void (*each)(void *ctx, struct span name, bool is_administrator),
-                      void *ctx);
-void broker_permission_each(struct broker_vhost *v,
-                            void (*each)(void *ctx, struct span user, const char *const patterns[3]),
-                            void *ctx);
+MUST_USE bool broker_user_find(struct broker *b, struct span user, struct broker_user *out);
 bool broker_user_exists(struct broker *b, struct span user);
+
+// A user as it is stored.
+enum { USER_TAGS_MAX = 32 };
+struct broker_user_info {
+    const char *name;
+    struct password_hash password;
+    const char *const *tags;
+    uint32_t tags_count;
+    int64_t max_connections, max_channels;  // Negative: no limit. BROKER_NO_LIMIT: none was set.
+};
+const struct broker_user_info *broker_user_info(struct broker *b, struct span user);
+void broker_user_each(struct broker *b, void (*each)(void *ctx, const struct broker_user_info *u), void *ctx);
+// The algorithm for new passwords.
+enum password_algorithm broker_password_algorithm(const struct broker *b);
+
+// Sets these parts of a user and leaves the others as they are.
+enum { USER_PASSWORD = 1, USER_TAGS = 2, USER_MAX_CONNECTIONS = 4, USER_MAX_CHANNELS = 8 };
+MUST_USE bool broker_user_check(const struct broker_user_info *u, struct buf *why);
+void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_t parts, enum broker_put how,
+                     broker_done_fn *done, void *ctx);
+// Its permissions go with it.
+void broker_user_delete(struct broker *b, const char *name, broker_done_fn *done, void *ctx);
+
+// ---- permissions ----
+
+enum broker_access { ACCESS_CONFIGURE, ACCESS_WRITE, ACCESS_READ, ACCESS_KINDS };
 bool broker_may_enter(struct broker *b, struct span user, struct broker_vhost *v);  // Has permissions there.
-enum broker_access { ACCESS_CONFIGURE, ACCESS_WRITE, ACCESS_READ };
-// PCRE2 patterns, compiled once and cached per (user, vhost). `name` of the default exchange is
-// "amq.default".
+// The `name` of the default exchange is "amq.default".
 MUST_USE bool broker_allowed(struct broker *b, struct span user, struct broker_vhost *v,
                              enum broker_access access, struct span name);
+// May the user publish (ACCESS_WRITE) or bind (ACCESS_READ) with this key on a topic exchange? Without a
+// topic permission for the exchange, every key is allowed.
+MUST_USE bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhost *v,
+                                   enum broker_access access, struct span exchange, struct span key);
 
-void broker_user_put(struct broker *b, struct span name, struct span password, bool must_exist,
-                     bool must_be_new, broker_done_fn *done, void *ctx);
-void broker_user_delete(struct broker *b, struct span name, broker_done_fn *done, void *ctx);
-void broker_permissions_put(struct broker *b, struct span user, struct span vhost, struct span configure,
-                            struct span write, struct span read, broker_done_fn *done, void *ctx);
+struct broker_permission {
+    const char *user, *vhost;
+    const char *exchange;                // Of a topic permission; NULL for a permission on the vhost.
+    const char *patterns[ACCESS_KINDS];  // A topic permission has none for ACCESS_CONFIGURE.
+};
+void broker_permission_each(struct broker_vhost *v, bool is_topic,
+                            void (*each)(void *ctx, const struct broker_permission *p), void *ctx);
+MUST_USE bool broker_permission_check(const struct broker_permission *p, struct buf *why);
+// A topic permission needs its exchange and goes with it.
+void broker_permission_put(struct broker *b, const struct broker_permission *p, broker_done_fn *done,
+                           void *ctx);
+// Ignores the patterns. Topic permissions without an exchange are all those of the user in the vhost.
+void broker_permission_delete(struct broker *b, const struct broker_permission *p, bool is_topic,
+                              broker_done_fn *done, void *ctx);

@@ -8,24 +8,6 @@
 
 enum { AUDIT_VALUE_MAX_BYTES = 300 };
 
-struct tag_search {
-    struct span user;
-    bool is_administrator;
-};
-
-static void match_user(void *ctx, struct span name, bool is_administrator)
-{
-    struct tag_search *search = ctx;
-    search->is_administrator |= is_administrator && span_equal(name, search->user);
-}
-
-static bool has_tag(struct broker *b, struct span user, const char *tag)
-{
-    struct tag_search search = {.user = user};
-    broker_user_each(b, match_user, &search);
-    return search.is_administrator && strcmp(tag, "administrator") == 0;
-}
-
 bool request_has_access(struct mgmt_request *r, enum mgmt_access access)
 {
     struct broker *b = r->mgmt->broker;
@@ -33,13 +15,12 @@ bool request_has_access(struct mgmt_request *r, enum mgmt_access access)
     if (user.len == 0 || access == MGMT_ANYONE) {
         return true;
     }
-    if (!b) {
-        return false;
-    }
-    const bool is_any_tag = access == MGMT_MANAGEMENT;
-    return has_tag(b, user, "administrator") || (is_any_tag && has_tag(b, user, "management")) ||
-           ((is_any_tag || access == MGMT_MONITORING) && has_tag(b, user, "monitoring")) ||
-           ((is_any_tag || access == MGMT_POLICYMAKER) && has_tag(b, user, "policymaker"));
+    static const uint8_t roles[] = {[MGMT_ADMINISTRATOR] = USER_ADMINISTRATOR,
+                                    [MGMT_MONITORING] = USER_MONITORING,
+                                    [MGMT_POLICYMAKER] = USER_POLICYMAKER,
+                                    [MGMT_MANAGEMENT] = USER_MANAGEMENT};
+    struct broker_user found;
+    return b && broker_user_find(b, user, &found) && (found.roles & roles[access]);
 }
 
 bool request_may_see(struct mgmt_request *r, struct broker_vhost *v)

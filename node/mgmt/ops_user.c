@@ -1,42 +1,63 @@
 // SPDX-License-Identifier: Apache-2.0
-// Verbs about users and permissions (operator-plane §1.3).
-#include "node/broker/vhosts.h"
-#include "node/mgmt/listing.h"
+// Verbs about users: passwords, tags and limits.
+#include "node/mgmt/entry_request.h"
 
-static void on_result(void *ctx, const struct broker_result *result)
+// Sets one field of the user that the first argument names. Takes the value.
+static void put_field(struct mgmt_request *r, enum broker_put how, const char *key, json_t *value,
+                      int invalid_exit)
 {
-    if (result->rc == RC_NOT_FOUND) {
-        mgmt_fail(ctx, RC_NOT_FOUND, EXIT_NOUSER, "%s", result->text);
-    } else {
-        mgmt_broker_done(ctx, result);
+    request_put_entry(r, entry_put_user, json_pack("{s:s, s:o}", "name", request_arg(r, 0), key, value), how,
+                      invalid_exit, request_user_done);
+}
+
+static void add_user(struct mgmt_request *r)
+{
+    put_field(r, PUT_NEW, request_flag(r, "pre-hashed-password") ? "password_hash" : "password",
+              json_string(request_arg(r, 1)), EXIT_DATAERR);
+}
+
+static void change_password(struct mgmt_request *r)
+{
+    put_field(r, PUT_EXISTING, "password", json_string(request_arg(r, 1)), EXIT_DATAERR);
+}
+
+static void clear_password(struct mgmt_request *r)
+{
+    put_field(r, PUT_EXISTING, "password_hash", json_string(""), EXIT_DATAERR);
+}
+
+static void set_user_tags(struct mgmt_request *r)
+{
+    json_t *tags = json_array();
+    for (size_t i = 1; i < request_args_count(r); i++) {
+        json_array_append_new(tags, json_string(request_arg(r, i)));
+    }
+    put_field(r, PUT_EXISTING, "tags", tags, EXIT_DATAERR);
+}
+
+static void set_user_limits(struct mgmt_request *r)
+{
+    json_t *limits = request_json_arg(r, 1);
+    if (limits) {
+        put_field(r, PUT_EXISTING, "limits", limits, EXIT_UNAVAILABLE);
     }
 }
 
-static void verb_add_user(struct mgmt_request *r)
+static void clear_user_limits(struct mgmt_request *r)
 {
-    broker_user_put(r->mgmt->broker, span_str(request_arg(r, 0)), span_str(request_arg(r, 1)), false, true,
-                    on_result, r);
+    const char *name = request_arg(r, 1);
+    put_field(r, PUT_EXISTING, "limits",
+              strcmp(name, "all") == 0 ? json_pack("{s:n, s:n}", "max-connections", "max-channels")
+                                       : json_pack("{s:n}", name),
+              EXIT_DATAERR);
 }
 
-static void verb_change_password(struct mgmt_request *r)
+static void delete_user(struct mgmt_request *r)
 {
-    broker_user_put(r->mgmt->broker, span_str(request_arg(r, 0)), span_str(request_arg(r, 1)), true, false,
-                    on_result, r);
+    broker_user_delete(r->mgmt->broker, request_arg(r, 0), request_user_done, r);
 }
 
-static void verb_delete_user(struct mgmt_request *r)
-{
-    broker_user_delete(r->mgmt->broker, span_str(request_arg(r, 0)), on_result, r);
-}
-
-static void verb_set_permissions(struct mgmt_request *r)
-{
-    broker_permissions_put(r->mgmt->broker, span_str(request_arg(r, 0)),
-                           span_str(request_option(r, "vhost", "/")), span_str(request_arg(r, 1)),
-                           span_str(request_arg(r, 2)), span_str(request_arg(r, 3)), on_result, r);
-}
-
-static void verb_authenticate_user(struct mgmt_request *r)
+static void authenticate_user(struct mgmt_request *r)
 {
     struct broker_user user;
     if (broker_authenticate(r->mgmt->broker, span_str(request_arg(r, 0)), span_str(request_arg(r, 1)), &user)) {
@@ -46,109 +67,121 @@ static void verb_authenticate_user(struct mgmt_request *r)
     }
 }
 
-// ---- listings ------------------------------------------------------------------------------------------------------
+// ---- listings ----
 
-static void add_user(void *ctx, struct span name, bool is_administrator)
+static void add_user_row(void *ctx, const struct broker_user_info *u)
 {
-    mgmt_rows_add(ctx, json_pack("{s:o, s:o}", "user", json_span(name), "tags",
-                                 is_administrator ? json_pack("[s]", "administrator") : json_array()));
+    json_t *row = entry_of_user(u);
+    json_object_set(row, "user", json_object_get(row, "name"));
+    mgmt_rows_add(ctx, row);
 }
 
 static void user_rows(struct mgmt_rows *out)
 {
-    broker_user_each(out->request->mgmt->broker, add_user, out);
+    broker_user_each(out->request->mgmt->broker, add_user_row, out);
 }
 
-static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+static json_t *limits_of(const struct broker_user_info *u)
 {
-    (void)v;
-    mgmt_rows_add(out, json_pack("{s:o, s:s, s:[], s:b, s:b}", "name", json_span(name), "description",
-                                 span_equal(name, span_str("/")) ? "Default virtual host" : "", "tags",
-                                 "protected_from_deletion", 0, "tracing", 0));
+    json_t *entry = entry_of_user(u), *limits = json_incref(json_object_get(entry, "limits"));
+    json_decref(entry);
+    return limits;
 }
 
-struct permission_rows {
-    struct mgmt_rows *out;
-    struct span vhost;
-};
-
-static void add_permission(void *ctx, struct span user, const char *const patterns[3])
+static void add_limits_row(void *ctx, const struct broker_user_info *u)
 {
-    struct permission_rows *p = ctx;
-    const char *only_user = request_arg(p->out->request, 0);
-    if (!only_user || span_equal(user, span_str(only_user))) {
-        mgmt_rows_add(p->out, json_pack("{s:o, s:o, s:s, s:s, s:s}", "user", json_span(user), "vhost", json_span(p->vhost),
-                                        "configure", patterns[0], "write", patterns[1], "read", patterns[2]));
+    struct mgmt_rows *out = ctx;
+    const char *only = request_option(out->request, "user", u->name);
+    json_t *limits = limits_of(u);
+    if (json_object_size(limits) > 0 && strcmp(only, u->name) == 0) {
+        mgmt_rows_add_with_json(
+            out, json_pack("{s:o, s:O, s:O}", "user", json_text(u->name), "limits", limits, "value", limits),
+            "limits");
     }
+    json_decref(limits);
 }
 
-static void permission_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+static void limits_rows(struct mgmt_rows *out)
 {
-    broker_permission_each(v, add_permission, &(struct permission_rows){out, name});
+    broker_user_each(out->request->mgmt->broker, add_limits_row, out);
 }
 
-static void verb_list_user_permissions(struct mgmt_request *r)
+static void list_user_limits(struct mgmt_request *r)
 {
-    if (broker_user_exists(r->mgmt->broker, span_str(request_arg(r, 0)))) {
-        mgmt_listing_run(r);
+    const char *name = request_option(r, "user", request_flag(r, "global") ? NULL : "guest");
+    const struct broker_user_info *u = name ? request_named_user(r, name) : NULL;
+    if (name && !u) {
+        return;
+    }
+    if (u && !request_is_http(r)) {
+        mgmt_ok_json(r, limits_of(u));
     } else {
-        mgmt_fail(r, RC_NOT_FOUND, EXIT_NOUSER, "User '%s' does not exist", request_arg(r, 0));
+        mgmt_listing_run(r);
     }
 }
 
-static const struct mgmt_listing users = {.columns = "user tags", .rows = user_rows};
-static const struct mgmt_listing vhosts = {
-    .columns = "name description tags protected_from_deletion tracing", .defaults = "name", .vhost_rows = vhost_rows};
-static const struct mgmt_listing permissions = {
-    .columns = "user vhost configure write read", .defaults = "user configure write read", .vhost_rows = permission_rows};
-static const struct mgmt_listing user_permissions = {.columns = "vhost configure write read", .vhost_rows = permission_rows};
+static const struct mgmt_listing users = {.columns = "user tags name password_hash hashing_algorithm limits",
+                                          .defaults = "user tags",
+                                          .rows = user_rows};
+static const struct mgmt_listing limits = {
+    .columns = "user limits value", .defaults = "user limits", .rows = limits_rows};
 
 static const struct mgmt_op ops[] = {
     {.name = "add_user",
-     .run = verb_add_user,
-     .usage = "USER PASSWORD",
-     .help = "Creates a user, who has no permissions yet.",
+     .run = add_user,
+     .usage = "USER PASSWORD [--pre-hashed-password]",
+     .help = "Creates a user, who has no permissions yet. With --pre-hashed-password, PASSWORD is a hash as "
+             "hash_password prints it.",
      .flags = MGMT_WRITES_METADATA},
     {.name = "change_password",
-     .run = verb_change_password,
+     .run = change_password,
      .usage = "USER PASSWORD",
      .help = "Sets a user's password.",
      .flags = MGMT_WRITES_METADATA},
+    {.name = "clear_password",
+     .run = clear_password,
+     .usage = "USER",
+     .help = "Removes a user's password. The user can then log in only with a client certificate.",
+     .banner = "Clearing password for user \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
     {.name = "authenticate_user",
-     .run = verb_authenticate_user,
+     .run = authenticate_user,
      .usage = "USER PASSWORD",
      .help = "Checks a user's password."},
     {.name = "delete_user",
-     .run = verb_delete_user,
+     .run = delete_user,
      .usage = "USER",
-     .help = "Deletes a user.",
+     .help = "Deletes a user with its permissions, and closes its connections.",
      .flags = MGMT_WRITES_METADATA},
-    {.name = "set_permissions",
-     .run = verb_set_permissions,
-     .usage = "USER CONFIGURE WRITE READ",
-     .help = "Sets which names a user may configure, write and read in a vhost, as three regular "
-             "expressions.",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "set_user_tags",
+     .run = set_user_tags,
+     .usage = "USER [TAG...]",
+     .help = "Replaces a user's tags. The tags administrator, monitoring, policymaker, management and "
+             "impersonator grant rights; others are only labels.",
+     .banner = "Setting tags for user \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
     {.name = "list_users",
      .listing = &users,
      .help = "Lists the users and their tags.",
      .banner = "Listing users ..."},
-    {.name = "list_vhosts",
-     .listing = &vhosts,
-     .usage = "[COLUMN...]",
-     .help = "Lists the virtual hosts.",
-     .banner = "Listing vhosts ...",
-     .access = MGMT_MANAGEMENT},
-    {.name = "list_permissions",
-     .listing = &permissions,
-     .help = "Lists the permissions of all users in a vhost.",
-     .banner = "Listing permissions for vhost {vhost} ...",
-     .flags = MGMT_IN_VHOST},
-    {.name = "list_user_permissions",
-     .run = verb_list_user_permissions,
-     .listing = &user_permissions,
-     .usage = "USER",
-     .help = "Lists a user's permissions in all vhosts.",
-     .banner = "Listing permissions for user \"{0}\" ..."},
+    {.name = "set_user_limits",
+     .run = set_user_limits,
+     .usage = "USER JSON",
+     .help = "Limits a user's connections or channels in the whole cluster. JSON is an object with "
+             "max-connections or max-channels; a negative number means no limit.",
+     .banner = "Setting user limits to \"{1}\" for user \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "clear_user_limits",
+     .run = clear_user_limits,
+     .usage = "USER LIMIT",
+     .help = "Removes a limit of a user. LIMIT is max-connections, max-channels or all.",
+     .banner = "Clearing \"{1}\" limit for user \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "list_user_limits",
+     .run = list_user_limits,
+     .listing = &limits,
+     .usage = "[--user USER] [--global]",
+     .help = "Shows the limits of one user, by default guest, or with --global those of all users.",
+     .banner = "Listing user limits ..."},
 };
 MGMT_SUBJECT(mgmt_user_ops, "Users and permissions", ops);

@@ -14,6 +14,9 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_health_ops) \
     X(mgmt_cli_check_ops) \
     X(mgmt_user_ops) \
+    X(mgmt_permission_ops) \
+    X(mgmt_vhost_ops) \
+    X(mgmt_policy_ops) \
     X(mgmt_list_ops) \
     X(mgmt_queue_ops) \
     X(mgmt_peek_ops) \

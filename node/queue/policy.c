@@ -168,11 +168,16 @@ void policy_resolve(const struct policy_sources *sources, struct queue_settings 
     resolve_limits(sources, out);
     resolve_times(sources, out);
     resolve_placement(sources, out);
-    out->max_priority = byte_of(sources, "max-priority");
+    if (policy_value(sources, "max-priority", &v)) {
+        const uint8_t highest = byte_of(sources, "max-priority");
+        out->max_priority = highest > 0 ? highest : 1;  // In RabbitMQ, 0 gives two levels too.
+    }
     out->is_single_active =
         policy_value(sources, "single-active-consumer", &v) && v.type == TABLE_BOOL && v.b;
     out->max_age_ms = policy_value(sources, "max-age", &v) ? policy_age_ms(&v) : 0;
     out->filter_bytes = byte_of(sources, "stream-filter-size-bytes");
+    const int sync = choice_of(sources, "stream-sync");
+    out->stream_sync = sync > 0 ? (uint8_t)sync : 0;
     int64_t segment_bytes = 0;
     integer_of(sources, "stream-max-segment-size-bytes", &segment_bytes);
     out->segment_bytes = (uint32_t)segment_bytes;

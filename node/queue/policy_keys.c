@@ -4,13 +4,14 @@
 
 #define TEN_YEARS_MS 315360000000
 
-// The positions in the first three lists are the values of their enums in queue_settings.h.
+// The positions in the lists of overflows, retry types and syncs are their values in queue_settings.h.
 static const char *const overflows[] = {"drop-head", "reject-publish", "reject-publish-dlx", NULL};
 static const char *const retry_types[] = {"disabled", "failed", "returned", "all", NULL};
 static const char *const strategies[] = {"at-most-once", "at-least-once", NULL};
 // All but the first mean "balanced".
 static const char *const locators[] = {"client-local",  "balanced",    "random",
                                        "least-leaders", "min-masters", NULL};
+static const char *const syncs[] = {"none", "interval", "commit", NULL};
 static const char *const modes[] = {"default", "lazy", NULL};
 
 // clang-format off
@@ -55,6 +56,10 @@ const struct policy_key policy_keys[] = {
      .with_policy = RULE_SECOND},
     {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX, .types = STREAM,
      .out_of_range = "Invalid value for x-stream-filter-size-bytes", .with_policy = RULE_SECOND},
+    // Warren's own: when a stream's data is synced to disk.
+    {"x-stream-sync", "stream-sync value. Must be one of: none, interval, commit", .kind = KEY_CHOICE,
+     .choices = syncs, .wrong_choice = "expected none, interval or commit", .types = STREAM,
+     .excludes = CLASSIC | QUORUM, .with_policy = RULE_SECOND},
     {"x-initial-cluster-size", "cluster size", 1, INT64_MAX, .types = STREAM, .excludes = CLASSIC | QUORUM,
      .with_policy = RULE_SECOND},
     {"x-queue-leader-locator", "queue leader locator value", .kind = KEY_CHOICE, .choices = locators,
@@ -92,7 +97,7 @@ static const char *const quorum_arguments[] = {
     "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", NULL};
 static const char *const stream_arguments[] = {
     "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", NULL};
+    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", "x-stream-sync", NULL};
 // clang-format on
 
 const char *const *policy_arguments_of(enum queue_type type)

@@ -54,6 +54,7 @@ struct queue_settings {
     int64_t max_age_ms;
     uint32_t segment_bytes;
     uint8_t filter_bytes;
+    uint8_t stream_sync;  // 0: never; 1: at an interval; 2: before each commit.
 
     // Placement.
     uint8_t leader_locator;  // enum queue_locator.

@@ -462,8 +462,15 @@ static void write_founding(struct node *n)
         .address = span_str(n->config.advertised_address),
         .node_id = n->identity.node_id,
         .replica_id = n->identity.replica_id,
-        .user = span_str(n->config.default_user),
-        .password = span_str(n->config.default_pass),
+        .has_defaults = !n->config.load_definitions,
+        .vhost = n->config.default_vhost,
+        .user = n->config.default_user,
+        .password = n->config.default_pass,
+        .tags = (const char *const *)n->config.default_user_tags.items,
+        .tags_count = n->config.default_user_tags.count,
+        .configure = n->config.default_configure,
+        .write = n->config.default_write,
+        .read = n->config.default_read,
     };
     n->is_founding = true;
     broker_found(n->workers[0].broker, &f, on_founded, n);

@@ -245,6 +245,8 @@ void node_worker_attach(struct node_worker *w)
         .node_changed = member_node_changed,
         .ctx = n,
     };
+    b.cluster_name = n->config.cluster_name;
+    password_algorithm_parse(n->config.password_hashing_module, &b.password_algorithm);
     w->broker = broker_create(&b);
     metastore_subscribe(n->metastore, w->number, broker_subscriber(w->broker));
     make_sessions(w);

@@ -26,8 +26,6 @@ struct publisher {
     struct cached_route
         *routes;  // routes_cap of them and one for uncached results; NULL before the first use.
     uint32_t routes_cap;
-    bool has_headers_exchange;  // In the vhost, as of headers_version.
-    uint64_t headers_version;
     uint64_t routes_generation;  // From 1; raised whenever a queue is dropped or ends.
 };
 

@@ -106,32 +106,13 @@ enum publish_status publisher_check(struct publisher *p, struct span exchange, s
 
 // ---- routing ------------------------------------------------------------------------------------
 
-static void note_headers_exchange(void *ctx, const struct broker_exchange *x)
-{
-    *(bool *)ctx |= x->type == EXCHANGE_HEADERS;
-}
-
-static bool routes_by_headers(struct publisher *p)
-{
-    struct broker *b = p->service->config.broker;
-    if (p->headers_version != broker_version(b)) {
-        struct broker_vhost *v = broker_vhost_find(b, p->config.vhost);
-        p->headers_version = broker_version(b);
-        p->has_headers_exchange = false;
-        if (v) {
-            broker_exchange_each(v, note_headers_exchange, &p->has_headers_exchange);
-        }
-    }
-    return p->has_headers_exchange;
-}
-
 // Returns whether the result depends on the exchange and the key alone.
 static bool compute(struct publisher *p, const struct source *source, const struct publication *m,
                     struct cached_route *to)
 {
     struct broker_route found = {0};
     broker_route(p->service->config.broker, source->vhost, source->exchange, m->message.routing_keys,
-                 m->message.routing_keys_count, m->headers, &found);
+                 m->message.routing_keys_count, m->headers, m->message.header, &found);
     if (found.count > to->queues_cap) {
         to->queues_cap = found.count;
         to->queues = mem_realloc(to->queues, found.count * sizeof(struct publisher_queue *));
@@ -143,7 +124,7 @@ static bool compute(struct publisher *p, const struct source *source, const stru
             to->queues[to->queues_count++] = publisher_queue_open(p, found.queues[i]);
         }
     }
-    return true;
+    return found.is_cacheable;
 }
 
 enum publish_status publisher_route(struct publisher *p, const struct publication *m,
@@ -151,9 +132,8 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
 {
     assert(m->message.routing_keys_count > 0);
     const struct span exchange = m->message.exchange, key = m->message.routing_keys[0];
-    const bool can_cache = m->message.routing_keys_count == 1 && !m->skip &&
-                           (m->headers.len == 0 || !routes_by_headers(p)) &&
-                           exchange.len + key.len <= ROUTE_KEY_BYTES;
+    const bool can_cache =
+        m->message.routing_keys_count == 1 && !m->skip && exchange.len + key.len <= ROUTE_KEY_BYTES;
     if (!p->routes) {
         routes_resize(p, ROUTES_LEAST);
     }

@@ -244,8 +244,10 @@ bool broker_allowed(struct broker *b, struct span user, struct broker_vhost *v, 
 }
 // Default exchange: the queue of that name. "x": all queues. Each once.
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
-                  const struct span *keys, uint32_t keys_count, struct span headers, struct broker_route *out)
+                  const struct span *keys, uint32_t keys_count, struct span headers, struct span properties,
+                  struct broker_route *out)
 {
+    (void)properties;
     (void)v;
     (void)headers;
     b->routed++;
@@ -260,6 +262,7 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
         }
     }
     out->count = n;
+    out->is_cacheable = !b->has_headers_exchange;
     out->queues = b->route;
 }
 

@@ -111,7 +111,7 @@ static const char *routed(const char *source, const char *key, struct span heade
     ck_assert_ptr_nonnull(x);
     struct span keys[] = {span_str(key)};
     struct broker_route out;
-    broker_route(b, vhost(), x, keys, 1, headers, &out);
+    broker_route(b, vhost(), x, keys, 1, headers, span_str(""), &out);
     text[0] = '\0';
     for (char c = 'a'; c <= 'z'; c++) {
         for (uint32_t i = 0; i < out.count; i++) {
@@ -147,7 +147,7 @@ START_TEST(direct_compares_keys_byte_for_byte_and_reaches_a_queue_once)
     ck_assert_str_eq(ROUTED("x", "K"), "");
     struct span keys[] = {span_str("k"), span_str("other")};
     struct broker_route out;
-    broker_route(b, vhost(), broker_exchange_find(vhost(), span_str("x")), keys, 2, span_str(""), &out);
+    broker_route(b, vhost(), broker_exchange_find(vhost(), span_str("x")), keys, 2, span_str(""), span_str(""), &out);
     ck_assert_uint_eq(out.count, 2);
 }
 END_TEST
@@ -176,9 +176,6 @@ START_TEST(topic_words_match_as_the_specification_says)
         {"a.b", "a.B", false},
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
-        struct topic_node *t = topic_create();
-        struct binding one = {.key = span_str(cases[i].pattern)};
-        topic_add(t, &one);
         queue("a");
         exchange("t", "topic", NULL);
         bind_key("t", "a", cases[i].pattern);
@@ -186,11 +183,20 @@ START_TEST(topic_words_match_as_the_specification_says)
                       cases[i].pattern, cases[i].key);
         bind_args("t", "queue", "a", cases[i].pattern, span_str(""), true);
         ck_assert_str_eq(ROUTED("t", cases[i].key), "");
-        topic_remove(t, &one);
-        topic_destroy(t);
+        ck_assert_ptr_null(vhost_exchange(vhost(), span_str("t"))->index);
     }
 }
 END_TEST
+
+static bool headers_match(struct span arguments, struct span headers)
+{
+    queue("a");
+    exchange("h", "headers", NULL);
+    bind_args("h", "queue", "a", "", arguments, false);
+    const bool matches = strcmp(routed("h", "", headers), "a") == 0;
+    bind_args("h", "queue", "a", "", arguments, true);
+    return matches;
+}
 
 // data-plane §2.2.
 START_TEST(headers_match_all_any_and_presence)
@@ -220,11 +226,14 @@ START_TEST(headers_match_all_any_and_presence)
     ck_assert(!headers_match(buf_span(&args), buf_span(&headers)));
     table_put_text(&headers, "x-seen", "1");
     ck_assert(headers_match(buf_span(&args), buf_span(&headers)));
-    char why[200];
+    struct buf why = {0};
     args.len = 0;
     table_put_text(&args, "x-match", "some");
-    ck_assert_str_eq(headers_check(buf_span(&args), why, sizeof(why)),
+    ck_assert(!exchange_type_check_binding(EXCHANGE_HEADERS, span_str(""), buf_span(&args), NULL, &why));
+    buf_u8(&why, 0);
+    ck_assert_str_eq((char *)why.ptr,
                      "Invalid x-match field value <<\"some\">>; expected all, any, all-with-x, or any-with-x");
+    buf_deinit(&why);
     buf_deinit(&args);
     buf_deinit(&headers);
 }

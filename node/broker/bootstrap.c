@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a new cluster starts with, written in one command by its first node.
+#include "node/broker/record.h"
+
+enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
+
+static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
+{
+    vhost_record_put(c, f->vhost, "Default virtual host");
+    user_record_put(c, &(struct broker_user_info){
+                           .name = f->user,
+                           .password = password_hash(b->config.password_algorithm, span_str(f->password)),
+                           .tags = f->tags,
+                           .tags_count = f->tags_count});
+    permission_record_put(c, &(struct broker_permission){.user = f->user,
+                                                         .vhost = f->vhost,
+                                                         .patterns = {f->configure, f->write, f->read}});
+}
+
+void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx)
+{
+    struct meta_command c;
+    meta_command_init(&c);
+    node_record_put(b, &c, f->node_name, f->store_id, f->address, f->node_id, f->replica_id, NULL);
+    if (f->has_defaults) {
+        put_defaults(b, f, &c);
+    }
+    metastore_submit(b->config.metastore, b->config.worker, &c, BOOTSTRAP_TIMEOUT_MS, done, ctx);
+    meta_command_deinit(&c);
+}

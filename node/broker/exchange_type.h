@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+// The table of exchange types (docs/exchanges.md). Only files of node/broker include this.
+//
+// A new type is a value of enum exchange_type, a `struct exchange_kind` and a row in exchange_type.c.
+#pragma once
+#include "node/broker/internal.h"
+
+// The message that is being routed, and the state of its way through the exchanges (route.c).
+struct routing {
+    struct broker *broker;
+    const struct span *keys;
+    uint32_t keys_count;
+    struct span headers, properties;
+    bool is_cacheable;       // A type clears this if its choice depends on more than the keys.
+    bool has_matched;        // The exchange that is being looked at had a binding that fits.
+    struct exchange **todo;  // Exchanges still to be looked at.
+    uint32_t todo_count, todo_cap;
+    struct exchange *inline_todo[16];
+};
+// Sends the message along a binding. Doing so twice does no harm.
+void routing_follow(struct routing *r, const struct binding *b);
+
+// All functions but `match` may be NULL. The checks return false and append RabbitMQ's explanation to `why`.
+struct exchange_kind {
+    const char *name;
+    bool is_of_third_level;  // It cannot be declared before CLUSTER_LEVEL_THIRD.
+    bool (*check_arguments)(struct span arguments, struct buf *why);
+    // `queue` is the type of the destination, or NULL if that is an exchange.
+    bool (*check_binding)(struct span key, struct span arguments, const enum queue_type *queue,
+                          struct buf *why);
+    // These keep x->index, which starts as NULL and must be NULL again when no binding is left.
+    void (*add)(struct exchange *x, struct binding *b);
+    void (*remove)(struct exchange *x, struct binding *b);
+    void (*match)(struct exchange *x, struct routing *r);
+};
+const struct exchange_kind *exchange_kind(enum exchange_type type);
+
+extern const struct exchange_kind topic_exchange, headers_exchange, consistent_hash_exchange,
+    modulus_hash_exchange, random_exchange, local_random_exchange;
+
+// Bindings in no particular order. A binding is in at most one set; adding and removing take constant time.
+struct binding_set {
+    struct binding **items;
+    uint32_t count, cap;
+};
+void binding_set_add(struct binding_set *s, struct binding *b);
+void binding_set_remove(struct binding_set *s, struct binding *b);  // An empty set holds no memory.
+void binding_set_follow(const struct binding_set *s, struct routing *r);

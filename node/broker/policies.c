@@ -1,0 +1,333 @@
+// SPDX-License-Identifier: Apache-2.0
+// Policies: their projection, matching, and applying changes to queues and exchanges.
+//
+// A queue does not remember its policy; the policy is found again whenever it is needed. Every command that
+// changes a policy also rewrites the vhost's policy_version record, last. That record's version is the same
+// on every node and rises even when a policy is deleted, so it orders the settings in the logs of the queues.
+// When it is told, the queues that match an old or a new version of a changed policy get their new settings.
+#include "node/broker/policies.h"
+#include "node/broker/record.h"
+#include "node/queue/policy.h"
+#include <stdlib.h>
+
+// What a policy can apply to, as bits: one for each queue type, and one for exchanges.
+enum { EXCHANGES = 1 << QUEUE_TYPES, ALL_QUEUES = EXCHANGES - 1 };
+
+struct policy {
+    struct broker_policy pub;  // Points into `name`, `record` and `pattern`.
+    char *name;
+    Warren__PolicyRecord *record;
+    struct pattern pattern;
+    uint32_t targets;
+    uint64_t told;  // The generation of the projection that last told of it.
+};
+
+// 0 if the name is unknown.
+static uint32_t targets_named(const char *apply_to)
+{
+    for (int type = 0; type < QUEUE_TYPES; type++) {
+        if (strcmp(apply_to, policy_apply_to_name(type)) == 0) {
+            return 1u << type;
+        }
+    }
+    const bool is_all = strcmp(apply_to, "all") == 0;
+    return (is_all || strcmp(apply_to, "queues") == 0 ? ALL_QUEUES : 0) |
+           (is_all || strcmp(apply_to, "exchanges") == 0 ? EXCHANGES : 0);
+}
+
+static struct policy *policy_create(struct span name, bool is_operator, struct span payload)
+{
+    Warren__PolicyRecord *r = warren__policy_record__unpack(NULL, payload.len, payload.ptr);
+    if (!r) {
+        return NULL;
+    }
+    struct policy *p = mem_zalloc(sizeof(*p));
+    p->name = mem_strndup(name.ptr, name.len);
+    p->record = r;
+    pattern_init(&p->pattern, r->pattern);
+    p->pub = (struct broker_policy){.name = p->name,
+                                    .pattern = r->pattern,
+                                    .apply_to = r->apply_to,
+                                    .priority = r->priority,
+                                    .definition = span_of(r->definition.data, r->definition.len),
+                                    .is_operator = is_operator};
+    p->targets = targets_named(r->apply_to);
+    for (int type = 0; type < QUEUE_TYPES; type++) {
+        if (!policy_definition_fits(type, p->pub.definition)) {
+            p->targets &= ~(1u << type);
+        }
+    }
+    return p;
+}
+
+static void policy_free(struct policy *p)
+{
+    pattern_deinit(&p->pattern);
+    warren__policy_record__free_unpacked(p->record, NULL);
+    free(p->name);
+    free(p);
+}
+
+// ---- lists ----
+
+static void list_insert(struct policy_list *list, uint32_t at, struct policy *p)
+{
+    if (list->count == list->cap) {
+        list->cap = list->cap ? list->cap * 2 : 4;
+        list->items = mem_realloc(list->items, list->cap * sizeof(*list->items));
+    }
+    memmove(list->items + at + 1, list->items + at, (list->count++ - at) * sizeof(*list->items));
+    list->items[at] = p;
+}
+
+// Where the policy stands or would stand in a ranking.
+static uint32_t rank_of(const struct policy_list *ranking, const struct broker_policy *p)
+{
+    uint32_t low = 0, high = ranking->count;
+    while (low < high) {
+        const uint32_t middle = (low + high) / 2;
+        const struct broker_policy *other = &ranking->items[middle]->pub;
+        if (other->priority != p->priority ? other->priority > p->priority
+                                           : strcmp(other->name, p->name) < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    return low;
+}
+
+// The first of the list from `*at` on that matches, or NULL. `target` is one bit of a policy's `targets`.
+static const struct broker_policy *next_match(struct broker_vhost *v, const struct policy_list *list,
+                                              uint32_t *at, uint32_t target, struct span name)
+{
+    while (*at < list->count) {
+        struct policy *p = list->items[(*at)++];
+        if ((p->targets & target) && pattern_matches(&v->broker->matcher, &p->pattern, name)) {
+            return &p->pub;
+        }
+    }
+    return NULL;
+}
+
+static const struct broker_policy *first_match(struct broker_vhost *v, const struct policy_list *list,
+                                               uint32_t target, struct span name)
+{
+    uint32_t at = 0;
+    return next_match(v, list, &at, target, name);
+}
+
+// ---- lookups ----
+
+void broker_policy_each(struct broker_vhost *v, bool is_operator, broker_policy_fn *each, void *ctx)
+{
+    const struct policy_list *ranking = &v->policies.ranked[is_operator];
+    for (uint32_t i = 0; i < ranking->count; i++) {
+        each(ctx, &ranking->items[i]->pub);
+    }
+}
+
+void broker_policy_each_matching(struct broker_vhost *v, const struct broker_queue *q,
+                                 const struct broker_exchange *x, broker_policy_fn *each, void *ctx)
+{
+    const uint32_t target = q ? 1u << q->type : EXCHANGES;
+    uint32_t at = 0;
+    for (const struct broker_policy *p;
+         (p = next_match(v, &v->policies.ranked[false], &at, target, q ? q->name : x->name));) {
+        each(ctx, p);
+    }
+}
+
+const struct broker_policy *broker_queue_policy(const struct broker_queue *q, bool is_operator)
+{
+    struct broker_vhost *v = container_of(q, struct queue, pub)->vhost;
+    return first_match(v, &v->policies.ranked[is_operator], 1u << q->type, q->name);
+}
+
+const struct broker_policy *broker_exchange_policy(const struct broker_exchange *x)
+{
+    struct broker_vhost *v = container_of(x, struct exchange, pub)->vhost;
+    return first_match(v, &v->policies.ranked[false], EXCHANGES, x->name);
+}
+
+void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name,
+                          struct span arguments, struct queue_settings *out)
+{
+    const struct broker_policy *policy = first_match(v, &v->policies.ranked[false], 1u << type, name);
+    const struct broker_policy *operator_policy = first_match(v, &v->policies.ranked[true], 1u << type, name);
+    struct policy_sources sources = {.type = type, .arguments = arguments};
+    if (policy) {
+        sources.definition = policy->definition;
+    }
+    if (operator_policy) {
+        sources.operator_definition = operator_policy->definition;
+    }
+    policy_resolve(&sources, out);
+    out->metadata_version = 1 + v->policies.version;  // 1 is the version of a vhost that never had a policy.
+}
+
+void exchange_find_alternate(struct exchange *x)
+{
+    x->has_alternate = table_find_string(x->pub.arguments, "alternate-exchange", &x->alternate);
+    const struct broker_policy *p = x->has_alternate ? NULL : broker_exchange_policy(&x->pub);
+    if (p) {
+        x->has_alternate = table_find_string(p->definition, "alternate-exchange", &x->alternate);
+    }
+}
+
+// ---- the projection ----
+
+static void retire(struct policies *all, struct policy *p)
+{
+    struct policy_list *ranking = &all->ranked[p->pub.is_operator];
+    const uint32_t at = rank_of(ranking, &p->pub);
+    assert(at < ranking->count && ranking->items[at] == p);
+    memmove(ranking->items + at, ranking->items + at + 1, (--ranking->count - at) * sizeof(*ranking->items));
+    map_remove_bytes(&all->by_name[p->pub.is_operator], span_str(p->name));
+    list_insert(&all->retired, all->retired.count, p);
+}
+
+void policy_told(struct broker_vhost *v, struct span name, bool is_operator, const struct meta_change *c)
+{
+    struct policies *all = &v->policies;
+    struct policy *old = map_get_bytes(&all->by_name[is_operator], name);
+    if (old) {
+        retire(all, old);
+    }
+    struct policy *p = c->is_deleted ? NULL : policy_create(name, is_operator, c->payload);
+    if (p) {
+        p->told = v->broker->generation;
+        map_put_bytes(&all->by_name[is_operator], name, p);
+        list_insert(&all->ranked[is_operator], rank_of(&all->ranked[is_operator], &p->pub), p);
+        list_insert(&all->added, all->added.count, p);
+    }
+}
+
+// After a reset the policies of a vhost are told before its policy_version, so the others were deleted.
+static void retire_untold(struct broker_vhost *v)
+{
+    for (int kind = 0; kind < 2; kind++) {
+        const struct policy_list *ranking = &v->policies.ranked[kind];
+        for (uint32_t i = ranking->count; i-- > 0;) {
+            if (ranking->items[i]->told != v->broker->generation) {
+                retire(&v->policies, ranking->items[i]);
+            }
+        }
+    }
+}
+
+static bool is_touched(struct broker_vhost *v, uint32_t target, struct span name)
+{
+    return first_match(v, &v->policies.added, target, name) ||
+           first_match(v, &v->policies.retired, target, name);
+}
+
+static void forget_changes(struct policies *all)
+{
+    for (uint32_t i = 0; i < all->retired.count; i++) {
+        policy_free(all->retired.items[i]);
+    }
+    free(all->retired.items);
+    free(all->added.items);
+    all->retired = all->added = (struct policy_list){0};
+}
+
+void policy_version_told(struct broker_vhost *v, const struct meta_change *c)
+{
+    if (v->broker->is_resetting) {
+        retire_untold(v);
+    }
+    // The record goes only with its vhost, whose queues need no new settings.
+    const bool is_news = !c->is_deleted && c->version != v->policies.version;
+    v->policies.version = c->is_deleted ? v->policies.version : c->version;
+    uint32_t pos = 0;
+    for (struct queue *q; is_news && (q = map_next(&v->queues, &pos, NULL, NULL));) {
+        if (is_touched(v, 1u << q->pub.type, q->pub.name)) {
+            queue_settings_changed(v->broker, q);
+        }
+    }
+    pos = 0;
+    for (struct exchange *x; (x = map_next(&v->exchanges, &pos, NULL, NULL));) {
+        if (is_touched(v, EXCHANGES, x->pub.name)) {
+            exchange_find_alternate(x);
+        }
+    }
+    forget_changes(&v->policies);
+}
+
+void policies_init(struct broker_vhost *v)
+{
+    map_init_bytes(&v->policies.by_name[false]);
+    map_init_bytes(&v->policies.by_name[true]);
+}
+
+void policies_deinit(struct broker_vhost *v)
+{
+    forget_changes(&v->policies);
+    for (int kind = 0; kind < 2; kind++) {
+        for (uint32_t i = 0; i < v->policies.ranked[kind].count; i++) {
+            policy_free(v->policies.ranked[kind].items[i]);
+        }
+        free(v->policies.ranked[kind].items);
+        map_deinit(&v->policies.by_name[kind]);
+    }
+}
+
+// ---- changes ----
+
+bool broker_policy_check(const struct broker_policy *p, struct buf *why)
+{
+    if (targets_named(p->apply_to) == 0) {
+        buf_printf(why,
+                   "apply-to '%s' unrecognised; should be one of: 'queues', 'classic_queues', "
+                   "'quorum_queues', 'streams', 'exchanges', or 'all'",
+                   p->apply_to);
+        return false;
+    }
+    return record_check_name("a policy name", p->name, POLICY_NAME_MAX, why) &&
+           pattern_check(p->pattern, why) && policy_check_definition(p->definition, p->is_operator, why);
+}
+
+static void raise_version(struct meta_command *c, const struct meta_path *policy, bool is_new)
+{
+    (void)is_new;
+    const struct meta_path path = path_in_vhost(policy->names[1], span_str(PATH_POLICY_VERSION));
+    meta_put(c, &path, span_str(""), META_IF_ANY, 0);
+}
+
+static void edit_policy(struct broker *b, const char *vhost, const char *name, bool is_operator,
+                        const ProtobufCMessage *fields, broker_done_fn *done, void *ctx)
+{
+    struct buf leaf = {0};
+    buf_printf(&leaf, "%s%s", is_operator ? PATH_OPERATOR_POLICY : PATH_POLICY, name);
+    const struct record_edit edit = {.path = path_in_vhost(span_str(vhost), buf_span(&leaf)),
+                                     .fields = fields,
+                                     .how = fields ? PUT_ANY : PUT_EXISTING,
+                                     .needs = {path_vhost(span_str(vhost))},
+                                     .feature = "policies",
+                                     .extend = raise_version};
+    record_edit(b, &edit, done, ctx);
+    buf_deinit(&leaf);
+}
+
+void broker_policy_put(struct broker *b, const char *vhost, const struct broker_policy *p,
+                       broker_done_fn *done, void *ctx)
+{
+    struct buf why = {0};
+    if (!broker_policy_check(p, &why)) {
+        record_refuse(b, &why, done, ctx);
+        return;
+    }
+    Warren__PolicyRecord r = WARREN__POLICY_RECORD__INIT;
+    r.pattern = record_text(p->pattern);
+    r.apply_to = record_text(p->apply_to);
+    r.priority = p->priority;
+    r.definition = record_bytes(p->definition);
+    edit_policy(b, vhost, p->name, p->is_operator, &r.base, done, ctx);
+}
+
+void broker_policy_delete(struct broker *b, const char *vhost, const char *name, bool is_operator,
+                          broker_done_fn *done, void *ctx)
+{
+    edit_policy(b, vhost, name, is_operator, NULL, done, ctx);
+}

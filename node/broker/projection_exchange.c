@@ -1,0 +1,271 @@
+// SPDX-License-Identifier: Apache-2.0
+// Exchanges and bindings of the projection.
+//
+// A binding and its destination may arrive and go in either order, so a binding points to its destination
+// only while both are there. Meanwhile it waits in the vhost's `waiting`, under the destination's name.
+// Every change takes constant time, however many bindings and exchanges there are.
+#include "node/base/metrics.h"
+#include "node/broker/exchange_type.h"
+#include "proto/broker.pb-c.h"
+#include <stdlib.h>
+
+struct exchange *vhost_exchange(struct broker_vhost *v, struct span name)
+{
+    return name.len == 0 ? v->default_exchange : map_get_bytes(&v->exchanges, name);
+}
+
+// ---- destinations ----
+
+static void wait_for_destination(struct binding *b)
+{
+    struct map *waiting = &b->source->vhost->waiting[b->is_to_queue];
+    struct list *others = map_get_bytes(waiting, b->destination);
+    if (!others) {
+        others = mem_alloc(sizeof(*others));
+        list_init(others);
+        map_put_bytes(waiting, b->destination, others);
+    }
+    list_add_tail(others, &b->in_destination);
+}
+
+static void find_destination(struct binding *b)
+{
+    if (b->is_to_queue && (b->to_queue = vhost_queue(b->source->vhost, b->destination))) {
+        list_add_tail(&b->to_queue->incoming, &b->in_destination);
+    } else if (!b->is_to_queue && (b->to_exchange = vhost_exchange(b->source->vhost, b->destination))) {
+        list_add_tail(&b->to_exchange->incoming, &b->in_destination);
+    } else {
+        wait_for_destination(b);
+    }
+}
+
+static void leave_destination(struct binding *b)
+{
+    list_remove(&b->in_destination);
+    struct map *waiting = &b->source->vhost->waiting[b->is_to_queue];
+    if (!b->to_queue && !b->to_exchange && list_is_empty(map_get_bytes(waiting, b->destination))) {
+        free(map_remove_bytes(waiting, b->destination));
+    }
+}
+
+void resolve_waiting(struct broker_vhost *v, struct span name, bool is_queue)
+{
+    struct list *bindings = map_remove_bytes(&v->waiting[is_queue], name);
+    for (struct list *item; bindings && (item = list_pop(bindings));) {
+        find_destination(list_entry(item, struct binding, in_destination));
+    }
+    free(bindings);
+}
+
+void forget_destination(struct list *incoming)
+{
+    for (struct list *item; (item = list_pop(incoming));) {
+        struct binding *b = list_entry(item, struct binding, in_destination);
+        b->to_queue = NULL;
+        b->to_exchange = NULL;
+        wait_for_destination(b);
+    }
+}
+
+// ---- bindings ----
+
+// The key of a binding in its source's by_leaf.
+static void binding_id(struct buf *to, bool is_to_queue, struct span destination, struct span leaf)
+{
+    buf_u8(to, is_to_queue);
+    buf_str16(to, destination);
+    buf_span_bytes(to, leaf);
+}
+
+bool exchange_has_binding(const struct exchange *x, bool is_to_queue, struct span destination,
+                          struct span leaf)
+{
+    struct buf id = {0};
+    binding_id(&id, is_to_queue, destination, leaf);
+    const bool is_there = map_get_bytes(&x->by_leaf, buf_span(&id)) != NULL;
+    buf_deinit(&id);
+    return is_there;
+}
+
+static struct binding *binding_create(struct exchange *x, bool is_to_queue, struct span destination,
+                                      struct span payload)
+{
+    Warren__BindingRecord *r = warren__binding_record__unpack(NULL, payload.len, payload.ptr);
+    if (!r) {
+        return NULL;
+    }
+    struct binding *b = mem_zalloc(sizeof(*b));
+    b->source = x;
+    b->is_to_queue = is_to_queue;
+    b->destination = copy_span(destination);
+    b->key = copy_span(span_of(r->key.data, r->key.len));
+    b->arguments = copy_span(span_of(r->arguments.data, r->arguments.len));
+    warren__binding_record__free_unpacked(r, NULL);
+    list_add_tail(&x->bindings, &b->in_source);
+    list_remove(&x->in_idle);
+    find_destination(b);
+    if (exchange_kind(x->pub.type)->add) {
+        exchange_kind(x->pub.type)->add(x, b);
+    }
+    return b;
+}
+
+static void binding_free(struct binding *b)
+{
+    struct exchange *x = b->source;
+    if (exchange_kind(x->pub.type)->remove) {
+        exchange_kind(x->pub.type)->remove(x, b);
+    }
+    leave_destination(b);
+    list_remove(&b->in_source);
+    if (x->pub.is_auto_delete && list_is_empty(&x->bindings)) {
+        list_add_tail(&x->vhost->idle_exchanges, &x->in_idle);
+    }
+    free_span(b->destination);
+    free_span(b->key);
+    free_span(b->arguments);
+    free(b);
+}
+
+void binding_told(struct broker_vhost *v, const struct meta_change *c)
+{
+    const struct span *names = c->path->names;
+    struct exchange *x = vhost_exchange(v, names[3]);
+    if (!x) {
+        return;  // The source went first, and took its bindings along.
+    }
+    const bool is_to_queue = span_equal(names[5], span_str("queue"));
+    struct buf id = {0};
+    binding_id(&id, is_to_queue, names[6], names[7]);
+    struct binding *b = map_get_bytes(&x->by_leaf, buf_span(&id));
+    if (b && (c->is_deleted || b->version != c->version)) {
+        binding_free(map_remove_bytes(&x->by_leaf, buf_span(&id)));
+        b = NULL;
+    }
+    if (!b && !c->is_deleted && (b = binding_create(x, is_to_queue, names[6], c->payload))) {
+        b->version = c->version;
+        map_put_bytes(&x->by_leaf, buf_span(&id), b);
+    }
+    if (b) {
+        b->told = v->broker->generation;
+    }
+    buf_deinit(&id);
+}
+
+// ---- exchanges ----
+
+static struct exchange *exchange_create(struct broker_vhost *v, const struct broker_exchange *declared)
+{
+    struct exchange *x = mem_zalloc(sizeof(*x));
+    x->vhost = v;
+    x->pub = *declared;
+    x->pub.name = copy_span(declared->name);
+    x->pub.arguments = copy_span(declared->arguments);
+    list_init(&x->bindings);
+    list_init(&x->incoming);
+    list_init(&x->in_idle);
+    map_init_bytes(&x->by_leaf);
+    return x;
+}
+
+static void exchange_remove(struct exchange *x)
+{
+    map_remove_bytes(&x->vhost->exchanges, x->pub.name);
+    metrics_exchange_forget(span_str(x->vhost->name), x->pub.name);
+    list_each(item, &x->bindings)
+    {
+        binding_free(list_entry(item, struct binding, in_source));
+    }
+    assert(!x->index);
+    forget_destination(&x->incoming);
+    list_remove(&x->in_idle);
+    map_deinit(&x->by_leaf);
+    free_span(x->pub.name);
+    free_span(x->pub.arguments);
+    free(x);
+}
+
+static bool is_same_exchange(const struct broker_exchange *a, const struct broker_exchange *b)
+{
+    return a->type == b->type && a->is_durable == b->is_durable && a->is_auto_delete == b->is_auto_delete &&
+           a->is_internal == b->is_internal && span_equal(a->arguments, b->arguments);
+}
+
+static void exchange_put(struct broker_vhost *v, const struct broker_exchange *declared)
+{
+    struct exchange *x = map_get_bytes(&v->exchanges, declared->name);
+    if (x && !is_same_exchange(&x->pub, declared)) {
+        exchange_remove(x);  // It was declared anew while this node was behind. Its bindings are told next.
+        x = NULL;
+    }
+    if (!x) {
+        x = exchange_create(v, declared);
+        map_put_bytes(&v->exchanges, declared->name, x);
+        exchange_find_alternate(x);
+        resolve_waiting(v, declared->name, false);
+    }
+    x->told = v->broker->generation;
+}
+
+void exchange_told(struct broker_vhost *v, struct span name, const struct meta_change *c)
+{
+    if (c->is_deleted) {
+        struct exchange *x = map_get_bytes(&v->exchanges, name);
+        if (x) {
+            exchange_remove(x);
+        }
+        return;
+    }
+    Warren__ExchangeRecord *r = warren__exchange_record__unpack(NULL, c->payload.len, c->payload.ptr);
+    enum exchange_type type;
+    if (r && exchange_type_parse(span_str(r->type), &type)) {
+        exchange_put(v, &(struct broker_exchange){.name = name,
+                                                  .type = type,
+                                                  .is_durable = r->durable,
+                                                  .is_auto_delete = r->auto_delete,
+                                                  .is_internal = r->internal,
+                                                  .arguments = span_of(r->arguments.data, r->arguments.len)});
+    }
+    warren__exchange_record__free_unpacked(r, NULL);
+}
+
+void exchanges_sweep(struct broker_vhost *v)
+{
+    uint32_t pos = 0;
+    for (struct exchange *x; (x = map_next(&v->exchanges, &pos, NULL, NULL));) {
+        if (x->told != v->broker->generation) {
+            exchange_remove(x);
+            continue;
+        }
+        uint32_t at = 0;
+        struct span id;
+        for (struct binding *b; (b = map_next(&x->by_leaf, &at, NULL, &id));) {
+            if (b->told != v->broker->generation) {
+                binding_free(map_remove_bytes(&x->by_leaf, id));
+            }
+        }
+    }
+}
+
+void exchanges_init(struct broker_vhost *v)
+{
+    map_init_bytes(&v->exchanges);
+    map_init_bytes(&v->waiting[false]);
+    map_init_bytes(&v->waiting[true]);
+    list_init(&v->idle_exchanges);
+    v->default_exchange = exchange_create(
+        v, &(struct broker_exchange){.name = span_str(""), .type = EXCHANGE_DIRECT, .is_durable = true});
+}
+
+void exchanges_deinit(struct broker_vhost *v)
+{
+    uint32_t pos = 0;
+    for (struct exchange *x; (x = map_next(&v->exchanges, &pos, NULL, NULL));) {
+        exchange_remove(x);
+    }
+    exchange_remove(v->default_exchange);
+    assert(map_count(&v->waiting[false]) == 0 && map_count(&v->waiting[true]) == 0);
+    map_deinit(&v->exchanges);
+    map_deinit(&v->waiting[false]);
+    map_deinit(&v->waiting[true]);
+}

@@ -1,0 +1,213 @@
+// SPDX-License-Identifier: Apache-2.0
+// Virtual hosts: their projection and changes to them.
+#include "node/broker/record.h"
+#include <stdlib.h>
+
+static struct broker_vhost *vhost_create(struct broker *b, struct span name)
+{
+    struct broker_vhost *v = mem_zalloc(sizeof(*v));
+    v->broker = b;
+    v->name = mem_strndup(name.ptr, name.len);
+    v->info.serial = b->access_version;
+    map_init_borrowed(&v->queues);
+    map_init_bytes(&v->permissions);
+    map_init_bytes(&v->topic_permissions);
+    exchanges_init(v);
+    policies_init(v);
+    map_put_bytes(&b->vhosts, name, v);
+    return v;
+}
+
+void vhost_free(struct broker_vhost *v)
+{
+    uint32_t pos = 0;
+    for (struct queue *q; (q = map_next(&v->queues, &pos, NULL, NULL));) {
+        queue_remove(v, q);
+    }
+    map_deinit(&v->queues);
+    exchanges_deinit(v);
+    policies_deinit(v);
+    permissions_free(&v->permissions);
+    permissions_free(&v->topic_permissions);
+    warren__vhost_record__free_unpacked(v->record, NULL);
+    free(v->name);
+    free(v);
+}
+
+void vhost_told(struct broker *b, struct span name, const struct meta_change *c)
+{
+    struct broker_vhost *v = map_get_bytes(&b->vhosts, name);
+    if (c->is_deleted) {
+        if (v) {
+            map_remove_bytes(&b->vhosts, name);
+            vhost_free(v);
+        }
+        return;
+    }
+    if (!v) {
+        v = vhost_create(b, name);
+    }
+    Warren__VhostRecord *r = warren__vhost_record__unpack(NULL, c->payload.len, c->payload.ptr);
+    if (!r) {
+        r = warren__vhost_record__unpack(NULL, 0, NULL);  // Its queues stay usable, with the defaults.
+    }
+    warren__vhost_record__free_unpacked(v->record, NULL);
+    v->record = r;
+    v->default_queue_type = r->default_queue_type[0] ? r->default_queue_type : NULL;
+    v->info = (struct broker_vhost_info){.name = v->name,
+                                         .description = r->description,
+                                         .default_queue_type = r->default_queue_type,
+                                         .tags = (const char *const *)r->tags,
+                                         .tags_count = (uint32_t)r->n_tags,
+                                         .is_protected = r->is_protected,
+                                         .max_connections = record_limit_value(r->max_connections),
+                                         .max_queues = record_limit_value(r->max_queues),
+                                         .serial = v->info.serial};
+}
+
+// ---- lookups ----
+
+struct broker_vhost *broker_vhost_find(struct broker *b, struct span name)
+{
+    return map_get_bytes(&b->vhosts, name);
+}
+
+void broker_vhost_each(struct broker *b, void (*each)(void *ctx, struct broker_vhost *v, struct span name),
+                       void *ctx)
+{
+    uint32_t pos = 0;
+    struct span name;
+    for (struct broker_vhost *v; (v = map_next(&b->vhosts, &pos, NULL, &name));) {
+        each(ctx, v, name);
+    }
+}
+
+const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v)
+{
+    return &v->info;
+}
+
+const char *broker_vhost_queue_type(const struct broker_vhost *v)
+{
+    return v->default_queue_type ? v->default_queue_type : v->broker->config.default_queue_type;
+}
+
+uint32_t broker_vhost_queue_count(const struct broker_vhost *v)
+{
+    return map_count(&v->queues);
+}
+
+bool op_queue_fits(struct op *op)
+{
+    const struct broker_vhost *v = op_vhost(op);
+    if (!v || v->info.max_queues < 0 || map_count(&v->queues) < v->info.max_queues) {
+        return true;
+    }
+    if (!op_fence_first(op)) {  // A queue may have been deleted through another node a moment ago.
+        op_refuse(op, RC_FULL, 406,
+                  "cannot declare queue '%.*s': queue limit in vhost '%s' (%lld) is reached",
+                  SPAN_ARGS(op->name), op->vhost, (long long)v->info.max_queues);
+    }
+    return false;
+}
+
+// ---- changes ----
+
+static void predeclare_exchanges(struct meta_command *c, const struct meta_path *vhost, bool is_new)
+{
+    static const struct {
+        const char *name, *type;
+        bool is_internal;
+    } exchanges[] = {
+        {"amq.direct", "direct", false}, {"amq.fanout", "fanout", false},
+        {"amq.topic", "topic", false},   {"amq.headers", "headers", false},
+        {"amq.match", "headers", false}, {"amq.rabbitmq.trace", "topic", true},
+    };
+    for (size_t i = 0; is_new && i < sizeof(exchanges) / sizeof(exchanges[0]); i++) {
+        Warren__ExchangeRecord r = WARREN__EXCHANGE_RECORD__INIT;
+        r.type = record_text(exchanges[i].type);
+        r.durable = true;
+        r.internal = exchanges[i].is_internal;
+        struct buf payload = {0};
+        record_pack(&payload, &r.base);
+        const struct meta_path path = path_exchange(vhost->names[1], span_str(exchanges[i].name));
+        meta_put(c, &path, buf_span(&payload), META_IF_ANY, 0);
+        buf_deinit(&payload);
+    }
+}
+
+void vhost_record_put(struct meta_command *c, const char *name, const char *description)
+{
+    Warren__VhostRecord r = WARREN__VHOST_RECORD__INIT;
+    r.description = record_text(description);
+    struct buf payload = {0};
+    record_pack(&payload, &r.base);
+    const struct meta_path path = path_vhost(span_str(name));
+    meta_put(c, &path, buf_span(&payload), META_IF_ABSENT, 0);
+    buf_deinit(&payload);
+    predeclare_exchanges(c, &path, true);
+}
+
+bool broker_vhost_check(const struct broker_vhost_info *info, struct buf *why)
+{
+    const char *name = info->default_queue_type;
+    enum queue_type type;
+    if (name && name[0] && !queue_type_parse(span_str(name), &type)) {
+        buf_printf(why, "Default queue type must be one of: quorum, stream, classic. Provided: %s", name);
+        return false;
+    }
+    return record_check_name("a virtual host name", info->name, META_NAME_MAX, why);
+}
+
+void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, uint32_t parts,
+                      enum broker_put how, broker_done_fn *done, void *ctx)
+{
+    struct buf why = {0};
+    if (!broker_vhost_check(info, &why)) {
+        record_refuse(b, &why, done, ctx);
+        return;
+    }
+    Warren__VhostRecord r = WARREN__VHOST_RECORD__INIT;
+    Warren__Limit limits[2];
+    enum queue_type type;
+    if (parts & VHOST_DESCRIPTION) {
+        r.description = record_text(info->description);
+    }
+    if ((parts & VHOST_QUEUE_TYPE) &&
+        queue_type_parse(span_str(record_text(info->default_queue_type)), &type)) {
+        r.default_queue_type = record_text(queue_type_name(type));
+    }
+    if (parts & VHOST_TAGS) {
+        r.tags = (char **)(uintptr_t)info->tags;
+        r.n_tags = info->tags_count;
+    }
+    r.is_protected = (parts & VHOST_PROTECTION) && info->is_protected;
+    r.max_connections =
+        parts & VHOST_MAX_CONNECTIONS ? record_limit(&limits[0], info->max_connections) : NULL;
+    r.max_queues = parts & VHOST_MAX_QUEUES ? record_limit(&limits[1], info->max_queues) : NULL;
+    // The bit of each part is that of its field. No field has the number 0.
+    const struct record_edit edit = {.path = path_vhost(span_str(info->name)),
+                                     .fields = &r.base,
+                                     .mask = parts | RECORD_FIELD(0),
+                                     .how = how,
+                                     .feature = "changes to virtual hosts",
+                                     .extend = predeclare_exchanges};
+    record_edit(b, &edit, done, ctx);
+}
+
+static const char *refuse_if_protected(struct broker *b, const struct meta_path *path)
+{
+    return broker_vhost_find(b, path->names[1])->info.is_protected
+               ? "Cannot delete this virtual host: it is protected from deletion. To lift the protection, "
+                 "run disable_vhost_deletion_protection"
+               : NULL;
+}
+
+void broker_vhost_delete(struct broker *b, const char *name, broker_done_fn *done, void *ctx)
+{
+    const struct record_edit edit = {.path = path_vhost(span_str(name)),
+                                     .how = PUT_EXISTING,
+                                     .feature = "changes to virtual hosts",
+                                     .refusal = refuse_if_protected};
+    record_edit(b, &edit, done, ctx);
+}

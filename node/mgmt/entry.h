@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+// Users, vhosts, permissions, policies and parameters as JSON objects, called entries here.
+//
+// An entry has the shape that RabbitMQ gives the object in a definitions file (docs/definitions.md), which is
+// also its shape in the HTTP API. Verbs, listings and definitions all go through these functions.
+//
+// Thread: worker 0.
+#pragma once
+#include "node/broker/policies.h"
+#include "node/broker/users.h"
+#include "node/broker/vhosts.h"
+#include "node/mgmt/json.h"
+
+// ---- from the broker (entry_get.c); all return new references ----
+
+json_t *entry_of_user(const struct broker_user_info *u);
+json_t *entry_of_vhost(const struct broker_vhost *v);
+json_t *entry_of_permission(const struct broker_permission *p);
+json_t *entry_of_policy(const char *vhost, const struct broker_policy *p);
+// Appends the runtime parameters of a vhost to an array: its limits and its operator policies.
+void entry_add_parameters(json_t *array, struct broker_vhost *v);
+// The same array for the global parameters.
+json_t *entry_global_parameters(struct broker *b);
+
+// ---- to the broker (entry_put.c) ----
+
+// What to do with an entry.
+struct entry_put {
+    struct broker *broker;
+    enum broker_put how;   // For users and vhosts.
+    broker_done_fn *done;  // NULL: only check the entry.
+    void *ctx;
+    struct buf why;  // The caller frees it.
+};
+// Checks an entry and starts writing it. If the entry is wrong, returns false with the reason in `why`, and
+// `done` is not called. Whether the user or vhost that an entry names exists is only found out by writing.
+typedef bool entry_put_fn(struct entry_put *put, json_t *entry);
+
+// Fields that a user or vhost entry leaves out stay as they are. A limit of null is cleared.
+entry_put_fn entry_put_user, entry_put_vhost;
+entry_put_fn entry_put_permission, entry_put_topic_permission;
+entry_put_fn entry_put_policy, entry_put_operator_policy;
+entry_put_fn entry_put_parameter, entry_put_global_parameter;
+// Deletes a runtime parameter. Returns false if no parameter can have that component and name.
+MUST_USE bool entry_delete_parameter(struct broker *b, const char *vhost, const char *component,
+                                     const char *name, broker_done_fn *done, void *ctx);
+
+// ---- reading fields (entry_field.c) ----
+// Each returns false, with the reason in `why`, if the field has the wrong type. A field that is absent or
+// null leaves `out` as it is; a text that is still NULL then is reported as missing.
+
+MUST_USE bool entry_text(json_t *entry, const char *key, const char **out, struct buf *why);
+MUST_USE bool entry_flag(json_t *entry, const char *key, bool *out, struct buf *why);
+// Appends an object as an AMQP field table. Like RabbitMQ, it reads an empty array as an empty object.
+MUST_USE bool entry_table(json_t *entry, const char *key, struct buf *out, struct buf *why);
+// An array of strings, or one string with commas between the tags.
+struct entry_tags {
+    char **items;
+    uint32_t count;
+};
+MUST_USE bool entry_tags(json_t *entry, const char *key, struct entry_tags *out, struct buf *why);
+void entry_tags_deinit(struct entry_tags *tags);
+// The field, or NULL if it is absent or null.
+json_t *entry_field(json_t *entry, const char *key);
+bool entry_is_empty_list(json_t *value);

@@ -1,0 +1,92 @@
+"""The hash and random exchange types, and alternate exchanges, as far as their answers are predictable."""
+from amqp_raw import Broker, Connection
+from protocol_scenarios import mistake, scenario
+
+Step = tuple[str, dict[str, object]]
+
+
+def exchange(name: str, kind: str, arguments: dict[str, object] | None = None) -> Step:
+    return "exchange.declare", {"exchange": name, "type": kind, "arguments": arguments or {}}
+
+
+def bind(queue: str, source: str, key: str) -> Step:
+    return "queue.bind", {"queue": queue, "exchange": source, "routing_key": key}
+
+
+def prepare(c: Connection, *steps: Step) -> None:
+    for name, fields in steps:
+        c.hush(lambda name=name, fields=fields: c.call(1, name, **fields))
+
+
+def spread(b: Broker, source: str, queues: list[str], messages: list[tuple[str, dict[str, object]]]) -> None:
+    """Publishes, then notes how many messages arrived in how many queues, and empties them."""
+    c = b.login()
+    c.is_quiet = True
+    c.call(1, "confirm.select")
+    for key, properties in messages:
+        c.publish(source, key, props=properties)
+        c.until("basic.ack")
+    counts = [c.call(1, "queue.purge", queue=queue).message_count for queue in queues]
+    b.note(f"{source}: {sum(counts)} of {len(messages)} messages, in {sum(map(bool, counts))} queues")
+    c.close()
+
+
+def three_queues(b: Broker) -> tuple[Connection, list[str]]:
+    c = b.login()
+    queues = ["a~", "b~", "c~"]
+    for queue in queues:
+        c.declare(queue)
+    return c, queues
+
+
+MANY_KEYS: list[tuple[str, dict[str, object]]] = [(f"key{i}", {}) for i in range(60)]
+ONE_KEY: list[tuple[str, dict[str, object]]] = [("key", {"message_id": f"m{i}"}) for i in range(60)]
+
+
+@scenario
+def exchange_type_consistent_hash(b: Broker) -> None:
+    c, queues = three_queues(b)
+    kind = "x-consistent-hash"
+    mistake(b, "both", exchange("no~", kind, {"hash-header": "h", "hash-property": "message_id"}))
+    mistake(b, "unknown property", exchange("no~", kind, {"hash-property": "app_id"}))
+    mistake(b, "declare", exchange("weights~", kind))
+    mistake(b, "another type", exchange("weights~", "direct"))
+    mistake(b, "other arguments", exchange("weights~", kind, {"hash-header": "h"}))
+    for key in ("1", "+2", "007", "10000", "10001", "99999999999999999999", "0", "-1", "", "x", "1.5", " 1"):
+        mistake(b, f"weight '{key}'", bind("a~", "weights~", key))
+    sources = {"key~": {}, "header~": {"hash-header": "h"}}
+    sources |= {f"{name}~": {"hash-property": name} for name in ("message_id", "correlation_id", "timestamp")}
+    for name, arguments in sources.items():
+        prepare(c, exchange(name, kind, arguments), *(bind(queue, name, "1") for queue in queues))
+        spread(b, name, queues, MANY_KEYS)
+        spread(b, name, queues, ONE_KEY)
+    spread(b, "header~", queues, [("key", {"headers": {"h": i}}) for i in range(60)])
+    spread(b, "header~", queues, [(f"key{i}", {"headers": {"h": "same"}}) for i in range(60)])
+    spread(b, "correlation_id~", queues, [("key", {"correlation_id": f"c{i}"}) for i in range(60)])
+    spread(b, "timestamp~", queues, [("key", {"timestamp": 1700000000 + i}) for i in range(60)])
+
+
+@scenario
+def exchange_type_modulus_hash_and_random(b: Broker) -> None:
+    c, queues = three_queues(b)
+    for name, kind in (("modulus~", "x-modulus-hash"), ("random~", "x-random")):
+        mistake(b, "declare", exchange(name, kind))
+        spread(b, name, queues, MANY_KEYS[:1])
+        prepare(c, *(bind(queue, name, f"any key {queue}") for queue in queues))
+        spread(b, name, queues, MANY_KEYS)
+        spread(b, name, queues, ONE_KEY)
+
+
+@scenario
+def exchange_type_local_random(b: Broker) -> None:
+    c = b.login()
+    queues = ["a~", "b~", "c~"]
+    for queue in queues:
+        c.declare(queue, x_queue_type="classic")
+    c.declare("quorum~")
+    mistake(b, "declare", exchange("local~", "x-local-random"))
+    mistake(b, "a key", bind("a~", "local~", "key"))
+    mistake(b, "a quorum queue", bind("quorum~", "local~", ""))
+    mistake(b, "an exchange", ("exchange.bind", {"destination": "amq.fanout", "source": "local~"}))
+    prepare(c, *(bind(queue, "local~", "") for queue in queues))
+    spread(b, "local~", queues, ONE_KEY)
