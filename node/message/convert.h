@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+// Converts messages between AMQP 0-9-1 and the AMQP 1.0 format in which streams store them. The mapping is
+// RabbitMQ's; docs/streams.md has it as a table.
+//
+// Every function is pure and may run on any thread.
+#pragma once
+#include "node/base/buf.h"
+
+// A message in terms of AMQP 0-9-1. All spans are borrowed.
+struct convert_message {
+    struct span exchange, routing_key;
+    struct span header;  // Raw properties (proto/amqp09/content.h).
+    struct span body;
+    struct span body_more;  // Continues `body`. Only convert_to_amqp10 uses it.
+};
+
+// Appends everything that precedes the body's bytes in the AMQP 1.0 message, so that the body need not be
+// copied. The properties must have been checked. Returns true, and sets `filter_value`, if the message has
+// the header x-stream-filter-value.
+bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value);
+
+// Holds the result of convert_from_amqp10 until the next call. It starts zeroed.
+struct convert_buffers {
+    struct buf header, body, table, sorted_table, texts;
+};
+void convert_buffers_deinit(struct convert_buffers *buffers);
+
+// Converts the message at `offset` of a stream. It cannot fail: bytes that are not an AMQP 1.0 message become
+// the body of a message without properties. The routing key is `stream` unless the message records another.
+void convert_from_amqp10(struct span message, struct span stream, uint64_t offset,
+                         struct convert_buffers *buffers, struct convert_message *out);

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: Apache-2.0
+// AMQP 0-9-1 to AMQP 1.0. Headers that begin with "x-" become message annotations, and other headers become
+// application properties, which cannot hold arrays or tables.
+#include "node/message/convert.h"
+#include "node/message/convert_values.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp10/sections.h"
+#include <ctype.h>
+
+enum { UUID_BYTES = 16, UUID_TEXT_BYTES = 36, PERSISTENT = 2 };
+
+static struct amqp10_value optional(const struct content_properties *p, uint16_t flag,
+                                    struct amqp10_value value)
+{
+    return p->flags & flag ? value : amqp10_number(AMQP10_NULL, 0);
+}
+
+static void put_header(struct buf *to, const struct content_properties *p)
+{
+    const bool is_persistent = (p->flags & PROPERTY_DELIVERY_MODE) && p->delivery_mode == PERSISTENT;
+    const struct amqp10_value fields[AMQP10_HEADER_FIELDS] = {
+        [AMQP10_DURABLE] = amqp10_number(AMQP10_BOOL, is_persistent),
+        [AMQP10_PRIORITY] = optional(p, PROPERTY_PRIORITY, amqp10_number(AMQP10_UBYTE, p->priority)),
+        [AMQP10_TTL] = convert_parse_uint(p->expiration),
+        [AMQP10_FIRST_ACQUIRER] = amqp10_number(AMQP10_BOOL, true),
+        [AMQP10_DELIVERY_COUNT] = amqp10_number(AMQP10_UINT, 0),
+    };
+    amqp10_fields_put(to, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
+}
+
+static uint32_t put_text_annotation(struct buf *to, const char *key, struct span text)
+{
+    amqp10_put_symbol(to, key);
+    amqp10_put(to, amqp10_bytes(AMQP10_STRING, text));
+    return 1;
+}
+
+// Returns whether the header became an annotation.
+static bool put_header_annotation(struct buf *to, struct span key, const struct table_value *value)
+{
+    if (span_equal(key, span_str("CC")) && value->type == TABLE_ARRAY) {
+        key = span_str("x-cc");
+    }
+    if (!span_starts_with(key, "x-") || span_equal(key, span_str("x-exchange")) ||
+        span_equal(key, span_str("x-routing-key"))) {
+        return false;
+    }
+    if (!span_equal(key, span_str("x-death")) || !convert_put_amqp10_deaths(to, value)) {
+        amqp10_put(to, amqp10_bytes(AMQP10_SYMBOL, key));
+        convert_put_amqp10_value(to, value);
+    }
+    return true;
+}
+
+static void put_annotations(struct buf *to, const struct convert_message *m,
+                            const struct content_properties *p)
+{
+    amqp10_put_descriptor(to, AMQP10_MESSAGE_ANNOTATIONS);
+    const size_t at = amqp10_begin(to);
+    uint32_t pairs = put_text_annotation(to, "x-routing-key", m->routing_key);
+    pairs += put_text_annotation(to, "x-exchange", m->exchange);
+    if (p->flags & PROPERTY_TYPE) {
+        pairs += put_text_annotation(to, "x-basic-type", p->type);
+    }
+    struct table_reader headers = table_reader_of(p->headers);
+    struct span key;
+    struct table_value value;
+    while (table_next(&headers, &key, &value)) {
+        pairs += put_header_annotation(to, key, &value);
+    }
+    amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
+}
+
+// An id in the form "urn:uuid:..." becomes a uuid, whose bytes are kept in `uuid`.
+static struct amqp10_value id_value(struct span id, uint8_t uuid[UUID_BYTES])
+{
+    const struct amqp10_value as_string = amqp10_bytes(AMQP10_STRING, id);
+    if (id.len != strlen(CONVERT_UUID_URN) + UUID_TEXT_BYTES || !span_starts_with(id, CONVERT_UUID_URN)) {
+        return as_string;
+    }
+    struct reader r = reader_of(id);
+    reader_take(&r, strlen(CONVERT_UUID_URN));
+    for (size_t i = 0; i < UUID_BYTES; i++) {
+        if ((convert_uuid_has_dash_before(i) && reader_u8(&r) != '-') ||
+            !convert_read_hex_byte(&r, &uuid[i])) {
+            return as_string;
+        }
+    }
+    return amqp10_bytes(AMQP10_UUID, span_of(uuid, UUID_BYTES));
+}
+
+// Appends the AMQP 1.0 address of a queue, with the name percent-encoded (RFC 3986).
+static void put_queue_address(struct buf *to, struct span queue)
+{
+    buf_span_bytes(to, span_str(CONVERT_QUEUE_ADDRESS));
+    for (size_t i = 0; i < queue.len; i++) {
+        const uint8_t c = queue.ptr[i];
+        if (isalnum(c) || c == '-' || c == '.' || c == '_' || c == '~') {
+            buf_u8(to, c);
+        } else {
+            buf_printf(to, "%%%02X", c);
+        }
+    }
+}
+
+static void put_properties(struct buf *to, const struct content_properties *p)
+{
+    uint8_t message_uuid[UUID_BYTES], correlation_uuid[UUID_BYTES];
+    struct buf address = {0};
+    if (p->flags & PROPERTY_REPLY_TO) {
+        put_queue_address(&address, p->reply_to);
+    }
+    const struct amqp10_value fields[AMQP10_PROPERTY_FIELDS] = {
+        [AMQP10_MESSAGE_ID] = optional(p, PROPERTY_MESSAGE_ID, id_value(p->message_id, message_uuid)),
+        [AMQP10_USER_ID] = optional(p, PROPERTY_USER_ID, amqp10_bytes(AMQP10_BINARY, p->user_id)),
+        [AMQP10_REPLY_TO] = optional(p, PROPERTY_REPLY_TO, amqp10_bytes(AMQP10_STRING, buf_span(&address))),
+        [AMQP10_CORRELATION_ID] =
+            optional(p, PROPERTY_CORRELATION_ID, id_value(p->correlation_id, correlation_uuid)),
+        [AMQP10_CONTENT_TYPE] =
+            optional(p, PROPERTY_CONTENT_TYPE, amqp10_bytes(AMQP10_SYMBOL, p->content_type)),
+        [AMQP10_CONTENT_ENCODING] =
+            optional(p, PROPERTY_CONTENT_ENCODING, amqp10_bytes(AMQP10_SYMBOL, p->content_encoding)),
+        [AMQP10_CREATION_TIME] =
+            optional(p, PROPERTY_TIMESTAMP, amqp10_number(AMQP10_TIMESTAMP, p->timestamp * CONVERT_MS_PER_S)),
+        [AMQP10_GROUP_ID] = optional(p, PROPERTY_APP_ID, amqp10_bytes(AMQP10_STRING, p->app_id)),
+    };
+    amqp10_fields_put(to, AMQP10_PROPERTIES, fields, AMQP10_PROPERTY_FIELDS);
+    buf_deinit(&address);
+}
+
+static void put_application_properties(struct buf *to, struct span table)
+{
+    const size_t start = to->len;
+    amqp10_put_descriptor(to, AMQP10_APPLICATION_PROPERTIES);
+    const size_t at = amqp10_begin(to);
+    uint32_t pairs = 0;
+    struct table_reader headers = table_reader_of(table);
+    struct span key;
+    struct table_value value;
+    while (table_next(&headers, &key, &value)) {
+        if (!span_starts_with(key, "x-") && value.type != TABLE_ARRAY && value.type != TABLE_TABLE) {
+            amqp10_put(to, amqp10_bytes(AMQP10_STRING, key));
+            convert_put_amqp10_value(to, &value);
+            pairs++;
+        }
+    }
+    amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
+    if (pairs == 0) {
+        to->len = start;
+    }
+}
+
+// A message of type "amqp-1.0" was converted from AMQP 1.0 before, and its body is a series of sections.
+static bool has_encoded_body(const struct convert_message *m, const struct content_properties *p)
+{
+    if (!span_equal(p->type, span_str(CONVERT_ENCODED_TYPE))) {
+        return false;
+    }
+    struct buf body = {0};
+    buf_span_bytes(&body, m->body);
+    buf_span_bytes(&body, m->body_more);
+    struct amqp10_sections sections;
+    const bool is_encoded = body.len > 0 && amqp10_sections_read(buf_span(&body), &sections) == RC_OK &&
+                            sections.body.len == body.len;
+    buf_deinit(&body);
+    return is_encoded;
+}
+
+bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value)
+{
+    struct content_properties p = {0};
+    const enum rc rc = content_properties_read_checked(m->header, &p);
+    assert(rc == RC_OK);
+    put_header(head, &p);
+    put_annotations(head, m, &p);
+    if (p.flags & ~(PROPERTY_HEADERS | PROPERTY_DELIVERY_MODE)) {
+        put_properties(head, &p);
+    }
+    if (p.headers.len > 0) {
+        put_application_properties(head, p.headers);
+    }
+    if (!has_encoded_body(m, &p)) {
+        amqp10_put_descriptor(head, AMQP10_DATA);
+        amqp10_put_length(head, AMQP10_BINARY, m->body.len + m->body_more.len);
+    }
+    return table_find_string(p.headers, "x-stream-filter-value", filter_value);
+}

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+// links: node/message proto/amqp10 proto/amqp09 node/base
+// Any bytes as a message in a stream, and as AMQP 0-9-1 properties. Converting either must give something
+// valid in the other format, and converting that back must keep the body.
+#include "node/message/convert.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp09/table.h"
+#include "proto/amqp10/sections.h"
+#include "tests/fuzz/fuzz_main.h"
+
+static void read_checked(struct span stored, struct convert_buffers *buffers, struct convert_message *out)
+{
+    convert_from_amqp10(stored, span_str("stream"), 7, buffers, out);
+    struct content_properties properties;
+    const enum rc rc = content_properties_read(out->header, &properties);
+    assert(rc == RC_OK);
+    assert(out->exchange.len <= UINT8_MAX && out->routing_key.len <= UINT8_MAX);
+    struct table_value offset;
+    const bool has_offset = table_find(properties.headers, "x-stream-offset", &offset);
+    assert(has_offset && offset.i == 7);
+}
+
+static void store(const struct convert_message *m, struct buf *stored)
+{
+    struct span filter;
+    convert_to_amqp10(m, stored, &filter);
+    buf_span_bytes(stored, m->body);
+}
+
+static void round_trip(const struct convert_message *m)
+{
+    struct buf stored = {0};
+    store(m, &stored);
+    struct amqp10_sections sections;
+    const enum rc rc = amqp10_sections_read(buf_span(&stored), &sections);
+    assert(rc == RC_OK);
+    struct convert_buffers buffers = {0};
+    struct convert_message back;
+    read_checked(buf_span(&stored), &buffers, &back);
+    assert(span_equal(back.routing_key, m->routing_key));
+    // A body of type "amqp-1.0" that consists of data sections is unwrapped.
+    assert(span_equal(back.body, m->body) || span_equal(sections.body, m->body));
+    convert_buffers_deinit(&buffers);
+    buf_deinit(&stored);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct convert_buffers buffers = {0};
+    struct convert_message m;
+    read_checked(span_of(data, size), &buffers, &m);
+    round_trip(&m);
+    convert_buffers_deinit(&buffers);
+
+    struct content_properties properties;
+    if (content_properties_read(span_of(data, size), &properties) == RC_OK) {
+        round_trip(&(struct convert_message){.header = span_of(data, size), .body = span_str("body")});
+    }
+    return 0;
+}
+
+#ifndef FUZZ_ENGINE
+static void fuzz_valid(struct buf *to, struct rng *rng)
+{
+    struct buf headers = {0}, raw = {0};
+    table_put_text(&headers, "text", "value");
+    table_put_i64(&headers, "x-number", (int64_t)rng_next(rng));
+    const size_t at = table_begin_table(&headers, "x-nested");
+    table_put_bool(&headers, "flag", true);
+    table_end(&headers, at);
+    content_properties_put(&raw, &(struct content_properties){
+                                     .flags = (uint16_t)(rng_next(rng) & ~(uint64_t)PROPERTY_UNUSED),
+                                     .headers = buf_span(&headers),
+                                     .reply_to = span_str("a b"),
+                                     .expiration = span_str("100"),
+                                     .message_id = span_str("urn:uuid:00112233-4455-6677-8899-aabbccddeeff"),
+                                 });
+    if (rng_below(rng, 2)) {
+        buf_span_bytes(to, buf_span(&raw));
+    } else {
+        store(&(struct convert_message){.header = buf_span(&raw), .body = span_str("body")}, to);
+    }
+    buf_deinit(&headers);
+    buf_deinit(&raw);
+}
+#endif
