@@ -141,6 +141,7 @@ struct queue_consume {
     bool has_timeout;       // x-consumer-timeout, which overrides the queue's setting. Needs CLUSTER_LEVEL_THIRD.
     uint64_t timeout_ms;
     struct span arguments;  // The whole table of basic.consume, for queue types that have arguments of their own.
+    struct span queue_name;
 };
 void queue_session_consume(struct queue_session *s, const struct queue_consume *c);
 void queue_session_cancel(struct queue_session *s, uint32_t consumer);

@@ -5,6 +5,7 @@
 // traits are constants, so any thread may read them. A type that does not run on the shared state machine
 // (node/queue/fifo) also brings a driver: see queue_driver.h and docs/adding-a-queue-type.md.
 #pragma once
+#include "node/base/buf.h"
 #include "node/base/level.h"
 #include "node/base/span.h"
 #include <stdbool.h>
@@ -43,6 +44,9 @@ struct queue_traits {
     bool has_exclusive_consumers;           // Otherwise the exclusive flag of basic.consume has no effect.
     bool has_delivery_counts;               // Redeliveries carry x-delivery-count and x-acquired-count.
     const char *const *consumer_arguments;  // The arguments of basic.consume that it knows; ends with NULL.
+    // Checks their values. Returns the name of the first invalid one and appends why, or returns NULL.
+    // The function itself may be NULL.
+    const char *(*check_consumer_arguments)(struct span arguments, struct buf *reason);
 };
 
 const struct queue_traits *queue_type_traits(enum queue_type type);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/queue/stream/stream_type.h"
+#include "node/queue/stream/stream_session_arguments.h"
 
 static const char *const consumer_arguments[] = {"x-stream-offset", "x-stream-filter",
                                                  "x-stream-match-unfiltered", NULL};
@@ -16,4 +17,5 @@ const struct queue_traits stream_traits = {
     .starts_on_all_nodes = true,
     .is_log = true,
     .consumer_arguments = consumer_arguments,
+    .check_consumer_arguments = stream_session_arguments_check,
 };

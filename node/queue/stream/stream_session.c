@@ -1,0 +1,250 @@
+// SPDX-License-Identifier: Apache-2.0
+// The life of a session, and publishing. Consumers are in stream_session_consumer.c.
+#include "node/queue/stream/stream_session_parts.h"
+#include <stdlib.h>
+
+void stream_session_mark_due(struct stream_session *s)
+{
+    if (list_is_empty(&s->due_link)) {
+        list_add_tail(&s->all->due, &s->due_link);
+    }
+}
+
+// ---- publishing ----
+
+static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
+{
+    struct stream_session *s = ctx;
+    assert(count > 0);
+    s->confirmed = ids[count - 1];
+    if (s->is_closed || !list_is_empty(&s->waits)) {
+        stream_session_mark_due(s);
+    }
+    if (!s->is_closed && !s->is_ended) {
+        s->callbacks->settled(s->head.ctx, stream_session_handle(s), s->confirmed, NULL, 0);
+    }
+}
+
+static void on_writable(void *ctx)
+{
+    struct stream_session *s = ctx;
+    if (!s->is_closed && !s->is_ended) {
+        s->callbacks->writable(s->head.ctx, stream_session_handle(s));
+    }
+}
+
+static void on_deleted(void *ctx)
+{
+    struct stream_session *s = ctx;
+    s->is_deleted = true;
+    stream_session_mark_due(s);
+}
+
+static uint64_t session_publish(struct queue_session *session, const struct queue_publish *p)
+{
+    static const struct stream_publisher_callbacks CALLBACKS = {on_confirmed, on_writable, on_deleted};
+    struct stream_session *s = stream_session_of(session);
+    if (s->is_deleted) {
+        return ++s->published;
+    }
+    if (!s->publisher) {
+        s->publisher = stream_publisher_open(s->all->streams, s->stream, span_of(NULL, 0), &CALLBACKS, s);
+    }
+    const struct convert_message message = {
+        .exchange = p->exchange,
+        .routing_key = p->routing_keys_count > 0 ? p->routing_keys[0] : span_of(NULL, 0),
+        .header = p->header,
+        .body = p->body,
+        .body_more = p->body_more,
+    };
+    struct buf *head = &s->all->scratch;
+    head->len = 0;
+    struct stream_entry entry = {.id = ++s->published, .body_more = p->body};
+    entry.has_filter = convert_to_amqp10(&message, head, &entry.filter);
+    // An entry has two pieces, so the first piece of a body that has two joins the head.
+    if (p->body_more.len > 0) {
+        buf_span_bytes(head, p->body);
+        entry.body_more = p->body_more;
+    }
+    entry.body = buf_span(head);
+    stream_publish(s->publisher, &entry);
+    head->len = 0;
+    buf_shrink(head, STREAM_SESSION_BUFFER_KEEP_BYTES);
+    return s->published;
+}
+
+static bool session_is_full(const struct queue_session *session)
+{
+    const struct stream_session *s = stream_session_of(session);
+    return s->publisher && !s->is_deleted && stream_publisher_is_full(s->publisher);
+}
+
+static bool session_sync(struct queue_session *session, struct queue_wait *w)
+{
+    struct stream_session *s = stream_session_of(session);
+    if (s->is_deleted || s->confirmed == s->published) {
+        return false;
+    }
+    w->publish_seq = s->published;
+    list_add_tail(&s->waits, &w->link);
+    return true;
+}
+
+static void finish_waits(struct stream_session *s)
+{
+    while (!list_is_empty(&s->waits)) {
+        struct queue_wait *w = list_entry(s->waits.next, struct queue_wait, link);
+        if (!s->is_deleted && w->publish_seq > s->confirmed) {
+            return;
+        }
+        list_remove(&w->link);
+        w->done(w);
+    }
+}
+
+// ---- the session ----
+
+static bool session_is_led(const struct queue_session *session)
+{
+    const struct stream_session *s = stream_session_of(session);
+    struct stream_topology topology;
+    if (!stream_topology(s->all->streams, s->stream, &topology)) {
+        return true;  // The session is about to end.
+    }
+    uint32_t voters = 0, online = 0;
+    for (uint32_t i = 0; i < topology.members_count; i++) {
+        voters += topology.is_voter[i];
+        online += topology.is_voter[i] && topology.is_online[i];
+    }
+    return 2 * online > voters;
+}
+
+static void session_pause(struct queue_session *session, bool is_paused)
+{
+    struct stream_session *s = stream_session_of(session);
+    s->is_paused = is_paused;
+    stream_session_mark_due(s);
+}
+
+static void session_close(struct queue_session *session)
+{
+    struct stream_session *s = stream_session_of(session);
+    s->is_closed = true;
+    stream_session_mark_due(s);
+}
+
+static bool session_close_then(struct queue_session *session, struct queue_wait *w)
+{
+    session_close(session);
+    return session_sync(session, w);
+}
+
+static const struct queue_session_ops OPS = {
+    .close = session_close,
+    .is_led = session_is_led,
+    .publish = session_publish,
+    .is_full = session_is_full,
+    .consume = stream_session_consume,
+    .cancel = stream_session_cancel,
+    .settle = stream_session_settle,
+    .taken = stream_session_taken,
+    .pause = session_pause,
+    .sync = session_sync,
+    .close_then = session_close_then,
+};
+
+struct queue_session *stream_session_open(struct stream_sessions *all, const struct queue_target *target,
+                                          const struct queue_callbacks *callbacks, void *ctx)
+{
+    struct stream_session *s = mem_alloc(sizeof(*s));
+    *s = (struct stream_session){
+        .head = {.ops = &OPS, .ctx = ctx}, .all = all, .callbacks = callbacks, .stream = target->group};
+    list_add_tail(&all->all, &s->link);
+    list_init(&s->due_link);
+    list_init(&s->waits);
+    list_init(&s->consumers);
+    return stream_session_handle(s);
+}
+
+static void session_free(struct stream_session *s)
+{
+    stream_session_free_consumers(s);
+    if (s->publisher) {
+        stream_publisher_close(s->publisher);
+    }
+    while (list_pop(&s->waits)) {
+    }
+    list_remove(&s->link);
+    list_remove(&s->due_link);
+    free(s);
+}
+
+static void session_run(struct stream_session *s)
+{
+    if (!s->is_closed) {
+        stream_session_run_consumers(s);
+    }
+    if (s->is_deleted && !s->is_closed && !s->is_ended) {
+        s->is_ended = true;
+        s->callbacks->ended(s->head.ctx, stream_session_handle(s), true);
+    }
+    finish_waits(s);
+    if (s->is_closed && list_is_empty(&s->waits)) {
+        session_free(s);
+    } else if (s->is_closed) {
+        stream_session_free_consumers(s);
+    }
+}
+
+// ---- all sessions of a worker ----
+
+// A session with neither a publisher nor a reader learns of the deletion only here.
+static void on_stream_changed(void *ctx, uint64_t stream, bool is_deleted)
+{
+    struct stream_sessions *all = ctx;
+    for (struct list *l = all->all.next; is_deleted && l != &all->all; l = l->next) {
+        struct stream_session *s = list_entry(l, struct stream_session, link);
+        if (s->stream == stream) {
+            on_deleted(s);
+        }
+    }
+}
+
+struct stream_sessions *stream_sessions_create(struct stream_service *streams, const struct clock *clock)
+{
+    struct stream_sessions *all = mem_alloc(sizeof(*all));
+    *all = (struct stream_sessions){
+        .streams = streams, .clock = clock, .watcher = {.changed = on_stream_changed, .ctx = all}};
+    list_init(&all->all);
+    list_init(&all->due);
+    stream_watch(streams, &all->watcher);
+    return all;
+}
+
+void stream_sessions_destroy(struct stream_sessions *all)
+{
+    while (!list_is_empty(&all->all)) {
+        session_free(list_entry(all->all.next, struct stream_session, link));
+    }
+    stream_unwatch(&all->watcher);
+    convert_buffers_deinit(&all->converted);
+    buf_deinit(&all->scratch);
+    free(all);
+}
+
+void stream_sessions_turn(struct stream_sessions *all)
+{
+    struct list due;
+    list_init(&due);
+    list_splice(&due, &all->due);
+    for (struct list *l; (l = list_pop(&due)) != NULL;) {
+        session_run(list_entry(l, struct stream_session, due_link));
+    }
+    all->converted.body.len = 0;
+    buf_shrink(&all->converted.body, STREAM_SESSION_BUFFER_KEEP_BYTES);
+}
+
+uint64_t stream_sessions_next(const struct stream_sessions *all)
+{
+    return list_is_empty(&all->due) ? UINT64_MAX : 0;
+}

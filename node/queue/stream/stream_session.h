@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+// A stream behind the session calls of queue.h, which is how AMQP 0-9-1 and dead-lettering use it.
+//
+// Publishing converts a message to the AMQP 1.0 format, and delivering converts it back. A consumer is a
+// reader with a position of its own. Settling a delivery, in whatever way, only makes room for the next.
+//
+// Thread: the worker of the stream service.
+#pragma once
+#include "node/queue/queue.h"
+#include "node/queue/stream/stream.h"
+
+struct stream_sessions;  // One per worker.
+
+struct stream_sessions *stream_sessions_create(struct stream_service *streams, const struct clock *clock);
+// Call it before the stream service is destroyed.
+void stream_sessions_destroy(struct stream_sessions *all);
+// Delivers messages and answers. Run it after the stream service's turn.
+void stream_sessions_turn(struct stream_sessions *all);
+// Returns 0 if there is work for another turn, and UINT64_MAX if not. Ask after sockets have been written.
+uint64_t stream_sessions_next(const struct stream_sessions *all);
+
+// As queue_session_open.
+struct queue_session *stream_session_open(struct stream_sessions *all, const struct queue_target *target,
+                                          const struct queue_callbacks *callbacks, void *ctx);
