@@ -27,6 +27,7 @@ struct login_origin {
 enum login_result {
     LOGIN_OK,
     LOGIN_REFUSED,            // Unknown user, wrong password or no usable certificate.
+    LOGIN_OTHER_USER,         // session_login only: the session is logged in as another user.
     LOGIN_REFUSED_REMOTE,     // The credentials are right, but the user is a loopback user.
     LOGIN_MALFORMED,          // The response does not have the mechanism's format.
     LOGIN_UNKNOWN_MECHANISM,  // The mechanism does not exist or is not offered.

@@ -87,7 +87,7 @@ enum login_result session_login(struct session *session, struct span mechanism, 
     if (session->is_logged_in && !span_equal(session->user_name, span_str(user.name))) {
         log_warning("connection %s: login refused: the user cannot change from '%s' to '%s'", session->name,
                     session->user.name, user.name);
-        return LOGIN_REFUSED;
+        return LOGIN_OTHER_USER;
     }
     session->user = user;
     session->user_name = span_str(session->user.name);

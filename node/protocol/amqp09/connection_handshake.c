@@ -119,6 +119,7 @@ static void start_ok(struct connection *c, const struct amqp_connection_start_ok
         send_tune(c);
         break;
     case LOGIN_REFUSED:
+    case LOGIN_OTHER_USER:
     case LOGIN_REFUSED_REMOTE:
         refuse_login(c);
         break;

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+// Finding streams and checking permissions for a connection.
+#include "node/base/log.h"
+#include "node/protocol/stream/client.h"
+#include "node/protocol/stream/super_stream.h"
+
+// Without a majority, a command is answered from what this node knows after this time.
+enum { BARRIER_TIMEOUT_MS = 1000 };
+
+static void on_barrier(void *ctx, const struct meta_result *result)
+{
+    (void)result;
+    client_take_back(ctx);
+}
+
+bool client_barrier_first(struct stream_client *c)
+{
+    if (c->request.has_barrier) {
+        return false;
+    }
+    c->request.has_barrier = true;
+    c->wait = CLIENT_WAITS_FOR_BARRIER;
+    c->is_lent = true;
+    metastore_fence(c->server->config.metastore, c->server->config.worker, BARRIER_TIMEOUT_MS, on_barrier, c);
+    return true;
+}
+
+bool client_may(struct stream_client *c, enum broker_access access, struct span name)
+{
+    struct broker_vhost *vhost = session_vhost(&c->session);
+    return vhost && broker_allowed(c->server->config.broker, c->session.user_name, vhost, access, name);
+}
+
+bool client_require(struct stream_client *c, enum broker_access access, const char *kind, struct span name)
+{
+    struct session_error error;
+    if (session_require(&c->session, access, kind, name, &error)) {
+        return true;
+    }
+    log_warning("connection %s: %s", c->session.name, error.text);
+    return false;
+}
+
+uint64_t client_lookup(struct stream_client *c, struct span name)
+{
+    struct broker_vhost *vhost = session_vhost(&c->session);
+    return vhost ? stream_id_find(vhost, name) : 0;
+}
+
+bool client_find_stream(struct stream_client *c, enum broker_access access, struct span name,
+                        uint64_t *stream, enum stream_code *code)
+{
+    *stream = client_lookup(c, name);
+    *code = !client_require(c, access, "queue", name) ? STREAM_CODE_ACCESS_REFUSED
+            : *stream == 0                            ? STREAM_CODE_NO_STREAM
+                                                      : STREAM_CODE_OK;
+    return *code != STREAM_CODE_NO_STREAM || !client_barrier_first(c);
+}
+
+void client_drop_stream(struct stream_client *c, uint64_t stream, struct span name)
+{
+    // The name belongs to a publisher or subscription that is about to be freed.
+    uint8_t copy[CLIENT_NAME_MAX];
+    assert(name.len <= sizeof(copy));
+    memcpy(copy, name.ptr, name.len);
+    if (publishers_drop(c, stream) + subscriptions_drop(c, stream) == 0) {
+        return;
+    }
+    struct buf *out = &c->output.frames;
+    const size_t at = stream_frame_begin(out, STREAM_KEY_METADATA_UPDATE, 1);
+    buf_u16be(out, STREAM_CODE_NOT_AVAILABLE);
+    stream_frame_put_string(out, span_of(copy, name.len));
+    client_send(c, at);
+}

@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: Apache-2.0
+// Chooses a group's active member and moves the lock to it.
+//
+// Nothing here reacts to single events. Each run compares the store's records with this worker's members and
+// takes the next step, so a command that fails, or takes effect after its timeout, is mended by a later run.
+#include "node/protocol/stream/consumer_groups_parts.h"
+
+#define RETRY_NS (UINT64_C(100) * 1000 * 1000)
+
+enum { OPERATIONS_MAX = 256 };  // Of one command; the rest waits for the next.
+
+// The oldest member decides the partition index. One that joined with another index is about to leave.
+static bool fits_group(const struct consumer_group *g, const struct member_record *r)
+{
+    return r->info.partition == list_entry(g->records.next, struct member_record, link)->info.partition;
+}
+
+// Returns NULL if the group has no records.
+static const struct member_record *chosen_record(const struct consumer_group *g)
+{
+    uint32_t count = 0;
+    for (struct list *l = g->records.next; l != &g->records; l = l->next) {
+        count += fits_group(g, list_entry(l, struct member_record, link));
+    }
+    uint32_t position = 0;
+    for (struct list *l = g->records.next; l != &g->records; l = l->next) {
+        const struct member_record *r = list_entry(l, struct member_record, link);
+        const uint32_t chosen = r->info.partition < 0 ? 0 : (uint32_t)r->info.partition % count;
+        if (fits_group(g, r) && position++ == chosen) {
+            return r;
+        }
+    }
+    return NULL;
+}
+
+static bool holds_lock(const struct group_member *m)
+{
+    return m->group->lock_version != 0 && member_id_equal(&m->group->holder, &m->id);
+}
+
+// ---- telling members ----
+
+static void end_member(struct group_member *m, enum rc rc)
+{
+    m->state = MEMBER_ENDED;
+    m->callbacks->ended(m->ctx, rc);
+}
+
+static void finish_joining(struct group_member *m)
+{
+    const struct consumer_group *g = m->group;
+    const struct member_record *record = group_record_find(g, &m->id);
+    if (record && fits_group(g, record)) {
+        m->state = MEMBER_WAITING;
+        m->callbacks->joined(m->ctx);
+    } else if (record) {
+        end_member(m, RC_CONFLICT);
+    } else if (m->is_being_written && g->failure != RC_OK) {
+        end_member(m, g->failure);
+    }
+}
+
+static void update_member(struct group_member *m, bool is_chosen)
+{
+    const struct consumer_group *g = m->group;
+    const bool may_be_active = is_chosen && holds_lock(m);
+    if (m->state == MEMBER_WAITING && may_be_active && m->spent_lock != g->lock_version) {
+        m->state = MEMBER_ACTIVE;
+        m->spent_lock = g->lock_version;
+        m->callbacks->update(m->ctx, true);
+    } else if (m->state == MEMBER_ACTIVE && !may_be_active) {
+        m->state = MEMBER_STEPPING_DOWN;
+        m->callbacks->update(m->ctx, false);
+    }
+}
+
+static void tell_members(struct consumer_group *g, const struct member_record *chosen)
+{
+    struct stream_topology topology;
+    const bool is_deleted = !stream_topology(g->all->config.streams, g->stream, &topology);
+    for (struct list *l = g->members.next; l != &g->members; l = l->next) {
+        struct group_member *m = list_entry(l, struct group_member, link);
+        if (m->state != MEMBER_ENDED && is_deleted) {
+            end_member(m, RC_NOT_FOUND);
+        } else if (m->state == MEMBER_JOINING) {
+            finish_joining(m);
+        }
+        update_member(m, chosen && member_id_equal(&chosen->id, &m->id));
+        m->is_being_written &= g->is_submitting;
+    }
+}
+
+// ---- the next command ----
+
+static bool is_orphan(const struct consumer_group *g, const struct member_id *id)
+{
+    const struct consumer_groups_config *own = &g->all->config;
+    if (id->node != own->node_id || id->worker != own->worker || id->incarnation != own->incarnation) {
+        return false;
+    }
+    for (struct list *l = g->members.next; l != &g->members; l = l->next) {
+        const struct group_member *m = list_entry(l, struct group_member, link);
+        if (member_id_equal(&m->id, id)) {
+            return m->state == MEMBER_ENDED;
+        }
+    }
+    return true;
+}
+
+// Only the store's leader removes the members of other nodes. A node that is cut off finds all others gone,
+// and its commands could take effect when it returns.
+static bool may_evict(const struct consumer_groups *all)
+{
+    struct group *metadata = metastore_group(all->config.metastore);
+    struct consensus_status status = {0};
+    if (metadata) {
+        group_status(metadata, &status);
+    }
+    return status.is_ready;
+}
+
+static void delete_records(struct consumer_group *g, struct meta_command *command)
+{
+    struct consumer_groups *all = g->all;
+    for (struct list *l = g->records.next; l != &g->records && command->ops_count < OPERATIONS_MAX;
+         l = l->next) {
+        const struct member_id *id = &list_entry(l, struct member_record, link)->id;
+        const bool is_gone = all->config.worker == 0 && group_member_is_gone(all, id);
+        if (is_orphan(g, id) || (is_gone && may_evict(all))) {
+            const struct meta_path path = group_path(g, id);
+            meta_delete(command, &path, META_IF_ANY, 0);
+        } else if (is_gone || (all->config.worker == 0 && !group_node_is_connected(all, id->node))) {
+            group_mark_due(g, RETRY_NS);
+        }
+    }
+}
+
+// A member that was removed while its node was cut off joins again, as the youngest.
+static void put_records(struct consumer_group *g, struct meta_command *command)
+{
+    for (struct list *l = g->members.next; l != &g->members && command->ops_count < OPERATIONS_MAX;
+         l = l->next) {
+        struct group_member *m = list_entry(l, struct group_member, link);
+        if (m->state != MEMBER_ENDED && !group_record_find(g, &m->id)) {
+            const struct meta_path path = group_path(g, &m->id);
+            meta_put(command, &path, buf_span(&m->payload), META_IF_ANY, 0);
+            m->is_being_written = true;
+        }
+    }
+}
+
+static void move_lock(struct consumer_group *g, const struct member_record *chosen,
+                      struct meta_command *command)
+{
+    const struct meta_path lock = group_path(g, NULL);
+    for (struct list *l = g->members.next; l != &g->members; l = l->next) {
+        struct group_member *m = list_entry(l, struct group_member, link);
+        if (m->state != MEMBER_WAITING) {
+            continue;
+        }
+        if (holds_lock(m)) {
+            m->spent_lock = g->lock_version;
+            meta_delete(command, &lock, META_IF_VERSION, g->lock_version);
+        } else if (g->lock_version == 0 && chosen && member_id_equal(&chosen->id, &m->id)) {
+            const struct meta_path record = group_path(g, &m->id);
+            meta_put(command, &lock, span_of(&m->id, sizeof(m->id)), META_IF_ABSENT, 0);
+            meta_keep_while(command, &record, false);
+        }
+    }
+}
+
+static void on_submitted(void *ctx, const struct meta_result *result)
+{
+    struct consumer_group *g = ctx;
+    g->is_submitting = false;
+    g->failure = result->rc;
+    group_mark_due(g, result->rc == RC_OK ? 0 : RETRY_NS);
+}
+
+void group_reconcile(struct consumer_group *g)
+{
+    const struct member_record *chosen = chosen_record(g);
+    tell_members(g, chosen);
+    g->failure = RC_OK;
+    if (g->is_submitting) {
+        return;
+    }
+    struct meta_command command;
+    meta_command_init(&command);
+    delete_records(g, &command);
+    put_records(g, &command);
+    // The lock's conditions could fail, and would take the other operations with them.
+    if (command.ops_count == 0) {
+        move_lock(g, chosen, &command);
+    }
+    if (command.ops_count > 0) {
+        const struct consumer_groups_config *config = &g->all->config;
+        g->is_submitting = true;
+        metastore_submit(config->metastore, config->worker, &command, GROUP_COMMAND_TIMEOUT_MS, on_submitted,
+                         g);
+    }
+    meta_command_deinit(&command);
+}

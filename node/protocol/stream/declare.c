@@ -1,0 +1,238 @@
+// SPDX-License-Identifier: Apache-2.0
+// Create, Delete, CreateSuperStream and DeleteSuperStream. Their response codes depend on what exists, so
+// each passes a read barrier first. The protocol has no room for a reason, which therefore goes to the log.
+#include "node/base/escape.h"
+#include "node/base/log.h"
+#include "node/broker/queues.h"
+#include "node/protocol/stream/client.h"
+#include "node/protocol/stream/super_stream.h"
+#include "proto/amqp09/table.h"
+#include <errno.h>
+#include <stdlib.h>
+
+// The queue arguments that Create knows. Clients send them without the "x-", and every value as a string.
+static const struct {
+    const char *name;
+    bool is_number;
+} ARGUMENTS[] = {
+    {"x-max-length-bytes", true},
+    {"x-max-age", false},
+    {"x-initial-cluster-size", true},
+    {"x-queue-leader-locator", false},
+    {"x-stream-filter-size-bytes", true},
+    {"x-stream-max-segment-size-bytes", true},
+    {"x-stream-sync", false},
+};
+enum { ARGUMENTS_COUNT = sizeof(ARGUMENTS) / sizeof(ARGUMENTS[0]) };
+
+static const char *protocol_key(size_t argument)
+{
+    return ARGUMENTS[argument].name + strlen("x-");
+}
+
+// A value that should be a number but is none stays a string, which the broker then refuses.
+static void put_argument(struct buf *table, size_t argument, struct span value)
+{
+    char *text = mem_strndup(value.ptr, value.len), *end;
+    errno = 0;
+    const long long number = strtoll(text, &end, 10);
+    if (ARGUMENTS[argument].is_number && value.len > 0 && end == text + value.len && errno == 0) {
+        table_put_i64(table, ARGUMENTS[argument].name, number);
+    } else {
+        table_put_string(table, ARGUMENTS[argument].name, value);
+    }
+    free(text);
+}
+
+// Applications in the wild send keys that RabbitMQ ignores, so an unknown key gets a warning, not a refusal.
+static void warn_of_unknown_key(struct stream_client *c, const struct stream_items *arguments)
+{
+    struct reader r = reader_of(arguments->bytes);
+    for (uint32_t i = 0; i < arguments->count; i++) {
+        const struct span key = stream_frame_read_string(&r);
+        stream_frame_read_string(&r);
+        size_t known = 0;
+        while (known < ARGUMENTS_COUNT && !span_equal(key, span_str(protocol_key(known)))) {
+            known++;
+        }
+        if (known == ARGUMENTS_COUNT) {
+            log_warning("connection %s: the stream argument '%s' is unknown and has no effect",
+                        c->session.name, escape_name(key).text);
+            return;
+        }
+    }
+}
+
+static void put_arguments(struct stream_client *c, const struct stream_items *arguments, struct buf *table)
+{
+    warn_of_unknown_key(c, arguments);
+    table_put_text(table, "x-queue-type", "stream");
+    struct span value;
+    for (size_t i = 0; i < ARGUMENTS_COUNT; i++) {
+        if (stream_items_find(arguments, protocol_key(i), &value)) {
+            put_argument(table, i, value);
+        }
+    }
+}
+
+// ---- waiting for the broker ----
+
+// `success` is the response code if the broker succeeds.
+static void lend(struct stream_client *c, struct span name, enum stream_code success)
+{
+    c->wait = CLIENT_WAITS_FOR_ANSWER;
+    c->is_lent = true;
+    c->request.success = success;
+    c->subject.len = 0;
+    buf_span_bytes(&c->subject, name);
+}
+
+static enum stream_code code_of(const struct stream_client *c, const struct broker_result *result)
+{
+    switch (result->code) {
+    case 0:
+        return result->rc == RC_OK ? c->request.success : STREAM_CODE_INTERNAL_ERROR;
+    case SUPER_STREAM_REFUSED:
+        return STREAM_CODE_ACCESS_REFUSED;
+    case SUPER_STREAM_NOT_FOUND:
+        return STREAM_CODE_NO_STREAM;
+    case SUPER_STREAM_EXISTS:
+        return STREAM_CODE_STREAM_EXISTS;
+    default:
+        return rc_category(result->rc) == RC_CATEGORY_CLIENT ? STREAM_CODE_PRECONDITION_FAILED
+                                                             : STREAM_CODE_INTERNAL_ERROR;
+    }
+}
+
+static void on_done(void *ctx, const struct broker_result *result)
+{
+    struct stream_client *c = ctx;
+    const enum stream_key key = c->request.key;
+    const enum stream_code code = code_of(c, result);
+    const char *kind = key == STREAM_KEY_CREATE || key == STREAM_KEY_DELETE ? "stream" : "super stream";
+    if (key == STREAM_KEY_DELETE || key == STREAM_KEY_DELETE_SUPER_STREAM) {
+        const struct log_actor actor = {
+            .user = c->session.user_name, .via = "Stream", .address = c->session.name};
+        log_audit(&actor, result->rc == RC_OK ? NULL : result->text, "delete %s '%s' in vhost '%s'", kind,
+                  escape_name(buf_span(&c->subject)).text, escape_name(c->session.vhost_name).text);
+    } else if (code != STREAM_CODE_OK && code != STREAM_CODE_STREAM_EXISTS) {
+        log_warning("connection %s: cannot create %s '%s': %s", c->session.name, kind,
+                    escape_name(buf_span(&c->subject)).text, result->text);
+    }
+    if (client_take_back(c)) {
+        client_respond(c, code);
+    }
+}
+
+// ---- the commands ----
+
+// Appends the name without CR and LF, as the broker stores it.
+static struct span strip_name(struct span name, struct buf *to)
+{
+    assert(to->cap - to->len >= name.len);
+    const size_t start = to->len;
+    for (size_t i = 0; i < name.len; i++) {
+        if (name.ptr[i] != '\r' && name.ptr[i] != '\n') {
+            buf_u8(to, name.ptr[i]);
+        }
+    }
+    return span_of(to->ptr + start, to->len - start);
+}
+
+void handle_create(struct stream_client *c, const struct stream_command *command)
+{
+    if (client_barrier_first(c)) {
+        return;
+    }
+    struct buf stripped = {0}, arguments = {0};
+    buf_reserve(&stripped, command->name.len + 1);
+    const struct span name = strip_name(command->name, &stripped);
+    if (!stream_name_is_valid(name)) {
+        client_respond(c, STREAM_CODE_PRECONDITION_FAILED);
+    } else if (!client_require(c, ACCESS_CONFIGURE, "queue", name)) {
+        client_respond(c, STREAM_CODE_ACCESS_REFUSED);
+    } else {
+        put_arguments(c, &command->properties, &arguments);
+        lend(c, name, client_lookup(c, name) != 0 ? STREAM_CODE_STREAM_EXISTS : STREAM_CODE_OK);
+        const struct broker_queue_declare declare = {
+            .name = name, .is_durable = true, .arguments = buf_span(&arguments)};
+        broker_queue_declare(c->server->config.broker, session_vhost(&c->session), c->session.user_name,
+                             &declare, on_done, c);
+    }
+    buf_deinit(&stripped);
+    buf_deinit(&arguments);
+}
+
+void handle_delete(struct stream_client *c, const struct stream_command *command)
+{
+    uint64_t stream;
+    enum stream_code code;
+    if (client_barrier_first(c) || !client_find_stream(c, ACCESS_CONFIGURE, command->name, &stream, &code)) {
+        return;
+    }
+    if (code != STREAM_CODE_OK) {
+        client_respond(c, code);
+        return;
+    }
+    lend(c, command->name, STREAM_CODE_OK);
+    broker_queue_delete(c->server->config.broker, session_vhost(&c->session), c->session.user_name,
+                        &(struct broker_queue_delete){.name = command->name}, on_done, c);
+}
+
+static void respond_or_wait(struct stream_client *c, struct span name, bool is_started,
+                            const struct broker_result *refusal)
+{
+    lend(c, name, STREAM_CODE_OK);
+    if (!is_started) {
+        on_done(c, refusal);
+    }
+}
+
+void handle_create_super_stream(struct stream_client *c, const struct stream_command *command)
+{
+    if (client_barrier_first(c)) {
+        return;
+    }
+    if (command->names.count != command->binding_keys.count) {
+        log_warning("connection %s: a super stream needs one binding key for each partition",
+                    c->session.name);
+        client_respond(c, STREAM_CODE_PRECONDITION_FAILED);
+        return;
+    }
+    struct buf stripped = {0}, arguments = {0};
+    buf_reserve(&stripped, command->name.len + command->names.bytes.len + 1);
+    struct super_stream_partition *partitions = mem_alloc((command->names.count + 1) * sizeof(*partitions));
+    struct reader names = reader_of(command->names.bytes), keys = reader_of(command->binding_keys.bytes);
+    for (uint32_t i = 0; i < command->names.count; i++) {
+        partitions[i].stream = strip_name(stream_frame_read_string(&names), &stripped);
+        partitions[i].binding_key = stream_frame_read_string(&keys);
+    }
+    put_arguments(c, &command->properties, &arguments);
+    const struct super_stream_request request = {
+        .vhost = c->session.vhost_name,
+        .user = c->session.user_name,
+        .name = strip_name(command->name, &stripped),
+        .partitions = partitions,
+        .partitions_count = command->names.count,
+        .partitions_max = c->server->config.partitions_max,
+        .arguments = buf_span(&arguments),
+    };
+    struct broker_result refusal;
+    const bool is_started = super_stream_create(c->server->config.broker, &request, &refusal, on_done, c);
+    respond_or_wait(c, request.name, is_started, &refusal);
+    free(partitions);
+    buf_deinit(&stripped);
+    buf_deinit(&arguments);
+}
+
+void handle_delete_super_stream(struct stream_client *c, const struct stream_command *command)
+{
+    if (client_barrier_first(c)) {
+        return;
+    }
+    const struct super_stream_request request = {
+        .vhost = c->session.vhost_name, .user = c->session.user_name, .name = command->name};
+    struct broker_result refusal;
+    const bool is_started = super_stream_delete(c->server->config.broker, &request, &refusal, on_done, c);
+    respond_or_wait(c, request.name, is_started, &refusal);
+}

@@ -1,0 +1,183 @@
+// SPDX-License-Identifier: Apache-2.0
+// PeerProperties, SaslHandshake, SaslAuthenticate, Tune and Open, in this order, and what may follow them:
+// ExchangeCommandVersions and a new SaslAuthenticate.
+#include "node/base/limits.h"
+#include "node/base/log.h"
+#include "node/base/version.h"
+#include "node/broker/parameters.h"
+#include "node/protocol/stream/client.h"
+#include "proto/amqp09/table.h"
+#include <stdio.h>
+
+void handle_peer_properties(struct stream_client *c, const struct stream_command *command)
+{
+    struct reader r = reader_of(command->properties.bytes);
+    for (uint32_t i = 0; i < command->properties.count; i++) {
+        const struct span key = stream_frame_read_string(&r);
+        const struct table_value value = {.type = TABLE_STRING, .bytes = stream_frame_read_string(&r)};
+        if (key.len <= UINT8_MAX) {
+            table_put(&c->properties, key, &value);
+        }
+    }
+    // Client libraries turn features on by the product and its version.
+    const char *const properties[][2] = {
+        {"copyright", "Copyright (c) the Warren authors"},
+        {"information", "Warren " WARREN_VERSION ", licensed under the Apache License 2.0"},
+        {"platform", "Warren"},
+        {"product", "RabbitMQ"},
+        {"version", RABBITMQ_VERSION},
+    };
+    const uint32_t count = sizeof(properties) / sizeof(properties[0]);
+    const size_t at = client_begin_response(c, STREAM_CODE_OK);
+    buf_u32be(&c->output.frames, count + 1);
+    const struct span cluster = broker_cluster_name(c->server->config.broker);
+    stream_frame_put_string(&c->output.frames, span_str("cluster_name"));
+    stream_frame_put_string(&c->output.frames,
+                            span_of(cluster.ptr, cluster.len < INT16_MAX ? cluster.len : INT16_MAX));
+    for (uint32_t i = 0; i < count; i++) {
+        stream_frame_put_pair(&c->output.frames, properties[i][0], properties[i][1]);
+    }
+    client_send(c, at);
+    client_enter(c, CLIENT_AWAITS_HANDSHAKE);
+}
+
+void handle_sasl_handshake(struct stream_client *c, const struct stream_command *command)
+{
+    (void)command;
+    struct buf *out = &c->output.frames;
+    const size_t at = client_begin_response(c, STREAM_CODE_OK);
+    const size_t count_at = out->len;
+    uint32_t count = 0;
+    buf_u32be(out, count);
+    for (enum login_mechanism m = 0; m < LOGIN_MECHANISMS; m++) {
+        if (session_offers(&c->session, m)) {
+            stream_frame_put_string(out, span_str(login_mechanism_name(m)));
+            count++;
+        }
+    }
+    buf_patch_u32be(out, count_at, count);
+    client_send(c, at);
+    client_enter(c, CLIENT_AWAITS_LOGIN);
+}
+
+static void refuse_login(struct stream_client *c, enum login_result result)
+{
+    if (result == LOGIN_REFUSED) {
+        client_refuse(c, STREAM_CODE_AUTHENTICATION_FAILURE);
+        return;
+    }
+    client_respond(c, result == LOGIN_REFUSED_REMOTE ? STREAM_CODE_LOOPBACK_ONLY
+                      : result == LOGIN_MALFORMED    ? STREAM_CODE_SASL_ERROR
+                                                     : STREAM_CODE_SASL_MECHANISM);
+    client_close(c, NULL);
+}
+
+// Clients log in again to renew a secret. The mechanism and the user must stay the same.
+static void authenticate_again(struct stream_client *c, const struct stream_command *command)
+{
+    if (!span_equal(command->name, span_str(c->session.mechanism))) {
+        log_warning("connection %s: login refused: the mechanism cannot change", c->session.name);
+        client_refuse(c, STREAM_CODE_CANNOT_CHANGE_MECHANISM);
+        return;
+    }
+    struct session_error error;
+    const enum login_result result = session_login(&c->session, command->name, command->opaque);
+    if (result == LOGIN_OTHER_USER) {
+        client_refuse(c, STREAM_CODE_CANNOT_CHANGE_USERNAME);
+    } else if (result != LOGIN_OK) {
+        refuse_login(c, result);
+    } else if (!session_refresh(&c->session, &error)) {
+        log_warning("connection %s: %s", c->session.name, error.text);
+        client_refuse(c, STREAM_CODE_VHOST_ACCESS);
+    } else {
+        client_respond(c, STREAM_CODE_OK);
+    }
+}
+
+void handle_sasl_authenticate(struct stream_client *c, const struct stream_command *command)
+{
+    if (c->state == CLIENT_OPEN) {
+        authenticate_again(c, command);
+        return;
+    }
+    const enum login_result result = session_login(&c->session, command->name, command->opaque);
+    if (result != LOGIN_OK) {
+        refuse_login(c, result);
+        return;
+    }
+    client_respond(c, STREAM_CODE_OK);
+    const size_t at = stream_frame_begin(&c->output.frames, STREAM_KEY_TUNE, 1);
+    buf_u32be(&c->output.frames, c->server->config.frame_max);
+    buf_u32be(&c->output.frames, c->server->config.heartbeat_s);
+    client_send(c, at);
+    client_enter(c, CLIENT_AWAITS_TUNE);
+}
+
+static uint32_t lower_limit(uint32_t limit, uint32_t other_or_zero)
+{
+    return other_or_zero != 0 && other_or_zero < limit ? other_or_zero : limit;
+}
+
+void handle_tune(struct stream_client *c, const struct stream_command *command)
+{
+    c->frame_max =
+        lower_limit(lower_limit(LIMIT_MESSAGE_BYTES_MAX, c->server->config.frame_max), command->frame_max);
+    c->heartbeat_s = command->heartbeat_s;
+    client_enter(c, CLIENT_AWAITS_OPEN);
+}
+
+void handle_open(struct stream_client *c, const struct stream_command *command)
+{
+    struct session_error error;
+    if (!session_open(&c->session, command->name, &error)) {
+        log_warning("connection %s: %s", c->session.name, error.text);
+        client_refuse(c, STREAM_CODE_VHOST_ACCESS);
+        return;
+    }
+    const struct stream_endpoint *own =
+        &c->server->config.advertised[stream_endpoint_kind_of(&c->session.peer)];
+    char port[8];
+    snprintf(port, sizeof(port), "%u", own->port);
+    const size_t at = client_begin_response(c, STREAM_CODE_OK);
+    buf_u32be(&c->output.frames, 2);
+    stream_frame_put_pair(&c->output.frames, "advertised_host", own->host);
+    stream_frame_put_pair(&c->output.frames, "advertised_port", port);
+    client_send(c, at);
+    client_enter(c, CLIENT_OPEN);
+}
+
+// Like RabbitMQ, we list neither the handshake nor what only the server sends.
+static bool is_listed(enum stream_key key)
+{
+    return key != STREAM_KEY_PUBLISH_CONFIRM && key != STREAM_KEY_PUBLISH_ERROR &&
+           key != STREAM_KEY_DELIVER && (key < STREAM_KEY_METADATA_UPDATE || key > STREAM_KEY_OPEN) &&
+           key != STREAM_KEY_CONSUMER_UPDATE && key != STREAM_KEY_COMMAND_VERSIONS;
+}
+
+void handle_command_versions(struct stream_client *c, const struct stream_command *command)
+{
+    struct reader r = reader_of(command->versions.bytes);
+    for (uint32_t i = 0; i < command->versions.count; i++) {
+        const uint16_t key = reader_u16be(&r);
+        const uint16_t lowest = reader_u16be(&r);
+        const uint16_t highest = reader_u16be(&r);
+        if (key == STREAM_KEY_DELIVER && lowest <= 2 && highest >= 2) {
+            c->deliver_version = 2;
+        }
+    }
+    struct buf *out = &c->output.frames;
+    const size_t at = client_begin_response(c, STREAM_CODE_OK);
+    const size_t count_at = out->len;
+    uint32_t count = 0;
+    buf_u32be(out, count);
+    for (enum stream_key key = STREAM_KEY_DECLARE_PUBLISHER; key < STREAM_KEYS; key++) {
+        if (is_listed(key)) {
+            buf_u16be(out, (uint16_t)key);
+            buf_u16be(out, 1);
+            buf_u16be(out, key == STREAM_KEY_PUBLISH ? 2 : 1);
+            count++;
+        }
+    }
+    buf_patch_u32be(out, count_at, count);
+    client_send(c, at);
+}

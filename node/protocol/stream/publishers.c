@@ -1,0 +1,274 @@
+// SPDX-License-Identifier: Apache-2.0
+// DeclarePublisher, Publish and DeletePublisher, with confirms and back pressure. Messages are opaque here:
+// they go to the stream as the client encoded them.
+#include "node/base/log.h"
+#include "node/base/metrics.h"
+#include "node/protocol/stream/client.h"
+#include "node/queue/queue_type.h"
+#include <stdlib.h>
+
+// Confirms and errors are split into frames of this many ids, which fit the smallest frame limit in use.
+enum { IDS_PER_FRAME = 800 };
+
+struct client_publisher {
+    struct stream_client *client;
+    struct stream_publisher *publisher;
+    uint64_t stream;
+    uint64_t published, confirmed, errored;  // Entries. Those that errored are not among the published.
+    struct span name, reference;             // They point into `texts`.
+    uint8_t id;
+    uint8_t texts[];
+};
+
+// ---- back pressure ----
+
+static void resume_if_capacity(struct stream_client *c)
+{
+    const struct stream_server_config *config = &c->server->config;
+    const bool has_credits = c->unconfirmed + config->credits_for_unblocking < config->initial_credits;
+    if (c->wait == CLIENT_WAITS_FOR_CAPACITY && (has_credits || c->unconfirmed == 0)) {
+        client_resume(c);
+    }
+}
+
+static bool waits_to_publish(struct client_publisher *p)
+{
+    struct stream_client *c = p->client;
+    if (session_service_alarms(c->session.service) != 0) {
+        c->wait = CLIENT_WAITS_FOR_ALARM;
+    } else if (c->unconfirmed >= c->server->config.initial_credits ||
+               stream_publisher_is_full(p->publisher)) {
+        c->wait = CLIENT_WAITS_FOR_CAPACITY;
+    }
+    return c->wait != CLIENT_WAITS_NOT;
+}
+
+// ---- what the stream reports ----
+
+static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
+{
+    struct client_publisher *p = ctx;
+    struct stream_client *c = p->client;
+    struct buf *out = &c->output.frames;
+    for (uint32_t first = 0; first < count; first += IDS_PER_FRAME) {
+        const uint32_t part = count - first < IDS_PER_FRAME ? count - first : IDS_PER_FRAME;
+        const size_t at = stream_frame_begin(out, STREAM_KEY_PUBLISH_CONFIRM, 1);
+        buf_u8(out, p->id);
+        buf_u32be(out, part);
+        for (uint32_t i = 0; i < part; i++) {
+            buf_u64be(out, ids[first + i]);
+        }
+        client_send(c, at);
+    }
+    p->confirmed += count;
+    c->unconfirmed -= count;
+    metrics_client(METRICS_STREAM, METRIC_CONFIRMED, count);
+    resume_if_capacity(c);
+    if (c->unconfirmed == 0) {
+        buf_shrink(&c->input, CLIENT_INPUT_KEEP_BYTES);
+    }
+}
+
+static void on_writable(void *ctx)
+{
+    struct client_publisher *p = ctx;
+    resume_if_capacity(p->client);
+}
+
+static void on_ended(void *ctx)
+{
+    struct client_publisher *p = ctx;
+    client_drop_stream(p->client, p->stream, p->name);
+}
+
+// ---- declaring and deleting ----
+
+static bool is_reference_taken(struct stream_client *c, uint64_t stream, struct span reference)
+{
+    uint32_t at = 0;
+    for (struct client_publisher *p; reference.len > 0 && (p = map_next(&c->publishers, &at, NULL, NULL));) {
+        if (p->stream == stream && span_equal(p->reference, reference)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void publisher_create(struct stream_client *c, uint64_t stream, const struct stream_command *command)
+{
+    static const struct stream_publisher_callbacks CALLBACKS = {on_confirmed, on_writable, on_ended};
+    const struct span name = command->name, reference = command->reference;
+    struct client_publisher *p = mem_alloc(sizeof(*p) + name.len + reference.len);
+    *p = (struct client_publisher){.client = c, .stream = stream, .id = command->id};
+    p->name = span_of(memcpy(p->texts, name.ptr, name.len), name.len);
+    p->reference = span_of(memcpy(p->texts + name.len, reference.ptr, reference.len), reference.len);
+    p->publisher = stream_publisher_open(c->server->config.streams, stream, reference, &CALLBACKS, p);
+    map_put(&c->publishers, p->id, p);
+    metrics_client(METRICS_STREAM, METRIC_PUBLISHERS, 1);
+}
+
+static void publisher_free(struct client_publisher *p)
+{
+    struct stream_client *c = p->client;
+    map_remove(&c->publishers, p->id);
+    stream_publisher_close(p->publisher);
+    c->unconfirmed -= p->published - p->confirmed;
+    metrics_client(METRICS_STREAM, METRIC_PUBLISHERS, -1);
+    free(p);
+    // The frame that waits may be one of this publisher, and is then answered with errors.
+    if (c->wait == CLIENT_WAITS_FOR_CAPACITY || c->wait == CLIENT_WAITS_FOR_ALARM) {
+        client_resume(c);
+    }
+}
+
+void handle_declare_publisher(struct stream_client *c, const struct stream_command *command)
+{
+    if (session_service_alarms(c->session.service) & SESSION_ALARM_DISK) {
+        log_info("connection %s: a publisher is refused because of the disk alarm", c->session.name);
+        client_respond(c, STREAM_CODE_PRECONDITION_FAILED);
+        return;
+    }
+    uint64_t stream;
+    enum stream_code code;
+    if (!client_find_stream(c, ACCESS_WRITE, command->name, &stream, &code)) {
+        return;
+    }
+    // An id has eight bits, so the 257th publisher always finds its id taken.
+    if (code != STREAM_CODE_ACCESS_REFUSED &&
+        (command->reference.len > STREAM_REFERENCE_MAX || map_get(&c->publishers, command->id) ||
+         is_reference_taken(c, stream, command->reference))) {
+        code = STREAM_CODE_PRECONDITION_FAILED;
+    }
+    if (code == STREAM_CODE_OK) {
+        publisher_create(c, stream, command);
+    }
+    client_respond(c, code);
+}
+
+void handle_delete_publisher(struct stream_client *c, const struct stream_command *command)
+{
+    struct client_publisher *p = map_get(&c->publishers, command->id);
+    client_respond(c, p ? STREAM_CODE_OK : STREAM_CODE_NO_PUBLISHER);
+    if (p) {
+        publisher_free(p);
+    }
+}
+
+uint32_t publishers_drop(struct stream_client *c, uint64_t stream)
+{
+    uint32_t at = 0, count = 0;
+    for (struct client_publisher *p; (p = map_next(&c->publishers, &at, NULL, NULL));) {
+        if (stream == 0 || p->stream == stream) {
+            publisher_free(p);
+            count++;
+        }
+    }
+    return count;
+}
+
+void publishers_check_access(struct stream_client *c)
+{
+    uint32_t at = 0;
+    for (struct client_publisher *p; (p = map_next(&c->publishers, &at, NULL, NULL));) {
+        if (!client_require(c, ACCESS_WRITE, "queue", p->name)) {
+            client_drop_stream(c, p->stream, p->name);
+        }
+    }
+}
+
+void publishers_visit(struct stream_client *c, const struct stream_server_visitor *visitor, void *ctx)
+{
+    uint32_t at = 0;
+    for (struct client_publisher *p; (p = map_next(&c->publishers, &at, NULL, NULL));) {
+        visitor->publisher(ctx, &(struct stream_publisher_row){.session = &c->session,
+                                                               .stream = p->name,
+                                                               .reference = p->reference,
+                                                               .id = p->id,
+                                                               .published = p->published + p->errored,
+                                                               .confirmed = p->confirmed,
+                                                               .errored = p->errored});
+    }
+}
+
+// ---- publishing ----
+
+// Answers the `count` messages at `r` with PublishError.
+static void reject(struct stream_client *c, const struct stream_command *command, struct reader r,
+                   uint32_t count, enum stream_code code)
+{
+    struct buf *out = &c->output.frames;
+    while (count > 0) {
+        const uint32_t part = count < IDS_PER_FRAME ? count : IDS_PER_FRAME;
+        const size_t at = stream_frame_begin(out, STREAM_KEY_PUBLISH_ERROR, 1);
+        buf_u8(out, command->id);
+        buf_u32be(out, part);
+        for (uint32_t i = 0; i < part; i++) {
+            struct stream_wire_message m;
+            stream_command_next_message(&r, command->version, &m);
+            buf_u64be(out, m.publishing_id);
+            buf_u16be(out, (uint16_t)code);
+        }
+        client_send(c, at);
+        count -= part;
+    }
+}
+
+// Publishes messages from `r` on, up to the first invalid sub-batch. Returns how many.
+static uint32_t publish_valid(struct client_publisher *p, const struct stream_command *command,
+                              struct reader *r)
+{
+    const uint32_t batch_bytes_max = p->client->server->config.sub_batch_bytes_max;
+    uint32_t count = 0;
+    uint64_t records = 0;
+    for (; count < command->messages.count; count++) {
+        const size_t start = r->pos;
+        struct stream_wire_message m;
+        stream_command_next_message(r, command->version, &m);
+        if (m.entry.is_batch && !stream_entry_batch_is_valid(&m.entry, batch_bytes_max)) {
+            r->pos = start;
+            break;
+        }
+        stream_publish(p->publisher,
+                       &(struct stream_entry){.id = m.publishing_id,
+                                              .body = m.entry.body,
+                                              .filter = m.filter,
+                                              .has_filter = m.has_filter,
+                                              .is_batch = m.entry.is_batch,
+                                              .compression = m.entry.compression,
+                                              .records = m.entry.records,
+                                              .uncompressed_bytes = m.entry.uncompressed_bytes});
+        records += m.entry.records;
+    }
+    if (records > 0) {
+        metrics_received(METRICS_STREAM, records, r->pos / records);
+        metrics_client(METRICS_STREAM, METRIC_RECEIVED_CONFIRM, count);
+        metrics_flow(METRICS_STREAM, QUEUE_STREAM, p->stream, METRIC_PUBLISH, records);
+    }
+    return count;
+}
+
+void handle_publish(struct stream_client *c, const struct stream_command *command)
+{
+    struct reader r = reader_of(command->messages.bytes);
+    struct client_publisher *p = map_get(&c->publishers, command->id);
+    if (!p) {
+        reject(c, command, r, command->messages.count, STREAM_CODE_NO_PUBLISHER);
+        return;
+    }
+    if (waits_to_publish(p)) {
+        return;
+    }
+    const uint32_t count = publish_valid(p, command, &r);
+    p->published += count;
+    c->unconfirmed += count;
+    // The messages behind an invalid one are refused too. With deduplication, storing them would make the
+    // refused one look like a duplicate when it is sent again.
+    const uint32_t refused = command->messages.count - count;
+    if (refused > 0 && p->errored == 0) {
+        log_warning(
+            "connection %s: publisher %u sent a sub-batch whose count, size or compression is not valid",
+            c->session.name, p->id);
+    }
+    p->errored += refused;
+    reject(c, command, r, refused, STREAM_CODE_PRECONDITION_FAILED);
+}

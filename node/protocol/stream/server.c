@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/protocol/stream/client.h"
+#include <stdlib.h>
+
+struct stream_server *stream_server_create(const struct stream_server_config *config)
+{
+    struct stream_server *s = mem_zalloc(sizeof(*s));
+    s->config = *config;
+    list_init(&s->clients);
+    list_init(&s->due);
+    s->endpoints = stream_endpoints_create(config->metastore, config->worker, config->clock,
+                                           span_str(config->node_name), config->advertised);
+    s->groups = consumer_groups_create(&(struct consumer_groups_config){
+        .metastore = config->metastore,
+        .broker = config->broker,
+        .host = config->host,
+        .streams = config->streams,
+        .clock = config->clock,
+        .worker = config->worker,
+        .node_id = config->node_id,
+        .incarnation = config->incarnation,
+        .disconnected_timeout_ms = config->disconnected_timeout_ms,
+    });
+    return s;
+}
+
+void stream_server_destroy(struct stream_server *s)
+{
+    // These connections were kept for an answer of the metadata store, which has stopped.
+    while (!list_is_empty(&s->clients)) {
+        client_free(list_entry(s->clients.next, struct stream_client, link));
+    }
+    consumer_groups_destroy(s->groups);
+    stream_endpoints_destroy(s->endpoints);
+    free(s);
+}
+
+void stream_server_turn(struct stream_server *s)
+{
+    stream_endpoints_turn(s->endpoints);
+    struct list due;
+    list_init(&due);
+    list_splice(&due, &s->due);
+    for (struct list *l; (l = list_pop(&due)) != NULL;) {
+        client_run(list_entry(l, struct stream_client, due_link));
+    }
+    consumer_groups_turn(s->groups);
+}
+
+uint64_t stream_server_next(const struct stream_server *s)
+{
+    const uint64_t groups = consumer_groups_next(s->groups);
+    const uint64_t endpoints = stream_endpoints_next(s->endpoints);
+    return !list_is_empty(&s->due) ? 0 : groups < endpoints ? groups : endpoints;
+}
+
+void stream_server_visit(struct stream_server *s, const struct stream_server_visitor *visitor, void *ctx)
+{
+    for (struct list *l = s->clients.next; l != &s->clients; l = l->next) {
+        struct stream_client *c = list_entry(l, struct stream_client, link);
+        if (c->state != CLIENT_OPEN) {
+            continue;
+        }
+        if (visitor->connection) {
+            visitor->connection(ctx, &c->session, map_count(&c->subscriptions));
+        }
+        if (visitor->publisher) {
+            publishers_visit(c, visitor, ctx);
+        }
+        if (visitor->subscription) {
+            subscriptions_visit(c, visitor, ctx);
+        }
+    }
+}
+
+struct consumer_groups *stream_server_groups(struct stream_server *s)
+{
+    return s->groups;
+}
+
+uint32_t stream_server_partitions_max(const struct stream_server *s)
+{
+    return s->config.partitions_max;
+}

@@ -1,0 +1,374 @@
+// SPDX-License-Identifier: Apache-2.0
+// Subscribe, Credit, Deliver, Unsubscribe and ConsumerUpdate. A subscription has a reader while it is active.
+// That of a single active consumer is opened when the client has answered ConsumerUpdate.
+#include "node/base/log.h"
+#include "node/base/metrics.h"
+#include "node/protocol/stream/client.h"
+#include "node/protocol/stream/super_stream.h"
+#include "node/queue/queue_type.h"
+#include <stdlib.h>
+
+#define UPDATE_TIMEOUT_NS (60 * NS_PER_S)
+
+struct subscription {
+    struct list link;  // stream_client.deliverable
+    struct stream_client *client;
+    uint64_t stream;
+    struct stream_reader *reader;  // NULL while it is not active.
+    struct group_member *member;   // NULL unless it is a single active consumer.
+    struct stream_start start;     // As subscribed.
+    uint32_t credit;               // Chunks.
+    uint32_t update_correlation;
+    uint64_t update_until_ns;  // When the unanswered ConsumerUpdate is overdue; UINT64_MAX without one.
+    uint64_t consumed;         // Messages.
+    uint64_t next_offset;      // Behind the last chunk sent.
+    uint64_t committed_chunk_id;
+    bool is_answered;  // Subscribe was answered.
+    bool is_active;
+    uint8_t id;
+    struct span name;  // It points into `texts`, as do the properties.
+    struct stream_items properties;
+    uint8_t texts[];
+};
+
+static bool is_true(const struct stream_items *properties, const char *key)
+{
+    struct span value;
+    return stream_items_find(properties, key, &value) && span_equal(value, span_str("true"));
+}
+
+static void find_update_deadline(struct stream_client *c)
+{
+    c->update_until_ns = UINT64_MAX;
+    uint32_t at = 0;
+    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+        c->update_until_ns =
+            s->update_until_ns < c->update_until_ns ? s->update_until_ns : c->update_until_ns;
+    }
+}
+
+static void close_reader(struct subscription *s)
+{
+    list_remove(&s->link);
+    if (s->reader) {
+        stream_reader_close(s->reader);
+        s->reader = NULL;
+    }
+}
+
+static void subscription_free(struct subscription *s)
+{
+    struct stream_client *c = s->client;
+    close_reader(s);
+    if (s->member) {
+        consumer_groups_leave(s->member);
+    }
+    map_remove(&c->subscriptions, s->id);
+    if (s->update_until_ns != UINT64_MAX) {
+        find_update_deadline(c);
+    }
+    metrics_client(METRICS_STREAM, METRIC_CONSUMERS, -1);
+    free(s);
+}
+
+// Answers Subscribe. A subscription that is refused is freed.
+static void answer(struct subscription *s, enum stream_code code)
+{
+    s->is_answered = true;
+    client_respond(s->client, code);
+    client_resume(s->client);
+    if (code != STREAM_CODE_OK) {
+        subscription_free(s);
+    }
+}
+
+// ---- delivering ----
+
+static void mark_deliverable(struct subscription *s)
+{
+    if (s->reader && s->is_answered && s->credit > 0 && list_is_empty(&s->link)) {
+        list_add_tail(&s->client->deliverable, &s->link);
+    }
+}
+
+static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
+{
+    struct stream_client *c = s->client;
+    struct buf *out = &c->output.frames;
+    const size_t at = stream_frame_begin(out, STREAM_KEY_DELIVER, c->deliver_version);
+    buf_u8(out, s->id);
+    if (c->deliver_version >= 2) {
+        buf_u64be(out, chunk->committed_chunk_id);
+    }
+    buf_bytes(out, chunk->header, sizeof(chunk->header));
+    stream_frame_end(out, at, chunk->data_bytes);
+    stream_output_add_chunk(&c->output, chunk);
+    client_socket_want_flush(c->socket);
+
+    s->credit--;
+    s->consumed += chunk->records;
+    s->next_offset = chunk->first_offset + chunk->records;
+    s->committed_chunk_id = chunk->committed_chunk_id;
+    metrics_flow(METRICS_STREAM, QUEUE_STREAM, s->stream, METRIC_DELIVER, chunk->records);
+}
+
+void subscriptions_deliver(struct stream_client *c)
+{
+    while (!list_is_empty(&c->deliverable) &&
+           stream_output_bytes(&c->output) < CLIENT_DELIVERY_WINDOW_BYTES) {
+        struct subscription *s = list_entry(list_pop(&c->deliverable), struct subscription, link);
+        const struct stream_chunk *chunk = stream_reader_peek(s->reader);
+        if (chunk) {
+            send_chunk(s, chunk);
+            stream_reader_advance(s->reader);
+            mark_deliverable(s);
+        }
+    }
+}
+
+void handle_credit(struct stream_client *c, const struct stream_command *command)
+{
+    struct subscription *s = map_get(&c->subscriptions, command->id);
+    if (s) {
+        s->credit += s->credit < UINT32_MAX - UINT16_MAX ? command->credit : 0;
+        mark_deliverable(s);
+    }
+    // Credit has a response only if it is of no use now, and that response has no correlation id.
+    if (!s || !s->reader) {
+        struct buf *out = &c->output.frames;
+        const size_t at = stream_frame_begin(out, STREAM_KEY_CREDIT | STREAM_KEY_RESPONSE, 1);
+        buf_u16be(out, s ? STREAM_CODE_PRECONDITION_FAILED : STREAM_CODE_NO_SUBSCRIPTION);
+        buf_u8(out, command->id);
+        client_send(c, at);
+    }
+}
+
+// ---- the reader ----
+
+static void on_opened(void *ctx, uint64_t offset)
+{
+    struct subscription *s = ctx;
+    s->next_offset = offset;
+    if (!s->is_answered) {
+        answer(s, STREAM_CODE_OK);
+    }
+}
+
+static void on_readable(void *ctx)
+{
+    struct subscription *s = ctx;
+    mark_deliverable(s);
+    subscriptions_deliver(s->client);
+}
+
+static void on_ended(void *ctx, enum rc rc)
+{
+    struct subscription *s = ctx;
+    if (!s->is_answered) {
+        answer(s, rc == RC_NOT_FOUND  ? STREAM_CODE_NO_STREAM
+                  : rc == RC_CONFLICT ? STREAM_CODE_PRECONDITION_FAILED
+                                      : STREAM_CODE_NOT_AVAILABLE);
+    } else {
+        client_drop_stream(s->client, s->stream, s->name);
+    }
+}
+
+static void open_reader(struct subscription *s, struct stream_start start)
+{
+    static const struct stream_reader_callbacks CALLBACKS = {on_opened, on_readable, on_ended};
+    struct buf filters = {0};
+    struct reader r = reader_of(s->properties.bytes);
+    for (uint32_t i = 0; i < s->properties.count; i++) {
+        const struct span key = stream_frame_read_string(&r);
+        const struct span value = stream_frame_read_string(&r);
+        if (span_starts_with(key, "filter.")) {
+            buf_bytes(&filters, &value, sizeof(value));
+        }
+    }
+    const struct stream_reader_options options = {
+        .start = start,
+        .filters = (const struct span *)filters.ptr,
+        .filters_count = (uint32_t)(filters.len / sizeof(struct span)),
+        .match_unfiltered = is_true(&s->properties, "match-unfiltered"),
+        .can_sendfile = s->client->session.peer.tls == NULL,
+    };
+    s->reader = stream_reader_open(s->client->server->config.streams, s->stream, &options, &CALLBACKS, s);
+    buf_deinit(&filters);
+}
+
+// ---- single active consumer ----
+
+static void on_joined(void *ctx)
+{
+    answer(ctx, STREAM_CODE_OK);
+}
+
+static void on_update(void *ctx, bool is_active)
+{
+    struct subscription *s = ctx;
+    struct stream_client *c = s->client;
+    close_reader(s);
+    s->is_active = is_active;
+    s->update_correlation = ++c->last_correlation;
+    s->update_until_ns = client_now(c) + UPDATE_TIMEOUT_NS;
+    find_update_deadline(c);
+    struct buf *out = &c->output.frames;
+    const size_t at = stream_frame_begin_request(out, STREAM_KEY_CONSUMER_UPDATE, s->update_correlation);
+    buf_u8(out, s->id);
+    buf_u8(out, is_active);
+    client_send(c, at);
+}
+
+// An answer to an update that a later one has replaced finds no subscription and is ignored.
+void handle_consumer_update(struct stream_client *c, const struct stream_command *command)
+{
+    uint32_t at = 0;
+    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+        if (s->update_until_ns == UINT64_MAX || s->update_correlation != command->correlation) {
+            continue;
+        }
+        s->update_until_ns = UINT64_MAX;
+        find_update_deadline(c);
+        if (s->is_active) {
+            open_reader(s, command->offset_type == STREAM_OFFSET_NONE ? s->start : client_start_of(command));
+        } else {
+            consumer_groups_stepped_down(s->member);
+        }
+    }
+}
+
+static void join_group(struct subscription *s, struct span group_name)
+{
+    static const struct group_member_callbacks CALLBACKS = {on_joined, on_update, on_ended};
+    struct stream_client *c = s->client;
+    struct span super_stream;
+    const bool is_partition = stream_items_find(&s->properties, "super-stream", &super_stream);
+    const struct group_member_info info = {
+        .vhost = c->session.vhost_name,
+        .stream_name = s->name,
+        .connection = span_str(c->session.name),
+        .partition =
+            is_partition ? super_stream_index(session_vhost(&c->session), super_stream, s->name) : -1,
+        .subscription = s->id,
+    };
+    s->member = consumer_groups_join(c->server->groups, s->stream, group_name, &info, &CALLBACKS, s);
+}
+
+// ---- subscribing ----
+
+static struct subscription *subscription_create(struct stream_client *c, uint64_t stream,
+                                                const struct stream_command *command)
+{
+    const struct span name = command->name, properties = command->properties.bytes;
+    struct subscription *s = mem_alloc(sizeof(*s) + name.len + properties.len);
+    *s = (struct subscription){
+        .client = c,
+        .stream = stream,
+        .start = client_start_of(command),
+        .credit = command->credit,
+        .update_until_ns = UINT64_MAX,
+        .id = command->id,
+        .properties = {span_of(s->texts + name.len, properties.len), command->properties.count}};
+    s->name = span_of(memcpy(s->texts, name.ptr, name.len), name.len);
+    if (properties.len > 0) {
+        memcpy(s->texts + name.len, properties.ptr, properties.len);
+    }
+    list_init(&s->link);
+    map_put(&c->subscriptions, s->id, s);
+    metrics_client(METRICS_STREAM, METRIC_CONSUMERS, 1);
+    return s;
+}
+
+void handle_subscribe(struct stream_client *c, const struct stream_command *command)
+{
+    struct span group_name = {0};
+    const bool has_name = stream_items_find(&command->properties, "name", &group_name);
+    const bool is_single_active = is_true(&command->properties, "single-active-consumer");
+    // Every member of a group must find the same partition index, so the bindings have to be current.
+    uint64_t stream;
+    enum stream_code code;
+    if ((is_single_active && client_barrier_first(c)) ||
+        !client_find_stream(c, ACCESS_READ, command->name, &stream, &code)) {
+        return;
+    }
+    if (map_count(&c->subscriptions) > UINT8_MAX) {
+        code = STREAM_CODE_PRECONDITION_FAILED;
+    } else if (code == STREAM_CODE_OK && map_get(&c->subscriptions, command->id)) {
+        code = STREAM_CODE_SUBSCRIPTION_EXISTS;
+    } else if (code == STREAM_CODE_OK &&
+               (group_name.len > STREAM_REFERENCE_MAX || (is_single_active && !has_name))) {
+        log_warning("connection %s: subscription %u needs a name of at most %d bytes", c->session.name,
+                    command->id, STREAM_REFERENCE_MAX);
+        code = STREAM_CODE_PRECONDITION_FAILED;
+    }
+    if (code != STREAM_CODE_OK) {
+        client_respond(c, code);
+        return;
+    }
+    struct subscription *s = subscription_create(c, stream, command);
+    c->wait = CLIENT_WAITS_FOR_ANSWER;
+    if (is_single_active) {
+        join_group(s, group_name);
+    } else {
+        s->is_active = true;
+        open_reader(s, s->start);
+    }
+}
+
+void handle_unsubscribe(struct stream_client *c, const struct stream_command *command)
+{
+    struct subscription *s = map_get(&c->subscriptions, command->id);
+    client_respond(c, s ? STREAM_CODE_OK : STREAM_CODE_NO_SUBSCRIPTION);
+    if (s) {
+        subscription_free(s);
+    }
+}
+
+uint32_t subscriptions_drop(struct stream_client *c, uint64_t stream)
+{
+    uint32_t at = 0, count = 0;
+    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+        if (s->stream == stream && !s->is_answered) {
+            answer(s, STREAM_CODE_NOT_AVAILABLE);
+        } else if (s->stream == stream || stream == 0) {
+            subscription_free(s);
+            count++;
+        }
+    }
+    return count;
+}
+
+void subscriptions_check_access(struct stream_client *c)
+{
+    uint32_t at = 0;
+    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+        if (!client_require(c, ACCESS_READ, "queue", s->name)) {
+            client_drop_stream(c, s->stream, s->name);
+        }
+    }
+}
+
+void subscriptions_visit(struct stream_client *c, const struct stream_server_visitor *visitor, void *ctx)
+{
+    uint32_t at = 0;
+    for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
+        const struct stream_chunk *waiting =
+            s->reader && s->is_answered ? stream_reader_peek(s->reader) : NULL;
+        const uint64_t committed = waiting ? waiting->committed_chunk_id : s->committed_chunk_id;
+        const uint64_t offset = s->next_offset > 0 ? s->next_offset - 1 : 0;
+        visitor->subscription(ctx, &(struct stream_subscription_row){
+                                       .session = &c->session,
+                                       .stream = s->name,
+                                       .id = s->id,
+                                       .consumed = s->consumed,
+                                       .offset = offset,
+                                       .offset_lag = committed > offset ? committed - offset : 0,
+                                       .credit = s->credit,
+                                       .is_active = s->is_active,
+                                       .is_single_active = s->member != NULL,
+                                       .properties = &s->properties,
+                                   });
+        mark_deliverable(s);
+        client_mark_due(c);
+    }
+}

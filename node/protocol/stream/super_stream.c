@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+// Looking up super streams. super_stream_change.c creates and deletes them.
+#include "node/protocol/stream/super_stream.h"
+#include "node/broker/exchanges.h"
+#include "node/broker/queues.h"
+#include <stdlib.h>
+
+struct ordered_partition {
+    int64_t order;  // INT64_MAX if the binding has none.
+    struct span stream;
+};
+
+struct search {
+    struct broker_vhost *vhost;
+    struct span exchange;
+    struct buf found;  // struct ordered_partition
+};
+
+uint64_t stream_id_find(struct broker_vhost *v, struct span name)
+{
+    const struct broker_queue *q = broker_queue_find(v, name);
+    return q && queue_type_traits(q->type)->is_log ? q->target->group : 0;
+}
+
+bool stream_name_is_valid(struct span name)
+{
+    return name.len > 0 && name.len <= UINT8_MAX && !span_starts_with(name, "amq.") &&
+           !memchr(name.ptr, '\r', name.len) && !memchr(name.ptr, '\n', name.len);
+}
+
+static void collect_partition(void *ctx, const struct broker_binding *binding)
+{
+    struct search *search = ctx;
+    if (!binding->to_queue || !span_equal(binding->source, search->exchange) ||
+        stream_id_find(search->vhost, binding->destination) == 0) {
+        return;
+    }
+    struct ordered_partition partition = {.stream = binding->destination};
+    struct table_value order;
+    if (!table_find(binding->arguments, "x-stream-partition-order", &order) ||
+        !table_value_integer(&order, &partition.order)) {
+        partition.order = INT64_MAX;
+    }
+    buf_bytes(&search->found, &partition, sizeof(partition));
+}
+
+// Names break ties, so that every node gives the same order.
+static int compare_partitions(const void *left, const void *right)
+{
+    const struct ordered_partition *a = left, *b = right;
+    return a->order != b->order ? (a->order > b->order) - (a->order < b->order)
+                                : span_compare(a->stream, b->stream);
+}
+
+bool super_stream_partitions(struct broker_vhost *v, struct span name, struct buf *streams)
+{
+    if (name.len == 0 || !broker_exchange_find(v, name)) {
+        return false;
+    }
+    struct search search = {.vhost = v, .exchange = name};
+    broker_binding_each(v, collect_partition, &search);
+    struct ordered_partition *found = (struct ordered_partition *)search.found.ptr;
+    const size_t count = search.found.len / sizeof(*found);
+    if (count > 0) {
+        qsort(found, count, sizeof(*found), compare_partitions);
+    }
+    for (size_t i = 0; i < count; i++) {
+        buf_bytes(streams, &found[i].stream, sizeof(struct span));
+    }
+    buf_deinit(&search.found);
+    return true;
+}
+
+int32_t super_stream_index(struct broker_vhost *v, struct span name, struct span stream)
+{
+    struct buf partitions = {0};
+    super_stream_partitions(v, name, &partitions);
+    int32_t index = -1;
+    for (size_t i = 0; index < 0 && i < partitions.len / sizeof(struct span); i++) {
+        index = span_equal(((const struct span *)partitions.ptr)[i], stream) ? (int32_t)i : -1;
+    }
+    buf_deinit(&partitions);
+    return index;
+}
