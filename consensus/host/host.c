@@ -32,6 +32,11 @@ uint64_t host_now(const struct host *h)
     return h->now;
 }
 
+void host_forget_time(struct host *h)
+{
+    h->is_now_known = false;
+}
+
 int64_t host_wall_ms(const struct host *h)
 {
     (void)host_now(h);

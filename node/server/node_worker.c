@@ -383,6 +383,9 @@ uint64_t node_worker_turn(void *ctx)
             next = earlier(next, mgmt_turn(n->mgmt));
         }
     }
+    if (w->host) {
+        host_forget_time(w->host);
+    }
     return next;
 }
 

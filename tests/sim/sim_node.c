@@ -38,6 +38,7 @@ static void turn(struct sim *s, void *arg, uint64_t due)
         return;
     }
     const uint64_t after = s->app->after_turn ? s->app->after_turn(s, n) : UINT64_MAX;
+    host_forget_time(n->host);
     next = before < next ? before : next;
     next = after < next ? after : next;
     if (next != UINT64_MAX) {
