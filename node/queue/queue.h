@@ -38,7 +38,7 @@ struct queue_message {
     uint64_t number;        // Delivery number, consecutive per consumer, from 1.
     uint32_t acquired_count;  // Times it came back before: redelivered if > 0 (x-acquired-count).
     uint32_t delivery_count;  // Failed deliveries before (x-delivery-count).
-    bool was_delivered;     // By a queue that then dead-lettered it. It counts as redelivered too.
+    bool was_delivered;     // Redelivered too: it came back as QUEUE_UNSEEN, or was dead-lettered after a delivery.
     struct span exchange, routing_key;  // As first published (the first routing key).
     struct span header;     // Raw content header payload behind class/weight/size: property flags and properties.
                             // It has x-death already; message_with_counts adds the counts if the queue's type shows them.

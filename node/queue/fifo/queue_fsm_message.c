@@ -283,6 +283,7 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
     assert(how != QUEUE_ACK);
     const struct queue_settings *s = &f->settings;
     const bool is_seen = how != QUEUE_UNSEEN, is_failed = how == QUEUE_RETURN || how == QUEUE_REJECT;
+    m.terms.was_unseen |= !is_seen;
     m.acquired += is_seen;
     m.failed += is_failed;
     if (how == QUEUE_DISCARD || how == QUEUE_REJECT) {
@@ -332,7 +333,7 @@ static void drop_transient(struct queue_fsm *f)
     for (struct queue_returned m; queue_fsm_pop_head(f, &m);) {
         if (m.ref & QUEUE_REF_TRANSIENT) {
             queue_fsm_drop(f, m.ref);
-        } else if (m.acquired > 0) {
+        } else if (m.acquired > 0 || m.terms.was_unseen) {
             queue_heap_push(&requeued, 0, m);
         } else {
             queue_ready_push(&kept, m.terms.level - 1u, m.ref, m.terms.expires_at);

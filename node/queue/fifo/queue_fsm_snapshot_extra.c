@@ -9,7 +9,7 @@
 
 static void put_terms(struct buf *to, struct queue_terms terms)
 {
-    buf_u64(to, (uint64_t)terms.level << 55 | terms.expires_at);
+    buf_u64(to, (uint64_t)terms.level << 55 | (uint64_t)terms.was_unseen << 54 | terms.expires_at);
 }
 
 static void put_heap(struct buf *to, const struct queue_heap *h)
@@ -81,7 +81,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
 static struct queue_terms read_terms(struct queue_fsm *f, struct reader *in)
 {
     const uint64_t word = reader_u64(in);
-    const struct queue_terms terms = {.expires_at = word & QUEUE_TIME_MAX,
+    const struct queue_terms terms = {.expires_at = word & QUEUE_TIME_MAX, .was_unseen = (word >> 54 & 1) != 0,
                                       .level = (uint32_t)(word >> 55) & 0x1ffu};
     in->is_bad |= terms.level > QUEUE_PRIORITIES_CLASSIC || (terms.level == 0 && f->settings.is_classic);
     f->may_expire |= terms.expires_at != 0;

@@ -358,6 +358,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             continue;
         }
         m.number = u->number;
+        m.was_delivered = m.was_delivered || u->terms.was_unseen;
         m.acquired_count = u->acquired;
         m.delivery_count = u->failed;
         send(c, &m, &item);

@@ -68,7 +68,7 @@ struct queue_timeout_wire {
     uint32_t consumer;
     uint32_t reserved;
 };
-enum { QUEUE_DELIVERY_WAS_DELIVERED = 0x8000 };  // In key_len; only dead-lettered messages have it.
+enum { QUEUE_DELIVERY_WAS_DELIVERED = 0x8000 };  // In key_len; never set before CLUSTER_LEVEL_THIRD.
 struct queue_delivery_wire {
     uint64_t before;  // Number sent before this one to the same consumer.
     uint64_t number;
