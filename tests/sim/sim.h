@@ -204,6 +204,7 @@ struct sim {
     struct rng rng;
     struct clock clock;
     uint64_t now;
+    int64_t wall_ahead_ms;  // Of all wall clocks.
     uint64_t seq;
     struct sim_key *heap;
     struct sim_event *events;

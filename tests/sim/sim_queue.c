@@ -49,6 +49,7 @@ void sim_queue_init_node(struct sim *s, struct sim_node *n)
         .consumer_disconnected_timeout_ms = (uint32_t)queue_state(s)->down_timeout_ms,
     };
     sim_parts(n)->queues = queue_service_create(&config);
+    sim_expiry_init_node(n);
 }
 
 static uint64_t digest(const struct sim_observer *o, uint64_t *index)
@@ -66,6 +67,7 @@ void sim_queue_add(struct sim_node *n, uint32_t slot, const struct store_group *
     const struct sim_group *g = &s->groups[slot];
     const struct queue_replica_spec spec = {
         .target = target_of(g, &g->initial),
+        .owner = queue_state(s)->books[slot],
         .replica_id = n->replicas[slot],
         .recovered = recovered,
         .settings = queue_state(s)->books[slot]->settings,
@@ -121,6 +123,7 @@ static void draw_settings(struct sim *s, struct queue_settings *q)
         q->overflow = QUEUE_OVERFLOW_REJECT_PUBLISH;
     }
     q->is_single_active = sim_chance(s, 6);
+    sim_expiry_draw(s, q);
 }
 
 void sim_queue_start(struct sim *s)
@@ -158,12 +161,12 @@ static struct queue_replica *leader_of(struct sim *s, uint32_t slot)
 static bool is_drained(struct sim *s, struct book *b)
 {
     const struct queue_replica *r = leader_of(s, b->slot);
-    if (!r || queue_replica_state(r)->ready_count > 0 || queue_replica_state(r)->unacked_count > 0) {
+    if (!r || queue_fsm_live_count(queue_replica_state(r)) > 0) {
         return false;
     }
     for (uint32_t i = 0; i < b->count; i++) {
         const struct message *m = &b->messages[i];
-        if (m->is_confirmed && !m->is_rejected && !m->is_purged && !m->settler) {
+        if (m->is_confirmed && !m->is_rejected && !m->is_purged && !sim_expiry_is_accounted(b, m)) {
             return false;
         }
     }
@@ -215,13 +218,13 @@ static void check_lost(struct sim *s, const struct book *b)
 {
     const struct queue_replica *r = leader_of(s, b->slot);
     const struct sim_group *g = &s->groups[b->slot];
-    if (!r || queue_replica_state(r)->ready_count > 0 || queue_replica_state(r)->unacked_count > 0 ||
+    if (!r || queue_fsm_live_count(queue_replica_state(r)) > 0 ||
         r->applied < g->committed) {
         return;
     }
     for (uint32_t i = 0; i < b->count; i++) {
         const struct message *m = &b->messages[i];
-        if (m->is_confirmed && !m->is_rejected && !m->is_purged && !m->settler) {
+        if (m->is_confirmed && !m->is_rejected && !m->is_purged && !sim_expiry_is_accounted(b, m)) {
             sim_violation(s,
                           "queue %llu: message %u (entry %llu) was confirmed and is lost (delivered %u "
                           "times, never settled)",
@@ -331,7 +334,7 @@ bool sim_queue_is_settled(struct sim *s)
     bool is_all = true;
     if (!x->is_closing) {
         for (uint32_t i = 0; i < s->groups_count; i++) {
-            if (x->books[i]) {
+            if (x->books[i] && !x->books[i]->settings.has_message_ttl) {
                 keep_drainer(s, x->books[i]);
             }
         }

@@ -19,6 +19,10 @@ struct message {
     uint32_t acquired;        // As of the last delivery.
     struct channel *owner;    // Holds it unsettled.
     struct channel *settler;  // Has acknowledged or discarded it.
+    bool is_discarded;        // By `settler`.
+    uint64_t published_at;
+    uint64_t expires_at;      // Not before this; UINT64_MAX: never.
+    bool is_forwarded, has_reached_exchange;  // As a dead letter.
 };
 
 struct book {
@@ -74,6 +78,8 @@ struct queue_state {
     uint64_t down_timeout_ms;
     uint64_t big_one_in, purge_one_in;
     bool is_closing;        // Last phase: everything is drained.
+    uint64_t clock_ahead_until;  // When the wall clocks were last too far ahead; 0: never.
+    struct sim_forwarder *forwarders;
 };
 
 static inline struct queue_state *queue_state(const struct sim *s)
@@ -92,6 +98,14 @@ void sim_channels_node_down(struct sim_node *n);
 bool sim_channel_is_level(const struct channel *c);  // Everything it published has an outcome.
 void sim_channels_free(struct sim *s);
 void sim_queue_committed(struct sim *s, uint32_t slot, const struct entry *e);
+
+// sim_queue_expiry.c
+void sim_expiry_draw(struct sim *s, struct queue_settings *q);
+void sim_expiry_start(struct sim *s);
+void sim_expiry_init_node(struct sim_node *n);
+int64_t sim_expiry_of_publish(struct sim *s, const struct book *b, struct message *m);  // The message's own TTL, or -1.
+bool sim_expiry_is_accounted(const struct book *b, const struct message *m);  // It has left in a way that the queue allows.
+void sim_expiry_free(struct sim *s);
 
 // sim_queue.c
 void sim_queue_init_node(struct sim *s, struct sim_node *n);

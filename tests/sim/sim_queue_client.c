@@ -23,9 +23,9 @@ static struct message *message_of(struct book *b, uint32_t id)
 
 static void encode_header(uint32_t id, uint8_t out[6])
 {
-    const uint16_t flags = 0x1000;  // delivery-mode.
-    memcpy(out, &flags, 2);
-    memcpy(out + 2, &id, 4);
+    const uint8_t message_id[] = {0x00, 0x80, 3};  // The property's flag, and its length.
+    memcpy(out, message_id, 3);
+    memcpy(out + 3, &id, 3);
 }
 
 static void publish(struct channel *c)
@@ -55,7 +55,7 @@ static void publish(struct channel *c)
         .header = span_of(header, sizeof(header)),
         .body = span_of(head, sizeof(head)),
         .body_more = span_of(filler + id % 256, extra),
-        .expiry_ms = -1,
+        .expiry_ms = sim_expiry_of_publish(s, b, message_of(b, id)),
         .is_persistent = true,
     };
     const uint64_t seq = queue_session_publish(c->session, &p);
@@ -153,7 +153,7 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
         wrong = "failed more often than it was taken";
     } else if (m->number != k->last + 1 || !k->is_ready) {
         wrong = "has a delivery number out of order";
-    } else if (m->acquired_count == 0) {
+    } else if (m->acquired_count == 0 && !m->was_delivered) {
         const uintptr_t before = (uintptr_t)map_get(&k->fifo, x->publisher);
         if (before >= x->number) {
             wrong = "overtook an earlier one of its publisher";
@@ -173,6 +173,7 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
     x->acquired = m->acquired_count;
     x->owner = NULL;
     x->settler = NULL;
+    x->is_discarded = false;
 }
 
 static void take(struct channel *c, struct sim_consumer *k, const struct queue_message *m)
@@ -396,6 +397,7 @@ static void settle_some(struct channel *c)
         if (m->owner == c && !c->is_broken) {
             m->owner = NULL;
             m->settler = how == QUEUE_ACK || how == QUEUE_DISCARD ? c : NULL;
+            m->is_discarded = how == QUEUE_DISCARD;
         }
         queue_session_settle(c->session, h.consumer, h.number, h.number, how);
     }
@@ -637,6 +639,7 @@ void sim_channels_start(struct sim *s)
         filler[i] = (uint8_t)(i * 31 + (i >> 8));
     }
     sim_at(s, 0, spawn, NULL, 0);
+    sim_expiry_start(s);
 }
 
 void sim_channels_free(struct sim *s)
@@ -654,6 +657,7 @@ void sim_channels_free(struct sim *s)
         free(c);
     }
     free(x->channels);
+    sim_expiry_free(s);
     for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
         if (x->books[i]) {
             free(x->books[i]->messages);

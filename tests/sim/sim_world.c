@@ -194,7 +194,8 @@ static uint64_t mono_ns(void *ctx)
 
 static int64_t wall_ms(void *ctx)
 {
-    return (int64_t)(((struct sim *)ctx)->now / SIM_MS) + 1800000000000;
+    const struct sim *s = ctx;
+    return (int64_t)(s->now / SIM_MS) + 1800000000000 + s->wall_ahead_ms;
 }
 
 static void node_init(struct sim *s, struct sim_node *n, uint32_t id)

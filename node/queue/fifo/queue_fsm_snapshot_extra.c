@@ -81,7 +81,8 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
 static struct queue_terms read_terms(struct queue_fsm *f, struct reader *in)
 {
     const uint64_t word = reader_u64(in);
-    const struct queue_terms terms = {.expires_at = word & QUEUE_TIME_MAX, .was_unseen = (word >> 54 & 1) != 0,
+    const struct queue_terms terms = {.expires_at = word & QUEUE_TIME_MAX,
+                                      .was_unseen = (word >> 54 & 1) != 0,
                                       .level = (uint32_t)(word >> 55) & 0x1ffu};
     in->is_bad |= terms.level > QUEUE_PRIORITIES_CLASSIC || (terms.level == 0 && f->settings.is_classic);
     f->may_expire |= terms.expires_at != 0;
