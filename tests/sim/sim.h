@@ -63,6 +63,8 @@ struct sim_app {
     const char *name;
     // Says what each group is for (sim_group.kind), after the swarm was drawn. May be NULL.
     void (*init)(struct sim *s);
+    // A node's start has found a group that is not one of the world's. `g` is borrowed. May be NULL.
+    void (*found)(struct sim_node *n, const struct store_group *g);
     // A node's host is there, its groups are not yet. May be NULL.
     void (*node_init)(struct sim *s, struct sim_node *n);
     // Adds the replica itself (host_group_add happens inside) and returns true. May be NULL.
@@ -216,6 +218,7 @@ struct sim {
     const struct sim_app *app;
     void *app_state;       // Of sim_list.c.
     void *queue_state;     // Of sim_queue.c, NULL without queues.
+    void *classic_state;   // Of sim_classic.c.
     void *meta_state;      // Of sim_meta.c.
     uint32_t nodes_count;
     struct sim_node nodes[SIM_NODES_MAX];

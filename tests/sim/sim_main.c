@@ -5,6 +5,7 @@
 // The last line of output is JSON. Exit status 1 if anything was violated.
 #include "node/base/log.h"
 #include "tests/sim/sim_apps.h"
+#include "tests/sim/sim_classic.h"
 #include "tests/sim/sim_story.h"
 #include <malloc.h>
 #include <signal.h>
@@ -100,8 +101,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
     alarm(SEED_S_MAX);
     r->seeds++;
     const uint64_t start = cpu_ns();
-    const bool is_ok =
-        sim_run(seed, &sim_full_app, is_verbose, watched, &r->counters, trace, violation, sizeof(violation));
+    const struct sim_app *app = seed % 7 == 6 ? &sim_classic_app : &sim_full_app;
+    const bool is_ok = sim_run(seed, app, is_verbose, watched, &r->counters, trace, violation, sizeof(violation));
     r->cost_ns = cpu_ns() - start;
     if (!is_ok) {
         printf("seed %llu: %s\n", (unsigned long long)seed, violation);

@@ -246,6 +246,9 @@ static void on_found(void *ctx, const struct store_group *g)
     struct found *f = ctx;
     const uint32_t slot = sim_group_slot(f->node->sim, g->group);
     if (slot == UINT32_MAX) {
+        if (f->node->sim->app->found) {
+            f->node->sim->app->found(f->node, g);
+        }
         return;
     }
     f->has[slot] = true;
