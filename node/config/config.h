@@ -53,6 +53,8 @@ struct config_log {
     int default_level;  // enum log_level, as are the next two.
     int console_level;
     int file_level;
+    uint64_t rotation_bytes;
+    uint32_t rotation_count;
 };
 
 // One effective value and where it came from.
@@ -91,7 +93,6 @@ struct node_config {
     struct config_stream stream;
     struct config_tls tls;  // Of AMQP and stream listeners.
     struct config_cert_login cert_login;
-    bool is_proxy_protocol;
     uint32_t tls_handshake_timeout_ms;
     uint32_t handshake_timeout_ms;
     uint32_t sockets_max;  // Client sockets of all protocols, or CONFIG_UNLIMITED.

@@ -63,6 +63,12 @@ static void derive_paths(struct loader *l)
     }
 }
 
+// RabbitMQ has `alert` and `emergency` between `critical` and `none`.
+static int known_level(int level)
+{
+    return level <= LOG_CRITICAL ? level : level <= LOG_CRITICAL + 2 ? LOG_CRITICAL : LOG_NONE;
+}
+
 // log.file.level also sets the console's level as long as the console is the only output.
 static void derive_log(struct node_config *c)
 {
@@ -80,8 +86,8 @@ static void derive_log(struct node_config *c)
     if (!setting_find(c, "log.console.level")) {
         log->console_level = log->file ? log->default_level : log->file_level;
     }
-    log->console_level = log->console_level > LOG_CRITICAL ? LOG_CRITICAL : log->console_level;
-    log->file_level = log->file_level > LOG_CRITICAL ? LOG_CRITICAL : log->file_level;
+    log->console_level = known_level(log->console_level);
+    log->file_level = known_level(log->file_level);
 }
 
 // The origin of the first setting whose key starts with `prefix`.

@@ -10,7 +10,7 @@ static const char erlang[] = "it tunes the Erlang runtime or RabbitMQ's internal
 static const char plugin[] = "Warren does not have that plugin or protocol";
 static const char removed[] = "RabbitMQ 4.3 no longer uses it either";
 static const char logging[] = "Warren logs to the console and to one file, in a fixed format";
-static const char rotation[] = "Warren leaves rotation to logrotate and reopens its log file on SIGHUP";
+static const char rotation[] = "Warren rotates its one log file by size only; logrotate can do the rest";
 static const char discovery[] = "peer discovery waits for its peers and needs no locks, registration or API";
 static const char http_tuning[] = "the HTTP server does not have that option";
 static const char tls_fixed[] = "Warren never renegotiates, resumes no sessions, and logs every TLS failure";
@@ -122,7 +122,7 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("log.console.color_esc_seqs.*", logging),
     IGNORED("log.summarize_process_state|error_logger_format_depth", erlang),
     IGNORED(LOG_OUTPUTS "formatter.**", logging),
-    IGNORED("log.file.rotation.date|compress|size|count", rotation),
+    IGNORED("log.file.rotation.date|compress", rotation),
     IGNORED(LOG_CATEGORIES "level|file", "Warren has no log categories"),
     IGNORED(LOG_CATEGORIES "rotation.date|compress|size|count", rotation),
 

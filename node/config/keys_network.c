@@ -11,6 +11,8 @@ const struct config_key config_listener_keys[] = {
     {"listeners.tcp", KEY_NONE(is_tcp_off), NULL, "Turns the plain listeners off."},
     {"listeners.ssl.**", KEY_LISTENER(tls), NULL, "A TLS listener, which uses `ssl_options`."},
     {"listeners.ssl", KEY_NONE(is_tls_off), NULL, "Turns the TLS listeners off."},
+    {"proxy_protocol", KEY_BOOL(is_proxied), "false",
+     "Requires a PROXY header, version 1 or 2, on every connection."},
     {"max_connections", KEY_LIMIT(connections_max, 0), "infinity",
      "The most connections of this protocol on the node."},
     {"tcp_listen_options.backlog", KEY_U32(options.backlog, 1, INT32_MAX), "1024",

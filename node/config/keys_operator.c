@@ -5,7 +5,7 @@
 
 #define CONFIG_OWNER struct node_config
 
-// In the order of enum log_level. The last three all mean that only critical lines are written.
+// In the order of enum log_level. The loader maps the last three to LOG_CRITICAL and LOG_NONE.
 static const char levels[] = "debug|info|notice|warning|error|critical|alert|emergency|none";
 
 const struct config_key config_log_keys[] = {
@@ -20,6 +20,9 @@ const struct config_key config_log_keys[] = {
     {"dir", KEY_TEXT(log.dir), NULL, "The directory of the log file. The default is `/var/log/warren`."},
     {"file.level", KEY_INDEX(log.file_level, levels), NULL,
      "The lowest level in the file, or on the console if there is no file."},
+    {"file.rotation.size", KEY_U64(log.rotation_bytes, 0, INT64_MAX), "0",
+     "The size at which the file is rotated. 0 turns rotation off."},
+    {"file.rotation.count", KEY_U32(log.rotation_count, 0, 10000), "5", "How many rotated files are kept."},
     {"file.formatter", KEY_CHOICE(log.file_formatter, "plaintext|json"), "plaintext",
      "The format in the file."},
     KEY_END,

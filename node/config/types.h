@@ -59,6 +59,7 @@ struct config_listeners {
     bool is_tcp_off;  // `listeners.tcp = none`; the list is then empty.
     bool is_tls_off;
     bool is_tcp_default;  // No plain listener was configured, so the list holds the default one.
+    bool is_proxied;
     struct config_tcp options;
     uint32_t connections_max;  // Of this node, or CONFIG_UNLIMITED.
 };

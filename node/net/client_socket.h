@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+// The state of a client socket and its pool. For the files of node/net only.
+#pragma once
+#include "node/base/buf.h"
+#include "node/base/list.h"
+#include "node/base/transport.h"
+#include "node/net/log_limit.h"
+#include "node/net/socket_pool.h"
+
+enum { POOL_PROTOCOLS_MAX = 8 };
+
+struct socket_pool {
+    uv_loop_t *loop;
+    const struct clock *clock;
+    struct {
+        const struct protocol *protocol;
+        void *service;
+    } served[POOL_PROTOCOLS_MAX];
+    uint32_t served_count;
+    struct list sockets;   // client_socket.link, until their handles are closed.
+    struct list to_flush;  // client_socket.flush_link
+    uint8_t *input;        // LIMIT_CONNECTION_READ_BYTES, shared by all sockets.
+    struct log_limit refusals;
+    bool is_closing;
+};
+
+enum socket_phase {
+    SOCKET_OPENING,    // The PROXY header or the TLS handshake is under way; there is no connection yet.
+    SOCKET_OPEN,       // From here to ENDING there is a connection.
+    SOCKET_ENDING,     // The protocol asked to close; its output is still being written.
+    SOCKET_LINGERING,  // Our side is shut, and input is discarded until the client closes too.
+    SOCKET_GONE,       // The handles are closing.
+};
+
+// What is only needed until the protocol's connection exists.
+struct socket_opening {
+    struct client_peer peer;
+    struct buf proxy_header;  // As far as it has arrived.
+    bool needs_proxy_header;
+};
+
+struct client_socket {
+    struct list link, flush_link;
+    struct socket_pool *pool;
+    const struct endpoint *endpoint;
+    void *connection;
+    struct socket_opening *opening;  // NULL after SOCKET_OPENING.
+    struct client_tls *tls;          // NULL on a plain socket.
+    struct transport transport;
+    uv_poll_t poll;
+    uv_timer_t timer;
+    uint64_t armed_at;  // The deadline that the timer is set for; UINT64_MAX: none; 0: the closing deadline.
+    enum socket_phase phase;
+    int polled;            // The events that are polled for now.
+    bool wants_input;      // As the protocol last said.
+    bool has_output_left;  // The socket did not take everything.
+    bool is_abrupt;
+    bool is_counted;      // It holds a unit of the endpoint's `connections`.
+    bool is_hangup_told;  // HANGUP_UNREAD was reported.
+    bool is_input_ended;  // HANGUP_END_OF_INPUT was reported.
+    bool is_broken;       // HANGUP_BROKEN was reported.
+    uint8_t handles;      // Not yet closed.
+};
+
+// socket_opening.c
+void socket_opening_begin(struct client_socket *s);
+// Returns RC_OK when the protocol may start, or RC_PENDING with transport.want. Other results were logged.
+MUST_USE enum rc socket_opening_step(struct client_socket *s);
+void socket_opening_log_refusal(struct client_socket *s, const char *why);
+void socket_opening_free(struct client_socket *s);
+
+// socket_output.c
+// Writes as much of the connection's output as the socket and one turn take. Returns false if it is broken.
+bool socket_write_output(struct client_socket *s);

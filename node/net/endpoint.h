@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+// An endpoint is one configured address for clients: which protocol is spoken there, and under which limits.
+// It is built at start-up and then shared, read-only, by all threads.
+#pragma once
+#include "node/config/types.h"
+#include "node/net/protocol.h"
+#include <stdatomic.h>
+
+struct tls_context;
+
+// A bound on something that several threads take and give back.
+struct quota {
+    _Atomic uint32_t shared_used;  // Relaxed: it guards no other memory.
+    uint32_t max;
+};
+
+static inline bool quota_take(struct quota *q)
+{
+    if (atomic_fetch_add_explicit(&q->shared_used, 1, memory_order_relaxed) < q->max) {
+        return true;
+    }
+    atomic_fetch_sub_explicit(&q->shared_used, 1, memory_order_relaxed);
+    return false;
+}
+
+static inline void quota_give_back(struct quota *q)
+{
+    atomic_fetch_sub_explicit(&q->shared_used, 1, memory_order_relaxed);
+}
+
+struct endpoint {
+    const struct protocol *protocol;
+    const char *address;
+    bool is_ipv6_only;
+    struct config_tcp options;
+    bool is_proxied;                             // Every connection starts with a PROXY header.
+    struct tls_context *tls;                     // NULL for plain connections.
+    const struct config_cert_login *cert_login;  // NULL if no user is taken from certificates.
+    uint32_t handshake_timeout_ms;               // For the PROXY header and the TLS handshake together.
+    struct quota *sockets;                       // Of the node. Beyond it, a socket is closed at once.
+    struct quota *connections;                   // Of the protocol. Beyond it, the protocol refuses.
+};

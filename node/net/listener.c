@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: Apache-2.0
+// Accepting clients.
+#include "node/net/listener.h"
+#include "node/base/listen_socket.h"
+#include "node/base/mem.h"
+#include "node/net/log_limit.h"
+#include <errno.h>
+#include <netinet/tcp.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+enum {
+    ACCEPTS_PER_EVENT = 64,  // Then other handles get their turn.
+    ACCEPT_RETRY_MS = 100,   // After the system ran out of descriptors or memory.
+};
+
+struct net_listener {
+    const struct endpoint *endpoint;
+    listener_accepted_fn *accepted;
+    void *ctx;
+    int fd;
+    uv_poll_t poll;
+    uv_timer_t retry;
+    uint8_t handles;  // Not yet closed.
+    struct log_limit refusals;
+};
+
+static bool may_log(struct net_listener *l)
+{
+    return log_limit_allows(&l->refusals, uv_now(l->poll.loop) * 1000000);
+}
+
+static void on_readable(uv_poll_t *poll, int status, int events);
+
+static void on_retry(uv_timer_t *timer)
+{
+    struct net_listener *l = timer->data;
+    uv_poll_start(&l->poll, UV_READABLE, on_readable);
+}
+
+static void admit(struct net_listener *l, int fd)
+{
+    const struct endpoint *e = l->endpoint;
+    if (quota_take(e->sockets)) {
+        l->accepted(l->ctx, e, fd);
+        return;
+    }
+    close(fd);
+    if (may_log(l)) {
+        log_warning(
+            "refused a connection on %s: the node has %u client sockets, which is all that its limit of "
+            "open files and ranch_connection_max allow",
+            e->address, e->sockets->max);
+    }
+}
+
+static void on_readable(uv_poll_t *poll, int status, int events)
+{
+    struct net_listener *l = poll->data;
+    (void)status;
+    (void)events;
+    for (int i = 0; i < ACCEPTS_PER_EVENT; i++) {
+        const int fd = accept4(l->fd, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
+        const int failure = errno;
+        if (fd >= 0) {
+            admit(l, fd);
+        } else if (failure == EAGAIN) {
+            return;
+        } else if (failure == EMFILE || failure == ENFILE || failure == ENOBUFS || failure == ENOMEM) {
+            if (may_log(l)) {
+                log_error("cannot accept connections: %s; raise the limit of open files", strerror(failure));
+            }
+            uv_poll_stop(&l->poll);
+            uv_timer_start(&l->retry, on_retry, ACCEPT_RETRY_MS, 0);
+            return;
+        }
+    }
+}
+
+// Accepted sockets inherit these options from the listening one.
+static void set_options(int fd, const struct endpoint *e)
+{
+    const struct config_tcp *o = &e->options;
+    const int options[][3] = {
+        {IPPROTO_TCP, TCP_NODELAY, o->is_nodelay},
+        {SOL_SOCKET, SO_KEEPALIVE, o->is_keepalive},
+        {SOL_SOCKET, SO_SNDBUF, (int)o->send_buffer_bytes},
+        {SOL_SOCKET, SO_RCVBUF, (int)o->receive_buffer_bytes},
+    };
+    for (size_t i = 0; i < sizeof(options) / sizeof(options[0]); i++) {
+        if (options[i][2] != 0 &&
+            setsockopt(fd, options[i][0], options[i][1], &options[i][2], sizeof(int)) != 0) {
+            log_warning("cannot set a socket option on %s: %s", e->address, strerror(errno));
+        }
+    }
+}
+
+static enum rc open_socket(const struct endpoint *e, uint32_t backlog, int *fd, struct buf *error)
+{
+    const struct listen_request request = {e->address, backlog, e->is_ipv6_only};
+    const char *why;
+    const enum rc rc = listen_socket_open(&request, fd, &why);
+    if (rc != RC_OK) {
+        buf_printf(error, "cannot listen on %s for %s: %s", e->address, e->protocol->name, why);
+    }
+    return rc;
+}
+
+enum rc net_listener_probe(const struct endpoint *endpoint, struct buf *error)
+{
+    int fd;
+    TRY(open_socket(endpoint, 0, &fd, error));
+    close(fd);
+    return RC_OK;
+}
+
+enum rc net_listener_open(uv_loop_t *loop, const struct endpoint *endpoint, listener_accepted_fn *accepted,
+                          void *ctx, struct net_listener **out, struct buf *error)
+{
+    assert(endpoint->options.backlog > 0);
+    int fd;
+    TRY(open_socket(endpoint, endpoint->options.backlog, &fd, error));
+    set_options(fd, endpoint);
+    struct net_listener *l = mem_zalloc(sizeof(*l));
+    const int failure = uv_poll_init(loop, &l->poll, fd);
+    if (failure != 0) {
+        buf_printf(error, "cannot listen on %s: %s", endpoint->address, uv_strerror(failure));
+        close(fd);
+        free(l);
+        return RC_SYSTEM;
+    }
+    uv_timer_init(loop, &l->retry);
+    l->endpoint = endpoint;
+    l->accepted = accepted;
+    l->ctx = ctx;
+    l->fd = fd;
+    l->poll.data = l->retry.data = l;
+    l->handles = 2;
+    uv_poll_start(&l->poll, UV_READABLE, on_readable);
+    *out = l;
+    return RC_OK;
+}
+
+uint16_t net_listener_port(const struct net_listener *l)
+{
+    return listen_socket_port(l->fd);
+}
+
+static void on_closed(uv_handle_t *handle)
+{
+    struct net_listener *l = handle->data;
+    if (--l->handles == 0) {
+        free(l);
+    }
+}
+
+void net_listener_close(struct net_listener *l)
+{
+    // libuv must let go of the descriptor first, because another thread may reuse its number at once.
+    uv_close((uv_handle_t *)&l->poll, on_closed);
+    uv_close((uv_handle_t *)&l->retry, on_closed);
+    close(l->fd);
+}

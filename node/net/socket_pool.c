@@ -1,0 +1,389 @@
+// SPDX-License-Identifier: Apache-2.0
+// Client sockets: uv_poll to learn of readiness, one shared buffer to read into, one flush per socket and
+// turn.
+//
+// A protocol's requests only put its socket on the flush list. A socket that is not to be read is polled for
+// a hangup only, so a client that is held back costs nothing and the kernel's window holds it back in turn.
+//
+// To close, the remaining output is written, the sending side is shut, and input is discarded until the
+// client closes too or LINGER_MS have passed. Closing with unread input would make the kernel reset the
+// connection, and the client could lose our last frames.
+#include "node/base/limits.h"
+#include "node/net/client_socket.h"
+#include "node/net/tls.h"
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/socket.h>
+
+enum { LINGER_MS = 2000 };
+
+static void on_events(uv_poll_t *poll, int status, int events);
+static void on_timer(uv_timer_t *timer);
+
+// ---- ending -------------------------------------------------------------------------------------
+
+static void free_pool_if_done(struct socket_pool *pool)
+{
+    if (pool->is_closing && list_is_empty(&pool->sockets)) {
+        free(pool->input);
+        free(pool);
+    }
+}
+
+static void on_handle_closed(uv_handle_t *handle)
+{
+    struct client_socket *s = handle->data;
+    struct socket_pool *pool = s->pool;
+    if (--s->handles == 0) {
+        list_remove(&s->link);
+        free(s);
+        free_pool_if_done(pool);
+    }
+}
+
+static void destroy_connection(struct client_socket *s, enum socket_phase next)
+{
+    s->phase = next;
+    list_remove(&s->flush_link);
+    if (s->connection) {
+        s->endpoint->protocol->destroy(s->connection);
+        s->connection = NULL;
+    }
+    if (s->is_counted) {
+        s->is_counted = false;
+        quota_give_back(s->endpoint->connections);
+    }
+}
+
+static void end(struct client_socket *s)
+{
+    if (s->phase == SOCKET_GONE) {
+        return;
+    }
+    destroy_connection(s, SOCKET_GONE);
+    socket_opening_free(s);
+    tls_client_free(s->tls);
+    // libuv must let go of the descriptor first, because another thread may reuse its number at once.
+    uv_close((uv_handle_t *)&s->poll, on_handle_closed);
+    uv_close((uv_handle_t *)&s->timer, on_handle_closed);
+    transport_close(&s->transport);
+    quota_give_back(s->endpoint->sockets);
+}
+
+// ---- what protocols ask for ---------------------------------------------------------------------
+
+void client_socket_want_flush(struct client_socket *socket)
+{
+    if (socket->phase <= SOCKET_ENDING && list_is_empty(&socket->flush_link)) {
+        list_add_tail(&socket->pool->to_flush, &socket->flush_link);
+    }
+}
+
+void client_socket_set_reading(struct client_socket *socket, bool is_on)
+{
+    socket->wants_input = is_on;
+    client_socket_want_flush(socket);
+}
+
+void client_socket_close(struct client_socket *socket, bool is_abrupt)
+{
+    if (socket->phase <= SOCKET_ENDING) {
+        socket->phase = SOCKET_ENDING;
+        socket->is_abrupt |= is_abrupt;
+        client_socket_want_flush(socket);
+    }
+}
+
+// ---- events -------------------------------------------------------------------------------------
+
+static bool is_reading(const struct client_socket *s)
+{
+    return s->phase == SOCKET_OPEN && s->wants_input && !s->is_input_ended && !s->is_broken;
+}
+
+static int wanted_events(const struct client_socket *s)
+{
+    if (s->phase == SOCKET_OPENING) {
+        return s->transport.want == TRANSPORT_WANT_WRITE ? UV_WRITABLE : UV_READABLE;
+    }
+    if (s->phase == SOCKET_LINGERING || s->is_broken) {
+        return s->is_broken ? 0 : UV_READABLE;
+    }
+    const int output = s->has_output_left ? UV_WRITABLE : 0;
+    if (is_reading(s)) {
+        return output | UV_READABLE;
+    }
+    return output | (s->phase == SOCKET_OPEN && !s->is_hangup_told && !s->is_input_ended ? UV_DISCONNECT : 0);
+}
+
+static void watch(struct client_socket *s)
+{
+    const int events = wanted_events(s);
+    if (events == s->polled) {
+        return;
+    }
+    s->polled = events;
+    if (events == 0) {
+        uv_poll_stop(&s->poll);
+    } else {
+        uv_poll_start(&s->poll, events, on_events);
+    }
+}
+
+// A later deadline than the one armed for is noticed when the timer fires.
+static void arm(struct client_socket *s)
+{
+    const uint64_t at = s->phase == SOCKET_OPEN ? s->endpoint->protocol->deadline(s->connection) : UINT64_MAX;
+    if (at >= s->armed_at) {
+        return;
+    }
+    s->armed_at = at > 0 ? at : 1;
+    const uint64_t now = clock_mono_ns(s->pool->clock);
+    uv_update_time(s->pool->loop);
+    uv_timer_start(&s->timer, on_timer, (at > now ? (at - now) / 1000000 : 0) + 1, 0);
+}
+
+static void on_timer(uv_timer_t *timer)
+{
+    struct client_socket *s = timer->data;
+    if (s->phase == SOCKET_OPEN) {
+        s->armed_at = UINT64_MAX;
+        s->endpoint->protocol->tick(s->connection);
+        arm(s);
+        return;
+    }
+    if (s->phase == SOCKET_OPENING) {
+        socket_opening_log_refusal(s, "the handshake did not finish in time");
+    }
+    if (s->phase != SOCKET_ENDING || s->armed_at == 0) {
+        end(s);
+    }
+}
+
+static void hang_up(struct client_socket *s, enum hangup how)
+{
+    const struct protocol *protocol = s->endpoint->protocol;
+    s->is_hangup_told = true;
+    s->is_input_ended |= how == HANGUP_END_OF_INPUT;
+    s->is_broken |= how == HANGUP_BROKEN;
+    if (s->phase == SOCKET_OPEN &&
+        (protocol->hangup ? protocol->hangup(s->connection, how) : how == HANGUP_UNREAD)) {
+        watch(s);
+        arm(s);
+    } else {
+        end(s);
+    }
+}
+
+static void read_input(struct client_socket *s)
+{
+    size_t got = 0;
+    const enum rc rc = transport_read(&s->transport, s->pool->input, LIMIT_CONNECTION_READ_BYTES, &got);
+    if (rc == RC_OK) {
+        s->endpoint->protocol->input(s->connection, span_of(s->pool->input, got));
+        arm(s);
+        if (transport_has_buffered(&s->transport)) {
+            client_socket_want_flush(s);  // The descriptor will not announce these bytes.
+        }
+    } else if (rc != RC_PENDING) {
+        hang_up(s, s->transport.sys_error == 0 ? HANGUP_END_OF_INPUT : HANGUP_BROKEN);
+    }
+}
+
+static void discard_input(struct client_socket *s)
+{
+    const ssize_t n = recv(s->transport.fd, s->pool->input, LIMIT_CONNECTION_READ_BYTES, 0);
+    if (n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR)) {
+        end(s);
+    }
+}
+
+static void *service_of(const struct socket_pool *pool, const struct protocol *protocol)
+{
+    uint32_t i = 0;
+    while (pool->served[i].protocol != protocol) {
+        i++;
+        assert(i < pool->served_count);
+    }
+    return pool->served[i].service;
+}
+
+static void open_further(struct client_socket *s)
+{
+    const struct protocol *protocol = s->endpoint->protocol;
+    const enum rc rc = socket_opening_step(s);
+    if (rc == RC_OK) {
+        uv_timer_stop(&s->timer);
+        s->phase = SOCKET_OPEN;
+        s->is_counted = quota_take(s->endpoint->connections);
+        s->opening->peer.is_over_limit = !s->is_counted;
+        s->opening->peer.connections_max = s->endpoint->connections->max;
+        s->connection = protocol->create(service_of(s->pool, protocol), s, &s->opening->peer);
+        socket_opening_free(s);
+        client_socket_want_flush(s);
+    } else if (rc == RC_PENDING) {
+        watch(s);
+    } else {
+        end(s);
+    }
+}
+
+// A reset leaves the bytes that arrived before it readable, and they may hold publishes and a close.
+static void on_error(struct client_socket *s)
+{
+    size_t got = 0;
+    while (is_reading(s) &&
+           transport_read(&s->transport, s->pool->input, LIMIT_CONNECTION_READ_BYTES, &got) == RC_OK) {
+        s->endpoint->protocol->input(s->connection, span_of(s->pool->input, got));
+    }
+    hang_up(s, HANGUP_BROKEN);
+}
+
+static void on_events(uv_poll_t *poll, int status, int events)
+{
+    struct client_socket *s = poll->data;
+    if (status < 0) {
+        s->polled = 0;  // libuv has stopped watching.
+    }
+    if (s->phase == SOCKET_OPENING) {
+        open_further(s);
+    } else if (status < 0) {
+        on_error(s);
+    } else if (s->phase == SOCKET_LINGERING) {
+        discard_input(s);
+    } else {
+        if (events & UV_WRITABLE) {
+            client_socket_want_flush(s);
+        }
+        if ((events & UV_READABLE) && is_reading(s)) {
+            read_input(s);
+        } else if ((events & UV_DISCONNECT) && s->phase == SOCKET_OPEN && !s->wants_input) {
+            hang_up(s, HANGUP_UNREAD);
+        }
+    }
+}
+
+// ---- flushing -----------------------------------------------------------------------------------
+
+static void start_closing_deadline(struct client_socket *s)
+{
+    s->armed_at = 0;
+    uv_timer_start(&s->timer, on_timer, LINGER_MS, 0);
+}
+
+static void linger(struct client_socket *s)
+{
+    destroy_connection(s, SOCKET_LINGERING);
+    if (s->tls) {
+        tls_shutdown(&s->transport);
+    }
+    if (shutdown(s->transport.fd, SHUT_WR) != 0) {
+        end(s);
+        return;
+    }
+    start_closing_deadline(s);
+    watch(s);
+}
+
+static void flush(struct client_socket *s)
+{
+    if (is_reading(s) && transport_has_buffered(&s->transport)) {
+        read_input(s);
+        if (s->phase == SOCKET_GONE) {
+            return;
+        }
+        client_socket_want_flush(s);  // Input needs another turn to take effect.
+    }
+    if (s->phase == SOCKET_ENDING && (s->is_abrupt || s->is_broken)) {
+        end(s);
+    } else if (!s->is_broken && !socket_write_output(s)) {
+        on_error(s);
+    } else if (s->phase == SOCKET_ENDING && !s->has_output_left) {
+        linger(s);
+    } else {
+        if (s->phase == SOCKET_ENDING && s->armed_at != 0) {
+            start_closing_deadline(s);
+        }
+        watch(s);
+        arm(s);
+    }
+}
+
+uint64_t socket_pool_flush(struct socket_pool *pool)
+{
+    if (list_is_empty(&pool->to_flush)) {
+        return UINT64_MAX;
+    }
+    struct list now;
+    list_init(&now);
+    list_splice(&now, &pool->to_flush);
+    for (struct list *item; (item = list_pop(&now));) {
+        flush(list_entry(item, struct client_socket, flush_link));
+    }
+    uint64_t next = list_is_empty(&pool->to_flush) ? UINT64_MAX : 0;
+    for (uint32_t i = 0; i < pool->served_count; i++) {
+        const struct protocol *protocol = pool->served[i].protocol;
+        const uint64_t at = protocol->flushed ? protocol->flushed(pool->served[i].service) : UINT64_MAX;
+        next = at < next ? at : next;
+    }
+    return next;
+}
+
+// ---- the pool -----------------------------------------------------------------------------------
+
+struct socket_pool *socket_pool_create(uv_loop_t *loop, const struct clock *clock)
+{
+    struct socket_pool *pool = mem_zalloc(sizeof(*pool));
+    pool->loop = loop;
+    pool->clock = clock;
+    pool->input = mem_alloc(LIMIT_CONNECTION_READ_BYTES);
+    list_init(&pool->sockets);
+    list_init(&pool->to_flush);
+    return pool;
+}
+
+void socket_pool_serve(struct socket_pool *pool, const struct protocol *protocol, void *service)
+{
+    assert(pool->served_count < POOL_PROTOCOLS_MAX);
+    pool->served[pool->served_count].protocol = protocol;
+    pool->served[pool->served_count++].service = service;
+}
+
+void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint, int fd)
+{
+    struct client_socket *s = mem_zalloc(sizeof(*s));
+    transport_init_plain(&s->transport, fd);
+    if (uv_poll_init(pool->loop, &s->poll, fd) != 0) {
+        transport_close(&s->transport);
+        quota_give_back(endpoint->sockets);
+        free(s);
+        return;
+    }
+    uv_timer_init(pool->loop, &s->timer);
+    s->poll.data = s->timer.data = s;
+    s->handles = 2;
+    s->pool = pool;
+    s->endpoint = endpoint;
+    s->wants_input = true;
+    s->armed_at = UINT64_MAX;
+    list_init(&s->flush_link);
+    list_add_tail(&pool->sockets, &s->link);
+    socket_opening_begin(s);
+    uv_update_time(pool->loop);
+    uv_timer_start(&s->timer, on_timer, endpoint->handshake_timeout_ms, 0);
+    open_further(s);
+}
+
+void socket_pool_drop_all(struct socket_pool *pool)
+{
+    for (struct list *item = pool->sockets.next; item != &pool->sockets; item = item->next) {
+        end(list_entry(item, struct client_socket, link));
+    }
+}
+
+void socket_pool_destroy(struct socket_pool *pool)
+{
+    socket_pool_drop_all(pool);
+    pool->is_closing = true;
+    free_pool_if_done(pool);
+}

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+// The client sockets of one event loop, for all protocols (protocol.h).
+//
+// Thread: the loop's.
+#pragma once
+#include "node/base/env.h"
+#include "node/net/endpoint.h"
+#include <uv.h>
+
+struct socket_pool;
+
+struct socket_pool *socket_pool_create(uv_loop_t *loop, const struct clock *clock);
+// Drops all sockets. The memory is freed in the loop's next turn.
+void socket_pool_destroy(struct socket_pool *pool);
+// Names the service that is passed to the protocol's create() and flushed().
+void socket_pool_serve(struct socket_pool *pool, const struct protocol *protocol, void *service);
+
+// Takes an accepted socket and its unit of the endpoint's `sockets`. The pool must serve the protocol.
+void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint, int fd);
+// Last in a loop turn: writes each connection's output once, and does what the connections asked for.
+// Returns the monotonic time in ns by which the loop must take another turn.
+uint64_t socket_pool_flush(struct socket_pool *pool);
+// Closes all sockets at once, without writing what is left.
+void socket_pool_drop_all(struct socket_pool *pool);

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+// Loading, reloading and watching the certificates of a node.
+#include "node/net/tls_set.h"
+#include "node/base/log.h"
+#include <stdio.h>
+
+enum { EXPIRY_WARNING_S = 30 * 86400 };
+
+const char *tls_use_prefix(enum tls_use use)
+{
+    static const char *const prefixes[TLS_USES] = {"ssl_options", "warren.cluster.tls", "management.ssl",
+                                                   "prometheus.ssl"};
+    return prefixes[use];
+}
+
+static const struct config_tls *options_in_use(const struct node_config *c, enum tls_use use)
+{
+    switch (use) {
+    case TLS_FOR_CLIENTS:
+        return c->amqp.tls.count + c->stream.listeners.tls.count > 0 ? &c->tls : NULL;
+    case TLS_FOR_CLUSTER:
+        return c->cluster_tls_mode != CLUSTER_TLS_OFF ? &c->cluster_tls : NULL;
+    case TLS_FOR_MANAGEMENT:
+        return c->management.tls_port ? &c->management.tls : NULL;
+    default:
+        return c->prometheus.tls_port ? &c->prometheus.tls : NULL;
+    }
+}
+
+static void explain(const struct tls_set *set, enum tls_use use, const struct tls_error *why, struct buf *out)
+{
+    char key[128];
+    snprintf(key, sizeof(key), "%s.%s", tls_use_prefix(use), why->option);
+    const char *origin = node_config_origin(set->config, key);
+    buf_printf(out, "%s: %s: %s", origin ? origin : "default", key, why->text);
+}
+
+enum rc tls_set_init(struct tls_set *set, const struct node_config *config, struct buf *error)
+{
+    *set = (struct tls_set){.config = config};
+    for (enum tls_use use = 0; use < TLS_USES; use++) {
+        const struct config_tls *options = options_in_use(config, use);
+        struct tls_error why;
+        if (options && tls_context_create(options, &set->contexts[use], &why) != RC_OK) {
+            explain(set, use, &why, error);
+            return RC_INVALID;
+        }
+    }
+    return RC_OK;
+}
+
+bool tls_set_is_empty(const struct tls_set *set)
+{
+    for (enum tls_use use = 0; use < TLS_USES; use++) {
+        if (set->contexts[use]) {
+            return false;
+        }
+    }
+    return true;
+}
+
+enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *error)
+{
+    enum rc rc = RC_OK;
+    for (enum tls_use use = 0; use < TLS_USES; use++) {
+        struct tls_context *context = set->contexts[use];
+        struct tls_error why;
+        if (!context || (is_only_changed && !tls_context_is_stale(context))) {
+            continue;
+        }
+        if (tls_context_reload(context, &why) == RC_OK) {
+            log_notice("reloaded the certificates of %s", tls_use_prefix(use));
+            continue;
+        }
+        log_error("keeping the old certificates of %s: %s", tls_use_prefix(use), why.text);
+        buf_bytes(error, "\n", rc != RC_OK);
+        explain(set, use, &why, error);
+        rc = RC_INVALID;
+    }
+    return rc;
+}
+
+struct expiry_check {
+    int64_t now_s;
+    const char *own_file;  // That of the first certificate.
+};
+
+// A bundle of authorities often holds old ones that nothing depends on, so only the node's own chain counts.
+static void warn_if_expiring(void *ctx, const struct tls_certificate *certificate)
+{
+    struct expiry_check *check = ctx;
+    check->own_file = check->own_file ? check->own_file : certificate->file;
+    if (certificate->file == check->own_file && certificate->not_after_s < check->now_s + EXPIRY_WARNING_S) {
+        char when[32];
+        tls_format_time(certificate->not_after_s, when);
+        log_warning("the certificate %s in %s %s on %s", certificate->subject, certificate->file,
+                    certificate->not_after_s < check->now_s ? "expired" : "expires", when);
+    }
+}
+
+void tls_set_warn(struct tls_set *set, int64_t now_s)
+{
+    for (enum tls_use use = 0; use < TLS_USES; use++) {
+        if (set->contexts[use]) {
+            tls_context_each_certificate(set->contexts[use], warn_if_expiring,
+                                         &(struct expiry_check){.now_s = now_s});
+        }
+    }
+    const char *host = strchr(set->config->node_name, '@') + 1;
+    if (set->contexts[TLS_FOR_CLUSTER] && !tls_context_names_host(set->contexts[TLS_FOR_CLUSTER], host)) {
+        log_warning(
+            "the certificate in %s is not valid for this node's host name %s, so other nodes will refuse it",
+            set->config->cluster_tls.certfile, host);
+    }
+}

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+// All TLS contexts of a node, as its configuration asks for them. Any thread may use the set.
+#pragma once
+#include "node/config/config.h"
+#include "node/net/tls.h"
+
+enum tls_use { TLS_FOR_CLIENTS, TLS_FOR_CLUSTER, TLS_FOR_MANAGEMENT, TLS_FOR_PROMETHEUS, TLS_USES };
+
+struct tls_set {
+    const struct node_config *config;
+    struct tls_context *contexts[TLS_USES];  // NULL where TLS is not in use.
+};
+
+// Loads the certificates. An error names the file and line of the setting at fault.
+MUST_USE enum rc tls_set_init(struct tls_set *set, const struct node_config *config, struct buf *error);
+bool tls_set_is_empty(const struct tls_set *set);
+// "ssl_options", "warren.cluster.tls", "management.ssl" or "prometheus.ssl".
+const char *tls_use_prefix(enum tls_use use);
+
+// Reads the files again, and logs the result. A context whose files are bad keeps its old certificates and
+// adds a line to `error`. Blocks on the disk.
+MUST_USE enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *error);
+// Logs a warning for each certificate of the node that expires soon, or that its peers will refuse.
+void tls_set_warn(struct tls_set *set, int64_t now_s);

@@ -1,0 +1,225 @@
+// SPDX-License-Identifier: Apache-2.0
+// TLS behind the transport table.
+//
+// Small pieces of output are gathered into full records. If the socket does not take a record, OpenSSL keeps
+// its ciphertext and expects the same plaintext again, which the transport's contract guarantees. Since
+// renegotiation is off, a read never has to write in order to go on, nor a write to read.
+#include "node/base/mem.h"
+#include "node/net/tls_internal.h"
+#include <errno.h>
+#include <openssl/err.h>
+#include <unistd.h>
+
+enum { RECORD_BYTES = 16 << 10, FAILURE_BYTES = 512 };
+
+struct tls_session {
+    SSL *ssl;
+    char *failure;    // NULL until TLS itself fails.
+    bool is_starved;  // The last read ended because the socket was empty.
+    bool is_ended;    // A call has failed for good; transport.sys_error says how.
+};
+
+SSL *tls_ssl_of(const struct transport *t)
+{
+    return ((const struct tls_session *)t->session)->ssl;
+}
+
+static void set_failure(struct tls_session *s, const char *what, const char *subject, const char *why)
+{
+    if (!s->failure) {
+        s->failure = mem_alloc(FAILURE_BYTES);
+        snprintf(s->failure, FAILURE_BYTES, "%s%.200s: %s", what, subject, why);
+    }
+}
+
+// Only notes why a certificate was rejected, in an operator's terms.
+static int on_verify(int is_valid, X509_STORE_CTX *store)
+{
+    if (is_valid) {
+        return is_valid;
+    }
+    const SSL *ssl = X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx());
+    const int code = X509_STORE_CTX_get_error(store);
+    const char *why = X509_verify_cert_error_string(code);
+    if (code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
+        code == X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN || code == X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT ||
+        code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT || code == X509_V_ERR_UNABLE_TO_VERIFY_LEAF_SIGNATURE ||
+        code == X509_V_ERR_CERT_SIGNATURE_FAILURE) {
+        why = "it is signed by an unknown CA";
+    } else if (code == X509_V_ERR_HOSTNAME_MISMATCH || code == X509_V_ERR_IP_ADDRESS_MISMATCH) {
+        why = "it is for another host name";
+    }
+    char *subject = tls_name_text(X509_get_subject_name(X509_STORE_CTX_get0_cert(store)));
+    set_failure(SSL_get_app_data(ssl), "TLS rejected the certificate ", subject, why);
+    free(subject);
+    return is_valid;
+}
+
+// Turns the result of a failed OpenSSL call into the transport's terms.
+static enum rc outcome(struct transport *t, int result)
+{
+    struct tls_session *s = t->session;
+    const int sys_error = errno;
+    const int kind = SSL_get_error(s->ssl, result);
+    if (kind == SSL_ERROR_WANT_READ || kind == SSL_ERROR_WANT_WRITE) {
+        t->want = kind == SSL_ERROR_WANT_READ ? TRANSPORT_WANT_READ : TRANSPORT_WANT_WRITE;
+        return RC_PENDING;
+    }
+    t->sys_error = kind == SSL_ERROR_ZERO_RETURN            ? 0
+                   : kind == SSL_ERROR_SYSCALL && sys_error ? sys_error
+                                                            : EPROTO;
+    if (kind == SSL_ERROR_SSL) {
+        const int reason = ERR_GET_REASON(ERR_peek_error());
+        const bool is_plain = reason == SSL_R_WRONG_VERSION_NUMBER || reason == SSL_R_HTTP_REQUEST;
+        set_failure(s, reason >= SSL_AD_REASON_OFFSET ? "the other side ended TLS" : "TLS failed", "",
+                    is_plain ? "the other side does not speak TLS" : tls_take_error());
+    }
+    ERR_clear_error();
+    return RC_NOT_CONNECTED;
+}
+
+static enum rc tls_read(struct transport *t, void *to, size_t len, size_t *got)
+{
+    struct tls_session *s = t->session;
+    enum rc rc = s->is_ended ? RC_NOT_CONNECTED : RC_OK;
+    *got = 0;
+    while (rc == RC_OK && *got < len) {
+        size_t n = 0;
+        const int result = SSL_read_ex(s->ssl, (uint8_t *)to + *got, len - *got, &n);
+        rc = result == 1 ? RC_OK : outcome(t, result);
+        *got += n;
+        if (rc == RC_OK && *got < RECORD_BYTES && !SSL_has_pending(s->ssl)) {
+            break;  // After little input the socket is probably empty, and the poll will tell if not.
+        }
+    }
+    s->is_starved = rc == RC_PENDING;
+    s->is_ended = rc == RC_NOT_CONNECTED;
+    return *got > 0 ? RC_OK : rc;
+}
+
+static bool tls_has_buffered(const struct transport *t)
+{
+    const struct tls_session *s = t->session;
+    return s->is_ended || (!s->is_starved && SSL_has_pending(s->ssl));
+}
+
+static enum rc write_record(struct transport *t, const void *bytes, size_t len, size_t *taken)
+{
+    size_t n = 0;
+    const int result = SSL_write_ex(tls_ssl_of(t), bytes, len, &n);
+    *taken += n;
+    return result == 1 ? RC_OK : outcome(t, result);
+}
+
+static enum rc tls_writev(struct transport *t, const struct iovec *iov, int count, size_t *taken)
+{
+    uint8_t record[RECORD_BYTES];
+    size_t gathered = 0;
+    enum rc rc = RC_OK;
+    *taken = 0;
+    for (int i = 0; i < count && rc == RC_OK; i++) {
+        const uint8_t *at = iov[i].iov_base;
+        for (size_t left = iov[i].iov_len, n; left > 0 && rc == RC_OK; at += n, left -= n) {
+            n = left < RECORD_BYTES - gathered ? left : RECORD_BYTES - gathered;
+            if (n == RECORD_BYTES) {
+                rc = write_record(t, at, n, taken);
+                continue;
+            }
+            memcpy(record + gathered, at, n);
+            gathered = (gathered + n) % RECORD_BYTES;
+            rc = gathered == 0 ? write_record(t, record, RECORD_BYTES, taken) : RC_OK;
+        }
+    }
+    if (rc == RC_OK && gathered > 0) {
+        rc = write_record(t, record, gathered, taken);
+    }
+    return rc == RC_PENDING && *taken > 0 ? RC_OK : rc;
+}
+
+// The kernel cannot encrypt for us, so the file is read record by record.
+static enum rc tls_sendfile(struct transport *t, int file_fd, uint64_t offset, size_t len, size_t *taken)
+{
+    uint8_t record[RECORD_BYTES];
+    enum rc rc = RC_OK;
+    *taken = 0;
+    while (rc == RC_OK && *taken < len) {
+        const size_t wanted = len - *taken < RECORD_BYTES ? len - *taken : RECORD_BYTES;
+        if (pread(file_fd, record, wanted, (off_t)(offset + *taken)) != (ssize_t)wanted) {
+            t->sys_error = EIO;
+            return RC_NOT_CONNECTED;
+        }
+        rc = write_record(t, record, wanted, taken);
+    }
+    return rc == RC_PENDING && *taken > 0 ? RC_OK : rc;
+}
+
+static void tls_close(struct transport *t)
+{
+    struct tls_session *s = t->session;
+    SSL_free(s->ssl);
+    free(s->failure);
+    free(s);
+    close(t->fd);
+    t->session = NULL;
+    t->fd = -1;
+}
+
+void tls_start(struct tls_context *c, struct transport *t, const char *host)
+{
+    static const struct transport_ops ops = {
+        .name = "tls",
+        .read = tls_read,
+        .writev = tls_writev,
+        .sendfile = tls_sendfile,
+        .has_buffered = tls_has_buffered,
+        .close = tls_close,
+    };
+    assert(!t->session);
+    struct tls_session *s = mem_zalloc(sizeof(*s));
+    t->ops = &ops;
+    t->session = s;
+    s->ssl = tls_context_connect(c);
+    if (!s->ssl || SSL_set_fd(s->ssl, t->fd) != 1 ||
+        (host && (!host[0] || SSL_set1_host(s->ssl, host) != 1))) {
+        set_failure(s, "TLS cannot start", "", tls_take_error());
+        s->is_ended = true;
+        return;
+    }
+    SSL_set_app_data(s->ssl, s);
+    SSL_set_verify(s->ssl, SSL_get_verify_mode(s->ssl) | (host ? SSL_VERIFY_PEER : 0), on_verify);
+    if (host) {
+        SSL_set_connect_state(s->ssl);
+    } else {
+        SSL_set_accept_state(s->ssl);
+    }
+}
+
+enum rc tls_handshake(struct transport *t)
+{
+    const struct tls_session *s = t->session;
+    if (s->is_ended) {
+        return RC_NOT_CONNECTED;
+    }
+    ERR_clear_error();
+    const int result = SSL_do_handshake(s->ssl);
+    return result == 1 ? RC_OK : outcome(t, result);
+}
+
+const char *tls_failure(const struct transport *t)
+{
+    return t->session ? ((const struct tls_session *)t->session)->failure : NULL;
+}
+
+bool tls_peer_names_host(const struct transport *t, const char *host)
+{
+    X509 *certificate = SSL_get0_peer_certificate(tls_ssl_of(t));
+    return certificate && SSL_get_verify_result(tls_ssl_of(t)) == X509_V_OK &&
+           tls_certificate_names_host(certificate, host);
+}
+
+void tls_shutdown(struct transport *t)
+{
+    if (!tls_failure(t) && SSL_shutdown(tls_ssl_of(t)) < 0) {
+        ERR_clear_error();  // The socket is closed next, whatever happened.
+    }
+}
