@@ -20,6 +20,7 @@ struct link *link_create(struct peer_net *n, int fd, bool is_dialled)
     l->net = n;
     l->is_dialled = is_dialled;
     l->state = is_dialled ? LINK_CONNECTING : LINK_GREETING;
+    l->is_securing = n->tls && (!is_dialled || n->tls->is_dialled);
     transport_init_plain(&l->transport, fd);
     return l;
 }
@@ -120,6 +121,11 @@ void link_poll(struct link *l)
     if (l->state == LINK_OPEN && l->is_dialled && output_bytes(&l->peer->lanes[l->lane].output) > 0) {
         events |= UV_WRITABLE;
     }
+    if (l->is_securing && l->transport.want == TRANSPORT_WANT_WRITE) {
+        events = UV_WRITABLE;
+    } else if (!l->is_securing && transport_has_buffered(&l->transport)) {
+        events |= UV_WRITABLE;  // The descriptor does not announce input that TLS holds; this wakes us at once.
+    }
     if (events != l->poll_events) {
         l->poll_events = events;
         int rc = uv_poll_start(&l->poll, events, on_poll);
@@ -180,8 +186,8 @@ static void judge(struct link *l, struct buf *to)
     struct handshake *h = l->greeting;
     struct peer_net *n = l->net;
     char text[PEER_TEXT_MAX + 1] = "";
-    enum peer_refusal why = REFUSED_NONE;
-    if (n->hooks.admit) {
+    enum peer_refusal why = link_tls_judge(l, h->peer.name, text);
+    if (why == REFUSED_NONE && n->hooks.admit) {
         why = n->hooks.admit(n->hooks.ctx, &h->peer, text);
     }
     if (why == REFUSED_NONE) {
@@ -518,6 +524,7 @@ static void link_read(struct link *l)
             return;
         }
         if (rc != RC_OK) {
+            link_tls_report(l);
             link_lost(l);
             return;
         }
@@ -560,7 +567,11 @@ static void link_connected(struct link *l)
         lane_dial_failed(lane, error == ECONNREFUSED);
         return;
     }
-    link_greet_as_dialler(l);
+    l->state = LINK_GREETING;
+    l->deadline = net_now(l->net) + LINK_GREETING_NS;
+    if (!l->is_securing || link_tls_step(l)) {
+        link_greet_as_dialler(l);
+    }
 }
 
 static void on_poll(uv_poll_t *handle, int status, int events)
@@ -569,6 +580,13 @@ static void on_poll(uv_poll_t *handle, int status, int events)
     struct peer_net *n = l->net;
     if (l->state == LINK_CONNECTING) {
         link_connected(l);
+    } else if (l->is_securing) {
+        if (status < 0) {
+            l->poll_events = 0;  // libuv has stopped watching it.
+        }
+        if (link_tls_step(l) && l->is_dialled) {
+            link_greet_as_dialler(l);
+        }
     } else {
         if (!l->greeting && !l->is_dialled && l->state == LINK_GREETING) {
             greet_as_acceptor(l);
@@ -577,10 +595,12 @@ static void on_poll(uv_poll_t *handle, int status, int events)
             lane_flush(&l->peer->lanes[l->lane]);
         }
         // An error is read off the socket like an end.
-        if (l->state != LINK_CLOSED && (status < 0 || (events & UV_READABLE))) {
+        if (l->state != LINK_CLOSED && (status < 0 || (events & UV_READABLE) || transport_has_buffered(&l->transport))) {
             link_read(l);
             if (status < 0 && l->state != LINK_CLOSED) {
                 link_lost(l);  // libuv has stopped watching it.
+            } else if (l->state != LINK_CLOSED && l->transport.session) {
+                link_poll(l);
             }
         }
     }

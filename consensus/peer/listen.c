@@ -2,6 +2,7 @@
 // The cluster port (peer_internal.h): opening it and taking connections off it, a bounded number unproven at a time.
 // Out of descriptors the port is left alone until the next beat: the loop must not spin on it.
 #include "consensus/peer/peer_internal.h"
+#include "node/base/listen_socket.h"
 #include "node/base/log.h"
 #include <errno.h>
 #include <netinet/tcp.h>
@@ -59,42 +60,8 @@ void listener_watch(struct peer_net *n)
 // At start-up, so a lookup may block.
 enum rc listener_open(struct peer_net *n, const char *address)
 {
-    char host[PEER_ADDRESS_MAX + 1];
-    uint16_t port = 0;
-    if (!address_split(address, host, sizeof(host), &port)) {
-        return RC_INVALID;
-    }
-    char service[8];
-    snprintf(service, sizeof(service), "%u", port);
-    struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_PASSIVE};
-    uv_getaddrinfo_t request;
-    if (uv_getaddrinfo(n->loop, &request, NULL, host[0] ? host : NULL, service, &hints) != 0) {
-        return RC_INVALID;
-    }
-    enum rc rc = RC_SYSTEM;
-    for (struct addrinfo *a = request.addrinfo; a && n->listener_fd < 0; a = a->ai_next) {
-        int one = 1;
-        int fd = socket(a->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-        if (fd < 0) {
-            continue;
-        }
-        (void)setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one));  // A restart need not wait.
-        if (bind(fd, a->ai_addr, a->ai_addrlen) == 0 && listen(fd, 511) == 0) {
-            n->listener_fd = fd;
-        } else {
-            rc = errno == EADDRINUSE ? RC_BUSY : RC_SYSTEM;
-            close(fd);
-        }
-    }
-    uv_freeaddrinfo(request.addrinfo);
-    if (n->listener_fd < 0) {
-        return rc;
-    }
-    struct sockaddr_in6 at;
-    socklen_t len = sizeof(at);
-    if (getsockname(n->listener_fd, (struct sockaddr *)&at, &len) != 0) {
-        return RC_SYSTEM;
-    }
-    n->port = ntohs(at.sin6_port);  // The port lies at the same place for both families.
+    const char *why;
+    TRY(listen_socket_open(&(struct listen_request){.address = address, .backlog = 511}, &n->listener_fd, &why));
+    n->port = listen_socket_port(n->listener_fd);
     return RC_OK;
 }

@@ -31,6 +31,7 @@ enum {
     LINK_READ_TURN = 512 << 10,  // or once this much came: large messages take longest where they are copied.
     LINK_GREETINGS_MAX = 256,   // Accepted and unproven; beyond, the oldest is closed.
     LINK_ACCEPTS_PER_TURN = 64,
+    NET_LOG_TLS_LINES = 10,     // Different TLS failures that are logged within NET_LOG_NS.
     PEER_BEAT_OUTPUT_MAX = 64 << 10,  // Beats are skipped while this much is unsent on the control lane.
 };
 
@@ -42,6 +43,7 @@ struct link {
     struct peer *peer;           // NULL while accepted and unproven, and after link_close.
     enum net_lane lane;          // Known from the start if dialled, else from the proof on.
     bool is_dialled;
+    bool is_securing;            // In LINK_GREETING: TLS is being negotiated, and the greeting has not begun.
     enum link_state state;
     struct transport transport;
     uv_poll_t poll;
@@ -106,6 +108,10 @@ struct peer_net {
     struct peer_hello self;
     const struct net_upcalls *upcalls;
     struct peer_net_hooks hooks;
+    const struct peer_tls *tls;     // NULL for plain links only.
+    uint64_t tls_logged_at;         // End of the period in which `tls_lines` were logged.
+    uint32_t tls_lines;
+    char tls_logged[PEER_TEXT_MAX + 1];  // The last of them.
     struct list peers, removed;     // struct peer.item
     struct map by_id;               // node id -> struct peer
     uint32_t peers_len;
@@ -166,6 +172,13 @@ void link_lost(struct link *l);
 void link_poll(struct link *l);
 void link_greet_as_dialler(struct link *l);
 void link_shrink(struct link *l, uint64_t now);
+
+// link_tls.c
+// Takes TLS a step further on a link that is securing. Returns true when the greeting may begin. The link may be closed.
+bool link_tls_step(struct link *l);
+void link_tls_report(struct link *l);  // Logs why a read failed during the greeting, if TLS knows.
+// Checks that an accepted link's certificate is for the host of the node that it greets as.
+enum peer_refusal link_tls_judge(const struct link *l, const char *name, char *text);
 
 // listen.c
 enum rc listener_open(struct peer_net *n, const char *address);

@@ -362,6 +362,7 @@ enum rc peer_net_create(const struct peer_net_config *c, struct peer_net **out)
     n->random(&n->self.process_id, sizeof(n->self.process_id));
     n->upcalls = c->upcalls;
     n->hooks = c->hooks;
+    n->tls = c->tls;
     n->listener_fd = -1;
     n->due_at = UINT64_MAX;
     list_init(&n->peers);

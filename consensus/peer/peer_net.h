@@ -37,6 +37,17 @@ struct peer_net_hooks {  // Each may be NULL.
     void *ctx;
 };
 
+// Mutual TLS on the links. The functions are those of node/net/tls.h.
+struct peer_tls {
+    bool is_dialled;   // Links that this node dials use TLS. It accepts TLS links in any case.
+    bool is_required;  // It accepts no plain links.
+    void (*start)(void *ctx, struct transport *t, const char *host);
+    enum rc (*handshake)(struct transport *t);
+    const char *(*failure)(const struct transport *t);
+    bool (*names_host)(const struct transport *t, const char *host);
+    void *ctx;
+};
+
 struct peer_net_config {
     uv_loop_t *loop;                           // Its thread owns the net.
     const struct clock *clock;
@@ -46,6 +57,7 @@ struct peer_net_config {
     struct peer_hello self;                    // Name, ids, address, list hash, versions; lane and nonce are set here.
     const struct net_upcalls *upcalls;         // Borrowed; may be NULL until peer_net_set_upcalls.
     struct peer_net_hooks hooks;
+    const struct peer_tls *tls;                // Borrowed; NULL for plain links only.
 };
 
 // Opens the port; dials nothing before peer_net_add. RC_INVALID (address), RC_BUSY (port taken), RC_SYSTEM.
