@@ -3,9 +3,11 @@
 #include "consensus/peer/handshake.h"
 #include "node/ctl/socket_path.h"
 #include "node/mgmt/json.h"
+#include "node/net/tls.h"
 #include <errno.h>
 #include <netdb.h>
 #include <poll.h>
+#include <signal.h>
 #include <stdio.h>
 #include <time.h>
 #include <unistd.h>
@@ -157,10 +159,40 @@ static enum rc shake_hands(struct client *c, struct handshake *h, struct buf *ou
     return rc;
 }
 
+// Presents the configured cluster certificate, and checks that the node's is for the host of its name.
+static bool start_tls(struct client *c, const struct node_config *config, const char *name,
+                      uint64_t deadline_ms, struct buf *error)
+{
+    struct tls_context *context;
+    struct tls_error why = {.text = "warren.cluster.tls.certfile and cacertfile are not both set"};
+    if (!config->cluster_tls.certfile || !config->cluster_tls.cacertfile ||
+        tls_context_create(&config->cluster_tls, &context, &why) != RC_OK) {
+        buf_printf(error, "%s", why.text);
+        return false;
+    }
+    signal(SIGPIPE, SIG_IGN);
+    const char *at = strchr(name, '@');
+    tls_start(context, &c->transport, at ? at + 1 : name);
+    tls_context_destroy(context);
+    enum rc rc;
+    while ((rc = tls_handshake(&c->transport)) == RC_PENDING &&
+           wait_for_transport(&c->transport, deadline_ms) == RC_OK) {
+    }
+    if (rc != RC_OK) {
+        const char *failure = tls_failure(&c->transport);
+        buf_printf(error, "%s", failure ? failure : "the node did not complete the TLS handshake");
+    }
+    return rc == RC_OK;
+}
+
 bool client_open_cluster(struct client *c, const struct node_config *config, const char *name,
                          const char *address, uint64_t deadline_ms, struct buf *error)
 {
     if (!client_open_tcp(c, address, deadline_ms, error)) {
+        return false;
+    }
+    if (config->cluster_tls_mode >= CLUSTER_TLS_PREFER && !start_tls(c, config, name, deadline_ms, error)) {
+        client_close(c);
         return false;
     }
     // A tool runs no state machine, so it agrees to any version.
@@ -179,6 +211,12 @@ bool client_open_cluster(struct client *c, const struct node_config *config, con
         buf_printf(error, "the cluster secret is not the node's");
     } else if (h.refusal == REFUSED_FULL) {
         buf_printf(error, "the node's version takes no commands on its cluster port");
+    } else if (rc != RC_OK && tls_failure(&c->transport)) {
+        buf_printf(error, "%s", tls_failure(&c->transport));
+    } else if (rc == RC_NOT_CONNECTED && !c->transport.session) {
+        buf_printf(
+            error,
+            "the node closed the connection; if it requires TLS, set warren.cluster.tls.* in --config");
     } else if (rc != RC_OK) {
         buf_printf(error, "the handshake failed: %s", h.text[0] != '\0' ? h.text : rc_text(rc));
     }

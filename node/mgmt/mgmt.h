@@ -18,11 +18,15 @@
 
 struct mgmt;
 struct monitor;
+struct node_config;
+struct tls_set;
 
 struct mgmt_config {
     const char *node_name;
     const char *cluster_name;
     const char *data_dir;
+    const struct node_config *settings;
+    struct tls_set *tls;
     uint32_t node_id, workers;
     struct host *host;            // Worker 0's; NULL until the node has an identity: mgmt_attach.
     uv_loop_t *loop;              // Worker 0's.

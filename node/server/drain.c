@@ -120,18 +120,10 @@ static void tell_worker_0(struct node_worker *w, uint32_t left)
     node_post(w->node, 0, tell_done, d);
 }
 
-static void close_listeners(struct node_worker *w)
-{
-    for (uint32_t i = 0; i < w->listeners_count; i++) {
-        amqp09_listener_close(w->listeners[i]);
-    }
-    w->listeners_count = 0;
-}
-
 static void finish(struct node_worker *w)
 {
     if (w->drain.is_maintenance) {
-        close_listeners(w);
+        listeners_close(w);
         w->drain.phase = DRAIN_KEPT;
         tell_worker_0(w, w->drain.left);
         return;
@@ -174,9 +166,7 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
 
 void drain_begin(struct node_worker *w, bool is_maintenance)
 {
-    for (uint32_t i = 0; i < w->listeners_count; i++) {
-        amqp09_listener_stop(w->listeners[i]);
-    }
+    listeners_stop(w);
     w->drain = (struct drain){.phase = DRAIN_LEADERS,
                               .is_maintenance = is_maintenance,
                               .until = clock_mono_ns(env_system_clock()) +
@@ -187,9 +177,9 @@ void drain_end(struct node_worker *w)
 {
     if (w->drain.is_maintenance && w->drain.phase != DRAIN_NONE) {
         w->drain = (struct drain){.phase = DRAIN_NONE};
-        close_listeners(w);
+        listeners_close(w);
         if (atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed)) {
-            node_worker_listen(w);  // Else the turn does when the node is up.
+            listeners_open(w);  // Else the turn does when the node is up.
         }
     }
     tell_worker_0(w, 0);

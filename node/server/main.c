@@ -4,6 +4,7 @@
 #include "node/base/mem.h"
 #include "node/server/node.h"
 #include "node/server/options.h"
+#include "node/server/supervisor.h"
 #include <sched.h>
 #include <malloc.h>
 #include <pthread.h>
@@ -115,11 +116,51 @@ static uint32_t default_workers(void)
     return cores <= 2 ? 1 : cores - 1 > WORKERS_MAX ? WORKERS_MAX : (uint32_t)(cores - 1);
 }
 
+// Waits for a signal that ends the node, and returns it. Meanwhile SIGHUP reopens the log and reloads the
+// certificates, which are also watched for changes and for their expiry.
+static int serve(struct node *n)
+{
+    enum { WATCH_PERIOD_S = 5, WARNING_PERIOD_S = 86400 };
+    const struct timespec period = {.tv_sec = WATCH_PERIOD_S};
+    sigset_t awaited = signals;
+    sigaddset(&awaited, SIGHUP);
+    for (int64_t warn_at_s = 0;;) {
+        const int64_t now_s = clock_wall_ms(env_system_clock()) / 1000;
+        if (now_s >= warn_at_s) {
+            tls_set_warn(&n->tls, now_s);
+            warn_at_s = now_s + WARNING_PERIOD_S;
+        }
+        const int taken = sigtimedwait(&awaited, NULL, tls_set_is_empty(&n->tls) ? NULL : &period);
+        if (taken > 0 && taken != SIGHUP) {
+            return taken;
+        }
+        if (taken == SIGHUP) {
+            log_reopen();
+            log_notice("received SIGHUP");
+        }
+        struct buf logged = {0};
+        if (tls_set_reload(&n->tls, taken != SIGHUP, &logged) == RC_OK && taken == SIGHUP) {
+            warn_at_s = 0;
+        }
+        buf_deinit(&logged);
+    }
+}
+
+// SIGHUP stays pending until serve() takes it.
+static void block_hangups(void)
+{
+    sigset_t hangup;
+    sigemptyset(&hangup);
+    sigaddset(&hangup, SIGHUP);
+    pthread_sigmask(SIG_BLOCK, &hangup, NULL);
+}
+
 int main(int argc, char **argv)
 {
+    block_hangups();
     pthread_setname_np(pthread_self(), "warren");  // After a start of its own it is named for the link it was started through.
     struct node *n = mem_zalloc(sizeof(*n));
-    options_apply(argc, argv, &n->config);
+    options_apply(argc, argv, &n->config, &n->tls);
     configure_memory();
     raise_descriptor_limit();
     signal(SIGPIPE, SIG_IGN);
@@ -150,17 +191,18 @@ int main(int argc, char **argv)
         log_critical("%.*s", (int)error.len, (const char *)error.ptr);
         return 69;
     }
-    int taken;
-    while ((taken = sigwaitinfo(&signals, NULL)) <= 0) {
-    }
-    is_told_to_end = taken != OWN_REQUEST;
+    is_told_to_end = serve(n) != OWN_REQUEST;
     log_notice("stopping");
+    if (is_told_to_end || !atomic_load_explicit(&n->shared_restart, memory_order_acquire)) {
+        supervisor_notify("STOPPING=1", "stopping");
+    }
     node_drain(n, is_hurried);
     let_signals_end_it();
     node_stop(n);
     pthread_sigmask(SIG_BLOCK, &signals, NULL);  // The next process looks at what comes now.
     if (atomic_load_explicit(&n->shared_restart, memory_order_acquire) && !is_told_to_end) {
         log_notice("starting again");
+        log_flush();
         execv("/proc/self/exe", argv);
         log_critical("cannot start again; start the node by hand");
         return 71;

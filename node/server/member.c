@@ -8,6 +8,7 @@
 #include "node/base/crc32c.h"
 #include "node/base/log.h"
 #include "node/server/node.h"
+#include "node/server/supervisor.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -37,6 +38,7 @@ void node_wait_for(struct node *n, const char *format, ...)
     va_end(args);
     if (strcmp(n->waiting, n->waiting_logged) != 0 && n->waiting[0] != '\0') {
         log_notice("%s", n->waiting);
+        supervisor_notify("", n->waiting);
     }
     snprintf(n->waiting_logged, sizeof(n->waiting_logged), "%s", n->waiting);
 }
@@ -565,8 +567,20 @@ static void on_tool_connected(void *ctx, const struct transport *t)
     ctl_socket_adopt(((struct node *)ctx)->ctl, t);
 }
 
+static void start_tls(void *context, struct transport *t, const char *host)
+{
+    tls_start(context, t, host);
+}
+
 void member_peers_start(struct node *n)
 {
+    n->peer_tls = (struct peer_tls){.is_dialled = n->config.cluster_tls_mode >= CLUSTER_TLS_PREFER,
+                                    .is_required = n->config.cluster_tls_mode == CLUSTER_TLS_REQUIRE,
+                                    .start = start_tls,
+                                    .handshake = tls_handshake,
+                                    .failure = tls_failure,
+                                    .names_host = tls_peer_names_host,
+                                    .ctx = n->tls.contexts[TLS_FOR_CLUSTER]};
     // Without a secret of its own cluster a node knows nobody, and nobody may know what would let him in.
     uint8_t nobodys[32];
     env_system_random(nobodys, sizeof(nobodys));
@@ -575,6 +589,7 @@ void member_peers_start(struct node *n)
         .clock = env_system_clock(),
         .random = env_system_random,
         .listen = n->config.cluster_address,
+        .tls = n->peer_tls.ctx ? &n->peer_tls : NULL,
         .secret = n->config.cluster_secret ? span_str(n->config.cluster_secret) : span_of(nobodys, sizeof(nobodys)),
         .hooks = {.changed = on_peers_changed,
                   .join_frame = on_join_frame,
@@ -588,7 +603,8 @@ void member_peers_start(struct node *n)
     fill_hello(n, &c.self);
     enum rc rc = peer_net_create(&c, &n->peers);
     if (rc != RC_OK) {
-        log_critical("cannot listen for other nodes on %s: %s", n->config.cluster_address, rc_text(rc));
+        log_critical("cannot listen for other nodes on %s: %s", n->config.cluster_address,
+                     rc == RC_BUSY ? "address in use" : rc_text(rc));
         node_fail(n);
         return;
     }
@@ -748,6 +764,7 @@ uint64_t member_turn(struct node *n, uint64_t now)
     }
     if (is_up && n->waiting[0] != '\0') {
         n->waiting[0] = '\0';
+        supervisor_notify("READY=1", "running");
         log_notice("node %s is up", n->config.node_name);
         member_join_end(n, RC_OK, NULL);
     }

@@ -171,25 +171,6 @@ static const char *waiting_for(void *ctx)
     return ((struct node *)ctx)->waiting;
 }
 
-static void add_listener(json_t *all, const char *address, const char *protocol, const char *purpose)
-{
-    const char *colon = strrchr(address, ':');
-    json_array_append_new(all,
-                          json_pack("{s:s, s:s%, s:i, s:s}", "protocol", protocol, "interface", address,
-                                    (size_t)(colon - address), "port", atoi(colon + 1), "purpose", purpose));
-}
-
-static json_t *listeners_json(void *ctx)
-{
-    struct node *n = ctx;
-    json_t *all = json_array();
-    add_listener(all, n->config.cluster_address, "clustering", "inter-node and CLI tool communication");
-    for (uint32_t i = 0; i < n->config.amqp.tcp.count; i++) {
-        add_listener(all, n->config.amqp.tcp.items[i], "amqp", "AMQP 0-9-1");
-    }
-    return all;
-}
-
 // ---- worker threads ----------------------------------------------------------------------------------------------
 
 static void on_worker_started(void *ctx)
@@ -203,7 +184,7 @@ static void on_worker_started(void *ctx)
 static void on_worker_stopping(void *ctx)
 {
     struct node_worker *w = ctx;
-    node_worker_close(w);
+    listeners_close(w);
     if (w->number == 0 && w->node->peers) {
         peer_net_close(w->node->peers, NULL, NULL);
         w->node->peers = NULL;
@@ -384,6 +365,7 @@ static void on_admin_started(void *ctx, uv_loop_t *loop)
 
 enum rc node_start(struct node *n, struct buf *error)
 {
+    TRY(listeners_prepare(n, error));
     alarm_create(n);
     enum rc rc = create_workers(n);
     if (rc == RC_OK) {
@@ -410,6 +392,8 @@ enum rc node_start(struct node *n, struct buf *error)
         .alarms = &n->alarms,
         .monitor = n->monitor,
         .listeners = listeners_json,
+        .settings = &n->config,
+        .tls = &n->tls,
         .ctx = n,
     };
     node_wait_for(n, "starting");

@@ -21,7 +21,10 @@
 #include "node/broker/vhosts.h"
 #include "node/ctl/ctl_socket.h"
 #include "node/config/config.h"
+#include "node/net/socket_pool.h"
+#include "node/net/tls_set.h"
 #include "node/server/executor.h"
+#include "node/server/listeners.h"
 #include "node/server/worker.h"
 #include <stdatomic.h>
 
@@ -59,8 +62,8 @@ struct node_worker {
     struct broker *broker;
     struct session_service *sessions;
     struct amqp09 *amqp;
-    struct amqp09_listener *listeners[64];
-    uint32_t listeners_count;
+    struct socket_pool *sockets;
+    _Atomic bool shared_is_accepting;  // Worker 0 may hand it clients (relaxed; the worker checks again).
     _Atomic(struct queue_service *) shared_queues;  // The same, for the other workers (release, acquire).
     _Atomic bool shared_is_fenced;  // The projection has been proven fresh once: listeners are open. Worker 0 looks.
     bool is_fencing;
@@ -105,6 +108,9 @@ enum membership { MEMBERSHIP_NONE, MEMBERSHIP_JOINING, MEMBERSHIP_OPENING, MEMBE
 
 struct node {
     struct node_config config;
+    struct tls_set tls;
+    struct peer_tls peer_tls;
+    struct listeners listeners;
     struct disk *disk;
     struct identity identity;       // Worker 0's once started.
     struct store *store;
@@ -182,8 +188,6 @@ MUST_USE enum rc node_open_metastore(struct node *n);
 // node_worker.c
 uint64_t node_worker_turn(void *ctx);
 void node_worker_attach(struct node_worker *w);  // The node is a member: makes its parts. That worker.
-void node_worker_listen(struct node_worker *w);  // Opens its AMQP listeners. That worker.
-void node_worker_close(struct node_worker *w);               // Closes listeners and handles. That worker.
 uint32_t node_worker_of(void *ctx, uint64_t group);
 void node_post(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
 const struct store_group *node_recovered(void *ctx, uint64_t group);

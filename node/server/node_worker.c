@@ -176,6 +176,7 @@ static void make_amqp(struct node_worker *w)
         .handshake_timeout_ms = n->config.handshake_timeout_ms,
     };
     w->amqp = amqp09_create(&c);
+    socket_pool_serve(w->sockets, &amqp09_protocol, w->amqp);
     alarm_attach(w);
 }
 
@@ -249,6 +250,7 @@ void node_worker_attach(struct node_worker *w)
     password_algorithm_parse(n->config.password_hashing_module, &b.password_algorithm);
     w->broker = broker_create(&b);
     metastore_subscribe(n->metastore, w->number, broker_subscriber(w->broker));
+    w->sockets = socket_pool_create(worker_loop(w->worker), env_system_clock());
     make_sessions(w);
     queue_hooks_attach(w);
     make_amqp(w);
@@ -283,24 +285,6 @@ static void drop_deleted_groups(struct node_worker *w)
     }
 }
 
-void node_worker_listen(struct node_worker *w)
-{
-    struct node *n = w->node;
-    for (uint32_t i = 0; i < n->config.amqp.tcp.count; i++) {
-        struct amqp09_listener_config c = {.service = w->amqp,
-                                           .loop = worker_loop(w->worker),
-                                           .address = n->config.amqp.tcp.items[i],
-                                           .is_shared = n->workers_count > 1};
-        enum rc rc = amqp09_listener_open(&c, &w->listeners[w->listeners_count]);
-        if (rc != RC_OK) {
-            log_critical("cannot listen on %s: %s; is another process using the port?", n->config.amqp.tcp.items[i], rc_text(rc));
-            node_fail(n);
-            return;
-        }
-        w->listeners_count++;
-    }
-}
-
 static void on_fenced(void *ctx, const struct meta_result *r)
 {
     struct node_worker *w = ctx;
@@ -309,7 +293,7 @@ static void on_fenced(void *ctx, const struct meta_result *r)
         return;  // The turn tries again, unless the node is stopping.
     }
     drop_deleted_groups(w);
-    node_worker_listen(w);
+    listeners_open(w);
     atomic_store_explicit(&w->shared_is_fenced, true, memory_order_relaxed);  // Now it is up, as far as this worker goes.
 }
 
@@ -365,9 +349,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, session_service_turn(w->sessions));
         next = earlier(next, amqp09_turn_end(w->amqp));
         next = earlier(next, queue_service_next(w->queues));
-        for (uint32_t i = 0; i < w->listeners_count; i++) {
-            next = earlier(next, amqp09_listener_flush(w->listeners[i]));
-        }
+        next = earlier(next, socket_pool_flush(w->sockets));
         atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues), memory_order_relaxed);
         open_when_ready(w);
         next = earlier(next, drain_turn(w, clock_mono_ns(env_system_clock())));
@@ -387,12 +369,4 @@ uint64_t node_worker_turn(void *ctx)
         host_forget_time(w->host);
     }
     return next;
-}
-
-void node_worker_close(struct node_worker *w)
-{
-    for (uint32_t i = 0; i < w->listeners_count; i++) {
-        amqp09_listener_close(w->listeners[i]);
-    }
-    w->listeners_count = 0;
 }

@@ -3,6 +3,7 @@
 #include "node/server/options.h"
 #include "node/base/log.h"
 #include "node/base/version.h"
+#include "node/net/trial_ca.h"
 #include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -20,10 +21,22 @@ static const char usage_text[] =
     "  --node NAME@HOST    Name the node.\n"
     "  --check-config      Check the configuration, print the effective values and exit.\n"
     "  --config-reference  Print the reference of all configuration keys and exit.\n"
+    "  --trial-certificates DIR HOST...\n"
+    "                      Write a certificate authority and a certificate for each host into DIR, and "
+    "exit.\n"
     "  --version           Print the version and exit.\n"
     "  --help              Print this text and exit.\n";
 
-enum option_id { CONFIG = 1, DATA_DIR, NODE, CHECK_CONFIG, CONFIG_REFERENCE, VERSION, HELP };
+enum option_id {
+    CONFIG = 1,
+    DATA_DIR,
+    NODE,
+    CHECK_CONFIG,
+    CONFIG_REFERENCE,
+    TRIAL_CERTIFICATES,
+    VERSION,
+    HELP
+};
 
 struct options {
     struct config_sources sources;
@@ -49,6 +62,17 @@ _Noreturn static void fail_usage(const char *word)
     exit(EX_USAGE);
 }
 
+_Noreturn static void issue_certificates(const char *dir, char *const *hosts, int count)
+{
+    static struct buf report;
+    const enum rc rc = trial_ca_issue(dir, hosts, count, &report);
+    if (rc != RC_OK) {
+        fprintf(stderr, "%.*s", (int)report.len, (const char *)report.ptr);
+        exit(rc == RC_INVALID ? EX_USAGE : EX_CANTCREAT);
+    }
+    print_and_exit(buf_span(&report));
+}
+
 static void parse(int argc, char **argv, struct options *o)
 {
     static const struct option known[] = {
@@ -57,6 +81,7 @@ static void parse(int argc, char **argv, struct options *o)
         {"node", required_argument, NULL, NODE},
         {"check-config", no_argument, NULL, CHECK_CONFIG},
         {"config-reference", no_argument, NULL, CONFIG_REFERENCE},
+        {"trial-certificates", required_argument, NULL, TRIAL_CERTIFICATES},
         {"version", no_argument, NULL, VERSION},
         {"help", no_argument, NULL, HELP},
         {NULL, 0, NULL, 0},
@@ -79,6 +104,10 @@ static void parse(int argc, char **argv, struct options *o)
             o->is_check = true;
         } else if (id == CONFIG_REFERENCE) {
             print_reference();
+        } else if (id == TRIAL_CERTIFICATES && optind == argc) {
+            fail_usage(argv[at]);
+        } else if (id == TRIAL_CERTIFICATES) {
+            issue_certificates(optarg, argv + optind, argc - optind);
         } else {
             print_and_exit(span_str(id == HELP ? usage_text
                                                : "warren " WARREN_VERSION
@@ -116,33 +145,38 @@ _Noreturn static void print_settings(const struct node_config *c)
     print_and_exit(buf_span(&text));
 }
 
-static void open_log(const struct config_log *log)
+static void open_log(const struct node_config *c)
 {
-    const struct log_config config = {
-        .console = {log->is_console_on ? (enum log_level)log->console_level : LOG_NONE,
+    const struct config_log *log = &c->log;
+    const struct log_config outputs = {
+        .console = {log->is_console_on ? log->console_level : LOG_NONE,
                     strcmp(log->console_formatter, "json") == 0},
-        .file = {(enum log_level)log->file_level, strcmp(log->file_formatter, "json") == 0},
+        .file = {log->file_level, strcmp(log->file_formatter, "json") == 0},
         .path = log->file,
+        .rotation_bytes = log->rotation_bytes,
+        .rotation_count = log->rotation_count,
     };
-    const int error = log_configure(&config);
-    if (error != 0) {
-        log_critical("cannot open the log file %s: %s", log->file, strerror(error));
+    const int failure = log_configure(&outputs);
+    if (failure != 0) {
+        log_critical("%s: cannot open the log file %s: %s (running as uid %u)",
+                     node_config_origin(c, "log.file"), log->file, strerror(failure), (unsigned)geteuid());
         exit(EX_CONFIG);
     }
+    log_set_node(c->node_name);
 }
 
-void options_apply(int argc, char **argv, struct node_config *c)
+void options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)
 {
     struct options o = {.sources = {.environment = environ}};
     parse(argc, argv, &o);
     static struct buf warnings, error;
-    if (node_config_load(c, &o.sources, &warnings, &error) != RC_OK) {
+    if (node_config_load(c, &o.sources, &warnings, &error) != RC_OK ||
+        tls_set_init(tls, c, &error) != RC_OK) {
         report(&o, LOG_CRITICAL, buf_span(&error));
         exit(EX_CONFIG);
     }
-    log_set_node(c->node_name);
     if (!o.is_check) {
-        open_log(&c->log);
+        open_log(c);
     }
     for (uint32_t i = 0; i < c->files.count && !o.is_check; i++) {
         log_info("read the configuration file %s", c->files.items[i]);

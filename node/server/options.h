@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The server's command line.
 #pragma once
-#include "node/config/config.h"
+#include "node/net/tls_set.h"
 
-// Parses the command line, loads the configuration and sets up the log. Ends the process after an error, and
-// after an option that only prints or checks something.
-void options_apply(int argc, char **argv, struct node_config *c);
+// Parses the command line, loads the configuration and the certificates, and sets up the log. Ends the
+// process after an error, and after an option that only prints or checks something.
+void options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls);

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session proto/amqp09 node/base node/net
 // The sockets: accepting, one write per turn, closing so that the peer sees everything, being held back.
+#include "node/net/listener.h"
+#include "node/net/socket_pool.h"
 #include "node/protocol/amqp09/listener.h"
 #include "tests/unit/node/amqp09_client.h"
 #include "tests/unit/node/amqp09_stub.h"
@@ -17,13 +19,26 @@
 static uv_loop_t loop;
 static uv_idle_t keep_awake;  // The test polls: the loop must never wait.
 static struct amqp09 *service;
-static struct amqp09_listener *listener;
+static struct net_listener *listener;
+static struct socket_pool *pool;
+static struct quota quota = {.max = 100};
+static const struct endpoint endpoint = {.protocol = &amqp09_protocol,
+                                         .address = "127.0.0.1:0",
+                                         .options = {.backlog = 16, .is_nodelay = true},
+                                         .sockets = &quota,
+                                         .connections = &quota};
+static struct buf error;
 static int fd;  // The client's socket.
 static struct buf received;
 
 static void idle(uv_idle_t *handle)
 {
     (void)handle;
+}
+
+static void on_accepted(void *ctx, const struct endpoint *e, int accepted)
+{
+    socket_pool_adopt(pool, e, accepted);
 }
 
 static void setup(void)
@@ -35,8 +50,9 @@ static void setup(void)
     uv_loop_init(&loop);
     uv_idle_init(&loop, &keep_awake);
     uv_idle_start(&keep_awake, idle);
-    struct amqp09_listener_config c = {.service = service, .loop = &loop, .address = "127.0.0.1:0"};
-    ck_assert_int_eq(amqp09_listener_open(&c, &listener), RC_OK);
+    pool = socket_pool_create(&loop, &stub_clock);
+    socket_pool_serve(pool, &amqp09_protocol, service);
+    ck_assert_int_eq(net_listener_open(&loop, &endpoint, on_accepted, NULL, &listener, &error), RC_OK);
     buf_init(&received);
 }
 
@@ -45,13 +61,14 @@ static void run_turn(void)
     uv_run(&loop, UV_RUN_NOWAIT);
     amqp09_turn_begin(service);
     stub_turn_end(service);
-    (void)amqp09_listener_flush(listener);  // The wish for another turn: the test takes turns anyway.
+    (void)socket_pool_flush(pool);  // The wish for another turn: the test takes turns anyway.
 }
 
 static void teardown(void)
 {
     close(fd);
-    amqp09_listener_close(listener);
+    net_listener_close(listener);
+    socket_pool_destroy(pool);
     uv_close((uv_handle_t *)&keep_awake, NULL);
     while (uv_run(&loop, UV_RUN_DEFAULT) != 0) {
     }
@@ -65,7 +82,7 @@ static void dial(void)
 {
     fd = socket(AF_INET, SOCK_STREAM, 0);
     struct sockaddr_in to = {.sin_family = AF_INET,
-                             .sin_port = htons(amqp09_listener_port(listener)),
+                             .sin_port = htons(net_listener_port(listener)),
                              .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     ck_assert_int_eq(connect(fd, (struct sockaddr *)&to, sizeof(to)), 0);
     ck_assert_int_eq(fcntl(fd, F_SETFL, O_NONBLOCK), 0);
@@ -263,11 +280,10 @@ END_TEST
 START_TEST(addresses_that_are_none_are_refused)
 {
     dial();
-    struct amqp09_listener *none;
     static const char *const bad[] = {"", "5672", "127.0.0.1:", "no such host:1", "127.0.0.1:notaport"};
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
-        struct amqp09_listener_config c = {.service = service, .loop = &loop, .address = bad[i]};
-        ck_assert_int_eq(amqp09_listener_open(&c, &none), RC_INVALID);
+        const struct endpoint e = {.protocol = &amqp09_protocol, .address = bad[i]};
+        ck_assert_int_eq(net_listener_probe(&e, &error), RC_INVALID);
     }
 }
 END_TEST
@@ -286,7 +302,7 @@ START_TEST(a_listener_that_has_stopped_lets_its_number_go_for_good)
     dial();
     const int unused = dup(fd);
     close(unused);
-    amqp09_listener_stop(listener);
+    net_listener_close(listener);
     int pair[2];
     ck_assert_int_eq(socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK, 0, pair), 0);
     ck_assert_int_lt(pair[0], unused);  // It is the listener's.
@@ -294,9 +310,7 @@ START_TEST(a_listener_that_has_stopped_lets_its_number_go_for_good)
     uv_poll_init(&loop, &other, pair[0]);
     uv_poll_start(&other, UV_READABLE, on_other);
     run_turn();
-    amqp09_listener_close(listener);
-    struct amqp09_listener_config c = {.service = service, .loop = &loop, .address = "127.0.0.1:0"};
-    ck_assert_int_eq(amqp09_listener_open(&c, &listener), RC_OK);  // For the turns and the end.
+    ck_assert_int_eq(net_listener_open(&loop, &endpoint, on_accepted, NULL, &listener, &error), RC_OK);  // For the turns and the end.
     ck_assert_int_eq(write(pair[1], "x", 1), 1);
     is_heard = false;
     for (int i = 0; i < 10 && !is_heard; i++) {

@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+// From the configuration to listening sockets, and from an accepted socket to a worker.
+//
+// Each port has one listening socket, so a second process cannot share it unnoticed.
+#include "node/base/log.h"
+#include "node/server/node.h"
+#include <stdlib.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+// Descriptors that clients cannot take: for the log, segments, other nodes and warrenctl.
+enum { RESERVED_FILES_MIN = 128, RESERVED_FILES_SHARE = 8, RESERVED_FILES_MAX = 8192 };
+
+struct protocol_listeners {
+    const struct protocol *protocol;
+    const struct config_listeners *config;
+    struct quota *connections;
+    const char *names[2];  // Without and with TLS, as is the next.
+    const char *purposes[2];
+    bool is_default_optional;
+};
+
+static uint32_t client_sockets_max(const struct node_config *config)
+{
+    struct rlimit limit;
+    const uint64_t files =
+        getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < INT32_MAX ? limit.rlim_cur : INT32_MAX;
+    uint64_t reserved = files / RESERVED_FILES_SHARE;
+    reserved = reserved < RESERVED_FILES_MIN ? RESERVED_FILES_MIN : reserved;
+    reserved = reserved > RESERVED_FILES_MAX ? RESERVED_FILES_MAX : reserved;
+    reserved = reserved > files / 4 * 3 ? files / 4 * 3 : reserved;
+    const uint32_t allowed = (uint32_t)(files - reserved);
+    log_info("the limit of %llu open files allows %u client connections", (unsigned long long)files, allowed);
+    return allowed < config->sockets_max ? allowed : config->sockets_max;
+}
+
+static bool shares_port(const struct config_list *addresses, uint32_t index)
+{
+    for (uint32_t i = 0; i < addresses->count; i++) {
+        if (i != index &&
+            strcmp(strrchr(addresses->items[i], ':'), strrchr(addresses->items[index], ':')) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void add(struct node *n, const struct protocol_listeners *p, bool is_tls)
+{
+    struct listeners *l = &n->listeners;
+    const struct config_list *addresses = is_tls ? &p->config->tls : &p->config->tcp;
+    p->connections->max = p->config->connections_max;
+    for (uint32_t i = 0; i < addresses->count; i++) {
+        l->all = mem_realloc(l->all, (l->count + 1) * sizeof(*l->all));
+        l->all[l->count++] = (struct node_listener){
+            .endpoint = {.protocol = p->protocol,
+                         .address = addresses->items[i],
+                         .is_ipv6_only = shares_port(addresses, i),
+                         .options = p->config->options,
+                         .is_proxied = p->config->is_proxied,
+                         .tls = is_tls ? n->tls.contexts[TLS_FOR_CLIENTS] : NULL,
+                         .cert_login = &n->config.cert_login,
+                         .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
+                         .sockets = &l->sockets,
+                         .connections = p->connections},
+            .protocol_name = p->names[is_tls],
+            .purpose = p->purposes[is_tls],
+            .is_optional = p->is_default_optional && !is_tls && p->config->is_tcp_default,
+        };
+    }
+}
+
+// Returns whether the node can go on after the error, which is then cleared.
+static bool skip_if_optional(const struct node_listener *l, struct buf *error)
+{
+    if (l->is_optional) {
+        log_warning("%.*s; going on without this default listener", (int)error->len,
+                    (const char *)error->ptr);
+        error->len = 0;
+    }
+    return l->is_optional;
+}
+
+enum rc listeners_prepare(struct node *n, struct buf *error)
+{
+    struct listeners *l = &n->listeners;
+    const struct protocol_listeners protocols[] = {
+        {&amqp09_protocol,
+         &n->config.amqp,
+         &l->amqp_connections,
+         {"amqp", "amqp/ssl"},
+         {"AMQP 0-9-1", "AMQP 0-9-1 over TLS"},
+         false},
+    };
+    l->sockets.max = client_sockets_max(&n->config);
+    for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {
+        add(n, &protocols[i], false);
+        add(n, &protocols[i], true);
+    }
+    for (uint32_t i = 0; i < l->count; i++) {
+        const enum rc rc = net_listener_probe(&l->all[i].endpoint, error);
+        l->all[i].is_skipped = rc != RC_OK;
+        if (rc != RC_OK && !skip_if_optional(&l->all[i], error)) {
+            return rc;
+        }
+    }
+    return RC_OK;
+}
+
+static void describe(json_t *all, const char *address, const char *protocol, const char *purpose)
+{
+    const char *colon = strrchr(address, ':');
+    json_array_append_new(all,
+                          json_pack("{s:s, s:s%, s:i, s:s}", "protocol", protocol, "interface", address,
+                                    (size_t)(colon - address), "port", atoi(colon + 1), "purpose", purpose));
+}
+
+json_t *listeners_json(void *node)
+{
+    struct node *n = node;
+    json_t *all = json_array();
+    describe(all, n->config.cluster_address, "clustering", "inter-node and CLI tool communication");
+    for (uint32_t i = 0; i < n->listeners.count; i++) {
+        const struct node_listener *l = &n->listeners.all[i];
+        if (!l->is_skipped) {
+            describe(all, l->endpoint.address, l->protocol_name, l->purpose);
+        }
+    }
+    return all;
+}
+
+struct handover {
+    struct node_worker *worker;
+    const struct endpoint *endpoint;
+    int fd;
+};
+
+static bool is_accepting(struct node_worker *w)
+{
+    return atomic_load_explicit(&w->shared_is_accepting, memory_order_relaxed);
+}
+
+static void adopt(void *arg)
+{
+    struct handover *h = arg;
+    if (is_accepting(h->worker)) {
+        socket_pool_adopt(h->worker->sockets, h->endpoint, h->fd);
+    } else {
+        close(h->fd);
+        quota_give_back(h->endpoint->sockets);
+    }
+    free(h);
+}
+
+static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
+{
+    struct node *n = ctx;
+    struct node_worker *w;
+    do {  // This ends, because worker 0 accepts for as long as it listens.
+        w = &n->workers[n->listeners.next_worker++ % n->workers_count];
+    } while (!is_accepting(w));
+    struct handover *h = mem_alloc(sizeof(*h));
+    *h = (struct handover){w, endpoint, fd};
+    worker_post(w->worker, adopt, h);
+}
+
+void listeners_open(struct node_worker *w)
+{
+    struct node *n = w->node;
+    atomic_store_explicit(&w->shared_is_accepting, true, memory_order_relaxed);
+    struct buf error = {0};
+    for (uint32_t i = 0; w->number == 0 && i < n->listeners.count; i++) {
+        struct node_listener *l = &n->listeners.all[i];
+        if (l->is_skipped || l->open) {
+            continue;
+        }
+        if (net_listener_open(worker_loop(w->worker), &l->endpoint, on_accepted, n, &l->open, &error) ==
+            RC_OK) {
+            log_notice("listening for %s on %s", l->purpose, l->endpoint.address);
+        } else if (!skip_if_optional(l, &error)) {
+            log_critical("%.*s", (int)error.len, (const char *)error.ptr);
+            node_fail(n);
+            break;
+        }
+    }
+    buf_deinit(&error);
+}
+
+void listeners_stop(struct node_worker *w)
+{
+    struct listeners *l = &w->node->listeners;
+    for (uint32_t i = 0; w->number == 0 && i < l->count; i++) {
+        if (l->all[i].open) {
+            net_listener_close(l->all[i].open);
+            l->all[i].open = NULL;
+        }
+    }
+    atomic_store_explicit(&w->shared_is_accepting, false, memory_order_relaxed);
+}
+
+void listeners_close(struct node_worker *w)
+{
+    listeners_stop(w);
+    if (w->sockets) {
+        socket_pool_drop_all(w->sockets);
+    }
+}
