@@ -32,7 +32,7 @@ static void fuzz_valid(struct buf *to, struct rng *rng)
 {
     // The version and a kind, then noise: deeper than noise alone gets.
     buf_u8(to, 1);
-    buf_u8(to, (uint8_t)rng_below(rng, 16));
+    buf_u8(to, (uint8_t)rng_below(rng, QUEUE_COMMAND_FORWARDED + 2));
     for (uint64_t k = rng_below(rng, 300); k > 0; k--) {
         buf_u8(to, rng_below(rng, 3) ? 0 : (uint8_t)rng_next(rng));
     }

@@ -15,6 +15,7 @@ struct kit {
     struct queue_effects fx;
     uint64_t index;
     struct buf cmd;
+    int64_t now_ms;  // Not 0: commands get this stamp and follow the rules of CLUSTER_LEVEL_THIRD.
 };
 
 static void kit_init(struct kit *k, struct queue_settings s)
@@ -41,6 +42,10 @@ static struct queue_session_id kit_id(uint32_t node, uint64_t incarnation, uint6
 static inline uint64_t kit_apply(struct kit *k)
 {
     uint64_t index = ++k->index;
+    if (k->now_ms != 0) {
+        memcpy(k->cmd.ptr + QUEUE_COMMAND_STAMP_AT, &k->now_ms, sizeof(k->now_ms));
+        k->cmd.ptr[offsetof(struct queue_command_wire, flags)] |= QUEUE_FLAG_THIRD_LEVEL;
+    }
     queue_effects_reset(&k->fx);
     queue_fsm_apply(&k->fsm, index, buf_span(&k->cmd), &k->fx);
     queue_fsm_check(&k->fsm);
@@ -124,9 +129,64 @@ static inline void kit_node_down(struct kit *k, uint32_t node, uint64_t incarnat
 
 static inline void kit_configure(struct kit *k, struct queue_settings s)
 {
-    kit_head(k, QUEUE_COMMAND_CONFIGURE, kit_id(0, 0, 0), 0);
-    queue_command_configure(&k->cmd, &s);
+    const bool is_new_kind = queue_settings_need_third_level(&s);
+    kit_head(k, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, kit_id(0, 0, 0), 0);
+    (is_new_kind ? queue_settings_write : queue_command_configure)(&k->cmd, &s);
     kit_apply(k);
+}
+
+static inline uint64_t kit_enqueue(struct kit *k, struct queue_session_id id, struct queue_publish p)
+{
+    const struct span key = span_str("key");
+    p.routing_keys = &key;
+    p.routing_keys_count = 1;
+    k->cmd.len = 0;
+    const size_t size = queue_enqueue_size(&p);
+    queue_enqueue_write(buf_extend(&k->cmd, size), size, id, kit_seq(k, id, QUEUE_STREAM_PUBLISH), 0, &p);
+    return kit_apply(k);
+}
+
+static inline void kit_tick(struct kit *k, int64_t after_ms)
+{
+    k->now_ms += after_ms;
+    kit_head(k, QUEUE_COMMAND_TICK, kit_id(0, 0, 0), 0);
+    buf_u64(&k->cmd, 0);
+    kit_apply(k);
+}
+
+static inline void kit_forwarded(struct kit *k, uint64_t index)
+{
+    kit_head(k, QUEUE_COMMAND_FORWARDED, kit_id(0, 0, 0), 0);
+    buf_u64(&k->cmd, 0);
+    buf_u32(&k->cmd, 1);
+    buf_u64(&k->cmd, index);
+    kit_apply(k);
+}
+
+// Appends the chunks of a snapshot, each behind a 32-bit length.
+static inline void kit_snapshot(struct queue_fsm *f, struct buf *to)
+{
+    struct queue_snapshot *s = queue_fsm_freeze(f);
+    for (bool has_more = true; has_more;) {
+        const size_t at = to->len;
+        buf_u32(to, 0);
+        has_more = queue_snapshot_chunk(s, to);
+        buf_patch_u32(to, at, (uint32_t)(to->len - at - 4));
+    }
+    queue_snapshot_free(s);
+}
+
+// Replaces the state with that of kit_snapshot's bytes.
+static inline enum rc kit_restore(struct queue_fsm *f, struct span bytes)
+{
+    struct queue_restore restore;
+    queue_restore_begin(&restore, f);
+    enum rc rc = RC_OK;
+    for (struct reader chunks = reader_of(bytes); rc == RC_OK && reader_left(&chunks) > 0;) {
+        rc = queue_restore_chunk(&restore, reader_str32(&chunks));
+    }
+    const enum rc end = queue_restore_end(&restore);
+    return rc != RC_OK ? rc : end;
 }
 
 static inline struct queue_fsm_consumer *kit_consumer(struct kit *k, struct queue_session_id id, uint32_t consumer)
