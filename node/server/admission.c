@@ -145,6 +145,7 @@ struct at_risk {
     struct voters *voters;
     uint32_t count;
     char first[200];
+    bool is_first_single;  // That queue is not replicated, so this disk is all there is of it.
 };
 
 static bool is_queue_node_here(void *ctx, uint32_t node_id)
@@ -157,6 +158,7 @@ static void look_at_queue(void *ctx, const struct broker_queue *q)
     struct at_risk *r = ctx;
     if (broker_queue_without(q, r->voters->lost, is_queue_node_here, r->voters) != QUEUE_LIVES && r->count++ == 0) {
         snprintf(r->first, sizeof(r->first), "%.*s", (int)q->name.len, (const char *)q->name.ptr);
+        r->is_first_single = !queue_type_traits(q->type)->is_replicated;
     }
 }
 
@@ -177,9 +179,11 @@ static bool is_needed(struct node *n, const struct join_request *q, struct voter
     broker_vhost_each(n->workers[0].broker, look_at_vhost, &r);
     if (r.count > 0) {
         char text[PEER_TEXT_MAX + 1];
-        snprintf(text, sizeof(text),
-                 "%u queues need a majority of their other members first, for example '%s'", r.count,
-                 r.first);
+        if (r.is_first_single) {
+            snprintf(text, sizeof(text), "queue '%.100s' has no other replica: delete it, or forget this node, to give up its messages", r.first);
+        } else {
+            snprintf(text, sizeof(text), "%u queues need a majority of their other members first, for example '%s'", r.count, r.first);
+        }
         refuse(n, q, JOIN_RETRY, text, NULL);
     }
     return r.count > 0;
