@@ -93,7 +93,7 @@ static void setup(void)
     tell(path_vhost(span_str("/")), span_str(""), false, 1);
 }
 
-static void begin(uint32_t founders)
+static inline void begin(uint32_t founders)
 {
     tell_queue(founders);
     sub->loaded(sub->ctx, index_now);
