@@ -7,7 +7,7 @@ FROM ${BASE} AS build
 # What the Makefile's PKGS and its code generators need.
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
       gcc libc6-dev make pkg-config protobuf-c-compiler protobuf-compiler \
-      libuv1-dev libprotobuf-c-dev liblmdb-dev libssl-dev libpcre2-dev libjansson-dev check >/dev/null
+      libuv1-dev libprotobuf-c-dev liblmdb-dev libssl-dev libpcre2-dev libjansson-dev libdeflate-dev check >/dev/null
 WORKDIR /src
 COPY . .
 RUN make -s -j"$(nproc)" programs && install -s -Dt /image/usr/bin build/warren build/warrenctl

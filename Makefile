@@ -11,9 +11,9 @@ CC      ?= cc
 OPT     ?= -O2 -g
 SAN     ?=
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion -Werror
-PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson
+PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libdeflate
 PACKAGES := gcc make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
-	libpcre2-dev libjansson-dev libmicrohttpd-dev
+	libpcre2-dev libjansson-dev libdeflate-dev libmicrohttpd-dev
 
 # Every source folder that has C files.
 DIRS    := $(sort $(patsubst %/,%,$(dir $(shell find node proto consensus metastore -name "*.c"))))

@@ -1,0 +1,345 @@
+// SPDX-License-Identifier: Apache-2.0
+// A log as its worker sees it: the table of segments, the ring of the newest chunks, and which job is due.
+//
+// An append only decides where the chunk will lie and keeps it in the ring. At most one write, one sync and
+// one checkpoint are under way at a time. Cutting and resetting wait for those to end and then run recovery
+// again, so there is one piece of code that makes the files and the table agree.
+#include "consensus/chunklog/chunklog_parts.h"
+#include <stdlib.h>
+
+#define IDLE_NS CHUNKLOG_SECOND_NS  // A log without appends for this long frees its chunks and descriptors.
+
+struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_options *options,
+                               const struct chunklog_callbacks *callbacks, void *ctx)
+{
+    struct chunklog *log = mem_zalloc(sizeof(*log));
+    log->store = store;
+    log->options = *options;
+    log->callbacks = callbacks;
+    log->ctx = ctx;
+    list_init(&log->in_ready);
+    list_init(&log->in_timed);
+    list_init(&log->in_waiting);
+    list_add_tail(&store->logs, &log->in_store);
+    chunklog_wake(log);
+    return log;
+}
+
+const struct chunklog_status *chunklog_status(const struct chunklog *log)
+{
+    return &log->status;
+}
+
+// ---- the ring ----
+
+struct cached_chunk *chunklog_cached(const struct chunklog *log, uint64_t index)
+{
+    const uint64_t back = log->status.last.index - index;
+    if (index > log->status.last.index || back >= log->cache_count) {
+        return NULL;
+    }
+    return &log->cache[(log->cache_head + log->cache_count - 1 - back) & (log->cache_cap - 1)];
+}
+
+static struct cached_chunk *cache_push(struct chunklog *log)
+{
+    if (log->cache_count == log->cache_cap) {
+        const uint32_t cap = log->cache_cap == 0 ? 2 : 2 * log->cache_cap;
+        struct cached_chunk *ring = mem_alloc(cap * sizeof(*ring));
+        for (uint32_t i = 0; i < log->cache_count; i++) {
+            ring[i] = log->cache[(log->cache_head + i) & (log->cache_cap - 1)];
+        }
+        free(log->cache);
+        log->cache = ring;
+        log->cache_cap = cap;
+        log->cache_head = 0;
+    }
+    return &log->cache[(log->cache_head + log->cache_count++) & (log->cache_cap - 1)];
+}
+
+// Small chunks cost more in bookkeeping than in bytes.
+static uint64_t cache_cost(const struct cached_chunk *c)
+{
+    return c->record.size + CHUNK_HEAD_MAX + sizeof(*c);
+}
+
+static uint64_t oldest_cached(const struct chunklog *log)
+{
+    return log->status.last.index - log->cache_count + 1;
+}
+
+static void cache_pop(struct chunklog *log)
+{
+    struct cached_chunk *c = &log->cache[log->cache_head];
+    log->store->cached_bytes -= cache_cost(c);
+    log->store->unwritten_bytes -= oldest_cached(log) > log->status.written ? c->record.size : 0;
+    chunk_buf_release(c->slice.buf);
+    log->cache_head = (log->cache_head + 1) & (log->cache_cap - 1);
+    if (--log->cache_count == 0) {
+        free(log->cache);
+        log->cache = NULL;
+        log->cache_cap = log->cache_head = 0;
+    }
+}
+
+void chunklog_evict(struct chunklog *log, uint64_t store_bytes_max)
+{
+    while (log->cache_count > 0 && log->store->cached_bytes > store_bytes_max &&
+           oldest_cached(log) <= log->status.committed.index && oldest_cached(log) <= log->status.written) {
+        cache_pop(log);
+    }
+}
+
+static void cache_clear(struct chunklog *log)
+{
+    while (log->cache_count > 0) {
+        cache_pop(log);
+    }
+}
+
+// ---- segments ----
+
+uint32_t chunklog_segment_of(const struct chunklog *log, uint64_t index)
+{
+    assert(log->status.segments > 0);
+    uint32_t low = 0, high = log->status.segments - 1;
+    while (low < high) {
+        const uint32_t middle = (low + high + 1) / 2;
+        if (log->segments[middle].header.first_index <= index) {
+            low = middle;
+        } else {
+            high = middle - 1;
+        }
+    }
+    return low;
+}
+
+void chunklog_describe_segments(struct chunklog *log)
+{
+    struct chunklog_status *s = &log->status;
+    if (s->segments == 0) {
+        s->segment_bytes = s->segment_chunks = 0;
+        s->segment_first_offset = s->last.end_offset;
+        return;
+    }
+    const struct segment_header *oldest = &log->segments[0].header;
+    const struct segment *newest = &log->segments[s->segments - 1];
+    s->base = (struct chunklog_base){.index = oldest->first_index - 1,
+                                     .epoch = oldest->previous_epoch,
+                                     .end_offset = oldest->first_offset};
+    s->segment_bytes = newest->bytes;
+    s->segment_chunks = s->last.index + 1 - newest->header.first_index;
+    s->segment_first_offset = newest->header.first_offset;
+}
+
+static void start_segment(struct chunklog *log, const struct chunk *c)
+{
+    struct chunklog_status *s = &log->status;
+    log->segments = mem_realloc(log->segments, (s->segments + 1) * sizeof(*log->segments));
+    log->segments[s->segments++] = (struct segment){
+        .header = {.first_index = c->index, .first_offset = c->first_offset, .previous_epoch = s->last_epoch},
+        .bytes = SEGMENT_HEADER_BYTES,
+    };
+    s->bytes += SEGMENT_HEADER_BYTES;
+}
+
+void chunklog_append(struct chunklog *log, const struct chunk *c, struct chunk_slice slice)
+{
+    struct chunklog_status *s = &log->status;
+    assert(log->phase == CHUNKLOG_OPEN);
+    assert(c->index == s->last.index + 1);
+    assert(c->size == slice.bytes.len);
+    if (s->segments == 0 || (c->flags & CHUNK_STARTS_SEGMENT)) {
+        start_segment(log, c);
+    }
+    struct segment *segment = &log->segments[s->segments - 1];
+    struct cached_chunk *cached = cache_push(log);
+    *cached = (struct cached_chunk){
+        .slice = {.buf = chunk_buf_hold(slice.buf), .bytes = slice.bytes},
+        .record = index_record_of(c, segment->bytes),
+        .chunk_id = c->entries > 0 ? (int64_t)c->first_offset : s->last.chunk_id,
+    };
+    segment->bytes += c->size;
+    segment->last_timestamp_ms = s->last_timestamp_ms = c->timestamp_ms;
+    s->last = (struct chunklog_point){c->index, cached->record.end_offset, cached->chunk_id};
+    s->last_epoch = c->epoch;
+    s->bytes += c->size;
+    chunklog_describe_segments(log);
+    log->store->cached_bytes += cache_cost(cached);
+    log->store->unwritten_bytes += c->size;
+    chunklog_wake(log);
+}
+
+// Only the ring and the recovered end say at which offset a chunk ends. A commit index inside the recovered
+// part is therefore ignored: the leader's first chunk of its epoch soon moves it past that part.
+void chunklog_commit(struct chunklog *log, uint64_t index)
+{
+    struct chunklog_status *s = &log->status;
+    assert(index <= s->last.index);
+    const struct cached_chunk *c = chunklog_cached(log, index);
+    if (index <= s->committed.index || (c == NULL && index != log->recovered.index)) {
+        return;
+    }
+    s->committed =
+        c != NULL ? (struct chunklog_point){index, c->record.end_offset, c->chunk_id} : log->recovered;
+    chunklog_wake(log);
+}
+
+void chunklog_update_stored(struct chunklog *log)
+{
+    const uint64_t stored = chunklog_syncs_before_storing(log) ? log->data_synced : log->status.written;
+    if (stored > log->status.stored) {
+        log->status.stored = stored;
+    }
+}
+
+void chunklog_set_complete(struct chunklog *log)
+{
+    log->status.is_complete = true;
+    chunklog_wake(log);
+}
+
+void chunklog_set_sync(struct chunklog *log, enum chunklog_sync sync)
+{
+    log->options.sync = sync;
+    chunklog_wake(log);
+}
+
+void chunklog_retain(struct chunklog *log, uint64_t max_bytes, int64_t min_timestamp_ms)
+{
+    const struct chunklog_status *s = &log->status;
+    uint64_t bytes = s->bytes;
+    for (uint32_t i = 0; i + 1 < s->segments; i++) {
+        // The first chunk of the next segment holds the tracking state, so it must be safe first.
+        const uint64_t next = log->segments[i + 1].header.first_index;
+        const bool has_expired = bytes > max_bytes || log->segments[i].last_timestamp_ms < min_timestamp_ms;
+        if (!has_expired || next > s->committed.index || next > s->written) {
+            break;
+        }
+        bytes -= log->segments[i].bytes;
+        if (next > log->expire_before) {
+            log->expire_before = next;
+            chunklog_wake(log);
+        }
+    }
+}
+
+// ---- life ----
+
+static void reopen(struct chunklog *log, struct chunklog_reopen how)
+{
+    assert(log->phase == CHUNKLOG_OPEN);
+    log->reopen = how;
+    log->phase = CHUNKLOG_TO_OPEN;
+    log->life++;
+    chunklog_wake(log);
+}
+
+void chunklog_cut(struct chunklog *log, uint64_t index)
+{
+    assert(index > 0);
+    reopen(log, (struct chunklog_reopen){.cut_from = index});
+}
+
+void chunklog_reset(struct chunklog *log, const struct chunklog_base *base)
+{
+    reopen(log, (struct chunklog_reopen){.cut_from = 1, .is_reset = true, .base = *base});
+}
+
+void chunklog_close(struct chunklog *log, bool must_delete)
+{
+    log->phase = CHUNKLOG_CLOSED;
+    log->must_delete = must_delete;
+    log->life++;
+    chunklog_close_descriptors(log);
+    chunklog_wake(log);
+}
+
+void chunklog_free(struct chunklog *log)
+{
+    cache_clear(log);
+    list_remove(&log->in_store);
+    list_remove(&log->in_ready);
+    list_remove(&log->in_timed);
+    list_remove(&log->in_waiting);
+    free(log->segments);
+    free(log);
+}
+
+void chunklog_wake(struct chunklog *log)
+{
+    if (list_is_empty(&log->in_ready)) {
+        list_add_tail(&log->store->ready, &log->in_ready);
+    }
+}
+
+void chunklog_set_timer(struct chunklog *log, uint64_t *timer, uint64_t delay_ns)
+{
+    if (*timer == 0) {
+        *timer = log->store->now_ns + delay_ns;
+    }
+    if (list_is_empty(&log->in_timed)) {
+        list_add_tail(&log->store->timed, &log->in_timed);
+    }
+}
+
+bool chunklog_tick(struct chunklog *log)
+{
+    const uint64_t now = log->store->now_ns;
+    if (log->appended_at_ns != 0 && now >= log->appended_at_ns + IDLE_NS) {
+        log->appended_at_ns = 0;
+        chunklog_close_descriptors(log);
+        chunklog_wake(log);
+    }
+    if (log->retry_at_ns != 0 && now >= log->retry_at_ns) {
+        log->retry_at_ns = 0;
+        chunklog_wake(log);
+    }
+    if ((log->sync_at_ns != 0 && now >= log->sync_at_ns) ||
+        (log->checkpoint_at_ns != 0 && now >= log->checkpoint_at_ns && list_is_empty(&log->in_waiting))) {
+        chunklog_wake(log);
+    }
+    return log->phase != CHUNKLOG_CLOSED &&
+           (log->appended_at_ns | log->retry_at_ns | log->sync_at_ns | log->checkpoint_at_ns) != 0;
+}
+
+static void step_open(struct chunklog *log)
+{
+    struct chunk_store *store = log->store;
+    if (log->status.written < log->status.last.index && !log->is_writing) {
+        chunklog_write(log);
+    }
+    const bool is_sync_due = log->sync_at_ns != 0 && store->now_ns >= log->sync_at_ns;
+    if (!log->is_syncing &&
+        (is_sync_due || (chunklog_syncs_before_storing(log) && log->data_synced < log->status.written))) {
+        chunklog_sync_data(log);
+    }
+    if (list_is_empty(&log->in_waiting) && chunklog_wants_checkpoint(log)) {
+        list_add_tail(&store->waiting, &log->in_waiting);
+    }
+    chunklog_evict(log, log->appended_at_ns == 0 ? 0 : store->config.cache_bytes);
+}
+
+void chunklog_step(struct chunklog *log)
+{
+    if (log->phase == CHUNKLOG_CLOSED) {
+        if (log->jobs == 0) {
+            if (log->must_delete) {
+                chunk_store_delete_files(log->store, log->options.id);
+            }
+            chunklog_free(log);
+        }
+    } else if (log->retry_at_ns != 0) {
+        return;
+    } else if (log->phase == CHUNKLOG_OPEN) {
+        step_open(log);
+    } else if (log->phase == CHUNKLOG_TO_OPEN && log->jobs == 0) {
+        // The leader counts on the chunks before the cut, so they must reach the files first.
+        if (log->status.written < log->status.last.index && log->status.written + 1 < log->reopen.cut_from) {
+            chunklog_write(log);
+            return;
+        }
+        cache_clear(log);
+        chunklog_recover(log);
+    }
+}

@@ -1,0 +1,155 @@
+// SPDX-License-Identifier: Apache-2.0
+// The log of one stream replica: chunks in segment files, with the newest ones also in memory.
+//
+// Every call returns at once. Files are touched only by jobs on the store's executors, and an idle log holds
+// no descriptor and no chunk. Thread: the worker that owns the store. Callbacks run when a job comes back,
+// never from inside a call.
+#pragma once
+#include "consensus/chunklog/chunk_files.h"
+#include "consensus/consensus.h"
+#include "node/base/exec.h"
+
+// ---- the store: what the logs of one worker share ----
+
+struct chunk_store;
+
+struct chunk_store_config {
+    struct disk *disk;
+    const struct clock *clock;
+    struct exec *write;       // Appends, recovery and repairs.
+    struct exec *sync;        // The syncs that x-stream-sync asks for.
+    struct exec *read;        // Reads of chunks that are no longer in memory.
+    struct exec *background;  // Slow work that nobody waits for: periodic syncs and removing files.
+    uint64_t generation;      // From chunk_boot_begin.
+    uint32_t open_logs_max;   // Logs that keep their two descriptors between writes.
+    uint64_t cache_bytes;     // Committed chunks kept in memory for readers and followers.
+};
+
+struct chunk_store *chunk_store_create(const struct chunk_store_config *config);
+// Blocks, and needs the executors to have stopped. Syncs what the logs have written, unless that takes beyond
+// `deadline_ns`. Returns true if everything is synced.
+bool chunk_store_sync_all(struct chunk_store *store, uint64_t deadline_ns);
+// Frees the logs and the jobs that never came back, without any callback. The executors have stopped.
+void chunk_store_destroy(struct chunk_store *store);
+// Submits what was appended and runs timers. Returns when it wants to run again.
+uint64_t chunk_store_turn(struct chunk_store *store);
+// True while so much waits to be written that nothing should be appended.
+bool chunk_store_is_full(const struct chunk_store *store);
+// True once a job of this store has met a disk that failed for good (disk.h).
+bool chunk_store_has_failed(const struct chunk_store *store);
+// Releases a buffer that may hold a descriptor, which is then closed in the background.
+void chunk_store_release(struct chunk_store *store, struct chunk_buf *buf);
+// Lists the logs on disk and deletes those for which `is_stale` returns true.
+void chunk_store_sweep(struct chunk_store *store, bool (*is_stale)(void *ctx, struct chunklog_id id),
+                       void *ctx);
+
+// ---- a log ----
+
+struct chunklog;
+
+enum chunklog_sync {
+    CHUNKLOG_SYNC_NONE,      // A chunk is stored once the kernel has it.
+    CHUNKLOG_SYNC_INTERVAL,  // The same, and the log is synced every second.
+    CHUNKLOG_SYNC_COMMIT,    // A chunk is stored once it is synced.
+};
+
+// The end of a prefix of the log.
+struct chunklog_point {
+    uint64_t index;       // Its last chunk; 0 if there is none.
+    uint64_t end_offset;  // The offset that follows it.
+    int64_t chunk_id;     // The first offset of its last chunk with messages; -1 if there is none.
+};
+
+struct chunklog_base {
+    uint64_t index, epoch;  // Of the chunk before the first one that the log holds.
+    uint64_t end_offset;
+};
+
+struct chunklog_status {
+    struct chunklog_base base;
+    struct chunklog_point last, committed;
+    uint64_t last_epoch;
+    int64_t last_timestamp_ms;
+    uint64_t written;  // Chunks up to this index are in the files.
+    uint64_t stored;   // Chunks up to this index may be acknowledged.
+    uint64_t bytes;    // Of all segments.
+    uint32_t segments;
+    uint64_t segment_bytes, segment_chunks, segment_first_offset;  // Of the newest segment.
+    bool is_complete;  // False if it may have lost chunks that it once reported as stored.
+};
+
+struct chunklog_callbacks {
+    // The log was opened, cut or reset, and accepts calls again. `runs` are the epochs of its chunks. After
+    // an error it can only be closed.
+    void (*opened)(void *ctx, enum rc rc, const struct term_run *runs, uint32_t runs_count);
+    // `written`, `stored` or `base` has advanced.
+    void (*advanced)(void *ctx);
+};
+
+struct chunklog_options {
+    struct chunklog_id id;
+    enum chunklog_sync sync;
+    bool is_new;    // The log has never existed, so being empty it is complete.
+    bool is_alone;  // No other replica could refill it, so recovery keeps the chunks behind a gap.
+};
+
+struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_options *options,
+                               const struct chunklog_callbacks *callbacks, void *ctx);
+// No callback of the log follows, but reads that are under way still end with RC_STALE.
+void chunklog_close(struct chunklog *log, bool must_delete);
+// Drops the chunks from `index` on. No other call but close may be made until `opened`.
+void chunklog_cut(struct chunklog *log, uint64_t index);
+// The same, but drops every chunk. The next one follows `base`.
+void chunklog_reset(struct chunklog *log, const struct chunklog_base *base);
+const struct chunklog_status *chunklog_status(const struct chunklog *log);
+
+// Appends the verified chunk `c`, which follows the last one and whose bytes are `slice` (borrowed).
+void chunklog_append(struct chunklog *log, const struct chunk *c, struct chunk_slice slice);
+// Chunks up to `index` will never be cut. Readers see them, and they may leave memory.
+void chunklog_commit(struct chunklog *log, uint64_t index);
+// The log has caught up with a leader, so it lacks nothing that it once reported as stored.
+void chunklog_set_complete(struct chunklog *log);
+void chunklog_set_sync(struct chunklog *log, enum chunklog_sync sync);
+// Removes the oldest committed segments while the log is larger than `max_bytes`, and those whose newest
+// message is older than `min_timestamp_ms`. The newest segment always stays.
+void chunklog_retain(struct chunklog *log, uint64_t max_bytes, int64_t min_timestamp_ms);
+
+// ---- reading ----
+
+enum chunklog_read_kind {
+    CHUNKLOG_READ_INDEX,      // Chunks from index `from` on, committed or not.
+    CHUNKLOG_READ_OFFSET,     // Committed chunks from the one that holds offset `from` on.
+    CHUNKLOG_READ_TIMESTAMP,  // No chunks, only the offset of the first one at or after time `from`.
+    CHUNKLOG_READ_TRACKING,   // The last tracking snapshot and the changes after it, joined.
+};
+
+struct chunklog_read {
+    enum chunklog_read_kind kind;
+    uint64_t from;
+    uint32_t max_bytes;  // At least one chunk is read, whatever its size.
+    bool may_lend_file;  // Large chunks may be given as ranges of a file (see struct chunk_buf).
+};
+
+struct chunklog_result {
+    // RC_CORRUPT: chunk `damaged_index` does not verify (0: its place is not known). RC_STALE: the log was
+    // closed, cut or shortened meanwhile. RC_IO: a file could not be opened.
+    enum rc rc;
+    struct chunk_buf *buf;  // Borrowed. Verified chunks, or tracking items.
+    uint64_t last_index;    // Of the chunks in `buf`.
+    uint64_t offset;        // The answer to CHUNKLOG_READ_TIMESTAMP.
+    uint64_t chunks;        // For CHUNKLOG_READ_TRACKING: how many there are from the snapshot on.
+    uint64_t damaged_index;
+};
+
+// Serves a read by index or offset from memory: fills up to `max` borrowed slices and returns their number,
+// or 0 if the first chunk is on disk only. The first chunk must exist.
+uint32_t chunklog_peek(struct chunklog *log, const struct chunklog_read *read, struct chunk_slice *slices,
+                       uint32_t max, uint64_t *last_index_out);
+typedef void chunklog_read_fn(void *ctx, const struct chunklog_result *result);
+// Reads from the files. `done` is called once, unless the store is destroyed first. `ctx_bytes` of `ctx` are
+// copied, and `done` gets the copy.
+void chunklog_read(struct chunklog *log, const struct chunklog_read *read, chunklog_read_fn *done,
+                   const void *ctx, size_t ctx_bytes);
+// Overwrites a damaged chunk with a verified copy from another replica. Anything else than a copy of what
+// the index describes is ignored.
+void chunklog_repair(struct chunklog *log, const struct chunk *c, struct chunk_slice slice);

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the files of the chunk log share. The structs belong to the worker; a job works only on its own copy
+// of what it needs, so no executor thread ever reads a log.
+#pragma once
+#include "consensus/chunklog/chunklog.h"
+
+#define CHUNKLOG_SECOND_NS UINT64_C(1000000000)
+#define CHUNKLOG_CHECKPOINT_NS (30 * CHUNKLOG_SECOND_NS)  // Bounds what recovery verifies after a power loss.
+
+struct segment {
+    struct segment_header header;
+    uint64_t bytes;
+    int64_t last_timestamp_ms;
+};
+
+struct cached_chunk {
+    struct chunk_slice slice;
+    struct index_record record;
+    int64_t chunk_id;  // As in struct chunklog_point, for the prefix that ends here.
+};
+
+enum chunklog_phase { CHUNKLOG_TO_OPEN, CHUNKLOG_OPENING, CHUNKLOG_OPEN, CHUNKLOG_FAILED, CHUNKLOG_CLOSED };
+
+// What the next recovery does besides checking the files.
+struct chunklog_reopen {
+    uint64_t cut_from;  // 0: nothing is cut.
+    bool is_reset;
+    struct chunklog_base base;
+};
+
+struct chunklog {
+    struct chunk_store *store;
+    struct chunklog_options options;
+    const struct chunklog_callbacks *callbacks;
+    void *ctx;
+    enum chunklog_phase phase;
+    struct chunklog_reopen reopen;
+    uint32_t life;  // Rises at each cut, reset and close, which makes the reads under way stale.
+    uint32_t jobs;  // Under way. The log is freed only when there are none.
+    struct chunklog_status status;
+    struct chunklog_point recovered;  // The end of the log when it was opened.
+    struct segment *segments;         // status.segments of them, oldest first.
+
+    // The newest chunks: a ring that ends at status.last. Uncommitted or unwritten ones never leave it.
+    struct cached_chunk *cache;
+    uint32_t cache_head, cache_count, cache_cap;
+
+    struct chunklog_state state;  // As last written to the state file.
+    uint64_t data_synced;         // Chunks up to here are synced, though perhaps not their index records.
+    uint64_t expire_before;       // Retention wants the segments before this index removed.
+    uint64_t appended_at_ns, sync_at_ns, checkpoint_at_ns, retry_at_ns;  // 0: not set.
+    bool is_writing, is_syncing, is_checkpointing, must_delete;
+
+    struct list in_store;
+    struct list in_ready;    // It has work for the next turn.
+    struct list in_timed;    // It has a timer or cached chunks.
+    struct list in_waiting;  // It waits for its turn on the background executor.
+};
+
+// The head of every job.
+struct chunk_job {
+    struct job job;
+    struct list in_store;
+    struct chunk_store *store;
+    struct chunklog *log;  // NULL for a job of the store itself.
+    struct disk *disk;
+    struct chunklog_id id;
+    enum rc rc;
+    enum rc (*work)(struct chunk_job *job);  // On the executor.
+    void (*finish)(struct chunk_job *job);   // On the worker. May be NULL.
+    void (*dispose)(struct chunk_job *job);  // Frees what the job owns. May be NULL.
+};
+
+// The descriptors of recently written logs. Only the write executor touches them.
+struct writer_slot {
+    struct chunklog_id id;
+    struct open_segment files;  // files.data is NULL in a free slot.
+    uint64_t used;
+};
+
+struct chunk_writer {
+    struct writer_slot *slots;
+    uint32_t slots_count;
+    uint64_t uses;
+    bool has_bucket[CHUNK_BUCKETS];
+};
+
+struct chunk_store {
+    struct chunk_store_config config;
+    struct chunk_writer writer;
+    struct list logs, ready, timed, waiting, jobs;
+    uint64_t now_ns, tick_at_ns;
+    uint64_t cached_bytes, unwritten_bytes;
+    uint32_t checkpoints;  // Under way.
+    bool has_failed;
+};
+
+// chunk_store.c
+// Allocates a zeroed job of `bytes` whose first member is a struct chunk_job.
+void *chunk_job_create(struct chunk_store *store, struct chunklog *log, size_t bytes,
+                       enum rc (*work)(struct chunk_job *job), void (*finish)(struct chunk_job *job));
+void chunk_store_delete_files(struct chunk_store *store, struct chunklog_id id);
+
+// chunklog.c
+void chunklog_wake(struct chunklog *log);  // chunklog_step runs in the next turn.
+void chunklog_step(struct chunklog *log);  // Starts whatever is due. It may free a closed log.
+bool chunklog_tick(struct chunklog *log);  // Runs its timers; returns false once it has none.
+void chunklog_free(struct chunklog *log);
+void chunklog_set_timer(struct chunklog *log, uint64_t *timer, uint64_t delay_ns);  // Unless it is set.
+void chunklog_evict(struct chunklog *log, uint64_t store_bytes_max);
+struct cached_chunk *chunklog_cached(const struct chunklog *log, uint64_t index);
+uint32_t chunklog_segment_of(const struct chunklog *log, uint64_t index);
+void chunklog_describe_segments(struct chunklog *log);  // Brings the status in line with `segments`.
+void chunklog_update_stored(struct chunklog *log);
+
+// chunklog_write.c
+void chunklog_write(struct chunklog *log);
+void chunklog_close_descriptors(struct chunklog *log);
+// These run on the write executor.
+MUST_USE enum rc chunk_writer_make_bucket(struct chunk_writer *w, struct disk *disk, uint64_t stream);
+void chunk_writer_forget(struct chunk_writer *w, struct chunklog_id id);
+
+// chunklog_sync.c
+bool chunklog_syncs_before_storing(const struct chunklog *log);
+void chunklog_sync_data(struct chunklog *log);
+bool chunklog_wants_checkpoint(const struct chunklog *log);
+void chunklog_checkpoint(struct chunklog *log);
+
+// chunklog_recover.c
+void chunklog_recover(struct chunklog *log);
+// Lists the first indexes of a log's segments, ascending, as uint64_t. It blocks.
+MUST_USE enum rc chunklog_list_segments(struct disk *disk, struct chunklog_id id, struct buf *out);

@@ -1,0 +1,264 @@
+// SPDX-License-Identifier: Apache-2.0
+// Reading a log, from its ring or from its files.
+//
+// A read from the files opens the segment, verifies every chunk that it returns, and closes the segment
+// again, so readers keep no descriptor and no memory between reads. A damaged chunk ends the result before
+// it, and is reported only by a read that starts at it.
+#include "consensus/chunklog/chunklog_parts.h"
+#include <stdlib.h>
+
+enum {
+    READ_CHUNKS_MAX = 1024,
+    // Below this average size, a system call per chunk costs more than the copy that sendfile saves.
+    LEND_CHUNK_BYTES_MIN = 32 << 10,
+};
+
+// ---- from memory ----
+
+// Returns 0 if the chunk that holds `offset` has left the ring.
+static uint64_t cached_index_of(const struct chunklog *log, uint64_t offset)
+{
+    uint64_t low = log->status.last.index + 1 - log->cache_count, high = log->status.last.index;
+    struct chunk oldest;
+    if (log->cache_count == 0 ||
+        chunk_decode_head(chunklog_cached(log, low)->slice.bytes, &oldest) != RC_OK ||
+        offset < oldest.first_offset) {
+        return 0;
+    }
+    while (low < high) {
+        const uint64_t middle = low + (high - low) / 2;
+        if (chunklog_cached(log, middle)->record.end_offset > offset) {
+            high = middle;
+        } else {
+            low = middle + 1;
+        }
+    }
+    return low;
+}
+
+uint32_t chunklog_peek(struct chunklog *log, const struct chunklog_read *read, struct chunk_slice *slices,
+                       uint32_t max, uint64_t *last_index_out)
+{
+    const bool is_by_offset = read->kind == CHUNKLOG_READ_OFFSET;
+    const uint64_t first = is_by_offset ? cached_index_of(log, read->from) : read->from;
+    const uint64_t last = is_by_offset ? log->status.committed.index : log->status.last.index;
+    uint32_t count = 0;
+    uint64_t bytes = 0;
+    for (; count < max && first + count <= last; count++) {
+        const struct cached_chunk *c = chunklog_cached(log, first + count);
+        if (c == NULL || (count > 0 && bytes + c->record.size > read->max_bytes)) {
+            break;
+        }
+        slices[count] = c->slice;
+        bytes += c->record.size;
+    }
+    *last_index_out = first + count - 1;
+    return count;
+}
+
+// ---- from the files ----
+
+struct read_job {
+    struct chunk_job head;
+    struct chunklog_read read;
+    struct segment_header segment;
+    uint64_t last_index;  // The last chunk of the segment that may be read.
+    uint32_t life;
+    struct chunklog_result result;
+    chunklog_read_fn *done;
+    max_align_t ctx[];
+};
+
+// Replaces the chunks by their heads, and gives the buffer the segment's descriptor.
+static struct chunk_buf *lend_file(struct open_segment *s, struct chunk_buf *whole, uint64_t position)
+{
+    struct chunk_buf *heads = chunk_buf_create(CHUNK_HEAD_MAX);
+    struct chunk c;
+    for (size_t at = 0; chunk_decode_head(span_of(whole->bytes + at, whole->len - at), &c) == RC_OK;
+         at += c.size) {
+        memcpy(chunk_buf_extend(&heads, chunk_head_bytes(&c)), whole->bytes + at, chunk_head_bytes(&c));
+    }
+    chunk_buf_release(whole);
+    heads->file = s->data;
+    heads->file_position = position;
+    s->data = NULL;
+    return heads;
+}
+
+// Returns how many of the chunks in `buf` are intact, and ends the buffer behind them.
+static uint32_t verify(struct chunk_buf *buf, uint64_t first, const struct index_record *records,
+                       uint32_t count)
+{
+    size_t at = 0;
+    uint32_t good = 0;
+    for (; good < count; good++) {
+        struct chunk c;
+        if (chunk_decode(span_of(buf->bytes + at, buf->len - at), &c) != RC_OK || c.index != first + good ||
+            c.epoch != records[good].epoch || !chunk_data_is_intact(&c)) {
+            break;
+        }
+        at += c.size;
+    }
+    buf->len = at;
+    return good;
+}
+
+static enum rc read_chunks(struct read_job *j, struct open_segment *s)
+{
+    uint64_t first = j->read.from;
+    if (j->read.kind == CHUNKLOG_READ_OFFSET) {
+        TRY(segment_search(s, s->first_index, INDEX_BY_OFFSET, j->read.from, &first));
+    }
+    if (first > s->last_index) {
+        return RC_STALE;
+    }
+    struct index_record records[READ_CHUNKS_MAX];
+    uint32_t known = 0, count = 0;
+    size_t bytes = 0;
+    for (; count < READ_CHUNKS_MAX && first + count <= s->last_index; bytes += records[count++].size) {
+        if (count == known) {
+            const uint64_t left = s->last_index + 1 - first - known;
+            const uint32_t step = known == 0 ? 32 : known;
+            known += left < step ? (uint32_t)left : step;
+            TRY(segment_records(s, first + count, known - count, records + count));
+        }
+        if (count > 0 && bytes + records[count].size > j->read.max_bytes) {
+            break;
+        }
+    }
+    struct chunk_buf *buf = j->result.buf = chunk_buf_create(bytes);
+    if (s->disk->read(s->data, records[0].position, buf->bytes, bytes, &buf->len) != RC_OK) {
+        buf->len = 0;
+    }
+    count = verify(buf, first, records, count);
+    if (count == 0) {
+        j->result.damaged_index = first;
+        return RC_CORRUPT;
+    }
+    j->result.last_index = first + count - 1;
+    if (j->read.may_lend_file && buf->len / count >= LEND_CHUNK_BYTES_MIN) {
+        j->result.buf = lend_file(s, buf, records[0].position);
+    }
+    return RC_OK;
+}
+
+static enum rc find_timestamp(struct read_job *j, struct open_segment *s)
+{
+    uint64_t index;
+    TRY(segment_search(s, s->first_index, INDEX_BY_TIMESTAMP, j->read.from, &index));
+    struct index_record before = {.end_offset = j->segment.first_offset};
+    if (index > s->first_index) {
+        TRY(segment_records(s, index - 1, 1, &before));
+    }
+    j->result.offset = before.end_offset;
+    return RC_OK;
+}
+
+static enum rc read_tracking(struct read_job *j, struct open_segment *s)
+{
+    uint64_t index, file_bytes;
+    TRY(segment_find_last(s, INDEX_HAS_SNAPSHOT, &index));
+    TRY(s->disk->size(s->data, &file_bytes));
+    j->result.buf = chunk_buf_create(0);
+    struct buf scratch = {0};
+    enum rc rc = RC_OK;
+    index = index == 0 ? s->first_index : index;
+    j->result.chunks = s->last_index + 1 - index;
+    for (; rc == RC_OK && index <= s->last_index; index++) {
+        struct index_record record;
+        struct chunk c;
+        rc = segment_records(s, index, 1, &record);
+        if (rc != RC_OK || !(record.flags & INDEX_HAS_TRACKING)) {
+            continue;
+        }
+        rc = segment_read_chunk(s, record.position, file_bytes, index, false, &scratch, &c);
+        if (rc == RC_OK) {
+            memcpy(chunk_buf_extend(&j->result.buf, c.tracking.len), c.tracking.ptr, c.tracking.len);
+        } else {
+            j->result.damaged_index = index;
+        }
+    }
+    buf_deinit(&scratch);
+    return rc;
+}
+
+static enum rc read_files(struct chunk_job *job)
+{
+    struct read_job *j = (struct read_job *)job;
+    struct open_segment s;
+    if (j->last_index < j->segment.first_index) {
+        j->result.offset = j->segment.first_offset;
+        return j->read.kind == CHUNKLOG_READ_TIMESTAMP ? RC_OK : RC_STALE;
+    }
+    TRY(segment_open_files(job->disk, job->id, j->segment.first_index, DISK_WRITE, &s));
+    s.last_index = j->last_index;
+    const enum rc rc = j->read.kind == CHUNKLOG_READ_TIMESTAMP  ? find_timestamp(j, &s)
+                       : j->read.kind == CHUNKLOG_READ_TRACKING ? read_tracking(j, &s)
+                                                                : read_chunks(j, &s);
+    segment_close_files(&s);
+    return rc;
+}
+
+static void read_finish(struct chunk_job *job)
+{
+    struct read_job *j = (struct read_job *)job;
+    const bool has_expired = job->rc != RC_OK && j->segment.first_index < job->log->expire_before;
+    j->result.rc = j->life != job->log->life || has_expired ? RC_STALE : job->rc;
+    if (j->result.rc == RC_NO_FILE) {
+        j->result.rc = RC_CORRUPT;
+    }
+    j->done(j->ctx, &j->result);
+    chunk_store_release(job->store, j->result.buf);
+    j->result.buf = NULL;
+}
+
+static void read_dispose(struct chunk_job *job)
+{
+    struct disk_file *file = chunk_buf_release(((struct read_job *)job)->result.buf);
+    if (file != NULL) {
+        job->disk->close(file);
+    }
+}
+
+// Returns the first segment that can hold what the read asks for, or else the newest one.
+static uint32_t segment_for(const struct chunklog *log, const struct chunklog_read *read)
+{
+    if (read->kind == CHUNKLOG_READ_INDEX) {
+        return chunklog_segment_of(log, read->from);
+    }
+    uint32_t high = log->status.segments - 1, low = read->kind == CHUNKLOG_READ_TRACKING ? high : 0;
+    while (low < high) {
+        const uint32_t middle = (low + high) / 2;
+        if (read->kind == CHUNKLOG_READ_OFFSET
+                ? log->segments[middle + 1].header.first_offset > read->from
+                : log->segments[middle].last_timestamp_ms >= (int64_t)read->from) {
+            high = middle;
+        } else {
+            low = middle + 1;
+        }
+    }
+    return low;
+}
+
+void chunklog_read(struct chunklog *log, const struct chunklog_read *read, chunklog_read_fn *done,
+                   const void *ctx, size_t ctx_bytes)
+{
+    const struct chunklog_status *s = &log->status;
+    assert(log->phase == CHUNKLOG_OPEN);
+    assert(s->segments > 0);
+    struct read_job *j = chunk_job_create(log->store, log, sizeof(*j) + ctx_bytes, read_files, read_finish);
+    j->head.dispose = read_dispose;
+    j->read = *read;
+    j->life = log->life;
+    j->done = done;
+    memcpy(j->ctx, ctx, ctx_bytes);
+    const uint32_t segment = segment_for(log, read);
+    j->segment = log->segments[segment].header;
+    j->last_index =
+        segment + 1 < s->segments ? log->segments[segment + 1].header.first_index - 1 : UINT64_MAX;
+    j->last_index = s->written < j->last_index ? s->written : j->last_index;
+    if (read->kind == CHUNKLOG_READ_OFFSET && s->committed.index < j->last_index) {
+        j->last_index = s->committed.index;
+    }
+    exec_submit(log->store->config.read, &j->head.job);
+}

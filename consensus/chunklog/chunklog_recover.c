@@ -1,0 +1,368 @@
+// SPDX-License-Identifier: Apache-2.0
+// Recovery: finds the longest prefix of a log that verifies, and makes the files end there.
+//
+// If the page cache has survived since the log was last complete, only its last chunk can be torn. Otherwise
+// any write after the last checkpoint may be missing, so all chunks after it are verified. Older chunks are
+// not read here: damage in them is found when they are read, and repaired from another replica.
+#include "consensus/chunklog/chunklog_parts.h"
+#include "node/base/log.h"
+#include <inttypes.h>
+#include <stdlib.h>
+
+struct recover_job {
+    struct chunk_job head;
+    struct chunklog_options options;
+    struct chunklog_reopen reopen;
+    uint64_t generation;
+    bool was_complete;  // The log is open already and knows more than its state file.
+
+    struct chunklog_state state;
+    uint64_t trusted;  // Chunks up to here were written whole.
+    uint64_t limit;    // Chunks after this one are to be dropped.
+    struct buf segments, runs;
+    struct chunklog_status status;
+    bool has_lost_chunks;  // Something that had been written whole is gone.
+};
+
+struct listing {
+    struct chunklog_id id;
+    struct buf *firsts;
+};
+
+static void note_file(void *ctx, const char *name)
+{
+    struct listing *l = ctx;
+    struct chunklog_id id;
+    uint64_t first;
+    enum chunk_file_kind kind;
+    if (chunk_file_parse(name, &id, &first, &kind) && kind != CHUNK_FILE_STATE && id.stream == l->id.stream &&
+        id.replica == l->id.replica &&
+        (l->firsts->len == 0 || memcmp(l->firsts->ptr + l->firsts->len - 8, &first, 8) != 0)) {
+        buf_u64(l->firsts, first);
+    }
+}
+
+enum rc chunklog_list_segments(struct disk *disk, struct chunklog_id id, struct buf *out)
+{
+    struct listing l = {.id = id, .firsts = out};
+    const enum rc rc = disk->list(disk, chunk_bucket_path(id.stream).text, note_file, &l);
+    return rc == RC_NO_FILE ? RC_OK : rc;
+}
+
+static uint64_t min_u64(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+// Steps back from the last trusted index record to one that verifies, together with its chunk if this is the
+// end of the log. Gives that chunk's index and where the next one begins.
+static enum rc find_anchor(struct recover_job *j, struct open_segment *s, bool is_newest, uint64_t *index_out,
+                           uint64_t *end_out)
+{
+    uint64_t index_bytes, data_bytes;
+    TRY(s->disk->size(s->index, &index_bytes));
+    TRY(s->disk->size(s->data, &data_bytes));
+    const uint64_t records = (index_bytes - min_u64(index_bytes, SEGMENT_HEADER_BYTES)) / INDEX_RECORD_BYTES;
+    uint64_t index = min_u64(s->first_index - 1 + records, min_u64(j->trusted, s->last_index));
+    struct buf scratch = {0};
+    *end_out = SEGMENT_HEADER_BYTES;
+    for (; index >= s->first_index; index--) {
+        uint8_t bytes[INDEX_RECORD_BYTES];
+        struct index_record record;
+        struct chunk c;
+        if (chunk_file_read(s->disk, s->index, index_position(s->first_index, index), bytes, sizeof(bytes)) !=
+                RC_OK ||
+            !index_record_decode(bytes, index, &record)) {
+            continue;
+        }
+        if (!is_newest ||
+            segment_read_chunk(s, record.position, data_bytes, index, true, &scratch, &c) == RC_OK) {
+            *end_out = record.position + record.size;
+            break;
+        }
+        j->has_lost_chunks = true;
+    }
+    buf_deinit(&scratch);
+    *index_out = index < s->first_index ? s->first_index - 1 : index;
+    return RC_OK;
+}
+
+static enum rc shorten(struct recover_job *j, struct disk_file *f, uint64_t bytes)
+{
+    struct disk *disk = j->head.disk;
+    uint64_t size;
+    TRY(disk->size(f, &size));
+    if (size <= bytes) {
+        return RC_OK;
+    }
+    // The sync keeps old bytes from reappearing behind the chunks that are written next.
+    TRY(disk->truncate(f, bytes));
+    return disk->sync(f);
+}
+
+static enum rc note_epochs(struct recover_job *j, struct open_segment *s, uint64_t last_epoch)
+{
+    uint64_t epoch = j->runs.len == 0 ? 0 : j->status.last_epoch;
+    for (uint64_t index = s->first_index; epoch < last_epoch;) {
+        struct index_record record;
+        TRY(segment_search(s, index, INDEX_BY_EPOCH, epoch, &index));
+        TRY(segment_records(s, index, 1, &record));
+        const struct term_run run = {.first = index, .term = record.epoch};
+        buf_bytes(&j->runs, &run, sizeof(run));
+        epoch = record.epoch;
+    }
+    return RC_OK;
+}
+
+static enum rc find_chunk_id(struct open_segment *s, const struct segment_header *h, int64_t *chunk_id)
+{
+    uint64_t index;
+    TRY(segment_find_last(s, INDEX_HAS_MESSAGES, &index));
+    struct index_record before = {.end_offset = h->first_offset};
+    if (index > s->first_index) {
+        TRY(segment_records(s, index - 1, 1, &before));
+    }
+    *chunk_id = index == 0 ? *chunk_id : (int64_t)before.end_offset;
+    return RC_OK;
+}
+
+// Adds the segment to the result. RC_CORRUPT: it holds no chunk that continues the log.
+static enum rc recover_segment(struct recover_job *j, struct open_segment *s, bool is_newest)
+{
+    struct chunklog_status *status = &j->status;
+    struct segment segment = {0};
+    TRY(segment_header_read(s, &segment.header));
+    if (status->segments > 0 && segment.header.previous_epoch != status->last_epoch) {
+        return RC_CORRUPT;
+    }
+    uint64_t anchor, end, last;
+    TRY(find_anchor(j, s, is_newest, &anchor, &end));
+    const uint64_t verify_from = is_newest ? anchor + 1 : j->trusted + 1;
+    TRY(segment_scan(s, anchor + 1, end, verify_from, &last));
+    if (last < s->first_index) {
+        return RC_CORRUPT;
+    }
+    s->last_index = last;
+    struct index_record record;
+    int64_t chunk_id = status->last.chunk_id;
+    const size_t runs_len = j->runs.len;
+    TRY(segment_records(s, last, 1, &record));
+    TRY(find_chunk_id(s, &segment.header, &chunk_id));
+    const enum rc rc = note_epochs(j, s, record.epoch);
+    if (rc != RC_OK) {
+        j->runs.len = runs_len;
+        return rc;
+    }
+    segment.bytes = record.position + record.size;
+    segment.last_timestamp_ms = record.timestamp_ms;
+    buf_bytes(&j->segments, &segment, sizeof(segment));
+    status->segments++;
+    status->bytes += segment.bytes;
+    status->last = (struct chunklog_point){last, record.end_offset, chunk_id};
+    status->last_epoch = record.epoch;
+    status->last_timestamp_ms = record.timestamp_ms;
+    TRY(shorten(j, s->index, index_position(s->first_index, last + 1)));
+    return shorten(j, s->data, segment.bytes);
+}
+
+static void start_empty(struct recover_job *j)
+{
+    const struct chunklog_base *base = &j->reopen.base;
+    j->segments.len = j->runs.len = 0;
+    j->status = (struct chunklog_status){
+        .base = *base,
+        .last = {.index = base->index, .end_offset = base->end_offset, .chunk_id = -1},
+        .last_epoch = base->epoch,
+    };
+}
+
+// A replica that others can refill keeps what lies before a gap. One that is alone keeps the newer part, so
+// that offsets are not given twice, and leaves the older files for the operator.
+static bool can_continue(struct recover_job *j, uint64_t first)
+{
+    if (j->status.segments == 0 || first == j->status.last.index + 1) {
+        return true;
+    }
+    if (!j->options.is_alone || first > j->trusted) {
+        return false;
+    }
+    log_error("stream %" PRIu64 ": chunks %" PRIu64 " to %" PRIu64
+              " are missing and there is no other replica; "
+              "the stream now begins behind them",
+              j->head.id.stream, j->status.last.index + 1, first - 1);
+    start_empty(j);
+    return true;
+}
+
+static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, size_t count)
+{
+    struct chunk_job *job = &j->head;
+    size_t kept = 0;
+    for (size_t i = 0; i < count && firsts[i] <= j->limit; i++) {
+        if (firsts[i] < j->state.first_index) {
+            TRY(segment_unlink(job->disk, job->id, firsts[i]));
+            kept = i + 1;
+            continue;
+        }
+        if (!can_continue(j, firsts[i])) {
+            break;
+        }
+        struct open_segment s;
+        TRY(segment_open_files(job->disk, job->id, firsts[i], DISK_WRITE | DISK_CREATE, &s));
+        s.last_index = min_u64(j->limit, i + 1 < count ? firsts[i + 1] - 1 : UINT64_MAX - 1);
+        const enum rc rc = recover_segment(j, &s, i + 1 == count);
+        segment_close_files(&s);
+        if (rc == RC_OK) {
+            kept = i + 1;
+        } else if (rc != RC_CORRUPT) {
+            return rc;
+        } else if (!j->options.is_alone) {
+            break;
+        }
+    }
+    for (size_t i = count; i-- > kept;) {
+        j->has_lost_chunks |= i > kept && firsts[i] <= min_u64(j->limit, j->trusted);
+        TRY(segment_unlink(job->disk, job->id, firsts[i]));
+    }
+    return kept < count ? job->disk->sync_dir(job->disk, chunk_bucket_path(job->id.stream).text) : RC_OK;
+}
+
+// What recovery has verified may still be in the page cache only.
+static enum rc sync_recovered(struct recover_job *j)
+{
+    struct disk *disk = j->head.disk;
+    const struct segment *segments = (const struct segment *)j->segments.ptr;
+    for (uint32_t i = j->status.segments; i-- > 0;) {
+        const uint64_t first = segments[i].header.first_index;
+        TRY(chunk_file_sync(disk, chunk_file_path(j->head.id, first, CHUNK_FILE_SEGMENT)));
+        TRY(chunk_file_sync(disk, chunk_file_path(j->head.id, first, CHUNK_FILE_INDEX)));
+        if (first <= j->state.synced) {
+            break;
+        }
+    }
+    TRY(disk->sync_dir(disk, chunk_bucket_path(j->head.id.stream).text));
+    TRY(disk->sync_dir(disk, CHUNK_ROOT));
+    j->state.synced = j->status.last.index;
+    return RC_OK;
+}
+
+static enum rc conclude(struct recover_job *j)
+{
+    const struct chunklog_state before = j->state;
+    const uint64_t last = j->status.segments > 0 ? j->status.last.index : 0;
+    if (j->has_lost_chunks || last < j->state.synced) {
+        log_warning("stream %" PRIu64 ": chunks after offset %" PRIu64
+                    " are damaged or missing and were dropped",
+                    j->head.id.stream, j->status.last.end_offset);
+        j->state.generation = 0;
+        j->state.synced = min_u64(j->state.synced, last);
+    } else if (j->was_complete && j->state.generation != CHUNK_GENERATION_SYNCED) {
+        j->state.generation = j->generation;
+    }
+    if (last == 0) {
+        j->state.first_index = 0;
+    }
+    const bool is_promised = j->state.generation == CHUNK_GENERATION_SYNCED;
+    j->status.is_complete = is_promised || j->state.generation == j->generation;
+    if (!j->status.is_complete) {
+        j->state.generation = 0;
+    }
+    if (j->state.synced < last && (is_promised || j->options.sync == CHUNKLOG_SYNC_COMMIT)) {
+        TRY(sync_recovered(j));
+    }
+    const bool must_sync = j->state.synced < before.synced || j->state.first_index < before.first_index ||
+                           (before.generation == CHUNK_GENERATION_SYNCED && !is_promised);
+    const bool has_changed = memcmp(&before, &j->state, sizeof(before)) != 0;
+    return has_changed ? chunklog_state_write(j->head.disk, j->head.id, &j->state, must_sync) : RC_OK;
+}
+
+static enum rc recover(struct chunk_job *job)
+{
+    struct recover_job *j = (struct recover_job *)job;
+    chunk_writer_forget(&job->store->writer, job->id);
+    TRY(chunk_writer_make_bucket(&job->store->writer, job->disk, job->id.stream));
+    start_empty(j);
+    if (j->options.is_new) {
+        return conclude(j);
+    }
+    TRY(chunklog_state_read(job->disk, job->id, &j->state));
+    const bool has_cache = j->was_complete || j->state.generation == j->generation;
+    j->limit = j->reopen.cut_from - 1;  // No cut wraps around to no limit.
+    if (j->limit < j->state.synced) {
+        j->state.synced = j->limit < j->state.first_index ? 0 : j->limit;
+        TRY(chunklog_state_write(job->disk, job->id, &j->state, true));
+    }
+    j->trusted = has_cache ? UINT64_MAX - 1 : j->state.synced;
+    struct buf firsts = {0};
+    enum rc rc = chunklog_list_segments(job->disk, job->id, &firsts);
+    if (rc == RC_OK) {
+        rc = recover_segments(j, (const uint64_t *)firsts.ptr, firsts.len / sizeof(uint64_t));
+    }
+    buf_deinit(&firsts);
+    return rc == RC_OK ? conclude(j) : rc;
+}
+
+static void adopt(struct chunklog *log, struct recover_job *j)
+{
+    struct chunklog_status *s = &log->status;
+    *s = j->status;
+    free(log->segments);
+    log->segments = s->segments == 0 ? NULL : mem_alloc(j->segments.len);
+    if (s->segments > 0) {
+        memcpy(log->segments, j->segments.ptr, j->segments.len);
+    }
+    chunklog_describe_segments(log);
+    s->committed = (struct chunklog_point){s->base.index, s->base.end_offset, -1};
+    s->written = s->stored = s->last.index;
+    log->recovered = s->last;
+    log->state = j->state;
+    log->data_synced = s->segments > 0 ? j->state.synced : s->last.index;
+    log->expire_before = 0;
+    log->options.is_new = false;
+    log->phase = CHUNKLOG_OPEN;
+    if (log->data_synced < s->written) {
+        chunklog_set_timer(log, &log->checkpoint_at_ns, CHUNKLOG_CHECKPOINT_NS);
+    }
+}
+
+static void recover_finish(struct chunk_job *job)
+{
+    struct recover_job *j = (struct recover_job *)job;
+    struct chunklog *log = job->log;
+    if (log->phase == CHUNKLOG_CLOSED) {
+        return;
+    }
+    if (job->rc == RC_OK) {
+        adopt(log, j);
+    } else if (job->rc == RC_UNSUPPORTED) {
+        log->phase = CHUNKLOG_FAILED;
+    } else {
+        log_error("stream %" PRIu64 ": cannot open its files in %s: %s; trying again in five seconds",
+                  job->id.stream, chunk_bucket_path(job->id.stream).text, rc_text(job->rc));
+        log->phase = CHUNKLOG_TO_OPEN;
+        log->status.is_complete &= !j->has_lost_chunks;
+        chunklog_set_timer(log, &log->retry_at_ns, 5 * CHUNKLOG_SECOND_NS);
+        return;
+    }
+    log->callbacks->opened(log->ctx, job->rc, (const struct term_run *)j->runs.ptr,
+                           (uint32_t)(j->runs.len / sizeof(struct term_run)));
+}
+
+static void recover_dispose(struct chunk_job *job)
+{
+    struct recover_job *j = (struct recover_job *)job;
+    buf_deinit(&j->segments);
+    buf_deinit(&j->runs);
+}
+
+void chunklog_recover(struct chunklog *log)
+{
+    struct recover_job *j = chunk_job_create(log->store, log, sizeof(*j), recover, recover_finish);
+    j->head.dispose = recover_dispose;
+    j->options = log->options;
+    j->reopen = log->reopen;
+    j->generation = log->store->config.generation;
+    j->was_complete = log->status.is_complete || log->options.is_new;
+    log->phase = CHUNKLOG_OPENING;
+    exec_submit(log->store->config.write, &j->head.job);
+}

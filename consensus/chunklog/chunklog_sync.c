@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: Apache-2.0
+// Syncing a log, and removing its expired segments.
+//
+// A data sync covers only the segment files, which is enough because recovery can rebuild an index. A
+// checkpoint also syncs the indexes and then records in the state file how far the log is synced, where it
+// begins and whether it is complete. Expired segments are removed only after a checkpoint says that they are,
+// so a crash cannot bring some of them back.
+#include "consensus/chunklog/chunklog_parts.h"
+#include "node/base/log.h"
+#include <inttypes.h>
+
+struct sync_job {
+    struct chunk_job head;
+    uint64_t through;    // The last chunk that the job syncs.
+    bool has_new_files;  // The directory must be synced too.
+    bool must_sync_state;
+    struct chunklog_state state;
+    uint32_t expired_count;  // The first indexes of the segments to remove come first in `firsts`,
+    uint32_t dirty_count;    // followed by those of the segments to sync.
+    uint64_t firsts[];
+};
+
+// While the state file says that every acknowledged chunk is synced, the log must keep that promise.
+bool chunklog_syncs_before_storing(const struct chunklog *log)
+{
+    return log->options.sync == CHUNKLOG_SYNC_COMMIT || log->state.generation == CHUNK_GENERATION_SYNCED;
+}
+
+static enum rc sync_files(struct sync_job *j, bool with_indexes)
+{
+    struct disk *disk = j->head.disk;
+    for (uint32_t i = j->expired_count; i < j->expired_count + j->dirty_count; i++) {
+        TRY(chunk_file_sync(disk, chunk_file_path(j->head.id, j->firsts[i], CHUNK_FILE_SEGMENT)));
+        if (with_indexes) {
+            TRY(chunk_file_sync(disk, chunk_file_path(j->head.id, j->firsts[i], CHUNK_FILE_INDEX)));
+        }
+    }
+    if (j->has_new_files) {
+        TRY(disk->sync_dir(disk, chunk_bucket_path(j->head.id.stream).text));
+        TRY(disk->sync_dir(disk, CHUNK_ROOT));
+    }
+    return RC_OK;
+}
+
+// Prepares a job that syncs the chunks after `synced` through `through`, and removes `expired` segments.
+static struct sync_job *sync_job_create(struct chunklog *log, uint64_t synced, uint64_t through,
+                                        uint32_t expired, enum rc (*work)(struct chunk_job *job),
+                                        void (*finish)(struct chunk_job *job))
+{
+    uint32_t first = 0, dirty = 0;
+    if (through > synced && log->status.segments > 0) {
+        first = chunklog_segment_of(log, synced + 1);
+        first = first > expired ? first : expired;
+        dirty = chunklog_segment_of(log, through) + 1 - first;
+    }
+    struct sync_job *j =
+        chunk_job_create(log->store, log, sizeof(*j) + (expired + dirty) * sizeof(uint64_t), work, finish);
+    j->through = through;
+    j->expired_count = expired;
+    j->dirty_count = dirty;
+    for (uint32_t i = 0; i < expired + dirty; i++) {
+        j->firsts[i] = log->segments[i < expired ? i : first + i - expired].header.first_index;
+    }
+    j->has_new_files = dirty > 0 && j->firsts[expired + dirty - 1] > synced;
+    return j;
+}
+
+// Returns false if the job failed, or if the log no longer cares.
+static bool note_synced(struct sync_job *j)
+{
+    struct chunklog *log = j->head.log;
+    if (j->head.rc != RC_OK) {
+        log_error("stream %" PRIu64 ": cannot sync its files: %s; trying again in a second",
+                  j->head.id.stream, rc_text(j->head.rc));
+        chunklog_set_timer(log, &log->retry_at_ns, CHUNKLOG_SECOND_NS);
+        return false;
+    }
+    if (j->through > log->data_synced) {
+        log->data_synced = j->through;
+    }
+    return log->phase == CHUNKLOG_OPEN;
+}
+
+// ---- data syncs ----
+
+static enum rc sync_data(struct chunk_job *job)
+{
+    return sync_files((struct sync_job *)job, false);
+}
+
+static void sync_data_finish(struct chunk_job *job)
+{
+    struct chunklog *log = job->log;
+    log->is_syncing = false;
+    if (note_synced((struct sync_job *)job)) {
+        chunklog_update_stored(log);
+        log->callbacks->advanced(log->ctx);
+    }
+}
+
+void chunklog_sync_data(struct chunklog *log)
+{
+    struct sync_job *j =
+        sync_job_create(log, log->data_synced, log->status.written, 0, sync_data, sync_data_finish);
+    log->is_syncing = true;
+    log->sync_at_ns = 0;
+    exec_submit(log->store->config.sync, &j->head.job);
+}
+
+// ---- checkpoints ----
+
+static bool is_sync_due(const struct chunklog *log)
+{
+    return log->checkpoint_at_ns != 0 && log->store->now_ns >= log->checkpoint_at_ns;
+}
+
+static bool has_expired_segments(const struct chunklog *log)
+{
+    return log->expire_before > log->status.base.index + 1;
+}
+
+static uint64_t wanted_generation(const struct chunklog *log)
+{
+    if (!log->status.is_complete) {
+        return 0;
+    }
+    const bool is_all_synced =
+        log->options.sync == CHUNKLOG_SYNC_COMMIT && log->status.stored <= log->data_synced;
+    return is_all_synced ? CHUNK_GENERATION_SYNCED : log->store->config.generation;
+}
+
+bool chunklog_wants_checkpoint(const struct chunklog *log)
+{
+    return log->phase == CHUNKLOG_OPEN && !log->is_checkpointing && log->retry_at_ns == 0 &&
+           (is_sync_due(log) || has_expired_segments(log) || wanted_generation(log) != log->state.generation);
+}
+
+static enum rc checkpoint(struct chunk_job *job)
+{
+    struct sync_job *j = (struct sync_job *)job;
+    TRY(sync_files(j, true));
+    TRY(chunklog_state_write(job->disk, job->id, &j->state, j->must_sync_state));
+    for (uint32_t i = 0; i < j->expired_count; i++) {
+        TRY(segment_unlink(job->disk, job->id, j->firsts[i]));
+    }
+    return RC_OK;
+}
+
+static void checkpoint_finish(struct chunk_job *job)
+{
+    struct sync_job *j = (struct sync_job *)job;
+    struct chunklog *log = job->log;
+    struct chunklog_status *s = &log->status;
+    log->is_checkpointing = false;
+    job->store->checkpoints--;
+    if (!note_synced(j)) {
+        return;
+    }
+    log->state = j->state;
+    for (uint32_t i = 0; i < j->expired_count; i++) {
+        s->bytes -= log->segments[i].bytes;
+    }
+    if (j->expired_count > 0) {
+        s->segments -= j->expired_count;
+        memmove(log->segments, log->segments + j->expired_count, s->segments * sizeof(*log->segments));
+        chunklog_describe_segments(log);
+    }
+    chunklog_update_stored(log);
+    log->callbacks->advanced(log->ctx);
+}
+
+void chunklog_checkpoint(struct chunklog *log)
+{
+    const uint32_t expired = has_expired_segments(log) ? chunklog_segment_of(log, log->expire_before) : 0;
+    uint64_t through = log->state.synced;
+    if (is_sync_due(log)) {
+        through = log->status.written;
+        log->checkpoint_at_ns = 0;
+    } else if (expired > 0 && through < log->expire_before) {
+        through = log->expire_before;  // Offsets must go on from here even if everything newer is lost.
+    }
+    struct sync_job *j =
+        sync_job_create(log, log->state.synced, through, expired, checkpoint, checkpoint_finish);
+    j->state = (struct chunklog_state){
+        .generation = wanted_generation(log),
+        .first_index = expired > 0 ? log->expire_before : log->state.first_index,
+        .synced = through,
+    };
+    const bool was_promised = log->state.generation == CHUNK_GENERATION_SYNCED;
+    const bool is_promised = j->state.generation == CHUNK_GENERATION_SYNCED;
+    j->must_sync_state = expired > 0 || was_promised != is_promised;
+    if (is_promised) {
+        log->state.generation = CHUNK_GENERATION_SYNCED;  // The promise may reach the disk at any moment.
+    }
+    log->is_checkpointing = true;
+    log->store->checkpoints++;
+    exec_submit(log->store->config.background, &j->head.job);
+}
+
+bool chunk_store_sync_all(struct chunk_store *store, uint64_t deadline_ns)
+{
+    list_each(item, &store->logs)
+    {
+        struct chunklog *log = list_entry(item, struct chunklog, in_store);
+        if (log->phase == CHUNKLOG_CLOSED ||
+            (log->phase == CHUNKLOG_OPEN && !log->is_writing && log->state.synced >= log->status.written)) {
+            continue;
+        }
+        if (log->phase != CHUNKLOG_OPEN || clock_mono_ns(store->config.clock) > deadline_ns) {
+            return false;
+        }
+        // A write whose completion never came back may be in the files too.
+        struct sync_job *j = sync_job_create(log, log->state.synced, log->status.last.index, 0, NULL, NULL);
+        if (sync_files(j, true) != RC_OK) {
+            return false;
+        }
+    }
+    return true;
+}

@@ -1,0 +1,220 @@
+// SPDX-License-Identifier: Apache-2.0
+// Writes appended chunks to their segment and index, and overwrites damaged ones.
+//
+// One job writes everything that was appended while the previous one ran, with one call per file. The chunks
+// go first, so a valid index record never points at bytes that the kernel has not seen. A write that fails
+// for lack of space is repeated later at the same position.
+#include "consensus/chunklog/chunklog_parts.h"
+#include "node/base/log.h"
+#include <inttypes.h>
+#include <stdlib.h>
+
+enum { WRITE_CHUNKS_MAX = 1000 };  // Stays below IOV_MAX.
+#define SYNC_INTERVAL_NS CHUNKLOG_SECOND_NS
+
+// ---- descriptors ----
+
+enum rc chunk_writer_make_bucket(struct chunk_writer *w, struct disk *disk, uint64_t stream)
+{
+    if (!w->has_bucket[stream % CHUNK_BUCKETS]) {
+        TRY(disk->make_dir(disk, CHUNK_ROOT));
+        TRY(disk->make_dir(disk, chunk_bucket_path(stream).text));
+        w->has_bucket[stream % CHUNK_BUCKETS] = true;
+    }
+    return RC_OK;
+}
+
+static struct writer_slot *find_slot(struct chunk_writer *w, struct chunklog_id id)
+{
+    for (uint32_t i = 0; i < w->slots_count; i++) {
+        if (w->slots[i].id.replica == id.replica && w->slots[i].id.stream == id.stream) {
+            return &w->slots[i];
+        }
+    }
+    return NULL;
+}
+
+void chunk_writer_forget(struct chunk_writer *w, struct chunklog_id id)
+{
+    struct writer_slot *slot = find_slot(w, id);
+    if (slot != NULL) {
+        segment_close_files(&slot->files);
+        slot->used = 0;
+    }
+}
+
+static enum rc writer_open(struct chunk_job *job, uint64_t first_index, struct open_segment **out)
+{
+    struct chunk_writer *w = &job->store->writer;
+    struct writer_slot *slot = find_slot(w, job->id);
+    if (slot == NULL) {
+        slot = &w->slots[0];
+        for (uint32_t i = 1; i < w->slots_count; i++) {
+            slot = w->slots[i].used < slot->used ? &w->slots[i] : slot;
+        }
+        segment_close_files(&slot->files);
+        slot->id = job->id;
+    }
+    slot->used = ++w->uses;
+    *out = &slot->files;
+    if (slot->files.data != NULL && slot->files.first_index == first_index) {
+        return RC_OK;
+    }
+    segment_close_files(&slot->files);
+    return segment_open_files(job->disk, job->id, first_index, DISK_WRITE | DISK_CREATE, &slot->files);
+}
+
+static enum rc forget_descriptors(struct chunk_job *job)
+{
+    chunk_writer_forget(&job->store->writer, job->id);
+    return RC_OK;
+}
+
+void chunklog_close_descriptors(struct chunklog *log)
+{
+    struct chunk_job *j = chunk_job_create(log->store, log, sizeof(*j), forget_descriptors, NULL);
+    exec_submit(log->store->config.write, &j->job);
+}
+
+// ---- appending ----
+
+// The chunks of one segment.
+struct write_job {
+    struct chunk_job head;
+    struct segment_header segment;
+    uint64_t first_index;
+    uint32_t count;
+    struct cached_chunk chunks[];
+};
+
+static enum rc write_chunks(struct chunk_job *job)
+{
+    struct write_job *j = (struct write_job *)job;
+    struct open_segment *files;
+    TRY(writer_open(job, j->segment.first_index, &files));
+    const bool is_first = j->first_index == j->segment.first_index;
+    uint8_t header_bytes[SEGMENT_HEADER_BYTES];
+    uint8_t record_bytes[SEGMENT_HEADER_BYTES + WRITE_CHUNKS_MAX * INDEX_RECORD_BYTES];
+    struct buf header = {.ptr = header_bytes, .cap = sizeof(header_bytes)};
+    struct buf records = {.ptr = record_bytes, .cap = sizeof(record_bytes)};
+    struct iovec iov[1 + WRITE_CHUNKS_MAX];
+    int count = 0;
+    if (is_first) {
+        segment_header_encode(&j->segment, CHUNK_FILE_SEGMENT, &header);
+        segment_header_encode(&j->segment, CHUNK_FILE_INDEX, &records);
+        iov[count++] = (struct iovec){.iov_base = header.ptr, .iov_len = header.len};
+    }
+    for (uint32_t i = 0; i < j->count; i++) {
+        const struct span bytes = j->chunks[i].slice.bytes;
+        iov[count++] = (struct iovec){.iov_base = (void *)bytes.ptr, .iov_len = bytes.len};
+        index_record_encode(&j->chunks[i].record, j->first_index + i, &records);
+    }
+    TRY(job->disk->writev(files->data, iov, count, is_first ? 0 : j->chunks[0].record.position));
+    const uint64_t position = is_first ? 0 : index_position(j->segment.first_index, j->first_index);
+    return chunk_file_write(job->disk, files->index, position, buf_span(&records));
+}
+
+static void write_finish(struct chunk_job *job)
+{
+    struct write_job *j = (struct write_job *)job;
+    struct chunklog *log = job->log;
+    log->is_writing = false;
+    if (job->rc != RC_OK) {
+        log_error("stream %" PRIu64 ": cannot write chunk %" PRIu64 ": %s; trying again in a second",
+                  job->id.stream, j->first_index, rc_text(job->rc));
+        chunklog_set_timer(log, &log->retry_at_ns, CHUNKLOG_SECOND_NS);
+        return;
+    }
+    log->status.written += j->count;
+    for (uint32_t i = 0; i < j->count; i++) {
+        job->store->unwritten_bytes -= j->chunks[i].record.size;
+    }
+    chunklog_set_timer(log, &log->checkpoint_at_ns, CHUNKLOG_CHECKPOINT_NS);
+    if (log->options.sync == CHUNKLOG_SYNC_INTERVAL) {
+        chunklog_set_timer(log, &log->sync_at_ns, SYNC_INTERVAL_NS);
+    }
+    chunklog_update_stored(log);
+    if (log->phase == CHUNKLOG_OPEN) {
+        log->callbacks->advanced(log->ctx);
+    }
+}
+
+// The job borrows the chunks from the ring, which they cannot leave before they are written.
+void chunklog_write(struct chunklog *log)
+{
+    const uint64_t first = log->status.written + 1;
+    const uint32_t segment = chunklog_segment_of(log, first);
+    const uint64_t end = segment + 1 < log->status.segments ? log->segments[segment + 1].header.first_index
+                                                            : log->status.last.index + 1;
+    const uint32_t count = end - first < WRITE_CHUNKS_MAX ? (uint32_t)(end - first) : WRITE_CHUNKS_MAX;
+    struct write_job *j = chunk_job_create(log->store, log, sizeof(*j) + count * sizeof(j->chunks[0]),
+                                           write_chunks, write_finish);
+    j->segment = log->segments[segment].header;
+    j->first_index = first;
+    j->count = count;
+    for (uint32_t i = 0; i < count; i++) {
+        j->chunks[i] = *chunklog_cached(log, first + i);
+    }
+    log->is_writing = true;
+    log->appended_at_ns = 0;
+    chunklog_set_timer(log, &log->appended_at_ns, 0);
+    exec_submit(log->store->config.write, &j->head.job);
+}
+
+// ---- repairing ----
+
+struct repair_job {
+    struct chunk_job head;
+    uint64_t segment_first;
+    struct chunk chunk;
+    struct chunk_slice slice;
+};
+
+static enum rc overwrite(struct repair_job *j, struct open_segment *files)
+{
+    struct index_record record;
+    files->last_index = j->chunk.index;
+    TRY(segment_records(files, j->chunk.index, 1, &record));
+    if (record.epoch != j->chunk.epoch || record.size != j->chunk.size) {
+        return RC_STALE;
+    }
+    return chunk_file_write(files->disk, files->data, record.position, j->slice.bytes);
+}
+
+// The copy is not synced: if a power loss brings the damage back, it is found and repaired again.
+static enum rc repair_chunk(struct chunk_job *job)
+{
+    struct repair_job *j = (struct repair_job *)job;
+    struct open_segment files;
+    TRY(segment_open_files(job->disk, job->id, j->segment_first, DISK_WRITE, &files));
+    const enum rc rc = overwrite(j, &files);
+    segment_close_files(&files);
+    return rc;
+}
+
+static void repair_finish(struct chunk_job *job)
+{
+    const struct repair_job *j = (const struct repair_job *)job;
+    if (job->rc == RC_OK) {
+        log_notice("stream %" PRIu64 ": the chunk at offset %" PRIu64 " was repaired from another replica",
+                   job->id.stream, j->chunk.first_offset);
+    }
+}
+
+static void repair_dispose(struct chunk_job *job)
+{
+    chunk_buf_release(((struct repair_job *)job)->slice.buf);
+}
+
+void chunklog_repair(struct chunklog *log, const struct chunk *c, struct chunk_slice slice)
+{
+    if (c->index <= log->status.base.index || c->index > log->status.written) {
+        return;
+    }
+    struct repair_job *j = chunk_job_create(log->store, log, sizeof(*j), repair_chunk, repair_finish);
+    j->head.dispose = repair_dispose;
+    j->segment_first = log->segments[chunklog_segment_of(log, c->index)].header.first_index;
+    j->chunk = *c;
+    j->slice = (struct chunk_slice){.buf = chunk_buf_hold(slice.buf), .bytes = slice.bytes};
+    exec_submit(log->store->config.write, &j->head.job);
+}
