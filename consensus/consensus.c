@@ -4,6 +4,7 @@
 // The registry is a constant table: an engine is added by one line here and one folder beside this file. Who links
 // this archive links those of the engines too.
 #include "consensus/consensus.h"
+#include "consensus/follow/follow.h"
 #include "consensus/raft/raft.h"
 #include "consensus/solo/solo.h"
 #include "node/base/reader.h"
@@ -97,7 +98,7 @@ uint32_t config_voters(const struct config *c)
 
 const struct consensus_ops *consensus_engine(const char *name)
 {
-    static const struct consensus_ops *const engines[] = {&raft_ops, &solo_ops};
+    static const struct consensus_ops *const engines[] = {&raft_ops, &solo_ops, &follow_ops};
     for (size_t i = 0; i < sizeof(engines) / sizeof(engines[0]); i++) {
         if (strcmp(engines[i]->name, name) == 0) {
             return engines[i];

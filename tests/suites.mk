@@ -1,8 +1,10 @@
 # ---- tests -------------------------------------------------------------------------------------------------
 # A unit test binary: the archives its "// links:" line names, and Check.
 # Whatever uses queues also needs the registry of queue types, which names the traits in each type's folder.
-QUEUE_TYPE_DIRS := node/queue node/queue/quorum node/queue/classic node/queue/stream node/message proto/amqp09 proto/amqp10
-with_queue_types = $(1) $(if $(filter node/queue% node/broker node/session node/protocol/%,$(1)),$(QUEUE_TYPE_DIRS))
+QUEUE_TYPE_DIRS := node/queue node/queue/quorum node/queue/classic node/queue/stream node/message proto/amqp09 proto/amqp10 \
+	consensus/chunklog consensus/follow
+with_queue_types = $(1) $(if $(filter node/queue% node/broker node/session node/protocol/%,$(1)),$(QUEUE_TYPE_DIRS)) \
+	$(if $(filter consensus,$(1)),consensus/follow)
 links_of = $(foreach d,$(call with_queue_types,$(shell sed -n 's|^// links: *||p' $(1) | head -1)),$(B)/lib/$(subst /,-,$(d)).a)
 .SECONDEXPANSION:
 .PRECIOUS: $(B)/obj/%.o

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: consensus consensus/raft consensus/solo node/base
 // One script of proposals, crashes and restarts for every engine (decision 13). It branches on traits only: who elects
-// the leader, and whether commit means synced. Beside raft (one and three replicas) and solo it runs an engine of this
-// file whose epochs are granted from outside.
+// the leader, and whether commit means synced. Beside raft and follow (one and three replicas) and solo it runs an
+// engine of this file whose epochs are granted from outside.
 #include "tests/unit/consensus/raft_cluster.h"
 
 // ---- an engine whose leader is chosen outside --------------------------------------------------------------------
@@ -287,6 +287,8 @@ static const struct run {
 } runs[] = {{"raft", NULL, 1},
             {"raft", NULL, 3},
             {"solo", NULL, 1},
+            {"follow", NULL, 1},
+            {"follow", NULL, 3},
             {"granted", &granted_ops, 3},
             {"granted", &granted_ops, 1}};
 enum { RUNS = sizeof(runs) / sizeof(runs[0]) };
