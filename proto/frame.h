@@ -30,6 +30,7 @@ enum frame_type {
     // Bulk lane.
     FRAME_SNAPSHOT = 48,
     FRAME_SNAPSHOT_ACK = 49,
+    FRAME_STREAM = 50,  // A packet of node/queue/stream, or a part of one.
     // Session lane (node/queue).
     FRAME_SESSION_FIRST = 64,  // Items, or a part of a run of them.
     FRAME_SESSION_TAKEN = 65,  // Says up to where parts were taken.

@@ -31,3 +31,6 @@ static inline int64_t clock_wall_ms(const struct clock *c)
 // The real clock, and real randomness to seed an rng or mint an id.
 const struct clock *env_system_clock(void);
 void env_system_random(void *to, uint64_t bytes);
+// Copies the text that names this boot of the kernel, and returns its length, or 0 if it is not known.
+enum { ENV_BOOT_ID_BYTES = 64 };
+uint64_t env_system_boot_id(char to[ENV_BOOT_ID_BYTES]);

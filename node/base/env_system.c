@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The real world behind env.h: the only file that asks the system for time and randomness.
 #include "node/base/env.h"
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/random.h>
 #include <time.h>
@@ -38,4 +39,15 @@ void env_system_random(void *to, uint64_t bytes)
         p += n;
         bytes -= (uint64_t)n;
     }
+}
+
+uint64_t env_system_boot_id(char to[ENV_BOOT_ID_BYTES])
+{
+    FILE *f = fopen("/proc/sys/kernel/random/boot_id", "re");
+    if (f == NULL) {
+        return 0;
+    }
+    const size_t len = fread(to, 1, ENV_BOOT_ID_BYTES, f);
+    fclose(f);
+    return len;
 }

@@ -188,7 +188,7 @@ static void record_command(const struct queue *q, struct draft *d, struct meta_c
     struct queue_target founding;
     queue_founding(q, &founding);
     struct buf payload = {0};
-    queue_record_encode(q, &founding, d->members, d->count, d->is_announcing, &payload);
+    queue_record_encode(q, &founding, d->members, d->count, NULL, d->is_announcing, &payload);
     struct meta_path path = path_queue(span_str(q->vhost->name), q->pub.name);
     meta_command_init(m);
     meta_put(m, &path, buf_span(&payload), META_IF_VERSION, q->version);

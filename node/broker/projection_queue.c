@@ -157,11 +157,18 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
     }
 }
 
-static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
+static Warren__QueueRecord *unpack_queue(const struct meta_change *c, enum queue_type *type);
+
+// `c` is NULL if only the settings have changed.
+static void tell_driver(struct broker *b, const struct queue *q, const struct meta_change *c, bool is_new)
 {
     if (!queue_type_traits(q->pub.type)->has_driver) {
         return;
     }
+    enum queue_type type;
+    Warren__QueueRecord *r = c ? unpack_queue(c, &type) : NULL;
+    const struct queue_epoch epoch = r ? queue_epoch_of(r) : (struct queue_epoch){0};
+    warren__queue_record__free_unpacked(r, NULL);
     struct queue_settings settings;
     queue_settings_of(q, &settings);
     const struct queue_record record = {.vhost = span_str(q->vhost->name),
@@ -169,6 +176,7 @@ static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
                                         .target = q->pub.target,
                                         .settings = &settings,
                                         .version = q->version,
+                                        .epoch = epoch,
                                         .is_new = is_new};
     queue_driver_changed(b->config.queues, &record);
 }
@@ -181,7 +189,7 @@ void queue_settings_changed(struct broker *b, struct queue *q)
         queue_replica_settings(b->config.queues, q->pub.target->group, &settings);
         membership_check_size(b, q);
     }
-    tell_driver(b, q, false);
+    tell_driver(b, q, NULL, false);
 }
 
 static bool is_in_tail(const struct queue *q)
@@ -332,7 +340,7 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
         }
         start_replica(b, q, false);
     }
-    tell_driver(b, q, false);
+    tell_driver(b, q, c, false);
     membership_note(b, q);
 }
 
@@ -390,7 +398,7 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     count_replicas(b, q->pub.target, 1);
     resolve_waiting(v, name, true);
     start_replica(b, q, b->is_loaded);
-    tell_driver(b, q, b->is_loaded);
+    tell_driver(b, q, c, b->is_loaded);
     reaper_queue_added(b, q);
     membership_check_size(b, q);
 }

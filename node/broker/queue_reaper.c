@@ -176,7 +176,7 @@ static void submit_restart(struct op *op, const struct queue *q)
         SPAN_ARGS(q->pub.name), op->vhost);
     const struct queue_target founding = {.members_count = 1, .members = {{.node_id = b->config.node_id}}};
     struct buf payload = {0};
-    queue_record_encode(q, &founding, NULL, 0, false, &payload);
+    queue_record_encode(q, &founding, NULL, 0, NULL, false, &payload);
     struct meta_path path = path_queue(span_str(op->vhost), op->name);
     struct meta_command c;
     meta_command_init(&c);

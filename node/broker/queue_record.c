@@ -52,8 +52,8 @@ static void borrow_from_record(Warren__QueueRecord *to, const Warren__QueueRecor
 }
 
 void queue_record_encode(const struct queue *q, const struct queue_target *founding,
-                         Warren__QueueMember *members, uint32_t members_count, bool is_announcing,
-                         struct buf *payload)
+                         Warren__QueueMember *members, uint32_t members_count, Warren__QueueEpoch *epoch,
+                         bool is_announcing, struct buf *payload)
 {
     assert(members_count <= LIMIT_VOTERS);
     Warren__QueueMember copies[LIMIT_VOTERS], *pointers[LIMIT_VOTERS];
@@ -78,6 +78,7 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
     r.auto_delete = q->pub.is_auto_delete;
     r.incarnation = origin.incarnation;
     r.owner = origin.owner;
+    r.epoch = epoch;
 
     const struct buf *kept = map_get(&q->vhost->broker->foreign_records, q->pub.target->group);
     Warren__QueueRecord *old = kept ? warren__queue_record__unpack(NULL, kept->len, kept->ptr) : NULL;

@@ -120,3 +120,13 @@ const char *queue_drop_name(enum queue_drop reason)
     assert((unsigned)reason < QUEUE_DROPS);
     return names[reason];
 }
+
+void queue_drivers_nodes_changed(struct queue_service *q)
+{
+    const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;
+    for (int type = 0; type < QUEUE_TYPES; type++) {
+        if (drivers->driver[type] && drivers->driver[type]->nodes_changed) {
+            drivers->driver[type]->nodes_changed(drivers->ctx[type]);
+        }
+    }
+}

@@ -35,12 +35,21 @@ struct queue_session_head {
     void *ctx;  // Passed to the session's callbacks.
 };
 
+// The leader of a queue whose epochs the metadata store grants. The broker only stores these fields.
+struct queue_epoch {
+    uint64_t epoch;  // 0: none has been granted yet.
+    uint64_t leader_incarnation;
+    uint32_t leader_node, preferred_node;
+    bool is_forced;
+};
+
 // A queue as the metadata store describes it. Everything is borrowed for the call.
 struct queue_record {
     struct span vhost, name;
     const struct queue_target *target;      // Type, group id and today's members.
     const struct queue_settings *settings;  // The effective settings.
     uint64_t version;                       // Of the record.
+    struct queue_epoch epoch;               // Set only in the first call for this `version`.
     bool is_new;                            // It was declared just now, not loaded at start-up.
 };
 
@@ -58,6 +67,8 @@ struct queue_driver {
     void (*changed)(void *driver_ctx, const struct queue_record *record);
     // Called on every worker when the queue is deleted, but not when the node shuts down.
     void (*deleted)(void *driver_ctx, uint64_t group);
+    // Called when a node joins, is forgotten or is replaced. May be NULL.
+    void (*nodes_changed)(void *driver_ctx);
 };
 
 // The first member of struct queue_service.
@@ -71,6 +82,7 @@ void queue_driver_plug(struct queue_service *q, enum queue_type type, const stru
                        void *driver_ctx);
 // Returns false if the type needs a driver and none is plugged in. Declaring such a queue is refused.
 bool queue_driver_is_ready(const struct queue_service *q, enum queue_type type);
-// The projection calls these two for the types that have a driver.
+// The projection calls these for the types that have a driver.
 void queue_driver_changed(struct queue_service *q, const struct queue_record *record);
 void queue_driver_deleted(struct queue_service *q, const struct queue_target *t);
+void queue_drivers_nodes_changed(struct queue_service *q);

@@ -221,6 +221,7 @@ static enum rc start_threads(struct node *n)
     TRY(executor_start(&cold, &n->cold));
     struct executor_config removal = {.name = "removal", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&removal, &n->removal));
+    TRY(streams_start(n, give_back));
     struct executor_config meta = {.name = "meta", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     return executor_start(&meta, &n->meta);
 }
@@ -426,6 +427,7 @@ void node_stop(struct node *n)
     wal_thread_stop(n->wal);
     executor_stop(n->cold);
     executor_stop(n->removal);
+    streams_stop(n);
     metastore_stop_waiting();
     executor_stop(n->meta);
     log_notice("node %s has stopped", n->config.node_name);

@@ -25,6 +25,7 @@
 #include "node/net/tls_set.h"
 #include "node/server/executor.h"
 #include "node/server/listeners.h"
+#include "node/server/streams.h"
 #include "node/server/worker.h"
 #include <stdatomic.h>
 
@@ -59,6 +60,8 @@ struct node_worker {
     struct worker *worker;
     struct host *host;              // These are NULL until the node is a member.
     struct queue_service *queues;
+    struct stream_service *streams;
+    struct worker_streams stream_parts;
     struct broker *broker;
     struct session_service *sessions;
     struct amqp09 *amqp;
@@ -116,6 +119,7 @@ struct node {
     struct store *store;
     struct wal_thread *wal;
     struct executor *cold, *removal, *meta;
+    struct node_streams streams;
     struct metastore *metastore;
     struct peer_net *peers;         // Worker 0.
     struct net_share *share;        // All workers' way to `peers`.

@@ -223,6 +223,7 @@ void node_worker_attach(struct node_worker *w)
     queue_hooks_configure(&n->config, &q);
     w->queues = queue_service_create(&q);
     atomic_store_explicit(&w->shared_queues, w->queues, memory_order_release);
+    streams_attach(w);
     struct broker_config b = {
         .worker = w->number,
         .node_id = n->identity.node_id,
@@ -293,6 +294,7 @@ static void on_fenced(void *ctx, const struct meta_result *r)
         return;  // The turn tries again, unless the node is stopping.
     }
     drop_deleted_groups(w);
+    stream_service_start(w->streams, !broker_has_unread(w->broker));
     listeners_open(w);
     atomic_store_explicit(&w->shared_is_fenced, true, memory_order_relaxed);  // Now it is up, as far as this worker goes.
 }
@@ -339,6 +341,7 @@ uint64_t node_worker_turn(void *ctx)
         }
         queue_service_turn(w->queues);
         next = earlier(next, broker_turn(w->broker));
+        streams_turn(w);
         next = earlier(next, host_turn(w->host));
         next = earlier(next, queue_service_turn(w->queues));
         if (w->number == 0) {
@@ -366,6 +369,7 @@ uint64_t node_worker_turn(void *ctx)
         }
     }
     if (w->host) {
+        next = earlier(next, streams_next(w));
         host_forget_time(w->host);
     }
     return next;

@@ -2,6 +2,7 @@
 // The note "rejoin" (note.h). It goes before what it announces and stays until that is done, so a crash in
 // between starts it over.
 #include "node/server/note.h"
+#include "consensus/chunklog/chunk_files.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -91,18 +92,26 @@ static void wipe_file(void *ctx, const char *name)
     }
 }
 
+static enum rc wipe_dir(struct disk *d, const char *dir)
+{
+    struct wipe w = {.disk = d, .dir = dir};
+    enum rc rc = d->list(d, dir, wipe_file, &w);
+    if (rc == RC_NO_FILE) {
+        return RC_OK;
+    }
+    TRY(rc);
+    TRY(w.rc);
+    return d->sync_dir(d, dir);
+}
+
 enum rc note_wipe(struct disk *d)
 {
     static const char *const dirs[] = {"wal", "seg", "meta"};
     for (size_t i = 0; i < sizeof(dirs) / sizeof(dirs[0]); i++) {
-        struct wipe w = {.disk = d, .dir = dirs[i]};
-        enum rc rc = d->list(d, dirs[i], wipe_file, &w);
-        if (rc == RC_NO_FILE) {
-            continue;
-        }
-        TRY(rc);
-        TRY(w.rc);
-        TRY(d->sync_dir(d, dirs[i]));
+        TRY(wipe_dir(d, dirs[i]));
+    }
+    for (uint32_t bucket = 0; bucket < CHUNK_BUCKETS; bucket++) {
+        TRY(wipe_dir(d, chunk_bucket_path(bucket).text));
     }
     // The identity last: without it what lies beside it counts as damage.
     static const char *const files[] = {"store.failed", STALE_FILE, "metadata-members", "identity"};

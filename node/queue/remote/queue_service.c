@@ -90,6 +90,7 @@ static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct 
 
 void queue_service_nodes_changed(struct queue_service *q)
 {
+    queue_drivers_nodes_changed(q);
     list_each (l, &q->leading) {
         struct queue_leading *leading = list_entry(l, struct queue_leading, in_service);
         // Idle queues know no node; they look when a session opens.

@@ -174,7 +174,7 @@ struct stream_stats {
     uint32_t node;  // Who answered.
     bool is_leader;
     uint64_t epoch;
-    int64_t first_chunk_id;  // These three are -1 while the stream has never held a message.
+    int64_t first_chunk_id;  // These three are -1 while the stream holds no message.
     int64_t last_chunk_id;   // Written, perhaps not committed.
     int64_t committed_chunk_id;
     uint64_t first_offset;  // The committed offsets are [first_offset, committed_end).

@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: Apache-2.0
+// The payload of PACKET_PUBLISH: what one publisher handed in during one turn. A batch ends up in a single
+// chunk, so it is stored whole or not at all.
+//
+// The payload is the entries as a chunk holds them (head.index bytes), a stream_batch_entry_wire for each
+// (head.value of them), and the publisher's reference. With head.flag it is tracking items instead.
+#pragma once
+#include <assert.h>
+#include <stdint.h>
+
+enum {
+    STREAM_BATCH_BYTES = 256 << 10,  // A batch is closed before it would exceed this, or
+    STREAM_BATCH_ENTRIES = 8192,     // this. One entry may be larger.
+};
+
+struct stream_batch_entry_wire {
+    uint64_t id;
+    uint32_t bytes;
+    uint32_t records;
+    uint32_t filter_hash;
+} __attribute__((packed));
+static_assert(sizeof(struct stream_batch_entry_wire) == 20, "it is sent as it is");

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/queue/stream/stream_driver.h"
+#include <stdlib.h>
+
+static struct stream_settings settings_of(const struct queue_settings *s)
+{
+    return (struct stream_settings){
+        .max_bytes = s->max_length_bytes < 0 ? UINT64_MAX : (uint64_t)s->max_length_bytes,
+        .max_age_ms = s->max_age_ms,
+        .segment_bytes = s->segment_bytes != 0 ? s->segment_bytes : STREAM_SEGMENT_BYTES_DEFAULT,
+        .filter_bytes = s->filter_bytes != 0 ? s->filter_bytes : STREAM_FILTER_BYTES_DEFAULT,
+        .sync = (enum chunklog_sync)s->stream_sync,
+    };
+}
+
+static void changed(void *ctx, const struct queue_record *record)
+{
+    const struct stream_driver *driver = ctx;
+    const struct queue_target *target = record->target;
+    const struct queue_epoch first = {.epoch = 1, .leader_node = target->members[0].node_id};
+    const struct queue_epoch *epoch = record->epoch.epoch != 0 ? &record->epoch : &first;
+    struct stream_grant grant = {.epoch = epoch->epoch,
+                                 .leader_incarnation = epoch->leader_incarnation,
+                                 .leader_node = epoch->leader_node,
+                                 .preferred_node = epoch->preferred_node,
+                                 .is_forced = epoch->is_forced,
+                                 .members_count = target->members_count};
+    memcpy(grant.members, target->members, target->members_count * sizeof(grant.members[0]));
+    stream_service_record(driver->service, &(struct stream_record){.stream = target->group,
+                                                                   .version = record->version,
+                                                                   .vhost = record->vhost,
+                                                                   .name = record->name,
+                                                                   .grant = &grant,
+                                                                   .settings = settings_of(record->settings),
+                                                                   .is_new = record->is_new});
+}
+
+void stream_grant_to_record(const struct stream_record *record, struct queue_target *target,
+                            struct queue_epoch *epoch)
+{
+    const struct stream_grant *g = record->grant;
+    *target = (struct queue_target){
+        .group = record->stream, .members_count = g->members_count, .type = QUEUE_STREAM};
+    memcpy(target->members, g->members, g->members_count * sizeof(g->members[0]));
+    *epoch = (struct queue_epoch){.epoch = g->epoch,
+                                  .leader_incarnation = g->leader_incarnation,
+                                  .leader_node = g->leader_node,
+                                  .preferred_node = g->preferred_node,
+                                  .is_forced = g->is_forced};
+}
+
+static void deleted(void *ctx, uint64_t group)
+{
+    stream_service_deleted(((struct stream_driver *)ctx)->service, group);
+}
+
+static void nodes_changed(void *ctx)
+{
+    stream_service_nodes_changed(((struct stream_driver *)ctx)->service);
+}
+
+static struct queue_session *open_session(void *ctx, const struct queue_target *target,
+                                          const struct queue_callbacks *callbacks, void *callbacks_ctx)
+{
+    return stream_session_open(((struct stream_driver *)ctx)->sessions, target, callbacks, callbacks_ctx);
+}
+
+struct info_request {
+    queue_info_fn *done;
+    void *ctx;
+};
+
+// As in RabbitMQ, the messages of a stream are the offsets that it still holds.
+static void on_stats(void *ctx, enum rc rc, const struct stream_stats *stats)
+{
+    struct info_request *request = ctx;
+    const struct queue_info info = {.ready = stats->committed_end - stats->first_offset,
+                                    .ready_bytes = stats->bytes,
+                                    .consumers = stats->readers,
+                                    .active_consumers = stats->readers,
+                                    .leader_node = stats->node};
+    request->done(request->ctx, rc, &info);
+    free(request);
+}
+
+static void info(void *ctx, const struct queue_target *target, uint32_t timeout_ms, queue_info_fn *done,
+                 void *done_ctx)
+{
+    struct info_request *request = mem_alloc(sizeof(*request));
+    *request = (struct info_request){.done = done, .ctx = done_ctx};
+    stream_query_stats(((struct stream_driver *)ctx)->service, target->group, 0, timeout_ms, on_stats,
+                       request);
+}
+
+const struct queue_driver stream_queue_driver = {.open = open_session,
+                                                 .info = info,
+                                                 .changed = changed,
+                                                 .deleted = deleted,
+                                                 .nodes_changed = nodes_changed};

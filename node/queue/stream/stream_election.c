@@ -1,0 +1,279 @@
+// SPDX-License-Identifier: Apache-2.0
+// Choosing a leader, in two steps that the metadata store serializes.
+//
+// 1. Voters that cannot reach the leader complain to each other. Once a majority does, one of them writes a
+//    grant for the next epoch without a leader. A single voter with a bad link therefore deposes nobody.
+// 2. That grant fences every replica that sees it. The voters report their logs to each other, and the one
+// that
+//    follow_judge picks writes itself into the grant.
+#include "consensus/follow/follow_election.h"
+#include "node/base/log.h"
+#include "node/queue/stream/stream_replica.h"
+#include <stdlib.h>
+
+#define REPEAT_NS (500 * STREAM_MS)
+#define COMPLAINT_VALID_NS (3 * REPEAT_NS)
+#define GRACE_NS (100 * STREAM_MS)          // For the report of a voter whose node is running.
+#define FIRST_CHOICE_NS (1000 * STREAM_MS)  // After this, a voter acts although another one should have.
+#define WARN_NS (5000 * STREAM_MS)
+
+// The last that one voter has said. It is kept by node, because it may belong to a grant that has not
+// arrived.
+struct voice {
+    uint32_t node;
+    uint64_t complaint_epoch, complaint_at_ns;
+    uint64_t report_epoch;
+    struct follow_report report;
+};
+
+struct stream_election {
+    uint64_t epoch;  // With `is_fenced`, the step that the times below belong to; 0 before any.
+    bool is_fenced, has_warned;
+    uint64_t began_ns, repeat_at_ns;
+    uint64_t heard_ns;  // When a voice was last heard.
+    uint32_t voices_count;
+    struct voice voices[LIMIT_VOTERS];
+};
+
+void election_destroy(struct stream_replica *r)
+{
+    free(r->election);
+    r->election = NULL;
+}
+
+static struct stream_election *election_of(struct stream_replica *r)
+{
+    if (r->election == NULL) {
+        r->election = mem_zalloc(sizeof(*r->election));
+    }
+    return r->election;
+}
+
+static struct voice *voice_of(struct stream_election *e, uint32_t node)
+{
+    for (uint32_t i = 0; i < e->voices_count; i++) {
+        if (e->voices[i].node == node) {
+            return &e->voices[i];
+        }
+    }
+    if (e->voices_count == LIMIT_VOTERS) {
+        e->voices_count = 0;  // Members have come and gone. Those that remain repeat what they said.
+    }
+    e->voices[e->voices_count] = (struct voice){.node = node};
+    return &e->voices[e->voices_count++];
+}
+
+static bool is_voter(const struct stream_replica *r)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    return g->members[stream_member_position(g, r->service->config.node_id)].is_voter;
+}
+
+static struct follow_report own_report(const struct stream_replica *r)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    return (struct follow_report){.standing = log->is_complete ? FOLLOW_COMPLETE : FOLLOW_INCOMPLETE,
+                                  .last_epoch = log->last_epoch,
+                                  .last_index = log->last.index};
+}
+
+static void speak(struct stream_replica *r, uint32_t position, bool is_reply)
+{
+    const struct follow_report report = own_report(r);
+    const struct stream_head_wire head = {
+        .kind = r->stream->grant.leader_node == 0 ? PACKET_REPORT : PACKET_COMPLAINT,
+        .flag = is_reply,
+        .epoch = r->epoch,
+        .index_epoch = report.last_epoch,
+        .last = report.last_index,
+        .value = report.standing == FOLLOW_COMPLETE,
+    };
+    replica_send(r, position, head, NULL, 0);
+}
+
+void election_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position)
+{
+    if (p->head.epoch < r->epoch) {
+        return;
+    }
+    struct stream_election *e = election_of(r);
+    struct voice *voice = voice_of(e, p->node);
+    e->heard_ns = r->service->now_ns;
+    if (p->head.kind == PACKET_COMPLAINT) {
+        voice->complaint_epoch = p->head.epoch;
+        voice->complaint_at_ns = r->service->now_ns;
+        return;
+    }
+    const bool is_news = voice->report_epoch != p->head.epoch;
+    voice->report_epoch = p->head.epoch;
+    voice->report = (struct follow_report){.standing = p->head.value ? FOLLOW_COMPLETE : FOLLOW_INCOMPLETE,
+                                           .last_epoch = p->head.index_epoch,
+                                           .last_index = p->head.last};
+    // The sender may have opened its log only after this replica's report had come.
+    if (is_news && !p->head.flag && e->is_fenced && e->epoch == p->head.epoch &&
+        r->stream->grant.leader_node == 0 && r->epoch == e->epoch) {
+        speak(r, position, true);
+    }
+}
+
+// ---- deposing ----
+
+static void depose(struct stream_replica *r, struct stream_election *e)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    const uint64_t now = r->service->now_ns;
+    const uint32_t own = r->service->config.node_id;
+    uint32_t voters = 0, against = 0;
+    bool is_first = true;
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        const uint32_t node = g->members[i].node_id;
+        const struct voice *voice = voice_of(e, node);
+        const bool complains =
+            voice->complaint_epoch == g->epoch && now < voice->complaint_at_ns + COMPLAINT_VALID_NS;
+        voters += g->members[i].is_voter;
+        against +=
+            g->members[i].is_voter && (node == own || complains || stream_node(r->service, node).is_retired);
+        is_first &= !complains || node > own;
+    }
+    if (against > voters / 2 && (is_first || now >= e->began_ns + REPEAT_NS)) {
+        stream_fence(r->stream, 0, false);
+    }
+}
+
+// ---- choosing ----
+
+// Ties go round by stream, so that the streams of a failed node spread over the others.
+static uint32_t rank_of(const struct stream_replica *r, uint32_t position, const struct stream_node *node)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    if (g->members[position].node_id == g->preferred_node) {
+        return 0;
+    }
+    const uint32_t turn =
+        (uint32_t)(hash_u64(g->members[position].replica_id + g->epoch) >> 48) * LIMIT_VOTERS;
+    return 1 + position + turn + (node->is_draining ? 1u << 24 : 0);
+}
+
+// If so many voters are gone for good that the rest is no majority, the leader starts again as the only
+// voter.
+static void claim(struct stream_replica *r, bool has_lost_majority)
+{
+    const struct stream_service_config *c = &r->service->config;
+    struct stream_grant g = r->stream->grant;
+    g.leader_node = c->node_id;
+    g.leader_incarnation = c->incarnation;
+    g.preferred_node = 0;
+    g.is_forced = false;
+    if (has_lost_majority) {
+        g.epoch++;
+        for (uint32_t i = 0; i < g.members_count; i++) {
+            g.members[i].is_voter = g.members[i].node_id == c->node_id;
+        }
+    }
+    stream_write_grant(r->stream, &g);
+}
+
+static void warn_of_wait(struct stream_replica *r, const struct follow_report *reports, uint32_t voters)
+{
+    uint32_t reported = 0, complete = 0;
+    for (uint32_t i = 0; i < voters; i++) {
+        reported += reports[i].standing == FOLLOW_COMPLETE || reports[i].standing == FOLLOW_INCOMPLETE;
+        complete += reports[i].standing == FOLLOW_COMPLETE;
+    }
+    if (reported > voters / 2 && complete <= voters / 2) {
+        log_warning(STREAM_FORMAT
+                    " waits for an absent replica, because a running one may have lost confirmed "
+                    "messages. Start the absent node, or accept that risk with restart_stream",
+                    STREAM_ARGS(r->stream));
+        r->election->has_warned = true;
+    }
+}
+
+static void choose(struct stream_replica *r, struct stream_election *e)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    struct follow_report reports[LIMIT_VOTERS];
+    uint32_t voters = 0, gone = 0, own = 0;
+    bool expects_more = false;
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        if (!g->members[i].is_voter) {
+            continue;
+        }
+        const struct stream_node node = stream_node(r->service, g->members[i].node_id);
+        const struct voice *voice = voice_of(e, g->members[i].node_id);
+        struct follow_report *report = &reports[voters];
+        if (g->members[i].replica_id == r->id) {
+            own = voters;
+            *report = own_report(r);
+        } else if (voice->report_epoch == g->epoch && !node.is_retired) {
+            *report = voice->report;
+        } else {
+            *report = (struct follow_report){.standing = node.is_retired ? FOLLOW_GONE : FOLLOW_SILENT};
+            expects_more |= node.is_alive;
+        }
+        report->rank = rank_of(r, i, &node);
+        gone += node.is_retired;
+        voters++;
+    }
+    const enum follow_verdict verdict = follow_judge(reports, voters, own, g->is_forced);
+    const uint64_t due_ns =
+        e->began_ns + (verdict == FOLLOW_MAY_LEAD ? FIRST_CHOICE_NS : expects_more * GRACE_NS);
+    if (verdict == FOLLOW_WAIT) {
+        if (!e->has_warned && r->service->now_ns >= e->began_ns + WARN_NS) {
+            warn_of_wait(r, reports, voters);
+        }
+    } else if (r->service->now_ns < due_ns) {
+        replica_wake_at(r, due_ns);
+    } else {
+        claim(r, voters - gone <= voters / 2);
+    }
+}
+
+// What others have said is kept for a while, because they may have noticed a failure or a grant first.
+static void rest(struct stream_replica *r)
+{
+    struct stream_election *e = r->election;
+    e->epoch = 0;
+    if (r->service->now_ns >= e->heard_ns + COMPLAINT_VALID_NS) {
+        election_destroy(r);
+    } else {
+        replica_wake_at(r, e->heard_ns + COMPLAINT_VALID_NS);
+    }
+}
+
+void election_run(struct stream_replica *r)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    const uint64_t now = r->service->now_ns;
+    if (stream_reachable_leader(r->stream) != 0 || !is_voter(r)) {
+        if (r->election != NULL) {
+            rest(r);
+        }
+        return;
+    }
+    struct stream_election *e = election_of(r);
+    if (e->epoch != g->epoch || e->is_fenced != (g->leader_node == 0)) {
+        e->epoch = g->epoch;
+        e->is_fenced = g->leader_node == 0;
+        e->has_warned = false;
+        e->began_ns = e->repeat_at_ns = now;
+    }
+    if (now >= e->repeat_at_ns) {
+        e->repeat_at_ns = now + REPEAT_NS;
+        for (uint32_t i = 0; i < g->members_count; i++) {
+            const struct member *m = &g->members[i];
+            if (m->is_voter && m->replica_id != r->id && stream_node(r->service, m->node_id).is_alive) {
+                speak(r, i, false);
+            }
+        }
+    }
+    replica_wake_at(r, e->repeat_at_ns);
+    if (now < r->grant_at_ns) {
+        return;
+    }
+    if (e->is_fenced) {
+        choose(r, e);
+    } else {
+        depose(r, e);
+    }
+}

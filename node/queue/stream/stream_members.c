@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: Apache-2.0
+// The leader changes the members of its stream, and hands its role over.
+//
+// Each change is a grant for the next epoch with the same leader. It adds or removes at most one voter, and
+// is made only after the current epoch has committed a chunk. Any majority after the change therefore
+// overlaps any majority before it (Raft dissertation, section 4.1). A new replica starts as a learner that
+// does not count.
+#include "node/base/log.h"
+#include "node/queue/stream/stream_replica.h"
+
+#define TRANSFER_NS (1000 * STREAM_MS)  // Publishes wait at most this long for a successor to catch up.
+#define PROMOTE_RETRY_NS (1000 * STREAM_MS)
+enum { TRANSFER_LAG_CHUNKS = 1024 };  // A voter further behind is not asked to succeed.
+
+static bool can_change(const struct stream_replica *r)
+{
+    return replica_is_ready_leader(r) && !r->stream->is_writing_grant && r->transfer_node == 0 &&
+           r->service->now_ns >= r->grant_at_ns;
+}
+
+static struct stream_grant next_grant(const struct stream_replica *r)
+{
+    struct stream_grant g = r->stream->grant;
+    g.epoch++;
+    g.leader_incarnation = r->service->config.incarnation;
+    return g;
+}
+
+static void add_learner(struct stream_grant *g, uint32_t node)
+{
+    if (g->members_count < LIMIT_VOTERS && stream_member_position(g, node) < 0) {
+        g->members[g->members_count++] = (struct member){.node_id = node};
+    }
+}
+
+static void remove_member(struct stream_grant *g, uint32_t position)
+{
+    g->members_count--;
+    memmove(&g->members[position], &g->members[position + 1],
+            (g->members_count - position) * sizeof(g->members[0]));
+}
+
+// ---- handing over ----
+
+static bool can_succeed(const struct stream_replica *r, uint32_t position)
+{
+    const struct member *m = &r->stream->grant.members[position];
+    return m->is_voter && m->replica_id != r->id && stream_node(r->service, m->node_id).is_alive;
+}
+
+static void begin_transfer(struct stream_replica *r, uint32_t position)
+{
+    const uint64_t stored = follow_stored_by(r->engine, position);
+    if (can_change(r) && can_succeed(r, position) && stored > 0 &&
+        stored + TRANSFER_LAG_CHUNKS >= chunklog_status(r->log)->last.index) {
+        r->transfer_node = r->stream->grant.members[position].node_id;
+        r->transfer_until_ns = r->service->now_ns + TRANSFER_NS;
+        replica_wake(r);
+    }
+}
+
+// The successor wins the election that follows, because its log is as long as any and it is preferred.
+static void run_transfer(struct stream_replica *r)
+{
+    const int position = stream_member_position(&r->stream->grant, r->transfer_node);
+    if (r->service->now_ns >= r->transfer_until_ns) {
+        r->transfer_node = 0;
+        return;
+    }
+    if (follow_stored_by(r->engine, (uint32_t)position) == chunklog_status(r->log)->last.index &&
+        r->service->now_ns >= r->grant_at_ns) {
+        stream_fence(r->stream, r->transfer_node, false);
+    }
+    replica_wake_at(r, r->transfer_until_ns);
+}
+
+// Returns the position of the voter that is furthest, or -1.
+static int choose_successor(const struct stream_replica *r, bool may_be_draining)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    int best = -1;
+    uint64_t best_score = 0;
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        const uint32_t position = (uint32_t)((hash_u64(r->stream->id) + i) % g->members_count);
+        const bool is_draining = stream_node(r->service, g->members[position].node_id).is_draining;
+        const uint64_t score = 1 + follow_stored_by(r->engine, position) + ((uint64_t)!is_draining << 62);
+        if (can_succeed(r, position) && (may_be_draining || !is_draining) && score > best_score) {
+            best = (int)position;
+            best_score = score;
+        }
+    }
+    return best;
+}
+
+static bool has_majority(const struct stream_replica *r, bool counts_absent)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    uint32_t voters = 0, counted = 0;
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        const struct stream_node node = stream_node(r->service, g->members[i].node_id);
+        voters += g->members[i].is_voter;
+        counted += g->members[i].is_voter && (counts_absent ? !node.is_retired : node.is_alive);
+    }
+    return counted > voters / 2;
+}
+
+// A stream that is choosing its leader counts too, because the choice may need this replica's report.
+bool members_hand_over(struct stream_replica *r, bool is_stopping)
+{
+    if (r->feeds == NULL || r->stream->has_new_grant) {
+        return (r->stream->grant.leader_node == 0 || r->feeds != NULL) && has_majority(r, false);
+    }
+    const int successor = has_majority(r, false) ? choose_successor(r, is_stopping) : -1;
+    if (successor >= 0) {
+        begin_transfer(r, (uint32_t)successor);
+    }
+    return successor >= 0;
+}
+
+// ---- changes ----
+
+void members_request(struct stream_replica *r, enum stream_question action, uint32_t node)
+{
+    struct stream_grant g = next_grant(r);
+    const int position = stream_member_position(&g, node);
+    if (!can_change(r)) {
+        return;
+    }
+    if (action == QUESTION_ADD_REPLICA && position < 0 && g.members_count < LIMIT_VOTERS) {
+        add_learner(&g, node);
+        stream_write_grant(r->stream, &g);
+    } else if (action == QUESTION_TRANSFER && position >= 0) {
+        begin_transfer(r, (uint32_t)position);
+    } else if (action == QUESTION_DELETE_REPLICA && node == r->service->config.node_id) {
+        members_hand_over(r, true);
+    } else if (action == QUESTION_DELETE_REPLICA && position >= 0) {
+        remove_member(&g, (uint32_t)position);
+        stream_write_grant(r->stream, &g);
+    }
+}
+
+// A node that lost its disk comes back under a new id, and gets a new replica in place of the old one.
+static bool replace_retired(struct stream_replica *r)
+{
+    struct stream_grant g = next_grant(r);
+    for (uint32_t i = 0; i < g.members_count; i++) {
+        const struct stream_node node = stream_node(r->service, g.members[i].node_id);
+        if (!node.is_retired) {
+            continue;
+        }
+        log_info(STREAM_FORMAT ": %s", STREAM_ARGS(r->stream),
+                 node.successor != 0 ? "a node lost its disk, so it gets a new replica"
+                                     : "a node was forgotten, so its replica is removed");
+        remove_member(&g, i);
+        if (node.successor != 0) {
+            add_learner(&g, node.successor);
+        }
+        stream_write_grant(r->stream, &g);
+        return true;
+    }
+    return false;
+}
+
+// A learner votes once it holds what was committed a moment ago. Returns whether there is any learner.
+static bool promote_learners(struct stream_replica *r)
+{
+    struct stream_grant g = next_grant(r);
+    bool has_learner = false;
+    for (uint32_t i = 0; i < g.members_count; i++) {
+        struct stream_feed *feed = &r->feeds[i];
+        if (g.members[i].is_voter) {
+            continue;
+        }
+        has_learner = true;
+        if (r->service->now_ns >= feed->promote_until_ns) {
+            feed->promote_index = chunklog_status(r->log)->committed.index;
+            feed->promote_until_ns = r->service->now_ns + PROMOTE_RETRY_NS;
+        }
+        if (follow_stored_by(r->engine, i) >= feed->promote_index &&
+            stream_node(r->service, g.members[i].node_id).is_alive) {
+            g.members[i].is_voter = true;
+            stream_write_grant(r->stream, &g);
+            break;
+        }
+    }
+    return has_learner;
+}
+
+void members_run(struct stream_replica *r)
+{
+    if (r->transfer_node != 0) {
+        run_transfer(r);
+    }
+    if (!r->must_check_members) {
+        return;
+    }
+    if (can_change(r)) {
+        r->must_check_members = replace_retired(r) || promote_learners(r);
+    } else if (!replica_is_ready_leader(r) && !has_majority(r, true) &&
+               r->service->now_ns >= r->grant_at_ns) {
+        stream_fence(r->stream, r->service->config.node_id, false);  // This epoch can never commit.
+    }
+}

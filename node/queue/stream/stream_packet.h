@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+// The messages of the stream service. The same packets travel within a worker, between workers and between
+// nodes, so a client takes one path wherever the replica is. Private to this folder.
+#pragma once
+#include "consensus/chunklog/chunk.h"
+#include "node/queue/stream/stream_relay.h"
+
+// The values are sent between nodes. Each comment lists the fields of the head that the kind uses.
+enum stream_packet_kind {
+    // Between the replicas of a stream. `client` and `sequence` are the replica ids of sender and receiver.
+    PACKET_APPEND = 1,  // epoch, index, index_epoch, commit, last, round, flag: reply. Payload: chunks.
+    PACKET_APPEND_REPLY =
+        2,                 // epoch, index, value: stored, round; flag: rejected, with last and index_epoch.
+    PACKET_RESET = 3,      // As APPEND, and value: the offset at which the leader's log begins.
+    PACKET_COMPLAINT = 4,  // epoch: its leader cannot be reached.
+    PACKET_REPORT = 5,     // epoch, last, index_epoch, value: its log is complete, flag: this is a reply.
+    PACKET_FETCH = 6,      // index: a chunk that is damaged at the sender.
+    PACKET_FETCHED = 7,    // Payload: that chunk.
+    PACKET_READERS = 8,    // value: the number of readers at the sender.
+
+    // From a client to a replica.
+    PACKET_PUBLISH = 16,  // epoch, sequence, round: attempt, last: confirmed sequence. See stream_batch.h.
+    PACKET_PUBLISHER_CLOSE = 17,
+    PACKET_READ = 18,  // sequence, value: offset, flag: a file range is welcome.
+    PACKET_READER_CLOSE = 19,
+    PACKET_QUERY = 20,  // index: enum stream_question, value and last: arguments. Payload: a reference.
+
+    // From a replica to a client. They repeat the request's client, sequence and round.
+    PACKET_CONFIRM = 32,  // outcome.
+    PACKET_DATA = 33,     // outcome, value: the committed chunk id. Payload: chunks.
+    PACKET_ANSWER = 34,   // outcome, value, flag: the value is known. The payload depends on the question.
+
+    PACKET_RELAY = 48,
+    PACKET_LINK_RESET = 49,  // Earlier packets of the sender may have been lost.
+};
+
+enum stream_question {
+    QUESTION_SEQUENCE = 1,
+    QUESTION_OFFSET = 2,
+    QUESTION_TRACKING = 3,
+    QUESTION_START = 4,        // last: enum stream_start_kind. flag: a follower may answer.
+    QUESTION_STATS = 5,        // flag: a follower may answer.
+    QUESTION_ADD_REPLICA = 6,  // value: the node, here and below.
+    QUESTION_DELETE_REPLICA = 7,
+    QUESTION_TRANSFER = 8,
+    QUESTION_RESTART = 9,  // Never sent: the asking worker writes the grant itself.
+};
+
+// What a replica answers. Result codes are not sent as they are, because their values may change.
+enum stream_outcome {
+    OUTCOME_OK = 0,
+    OUTCOME_RETRY = 1,    // Not here or not now; ask again.
+    OUTCOME_DAMAGED = 2,  // The chunk does not verify on this replica.
+};
+
+struct stream_head_wire {
+    uint8_t kind, outcome, flag;
+    uint8_t from_worker, to_worker;
+    uint8_t reserved[3];
+    uint64_t stream, client, sequence;
+    uint64_t epoch, index, index_epoch, commit, last, round, value;
+};
+static_assert(sizeof(struct stream_head_wire) == 88, "the head is sent as it is");
+
+enum { PACKET_SLICES_MAX = 256 };
+
+struct stream_packet {
+    struct list link;
+    struct stream_service *receiver;  // Set while it is posted to another worker.
+    struct stream_head_wire head;
+    uint32_t node;      // The sender's.
+    size_t bytes;       // Of the payload,
+    size_t bytes_sent;  // and how many of them the net has taken.
+    uint32_t slices_count;
+    struct chunk_slice slices[];  // The payload. Only packets of whole chunks may have more than one slice.
+};
+
+static inline struct stream_address packet_sender(const struct stream_packet *p)
+{
+    return (struct stream_address){.node = p->node, .worker = p->head.from_worker};
+}
+
+static inline struct span packet_payload(const struct stream_packet *p)
+{
+    return p->slices_count == 0 ? span_of(NULL, 0) : p->slices[0].bytes;
+}
+
+static inline struct stream_address stream_replica_on(uint32_t node)
+{
+    return (struct stream_address){.node = node, .worker = STREAM_OWNER};
+}
+
+// The packet takes references to the slices.
+struct stream_packet *packet_create(const struct stream_head_wire *head, const struct chunk_slice *slices,
+                                    uint32_t count);
+struct stream_packet *packet_of_bytes(const struct stream_head_wire *head, struct span payload);
+void packet_free(struct stream_service *s, struct stream_packet *p);
+void packet_free_all(struct stream_service *s, struct list *packets);
+// Takes the packet. If the node is not connected, the packet is dropped and a link reset follows later.
+void packet_send(struct stream_service *s, struct stream_address to, struct stream_packet *p);
+void packet_send_head(struct stream_service *s, struct stream_address to,
+                      const struct stream_head_wire *head);
+// The head of the reply to a client's request.
+struct stream_head_wire packet_reply_head(const struct stream_head_wire *request,
+                                          enum stream_outcome outcome);
+
+// stream_link.c
+void stream_links_flush(struct stream_service *s);
+bool stream_link_is_full(struct stream_service *s, uint32_t node);
+// Tells `node` that packets may have been lost. With `is_new_connection`, those still queued are dropped.
+void stream_link_reset(struct stream_service *s, uint32_t node, bool is_new_connection);
+void stream_links_destroy(struct stream_service *s);

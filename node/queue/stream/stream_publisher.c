@@ -1,0 +1,360 @@
+// SPDX-License-Identifier: Apache-2.0
+// A publisher: gathers entries into numbered batches, and keeps each until the leader has confirmed it.
+//
+// After a new epoch, a broken link or a refusal it starts a new attempt and sends all unconfirmed batches
+// again. The leader remembers the last batch of each publisher in the log itself, so a repeat is never stored
+// twice.
+#include "node/queue/stream/stream_batch.h"
+#include "node/queue/stream/stream_parts.h"
+#include "node/queue/stream/stream_tracking.h"
+#include <stdlib.h>
+
+enum {
+    WINDOW_BYTES = 4 << 20,  // Unconfirmed bytes at which a publisher is full.
+    SIMPLE_HEAD_BYTES = 4,
+    SUB_BATCH_HEAD_BYTES = 11,
+};
+#define STALL_NS (5000 * STREAM_MS)    // Without any confirm for this long, a new attempt begins.
+#define LINGER_NS (60000 * STREAM_MS)  // A closed publisher gives up after this long.
+
+struct batch {
+    struct list link;
+    uint64_t sequence;
+    struct chunk_buf *payload;
+    size_t data_bytes;
+    uint32_t count;
+};
+
+struct stream_publisher {
+    struct stream_client client;
+    const struct stream_publisher_callbacks *callbacks;  // NULL once closed or ended.
+    void *ctx;
+    struct chunk_buf *open;  // The entries of the batch that is being gathered, or NULL,
+    struct buf open_table;   // and their stream_batch_entry_wire.
+    size_t size_hint;        // Of the previous batch.
+    struct list batches;     // Unconfirmed, oldest first.
+    struct list *unsent;     // The first one that this attempt has not sent; `&batches` if there is none.
+    size_t bytes;            // Unconfirmed.
+    uint64_t last_sequence, confirmed, attempt;
+    uint64_t send_at_ns, stall_at_ns, give_up_at_ns;
+    bool is_closed, was_full, carries_offsets;
+    uint8_t reference_len;
+    uint8_t reference[];
+};
+
+static struct stream_publisher *publisher_of(struct stream_client *c)
+{
+    return container_of(c, struct stream_publisher, client);
+}
+
+static struct batch *oldest(const struct stream_publisher *p)
+{
+    return list_is_empty(&p->batches) ? NULL : list_entry(p->batches.next, struct batch, link);
+}
+
+static void drop_batch(struct stream_publisher *p, struct batch *b)
+{
+    if (p->unsent == &b->link) {
+        p->unsent = b->link.next;
+    }
+    p->bytes -= b->data_bytes + b->count * sizeof(struct stream_batch_entry_wire);
+    list_remove(&b->link);
+    chunk_buf_release(b->payload);
+    free(b);
+}
+
+static void append(struct chunk_buf **to, struct span bytes)
+{
+    if (bytes.len > 0) {
+        memcpy(chunk_buf_extend(to, bytes.len), bytes.ptr, bytes.len);
+    }
+}
+
+static void close_batch(struct stream_publisher *p)
+{
+    if (p->open == NULL) {
+        return;
+    }
+    struct batch *b = mem_alloc(sizeof(*b));
+    *b = (struct batch){.sequence = ++p->last_sequence,
+                        .payload = p->open,
+                        .data_bytes = p->open->len,
+                        .count = (uint32_t)(p->open_table.len / sizeof(struct stream_batch_entry_wire))};
+    append(&b->payload, buf_span(&p->open_table));
+    append(&b->payload, span_of(p->reference, p->reference_len));
+    p->size_hint = b->payload->len <= 2 * STREAM_BATCH_BYTES ? b->payload->len : 0;
+    p->open = NULL;
+    p->open_table.len = 0;
+    list_add_tail(&p->batches, &b->link);
+    if (p->unsent == &p->batches) {
+        p->unsent = &b->link;
+    }
+}
+
+static uint8_t *reserve(struct stream_publisher *p, size_t bytes)
+{
+    if (p->open != NULL &&
+        (p->open->len + bytes > STREAM_BATCH_BYTES ||
+         p->open_table.len == STREAM_BATCH_ENTRIES * sizeof(struct stream_batch_entry_wire))) {
+        close_batch(p);
+    }
+    if (p->open == NULL) {
+        const size_t least = bytes + sizeof(struct stream_batch_entry_wire) + p->reference_len;
+        p->open = chunk_buf_create(p->size_hint > least ? p->size_hint : least);
+        stream_client_wake(&p->client);
+    }
+    p->bytes += bytes;
+    return chunk_buf_extend(&p->open, bytes);
+}
+
+void stream_publish(struct stream_publisher *p, const struct stream_entry *entry)
+{
+    const size_t body_bytes = entry->body.len + entry->body_more.len;
+    const size_t bytes = (entry->is_batch ? SUB_BATCH_HEAD_BYTES : SIMPLE_HEAD_BYTES) + body_bytes;
+    assert(body_bytes <= CHUNK_BYTES_MAX - (128 << 20));
+    struct buf to = {.ptr = reserve(p, bytes), .cap = bytes};
+    if (entry->is_batch) {
+        buf_u8(&to, (uint8_t)(0x80 | (entry->compression & 7) << 4));
+        buf_u16be(&to, entry->records);
+        buf_u32be(&to, entry->uncompressed_bytes);
+    }
+    buf_u32be(&to, (uint32_t)body_bytes);
+    buf_span_bytes(&to, entry->body);
+    buf_span_bytes(&to, entry->body_more);
+    const struct stream_batch_entry_wire row = {
+        .id = entry->id,
+        .bytes = (uint32_t)bytes,
+        .records = entry->is_batch ? entry->records : 1,
+        .filter_hash = entry->has_filter ? chunk_filter_hash(entry->filter) : 0,
+    };
+    buf_bytes(&p->open_table, &row, sizeof(row));
+    p->bytes += sizeof(row);
+    p->was_full |= stream_publisher_is_full(p);
+}
+
+bool stream_publisher_is_full(const struct stream_publisher *p)
+{
+    return p->bytes >= WINDOW_BYTES;
+}
+
+// ---- sending ----
+
+static void new_attempt(struct stream_client *c)
+{
+    struct stream_publisher *p = publisher_of(c);
+    p->attempt++;
+    p->unsent = p->batches.next;
+    p->send_at_ns = p->stall_at_ns = 0;
+    c->asked_node = 0;
+}
+
+// After a refusal only the oldest batch is sent, until it is confirmed.
+static void send_batches(struct stream_publisher *p, uint32_t leader)
+{
+    struct stream_client *c = &p->client;
+    for (; p->unsent != &p->batches && (c->failures == 0 || p->unsent == p->batches.next);
+         p->unsent = p->unsent->next) {
+        const struct batch *b = list_entry(p->unsent, struct batch, link);
+        const struct stream_head_wire head = {.kind = PACKET_PUBLISH,
+                                              .flag = p->carries_offsets,
+                                              .stream = c->stream->id,
+                                              .client = c->id,
+                                              .sequence = b->sequence,
+                                              .epoch = c->stream->grant.epoch,
+                                              .index = b->data_bytes,
+                                              .last = p->confirmed,
+                                              .round = p->attempt,
+                                              .value = b->count};
+        const struct chunk_slice slice = chunk_slice_of(b->payload);
+        packet_send(c->service, stream_replica_on(leader), packet_create(&head, &slice, 1));
+        c->asked_node = leader;
+    }
+    if (p->stall_at_ns == 0) {
+        p->stall_at_ns = c->service->now_ns + STALL_NS;
+    }
+    stream_timer_set(c->service, &c->timer, p->stall_at_ns);
+}
+
+static void destroy(struct stream_client *c)
+{
+    struct stream_publisher *p = publisher_of(c);
+    if (c->stream != NULL && c->stream->offsets == p) {
+        c->stream->offsets = NULL;
+    }
+    list_each(item, &p->batches)
+    {
+        drop_batch(p, list_entry(item, struct batch, link));
+    }
+    chunk_buf_release(p->open);
+    buf_deinit(&p->open_table);
+    stream_client_deinit(c);
+    free(p);
+}
+
+static void finish(struct stream_publisher *p)
+{
+    struct stream_client *c = &p->client;
+    if (c->stream != NULL && c->stream->grant.leader_node != 0 && p->confirmed > 0 && oldest(p) == NULL) {
+        const struct stream_head_wire head = {.kind = PACKET_PUBLISHER_CLOSE,
+                                              .stream = c->stream->id,
+                                              .client = c->id,
+                                              .epoch = c->stream->grant.epoch};
+        packet_send_head(c->service, stream_replica_on(c->stream->grant.leader_node), &head);
+    }
+    destroy(c);
+}
+
+static void run(struct stream_client *c)
+{
+    struct stream_publisher *p = publisher_of(c);
+    const uint64_t now = c->service->now_ns;
+    close_batch(p);
+    if (p->is_closed && (c->stream == NULL || oldest(p) == NULL || now >= p->give_up_at_ns)) {
+        finish(p);
+        return;
+    }
+    if (c->stream == NULL) {
+        const struct stream_publisher_callbacks *callbacks = p->callbacks;
+        p->callbacks = NULL;
+        if (callbacks != NULL) {
+            callbacks->ended(p->ctx);
+        }
+        return;
+    }
+    if (oldest(p) == NULL) {
+        buf_shrink(&p->open_table, 0);
+        return;
+    }
+    if (p->stall_at_ns != 0 && now >= p->stall_at_ns) {
+        new_attempt(c);
+        c->failures++;
+    }
+    const uint32_t leader = stream_reachable_leader(c->stream);
+    if (now < p->send_at_ns) {
+        stream_timer_set(c->service, &c->timer, p->send_at_ns);
+    } else if (leader != 0) {
+        send_batches(p, leader);
+    }
+    if (p->is_closed) {
+        stream_timer_set(c->service, &c->timer, p->give_up_at_ns);
+    }
+}
+
+// ---- confirms ----
+
+// A closed publisher is freed only by `run`, so it outlives a callback that closes it.
+static void confirm_oldest(struct stream_publisher *p)
+{
+    struct batch *b = oldest(p);
+    uint64_t ids[STREAM_BATCH_ENTRIES];
+    const uint32_t count = b->count;
+    const struct stream_batch_entry_wire *rows = (const void *)(b->payload->bytes + b->data_bytes);
+    for (uint32_t i = 0; i < count; i++) {
+        ids[i] = rows[i].id;
+    }
+    p->confirmed = b->sequence;
+    drop_batch(p, b);
+    if (p->callbacks != NULL) {
+        p->callbacks->confirmed(p->ctx, ids, count);
+    }
+}
+
+static void wake_clients(struct stream *st)
+{
+    list_each(item, &st->clients)
+    {
+        stream_client_wake(list_entry(item, struct stream_client, in_stream));
+    }
+}
+
+static void reply(struct stream_client *c, struct stream_packet *packet)
+{
+    struct stream_publisher *p = publisher_of(c);
+    const struct stream_head_wire head = packet->head;
+    packet_free(c->service, packet);
+    stream_client_wake(c);
+    if (head.outcome != OUTCOME_OK) {
+        if (head.round == p->attempt) {
+            new_attempt(c);
+            p->send_at_ns = stream_client_back_off(c);
+        }
+        return;
+    }
+    while (oldest(p) != NULL && oldest(p)->sequence <= head.sequence) {
+        c->failures = 0;
+        p->stall_at_ns = 0;
+        confirm_oldest(p);
+    }
+    if (p->carries_offsets) {
+        wake_clients(c->stream);  // Queries for offsets wait for this.
+    }
+    if (p->was_full && !stream_publisher_is_full(p) && p->callbacks != NULL) {
+        p->was_full = false;
+        p->callbacks->writable(p->ctx);
+    }
+}
+
+static const struct stream_client_ops ops = {
+    .run = run, .reply = reply, .reroute = new_attempt, .destroy = destroy};
+
+struct stream_publisher *stream_publisher_open(struct stream_service *s, uint64_t stream,
+                                               struct span reference,
+                                               const struct stream_publisher_callbacks *callbacks, void *ctx)
+{
+    assert(reference.len <= STREAM_REFERENCE_MAX);
+    struct stream_publisher *p = mem_zalloc(sizeof(*p) + reference.len);
+    stream_client_init(&p->client, s, stream, &ops);
+    p->callbacks = callbacks;
+    p->ctx = ctx;
+    list_init(&p->batches);
+    p->unsent = &p->batches;
+    p->reference_len = (uint8_t)reference.len;
+    if (reference.len > 0) {
+        memcpy(p->reference, reference.ptr, reference.len);
+    }
+    return p;
+}
+
+void stream_publisher_close(struct stream_publisher *p)
+{
+    p->callbacks = NULL;
+    p->is_closed = true;
+    p->give_up_at_ns = clock_mono_ns(p->client.service->config.store.clock) + LINGER_NS;
+    stream_client_wake(&p->client);
+}
+
+// ---- stored offsets ----
+
+// They travel through a publisher that is closed from the start, so it goes away when it has no more to do.
+// Without a leader for a long time, offsets beyond the publisher's window are dropped.
+void stream_store_offset(struct stream_service *s, uint64_t stream, struct span reference, uint64_t offset)
+{
+    struct stream *st = map_get(&s->streams, stream);
+    if (st == NULL || reference.len > STREAM_REFERENCE_MAX) {
+        return;
+    }
+    if (st->offsets == NULL) {
+        st->offsets = stream_publisher_open(s, stream, span_of(NULL, 0), NULL, NULL);
+        st->offsets->carries_offsets = true;
+    }
+    if (!stream_publisher_is_full(st->offsets)) {
+        const struct tracking_item item = {.kind = TRACKING_OFFSET, .key = reference, .value = offset};
+        const size_t bytes = tracking_item_bytes(&item);
+        struct buf to = {.ptr = reserve(st->offsets, bytes), .cap = bytes};
+        tracking_item_encode(&item, &to);
+        stream_publisher_close(st->offsets);
+    }
+}
+
+struct stream_offsets_mark stream_offsets_mark(struct stream *st)
+{
+    const struct stream_publisher *p = st->offsets;
+    return p == NULL ? (struct stream_offsets_mark){0}
+                     : (struct stream_offsets_mark){p->client.id, p->last_sequence + (p->open != NULL)};
+}
+
+bool stream_offsets_are_committed(const struct stream *st, struct stream_offsets_mark mark)
+{
+    const struct stream_publisher *p = st->offsets;
+    return p == NULL || p->client.id != mark.publisher || p->confirmed >= mark.sequence;
+}

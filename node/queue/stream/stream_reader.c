@@ -1,0 +1,330 @@
+// SPDX-License-Identifier: Apache-2.0
+// A reader: asks a replica for the chunks from an offset on, one request at a time and one reply ahead.
+//
+// Committed chunks are the same on every replica, so the offset is all the state there is, and the reader may
+// turn to another replica at any time: when its node goes away, or when its copy of a chunk is damaged.
+#include "node/queue/stream/stream_parts.h"
+#include <stdlib.h>
+
+enum {
+    AHEAD_BYTES = 1 << 20,  // The next request is made while less than this waits to be consumed.
+    DAMAGED_ROUNDS = 8,     // A reader ends after every replica has reported the damage this many times.
+};
+
+// One reply.
+struct stream_hold {
+    struct list link;
+    struct stream_service *service;
+    struct stream_packet *packet;
+    size_t bytes;  // Of its chunks, wherever they are.
+    uint32_t refs;
+};
+
+// A place in a reply.
+struct cursor {
+    uint32_t slice;
+    size_t at;
+    uint64_t file_skipped;  // Bytes of the file that belong to the chunks before it.
+};
+
+struct stream_reader {
+    struct stream_client client;
+    const struct stream_reader_callbacks *callbacks;  // NULL once it has ended.
+    void *ctx;
+    struct stream_query *start_query;
+    enum rc failure;
+    uint64_t next_offset;  // To ask for.
+    uint64_t sequence;     // Of the last request.
+    uint64_t ask_at_ns;
+    uint32_t known_at;        // The node whose replica counts this reader, or 0.
+    uint32_t avoid, damaged;  // Members, by position, that refused the request and that reported damage.
+    uint32_t damaged_rounds;
+    struct list holds;  // Replies that are not consumed yet.
+    size_t held_bytes;
+    struct cursor cursor, after;  // In the oldest reply: of `chunk`, and behind it.
+    struct stream_chunk chunk;
+    bool has_chunk, is_opened, is_starved, is_closed, can_sendfile;
+    uint32_t hashes_count;
+    uint32_t hashes[];  // Of the filter values; none: everything matches.
+};
+
+static struct stream_reader *reader_of_client(struct stream_client *c)
+{
+    return container_of(c, struct stream_reader, client);
+}
+
+struct stream_hold *stream_hold(const struct stream_chunk *chunk)
+{
+    chunk->hold->refs++;
+    return chunk->hold;
+}
+
+void stream_hold_release(struct stream_hold *hold)
+{
+    if (--hold->refs == 0) {
+        packet_free(hold->service, hold->packet);
+        free(hold);
+    }
+}
+
+// Decodes the chunk at the cursor and moves behind it. Returns its first byte, or NULL at the end.
+static const uint8_t *next_chunk(const struct stream_packet *p, struct cursor *cursor, struct chunk *c)
+{
+    for (; cursor->slice < p->slices_count; cursor->slice++, cursor->at = 0) {
+        const struct chunk_slice *slice = &p->slices[cursor->slice];
+        const struct span rest = span_of(slice->bytes.ptr + cursor->at, slice->bytes.len - cursor->at);
+        if (chunk_decode_head(rest, c) != RC_OK || (slice->buf->file == NULL && c->size > rest.len)) {
+            continue;
+        }
+        cursor->at += slice->buf->file != NULL ? chunk_head_bytes(c) : c->size;
+        cursor->file_skipped += c->size;
+        return rest.ptr;
+    }
+    return NULL;
+}
+
+// ---- consuming ----
+
+static bool is_wanted(const struct stream_reader *r, const struct chunk *c)
+{
+    bool matches = r->hashes_count == 0;
+    for (uint32_t i = 0; i < r->hashes_count && !matches; i++) {
+        matches = chunk_bloom_may_hold(c->bloom, r->hashes[i]);
+    }
+    return matches && c->entries > 0;
+}
+
+static void present(struct stream_reader *r, struct stream_hold *hold, const uint8_t *head,
+                    const struct chunk *c)
+{
+    const struct chunk_buf *buf = hold->packet->slices[r->after.slice].buf;
+    r->chunk = (struct stream_chunk){.first_offset = c->first_offset,
+                                     .records = c->records,
+                                     .entries = c->entries,
+                                     .timestamp_ms = c->timestamp_ms,
+                                     .committed_chunk_id = hold->packet->head.value,
+                                     .data_bytes = (uint32_t)c->data.len,
+                                     .fd = -1,
+                                     .hold = hold};
+    chunk_client_header(head, r->chunk.header);
+    if (buf->file != NULL) {
+        r->chunk.fd = r->client.service->config.store.disk->descriptor(buf->file);
+        r->chunk.file_position = buf->file_position + r->cursor.file_skipped + chunk_head_bytes(c);
+    } else {
+        r->chunk.data = head + chunk_head_bytes(c);
+    }
+    r->has_chunk = true;
+}
+
+static void drop_oldest(struct stream_reader *r)
+{
+    struct stream_hold *hold = list_entry(list_pop(&r->holds), struct stream_hold, link);
+    r->held_bytes -= hold->bytes;
+    r->cursor = (struct cursor){0};
+    stream_hold_release(hold);
+}
+
+// Moves to the next chunk that the reader wants, if there is one.
+static bool find_chunk(struct stream_reader *r)
+{
+    while (!r->has_chunk && !list_is_empty(&r->holds)) {
+        struct stream_hold *hold = list_entry(r->holds.next, struct stream_hold, link);
+        struct chunk c;
+        r->after = r->cursor;
+        const uint8_t *head = next_chunk(hold->packet, &r->after, &c);
+        if (head == NULL) {
+            drop_oldest(r);
+            stream_client_wake(&r->client);
+        } else if (is_wanted(r, &c)) {
+            present(r, hold, head, &c);
+        } else {
+            r->cursor = r->after;
+        }
+    }
+    return r->has_chunk;
+}
+
+const struct stream_chunk *stream_reader_peek(struct stream_reader *r)
+{
+    r->is_starved = !find_chunk(r);
+    return r->has_chunk ? &r->chunk : NULL;
+}
+
+// Looking ahead frees a reply as soon as its last chunk is consumed.
+void stream_reader_advance(struct stream_reader *r)
+{
+    assert(r->has_chunk);
+    r->has_chunk = false;
+    r->cursor = r->after;
+    find_chunk(r);
+}
+
+// ---- asking ----
+
+static void leave_replica(struct stream_reader *r)
+{
+    struct stream_client *c = &r->client;
+    if (r->known_at != 0 && c->stream != NULL) {
+        const struct stream_head_wire head = {
+            .kind = PACKET_READER_CLOSE, .stream = c->stream->id, .client = c->id};
+        packet_send_head(c->service, stream_replica_on(r->known_at), &head);
+    }
+    r->known_at = 0;
+}
+
+static void ask(struct stream_reader *r)
+{
+    struct stream_client *c = &r->client;
+    const uint32_t node = stream_reachable_member(c->stream, r->avoid);
+    if (node == 0) {
+        const bool is_damaged_everywhere = r->damaged + 1 == 1u << c->stream->grant.members_count;
+        if (is_damaged_everywhere && ++r->damaged_rounds == DAMAGED_ROUNDS) {
+            r->failure = RC_CORRUPT;
+        }
+        r->avoid = r->damaged = 0;
+        r->ask_at_ns = stream_client_back_off(c);
+        stream_timer_set(c->service, &c->timer, r->ask_at_ns);
+        return;
+    }
+    if (node != r->known_at) {
+        leave_replica(r);
+    }
+    const struct stream_head_wire head = {.kind = PACKET_READ,
+                                          .flag = r->can_sendfile && node == c->service->config.node_id,
+                                          .stream = c->stream->id,
+                                          .client = c->id,
+                                          .sequence = ++r->sequence,
+                                          .value = r->next_offset};
+    packet_send_head(c->service, stream_replica_on(node), &head);
+    c->asked_node = r->known_at = node;
+}
+
+static void destroy(struct stream_client *c)
+{
+    struct stream_reader *r = reader_of_client(c);
+    while (!list_is_empty(&r->holds)) {
+        drop_oldest(r);
+    }
+    stream_client_deinit(c);
+    free(r);
+}
+
+// Damage ends the reader only after the good chunks before it have been consumed.
+static void run(struct stream_client *c)
+{
+    struct stream_reader *r = reader_of_client(c);
+    const struct stream_reader_callbacks *callbacks = r->callbacks;
+    if (r->is_closed) {
+        destroy(c);
+        return;
+    }
+    if (callbacks == NULL) {
+        return;
+    }
+    if (c->stream == NULL || (r->failure != RC_OK && !find_chunk(r))) {
+        r->callbacks = NULL;
+        callbacks->ended(r->ctx, c->stream == NULL ? RC_NOT_FOUND : r->failure);
+        return;
+    }
+    const bool is_readable = r->is_opened && r->is_starved && find_chunk(r);
+    if (r->is_opened && r->failure == RC_OK && c->asked_node == 0 && r->held_bytes < AHEAD_BYTES) {
+        if (c->service->now_ns >= r->ask_at_ns) {
+            ask(r);
+        } else {
+            stream_timer_set(c->service, &c->timer, r->ask_at_ns);
+        }
+    }
+    if (is_readable) {
+        r->is_starved = false;
+        callbacks->readable(r->ctx);
+    }
+}
+
+static void take_chunks(struct stream_reader *r, struct stream_packet *p)
+{
+    struct cursor cursor = {0};
+    for (struct chunk c; next_chunk(p, &cursor, &c) != NULL;) {
+        r->next_offset = c.first_offset + c.records;
+    }
+    struct stream_hold *hold = mem_alloc(sizeof(*hold));
+    *hold = (struct stream_hold){
+        .service = r->client.service, .packet = p, .bytes = cursor.file_skipped, .refs = 1};
+    list_add_tail(&r->holds, &hold->link);
+    r->held_bytes += hold->bytes;
+    r->avoid = r->damaged = r->damaged_rounds = r->client.failures = 0;
+}
+
+static void reply(struct stream_client *c, struct stream_packet *p)
+{
+    struct stream_reader *r = reader_of_client(c);
+    const int position = stream_member_position(&c->stream->grant, p->node);
+    if (p->head.sequence == r->sequence && c->asked_node != 0) {
+        c->asked_node = 0;
+        stream_client_wake(c);
+        if (p->head.outcome == OUTCOME_OK) {
+            take_chunks(r, p);
+            return;
+        }
+        const uint32_t bit = position >= 0 ? 1u << position : 0;
+        r->avoid |= bit;
+        r->damaged |= p->head.outcome == OUTCOME_DAMAGED ? bit : 0;
+    }
+    packet_free(c->service, p);
+}
+
+static void reroute(struct stream_client *c)
+{
+    struct stream_reader *r = reader_of_client(c);
+    c->asked_node = 0;
+    r->avoid = r->damaged = 0;
+    r->ask_at_ns = 0;
+}
+
+static const struct stream_client_ops ops = {
+    .run = run, .reply = reply, .reroute = reroute, .destroy = destroy};
+
+// ---- life ----
+
+static void started(void *ctx, enum rc rc, bool is_known, uint64_t offset)
+{
+    (void)is_known;
+    struct stream_reader *r = ctx;
+    r->start_query = NULL;
+    r->failure = rc;
+    stream_client_wake(&r->client);
+    if (rc == RC_OK && r->callbacks != NULL) {
+        r->next_offset = offset;
+        r->is_opened = r->is_starved = true;
+        r->callbacks->opened(r->ctx, offset);
+    }
+}
+
+struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stream,
+                                         const struct stream_reader_options *options,
+                                         const struct stream_reader_callbacks *callbacks, void *ctx)
+{
+    struct stream_reader *r = mem_zalloc(sizeof(*r) + (options->filters_count + 1) * sizeof(r->hashes[0]));
+    stream_client_init(&r->client, s, stream, &ops);
+    r->callbacks = callbacks;
+    r->ctx = ctx;
+    r->can_sendfile = options->can_sendfile && s->config.store.disk->descriptor != NULL;
+    list_init(&r->holds);
+    for (uint32_t i = 0; i < options->filters_count; i++) {
+        r->hashes[r->hashes_count++] = chunk_filter_hash(options->filters[i]);
+    }
+    if (options->filters_count > 0 && options->match_unfiltered) {
+        r->hashes[r->hashes_count++] = 0;
+    }
+    r->start_query = stream_query_start(s, stream, &options->start, started, r);
+    return r;
+}
+
+void stream_reader_close(struct stream_reader *r)
+{
+    if (r->start_query != NULL) {
+        stream_query_cancel(r->start_query);
+    }
+    leave_replica(r);
+    r->is_closed = true;
+    stream_client_wake(&r->client);
+}

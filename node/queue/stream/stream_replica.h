@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+// A replica: the driver that joins the follow engine to a chunk log, to the other replicas and to clients.
+// Private to this folder. Owner thread: the worker that owns the stream.
+//
+// Whatever happens to a replica only changes its state and wakes it. replica_run then does all that is due.
+#pragma once
+#include "consensus/follow/follow.h"
+#include "node/queue/stream/stream_parts.h"
+
+// What a leader keeps for each member, besides what the engine does.
+struct stream_feed {
+    struct chunk_buf *chunks;  // Read from disk for it and not sent yet, or NULL.
+    uint64_t chunks_first, chunks_last;
+    // Unacknowledged bytes: `old_bytes` were sent through `mark_index`, and `new_bytes` after it.
+    uint64_t mark_index, old_bytes, new_bytes;
+    uint64_t read_at_ns;  // No read for it starts before this.
+    // A learner votes if it has stored `promote_index` by `promote_until_ns`.
+    uint64_t promote_index, promote_until_ns;
+    uint32_t readers;
+    bool is_reading;
+};
+
+struct stream_replica {
+    struct stream *stream;
+    struct stream_service *service;
+    uint64_t id;
+    struct chunklog *log;
+    struct replica *engine;            // NULL while the log is being opened, cut or reset.
+    uint64_t epoch;                    // The grant that the engine has: its epoch
+    uint32_t leader_node;              // and its leader.
+    struct stream_feed *feeds;         // By position. Set exactly while this replica leads.
+    struct stream_writer *writer;      // On a leader that is in use.
+    struct stream_election *election;  // While the leader is missing.
+    struct list readers, waiting_readers;
+    uint64_t served_end;  // The committed end that the waiting readers have been compared with.
+    uint32_t readers_count;
+    uint32_t transfer_node;  // The leader takes no publishes while this node catches up to succeed it.
+    uint64_t transfer_until_ns;
+    uint64_t grant_at_ns;   // No grant is requested before this.
+    uint64_t repair_index;  // The damaged chunk that was last asked for,
+    uint64_t repair_at_ns;  // and when it may be asked for again.
+    struct list in_ready;
+    struct stream_timer timer;
+    uint8_t feeds_count;
+    bool is_founder;  // It saw the stream being declared, so it may lead epoch 1.
+    bool must_check_members, must_tell_readers;
+};
+
+// The context of a disk read. It finds the replica again, or NULL if that has been deleted meanwhile.
+struct replica_ref {
+    struct stream_service *service;
+    uint64_t stream, replica;
+};
+
+// stream_replica.c
+void replica_create(struct stream *st, uint64_t id, bool is_new);
+void replica_delete(struct stream_replica *r);   // With its files.
+void replica_destroy(struct stream_replica *r);  // Only its memory, when the service is destroyed.
+void replica_record_changed(struct stream_replica *r);
+void replica_grant_written(struct stream_replica *r, enum rc rc);
+void replica_link_changed(struct stream_replica *r, uint32_t node, bool is_alive);
+void replica_receive(struct stream_replica *r, struct stream_packet *p);       // Takes the packet.
+void replica_refuse(struct stream_service *s, const struct stream_packet *p);  // Tells a client to retry.
+void replica_run(struct stream_replica *r);
+void replica_wake(struct stream_replica *r);
+void replica_wake_at(struct stream_replica *r, uint64_t at_ns);
+void replica_block(struct stream_replica *r);  // Wakes it at the next stream_unblock_replicas.
+// Carries out what the engine has put out, except for accepting and cutting chunks.
+void replica_output(struct stream_replica *r, const struct consensus_out *out);
+// Discards the engine, because the log is about to be cut or reset.
+void replica_suspend(struct stream_replica *r);
+bool replica_is_ready_leader(const struct stream_replica *r);
+// Sends to the member at `position`, filling in the stream and the replica ids.
+void replica_send(struct stream_replica *r, uint32_t position, struct stream_head_wire head,
+                  const struct chunk_slice *slices, uint32_t count);
+struct replica_ref replica_ref(const struct stream_replica *r);
+struct stream_replica *replica_find(const struct replica_ref *ref);
+
+// stream_replication.c
+void replication_receive(struct stream_replica *r, const struct stream_packet *p);
+void replication_reply(struct stream_replica *r, const struct consensus_msg *m);
+void replication_feed(struct stream_replica *r);  // On the leader.
+// Logs the damage and asks the other replicas for the chunk.
+void replication_repair(struct stream_replica *r, const struct chunklog_result *damage);
+
+// stream_writer.c: on the leader.
+void writer_receive(struct stream_replica *r, struct stream_packet *p);  // Takes the packet.
+void writer_open_epoch(struct stream_replica *r);
+void writer_start_segment(struct stream_replica *r);
+void writer_barrier_passed(struct stream_replica *r, uint64_t id);
+void writer_run(struct stream_replica *r);
+void writer_destroy(struct stream_replica *r);
+
+// stream_serve.c
+void serve_read(struct stream_replica *r, const struct stream_packet *p);
+void serve_close(struct stream_replica *r, const struct stream_packet *p);
+void serve_query(struct stream_replica *r, const struct stream_packet *p);
+void serve_waiting(struct stream_replica *r);
+void serve_drop_readers(struct stream_replica *r, uint32_t node);  // 0: of all nodes.
+
+// stream_election.c
+void election_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position);
+void election_run(struct stream_replica *r);
+void election_destroy(struct stream_replica *r);
+
+// stream_members.c: on the leader.
+void members_request(struct stream_replica *r, enum stream_question action, uint32_t node);
+void members_run(struct stream_replica *r);
+bool members_hand_over(struct stream_replica *r, bool is_stopping);  // False if there is nothing to wait for.

@@ -1,0 +1,340 @@
+// SPDX-License-Identifier: Apache-2.0
+// Chunks between replicas: the leader feeds its followers, from memory or from disk and each at its own pace,
+// and any replica fetches a copy of a chunk that it finds damaged.
+#include "node/base/log.h"
+#include "node/queue/stream/stream_replica.h"
+#include <inttypes.h>
+
+enum {
+    APPEND_BYTES = 1 << 20,
+    WINDOW_BYTES = 8 << 20,  // Sent to one follower and not acknowledged.
+    FEED_READS_MAX = 4,      // Per worker, so that filling many replicas leaves the disk to readers too.
+};
+#define REPAIR_RETRY_NS (500 * STREAM_MS)
+
+// ---- the leader ----
+
+struct feed_read {
+    struct replica_ref ref;
+    uint64_t epoch, first;
+    uint32_t position;
+};
+
+static void on_feed_read(void *ctx, const struct chunklog_result *result)
+{
+    const struct feed_read *read = ctx;
+    struct stream_replica *r = replica_find(&read->ref);
+    read->ref.service->feed_reads--;
+    stream_unblock_replicas(read->ref.service);
+    if (r == NULL || r->feeds == NULL || r->epoch != read->epoch) {
+        return;
+    }
+    struct stream_feed *feed = &r->feeds[read->position];
+    feed->is_reading = false;
+    if (result->rc == RC_OK) {
+        feed->chunks = chunk_buf_hold(result->buf);
+        feed->chunks_first = read->first;
+        feed->chunks_last = result->last_index;
+    } else {
+        replication_repair(r, result);
+        feed->read_at_ns = clock_mono_ns(r->service->config.store.clock) + REPAIR_RETRY_NS / 5;
+    }
+    replica_wake(r);
+}
+
+static void read_for(struct stream_replica *r, uint32_t position, const struct chunklog_read *read)
+{
+    struct stream_feed *feed = &r->feeds[position];
+    if (r->service->now_ns < feed->read_at_ns) {
+        replica_wake_at(r, feed->read_at_ns);
+    } else if (r->service->feed_reads >= FEED_READS_MAX) {
+        replica_block(r);
+    } else {
+        const struct feed_read ctx = {replica_ref(r), r->epoch, read->from, position};
+        feed->is_reading = true;
+        r->service->feed_reads++;
+        chunklog_read(r->log, read, on_feed_read, &ctx, sizeof(ctx));
+    }
+}
+
+static bool has_window(struct stream_replica *r, uint32_t position, uint64_t last_sent)
+{
+    struct stream_feed *feed = &r->feeds[position];
+    const uint64_t stored = follow_stored_by(r->engine, position);
+    if (stored >= last_sent) {
+        feed->old_bytes = feed->new_bytes = feed->mark_index = 0;
+    } else if (stored >= feed->mark_index) {
+        feed->old_bytes = feed->new_bytes;
+        feed->new_bytes = 0;
+        feed->mark_index = last_sent;
+    }
+    return feed->old_bytes + feed->new_bytes < WINDOW_BYTES;
+}
+
+// Finds the chunks from `first` on. Returns 0 if the follower has to wait for them.
+static uint32_t gather(struct stream_replica *r, uint32_t position, uint64_t first,
+                       struct chunk_slice *slices, uint64_t *last_out)
+{
+    struct stream_feed *feed = &r->feeds[position];
+    if (feed->is_reading || !has_window(r, position, first - 1)) {
+        return 0;
+    }
+    if (stream_link_is_full(r->service, r->stream->grant.members[position].node_id)) {
+        replica_block(r);
+        return 0;
+    }
+    if (feed->chunks != NULL && feed->chunks_first == first) {
+        slices[0] = chunk_slice_of(feed->chunks);
+        *last_out = feed->chunks_last;
+        return 1;
+    }
+    chunk_buf_release(feed->chunks);
+    feed->chunks = NULL;
+    const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX, .from = first, .max_bytes = APPEND_BYTES};
+    const uint32_t count = chunklog_peek(r->log, &read, slices, PACKET_SLICES_MAX, last_out);
+    if (count == 0) {
+        read_for(r, position, &read);
+    }
+    return count;
+}
+
+// Returns false when there is nothing more to send for now.
+static bool feed_once(struct stream_replica *r, uint32_t position)
+{
+    struct stream_feed *feed = &r->feeds[position];
+    struct consensus_send send;
+    follow_ops.next_send(r->engine, position, &send);
+    if (send.kind == SEND_NOTHING) {
+        return false;
+    }
+    struct chunk_slice slices[PACKET_SLICES_MAX];
+    uint64_t last = send.msg.index;
+    const uint32_t count = send.last > last ? gather(r, position, last + 1, slices, &last) : 0;
+    if (count == 0 && send.last > send.msg.index) {
+        return false;
+    }
+    const struct stream_head_wire head = {.kind = send.kind == SEND_SNAPSHOT ? PACKET_RESET : PACKET_APPEND,
+                                          .flag = send.msg.acked != 0,
+                                          .epoch = send.msg.term,
+                                          .index = send.msg.index,
+                                          .index_epoch = send.msg.index_term,
+                                          .commit = send.msg.commit,
+                                          .last = send.msg.hint_index,
+                                          .round = send.msg.read_round,
+                                          .value = chunklog_status(r->log)->base.end_offset};
+    replica_send(r, position, head, slices, count);
+    follow_ops.sent(r->engine, position, last, r->service->now_ns);
+    for (uint32_t i = 0; i < count; i++) {
+        feed->new_bytes += slices[i].bytes.len;
+    }
+    chunk_buf_release(feed->chunks);
+    feed->chunks = NULL;
+    return true;
+}
+
+void replication_feed(struct stream_replica *r)
+{
+    for (uint32_t position = 0; position < r->feeds_count; position++) {
+        while (feed_once(r, position)) {
+        }
+    }
+}
+
+static void on_reply(struct stream_replica *r, const struct stream_head_wire *head)
+{
+    const struct consensus_msg m = {.type = MSG_APPEND_REPLY,
+                                    .from = head->client,
+                                    .to = r->id,
+                                    .term = head->epoch,
+                                    .index = head->index,
+                                    .acked = head->value,
+                                    .hint_index = head->last,
+                                    .hint_term = head->index_epoch,
+                                    .read_round = head->round,
+                                    .is_rejected = head->flag};
+    struct consensus_out out;
+    follow_ops.step(r->engine, &m, r->service->now_ns, &out);
+    replica_output(r, &out);
+}
+
+// ---- the follower ----
+
+void replication_reply(struct stream_replica *r, const struct consensus_msg *m)
+{
+    const struct stream_head_wire head = {.kind = PACKET_APPEND_REPLY,
+                                          .flag = m->is_rejected,
+                                          .epoch = m->term,
+                                          .index = m->index,
+                                          .index_epoch = m->hint_term,
+                                          .last = m->hint_index,
+                                          .round = m->read_round,
+                                          .value = m->acked};
+    const int leader = stream_member_position(&r->stream->grant, r->leader_node);
+    assert(leader >= 0);
+    replica_send(r, (uint32_t)leader, head, NULL, 0);
+}
+
+// Offers the engine one chunk, or none if `c` is NULL. Returns false if the rest of the packet is of no use.
+static bool offer(struct stream_replica *r, struct consensus_msg *m, const struct chunk *c,
+                  struct chunk_slice slice)
+{
+    m->count = m->runs_count = c != NULL;
+    m->runs[0] = (struct term_run){.first = m->index + 1, .term = c != NULL ? c->epoch : 0};
+    struct consensus_out out;
+    follow_ops.step(r->engine, m, r->service->now_ns, &out);
+    if (out.truncate_from != 0) {
+        log_notice(STREAM_FORMAT ": this replica's chunks from index %" PRIu64 " on are not the leader's and "
+                                 "are dropped",
+                   STREAM_ARGS(r->stream), out.truncate_from);
+        replica_suspend(r);
+        chunklog_cut(r->log, out.truncate_from);
+        return false;
+    }
+    if (out.accept_from != 0) {
+        chunklog_append(r->log, c, slice);
+    }
+    replica_output(r, &out);
+    m->index += m->count;
+    m->index_term = m->runs[0].term;
+    m->acked = 0;
+    return out.msgs_count == 0 || !out.msgs[0].msg.is_rejected;
+}
+
+// Chunks that are dropped here, damaged or too many for the disk, are sent again after the leader's next
+// probe.
+static void on_append(struct stream_replica *r, const struct stream_packet *p)
+{
+    struct consensus_msg m = {.type = MSG_APPEND,
+                              .from = p->head.client,
+                              .to = r->id,
+                              .term = p->head.epoch,
+                              .index = p->head.index,
+                              .index_term = p->head.index_epoch,
+                              .commit = p->head.commit,
+                              .acked = p->head.flag,
+                              .hint_index = p->head.last,
+                              .read_round = p->head.round};
+    struct span rest = packet_payload(p);
+    if (rest.len == 0) {
+        offer(r, &m, NULL, (struct chunk_slice){0});
+    }
+    for (struct chunk c; rest.len > 0 && !chunk_store_is_full(r->service->store);
+         rest = span_of(rest.ptr + c.size, rest.len - c.size)) {
+        if (chunk_decode(rest, &c) != RC_OK || !chunk_data_is_intact(&c) || c.index != m.index + 1) {
+            log_warning(STREAM_FORMAT ": a chunk arrived damaged and is dropped", STREAM_ARGS(r->stream));
+            return;
+        }
+        if (!offer(r, &m, &c,
+                   (struct chunk_slice){.buf = p->slices[0].buf, .bytes = span_of(rest.ptr, c.size)})) {
+            return;
+        }
+    }
+}
+
+static void on_reset(struct stream_replica *r, const struct stream_packet *p)
+{
+    const struct stream_head_wire *head = &p->head;
+    const struct chunklog_status *log = chunklog_status(r->log);
+    if (head->index < log->base.index ||
+        (head->index <= log->last.index && follow_ops.term_at(r->engine, head->index) == head->index_epoch)) {
+        on_append(r, p);
+        return;
+    }
+    log_info(STREAM_FORMAT ": the leader's log begins at offset %" PRIu64 ", so this replica starts there",
+             STREAM_ARGS(r->stream), head->value);
+    replica_suspend(r);
+    chunklog_reset(r->log, &(struct chunklog_base){head->index, head->index_epoch, head->value});
+}
+
+// ---- repairs ----
+
+void replication_repair(struct stream_replica *r, const struct chunklog_result *damage)
+{
+    const uint64_t now = clock_mono_ns(r->service->config.store.clock);
+    if (damage->rc != RC_CORRUPT || (now < r->repair_at_ns && damage->damaged_index == r->repair_index)) {
+        return;
+    }
+    if (damage->damaged_index != r->repair_index || r->repair_at_ns == 0) {
+        log_error(STREAM_FORMAT ": %s in %s; %s", STREAM_ARGS(r->stream),
+                  damage->damaged_index != 0 ? "a chunk is damaged" : "a segment is missing or damaged",
+                  chunk_bucket_path(r->stream->id).text,
+                  r->stream->grant.members_count == 1 ? "there is no other replica"
+                  : damage->damaged_index != 0        ? "it is fetched from another replica"
+                                                      : "delete this replica and add it again");
+    }
+    r->repair_at_ns = now + REPAIR_RETRY_NS;
+    r->repair_index = damage->damaged_index;
+    for (uint32_t i = 0; damage->damaged_index != 0 && i < r->stream->grant.members_count; i++) {
+        if (r->stream->grant.members[i].replica_id != r->id) {
+            replica_send(r, i,
+                         (struct stream_head_wire){.kind = PACKET_FETCH, .index = damage->damaged_index},
+                         NULL, 0);
+        }
+    }
+}
+
+struct fetch_read {
+    struct replica_ref ref;
+    uint32_t node;
+};
+
+static void send_copy(struct stream_replica *r, uint32_t node, struct chunk_slice slice)
+{
+    const int position = stream_member_position(&r->stream->grant, node);
+    if (position >= 0) {
+        replica_send(r, (uint32_t)position, (struct stream_head_wire){.kind = PACKET_FETCHED}, &slice, 1);
+    }
+}
+
+static void on_fetch_read(void *ctx, const struct chunklog_result *result)
+{
+    const struct fetch_read *read = ctx;
+    struct stream_replica *r = replica_find(&read->ref);
+    if (r != NULL && result->rc == RC_OK) {
+        send_copy(r, read->node, chunk_slice_of(result->buf));
+    } else if (r != NULL) {
+        replication_repair(r, result);
+    }
+}
+
+// The copy need not be committed here: the asker takes it only if index and epoch are those of its own.
+static void on_fetch(struct stream_replica *r, const struct stream_packet *p)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX, .from = p->head.index};
+    struct chunk_slice slice;
+    uint64_t last;
+    if (read.from <= log->base.index || read.from > log->last.index) {
+        return;
+    }
+    if (chunklog_peek(r->log, &read, &slice, 1, &last) == 1) {
+        send_copy(r, p->node, slice);
+    } else {
+        const struct fetch_read ctx = {.ref = replica_ref(r), .node = p->node};
+        chunklog_read(r->log, &read, on_fetch_read, &ctx, sizeof(ctx));
+    }
+}
+
+static void on_fetched(struct stream_replica *r, const struct stream_packet *p)
+{
+    struct chunk c;
+    if (chunk_decode(packet_payload(p), &c) == RC_OK && c.size == p->bytes && chunk_data_is_intact(&c)) {
+        chunklog_repair(r->log, &c, p->slices[0]);
+    }
+}
+
+void replication_receive(struct stream_replica *r, const struct stream_packet *p)
+{
+    const bool is_from_leader = p->head.epoch == r->epoch && p->node == r->leader_node;
+    if (p->head.kind == PACKET_APPEND && is_from_leader) {
+        on_append(r, p);
+    } else if (p->head.kind == PACKET_RESET && is_from_leader) {
+        on_reset(r, p);
+    } else if (p->head.kind == PACKET_APPEND_REPLY) {
+        on_reply(r, &p->head);
+    } else if (p->head.kind == PACKET_FETCH) {
+        on_fetch(r, p);
+    } else if (p->head.kind == PACKET_FETCHED) {
+        on_fetched(r, p);
+    }
+}

@@ -1,0 +1,217 @@
+// SPDX-License-Identifier: Apache-2.0
+// What any replica does for readers: it answers a request for chunks once there are committed ones to give,
+// resolves where a reader starts, and reports statistics.
+#include "node/queue/stream/stream_replica.h"
+#include "node/queue/stream/stream_stats.h"
+#include <stdlib.h>
+
+enum { READ_BYTES = 1 << 20 };
+
+struct remote_reader {
+    uint64_t client;  // First, as the key of stream_service.remote_readers.
+    struct stream_address address;
+    struct list in_replica, in_waiting;
+    uint64_t sequence, offset;  // Of its last request.
+    bool may_lend_file;
+};
+
+// The context of a disk read that ends in a reply.
+struct pending_reply {
+    struct replica_ref ref;
+    struct stream_address to;
+    struct stream_head_wire head;
+};
+
+static enum stream_outcome outcome_of(struct stream_replica *r, const struct chunklog_result *result)
+{
+    if (r == NULL || r->engine == NULL) {
+        return OUTCOME_RETRY;
+    }
+    replication_repair(r, result);
+    return result->rc == RC_OK ? OUTCOME_OK : result->rc == RC_CORRUPT ? OUTCOME_DAMAGED : OUTCOME_RETRY;
+}
+
+// ---- chunks ----
+
+static void on_chunks_read(void *ctx, const struct chunklog_result *result)
+{
+    struct pending_reply *reply = ctx;
+    reply->head.outcome = (uint8_t)outcome_of(replica_find(&reply->ref), result);
+    const bool has_chunks = reply->head.outcome == OUTCOME_OK;
+    const struct chunk_slice slice = has_chunks ? chunk_slice_of(result->buf) : (struct chunk_slice){0};
+    packet_send(reply->ref.service, reply->to, packet_create(&reply->head, &slice, has_chunks));
+}
+
+// A reader whose offset has expired continues at the oldest chunk.
+static void serve(struct stream_replica *r, struct remote_reader *reader)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    const struct chunklog_read read = {
+        .kind = CHUNKLOG_READ_OFFSET,
+        .from = reader->offset > log->base.end_offset ? reader->offset : log->base.end_offset,
+        .max_bytes = READ_BYTES,
+        .may_lend_file = reader->may_lend_file,
+    };
+    if (read.from >= log->committed.end_offset) {
+        return;
+    }
+    list_remove(&reader->in_waiting);
+    const struct pending_reply reply = {
+        .ref = replica_ref(r),
+        .to = reader->address,
+        .head = {.kind = PACKET_DATA,
+                 .stream = r->stream->id,
+                 .client = reader->client,
+                 .sequence = reader->sequence,
+                 .value = (uint64_t)log->committed.chunk_id},
+    };
+    struct chunk_slice slices[PACKET_SLICES_MAX];
+    uint64_t last;
+    const uint32_t count = chunklog_peek(r->log, &read, slices, PACKET_SLICES_MAX, &last);
+    if (count > 0) {
+        packet_send(r->service, reply.to, packet_create(&reply.head, slices, count));
+    } else {
+        chunklog_read(r->log, &read, on_chunks_read, &reply, sizeof(reply));
+    }
+}
+
+void serve_read(struct stream_replica *r, const struct stream_packet *p)
+{
+    struct remote_reader *reader = map_get(&r->service->remote_readers, p->head.client);
+    if (reader == NULL) {
+        reader = mem_zalloc(sizeof(*reader));
+        reader->client = p->head.client;
+        reader->address = packet_sender(p);
+        list_init(&reader->in_waiting);
+        list_add_tail(&r->readers, &reader->in_replica);
+        map_put(&r->service->remote_readers, reader->client, reader);
+        r->readers_count++;
+        r->must_tell_readers = true;
+    }
+    reader->sequence = p->head.sequence;
+    reader->offset = p->head.value;
+    reader->may_lend_file = p->head.flag && p->node == r->service->config.node_id;
+    list_remove(&reader->in_waiting);
+    list_add_tail(&r->waiting_readers, &reader->in_waiting);
+    serve(r, reader);
+}
+
+void serve_waiting(struct stream_replica *r)
+{
+    const uint64_t end = chunklog_status(r->log)->committed.end_offset;
+    if (end == r->served_end) {
+        return;
+    }
+    r->served_end = end;
+    list_each(item, &r->waiting_readers)
+    {
+        serve(r, list_entry(item, struct remote_reader, in_waiting));
+    }
+}
+
+static void drop(struct stream_replica *r, struct remote_reader *reader)
+{
+    map_remove(&r->service->remote_readers, reader->client);
+    list_remove(&reader->in_replica);
+    list_remove(&reader->in_waiting);
+    free(reader);
+    r->readers_count--;
+    r->must_tell_readers = true;
+}
+
+void serve_close(struct stream_replica *r, const struct stream_packet *p)
+{
+    struct remote_reader *reader = map_get(&r->service->remote_readers, p->head.client);
+    if (reader != NULL) {
+        drop(r, reader);
+    }
+}
+
+void serve_drop_readers(struct stream_replica *r, uint32_t node)
+{
+    list_each(item, &r->readers)
+    {
+        struct remote_reader *reader = list_entry(item, struct remote_reader, in_replica);
+        if (node == 0 || reader->address.node == node) {
+            drop(r, reader);
+        }
+    }
+}
+
+// ---- queries ----
+
+static void on_timestamp_found(void *ctx, const struct chunklog_result *result)
+{
+    struct pending_reply *reply = ctx;
+    reply->head.outcome = (uint8_t)outcome_of(replica_find(&reply->ref), result);
+    reply->head.value = result->offset < reply->head.value ? result->offset : reply->head.value;
+    packet_send_head(reply->ref.service, reply->to, &reply->head);
+}
+
+static void answer_start(struct stream_replica *r, const struct stream_packet *p)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    const uint64_t first = log->base.end_offset, end = log->committed.end_offset;
+    struct pending_reply reply = {replica_ref(r), packet_sender(p), packet_reply_head(&p->head, OUTCOME_OK)};
+    reply.head.flag = true;
+    reply.head.value = end;
+    if (p->head.last == STREAM_START_TIMESTAMP) {
+        const struct chunklog_read read = {.kind = CHUNKLOG_READ_TIMESTAMP, .from = p->head.value};
+        if (log->written < log->committed.index) {
+            replica_refuse(r->service, p);  // Only the files are searched.
+        } else {
+            chunklog_read(r->log, &read, on_timestamp_found, &reply, sizeof(reply));
+        }
+        return;
+    }
+    if (p->head.last == STREAM_START_FIRST) {
+        reply.head.value = first;
+    } else if (p->head.last == STREAM_START_LAST && log->committed.chunk_id >= (int64_t)first) {
+        reply.head.value = (uint64_t)log->committed.chunk_id;
+    } else if (p->head.last == STREAM_START_OFFSET && p->head.value < end) {
+        reply.head.value = p->head.value > first ? p->head.value : first;
+    }
+    packet_send_head(r->service, reply.to, &reply.head);
+}
+
+static void answer_stats(struct stream_replica *r, const struct stream_packet *p)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    const int64_t first = (int64_t)log->base.end_offset;
+    struct stream_stats_wire stats = {
+        .epoch = r->epoch,
+        .first_chunk_id = log->last.chunk_id >= first ? first : -1,
+        .last_chunk_id = log->last.chunk_id >= first ? log->last.chunk_id : -1,
+        .committed_chunk_id = log->committed.chunk_id >= first ? log->committed.chunk_id : -1,
+        .first_offset = log->base.end_offset,
+        .committed_end = log->committed.end_offset,
+        .written_end = log->last.end_offset,
+        .bytes = log->bytes,
+        .segments = log->segments,
+        .readers = r->readers_count,
+    };
+    for (uint32_t i = 0; r->feeds != NULL && !p->head.flag && i < r->feeds_count; i++) {
+        stats.readers += r->feeds[i].readers;
+    }
+    struct stream_head_wire head = packet_reply_head(&p->head, OUTCOME_OK);
+    head.flag = r->feeds != NULL;
+    packet_send(r->service, packet_sender(p), packet_of_bytes(&head, span_of(&stats, sizeof(stats))));
+}
+
+void serve_query(struct stream_replica *r, const struct stream_packet *p)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    const bool is_leader = replica_is_ready_leader(r);
+    // After a restart a replica does not know how much is committed until a leader has told it.
+    const bool knows_commit = log->committed.index > log->base.index;
+    if (p->head.index == QUESTION_STATS && (is_leader || p->head.flag)) {
+        answer_stats(r, p);
+    } else if (p->head.index == QUESTION_START && (is_leader || (p->head.flag && knows_commit))) {
+        answer_start(r, p);
+    } else {
+        if (r->feeds != NULL && p->head.epoch == r->epoch) {
+            members_request(r, (enum stream_question)p->head.index, (uint32_t)p->head.value);
+        }
+        replica_refuse(r->service, p);
+    }
+}

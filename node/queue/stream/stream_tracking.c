@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/queue/stream/stream_tracking.h"
+#include <stdlib.h>
+
+enum {
+    REFERENCES_MAX = 16384,  // Of each kind. Beyond it, a snapshot forgets the least recently used ones.
+    // A publisher that resends a batch after being cut off for longer than this may have it stored twice.
+    BATCH_MEMORY_MS = 60 * 60 * 1000,
+};
+
+struct tracking_entry {
+    struct tracking_item item;  // Its key points at `key`.
+    struct list by_age, in_changed;
+    uint8_t key[];
+};
+
+size_t tracking_item_bytes(const struct tracking_item *item)
+{
+    return 2 + item->key.len + (item->kind == TRACKING_BATCH ? 16 : 8);
+}
+
+void tracking_item_encode(const struct tracking_item *item, struct buf *to)
+{
+    buf_u8(to, (uint8_t)item->kind);
+    buf_str8(to, item->key);
+    buf_u64(to, item->value);
+    if (item->kind == TRACKING_BATCH) {
+        buf_u64(to, (uint64_t)item->used_ms);
+    }
+}
+
+bool tracking_item_next(struct reader *r, struct tracking_item *out)
+{
+    const uint8_t kind = reader_u8(r);
+    out->kind = (enum tracking_kind)kind;
+    out->key = reader_str8(r);
+    out->value = reader_u64(r);
+    out->used_ms = kind == TRACKING_BATCH ? (int64_t)reader_u64(r) : 0;
+    return !r->is_bad && kind < TRACKING_KINDS;
+}
+
+void tracking_init(struct tracking *t)
+{
+    for (int kind = 0; kind < TRACKING_KINDS; kind++) {
+        map_init_borrowed(&t->entries[kind]);
+        list_init(&t->by_age[kind]);
+    }
+    list_init(&t->changed);
+    t->bytes = 0;
+}
+
+static void forget(struct tracking *t, struct tracking_entry *e)
+{
+    map_remove_bytes(&t->entries[e->item.kind], e->item.key);
+    list_remove(&e->by_age);
+    list_remove(&e->in_changed);
+    t->bytes -= tracking_item_bytes(&e->item);
+    free(e);
+}
+
+void tracking_deinit(struct tracking *t)
+{
+    for (int kind = 0; kind < TRACKING_KINDS; kind++) {
+        list_each(item, &t->by_age[kind])
+        {
+            forget(t, list_entry(item, struct tracking_entry, by_age));
+        }
+        map_deinit(&t->entries[kind]);
+    }
+}
+
+bool tracking_get(const struct tracking *t, enum tracking_kind kind, struct span key, uint64_t *value_out)
+{
+    const struct tracking_entry *e = map_get_bytes(&t->entries[kind], key);
+    *value_out = e != NULL ? e->item.value : 0;
+    return e != NULL;
+}
+
+void tracking_set(struct tracking *t, const struct tracking_item *item)
+{
+    struct tracking_entry *e = map_get_bytes(&t->entries[item->kind], item->key);
+    if (e == NULL) {
+        e = mem_alloc(sizeof(*e) + item->key.len);
+        memcpy(e->key, item->key.ptr, item->key.len);
+        e->item = (struct tracking_item){.kind = item->kind, .key = span_of(e->key, item->key.len)};
+        list_init(&e->by_age);
+        list_init(&e->in_changed);
+        map_put_bytes(&t->entries[item->kind], e->item.key, e);
+        t->bytes += tracking_item_bytes(item);
+    }
+    e->item.value = item->value;
+    e->item.used_ms = item->used_ms;
+    list_remove(&e->by_age);
+    list_add_tail(&t->by_age[item->kind], &e->by_age);
+    if (list_is_empty(&e->in_changed)) {
+        list_add_tail(&t->changed, &e->in_changed);
+    }
+}
+
+// Passes the changes to `to`, unless that is NULL.
+static void take_changes(struct tracking *t, struct buf *to)
+{
+    for (struct list *item; (item = list_pop(&t->changed)) != NULL;) {
+        struct tracking_entry *e = list_entry(item, struct tracking_entry, in_changed);
+        if (to != NULL) {
+            tracking_item_encode(&e->item, to);
+        }
+        if (e->item.kind == TRACKING_BATCH && e->item.value == 0) {
+            forget(t, e);
+        }
+    }
+}
+
+void tracking_load(struct tracking *t, struct span items)
+{
+    struct reader r = reader_of(items);
+    for (struct tracking_item item; tracking_item_next(&r, &item);) {
+        tracking_set(t, &item);
+    }
+    take_changes(t, NULL);
+}
+
+void tracking_encode_all(const struct tracking *t, struct buf *to)
+{
+    for (int kind = 0; kind < TRACKING_KINDS; kind++) {
+        list_each(item, &t->by_age[kind])
+        {
+            tracking_item_encode(&list_entry(item, struct tracking_entry, by_age)->item, to);
+        }
+    }
+}
+
+void tracking_write(struct tracking *t, bool is_snapshot, int64_t now_ms, struct buf *to)
+{
+    take_changes(t, is_snapshot ? NULL : to);
+    if (!is_snapshot) {
+        return;
+    }
+    for (int kind = 0; kind < TRACKING_KINDS; kind++) {
+        list_each(item, &t->by_age[kind])
+        {
+            struct tracking_entry *e = list_entry(item, struct tracking_entry, by_age);
+            if (kind == TRACKING_BATCH ? e->item.used_ms + BATCH_MEMORY_MS >= now_ms
+                                       : map_count(&t->entries[kind]) <= REFERENCES_MAX) {
+                break;
+            }
+            forget(t, e);
+        }
+    }
+    tracking_encode_all(t, to);
+}

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a stream's log remembers besides messages: publishers' sequences and consumers' stored offsets.
+//
+// Changes ride in the trailer of the chunk that they belong to, and some chunks carry a snapshot of the whole
+// state. Only a leader keeps the state in memory, and only while the stream is in use. Thread: its worker.
+#pragma once
+#include "node/base/buf.h"
+#include "node/base/list.h"
+#include "node/base/map.h"
+#include "node/base/reader.h"
+
+// The values are stored in chunks.
+enum tracking_kind {
+    TRACKING_SEQUENCE = 0,  // The last publishing id stored under a reference.
+    TRACKING_OFFSET = 1,
+    TRACKING_BATCH = 2,  // The last batch of a publisher, whose key is its client id. Value 0 forgets it.
+    TRACKING_KINDS,
+};
+
+// Encoded as kind (u8), key (u8 length), value (u64), and for TRACKING_BATCH the time of its last use (i64).
+struct tracking_item {
+    enum tracking_kind kind;
+    struct span key;
+    uint64_t value;
+    int64_t used_ms;
+};
+
+size_t tracking_item_bytes(const struct tracking_item *item);
+void tracking_item_encode(const struct tracking_item *item, struct buf *to);
+// Returns false at the end, or at anything that is not an item.
+bool tracking_item_next(struct reader *r, struct tracking_item *out);
+
+struct tracking {
+    struct map entries[TRACKING_KINDS];
+    struct list by_age[TRACKING_KINDS];  // Least recently set first.
+    struct list changed;                 // Since the last call of tracking_write.
+    size_t bytes;                        // Of a snapshot.
+};
+
+void tracking_init(struct tracking *t);
+void tracking_deinit(struct tracking *t);
+// Applies items that were read from the log, so they do not count as changes.
+void tracking_load(struct tracking *t, struct span items);
+bool tracking_get(const struct tracking *t, enum tracking_kind kind, struct span key, uint64_t *value_out);
+void tracking_set(struct tracking *t, const struct tracking_item *item);
+// Appends the changes, or else a snapshot. A snapshot first forgets what is too old or too much.
+void tracking_write(struct tracking *t, bool is_snapshot, int64_t now_ms, struct buf *to);
+void tracking_encode_all(const struct tracking *t, struct buf *to);

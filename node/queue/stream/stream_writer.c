@@ -1,0 +1,463 @@
+// SPDX-License-Identifier: Apache-2.0
+// The leader's writer: turns the batches of one turn into a chunk, drops duplicates, and confirms what is
+// committed. It also answers the questions about tracking, because it holds that state.
+//
+// A writer exists only while the stream is in use. It begins by loading the tracking state from the log, and
+// requests wait in order until it has, or while the replicas are too far behind.
+#include "node/queue/stream/stream_batch.h"
+#include "node/queue/stream/stream_replica.h"
+#include "node/queue/stream/stream_tracking.h"
+#include <stdlib.h>
+
+enum {
+    CHUNK_DATA_BYTES = 512 << 10,      // Half of the largest frame that stream clients expect by default.
+    UNCOMMITTED_BYTES_MAX = 16 << 20,  // Per stream; requests wait above it.
+    DEFERRED_BYTES_MAX = 64 << 20,     // Per worker; requests are refused above it, and sent again later.
+    SEGMENT_CHUNKS_MAX = 256000,
+    SNAPSHOT_CHUNKS = 512,  // Bounds the trailers that a new leader reads.
+};
+#define IDLE_NS (5000 * STREAM_MS)
+#define LOAD_RETRY_NS (100 * STREAM_MS)
+
+// A confirm or an answer that waits for a chunk to be committed.
+struct waiter {
+    struct list link;
+    uint64_t index;
+    uint64_t barrier;  // An answer also waits for this read barrier.
+    size_t bytes;      // Of the batch.
+    struct stream_address to;
+    struct stream_packet *reply;
+};
+
+struct stream_writer {
+    struct tracking tracking;
+    bool is_loading, is_loaded, wants_segment;
+    struct list deferred;           // Packets.
+    struct list confirms, answers;  // Waiters, in the order of their indexes.
+    size_t uncommitted_bytes;
+    uint64_t barrier_wanted, barrier_started, barrier_passed;
+    uint64_t load_at_ns, idle_at_ns;
+    uint64_t chunks_since_snapshot;
+
+    // The chunk that is being gathered.
+    struct chunk_buf *open;
+    uint32_t entries;
+    uint64_t records;
+    bool has_offsets, has_filter_values;
+    uint8_t bloom_bytes;
+    uint8_t bloom[CHUNK_BLOOM_MAX];
+};
+
+static int64_t wall_ms(const struct stream_replica *r)
+{
+    return clock_wall_ms(r->service->config.store.clock);
+}
+
+// ---- chunks ----
+
+// Takes `data`. A chunk without messages repeats the timestamp before it, so that retention by age sees the
+// age of the last message. Timestamps never fall, which the search by time relies on.
+static void append_chunk(struct stream_replica *r, struct chunk_buf *data, struct chunk *c)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    const int64_t now = c->entries > 0 ? wall_ms(r) : 0;
+    c->index = log->last.index + 1;
+    c->epoch = r->epoch;
+    c->first_offset = log->last.end_offset;
+    c->timestamp_ms = now > log->last_timestamp_ms ? now : log->last_timestamp_ms;
+    const struct chunk_slice slice = chunk_seal(data, c);
+    c->size = (uint32_t)slice.bytes.len;
+    chunklog_append(r->log, c, slice);
+    chunk_buf_release(slice.buf);
+}
+
+void writer_open_epoch(struct stream_replica *r)
+{
+    const bool is_first = chunklog_status(r->log)->segments == 0;
+    struct chunk c = {.flags = is_first ? CHUNK_STARTS_SEGMENT | CHUNK_HAS_SNAPSHOT : 0};
+    append_chunk(r, chunk_begin(0), &c);
+}
+
+static bool has_open_chunk(const struct stream_writer *w)
+{
+    return w->entries > 0 || w->has_offsets;
+}
+
+static uint8_t choose_flags(const struct stream_replica *r)
+{
+    const struct stream_writer *w = r->writer;
+    const struct chunklog_status *log = chunklog_status(r->log);
+    if (w->wants_segment || log->segment_bytes >= r->stream->settings.segment_bytes ||
+        log->segment_chunks >= SEGMENT_CHUNKS_MAX) {
+        return CHUNK_STARTS_SEGMENT | CHUNK_HAS_SNAPSHOT;
+    }
+    // A large state is written less often, so snapshots add at most 32 bytes to each chunk.
+    const uint64_t since = w->chunks_since_snapshot;
+    return since >= SNAPSHOT_CHUNKS && since * 32 >= w->tracking.bytes ? CHUNK_HAS_SNAPSHOT : 0;
+}
+
+static void seal(struct stream_replica *r)
+{
+    struct stream_writer *w = r->writer;
+    struct buf items = {0};
+    // As in RabbitMQ, a chunk that holds nothing but stored offsets takes up one offset.
+    struct chunk c = {.entries = (uint16_t)w->entries,
+                      .records = w->entries > 0 ? (uint32_t)w->records : w->has_offsets,
+                      .flags = choose_flags(r),
+                      .bloom = span_of(w->bloom, w->has_filter_values ? w->bloom_bytes : 0)};
+    tracking_write(&w->tracking, c.flags & CHUNK_HAS_SNAPSHOT, wall_ms(r), &items);
+    c.tracking = buf_span(&items);
+    uint64_t index, epoch;
+    struct consensus_out out;
+    const enum rc rc = follow_ops.propose(r->engine, 1, &index, &epoch, &out);
+    assert(rc == RC_OK);
+    append_chunk(r, w->open != NULL ? w->open : chunk_begin(0), &c);
+    assert(c.index == index);
+    buf_deinit(&items);
+    w->chunks_since_snapshot = c.flags & CHUNK_HAS_SNAPSHOT ? 0 : w->chunks_since_snapshot + 1;
+    w->open = NULL;
+    w->records = w->entries = 0;
+    w->has_offsets = w->has_filter_values = w->wants_segment = false;
+}
+
+// ---- publishes ----
+
+struct batch_view {
+    struct span data, reference;
+    const struct stream_batch_entry_wire *rows;
+    uint32_t count;
+    uint64_t records;
+};
+
+static bool batch_parse(const struct stream_packet *p, struct batch_view *out)
+{
+    struct reader r = reader_of(packet_payload(p));
+    if (p->head.value > STREAM_BATCH_ENTRIES) {
+        return false;
+    }
+    *out = (struct batch_view){.count = (uint32_t)p->head.value, .data = reader_span(&r, p->head.index)};
+    out->rows = (const void *)reader_take(&r, out->count * sizeof(*out->rows));
+    out->reference = reader_span(&r, reader_left(&r));
+    uint64_t bytes = 0;
+    for (uint32_t i = 0; !r.is_bad && i < out->count; i++) {
+        bytes += out->rows[i].bytes;
+        out->records += out->rows[i].records;
+    }
+    return !r.is_bad && out->reference.len <= STREAM_REFERENCE_MAX &&
+           (p->head.flag || bytes == out->data.len);
+}
+
+static void add_bytes(struct stream_writer *w, const uint8_t *from, const uint8_t *to)
+{
+    if (to > from) {
+        memcpy(chunk_buf_extend(&w->open, (size_t)(to - from)), from, (size_t)(to - from));
+    }
+}
+
+static void add_entries(struct stream_replica *r, const struct batch_view *batch)
+{
+    struct stream_writer *w = r->writer;
+    if (w->entries > 0 &&
+        (w->open->len + batch->data.len > CHUNK_DATA_BYTES + CHUNK_HEAD_MAX ||
+         w->entries + batch->count > CHUNK_ENTRIES_MAX || w->records + batch->records > INT32_MAX)) {
+        seal(r);
+    }
+    if (w->open == NULL) {
+        w->open = chunk_begin(batch->data.len + 2 * STREAM_REFERENCE_MAX * (batch->reference.len > 0));
+        w->bloom_bytes = r->stream->settings.filter_bytes;
+        memset(w->bloom, 0, w->bloom_bytes);
+    }
+    const bool is_deduplicated = batch->reference.len > 0;
+    struct tracking_item last = {.kind = TRACKING_SEQUENCE, .key = batch->reference};
+    bool has_last = is_deduplicated && tracking_get(&w->tracking, last.kind, last.key, &last.value);
+    const uint8_t *run = batch->data.ptr, *at = run;  // Entries in [run, at) are accepted and not copied yet.
+    const uint32_t entries_before = w->entries;
+    for (uint32_t i = 0; i < batch->count; at += batch->rows[i++].bytes) {
+        const struct stream_batch_entry_wire row = batch->rows[i];
+        if (has_last && row.id <= last.value) {
+            add_bytes(w, run, at);
+            run = at + row.bytes;
+            continue;
+        }
+        has_last = is_deduplicated;
+        last.value = row.id;
+        w->entries++;
+        w->records += row.records;
+        w->has_filter_values |= row.filter_hash != 0;
+        chunk_bloom_add(w->bloom, w->bloom_bytes, row.filter_hash);
+    }
+    add_bytes(w, run, at);
+    if (is_deduplicated && w->entries > entries_before) {
+        tracking_set(&w->tracking, &last);
+    }
+}
+
+static void add_offsets(struct stream_writer *w, struct span items)
+{
+    struct reader r = reader_of(items);
+    for (struct tracking_item item; tracking_item_next(&r, &item) && item.kind == TRACKING_OFFSET;) {
+        tracking_set(&w->tracking, &item);
+        w->has_offsets = true;
+    }
+}
+
+// Holds `reply` until everything that the writer has accepted so far is committed.
+static struct waiter *hold_reply(struct stream_replica *r, struct list *waiters,
+                                 const struct stream_packet *request, struct stream_packet *reply)
+{
+    struct waiter *waiter = mem_zalloc(sizeof(*waiter));
+    waiter->index = chunklog_status(r->log)->last.index + has_open_chunk(r->writer);
+    waiter->to = packet_sender(request);
+    waiter->reply = reply;
+    list_add_tail(waiters, &waiter->link);
+    return waiter;
+}
+
+static struct tracking_item batch_item(const struct stream_replica *r, const struct stream_packet *p,
+                                       uint64_t sequence)
+{
+    return (struct tracking_item){.kind = TRACKING_BATCH,
+                                  .key = span_of(&p->head.client, sizeof(p->head.client)),
+                                  .value = sequence,
+                                  .used_ms = wall_ms(r)};
+}
+
+// A batch behind a gap is refused. Accepting it would make the missing one look like a duplicate later.
+static void on_publish(struct stream_replica *r, const struct stream_packet *p)
+{
+    struct stream_writer *w = r->writer;
+    const struct tracking_item item = batch_item(r, p, p->head.sequence);
+    struct batch_view batch;
+    uint64_t known;
+    tracking_get(&w->tracking, item.kind, item.key, &known);
+    known = known > p->head.last ? known : p->head.last;
+    if (p->head.sequence > known + 1 || !batch_parse(p, &batch)) {
+        replica_refuse(r->service, p);
+        return;
+    }
+    if (p->head.sequence == known + 1) {
+        if (p->head.flag) {
+            add_offsets(w, batch.data);
+        } else {
+            add_entries(r, &batch);
+        }
+        tracking_set(&w->tracking, &item);
+    }
+    const struct stream_head_wire head = packet_reply_head(&p->head, OUTCOME_OK);
+    hold_reply(r, &w->confirms, p, packet_create(&head, NULL, 0))->bytes = p->bytes;
+    w->uncommitted_bytes += p->bytes;
+}
+
+// A deposed leader must not answer: a publisher that went on from too low a sequence would have its new
+// messages dropped as duplicates. So the answer waits for a read barrier.
+static void on_question(struct stream_replica *r, const struct stream_packet *p)
+{
+    struct stream_writer *w = r->writer;
+    struct stream_head_wire head = packet_reply_head(&p->head, OUTCOME_OK);
+    struct buf items = {0};
+    if (p->head.index == QUESTION_TRACKING) {
+        tracking_encode_all(&w->tracking, &items);
+    } else {
+        const enum tracking_kind kind =
+            p->head.index == QUESTION_OFFSET ? TRACKING_OFFSET : TRACKING_SEQUENCE;
+        head.flag = tracking_get(&w->tracking, kind, packet_payload(p), &head.value);
+    }
+    w->barrier_wanted = w->barrier_started + 1;
+    hold_reply(r, &w->answers, p, packet_of_bytes(&head, buf_span(&items)))->barrier = w->barrier_wanted;
+    buf_deinit(&items);
+}
+
+void writer_barrier_passed(struct stream_replica *r, uint64_t id)
+{
+    if (r->writer != NULL) {
+        r->writer->barrier_passed = id;
+    }
+}
+
+static void handle(struct stream_replica *r, struct stream_packet *p)
+{
+    if (p->head.kind == PACKET_PUBLISH) {
+        on_publish(r, p);
+    } else if (p->head.kind == PACKET_QUERY) {
+        on_question(r, p);
+    } else {
+        const struct tracking_item farewell = batch_item(r, p, 0);
+        tracking_set(&r->writer->tracking, &farewell);
+    }
+    packet_free(r->service, p);
+}
+
+// ---- loading ----
+
+struct load {
+    struct replica_ref ref;
+    uint64_t epoch;
+};
+
+static void on_loaded(void *ctx, const struct chunklog_result *result)
+{
+    const struct load *load = ctx;
+    struct stream_replica *r = replica_find(&load->ref);
+    if (r == NULL || r->writer == NULL || r->epoch != load->epoch) {
+        return;
+    }
+    struct stream_writer *w = r->writer;
+    w->is_loading = false;
+    w->is_loaded = result->rc == RC_OK;
+    if (w->is_loaded) {
+        tracking_load(&w->tracking, chunk_slice_of(result->buf).bytes);
+        w->chunks_since_snapshot = result->chunks;
+    } else {
+        replication_repair(r, result);
+        w->load_at_ns = clock_mono_ns(r->service->config.store.clock) + LOAD_RETRY_NS;
+    }
+    replica_wake(r);
+}
+
+static void load(struct stream_replica *r)
+{
+    struct stream_writer *w = r->writer;
+    const struct chunklog_status *log = chunklog_status(r->log);
+    if (r->service->now_ns < w->load_at_ns) {
+        replica_wake_at(r, w->load_at_ns);
+    } else if (!w->is_loading && log->written == log->last.index) {
+        const struct load ctx = {.ref = replica_ref(r), .epoch = r->epoch};
+        w->is_loading = true;
+        chunklog_read(r->log, &(struct chunklog_read){.kind = CHUNKLOG_READ_TRACKING}, on_loaded, &ctx,
+                      sizeof(ctx));
+    }
+}
+
+// ---- life ----
+
+static struct stream_writer *use_writer(struct stream_replica *r)
+{
+    if (r->writer == NULL) {
+        r->writer = mem_zalloc(sizeof(*r->writer));
+        tracking_init(&r->writer->tracking);
+        list_init(&r->writer->deferred);
+        list_init(&r->writer->confirms);
+        list_init(&r->writer->answers);
+    }
+    r->writer->idle_at_ns = r->service->now_ns + IDLE_NS;
+    return r->writer;
+}
+
+void writer_start_segment(struct stream_replica *r)
+{
+    use_writer(r)->wants_segment = true;
+}
+
+static bool can_accept(const struct stream_replica *r)
+{
+    return r->writer->is_loaded && r->transfer_node == 0 &&
+           r->writer->uncommitted_bytes < UNCOMMITTED_BYTES_MAX && !chunk_store_is_full(r->service->store);
+}
+
+void writer_receive(struct stream_replica *r, struct stream_packet *p)
+{
+    struct stream_service *s = r->service;
+    if (r->feeds != NULL && p->head.epoch == r->epoch) {
+        struct stream_writer *w = use_writer(r);
+        if (list_is_empty(&w->deferred) && can_accept(r)) {
+            handle(r, p);
+            return;
+        }
+        if (s->deferred_bytes < DEFERRED_BYTES_MAX) {
+            s->deferred_bytes += sizeof(*p) + p->bytes;
+            list_add_tail(&w->deferred, &p->link);
+            return;
+        }
+    }
+    replica_refuse(s, p);
+    packet_free(s, p);
+}
+
+static struct stream_packet *undefer(struct stream_replica *r)
+{
+    struct stream_packet *p = list_entry(list_pop(&r->writer->deferred), struct stream_packet, link);
+    r->service->deferred_bytes -= sizeof(*p) + p->bytes;
+    return p;
+}
+
+static void release_replies(struct stream_replica *r, struct list *waiters)
+{
+    struct stream_writer *w = r->writer;
+    list_each(item, waiters)
+    {
+        struct waiter *waiter = list_entry(item, struct waiter, link);
+        if (waiter->index > chunklog_status(r->log)->committed.index || waiter->barrier > w->barrier_passed) {
+            break;
+        }
+        w->uncommitted_bytes -= waiter->bytes;
+        packet_send(r->service, waiter->to, waiter->reply);
+        list_remove(item);
+        free(waiter);
+    }
+}
+
+static void start_barrier(struct stream_replica *r)
+{
+    struct stream_writer *w = r->writer;
+    if (w->barrier_wanted > w->barrier_started && w->barrier_passed == w->barrier_started) {
+        struct consensus_out out;
+        const enum rc rc = follow_ops.read_barrier(r->engine, ++w->barrier_started, r->service->now_ns, &out);
+        assert(rc == RC_OK);
+        replica_output(r, &out);
+    }
+}
+
+void writer_run(struct stream_replica *r)
+{
+    struct stream_writer *w = r->writer;
+    if (w == NULL) {
+        return;
+    }
+    if (!w->is_loaded) {
+        load(r);
+        return;
+    }
+    release_replies(r, &w->confirms);
+    while (!list_is_empty(&w->deferred) && can_accept(r)) {
+        handle(r, undefer(r));
+    }
+    if (has_open_chunk(w) || w->wants_segment) {
+        seal(r);
+    }
+    start_barrier(r);
+    release_replies(r, &w->confirms);
+    release_replies(r, &w->answers);
+    if (!list_is_empty(&w->deferred) && can_accept(r)) {
+        replica_wake(r);
+    } else if (!list_is_empty(&w->deferred) && chunk_store_is_full(r->service->store)) {
+        replica_block(r);
+    }
+    if (r->service->now_ns < w->idle_at_ns) {
+        replica_wake_at(r, w->idle_at_ns);
+    } else if (list_is_empty(&w->deferred) && list_is_empty(&w->confirms) && list_is_empty(&w->answers)) {
+        writer_destroy(r);
+    }
+}
+
+// Clients are not told. They see the new grant too, and then ask its leader.
+void writer_destroy(struct stream_replica *r)
+{
+    struct stream_writer *w = r->writer;
+    if (w == NULL) {
+        return;
+    }
+    while (!list_is_empty(&w->deferred)) {
+        packet_free(r->service, undefer(r));
+    }
+    list_splice(&w->confirms, &w->answers);
+    list_each(item, &w->confirms)
+    {
+        struct waiter *waiter = list_entry(item, struct waiter, link);
+        packet_free(r->service, waiter->reply);
+        free(waiter);
+    }
+    tracking_deinit(&w->tracking);
+    chunk_buf_release(w->open);
+    free(w);
+    r->writer = NULL;
+}
