@@ -154,6 +154,7 @@ static void make_sessions(struct node_worker *w)
         .rng_seed = seed,
         .login = login_config_of(config),
         .is_current = is_current,
+        .level = level_of_cluster,
         .ctx = w,
     };
     w->sessions = session_service_create(&c);
@@ -167,10 +168,11 @@ static void make_amqp(struct node_worker *w)
     struct amqp09_config c = {
         .sessions = w->sessions,
         .rng_seed = seed,
-        .cluster_name = n->config.cluster_name,
         .version = "4.3.6",
         .max_message_size = n->config.max_message_size,
         .channel_max = (uint16_t)n->config.channel_max,
+        .has_consumers_max = n->config.consumers_per_channel_max != CONFIG_UNLIMITED,
+        .consumers_max = n->config.consumers_per_channel_max,
         .frame_max = n->config.frame_max,
         .heartbeat_s = (uint16_t)n->config.heartbeat_s,
         .handshake_timeout_ms = n->config.handshake_timeout_ms,

@@ -2,9 +2,9 @@
 // Each mechanism only extracts a user name and a password, or takes the name from the certificate. The same
 // checks then apply to all of them, so no mechanism is a way around a password or the loopback rule.
 #include "node/session/login.h"
+#include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/reader.h"
-#include "node/session/session.h"
 #include "proto/amqp09/table.h"
 
 struct credentials {
@@ -114,7 +114,8 @@ static enum login_result check(struct broker *b, const struct login_config *conf
 {
     enum login_result result = LOGIN_REFUSED;
     const char *why;
-    if (c->is_certified ? true : !broker_authenticate(b, c->name, c->password, user)) {
+    if (c->is_certified ? !broker_user_find(b, c->name, user)
+                        : !broker_authenticate(b, c->name, c->password, user)) {
         why = broker_user_exists(b, c->name) ? "invalid credentials" : "no such user";
     } else if (!origin->is_loopback && is_loopback_user(config, c->name)) {
         result = LOGIN_REFUSED_REMOTE;
@@ -122,8 +123,8 @@ static enum login_result check(struct broker *b, const struct login_config *conf
     } else {
         return LOGIN_OK;
     }
-    log_warning("connection %s: %s login refused: user '%.*s' - %s", origin->connection, how,
-                SPAN_TEXT(c->name), why);
+    log_warning("connection %s: %s login refused: user '%s' - %s", origin->connection, how,
+                escape_name(c->name).text, why);
     return result;
 }
 
@@ -133,8 +134,8 @@ enum login_result login_sasl(struct broker *b, const struct login_config *config
 {
     enum login_mechanism m;
     if (!login_mechanism_find(mechanism, &m)) {
-        log_warning("connection %s: login refused: unknown authentication mechanism '%.*s'",
-                    origin->connection, SPAN_TEXT(mechanism));
+        log_warning("connection %s: login refused: unknown authentication mechanism '%s'", origin->connection,
+                    escape_name(mechanism).text);
         return LOGIN_UNKNOWN_MECHANISM;
     }
     if (!login_offers(config, origin, m)) {

@@ -150,11 +150,17 @@ bool publication_prepare(struct session_service *s, const struct client_message 
         ((p->flags & PROPERTY_USER_ID) && !check_user_id(&d, in->user, error))) {
         return false;
     }
+    const struct span stored = stored_properties(&d, in->properties);
+    if (in->properties_max > 0 && stored.len > in->properties_max) {
+        return session_refuse(error, PRECONDITION_FAILED,
+                              "message properties size %zu is larger than the %zu that frame_max allows",
+                              stored.len, in->properties_max);
+    }
     *out = (struct publication){.message = {.exchange = in->exchange,
                                             .routing_keys = s->keys,
                                             .bcc = d.keys_count > 1 ? s->bcc : NULL,
                                             .routing_keys_count = d.keys_count,
-                                            .header = stored_properties(&d, in->properties),
+                                            .header = stored,
                                             .body = in->body,
                                             .expiry_ms = d.expiry_ms,
                                             .priority = p->priority,

@@ -44,6 +44,9 @@ void publisher_destroy(struct publisher *p)
 {
     assert(!p->is_destroyed);
     p->is_destroyed = true;
+    if (p->has_published) {
+        metrics_client(p->config.protocol, METRIC_PUBLISHERS, -1);
+    }
     publisher_queues_drop(p);
     list_remove(&p->turn_link);
     list_add_tail(&p->service->destroyed, &p->turn_link);
@@ -60,10 +63,26 @@ static void publisher_free(struct publisher *p)
 
 // ---- sending ------------------------------------------------------------------------------------
 
+static void count_message(struct publisher *p, const struct queue_publish *m, uint32_t routed)
+{
+    const enum metrics_protocol protocol = p->config.protocol;
+    if (!p->has_published) {
+        p->has_published = true;
+        metrics_client(protocol, METRIC_PUBLISHERS, 1);
+    }
+    metrics_received(protocol, 1, m->body.len);
+    metrics_client(protocol, METRIC_RECEIVED_CONFIRM, p->config.confirmed != NULL);
+    metrics_client(protocol, METRIC_ROUTED, routed);
+    metrics_exchange_publish(p->config.vhost, m->exchange, routed);
+}
+
 uint64_t publisher_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
                         struct block *block)
 {
     const uint64_t number = p->config.confirmed ? confirms_add(&p->confirms, route->count) : 0;
+    if (p->config.user.len > 0) {
+        count_message(p, m, route->count);
+    }
     const bool is_disposable = m->is_body_disposable;
     for (uint32_t i = 0; i < route->count; i++) {
         struct publisher_queue *pq = route->queues[i];
@@ -123,7 +142,12 @@ void publisher_note_outcomes(struct publisher *p)
 void publisher_flush(struct publisher *p)
 {
     if (confirms_has_news(&p->confirms)) {
+        const uint64_t before = confirms_open(&p->confirms);
         confirms_flush(&p->confirms, p->config.is_cumulative, &p->outcomes);
+        if (p->has_published) {
+            metrics_client(p->config.protocol, METRIC_CONFIRMED,
+                           (int64_t)(before - confirms_open(&p->confirms)));
+        }
     }
     while (!p->is_destroyed && p->outcomes_pos < p->outcomes.len) {
         struct confirm c;

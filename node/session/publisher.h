@@ -8,6 +8,7 @@
 // Thread: the worker's. No callback runs inside a call, except `full` inside a publish and `confirmed` inside
 // publisher_flush.
 #pragma once
+#include "node/base/metrics.h"
 #include "node/broker/queues.h"
 #include "node/session/session.h"
 
@@ -17,6 +18,7 @@ struct publisher_config {
     struct span vhost;  // Copied.
     // Copied. Empty for the broker itself, which needs no permission and may publish to internal exchanges.
     struct span user;
+    enum metrics_protocol protocol;  // Under which a user's messages are counted. The broker's own are not.
     // The message `number` has reached all its queues, or one of them refused it or lost touch with this node
     // (is_rejected). A queue that is deleted meanwhile counts as reached, and a message without a queue is
     // confirmed too. The callback may publish and may destroy the publisher. NULL: nothing is confirmed.
@@ -63,6 +65,7 @@ struct client_message {
     struct span exchange, routing_key, properties, body;
     const struct broker_user *user;  // The user-id property must name this user. NULL: not checked.
     struct span reply_address;       // Replaces the reply-to "amq.rabbitmq.reply-to"; empty if there is none.
+    size_t properties_max;  // Larger stored properties could not be delivered and are refused. 0: no limit.
 };
 // Checks the properties (expiration, user-id, CC, BCC, reply-to) and prepares the message for publishing.
 // `out` points into `in` and into the service's scratch memory, until the next call on this worker. The code

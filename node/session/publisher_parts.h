@@ -13,6 +13,7 @@ struct publisher {
     struct publisher_config config;  // Its strings lie behind this struct.
     const struct publisher_extension *extension;
     bool is_destroyed;
+    bool has_published;  // Counted in METRIC_PUBLISHERS.
 
     struct confirms confirms;
     struct buf outcomes;  // struct confirm: taken from `confirms` and being reported.

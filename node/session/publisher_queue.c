@@ -197,6 +197,7 @@ struct publisher_queue *publisher_queue_open(struct publisher *p, const struct b
     pq->service = p->service;
     pq->publisher = p;
     pq->group = q->target->group;
+    pq->type = q->type;
     pq->name = span_of(mem_strndup(q->name.ptr, q->name.len), q->name.len);
     list_init(&pq->dying_link);
     list_add_tail(&p->queues, &pq->link);
@@ -233,6 +234,9 @@ void publisher_queue_published(struct publisher_queue *pq, uint64_t session_seq,
         numbers_grow(pq);
     }
     pq->published = session_seq;
+    if (pq->publisher->has_published) {
+        metrics_flow(pq->publisher->config.protocol, pq->type, pq->group, METRIC_PUBLISH, 1);
+    }
     pq->numbers[session_seq & (pq->numbers_cap - 1)] = number;
     if (!pq->is_full && queue_session_is_full(pq->session)) {
         set_full(pq, true);

@@ -22,6 +22,7 @@ struct publisher_queue {
     struct publisher *publisher;    // NULL once the publisher has dropped the queue.
     struct queue_session *session;  // NULL once it is closed.
     uint64_t group;
+    enum queue_type type;
     struct span name;             // Owned.
     uint64_t *numbers;            // Ring: the confirm number of each publish without an outcome; 0 for none.
     uint32_t numbers_cap;         // A power of two, or 0.
@@ -63,6 +64,17 @@ void publisher_queue_each(struct publisher *p, void (*each)(void *ctx, struct pu
                           void *ctx);
 // Closes the sessions that have nothing outstanding, if there are many.
 void publisher_trim(struct publisher *p);
+
+// Waits for the queues of a publisher that has been closed.
+struct publisher_closing;
+// Destroys the publisher and calls `done` once its queues have applied all that they were handed, the return
+// of unsettled deliveries included. Returns NULL, and calls nothing, if there is nothing to wait for. A queue
+// without a leader is waited for only if it has publishes that no confirm would account for.
+struct publisher_closing *publisher_close(struct publisher *p, void (*done)(void *ctx), void *ctx);
+// Whether such publishes are still waiting.
+bool publisher_closing_has_publishes(const struct publisher_closing *c);
+// Must be called once, in `done` or to stop waiting. What is outstanding is still sent.
+void publisher_closing_free(struct publisher_closing *c);
 
 // Messages published from now on are numbered and reported to `confirmed`.
 void publisher_confirm(struct publisher *p,

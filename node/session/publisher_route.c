@@ -104,6 +104,26 @@ enum publish_status publisher_check(struct publisher *p, struct span exchange, s
     return find_source(p, exchange, &source, error);
 }
 
+// CC and BCC keys are checked too, or they would be a way around the permission.
+static bool may_use_keys(struct publisher *p, const struct source *source, const struct queue_publish *m,
+                         struct session_error *error)
+{
+    if (source->exchange->type != EXCHANGE_TOPIC || p->config.user.len == 0) {
+        return true;
+    }
+    for (uint32_t i = 0; i < m->routing_keys_count; i++) {
+        if (!broker_topic_allowed(p->service->config.broker, p->config.user, source->vhost, ACCESS_WRITE,
+                                  m->exchange, m->routing_keys[i])) {
+            return session_refuse(
+                error, ACCESS_REFUSED,
+                "write access to topic '%.*s' in exchange '%.*s' in vhost '%.*s' refused for user '%.*s'",
+                SPAN_TEXT(m->routing_keys[i]), SPAN_TEXT(m->exchange), SPAN_TEXT(p->config.vhost),
+                SPAN_TEXT(p->config.user));
+        }
+    }
+    return true;
+}
+
 // ---- routing ------------------------------------------------------------------------------------
 
 // Returns whether the result depends on the exchange and the key alone.
@@ -157,6 +177,9 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     const enum publish_status status = find_source(p, exchange, &source, error);
     if (status != PUBLISH_OK) {
         return status;
+    }
+    if (!may_use_keys(p, &source, &m->message, error)) {
+        return PUBLISH_REFUSED;
     }
     publisher_trim(p);
     if (compute(p, &source, m, slot) && can_cache) {

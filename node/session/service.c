@@ -34,6 +34,11 @@ const struct session_service_config *session_service_config(const struct session
     return &s->config;
 }
 
+bool session_service_has_level(const struct session_service *s, enum cluster_level level)
+{
+    return !s->config.level || s->config.level(s->config.ctx) >= level;
+}
+
 static void recheck(void *ctx, struct session *session)
 {
     (void)ctx;
@@ -42,7 +47,7 @@ static void recheck(void *ctx, struct session *session)
 
 uint64_t session_service_turn(struct session_service *s)
 {
-    const uint64_t version = broker_version(s->config.broker);
+    const uint64_t version = broker_access_version(s->config.broker);
     if (version != s->access_version) {
         s->access_version = version;
         session_each(s, recheck, NULL);

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // One session, from its login to its end. The refusals have RabbitMQ's texts, because applications and
 // operators search for them.
+#include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/metrics.h"
 #include "node/broker/vhosts.h"
 #include "node/session/service.h"
 #include <stdarg.h>
@@ -33,6 +35,7 @@ void session_init(struct session *session, struct session_service *s, const stru
              peer->host, peer->port);
     list_add_tail(&s->sessions, &session->link);
     s->sessions_count++;
+    metrics_churn(METRIC_CONNECTION_CREATED);
 }
 
 void session_deinit(struct session *session)
@@ -40,6 +43,7 @@ void session_deinit(struct session *session)
     assert(session->channels == 0);
     list_remove(&session->link);
     session->service->sessions_count--;
+    metrics_churn(METRIC_CONNECTION_CLOSED);
     free((void *)session->vhost_name.ptr);
 }
 
@@ -101,6 +105,10 @@ bool session_open(struct session *session, struct span vhost, struct session_err
 {
     assert(session->is_logged_in && !session->is_open);
     struct broker *b = session->service->config.broker;
+    if (session->peer.is_over_limit) {
+        return session_refuse(error, NOT_ALLOWED, "connection refused: node connection limit (%u) is reached",
+                              session->peer.connections_max);
+    }
     struct broker_vhost *v = broker_vhost_find(b, vhost);
     if (!v) {
         return session_refuse(error, NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
@@ -110,6 +118,7 @@ bool session_open(struct session *session, struct span vhost, struct session_err
                               SPAN_TEXT(vhost), session->user.name);
     }
     session->vhost_name = span_of(mem_strndup(vhost.ptr, vhost.len), vhost.len);
+    session->vhost_serial = broker_vhost_info(v)->serial;
     session->is_open = true;
     log_info("connection %s: user '%s' authenticated and granted access to vhost '%.*s'", session->name,
              session->user.name, SPAN_TEXT(vhost));
@@ -122,7 +131,7 @@ struct broker_vhost *session_vhost(struct session *session)
     const uint64_t version = broker_version(b);
     if (session->vhost_version != version || !session->vhost) {
         struct broker_vhost *v = broker_vhost_find(b, session->vhost_name);
-        session->vhost = v;
+        session->vhost = v && broker_vhost_info(v)->serial == session->vhost_serial ? v : NULL;
         session->vhost_version = version;
     }
     return session->vhost;
@@ -138,13 +147,25 @@ bool session_refresh(struct session *session, struct session_error *error)
     return true;
 }
 
+// Takes over new tags and limits. Returns false if the user was deleted, even if the name is in use again.
+static bool reload_user(struct session *session)
+{
+    struct broker_user user;
+    if (!broker_user_find(session->service->config.broker, session->user_name, &user) ||
+        user.serial != session->user.serial) {
+        return false;
+    }
+    session->user = user;
+    return true;
+}
+
 void session_recheck(struct session *session)
 {
     if (!session->is_logged_in || session->is_closing) {
         return;
     }
     char reason[400];
-    if (!broker_user_exists(session->service->config.broker, session->user_name)) {
+    if (!reload_user(session)) {
         snprintf(reason, sizeof(reason), "user '%s' is deleted", session->user.name);
         session_close(session, reason);
     } else if (session->is_open && !session_vhost(session)) {
@@ -161,6 +182,7 @@ bool session_channel_add(struct session *session, struct session_error *error)
 {
     (void)error;
     session->channels++;
+    metrics_churn(METRIC_CHANNEL_CREATED);
     return true;
 }
 
@@ -168,6 +190,7 @@ void session_channel_remove(struct session *session)
 {
     assert(session->channels > 0);
     session->channels--;
+    metrics_churn(METRIC_CHANNEL_CLOSED);
 }
 
 // ---- permissions --------------------------------------------------------------------------------
@@ -195,4 +218,12 @@ bool session_require(struct session *session, enum broker_access access, const c
     assert(session->is_open && session->user_name.len > 0);
     return session_check_access(session->service->config.broker, session_vhost(session), session->vhost_name,
                                 session->user_name, access, kind, name, error);
+}
+
+void session_audit(const struct session *session, const char *what, struct span name)
+{
+    const struct log_actor actor = {
+        .user = session->user_name, .via = session->protocol->name, .address = session->name};
+    log_audit(&actor, NULL, "%s '%s' in vhost '%s'", what, escape_name(name).text,
+              escape_name(session->vhost_name).text);
 }

@@ -8,6 +8,7 @@
 // Thread: the worker's, for everything. Other threads post to the worker.
 #pragma once
 #include "node/base/env.h"
+#include "node/base/level.h"
 #include "node/base/list.h"
 #include "node/net/protocol.h"
 #include "node/session/login.h"
@@ -34,12 +35,15 @@ struct session_service_config {
     struct login_config login;
     // Whether this worker's projection has everything that is known to be committed. NULL means always.
     bool (*is_current)(void *ctx);
+    uint32_t (*level)(void *ctx);  // The cluster's enum cluster_level. NULL means our own.
     void *ctx;
 };
 struct session_service *session_service_create(const struct session_service_config *config);
 // All sessions and publishers must be gone.
 void session_service_destroy(struct session_service *s);
 const struct session_service_config *session_service_config(const struct session_service *s);
+// Whether every node of the cluster knows the features of that level.
+bool session_service_has_level(const struct session_service *s, enum cluster_level level);
 // Runs in every loop turn, after the queues and before sockets are written. It reports confirms and reacts to
 // changed users, vhosts and permissions. Returns the monotonic ns of the next run (UINT64_MAX: no wish).
 uint64_t session_service_turn(struct session_service *s);
@@ -126,6 +130,9 @@ struct broker_vhost *session_vhost(struct session *session);
 // Counts a channel against the user's and the node's limits; false if one of them is reached.
 MUST_USE bool session_channel_add(struct session *session, struct session_error *error);
 void session_channel_remove(struct session *session);
+
+// Writes to the audit log that the session's user did `what` (such as "deleted queue") to `name`.
+void session_audit(const struct session *session, const char *what, struct span name);
 
 // Checks a permission on a resource; `kind` is "queue" or "exchange". The code is 403, or 320 if the vhost is
 // gone.

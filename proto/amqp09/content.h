@@ -90,3 +90,9 @@ static inline bool content_header_fits(size_t properties_len, uint32_t frame_max
 {
     return frame_max == 0 || properties_len + CONTENT_HEADER_FIXED_BYTES + 8 <= frame_max;
 }
+
+// The most bytes of properties that fit; 0: no limit.
+static inline size_t content_properties_max(uint32_t frame_max)
+{
+    return frame_max == 0 ? 0 : frame_max - CONTENT_HEADER_FIXED_BYTES - 8;
+}

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base
 // Publishes and deliveries per second through the AMQP 0-9-1 layer alone: no sockets, and a queue that only
 // counts and confirms at the end of each turn. Bodies are therefore not copied on publishing, but once on
 // delivery.
@@ -137,8 +137,7 @@ int main(int argc, char **argv)
     stub_init();
     stub_queue_add("q");
     stub.service.is_quiet = true;
-    struct amqp09_config config = {.cluster_name = "c",
-                                   .version = "4.3.6",
+    struct amqp09_config config = {.version = "4.3.6",
                                    .channel_max = 10,
                                    .frame_max = 131072};
     struct amqp09 *s = stub_amqp_create(&config);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base
 // Any bytes against the AMQP 0-9-1 port. The first byte chooses where they start: at the protocol header,
 // after the handshake, on an open channel, or with frames built from them so that they get deep. The second
 // chooses how the input is cut. Queues and broker answer by what the bytes say, in any order.
@@ -239,8 +239,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     stub.service.is_quiet = true;
     stub_queue_add("q");
     stub_queue_add("r");
-    struct amqp09_config config = {.cluster_name = "c",
-                                   .version = "4.3.6",
+    struct amqp09_config config = {.version = "4.3.6",
                                    .channel_max = 5,
                                    .frame_max = 8192,
                                    .max_message_size = 100000};

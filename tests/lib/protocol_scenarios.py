@@ -925,6 +925,7 @@ def single_active_consumer(b):
     b.note("the active one's channel closes")
     c.call(3, "channel.close", reply_code=200)
     c.silence(0.4)
+    b.lines[-2:] = sorted(b.lines[-2:], reverse=True)  # Frames of different channels have no order.
 
 
 @scenario

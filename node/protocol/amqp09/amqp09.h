@@ -3,6 +3,7 @@
 //
 // Thread: the worker's, for everything. Other threads post to the worker.
 #pragma once
+#include "node/base/metrics.h"
 #include "node/session/session.h"
 
 struct amqp09;
@@ -12,13 +13,14 @@ struct amqp09_config {
     struct session_service *sessions;
     uint64_t rng_seed;  // For generated names.
     // Strings are borrowed for the life of the service.
-    const char *cluster_name;
     const char *version;                          // As told to clients: "4.3.x", they parse it.
     uint64_t max_message_size;                    // Bytes of body; 0: LIMIT_MESSAGE_BYTES_DEFAULT.
     uint16_t channel_max;                         // 0: no limit.
     uint32_t frame_max;                           // 0: no limit, else >= 8192.
     uint16_t heartbeat_s;                         // Suggested to clients.
     uint32_t handshake_timeout_ms;                // 0: 10,000.
+    bool has_consumers_max;                       // Whether the next field applies.
+    uint32_t consumers_max;                       // Per channel.
     uint64_t partial_bytes_max;                   // Bodies still arriving, all connections of this worker; 0:
                                                   // LIMIT_PARTIAL_NODE_BYTES.
 };
@@ -54,7 +56,15 @@ struct amqp09_connection_info {
 typedef void amqp09_connection_fn(void *ctx, const struct amqp09_connection_info *info);
 void amqp09_connections_each(struct amqp09 *s, amqp09_connection_fn *each, void *ctx);
 
+// Messages since the channel was opened.
+struct amqp09_channel_counters {
+    uint64_t flow[METRICS_FLOW];
+    uint64_t confirmed, unroutable_dropped, unroutable_returned;
+};
+
 struct amqp09_channel_info {
+    const struct session *session;  // The channel's connection.
+    struct amqp09_channel_counters counters;
     uint64_t connection_id;
     struct span connection_name;  // "peer:port -> host:port"; the channel's name is that and " (number)".
     struct span user, vhost;

@@ -1,14 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Channel life: frames in order, methods to their files, answers that take time, errors.
+// A channel's frames, in order, and the dispatch of its methods.
 //
 // A method that needs an answer from elsewhere starts an operation. Until operation_end every further frame
 // of the channel is copied to `waiting`, bounded by pausing the connection; at the turn after the answer the
-// frames go on where they stopped. An operation whose channel goes away is orphaned and freed by its answer.
+// frames go on where they stopped.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
-#include "node/base/log.h"
-#include <stdarg.h>
-#include <stdio.h>
 #include <stdlib.h>
 
 // ---- life ---------------------------------------------------------------------------------------
@@ -33,14 +30,6 @@ struct channel *channel_create(struct connection *c, uint16_t number)
     return ch;
 }
 
-static void operation_free(struct operation *op)
-{
-    list_remove(&op->link);
-    buf_deinit(&op->arguments);
-    buf_deinit(&op->more);
-    free(op);
-}
-
 // `waiting` grew, or is about to be emptied.
 static void waiting_changed(struct channel *ch, int64_t change)
 {
@@ -52,24 +41,8 @@ static void waiting_changed(struct channel *ch, int64_t change)
     }
 }
 
-// Gives back everything but the struct: on release, and on an error while close-ok is awaited.
-static void end_everything(struct channel *ch)
+static void waiting_clear(struct channel *ch)
 {
-    struct operation *op = ch->pending;
-    ch->pending = NULL;
-    if (op) {
-        op->channel = NULL;
-        if (!op->is_external) {
-            operation_free(op);
-        }
-    }
-    channel_content_drop(ch);
-    channel_consumers_free(ch);
-    channel_tx_free(ch);
-    channel_queues_release(ch);
-    unacked_deinit(&ch->unacked);
-    buf_deinit(&ch->held);
-    buf_deinit(&ch->body);
     waiting_changed(ch, -(int64_t)ch->waiting.len);
     buf_deinit(&ch->waiting);
     ch->waiting_pos = 0;
@@ -77,19 +50,14 @@ static void end_everything(struct channel *ch)
         ch->is_waiting_throttled = false;
         connection_throttle(ch->connection, -1);
     }
-    ch->unroutable_until = 0;
-    list_remove(&ch->ready_link);
-    list_remove(&ch->held_link);
-    list_remove(&ch->unroutable_link);
 }
 
-void channel_release(struct channel *ch)
+void channel_take_waiting(struct channel *ch, struct buf *to)
 {
-    assert(ch->state != CHANNEL_GONE);
-    end_everything(ch);
-    ch->state = CHANNEL_GONE;
-    connection_forget_channel(ch->connection, ch);
-    list_add_tail(&ch->connection->service->graves, &ch->link);
+    if (to && ch->waiting_pos < ch->waiting.len) {
+        buf_bytes(to, ch->waiting.ptr + ch->waiting_pos, ch->waiting.len - ch->waiting_pos);
+    }
+    waiting_clear(ch);
 }
 
 void channel_free(struct channel *ch)
@@ -119,170 +87,6 @@ struct buf *channel_out(struct channel *ch)
 void channel_out_done(struct channel *ch)
 {
     connection_out_done(ch->connection);
-}
-
-// ---- errors -------------------------------------------------------------------------------------
-
-// Whether the client closes the channel in frames that wait behind the operation that fails.
-static bool is_close_waiting(const struct channel *ch)
-{
-    struct reader r = reader_of(span_of(ch->waiting.ptr + ch->waiting_pos, ch->waiting.len - ch->waiting_pos));
-    while (reader_left(&r) > 0) {
-        uint8_t type = reader_u8(&r);
-        struct reader payload = reader_of(reader_str32(&r));
-        uint16_t class_id = reader_u16be(&payload), method_id = reader_u16be(&payload);
-        if (type == AMQP_FRAME_METHOD && AMQP_METHOD_ID(class_id, method_id) == AMQP_CHANNEL_CLOSE_ID) {
-            return true;
-        }
-    }
-    return false;
-}
-
-void channel_fail(struct channel *ch, uint16_t code, uint32_t method, const char *format, ...)
-{
-    if (!channel_is_open(ch)) {
-        return;
-    }
-    char text[400];
-    va_list args;
-    va_start(args, format);
-    vsnprintf(text, sizeof(text), format, args);
-    va_end(args);
-    if (reply_is_hard(code)) {
-        connection_fail(ch->connection, code, method, "%s", text);
-        return;
-    }
-    log_info("connection %s, channel %u: closing: %u %s: %s", ch->connection->session.name, ch->number, code,
-             reply_name(code), text);
-    if (ch->is_confirming) {
-        publisher_flush(ch->publisher);
-    }
-    char reply[512];
-    snprintf(reply, sizeof(reply), "%s - %s", reply_name(code), text);
-    amqp_send_channel_close(channel_out(ch), ch->number,
-                            &(struct amqp_channel_close){.reply_code = code,
-                                                         .reply_text = span_of(reply, strnlen(reply, 255)),
-                                                         .class_id = (uint16_t)(method >> 16),
-                                                         .method_id = (uint16_t)method});
-    ch->state = CHANNEL_CLOSING;
-    channel_out_done(ch);
-    bool is_close_owed = ch->waiting.len > 0 && is_close_waiting(ch);
-    end_everything(ch);
-    if (is_close_owed) {
-        ch->is_close_owed = true;
-        list_add_tail(&channel_service(ch)->ready, &ch->ready_link);
-    }
-}
-
-void channel_fail_error(struct channel *ch, uint32_t method, const struct session_error *error)
-{
-    channel_fail(ch, error->code, method, "%s", error->text);
-}
-
-void channel_fail_result(struct channel *ch, uint32_t method, const struct broker_result *r)
-{
-    uint16_t code = r->code ? r->code : REPLY_INTERNAL_ERROR;
-    const char *text = r->text[0] ? r->text : rc_text(r->rc);
-    if (r->is_connection_error) {
-        connection_fail(ch->connection, code, method, "%s", text);
-    } else {
-        channel_fail(ch, code, method, "%s", text);
-    }
-}
-
-// ---- operations ---------------------------------------------------------------------------------
-
-struct operation *operation_start(struct channel *ch, uint32_t method)
-{
-    assert(!ch->pending);
-    struct operation *op = mem_zalloc(sizeof(*op));
-    op->channel = ch;
-    op->method = method;
-    op->started_at = amqp09_now(channel_service(ch));
-    list_init(&op->link);
-    ch->pending = op;
-    return op;
-}
-
-void operation_end(struct operation *op)
-{
-    struct channel *ch = op->channel;
-    if (ch) {
-        assert(ch->pending == op);
-        ch->pending = NULL;
-        if (op->queue) {
-            publisher_queue_release(&op->queue->base, 1);
-        }
-        if ((ch->waiting.len > 0 || ch->content != CONTENT_NONE) && list_is_empty(&ch->ready_link)) {
-            list_add_tail(&channel_service(ch)->ready, &ch->ready_link);
-        }
-    }
-    operation_free(op);
-}
-
-void operation_answered(void *ctx, const struct broker_result *r)
-{
-    struct operation *op = ctx;
-    op->is_external = false;
-    if (op->channel) {
-        op->done(op, r);
-    } else {
-        operation_free(op);
-    }
-}
-
-static void counted(void *ctx, enum rc rc, const struct queue_info *info)
-{
-    struct operation *op = ctx;
-    op->is_external = false;
-    static const struct queue_info none;
-    if (op->channel) {
-        op->counted(op, rc == RC_OK ? info : &none);
-    } else {
-        operation_free(op);
-    }
-}
-
-void operation_count(struct operation *op, const struct broker_queue *q)
-{
-    enum { TIMEOUT_MS = 1000 };
-    op->is_external = true;
-    queue_info_get(channel_service(op->channel)->shared->queues, q->target, TIMEOUT_MS, counted, op);
-}
-
-void operation_ask(struct operation *op, struct channel_queue *cq)
-{
-    assert(!op->is_external && !op->queue);
-    op->queue = cq;
-    cq->base.holds++;
-    list_add_tail(&channel_service(op->channel)->asked, &op->link);
-}
-
-void operation_look(struct operation *op)
-{
-    struct channel *ch = op->channel;
-    const struct channel_queue *cq = op->queue;
-    const uint64_t waited_ms = (amqp09_now(channel_service(ch)) - op->started_at) / 1000000u;
-    if (op->method == AMQP_BASIC_CANCEL_ID) {
-        if (waited_ms >= CANCEL_WAIT_MS) {
-            channel_cancel_late(op);
-        }
-        return;
-    }
-    // Behind a large message, or with a client that does not read, an answer may take as long as it likes.
-    if (waited_ms < OPERATION_WAIT_MS || queue_session_is_led(cq->base.session)) {
-        return;
-    }
-    struct span vhost = ch->connection->session.vhost_name;
-    channel_fail(ch, REPLY_INTERNAL_ERROR, op->method,
-                 "queue '%.*s' in vhost '%.*s' has no majority of its replicas: start the missing nodes and try "
-                 "again",
-                 (int)cq->base.name.len, (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
-}
-
-struct operation *channel_operation(struct channel *ch, uint32_t method)
-{
-    return ch->pending && ch->pending->method == method ? ch->pending : NULL;
 }
 
 // ---- helpers for the methods' files -------------------------------------------------------------
@@ -327,16 +131,6 @@ struct span channel_strip(struct span name, char *to)
 }
 
 // ---- methods ------------------------------------------------------------------------------------
-
-static void closed_by_client(struct channel *ch)
-{
-    if (ch->is_confirming && ch->publisher) {
-        publisher_flush(ch->publisher);
-    }
-    amqp_send_channel_close_ok(channel_out(ch), ch->number, &(struct amqp_channel_close_ok){});
-    channel_out_done(ch);
-    channel_release(ch);
-}
 
 static void flow(struct channel *ch, bool is_active)
 {
@@ -441,7 +235,7 @@ static void method(struct channel *ch, const struct amqp_method *m)
         flow(ch, m->channel_flow.active);
         return;
     case AMQP_CHANNEL_CLOSE_ID:
-        closed_by_client(ch);
+        channel_leave(ch, true);
         return;
     case AMQP_ACCESS_REQUEST_ID:
         access_request(ch);
@@ -492,32 +286,24 @@ static void process(struct channel *ch, uint8_t type, struct span payload)
     }
 }
 
-// Everything but the end of the closing handshake is ignored (PR-21).
-static void frame_while_closing(struct channel *ch, uint8_t type, struct span payload)
-{
-    struct reader r = reader_of(payload);
-    uint16_t class_id = reader_u16be(&r), method_id = reader_u16be(&r);
-    uint32_t id = type == AMQP_FRAME_METHOD && !r.is_bad ? AMQP_METHOD_ID(class_id, method_id) : 0;
-    if (id == AMQP_CHANNEL_CLOSE_ID) {
-        closed_by_client(ch);
-    } else if (id == AMQP_CHANNEL_CLOSE_OK_ID) {
-        channel_release(ch);
-    }
-}
-
 static bool must_wait(const struct channel *ch)
 {
-    return ch->pending || ch->unroutable_until > 0;
+    return ch->pending || ch->unroutable_until > 0 || !channel_is_open(ch);
+}
+
+bool channel_is_idle(const struct channel *ch)
+{
+    return !must_wait(ch) && ch->waiting.len == 0;
 }
 
 void channel_frame(struct channel *ch, uint8_t type, struct span payload)
 {
     assert(ch->state != CHANNEL_GONE);
-    if (ch->state == CHANNEL_CLOSING) {
-        frame_while_closing(ch, type, payload);
+    if (ch->state == CHANNEL_FAILING || ch->state == CHANNEL_CLOSING) {
+        channel_frame_after_error(ch, type, payload);
         return;
     }
-    if (!must_wait(ch) && ch->waiting.len == 0) {
+    if (channel_is_idle(ch)) {
         process(ch, type, payload);
         return;
     }
@@ -531,14 +317,24 @@ void channel_frame(struct channel *ch, uint8_t type, struct span payload)
     }
 }
 
+void channel_go_on_later(struct channel *ch)
+{
+    const bool has_work = ch->waiting.len > 0 || ch->content != CONTENT_NONE || !channel_is_open(ch) ||
+                          ch->connection->state == CONNECTION_LEAVING;
+    if (has_work && list_is_empty(&ch->ready_link)) {
+        list_add_tail(&channel_service(ch)->ready, &ch->ready_link);
+    }
+}
+
 void channel_go_on(struct channel *ch)
 {
     list_remove(&ch->ready_link);
-    if (ch->state == CHANNEL_CLOSING && ch->is_close_owed) {
-        closed_by_client(ch);  // Both sides closed at once.
+    connection_note_progress(ch->connection);
+    if (!channel_is_open(ch)) {
+        channel_close_go_on(ch);
         return;
     }
-    while (channel_is_open(ch) && !must_wait(ch) && ch->waiting_pos < ch->waiting.len) {
+    while (!must_wait(ch) && ch->waiting_pos < ch->waiting.len) {
         struct reader r =
             reader_of(span_of(ch->waiting.ptr + ch->waiting_pos, ch->waiting.len - ch->waiting_pos));
         uint8_t type = reader_u8(&r);
@@ -547,17 +343,14 @@ void channel_go_on(struct channel *ch)
         ch->waiting_pos += r.pos;
         process(ch, type, payload);
     }
-    if (ch->state == CHANNEL_GONE || !channel_is_open(ch)) {
+    if (!channel_is_open(ch)) {
         return;
     }
     channel_hold(ch);
     if (ch->waiting_pos == ch->waiting.len) {
-        waiting_changed(ch, -(int64_t)ch->waiting.len);
-        ch->waiting.len = ch->waiting_pos = 0;
-        buf_shrink(&ch->waiting, 0);
-        if (ch->is_waiting_throttled) {
-            ch->is_waiting_throttled = false;
-            connection_throttle(ch->connection, -1);
-        }
+        waiting_clear(ch);
+    }
+    if (ch->connection->state == CONNECTION_LEAVING && !must_wait(ch)) {
+        channel_leave(ch, false);
     }
 }

@@ -32,6 +32,8 @@ enum {
 
 enum channel_state {
     CHANNEL_OPEN,
+    CHANNEL_FAILING,  // An error is to be told, once the queues have taken back what the channel held.
+    CHANNEL_LEAVING,  // The client has closed it or its connection; the queues are catching up.
     CHANNEL_CLOSING,  // We sent close; everything is ignored until close-ok.
     CHANNEL_GONE,     // Out of the connection; freed at the next turn.
 };
@@ -60,7 +62,7 @@ struct channel_queue {
     struct publisher_queue base;
     struct list consumers;  // consumer.link; initialised only while consumers_count is above zero.
     uint32_t consumers_count;
-    enum queue_type type;  // Set by channel_queue_open.
+    bool is_auto_delete;    // Set by channel_queue_open.
     bool is_paused;         // Deliveries are paused.
     bool has_silent_loss;   // The queue took a consumer away and the client could not be told.
 };
@@ -74,6 +76,8 @@ static inline struct channel *channel_of(const struct channel_queue *cq)
 // An answer the channel waits for. Outlives the channel (then `channel` is NULL) until the answer comes.
 struct operation {
     struct list link;  // amqp09.asked, while a session is to answer.
+    struct queue_wait sync;             // operation_sync
+    struct publisher_closing *closing;  // Of a channel that ends; NULL once its queues have answered.
     struct channel *channel;
     struct channel_queue *queue;  // Whose session is to answer; NULL: none.
     uint64_t started_at;
@@ -87,11 +91,12 @@ struct operation {
     char name[256];  // Queue or tag.
     uint8_t name_len;
     bool if_unused, if_empty, is_no_ack, is_exclusive;
-    uint32_t count;
+    bool is_passive, is_durable, is_auto_delete, is_server_named;
+    size_t more_pos;  // Of a channel that ends: how much of `more` has been dealt with.
     struct buf arguments;
-    struct buf more;                                                   // consumer tag
+    struct buf more;                                                   // A consumer tag, or names of queues.
     void (*then)(struct operation *op, const struct broker_queue *q);  // channel_with_queue
-    void (*counted)(struct operation *op, const struct queue_info *info);
+    void (*synced)(struct operation *op);
 };
 
 struct transaction;  // channel_tx.c
@@ -123,11 +128,12 @@ struct channel {
     struct buf waiting;  // Frames: type, u32 length (native), payload.
     size_t waiting_pos;
     bool is_waiting_throttled;  // Counted in connection.throttles.
-    bool is_close_owed;         // The client's close waited when an error closed the channel: close-ok at the turn.
+    bool is_close_owed;         // The client has sent channel.close and waits for close-ok.
 
     // Publishing
     struct publisher *publisher;  // It has the sessions with all the channel's queues. NULL unless open.
     struct transaction *tx;       // NULL: not transactional.
+    uint64_t numbered;            // The confirm number of the latest publish.
     bool is_confirming;
     bool is_publisher_full;  // Counted in connection.throttles.
 
@@ -142,29 +148,60 @@ struct channel {
     char queue[256];  // Last declared queue, for empty names.
     uint8_t queue_len;
     bool has_queue;
+
+    struct amqp09_channel_counters counters;
 };
+
+// Counts `n` deliveries or acknowledgements for the channel, the queue and the worker.
+static inline void channel_count(struct channel *ch, const struct channel_queue *cq, enum metrics_flow event,
+                                 uint64_t n)
+{
+    ch->counters.flow[event] += n;
+    metrics_flow(METRICS_AMQP091, cq->base.type, cq->base.group, event, n);
+}
 
 // ---- channel.c ----------------------------------------------------------------------------------
 
 struct channel *channel_create(struct connection *c, uint16_t number);
-// Ends everything the channel has, sessions too, and takes it out of the connection. The memory is freed at the
-// turn, so this may be called from anywhere.
-void channel_release(struct channel *ch);
 void channel_free(struct channel *ch);  // Called by amqp09_turn_begin, of released channels.
 // One frame of this channel other than channel.open, in order.
 void channel_frame(struct channel *ch, uint8_t type, struct span payload);
 // Copies what still points into the input, which is about to go.
 void channel_hold(struct channel *ch);
+bool channel_is_open(const struct channel *ch);
+bool channel_is_idle(const struct channel *ch);  // Open, with no answer pending and no frame waiting.
+struct amqp09 *channel_service(const struct channel *ch);
+struct buf *channel_out(struct channel *ch);  // Finish with channel_out_done.
+void channel_out_done(struct channel *ch);
+
+// Frames that wait go on at the next turn.
+void channel_go_on_later(struct channel *ch);
+void channel_go_on(struct channel *ch);  // Called by amqp09_turn_begin.
+// Moves the frames that still wait into `to`, in the format of channel.waiting; NULL drops them.
+void channel_take_waiting(struct channel *ch, struct buf *to);
+
+// ---- channel_close.c ----------------------------------------------------------------------------
+
+// Ends everything the channel has, sessions too, and takes it out of the connection. The memory is freed at the
+// turn, so this may be called from anywhere.
+void channel_release(struct channel *ch);
 // channel.close with "NAME - text", or the connection's for a hard code.
 void channel_fail(struct channel *ch, uint16_t code, uint32_t method, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
 void channel_fail_error(struct channel *ch, uint32_t method, const struct session_error *error);
 // As the broker says it.
 void channel_fail_result(struct channel *ch, uint32_t method, const struct broker_result *r);
-bool channel_is_open(const struct channel *ch);
-struct amqp09 *channel_service(const struct channel *ch);
-struct buf *channel_out(struct channel *ch);  // Finish with channel_out_done.
-void channel_out_done(struct channel *ch);
+// Ends an open channel that has nothing pending. It is released once its queues have caught up, after
+// close-ok if the client has sent channel.close.
+void channel_leave(struct channel *ch, bool is_close_owed);
+// A frame for a channel that has failed.
+void channel_frame_after_error(struct channel *ch, uint8_t type, struct span payload);
+// The turn's work for a channel that is not open.
+void channel_close_go_on(struct channel *ch);
+// Stops waiting for queues that take too long.
+void channel_close_look(struct operation *op, uint64_t waited_ms);
+
+// ---- operation.c --------------------------------------------------------------------------------
 
 // The channel waits for an answer from now on.
 struct operation *operation_start(struct channel *ch, uint32_t method);
@@ -172,17 +209,21 @@ struct operation *operation_start(struct channel *ch, uint32_t method);
 void operation_end(struct operation *op);
 // The queue's session is asked now; its callbacks will answer. The operation holds the queue until it ends.
 void operation_ask(struct operation *op, struct channel_queue *cq);
+// The queue has answered, but the operation goes on.
+void operation_unask(struct operation *op);
+// The channel does not want the answer any more.
+void operation_abandon(struct operation *op);
+// Calls op->synced, possibly at once, when the queue has applied what this channel has handed it so far.
+void operation_sync(struct operation *op, const struct broker_queue *q);
 // Not answered yet: refuses what waits for a queue without a majority, answers a cancel in the queue's place.
 // Called by amqp09_turn_begin, now and then.
 void operation_look(struct operation *op);
 // broker_done_fn for operations: calls op->done if the channel still wants it.
 void operation_answered(void *ctx, const struct broker_result *r);
-// Asks for a queue's counts; calls op->counted if the channel still wants them (zeros if they are not to be
-// had).
-void operation_count(struct operation *op, const struct broker_queue *q);
 struct operation *channel_operation(struct channel *ch,
                                     uint32_t method);  // The pending one if it is of that method, else NULL.
-void channel_go_on(struct channel *ch);                // Called by amqp09_turn_begin.
+
+// ---- channel.c: helpers for the methods ---------------------------------------------------------
 
 // Read or write access to something in the vhost; false: the channel has failed with 403. `kind` is "queue"
 // or "exchange".
@@ -197,7 +238,7 @@ struct span channel_strip(struct span name, char *to);
 
 // Creates the channel's publisher.
 void channel_queues_create(struct channel *ch);
-// Closes the sessions and destroys the publisher.
+// The publisher is about to be destroyed.
 void channel_queues_release(struct channel *ch);
 // The session with a queue, opened if need be.
 struct channel_queue *channel_queue_open(struct channel *ch, const struct broker_queue *q);
@@ -220,25 +261,40 @@ void channel_confirm_select(struct channel *ch, const struct amqp_confirm_select
 void channel_qos(struct channel *ch, const struct amqp_basic_qos *m);
 void channel_consume(struct channel *ch, const struct amqp_basic_consume *m);
 void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m);
-void channel_get(struct channel *ch, const struct amqp_basic_get *m);
 void channel_consume_done(struct channel_queue *cq, uint32_t consumer, enum rc rc);
 void channel_cancel_done(struct channel_queue *cq, uint32_t consumer);
 void channel_cancel_late(struct operation *op);  // The queue takes its time: answers in its place.
-void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, const struct queue_message *m,
-                      uint64_t ready);
 void channel_consumer_lost(struct channel_queue *cq, uint32_t consumer);
-void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct queue_message *m);
+void channel_consumer_timed_out(struct channel_queue *cq, uint32_t consumer, uint64_t timeout_ms);
+// Cancels the consumers of queues that the user may no longer read.
+void channel_consumers_recheck(struct channel *ch);
 void channel_consumers_free(struct channel *ch);
 struct consumer *channel_consumer(struct channel *ch, uint32_t id);
 // Ends all consumers of a queue whose session ended. False: the client cannot be told (no
 // consumer_cancel_notify).
 bool channel_consumers_lost(struct channel *ch, struct channel_queue *cq);
 
+// Sends consume-ok unless that has been done.
+void channel_consumer_tell(struct channel *ch, struct consumer *k);
+// Ends a consumer without the client having asked for it. False: the client cannot be told.
+bool channel_consumer_revoke(struct channel *ch, struct consumer *k);
+// Appends, each as by buf_str8, the names of the auto-delete queues that the channel consumes from.
+void channel_auto_delete_queues(struct channel *ch, struct buf *names);
+
+// ---- channel_deliver.c --------------------------------------------------------------------------
+
+void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct queue_message *m);
+void channel_get(struct channel *ch, const struct amqp_basic_get *m);
+void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, const struct queue_message *m,
+                      uint64_t ready);
+
 // ---- channel_settle.c ---------------------------------------------------------------------------
 
 void channel_ack(struct channel *ch, const struct amqp_basic_ack *m);
 void channel_nack(struct channel *ch, const struct amqp_basic_nack *m);
 void channel_reject(struct channel *ch, const struct amqp_basic_reject *m);
+// The connection's remaining output will never be written. The deliveries in it go back without a count.
+void channel_return_unsent(struct channel *ch);
 void channel_recover(struct channel *ch, bool is_requeue, uint32_t method);
 
 // ---- channel_topology.c -------------------------------------------------------------------------
@@ -251,6 +307,10 @@ void channel_queue_bind(struct channel *ch, const struct amqp_queue_bind *m, uin
 void channel_queue_delete(struct channel *ch, const struct amqp_queue_delete *m);
 void channel_queue_purge(struct channel *ch, const struct amqp_queue_purge *m);
 void channel_purge_done(struct channel_queue *cq, uint64_t token, uint64_t count);
+// Looks only at this worker's projection; NULL if the queue or the vhost is not there.
+const struct broker_queue *channel_find_queue(struct channel *ch, struct span name);
+// Fails the connection and returns true if the queue is a log, which has no basic.get and no queue.purge.
+bool channel_refuses_log(struct channel *ch, const struct broker_queue *q, uint32_t method);
 // Calls `then` once the queue is known to exist (after a fence if need be); fails the channel with 404 else.
 // `then` gets the operation with its name filled in and must end it.
 void channel_with_queue(struct channel *ch, struct operation *op,

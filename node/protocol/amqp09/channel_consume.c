@@ -1,11 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// qos, consume, cancel, get, and deliveries (data-plane §1.12, §1.17).
-//
-// A delivery goes from the session into the output in one copy. Only a message that came back before has its
-// header table rewritten, with x-acquired-count and x-delivery-count. consume-ok is always written before the
-// first delivery.
+// basic.qos, basic.consume and basic.cancel, and the ways in which a consumer ends without being asked to.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/base/log.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
 
@@ -35,6 +32,7 @@ struct consumer *channel_consumer(struct channel *ch, uint32_t id)
 
 static void consumer_free(struct consumer *k)
 {
+    metrics_client(METRICS_AMQP091, METRIC_CONSUMERS, -1);
     free((void *)k->tag.ptr);
     free((void *)k->arguments.ptr);
     free(k);
@@ -85,10 +83,11 @@ static struct consumer *consumer_create(struct channel *ch, struct channel_queue
     }
     list_add_tail(&cq->consumers, &k->link);
     cq->base.holds++;
+    metrics_client(METRICS_AMQP091, METRIC_CONSUMERS, 1);
     return k;
 }
 
-static void tell_consume_ok(struct channel *ch, struct consumer *k)
+void channel_consumer_tell(struct channel *ch, struct consumer *k)
 {
     if (k->is_told) {
         return;
@@ -101,6 +100,19 @@ static void tell_consume_ok(struct channel *ch, struct consumer *k)
     }
 }
 
+static void add_auto_delete_queue(void *ctx, struct publisher_queue *pq)
+{
+    const struct channel_queue *cq = container_of(pq, struct channel_queue, base);
+    if (cq->is_auto_delete && cq->consumers_count > 0) {
+        buf_str8(ctx, pq->name);
+    }
+}
+
+void channel_auto_delete_queues(struct channel *ch, struct buf *names)
+{
+    publisher_queue_each(ch->publisher, add_auto_delete_queue, names);
+}
+
 // ---- consume ------------------------------------------------------------------------------------
 
 static void fail_argument(struct channel *ch, const char *name, struct span queue, const char *reason)
@@ -111,56 +123,107 @@ static void fail_argument(struct channel *ch, const char *name, struct span queu
                  (const char *)queue.ptr, (int)vhost.len, (const char *)vhost.ptr, reason);
 }
 
-// False: the channel has failed.
-static bool read_arguments(struct channel *ch, struct span arguments, struct span queue, int32_t *priority)
+static bool has_argument(void *ctx, const char *name)
 {
-    static const char *const of_streams[] = {"x-stream-offset", "x-stream-filter",
-                                             "x-stream-match-unfiltered"};
     struct table_value v;
-    for (size_t i = 0; i < sizeof(of_streams) / sizeof(of_streams[0]); i++) {
-        if (table_find(arguments, of_streams[i], &v)) {
-            fail_argument(ch, of_streams[i], queue, " of queue type rabbit_quorum_queue");
-            return false;
-        }
+    return table_find(*(const struct span *)ctx, name, &v);
+}
+
+// Leaves *out alone if the argument is absent. False: the channel has failed.
+static bool read_integer(struct channel *ch, struct span arguments, struct span queue, const char *name,
+                         int64_t *out)
+{
+    struct table_value v;
+    if (!table_find(arguments, name, &v) || table_value_integer(&v, out)) {
+        return true;
     }
-    if (table_find(arguments, "x-consumer-timeout", &v)) {
-        channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_CONSUME_ID,
-                     "consumer argument 'x-consumer-timeout' is not supported by this version of Warren");
+    char reason[64];
+    snprintf(reason, sizeof(reason), ": \"expected integer, got %s\"", table_type_name(v.type));
+    fail_argument(ch, name, queue, reason);
+    return false;
+}
+
+// The arguments that only the queue's type understands. False: the channel has failed.
+static bool check_own_arguments(struct channel *ch, const struct broker_queue *q, struct span arguments)
+{
+    const struct queue_traits *traits = queue_type_traits(q->type);
+    struct buf reason = {0};
+    buf_printf(&reason, ": ");
+    const char *name = traits->check_consumer_arguments ? traits->check_consumer_arguments(arguments, &reason) : NULL;
+    if (name) {
+        buf_u8(&reason, 0);
+        fail_argument(ch, name, q->name, (const char *)reason.ptr);
+    }
+    buf_deinit(&reason);
+    return name == NULL;
+}
+
+// False: the channel has failed.
+static bool read_arguments(struct channel *ch, const struct broker_queue *q, struct queue_consume *c)
+{
+    char reason[64];
+    const char *foreign = queue_type_foreign_consumer_argument(q->type, has_argument, &c->arguments);
+    if (foreign) {
+        snprintf(reason, sizeof(reason), " of queue type %s", queue_type_traits(q->type)->module);
+        fail_argument(ch, foreign, q->name, reason);
         return false;
     }
-    int64_t n = 0;
-    if (table_find(arguments, "x-priority", &v)) {
-        if (!table_value_integer(&v, &n)) {
-            struct buf reason;
-            buf_init(&reason);
-            buf_printf(&reason, ": \"expected integer, got %s\"%c", table_type_name(v.type), 0);
-            fail_argument(ch, "x-priority", queue, (const char *)reason.ptr);
-            buf_deinit(&reason);
-            return false;
-        }
-        n = n > INT32_MAX ? INT32_MAX : n < INT32_MIN ? INT32_MIN : n;
+    int64_t priority = 0, timeout_ms = 0;
+    if (!check_own_arguments(ch, q, c->arguments) ||
+        !read_integer(ch, c->arguments, q->name, "x-priority", &priority) ||
+        !read_integer(ch, c->arguments, q->name, "x-consumer-timeout", &timeout_ms)) {
+        return false;
     }
-    *priority = (int32_t)n;
+    if (timeout_ms < 0) {
+        snprintf(reason, sizeof(reason), ": {value_negative,%lld}", (long long)timeout_ms);
+        fail_argument(ch, "x-consumer-timeout", q->name, reason);
+        return false;
+    }
+    c->priority = (int32_t)(priority > INT32_MAX ? INT32_MAX : priority < INT32_MIN ? INT32_MIN : priority);
+    c->has_timeout = has_argument(&c->arguments, "x-consumer-timeout");
+    c->timeout_ms = (uint64_t)timeout_ms;
+    if (c->has_timeout && !session_service_has_level(ch->connection->session.service, CLUSTER_LEVEL_THIRD)) {
+        channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_CONSUME_ID,
+                     "consumer argument 'x-consumer-timeout' is not available until every node of the cluster "
+                     "runs this version of Warren");
+        return false;
+    }
     return true;
+}
+
+// A log has no end, so its consumers must set the pace. False: the channel has failed.
+static bool check_log_consumer(struct channel *ch, const struct broker_queue *q, const struct queue_consume *c)
+{
+    const struct span vhost = ch->connection->session.vhost_name;
+    const char *type = queue_type_name(q->type);
+    if (c->prefetch == 0) {
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_CONSUME_ID,
+                     "consumer prefetch count is not set for %s queue '%.*s' in vhost '%.*s'", type,
+                     SPAN_TEXT(q->name), SPAN_TEXT(vhost));
+    } else if (c->is_no_ack) {
+        channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_CONSUME_ID,
+                     "automatic acknowledgement not supported by %s queue '%.*s' in vhost '%.*s'", type,
+                     SPAN_TEXT(q->name), SPAN_TEXT(vhost));
+    }
+    return channel_is_open(ch);
 }
 
 static void consume_found(struct operation *op, const struct broker_queue *q)
 {
     struct channel *ch = op->channel;
-    struct channel_queue *cq = channel_queue_open(ch, q);
-    int32_t priority;
-    if (!read_arguments(ch, buf_span(&op->arguments), q->name, &priority)) {
+    struct queue_consume c = {.queue_name = q->name,
+                              .prefetch = ch->prefetch,
+                              .is_no_ack = op->is_no_ack,
+                              .is_exclusive = op->is_exclusive,
+                              .tag = buf_span(&op->more),
+                              .arguments = buf_span(&op->arguments)};
+    if (!read_arguments(ch, q, &c) || (queue_type_traits(q->type)->is_log && !check_log_consumer(ch, q, &c))) {
         return;  // The operation went with the channel.
     }
-    struct consumer *k = consumer_create(ch, cq, op);
-    op->consumer = k->id;
+    struct channel_queue *cq = channel_queue_open(ch, q);
+    op->consumer = c.consumer = consumer_create(ch, cq, op)->id;
     operation_ask(op, cq);
-    queue_session_consume(cq->base.session, &(struct queue_consume){.consumer = k->id,
-                                                               .prefetch = k->prefetch,
-                                                               .is_no_ack = k->is_no_ack,
-                                                               .is_exclusive = k->is_exclusive,
-                                                               .priority = priority,
-                                                               .tag = k->tag});
+    queue_session_consume(cq->base.session, &c);
     if (ch->connection->is_out_full && !cq->is_paused) {
         cq->is_paused = true;
         queue_session_pause(cq->base.session, true);
@@ -176,8 +239,9 @@ void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
 {
     const uint32_t method = AMQP_BASIC_CONSUME_ID;
     struct span queue;
+    char stripped[256];
     char generated[64];
-    if (!channel_queue_name(ch, m->queue, method, &queue)) {
+    if (!channel_queue_name(ch, channel_strip(m->queue, stripped), method, &queue)) {
         return;
     }
     if (is_reply_to(queue)) {
@@ -196,6 +260,12 @@ void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
     if (map_get_bytes(&ch->consumers_by_tag, tag)) {
         channel_fail(ch, REPLY_NOT_ALLOWED, method, "attempt to reuse consumer tag '%.*s'", (int)tag.len,
                      (const char *)tag.ptr);
+        return;
+    }
+    const struct amqp09_config *config = &channel_service(ch)->config;
+    if (config->has_consumers_max && map_count(&ch->consumers) >= config->consumers_max) {
+        channel_fail(ch, REPLY_NOT_ALLOWED, method, "reached maximum (%u) of consumers per channel",
+                     config->consumers_max);
         return;
     }
     struct operation *op = operation_start(ch, method);
@@ -238,7 +308,7 @@ void channel_consume_done(struct channel_queue *cq, uint32_t consumer, enum rc r
         fail_consume(ch, cq, rc);
         return;
     }
-    tell_consume_ok(ch, k);
+    channel_consumer_tell(ch, k);
     operation_end(op);
 }
 
@@ -277,12 +347,38 @@ static void cancelled(struct channel *ch, struct operation *op, struct consumer 
     operation_end(op);
 }
 
+static void auto_deleted(struct operation *op, const struct broker_result *r)
+{
+    (void)r;  // The consumer is cancelled whatever became of the queue.
+    tell_cancel_ok(op->channel, buf_span(&op->more), op->is_nowait);
+    operation_end(op);
+}
+
+// A client that has cancelled the last consumer of an auto-delete queue must find the queue gone. Returns false
+// if there is nothing to wait for.
+static bool await_auto_delete(struct channel *ch, struct operation *op, struct consumer *k)
+{
+    const struct channel_queue *cq = k->queue;
+    const struct broker_queue *q =
+        cq->is_auto_delete && cq->consumers_count == 1 ? channel_find_queue(ch, cq->base.name) : NULL;
+    if (!q) {
+        return false;
+    }
+    buf_span_bytes(&op->more, k->tag);
+    consumer_remove(ch, k);
+    operation_unask(op);
+    op->done = auto_deleted;
+    op->is_external = true;
+    broker_queue_consumer_cancelled(channel_service(ch)->shared->broker, q, operation_answered, op);
+    return true;
+}
+
 void channel_cancel_done(struct channel_queue *cq, uint32_t consumer)
 {
     struct channel *ch = channel_of(cq);
     struct operation *op = channel_operation(ch, AMQP_BASIC_CANCEL_ID);
     struct consumer *k = channel_consumer(ch, consumer);
-    if (op && op->consumer == consumer && k) {
+    if (op && op->consumer == consumer && k && !await_auto_delete(ch, op, k)) {
         cancelled(ch, op, k);
     }
 }
@@ -304,11 +400,11 @@ static bool consumer_lost(struct channel *ch, struct consumer *k)
     }
     op = channel_operation(ch, AMQP_BASIC_CONSUME_ID);
     if (op && op->consumer == k->id) {
-        tell_consume_ok(ch, k);
+        channel_consumer_tell(ch, k);
         operation_end(op);
     }
     bool can_tell = ch->connection->has_cancel_notify;
-    if (can_tell) {
+    if (can_tell && ch->connection->state == CONNECTION_RUNNING) {
         amqp_send_basic_cancel(channel_out(ch), ch->number,
                                &(struct amqp_basic_cancel){.consumer_tag = k->tag, .nowait = true});
         channel_out_done(ch);
@@ -337,158 +433,44 @@ bool channel_consumers_lost(struct channel *ch, struct channel_queue *cq)
     return can_tell;
 }
 
-// ---- deliveries ---------------------------------------------------------------------------------
-
-// Properties as they go to the client: with the counts of a message that came back.
-static struct span delivered_properties(struct amqp09 *s, const struct queue_message *m)
+bool channel_consumer_revoke(struct channel *ch, struct consumer *k)
 {
-    if (m->acquired_count == 0 && m->delivery_count == 0) {
-        return m->header;
+    if (publisher_queue_is_open(&k->queue->base)) {
+        queue_session_cancel(k->queue->base.session, k->id);
     }
-    static const char *const counts[] = {"x-acquired-count", "x-delivery-count"};
-    struct span headers = {0};
-    (void)content_find_headers(m->header, &headers);  // None: an empty table.
-    struct buf *table = &s->scratch, *more = &s->scratch_more;
-    table->len = more->len = 0;
-    table_put_sorted(more, headers, counts, 2);
-    if (m->acquired_count > 0) {
-        table_put_i64(more, counts[0], m->acquired_count);
-    }
-    if (m->delivery_count > 0) {
-        table_put_i64(more, counts[1], m->delivery_count);
-    }
-    table_put_sorted(table, buf_span(more), NULL, 0);
-    more->len = 0;
-    content_put_with_headers(more, m->header, buf_span(table));
-    return buf_span(more);
+    return consumer_lost(ch, k);
 }
 
-// False: the header is larger than the client's frames; the channel has failed and the message goes back
-// (PR-39).
-static bool fits(struct channel *ch, struct span properties, uint32_t method)
-{
-    uint32_t frame_max = ch->connection->frame_max;
-    if (content_header_fits(properties.len, frame_max)) {
-        return true;
-    }
-    channel_fail(ch, REPLY_CONTENT_TOO_LARGE, method,
-                 "content header of %zu octets does not fit into frame_max %u",
-                 properties.len + CONTENT_HEADER_FIXED_BYTES, frame_max);
-    return false;
-}
-
-static uint64_t give_tag(struct channel *ch, struct channel_queue *cq, uint32_t consumer, uint64_t number,
-                         bool is_no_ack)
-{
-    if (is_no_ack) {
-        return unacked_skip(&ch->unacked);
-    }
-    cq->base.holds++;
-    return unacked_add(&ch->unacked, cq, consumer, number);
-}
-
-void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct queue_message *m)
+void channel_consumer_timed_out(struct channel_queue *cq, uint32_t consumer, uint64_t timeout_ms)
 {
     struct channel *ch = channel_of(cq);
     struct consumer *k = channel_consumer(ch, consumer);
-    if (!k) {
-        // Cancelled or lost meanwhile: what still comes goes back.
-        if (publisher_queue_is_open(&cq->base)) {
-            queue_session_settle(cq->base.session, consumer, m->number, m->number, QUEUE_RELEASE);
+    log_warning("connection %s, channel %u: a consumer of queue '%.*s' did not acknowledge a delivery within %llu ms",
+                ch->connection->session.name, ch->number, SPAN_TEXT(cq->base.name), (unsigned long long)timeout_ms);
+    if (consumer == 0 || !ch->connection->has_cancel_notify) {
+        // RabbitMQ prints -1 whatever the timeout is. The log has the real one.
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, 0,
+                     "delivery acknowledgement on channel %u timed out. Timeout value used: -1 ms. This timeout "
+                     "value can be configured, see consumers doc guide to learn more",
+                     ch->number);
+    } else if (k) {
+        consumer_lost(ch, k);
+    }
+}
+
+void channel_consumers_recheck(struct channel *ch)
+{
+    uint32_t pos = 0;
+    struct consumer *k;
+    while (channel_is_open(ch) && (k = map_next(&ch->consumers, &pos, NULL, NULL))) {
+        struct session_error error;
+        if (session_require(&ch->connection->session, ACCESS_READ, "queue", k->queue->base.name, &error)) {
+            continue;
         }
-        return;
-    }
-    struct span properties = delivered_properties(channel_service(ch), m);
-    if (!fits(ch, properties, AMQP_BASIC_DELIVER_ID)) {
-        return;
-    }
-    tell_consume_ok(ch, k);
-    struct buf *out = channel_out(ch);
-    uint64_t tag = give_tag(ch, cq, consumer, m->number, k->is_no_ack);
-    amqp_send_basic_deliver(out, ch->number,
-                            &(struct amqp_basic_deliver){.consumer_tag = k->tag,
-                                                         .delivery_tag = tag,
-                                                         .redelivered = m->acquired_count > 0,
-                                                         .exchange = m->exchange,
-                                                         .routing_key = m->routing_key});
-    connection_content(ch->connection, ch->number, properties, m->body);
-    connection_mark_delivery(ch->connection, ch, consumer, m->body.len);
-    channel_out_done(ch);
-}
-
-// ---- get ----------------------------------------------------------------------------------------
-
-static void get_found(struct operation *op, const struct broker_queue *q)
-{
-    struct channel *ch = op->channel;
-    if (q->is_single_active) {
-        struct span vhost = ch->connection->session.vhost_name;
-        channel_fail(ch, REPLY_RESOURCE_LOCKED, op->method,
-                     "cannot obtain access to locked queue '%.*s' in vhost '%.*s'. basic.get operations are "
-                     "not supported by <<\"quorum\">> queues with single active consumer",
-                     (int)q->name.len, (const char *)q->name.ptr, (int)vhost.len, (const char *)vhost.ptr);
-        return;
-    }
-    struct channel_queue *cq = channel_queue_open(ch, q);
-    op->token = ++ch->tokens;
-    operation_ask(op, cq);
-    queue_session_get(cq->base.session, op->token, op->is_no_ack);
-}
-
-void channel_get(struct channel *ch, const struct amqp_basic_get *m)
-{
-    const uint32_t method = AMQP_BASIC_GET_ID;
-    struct span queue;
-    if (!channel_queue_name(ch, m->queue, method, &queue)) {
-        return;
-    }
-    if (is_reply_to(queue)) {
-        channel_fail(ch, REPLY_NOT_IMPLEMENTED, method, "basic.get on a direct reply-to queue");
-        return;
-    }
-    if (!channel_require(ch, ACCESS_READ, "queue", queue, method)) {
-        return;
-    }
-    struct operation *op = operation_start(ch, method);
-    op->is_no_ack = m->no_ack;
-    op->name_len = (uint8_t)queue.len;
-    memcpy(op->name, queue.ptr, queue.len);
-    channel_with_queue(ch, op, get_found);
-}
-
-void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, const struct queue_message *m,
-                      uint64_t ready)
-{
-    struct channel *ch = channel_of(cq);
-    struct operation *op = channel_operation(ch, AMQP_BASIC_GET_ID);
-    if (!op || op->token != token) {
-        return;
-    }
-    if (rc != RC_OK) {
-        struct span vhost = ch->connection->session.vhost_name;
-        channel_fail(ch, REPLY_PRECONDITION_FAILED, op->method,
-                     "basic.get on queue '%.*s' in vhost '%.*s': %s", (int)cq->base.name.len,
-                     (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr, rc_text(rc));
-        return;
-    }
-    struct buf *out = channel_out(ch);
-    if (!m) {
-        amqp_send_basic_get_empty(out, ch->number, &(struct amqp_basic_get_empty){});
-    } else {
-        struct span properties = delivered_properties(channel_service(ch), m);
-        if (!fits(ch, properties, AMQP_BASIC_GET_ID)) {
-            return;
+        log_info("connection %s, channel %u: cancelling consumer '%.*s': %s", ch->connection->session.name,
+                 ch->number, SPAN_TEXT(k->tag), error.text);
+        if (!channel_consumer_revoke(ch, k)) {
+            channel_fail_error(ch, 0, &error);
         }
-        uint64_t tag = give_tag(ch, cq, 0, m->number, op->is_no_ack);
-        amqp_send_basic_get_ok(
-            out, ch->number,
-            &(struct amqp_basic_get_ok){.delivery_tag = tag,
-                                        .redelivered = m->acquired_count > 0,
-                                        .exchange = m->exchange,
-                                        .routing_key = m->routing_key,
-                                        .message_count = ready > UINT32_MAX ? UINT32_MAX : (uint32_t)ready});
-        connection_content(ch->connection, ch->number, properties, m->body);
     }
-    channel_out_done(ch);
-    operation_end(op);
 }

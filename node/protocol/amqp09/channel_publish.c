@@ -250,8 +250,8 @@ void channel_publish_retry(struct channel *ch)
     }
     ch->unroutable_until = 0;
     complete(ch, body_span(ch), true);
-    if (channel_is_open(ch) && !ch->pending && ch->waiting.len > 0 && list_is_empty(&ch->ready_link)) {
-        list_add_tail(&s->ready, &ch->ready_link);
+    if (channel_is_open(ch) && !ch->pending) {
+        channel_go_on_later(ch);
     }
 }
 
@@ -261,12 +261,8 @@ void channel_return(struct channel *ch, struct span exchange, struct span key, s
                     struct span body)
 {
     uint32_t frame_max = ch->connection->frame_max;
-    if (!content_header_fits(properties.len, frame_max)) {  // We take payloads a little larger than we send.
-        channel_fail(ch, REPLY_CONTENT_TOO_LARGE, AMQP_BASIC_RETURN_ID,
-                     "content header of %zu octets does not fit into frame_max %u",
-                     properties.len + CONTENT_HEADER_FIXED_BYTES, frame_max);
-        return;
-    }
+    ch->counters.unroutable_returned++;
+    metrics_client(METRICS_AMQP091, METRIC_UNROUTABLE_RETURNED, 1);
     struct buf *out = channel_out(ch);
     amqp_send_basic_return(out, ch->number,
                            &(struct amqp_basic_return){.reply_code = REPLY_NO_ROUTE,
@@ -330,7 +326,7 @@ static void send_message(struct channel *ch, struct queue_publish *m, const stru
     const bool is_gathered = m->body.len > 0 && m->body.ptr == ch->body.ptr;
     struct block *block = route->count > 0 ? body_give(ch, &m->body) : NULL;
     m->is_body_disposable = is_gathered || block != NULL;
-    publisher_send(ch->publisher, route, m, block);
+    ch->numbered = publisher_send(ch->publisher, route, m, block);
     block_release(block);
 }
 
@@ -343,7 +339,8 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
                                       .routing_key = ch->publish.routing_key,
                                       .properties = ch->properties,
                                       .body = body,
-                                      .user = &ch->connection->session.user};
+                                      .user = &ch->connection->session.user,
+                                      .properties_max = content_properties_max(ch->connection->frame_max)};
     struct publication m;
     struct publisher_route route;
     struct session_error error;
@@ -362,15 +359,18 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
         return;
     }
     const bool is_returned = route.count == 0 && ch->publish.mandatory;
+    ch->counters.flow[METRIC_PUBLISH]++;
+    if (route.count == 0 && !is_returned) {
+        ch->counters.unroutable_dropped++;
+        metrics_client(METRICS_AMQP091, METRIC_UNROUTABLE_DROPPED, 1);
+    }
     if (ch->tx) {
         channel_tx_publish(ch, &in, &route, is_returned);
     } else {
         if (is_returned) {
             channel_return(ch, in.exchange, in.routing_key, m.message.header, body);
         }
-        if (channel_is_open(ch)) {
-            send_message(ch, &m.message, &route);
-        }
+        send_message(ch, &m.message, &route);
     }
     channel_content_drop(ch);
 }

@@ -80,16 +80,29 @@ static void consumer_lost(void *ctx, struct queue_session *s, uint32_t consumer)
     }
 }
 
+static void consumer_timed_out(void *ctx, struct queue_session *s, uint32_t consumer, uint64_t timeout_ms)
+{
+    struct channel_queue *cq = ctx;
+    (void)s;
+    if (channel_of(cq)) {
+        channel_consumer_timed_out(cq, consumer, timeout_ms);
+    }
+}
+
 // What the channel was waiting for from this queue will not come.
 static void end_operation(struct channel_queue *cq, bool is_deleted)
 {
     struct channel *ch = channel_of(cq);
     struct operation *op = ch->pending;
-    if (!op || op->queue != cq) {
+    if (!op || op->queue != cq || !list_is_empty(&op->sync.link)) {
         return;
     }
     struct span vhost = ch->connection->session.vhost_name;
-    if (is_deleted) {
+    const struct broker_queue *q = is_deleted ? NULL : channel_find_queue(ch, cq->base.name);
+    struct broker_result why;
+    if (q && broker_queue_refuses(channel_service(ch)->shared->broker, q, ch->connection->session.id, &why)) {
+        channel_fail_result(ch, op->method, &why);
+    } else if (is_deleted) {
         channel_fail(ch, REPLY_NOT_FOUND, op->method, "no queue '%.*s' in vhost '%.*s'", (int)cq->base.name.len,
                      (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
     } else {
@@ -132,6 +145,7 @@ static const struct queue_callbacks callbacks = {
     .get_done = get_done,
     .purge_done = purge_done,
     .consumer_lost = consumer_lost,
+    .consumer_timed_out = consumer_timed_out,
     .ended = ended,
     .writable = publisher_queue_writable,
 };
@@ -162,16 +176,13 @@ void channel_queues_create(struct channel *ch)
 
 void channel_queues_release(struct channel *ch)
 {
-    if (ch->publisher) {
-        publisher_destroy(ch->publisher);
-        ch->publisher = NULL;
-        set_publisher_full(ch, false);
-    }
+    ch->publisher = NULL;
+    set_publisher_full(ch, false);
 }
 
 struct channel_queue *channel_queue_open(struct channel *ch, const struct broker_queue *q)
 {
     struct channel_queue *cq = container_of(publisher_queue_open(ch->publisher, q), struct channel_queue, base);
-    cq->type = q->type;
+    cq->is_auto_delete = q->is_auto_delete;
     return cq;
 }

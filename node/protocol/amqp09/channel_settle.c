@@ -22,6 +22,9 @@ static void run_end(struct run *r)
     }
     if (publisher_queue_is_open(&cq->base)) {
         queue_session_settle(cq->base.session, r->consumer, r->first, r->last, r->how);
+        if (r->how == QUEUE_ACK) {
+            channel_count(channel_of(cq), cq, METRIC_ACK, r->last - r->first + 1);
+        }
     }
     r->queue = NULL;
     publisher_queue_release(&cq->base, (uint32_t)(r->last - r->first + 1));
@@ -99,7 +102,22 @@ void channel_nack(struct channel *ch, const struct amqp_basic_nack *m)
 
 void channel_reject(struct channel *ch, const struct amqp_basic_reject *m)
 {
-    settle_tags(ch, m->delivery_tag, false, m->requeue ? QUEUE_RETURN : QUEUE_DISCARD, AMQP_BASIC_REJECT_ID);
+    settle_tags(ch, m->delivery_tag, false, m->requeue ? QUEUE_RETURN : QUEUE_REJECT, AMQP_BASIC_REJECT_ID);
+}
+
+void channel_return_unsent(struct channel *ch)
+{
+    const struct connection *c = ch->connection;
+    struct unacked_entry e;
+    struct run r = {.how = QUEUE_UNSEEN};
+    while (unacked_take_last(&ch->unacked, (uint32_t)c->send_oct, connection_output_waiting(c), &e)) {
+        if (r.queue == e.queue && r.consumer == e.consumer && e.number + 1 == r.first) {
+            r.first = e.number;
+        } else {
+            run_add(&r, &e);
+        }
+    }
+    run_end(&r);
 }
 
 void channel_recover(struct channel *ch, bool is_requeue, uint32_t method)

@@ -2,7 +2,7 @@
 // Declaring, deleting, binding, purging (data-plane §1.10).
 //
 // The rules are the broker's; its answer carries reply code and text. Here names are completed ("the last
-// declared queue"), answers become frames, and counts are asked of the queue's leader.
+// declared queue"), and answers become frames.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 
@@ -43,6 +43,34 @@ static bool is_refused(struct operation *op, const struct broker_result *r)
 
 // ---- finding a queue ----------------------------------------------------------------------------
 
+const struct broker_queue *channel_find_queue(struct channel *ch, struct span name)
+{
+    struct broker_vhost *v = session_vhost(&ch->connection->session);
+    return v ? broker_queue_find(v, name) : NULL;
+}
+
+bool channel_refuses_log(struct channel *ch, const struct broker_queue *q, uint32_t method)
+{
+    if (!queue_type_traits(q->type)->is_log) {
+        return false;
+    }
+    channel_fail(ch, REPLY_NOT_IMPLEMENTED, method, "%s not supported by %s queues queue '%.*s' in vhost '%.*s'",
+                 amqp_method_name(method), queue_type_name(q->type), SPAN_TEXT(q->name),
+                 SPAN_TEXT(ch->connection->session.vhost_name));
+    return true;
+}
+
+static void queue_found(struct operation *op, const struct broker_queue *q)
+{
+    struct channel *ch = op->channel;
+    struct broker_result why;
+    if (broker_queue_refuses(channel_service(ch)->shared->broker, q, ch->connection->session.id, &why)) {
+        channel_fail_result(ch, op->method, &why);
+    } else {
+        op->then(op, q);
+    }
+}
+
 static void queue_fenced(struct operation *op, const struct broker_result *r)
 {
     struct channel *ch = op->channel;
@@ -53,7 +81,7 @@ static void queue_fenced(struct operation *op, const struct broker_result *r)
     }
     const struct broker_queue *q = broker_queue_find(v, name_of(op));
     if (q) {
-        op->then(op, q);
+        queue_found(op, q);
         return;
     }
     struct span vhost = ch->connection->session.vhost_name;
@@ -70,14 +98,14 @@ void channel_with_queue(struct channel *ch, struct operation *op,
     }
     publisher_trim(ch->publisher);
     const struct broker_queue *q = broker_queue_find(v, name_of(op));
+    op->then = then;
     if (q) {
-        then(op, q);
+        queue_found(op, q);
         return;
     }
-    op->then = then;
     op->done = queue_fenced;
     op->is_external = true;
-    struct broker_queue_declare d = {.name = name_of(op), .is_passive = true, .is_durable = true};
+    struct broker_queue_declare d = {.name = name_of(op), .is_passive = true};
     broker_queue_declare(channel_service(ch)->shared->broker, v, span_of(NULL, 0), &d, operation_answered, op);
 }
 
@@ -126,6 +154,7 @@ static void exchange_deleted(struct operation *op, const struct broker_result *r
     if (is_refused(op, r)) {
         return;
     }
+    session_audit(&ch->connection->session, "deleted exchange", name_of(op));
     if (!op->is_nowait) {
         amqp_send_exchange_delete_ok(channel_out(ch), ch->number, &(struct amqp_exchange_delete_ok){});
         channel_out_done(ch);
@@ -142,10 +171,11 @@ void channel_exchange_delete(struct channel *ch, const struct amqp_exchange_dele
     }
     struct operation *op = operation_start(ch, AMQP_EXCHANGE_DELETE_ID);
     op->is_nowait = m->nowait;
+    set_name(op, channel_strip(m->exchange, stripped));
     op->done = exchange_deleted;
     op->is_external = true;
     broker_exchange_delete(channel_service(ch)->shared->broker, v, ch->connection->session.user_name,
-                           channel_strip(m->exchange, stripped), m->if_unused, operation_answered, op);
+                           name_of(op), m->if_unused, operation_answered, op);
 }
 
 // ---- bindings -----------------------------------------------------------------------------------
@@ -217,6 +247,7 @@ void channel_queue_bind(struct channel *ch, const struct amqp_queue_bind *m, uin
         .key = m->queue.len == 0 && m->routing_key.len == 0 ? queue : m->routing_key,
         .arguments = m->arguments,
         .to_queue = true,
+        .connection = ch->connection->session.id,
         .is_unbind = method == AMQP_QUEUE_UNBIND_ID,
     };
     bind_start(ch, &d, m->nowait, method);
@@ -224,25 +255,9 @@ void channel_queue_bind(struct channel *ch, const struct amqp_queue_bind *m, uin
 
 // ---- queue.declare ------------------------------------------------------------------------------
 
-static void declare_ok(struct operation *op, uint64_t messages, uint64_t consumers)
+static uint32_t clamp_count(uint64_t n)
 {
-    struct channel *ch = op->channel;
-    if (!op->is_nowait) {
-        amqp_send_queue_declare_ok(
-            channel_out(ch), ch->number,
-            &(struct amqp_queue_declare_ok){
-                .queue = name_of(op),
-                .message_count = messages > UINT32_MAX ? UINT32_MAX : (uint32_t)messages,
-                .consumer_count = consumers > UINT32_MAX ? UINT32_MAX : (uint32_t)consumers,
-            });
-        channel_out_done(ch);
-    }
-    operation_end(op);
-}
-
-static void declare_counted(struct operation *op, const struct queue_info *info)
-{
-    declare_ok(op, info->ready, info->consumers);
+    return n > UINT32_MAX ? UINT32_MAX : (uint32_t)n;
 }
 
 static void queue_declared(struct operation *op, const struct broker_result *r)
@@ -254,42 +269,58 @@ static void queue_declared(struct operation *op, const struct broker_result *r)
     memcpy(ch->queue, op->name, op->name_len);
     ch->queue_len = op->name_len;
     ch->has_queue = true;
-    struct broker_vhost *v = session_vhost(&ch->connection->session);
-    const struct broker_queue *q = v ? broker_queue_find(v, name_of(op)) : NULL;
-    bool was_there = op->count > 0;
-    if (!was_there || op->is_nowait || !q) {
-        declare_ok(op, 0, 0);  // Just made: nothing can be in it.
+    if (!op->is_nowait) {
+        amqp_send_queue_declare_ok(channel_out(ch), ch->number,
+                                   &(struct amqp_queue_declare_ok){.queue = name_of(op),
+                                                                   .message_count = clamp_count(r->messages),
+                                                                   .consumer_count = clamp_count(r->consumers)});
+        channel_out_done(ch);
+    }
+    operation_end(op);
+}
+
+static void declare_synced(struct operation *op)
+{
+    struct channel *ch = op->channel;
+    struct broker_vhost *v = vhost_of(ch, op->method);
+    if (!v) {
         return;
     }
-    op->counted = declare_counted;
-    operation_count(op, q);
+    const struct session *session = &ch->connection->session;
+    const struct broker_queue_declare d = {
+        .name = name_of(op),
+        .is_passive = op->is_passive,
+        .is_durable = op->is_durable,
+        .is_exclusive = op->is_exclusive,
+        .is_auto_delete = op->is_auto_delete,
+        .is_server_named = op->is_server_named,
+        .wants_counts = true,  // Also with nowait, because asking renews x-expires.
+        .arguments = buf_span(&op->arguments),
+        .connection = session->id,
+    };
+    op->done = queue_declared;
+    op->is_external = true;
+    broker_queue_declare(channel_service(ch)->shared->broker, v, session->user_name, &d, operation_answered, op);
 }
 
 void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *m)
 {
-    const uint32_t method = AMQP_QUEUE_DECLARE_ID;
-    char stripped[256];
-    struct broker_vhost *v = vhost_of(ch, method);
-    if (!v) {
-        return;
+    char name[256];
+    struct operation *op = operation_start(ch, AMQP_QUEUE_DECLARE_ID);
+    set_name(op, channel_strip(m->queue, name));
+    op->is_server_named = op->name_len == 0 && !m->passive;
+    if (op->is_server_named) {
+        amqp09_make_name(channel_service(ch), "amq.gen-", name);
+        set_name(op, span_str(name));
     }
-    struct span name = channel_strip(m->queue, stripped);
-    struct operation *op = operation_start(ch, method);
-    set_name(op, name);
     op->is_nowait = m->nowait;
-    op->count = m->passive || broker_queue_find(v, name) != NULL;
-    op->done = queue_declared;
-    op->is_external = true;
-    struct broker_queue_declare d = {
-        .name = name_of(op),
-        .is_passive = m->passive,
-        .is_durable = m->durable,
-        .is_exclusive = m->exclusive,
-        .is_auto_delete = m->auto_delete,
-        .arguments = m->arguments,
-    };
-    broker_queue_declare(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, &d,
-                         operation_answered, op);
+    op->is_passive = m->passive;
+    op->is_durable = m->durable;
+    op->is_exclusive = m->exclusive;
+    op->is_auto_delete = m->auto_delete;
+    buf_span_bytes(&op->arguments, m->arguments);
+    op->synced = declare_synced;
+    operation_sync(op, m->nowait ? NULL : channel_find_queue(ch, name_of(op)));
 }
 
 // ---- queue.delete -------------------------------------------------------------------------------
@@ -300,34 +331,39 @@ static void queue_deleted(struct operation *op, const struct broker_result *r)
     if (is_refused(op, r)) {
         return;
     }
+    session_audit(&ch->connection->session, "deleted queue", name_of(op));
     if (!op->is_nowait) {
         amqp_send_queue_delete_ok(channel_out(ch), ch->number,
-                                  &(struct amqp_queue_delete_ok){.message_count = op->count});
+                                  &(struct amqp_queue_delete_ok){.message_count = clamp_count(r->messages)});
         channel_out_done(ch);
     }
     operation_end(op);
 }
 
-static void delete_counted(struct operation *op, const struct queue_info *info)
+static void delete_synced(struct operation *op)
 {
     struct channel *ch = op->channel;
     struct broker_vhost *v = vhost_of(ch, op->method);
     if (!v) {
         return;
     }
-    op->count = info->ready > UINT32_MAX ? UINT32_MAX : (uint32_t)info->ready;
+    const struct session *session = &ch->connection->session;
+    const struct broker_queue_delete d = {.name = name_of(op),
+                                          .if_unused = op->if_unused,
+                                          .if_empty = op->if_empty,
+                                          .wants_counts = !op->is_nowait,
+                                          .connection = session->id};
     op->done = queue_deleted;
     op->is_external = true;
-    const struct broker_queue_delete d = {.name = name_of(op), .if_unused = op->if_unused, .if_empty = op->if_empty};
-    broker_queue_delete(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, &d, operation_answered, op);
+    broker_queue_delete(channel_service(ch)->shared->broker, v, session->user_name, &d, operation_answered, op);
 }
 
 void channel_queue_delete(struct channel *ch, const struct amqp_queue_delete *m)
 {
     const uint32_t method = AMQP_QUEUE_DELETE_ID;
     struct span name;
-    struct broker_vhost *v = vhost_of(ch, method);
-    if (!v || !channel_queue_name(ch, m->queue, method, &name)) {
+    char stripped[256];
+    if (!channel_queue_name(ch, channel_strip(m->queue, stripped), method, &name)) {
         return;
     }
     struct operation *op = operation_start(ch, method);
@@ -335,13 +371,8 @@ void channel_queue_delete(struct channel *ch, const struct amqp_queue_delete *m)
     op->is_nowait = m->nowait;
     op->if_unused = m->if_unused;
     op->if_empty = m->if_empty;
-    op->counted = delete_counted;
-    const struct broker_queue *q = broker_queue_find(v, name);
-    if (q && !m->nowait) {
-        operation_count(op, q);  // delete-ok tells how many were ready.
-    } else {
-        delete_counted(op, &(struct queue_info){0});
-    }
+    op->synced = delete_synced;
+    operation_sync(op, channel_find_queue(ch, name));
 }
 
 // ---- queue.purge --------------------------------------------------------------------------------
@@ -349,6 +380,9 @@ void channel_queue_delete(struct channel *ch, const struct amqp_queue_delete *m)
 static void purge_found(struct operation *op, const struct broker_queue *q)
 {
     struct channel *ch = op->channel;
+    if (channel_refuses_log(ch, q, op->method)) {
+        return;
+    }
     struct channel_queue *cq = channel_queue_open(ch, q);
     op->token = ++ch->tokens;
     operation_ask(op, cq);
@@ -359,7 +393,8 @@ void channel_queue_purge(struct channel *ch, const struct amqp_queue_purge *m)
 {
     const uint32_t method = AMQP_QUEUE_PURGE_ID;
     struct span name;
-    if (!channel_queue_name(ch, m->queue, method, &name) ||
+    char stripped[256];
+    if (!channel_queue_name(ch, channel_strip(m->queue, stripped), method, &name) ||
         !channel_require(ch, ACCESS_READ, "queue", name, method)) {
         return;
     }
@@ -376,10 +411,10 @@ void channel_purge_done(struct channel_queue *cq, uint64_t token, uint64_t count
     if (!op || op->token != token) {
         return;
     }
+    session_audit(&ch->connection->session, "purged queue", name_of(op));
     if (!op->is_nowait) {
         amqp_send_queue_purge_ok(channel_out(ch), ch->number,
-                                 &(struct amqp_queue_purge_ok){
-                                     .message_count = count > UINT32_MAX ? UINT32_MAX : (uint32_t)count});
+                                 &(struct amqp_queue_purge_ok){.message_count = clamp_count(count)});
         channel_out_done(ch);
     }
     operation_end(op);

@@ -133,7 +133,7 @@ static void publish_next(struct channel *ch, struct reader *r, struct publisher_
     }
 }
 
-// False: the channel or the connection has failed.
+// False: a queue is gone (the connection has failed).
 static bool publish_kept(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
@@ -145,10 +145,10 @@ static bool publish_kept(struct channel *ch)
     }
     struct reader r = reader_of(buf_span(&tx->messages));
     struct publisher_route route = {.queues = tx->queues};
-    while (channel_is_open(ch) && reader_left(&r) > 0) {
+    while (reader_left(&r) > 0) {
         publish_next(ch, &r, &route);
     }
-    return channel_is_open(ch);
+    return true;
 }
 
 static void forget(struct transaction *tx)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Connection core: input to frames, frames to channels, output, errors, heartbeats, closing.
+// Connection core: input to frames, frames to channels, framing errors.
 //
 // Input is parsed where it lies (the worker's shared read buffer); only a frame that is cut off is copied
 // into `rest` and completed there. Contents that span reads are copied by their channels when the parsing of
@@ -15,13 +15,11 @@
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
 #include "proto/amqp09/table.h"
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 enum {
     INITIAL_FRAME_MAX = 8192,     // Until tune-ok (data-plane §1.3).
-    CLOSE_TIMEOUT_S = 30,         // Longest wait for close-ok.
     FRAME_ERROR_DELAY_MS = 3000,  // From a framing error to the end.
     FRAME_FUDGE_BYTES = 8,        // RabbitMQ lets a payload be as large as frame_max (data-plane §1.4).
 };
@@ -38,8 +36,19 @@ static void alarms_changed(struct session *session, uint32_t alarms)
     connection_set_blocked(container_of(session, struct connection, session), alarms);
 }
 
-static const struct session_protocol protocol = {
-    .name = "AMQP 0-9-1", .describe = connection_describe, .close = forced, .alarms_changed = alarms_changed};
+static void access_changed(struct session *session)
+{
+    list_each(item, &container_of(session, struct connection, session)->channel_list)
+    {
+        channel_consumers_recheck(list_entry(item, struct channel, link));
+    }
+}
+
+static const struct session_protocol protocol = {.name = "AMQP 0-9-1",
+                                                 .describe = connection_describe,
+                                                 .close = forced,
+                                                 .access_changed = access_changed,
+                                                 .alarms_changed = alarms_changed};
 
 struct connection *connection_create(struct amqp09 *s, const struct connection_io *io,
                                      const struct client_peer *peer)
@@ -54,7 +63,7 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
     c->frame_max = INITIAL_FRAME_MAX;
     c->is_reading = true;
     c->state_deadline = amqp09_later(s, s->config.handshake_timeout_ms);
-    c->beat_send_at = c->beat_check_at = UINT64_MAX;
+    c->beat_send_at = c->beat_check_at = c->stall_check_at = UINT64_MAX;
     list_init(&c->resume_link);
     list_init(&c->partial_link);
     list_init(&c->held);
@@ -64,20 +73,12 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
     return c;
 }
 
-static void channels_end(struct connection *c)
-{
-    list_each(item, &c->channel_list)
-    {
-        channel_release(list_entry(item, struct channel, link));
-    }
-    assert(map_count(&c->channels) == 0);
-    assert(list_is_empty(&c->held));
-}
-
 void connection_destroy(struct connection *c)
 {
     assert(!c->is_parsing);
-    channels_end(c);
+    c->state = CONNECTION_CLOSED;
+    c->is_peer_gone = true;
+    connection_release(c);
     if (c->partial_bytes > 0) {
         amqp09_partial_changed(c->service, c, -(int64_t)c->partial_bytes);
     }
@@ -93,17 +94,6 @@ void connection_destroy(struct connection *c)
     free(c);
 }
 
-static void close_socket(struct connection *c, bool is_abrupt)
-{
-    if (c->state == CONNECTION_CLOSED) {
-        return;
-    }
-    c->state = CONNECTION_CLOSED;
-    c->state_deadline = c->beat_send_at = c->beat_check_at = UINT64_MAX;
-    channels_end(c);
-    c->io.close(c->io.ctx, is_abrupt);
-}
-
 const char *connection_state_name(const struct connection *c)
 {
     static const char *const names[] = {
@@ -111,6 +101,7 @@ const char *connection_state_name(const struct connection *c)
         [CONNECTION_TUNING] = "tuning",   [CONNECTION_OPENING] = "opening",
         [CONNECTION_RUNNING] = "running", [CONNECTION_CLOSING] = "closing",
         [CONNECTION_SILENT] = "closing",  [CONNECTION_CLOSED] = "closed",
+        [CONNECTION_LEAVING] = "closing",
     };
     if (c->state == CONNECTION_RUNNING) {
         return c->pauses & PAUSE_BLOCKED ? "blocked" : c->pauses || c->throttles ? "flow" : "running";
@@ -141,44 +132,7 @@ void connection_forget_channel(struct connection *c, struct channel *ch)
     session_channel_remove(&c->session);
 }
 
-// ---- errors and closing -------------------------------------------------------------------------
-
-static void send_close(struct connection *c, uint16_t code, uint32_t method, const char *text)
-{
-    char reply[512];
-    snprintf(reply, sizeof(reply), "%s - %s", reply_name(code), text);
-    size_t len = strnlen(reply, 255);
-    amqp_send_connection_close(connection_out(c), 0,
-                               &(struct amqp_connection_close){.reply_code = code,
-                                                               .reply_text = span_of(reply, len),
-                                                               .class_id = (uint16_t)(method >> 16),
-                                                               .method_id = (uint16_t)method});
-    connection_out_done(c);
-}
-
-void connection_fail(struct connection *c, uint16_t code, uint32_t method, const char *format, ...)
-{
-    if (c->state == CONNECTION_CLOSING || c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED) {
-        return;
-    }
-    char text[400];
-    va_list args;
-    va_start(args, format);
-    vsnprintf(text, sizeof(text), format, args);
-    va_end(args);
-    log_warning("connection %s: closing: %u %s: %s", c->session.name, code, reply_name(code), text);
-    if (c->state == CONNECTION_HEADER || c->state == CONNECTION_STARTING) {
-        handshake_drop(c);
-        return;
-    }
-    channels_end(c);
-    send_close(c, code, method, text);
-    c->state = CONNECTION_CLOSING;
-    uint32_t wait_s =
-        c->heartbeat_s > 0 && c->heartbeat_s < CLOSE_TIMEOUT_S ? c->heartbeat_s : CLOSE_TIMEOUT_S;
-    c->state_deadline = amqp09_later(c->service, wait_s * 1000u);
-    connection_reading_changed(c);
-}
+// ---- errors -------------------------------------------------------------------------------------
 
 // Octets as RabbitMQ prints them: <<"text">> or <<1,2,3>>.
 static void print_octets(struct buf *to, struct span octets)
@@ -199,7 +153,7 @@ static void print_octets(struct buf *to, struct span octets)
     buf_printf(to, is_text ? "\">>" : ">>");
 }
 
-enum { OCTETS_SHOWN = 16, REPLY_TEXT_BYTES = 255 };
+enum { OCTETS_SHOWN = 16 };
 
 // A frame of the wrong kind: its type and how it starts, then `why`.
 static void fail_odd_frame(struct connection *c, uint16_t code, uint8_t type, struct span payload,
@@ -246,18 +200,10 @@ static void update_secret(struct connection *c)
     connection_out_done(c);
 }
 
-static void closed_by_client(struct connection *c)
-{
-    channels_end(c);
-    amqp_send_connection_close_ok(connection_out(c), 0, &(struct amqp_connection_close_ok){});
-    connection_out_done(c);
-    close_socket(c, false);
-}
-
 static void method_on_zero(struct connection *c, const struct amqp_method *m)
 {
     if (m->id == AMQP_CONNECTION_CLOSE_ID && c->state >= CONNECTION_TUNING) {
-        closed_by_client(c);
+        connection_leave(c);
         return;
     }
     switch (c->state) {
@@ -275,7 +221,7 @@ static void method_on_zero(struct connection *c, const struct amqp_method *m)
         break;
     case CONNECTION_CLOSING:
         if (m->id == AMQP_CONNECTION_CLOSE_OK_ID) {
-            close_socket(c, false);
+            connection_close_socket(c, false);
         }
         break;
     default:
@@ -359,12 +305,22 @@ static void open_channel(struct connection *c, const struct amqp_frame *f)
     }
     struct session_error error;
     if (!session_channel_add(&c->session, &error)) {
-        connection_fail(c, error.code, m.id, "%s", error.text);
+        connection_fail(c, error.code, 0, "%s", error.text);
         return;
     }
     struct channel *ch = channel_create(c, f->channel);
     amqp_send_channel_open_ok(channel_out(ch), ch->number, &(struct amqp_channel_open_ok){});
     channel_out_done(ch);
+}
+
+static void channel_or_open(struct connection *c, const struct amqp_frame *f)
+{
+    struct channel *ch = connection_channel(c, f->channel);
+    if (ch) {
+        channel_frame(ch, f->type, f->payload);
+    } else {
+        open_channel(c, f);
+    }
 }
 
 static void frame(struct connection *c, const struct amqp_frame *f)
@@ -392,11 +348,32 @@ static void frame(struct connection *c, const struct amqp_frame *f)
         fail_odd_frame(c, REPLY_UNEXPECTED_FRAME, f->type, f->payload, "");
         return;
     }
-    struct channel *ch = connection_channel(c, f->channel);
+    channel_or_open(c, f);
+}
+
+static void hold_contents(struct connection *c)
+{
+    list_each(item, &c->held)
+    {
+        channel_hold(list_entry(item, struct channel, held_link));
+    }
+}
+
+void connection_replay(struct connection *c, uint16_t channel, struct span frames)
+{
+    if (frames.len == 0) {
+        return;
+    }
+    struct reader r = reader_of(frames);
+    while (reader_left(&r) > 0 && (c->state == CONNECTION_RUNNING || c->state == CONNECTION_LEAVING)) {
+        struct amqp_frame f = {.type = reader_u8(&r), .channel = channel};
+        f.payload = reader_str32(&r);
+        channel_or_open(c, &f);
+    }
+    hold_contents(c);
+    struct channel *ch = connection_channel(c, channel);
     if (ch) {
-        channel_frame(ch, f->type, f->payload);
-    } else {
-        open_channel(c, f);
+        channel_go_on_later(ch);
     }
 }
 
@@ -416,17 +393,23 @@ static void protocol_header(struct connection *c, const uint8_t *header)
     }
     connection_out_done(c);
     log_info("connection %s: not AMQP 0-9-1, closed", c->session.name);
-    close_socket(c, false);
+    connection_close_socket(c, false);
 }
 
 // ---- input --------------------------------------------------------------------------------------
+
+// Whether input is thrown away.
+static bool is_deaf(const struct connection *c)
+{
+    return c->state == CONNECTION_LEAVING || c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED;
+}
 
 // Parses whole frames from `in`; returns the bytes used. What is left is less than a frame (c->need says how
 // much is wanted), or waits because the connection paused.
 static size_t parse(struct connection *c, struct span in)
 {
     size_t used_all = 0;
-    while (c->state != CONNECTION_SILENT && c->state != CONNECTION_CLOSED && !connection_is_paused(c)) {
+    while (!is_deaf(c) && !connection_is_paused(c)) {
         struct span left = span_of(in.ptr + used_all, in.len - used_all);
         size_t used = 0;
         if (c->state == CONNECTION_HEADER) {
@@ -455,12 +438,8 @@ static size_t parse(struct connection *c, struct span in)
     if (connection_is_paused(c)) {
         c->need = AMQP_FRAME_HEAD_BYTES;  // Not known: nothing was looked at.
     }
-    // The bytes may move or go: whoever points into them copies now.
-    list_each(item, &c->held)
-    {
-        channel_hold(list_entry(item, struct channel, held_link));
-    }
-    if (c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED) {
+    hold_contents(c);  // The bytes may move or go: whoever points into them copies now.
+    if (is_deaf(c)) {
         return in.len;
     }
     return used_all;
@@ -485,7 +464,7 @@ static size_t parse_rest(struct connection *c, struct span in)
         // `need` grows from the head to the whole frame: then nothing is used and the loop goes on.
         size_t n = parse(c, buf_span(&c->rest));
         buf_consume(&c->rest, n);
-        if (c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED) {
+        if (is_deaf(c)) {
             c->rest.len = 0;
         }
     }
@@ -505,7 +484,7 @@ void connection_input(struct connection *c, struct span in)
     assert(!c->is_parsing);
     c->recv_oct += in.len;
     c->recv_cnt++;
-    if (c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED) {
+    if (is_deaf(c)) {
         return;
     }
     c->is_parsing = true;
@@ -513,7 +492,7 @@ void connection_input(struct connection *c, struct span in)
     if (c->rest.len == 0) {
         used += parse(c, span_of(in.ptr + used, in.len - used));
     }
-    if (used < in.len && c->state != CONNECTION_SILENT && c->state != CONNECTION_CLOSED) {
+    if (used < in.len && !is_deaf(c)) {
         buf_bytes(&c->rest, in.ptr + used, in.len - used);
     }
     c->is_parsing = false;
@@ -523,73 +502,20 @@ void connection_input(struct connection *c, struct span in)
 void connection_resume(struct connection *c)
 {
     list_remove(&c->resume_link);
-    if (connection_is_paused(c) || c->rest.len == 0 || c->state == CONNECTION_SILENT ||
-        c->state == CONNECTION_CLOSED) {
+    if (is_deaf(c)) {
+        c->rest.len = 0;
+    }
+    if (connection_is_paused(c) || c->rest.len == 0) {
+        backlog_changed(c);
         return;
     }
     c->is_parsing = true;
     // Paused in the middle: `need` may be of a frame before. Whole frames are taken; a cut-off one stays.
     size_t n = parse(c, buf_span(&c->rest));
     buf_consume(&c->rest, n);
-    if (c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED) {
+    if (is_deaf(c)) {
         c->rest.len = 0;
     }
     c->is_parsing = false;
     backlog_changed(c);
-}
-
-// ---- time ---------------------------------------------------------------------------------------
-
-uint64_t connection_deadline(const struct connection *c)
-{
-    uint64_t at = c->state_deadline;
-    at = c->beat_send_at < at ? c->beat_send_at : at;
-    return c->beat_check_at < at ? c->beat_check_at : at;
-}
-
-static void beat_send(struct connection *c, uint64_t now)
-{
-    uint64_t sent = c->send_oct + connection_output_waiting(c);
-    if (sent == c->beat_sent_seen && c->state == CONNECTION_RUNNING) {
-        buf_shrink(&c->out, 0);
-        buf_shrink(&c->rest, 0);
-        amqp_frame_heartbeat(connection_out(c));
-        connection_out_done(c);
-    }
-    c->beat_sent_seen = c->send_oct + connection_output_waiting(c);
-    c->beat_send_at = now + (uint64_t)c->heartbeat_s * 500000000u;
-}
-
-// Two checks in a row without a byte: the peer is gone. Not counted while we ourselves do not read.
-static void beat_check(struct connection *c, uint64_t now)
-{
-    c->beat_check_at = now + (uint64_t)c->heartbeat_s * 1000000000u;
-    bool is_silent = c->recv_oct == c->beat_recv_seen && c->is_reading;
-    c->beat_missed = is_silent ? c->beat_missed + 1 : 0;
-    c->beat_recv_seen = c->recv_oct;
-    if (c->beat_missed >= 2) {
-        log_warning("connection %s: missed heartbeats from client, timeout: %us", c->session.name, c->heartbeat_s);
-        close_socket(c, true);
-    }
-}
-
-void connection_tick(struct connection *c)
-{
-    uint64_t now = amqp09_now(c->service);
-    if (c->state == CONNECTION_CLOSED) {
-        return;
-    }
-    if (now >= c->state_deadline) {
-        if (c->state != CONNECTION_SILENT && c->state != CONNECTION_CLOSING) {
-            log_warning("connection %s: handshake_timeout in state %s", c->session.name, connection_state_name(c));
-        }
-        close_socket(c, c->state != CONNECTION_SILENT);
-        return;
-    }
-    if (now >= c->beat_send_at) {
-        beat_send(c, now);
-    }
-    if (now >= c->beat_check_at) {
-        beat_check(c, now);
-    }
 }

@@ -21,6 +21,7 @@
 #include <sys/uio.h>
 
 struct channel;
+struct queue_deletion;  // connection_close.c
 
 struct connection_io {
     void (*want_flush)(void *ctx);               // There is output since the last connection_output_taken.
@@ -36,6 +37,7 @@ enum connection_state {
     CONNECTION_TUNING,    // tune sent
     CONNECTION_OPENING,   // tune-ok seen
     CONNECTION_RUNNING,   // open-ok sent
+    CONNECTION_LEAVING,   // The client has sent close or is gone; channels finish what it sent before.
     CONNECTION_CLOSING,   // We sent close and wait for close-ok.
     CONNECTION_SILENT,    // To be dropped without a word at `state_deadline`.
     CONNECTION_CLOSED,    // io.close was called.
@@ -43,7 +45,7 @@ enum connection_state {
 
 // Why the socket is not read: bits of connection.pauses.
 enum {
-    PAUSE_OUTPUT = 1,   // The client does not read what we write.
+    PAUSE_OUTPUT = 1,   // The client goes on asking and does not read the replies.
     PAUSE_BLOCKED = 2,  // A resource alarm (connection.blocked).
     PAUSE_PARTIAL = 4,  // Too many half-arrived bodies on this worker.
     PAUSE_WAITING = 8,  // Too many frames behind operations of its channels.
@@ -83,6 +85,7 @@ struct connection {
     uint32_t throttles;    // Channels' reasons to pause: full sessions, too many waiting frames.
     bool is_reading;       // As last told to the driver.
     bool has_backlog;      // `rest` was left in a pause: nothing more is read before it was parsed.
+    bool is_hung_up;       // The client has closed its side, and input may be left in the kernel.
     bool is_parsing;       // connection_input is on the stack.
     struct list held;      // channel.held_link: contents that point into the input being parsed.
     uint64_t partial_bytes;  // Bytes of half-arrived bodies.
@@ -98,6 +101,8 @@ struct connection {
     size_t pieces_bytes;  // Not yet taken by the socket.
     bool is_flush_wanted;
     bool is_out_full;          // Deliveries are paused.
+    size_t out_deliveries;     // Bytes that waited after the latest delivery; 0 once deliveries are resumed.
+    bool is_peer_gone;         // No more output will be written.
     struct taken_mark *marks;  // Ring.
     uint32_t marks_head, marks_count, marks_cap;
 
@@ -109,6 +114,10 @@ struct connection {
     struct buf client_properties;
     struct span client_name;  // connection_name of the client properties; points into them.
 
+    // Set while a leaving connection waits for the deletion of its exclusive queues.
+    struct queue_deletion *deletion;
+    bool has_released_queues;  // The broker has been told that the connection has ended.
+
     // Channels
     struct map channels;           // number -> struct channel
     struct list channel_list;      // channel.link
@@ -118,6 +127,11 @@ struct connection {
     uint64_t state_deadline;                  // Handshake, close-ok or silence; UINT64_MAX: none.
     uint64_t beat_send_at, beat_check_at;     // Next checks; UINT64_MAX: no heartbeats.
     uint64_t beat_sent_seen, beat_recv_seen;  // Counters at the last check.
+    uint64_t beat_taken_seen;                 // send_oct at the last check of the client's heartbeat.
+    uint64_t stall_check_at;                  // Next check while the socket is not read; UINT64_MAX: none.
+    uint64_t stall_taken_seen;                // send_oct at the last of those checks.
+    uint32_t stall_seconds;                   // Such checks in a row at which no output had been taken.
+    uint32_t hung_up_seconds;                 // Such checks since the client has hung up.
     uint32_t beat_missed;                     // Checks in a row without input.
 
     // Counted
@@ -131,6 +145,8 @@ void connection_destroy(struct connection *c);
 
 // Takes all of `in` (what cannot be parsed now is copied).
 void connection_input(struct connection *c, struct span in);
+// As `hangup` of struct protocol.
+bool connection_hangup(struct connection *c, enum hangup how);
 // What is to be written next, and how much of it was. Large bodies lie outside the buffer: the output may be
 // in parts, of which this is the first; connection_output_parts gives up to `max` of them and returns how many.
 struct span connection_output(const struct connection *c);
@@ -156,10 +172,8 @@ void connection_output_drop(struct connection *c);  // Frees all of it.
 void connection_mark_delivery(struct connection *c, const struct channel *ch, uint32_t consumer,
                               uint64_t bytes);
 
-// Closes the connection with an error: connection.close with "NAME - text", channels are gone at once.
-// `method` is the offending method's id or 0.
-void connection_fail(struct connection *c, uint16_t code, uint32_t method, const char *format, ...)
-    __attribute__((format(printf, 4, 5)));
+// Handles frames that waited on a channel that has ended. They are in the format of channel.waiting.
+void connection_replay(struct connection *c, uint16_t channel, struct span frames);
 // Reads a method frame; false: the connection has failed.
 MUST_USE bool connection_read_method(struct connection *c, struct span payload, struct amqp_method *m);
 bool connection_is_paused(const struct connection *c);  // Nothing is parsed now.
@@ -178,6 +192,25 @@ void connection_set_blocked(struct connection *c, uint32_t alarms);  // Alarms c
 const char *connection_state_name(const struct connection *c);
 // listing.c: the session's `describe`.
 void connection_describe(const struct session *session, struct session_details *out);
+
+// connection_close.c
+// Closes the connection with an error: connection.close with "NAME - text", channels are gone at once.
+// `method` is the offending method's id or 0.
+void connection_fail(struct connection *c, uint16_t code, uint32_t method, const char *format, ...)
+    __attribute__((format(printf, 4, 5)));
+// The client has sent connection.close.
+void connection_leave(struct connection *c);
+// Answers the close once the last channel of a leaving connection is gone.
+void connection_leave_go_on(struct connection *c);
+// A channel has moved on. A connection that is leaving gets more time.
+void connection_note_progress(struct connection *c);
+// Ends the channels and asks the driver to close the socket.
+void connection_close_socket(struct connection *c, bool is_abrupt);
+// Ends the channels and whatever else the connection holds in the broker.
+void connection_release(struct connection *c);
+
+// connection_timers.c: starts or stops the checks of a socket that is not read.
+void connection_watch_stall(struct connection *c);
 
 // connection_handshake.c: methods on channel 0 before the connection runs.
 void handshake_begin(struct connection *c);  // The header was ours: sends start.

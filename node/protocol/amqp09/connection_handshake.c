@@ -7,6 +7,7 @@
 // connection.close.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/broker/parameters.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -31,7 +32,7 @@ static void put_server_properties(const struct connection *c, struct buf *b)
     table_put_bool(b, "authentication_failure_close", true);
     table_put_bool(b, "per_consumer_qos", true);
     table_end(b, capabilities);
-    table_put_text(b, "cluster_name", config->cluster_name);
+    table_put_string(b, "cluster_name", broker_cluster_name(c->service->shared->broker));
     table_put_text(b, "copyright", "Copyright (c) the Warren authors");
     table_put_text(b, "information", "Warren, licensed under the Apache License 2.0");
     table_put_text(b, "platform", "C17");
@@ -114,7 +115,9 @@ static void send_tune(struct connection *c)
 static void start_ok(struct connection *c, const struct amqp_connection_start_ok *m)
 {
     keep_client_properties(c, m->client_properties);
-    switch (session_login(&c->session, m->mechanism, m->response)) {
+    const enum login_result result = session_login(&c->session, m->mechanism, m->response);
+    metrics_client(METRICS_AMQP091, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    switch (result) {
     case LOGIN_OK:
         send_tune(c);
         break;

@@ -3,8 +3,11 @@
 //
 // Output waits in one buffer, except for large bodies, which are shared with whoever else has them in memory
 // (base/block.h): `pieces` says where in the buffer they belong. Above LIMIT_CONNECTION_OUTPUT_BYTES
-// deliveries of all its channels are paused and nothing more is read, until half of it has been taken: a
-// client that does not read holds up only itself. Marks remember which consumer's bytes end where, so that
+// deliveries of all its channels are paused until half of it has been taken, so a client that does not read
+// holds up only itself. Its input is still read, for it may be stuck in a write, until OUTPUT_REPLY_BYTES of
+// replies wait behind the deliveries.
+//
+// Marks remember which consumer's bytes end where, so that
 // queues learn what the socket took (decision 9).
 //
 // There may be several reasons not to read at once; the driver is told only of the change from none to some
@@ -14,6 +17,7 @@
 
 enum {
     OUTPUT_KEEP_BYTES = 1 << 20,  // While busy; an idle connection gives it back at its next heartbeat.
+    OUTPUT_REPLY_BYTES = 2 << 20,
     OUTPUT_COMPACT_BYTES = 256 << 10,
 };
 
@@ -26,6 +30,9 @@ static struct output_piece *piece(const struct connection *c, uint32_t n)
 
 int connection_output_parts(const struct connection *c, struct iovec *parts, int max)
 {
+    if (c->is_peer_gone) {
+        return 0;
+    }
     int count = 0;
     size_t pos = c->out_pos;
     for (uint32_t n = 0; count < max; n++) {
@@ -132,8 +139,14 @@ void connection_out_done(struct connection *c)
         c->is_flush_wanted = true;
         c->io.want_flush(c->io.ctx);
     }
-    if (!c->is_out_full && connection_output_waiting(c) > LIMIT_CONNECTION_OUTPUT_BYTES) {
+    const size_t waiting = connection_output_waiting(c);
+    if (waiting <= LIMIT_CONNECTION_OUTPUT_BYTES) {
+        return;
+    }
+    if (!c->is_out_full) {
         pause_deliveries(c, true);
+    }
+    if (waiting > c->out_deliveries + OUTPUT_REPLY_BYTES && !(c->pauses & PAUSE_OUTPUT)) {
         connection_set_pause(c, PAUSE_OUTPUT, true);
     }
 }
@@ -141,7 +154,8 @@ void connection_out_done(struct connection *c)
 void connection_mark_delivery(struct connection *c, const struct channel *ch, uint32_t consumer,
                               uint64_t bytes)
 {
-    uint64_t end = c->send_oct + connection_output_waiting(c);
+    c->out_deliveries = connection_output_waiting(c);
+    uint64_t end = c->send_oct + c->out_deliveries;
     if (c->marks_count > 0) {
         struct taken_mark *last = &c->marks[(c->marks_head + c->marks_count - 1) & (c->marks_cap - 1)];
         if (last->channel_serial == ch->serial && last->consumer == consumer) {
@@ -226,6 +240,7 @@ void connection_output_taken(struct connection *c, size_t n)
     }
     report_taken(c);
     if (c->is_out_full && connection_output_waiting(c) <= LIMIT_CONNECTION_OUTPUT_BYTES / 2) {
+        c->out_deliveries = 0;
         pause_deliveries(c, false);
         connection_set_pause(c, PAUSE_OUTPUT, false);
     }
@@ -251,6 +266,7 @@ void connection_reading_changed(struct connection *c)
         return;
     }
     c->is_reading = is_on;
+    connection_watch_stall(c);
     c->io.set_reading(c->io.ctx, is_on);
     if (is_on) {
         // The monitor was paused with the socket; silence counts from now.

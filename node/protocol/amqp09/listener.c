@@ -38,6 +38,11 @@ static void input(void *connection, struct span bytes)
     connection_input(connection, bytes);
 }
 
+static bool hangup(void *connection, enum hangup how)
+{
+    return connection_hangup(connection, how);
+}
+
 static int output(void *connection, struct output_part *parts, int max)
 {
     struct iovec iov[OUTPUT_PARTS];
@@ -55,7 +60,8 @@ static void output_taken(void *connection, size_t bytes)
 
 static bool has_output(const void *connection)
 {
-    return connection_output_waiting(connection) > 0;
+    const struct connection *c = connection;
+    return !c->is_peer_gone && connection_output_waiting(c) > 0;
 }
 
 static uint64_t deadline(const void *connection)
@@ -72,7 +78,7 @@ static void tick(void *connection)
 static uint64_t flushed(void *service)
 {
     const struct amqp09 *s = service;
-    const bool has_work = !list_is_empty(&s->resumed) || !list_is_empty(&s->graves);
+    const bool has_work = !list_is_empty(&s->ready) || !list_is_empty(&s->resumed) || !list_is_empty(&s->graves);
     return has_work ? 0 : queue_service_next(s->shared->queues);
 }
 
@@ -81,6 +87,7 @@ const struct protocol amqp09_protocol = {
     .create = create,
     .destroy = destroy,
     .input = input,
+    .hangup = hangup,
     .output = output,
     .output_taken = output_taken,
     .has_output = has_output,

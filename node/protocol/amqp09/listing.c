@@ -45,6 +45,8 @@ static void channel_describe(const struct channel *ch, struct amqp09_channel_inf
 {
     const struct connection *c = ch->connection;
     *i = (struct amqp09_channel_info){
+        .session = &c->session,
+        .counters = ch->counters,
         .connection_id = c->session.id,
         .connection_name = span_str(c->session.name),
         .user = c->session.user_name,
@@ -56,10 +58,11 @@ static void channel_describe(const struct channel *ch, struct amqp09_channel_inf
         .prefetch_count = ch->prefetch,
         .messages_unacknowledged = ch->unacked.count,
         .messages_unconfirmed = ch->is_confirming && ch->publisher ? publisher_unconfirmed(ch->publisher) : 0,
-        .state = ch->state == CHANNEL_CLOSING ? "closing"
+        .state = !channel_is_open(ch)         ? "closing"
                  : c->pauses || c->throttles  ? "flow"
                                               : "running",
     };
+    i->counters.confirmed = ch->is_confirming ? ch->numbered - i->messages_unconfirmed : 0;
     channel_tx_counts(ch, &i->messages_uncommitted, &i->acks_uncommitted);
 }
 

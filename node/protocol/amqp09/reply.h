@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Reply codes (data-plane §1.5): their names, and whether they end the connection or only the channel.
 #pragma once
-#include <stdbool.h>
-#include <stdint.h>
+#include "node/base/span.h"
+#include <stdio.h>
 
 #define REPLY_LIST(X)                                                                                        \
     X(SUCCESS, 200, false)                                                                                   \
@@ -56,4 +56,21 @@ static inline bool reply_is_hard(uint16_t code)
     default:
         return true;
     }
+}
+
+enum { REPLY_TEXT_BYTES = 255 };
+
+// Writes "NAME - text" to `to`, which takes REPLY_TEXT_BYTES + 1. A longer text is cut between two characters,
+// because some clients fail on a short string that is not valid UTF-8.
+static inline struct span reply_text(char *to, uint16_t code, const char *text)
+{
+    char all[512];
+    snprintf(all, sizeof(all), "%s - %s", reply_name(code), text);
+    size_t len = strnlen(all, REPLY_TEXT_BYTES);
+    for (int i = 0; i < 3 && (all[len] & 0xC0) == 0x80; i++) {
+        len--;
+    }
+    memcpy(to, all, len);
+    to[len] = 0;
+    return span_of(to, len);
 }

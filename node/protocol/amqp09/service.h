@@ -15,6 +15,8 @@ enum {
     OPERATION_LOOK_MS = 500,
     // cancel-ok says no more than that nothing follows, which the channel can promise by itself.
     CANCEL_WAIT_MS = 1000,
+    // A channel error is told after this long even if the queues have not taken its deliveries back yet.
+    ERROR_WAIT_MS = 1000,
 };
 
 struct amqp09 {

@@ -40,15 +40,16 @@ static void rebuild(struct unacked *u, uint32_t cap)
     u->tail = n;
 }
 
-uint64_t unacked_add(struct unacked *u, struct channel_queue *queue, uint32_t consumer, uint64_t number)
+uint64_t unacked_add(struct unacked *u, struct channel_queue *queue, uint32_t consumer, uint64_t number,
+                     uint32_t output_at)
 {
     assert(queue);
     if (u->tail - u->head == u->cap) {
         rebuild(u, u->cap == 0 ? 16 : u->count > u->cap / 2 ? u->cap * 2 : u->cap);
     }
     uint64_t tag = u->next_tag++;
-    *at(u, u->tail++) =
-        (struct unacked_entry){.tag = tag, .number = number, .queue = queue, .consumer = consumer};
+    *at(u, u->tail++) = (struct unacked_entry){
+        .tag = tag, .number = number, .queue = queue, .consumer = consumer, .output_at = output_at};
     u->count++;
     return tag;
 }
@@ -113,6 +114,18 @@ bool unacked_take_first(struct unacked *u, uint64_t tag, struct unacked_entry *o
         return false;
     }
     take_at(u, u->head, out);
+    return true;
+}
+
+bool unacked_take_last(struct unacked *u, uint32_t from, size_t len, struct unacked_entry *out)
+{
+    while (u->head < u->tail && !at(u, u->tail - 1)->queue) {
+        u->tail--;
+    }
+    if (u->head == u->tail || (uint32_t)(at(u, u->tail - 1)->output_at - from) >= len) {
+        return false;
+    }
+    take_at(u, u->tail - 1, out);
     return true;
 }
 

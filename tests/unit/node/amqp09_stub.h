@@ -7,6 +7,7 @@
 #include "node/protocol/amqp09/connection.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
+#include "node/broker/parameters.h"
 #include "node/broker/route.h"
 #include "node/broker/vhosts.h"
 #include "proto/amqp09/table.h"
@@ -39,22 +40,25 @@ struct queue_service {
     uint32_t sessions_count;
     uint64_t published;
     bool is_quiet;  // No log (fuzz, bench).
+    bool is_slow;   // Syncs and closes wait for stub_catch_up.
+    struct list waits;
     struct queue_info info;
     uint32_t full_after;  // Publishes not settled at which a session is full; 0: never.
 };
 
 struct stub_op {
     broker_done_fn *done;
-    queue_info_fn *info_done;
     void *ctx;
 };
 
 struct broker {
     struct stub_queue queues[STUB_QUEUES];
     struct queue_service service;
-    uint64_t version;
+    uint64_t version, access_version, user_serial;
+    int64_t user_max_connections;
+    struct broker_vhost_info vhost;
     uint64_t routed;  // Calls of broker_route.
-    bool has_vhost, has_headers_exchange, is_refusing;
+    bool has_vhost, has_headers_exchange, has_exclusive_queues, is_refusing;
     struct broker_exchange exchanges[4];  // "", "x", "internal", "nowhere"
     struct stub_op ops[STUB_OPS];
     uint32_t ops_head, ops_count;
@@ -124,7 +128,9 @@ static struct stub_queue *stub_queue_add(const char *name)
 static void stub_init(void)
 {
     memset(&stub, 0, sizeof(stub));
+    list_init(&stub.service.waits);
     stub.version = 1;
+    stub.user_max_connections = stub.vhost.max_connections = -1;
     stub.has_vhost = true;
     stub.is_current = true;
     static const char *const loopback_users[] = {"guest"};
@@ -218,10 +224,39 @@ void broker_exchange_each(struct broker_vhost *v, void (*each)(void *ctx, const 
 }
 bool broker_authenticate(struct broker *b, struct span user, struct span password, struct broker_user *out)
 {
+    return broker_user_find(b, user, out) && span_equal(password, span_str("secret"));
+}
+struct span broker_cluster_name(const struct broker *b)
+{
     (void)b;
+    return span_str("c");
+}
+uint64_t broker_access_version(const struct broker *b)
+{
+    return b->access_version;
+}
+bool broker_user_find(struct broker *b, struct span user, struct broker_user *out)
+{
+    *out = (struct broker_user){.serial = b->user_serial,
+                                .max_connections = b->user_max_connections,
+                                .max_channels = -1,
+                                .is_impersonator = span_equal(user, span_str("actor"))};
     snprintf(out->name, sizeof(out->name), "%.*s", STUB_SPAN(user));
-    out->is_impersonator = span_equal(user, span_str("actor"));
-    return span_equal(password, span_str("secret"));
+    return !span_equal(user, span_str("unknown"));
+}
+const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v)
+{
+    return &v->broker->vhost;
+}
+bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhost *v, enum broker_access access,
+                          struct span exchange, struct span key)
+{
+    (void)b;
+    (void)user;
+    (void)v;
+    (void)access;
+    (void)exchange;
+    return !span_starts_with(key, "secret");
 }
 bool broker_user_exists(struct broker *b, struct span user)
 {
@@ -266,11 +301,11 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     out->queues = b->route;
 }
 
-static void stub_op_add(broker_done_fn *done, queue_info_fn *info_done, void *ctx)
+static void stub_op_add(broker_done_fn *done, void *ctx)
 {
     assert(stub.ops_count < STUB_OPS);
     stub.ops[(stub.ops_head + stub.ops_count++) % STUB_OPS] =
-        (struct stub_op){.done = done, .info_done = info_done, .ctx = ctx};
+        (struct stub_op){.done = done, .ctx = ctx};
 }
 
 // Answers the oldest operation under way.
@@ -280,11 +315,9 @@ static void stub_answer(enum rc rc, uint16_t code, bool is_connection_error, con
     struct stub_op op = stub.ops[stub.ops_head];
     stub.ops_head = (stub.ops_head + 1) % STUB_OPS;
     stub.ops_count--;
-    if (op.info_done) {
-        op.info_done(op.ctx, rc, rc == RC_OK ? &stub.service.info : NULL);
-        return;
-    }
     struct broker_result r = {.rc = rc, .code = code, .is_connection_error = is_connection_error};
+    r.messages = stub.service.info.ready;
+    r.consumers = stub.service.info.consumers;
     snprintf(r.text, sizeof(r.text), "%s", text);
     op.done(op.ctx, &r);
 }
@@ -301,7 +334,7 @@ void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct sp
     (void)user;
     stub_log("exchange.declare %.*s type=%.*s%s\n", STUB_SPAN(d->name), STUB_SPAN(d->type),
              d->is_passive ? " passive" : "");
-    stub_op_add(done, NULL, ctx);
+    stub_op_add(done, ctx);
 }
 void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
                             bool if_unused, broker_done_fn *done, void *ctx)
@@ -310,7 +343,7 @@ void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct spa
     (void)v;
     (void)user;
     stub_log("exchange.delete %.*s%s\n", STUB_SPAN(name), if_unused ? " if-unused" : "");
-    stub_op_add(done, NULL, ctx);
+    stub_op_add(done, ctx);
 }
 void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span user,
                           const struct broker_queue_declare *d, broker_done_fn *done, void *ctx)
@@ -319,7 +352,7 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span 
     (void)v;
     (void)user;
     stub_log("queue.declare %.*s%s\n", STUB_SPAN(d->name), d->is_passive ? " passive" : "");
-    stub_op_add(done, NULL, ctx);
+    stub_op_add(done, ctx);
 }
 void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user,
                          const struct broker_queue_delete *d, broker_done_fn *done, void *ctx)
@@ -329,7 +362,33 @@ void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span u
     (void)user;
     stub_log("queue.delete %.*s%s%s\n", STUB_SPAN(d->name), d->if_unused ? " if-unused" : "",
              d->if_empty ? " if-empty" : "");
-    stub_op_add(done, NULL, ctx);
+    stub_op_add(done, ctx);
+}
+bool broker_queue_refuses(struct broker *b, const struct broker_queue *q, uint64_t connection,
+                          struct broker_result *why)
+{
+    (void)b;
+    (void)connection;
+    *why = (struct broker_result){.rc = RC_DENIED, .code = 405, .text = "locked"};
+    return q->is_exclusive;
+}
+bool broker_connection_closed(struct broker *b, uint64_t connection, broker_done_fn *done, void *ctx)
+{
+    (void)connection;
+    if (b->has_exclusive_queues) {
+        stub_log("delete exclusive queues\n");
+    }
+    if (b->has_exclusive_queues && done) {
+        stub_op_add(done, ctx);
+    }
+    return b->has_exclusive_queues;
+}
+void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue *q, broker_done_fn *done,
+                                     void *ctx)
+{
+    (void)b;
+    stub_log("auto-delete %.*s\n", STUB_SPAN(q->name));
+    stub_op_add(done, ctx);
 }
 void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, const struct broker_bind *d,
                  broker_done_fn *done, void *ctx)
@@ -340,7 +399,7 @@ void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, con
     stub_log("%s %s %.*s -> %.*s key=%.*s\n", d->is_unbind ? "unbind" : "bind",
              d->to_queue ? "queue" : "exchange", STUB_SPAN(d->source), STUB_SPAN(d->destination),
              STUB_SPAN(d->key));
-    stub_op_add(done, NULL, ctx);
+    stub_op_add(done, ctx);
 }
 
 // ---- queue.h ------------------------------------------------------------------------------------
@@ -374,6 +433,32 @@ void queue_session_close(struct queue_session *s)
     assert(!s->is_closed);
     s->is_closed = true;
     stub_log("close %s\n", s->queue->name);
+}
+static bool stub_wait(struct queue_wait *w)
+{
+    list_init(&w->link);
+    if (stub.service.is_slow) {
+        list_add_tail(&stub.service.waits, &w->link);
+    }
+    return stub.service.is_slow;
+}
+bool queue_session_sync(struct queue_session *s, struct queue_wait *w)
+{
+    assert(!s->is_closed);
+    return stub_wait(w);
+}
+bool queue_session_close_then(struct queue_session *s, struct queue_wait *w)
+{
+    queue_session_close(s);
+    return stub_wait(w);
+}
+// The queues have applied everything.
+static inline void stub_catch_up(void)
+{
+    for (struct list *item; (item = list_pop(&stub.service.waits));) {
+        struct queue_wait *w = list_entry(item, struct queue_wait, link);
+        w->done(w);
+    }
 }
 void *queue_session_ctx(struct queue_session *s)
 {
@@ -453,7 +538,9 @@ void queue_session_settle(struct queue_session *s, uint32_t consumer, uint64_t f
     static const char *const names[] = {[QUEUE_ACK] = "ack",
                                         [QUEUE_RELEASE] = "release",
                                         [QUEUE_RETURN] = "return",
-                                        [QUEUE_DISCARD] = "discard"};
+                                        [QUEUE_DISCARD] = "discard",
+                                        [QUEUE_REJECT] = "discard",
+                                        [QUEUE_UNSEEN] = "unseen"};
     assert(!s->is_closed);
     stub_log("%s %s c=%u %llu-%llu\n", names[how], s->queue->name, consumer, (unsigned long long)first,
              (unsigned long long)last);
@@ -466,15 +553,6 @@ void queue_session_taken(struct queue_session *s, uint32_t consumer, uint64_t by
 void queue_session_pause(struct queue_session *s, bool is_paused)
 {
     s->is_paused = is_paused;
-}
-void queue_info_get(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
-                    queue_info_fn *done, void *ctx)
-{
-    (void)q;
-    (void)t;
-    (void)timeout_ms;
-    stub_log("info\n");
-    stub_op_add(NULL, done, ctx);
 }
 uint64_t queue_service_next(const struct queue_service *q)
 {

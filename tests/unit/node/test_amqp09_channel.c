@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base
 // Topology, life of channels, transactions (data-plane §1.9, §1.13; case PR): orders of frames, codes.
 #include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
@@ -10,7 +10,6 @@ START_TEST(declare_names_the_queue_for_later_and_tells_counts)
 {
     begin(_i);
     SEND(t, 1, queue_declare, .queue = span_str("q"), .durable = true);
-    stub_ok();
     stub.service.info = (struct queue_info){.ready = 5, .unacked = 9, .consumers = 2};
     stub_ok();
     struct amqp_method m = EXPECT(t, 1, QUEUE_DECLARE_OK);
@@ -24,7 +23,7 @@ START_TEST(declare_names_the_queue_for_later_and_tells_counts)
     struct queue_session *s = stub_session("q");
     s->cb->purge_done(s->ctx, s, 1, 5);
     ck_assert_uint_eq(EXPECT(t, 1, QUEUE_PURGE_OK).queue_purge_ok.message_count, 5);
-    expect_log("queue.declare q\ninfo\nbind queue x -> q key=q\npurge q token=1\n");
+    expect_log("queue.declare q\nbind queue x -> q key=q\npurge q token=1\n");
     end();
 }
 END_TEST
@@ -92,13 +91,13 @@ START_TEST(every_topology_method_has_its_answer)
     SEND(t, 1, queue_delete, .queue = span_str("q"));
     stub.service.info = (struct queue_info){.ready = 3};
     stub_ok();
-    stub_ok();
     ck_assert_uint_eq(EXPECT(t, 1, QUEUE_DELETE_OK).queue_delete_ok.message_count, 3);
     SEND(t, 1, queue_delete, .queue = span_str("missing"));
+    stub.service.info = (struct queue_info){0};
     stub_ok();
     ck_assert_uint_eq(EXPECT(t, 1, QUEUE_DELETE_OK).queue_delete_ok.message_count, 0);
     expect_log("exchange.declare e type=topic\nbind exchange x -> e key=k\nunbind exchange x -> e key=k\n"
-               "unbind queue x -> q key=k\nexchange.delete e if-unused\ninfo\nqueue.delete q\nqueue.delete "
+               "unbind queue x -> q key=k\nexchange.delete e if-unused\nqueue.delete q\nqueue.delete "
                "missing\n");
     end();
 }
@@ -198,8 +197,8 @@ START_TEST(an_answer_after_the_channel_is_gone_is_dropped)
 {
     begin(_i);
     SEND(t, 1, exchange_declare, .exchange = span_str("e"), .type = span_str("direct"));
-    SEND(t, 0, connection_close, .reply_code = 200);
-    EXPECT(t, 0, CONNECTION_CLOSE_OK);
+    ck_assert_uint_eq(session_close_matching(stub.sessions, &(struct session_filter){0}, "bye"), 1);
+    expect_connection_close(t, 320, "CONNECTION_FORCED - bye");
     turn(t);
     stub_ok();
     expect_nothing(t);

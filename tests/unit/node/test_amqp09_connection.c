@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base
 // Connection life (data-plane §1.1-§1.5, §1.14): handshake rules, error classes, heartbeats, closing. Every
 // test runs with its input whole and byte by byte.
 #include "tests/unit/node/amqp09_client.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base node/net
+// links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base node/net
 // The sockets: accepting, one write per turn, closing so that the peer sees everything, being held back.
 #include "node/net/listener.h"
 #include "node/net/socket_pool.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base
 // Operations on a queue that does not answer (decision 18): refused in time if it has no majority, else waited for.
 #include "tests/unit/node/amqp09_channel_fixture.h"
 #include "tests/unit/suite.h"
@@ -121,7 +121,7 @@ START_TEST(cancel_is_answered_soon_and_what_still_comes_goes_back)
     EXPECT(t, 1, BASIC_QOS_OK);
     stub.log.len = 0;
     stub_deliver("q", 1, 2, "late");
-    expect_log("release q c=1 2-2\n");
+    expect_log("unseen q c=1 2-2\n");
     s->cb->cancel_done(s->ctx, s, 1);
     expect_nothing(t);
     SEND(t, 1, basic_ack, .delivery_tag = tag);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base
 // Publishing on a channel (data-plane §1.9, §1.10, §1.17; cases PR, CF): orders of frames, codes, what
 // reaches the queues.
 #include "node/base/crc32c.h"
@@ -91,7 +91,7 @@ START_TEST(unroutable_is_acked_and_returned_first_if_mandatory)
 }
 END_TEST
 
-START_TEST(a_header_taken_but_too_large_to_be_returned_closes_the_channel)
+START_TEST(a_header_too_large_to_be_sent_on_closes_the_channel)
 {
     struct amqp09_config config = client_config();
     t->chop = (size_t)_i;
@@ -111,7 +111,7 @@ START_TEST(a_header_taken_but_too_large_to_be_returned_closes_the_channel)
     content_frames_put(&t->in, 1, 0, buf_span(&raw), span_of(NULL, 0));
     client_flush(t);
     struct amqp_method m = EXPECT(t, 1, CHANNEL_CLOSE);
-    ck_assert_uint_eq(m.channel_close.reply_code, 311);
+    ck_assert_uint_eq(m.channel_close.reply_code, 406);
     buf_deinit(&headers);
     buf_deinit(&raw);
     end();
@@ -608,7 +608,7 @@ int main(void)
     ADD(a_message_reaches_the_queue_with_all_it_carries);
     ADD(bodies_of_many_frames_arrive_whole_and_interleaved_with_other_channels);
     ADD(unroutable_is_acked_and_returned_first_if_mandatory);
-    ADD(a_header_taken_but_too_large_to_be_returned_closes_the_channel);
+    ADD(a_header_too_large_to_be_sent_on_closes_the_channel);
     ADD(confirms_of_a_turn_are_one_frame);
     ADD(a_message_to_several_queues_is_confirmed_when_all_have_it);
     ADD(a_refusal_by_any_queue_is_one_nack);

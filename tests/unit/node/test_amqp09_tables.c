@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/protocol/amqp09 node/session proto/amqp09 node/base
+// links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base
 // The two books of a channel: confirms (confirms.h) and unsettled deliveries (unacked.h), against simple
 // models.
 #include "node/session/confirms.h"
@@ -224,7 +224,7 @@ START_TEST(random_acks_match_a_plain_array)
             if (what < 5) {
                 ck_assert_uint_eq(unacked_skip(&u), tags);
             } else {
-                ck_assert_uint_eq(unacked_add(&u, queue, 1, tags * 10), tags);
+                ck_assert_uint_eq(unacked_add(&u, queue, 1, tags * 10, 0), tags);
                 is_open[tags] = true;
                 count++;
             }
@@ -263,9 +263,9 @@ START_TEST(one_stuck_delivery_does_not_grow_memory)
     unacked_init(&u);
     struct channel_queue *queue = (struct channel_queue *)(void *)&u;
     struct unacked_entry e;
-    unacked_add(&u, queue, 1, 1);
+    unacked_add(&u, queue, 1, 1, 0);
     for (int i = 0; i < 100000; i++) {
-        uint64_t tag = unacked_add(&u, queue, 1, 2);
+        uint64_t tag = unacked_add(&u, queue, 1, 2, 0);
         ck_assert(unacked_take(&u, tag, &e));
         unacked_skip(&u);
     }
@@ -282,7 +282,7 @@ START_TEST(entries_put_back_are_found_in_order)
     struct channel_queue *queue = (struct channel_queue *)(void *)&u;
     struct unacked_entry taken[10], e;
     for (int i = 0; i < 20; i++) {
-        unacked_add(&u, queue, 1, 1);
+        unacked_add(&u, queue, 1, 1, 0);
     }
     for (uint32_t i = 0; i < 10; i++) {
         ck_assert(unacked_take(&u, 20 - 2 * i, &taken[i]));

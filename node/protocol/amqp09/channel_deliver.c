@@ -1,0 +1,183 @@
+// SPDX-License-Identifier: Apache-2.0
+// Deliveries to consumers, and basic.get.
+//
+// A delivery goes from the queue's session into the output in one copy. Only a message that has come back has
+// its header table rewritten, with its counts. consume-ok is always written before the first delivery.
+#include "node/protocol/amqp09/reply.h"
+#include "node/protocol/amqp09/service.h"
+
+// ---- deliveries ---------------------------------------------------------------------------------
+
+static void give_back(struct channel_queue *cq, uint32_t consumer, const struct queue_message *m)
+{
+    if (publisher_queue_is_open(&cq->base)) {
+        queue_session_settle(cq->base.session, consumer, m->number, m->number, QUEUE_UNSEEN);
+    }
+}
+
+// The properties as they go to the client. The counts of a message that came back are left out if they would
+// make the header frame too large. False: it is too large even so. The channel has then failed, and the
+// message goes back without a count, for a client with larger frames.
+static bool delivered_properties(struct channel_queue *cq, uint32_t consumer, const struct queue_message *m,
+                                 struct span *out)
+{
+    struct channel *ch = channel_of(cq);
+    const uint32_t frame_max = ch->connection->frame_max;
+    if ((m->acquired_count > 0 || m->delivery_count > 0) &&
+        queue_type_traits(cq->base.type)->has_delivery_counts) {
+        struct amqp09 *s = channel_service(ch);
+        *out = message_with_counts(m->header, m->acquired_count, m->delivery_count, &s->scratch_more,
+                                   &s->scratch);
+        if (content_header_fits(out->len, frame_max)) {
+            return true;
+        }
+    }
+    *out = m->header;
+    if (content_header_fits(out->len, frame_max)) {
+        return true;
+    }
+    give_back(cq, consumer, m);
+    channel_fail(ch, REPLY_CONTENT_TOO_LARGE, consumer > 0 ? AMQP_BASIC_DELIVER_ID : AMQP_BASIC_GET_ID,
+                 "content header of %zu octets does not fit into frame_max %u",
+                 out->len + CONTENT_HEADER_FIXED_BYTES, frame_max);
+    return false;
+}
+
+static uint64_t give_tag(struct channel *ch, struct channel_queue *cq, uint32_t consumer, uint64_t number,
+                         bool is_no_ack)
+{
+    if (is_no_ack) {
+        return unacked_skip(&ch->unacked);
+    }
+    cq->base.holds++;
+    const struct connection *c = ch->connection;
+    return unacked_add(&ch->unacked, cq, consumer, number,
+                       (uint32_t)(c->send_oct + connection_output_waiting(c)));
+}
+
+static bool is_redelivered(const struct queue_message *m)
+{
+    return m->acquired_count > 0 || m->was_delivered;
+}
+
+static void count_delivery(struct channel_queue *cq, const struct queue_message *m, enum metrics_flow event)
+{
+    struct channel *ch = channel_of(cq);
+    channel_count(ch, cq, event, 1);
+    if (is_redelivered(m)) {
+        channel_count(ch, cq, METRIC_REDELIVER, 1);
+    }
+}
+
+void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct queue_message *m)
+{
+    struct channel *ch = channel_of(cq);
+    struct consumer *k = channel_consumer(ch, consumer);
+    if (!k || ch->connection->state == CONNECTION_LEAVING) {
+        // Nobody would take it: the consumer has been cancelled, or the client is closing the connection.
+        if (k) {
+            channel_consumer_revoke(ch, k);
+        }
+        give_back(cq, consumer, m);
+        return;
+    }
+    struct span properties;
+    if (!delivered_properties(cq, consumer, m, &properties)) {
+        return;
+    }
+    channel_consumer_tell(ch, k);
+    struct buf *out = channel_out(ch);
+    uint64_t tag = give_tag(ch, cq, consumer, m->number, k->is_no_ack);
+    amqp_send_basic_deliver(out, ch->number,
+                            &(struct amqp_basic_deliver){.consumer_tag = k->tag,
+                                                         .delivery_tag = tag,
+                                                         .redelivered = is_redelivered(m),
+                                                         .exchange = m->exchange,
+                                                         .routing_key = m->routing_key});
+    connection_content(ch->connection, ch->number, properties, m->body);
+    connection_mark_delivery(ch->connection, ch, consumer, m->body.len);
+    count_delivery(cq, m, k->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER);
+    channel_out_done(ch);
+}
+
+// ---- get ----------------------------------------------------------------------------------------
+
+static void get_found(struct operation *op, const struct broker_queue *q)
+{
+    struct channel *ch = op->channel;
+    if (channel_refuses_log(ch, q, op->method)) {
+        return;
+    }
+    if (q->is_single_active) {
+        channel_fail(ch, REPLY_RESOURCE_LOCKED, op->method,
+                     "cannot obtain access to locked queue '%.*s' in vhost '%.*s'. basic.get operations are "
+                     "not supported by <<\"%s\">> queues with single active consumer",
+                     SPAN_TEXT(q->name), SPAN_TEXT(ch->connection->session.vhost_name),
+                     queue_type_name(q->type));
+        return;
+    }
+    struct channel_queue *cq = channel_queue_open(ch, q);
+    op->token = ++ch->tokens;
+    operation_ask(op, cq);
+    queue_session_get(cq->base.session, op->token, op->is_no_ack);
+}
+
+void channel_get(struct channel *ch, const struct amqp_basic_get *m)
+{
+    const uint32_t method = AMQP_BASIC_GET_ID;
+    struct span queue;
+    char stripped[256];
+    if (ch->connection->is_peer_gone ||
+        !channel_queue_name(ch, channel_strip(m->queue, stripped), method, &queue)) {
+        return;
+    }
+    if (!channel_require(ch, ACCESS_READ, "queue", queue, method)) {
+        return;
+    }
+    struct operation *op = operation_start(ch, method);
+    op->is_no_ack = m->no_ack;
+    op->name_len = (uint8_t)queue.len;
+    memcpy(op->name, queue.ptr, queue.len);
+    channel_with_queue(ch, op, get_found);
+}
+
+void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, const struct queue_message *m,
+                      uint64_t ready)
+{
+    struct channel *ch = channel_of(cq);
+    struct operation *op = channel_operation(ch, AMQP_BASIC_GET_ID);
+    if (!op || op->token != token) {
+        return;
+    }
+    if (rc != RC_OK) {
+        struct span vhost = ch->connection->session.vhost_name;
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, op->method,
+                     "basic.get on queue '%.*s' in vhost '%.*s': %s", (int)cq->base.name.len,
+                     (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr, rc_text(rc));
+        return;
+    }
+    struct buf *out = channel_out(ch);
+    if (m && ch->connection->is_peer_gone) {
+        give_back(cq, 0, m);
+    } else if (!m) {
+        amqp_send_basic_get_empty(out, ch->number, &(struct amqp_basic_get_empty){});
+        channel_count(ch, cq, METRIC_GET_EMPTY, 1);
+    } else {
+        struct span properties;
+        if (!delivered_properties(cq, 0, m, &properties)) {
+            return;
+        }
+        uint64_t tag = give_tag(ch, cq, 0, m->number, op->is_no_ack);
+        amqp_send_basic_get_ok(
+            out, ch->number,
+            &(struct amqp_basic_get_ok){.delivery_tag = tag,
+                                        .redelivered = is_redelivered(m),
+                                        .exchange = m->exchange,
+                                        .routing_key = m->routing_key,
+                                        .message_count = ready > UINT32_MAX ? UINT32_MAX : (uint32_t)ready});
+        connection_content(ch->connection, ch->number, properties, m->body);
+        count_delivery(cq, m, op->is_no_ack ? METRIC_GET_NO_ACK : METRIC_GET);
+    }
+    channel_out_done(ch);
+    operation_end(op);
+}

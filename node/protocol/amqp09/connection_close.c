@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+// The end of a connection: by an error, by the client's close, or because the client is gone.
+//
+// In the last two cases the connection is "leaving". Each channel first works off the frames that it has
+// received, and then ends as if the client had closed it. close-ok follows when the last channel and
+// the connection's exclusive queues are gone.
+#include "node/base/log.h"
+#include "node/protocol/amqp09/reply.h"
+#include "node/protocol/amqp09/service.h"
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+enum {
+    CLOSE_TIMEOUT_S = 30,  // The longest wait for close-ok.
+    // A leaving connection fails when no channel has moved for this long. The limit is above that of any
+    // single operation, so that an operation's own error comes first.
+    LEAVE_TIMEOUT_MS = 12000,
+};
+
+// Outlives the connection if the broker answers late.
+struct queue_deletion {
+    struct connection *connection;  // NULL once it does not wait any more.
+};
+
+// Returns whether `done` will be called.
+static bool delete_exclusive_queues(struct connection *c, broker_done_fn *done, void *ctx)
+{
+    const bool is_due = c->session.is_open && !c->has_released_queues;
+    c->has_released_queues = true;
+    return is_due && broker_connection_closed(c->service->shared->broker, c->session.id, done, ctx);
+}
+
+void connection_release(struct connection *c)
+{
+    list_each(item, &c->channel_list)
+    {
+        channel_release(list_entry(item, struct channel, link));
+    }
+    assert(map_count(&c->channels) == 0);
+    assert(list_is_empty(&c->held));
+    delete_exclusive_queues(c, NULL, NULL);
+    if (c->deletion) {
+        c->deletion->connection = NULL;
+        c->deletion = NULL;
+    }
+}
+
+void connection_close_socket(struct connection *c, bool is_abrupt)
+{
+    if (c->state == CONNECTION_CLOSED) {
+        return;
+    }
+    c->state = CONNECTION_CLOSED;
+    c->state_deadline = c->beat_send_at = c->beat_check_at = c->stall_check_at = UINT64_MAX;
+    c->is_peer_gone |= is_abrupt;
+    connection_release(c);
+    c->io.close(c->io.ctx, c->is_peer_gone);
+}
+
+void connection_fail(struct connection *c, uint16_t code, uint32_t method, const char *format, ...)
+{
+    if (c->state == CONNECTION_CLOSING || c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED) {
+        return;
+    }
+    char text[400];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof(text), format, args);
+    va_end(args);
+    log_warning("connection %s: closing: %u %s: %s", c->session.name, code, reply_name(code), text);
+    if (c->state == CONNECTION_HEADER || c->state == CONNECTION_STARTING) {
+        handshake_drop(c);
+        return;
+    }
+    const bool was_leaving = c->state == CONNECTION_LEAVING;
+    c->state = CONNECTION_CLOSING;
+    connection_release(c);
+    char reply[REPLY_TEXT_BYTES + 1];
+    amqp_send_connection_close(connection_out(c), 0,
+                               &(struct amqp_connection_close){.reply_code = code,
+                                                               .reply_text = reply_text(reply, code, text),
+                                                               .class_id = (uint16_t)(method >> 16),
+                                                               .method_id = (uint16_t)method});
+    connection_out_done(c);
+    if (was_leaving) {
+        connection_close_socket(c, false);  // The client has said its last word.
+        return;
+    }
+    const uint32_t wait_s =
+        c->heartbeat_s > 0 && c->heartbeat_s < CLOSE_TIMEOUT_S ? c->heartbeat_s : CLOSE_TIMEOUT_S;
+    c->state_deadline = amqp09_later(c->service, (uint64_t)wait_s * 1000);
+    connection_reading_changed(c);
+}
+
+// ---- leaving ------------------------------------------------------------------------------------
+
+static void answer_close(struct connection *c)
+{
+    amqp_send_connection_close_ok(connection_out(c), 0, &(struct amqp_connection_close_ok){});
+    connection_out_done(c);
+    connection_close_socket(c, false);
+}
+
+static void exclusive_queues_deleted(void *ctx, const struct broker_result *r)
+{
+    struct queue_deletion *deletion = ctx;
+    (void)r;  // After a failure the broker keeps trying by itself.
+    if (deletion->connection) {
+        answer_close(deletion->connection);
+    }
+    free(deletion);
+}
+
+void connection_leave_go_on(struct connection *c)
+{
+    if (c->state != CONNECTION_LEAVING || !list_is_empty(&c->channel_list) || c->deletion) {
+        return;
+    }
+    struct queue_deletion *deletion = mem_alloc(sizeof(*deletion));
+    deletion->connection = c;
+    if (delete_exclusive_queues(c, exclusive_queues_deleted, deletion)) {
+        c->deletion = deletion;
+        connection_note_progress(c);
+    } else {
+        free(deletion);
+        answer_close(c);
+    }
+}
+
+void connection_note_progress(struct connection *c)
+{
+    if (c->state == CONNECTION_LEAVING) {
+        c->state_deadline = amqp09_later(c->service, LEAVE_TIMEOUT_MS);
+    }
+}
+
+void connection_leave(struct connection *c)
+{
+    if (c->state != CONNECTION_RUNNING) {
+        answer_close(c);
+        return;
+    }
+    c->state = CONNECTION_LEAVING;
+    connection_note_progress(c);
+    connection_reading_changed(c);
+    c->io.want_flush(c->io.ctx);  // The driver reads the new deadline.
+    // Channels with nothing to work off end in this same turn, so that a message which one of them gives back
+    // is not delivered to the next.
+    list_each(item, &c->channel_list)
+    {
+        struct channel *ch = list_entry(item, struct channel, link);
+        if (channel_is_idle(ch)) {
+            channel_leave(ch, false);
+        } else {
+            channel_go_on_later(ch);
+        }
+    }
+    connection_leave_go_on(c);
+}
+
+bool connection_hangup(struct connection *c, enum hangup how)
+{
+    if (c->state == CONNECTION_LEAVING) {
+        c->is_peer_gone |= how == HANGUP_BROKEN;  // Otherwise the client may still be waiting for close-ok.
+        return true;
+    }
+    if (c->state != CONNECTION_RUNNING) {
+        return how == HANGUP_UNREAD;
+    }
+    // A pause for the queues is short, and the rest of the input is read after it. An alarm may last for
+    // hours, and a client that is gone will never take its output.
+    if (how == HANGUP_UNREAD && !(c->pauses & (PAUSE_BLOCKED | PAUSE_OUTPUT))) {
+        c->is_hung_up = true;
+        return true;
+    }
+    log_warning("connection %s: client unexpectedly closed TCP connection", c->session.name);
+    c->is_peer_gone = true;
+    connection_leave(c);
+    return true;
+}

@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+// An operation is a channel's wait for an answer from the broker or from a queue. A channel has at most one.
+// One that the broker is to answer outlives its channel and is freed by that answer.
+#include "node/protocol/amqp09/reply.h"
+#include "node/protocol/amqp09/service.h"
+#include <stdlib.h>
+
+static void operation_free(struct operation *op)
+{
+    list_remove(&op->link);
+    list_remove(&op->sync.link);
+    if (op->closing) {
+        publisher_closing_free(op->closing);
+    }
+    buf_deinit(&op->arguments);
+    buf_deinit(&op->more);
+    free(op);
+}
+
+struct operation *operation_start(struct channel *ch, uint32_t method)
+{
+    assert(!ch->pending);
+    struct operation *op = mem_zalloc(sizeof(*op));
+    op->channel = ch;
+    op->method = method;
+    op->started_at = amqp09_now(channel_service(ch));
+    list_init(&op->link);
+    list_init(&op->sync.link);
+    ch->pending = op;
+    return op;
+}
+
+void operation_end(struct operation *op)
+{
+    struct channel *ch = op->channel;
+    if (ch) {
+        assert(ch->pending == op);
+        ch->pending = NULL;
+        operation_unask(op);
+        channel_go_on_later(ch);
+    }
+    operation_free(op);
+}
+
+void operation_abandon(struct operation *op)
+{
+    op->channel->pending = NULL;
+    op->channel = NULL;
+    list_remove(&op->link);
+    if (!op->is_external) {
+        operation_free(op);
+    }
+}
+
+void operation_answered(void *ctx, const struct broker_result *r)
+{
+    struct operation *op = ctx;
+    op->is_external = false;
+    if (op->channel) {
+        op->done(op, r);
+    } else {
+        operation_free(op);
+    }
+}
+
+void operation_ask(struct operation *op, struct channel_queue *cq)
+{
+    assert(!op->is_external && !op->queue);
+    op->queue = cq;
+    cq->base.holds++;
+    list_add_tail(&channel_service(op->channel)->asked, &op->link);
+}
+
+void operation_unask(struct operation *op)
+{
+    list_remove(&op->link);
+    list_remove(&op->sync.link);
+    if (op->queue) {
+        publisher_queue_release(&op->queue->base, 1);
+        op->queue = NULL;
+    }
+}
+
+static void synced(struct queue_wait *w)
+{
+    struct operation *op = container_of(w, struct operation, sync);
+    operation_unask(op);
+    op->synced(op);
+}
+
+void operation_sync(struct operation *op, const struct broker_queue *q)
+{
+    struct publisher_queue *pq = q ? publisher_queue_find(op->channel->publisher, q) : NULL;
+    op->sync.done = synced;
+    if (pq && queue_session_is_led(pq->session) && queue_session_sync(pq->session, &op->sync)) {
+        operation_ask(op, container_of(pq, struct channel_queue, base));
+    } else {
+        op->synced(op);
+    }
+}
+
+void operation_look(struct operation *op)
+{
+    struct channel *ch = op->channel;
+    const struct channel_queue *cq = op->queue;
+    const uint64_t waited_ms = (amqp09_now(channel_service(ch)) - op->started_at) / 1000000u;
+    if (!channel_is_open(ch)) {
+        channel_close_look(op, waited_ms);
+        return;
+    }
+    if (!list_is_empty(&op->sync.link)) {
+        if (!publisher_queue_is_open(&cq->base) || !queue_session_is_led(cq->base.session)) {
+            synced(&op->sync);  // A queue without a leader can still be declared and deleted.
+        }
+        return;
+    }
+    if (op->method == AMQP_BASIC_CANCEL_ID) {
+        if (waited_ms >= CANCEL_WAIT_MS) {
+            channel_cancel_late(op);
+        }
+        return;
+    }
+    // Behind a large message, or with a client that does not read, an answer may take as long as it likes.
+    if (waited_ms < OPERATION_WAIT_MS || queue_session_is_led(cq->base.session)) {
+        return;
+    }
+    struct span vhost = ch->connection->session.vhost_name;
+    channel_fail(
+        ch, REPLY_INTERNAL_ERROR, op->method,
+        "queue '%.*s' in vhost '%.*s' has no majority of its replicas: start the missing nodes and try "
+        "again",
+        (int)cq->base.name.len, (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
+}
+
+struct operation *channel_operation(struct channel *ch, uint32_t method)
+{
+    return ch->pending && ch->pending->method == method ? ch->pending : NULL;
+}
