@@ -89,7 +89,7 @@ static void on_ended(void *ctx, enum rc rc)
 void stream_session_consume(struct queue_session *session, const struct queue_consume *consume)
 {
     static const struct stream_reader_callbacks CALLBACKS = {on_opened, on_readable, on_ended};
-    assert(consume->queue_name.len > 0 && consume->queue_name.len <= UINT8_MAX);
+    assert(consume->queue_name.len <= UINT8_MAX);
     struct stream_session *s = stream_session_of(session);
     struct stream_reader_options options;
     stream_session_arguments_read(consume->arguments, clock_wall_ms(s->all->clock), &s->all->scratch,
@@ -101,7 +101,9 @@ void stream_session_consume(struct queue_session *session, const struct queue_co
     c->prefetch = consume->prefetch;
     c->first_offset = options.start.kind == STREAM_START_OFFSET ? options.start.offset : 0;
     c->name_len = (uint8_t)consume->queue_name.len;
-    memcpy(c->name, consume->queue_name.ptr, c->name_len);
+    if (c->name_len > 0) {
+        memcpy(c->name, consume->queue_name.ptr, c->name_len);
+    }
     c->reader = stream_reader_open(s->all->streams, s->stream, &options, &CALLBACKS, c);
     list_add_tail(&s->consumers, &c->link);
 }
