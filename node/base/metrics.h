@@ -83,9 +83,18 @@ void metrics_received(enum metrics_protocol protocol, uint64_t count, uint64_t b
 void metrics_flow(enum metrics_protocol protocol, unsigned queue_type, uint64_t group,
                   enum metrics_flow event, uint64_t n);
 
+// A counter of one object.
+struct metrics_count {
+    uint64_t total;
+    uint32_t sampled;  // The low bits of `total` at the last sample.
+    float rate;        // Per second, between the last two samples.
+};
+// Updates this thread's rates if five seconds have passed since it last did. Call it in every loop turn.
+void metrics_sample(uint64_t now_ns);
+
 struct metrics_queue {
     uint64_t group;
-    uint64_t flow[METRICS_FLOW];
+    struct metrics_count flow[METRICS_FLOW];
 };
 // Returns NULL if this thread has counted nothing for the queue.
 const struct metrics_queue *metrics_queue_find(uint64_t group);
@@ -94,7 +103,7 @@ void metrics_queue_forget(uint64_t group);  // The queue was deleted.
 
 struct metrics_exchange {
     struct span vhost, name;  // Owned.
-    uint64_t publish_in, publish_out;
+    struct metrics_count publish_in, publish_out;
 };
 // Counts one message that was published to an exchange and reached `queues` queues.
 void metrics_exchange_publish(struct span vhost, struct span name, uint32_t queues);

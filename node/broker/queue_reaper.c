@@ -253,6 +253,13 @@ void broker_queue_delete_unused(struct broker *b, void *owner)
     doom(b, owner);
 }
 
+uint64_t broker_queue_owner(const struct broker_queue *q, uint32_t *worker)
+{
+    const uint64_t owner = queue_origin_of((const struct queue *)q).owner;
+    *worker = (uint32_t)(owner >> 48);
+    return owner & ((UINT64_C(1) << 48) - 1);
+}
+
 void broker_queue_describe(const void *owner, struct span *vhost, struct span *name)
 {
     const struct queue *q = owner;

@@ -69,6 +69,8 @@ void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue
 // never hits a later queue of the same name.
 void broker_queue_delete_unused(struct broker *b, void *owner);
 void broker_queue_describe(const void *owner, struct span *vhost, struct span *name);
+// The connection that owns an exclusive queue, and its worker on the queue's node. 0 for any other queue.
+uint64_t broker_queue_owner(const struct broker_queue *q, uint32_t *worker);
 
 // Members of a quorum queue (docs/queue-membership.md). Asked on the worker that owns the group, on
 // the node that leads it; answered once, within `timeout_ms`. RC_OK: so it is now. RC_EXISTS: it was so.

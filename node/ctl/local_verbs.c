@@ -301,8 +301,8 @@ static json_t *log_tail(struct target *t)
         answer = cli_error(EXIT_UNAVAILABLE, "cannot read %s: %s", path, strerror(errno));
     } else {
         json_t *rows = last_lines(f, count);
-        answer = json_pack("{s:i, s:[], s:O, s:{s:s, s:o}}", "exit", EXIT_OK, "columns", "rows", rows,
-                           "object", "result", "ok", "value", rows);
+        answer = json_pack("{s:i, s:b, s:[], s:O, s:{s:s, s:o}}", "exit", EXIT_OK, "is_result", true,
+                           "columns", "rows", rows, "object", "result", "ok", "value", rows);
         fclose(f);
     }
     json_decref(status);

@@ -192,9 +192,12 @@ static void put_pretty_table(struct buf *out, json_t *columns, json_t *rows, boo
     free(widths);
 }
 
-// Rows without columns are sentences. A script that asks for silence goes by the exit code.
-static void put_rows(struct buf *out, const struct command *c, json_t *columns, json_t *rows)
+// Rows without columns are sentences. A script that asks for silence goes by the exit code, unless the
+// sentences are the result that it asked for.
+static void put_rows(struct buf *out, const struct command *c, json_t *answer)
 {
+    json_t *columns = json_object_get(answer, "columns"), *rows = json_object_get(answer, "rows");
+    const bool is_result = json_is_true(json_object_get(answer, "is_result"));
     const bool is_csv = c->formatter == FORMAT_CSV, has_columns = json_array_size(columns) > 0;
     if (c->formatter == FORMAT_PRETTY_TABLE && has_columns && json_array_size(rows) > 0) {
         put_pretty_table(out, columns, rows, !c->has_no_headers);
@@ -203,7 +206,7 @@ static void put_rows(struct buf *out, const struct command *c, json_t *columns, 
     if (has_columns && !c->has_no_headers && (is_csv || json_array_size(rows) > 0)) {
         put_row(out, columns, is_csv);
     }
-    for (size_t i = 0; (has_columns || !c->is_silent) && i < json_array_size(rows); i++) {
+    for (size_t i = 0; (has_columns || is_result || !c->is_silent) && i < json_array_size(rows); i++) {
         put_row(out, json_array_get(rows, i), is_csv);
     }
 }
@@ -241,8 +244,8 @@ static void put_text(struct buf *out, const struct command *c, json_t *answer)
         return;
     }
     if (rows) {
-        put_rows(out, c, json_object_get(answer, "columns"), rows);
-    } else if (object) {
+        put_rows(out, c, answer);
+    } else if (object && !json_object_get(answer, "message")) {
         print_object_text(out, c, object);
     } else if (!c->is_quiet || (c->is_rabbitmq_name && !c->is_silent)) {
         put_message(out, span_of_json(json_object_get(answer, "message")));

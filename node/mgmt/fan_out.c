@@ -2,7 +2,7 @@
 // Asking every node, and visiting every worker (operation.h).
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/cluster_view.h"
 #include <stdlib.h>
 
 enum { NODE_TIMEOUT_MS = 5000 };
@@ -77,10 +77,8 @@ void mgmt_note_missing(json_t *answer, json_t *missing)
         return;
     }
     struct buf text = {0};
-    buf_printf(&text, "the result is incomplete: no answer from");
-    for (size_t i = 0; i < json_array_size(missing); i++) {
-        buf_printf(&text, "%s %s", i > 0 ? "," : "", json_string_value(json_array_get(missing, i)));
-    }
+    buf_printf(&text, "the result is incomplete: no answer from ");
+    names_join(&text, missing);
     json_object_set_new(answer, "warning", json_span(buf_span(&text)));
     json_object_set_new(answer, "missing_nodes", missing);
     json_object_set_new(answer, "exit", json_integer(EXIT_UNAVAILABLE));

@@ -202,6 +202,8 @@ static void on_node_rows(void *ctx, uint32_t node_id, json_t *answer)
     json_t *rows = json_object_get(answer, "rows");
     if (rows) {
         json_array_extend(l->out.rows, rows);
+    } else if (json_object_get(answer, "stopped")) {
+        return;  // A node that does not run has no clients.
     } else if (json_integer_value(json_object_get(answer, "exit")) != EXIT_USAGE) {
         note_missing(l, node_id);
     } else if (l->listing->released_verb) {  // An older node. Without such a verb it has no such objects.
@@ -223,6 +225,7 @@ static void ask_nodes(struct listing_run *l)
     json_t *request = json_pack("{s:s, s:[s], s:o, s:o, s:s}", "verb", "local_rows", "args", r->op->name,
                                 "options", options ? json_deep_copy(options) : json_object(), "columns",
                                 json_deep_copy(l->out.columns), "style", request_is_http(r) ? "http" : "cli");
+    json_object_set(request, "context", json_object_get(r->request, "context"));
     mgmt_ask_all(r->mgmt, request, request_node_timeout_ms(r), on_node_rows, finish, l);
 }
 

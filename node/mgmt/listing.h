@@ -25,6 +25,7 @@ struct mgmt_listing {
     // Is called on every worker of every node. Rows are kept by their "vhost" if the operation is
     // MGMT_IN_VHOST. A user without the monitoring tag sees only those with their own name as "user", or,
     // if the listing has no such column, those in vhosts where the user has permissions.
+    // The function can read the "context" that an operation has put into its request.
     void (*worker_rows)(struct mgmt_rows *out);
     // The verb with which nodes of the first release ask for and serve these worker rows, or NULL.
     const char *released_verb;

@@ -246,6 +246,11 @@ const char *node_name_of(struct mgmt *c, uint32_t node_id)
     return n ? (const char *)n->name.ptr : "?";
 }
 
+struct mgmt_peer node_view(struct mgmt *c, uint32_t node_id)
+{
+    return c->config.peer(c->config.ctx, node_id);
+}
+
 bool node_is_up(struct mgmt *c, uint32_t node_id)
 {
     return node_id == c->config.node_id || host_node_is_alive(c->config.host, node_id);

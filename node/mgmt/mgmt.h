@@ -19,11 +19,19 @@
 struct mgmt;
 struct monitor;
 struct node_config;
+struct session_service;
 struct tls_set;
 
+// What the failure detector knows of another node.
+struct mgmt_peer {
+    bool is_stopped;      // Its host refuses connections to it, so its process has ended.
+    const char *refusal;  // Why one of the two nodes refuses the other, or NULL. Valid for this loop turn.
+};
+
 struct mgmt_config {
+    bool is_app_stopped;  // This process only waits for start_app or reset.
+    struct mgmt_peer (*peer)(void *ctx, uint32_t node_id);
     const char *node_name;
-    const char *cluster_name;
     const char *data_dir;
     const struct node_config *settings;
     struct tls_set *tls;
@@ -36,6 +44,7 @@ struct mgmt_config {
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     // A worker's AMQP connections (NULL: not yet), to be called on that worker.
     struct amqp09 *(*amqp)(void *ctx, uint32_t worker);
+    struct session_service *(*sessions)(void *ctx, uint32_t worker);  // Likewise, of all protocols.
     // Which worker owns a group; what a worker has (to be used on that worker).
     uint32_t (*worker_of)(void *ctx, uint64_t group);
     struct queue_service *(*queues)(void *ctx, uint32_t worker);

@@ -70,6 +70,8 @@ uint32_t request_left_ms(struct mgmt_request *r);
 // The deadline for an operation that waits for a condition. With "--timeout 0" it checks only once.
 uint64_t request_wait_deadline_ns(struct mgmt_request *r);
 struct broker_vhost *request_vhost(struct mgmt_request *r);  // NULL: answered.
+// ops_queue.c: the queue that the first argument names. NULL: answered.
+const struct broker_queue *request_queue(struct mgmt_request *r);
 // ops_queue.c: the quorum queue that the first argument names; NULL: answered, for a classic one with that text.
 const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const char *not_classic);
 
@@ -98,8 +100,10 @@ void mgmt_list(struct mgmt_request *r, const char *banner, json_t *columns, json
 // ---- Other nodes and workers ----
 
 // Runs a request, which it takes, on a node. Another node's answer never comes from inside the call; this
-// node's may. If the node is down or silent for timeout_ms, `done` gets {"exit": 69, "error": ...}.
+// node's may. If the node is down or silent for timeout_ms, `done` gets {"exit": 69, "error": ...},
+// with "stopped" if its process is known to have ended.
 void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeout_ms, mgmt_done_fn *done, void *ctx);
+struct mgmt_peer node_view(struct mgmt *c, uint32_t node_id);
 bool node_is_up(struct mgmt *c, uint32_t node_id);
 const char *node_name_of(struct mgmt *c, uint32_t node_id);  // "?" if unknown; valid until the end of the turn.
 
@@ -148,18 +152,15 @@ bool request_queues_named(struct mgmt_request *r, const char *vhost, const char 
 struct mgmt_replica {
     uint64_t group;
     bool is_here;
-    bool is_asleep;  // Its machine is not restored yet: `info` is empty.
     struct queue_info info;
     struct consensus_status status;
     enum rc rc;  // Of the transfer: RC_EXISTS if it leads already.
 };
 typedef void mgmt_look_fn(void *ctx, const struct mgmt_replica *r);
 void mgmt_look(struct mgmt *c, uint64_t group, uint32_t transfer_to, mgmt_look_fn *done, void *ctx);
-// For what the replica holds, where nobody else tells: one that is asleep is to wake, and is looked at again until it
-// has, for MGMT_WAKE_MS at most.
-enum { MGMT_WAKE_MS = 1000 };
-void mgmt_look_awake(struct mgmt *c, uint64_t group, mgmt_look_fn *done, void *ctx);
 
 // ops_alarm.c: for status and cluster_status.
 json_t *alarms_json(struct mgmt *c);  // New reference.
 void alarms_status(struct mgmt *c, json_t *status);
+json_t *mgmt_listeners(struct mgmt *c);      // ops_status.c. New reference.
+json_t *feature_flags_json(struct mgmt *c);  // ops_feature.c. New reference.

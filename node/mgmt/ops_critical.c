@@ -6,6 +6,7 @@
 // n/2 + 1 are up. A cluster of one node and a node in maintenance mode pass. Asked of the node concerned: its
 // own view counts.
 #include "node/mgmt/operation.h"
+#include "node/base/escape.h"
 #include "node/base/mem.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -56,7 +57,7 @@ static void name_queue(void *ctx, const struct broker_queue *q)
     struct namer *n = ctx;
     for (uint32_t i = 0; i < n->critical->count && i < NAMED_MAX; i++) {
         if (n->critical->groups[i] == q->target->group) {
-            buf_printf(n->out, "\n%.*s in virtual host '%s'", (int)q->name.len, (const char *)q->name.ptr, n->vhost);
+            buf_printf(n->out, "\n%s in virtual host '%s'", escape_name(q->name).text, escape_name(span_str(n->vhost)).text);
         }
     }
 }
@@ -120,6 +121,7 @@ static void finish(void *arg)
         snprintf(text, sizeof(text), "Node %s reported no queues with minimum quorum", r->mgmt->config.node_name);
         mgmt_ok(r, text);
     } else if (c->is_waiting && clock_mono_ns(env_system_clock()) < c->deadline_ns) {
+        request_progress(r, "Waiting for %u queues that would lose their majority", c->count);
         uv_timer_start(&c->timer, on_timer, AGAIN_MS, 0);
         return;
     } else {

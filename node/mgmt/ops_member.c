@@ -52,7 +52,7 @@ static void on_changed(void *ctx, enum rc rc, const char *text)
     if (rc == RC_OK || rc == RC_EXISTS) {
         mgmt_ok(r, NULL);
     } else {
-        mgmt_error(r,
+        mgmt_fail(r, rc,
                   rc == RC_NO_QUORUM || rc == RC_TIMEOUT ? EXIT_TEMPFAIL
                   : rc == RC_NOT_FOUND                   ? EXIT_DATAERR
                                                          : EXIT_UNAVAILABLE,
@@ -241,6 +241,7 @@ static void on_swept(void *ctx, enum rc rc, const char *text)
     free(c);
     s->in_flight--;
     s->done++;
+    request_progress(s->request, "Changed %u of %u replicas", s->done, s->count);
     sweep_pump(s);
 }
 
@@ -260,7 +261,9 @@ static void sweep_pump(struct sweep *s)
         struct broker_member_change what = s->what;
         what.node_id = item->node_id;
         s->in_flight++;
-        if (q) {
+        if (request_left_ms(s->request) == 0) {
+            on_swept(call, RC_SHUTDOWN, "not tried, because the command timed out");
+        } else if (q) {
             mgmt_member_change(c, span_str(item->vhost), q, &what, CHANGE_TIMEOUT_MS, on_swept, call);
         } else {
             on_swept(call, RC_NOT_FOUND, "the queue was deleted");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Verbs about one queue: quorum_status, transfer_leadership, delete_queue, purge_queue (operator-plane §1.5).
+// Verbs about the replicas of one group: quorum_status, metadata_store_status, transfer_leadership.
 #include "node/base/mem.h"
 #include "node/mgmt/operation.h"
 #include <stdio.h>
@@ -7,7 +7,7 @@
 
 enum { NODE_TIMEOUT_MS = 2000 };
 
-static const struct broker_queue *request_queue(struct mgmt_request *r)
+const struct broker_queue *request_queue(struct mgmt_request *r)
 {
     struct broker_vhost *v = request_vhost(r);
     if (!v) {
@@ -15,7 +15,7 @@ static const struct broker_queue *request_queue(struct mgmt_request *r)
     }
     const struct broker_queue *q = broker_queue_find(v, span_str(request_arg(r, 0)));
     if (!q) {
-        mgmt_error(r, EXIT_DATAERR, "queue '%s' was not found in virtual host '%s'", request_arg(r, 0),
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "queue '%s' was not found in virtual host '%s'", request_arg(r, 0),
                   request_option(r, "vhost", "/"));
     }
     return q;
@@ -68,10 +68,7 @@ static void members_done(struct members *m)
     for (uint32_t i = 0; i < m->count; i++) {
         json_array_append_new(rows, m->rows[i]);
     }
-    char banner[600];
-    snprintf(banner, sizeof(banner), "Status of quorum queue %s on node %s ...", request_arg(m->request, 0),
-             m->request->mgmt->config.node_name);
-    mgmt_list(m->request, banner, columns, rows);
+    mgmt_list(m->request, "", columns, rows);
     free(m);
 }
 
@@ -82,7 +79,7 @@ static void on_member(void *ctx, json_t *answer)
     json_t *row = json_object_get(json_object_get(answer, "object"), "row");
     if (row) {
         m->rows[a->at] = json_incref(row);
-        if (strcmp(json_string_value(json_array_get(row, 2)), "") == 0) {
+        if (json_string_length(json_array_get(row, 2)) == 0) {
             json_array_set_new(row, 2, json_string(a->membership));
         }
     } else {
@@ -97,20 +94,13 @@ static void on_member(void *ctx, json_t *answer)
     members_done(m);
 }
 
-static void verb_quorum_status(struct mgmt_request *r)
+static void ask_members(struct mgmt_request *r, struct queue_target t, uint8_t non_voters)
 {
     struct mgmt *c = r->mgmt;
-    const struct broker_queue *q = request_queue(r);
-    if (!q) {
-        return;
-    }
     struct members *m = mem_zalloc(sizeof(*m));
     *m = (struct members){.request = r, .is_asking = true};
     char group[32];
-    snprintf(group, sizeof(group), "%llu", (unsigned long long)q->target->group);
-    struct queue_target t;
-    queue_target_copy(&t, q->target);
-    const uint8_t non_voters = q->non_voters;
+    snprintf(group, sizeof(group), "%llu", (unsigned long long)t.group);
     for (uint32_t i = 0; i < t.members_count; i++) {
         if (!broker_node_by_id(c->broker, t.members[i].node_id)) {
             continue;  // A place that waits for another node.
@@ -131,6 +121,31 @@ static void verb_quorum_status(struct mgmt_request *r)
     }
     m->is_asking = false;
     members_done(m);
+}
+
+static void verb_quorum_status(struct mgmt_request *r)
+{
+    const struct broker_queue *q = request_queue(r);
+    if (q && !queue_type_traits(q->type)->has_raft_members) {
+        mgmt_fail(r, RC_INVALID, EXIT_UNAVAILABLE, "Cannot get quorum status of a %s queue", queue_type_name(q->type));
+    } else if (q) {
+        struct queue_target t;
+        queue_target_copy(&t, q->target);
+        ask_members(r, t, q->non_voters);
+    }
+}
+
+static void verb_metadata_store_status(struct mgmt_request *r)
+{
+    struct consensus_status s;
+    group_status(metastore_group(r->mgmt->metastore), &s);
+    struct queue_target t = {.group = META_GROUP_ID};
+    for (uint32_t i = 0; i < s.config->count && t.members_count < LIMIT_VOTERS; i++) {
+        if (s.config->members[i].is_voter || s.config->count <= LIMIT_VOTERS) {
+            t.members[t.members_count++] = s.config->members[i];
+        }
+    }
+    ask_members(r, t, 0);
 }
 
 static void on_local_member(void *ctx, const struct mgmt_replica *p)
@@ -237,92 +252,19 @@ static void verb_local_transfer(struct mgmt_request *r)
     mgmt_look(r->mgmt, id, node, on_local_transfer, r);
 }
 
-// ---- delete, purge -----------------------------------------------------------------------------------------------
-
-struct removal {
-    struct mgmt_request *request;
-    uint64_t ready;
-};
-
-static void on_deleted(void *ctx, const struct broker_result *result)
-{
-    struct removal *d = ctx;
-    if (result->rc == RC_OK) {
-        char text[100];
-        snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages",
-                 (unsigned long long)d->ready);
-        mgmt_ok(d->request, text);
-    } else {
-        mgmt_error(d->request, result->code == 541 ? EXIT_TEMPFAIL : EXIT_USAGE, "Error: %s", result->text);
-    }
-    free(d);
-}
-
-static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
-{
-    struct removal *d = ctx;
-    struct broker_vhost *v = request_vhost(d->request);
-    if (!v) {
-        free(d);
-        return;
-    }
-    d->ready = rc == RC_OK ? info->ready : 0;
-    const struct broker_queue_delete what = {.name = span_str(request_arg(d->request, 0)), .is_operator = true};
-    broker_queue_delete(d->request->mgmt->broker, v, span_str(""), &what, on_deleted, d);
-}
-
-static void verb_delete_queue(struct mgmt_request *r)
-{
-    const struct broker_queue *q = request_queue(r);
-    if (q) {
-        struct removal *d = mem_zalloc(sizeof(*d));
-        d->request = r;
-        queue_info_get(r->mgmt->queues, q->target, NODE_TIMEOUT_MS, on_counted, d);
-    }
-}
-
-static void on_purged(void *ctx, struct queue_session *s, uint64_t token, uint64_t count)
-{
-    (void)token;
-    (void)count;
-    mgmt_ok(ctx, NULL);
-    queue_session_close(s);
-}
-
-static void on_purge_ended(void *ctx, struct queue_session *s, bool is_deleted)
-{
-    (void)s;
-    (void)is_deleted;
-    mgmt_error(ctx, EXIT_UNAVAILABLE, "Error: the queue went away");
-}
-
-static void verb_purge_queue(struct mgmt_request *r)
-{
-    static const struct queue_callbacks callbacks = {.purge_done = on_purged, .ended = on_purge_ended};
-    const struct broker_queue *q = request_queue(r);
-    if (q) {
-        struct queue_session *s = queue_session_open(r->mgmt->queues, q->target, &callbacks, r);
-        queue_session_purge(s, 1);
-    }
-}
-
 static const struct mgmt_op ops[] = {
-    {.name = "delete_queue",
-     .run = verb_delete_queue,
-     .usage = "QUEUE",
-     .help = "Deletes a queue with its messages.",
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
-    {.name = "purge_queue",
-     .run = verb_purge_queue,
-     .usage = "QUEUE",
-     .help = "Deletes the ready messages of a queue.",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
     {.name = "quorum_status",
      .run = verb_quorum_status,
      .usage = "QUEUE",
      .help = "Shows the Raft state of each replica of a quorum queue.",
+     .banner = "Status of quorum queue {0} on node {node} ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_IN_VHOST},
+    {.name = "metadata_store_status",
+     .run = verb_metadata_store_status,
+     .help = "Shows the Raft state of each replica of the metadata store.",
+     .banner = "Status of metadata store on node {node} ...",
+     .access = MGMT_MONITORING},
     {.name = "transfer_leadership",
      .run = verb_transfer_leadership,
      .usage = "QUEUE NODE",
@@ -331,4 +273,4 @@ static const struct mgmt_op ops[] = {
     {.name = "local_member", .run = verb_local_member, .usage = "GROUP", .flags = MGMT_INTERNAL},
     {.name = "local_transfer", .run = verb_local_transfer, .usage = "GROUP NODE", .flags = MGMT_INTERNAL},
 };
-MGMT_SUBJECT(mgmt_queue_ops, "Queues", ops);
+MGMT_SUBJECT(mgmt_queue_ops, "Replicas", ops);

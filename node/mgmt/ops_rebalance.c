@@ -133,6 +133,7 @@ static void on_moved(void *ctx, json_t *answer)
     struct rebalance *b = ctx;
     json_decref(answer);  // What did not move is seen when the nodes are asked again.
     b->in_flight--;
+    request_progress(b->request, "Moving leaders: at queue %u of %u in round %u", b->next, b->items_count, b->round + 1);
     pump(b);
 }
 

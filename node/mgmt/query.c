@@ -10,11 +10,11 @@ bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r)
     *q = (struct mgmt_query){0};
     json_t *query = json_object_get(r->request, "query");
     json_int_t page = 0, page_size = PAGE_SIZE_DEFAULT;
-    int is_regex = 0, is_reversed = 0;
+    int is_regex = 0, is_exact = 0, is_reversed = 0;
     json_error_t error;
-    if (query && json_unpack_ex(query, &error, JSON_STRICT, "{s?s, s?b, s?s, s?b, s?I, s?I}", "name",
-                                &q->name, "regex", &is_regex, "sort", &q->sort, "reverse", &is_reversed,
-                                "page", &page, "page_size", &page_size) != 0) {
+    if (query && json_unpack_ex(query, &error, JSON_STRICT, "{s?s, s?b, s?b, s?s, s?b, s?I, s?I}", "name",
+                                &q->name, "regex", &is_regex, "exact", &is_exact, "sort", &q->sort, "reverse",
+                                &is_reversed, "page", &page, "page_size", &page_size) != 0) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "the query is not valid: %s", error.text);
         return false;
     }
@@ -30,10 +30,11 @@ bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r)
     q->is_reversed = is_reversed;
     q->page = (size_t)page;
     q->page_size = (size_t)page_size;
-    if (q->name) {
+    q->is_exact = q->name && is_exact;
+    if (q->name && !q->is_exact) {
         q->pattern = request_pattern(r, q->name, is_regex ? MGMT_MATCH_REGEX_ANY_CASE : MGMT_MATCH_SUBSTRING);
     }
-    return !q->name || q->pattern;
+    return !q->name || q->is_exact || q->pattern;
 }
 
 void mgmt_query_deinit(struct mgmt_query *q)
@@ -44,7 +45,8 @@ void mgmt_query_deinit(struct mgmt_query *q)
 
 bool mgmt_query_admits(struct mgmt_query *q, struct span name)
 {
-    const bool is_match = !q->pattern || mgmt_pattern_matches(q->pattern, name);
+    const bool is_match = q->is_exact ? span_equal(name, span_str(q->name))
+                                      : !q->pattern || mgmt_pattern_matches(q->pattern, name);
     q->total++;
     q->filtered += is_match;
     return is_match;

@@ -5,6 +5,7 @@
 
 struct mgmt_query {
     const char *name;  // Borrowed from the request; NULL means no filter.
+    bool is_exact;     // The name must be equal, not merely match.
     struct mgmt_pattern *pattern;
     const char *sort;  // A column, or NULL for the listing's own order. Borrowed.
     bool is_reversed;

@@ -238,6 +238,9 @@ static uint64_t expire_call(struct mgmt *c, uint64_t now_ns)
             if (!call->failure) {
                 json_object_set_new(answer, "unanswered", json_true());
             }
+            if (node_view(c, call->node_id).is_stopped) {
+                json_object_set_new(answer, "stopped", json_true());
+            }
             finish(c, call, answer);
             return now_ns;
         }

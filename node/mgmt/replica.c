@@ -10,32 +10,19 @@ struct look {
     struct mgmt_replica replica;
     struct config config;
     uint32_t transfer_to;  // 0: only look.
-    bool must_wake;
-    uint32_t waited_ms;
-    struct mgmt_timer timer;
     mgmt_look_fn *done;
     void *ctx;
 };
 
-enum { AGAIN_MS = 20 };
-
-static void look(void *arg);
-
-static void look_again(void *arg)
+static uint32_t worker_of(const struct look *l)
 {
-    struct look *l = arg;
-    struct mgmt_config *c = &l->mgmt->config;
-    c->post(c->ctx, c->worker_of(c->ctx, l->replica.group), look, l);
+    const struct mgmt_config *c = &l->mgmt->config;
+    return l->replica.group == META_GROUP_ID ? 0 : c->worker_of(c->ctx, l->replica.group);
 }
 
 static void answer(void *arg)
 {
     struct look *l = arg;
-    if (l->must_wake && l->replica.is_asleep && l->waited_ms < MGMT_WAKE_MS) {
-        l->waited_ms += AGAIN_MS;
-        mgmt_after(l->mgmt, AGAIN_MS, look_again, l, &l->timer);
-        return;
-    }
     l->done(l->ctx, &l->replica);
     free(l);
 }
@@ -56,17 +43,16 @@ static void look(void *arg)
 {
     struct look *l = arg;
     struct mgmt_config *c = &l->mgmt->config;
-    uint32_t worker = c->worker_of(c->ctx, l->replica.group);
+    uint32_t worker = worker_of(l);
     struct mgmt_replica *r = &l->replica;
     r->is_here = queue_replica_info(c->queues(c->ctx, worker), r->group, &r->info, &r->status);
+    if (r->group == META_GROUP_ID) {
+        group_status(metastore_group(l->mgmt->metastore), &r->status);
+        r->is_here = true;
+    }
     if (r->is_here && r->status.config) {
         config_copy(&l->config, r->status.config);  // Borrowed from the replica while on its thread.
         r->status.config = &l->config;
-    }
-    struct group *g = r->is_here ? host_group_find(c->host_of(c->ctx, worker), r->group) : NULL;
-    r->is_asleep = g && group_is_asleep(g);
-    if (r->is_asleep && l->must_wake) {
-        group_wake(g);
     }
     if (l->transfer_to != 0) {
         transfer(l, c->host_of(c->ctx, worker));
@@ -78,12 +64,5 @@ void mgmt_look(struct mgmt *c, uint64_t group, uint32_t transfer_to, mgmt_look_f
 {
     struct look *l = mem_zalloc(sizeof(*l));
     *l = (struct look){.mgmt = c, .replica = {.group = group}, .transfer_to = transfer_to, .done = done, .ctx = ctx};
-    look_again(l);
-}
-
-void mgmt_look_awake(struct mgmt *c, uint64_t group, mgmt_look_fn *done, void *ctx)
-{
-    struct look *l = mem_zalloc(sizeof(*l));
-    *l = (struct look){.mgmt = c, .replica = {.group = group}, .must_wake = true, .done = done, .ctx = ctx};
-    look_again(l);
+    c->config.post(c->config.ctx, worker_of(l), look, l);
 }

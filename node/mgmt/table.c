@@ -7,9 +7,13 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
 // One subject per line, in the order of the help.
 // clang-format off
 #define SUBJECTS(X) \
+    X(mgmt_status_ops) \
     X(mgmt_node_ops) \
+    X(mgmt_feature_ops) \
     X(mgmt_cli_node_ops) \
     X(mgmt_alarm_ops) \
+    X(mgmt_doctor_ops) \
+    X(mgmt_check_ops) \
     X(mgmt_critical_ops) \
     X(mgmt_health_ops) \
     X(mgmt_config_ops) \
@@ -18,7 +22,11 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_permission_ops) \
     X(mgmt_vhost_ops) \
     X(mgmt_policy_ops) \
-    X(mgmt_list_ops) \
+    X(mgmt_connection_ops) \
+    X(mgmt_consumer_ops) \
+    X(mgmt_exchange_ops) \
+    X(mgmt_queue_list_ops) \
+    X(mgmt_purge_ops) \
     X(mgmt_queue_ops) \
     X(mgmt_peek_ops) \
     X(mgmt_upkeep_ops) \
@@ -27,6 +35,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \
+    X(mgmt_queue_stats_ops) \
+    X(mgmt_metrics_ops) \
     X(mgmt_listing_ops)
 // clang-format on
 

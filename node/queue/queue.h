@@ -101,6 +101,8 @@ bool queue_session_sync(struct queue_session *s, struct queue_wait *w);
 // Closes the session and calls w->done once the queue has applied everything, the return of its deliveries included, or
 // is gone. Returns false, and calls nothing, if there is nothing to wait for.
 bool queue_session_close_then(struct queue_session *s, struct queue_wait *w);
+// The number by which the leader knows this session (queue_consumer_info). 0 for a type with a driver.
+uint64_t queue_session_number(const struct queue_session *s);
 void *queue_session_ctx(struct queue_session *s);
 // False: no leader has answered for longer than elections take (QUEUE_LEADERLESS_NS), so there is no majority, and what was
 // handed in waits for one. True says nothing of how soon an answer comes.
@@ -307,6 +309,7 @@ struct queue_consumer_info {
     bool is_no_ack, is_active;
     int32_t priority;
     struct span channel;   // A stable printable id.
+    uint64_t session_number;
 };
 bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_info *info,
                         struct consensus_status *status);

@@ -3,6 +3,7 @@
 #include "node/server/node.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/metrics.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -140,6 +141,34 @@ static struct amqp09 *amqp_of(void *ctx, uint32_t worker)
     return ((struct node *)ctx)->workers[worker].amqp;
 }
 
+static struct session_service *sessions_of(void *ctx, uint32_t worker)
+{
+    return ((struct node *)ctx)->workers[worker].sessions;
+}
+
+struct peer_search {
+    uint32_t node_id;
+    struct mgmt_peer found;
+};
+
+static void match_peer(void *ctx, const struct peer_info *p)
+{
+    struct peer_search *s = ctx;
+    if (p->node_id == s->node_id) {
+        s->found = (struct mgmt_peer){.is_stopped = p->verdict == NODE_DEAD, .refusal = p->refusal};
+    }
+}
+
+static struct mgmt_peer peer_of(void *ctx, uint32_t node_id)
+{
+    struct node *n = ctx;
+    struct peer_search search = {.node_id = node_id};
+    if (n->peers) {
+        peer_net_each(n->peers, match_peer, &search);
+    }
+    return search.found;
+}
+
 static struct queue_service *queues_of(void *ctx, uint32_t worker)
 {
     return ((struct node *)ctx)->workers[worker].queues;
@@ -184,6 +213,7 @@ static void on_worker_started(void *ctx)
 static void on_worker_stopping(void *ctx)
 {
     struct node_worker *w = ctx;
+    metrics_release();
     listeners_close(w);
     if (w->number == 0 && w->node->peers) {
         peer_net_close(w->node->peers, NULL, NULL);
@@ -374,12 +404,13 @@ enum rc node_start(struct node *n, struct buf *error)
     }
     struct mgmt_config c = {
         .node_name = n->config.node_name,
-        .cluster_name = n->config.cluster_name,
         .data_dir = n->config.data_dir,
         .workers = n->workers_count,
         .loop = rc == RC_OK ? worker_loop(n->workers[0].worker) : NULL,
         .post = node_post,
         .amqp = amqp_of,
+        .sessions = sessions_of,
+        .peer = peer_of,
         .worker_of = node_worker_of,
         .queues = queues_of,
         .host_of = host_of,

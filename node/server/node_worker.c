@@ -5,6 +5,7 @@
 // was applied makes replies and deliveries) -> confirms -> sockets. Nothing waits for the next turn that this
 // one made ready.
 #include "node/base/log.h"
+#include "node/base/metrics.h"
 #include "node/server/node.h"
 #include "node/server/queue_hooks.h"
 #include <stdlib.h>
@@ -356,6 +357,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, queue_service_next(w->queues));
         next = earlier(next, socket_pool_flush(w->sockets));
         atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues), memory_order_relaxed);
+        metrics_sample(host_now(w->host));
         open_when_ready(w);
         next = earlier(next, drain_turn(w, clock_mono_ns(env_system_clock())));
         if (host_is_failed(w->host)) {

@@ -93,7 +93,7 @@ def unanswered(c):
 
 
 def asleep(c):
-    """A replica that nobody needed since its node's start has not read its state yet: alone it says what it holds all the same."""
+    """A replica that nobody needed since its node's start has not read its state yet: without its leader the queue has no count, not a false one."""
     c.declare("n2", "asleep")
     c.lead("asleep", "n2")
     ch = c.connect("n2").channel()
@@ -104,9 +104,10 @@ def asleep(c):
     wrong = [] if c.json("n1", "status")["warren"]["asleep"] > 0 else ["nothing sleeps on n1, so this shows nothing"]
     for n in ("n2", "n3"): c.do("pause", n)  # The leader is known for a while yet, and does not answer.
     rows = {r["name"]: r["messages"] for r in c.json("n1", "list_queues", "name", "messages")}
-    if rows.get("asleep") != 7: wrong.append(f"list_queues: {rows}")
+    if rows.get("asleep") != "": wrong.append(f"list_queues: {rows}")
     for n in ("n2", "n3"): c.do("resume", n)
     c.ctl("n1", "-q", "await_online_nodes", "3")
+    if not until(lambda: {"name": "asleep", "messages": 7} in c.json("n1", "list_queues", "name", "messages"), 10): wrong.append("no count afterwards")
     return wrong
 
 
@@ -157,7 +158,7 @@ def wiped_and_cut(c):
 with Cluster(3) as c:
     t.run("with one node of three nothing succeeds falsely, lists answer, and a second node is enough to go on", minority, c)
     t.run("what is asked of a queue without a majority is refused in time", unanswered, c)
-    t.run("a replica that sleeps says what it holds when it is alone", asleep, c)
+    t.run("a replica that sleeps gives no count when it is alone", asleep, c)
     t.run("two wiped nodes found no second cluster", two_wiped, c)
     t.run("CL-02: a lagging node and a wiped one do not make a majority", wiped_and_cut, c)
 t.end()

@@ -38,24 +38,6 @@ uint64_t amqp09_turn_end(struct amqp09 *s);
 
 // ---- listings: names of columns as in RabbitMQ (operator-plane §2.4) ----------------------------
 
-struct amqp09_connection_info {
-    uint64_t id;       // Of this worker.
-    struct span name;  // "peer:port -> host:port"
-    struct span user, vhost;
-    struct span peer_host, host;
-    uint16_t peer_port, port;
-    const char *state;     // starting, tuning, opening, running, flow, blocked, closing, closed
-    const char *protocol;  // "AMQP 0-9-1"
-    struct span auth_mechanism;
-    uint32_t channels, channel_max, frame_max, timeout;
-    uint64_t recv_oct, recv_cnt, send_oct, send_cnt, send_pend;
-    int64_t connected_at;           // ms since 1970
-    struct span client_properties;  // Field table, content.
-    struct span connection_name;    // Given by the client; empty if none.
-};
-typedef void amqp09_connection_fn(void *ctx, const struct amqp09_connection_info *info);
-void amqp09_connections_each(struct amqp09 *s, amqp09_connection_fn *each, void *ctx);
-
 // Messages since the channel was opened.
 struct amqp09_channel_counters {
     uint64_t flow[METRICS_FLOW];
@@ -80,6 +62,8 @@ void amqp09_channels_each(struct amqp09 *s, amqp09_channel_fn *each, void *ctx);
 struct amqp09_consumer_info {
     const struct amqp09_channel_info *channel;
     struct span queue_name, consumer_tag;
+    uint64_t group;                       // Of the queue.
+    const struct queue_session *session;  // NULL once it is closed.
     bool is_ack_required, is_exclusive;
     uint32_t prefetch_count;
     struct span arguments;  // Field table, content.

@@ -21,26 +21,6 @@ void connection_describe(const struct session *session, struct session_details *
     };
 }
 
-void amqp09_connections_each(struct amqp09 *s, amqp09_connection_fn *each, void *ctx)
-{
-    list_each(item, &s->connections)
-    {
-        const struct session *c = &list_entry(item, struct connection, link)->session;
-        struct session_details d;
-        session_describe(c, &d);
-        each(ctx, &(struct amqp09_connection_info){
-                      .id = c->id, .name = span_str(c->name), .user = c->user_name, .vhost = c->vhost_name,
-                      .peer_host = span_str(c->peer.peer_host), .host = span_str(c->peer.host),
-                      .peer_port = c->peer.peer_port, .port = c->peer.port, .state = d.state,
-                      .protocol = c->protocol->name, .auth_mechanism = span_str(c->mechanism),
-                      .channels = d.channels, .channel_max = d.channel_max, .frame_max = d.frame_max,
-                      .timeout = d.heartbeat_s, .recv_oct = d.recv_oct, .recv_cnt = d.recv_cnt,
-                      .send_oct = d.send_oct, .send_cnt = d.send_cnt, .send_pend = d.send_pend,
-                      .connected_at = c->connected_at_ms, .client_properties = d.client_properties,
-                      .connection_name = d.client_name});
-    }
-}
-
 static void channel_describe(const struct channel *ch, struct amqp09_channel_info *i)
 {
     const struct connection *c = ch->connection;
@@ -91,6 +71,8 @@ static void consumers_of(const struct channel *ch, amqp09_consumer_fn *each, voi
             .channel = &channel,
             .queue_name = k->queue->base.name,
             .consumer_tag = k->tag,
+            .group = k->queue->base.group,
+            .session = k->queue->base.session,
             .is_ack_required = !k->is_no_ack,
             .is_exclusive = k->is_exclusive,
             .prefetch_count = k->prefetch,

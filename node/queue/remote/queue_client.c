@@ -376,6 +376,11 @@ static bool session_close_then(struct queue_session *s, struct queue_wait *w)
     return true;
 }
 
+uint64_t queue_session_number(const struct queue_session *s)
+{
+    return s->head.ops == &session_ops ? s->id.counter : 0;
+}
+
 static const struct queue_session_ops session_ops = {
     .sync = session_sync,
     .close_then = session_close_then,

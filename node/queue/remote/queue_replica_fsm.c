@@ -453,6 +453,7 @@ void queue_replica_consumers(struct queue_service *q, uint64_t group,
             .is_active = !f->settings.is_single_active || f->busy->active == c,
             .priority = c->priority,
             .channel = buf_span(&channel),
+            .session_number = id.counter,
         };
         each(ctx, &info);
         buf_deinit(&channel);

@@ -549,21 +549,23 @@ START_TEST(an_operator_closes_with_320)
 }
 END_TEST
 
-static void see_connection(void *ctx, const struct amqp09_connection_info *i)
+static void see_connection(void *ctx, struct session *s)
 {
     (*(int *)ctx)++;
-    EXPECT_TEXT(i->name, "127.0.0.1:40000 -> 127.0.0.1:5672");
-    EXPECT_TEXT(i->user, "u");
-    EXPECT_TEXT(i->vhost, "/");
-    EXPECT_TEXT(i->auth_mechanism, "PLAIN");
-    EXPECT_TEXT(i->connection_name, "mine");
-    ck_assert_str_eq(i->state, "running");
-    ck_assert_str_eq(i->protocol, "AMQP 0-9-1");
-    ck_assert_uint_eq(i->channels, 1);
-    ck_assert_uint_eq(i->frame_max, 131072);
-    ck_assert_uint_eq(i->timeout, 60);
-    ck_assert_uint_gt(i->recv_oct, 100);
-    ck_assert_uint_gt(i->send_oct, 100);
+    struct session_details d;
+    session_describe(s, &d);
+    ck_assert_str_eq(s->name, "127.0.0.1:40000 -> 127.0.0.1:5672");
+    EXPECT_TEXT(s->user_name, "u");
+    EXPECT_TEXT(s->vhost_name, "/");
+    ck_assert_str_eq(s->mechanism, "PLAIN");
+    EXPECT_TEXT(d.client_name, "mine");
+    ck_assert_str_eq(d.state, "running");
+    ck_assert_str_eq(s->protocol->name, "AMQP 0-9-1");
+    ck_assert_uint_eq(d.channels, 1);
+    ck_assert_uint_eq(d.frame_max, 131072);
+    ck_assert_uint_eq(d.heartbeat_s, 60);
+    ck_assert_uint_gt(d.recv_oct, 100);
+    ck_assert_uint_gt(d.send_oct, 100);
 }
 
 START_TEST(listings_show_the_connection)
@@ -572,7 +574,7 @@ START_TEST(listings_show_the_connection)
     client_open(t, "u");
     client_channel(t, 1);
     int seen = 0;
-    amqp09_connections_each(t->service, see_connection, &seen);
+    session_each(stub.sessions, see_connection, &seen);
     ck_assert_int_eq(seen, 1);
     end();
 }

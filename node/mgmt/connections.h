@@ -1,0 +1,9 @@
+// SPDX-License-Identifier: Apache-2.0
+// How connections and channels are named in rows. Any thread; each function gives a new reference.
+#pragma once
+#include "node/mgmt/listing.h"
+
+// What stands for the Erlang process id of a connection in RabbitMQ's listings.
+json_t *connection_pid(const char *node, uint32_t worker, uint64_t id);
+// A channel's pid, name, number, user and node, with its connection's name and peer address.
+json_t *channel_identity(const struct mgmt_rows *out, const struct amqp09_channel_info *info);

@@ -1,0 +1,279 @@
+// SPDX-License-Identifier: Apache-2.0
+// Health checks that a node answers from what it knows already. Their wording is RabbitMQ's, which probes
+// search for. In JSON a check gives "result", "message" and the details that the HTTP API needs.
+#include "node/config/config.h"
+#include "node/mgmt/cluster_view.h"
+#include "node/mgmt/parse.h"
+#include <strings.h>
+
+// Takes `details`, which may be NULL, and `message`.
+static void conclude(struct mgmt_request *r, bool has_passed, json_t *details, json_t *message)
+{
+    message = message ? message : json_string("");
+    json_t *object = json_pack("{s:s, s:o, s:O}", "result", has_passed ? "ok" : "error", "node",
+                               json_text(r->mgmt->config.node_name), "message", message);
+    json_object_update_new(object, details);
+    mgmt_answer(r, json_pack("{s:i, s:o, s:o}", "exit", has_passed ? EXIT_OK : EXIT_UNAVAILABLE, "object",
+                             object, has_passed ? "message" : "error", message));
+}
+
+static const char *node_of(struct mgmt_request *r)
+{
+    return r->mgmt->config.node_name;
+}
+
+// ---- Is it up? ----
+
+static void ping(struct mgmt_request *r)
+{
+    const char *why = node_not_running(r->mgmt);
+    mgmt_answer(r, json_pack("{s:i, s:s, s:s, s:s, s:o*}", "exit", EXIT_OK, "result", "ok", "node",
+                             node_of(r), "message", "Ping succeeded", "warning",
+                             why ? json_sprintf("the node serves no clients: %s", why) : NULL));
+}
+
+static json_t *running_message(struct mgmt_request *r, const char *why_not)
+{
+    return why_not ? json_sprintf("RabbitMQ on node %s is not running or has not fully booted yet: %s",
+                                  node_of(r), why_not)
+                   : json_sprintf("RabbitMQ on node %s is fully booted and running", node_of(r));
+}
+
+static void check_running(struct mgmt_request *r)
+{
+    const char *why = node_not_running(r->mgmt);
+    conclude(r, !why, NULL, running_message(r, why));
+}
+
+static void is_running(struct mgmt_request *r)
+{
+    const char *why = node_not_running(r->mgmt);
+    conclude(r, true, json_pack("{s:b}", "result", !why), running_message(r, why));
+}
+
+static void is_booting(struct mgmt_request *r)
+{
+    const char *waiting = r->mgmt->config.waiting_for(r->mgmt->config.ctx);
+    const bool is_on_its_way = *waiting && !r->mgmt->config.is_app_stopped;
+    conclude(r, true, json_pack("{s:b}", "result", is_on_its_way),
+             is_on_its_way
+                 ? json_sprintf("RabbitMQ on node %s is booting: %s", node_of(r), waiting)
+                 : json_sprintf("RabbitMQ on node %s is fully booted (check with is_running), stopped or has "
+                                "not started booting yet",
+                                node_of(r)));
+}
+
+static void check_ready(struct mgmt_request *r)
+{
+    struct cluster_view view;
+    cluster_view_get(r->mgmt, &view);
+    const char *why = node_not_running(r->mgmt);
+    if (!why && r->mgmt->config.is_draining(r->mgmt->config.ctx)) {
+        why = "it is in maintenance mode";
+    } else if (!why && !cluster_has_majority(&view)) {
+        why = "it cannot reach a majority of the cluster";
+    }
+    conclude(r, !why, NULL,
+             why ? json_sprintf("Node %s is not ready to serve clients: %s", node_of(r), why)
+                 : json_sprintf("Node %s is ready to serve clients", node_of(r)));
+}
+
+// Metadata is only ever committed together with the first vhost and user, so "with data" asks nothing more.
+static void check_metadata_store(struct mgmt_request *r)
+{
+    const char *why = node_not_running(r->mgmt);
+    conclude(r, !why, NULL,
+             why ? json_sprintf("Metadata store on node %s has not yet completed its initialization: %s",
+                                node_of(r), why)
+                 : json_sprintf("Metadata store on node %s has completed its initialization", node_of(r)));
+}
+
+// A vhost is a record, not a process: it runs wherever the node does.
+static void check_virtual_hosts(struct mgmt_request *r)
+{
+    conclude(r, true, NULL, json_sprintf("Node %s reported all vhosts as running", node_of(r)));
+}
+
+static void check_cluster_size(struct mgmt_request *r)
+{
+    struct cluster_view view;
+    cluster_view_get(r->mgmt, &view);
+    const uint32_t hint = r->mgmt->config.settings->discovery.size_hint, target = hint > 0 ? hint : 1;
+    const bool is_reached = view.nodes_up >= target;
+    conclude(r, is_reached,
+             json_pack("{s:I, s:I}", "online", (json_int_t)view.nodes_up, "target", (json_int_t)target),
+             is_reached
+                 ? json_sprintf("Target cluster size has been reached on node %s", node_of(r))
+                 : json_sprintf("Target cluster size has not been reached on node %s: %u of %u nodes are up",
+                                node_of(r), view.nodes_up, target));
+}
+
+static void nothing_to_check(struct mgmt_request *r)
+{
+    conclude(r, true, NULL, json_string("There is nothing to check: classic queues are never mirrored"));
+}
+
+// ---- Listeners ----
+
+// Client listeners are closed while the node starts and in maintenance mode.
+static json_t *open_listeners(struct mgmt *c)
+{
+    json_t *all = mgmt_listeners(c);
+    const bool serves_clients =
+        !*c->config.waiting_for(c->config.ctx) && !c->config.is_draining(c->config.ctx);
+    for (size_t i = json_array_size(all); !serves_clients && i-- > 0;) {
+        const char *protocol = json_string_value(json_object_get(json_array_get(all, i), "protocol"));
+        if (mgmt_has_word("amqp amqp/ssl stream stream/ssl", protocol)) {
+            json_array_remove(all, i);
+        }
+    }
+    return all;
+}
+
+// Takes `wanted`. `what` is how the message names it.
+static void check_listener(struct mgmt_request *r, const char *key, json_t *wanted, const char *what)
+{
+    json_t *all = open_listeners(r->mgmt), *found = json_array();
+    struct buf list = {0};
+    bool is_open = false;
+    for (size_t i = 0; i < json_array_size(all); i++) {
+        json_t *value = json_object_get(json_array_get(all, i), key);
+        is_open |= json_equal(value, wanted);
+        json_array_append(found, value);
+        if (json_is_string(value)) {
+            buf_printf(&list, "%s%s", i > 0 ? ", " : "", json_string_value(value));
+        } else {
+            buf_printf(&list, "%s%lld", i > 0 ? ", " : "", (long long)json_integer_value(value));
+        }
+    }
+    buf_u8(&list, '\0');
+    const bool is_port = json_is_integer(wanted);
+    conclude(r, is_open,
+             is_open ? json_pack("{s:O}", key, wanted)
+                     : json_pack("{s:O, s:O, s:O}", "missing", wanted, is_port ? "ports" : "protocols", found,
+                                 "listeners", all),
+             is_open ? json_sprintf("A listener for %s %s is running on node %s.", key, what, node_of(r))
+                     : json_sprintf("No listener for %s %s is active on node %s. Found listeners %s: %s", key,
+                                    what, node_of(r),
+                                    is_port ? "that use the following ports" : "for the following protocols",
+                                    (const char *)list.ptr));
+    json_decref(all);
+    json_decref(found);
+    json_decref(wanted);
+    buf_deinit(&list);
+}
+
+static void check_port_listener(struct mgmt_request *r)
+{
+    uint64_t port;
+    if (mgmt_parse_number(request_arg(r, 0), UINT16_MAX, &port)) {
+        check_listener(r, "port", json_integer((json_int_t)port), request_arg(r, 0));
+    } else {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Error (argument validation): '%s' is not a port",
+                  request_arg(r, 0));
+    }
+}
+
+static void check_protocol_listener(struct mgmt_request *r)
+{
+    static const char *const aliases[][2] = {
+        {"amqp", "amqp091 amqp0.9.1 amqp0-9-1 amqp0_9_1"},
+        {"amqp/ssl", "amqps amqp/tls amqp+ssl amqp+tls"},
+        {"stream", "streams"},
+        {"stream/ssl", "stream/tls stream+ssl stream+tls streams/ssl streams/tls"},
+        {"http", "management management_ui ui http_api"},
+        {"https", "management/ssl management/tls management+ssl management+tls"},
+        {"http/prometheus", "prometheus"},
+        {"clustering", "cli distribution"},
+    };
+    const char *protocol = request_arg(r, 0);
+    for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++) {
+        if (strcasecmp(aliases[i][0], protocol) == 0 || mgmt_has_word(aliases[i][1], protocol)) {
+            protocol = aliases[i][0];
+        }
+    }
+    check_listener(r, "protocol", json_string(protocol), protocol);
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "ping",
+     .run = ping,
+     .help =
+         "Succeeds if the node's process answers, which suits a liveness probe. It does not mean that the "
+         "node serves clients.",
+     .banner = "Will ping {node}. This only checks if the OS process is running.",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_running",
+     .run = check_running,
+     .help = "Fails unless the node has started and is a member of its cluster.",
+     .banner = "Checking if RabbitMQ is running on node {node} ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_ready",
+     .run = check_ready,
+     .help = "Fails unless the node runs, reaches a majority and is not in maintenance mode. This suits a "
+             "readiness probe.",
+     .access = MGMT_ANYONE,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "is_running",
+     .run = is_running,
+     .help = "Says whether check_running would pass, and succeeds either way.",
+     .banner = "Asking node {node} for its status ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "is_booting",
+     .run = is_booting,
+     .help = "Says whether the node is still starting, and succeeds either way.",
+     .banner = "Asking node {node} for its boot status ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_port_listener",
+     .run = check_port_listener,
+     .usage = "PORT",
+     .help = "Fails unless the node listens on the port.",
+     .banner = "Asking node {node} if there's an active listener on port {0} ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "check_protocol_listener",
+     .run = check_protocol_listener,
+     .usage = "PROTOCOL",
+     .help = "Fails unless the node listens for the protocol, such as amqp, amqps, stream or http.",
+     .banner = "Asking node {node} if there's an active listener for protocol {0} ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "check_virtual_hosts",
+     .run = check_virtual_hosts,
+     .help = "Succeeds on any running node, since a vhost cannot fail by itself.",
+     .banner = "Checking if all vhosts are running on node {node} ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "check_if_metadata_store_is_initialized",
+     .run = check_metadata_store,
+     .help = "Fails until the node has current metadata.",
+     .banner = "Checking if metadata store on node {node} has finished initializing ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_if_metadata_store_is_initialized_with_data",
+     .run = check_metadata_store,
+     .help = "Is the same as check_if_metadata_store_is_initialized.",
+     .banner = "Checking if metadata store on node {node} has finished initializing ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "has_reached_target_cluster_size",
+     .run = check_cluster_size,
+     .help = "Fails while fewer nodes are up than cluster_formation.target_cluster_size_hint.",
+     .banner = "Checking if target cluster size has been reached on node {node} ...",
+     .access = MGMT_ANYONE},
+    {.name = "node_health_check",
+     .run = check_running,
+     .help = "Is an old name for check_running.",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_if_node_is_mirror_sync_critical",
+     .run = nothing_to_check,
+     .help = "Always succeeds; it exists for old scripts.",
+     .access = MGMT_MANAGEMENT},
+    {.name = "await_online_synchronized_mirror",
+     .run = nothing_to_check,
+     .help = "Always succeeds; it exists for old scripts.",
+     .access = MGMT_MANAGEMENT},
+};
+MGMT_SUBJECT(mgmt_check_ops, "Health checks", ops);
