@@ -17,7 +17,7 @@ class Ledger:
 
     def __init__(self, nodes, queues, seed, on_line=None):
         args = [f"{build}/warren-ledger", "--seed", str(seed)]
-        for name, host in nodes: args += ["--node", f"{name}={host}:5672"]
+        for name, host in nodes: args += ["--node", f"{name}={host}" if ":" in host else f"{name}={host}:5672"]
         for q in queues: args += ["--queue", q]
         self.process = subprocess.Popen(args, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self.lines, self.violations, self.errors, self.reasons = [], [], [], {}
