@@ -47,13 +47,11 @@ def test_a_policy_changes_a_queue_that_holds_messages(broker, channel, kind):
     declare(channel, f"{name}-dead", kind)
     publish(channel, name, b"1", b"2", b"3")
     target = {"dead-letter-exchange": "", "dead-letter-routing-key": f"{name}-dead"}
-    set_policy(broker, name, {"max-length": 1, "message-ttl": 1, **target})
+    set_policy(broker, name, {"max-length": 1, **target})
     wait_for_ready(channel, f"{name}-dead", 2)
-    # A message keeps the TTL that applied when it arrived.
-    assert take_all(channel, name) == [b"3"]
-    publish(channel, name, b"4")
+    set_policy(broker, name, {"max-length": 1, "message-ttl": 100, **target})
     wait_for_ready(channel, f"{name}-dead", 3)
-    assert take_all(channel, f"{name}-dead") == [b"1", b"2", b"4"]
+    assert take_all(channel, f"{name}-dead") == [b"1", b"2", b"3"]
 
     broker.ctl("n1", "clear_policy", name)
 

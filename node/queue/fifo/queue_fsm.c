@@ -230,6 +230,9 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
         return;  // An older one never overrides.
     }
     const bool is_same_rule = s->is_single_active == f->settings.is_single_active;
+    if (s->has_message_ttl && (!f->settings.has_message_ttl || s->message_ttl_ms < f->settings.message_ttl_ms)) {
+        queue_fsm_shorten_ttl(f, s->message_ttl_ms);
+    }
     queue_settings_release(&f->settings);
     queue_settings_copy(&f->settings, s);
     if (s->dead_lettering == QUEUE_DEAD_LETTER_NONE) {

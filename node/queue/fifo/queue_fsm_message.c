@@ -135,12 +135,7 @@ static uint64_t deadline_of(const struct queue_fsm *f, const struct queue_comman
     if (f->settings.has_message_ttl && (ttl < 0 || f->settings.message_ttl_ms < ttl)) {
         ttl = f->settings.message_ttl_ms;
     }
-    if (ttl < 0 || ttl >= QUEUE_TIME_MAX - f->stamp_ms) {
-        return 0;
-    }
-    // Stamps are rounded down, so one more millisecond keeps a message from expiring early.
-    const int64_t deadline = f->stamp_ms + (ttl > 0 ? ttl + 1 : 0);
-    return deadline > 0 ? (uint64_t)deadline : 1;
+    return ttl < 0 ? 0 : queue_fsm_deadline(f, ttl);
 }
 
 static queue_ref admit(struct queue_fsm *f, uint64_t index, const struct queue_command *c, uint32_t size)

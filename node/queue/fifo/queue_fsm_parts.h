@@ -22,6 +22,8 @@ uint64_t queue_fsm_purge(struct queue_fsm *f);  // Returns how many messages wen
 // queue_fsm_time.c
 // Expires messages until the next one to be delivered is alive. The one at `spared_index` counts as alive.
 void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index);
+uint64_t queue_fsm_deadline(const struct queue_fsm *f, int64_t ttl_ms);  // From now on; 0 if it is too far away.
+void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms);         // No message lives longer than that from now on.
 void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms);
 bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed);  // False: no delay applies.
 

@@ -174,7 +174,7 @@ enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in)
     TRY(restore_heap(f, in, true));
     TRY(restore_window(f, in));
     for (uint32_t i = 0; i < f->returns.count; i++) {
-        f->returns.items[(f->returns.head + i) & (f->returns.cap - 1)].terms = read_terms(f, in);
+        queue_returns_at(&f->returns, i)->terms = read_terms(f, in);
     }
     if (f->busy) {
         restore_busy(f, in);

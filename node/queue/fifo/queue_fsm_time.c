@@ -12,6 +12,68 @@ static bool has_passed(const struct queue_fsm *f, uint64_t deadline)
     return deadline != 0 && (int64_t)deadline <= f->stamp_ms;
 }
 
+uint64_t queue_fsm_deadline(const struct queue_fsm *f, int64_t ttl_ms)
+{
+    if (ttl_ms >= QUEUE_TIME_MAX - f->stamp_ms) {
+        return 0;
+    }
+    // Stamps are rounded down, so one more millisecond keeps a message from expiring early.
+    const int64_t deadline = f->stamp_ms + (ttl_ms > 0 ? ttl_ms + 1 : 0);
+    return deadline > 0 ? (uint64_t)deadline : 1;
+}
+
+static uint64_t shortened(uint64_t deadline, uint64_t latest)
+{
+    return deadline != 0 && deadline < latest ? deadline : latest;
+}
+
+static void shorten(struct queue_terms *terms, uint64_t latest)
+{
+    terms->expires_at = shortened(terms->expires_at, latest) & QUEUE_TIME_MAX;
+}
+
+static void shorten_heap(struct queue_heap *h, uint64_t latest)
+{
+    for (uint32_t i = 0; i < h->count; i++) {
+        shorten(&h->items[i].message.terms, latest);
+    }
+}
+
+void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms)
+{
+    const uint64_t latest = queue_fsm_deadline(f, ttl_ms);
+    if (latest == 0) {
+        return;
+    }
+    f->may_expire = true;
+    // A snapshot may be reading the buckets' chunks, so they are replaced and not changed.
+    struct queue_ready old = f->ready;
+    queue_ready_init(&f->ready);
+    while (old.top > 0) {
+        const uint32_t priority = old.top - 1;
+        uint64_t deadline;
+        const queue_ref ref = queue_ready_pop(&old, priority, &deadline);
+        queue_ready_push(&f->ready, priority, ref, shortened(deadline, latest));
+    }
+    for (uint32_t i = 0; i < f->returns.count; i++) {
+        shorten(&queue_returns_at(&f->returns, i)->terms, latest);
+    }
+    if (f->extra) {
+        shorten_heap(&f->extra->requeued, latest);
+        shorten_heap(&f->extra->delayed, latest);
+    }
+    if (!f->busy) {
+        return;
+    }
+    list_each(l, &f->busy->consumers)
+    {
+        struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
+        for (uint32_t i = c->start; i < c->len; i++) {
+            shorten(&c->unsettled[i].terms, latest);
+        }
+    }
+}
+
 static void expire(struct queue_fsm *f, queue_ref ref)
 {
     queue_fsm_die(f, ref, (struct queue_death){.reason = MESSAGE_EXPIRED});

@@ -266,7 +266,7 @@ void queue_returns_push(struct queue_returns *r, struct queue_returned m)
     r->items[(r->head + r->count++) & (r->cap - 1)] = m;
 }
 
-const struct queue_returned *queue_returns_at(const struct queue_returns *r, uint32_t i)
+struct queue_returned *queue_returns_at(const struct queue_returns *r, uint32_t i)
 {
     assert(i < r->count);
     return &r->items[(r->head + i) & (r->cap - 1)];

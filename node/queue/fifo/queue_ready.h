@@ -105,5 +105,5 @@ struct queue_returns {
 };
 void queue_returns_push(struct queue_returns *r, struct queue_returned m);
 bool queue_returns_pop(struct queue_returns *r, struct queue_returned *out);
-const struct queue_returned *queue_returns_at(const struct queue_returns *r, uint32_t i);
+struct queue_returned *queue_returns_at(const struct queue_returns *r, uint32_t i);
 void queue_returns_clear(struct queue_returns *r);

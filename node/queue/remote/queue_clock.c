@@ -23,16 +23,22 @@ static int64_t monotonic_ms(const struct queue_replica *r)
     return (int64_t)(queue_service_now(r->service) / QUEUE_NS_PER_MS);
 }
 
-// The recorded offset may come from another node's wall clock, or this one may have been corrected since. Of
-// the readings with and without it, the earliest that is not in the queue's past is the safe one: it may hold
-// a message for longer, but does not expire one early.
+// The time can be read in four ways: from the wall clock as it is, or as it would be had nobody set it since
+// this node started, and each with or without the recorded offset, which may come from another node's clock.
+// The earliest reading that is not in the queue's past is the safe one: it may hold a message for longer, but
+// does not expire one early.
 void queue_clock_start(struct queue_replica *r)
 {
-    const int64_t stamp = queue_replica_state_stamp(r), wall = host_wall_ms(r->service->config.host);
-    const int64_t shifted = wall + queue_fsm_extra(queue_replica_state(r))->clock_offset_ms;
-    const int64_t earlier = wall < shifted ? wall : shifted, later = wall < shifted ? shifted : wall;
-    const int64_t reading = earlier >= stamp - SKEW_MS ? earlier : later;
-    r->leading->clock_base_ms = (reading > stamp ? reading : stamp) - monotonic_ms(r);
+    const int64_t stamp = queue_replica_state_stamp(r);
+    const int64_t offset = queue_fsm_extra(queue_replica_state(r))->clock_offset_ms;
+    const int64_t wall = host_wall_ms(r->service->config.host),
+                  steady = r->service->wall_base_ms + monotonic_ms(r);
+    const int64_t readings[] = {wall, wall + offset, steady, steady + offset};
+    int64_t now = INT64_MAX;
+    for (size_t i = 0; i < sizeof(readings) / sizeof(readings[0]); i++) {
+        now = readings[i] >= stamp - SKEW_MS && readings[i] < now ? readings[i] : now;
+    }
+    r->leading->clock_base_ms = (now > stamp && now != INT64_MAX ? now : stamp) - monotonic_ms(r);
 }
 
 int64_t queue_clock_now(const struct queue_replica *r)

@@ -367,6 +367,7 @@ struct queue_service {
     uint64_t next_counter, next_token;
     uint32_t cold_count;     // Read-aheads of consumers, under way or held (queue_deliver.c).
     uint64_t check_at;       // Waiting sessions and questions are looked at; UINT64_MAX: none wait.
+    int64_t wall_base_ms;    // The wall clock minus the monotonic clock, when the service was made.
     struct buf timers;       // queue_timer.c
     struct list stopped_forwardings;  // queue_forward.c
     uint64_t poisoned_log_at;  // No queue logs drops at its delivery limit before this.

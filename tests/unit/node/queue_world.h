@@ -37,6 +37,7 @@ struct group {
 struct host {
     struct world *w;
     uint32_t node;
+    int64_t wall_ahead_ms;
     struct net net;
     struct list watchers;
     host_frame_fn *frame;
@@ -104,7 +105,7 @@ uint64_t host_now(const struct host *h)
 }
 int64_t host_wall_ms(const struct host *h)
 {
-    return (int64_t)(h->w->now / 1000000);
+    return (int64_t)(h->w->now / 1000000) + h->wall_ahead_ms;
 }
 enum rc host_group_add(struct host *h, const struct group_spec *spec, struct group **out)
 {

@@ -322,6 +322,24 @@ START_TEST(a_leader_that_was_replaced_without_knowing_does_not_expire_the_queue)
 }
 END_TEST
 
+// The leader's or the next leader's wall clock is set forward or back by an hour.
+START_TEST(a_step_of_one_wall_clock_does_not_move_a_deadline)
+{
+    struct client c;
+    start(settings_plain());
+    open_on(1, &c);
+    publish(&c, 1, 1000);
+    w->hosts[1 + _i / 2].wall_ahead_ms = _i % 2 ? 3600000 : -3600000;
+    rounds(w, 500);
+    world_elect(w, 2, 0, true);
+    rounds(w, 490);
+    ck_assert_uint_eq(state()->ready_count, 1);
+    rounds(w, 100);
+    ck_assert_uint_eq(state()->ready_count, 0);
+    world_destroy(w);
+}
+END_TEST
+
 START_TEST(dead_letters_on_disk_are_forwarded_in_order_and_then_the_queue_has_no_timer)
 {
     struct queue_settings settings = settings_plain();
@@ -439,6 +457,7 @@ int main(void)
     tcase_add_test(t, a_queues_own_disconnected_timeout_overrides_the_nodes);
     tcase_add_loop_test(t, a_declaration_renews_x_expires_and_a_listing_does_not, 0, 2);
     tcase_add_test(t, a_leader_that_was_replaced_without_knowing_does_not_expire_the_queue);
+    tcase_add_loop_test(t, a_step_of_one_wall_clock_does_not_move_a_deadline, 0, 4);
     tcase_add_loop_test(t, dead_letters_on_disk_are_forwarded_in_order_and_then_the_queue_has_no_timer,
                         QUEUE_DEAD_LETTER_AT_MOST_ONCE, QUEUE_DEAD_LETTER_AT_LEAST_ONCE + 1);
     tcase_add_test(t, a_dead_letter_that_was_read_is_still_sent_when_its_queue_is_deleted);

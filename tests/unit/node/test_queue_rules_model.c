@@ -283,6 +283,7 @@ static void restart(void)
 static void configure(void)
 {
     const bool is_classic = settings.is_classic;
+    const int64_t old_ttl = settings.has_message_ttl ? settings.message_ttl_ms : INT64_MAX;
     settings.metadata_version++;
     settings.max_length = below(2) ? -1 : (int64_t)below(20);
     settings.overflow = (uint8_t)below(is_classic ? 3 : 2);
@@ -295,6 +296,12 @@ static void configure(void)
     settings.retry_min_ms = 1 + below(10);
     settings.retry_max_ms = 1 + below(20);
     kit_configure(&k, settings);
+    if (settings.has_message_ttl && settings.message_ttl_ms < old_ttl) {
+        const int64_t latest = k.now_ms + settings.message_ttl_ms + (settings.message_ttl_ms > 0);
+        for (struct item *m = items; m <= items + k.index; m++) {
+            m->deadline = m->deadline != 0 && m->deadline < latest ? m->deadline : latest;
+        }
+    }
     if (settings.dead_lettering == QUEUE_DEAD_LETTER_NONE) {
         drop_where(is_dead, QUEUE_DROP_DEAD_LETTER_LOST);
     }
