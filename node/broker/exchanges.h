@@ -31,6 +31,8 @@ struct broker_exchange {
     struct span arguments;  // Field table, encoded, without its length.
 };
 const struct broker_exchange *broker_exchange_find(struct broker_vhost *v, struct span name);
+// Whether every vhost starts with an exchange of this name, other than the default exchange.
+bool broker_is_predeclared(struct span name, enum exchange_type *type);
 void broker_exchange_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_exchange *x),
                           void *ctx);
 

@@ -127,6 +127,12 @@ bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhos
     return !p || pattern_matches(&b->matcher, &p->patterns[access], key);
 }
 
+bool broker_has_topic_permission(struct broker_vhost *v, struct span user, struct span exchange)
+{
+    struct topic_key storage;
+    return map_get_bytes(&v->topic_permissions, topic_key(&storage, user, exchange)) != NULL;
+}
+
 void broker_permission_each(struct broker_vhost *v, bool is_topic,
                             void (*each)(void *ctx, const struct broker_permission *p), void *ctx)
 {

@@ -119,6 +119,12 @@ static const struct broker_policy *first_match(struct broker_vhost *v, const str
 
 // ---- lookups ----
 
+const struct broker_policy *broker_policy_find(struct broker_vhost *v, struct span name, bool is_operator)
+{
+    const struct policy *p = map_get_bytes(&v->policies.by_name[is_operator], name);
+    return p ? &p->pub : NULL;
+}
+
 void broker_policy_each(struct broker_vhost *v, bool is_operator, broker_policy_fn *each, void *ctx)
 {
     const struct policy_list *ranking = &v->policies.ranked[is_operator];

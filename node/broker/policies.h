@@ -16,6 +16,7 @@ struct broker_policy {
 };
 typedef void broker_policy_fn(void *ctx, const struct broker_policy *p);
 
+const struct broker_policy *broker_policy_find(struct broker_vhost *v, struct span name, bool is_operator);
 // In the order in which they are tried: the highest priority first, equal ones by name.
 void broker_policy_each(struct broker_vhost *v, bool is_operator, broker_policy_fn *each, void *ctx);
 // Likewise, but only those that match the queue, or the exchange if `q` is NULL.

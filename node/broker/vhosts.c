@@ -87,9 +87,14 @@ const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v)
     return &v->info;
 }
 
+const char *broker_queue_type(const struct broker *b)
+{
+    return b->config.default_queue_type;
+}
+
 const char *broker_vhost_queue_type(const struct broker_vhost *v)
 {
-    return v->default_queue_type ? v->default_queue_type : v->broker->config.default_queue_type;
+    return v->default_queue_type ? v->default_queue_type : broker_queue_type(v->broker);
 }
 
 uint32_t broker_vhost_queue_count(const struct broker_vhost *v)
@@ -113,19 +118,32 @@ bool op_queue_fits(struct op *op)
 
 // ---- changes ----
 
+static const struct {
+    const char *name;
+    enum exchange_type type;
+    bool is_internal;
+} exchanges[] = {
+    {"amq.direct", EXCHANGE_DIRECT, false}, {"amq.fanout", EXCHANGE_FANOUT, false},
+    {"amq.topic", EXCHANGE_TOPIC, false},   {"amq.headers", EXCHANGE_HEADERS, false},
+    {"amq.match", EXCHANGE_HEADERS, false}, {"amq.rabbitmq.trace", EXCHANGE_TOPIC, true},
+};
+
+bool broker_is_predeclared(struct span name, enum exchange_type *type)
+{
+    for (size_t i = 0; i < sizeof(exchanges) / sizeof(exchanges[0]); i++) {
+        if (span_equal(name, span_str(exchanges[i].name))) {
+            *type = exchanges[i].type;
+            return true;
+        }
+    }
+    return false;
+}
+
 static void predeclare_exchanges(struct meta_command *c, const struct meta_path *vhost, bool is_new)
 {
-    static const struct {
-        const char *name, *type;
-        bool is_internal;
-    } exchanges[] = {
-        {"amq.direct", "direct", false}, {"amq.fanout", "fanout", false},
-        {"amq.topic", "topic", false},   {"amq.headers", "headers", false},
-        {"amq.match", "headers", false}, {"amq.rabbitmq.trace", "topic", true},
-    };
     for (size_t i = 0; is_new && i < sizeof(exchanges) / sizeof(exchanges[0]); i++) {
         Warren__ExchangeRecord r = WARREN__EXCHANGE_RECORD__INIT;
-        r.type = record_text(exchanges[i].type);
+        r.type = record_text(exchange_type_name(exchanges[i].type));
         r.durable = true;
         r.internal = exchanges[i].is_internal;
         struct buf payload = {0};

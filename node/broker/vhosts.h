@@ -18,7 +18,8 @@ struct broker_vhost_info {
     uint64_t serial;  // On one worker, a vhost that is deleted and added again has another one.
 };
 const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v);
-// The vhost's own default queue type, or else the node's.
+// The node's default queue type; and that of a vhost, which is the node's unless it has its own.
+const char *broker_queue_type(const struct broker *b);
 const char *broker_vhost_queue_type(const struct broker_vhost *v);
 uint32_t broker_vhost_queue_count(const struct broker_vhost *v);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Users, vhosts, permissions, policies and parameters as JSON objects, called entries here.
+// Users, vhosts, permissions, policies, parameters and topology as JSON objects, called entries here.
 //
 // An entry has the shape that RabbitMQ gives the object in a definitions file (docs/definitions.md), which is
 // also its shape in the HTTP API. Verbs, listings and definitions all go through these functions.
@@ -28,6 +28,7 @@ json_t *entry_global_parameters(struct broker *b);
 struct entry_put {
     struct broker *broker;
     enum broker_put how;   // For users and vhosts.
+    struct span user;      // Whose permissions apply to exchanges, queues and bindings. Empty: nobody's.
     broker_done_fn *done;  // NULL: only check the entry.
     void *ctx;
     struct buf why;  // The caller frees it.
@@ -44,6 +45,21 @@ entry_put_fn entry_put_parameter, entry_put_global_parameter;
 // Deletes a runtime parameter. Returns false if no parameter can have that component and name.
 MUST_USE bool entry_delete_parameter(struct broker *b, const char *vhost, const char *component,
                                      const char *name, broker_done_fn *done, void *ctx);
+
+// ---- exchanges, queues and bindings (entry_topology.c) ----
+
+json_t *entry_of_exchange(const char *vhost, const struct broker_exchange *x);
+json_t *entry_of_queue(const char *vhost, const struct broker_queue *q);
+json_t *entry_of_binding(const char *vhost, const struct broker_binding *b);
+// These need a `done`, and their vhost must exist.
+entry_put_fn entry_put_exchange, entry_put_queue, entry_put_binding;
+// These only check. The declaration points into the entry and into `arguments`, which must start empty.
+MUST_USE bool entry_read_exchange(json_t *entry, struct broker_exchange_declare *d, enum exchange_type *type,
+                                  struct buf *arguments, struct buf *why);
+MUST_USE bool entry_read_queue(json_t *entry, const char *default_type, struct broker_queue_declare *d,
+                               enum queue_type *type, struct buf *arguments, struct buf *why);
+MUST_USE bool entry_read_binding(json_t *entry, struct broker_bind *d, struct buf *arguments,
+                                 struct buf *why);
 
 // ---- reading fields (entry_field.c) ----
 // Each returns false, with the reason in `why`, if the field has the wrong type. A field that is absent or

@@ -85,7 +85,14 @@ static bool read_password(struct entry_put *put, json_t *entry, struct password_
         *out = password_hash(out->algorithm, span_str(password));
         return true;
     }
-    return decode_hash(hash, out, &put->why);
+    if (!decode_hash(hash, out, &put->why)) {
+        return false;
+    }
+    // Old exports name no algorithm. No two algorithms have hashes of the same length.
+    for (int i = 0; algorithm[0] == '\0' && i < PASSWORD_ALGORITHMS; i++) {
+        out->algorithm = out->len == password_hash_bytes(i) ? (enum password_algorithm)i : out->algorithm;
+    }
+    return true;
 }
 
 bool entry_put_user(struct entry_put *put, json_t *entry)

@@ -5,7 +5,8 @@
 void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
                        int invalid_exit, broker_done_fn *done)
 {
-    struct entry_put p = {.broker = r->mgmt->broker, .how = how, .done = done, .ctx = r};
+    struct entry_put p = {
+        .broker = r->mgmt->broker, .how = how, .user = request_user(r), .done = done, .ctx = r};
     if (!put(&p, entry)) {
         mgmt_fail(r, RC_INVALID, invalid_exit, "Validation failed: %.*s", (int)p.why.len, (char *)p.why.ptr);
     }
@@ -37,6 +38,17 @@ const struct broker_user_info *request_named_user(struct mgmt_request *r, const 
     return u;
 }
 
+bool request_may_change_component(struct mgmt_request *r, struct span component)
+{
+    const bool is_binding =
+        span_equal(component, span_str("operator_policy")) || span_equal(component, span_str("vhost-limits"));
+    if (is_binding && !request_has_access(r, MGMT_ADMINISTRATOR)) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "Not administrator user");
+        return false;
+    }
+    return true;
+}
+
 void request_user_done(void *ctx, const struct broker_result *result)
 {
     struct mgmt_request *r = ctx;
@@ -66,8 +78,7 @@ void mgmt_rows_add_with_json(struct mgmt_rows *out, json_t *object, const char *
 
 void mgmt_ok_json(struct mgmt_request *r, json_t *value)
 {
-    json_t *string = as_string(value);
-    mgmt_ok(r, json_string_value(string));
-    json_decref(string);
+    mgmt_object(r, json_pack("{s:s, s:s, s:o}", "result", "ok", "node", r->mgmt->config.node_name, "value",
+                             as_string(value)));
     json_decref(value);
 }

@@ -14,6 +14,9 @@ json_t *request_json_arg(struct mgmt_request *r, size_t i);
 const char *request_vhost_name(struct mgmt_request *r);
 // The user of that name, or NULL (answered).
 const struct broker_user_info *request_named_user(struct mgmt_request *r, const char *name);
+// Only an administrator may change the runtime parameters that bind policymakers: operator policies and
+// limits. Returns false if it has answered.
+MUST_USE bool request_may_change_component(struct mgmt_request *r, struct span component);
 // A broker_done_fn for verbs whose first argument is a user: if that is what is missing, the exit code is 67.
 void request_user_done(void *ctx, const struct broker_result *result);
 

@@ -91,6 +91,9 @@ json_t *json_table(struct span table)
 
 static json_t *plain_value(const struct table_value *v)
 {
+    if (v->type == TABLE_VOID || v->type == TABLE_F32) {
+        return v->type == TABLE_F32 && isfinite(v->f32) ? json_real(v->f32) : json_null();
+    }
     if (v->type == TABLE_TABLE) {
         return json_table_object(v->bytes);
     }

@@ -117,19 +117,10 @@ static void list_policies_that_match(struct mgmt_request *r)
 
 // ---- parameters ----
 
-// Operator policies and limits bind the users who may set ordinary policies.
-static bool may_change_component(struct mgmt_request *r)
-{
-    if (strcmp(request_arg(r, 0), "policy") == 0 || request_has_access(r, MGMT_ADMINISTRATOR)) {
-        return true;
-    }
-    mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "Not administrator user");
-    return false;
-}
-
 static void set_parameter(struct mgmt_request *r)
 {
-    json_t *value = may_change_component(r) ? request_json_arg(r, 2) : NULL;
+    json_t *value =
+        request_may_change_component(r, span_str(request_arg(r, 0))) ? request_json_arg(r, 2) : NULL;
     if (value) {
         put(r, entry_put_parameter,
             json_pack("{s:s, s:s, s:s, s:o}", "vhost", request_vhost_name(r), "component", request_arg(r, 0),
@@ -139,7 +130,7 @@ static void set_parameter(struct mgmt_request *r)
 
 static void clear_parameter(struct mgmt_request *r)
 {
-    if (may_change_component(r) &&
+    if (request_may_change_component(r, span_str(request_arg(r, 0))) &&
         !entry_delete_parameter(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0), request_arg(r, 1),
                                 on_cleared, r)) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_UNAVAILABLE, "Parameter does not exist");

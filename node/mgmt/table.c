@@ -22,6 +22,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_permission_ops) \
     X(mgmt_vhost_ops) \
     X(mgmt_policy_ops) \
+    X(mgmt_definitions_ops) \
+    X(mgmt_put_ops) \
     X(mgmt_connection_ops) \
     X(mgmt_consumer_ops) \
     X(mgmt_exchange_ops) \

@@ -180,6 +180,9 @@ int main(int argc, char **argv)
     if (n->config.workers == 0) {
         n->config.workers = default_workers();
     }
+    if (boot_definitions_read(n) != RC_OK) {
+        return 78;  // EX_CONFIG
+    }
     log_notice("starting node %s on %s", n->config.node_name, n->config.data_dir);
     struct buf error = {0};
     enum rc rc = node_create(n, &error);

@@ -455,6 +455,7 @@ void node_stop(struct node *n)
     }
     ctl_socket_stop(n->ctl);
     mgmt_destroy(n->mgmt);
+    boot_definitions_deinit(&n->definitions);
     wal_thread_stop(n->wal);
     executor_stop(n->cold);
     executor_stop(n->removal);

@@ -23,6 +23,7 @@
 #include "node/config/config.h"
 #include "node/net/socket_pool.h"
 #include "node/net/tls_set.h"
+#include "node/server/boot_definitions.h"
 #include "node/server/executor.h"
 #include "node/server/listeners.h"
 #include "node/server/streams.h"
@@ -164,6 +165,7 @@ struct node {
     bool is_store_suspect;          // The mark of a failed disk was found (node.c).
     struct force force;
     struct level level;
+    struct boot_definitions definitions;
     bool is_founding;               // The founding command is under way.
     struct maintenance maintenance;
     uint32_t admitting;             // Records of nodes that are let in, under way.

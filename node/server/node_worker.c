@@ -307,6 +307,7 @@ static void on_fenced(void *ctx, const struct meta_result *r)
 static void open_when_ready(struct node_worker *w)
 {
     if (!atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed) && !w->is_fencing &&
+        !atomic_load_explicit(&w->node->definitions.shared_holds_clients, memory_order_relaxed) &&
         w->drain.phase == DRAIN_NONE && broker_is_loaded(w->broker) &&
         broker_node_find(w->broker, span_str(w->node->config.node_name))) {
         w->is_fencing = true;
@@ -369,6 +370,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, member_turn(n, clock_mono_ns(env_system_clock())));
         next = earlier(next, alarm_turn(n, clock_mono_ns(env_system_clock())));
         if (n->ctl) {
+            next = earlier(next, boot_definitions_turn(n, clock_mono_ns(env_system_clock())));
             next = earlier(next, mgmt_turn(n->mgmt));
         }
     }

@@ -56,3 +56,8 @@ def argument_values_classic(b: Broker) -> None:
 @scenario
 def argument_values_quorum(b: Broker) -> None:
     declare_each(b, "quorum")
+
+
+@scenario
+def argument_values_stream(b: Broker) -> None:
+    declare_each(b, "stream")

@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+// Importing definitions at start-up (boot_definitions.h).
+//
+// Listeners stay closed until the import has ended, so that the first client finds its user and its queues.
+// In a new cluster the import waits for all listed nodes, because a queue is placed on the nodes that are
+// members when it is declared. During a rolling upgrade it waits for the last node, and clients do not.
+#include "node/base/log.h"
+#include "node/mgmt/definitions.h"
+#include "node/server/node.h"
+#include <dirent.h>
+#include <errno.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define RETRY_NS UINT64_C(1000000000)
+enum { FILE_BYTES_MAX = 64 << 20 };
+
+// ---- reading ----
+
+static bool read_text(const char *path, struct buf *text, struct buf *why)
+{
+    FILE *f = fopen(path, "re");
+    for (size_t n = 1; f && n > 0 && text->len <= FILE_BYTES_MAX; text->len += n) {
+        buf_reserve(text, BUFSIZ);
+        n = fread(text->ptr + text->len, 1, BUFSIZ, f);
+    }
+    if (!f || ferror(f)) {
+        buf_printf(why, "%s", strerror(errno));
+    } else if (text->len > FILE_BYTES_MAX) {
+        buf_printf(why, "it is larger than %d MiB", FILE_BYTES_MAX >> 20);
+    }
+    if (f) {
+        fclose(f);
+    }
+    return why->len == 0;
+}
+
+static bool add_file(json_t *all, const char *path)
+{
+    struct buf text = {0}, why = {0};
+    json_t *document = read_text(path, &text, &why) ? definitions_parse(buf_span(&text), &why) : NULL;
+    const bool ok = document && definitions_merge(all, document, &why);
+    if (!ok) {
+        log_critical("cannot load the definitions in %s: %.*s", path, (int)why.len, (const char *)why.ptr);
+    }
+    json_decref(document);
+    buf_deinit(&text);
+    buf_deinit(&why);
+    return ok;
+}
+
+static int is_json_file(const struct dirent *entry)
+{
+    const char *extension = strrchr(entry->d_name, '.');
+    return entry->d_name[0] != '.' && extension && strcasecmp(extension, ".json") == 0;
+}
+
+// A directory stands for its JSON files, in the order of their names.
+static bool add_path(json_t *all, const char *path)
+{
+    struct dirent **entries;
+    const int count = scandir(path, &entries, is_json_file, alphasort);
+    if (count < 0) {
+        return add_file(all, path);
+    }
+    bool ok = count > 0;
+    if (!ok) {
+        log_critical("cannot load definitions: the directory %s has no *.json file", path);
+    }
+    for (int i = 0; i < count; i++) {
+        struct buf file = {0};
+        buf_printf(&file, "%s/%s%c", path, entries[i]->d_name, '\0');
+        ok = ok && add_file(all, (const char *)file.ptr);
+        buf_deinit(&file);
+        free(entries[i]);
+    }
+    free(entries);
+    return ok;
+}
+
+enum rc boot_definitions_read(struct node *n)
+{
+    if (!n->config.load_definitions) {
+        return RC_OK;
+    }
+    json_t *all = json_object();
+    const bool ok = add_path(all, n->config.load_definitions);
+    if (ok) {
+        char *body = json_dumps(all, JSON_COMPACT);
+        n->definitions.request =
+            json_pack("{s:s, s:[], s:{s:s}, s:s, s:s}", "verb", "import_definitions", "args", "options",
+                      "skip-if-unchanged", n->config.is_unchanged_definitions_skipped ? "true" : "false",
+                      "body", body, "address", "load_definitions");
+        atomic_store_explicit(&n->definitions.shared_holds_clients, true, memory_order_relaxed);
+        free(body);
+    }
+    json_decref(all);
+    return ok ? RC_OK : RC_INVALID;
+}
+
+void boot_definitions_deinit(struct boot_definitions *d)
+{
+    json_decref(d->request);
+    d->request = NULL;
+}
+
+// ---- importing ----
+
+static void let_clients_in(struct node *n)
+{
+    if (atomic_exchange_explicit(&n->definitions.shared_holds_clients, false, memory_order_relaxed)) {
+        for (uint32_t i = 0; i < n->workers_count; i++) {
+            worker_wake(n->workers[i].worker);
+        }
+    }
+}
+
+static void on_imported(void *ctx, json_t *answer)
+{
+    struct node *n = ctx;
+    struct boot_definitions *d = &n->definitions;
+    const json_int_t exit_code = json_integer_value(json_object_get(answer, "exit"));
+    const char *error = json_string_value(json_object_get(answer, "error"));
+    d->is_running = false;
+    if (exit_code == EXIT_OK) {
+        const bool was_skipped = !json_object_get(answer, "warnings");
+        log_info("the definitions in %s %s", n->config.load_definitions,
+                 was_skipped ? "have not changed since they were imported" : "were imported");
+        boot_definitions_deinit(d);
+        let_clients_in(n);
+    } else if (exit_code == EXIT_DATAERR) {
+        log_critical("cannot load the definitions in %s: %s", n->config.load_definitions, error);
+        boot_definitions_deinit(d);
+        node_fail(n);
+    } else {
+        log_warning("the definitions in %s are not loaded yet: %s", n->config.load_definitions, error);
+        d->retry_at_ns = clock_mono_ns(env_system_clock()) + RETRY_NS;
+        worker_wake(n->workers[0].worker);
+    }
+    json_decref(answer);
+}
+
+static void count_node(void *ctx, const struct broker_node *node)
+{
+    (void)node;
+    ++*(uint32_t *)ctx;
+}
+
+static void note_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)v;
+    (void)name;
+    *(bool *)ctx = true;
+}
+
+uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns)
+{
+    struct boot_definitions *d = &n->definitions;
+    struct broker *b = n->workers[0].broker;
+    if (!d->request || d->is_running || !b || !metastore_group(n->metastore) || !broker_is_loaded(b) ||
+        !broker_node_find(b, span_str(n->config.node_name))) {
+        return UINT64_MAX;  // A change of any of these wakes the worker.
+    }
+    if (now_ns < d->retry_at_ns) {
+        return d->retry_at_ns;
+    }
+    bool is_in_use = false;
+    uint32_t members = 0;
+    broker_vhost_each(b, note_vhost, &is_in_use);
+    broker_node_each(b, count_node, &members);
+    if (!broker_is_at_third_level(b) || (!is_in_use && members < n->config.peers_count)) {
+        if (is_in_use) {
+            let_clients_in(n);
+            d->retry_at_ns = now_ns + RETRY_NS;  // An upgrade may take long, and this is not free.
+        }
+        return is_in_use ? d->retry_at_ns : UINT64_MAX;
+    }
+    d->is_running = true;
+    mgmt_run(n->mgmt, d->request, on_imported, n);
+    return UINT64_MAX;
+}

@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: Apache-2.0
+// load_definitions: every node imports the configured definitions at every start (docs/definitions.md).
+#pragma once
+#include "node/base/rc.h"
+#include <jansson.h>
+#include <stdatomic.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+struct node;
+
+// Belongs to worker 0 once the workers run.
+struct boot_definitions {
+    json_t *request;  // For mgmt_run. NULL: nothing is configured, or the import has ended.
+    bool is_running;
+    uint64_t retry_at_ns;
+    // Clients are not let in yet. Every worker reads it (relaxed) and is woken when it is cleared.
+    _Atomic bool shared_holds_clients;
+};
+
+// Main thread, before the workers start: reads the files. Logs why if one cannot be read or is not JSON.
+MUST_USE enum rc boot_definitions_read(struct node *n);
+// Worker 0, every turn. Returns when it wants to run again. Stops the node if the definitions are wrong.
+uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns);
+void boot_definitions_deinit(struct boot_definitions *d);
