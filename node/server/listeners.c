@@ -91,6 +91,12 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
          {"amqp", "amqp/ssl"},
          {"AMQP 0-9-1", "AMQP 0-9-1 over TLS"},
          false},
+        {&stream_protocol,
+         &n->config.stream.listeners,
+         &l->stream_connections,
+         {"stream", "stream/ssl"},
+         {"the stream protocol", "the stream protocol over TLS"},
+         true},
     };
     l->sockets.max = client_sockets_max(&n->config);
     for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {

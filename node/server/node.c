@@ -415,6 +415,8 @@ enum rc node_start(struct node *n, struct buf *error)
         .queues = queues_of,
         .host_of = host_of,
         .broker_of = broker_of,
+        .streams_of = stream_clients_streams_of,
+        .stream_server_of = stream_clients_server_of,
         .stop = request_stop,
         .maintenance = maintenance_set,
         .is_draining = maintenance_is_on,

@@ -26,6 +26,7 @@
 #include "node/server/boot_definitions.h"
 #include "node/server/executor.h"
 #include "node/server/listeners.h"
+#include "node/server/stream_clients.h"
 #include "node/server/streams.h"
 #include "node/server/worker.h"
 #include <stdatomic.h>
@@ -66,6 +67,7 @@ struct node_worker {
     struct broker *broker;
     struct session_service *sessions;
     struct amqp09 *amqp;
+    struct stream_server *stream_server;
     struct socket_pool *sockets;
     _Atomic bool shared_is_accepting;  // Worker 0 may hand it clients (relaxed; the worker checks again).
     _Atomic(struct queue_service *) shared_queues;  // The same, for the other workers (release, acquire).

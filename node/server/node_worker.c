@@ -258,6 +258,7 @@ void node_worker_attach(struct node_worker *w)
     make_sessions(w);
     queue_hooks_attach(w);
     make_amqp(w);
+    stream_clients_attach(w);
     net_share_listen(n->share, w->number, host_net_upcalls(w->host));
 }
 
@@ -333,6 +334,7 @@ uint64_t node_worker_turn(void *ctx)
     }
     if (w->host) {
         amqp09_turn_begin(w->amqp);
+        stream_server_turn(w->stream_server);
         for (struct wal_submission *s; (s = wal_thread_poll(n->wal, w->number)) != NULL;) {
             host_wal_done(w->host, s);
         }
@@ -376,6 +378,7 @@ uint64_t node_worker_turn(void *ctx)
     }
     if (w->host) {
         next = earlier(next, streams_next(w));
+        next = earlier(next, stream_server_next(w->stream_server));
         host_forget_time(w->host);
     }
     return next;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Each command is a row of fields in wire order, and one loop reads them.
 #include "proto/stream/command.h"
+#include "proto/amqp09/table.h"
 
 enum field {
     END,
@@ -201,4 +202,16 @@ bool stream_items_find(const struct stream_items *map, const char *key, struct s
         }
     }
     return is_found;
+}
+
+void stream_items_put_table(const struct stream_items *map, struct buf *table)
+{
+    struct reader r = reader_of(map->bytes);
+    for (uint32_t i = 0; i < map->count; i++) {
+        const struct span key = stream_frame_read_string(&r);
+        const struct table_value value = {.type = TABLE_STRING, .bytes = stream_frame_read_string(&r)};
+        if (key.len <= UINT8_MAX) {
+            table_put(table, key, &value);
+        }
+    }
 }

@@ -2,7 +2,7 @@
 // Decodes the frames that a client sends. A frame is checked completely before any of it is used, and every
 // span points into the frame.
 //
-// Thread: any. No allocation.
+// Thread: any. Nothing is allocated except in the caller's buffer.
 #pragma once
 #include "proto/stream/entry.h"
 #include "proto/stream/frame.h"
@@ -51,6 +51,9 @@ MUST_USE enum rc stream_command_decode(struct span frame, struct stream_command 
 
 // Finds a key in a map. If the key is repeated, its last value counts.
 bool stream_items_find(const struct stream_items *map, const char *key, struct span *value);
+// Appends a map as the entries of an AMQP 0-9-1 field table, which is how listings take it. Keys that are too
+// long for a table are left out.
+void stream_items_put_table(const struct stream_items *map, struct buf *table);
 
 struct stream_wire_message {
     uint64_t publishing_id;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: proto/stream node/base
+// links: proto/stream proto/amqp09 node/base
 // Any bytes as the input of a stream protocol connection. What decodes must be readable to its end.
 #include "proto/stream/command.h"
 #include "tests/fuzz/fuzz_main.h"

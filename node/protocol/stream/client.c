@@ -44,7 +44,7 @@ static void handle_close(struct stream_client *c, const struct stream_command *c
 {
     (void)command;
     client_respond(c, STREAM_CODE_OK);
-    client_close(c, NULL);
+    client_disconnect(c, NULL);
 }
 
 // Each command has one state in which it is allowed; is_allowed() has the exceptions.
@@ -95,7 +95,7 @@ static void dispatch(struct stream_client *c, struct span frame)
     const bool is_decoded = stream_command_decode(frame, &command) == RC_OK;
     if (c->state == CLIENT_CLOSING) {
         if (is_decoded && command.key == STREAM_KEY_CLOSE) {
-            client_close(c, NULL);
+            client_disconnect(c, NULL);
         }
     } else if (is_decoded && command.key == STREAM_KEY_HEARTBEAT) {
         return;
@@ -207,6 +207,8 @@ static void on_input(void *connection, struct span bytes)
 
 // ---- waiting ----
 
+static void client_free(struct stream_client *c);
+
 void client_mark_due(struct stream_client *c)
 {
     if (list_is_empty(&c->due_link)) {
@@ -240,7 +242,7 @@ void client_run(struct stream_client *c)
         buf_shrink(&c->input, CLIENT_INPUT_KEEP_BYTES);
     }
     if (c->has_input_ended && c->wait == CLIENT_WAITS_NOT) {
-        client_close(c, NULL);
+        client_disconnect(c, NULL);
     }
     update_reading(c);
     subscriptions_deliver(c);
@@ -281,7 +283,7 @@ static void on_describe(const struct session *session, struct session_details *o
     table_find_string(out->client_properties, "connection_name", &out->client_name);
 }
 
-// RabbitMQ gives this code too when an operator closes a connection.
+// The protocol has no code for this, so the reason alone tells the client what happened.
 static void on_forced_close(struct session *session, const char *reason)
 {
     client_fail(client_of(session), STREAM_CODE_OK, reason);
@@ -333,7 +335,7 @@ static void *on_create(void *service, struct client_socket *socket, const struct
     return c;
 }
 
-void client_free(struct stream_client *c)
+static void client_free(struct stream_client *c)
 {
     assert(!c->socket);
     session_deinit(&c->session);

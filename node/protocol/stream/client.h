@@ -105,7 +105,6 @@ uint64_t client_now(const struct stream_client *c);
 // Continues after a wait, and sends chunks.
 void client_run(struct stream_client *c);
 void client_mark_due(struct stream_client *c);
-void client_free(struct stream_client *c);
 // Ends the current wait. The connection continues in the server's next turn.
 void client_resume(struct stream_client *c);
 // Ends a wait during which the connection was lent. Returns false if it has closed, and may have been freed.
@@ -122,7 +121,7 @@ void client_respond(struct stream_client *c, enum stream_code code);
 
 void client_enter(struct stream_client *c, enum client_state state);
 // Closes the socket once the output has been written. `problem` is logged unless it is NULL.
-void client_close(struct stream_client *c, const char *problem);
+void client_disconnect(struct stream_client *c, const char *problem);
 // Tells the client why the connection ends, if the handshake is over, and then closes it.
 void client_fail(struct stream_client *c, enum stream_code code, const char *reason);
 // Answers the current request after a delay, and then closes.

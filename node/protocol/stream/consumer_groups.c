@@ -11,7 +11,8 @@ static struct span group_key(const struct consumer_group *g)
     return span_of(g->key, sizeof(g->stream) + g->name.len);
 }
 
-struct consumer_group *group_find(struct consumer_groups *all, uint64_t stream, struct span name, bool create)
+struct consumer_group *consumer_group_find(struct consumer_groups *all, uint64_t stream, struct span name,
+                                           bool create)
 {
     uint8_t key[sizeof(stream) + META_NAME_MAX];
     assert(name.len <= META_NAME_MAX);
@@ -44,18 +45,12 @@ static void member_free(struct group_member *m)
 
 static void group_free(struct consumer_group *g)
 {
-    while (!list_is_empty(&g->members)) {
-        member_free(list_entry(g->members.next, struct group_member, link));
-    }
-    while (!list_is_empty(&g->records)) {
-        free(list_entry(list_pop(&g->records), struct member_record, link));
-    }
     list_remove(&g->due_link);
     map_remove_bytes(&g->all->groups, group_key(g));
     free(g);
 }
 
-void group_mark_due(struct consumer_group *g, uint64_t delay_ns)
+void consumer_group_mark_due(struct consumer_group *g, uint64_t delay_ns)
 {
     struct consumer_groups *all = g->all;
     const uint64_t due_ns = delay_ns == 0 ? 0 : clock_mono_ns(all->config.clock) + delay_ns;
@@ -76,7 +71,7 @@ static void group_run(struct consumer_group *g)
             member_free(m);
         }
     }
-    group_reconcile(g);
+    consumer_group_reconcile(g);
     if (list_is_empty(&g->members) && list_is_empty(&g->records) && g->lock_version == 0 &&
         !g->is_submitting) {
         group_free(g);
@@ -106,7 +101,7 @@ void consumer_groups_turn(struct consumer_groups *all)
         if (g->due_ns <= now) {
             group_run(g);
         } else {
-            group_mark_due(g, g->due_ns - now);
+            consumer_group_mark_due(g, g->due_ns - now);
         }
     }
 }
@@ -120,14 +115,14 @@ struct group_member *consumer_groups_join(struct consumer_groups *all, uint64_t 
     const struct consumer_groups_config *config = &all->config;
     struct group_member *m = mem_alloc(sizeof(*m));
     *m = (struct group_member){
-        .group = group_find(all, stream, name, true),
+        .group = consumer_group_find(all, stream, name, true),
         .callbacks = callbacks,
         .ctx = ctx,
         .id = {config->node_id, config->worker, config->incarnation, ++all->last_counter},
     };
-    group_record_encode(&m->payload, info);
+    consumer_group_record_encode(&m->payload, info);
     list_add_tail(&m->group->members, &m->link);
-    group_mark_due(m->group, 0);
+    consumer_group_mark_due(m->group, 0);
     return m;
 }
 
@@ -135,7 +130,7 @@ void consumer_groups_stepped_down(struct group_member *m)
 {
     if (m->state == MEMBER_STEPPING_DOWN) {
         m->state = MEMBER_WAITING;
-        group_mark_due(m->group, 0);
+        consumer_group_mark_due(m->group, 0);
     }
 }
 
@@ -143,7 +138,7 @@ void consumer_groups_leave(struct group_member *m)
 {
     m->state = MEMBER_ENDED;
     m->has_left = true;
-    group_mark_due(m->group, 0);
+    consumer_group_mark_due(m->group, 0);
 }
 
 // ---- other nodes ----
@@ -158,12 +153,12 @@ static struct peer_state *peer_state(struct consumer_groups *all, uint32_t node)
     return peer;
 }
 
-bool group_node_is_connected(const struct consumer_groups *all, uint32_t node)
+bool consumer_group_node_is_connected(const struct consumer_groups *all, uint32_t node)
 {
     return node == all->config.node_id || host_node_is_alive(all->config.host, node);
 }
 
-bool group_member_is_gone(struct consumer_groups *all, const struct member_id *id)
+bool consumer_group_member_is_gone(struct consumer_groups *all, const struct member_id *id)
 {
     if (id->node == all->config.node_id) {
         return id->incarnation != all->config.incarnation;
@@ -173,7 +168,7 @@ bool group_member_is_gone(struct consumer_groups *all, const struct member_id *i
         broker_node_is_retired(all->config.broker, id->node)) {
         return true;
     }
-    if (group_node_is_connected(all, id->node)) {
+    if (consumer_group_node_is_connected(all, id->node)) {
         return false;
     }
     const uint64_t now = clock_mono_ns(all->config.clock);
@@ -194,7 +189,7 @@ static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, u
     }
     uint32_t at = 0;
     for (struct consumer_group *g; (g = map_next(&all->groups, &at, NULL, NULL));) {
-        group_mark_due(g, 0);
+        consumer_group_mark_due(g, 0);
     }
 }
 
@@ -206,7 +201,7 @@ static void on_stream_changed(void *ctx, uint64_t stream, bool is_deleted)
     uint32_t at = 0;
     for (struct consumer_group *g; is_deleted && (g = map_next(&all->groups, &at, NULL, NULL));) {
         if (g->stream == stream) {
-            group_mark_due(g, 0);
+            consumer_group_mark_due(g, 0);
         }
     }
 }
@@ -221,30 +216,12 @@ struct consumer_groups *consumer_groups_create(const struct consumer_groups_conf
     map_init_borrowed(&all->groups);
     map_init_u64(&all->peers);
     list_init(&all->due);
-    list_init(&all->host_watcher.link);
     stream_watch(config->streams, &all->stream_watcher);
     if (config->worker == 0) {
         host_watch(config->host, &all->host_watcher);
     }
-    group_records_subscribe(all);
+    consumer_group_records_subscribe(all);
     return all;
-}
-
-void consumer_groups_destroy(struct consumer_groups *all)
-{
-    uint32_t at = 0;
-    for (struct consumer_group *g; (g = map_next(&all->groups, &at, NULL, NULL));) {
-        group_free(g);
-    }
-    at = 0;
-    for (struct peer_state *peer; (peer = map_next(&all->peers, &at, NULL, NULL));) {
-        free(peer);
-    }
-    stream_unwatch(&all->stream_watcher);
-    list_remove(&all->host_watcher.link);
-    map_deinit(&all->groups);
-    map_deinit(&all->peers);
-    free(all);
 }
 
 // ---- for operators ----
@@ -262,7 +239,7 @@ void consumer_groups_each(struct consumer_groups *all,
             const struct member_record *r = list_entry(l, struct member_record, link);
             row.info = r->info;
             row.is_active = g->lock_version != 0 && member_id_equal(&g->holder, &r->id);
-            row.is_connected = group_node_is_connected(all, r->id.node);
+            row.is_connected = consumer_group_node_is_connected(all, r->id.node);
             each(ctx, &row);
         }
     }
@@ -271,18 +248,19 @@ void consumer_groups_each(struct consumer_groups *all,
 bool consumer_groups_evict(struct consumer_groups *all, uint64_t stream, struct span name, meta_done_fn *done,
                            void *ctx)
 {
-    struct consumer_group *g = name.len <= META_NAME_MAX ? group_find(all, stream, name, false) : NULL;
+    struct consumer_group *g =
+        name.len <= META_NAME_MAX ? consumer_group_find(all, stream, name, false) : NULL;
     if (!g) {
         return false;
     }
     struct meta_command command;
     meta_command_init(&command);
-    const struct meta_path lock = group_path(g, NULL);
+    const struct meta_path lock = consumer_group_path(g, NULL);
     meta_require(&command, &lock, META_IF_ANY, 0);  // A command must not be empty.
     for (struct list *l = g->records.next; l != &g->records; l = l->next) {
         const struct member_record *r = list_entry(l, struct member_record, link);
-        if (!group_node_is_connected(all, r->id.node)) {
-            const struct meta_path path = group_path(g, &r->id);
+        if (!consumer_group_node_is_connected(all, r->id.node)) {
+            const struct meta_path path = consumer_group_path(g, &r->id);
             meta_delete(&command, &path, META_IF_ANY, 0);
         }
     }

@@ -28,7 +28,6 @@ struct consumer_groups_config {
 
 // Subscribes to the metadata store.
 struct consumer_groups *consumer_groups_create(const struct consumer_groups_config *config);
-void consumer_groups_destroy(struct consumer_groups *all);
 void consumer_groups_turn(struct consumer_groups *all);
 // The monotonic time at which the next turn is due.
 uint64_t consumer_groups_next(const struct consumer_groups *all);

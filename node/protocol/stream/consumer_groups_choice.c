@@ -49,7 +49,7 @@ static void end_member(struct group_member *m, enum rc rc)
 static void finish_joining(struct group_member *m)
 {
     const struct consumer_group *g = m->group;
-    const struct member_record *record = group_record_find(g, &m->id);
+    const struct member_record *record = consumer_group_record_find(g, &m->id);
     if (record && fits_group(g, record)) {
         m->state = MEMBER_WAITING;
         m->callbacks->joined(m->ctx);
@@ -125,12 +125,12 @@ static void delete_records(struct consumer_group *g, struct meta_command *comman
     for (struct list *l = g->records.next; l != &g->records && command->ops_count < OPERATIONS_MAX;
          l = l->next) {
         const struct member_id *id = &list_entry(l, struct member_record, link)->id;
-        const bool is_gone = all->config.worker == 0 && group_member_is_gone(all, id);
+        const bool is_gone = all->config.worker == 0 && consumer_group_member_is_gone(all, id);
         if (is_orphan(g, id) || (is_gone && may_evict(all))) {
-            const struct meta_path path = group_path(g, id);
+            const struct meta_path path = consumer_group_path(g, id);
             meta_delete(command, &path, META_IF_ANY, 0);
-        } else if (is_gone || (all->config.worker == 0 && !group_node_is_connected(all, id->node))) {
-            group_mark_due(g, RETRY_NS);
+        } else if (is_gone || (all->config.worker == 0 && !consumer_group_node_is_connected(all, id->node))) {
+            consumer_group_mark_due(g, RETRY_NS);
         }
     }
 }
@@ -141,8 +141,8 @@ static void put_records(struct consumer_group *g, struct meta_command *command)
     for (struct list *l = g->members.next; l != &g->members && command->ops_count < OPERATIONS_MAX;
          l = l->next) {
         struct group_member *m = list_entry(l, struct group_member, link);
-        if (m->state != MEMBER_ENDED && !group_record_find(g, &m->id)) {
-            const struct meta_path path = group_path(g, &m->id);
+        if (m->state != MEMBER_ENDED && !consumer_group_record_find(g, &m->id)) {
+            const struct meta_path path = consumer_group_path(g, &m->id);
             meta_put(command, &path, buf_span(&m->payload), META_IF_ANY, 0);
             m->is_being_written = true;
         }
@@ -152,7 +152,7 @@ static void put_records(struct consumer_group *g, struct meta_command *command)
 static void move_lock(struct consumer_group *g, const struct member_record *chosen,
                       struct meta_command *command)
 {
-    const struct meta_path lock = group_path(g, NULL);
+    const struct meta_path lock = consumer_group_path(g, NULL);
     for (struct list *l = g->members.next; l != &g->members; l = l->next) {
         struct group_member *m = list_entry(l, struct group_member, link);
         if (m->state != MEMBER_WAITING) {
@@ -162,7 +162,7 @@ static void move_lock(struct consumer_group *g, const struct member_record *chos
             m->spent_lock = g->lock_version;
             meta_delete(command, &lock, META_IF_VERSION, g->lock_version);
         } else if (g->lock_version == 0 && chosen && member_id_equal(&chosen->id, &m->id)) {
-            const struct meta_path record = group_path(g, &m->id);
+            const struct meta_path record = consumer_group_path(g, &m->id);
             meta_put(command, &lock, span_of(&m->id, sizeof(m->id)), META_IF_ABSENT, 0);
             meta_keep_while(command, &record, false);
         }
@@ -174,10 +174,10 @@ static void on_submitted(void *ctx, const struct meta_result *result)
     struct consumer_group *g = ctx;
     g->is_submitting = false;
     g->failure = result->rc;
-    group_mark_due(g, result->rc == RC_OK ? 0 : RETRY_NS);
+    consumer_group_mark_due(g, result->rc == RC_OK ? 0 : RETRY_NS);
 }
 
-void group_reconcile(struct consumer_group *g)
+void consumer_group_reconcile(struct consumer_group *g)
 {
     const struct member_record *chosen = chosen_record(g);
     tell_members(g, chosen);

@@ -87,21 +87,21 @@ static inline bool member_id_equal(const struct member_id *a, const struct membe
 }
 
 // consumer_groups.c
-struct consumer_group *group_find(struct consumer_groups *all, uint64_t stream, struct span name,
-                                  bool create);
+struct consumer_group *consumer_group_find(struct consumer_groups *all, uint64_t stream, struct span name,
+                                           bool create);
 // Has the group looked at after `delay_ns`, unless that is due sooner already.
-void group_mark_due(struct consumer_group *g, uint64_t delay_ns);
-bool group_node_is_connected(const struct consumer_groups *all, uint32_t node);
+void consumer_group_mark_due(struct consumer_group *g, uint64_t delay_ns);
+bool consumer_group_node_is_connected(const struct consumer_groups *all, uint32_t node);
 // Whether the member's process has ended, or its node has been silent for too long. Worker 0 only.
-bool group_member_is_gone(struct consumer_groups *all, const struct member_id *id);
+bool consumer_group_member_is_gone(struct consumer_groups *all, const struct member_id *id);
 
 // consumer_groups_records.c
-void group_records_subscribe(struct consumer_groups *all);
-void group_record_encode(struct buf *to, const struct group_member_info *info);
-struct member_record *group_record_find(const struct consumer_group *g, const struct member_id *id);
+void consumer_group_records_subscribe(struct consumer_groups *all);
+void consumer_group_record_encode(struct buf *to, const struct group_member_info *info);
+struct member_record *consumer_group_record_find(const struct consumer_group *g, const struct member_id *id);
 // The path of a member's record, or of the lock if `id` is NULL.
-struct meta_path group_path(const struct consumer_group *g, const struct member_id *id);
+struct meta_path consumer_group_path(const struct consumer_group *g, const struct member_id *id);
 
 // consumer_groups_choice.c
 // Tells this worker's members what has changed, and submits the command that the group needs next.
-void group_reconcile(struct consumer_group *g);
+void consumer_group_reconcile(struct consumer_group *g);

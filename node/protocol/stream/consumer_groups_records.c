@@ -11,14 +11,14 @@ enum { RECORD_VERSION = 1, PATH_DEPTH = 4 };
 static const char ROOT[] = "stream_consumers";
 static const char LOCK[] = "active";
 
-struct meta_path group_path(const struct consumer_group *g, const struct member_id *id)
+struct meta_path consumer_group_path(const struct consumer_group *g, const struct member_id *id)
 {
     return (struct meta_path){.depth = PATH_DEPTH,
                               .names = {span_str(ROOT), span_of(&g->stream, sizeof(g->stream)), g->name,
                                         id ? span_of(id, sizeof(*id)) : span_str(LOCK)}};
 }
 
-void group_record_encode(struct buf *to, const struct group_member_info *info)
+void consumer_group_record_encode(struct buf *to, const struct group_member_info *info)
 {
     buf_u8(to, RECORD_VERSION);
     buf_u32(to, (uint32_t)info->partition);
@@ -40,7 +40,7 @@ static void record_decode(struct span payload, struct group_member_info *info)
     info->connection = reader_str8(&r);
 }
 
-struct member_record *group_record_find(const struct consumer_group *g, const struct member_id *id)
+struct member_record *consumer_group_record_find(const struct consumer_group *g, const struct member_id *id)
 {
     for (struct list *l = g->records.next; l != &g->records; l = l->next) {
         struct member_record *r = list_entry(l, struct member_record, link);
@@ -65,7 +65,7 @@ static bool is_older(const struct member_record *a, const struct member_record *
 
 static void on_record(struct consumer_group *g, const struct member_id *id, const struct meta_change *change)
 {
-    struct member_record *r = group_record_find(g, id);
+    struct member_record *r = consumer_group_record_find(g, id);
     if (r) {
         record_free(r);
     }
@@ -90,7 +90,7 @@ static void on_change(void *ctx, const struct meta_change *change)
         return;
     }
     struct reader stream = reader_of(names[1]);
-    struct consumer_group *g = group_find(ctx, reader_u64(&stream), names[2], true);
+    struct consumer_group *g = consumer_group_find(ctx, reader_u64(&stream), names[2], true);
     struct member_id id;
     if (names[3].len == sizeof(id)) {
         memcpy(&id, names[3].ptr, sizeof(id));
@@ -100,7 +100,7 @@ static void on_change(void *ctx, const struct meta_change *change)
         g->lock_version = change->is_deleted ? 0 : change->version;
         g->lock_generation = g->all->generation;
     }
-    group_mark_due(g, 0);
+    consumer_group_mark_due(g, 0);
 }
 
 static void on_reset(void *ctx)
@@ -127,11 +127,11 @@ static void on_loaded(void *ctx, uint64_t index)
         if (g->lock_generation != all->generation) {
             g->lock_version = 0;
         }
-        group_mark_due(g, 0);
+        consumer_group_mark_due(g, 0);
     }
 }
 
-void group_records_subscribe(struct consumer_groups *all)
+void consumer_group_records_subscribe(struct consumer_groups *all)
 {
     const struct meta_subscriber subscriber = {
         .change = on_change, .reset = on_reset, .loaded = on_loaded, .ctx = all};

@@ -85,17 +85,6 @@ struct stream_endpoints *stream_endpoints_create(struct metastore *metastore, ui
     return e;
 }
 
-void stream_endpoints_destroy(struct stream_endpoints *e)
-{
-    uint32_t at = 0;
-    for (void *endpoints; (endpoints = map_next(&e->by_node, &at, NULL, NULL));) {
-        free(endpoints);
-    }
-    map_deinit(&e->by_node);
-    buf_deinit(&e->own_record);
-    free(e);
-}
-
 uint64_t stream_endpoints_next(const struct stream_endpoints *e)
 {
     const bool is_due = e->worker == 0 && e->is_loaded && !e->is_stored && !e->is_writing &&

@@ -25,7 +25,6 @@ struct stream_endpoints;
 struct stream_endpoints *stream_endpoints_create(struct metastore *metastore, uint32_t worker,
                                                  const struct clock *clock, struct span node_name,
                                                  const struct stream_endpoint own[STREAM_ENDPOINT_KINDS]);
-void stream_endpoints_destroy(struct stream_endpoints *e);
 // Writes this node's record if the store has another one.
 void stream_endpoints_turn(struct stream_endpoints *e);
 uint64_t stream_endpoints_next(const struct stream_endpoints *e);

@@ -6,19 +6,11 @@
 #include "node/base/version.h"
 #include "node/broker/parameters.h"
 #include "node/protocol/stream/client.h"
-#include "proto/amqp09/table.h"
 #include <stdio.h>
 
 void handle_peer_properties(struct stream_client *c, const struct stream_command *command)
 {
-    struct reader r = reader_of(command->properties.bytes);
-    for (uint32_t i = 0; i < command->properties.count; i++) {
-        const struct span key = stream_frame_read_string(&r);
-        const struct table_value value = {.type = TABLE_STRING, .bytes = stream_frame_read_string(&r)};
-        if (key.len <= UINT8_MAX) {
-            table_put(&c->properties, key, &value);
-        }
-    }
+    stream_items_put_table(&command->properties, &c->properties);
     // Client libraries turn features on by the product and its version.
     const char *const properties[][2] = {
         {"copyright", "Copyright (c) the Warren authors"},
@@ -69,7 +61,7 @@ static void refuse_login(struct stream_client *c, enum login_result result)
     client_respond(c, result == LOGIN_REFUSED_REMOTE ? STREAM_CODE_LOOPBACK_ONLY
                       : result == LOGIN_MALFORMED    ? STREAM_CODE_SASL_ERROR
                                                      : STREAM_CODE_SASL_MECHANISM);
-    client_close(c, NULL);
+    client_disconnect(c, NULL);
 }
 
 // Clients log in again to renew a secret. The mechanism and the user must stay the same.

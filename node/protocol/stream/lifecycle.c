@@ -34,7 +34,7 @@ void client_enter(struct stream_client *c, enum client_state state)
     }
 }
 
-void client_close(struct stream_client *c, const char *problem)
+void client_disconnect(struct stream_client *c, const char *problem)
 {
     if (c->state == CLIENT_CLOSED) {
         return;
@@ -49,7 +49,7 @@ void client_close(struct stream_client *c, const char *problem)
 void client_fail(struct stream_client *c, enum stream_code code, const char *reason)
 {
     if (c->state < CLIENT_OPEN) {
-        client_close(c, reason);
+        client_disconnect(c, reason);
     } else if (c->state == CLIENT_OPEN) {
         log_warning("connection %s: closing: %s", c->session.name, reason);
         client_enter(c, CLIENT_CLOSING);
@@ -126,13 +126,13 @@ void client_tick(void *connection)
         if (c->state == CLIENT_REFUSING) {
             client_respond(c, c->refusal);
         }
-        client_close(c, c->state < CLIENT_OPEN ? "the handshake timed out" : NULL);
+        client_disconnect(c, c->state < CLIENT_OPEN ? "the handshake timed out" : NULL);
     } else if (now >= silence_until_ns(c)) {
-        client_close(c, "the client missed two heartbeats");
+        client_disconnect(c, "the client missed two heartbeats");
     } else if (now >= c->update_until_ns) {
         client_fail(c, STREAM_CODE_PRECONDITION_FAILED, "a consumer update was not answered in time");
     } else if (now >= c->wait_until_ns && c->wait == CLIENT_WAITS_FOR_OUTPUT) {
-        client_close(c, "the client sends commands but does not read their answers");
+        client_disconnect(c, "the client sends commands but does not read their answers");
     } else if (now >= c->wait_until_ns) {
         client_resume(c);
     } else if (now >= heartbeat_due_ns(c)) {

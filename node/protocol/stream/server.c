@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/protocol/stream/client.h"
-#include <stdlib.h>
 
 struct stream_server *stream_server_create(const struct stream_server_config *config)
 {
@@ -22,17 +21,6 @@ struct stream_server *stream_server_create(const struct stream_server_config *co
         .disconnected_timeout_ms = config->disconnected_timeout_ms,
     });
     return s;
-}
-
-void stream_server_destroy(struct stream_server *s)
-{
-    // These connections were kept for an answer of the metadata store, which has stopped.
-    while (!list_is_empty(&s->clients)) {
-        client_free(list_entry(s->clients.next, struct stream_client, link));
-    }
-    consumer_groups_destroy(s->groups);
-    stream_endpoints_destroy(s->endpoints);
-    free(s);
 }
 
 void stream_server_turn(struct stream_server *s)

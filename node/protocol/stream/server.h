@@ -32,10 +32,9 @@ struct stream_server_config {
 // The `service` of its functions is a struct stream_server.
 extern const struct protocol stream_protocol;
 
-// Subscribes to the metadata store, so it must be called in the loop turn in which the broker does.
+// Subscribes to the metadata store, so it must be called in the loop turn in which the broker does. A
+// subscription cannot be ended, so the server lives as long as the process.
 struct stream_server *stream_server_create(const struct stream_server_config *config);
-// All sockets must be gone.
-void stream_server_destroy(struct stream_server *s);
 // Continues connections that waited. Run it before the stream service's turn.
 void stream_server_turn(struct stream_server *s);
 // The monotonic time at which the next turn is due. Ask after sockets have been written.

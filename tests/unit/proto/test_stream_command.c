@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: proto/stream node/base
+// links: proto/stream proto/amqp09 node/base
 // The frames are written out from PROTOCOL.adoc of RabbitMQ's stream plugin.
 #include "proto/stream/command.h"
 #include "tests/unit/suite.h"
