@@ -144,6 +144,8 @@ void mgmt_pattern_destroy(struct mgmt_pattern *p);  // Accepts NULL.
 // compile (answered).
 typedef void request_queue_fn(void *ctx, struct span vhost, const struct broker_queue *q);
 bool request_queues(struct mgmt_request *r, request_queue_fn *each, void *ctx);
+// The same for a `type` of "quorum", "stream" or "all", which is both. Any other is refused.
+bool request_queues_of_type(struct mgmt_request *r, const char *type, request_queue_fn *each, void *ctx);
 // Those of one virtual host (NULL: of all) whose names match. Likewise.
 bool request_queues_named(struct mgmt_request *r, const char *vhost, const char *pattern, request_queue_fn *each, void *ctx);
 

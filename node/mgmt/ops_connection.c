@@ -39,9 +39,8 @@ static void set_tls(json_t *row, const struct client_tls *tls)
     }
 }
 
-static void add_connection(void *ctx, struct session *s)
+json_t *connection_row(const struct mgmt_rows *out, const struct session *s)
 {
-    struct mgmt_rows *out = ctx;
     const char *node = out->request->mgmt->config.node_name;
     struct session_details d;
     session_describe(s, &d);
@@ -71,7 +70,12 @@ static void add_connection(void *ctx, struct session *s)
     if (mgmt_rows_wants(out, "client_properties")) {
         json_object_set_new(row, "client_properties", mgmt_rows_table(out, d.client_properties));
     }
-    mgmt_rows_add(out, row);
+    return row;
+}
+
+static void add_connection(void *ctx, struct session *s)
+{
+    mgmt_rows_add(ctx, connection_row(ctx, s));
 }
 
 static void connection_rows(struct mgmt_rows *out)

@@ -2,7 +2,7 @@
 // Verbs that change who is a member of queues: add_member, delete_member, grow, grow_to_count, shrink (operator-plane §1.5).
 // Texts and exit codes as RabbitMQ 4.3.6 has them where it has them.
 #include "node/base/mem.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/stream_request.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -263,6 +263,9 @@ static void sweep_pump(struct sweep *s)
         s->in_flight++;
         if (request_left_ms(s->request) == 0) {
             on_swept(call, RC_SHUTDOWN, "not tried, because the command timed out");
+        } else if (q && q->type == QUEUE_STREAM) {
+            (what.is_removal ? stream_delete_replica : stream_add_replica)(request_streams(s->request), q->target->group,
+                                                                           what.node_id, on_swept, call);
         } else if (q) {
             mgmt_member_change(c, span_str(item->vhost), q, &what, CHANGE_TIMEOUT_MS, on_swept, call);
         } else {
@@ -279,7 +282,9 @@ static void sweep_start(struct sweep *s)
 {
     struct mgmt_request *r = s->request;
     s->only_errors = strcmp(request_option(r, "errors-only", "false"), "true") == 0;
-    if (!request_queues(r, sweep_add, s)) {
+    // Streams have no replicas that never vote, and grow_to_count is a verb of quorum queues only.
+    const bool is_for_quorum = s->size_wanted > 0 || s->what.how == MEMBER_NON_VOTER;
+    if (!request_queues_of_type(r, is_for_quorum ? "quorum" : request_option(r, "type", "all"), sweep_add, s)) {
         free(s->nodes);
         free(s);
         return;
@@ -371,10 +376,10 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_IN_VHOST | MGMT_CHANGES},
     {.name = "grow",
      .run = verb_grow,
-     .usage = "NODE all|even [--vhost-pattern REGEX] [--queue-pattern REGEX]"
+     .usage = "NODE all|even [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream]"
               " [--membership promotable|voter|non_voter] [--errors-only]",
-     .help = "Adds a replica on NODE to all matching quorum queues, or to those with an even number of "
-             "replicas.",
+     .help = "Adds a replica on NODE to all matching quorum queues and streams, or to those with an even "
+             "number of replicas. --membership applies to quorum queues; with non_voter streams are left out.",
      .flags = MGMT_CHANGES,
      .timeout_s = 3600},
     {.name = "grow_to_count",
@@ -386,8 +391,8 @@ static const struct mgmt_op ops[] = {
      .timeout_s = 3600},
     {.name = "shrink",
      .run = verb_shrink,
-     .usage = "NODE [--vhost-pattern REGEX] [--queue-pattern REGEX] [--errors-only]",
-     .help = "Removes the replicas of all matching quorum queues from NODE.",
+     .usage = "NODE [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream] [--errors-only]",
+     .help = "Removes the replicas of all matching quorum queues and streams from NODE.",
      .flags = MGMT_CHANGES,
      .timeout_s = 3600},
 };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about the replicas of one group: quorum_status, metadata_store_status, transfer_leadership.
 #include "node/base/mem.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/stream_request.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -226,6 +226,10 @@ static void verb_transfer_leadership(struct mgmt_request *r)
         mgmt_error(r, EXIT_DATAERR, "Error: node '%s' has no replica of queue '%s'", to, request_arg(r, 0));
         return;
     }
+    if (queue_type_traits(q->type)->is_log) {
+        stream_transfer(request_streams(r), q->target->group, n->node_id, mgmt_stream_done, r);
+        return;
+    }
     struct transfer *t = mem_zalloc(sizeof(*t));
     *t = (struct transfer){.request = r, .node = n->node_id};
     queue_target_copy(&t->target, q->target);
@@ -265,10 +269,15 @@ static const struct mgmt_op ops[] = {
      .help = "Shows the Raft state of each replica of the metadata store.",
      .banner = "Status of metadata store on node {node} ...",
      .access = MGMT_MONITORING},
+    {.name = "coordinator_status",
+     .run = verb_metadata_store_status,
+     .help = "The same as metadata_store_status, because that store chooses the leaders of streams.",
+     .banner = "Status of the stream coordinator on node {node} ...",
+     .access = MGMT_MONITORING},
     {.name = "transfer_leadership",
      .run = verb_transfer_leadership,
      .usage = "QUEUE NODE",
-     .help = "Moves the leader of a quorum queue to its replica on NODE.",
+     .help = "Moves the leader of a quorum queue or stream to its replica on NODE.",
      .flags = MGMT_IN_VHOST | MGMT_CHANGES},
     {.name = "local_member", .run = verb_local_member, .usage = "GROUP", .flags = MGMT_INTERNAL},
     {.name = "local_transfer", .run = verb_local_transfer, .usage = "GROUP NODE", .flags = MGMT_INTERNAL},

@@ -84,12 +84,14 @@ struct pick {
     struct mgmt_pattern *vhost, *queue;  // vhost NULL: whatever is walked.
     struct span vhost_name;
     struct buf picked;  // struct picked
+    bool skips_quorum, takes_streams;
 };
 
 static void pick_queue(void *ctx, const struct broker_queue *q)
 {
     struct pick *p = ctx;
-    if (q->type == QUEUE_QUORUM && mgmt_pattern_matches(p->queue, q->name)) {
+    const bool is_wanted = q->type == QUEUE_QUORUM ? !p->skips_quorum : q->type == QUEUE_STREAM && p->takes_streams;
+    if (is_wanted && mgmt_pattern_matches(p->queue, q->name)) {
         buf_bytes(&p->picked, &(struct picked){p->vhost_name, q}, sizeof(struct picked));
     }
 }
@@ -119,7 +121,17 @@ static bool pick_end(struct mgmt_request *r, struct pick *p, request_queue_fn *e
 
 bool request_queues(struct mgmt_request *r, request_queue_fn *each, void *ctx)
 {
-    struct pick p = {.vhost = request_pattern(r, request_option(r, "vhost-pattern", ".*"), MGMT_MATCH_REGEX)};
+    return request_queues_of_type(r, "quorum", each, ctx);
+}
+
+bool request_queues_of_type(struct mgmt_request *r, const char *type, request_queue_fn *each, void *ctx)
+{
+    struct pick p = {.skips_quorum = strcmp(type, "stream") == 0, .takes_streams = strcmp(type, "quorum") != 0};
+    if (p.takes_streams && !p.skips_quorum && strcmp(type, "all") != 0) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "type %s is not supported. Try one of all, quorum, stream.", type);
+        return false;
+    }
+    p.vhost = request_pattern(r, request_option(r, "vhost-pattern", ".*"), MGMT_MATCH_REGEX);
     p.queue = p.vhost ? request_pattern(r, request_option(r, "queue-pattern", ".*"), MGMT_MATCH_REGEX) : NULL;
     if (p.queue) {
         broker_vhost_each(r->mgmt->broker, pick_vhost, &p);

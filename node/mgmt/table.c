@@ -34,6 +34,9 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_upkeep_ops) \
     X(mgmt_member_ops) \
     X(mgmt_rebalance_ops) \
+    X(mgmt_stream_ops) \
+    X(mgmt_super_stream_ops) \
+    X(mgmt_stream_client_ops) \
     X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \

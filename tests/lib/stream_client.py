@@ -274,10 +274,10 @@ class StreamClient:
         self.peer_properties(properties)
         self.sasl_handshake()
         code = self.authenticate(f"\0{user}\0{password}".encode())
-        assert code == Code.OK, code
+        assert code == Code.OK, code.name
         self.tune(**tuning)
         code = self.open(vhost)
-        assert code == Code.OK, code
+        assert code == Code.OK, code.name
 
     def close(self):
         return self.request(Key.CLOSE, struct.pack(">H", Code.OK) + string("done")).code()

@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the operations on streams share. Thread: worker 0.
+#pragma once
+#include "node/mgmt/operation.h"
+#include "node/protocol/stream/server.h"
+#include "node/queue/stream/stream_admin.h"
+
+// Worker 0's services.
+struct stream_service *request_streams(struct mgmt_request *r);
+struct stream_server *request_stream_server(struct mgmt_request *r);
+
+// The id of the stream with this name in the request's vhost. Returns 0 after answering if there is none.
+uint64_t request_stream(struct mgmt_request *r, const char *name);
+// A stream_done_fn whose ctx is the request. RC_EXISTS counts as success: things already were as asked.
+void mgmt_stream_done(void *ctx, enum rc rc, const char *text);
+// Answers a request whose query has failed.
+void mgmt_stream_unavailable(struct mgmt_request *r, enum rc rc);

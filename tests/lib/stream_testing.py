@@ -1,0 +1,64 @@
+"""What the process tests of streams share."""
+import itertools
+
+import pika
+
+from stream_client import Code, StreamClient
+from warren import until
+
+NODES = ("n1", "n2", "n3")
+PATIENCE_S = 60
+names = itertools.count()
+
+
+def connect(cluster, node="n1", **options):
+    return StreamClient(cluster.port(node, "stream"), timeout=PATIENCE_S, **options)
+
+
+def new_stream(client, arguments=None):
+    """Creates a stream with a fresh name and declares publisher 0 for it."""
+    name = f"stream-{next(names)}"
+    assert client.create(name, arguments) == Code.OK
+    assert client.declare_publisher(0, name) == Code.OK
+    return name
+
+
+def node_at(cluster, port):
+    return next(node for node in NODES if cluster.port(node, "stream") == port)
+
+
+def leader_of(cluster, stream, via="n1"):
+    with connect(cluster, via) as client:
+        leader = until(lambda: client.metadata(stream)[stream].leader, PATIENCE_S)
+    return node_at(cluster, leader[1])
+
+
+def wait_for(condition):
+    result = until(condition, PATIENCE_S, step=0.05)
+    assert result, "the condition did not come true in time"
+    return result
+
+
+def amqp_read(cluster, node, stream, count, offset="first", **arguments):
+    """The first `count` deliveries of a pika consumer, as (properties, body) pairs."""
+    with cluster.connect(node) as connection:
+        channel = connection.channel()
+        channel.basic_qos(prefetch_count=100)
+        arguments = {"x-stream-offset": offset, **arguments}
+        got = []
+        for method, properties, body in channel.consume(stream, arguments=arguments,
+                                                        inactivity_timeout=PATIENCE_S):
+            assert method, f"only {len(got)} of {count} messages came"
+            channel.basic_ack(method.delivery_tag)
+            got.append((properties, body))
+            if len(got) == count:
+                return got
+    raise AssertionError("the consumer was cancelled")
+
+
+def amqp_write(cluster, node, stream, bodies, **properties):
+    with cluster.connect(node) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for body in bodies:
+            channel.basic_publish("", stream, body, pika.BasicProperties(**properties))
