@@ -30,7 +30,7 @@ COPY --from=build /image/ /
 COPY --from=build --chown=999:999 /data/ /var/lib/warren/
 USER 999:999
 VOLUME /var/lib/warren
-EXPOSE 5672 25672
+EXPOSE 5552 5672 25672
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["warrenctl", "-q", "ping"]
 ENTRYPOINT ["warren"]
