@@ -14,6 +14,8 @@ from protocol import EXPECTED, run_all
 a = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
 a.add_argument("--warren", type=int, default=5672)
 a.add_argument("--peer", type=int, default=5701)
+a.add_argument("--warren-stream", type=int, default=5552, help="port of the stream protocol")
+a.add_argument("--peer-stream", type=int, default=5561)
 a.add_argument("--warren-ctl", default="deploy/local-cluster ctl n1 -q", help="command before the verb")
 a.add_argument("--peer-ctl", default="rabbitmqctl -q")
 a.add_argument("--store", action="store_true")
@@ -32,8 +34,8 @@ def ctl(command):
     return lambda *words: subprocess.run([*shlex.split(command), *words], check=True, capture_output=True, stdin=subprocess.DEVNULL)
 
 
-ours = run_all(o.warren, ctl(o.warren_ctl), o.only) if o.warren else {}
-theirs = {n: stored(n) for n in ours} if o.stored else run_all(o.peer, ctl(o.peer_ctl), o.only)
+ours = run_all(o.warren, ctl(o.warren_ctl), o.only, o.warren_stream) if o.warren else {}
+theirs = {n: stored(n) for n in ours} if o.stored else run_all(o.peer, ctl(o.peer_ctl), o.only, o.peer_stream)
 for name, lines in theirs.items():
     if o.store:
         os.makedirs(EXPECTED, exist_ok=True)

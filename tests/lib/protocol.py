@@ -13,8 +13,9 @@ for path in sorted(glob.glob(os.path.join(os.path.dirname(os.path.abspath(__file
     importlib.import_module(os.path.basename(path)[:-3])
 
 
-def run(fn, port, ctl):
+def run(fn, port, ctl, stream_port=None):
     b = Broker(port, "".join(random.choice("bcdfghjkmnpqrtvwxz") for _ in range(6)), ctl)
+    b.stream_port = stream_port
     try:
         fn(b)
     except Exception:
@@ -24,8 +25,8 @@ def run(fn, port, ctl):
     return [l for line in b.lines for l in line.split("\n") if l]
 
 
-def run_all(port, ctl, only=""):
+def run_all(port, ctl, only="", stream_port=None):
     """`ctl(verb, ...)` runs the broker's command-line tool. Name of each scenario to its transcript's lines."""
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        runs = {fn.__name__: pool.submit(run, fn, port, ctl) for fn in SCENARIOS if only in fn.__name__}
+        runs = {fn.__name__: pool.submit(run, fn, port, ctl, stream_port) for fn in SCENARIOS if only in fn.__name__}
         return {name: r.result() for name, r in runs.items()}

@@ -1,0 +1,106 @@
+"""Single active consumer when nodes die, fall silent or restart."""
+import pytest
+
+from stream_client import Chunk, Code, ConsumerUpdate
+from stream_testing import NODES, connect, new_stream, wait_for
+from warren import Cluster
+
+GROUP = {"single-active-consumer": "true", "name": "app"}
+
+
+def join(cluster, node, stream):
+    client = connect(cluster, node)
+    assert client.subscribe(0, stream, properties=GROUP) == Code.OK
+    return client
+
+
+def expect_update(client, is_active):
+    update = client.wait(ConsumerUpdate)
+    assert update.is_active == is_active
+    client.answer_update(update)
+
+
+def states(cluster, node, stream):
+    result = cluster.ctl(node, "-q", "list_stream_group_consumers", "--stream", stream, "--reference", "app",
+                         "state", "--no-table-headers", check=False)
+    return result.stdout.splitlines() if result.returncode == 0 else []
+
+
+@pytest.fixture
+def stream(cluster):
+    with connect(cluster) as client:
+        name = new_stream(client)
+        client.write(0, 0, [b"message"])
+    return name
+
+
+# Whichever node leads the metadata store and the stream is among the victims.
+@pytest.mark.parametrize("victim", NODES)
+def test_the_next_oldest_consumer_takes_over_from_a_killed_node(cluster, stream, victim):
+    others = [node for node in NODES if node != victim]
+    with (join(cluster, victim, stream) as active, join(cluster, others[0], stream) as second,
+          join(cluster, others[1], stream) as third):
+        expect_update(active, True)
+        cluster.do("kill", victim)
+        try:
+            expect_update(second, True)
+            assert second.wait(Chunk).bodies() == [b"message"]
+            assert third.poll() is None
+        finally:
+            cluster.do("start", victim)
+            cluster.do("await", victim)
+        wait_for(lambda: states(cluster, victim, stream) == ["active (connected)", "waiting (connected)"])
+
+
+def test_the_active_consumer_is_not_disturbed_when_another_node_dies(cluster, stream):
+    with join(cluster, "n2", stream) as active, join(cluster, "n1", stream):
+        expect_update(active, True)
+        active.wait(Chunk)
+        cluster.do("kill", "n1")
+        try:
+            active.declare_publisher(0, stream)
+            active.write(0, 0, [b"after"])
+            assert active.wait(Chunk).bodies() == [b"after"]
+            wait_for(lambda: states(cluster, "n3", stream) == ["active (connected)"])
+            assert active.poll(ConsumerUpdate) is None
+        finally:
+            cluster.do("start", "n1")
+            cluster.do("await", "n1")
+
+
+def replace_silent_consumer(cluster, stream, while_silent):
+    with join(cluster, "n3", stream) as silent, join(cluster, "n2", stream) as waiting:
+        expect_update(silent, True)
+        cluster.do("pause", "n3")
+        try:
+            while_silent(waiting)
+            expect_update(waiting, True)
+        finally:
+            cluster.do("resume", "n3")
+        expect_update(silent, False)
+        wait_for(lambda: states(cluster, "n3", stream) == ["active (connected)", "waiting (connected)"])
+        waiting.unsubscribe(0)
+        expect_update(silent, True)
+
+
+def test_an_operator_can_replace_a_consumer_on_a_silent_node(cluster, stream):
+    def activate(waiting):
+        wait_for(lambda: states(cluster, "n2", stream) == ["active (disconnected)", "waiting (connected)"])
+        assert waiting.poll() is None
+        cluster.ctl("n2", "activate_stream_consumer", "--stream", stream, "--reference", "app")
+
+    replace_silent_consumer(cluster, stream, activate)
+
+
+def test_a_silent_node_loses_its_consumer_after_the_timeout_and_a_restart_ends_the_group():
+    with Cluster(3, conf="consumer_disconnected_timeout = 1000\n") as impatient:
+        with connect(impatient) as client:
+            name = new_stream(client)
+        replace_silent_consumer(impatient, name, lambda _: None)
+        with join(impatient, "n1", name) as before:
+            expect_update(before, True)
+            for action in ("kill", "start", "await"):
+                for node in NODES:
+                    impatient.do(action, node)
+        with join(impatient, "n2", name) as after:
+            expect_update(after, True)
