@@ -54,6 +54,13 @@ static uint64_t min_u64(uint64_t a, uint64_t b)
     return a < b ? a : b;
 }
 
+// Whether a chunk that does not verify may have been acknowledged. Behind the last checkpoint of a log that
+// syncs each commit, a torn write cannot be told from later damage.
+static bool is_doubtful(const struct recover_job *j, uint64_t index)
+{
+    return index > j->trusted;
+}
+
 // Steps back from the last trusted index record to one that verifies, together with its chunk if this is the
 // end of the log. Gives that chunk's index and where the next one begins.
 static enum rc find_anchor(struct recover_job *j, struct open_segment *s, bool is_newest, uint64_t *index_out,
@@ -161,6 +168,9 @@ static enum rc recover_segment(struct recover_job *j, struct open_segment *s, bo
     status->last = (struct chunklog_point){last, record.end_offset, chunk_id};
     status->last_epoch = record.epoch;
     status->last_timestamp_ms = record.timestamp_ms;
+    uint64_t file_bytes;
+    TRY(s->disk->size(s->data, &file_bytes));
+    j->has_lost_chunks |= file_bytes > segment.bytes && last < j->limit && is_doubtful(j, last + 1);
     TRY(shorten(j, s->index, index_position(s->first_index, last + 1)));
     return shorten(j, s->data, segment.bytes);
 }
@@ -221,7 +231,7 @@ static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, s
         }
     }
     for (size_t i = count; i-- > kept;) {
-        j->has_lost_chunks |= i > kept && firsts[i] <= min_u64(j->limit, j->trusted);
+        j->has_lost_chunks |= firsts[i] <= j->limit && (i > kept || is_doubtful(j, firsts[i]));
         TRY(segment_unlink(job->disk, job->id, firsts[i]));
     }
     return kept < count ? job->disk->sync_dir(job->disk, chunk_bucket_path(job->id.stream).text) : RC_OK;

@@ -10,7 +10,7 @@ static int compare_logs(const struct follow_report *a, const struct follow_repor
 }
 
 enum follow_verdict follow_judge(const struct follow_report *voters, uint32_t count, uint32_t position,
-                                 bool is_forced)
+                                 enum follow_risk risk)
 {
     const struct follow_report *own = &voters[position];
     uint32_t silent = 0, reported = 0, vouching = 0, lost_power = 0;
@@ -30,9 +30,9 @@ enum follow_verdict follow_judge(const struct follow_report *voters, uint32_t co
     if (vouching > count / 2) {
         return is_best ? FOLLOW_SHOULD_LEAD : FOLLOW_MAY_LEAD;
     }
-    // Without that proof, the best log leads once nobody is left to wait for. When a majority has lost power,
-    // no guarantee is left to wait for either. Empty replicas do not count as that majority: it would replace
-    // the whole stream by nothing.
-    const bool may_go_on = silent == 0 || lost_power > count / 2 || (is_forced && reported > count / 2);
+    // Without that proof, the best log leads once nobody is left to wait for. Empty replicas do not count as
+    // having lost power, because a majority of them would replace the whole stream by nothing.
+    const bool may_go_on = silent == 0 || (risk == FOLLOW_RISK_POWER_LOSS && lost_power > count / 2) ||
+                           (risk == FOLLOW_RISK_ANY && reported > count / 2);
     return is_best && may_go_on ? FOLLOW_SHOULD_LEAD : FOLLOW_WAIT;
 }

@@ -27,6 +27,14 @@ enum follow_verdict {
     FOLLOW_SHOULD_LEAD,
 };
 
-// Judges the voter at `position`. With `is_forced`, any majority will do, whatever it may have lost.
+// When a leader may be chosen without proof that it has every committed chunk, while voters are still silent.
+enum follow_risk {
+    FOLLOW_RISK_NONE,
+    FOLLOW_RISK_POWER_LOSS,  // If a majority has lost power. A stream that does not sync promises nothing
+                             // then.
+    FOLLOW_RISK_ANY,         // If a majority has reported at all. An operator asks for this.
+};
+
+// Judges the voter at `position`.
 enum follow_verdict follow_judge(const struct follow_report *voters, uint32_t count, uint32_t position,
-                                 bool is_forced);
+                                 enum follow_risk risk);

@@ -215,7 +215,11 @@ static void choose(struct stream_replica *r, struct stream_election *e)
         gone += node.is_retired;
         voters++;
     }
-    const enum follow_verdict verdict = follow_judge(reports, voters, own, g->is_forced);
+    const bool is_synced = r->stream->settings.sync == CHUNKLOG_SYNC_COMMIT;
+    const enum follow_risk risk = g->is_forced ? FOLLOW_RISK_ANY
+                                  : is_synced  ? FOLLOW_RISK_NONE
+                                               : FOLLOW_RISK_POWER_LOSS;
+    const enum follow_verdict verdict = follow_judge(reports, voters, own, risk);
     const uint64_t due_ns =
         e->began_ns + (verdict == FOLLOW_MAY_LEAD ? FIRST_CHOICE_NS : expects_more * GRACE_NS);
     if (verdict == FOLLOW_WAIT) {

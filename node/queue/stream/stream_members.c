@@ -8,13 +8,13 @@
 #include "node/base/log.h"
 #include "node/queue/stream/stream_replica.h"
 
-#define TRANSFER_NS (1000 * STREAM_MS)  // Publishes wait at most this long for a successor to catch up.
+#define PAUSE_NS (1000 * STREAM_MS)  // Publishes wait at most this long for others to catch up.
 #define PROMOTE_RETRY_NS (1000 * STREAM_MS)
-enum { TRANSFER_LAG_CHUNKS = 1024 };  // A voter further behind is not asked to succeed.
+enum { PAUSE_LAG_CHUNKS = 1024 };  // They do not wait for a replica that is further behind.
 
 static bool can_change(const struct stream_replica *r)
 {
-    return replica_is_ready_leader(r) && !r->stream->is_writing_grant && r->transfer_node == 0 &&
+    return replica_is_ready_leader(r) && !r->stream->is_writing_grant && r->pause_node == 0 &&
            r->service->now_ns >= r->grant_at_ns;
 }
 
@@ -40,7 +40,7 @@ static void remove_member(struct stream_grant *g, uint32_t position)
             (g->members_count - position) * sizeof(g->members[0]));
 }
 
-// ---- handing over ----
+// ---- handing over and removing ----
 
 static bool can_succeed(const struct stream_replica *r, uint32_t position)
 {
@@ -48,30 +48,58 @@ static bool can_succeed(const struct stream_replica *r, uint32_t position)
     return m->is_voter && m->replica_id != r->id && stream_node(r->service, m->node_id).is_alive;
 }
 
-static void begin_transfer(struct stream_replica *r, uint32_t position)
+static bool is_near(const struct stream_replica *r, uint32_t position, uint64_t lag)
 {
     const uint64_t stored = follow_stored_by(r->engine, position);
-    if (can_change(r) && can_succeed(r, position) && stored > 0 &&
-        stored + TRANSFER_LAG_CHUNKS >= chunklog_status(r->log)->last.index) {
-        r->transfer_node = r->stream->grant.members[position].node_id;
-        r->transfer_until_ns = r->service->now_ns + TRANSFER_NS;
+    return stored > 0 && stored + lag >= chunklog_status(r->log)->last.index;
+}
+
+// A removed replica deletes its files, so a majority of those that remain must hold everything first.
+static bool have_others_caught_up(const struct stream_replica *r, uint32_t position, bool is_removal,
+                                  uint64_t lag)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    uint32_t voters = 0, near = 0;
+    for (uint32_t i = 0; i < g->members_count; i++) {
+        voters += g->members[i].is_voter && i != position;
+        near += g->members[i].is_voter && i != position && is_near(r, i, lag);
+    }
+    return is_removal ? near > voters / 2 : can_succeed(r, position) && is_near(r, position, lag);
+}
+
+static void begin_pause(struct stream_replica *r, uint32_t position, bool is_removal)
+{
+    if (can_change(r) && have_others_caught_up(r, position, is_removal, PAUSE_LAG_CHUNKS)) {
+        r->pause_node = r->stream->grant.members[position].node_id;
+        r->is_pause_for_removal = is_removal;
+        r->pause_until_ns = r->service->now_ns + PAUSE_NS;
         replica_wake(r);
     }
 }
 
-// The successor wins the election that follows, because its log is as long as any and it is preferred.
-static void run_transfer(struct stream_replica *r)
+// A successor wins the election that follows, because its log is as long as any and it is preferred.
+static void run_pause(struct stream_replica *r)
 {
-    const int position = stream_member_position(&r->stream->grant, r->transfer_node);
-    if (r->service->now_ns >= r->transfer_until_ns) {
-        r->transfer_node = 0;
+    struct stream_grant g = next_grant(r);
+    const uint32_t position = (uint32_t)stream_member_position(&g, r->pause_node);
+    if (r->stream->is_writing_grant) {
         return;
     }
-    if (follow_stored_by(r->engine, (uint32_t)position) == chunklog_status(r->log)->last.index &&
-        r->service->now_ns >= r->grant_at_ns) {
-        stream_fence(r->stream, r->transfer_node, false);
+    if (r->service->now_ns >= r->pause_until_ns) {
+        r->pause_node = 0;
+        return;
     }
-    replica_wake_at(r, r->transfer_until_ns);
+    replica_wake_at(r, r->pause_until_ns);
+    if (r->service->now_ns < r->grant_at_ns ||
+        !have_others_caught_up(r, position, r->is_pause_for_removal, 0)) {
+        return;
+    }
+    if (r->is_pause_for_removal) {
+        remove_member(&g, position);
+        stream_write_grant(r->stream, &g);
+    } else {
+        stream_fence(r->stream, r->pause_node, false);
+    }
 }
 
 // Returns the position of the voter that is furthest, or -1.
@@ -112,7 +140,7 @@ bool members_hand_over(struct stream_replica *r, bool is_stopping)
     }
     const int successor = has_majority(r, false) ? choose_successor(r, is_stopping) : -1;
     if (successor >= 0) {
-        begin_transfer(r, (uint32_t)successor);
+        begin_pause(r, (uint32_t)successor, false);
     }
     return successor >= 0;
 }
@@ -130,12 +158,11 @@ void members_request(struct stream_replica *r, enum stream_question action, uint
         add_learner(&g, node);
         stream_write_grant(r->stream, &g);
     } else if (action == QUESTION_TRANSFER && position >= 0) {
-        begin_transfer(r, (uint32_t)position);
+        begin_pause(r, (uint32_t)position, false);
     } else if (action == QUESTION_DELETE_REPLICA && node == r->service->config.node_id) {
         members_hand_over(r, true);
     } else if (action == QUESTION_DELETE_REPLICA && position >= 0) {
-        remove_member(&g, (uint32_t)position);
-        stream_write_grant(r->stream, &g);
+        begin_pause(r, (uint32_t)position, true);
     }
 }
 
@@ -188,8 +215,8 @@ static bool promote_learners(struct stream_replica *r)
 
 void members_run(struct stream_replica *r)
 {
-    if (r->transfer_node != 0) {
-        run_transfer(r);
+    if (r->pause_node != 0) {
+        run_pause(r);
     }
     if (!r->must_check_members) {
         return;

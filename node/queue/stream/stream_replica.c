@@ -73,7 +73,7 @@ static void stop_leading(struct stream_replica *r)
     }
     free(r->feeds);
     r->feeds = NULL;
-    r->transfer_node = 0;
+    r->pause_node = 0;
     r->service->leading--;
 }
 

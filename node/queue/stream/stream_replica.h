@@ -34,8 +34,11 @@ struct stream_replica {
     struct list readers, waiting_readers;
     uint64_t served_end;  // The committed end that the waiting readers have been compared with.
     uint32_t readers_count;
-    uint32_t transfer_node;  // The leader takes no publishes while this node catches up to succeed it.
-    uint64_t transfer_until_ns;
+    // The leader takes no publishes while the others catch up for a change that concerns this node: it is to
+    // succeed the leader, or else to be removed.
+    uint32_t pause_node;
+    bool is_pause_for_removal;
+    uint64_t pause_until_ns;
     uint64_t grant_at_ns;   // No grant is requested before this.
     uint64_t repair_index;  // The damaged chunk that was last asked for,
     uint64_t repair_at_ns;  // and when it may be asked for again.

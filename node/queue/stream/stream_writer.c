@@ -350,7 +350,7 @@ void writer_start_segment(struct stream_replica *r)
 
 static bool can_accept(const struct stream_replica *r)
 {
-    return r->writer->is_loaded && r->transfer_node == 0 &&
+    return r->writer->is_loaded && r->pause_node == 0 &&
            r->writer->uncommitted_bytes < UNCOMMITTED_BYTES_MAX && !chunk_store_is_full(r->service->store);
 }
 
