@@ -11,9 +11,9 @@ $(B)/sim: $(B)/obj/tests/sim/sim_main.o $(SIM_LIBS)
 sim: deps
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) $(B)/sim
 ifdef SEED
-	$(B)/sim --seed $(SEED) $(if $(V),--verbose)
+	$(B)/sim $(if $(STREAMS),--streams) --seed $(SEED) $(if $(V),--verbose)
 else
-	$(B)/sim --seeds $(SEEDS) $(if $(FIRST),--first $(FIRST)) $(if $(JOBS),--jobs $(JOBS))
+	$(B)/sim $(if $(STREAMS),--streams) --seeds $(SEEDS) $(if $(FIRST),--first $(FIRST)) $(if $(JOBS),--jobs $(JOBS))
 endif
 
 

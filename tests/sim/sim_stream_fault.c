@@ -1,0 +1,200 @@
+// SPDX-License-Identifier: Apache-2.0
+// The faults of the stream world. None of them excuses the loss of a confirmed message: any node may be
+// killed or cut off, but unless every commit is synced, only the victim loses power. Only the victim is ever
+// wiped or has its files damaged.
+#include "node/queue/stream/stream_admin.h"
+#include "node/queue/stream/stream_replica.h"
+#include "tests/sim/sim_stream.h"
+#include <inttypes.h>
+
+static void on_restart(struct world *w, void *arg, uint64_t value, bool is_dropped)
+{
+    (void)w, (void)value;
+    struct world_node *n = arg;
+    if (!is_dropped && !n->is_up && !n->is_retired) {
+        world_node_start(n);
+    }
+}
+
+void world_restart_later(struct world_node *n)
+{
+    struct world *w = n->world;
+    world_after(w, world_range(w, SIM_MS, world_chance(w, 2) ? 50 * SIM_MS : 1500 * SIM_MS), NULL, on_restart,
+                n, 0);
+}
+
+static void crash(struct world_node *n, bool loses_power)
+{
+    if (n->is_up) {
+        world_node_crash(n, loses_power || sim_disk_is_faulty(n->disk));
+        world_restart_later(n);
+    }
+}
+
+static void cut_power(struct world *w, struct world_node *n)
+{
+    const bool is_synced = w->sync == CHUNKLOG_SYNC_COMMIT;
+    n = is_synced ? n : &w->nodes[w->victim];
+    if (is_synced && world_chance(w, 3)) {
+        for (uint32_t id = 1; id <= w->nodes_count; id++) {
+            crash(&w->nodes[id], true);
+        }
+    } else if (world_chance(w, 2)) {
+        crash(n, true);
+    } else if (n->is_up) {
+        sim_disk_crash_after(n->disk, world_range(w, 0, 12));
+    }
+}
+
+static void on_mend(struct world *w, void *arg, uint64_t value, bool is_dropped)
+{
+    (void)arg, (void)value;
+    if (is_dropped) {
+        return;
+    }
+    world_say(w, "all links and disks are mended");
+    memset(w->is_cut, 0, sizeof(w->is_cut));
+    for (uint32_t id = 1; id <= w->nodes_count; id++) {
+        w->nodes[id].is_cut_from_metadata = false;
+        sim_disk_set_budget(w->nodes[id].disk, UINT64_MAX);
+        world_tell_changes(&w->nodes[id]);
+    }
+    world_links_changed(w);
+}
+
+// Cuts a node off from one other node or from all. It may keep or lose the metadata store either way.
+static void partition(struct world *w, struct world_node *n)
+{
+    const uint32_t only = world_chance(w, 2) ? (uint32_t)world_range(w, 1, w->nodes_count) : 0;
+    n->is_cut_from_metadata |= world_chance(w, 2);
+    world_say(w, "n%u is cut off from n%u (0: all), metadata %d", n->id, only, n->is_cut_from_metadata);
+    for (uint32_t id = 1; id <= w->nodes_count; id++) {
+        w->is_cut[n->id][id] = w->is_cut[id][n->id] |= only == 0 || only == id;
+    }
+    w->counters.partitions++;
+    world_links_changed(w);
+    world_after(w, world_range(w, 10 * SIM_MS, 3 * SIM_S), NULL, on_mend, NULL, 0);
+}
+
+static void fill_disk(struct world *w, struct world_node *n)
+{
+    world_say(w, "n%u has a full disk", n->id);
+    w->counters.full_disks++;
+    sim_disk_set_budget(n->disk, sim_disk_used(n->disk) + world_range(w, 0, 500));
+    world_after(w, world_range(w, 10 * SIM_MS, SIM_S), NULL, on_mend, NULL, 0);
+}
+
+static void wipe(struct world *w)
+{
+    struct world_node *old = &w->nodes[w->victim];
+    if (w->nodes_count == WORLD_NODES_MAX) {
+        return;
+    }
+    crash(old, true);
+    w->victim = old->successor = ++w->nodes_count;
+    world_say(w, "n%u is wiped and becomes n%u", old->id, w->victim);
+    w->counters.wipes++;
+    old->is_retired = true;
+    w->nodes[w->victim] = (struct world_node){.world = w, .id = w->victim, .disk = sim_disk_create()};
+    world_record_change(w, &(struct world_change){.retired_node = old->id});
+    world_restart_later(&w->nodes[w->victim]);
+}
+
+// Damages the first segment, once it is closed and committed, so that another replica has a good copy.
+static void flip_bit(struct world *w, const struct world_stream *s)
+{
+    struct world_node *n = &w->nodes[w->victim];
+    for (uint32_t i = 0; n->is_up && i < n->workers_count; i++) {
+        const struct stream *st = map_get(&n->workers[i].service->streams, s->id);
+        if (st == NULL || st->replica == NULL || st->replica->engine == NULL) {
+            continue;
+        }
+        const struct chunklog_status *log = chunklog_status(st->replica->log);
+        if (log->segments > 1 && log->written > log->last.index - log->segment_chunks &&
+            log->committed.index > log->last.index - log->segment_chunks) {
+            const struct chunk_path path =
+                chunk_file_path((struct chunklog_id){s->id, st->replica->id}, 1, CHUNK_FILE_SEGMENT);
+            const uint64_t position = world_range(w, 0, s->settings.segment_bytes - 1);
+            world_say(w, "n%u: byte %" PRIu64 " of %s is damaged", n->id, position, path.text);
+            sim_disk_flip_bit(n->disk, path.text, position, (unsigned)world_range(w, 0, 7));
+            w->counters.flips++;
+        }
+    }
+}
+
+static void on_action_done(void *ctx, enum rc rc, const char *text)
+{
+    world_say(ctx, "an operator's action has ended: %s %s", rc_text(rc), text);
+}
+
+// A replica is deleted only while three vote, so the victim never holds the only copy.
+static void operate(struct world *w, const struct world_stream *s, uint32_t node)
+{
+    struct world_worker *worker = world_any_worker(w);
+    struct stream_topology t;
+    if (worker == NULL || !stream_topology(worker->service, s->id, &t) || t.leader_node == 0) {
+        return;
+    }
+    uint32_t voters = 0;
+    for (uint32_t i = 0; i < s->grant.members_count; i++) {
+        voters += s->grant.members[i].is_voter && !w->nodes[s->grant.members[i].node_id].is_retired;
+    }
+    const uint64_t action = world_range(w, 0, 4);
+    world_say(w, "stream %" PRIu64 ": operator action %" PRIu64 " for n%u", s->id, action, node);
+    if (action == 0) {
+        stream_restart(worker->service, s->id, node, on_action_done, w);
+    } else if (action == 1) {
+        stream_transfer(worker->service, s->id, node, on_action_done, w);
+    } else if (action == 2) {
+        stream_add_replica(worker->service, s->id, node, on_action_done, w);
+    } else if (action == 3) {
+        stream_service_hand_over(worker->service, true);
+    } else if (voters >= 3 && !w->has_flips && w->now >= w->may_delete_at) {
+        w->may_delete_at = w->now + 20 * SIM_S;
+        stream_delete_replica(worker->service, s->id, node, on_action_done, w);
+    }
+    world_wake(worker);
+}
+
+static void on_fault(struct world *w, void *arg, uint64_t value, bool is_dropped)
+{
+    (void)arg, (void)value;
+    if (is_dropped || w->is_calm) {
+        return;
+    }
+    const struct world_stream *s = &w->streams[rng_below(&w->rng, w->streams_count)];
+    const bool hits_leader = s->grant.leader_node != 0 && world_chance(w, 2);
+    struct world_node *n = &w->nodes[hits_leader ? s->grant.leader_node : world_range(w, 1, w->nodes_count)];
+    const uint64_t kind = world_range(w, 0, 39);
+    if (kind < 8) {
+        crash(n, false);
+    } else if (kind < 17) {
+        cut_power(w, n);
+    } else if (kind < 25) {
+        partition(w, n);
+    } else if (kind < 28 && n->is_up) {
+        world_link_break(n, (uint32_t)world_range(w, 1, w->nodes_count));
+    } else if (kind == 28) {
+        fill_disk(w, n);
+    } else if (kind == 29) {
+        wipe(w);
+    } else if (kind < 35 && w->has_flips) {
+        flip_bit(w, s);
+    } else {
+        operate(w, s, (uint32_t)world_range(w, 1, w->nodes_count));
+    }
+    world_faults_start(w);
+}
+
+void world_faults_start(struct world *w)
+{
+    world_after(w, world_range(w, 1, 2 * w->fault_every), NULL, on_fault, NULL, 0);
+}
+
+void world_heal(struct world *w)
+{
+    on_mend(w, NULL, 0, false);
+    for (uint32_t id = 1; id <= w->nodes_count; id++) {
+        sim_disk_crash_after(w->nodes[id].disk, UINT64_MAX);
+    }
+}
