@@ -101,15 +101,3 @@ void stream_unwatch(struct stream_watcher *w)
 {
     list_remove(&w->link);
 }
-
-void stream_relay_listen(struct stream_service *s, const struct stream_relay *relay)
-{
-    s->relay = relay != NULL ? *relay : (struct stream_relay){0};
-}
-
-void stream_relay_send(struct stream_service *s, uint64_t stream, struct stream_address to,
-                       struct span payload)
-{
-    const struct stream_head_wire head = {.kind = PACKET_RELAY, .stream = stream};
-    packet_send(s, to, packet_of_bytes(&head, payload));
-}

@@ -3,7 +3,14 @@
 // nodes, so a client takes one path wherever the replica is. Private to this folder.
 #pragma once
 #include "consensus/chunklog/chunk.h"
-#include "node/queue/stream/stream_relay.h"
+#include "node/queue/stream/stream.h"
+
+enum { STREAM_OWNER = UINT8_MAX };  // As a worker: the one that runs the stream's replica on that node.
+
+struct stream_address {
+    uint32_t node;
+    uint8_t worker;
+};
 
 // The values are sent between nodes. Each comment lists the fields of the head that the kind uses.
 enum stream_packet_kind {
@@ -30,8 +37,7 @@ enum stream_packet_kind {
     PACKET_DATA = 33,     // outcome, value: the committed chunk id. Payload: chunks.
     PACKET_ANSWER = 34,   // outcome, value, flag: the value is known. The payload depends on the question.
 
-    PACKET_RELAY = 48,
-    PACKET_LINK_RESET = 49,  // Earlier packets of the sender may have been lost.
+    PACKET_LINK_RESET = 48,  // Earlier packets of the sender may have been lost.
 };
 
 enum stream_question {

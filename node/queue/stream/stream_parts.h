@@ -67,7 +67,6 @@ struct stream_service {
     struct list ready_clients, ready_replicas;
     struct list blocked_replicas;  // They wait for a link, for the disk or for a turn to read from it.
     struct list timers, watchers;
-    struct stream_relay relay;
     uint64_t now_ns, timers_at_ns, store_at_ns;
     uint64_t last_client_id;
     uint64_t deferred_bytes;  // Of publishes that wait at this worker's leaders.

@@ -307,9 +307,6 @@ static void on_link_event(struct stream_service *s, uint32_t node)
             stream_client_wake(c);
         }
     }
-    if (s->relay.reset != NULL) {
-        s->relay.reset(s->relay.ctx, node, is_alive);
-    }
 }
 
 void stream_unblock_replicas(struct stream_service *s)
@@ -361,10 +358,6 @@ static void dispatch(struct stream_service *s, struct stream_packet *p)
     const uint8_t kind = p->head.kind;
     if (kind == PACKET_LINK_RESET) {
         on_link_event(s, p->node);
-    } else if (kind == PACKET_RELAY) {
-        if (s->relay.received != NULL) {
-            s->relay.received(s->relay.ctx, p->head.stream, packet_sender(p), packet_payload(p));
-        }
     } else if (kind >= PACKET_CONFIRM) {
         struct stream_client *c = map_get(&s->clients, p->head.client);
         if (c != NULL && c->stream != NULL) {
