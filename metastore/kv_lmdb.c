@@ -372,10 +372,12 @@ static enum rc dir_sync(const char *dir)
 
 static enum rc dir_make(const char *dir)
 {
-    if (mkdir(dir, 0700) != 0 && errno != EEXIST) {
-        return rc_of_errno("make directory");
+    if (mkdir(dir, 0700) != 0) {
+        return errno == EEXIST ? RC_OK : rc_of_errno("make directory");
     }
-    return RC_OK;
+    char parent[PATH_MAX];
+    path_of(parent, dir, "..", 0);
+    return dir_sync(parent);
 }
 
 // RC_NO_FILE: never published. RC_CORRUPT: there is a CURRENT, but it says nothing sensible.

@@ -466,6 +466,23 @@ static void posix_mark_failed(struct disk *d, const char *reason)
     fd_close(posix(d), fd);
 }
 
+// A new directory survives a power cut only once its parent is synced. A parent that may be searched but not
+// read cannot be opened for that, so then its whole file system is synced.
+static enum rc sync_parent(const char *path)
+{
+    const int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (fd < 0) {
+        return refuse("open", path);
+    }
+    const int parent = openat(fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    const enum rc rc = (parent >= 0 ? fsync(parent) : syncfs(fd)) == 0 ? RC_OK : refuse("sync the parent of", path);
+    if (parent >= 0) {
+        close(parent);
+    }
+    close(fd);
+    return rc;
+}
+
 static enum rc make_root(const char *root)
 {
     char path[PATH_MAX];
@@ -480,7 +497,9 @@ static enum rc make_root(const char *root)
         }
         char kept = path[i];
         path[i] = '\0';
-        if (mkdir(path, 0750) != 0 && errno != EEXIST) {
+        if (mkdir(path, 0750) == 0) {
+            TRY(sync_parent(path));
+        } else if (errno != EEXIST) {
             return refuse("mkdir", path);
         }
         path[i] = kept;

@@ -31,29 +31,57 @@ static uint64_t kilobytes_of(const char *text, const char *key)
     return at ? strtoull(at + strlen(key), NULL, 10) * 1024 : 0;
 }
 
-static void least(const char *path, uint64_t *bytes, char *source, uint64_t source_size)
+// Each of these returns the limit that a group's directory sets, or UINT64_MAX, and leaves its file in `path`.
+typedef uint64_t limit_fn(const char *directory, bool is_v2, char path[PATH_BYTES]);
+
+// Reads up to two positive numbers; "max" and -1 are none.
+static int read_numbers(const char *directory, const char *file, char path[PATH_BYTES], long long out[2])
 {
     char text[64];
+    if (snprintf(path, PATH_BYTES, "%s/%s", directory, file) >= PATH_BYTES) {
+        return 0;
+    }
+    read_text(path, text, sizeof(text));
     char *end;
-    if (read_text(path, text, sizeof(text)) == 0) {
-        return;
-    }
-    const uint64_t n = strtoull(text, &end, 10);  // "max" is no number.
-    if (end != text && n > 0 && n < *bytes) {
-        *bytes = n;
-        snprintf(source, source_size, "%.*s", (int)source_size - 1, path);
-    }
+    out[0] = strtoll(text, &end, 10);
+    out[1] = strtoll(end, NULL, 10);
+    return out[0] <= 0 ? 0 : out[1] <= 0 ? 1 : 2;
 }
 
+static uint64_t memory_limit(const char *directory, bool is_v2, char path[PATH_BYTES])
+{
+    long long n[2];
+    return read_numbers(directory, is_v2 ? "memory.max" : "memory.limit_in_bytes", path, n) ? (uint64_t)n[0] : UINT64_MAX;
+}
+
+// In whole cores, rounded up.
+static uint64_t cpu_limit(const char *directory, bool is_v2, char path[PATH_BYTES])
+{
+    long long n[2], period[2];
+    if (is_v2 ? read_numbers(directory, "cpu.max", path, n) < 2
+              : !read_numbers(directory, "cpu.cfs_quota_us", path, n) ||
+                    !read_numbers(directory, "cpu.cfs_period_us", path, period)) {
+        return UINT64_MAX;
+    }
+    return (uint64_t)((n[0] - 1) / (is_v2 ? n[1] : period[0]) + 1);
+}
+
+struct search {
+    limit_fn *limit;
+    uint64_t least;
+    char source[PATH_BYTES];
+};
+
 // A limit of any group above ours binds too.
-static void least_upwards(const char *root, char *group, const char *file, uint64_t *bytes, char *source,
-                          uint64_t source_size)
+static void least_upwards(struct search *s, const char *root, char *group, bool is_v2)
 {
     for (;;) {
-        char path[PATH_BYTES];
-        if (snprintf(path, sizeof(path), "%s%s/%s", root, strcmp(group, "/") == 0 ? "" : group, file) <
-            (int)sizeof(path)) {
-            least(path, bytes, source, source_size);
+        char directory[PATH_BYTES], path[PATH_BYTES];
+        const int len = snprintf(directory, sizeof(directory), "%s%s", root, strcmp(group, "/") == 0 ? "" : group);
+        const uint64_t limit = len < PATH_BYTES ? s->limit(directory, is_v2, path) : UINT64_MAX;
+        if (limit < s->least) {
+            s->least = limit;
+            memcpy(s->source, path, strlen(path) + 1);
         }
         char *slash = strrchr(group, '/');
         if (!slash || strcmp(group, "/") == 0 || group[0] == '\0') {
@@ -63,11 +91,20 @@ static void least_upwards(const char *root, char *group, const char *file, uint6
     }
 }
 
-uint64_t measure_group_limit(const char *root, const char *groups_text, char *source, uint64_t source_size)
+static bool has_controller(char *list, const char *controller)
 {
-    uint64_t bytes = UINT64_MAX;
+    for (const char *name; (name = strsep(&list, ","));) {
+        if (strcmp(name, controller) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void search_groups(struct search *s, const char *root, const char *groups_text, const char *controller)
+{
     char line[PATH_BYTES], v1_root[PATH_BYTES];
-    snprintf(v1_root, sizeof(v1_root), "%s/memory", root);
+    snprintf(v1_root, sizeof(v1_root), "%s/%s", root, controller);
     for (const char *p = groups_text; *p;) {
         const size_t n = strcspn(p, "\n");
         snprintf(line, sizeof(line), "%.*s", (int)(n < sizeof(line) ? n : sizeof(line) - 1), p);
@@ -79,12 +116,33 @@ uint64_t measure_group_limit(const char *root, const char *groups_text, char *so
         }
         *group++ = '\0';
         if (controllers[1] == '\0') {
-            least_upwards(root, group, "memory.max", &bytes, source, source_size);
-        } else if (strstr(controllers, "memory")) {
-            least_upwards(v1_root, group, "memory.limit_in_bytes", &bytes, source, source_size);
+            least_upwards(s, root, group, true);
+        } else if (has_controller(controllers + 1, controller)) {
+            least_upwards(s, v1_root, group, false);
         }
     }
-    return bytes;
+}
+
+uint64_t measure_group_limit(const char *root, const char *groups_text, char *source, uint64_t source_size)
+{
+    struct search s = {.limit = memory_limit, .least = UINT64_MAX};
+    search_groups(&s, root, groups_text, "memory");
+    snprintf(source, source_size, "%.*s", (int)source_size - 1, s.source);
+    return s.least;
+}
+
+uint64_t measure_group_cpus(const char *root, const char *groups_text)
+{
+    struct search s = {.limit = cpu_limit, .least = UINT64_MAX};
+    search_groups(&s, root, groups_text, "cpu");
+    return s.least;
+}
+
+uint64_t measure_cpu_quota(void)
+{
+    char text[TEXT_BYTES];
+    read_text("/proc/self/cgroup", text, sizeof(text));
+    return measure_group_cpus("/sys/fs/cgroup", text);
 }
 
 void measure_memory_total(uint64_t override_bytes, struct measured_total *out)

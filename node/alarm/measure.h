@@ -13,6 +13,8 @@ struct measured_total {
 // Memory this process may use: the least of the machine's and what control groups (v2 along the own path, v1) allow; or
 // `override_bytes`, if that is not 0. Asked for once, at start.
 void measure_memory_total(uint64_t override_bytes, struct measured_total *out);
+// The cores that control groups allow this process, rounded up; UINT64_MAX without a quota.
+uint64_t measure_cpu_quota(void);
 // Anonymous and shared resident memory: without pages of files, which the kernel takes back when it needs them.
 uint64_t measure_memory_used(void);
 // Bytes that this process's user may still write below `path`. RC_SYSTEM.
@@ -22,3 +24,4 @@ bool measure_is_wal_apart(const char *data_dir);
 
 // For tests: the parts that read text. Control group files are looked for below `root`.
 uint64_t measure_group_limit(const char *root, const char *groups_text, char *source, uint64_t source_size);
+uint64_t measure_group_cpus(const char *root, const char *groups_text);

@@ -13,6 +13,8 @@
 #include <string.h>
 #if defined(__x86_64__)
 #include <immintrin.h>
+#elif defined(__aarch64__)
+#include <sys/auxv.h>
 #endif
 
 #define POLY 0x82f63b78u
@@ -89,6 +91,8 @@ static void init(void)
     }
 #if defined(__x86_64__)
     has_hardware = __builtin_cpu_supports("sse4.2") && __builtin_cpu_supports("pclmul");
+#elif defined(__aarch64__)
+    has_hardware = (getauxval(AT_HWCAP) & HWCAP_CRC32) != 0;
 #endif
 }
 
@@ -204,27 +208,43 @@ HARD static uint32_t hard_copy(uint32_t crc, uint8_t *to, const uint8_t *p, size
 {
     return hard(crc, to, p, n);
 }
+#elif defined(__aarch64__)
+// The instructions are optional in ARMv8.0, so they are written as assembly that needs no compiler flag.
+static uint32_t hard_sum(uint32_t crc, const uint8_t *p, size_t n)
+{
+    for (; n >= 8; n -= 8, p += 8) {
+        uint64_t word;
+        memcpy(&word, p, 8);
+        __asm__(".arch_extension crc\ncrc32cx %w0, %w0, %x1" : "+r"(crc) : "r"(word));
+    }
+    return soft(crc, p, n);
+}
+
+static uint32_t hard_copy(uint32_t crc, uint8_t *to, const uint8_t *p, size_t n)
+{
+    memcpy(to, p, n);
+    return hard_sum(crc, p, n);
+}
+#else
+#define hard_sum soft
+#define hard_copy(crc, to, p, n) soft(crc, memcpy(to, p, n), n)
 #endif
 
 uint32_t crc32c(uint32_t crc, const void *ptr, size_t n)
 {
     pthread_once(&once, init);
-#if defined(__x86_64__)
     if (has_hardware) {
         return ~hard_sum(~crc, ptr, n);
     }
-#endif
     return ~soft(~crc, ptr, n);
 }
 
 uint32_t crc32c_copy(uint32_t crc, void *to, const void *from, size_t n)
 {
     pthread_once(&once, init);
-#if defined(__x86_64__)
     if (has_hardware) {
         return ~hard_copy(~crc, to, from, n);
     }
-#endif
     memcpy(to, from, n);
     return ~soft(~crc, from, n);
 }

@@ -47,6 +47,7 @@ char *mem_strndup(const void *text, size_t n)
     return copy;
 }
 
+#ifdef __GLIBC__
 static void first_trim(void)
 {
     (void)malloc_trim(0);
@@ -60,3 +61,9 @@ void mem_trim(void)
     (void)pthread_once(&once, first_trim);
     (void)malloc_trim(0);
 }
+#else
+// Other C libraries, such as musl, give free pages back by themselves.
+void mem_trim(void)
+{
+}
+#endif

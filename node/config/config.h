@@ -178,9 +178,12 @@ void node_config_deinit(struct node_config *c);
 
 // Where the value of `key` came from, or NULL if it has none.
 const char *node_config_origin(const struct node_config *c, const char *key);
+// The same for the first key that starts with `prefix`.
+const char *node_config_origin_under(const struct node_config *c, const char *prefix);
 // The value of a setting as it may be shown: secrets are replaced.
 const char *config_setting_shown(const struct config_setting *s);
-// Adds a peer with the default address, unless it is listed. Returns NULL if the list is full.
-struct config_peer *node_config_add_peer(struct node_config *c, const char *name);
+// Adds a peer at `host` and the cluster port, unless it is listed. A NULL host means the one in the name.
+// Returns NULL if the list is full. Only for use before other threads read the configuration.
+struct config_peer *node_config_add_peer(struct node_config *c, const char *name, const char *host);
 // Appends the reference of all keys, in Markdown.
 void node_config_reference(struct buf *out);

@@ -2,6 +2,8 @@
 // Defaults that depend on the host or on other keys, and checks that involve several keys.
 #include "node/base/log.h"
 #include "node/config/loader.h"
+#include <libgen.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 static const char data_root[] = "/var/lib/warren";
@@ -41,6 +43,18 @@ static enum rc derive_name(struct loader *l)
     return RC_OK;
 }
 
+// The image names the directory where RabbitMQ's image keeps its data. If a volume is mounted there, or on
+// its parent, the data must go there too: anywhere else it would be lost with the container.
+static const char *mounted_volume(struct loader *l)
+{
+    const char *path = environment_text(l, "WARREN_OPTIONAL_VOLUME");
+    struct stat root, volume;
+    const bool is_found =
+        path && stat("/", &root) == 0 &&
+        (stat(path, &volume) == 0 || stat(dirname(config_text(l->config, "%s", path)), &volume) == 0);
+    return is_found && volume.st_dev != root.st_dev ? path : NULL;
+}
+
 // RabbitMQ's variables only replace the default, and never hide data that is already there.
 static void derive_paths(struct loader *l)
 {
@@ -50,6 +64,10 @@ static void derive_paths(struct loader *l)
         const char *base = environment_text(l, "RABBITMQ_MNESIA_BASE");
         const char *origin =
             dir ? "environment variable RABBITMQ_MNESIA_DIR" : "environment variable RABBITMQ_MNESIA_BASE";
+        if (!dir && !base) {
+            base = mounted_volume(l);
+            origin = "environment variable WARREN_OPTIONAL_VOLUME";
+        }
         if ((dir || base) && has_data(c, c->node_name)) {
             loader_warn(l, origin, "it has no effect, because this node has data in %s", data_root);
             dir = base = NULL;
@@ -90,17 +108,6 @@ static void derive_log(struct node_config *c)
     log->file_level = known_level(log->file_level);
 }
 
-// The origin of the first setting whose key starts with `prefix`.
-static const char *origin_under(const struct node_config *c, const char *prefix)
-{
-    for (uint32_t i = 0; i < c->settings_count; i++) {
-        if (span_starts_with(span_str(c->settings[i].key), prefix)) {
-            return c->settings[i].origin;
-        }
-    }
-    return NULL;
-}
-
 enum rc derive_check_tls(struct loader *l, const struct config_tls *tls, const char *prefix,
                          const char *origin)
 {
@@ -134,7 +141,7 @@ static enum rc derive_listeners(struct loader *l, struct config_listeners *liste
         return RC_OK;
     }
     return derive_check_tls(l, &c->tls, "ssl_options.",
-                            origin_under(c, config_text(c, "%slisteners.ssl.", prefix)));
+                            node_config_origin_under(c, config_text(c, "%slisteners.ssl.", prefix)));
 }
 
 // As in RabbitMQ, configuring only the TLS port turns the plain one off.
@@ -171,7 +178,8 @@ static enum rc derive_access(struct loader *l)
         config_list_remove(&c->auth_mechanisms, "ANONYMOUS");
     }
     if (c->auth_mechanisms.count == 0) {
-        return loader_fail(l, origin_under(c, "auth_mechanisms."), "no authentication mechanism is left");
+        return loader_fail(l, node_config_origin_under(c, "auth_mechanisms."),
+                           "no authentication mechanism is left");
     }
     return RC_OK;
 }

@@ -34,11 +34,12 @@ struct config_peer *config_peer_named(struct node_config *c, const char *name)
     return &c->peers[c->peers_count++];
 }
 
-struct config_peer *node_config_add_peer(struct node_config *c, const char *name)
+struct config_peer *node_config_add_peer(struct node_config *c, const char *name, const char *host)
 {
     struct config_peer *p = config_peer_named(c, name);
     if (p && !p->address) {
-        p->address = default_address(c, name, peer_port(c));
+        p->address =
+            host ? config_text(c, "%s:%u", host, peer_port(c)) : default_address(c, name, peer_port(c));
     }
     return p;
 }
@@ -102,7 +103,7 @@ static enum rc derive_addresses(struct loader *l)
         c->cluster_port = (uint32_t)beside;
     }
     for (uint32_t i = 0; i < c->peers_count; i++) {
-        const struct config_peer *p = node_config_add_peer(c, c->peers[i].name);
+        const struct config_peer *p = node_config_add_peer(c, c->peers[i].name, NULL);
         if (strcmp(p->name, c->node_name) == 0 && !c->advertised_address) {
             c->advertised_address = p->address;
         }
@@ -126,6 +127,7 @@ static enum rc derive_addresses(struct loader *l)
                                     ? default_address(c, c->node_name, port_of(c->cluster_address))
                                     : c->cluster_address;
     }
+    c->cluster_port = port_of(c->cluster_address);
     derived(c, "warren.cluster.listener", c->cluster_address);
     derived(c, "warren.cluster.advertised_address", c->advertised_address);
     return RC_OK;

@@ -178,6 +178,8 @@ static const char *named_file(struct loader *l)
 
 enum rc files_read_all(struct loader *l)
 {
+    const char *defaults = environment_text(l, "WARREN_DEFAULTS_FILE");
+    TRY(defaults ? read_file(l, defaults, "environment variable WARREN_DEFAULTS_FILE") : RC_OK);
     const char *main_file = named_file(l);
     const char *dir = l->sources->default_dir ? l->sources->default_dir : "/etc/warren";
     if (main_file && is_directory(main_file)) {

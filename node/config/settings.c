@@ -101,6 +101,16 @@ const char *node_config_origin(const struct node_config *c, const char *key)
     return s ? s->origin : NULL;
 }
 
+const char *node_config_origin_under(const struct node_config *c, const char *prefix)
+{
+    for (uint32_t i = 0; i < c->settings_count; i++) {
+        if (span_starts_with(span_str(c->settings[i].key), prefix)) {
+            return c->settings[i].origin;
+        }
+    }
+    return NULL;
+}
+
 const char *config_setting_shown(const struct config_setting *s)
 {
     return s->is_secret ? "********" : s->value;

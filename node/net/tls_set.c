@@ -31,7 +31,7 @@ static void explain(const struct tls_set *set, enum tls_use use, const struct tl
 {
     char key[128];
     snprintf(key, sizeof(key), "%s.%s", tls_use_prefix(use), why->option);
-    const char *origin = node_config_origin(set->config, key);
+    const char *origin = node_config_origin_under(set->config, key);
     buf_printf(out, "%s: %s: %s", origin ? origin : "default", key, why->text);
 }
 

@@ -83,7 +83,7 @@ enum rc force_prepare(struct node *n)
     meta_dir(n, dir, sizeof(dir));
     buf_deinit(&n->force.others);
     n->force = (struct force){0};
-    const enum rc known = metastore_survey(dir, NODE_MAP_BYTES, look_at_record, n);
+    const enum rc known = metastore_survey(dir, node_map_bytes(), look_at_record, n);
     if (known != RC_OK || n->force.nodes == 0) {
         snprintf(why, sizeof(why), "the metadata store cannot be read (%s), so nothing says which nodes and queues there are",
                  known == RC_OK ? "it is empty" : rc_text(known));
@@ -183,7 +183,7 @@ static enum rc begin_metadata_log(struct node *n)
     char dir[4096];
     meta_dir(n, dir, sizeof(dir));
     TRY(member_set_alone(n));
-    return metastore_start_over(dir, NODE_MAP_BYTES);
+    return metastore_start_over(dir, node_map_bytes());
 }
 
 // The log names the old cluster, so all of it is retired first; what is written while this goes on names none.

@@ -2,6 +2,7 @@
 // The program: command line, configuration, start, signals.
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/server/discovery.h"
 #include "node/server/node.h"
 #include "node/server/options.h"
 #include "node/server/supervisor.h"
@@ -20,9 +21,17 @@
 // Chunks of 1 MiB, which come and go at full rate, stay in the heap.
 static void configure_memory(void)
 {
+#ifdef __GLIBC__
     mallopt(M_MMAP_THRESHOLD, 2 << 20);
     mallopt(M_TRIM_THRESHOLD, 8 << 20);
     mallopt(M_ARENA_MAX, 2);  // Threads allocate little: not a heap for each.
+#else
+    // musl gives a thread 128 KiB of stack, where glibc gives 8 MiB.
+    pthread_attr_t attributes;
+    pthread_attr_init(&attributes);
+    pthread_attr_setstacksize(&attributes, 8 << 20);
+    pthread_setattr_default_np(&attributes);
+#endif
 }
 
 // Idle clients cost a descriptor each: take all we may.
@@ -111,8 +120,9 @@ static uint32_t default_workers(void)
 {
     cpu_set_t set;
     CPU_ZERO(&set);
-    const int cores =
-        sched_getaffinity(0, sizeof(set), &set) == 0 ? CPU_COUNT(&set) : (int)sysconf(_SC_NPROCESSORS_ONLN);
+    int cores = sched_getaffinity(0, sizeof(set), &set) == 0 ? CPU_COUNT(&set) : (int)sysconf(_SC_NPROCESSORS_ONLN);
+    const uint64_t quota = measure_cpu_quota();
+    cores = quota < (uint64_t)cores ? (int)quota : cores;
     return cores <= 2 ? 1 : cores - 1 > WORKERS_MAX ? WORKERS_MAX : (uint32_t)(cores - 1);
 }
 
@@ -130,13 +140,19 @@ static int serve(struct node *n)
             tls_set_warn(&n->tls, now_s);
             warn_at_s = now_s + WARNING_PERIOD_S;
         }
-        const int taken = sigtimedwait(&awaited, NULL, tls_set_is_empty(&n->tls) ? NULL : &period);
+        const bool has_work = !tls_set_is_empty(&n->tls) || discovery_is_by_dns(n);
+        const int taken = sigtimedwait(&awaited, NULL, has_work ? &period : NULL);
         if (taken > 0 && taken != SIGHUP) {
             return taken;
         }
         if (taken == SIGHUP) {
             log_reopen();
             log_notice("received SIGHUP");
+        }
+        if (discovery_is_outdated(n)) {
+            log_notice("DNS lists other nodes now");
+            atomic_store_explicit(&n->shared_restart, true, memory_order_release);
+            return OWN_REQUEST;
         }
         struct buf logged = {0};
         if (tls_set_reload(&n->tls, taken != SIGHUP, &logged) == RC_OK && taken == SIGHUP) {
@@ -186,6 +202,9 @@ int main(int argc, char **argv)
     log_notice("starting node %s on %s", n->config.node_name, n->config.data_dir);
     struct buf error = {0};
     enum rc rc = node_create(n, &error);
+    if (rc == RC_OK && discovery_is_by_dns(n)) {
+        rc = discovery_run(n);
+    }
     if (rc == RC_SHUTDOWN) {
         log_notice("stopping");
         return 0;

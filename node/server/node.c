@@ -6,6 +6,7 @@
 #include "node/base/metrics.h"
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 static uint32_t worker_of(void *ctx, uint64_t group)
@@ -256,13 +257,22 @@ static enum rc start_threads(struct node *n)
     return executor_start(&meta, &n->meta);
 }
 
+// LMDB maps four times this size, and twice that while a snapshot is installed: a quarter of the limit in all.
+uint64_t node_map_bytes(void)
+{
+    const uint64_t usual = 16ull << 30;
+    struct rlimit limit;
+    const uint64_t share = getrlimit(RLIMIT_AS, &limit) == 0 ? limit.rlim_cur / 32 >> 20 << 20 : usual;
+    return share < usual ? share : usual;
+}
+
 enum rc node_open_metastore(struct node *n)
 {
     char dir[4096];
     snprintf(dir, sizeof(dir), "%s/meta", n->config.data_dir);
     struct metastore_config c = {
         .dir = dir,
-        .map_bytes = NODE_MAP_BYTES,
+        .map_bytes = node_map_bytes(),
         .node_id = n->identity.node_id,
         .workers = n->workers_count,
         .meta = executor_port(n->meta, 0),

@@ -32,7 +32,6 @@
 #include <stdatomic.h>
 
 enum { WORKERS_MAX = FRAME_WORKERS_MAX, WAITING_BYTES = PEER_TEXT_MAX + 1 };
-#define NODE_MAP_BYTES (16ull << 30)  // Of the metadata store.
 
 struct node;
 
@@ -117,6 +116,7 @@ struct node {
     struct tls_set tls;
     struct peer_tls peer_tls;
     struct listeners listeners;
+    uint32_t discovered_count;      // Peers that DNS listed at start-up. Main thread.
     struct disk *disk;
     struct identity identity;       // Worker 0's once started.
     struct store *store;
@@ -190,6 +190,8 @@ MUST_USE enum rc node_start(struct node *n, struct buf *error);
 void node_stop(struct node *n);
 // Any thread. This node cannot go on, as the log says: it stops, and the process ends with an error.
 void node_fail(struct node *n);
+// The most that the metadata store may hold: 16 GiB, or less under a limit on the address space.
+uint64_t node_map_bytes(void);
 // The node id is known: opens the metadata store. Worker 0, before the workers' parts are made.
 MUST_USE enum rc node_open_metastore(struct node *n);
 

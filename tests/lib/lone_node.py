@@ -106,3 +106,10 @@ def round_trip(connection, queue="round-trip", body=b"hello"):
     assert got == body
     channel.basic_ack(method.delivery_tag)
     channel.close()
+
+
+def with_mounts(mounts):
+    """A command prefix that bind-mounts each source on its target, for that command alone."""
+    script = "".join(f"mount --rbind '{source}' '{target}' && " for source, target in mounts.items())
+    unshare = ["unshare", "--mount"] + ([] if os.geteuid() == 0 else ["--map-root-user"])
+    return [*unshare, "sh", "-c", script + 'exec "$@"', "sh"]

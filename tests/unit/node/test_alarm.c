@@ -172,6 +172,15 @@ START_TEST(the_least_limit_along_the_path_of_control_groups_counts)
         measure_group_limit(root, "12:cpu:/docker/x\n4:memory:/docker/x\n", source, sizeof(source)),
         256ull << 20);
     ck_assert_uint_eq(measure_group_limit(root, "12:cpu:/docker/x\n", source, sizeof(source)), UINT64_MAX);
+    ck_assert_uint_eq(measure_group_cpus(root, "0::/a/b\n"), UINT64_MAX);
+    write_file(root, "/a/cpu.max", "250000 100000\n");
+    write_file(root, "/a/b/cpu.max", "max 100000\n");
+    ck_assert_uint_eq(measure_group_cpus(root, "0::/a/b\n"), 3);
+    write_file(root, "/cpu/docker/cpu.cfs_quota_us", "-1\n");
+    write_file(root, "/cpu/docker/x/cpu.cfs_quota_us", "200000\n");
+    write_file(root, "/cpu/docker/x/cpu.cfs_period_us", "100000\n");
+    ck_assert_uint_eq(measure_group_cpus(root, "3:cpu,cpuacct:/docker/x\n"), 2);
+    ck_assert_uint_eq(measure_group_cpus(root, "3:cpuset:/docker/x\n"), UINT64_MAX);
     char command[300];
     snprintf(command, sizeof(command), "rm -rf %s", root);
     ck_assert_int_eq(system(command), 0);
