@@ -1,0 +1,128 @@
+"""The configuration of a running node, and what happens to a wrong one."""
+import json
+import os
+import signal
+import socket
+import subprocess
+
+import pika
+import pytest
+
+from lone_node import Node, round_trip, wait_until
+from warren import build, top
+
+WARREN = os.path.join(build, "warren")
+
+
+def settings_of(node):
+    rows = json.loads(node.ctl("environment", "--formatter", "json").stdout)
+    return {row["key"]: (row["value"], row["origin"]) for row in rows}
+
+
+def test_a_password_can_come_from_a_variable(box):
+    with Node(box, "default_pass = $(PASS)\n", env={"PASS": "from the #environment"}) as node:
+        node.start().connect(password="from the #environment").close()
+        with pytest.raises(pika.exceptions.ProbableAuthenticationError):
+            node.connect(password="$(PASS)")
+
+
+@pytest.mark.parametrize("line, cause", [
+    ("warren.cluster_secret = $(NOT_SET)", "the environment variable NOT_SET is not set"),
+    ("auth_backends.1 = ldap", "'auth_backends.1' cannot be honoured"),
+    ("listeners.ssl.default = 5671", "TLS needs a certificate"),
+    ("load_definitions = /no/such.json", "cannot read /no/such.json"),
+    ("management.tcp.prot = 1", "did you mean 'management.tcp.port'?"),
+    ("log.file = /no/such/dir/warren.log", "cannot open the log file"),
+])
+def test_a_wrong_setting_stops_the_start_and_touches_no_data(box, line, cause):
+    node = Node(box, line + "\n")
+    done = node.run()
+    assert done.returncode == 78
+    assert f"{node.conf}, line {node.basics.count(chr(10)) + 1}: " in done.stderr and cause in done.stderr
+    assert not os.path.exists(node.data)
+
+
+def test_a_directory_is_read_as_conf_d(box):
+    with Node(box) as node:
+        with open(os.path.join(node.directory, "zz-later.conf"), "w") as f:
+            f.write("cluster_name = from-the-directory\n")
+        node.conf = node.directory
+        properties = node.start().connect()._impl.server_properties
+        assert properties["cluster_name"] == "from-the-directory"
+
+
+def test_only_the_configured_mechanisms_are_offered(box):
+    with Node(box, "auth_mechanisms.1 = AMQPLAIN\n") as node:
+        with pytest.raises(pika.exceptions.AuthenticationError, match="PLAIN"):
+            node.start().connect()
+
+
+def test_the_default_user_gets_the_configured_vhost_and_permissions(box):
+    with Node(box, "default_permissions.configure = ^app-\n", env={"RABBITMQ_DEFAULT_VHOST": "app"}) as node:
+        round_trip(node.start().connect(virtual_host="app"), "app-1")
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="403"):
+            round_trip(node.connect(virtual_host="app"), "other")
+
+
+def test_warrenctl_shows_each_value_and_its_origin(box):
+    conf = "heartbeat = 7\nwarren.cluster_secret = top-secret\nmqtt.default_pass = top-secret\n"
+    with Node(box, conf, env={"RABBITMQ_DEFAULT_PASS": "top-secret"}) as node:
+        settings = settings_of(node.start())
+        assert settings["heartbeat"] == ("7", f"{node.conf}, line {node.basics.count(chr(10)) + 1}")
+        assert settings["default_pass"] == ("********", "environment variable RABBITMQ_DEFAULT_PASS")
+        assert settings["channel_max"] == ("2047", "default")
+        assert settings["mqtt.default_pass"][0] == "(ignored)"
+        assert "top-secret" not in str(settings) + node.log() + node.run("--check-config").stdout
+
+
+def test_sighup_reopens_the_log(box):
+    with Node(box) as node:
+        path = os.path.join(node.directory, "file.log")
+        node.configure(f"log.file = {path}\n")
+        node.start()
+        os.rename(path, path + ".1")
+        node.process.send_signal(signal.SIGHUP)
+        wait_until(lambda: os.path.exists(path) and os.path.getsize(path) > 0, "a new log file")
+        round_trip(node.connect())
+
+
+def test_systemd_is_told_of_readiness_and_of_the_stop(box, tmp_path):
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+        manager.bind(str(tmp_path / "notify"))
+        manager.settimeout(60)
+        with Node(box, env={"NOTIFY_SOCKET": str(tmp_path / "notify")}) as node:
+            node.launch()
+            while b"READY=1" not in manager.recv(1000):
+                pass
+            round_trip(node.connect())
+            assert node.stop() == 0
+            assert manager.recv(1000).startswith(b"STOPPING=1\n")
+
+
+def test_the_key_reference_in_the_manual_is_current():
+    with open(os.path.join(top, "docs", "configuration.md")) as f:
+        manual = f.read()
+    reference = subprocess.check_output([WARREN, "--config-reference"], text=True)
+    assert manual.endswith("-->\n" + reference), "run `make config-reference`"
+
+
+def sample_settings(path, text):
+    path.write_bytes(text)
+    done = subprocess.run([WARREN, "--check-config", path], capture_output=True, text=True)
+    assert (done.returncode, done.stderr) == (0, "")
+    return [line.split("  # ")[0] for line in done.stdout.splitlines()]
+
+
+def test_resaved_copies_of_the_sample_give_the_same_values(tmp_path):
+    with open(os.path.join(top, "deploy", "warren.conf"), "rb") as f:
+        shipped = f.read()
+    sample_settings(tmp_path / "warren.conf", shipped)
+    # Every example is turned on, except those that name files of a real host.
+    lines = [line[2:] if line.startswith(b"# ") and b" = " in line else line for line in shipped.splitlines()]
+    text = b"\n".join(line for line in lines if not any(w in line for w in (b"/", b"ssl", b"tls"))) + b"\n"
+    text += b"warren.cluster_secret = sample\n"
+    expected = sample_settings(tmp_path / "warren.conf", text)
+    assert len(expected) > 10
+    for copy in (b"\xef\xbb\xbf" + text, text.replace(b"\n", b"\r\n"), text.replace(b"\n", b"\r"),
+                 text.replace(b" = ", b"\t=\t"), text.replace(b"\n", b"\t# note\n  "), text.rstrip()):
+        assert sample_settings(tmp_path / "warren.conf", copy) == expected
