@@ -8,29 +8,31 @@
 
 B       ?= build
 CC      ?= cc
+PKG_CONFIG ?= pkg-config
+WERROR  ?= -Werror
 OPT     ?= -O2 -g
 SAN     ?=
-WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion -Werror
+WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion $(WERROR)
 PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libdeflate
-PACKAGES := gcc make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
+PACKAGES := gcc libc6-dev make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
 	libpcre2-dev libjansson-dev libdeflate-dev libmicrohttpd-dev
 
 # Every source folder that has C files.
-DIRS    := $(sort $(patsubst %/,%,$(dir $(shell find node proto consensus metastore -name "*.c"))))
+DIRS    := $(sort $(patsubst %/,%,$(dir $(shell find node proto consensus metastore -name "*.c" 2>/dev/null))))
 SRCS    := $(foreach d,$(DIRS),$(filter-out %/main.c %/warrenctl.c,$(wildcard $(d)/*.c)))
 PROTOS  := $(wildcard proto/*.proto)
 PB_C    := $(PROTOS:proto/%.proto=$(B)/gen/proto/%.pb-c.c)
 PB_O    := $(PB_C:.c=.o)
 
-HAVE_PKGS := $(shell pkg-config --exists $(PKGS) 2>/dev/null && command -v protoc-c >/dev/null && echo yes)
-PKG_CFLAGS := $(shell pkg-config --silence-errors --cflags $(PKGS))
-PKG_LIBS   := $(shell pkg-config --silence-errors --libs $(PKGS))
-CHECK_LIBS := $(shell pkg-config --silence-errors --libs check)
+HAVE_PKGS := $(shell $(PKG_CONFIG) --exists $(PKGS) 2>/dev/null && command -v protoc-c >/dev/null && echo yes)
+PKG_CFLAGS := $(shell $(PKG_CONFIG) --silence-errors --cflags $(PKGS))
+PKG_LIBS   := $(shell $(PKG_CONFIG) --silence-errors --libs $(PKGS))
+CHECK_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs check)
 
 # Flow-based warnings are unreliable in instrumented code (GCC manual, -fsanitize); the ordinary build has them as errors.
 SANFLAGS := $(if $(SAN),-fsanitize=$(SAN) -fno-omit-frame-pointer -fno-sanitize-recover=all -Wno-format-truncation -Wno-maybe-uninitialized)
-CFLAGS_ALL = -std=gnu17 $(OPT) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CFLAGS)
-LDFLAGS_ALL = $(SANFLAGS) -pthread $(LDFLAGS)
+CFLAGS_ALL = -std=gnu17 $(OPT) $(WARN) -fno-strict-aliasing $(SANFLAGS) -I. -I$(B)/gen $(PKG_CFLAGS) -pthread -D_GNU_SOURCE $(CPPFLAGS) $(CFLAGS)
+LDFLAGS_ALL = $(SANFLAGS) -pthread $(CFLAGS) $(LDFLAGS)
 LIBS_ALL = $(PKG_LIBS) -lm
 
 ARCHIVES := $(foreach d,$(DIRS),$(if $(wildcard $(d)/*.c),$(B)/lib/$(subst /,-,$(d)).a))
@@ -38,7 +40,7 @@ UNIT_SRC := $(wildcard tests/unit/*/test_*.c)
 UNIT_BIN := $(UNIT_SRC:%.c=$(B)/%)
 
 .DEFAULT_GOAL := all
-.PHONY: all programs unit-programs test-programs sanitized deps cluster cluster-stop test unit sim sim-faults asan tsan fuzz bench clean format tidy
+.PHONY: all programs unit-programs test-programs sanitized deps cluster cluster-stop cluster-reset test unit sim sim-faults asan tsan fuzz bench clean format tidy
 
 all: deps
 	@$(MAKE) --no-print-directory B=$(B) SAN=$(SAN) programs
@@ -47,6 +49,7 @@ programs: $(B)/warren $(B)/warrenctl
 
 deps:
 ifneq ($(HAVE_PKGS),yes)
+	@command -v apt-get >/dev/null || { echo "install pkg-config, protoc-c and these libraries first: $(PKGS)"; exit 1; }
 	@echo "installing Debian packages: $(PACKAGES)"
 	@SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); $$SUDO apt-get update -qq && \
 	  DEBIAN_FRONTEND=noninteractive $$SUDO apt-get install -y -qq --no-install-recommends $(PACKAGES) >/dev/null
@@ -61,18 +64,18 @@ $(B)/warrenctl: $(B)/obj/node/ctl/warrenctl.o $(ARCHIVES) $(B)/lib/gen.a
 # One archive per folder. Recreated whole, so that a removed file leaves it.
 define archive_rule
 $(B)/lib/$(subst /,-,$(1)).a: $(patsubst %.c,$(B)/obj/%.o,$(filter-out %/main.c %/warrenctl.c,$(wildcard $(1)/*.c)))
-	@mkdir -p $$(@D); rm -f $$@; ar rcs $$@ $$^
+	@mkdir -p $$(@D); rm -f $$@; $(AR) rcs $$@ $$^
 endef
 $(foreach d,$(DIRS),$(eval $(call archive_rule,$(d))))
 $(B)/lib/gen.a: $(PB_O)
-	@mkdir -p $(@D); rm -f $@; ar rcs $@ $^
+	@mkdir -p $(@D); rm -f $@; $(AR) rcs $@ $^
 
 # Generated protobuf code: never committed, compiled without our warnings.
 $(B)/gen/proto/%.pb-c.c $(B)/gen/proto/%.pb-c.h: proto/%.proto
 	@mkdir -p $(B)/gen/proto
 	protoc-c --c_out=$(B)/gen $<
 $(B)/gen/proto/%.pb-c.o: $(B)/gen/proto/%.pb-c.c
-	$(CC) -std=gnu17 $(OPT) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) -c -o $@ $<
+	$(CC) -std=gnu17 $(OPT) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
 PB_H := $(PB_C:.c=.h)
 .SECONDARY: $(PB_C) $(PB_H) $(PB_O)
 
@@ -82,15 +85,20 @@ $(B)/obj/%.o: %.c | $(PB_H)
 
 # One command from nothing to a running cluster.
 cluster: all
-	@deploy/local-cluster up 3
+	@deploy/local-cluster start-all 3
 	@deploy/local-cluster status
 	@echo; echo "Connect with amqp://guest:guest@127.0.0.1:5672 (n1), 5673 (n2), 5674 (n3). Stop it with: make cluster-stop"
 cluster-stop:
+	@deploy/local-cluster stop-all
+	@echo "The cluster has stopped and keeps its data. Delete that with: make cluster-reset"
+cluster-reset:
 	@deploy/local-cluster down
 
 -include tests/suites.mk tests/tests.mk $(wildcard node/*/build.mk deploy/*.mk)
 
+# The data of `make cluster` stays.
 clean:
-	rm -rf $(B)
+	rm -rf $(filter-out $(B)/local-cluster,$(wildcard $(B)/*))
+	@rmdir $(B) 2>/dev/null || true
 
 -include $(shell find $(B)/obj $(B)/tests -name '*.d' 2>/dev/null)

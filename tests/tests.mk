@@ -83,4 +83,5 @@ bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs
 	@mkdir -p $(B)/bench-data && $(B)/tests/bench/bench_wal $(B)/bench-data && rm -rf $(B)/bench-data
 	@$(B)/tests/bench/bench_peer && $(B)/tests/bench/bench_amqp09
-	@WARREN_BUILD=$(abspath $(B)) deploy/local-cluster up 3 && $(B)/warren-load --port 5672 --seconds 10; WARREN_BUILD=$(abspath $(B)) deploy/local-cluster down
+	@export WARREN_BUILD=$(abspath $(B)) WARREN_CLUSTER_DIR=$(abspath $(B))/bench-cluster; \
+	  deploy/local-cluster up 3 && $(B)/warren-load --port 5672 --seconds 10; deploy/local-cluster down

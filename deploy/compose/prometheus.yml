@@ -1,0 +1,6 @@
+global:
+  scrape_interval: 15s
+scrape_configs:
+  - job_name: warren
+    static_configs:
+      - targets: ["n1:15692", "n2:15692", "n3:15692"]

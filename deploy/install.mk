@@ -1,0 +1,58 @@
+# Installation and the Debian package (docs/installation.md). Included by the Makefile.
+PREFIX  ?= /usr/local
+DESTDIR ?=
+# Runs a program that was just built, such as "qemu-aarch64 -L SYSROOT" in a cross build.
+RUN     ?=
+STRIP   ?= strip
+VERSION := $(shell sed -n 's/^\#define WARREN_VERSION "\(.*\)"/\1/p' node/base/version.h)
+TO       = $(DESTDIR)$(PREFIX)
+UNIT_DIR ?= $(PREFIX)/lib/systemd/system
+RABBITMQ_TOOLS := rabbitmqctl rabbitmq-diagnostics rabbitmq-queues rabbitmq-streams rabbitmq-upgrade
+
+.PHONY: install uninstall deb config-reference
+
+# manual_page SOURCE, NAME, SECTION, SUMMARY
+manual_page = awk -v name=$(2) -v section=$(3) -v summary='$(4)' -v version=$(VERSION) \
+	-f deploy/man/markdown-to-man.awk $(1) >"$(TO)/share/man/man$(3)/$(2).$(3)"
+
+# /etc/warren is created for a system-wide installation only, and a file that is there is never replaced.
+install: all
+	install -Dt "$(TO)/bin" $(B)/warren $(B)/warrenctl
+	install -d "$(TO)/lib/warren/bin" "$(TO)/share/man/man5" "$(TO)/share/man/man8" "$(DESTDIR)$(UNIT_DIR)" \
+	  "$(TO)/share/bash-completion/completions" "$(TO)/share/zsh/site-functions" \
+	  "$(TO)/share/fish/vendor_completions.d"
+	for tool in $(RABBITMQ_TOOLS); do ln -sf ../../../bin/warrenctl "$(TO)/lib/warren/bin/$$tool"; done
+	install -m644 -Dt "$(TO)/share/doc/warren" deploy/warren.conf $(wildcard docs/*.md)
+	install -m644 -D deploy/systemd/warren.sysusers "$(TO)/lib/sysusers.d/warren.conf"
+	umask 022; sed 's|@PREFIX@|$(PREFIX)|' deploy/systemd/warren.service.in >"$(DESTDIR)$(UNIT_DIR)/warren.service"
+	umask 022; $(call manual_page,deploy/man/warren.md,warren,8,a message broker for RabbitMQ clients)
+	umask 022; $(RUN) $(B)/warrenctl help --markdown | $(call manual_page,deploy/man/warrenctl.md -,warrenctl,8,manage a Warren cluster)
+	umask 022; $(call manual_page,docs/configuration.md,warren.conf,5,the configuration of a Warren node)
+	umask 022; $(RUN) $(B)/warrenctl completion bash >"$(TO)/share/bash-completion/completions/warrenctl"
+	umask 022; $(RUN) $(B)/warrenctl completion zsh >"$(TO)/share/zsh/site-functions/_warrenctl"
+	umask 022; $(RUN) $(B)/warrenctl completion fish >"$(TO)/share/fish/vendor_completions.d/warrenctl.fish"
+ifneq ($(filter /usr /usr/local,$(PREFIX)),)
+	if [ -n "$(DESTDIR)" ] || [ -w /etc ]; then \
+	  install -d "$(DESTDIR)/etc/warren/conf.d" && \
+	  { [ -e "$(DESTDIR)/etc/warren/warren.conf" ] || install -m644 deploy/warren.conf "$(DESTDIR)/etc/warren"; }; \
+	fi
+endif
+
+# Leaves the configuration and the data.
+uninstall:
+	rm -f "$(TO)/bin/warren" "$(TO)/bin/warrenctl" "$(TO)/lib/sysusers.d/warren.conf" \
+	  "$(DESTDIR)$(UNIT_DIR)/warren.service" "$(TO)/share/man/man8/warren.8" "$(TO)/share/man/man8/warrenctl.8" \
+	  "$(TO)/share/man/man5/warren.conf.5" "$(TO)/share/bash-completion/completions/warrenctl" \
+	  "$(TO)/share/zsh/site-functions/_warrenctl" "$(TO)/share/fish/vendor_completions.d/warrenctl.fish"
+	rm -rf "$(TO)/lib/warren" "$(TO)/share/doc/warren"
+
+deb: all
+	@rm -rf $(B)/deb
+	@$(MAKE) --no-print-directory -s install PREFIX=/usr UNIT_DIR=/lib/systemd/system \
+	  DESTDIR=$(abspath $(B))/deb/debian/warren
+	@STRIP=$(STRIP) deploy/debian/build-package $(B) $(VERSION)
+
+# Rewrites the generated end of docs/configuration.md.
+config-reference: $(B)/warren
+	@{ sed '/^<!-- Generated/q' docs/configuration.md && $(B)/warren --config-reference; } >$(B)/configuration.md
+	@mv $(B)/configuration.md docs/configuration.md

@@ -1,0 +1,103 @@
+"""The image's files, run in a chroot, and the compose and Kubernetes files, checked against the programs.
+
+No container engine is used here; the script `compose` beside this file runs one.
+"""
+import os
+import re
+import shlex
+
+import pytest
+import yaml
+
+from commands import run
+from lone_node import Node, round_trip, with_mounts
+from warren import build, top
+
+WARREN = os.path.join(build, "warren")
+
+
+def read(path):
+    with open(os.path.join(top, path)) as f:
+        return f.read()
+
+
+@pytest.fixture
+def image(tmp_path):
+    if "WARREN_SANITIZED" in os.environ:
+        pytest.skip("the image is made of ordinary builds")
+    run("deploy/image/assemble", build, tmp_path / "image")
+    for name in ("proc", "dev", "var/lib/warren", "var/lib/rabbitmq"):
+        (tmp_path / "image" / name).mkdir()
+    return tmp_path / "image"
+
+
+def test_the_image_is_small(image):
+    assert sum(path.lstat().st_size for path in image.rglob("*")) < 20_000_000
+
+
+def test_the_image_follows_the_conventions_of_rabbitmqs(image, box):
+    variables = re.findall(r"^ENV (\S+)$", read("Dockerfile"), re.M)
+    mounts = with_mounts({"/proc": image / "proc", "/dev": image / "dev"})
+    volume = ["sh", "-c", f'mount -t tmpfs tmpfs {image}/var/lib/rabbitmq && exec "$@"', "sh"]
+    chroot = ["/usr/sbin/chroot", *(["--userspec=999:999"] if os.geteuid() == 0 else []), image]
+    command = ["env", *variables, "RABBITMQ_DEFAULT_VHOST=app", *chroot, "/usr/bin/warren"]
+    with Node(box) as node:
+        (image / "etc/rabbitmq/rabbitmq.conf").write_text(re.sub(r"warren.data_dir.*\n", "", node.basics))
+        node.command = lambda: [*mounts, *volume, *command]
+        node.launch()
+        node.await_log(f"node {node.name} is up")
+        round_trip(node.connect(virtual_host="app"))
+
+        def execute(script):
+            user = [] if os.geteuid() == 0 else ["--user", "--preserve-credentials"]
+            return run("nsenter", "-t", node.process.pid, "--mount", "--root", *user, "/bin/sh", "-c", script,
+                       env=dict(variable.split("=") for variable in variables))
+
+        health = re.search(r"^HEALTHCHECK .* CMD \[(.*)\]", read("Dockerfile"), re.M)[1].replace(",", "")
+        execute(f"{health} && rabbitmq-diagnostics -q ping")
+        settings = execute("rabbitmqctl -s environment key value")
+        assert f"warren.data_dir\t/var/lib/rabbitmq/mnesia/{node.name}\n" in settings
+        assert "loopback_users.guest\tfalse\n" in settings
+        assert node.stop() == 0
+
+
+def test_every_node_of_the_compose_file_has_a_valid_configuration(tmp_path):
+    services = yaml.safe_load(re.sub(r"\$\{\w+:-([^}]*)\}", r"\1", read("docker-compose.yaml")))["services"]
+    ports = [port.split(":")[1] for service in services.values() for port in service["ports"]]
+    assert len(ports) == len(set(ports))
+    (tmp_path / "conf.d").mkdir()
+    for service in services.values():
+        for source, target, _ in (v.split(":") for v in service["volumes"] if v.startswith(".")):
+            text = read(source)
+            if target.startswith("/etc/warren/"):
+                (tmp_path / target.removeprefix("/etc/warren/")).write_text(text)
+        if "build" in service:
+            env = {key: str(value) for key, value in service["environment"].items()}
+            values = run(WARREN, "--check-config", tmp_path / "warren.conf", env=env)
+            assert f"= warren@{service['hostname']} " in values
+            assert f"stream.advertised_port = {service['ports'][1].split(':')[1]} " in values
+
+
+def test_the_kubernetes_manifests_fit_each_other_and_the_programs():
+    resources = yaml.safe_load(read("deploy/kubernetes/kustomization.yaml"))["resources"]
+    objects = {(o["kind"], o["metadata"]["name"]): o["spec"]
+               for name in resources for o in yaml.safe_load_all(read(f"deploy/kubernetes/{name}"))}
+    stateful = objects["StatefulSet", "warren"]
+    labels = stateful["template"]["metadata"]["labels"]
+    headless = objects["Service", stateful["serviceName"]]
+    assert headless["publishNotReadyAddresses"] and headless["selector"] == labels
+    assert objects["PodDisruptionBudget", "warren"]["selector"]["matchLabels"] == labels
+
+    container = stateful["template"]["spec"]["containers"][0]
+    env = {"POD_NAME": "warren-1", "POD_NAMESPACE": "default"}
+    for variable in container["env"]:
+        value = re.sub(r"\$\((\w+)\)", lambda name: env[name[1]], variable.get("value", "from-a-secret"))
+        env.setdefault(variable["name"], value)
+    values = run(WARREN, "--check-config", "deploy/kubernetes/warren.conf", env=env)
+    assert f"nodename = warren@warren-1.{stateful['serviceName']}.default " in values
+    assert f"target_cluster_size_hint = {stateful['replicas']} " in values
+
+    commands = [container[f"{kind}Probe"]["exec"]["command"] for kind in ("startup", "liveness", "readiness")]
+    commands += map(shlex.split, container["lifecycle"]["preStop"]["exec"]["command"][2].split(";"))
+    for program, *args in commands:
+        run(os.path.join(build, program), "--dry-run", *args)
