@@ -328,6 +328,8 @@ void removal_pump(struct store_worker *w);               // Behind every flush.
 void leave_pump(struct store_worker *w);                 // From harvest_pump.
 void checkpoint_again(struct store_worker *w);           // Writes the one for which there was no room.
 // harvest.c
+// The harvest waits for lazy entries that it laid down after this turn's submission, so another turn must follow.
+bool harvest_needs_flush(const struct store_worker *w);
 // The group is in the harvest in progress, and from `from` on it is not as it was planned any more.
 void harvest_cut(struct store_worker *w, uint64_t group, uint64_t from);
 

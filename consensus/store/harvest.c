@@ -686,6 +686,11 @@ static void harvest_done(struct job *job)
     }
 }
 
+bool harvest_needs_flush(const struct store_worker *w)
+{
+    return w->harvest != NULL && w->harvest->after > w->submitted;
+}
+
 void harvest_pump(struct store_worker *w)
 {
     leave_pump(w);

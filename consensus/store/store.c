@@ -275,8 +275,7 @@ uint64_t store_worker_tidy(struct store_worker *w, uint64_t now_ns)
 {
     const uint64_t compact = compact_turn(w, now_ns);
     const uint64_t removal = removal_turn(w, now_ns);
-    // Planning a snapshot may have laid down lazy entries after this turn's submission.
-    return w->arena.is_sparing || (arena_has_pending(&w->arena) && !w->has_failed) ? now_ns : compact < removal ? compact : removal;
+    return w->arena.is_sparing || harvest_needs_flush(w) ? now_ns : compact < removal ? compact : removal;
 }
 
 static bool has_any(const struct list *l)
