@@ -82,9 +82,9 @@ static void change_one(struct mgmt_request *r, bool is_removal)
                   request_option(r, "vhost", "/"));
         return;
     }
-    if (q->type != QUEUE_QUORUM) {
+    if (!queue_type_traits(q->type)->has_raft_members) {
         mgmt_error(r, EXIT_UNAVAILABLE, "Cannot %s members %s a %s queue", is_removal ? "delete" : "add",
-                  is_removal ? "from" : "to", q->type == QUEUE_CLASSIC ? "classic" : "stream");
+                  is_removal ? "from" : "to", queue_type_name(q->type));
         return;
     }
     if (is_removal && !broker_node_find(r->mgmt->broker, span_str(request_arg(r, 1)))) {

@@ -28,8 +28,8 @@ const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const ch
     const struct broker_queue *q = v ? broker_queue_find(v, span_str(request_arg(r, 0))) : NULL;
     if (!q) {
         mgmt_error(r, EXIT_UNAVAILABLE, "Target queue was not found in virtual host '%s'", vhost);
-    } else if (q->type != QUEUE_QUORUM) {
-        mgmt_error(r, EXIT_UNAVAILABLE, "%s", q->type == QUEUE_CLASSIC ? not_classic : "not_quorum_queue");
+    } else if (!queue_type_traits(q->type)->has_raft_members) {
+        mgmt_error(r, EXIT_UNAVAILABLE, "%s", queue_type_traits(q->type)->is_replicated ? "not_quorum_queue" : not_classic);
         q = NULL;
     }
     return q;
