@@ -83,6 +83,10 @@ struct protocol {
     uint64_t (*flushed)(void *service);
 };
 
+// Has the kernel acknowledge the input now. Call it after a small request that gets no answer: a client that
+// uses Nagle's algorithm holds its next one back until the delayed acknowledgement comes, 40 ms later.
+void client_socket_acknowledge(struct client_socket *socket);
+
 // The next three functions only record a request, which is acted on at the end of the loop turn. They never
 // call back into the protocol.
 

@@ -78,3 +78,10 @@ bool socket_write_output(struct client_socket *s)
     s->has_output_left = protocol->has_output(s->connection);
     return rc == RC_OK || rc == RC_PENDING;
 }
+
+void client_socket_acknowledge(struct client_socket *socket)
+{
+    const int is_on = 1;
+    (void)setsockopt(socket->transport.fd, IPPROTO_TCP, TCP_QUICKACK, &is_on,
+                     sizeof(is_on));  // Only saves time.
+}

@@ -203,6 +203,10 @@ static void on_input(void *connection, struct span bytes)
     }
     update_reading(c);
     subscriptions_deliver(c);
+    // The Credit behind a StoreOffset would otherwise come late from some client libraries.
+    if (c->state == CLIENT_OPEN && c->request.key == STREAM_KEY_STORE_OFFSET) {
+        client_socket_acknowledge(c->socket);
+    }
 }
 
 // ---- waiting ----
