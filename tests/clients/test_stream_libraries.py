@@ -1,0 +1,198 @@
+"""rabbitmq-stream-js-client and pika read what the other wrote while nodes are killed."""
+import contextlib
+import itertools
+import json
+import os
+import signal
+import subprocess
+import threading
+
+import pika
+import pytest
+
+from stream_client import Code
+from stream_testing import NODES, PATIENCE_S, amqp_read, connect, leader_of, node_at, wait_for
+from warren import top
+
+
+class Application:
+    """tests/lib/stream_js.js in one of its roles."""
+
+    def __init__(self, cluster, role, stream):
+        ports = [str(cluster.port(node, "stream")) for node in NODES]
+        command = ["node", os.path.join(top, "tests/lib/stream_js.js"), role, stream, *ports]
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+        self.events = []
+        self.reader = threading.Thread(target=self.collect, daemon=True)
+        self.reader.start()
+
+    def collect(self):
+        for line in self.process.stdout:
+            self.events.append(json.loads(line))
+
+    def having(self, key):
+        return [event for event in self.events if key in event]
+
+    def confirmed(self):
+        return max((event["confirmed"] for event in self.having("confirmed")), default=0)
+
+    def bodies(self):
+        return [event["body"] for event in self.having("body")]
+
+    def stop(self):
+        self.process.stdin.close()
+        assert self.process.wait(PATIENCE_S) == 0
+        self.reader.join()
+
+
+class PikaPublisher(threading.Thread):
+    """Publishes numbered messages, one confirm at a time, until it is stopped."""
+
+    def __init__(self, cluster, node, exchange, keys):
+        super().__init__(daemon=True)
+        self.connection, self.exchange, self.keys = cluster.connect(node), exchange, itertools.cycle(keys)
+        self.count, self.is_stopping, self.has_finished = 0, False, False
+        self.start()
+
+    def run(self):
+        channel = self.connection.channel()
+        channel.confirm_delivery()
+        while not self.is_stopping:
+            number = self.count + 1
+            properties = pika.BasicProperties(headers={"number": str(number)}, message_id=f"id-{number}")
+            channel.basic_publish(self.exchange, next(self.keys), f"pika:{number}", properties)
+            self.count = number
+        self.connection.close()
+        self.has_finished = True
+
+    def confirmed(self):
+        return self.count
+
+    def stop(self):
+        self.is_stopping = True
+        self.join(PATIENCE_S)
+        assert self.has_finished
+
+
+@pytest.fixture
+def application(cluster):
+    started = []
+
+    def start(role, stream):
+        started.append(Application(cluster, role, stream))
+        return started[-1]
+
+    yield start
+    for running in started:
+        running.process.kill()
+        running.process.wait()
+
+
+@contextlib.contextmanager
+def killed(cluster, node):
+    cluster.do("kill", node)
+    try:
+        yield
+    finally:
+        cluster.do("start", node)
+        cluster.do("await", node)
+
+
+def wait_for_progress(*publishers):
+    goals = [publisher.confirmed() + 100 for publisher in publishers]
+    wait_for(lambda: all(p.confirmed() >= goal for p, goal in zip(publishers, goals, strict=True)))
+
+
+def written(js, amqp):
+    return ([f"js:{n}" for n in range(1, js.confirmed() + 1)],
+            [f"pika:{n}" for n in range(1, amqp.confirmed() + 1)])
+
+
+def by_writer(bodies):
+    return ([body for body in bodies if body.startswith("js:")],
+            [body for body in bodies if body.startswith("pika:")])
+
+
+def create(cluster, stream):
+    """Returns the stream's leader and another node."""
+    with connect(cluster) as client:
+        assert client.create(stream) == Code.OK
+    leader = leader_of(cluster, stream)
+    return leader, next(node for node in NODES if node != leader)
+
+
+def test_each_library_reads_what_the_other_wrote_while_the_leader_is_killed(cluster, application):
+    leader, survivor = create(cluster, "both")
+    js_reader, js = application("consume", "both"), application("publish", "both")
+    amqp = PikaPublisher(cluster, survivor, "", ["both"])
+    with cluster.connect(survivor) as connection:
+        channel = connection.channel()
+        channel.basic_qos(prefetch_count=50)
+        deliveries = channel.consume("both", arguments={"x-stream-offset": "first"},
+                                     inactivity_timeout=PATIENCE_S)
+        got = [next(deliveries)]
+        wait_for_progress(js, amqp)
+        with killed(cluster, leader):
+            wait_for_progress(js, amqp)
+            js.stop()
+            amqp.stop()
+            total = js.confirmed() + amqp.confirmed()
+            while len(got) < total:
+                channel.basic_ack(got[-1][0].delivery_tag)
+                got.append(next(deliveries))
+            wait_for(lambda: len(js_reader.bodies()) >= total)
+    assert js.having("lost"), "the publisher was not connected to the leader"
+    assert by_writer([body.decode() for _, _, body in got]) == written(js, amqp)
+    assert by_writer(js_reader.bodies()) == written(js, amqp)
+    for (_, properties, body), event in zip(got, js_reader.having("body"), strict=True):
+        number = body.decode().split(":")[1]
+        assert properties.headers == {"number": number, "x-stream-offset": event["offset"]}
+        assert (event["properties"], event["messageId"]) == ({"number": number}, f"id-{number}")
+        assert properties.message_id == f"id-{number}"
+
+
+def test_another_consumer_takes_over_when_the_active_one_and_its_node_die(cluster, application):
+    create(cluster, "single")
+    first = application("consumeSingleActive", "single")
+    victim = node_at(cluster, wait_for(lambda: first.having("connectedTo"))[0]["connectedTo"])
+    second = application("consumeSingleActive", "single")
+    wait_for(lambda: second.having("ready"))
+    survivor = next(node for node in NODES if node != victim)
+    amqp = PikaPublisher(cluster, survivor, "", ["single"])
+    wait_for(lambda: len(first.bodies()) > 100)
+    assert second.bodies() == []
+    # The stopped process keeps its socket open, so only the node's death can end its membership.
+    first.process.send_signal(signal.SIGSTOP)
+    with killed(cluster, victim):
+        wait_for_progress(amqp)
+        amqp.stop()
+        expected = {f"pika:{n}" for n in range(1, amqp.confirmed() + 1)}
+        wait_for(lambda: {*first.bodies(), *second.bodies()} == expected)
+    assert second.having("body")[0]["offset"] > 0, "the stored offset was not used"
+
+
+def test_a_super_stream_is_shared_by_its_consumers_and_survives_a_node(cluster, application):
+    keys = ["0", "1", "2"]
+    cluster.ctl("n1", "add_super_stream", "orders")
+    readers = []
+    for _ in range(2):
+        readers.append(application("consumeSuper", "orders"))
+        wait_for(lambda: readers[-1].having("ready"))
+    victim = leader_of(cluster, "orders-0")
+    survivor = next(node for node in NODES if node != victim)
+    js, amqp = application("publishSuper", "orders"), PikaPublisher(cluster, survivor, "orders", keys)
+    wait_for(lambda: all(reader.bodies() for reader in readers))
+    wait_for_progress(js, amqp)
+    with killed(cluster, victim):
+        for running in (js, *readers):
+            running.process.send_signal(signal.SIGHUP)
+        wait_for_progress(js, amqp)
+        js.stop()
+        amqp.stop()
+        expected = sorted(itertools.chain(*written(js, amqp)))
+        wait_for(lambda: {body for reader in readers for body in reader.bodies()} == set(expected))
+        with connect(cluster, survivor) as client:
+            counts = [client.stats(f"orders-{key}")[1]["committed_offset"] + 1 for key in keys]
+        stored = [body.decode() for key, count in zip(keys, counts, strict=True)
+                  for _, body in amqp_read(cluster, survivor, f"orders-{key}", count)]
+    assert sorted(stored) == expected
