@@ -53,14 +53,7 @@ def test_a_policy_acts_on_the_messages_that_are_there(tenant, kind):
         "^q$",
         {"message-ttl": 1, "dead-letter-exchange": "", "dead-letter-routing-key": "second"},
     )
-
-    def expires_into_second():
-        channel.queue_purge("q")  # What came before the policy has no expiry.
-        publish(channel, "q", 1)
-        channel.connection.sleep(0.1)
-        return depth(channel, "second") > 0
-
-    eventually(expires_into_second)
+    eventually(lambda: (depth(channel, "q"), depth(channel, "second")) == (0, 10))
     tenant.ctl("clear_policy", "p")
     eventually(lambda: publish(channel, "q", 12) or depth(channel, "q") > 11)
 
@@ -234,6 +227,7 @@ def test_global_parameters_and_the_cluster_name_reach_every_node(cluster):
     cluster.ctl("n2", "set_cluster_name", "héllo")
     wanted = [{"name": "g", "value": '{"a":[1,2]}'}, {"name": "cluster_name", "value": '"héllo"'}]
     eventually(lambda: cluster.json("n3", "list_global_parameters") == wanted)
+    assert cluster.json("n3", "cluster_status")["cluster_name"] == "héllo"
     with cluster.connect("n3") as connection:
         assert connection._impl.server_properties["cluster_name"] == "héllo"
     cluster.ctl("n3", "clear_global_parameter", "g")

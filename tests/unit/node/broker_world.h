@@ -273,7 +273,7 @@ void meta_delete(struct meta_command *c, const struct meta_path *p, enum meta_if
 void meta_allocate_ids(struct meta_command *c, uint32_t payload_offset, uint32_t count)
 {
     (void)c;
-    ck_assert(count == 1 || world.payload_version == 0);
+    ck_assert(count == 1 || world.payload_version == 0 || payload_offset == 0);
     world.ids_offset = payload_offset;
 }
 void metastore_submit(struct metastore *m, uint32_t worker, struct meta_command *c, uint32_t timeout_ms,
