@@ -163,6 +163,7 @@ void queue_command_checkout(struct buf *to, const struct queue_consume *c);  // 
 void queue_command_configure(struct buf *to, const struct queue_settings *s);
 // True if the state machine uses a setting that only QUEUE_COMMAND_SETTINGS can carry.
 bool queue_settings_need_third_level(const struct queue_settings *s);
+bool queue_settings_have_newer_feature(const struct queue_settings *s);  // The same, apart from being classic.
 // The body of QUEUE_COMMAND_SETTINGS, which snapshots hold too. The spans of what is read borrow from the input.
 void queue_settings_write(struct buf *to, const struct queue_settings *s);
 MUST_USE enum rc queue_settings_read(struct reader *r, struct queue_settings *out);

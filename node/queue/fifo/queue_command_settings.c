@@ -18,11 +18,16 @@ enum {
     FLAGS_END = 128,
 };
 
+bool queue_settings_have_newer_feature(const struct queue_settings *s)
+{
+    return s->has_message_ttl || s->has_consumer_timeout || s->has_disconnected_timeout ||
+           s->is_auto_delete || s->dead_lettering != QUEUE_DEAD_LETTER_NONE ||
+           s->retry != QUEUE_RETRY_DISABLED || s->expires_ms != 0 || s->max_priority != 0;
+}
+
 bool queue_settings_need_third_level(const struct queue_settings *s)
 {
-    return s->is_classic || s->has_message_ttl || s->has_consumer_timeout || s->has_disconnected_timeout ||
-           s->is_auto_delete || s->dead_lettering != QUEUE_DEAD_LETTER_NONE ||
-           s->retry != QUEUE_RETRY_DISABLED || s->expires_ms != 0;
+    return s->is_classic || queue_settings_have_newer_feature(s);
 }
 
 // Durations are cut to a range in which adding one to a time cannot overflow. The limit is over 30 years.

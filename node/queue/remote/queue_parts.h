@@ -280,6 +280,7 @@ struct queue_replica {
     bool is_leader;                   // By the last role call; maybe not ready.
     bool is_single : 1;               // The queue is not replicated.
     bool is_volatile : 1;             // As in struct queue_replica_spec.
+    bool is_plain_classic : 1;        // The plain state has the settings of a classic queue without arguments.
     bool is_restoring;                // A snapshot is being loaded: service->restores has its struct queue_restore.
 };
 static_assert(sizeof(struct queue_replica) <= 88, "an idle queue costs one small struct (engine-notes 7.9)");

@@ -12,13 +12,15 @@
 #include "node/queue/remote/queue_parts.h"
 #include <stdlib.h>
 
-static const struct queue_settings first_settings = QUEUE_SETTINGS_DEFAULT;
-
-static const struct queue_fsm plain_state = {.settings = QUEUE_SETTINGS_DEFAULT};
+// By queue_replica.is_plain_classic. A new machine starts as the first, whatever its type.
+static const struct queue_fsm plain_states[] = {
+    {.settings = QUEUE_SETTINGS_DEFAULT},
+    {.settings = {.max_length = -1, .max_length_bytes = -1, .delivery_limit = -1, .is_classic = true}},
+};
 
 const struct queue_fsm *queue_replica_state(const struct queue_replica *r)
 {
-    return r->fsm ? r->fsm : &plain_state;
+    return r->fsm ? r->fsm : &plain_states[r->is_plain_classic];
 }
 
 int64_t queue_replica_state_stamp(const struct queue_replica *r)
@@ -35,7 +37,7 @@ struct queue_fsm *queue_replica_machine(struct queue_replica *r)
 {
     if (!r->fsm) {
         r->fsm = mem_alloc(sizeof(*r->fsm));
-        queue_fsm_init(r->fsm, &first_settings);
+        queue_fsm_init(r->fsm, &plain_states[r->is_plain_classic].settings);
         r->fsm->settings.metadata_version = r->plain_version;
         r->fsm->stamp_ms = r->plain_stamp_ms;
     }
@@ -44,11 +46,11 @@ struct queue_fsm *queue_replica_machine(struct queue_replica *r)
 
 static bool is_plain(const struct queue_fsm *f)
 {
-    const struct queue_settings *s = &f->settings, *first = &first_settings;
-    if (s->metadata_version > UINT32_MAX) {
-        return false;  // The replica keeps it as 32 bits.
+    const struct queue_settings *s = &f->settings, *first = &plain_states[s->is_classic].settings;
+    if (f->busy || f->nodes_count > 0 || s->metadata_version > UINT32_MAX) {
+        return false;  // The replica keeps the version as 32 bits.
     }
-    return !f->extra && !queue_settings_need_third_level(s) && !f->busy && f->nodes_count == 0 && f->ready_count == 0 && f->unacked_count == 0 && !f->big &&
+    return !f->extra && !queue_settings_have_newer_feature(s) && f->ready_count == 0 && f->unacked_count == 0 && !f->big &&
            !f->is_rejecting && !f->has_more && s->max_length == first->max_length &&
            s->max_length_bytes == first->max_length_bytes && s->delivery_limit == first->delivery_limit &&
            s->overflow == QUEUE_OVERFLOW_DROP_HEAD && !s->is_single_active;
@@ -60,6 +62,7 @@ static void settle(struct queue_replica *r)
     if (!r->fsm || r->is_restoring || !is_plain(r->fsm)) {
         return;
     }
+    r->is_plain_classic = r->fsm->settings.is_classic;
     r->plain_stamp_ms = r->fsm->stamp_ms;
     r->plain_version = (uint32_t)r->fsm->settings.metadata_version;
     queue_fsm_deinit(r->fsm);

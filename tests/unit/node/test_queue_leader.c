@@ -191,6 +191,22 @@ START_TEST(deliveries_that_were_never_sent_return_behind_the_seen_ones_without_a
 }
 END_TEST
 
+START_TEST(an_unused_classic_queue_keeps_no_machine_and_stays_classic)
+{
+    struct queue_settings settings = settings_plain();
+    settings.is_classic = true;
+    settings.delivery_limit = -1;
+    struct client c;
+    start(settings);
+    ck_assert_ptr_null(world_replica(w, 1)->fsm);
+    open_on(0, &c);
+    publish(&c, 1, -1);
+    rounds(w, 40);
+    ck_assert(state()->transient_count == 1 && state()->settings.delivery_limit == -1);
+    world_destroy(w);
+}
+END_TEST
+
 START_TEST(a_refused_consumer_is_told_whatever_happens_to_the_answer)
 {
     struct queue_settings settings = settings_plain();
@@ -451,6 +467,7 @@ int main(void)
     tcase_set_timeout(t, 60);
     tcase_add_loop_test(t, a_dying_connection_with_30_consumers_costs_a_message_one_count, 0, 2);
     tcase_add_loop_test(t, deliveries_that_were_never_sent_return_behind_the_seen_ones_without_a_count, 0, 2);
+    tcase_add_test(t, an_unused_classic_queue_keeps_no_machine_and_stays_classic);
     tcase_add_loop_test(t, a_refused_consumer_is_told_whatever_happens_to_the_answer, 0, 2);
     tcase_add_loop_test(t, only_overdue_deliveries_return_and_the_consumer_is_told_once, 0, 2);
     tcase_add_loop_test(t, a_timeout_that_is_set_later_applies_to_what_is_already_held, 0, 2);
