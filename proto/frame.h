@@ -36,6 +36,7 @@ enum frame_type {
     FRAME_SESSION_TAKEN = 65,  // Says up to where parts were taken.
     FRAME_SESSION_NEW = 66,    // The connection is a new one: what was said before may be lost.
     FRAME_SESSION_LAST = 95,
+    FRAME_COURIER = 96,  // Session lane: a packet of node/session, or a part of one.
 };
 
 enum { FRAME_HEADER_BYTES = 16, FRAME_TOTAL_MAX = 2 << 20, FRAME_ENVELOPE_MAX = 1 << 20 };

@@ -380,6 +380,7 @@ static enum rc with_room(struct node *n, enum rc (*step)(struct node *n, struct 
 enum rc node_create(struct node *n, struct buf *error)
 {
     map_init_u64(&n->recovered);
+    n->quotas = session_quotas_create();
     n->workers_count = n->config.workers;
     TRY(with_room(n, open_disk, error));
     uint64_t room = UINT64_MAX;

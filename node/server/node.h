@@ -65,6 +65,7 @@ struct node_worker {
     struct worker_streams stream_parts;
     struct broker *broker;
     struct session_service *sessions;
+    _Atomic(struct session_service *) shared_sessions;  // The same for other workers: release, acquire.
     struct amqp09 *amqp;
     struct stream_server *stream_server;
     struct socket_pool *sockets;
@@ -124,6 +125,7 @@ struct node {
     struct executor *cold, *removal, *meta;
     struct node_streams streams;
     struct metastore *metastore;
+    struct session_quotas *quotas;
     struct peer_net *peers;         // Worker 0.
     struct net_share *share;        // All workers' way to `peers`.
     struct mgmt *mgmt;              // Worker 0.

@@ -143,22 +143,45 @@ static struct login_config login_config_of(const struct node_config *config)
     return login;
 }
 
+static struct session_service *peer_sessions(void *ctx, uint32_t worker)
+{
+    struct node *n = ctx;
+    return atomic_load_explicit(&n->workers[worker].shared_sessions, memory_order_acquire);
+}
+
+static void on_courier_frame(void *ctx, uint32_t node, enum net_lane lane, const struct frame *f)
+{
+    (void)lane;
+    session_service_receive(ctx, node, f);
+}
+
 static void make_sessions(struct node_worker *w)
 {
     const struct node_config *config = &w->node->config;
-    uint64_t seed;
-    env_system_random(&seed, sizeof(seed));
     const struct session_service_config c = {
         .broker = w->broker,
         .queues = w->queues,
         .clock = env_system_clock(),
-        .rng_seed = seed,
+        .random = env_system_random,
+        .cluster = {.node_name = config->node_name,
+                    .node_id = w->node->identity.node_id,
+                    .incarnation = w->node->identity.incarnation,
+                    .worker = w->number,
+                    .workers = w->node->workers_count,
+                    .net = host_net(w->host),
+                    .post = node_post,
+                    .peer = peer_sessions,
+                    .ctx = w->node},
+        .quotas = w->node->quotas,
+        .channels_max = config->channels_per_node_max == CONFIG_UNLIMITED ? -1 : (int64_t)config->channels_per_node_max,
         .login = login_config_of(config),
         .is_current = is_current,
         .level = level_of_cluster,
         .ctx = w,
     };
     w->sessions = session_service_create(&c);
+    atomic_store_explicit(&w->shared_sessions, w->sessions, memory_order_release);
+    host_on_frames(w->host, FRAME_COURIER, FRAME_COURIER, on_courier_frame, w->sessions);
 }
 
 static void make_amqp(struct node_worker *w)
@@ -350,15 +373,16 @@ uint64_t node_worker_turn(void *ctx)
         streams_turn(w);
         next = earlier(next, host_turn(w->host));
         next = earlier(next, queue_service_turn(w->queues));
+        session_service_turn(w->sessions);
         if (w->number == 0) {
             net_share_flush(n->share);
         } else {
             host_net(w->host)->flush(host_net(w->host));
         }
-        next = earlier(next, session_service_turn(w->sessions));
         next = earlier(next, amqp09_turn_end(w->amqp));
         next = earlier(next, queue_service_next(w->queues));
         next = earlier(next, socket_pool_flush(w->sockets));
+        next = earlier(next, session_service_next(w->sessions));
         atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues), memory_order_relaxed);
         metrics_sample(host_now(w->host));
         open_when_ready(w);

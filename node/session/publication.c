@@ -4,6 +4,7 @@
 //
 // Properties that are already in that form are not copied.
 #include "node/session/publisher.h"
+#include "node/session/reply.h"
 #include "node/session/service.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
@@ -92,7 +93,7 @@ static bool read_keys(struct draft *d, const char *header, bool is_bcc, struct s
 
 static bool read_reply_to(struct draft *d, struct span address, struct session_error *error)
 {
-    if (!span_equal(d->properties.reply_to, span_str("amq.rabbitmq.reply-to"))) {
+    if (!span_equal(d->properties.reply_to, span_str(REPLY_QUEUE))) {
         return true;
     }
     if (address.len == 0) {

@@ -81,7 +81,10 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
 {
     const uint64_t number = p->config.confirmed ? confirms_add(&p->confirms, route->count) : 0;
     if (p->config.user.len > 0) {
-        count_message(p, m, route->count);
+        count_message(p, m, route->count + route->replies);
+    }
+    if (route->replies > 0) {
+        replies_send(p->service, p->config.vhost, m);
     }
     const bool is_disposable = m->is_body_disposable;
     for (uint32_t i = 0; i < route->count; i++) {
@@ -106,7 +109,7 @@ enum publish_status publisher_publish(struct publisher *p, const struct publicat
     *result = (struct publish_result){0};
     if (status == PUBLISH_OK) {
         struct queue_publish message = m->message;
-        result->routed = route.count;
+        result->routed = route.count + route.replies;
         result->number = publisher_send(p, &route, &message, NULL);
     }
     return status;

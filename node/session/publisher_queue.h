@@ -84,6 +84,7 @@ void publisher_confirm(struct publisher *p,
 struct publisher_route {
     struct publisher_queue *const *queues;
     uint32_t count;
+    uint32_t replies;  // Routing keys that are addresses of direct reply-to.
 };
 // Checks only that the user may publish to the exchange.
 MUST_USE enum publish_status publisher_check(struct publisher *p, struct span exchange,

@@ -7,6 +7,7 @@
 #include "node/broker/route.h"
 #include "node/broker/vhosts.h"
 #include "node/session/publisher_parts.h"
+#include "node/session/reply.h"
 #include <stdlib.h>
 
 enum {
@@ -126,6 +127,15 @@ static bool may_use_keys(struct publisher *p, const struct source *source, const
 
 // ---- routing ------------------------------------------------------------------------------------
 
+static uint32_t count_replies(const struct queue_publish *m)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; m->exchange.len == 0 && i < m->routing_keys_count; i++) {
+        count += reply_is_address(m->routing_keys[i]);
+    }
+    return count;
+}
+
 // Returns whether the result depends on the exchange and the key alone.
 static bool compute(struct publisher *p, const struct source *source, const struct publication *m,
                     struct cached_route *to)
@@ -182,9 +192,11 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
         return PUBLISH_REFUSED;
     }
     publisher_trim(p);
-    if (compute(p, &source, m, slot) && can_cache) {
+    const uint32_t replies = count_replies(&m->message);
+    if (compute(p, &source, m, slot) && can_cache && replies == 0) {
         remember(p, slot, hash, exchange, key);
     }
-    *route = (struct publisher_route){.queues = slot->queues, .count = slot->queues_count};
+    *route =
+        (struct publisher_route){.queues = slot->queues, .count = slot->queues_count, .replies = replies};
     return PUBLISH_OK;
 }

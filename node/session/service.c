@@ -6,11 +6,15 @@
 #include "node/session/service.h"
 #include <stdlib.h>
 
+static const uint64_t COURIER_RETRY_NS = 5000000;  // For packets that a link did not take.
+
 struct session_service *session_service_create(const struct session_service_config *config)
 {
     struct session_service *s = mem_zalloc(sizeof(*s));
     s->config = *config;
-    rng_seed(&s->rng, config->rng_seed);
+    s->report_at = UINT64_MAX;
+    courier_init(&s->courier);
+    replies_init(&s->replies);
     list_init(&s->sessions);
     list_init(&s->dirty);
     list_init(&s->destroyed);
@@ -22,6 +26,8 @@ void session_service_destroy(struct session_service *s)
 {
     assert(list_is_empty(&s->sessions));
     publishers_turn(s);
+    replies_deinit(&s->replies);
+    courier_deinit(&s->courier);
     buf_deinit(&s->headers);
     buf_deinit(&s->properties);
     free(s->keys);
@@ -45,15 +51,36 @@ static void recheck(void *ctx, struct session *session)
     session_recheck(session);
 }
 
-uint64_t session_service_turn(struct session_service *s)
+void session_service_turn(struct session_service *s)
 {
     const uint64_t version = broker_access_version(s->config.broker);
     if (version != s->access_version) {
         s->access_version = version;
         session_each(s, recheck, NULL);
+        quotas_changed(s);
     }
     publishers_turn(s);
-    return list_is_empty(&s->dirty) ? UINT64_MAX : 0;
+    if (session_service_next(s) == UINT64_MAX) {
+        return;
+    }
+    const uint64_t now = clock_mono_ns(s->config.clock);
+    replies_expire(&s->replies, now);
+    if (now >= s->report_at) {
+        quotas_report(s, now);
+    }
+    courier_turn(s);
+}
+
+uint64_t session_service_next(const struct session_service *s)
+{
+    if (!list_is_empty(&s->dirty) || s->courier.has_new) {
+        return 0;
+    }
+    uint64_t next = replies_next(&s->replies);
+    next = s->report_at < next ? s->report_at : next;
+    const uint64_t retry_at =
+        courier_is_idle(&s->courier) ? UINT64_MAX : clock_mono_ns(s->config.clock) + COURIER_RETRY_NS;
+    return retry_at < next ? retry_at : next;
 }
 
 static void tell_alarms(void *ctx, struct session *session)

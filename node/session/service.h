@@ -1,16 +1,31 @@
 // SPDX-License-Identifier: Apache-2.0
 // The session service as the files of node/session see it. Owner thread: the worker's.
 #pragma once
-#include "node/session/session.h"
+#include "node/session/courier.h"
+
+struct queue_publish;
+struct reader;
+
+// The state of reply.c.
+struct replies {
+    struct map consumers;        // Key -> struct reply_consumer
+    struct list probes;          // Those without an answer, by deadline.
+    struct map probes_by_token;  // The same.
+    uint64_t tokens;
+    uint64_t dropped, log_at;  // Replies that were dropped, and when that may be logged again.
+};
 
 struct session_service {
     struct session_service_config config;
-    struct rng rng;
     struct list sessions;  // session.link
     uint32_t sessions_count;
     uint64_t ids;             // Sessions numbered so far.
     uint32_t alarms;          // SESSION_ALARM_ bits.
     uint64_t access_version;  // Of the users and vhosts that the sessions were last checked against.
+
+    struct courier courier;
+    struct replies replies;
+    uint64_t report_at, report_not_before;  // When quotas_report is due, and how early it may be.
 
     // Work that must not happen inside a callback of a queue, and is put off to the turn.
     struct list dirty;      // publisher.turn_link: it has confirms to report.
@@ -38,3 +53,22 @@ bool session_close(struct session *session, const char *reason);
 
 // publisher.c: the publishers' part of the turn, and of the service's end.
 void publishers_turn(struct session_service *s);
+
+// reply.c
+void replies_init(struct replies *r);
+void replies_deinit(struct replies *r);
+// Sends the message to each of its routing keys that is a reply address.
+void replies_send(struct session_service *s, struct span vhost, const struct queue_publish *m);
+void replies_receive(struct session_service *s, uint32_t node, enum packet_kind kind, struct reader *r);
+uint64_t replies_next(const struct replies *r);
+void replies_expire(struct replies *r, uint64_t now);
+
+// quota.c. The values are sent between nodes.
+enum quota_kind { QUOTA_VHOST_CONNECTIONS, QUOTA_USER_CONNECTIONS, QUOTA_USER_CHANNELS, QUOTA_NODE_CHANNELS };
+// Counts one more, unless the cluster has `limit` already. A negative limit is none.
+MUST_USE bool quota_take(struct session_service *s, enum quota_kind kind, struct span name, int64_t limit);
+void quota_give(struct session_service *s, enum quota_kind kind, struct span name, int64_t limit);
+// A count or a limit has changed: the other nodes get a report soon.
+void quotas_changed(struct session_service *s);
+void quotas_report(struct session_service *s, uint64_t now);
+void quotas_receive(struct session_service *s, uint32_t node, struct reader *r);

@@ -41,6 +41,13 @@ void session_init(struct session *session, struct session_service *s, const stru
 void session_deinit(struct session *session)
 {
     assert(session->channels == 0);
+    if (session->is_open) {
+        const struct broker_vhost *v = session_vhost(session);
+        quota_give(session->service, QUOTA_VHOST_CONNECTIONS, session->vhost_name,
+                   v ? broker_vhost_info(v)->max_connections : 0);
+        quota_give(session->service, QUOTA_USER_CONNECTIONS, session->user_name,
+                   session->user.max_connections);
+    }
     list_remove(&session->link);
     session->service->sessions_count--;
     metrics_churn(METRIC_CONNECTION_CLOSED);
@@ -101,6 +108,25 @@ enum login_result session_login(struct session *session, struct span mechanism, 
 
 // ---- the vhost ----------------------------------------------------------------------------------
 
+static bool count_connection(struct session *session, struct span vhost, int64_t vhost_limit,
+                             struct session_error *error)
+{
+    struct session_service *s = session->service;
+    if (!quota_take(s, QUOTA_VHOST_CONNECTIONS, vhost, vhost_limit)) {
+        return session_refuse(
+            error, NOT_ALLOWED,
+            "access to vhost '%.*s' refused for user '%s': connection limit (%lld) is reached",
+            SPAN_TEXT(vhost), session->user.name, (long long)vhost_limit);
+    }
+    if (!quota_take(s, QUOTA_USER_CONNECTIONS, session->user_name, session->user.max_connections)) {
+        quota_give(s, QUOTA_VHOST_CONNECTIONS, vhost, vhost_limit);
+        return session_refuse(error, NOT_ALLOWED,
+                              "connection refused for user '%s': user connection limit (%lld) is reached",
+                              session->user.name, (long long)session->user.max_connections);
+    }
+    return true;
+}
+
 bool session_open(struct session *session, struct span vhost, struct session_error *error)
 {
     assert(session->is_logged_in && !session->is_open);
@@ -116,6 +142,9 @@ bool session_open(struct session *session, struct span vhost, struct session_err
     if (!broker_may_enter(b, session->user_name, v)) {
         return session_refuse(error, NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'",
                               SPAN_TEXT(vhost), session->user.name);
+    }
+    if (!count_connection(session, vhost, broker_vhost_info(v)->max_connections, error)) {
+        return false;
     }
     session->vhost_name = span_of(mem_strndup(vhost.ptr, vhost.len), vhost.len);
     session->vhost_serial = broker_vhost_info(v)->serial;
@@ -180,7 +209,21 @@ void session_recheck(struct session *session)
 
 bool session_channel_add(struct session *session, struct session_error *error)
 {
-    (void)error;
+    struct session_service *s = session->service;
+    if (!quota_take(s, QUOTA_USER_CHANNELS, session->user_name, session->user.max_channels)) {
+        return session_refuse(error, NOT_ALLOWED,
+                              "number of channels opened for user '%s' has reached the maximum allowed user "
+                              "limit of %lld",
+                              session->user.name, (long long)session->user.max_channels);
+    }
+    if (s->config.channels_max >= 0 &&
+        !quota_take(s, QUOTA_NODE_CHANNELS, span_str(""), s->config.channels_max)) {
+        quota_give(s, QUOTA_USER_CHANNELS, session->user_name, session->user.max_channels);
+        return session_refuse(
+            error, NOT_ALLOWED,
+            "number of channels opened on node '%s' has reached the maximum allowed limit of %lld",
+            s->config.cluster.node_name, (long long)s->config.channels_max);
+    }
     session->channels++;
     metrics_churn(METRIC_CHANNEL_CREATED);
     return true;
@@ -189,6 +232,11 @@ bool session_channel_add(struct session *session, struct session_error *error)
 void session_channel_remove(struct session *session)
 {
     assert(session->channels > 0);
+    struct session_service *s = session->service;
+    quota_give(s, QUOTA_USER_CHANNELS, session->user_name, session->user.max_channels);
+    if (s->config.channels_max >= 0) {
+        quota_give(s, QUOTA_NODE_CHANNELS, span_str(""), s->config.channels_max);
+    }
     session->channels--;
     metrics_churn(METRIC_CHANNEL_CLOSED);
 }

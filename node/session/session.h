@@ -13,6 +13,8 @@
 #include "node/net/protocol.h"
 #include "node/session/login.h"
 
+struct frame;
+struct net;
 struct session;
 struct session_service;
 
@@ -27,11 +29,31 @@ struct session_error {
 
 // ---- the service --------------------------------------------------------------------------------
 
+// The counts of connections and channels. All workers of a node share one; any thread may use it.
+struct session_quotas *session_quotas_create(void);
+void session_quotas_destroy(struct session_quotas *q);
+
+// How the service reaches the services of other workers and nodes.
+struct session_cluster {
+    const char *node_name;
+    uint32_t node_id;
+    uint64_t incarnation;
+    uint32_t worker, workers;
+    struct net *net;  // The worker's. Frames of type FRAME_COURIER go to session_service_receive.
+    void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg),
+                 void *arg);                                      // Never runs fn inside the call.
+    struct session_service *(*peer)(void *ctx, uint32_t worker);  // NULL if it has none yet.
+    void *ctx;
+};
+
 struct session_service_config {
     struct broker *broker;
     struct queue_service *queues;
     const struct clock *clock;
-    uint64_t rng_seed;  // For generated names.
+    void (*random)(void *to, uint64_t bytes);  // For reply addresses, which must not be guessable.
+    struct session_cluster cluster;
+    struct session_quotas *quotas;
+    int64_t channels_max;  // Of the node; negative: no limit.
     struct login_config login;
     // Whether this worker's projection has everything that is known to be committed. NULL means always.
     bool (*is_current)(void *ctx);
@@ -44,9 +66,12 @@ void session_service_destroy(struct session_service *s);
 const struct session_service_config *session_service_config(const struct session_service *s);
 // Whether every node of the cluster knows the features of that level.
 bool session_service_has_level(const struct session_service *s, enum cluster_level level);
-// Runs in every loop turn, after the queues and before sockets are written. It reports confirms and reacts to
-// changed users, vhosts and permissions. Returns the monotonic ns of the next run (UINT64_MAX: no wish).
-uint64_t session_service_turn(struct session_service *s);
+// Runs in every loop turn, after the queues and before the net and the sockets are written. It reports
+// confirms and reacts to changed users, vhosts and permissions.
+void session_service_turn(struct session_service *s);
+// The monotonic ns by which the next turn must run; UINT64_MAX if there is no need.
+uint64_t session_service_next(const struct session_service *s);
+void session_service_receive(struct session_service *s, uint32_t node, const struct frame *f);
 
 // Resource alarms of the cluster, as bits. Every session's `alarms_changed` is called.
 enum { SESSION_ALARM_MEMORY = 1, SESSION_ALARM_DISK = 2 };

@@ -39,7 +39,7 @@ def connection_start(b):
     c.hush(lambda: c.push(HEADER))
     m = c.hush(c.recv)
     keys = re.findall(r"(?:^\{|, |\{)([\w.]+)=", c.coder.read_table(m.server_properties))
-    b.note(f"{m.version_major}.{m.version_minor} {m.mechanisms} {m.locales} {[k for k in keys if k != 'direct_reply_to']}")
+    b.note(f"{m.version_major}.{m.version_minor} {m.mechanisms} {m.locales} {keys}")
     c.drop()
 
 

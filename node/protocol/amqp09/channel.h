@@ -15,6 +15,7 @@
 #include "node/protocol/amqp09/unacked.h"
 #include "node/base/limits.h"
 #include "node/session/publisher_queue.h"
+#include "node/session/reply.h"
 #include "proto/amqp09/content.h"
 
 enum {
@@ -73,6 +74,13 @@ static inline struct channel *channel_of(const struct channel_queue *cq)
     return publisher_queue_owner(&cq->base);
 }
 
+// The channel's consumer of direct reply-to.
+struct channel_reply {
+    struct reply_consumer base;
+    struct channel *channel;
+    struct buf tag;
+};
+
 // An answer the channel waits for. Outlives the channel (then `channel` is NULL) until the answer comes.
 struct operation {
     struct list link;  // amqp09.asked, while a session is to answer.
@@ -96,6 +104,7 @@ struct operation {
     struct buf arguments;
     struct buf more;                                                   // A consumer tag, or names of queues.
     void (*then)(struct operation *op, const struct broker_queue *q);  // channel_with_queue
+    void (*poll)(struct operation *op, uint64_t waited_ms);  // If set, it takes the place of operation_look.
     void (*synced)(struct operation *op);
 };
 
@@ -141,6 +150,7 @@ struct channel {
     struct map consumers_by_tag;
     struct map consumers;            // id -> struct consumer
     struct consumer *consumer_last;  // Cache; may be NULL.
+    struct channel_reply *reply;     // May be NULL.
     uint32_t consumer_ids;
     uint32_t prefetch;  // For consumers created from now on; 0: unlimited.
     struct unacked unacked;
@@ -198,8 +208,6 @@ void channel_leave(struct channel *ch, bool is_close_owed);
 void channel_frame_after_error(struct channel *ch, uint8_t type, struct span payload);
 // The turn's work for a channel that is not open.
 void channel_close_go_on(struct channel *ch);
-// Stops waiting for queues that take too long.
-void channel_close_look(struct operation *op, uint64_t waited_ms);
 
 // ---- operation.c --------------------------------------------------------------------------------
 
@@ -287,6 +295,16 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
 void channel_get(struct channel *ch, const struct amqp_basic_get *m);
 void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, const struct queue_message *m,
                       uint64_t ready);
+
+// ---- channel_reply.c ----------------------------------------------------------------------------
+
+void channel_reply_consume(struct channel *ch, const struct amqp_basic_consume *m, struct span tag);
+bool channel_reply_has_tag(const struct channel *ch, struct span tag);
+void channel_reply_end(struct channel *ch);
+// Fails the channel and returns true if `queue` is a reply address, which cannot be consumed from or bound.
+bool channel_reply_refuses(struct channel *ch, struct span queue, uint32_t method);
+// If the operation's name is the pseudo-queue or an address, answers through op->done and returns true.
+bool channel_reply_declare(struct operation *op);
 
 // ---- channel_settle.c ---------------------------------------------------------------------------
 

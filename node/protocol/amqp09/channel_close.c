@@ -21,6 +21,7 @@ static void end_work(struct channel *ch)
     }
     channel_content_drop(ch);
     channel_consumers_free(ch);
+    channel_reply_end(ch);
     channel_tx_free(ch);
     unacked_deinit(&ch->unacked);
     buf_deinit(&ch->held);
@@ -141,15 +142,8 @@ static struct operation *begin_closing(struct channel *ch, enum channel_state st
     return op;
 }
 
-static void wait_for_queues(struct operation *op)
-{
-    list_add_tail(&channel_service(op->channel)->asked, &op->link);
-    if (!op->closing) {
-        sessions_closed(op);
-    }
-}
-
-void channel_close_look(struct operation *op, uint64_t waited_ms)
+// Stops waiting for queues that take too long.
+static void check_deadline(struct operation *op, uint64_t waited_ms)
 {
     struct channel *ch = op->channel;
     if (waited_ms < (ch->state == CHANNEL_FAILING ? ERROR_WAIT_MS : OPERATION_WAIT_MS)) {
@@ -164,6 +158,15 @@ void channel_close_look(struct operation *op, uint64_t waited_ms)
         return;
     }
     caught_up(op);
+}
+
+static void wait_for_queues(struct operation *op)
+{
+    op->poll = check_deadline;
+    list_add_tail(&channel_service(op->channel)->asked, &op->link);
+    if (!op->closing) {
+        sessions_closed(op);
+    }
 }
 
 void channel_leave(struct channel *ch, bool is_close_owed)

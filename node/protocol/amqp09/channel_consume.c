@@ -230,11 +230,6 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
     }
 }
 
-static bool is_reply_to(struct span queue)
-{
-    return span_starts_with(queue, "amq.rabbitmq.reply-to");
-}
-
 void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
 {
     const uint32_t method = AMQP_BASIC_CONSUME_ID;
@@ -244,12 +239,9 @@ void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
     if (!channel_queue_name(ch, channel_strip(m->queue, stripped), method, &queue)) {
         return;
     }
-    if (is_reply_to(queue)) {
-        channel_fail(ch, REPLY_NOT_IMPLEMENTED, method,
-                     "direct reply-to is not supported by this version of Warren");
-        return;
-    }
-    if (!channel_require(ch, ACCESS_READ, "queue", queue, method)) {
+    const bool is_reply = span_equal(queue, span_str(REPLY_QUEUE));
+    if (!is_reply &&
+        (!channel_require(ch, ACCESS_READ, "queue", queue, method) || channel_reply_refuses(ch, queue, method))) {
         return;
     }
     struct span tag = m->consumer_tag;
@@ -257,9 +249,13 @@ void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
         amqp09_make_name(channel_service(ch), "amq.ctag-", generated);
         tag = span_str(generated);
     }
-    if (map_get_bytes(&ch->consumers_by_tag, tag)) {
+    if (map_get_bytes(&ch->consumers_by_tag, tag) || (!is_reply && channel_reply_has_tag(ch, tag))) {
         channel_fail(ch, REPLY_NOT_ALLOWED, method, "attempt to reuse consumer tag '%.*s'", (int)tag.len,
                      (const char *)tag.ptr);
+        return;
+    }
+    if (is_reply) {
+        channel_reply_consume(ch, m, tag);
         return;
     }
     const struct amqp09_config *config = &channel_service(ch)->config;
@@ -325,6 +321,9 @@ static void tell_cancel_ok(struct channel *ch, struct span tag, bool is_nowait)
 
 void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m)
 {
+    if (channel_reply_has_tag(ch, m->consumer_tag)) {
+        channel_reply_end(ch);
+    }
     struct consumer *k = map_get_bytes(&ch->consumers_by_tag, m->consumer_tag);
     if (!k || !publisher_queue_is_open(&k->queue->base)) {
         if (k) {

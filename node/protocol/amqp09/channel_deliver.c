@@ -131,7 +131,8 @@ void channel_get(struct channel *ch, const struct amqp_basic_get *m)
         !channel_queue_name(ch, channel_strip(m->queue, stripped), method, &queue)) {
         return;
     }
-    if (!channel_require(ch, ACCESS_READ, "queue", queue, method)) {
+    if (!channel_require(ch, ACCESS_READ, "queue", queue, method) ||
+        channel_reply_refuses(ch, queue, method)) {
         return;
     }
     struct operation *op = operation_start(ch, method);

@@ -340,6 +340,8 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
                                       .properties = ch->properties,
                                       .body = body,
                                       .user = &ch->connection->session.user,
+                                      .reply_address = ch->reply ? span_of(ch->reply->base.address, REPLY_ADDRESS_BYTES)
+                                                                 : span_of(NULL, 0),
                                       .properties_max = content_properties_max(ch->connection->frame_max)};
     struct publication m;
     struct publisher_route route;
@@ -353,14 +355,15 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
         channel_fail_error(ch, PUBLISH, &error);
         return;
     }
-    if (route.count == 0 && !is_last_try && shared->is_current &&
+    const bool is_unroutable = route.count + route.replies == 0;
+    if (is_unroutable && !is_last_try && shared->is_current &&
         (in.exchange.len == 0 || !shared->is_current(shared->ctx))) {
         wait_for_projection(ch, body);
         return;
     }
-    const bool is_returned = route.count == 0 && ch->publish.mandatory;
+    const bool is_returned = is_unroutable && ch->publish.mandatory;
     ch->counters.flow[METRIC_PUBLISH]++;
-    if (route.count == 0 && !is_returned) {
+    if (is_unroutable && !is_returned) {
         ch->counters.unroutable_dropped++;
         metrics_client(METRICS_AMQP091, METRIC_UNROUTABLE_DROPPED, 1);
     }

@@ -238,7 +238,8 @@ void channel_queue_bind(struct channel *ch, const struct amqp_queue_bind *m, uin
 {
     char source[256], destination[256];
     struct span queue;
-    if (!channel_queue_name(ch, channel_strip(m->queue, destination), method, &queue)) {
+    if (!channel_queue_name(ch, channel_strip(m->queue, destination), method, &queue) ||
+        channel_reply_refuses(ch, queue, method)) {
         return;
     }
     struct broker_bind d = {
@@ -298,7 +299,6 @@ static void declare_synced(struct operation *op)
         .arguments = buf_span(&op->arguments),
         .connection = session->id,
     };
-    op->done = queue_declared;
     op->is_external = true;
     broker_queue_declare(channel_service(ch)->shared->broker, v, session->user_name, &d, operation_answered, op);
 }
@@ -319,8 +319,11 @@ void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *
     op->is_exclusive = m->exclusive;
     op->is_auto_delete = m->auto_delete;
     buf_span_bytes(&op->arguments, m->arguments);
+    op->done = queue_declared;
     op->synced = declare_synced;
-    operation_sync(op, m->nowait ? NULL : channel_find_queue(ch, name_of(op)));
+    if (!channel_reply_declare(op)) {
+        operation_sync(op, m->nowait ? NULL : channel_find_queue(ch, name_of(op)));
+    }
 }
 
 // ---- queue.delete -------------------------------------------------------------------------------

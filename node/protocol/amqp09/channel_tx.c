@@ -88,6 +88,7 @@ void channel_tx_publish(struct channel *ch, const struct client_message *m, cons
     }
     tx->messages_count++;
     buf_u32(b, route->count);
+    buf_u32(b, route->replies);
     buf_u8(b, is_returned);
     buf_str32(b, m->exchange);
     buf_str32(b, m->routing_key);
@@ -115,6 +116,7 @@ static void publish_next(struct channel *ch, struct reader *r, struct publisher_
 {
     route->queues += route->count;
     route->count = reader_u32(r);
+    route->replies = reader_u32(r);
     const bool is_returned = reader_u8(r) != 0;
     struct client_message in = {0};
     in.exchange = reader_str32(r);

@@ -34,7 +34,7 @@ static void channel_describe(const struct channel *ch, struct amqp09_channel_inf
         .number = ch->number,
         .is_transactional = ch->tx != NULL,
         .is_confirm = ch->is_confirming,
-        .consumer_count = map_count(&ch->consumers),
+        .consumer_count = map_count(&ch->consumers) + (ch->reply != NULL),
         .prefetch_count = ch->prefetch,
         .messages_unacknowledged = ch->unacked.count,
         .messages_unconfirmed = ch->is_confirming && ch->publisher ? publisher_unconfirmed(ch->publisher) : 0,

@@ -104,8 +104,8 @@ void operation_look(struct operation *op)
     struct channel *ch = op->channel;
     const struct channel_queue *cq = op->queue;
     const uint64_t waited_ms = (amqp09_now(channel_service(ch)) - op->started_at) / 1000000u;
-    if (!channel_is_open(ch)) {
-        channel_close_look(op, waited_ms);
+    if (op->poll) {
+        op->poll(op, waited_ms);
         return;
     }
     if (!list_is_empty(&op->sync.link)) {

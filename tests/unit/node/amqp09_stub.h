@@ -7,6 +7,7 @@
 #include "node/protocol/amqp09/connection.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
+#include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/route.h"
 #include "node/broker/vhosts.h"
@@ -51,11 +52,20 @@ struct stub_op {
     void *ctx;
 };
 
+struct stub_post {
+    void (*fn)(void *arg);
+    void *arg;
+};
+
 struct broker {
     struct stub_queue queues[STUB_QUEUES];
     struct queue_service service;
     uint64_t version, access_version, user_serial;
-    int64_t user_max_connections;
+    int64_t user_max_connections, channels_max;
+    uint32_t level, randoms;
+    struct buf posts;
+    struct broker_node nodes[2];
+    uint32_t nodes_count;
     struct broker_vhost_info vhost;
     uint64_t routed;  // Calls of broker_route.
     bool has_vhost, has_headers_exchange, has_exclusive_queues, is_refusing;
@@ -107,7 +117,7 @@ static int64_t stub_wall(void *ctx)
 }
 static const struct clock stub_clock = {.mono_ns = stub_mono, .wall_ms = stub_wall};
 
-static struct stub_queue *stub_queue_add(const char *name)
+__attribute__((unused)) static struct stub_queue *stub_queue_add(const char *name)
 {
     for (uint32_t i = 0; i < STUB_QUEUES; i++) {
         struct stub_queue *q = &stub.queues[i];
@@ -130,7 +140,8 @@ static void stub_init(void)
     memset(&stub, 0, sizeof(stub));
     list_init(&stub.service.waits);
     stub.version = 1;
-    stub.user_max_connections = stub.vhost.max_connections = -1;
+    stub.user_max_connections = stub.vhost.max_connections = stub.channels_max = -1;
+    stub.level = CLUSTER_LEVEL_OWN;
     stub.has_vhost = true;
     stub.is_current = true;
     static const char *const loopback_users[] = {"guest"};
@@ -158,11 +169,70 @@ static bool stub_is_current(void *ctx)
     return stub.is_current;
 }
 
+static void stub_random(void *to, uint64_t bytes)
+{
+    memset(to, (int)++stub.randoms, bytes);
+}
+
+// What is posted runs at the end of the turn.
+static void stub_post(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg)
+{
+    (void)ctx;
+    (void)worker;
+    const struct stub_post post = {fn, arg};
+    buf_bytes(&stub.posts, &post, sizeof(post));
+}
+
+static inline void stub_run_posts(void)
+{
+    for (size_t at = 0; at < stub.posts.len; at += sizeof(struct stub_post)) {
+        const struct stub_post post = *(const struct stub_post *)(stub.posts.ptr + at);
+        post.fn(post.arg);
+    }
+    buf_deinit(&stub.posts);
+}
+
+static struct session_service *stub_peer(void *ctx, uint32_t worker)
+{
+    (void)ctx;
+    (void)worker;
+    return stub.sessions;
+}
+
+static uint32_t stub_level(void *ctx)
+{
+    (void)ctx;
+    return stub.level;
+}
+
+static inline struct session_service_config stub_sessions_config(void)
+{
+    return (struct session_service_config){
+        .broker = &stub,
+        .queues = &stub.service,
+        .clock = &stub_clock,
+        .random = stub_random,
+        .cluster = {.node_name = "n", .node_id = 1, .workers = 1, .post = stub_post, .peer = stub_peer},
+        .quotas = session_quotas_create(),
+        .channels_max = stub.channels_max,
+        .login = stub.login,
+        .is_current = stub_is_current,
+        .level = stub_level};
+}
+
 static inline struct session_service *stub_sessions_create(void)
 {
-    stub.sessions = session_service_create(&(struct session_service_config){
-        .broker = &stub, .queues = &stub.service, .clock = &stub_clock, .login = stub.login, .is_current = stub_is_current});
+    const struct session_service_config config = stub_sessions_config();
+    stub.sessions = session_service_create(&config);
     return stub.sessions;
+}
+
+static inline void stub_sessions_destroy(struct session_service *sessions)
+{
+    struct session_quotas *quotas = session_service_config(sessions)->quotas;
+    stub_run_posts();
+    session_service_destroy(sessions);
+    session_quotas_destroy(quotas);
 }
 
 static inline struct amqp09 *stub_amqp_create(const struct amqp09_config *config)
@@ -176,12 +246,14 @@ static inline void stub_amqp_destroy(struct amqp09 *s)
 {
     struct session_service *sessions = s->config.sessions;
     amqp09_destroy(s);
-    session_service_destroy(sessions);
+    stub_sessions_destroy(sessions);
 }
 
 static inline uint64_t stub_turn_end(struct amqp09 *s)
 {
-    const uint64_t sessions_at = session_service_turn(s->config.sessions), amqp_at = amqp09_turn_end(s);
+    stub_run_posts();
+    session_service_turn(s->config.sessions);
+    const uint64_t amqp_at = amqp09_turn_end(s), sessions_at = session_service_next(s->config.sessions);
     return sessions_at < amqp_at ? sessions_at : amqp_at;
 }
 
@@ -225,6 +297,16 @@ void broker_exchange_each(struct broker_vhost *v, void (*each)(void *ctx, const 
 bool broker_authenticate(struct broker *b, struct span user, struct span password, struct broker_user *out)
 {
     return broker_user_find(b, user, out) && span_equal(password, span_str("secret"));
+}
+const struct broker_node *broker_node_by_id(struct broker *b, uint32_t node_id)
+{
+    return node_id >= 1 && node_id <= b->nodes_count ? &b->nodes[node_id - 1] : NULL;
+}
+void broker_node_each(struct broker *b, void (*each)(void *ctx, const struct broker_node *n), void *ctx)
+{
+    for (uint32_t i = 0; i < b->nodes_count; i++) {
+        each(ctx, &b->nodes[i]);
+    }
 }
 struct span broker_cluster_name(const struct broker *b)
 {

@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: Apache-2.0
+// Direct reply-to as a channel offers it: the consumer of the pseudo-queue amq.rabbitmq.reply-to, and the
+// answers to other methods that name it or a reply address. node/session/reply.h carries the replies.
+#include "node/protocol/amqp09/reply.h"
+#include "node/protocol/amqp09/service.h"
+#include <stdlib.h>
+
+enum {
+    // There is no queue to hold replies back, so they are dropped while this much output waits.
+    REPLY_OUTPUT_BYTES = 64 << 20,
+    // A cluster that has just been formed takes a moment to raise its level.
+    LEVEL_WAIT_MS = 2000,
+};
+
+static bool deliver(struct reply_consumer *base, const struct queue_message *m)
+{
+    struct channel_reply *reply = container_of(base, struct channel_reply, base);
+    struct channel *ch = reply->channel;
+    struct connection *c = ch->connection;
+    if (connection_output_waiting(c) > REPLY_OUTPUT_BYTES ||
+        !content_header_fits(m->header.len, c->frame_max)) {
+        return false;
+    }
+    amqp_send_basic_deliver(channel_out(ch), ch->number,
+                            &(struct amqp_basic_deliver){.consumer_tag = buf_span(&reply->tag),
+                                                         .delivery_tag = unacked_skip(&ch->unacked),
+                                                         .exchange = m->exchange,
+                                                         .routing_key = m->routing_key});
+    connection_content(c, ch->number, m->header, m->body);
+    c->out_deliveries = connection_output_waiting(c);
+    ch->counters.flow[METRIC_DELIVER_NO_ACK]++;
+    channel_out_done(ch);
+    return true;
+}
+
+// ---- consuming ----------------------------------------------------------------------------------
+
+// The nodes that answer requests must all know the addresses.
+static void consume_at_level(struct operation *op, uint64_t waited_ms)
+{
+    struct channel *ch = op->channel;
+    struct session *session = &ch->connection->session;
+    if (!session_service_has_level(session->service, CLUSTER_LEVEL_THIRD)) {
+        if (waited_ms >= LEVEL_WAIT_MS) {
+            channel_fail(
+                ch, REPLY_NOT_IMPLEMENTED, op->method,
+                "direct reply-to is not available until every node of the cluster runs this version of "
+                "Warren");
+        }
+        return;
+    }
+    ch->reply = mem_zalloc(sizeof(*ch->reply));
+    ch->reply->base = (struct reply_consumer){.session = session, .deliver = deliver};
+    ch->reply->channel = ch;
+    buf_span_bytes(&ch->reply->tag, buf_span(&op->more));
+    reply_consumer_add(&ch->reply->base);
+    if (!op->is_nowait) {
+        amqp_send_basic_consume_ok(channel_out(ch), ch->number,
+                                   &(struct amqp_basic_consume_ok){.consumer_tag = buf_span(&op->more)});
+        channel_out_done(ch);
+    }
+    operation_end(op);
+}
+
+void channel_reply_consume(struct channel *ch, const struct amqp_basic_consume *m, struct span tag)
+{
+    const uint32_t method = AMQP_BASIC_CONSUME_ID;
+    if (ch->reply || !m->no_ack) {
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, method,
+                     ch->reply ? "reply consumer already set" : "reply consumer cannot acknowledge");
+        return;
+    }
+    struct operation *op = operation_start(ch, method);
+    op->is_nowait = m->nowait;
+    buf_span_bytes(&op->more, tag);
+    op->poll = consume_at_level;
+    list_add_tail(&channel_service(ch)->asked, &op->link);
+    consume_at_level(op, 0);
+}
+
+bool channel_reply_has_tag(const struct channel *ch, struct span tag)
+{
+    return ch->reply && span_equal(buf_span(&ch->reply->tag), tag);
+}
+
+void channel_reply_end(struct channel *ch)
+{
+    if (ch->reply) {
+        reply_consumer_remove(&ch->reply->base);
+        buf_deinit(&ch->reply->tag);
+        free(ch->reply);
+        ch->reply = NULL;
+    }
+}
+
+// ---- other methods ------------------------------------------------------------------------------
+
+bool channel_reply_refuses(struct channel *ch, struct span queue, uint32_t method)
+{
+    const struct span vhost = ch->connection->session.vhost_name;
+    if (!reply_is_address(queue)) {
+        return false;
+    }
+    if (method == AMQP_BASIC_GET_ID) {
+        channel_fail(ch, REPLY_NOT_IMPLEMENTED, method,
+                     "basic.get not supported by volatile queue '%.*s' in vhost '%.*s'", SPAN_TEXT(queue),
+                     SPAN_TEXT(vhost));
+    } else if (method == AMQP_BASIC_CONSUME_ID) {
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, method,
+                     "only creator channel may consume from queue '%.*s' in vhost '%.*s'", SPAN_TEXT(queue),
+                     SPAN_TEXT(vhost));
+    } else {
+        channel_fail(ch, REPLY_ACCESS_REFUSED, method,
+                     "cannot bind or unbind to a volatile (direct reply-to) queue");
+    }
+    return true;
+}
+
+static void probed(void *ctx, bool exists)
+{
+    struct operation *op = ctx;
+    struct broker_result r = {.consumers = 1};
+    if (!exists && op->channel) {
+        r = (struct broker_result){.rc = RC_NOT_FOUND, .code = REPLY_NOT_FOUND};
+        snprintf(r.text, sizeof(r.text), "no queue '%.*s' in vhost '%.*s'", op->name_len, op->name,
+                 SPAN_TEXT(op->channel->connection->session.vhost_name));
+    }
+    operation_answered(op, &r);
+}
+
+bool channel_reply_declare(struct operation *op)
+{
+    const struct span name = span_of(op->name, op->name_len);
+    if (span_equal(name, span_str(REPLY_QUEUE))) {
+        probed(op, true);
+        return true;
+    }
+    if (!span_starts_with(name, REPLY_QUEUE ".")) {
+        return false;
+    }
+    op->is_external = true;
+    reply_probe(&op->channel->connection->session, name, probed, op);
+    return true;
+}
