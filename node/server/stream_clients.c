@@ -4,16 +4,26 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-// `host` is NULL and `port` is 0 where they are not configured.
-static struct stream_endpoint advertised(const struct node_config *config,
-                                         const struct config_list *listeners, const char *host, uint32_t port)
+// Returns 0 if the node has no such listener.
+static uint16_t first_port(const struct listeners *listeners, bool is_tls)
 {
-    struct stream_endpoint endpoint = {.port = (uint16_t)port};
-    if (port == 0 && listeners->count > 0) {
-        endpoint.port = (uint16_t)strtoul(strrchr(listeners->items[0], ':') + 1, NULL, 10);
+    for (uint32_t i = 0; i < listeners->count; i++) {
+        const struct node_listener *l = &listeners->all[i];
+        if (l->endpoint.protocol == &stream_protocol && (l->endpoint.tls != NULL) == is_tls &&
+            !l->is_skipped) {
+            return (uint16_t)strtoul(strrchr(l->endpoint.address, ':') + 1, NULL, 10);
+        }
     }
-    const char *at = strchr(config->node_name, '@');
-    snprintf(endpoint.host, sizeof(endpoint.host), "%s", host ? host : at ? at + 1 : config->node_name);
+    return 0;
+}
+
+// `host` is NULL and `port` is 0 where they are not configured.
+static struct stream_endpoint advertised(const struct node *n, bool is_tls, const char *host, uint32_t port)
+{
+    struct stream_endpoint endpoint = {.port =
+                                           port != 0 ? (uint16_t)port : first_port(&n->listeners, is_tls)};
+    const char *at = strchr(n->config.node_name, '@');
+    snprintf(endpoint.host, sizeof(endpoint.host), "%s", host ? host : at ? at + 1 : n->config.node_name);
     return endpoint;
 }
 
@@ -34,9 +44,8 @@ void stream_clients_attach(struct node_worker *w)
         .node_id = n->identity.node_id,
         .incarnation = n->identity.incarnation,
         .node_name = n->config.node_name,
-        .advertised = {advertised(&n->config, &stream->listeners.tcp, stream->advertised_host,
-                                  stream->advertised_port),
-                       advertised(&n->config, &stream->listeners.tls, tls_host, stream->advertised_tls_port)},
+        .advertised = {advertised(n, false, stream->advertised_host, stream->advertised_port),
+                       advertised(n, true, tls_host, stream->advertised_tls_port)},
         .frame_max = stream->frame_max,
         .heartbeat_s = stream->heartbeat_s,
         .initial_credits = stream->initial_credits,

@@ -153,6 +153,28 @@ def test_bytes_that_are_not_amqp_1_0_reach_an_amqp_consumer_as_the_body(cluster,
     assert [body for _, body in amqp_read(cluster, "n1", stream, 2)] == [b"plain", b""]
 
 
+def test_properties_too_large_for_an_amqp_frame_close_only_the_channel(cluster, client):
+    stream = new_stream(client)
+    large = amqp10.message(b"large", application_properties={"padding": bytes(200_000)})
+    client.publish_entries(0, [(0, simple_entry(large)), (1, simple_entry(amqp10.message(b"small")))])
+    client.wait_confirms(2)
+    with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="311"):
+        amqp_read(cluster, "n1", stream, 1)
+    assert amqp_read(cluster, "n1", stream, 1, offset=1)[0][1] == b"small"
+
+
+def test_an_amqp_consumer_of_a_stream_is_listed_and_counted(cluster, client):
+    stream = new_stream(client)
+    client.write(0, 0, [b"a", b"b"])
+    with cluster.connect("n2") as connection:
+        channel = connection.channel()
+        channel.basic_qos(prefetch_count=7)
+        channel.basic_consume(stream, print, consumer_tag="listed")
+        rows = cluster.json("n1", "list_consumers", "queue_name", "consumer_tag", "prefetch_count")
+        assert {"queue_name": stream, "consumer_tag": "listed", "prefetch_count": 7} in rows
+        assert channel.queue_declare(stream, passive=True).method.message_count == 2
+
+
 def test_two_publishers_with_one_reference_store_only_rising_ids(cluster, client):
     stream = new_stream(client)
     publishers = [connect(cluster, node) for node in ("n2", "n3")]
@@ -205,6 +227,14 @@ def test_partitions_come_in_binding_order_from_every_node(cluster, client):
             assert asking.partitions("ordered") == (Code.OK, names)
     assert len({topology.leader for topology in client.metadata(*names).values()}) == 3
     assert client.delete_super_stream("ordered") == Code.OK
+
+
+def test_a_super_stream_may_have_a_thousand_partitions(client):
+    names = [f"wide-{n}" for n in range(1000)]
+    assert client.create_super_stream("wide", names, names) == Code.OK
+    assert client.partitions("wide") == (Code.OK, names)
+    assert all(topology.leader for topology in client.metadata(*names).values())
+    assert client.delete_super_stream("wide") == Code.OK
 
 
 def test_a_super_stream_with_a_bad_argument_leaves_nothing_behind(client):

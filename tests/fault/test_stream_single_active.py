@@ -1,4 +1,6 @@
 """Single active consumer when nodes die, fall silent or restart."""
+import random
+
 import pytest
 
 from stream_client import Chunk, Code, ConsumerUpdate
@@ -66,6 +68,51 @@ def test_the_active_consumer_is_not_disturbed_when_another_node_dies(cluster, st
         finally:
             cluster.do("start", "n1")
             cluster.do("await", "n1")
+
+
+def test_two_consumers_are_never_active_at_once_while_members_come_and_go(cluster):
+    with connect(cluster) as client:
+        assert client.create_super_stream("churn", ["c0", "c1", "c2"], ["0", "1", "2"]) == Code.OK
+    rng = random.Random(19)
+    members, active, unanswered = [], set(), {}
+
+    def take_updates():
+        for member in members:
+            if update := member.poll(ConsumerUpdate, timeout=0.001):
+                unanswered[member] = update
+                if update.is_active:
+                    active.add(member)
+                assert len(active) <= 1
+
+    def answer(member):
+        update = unanswered.pop(member)
+        if not update.is_active:
+            active.discard(member)
+        member.answer_update(update)
+
+    for _ in range(200):
+        step = rng.random()
+        if step < 0.3 and len(members) < 6:
+            members.append(connect(cluster, rng.choice(NODES)))
+            assert members[-1].subscribe(0, "c2", properties=GROUP | {"super-stream": "churn"}) == Code.OK
+        elif step < 0.5 and len(members) > 1:
+            leaving = members.pop(rng.randrange(len(members)))
+            active.discard(leaving)
+            unanswered.pop(leaving, None)
+            leaving.drop()
+        elif unanswered:
+            answer(next(iter(unanswered)))
+        take_updates()
+
+    def has_settled():
+        take_updates()
+        for member in list(unanswered):
+            answer(member)
+        return active == {members[2 % len(members)]}
+
+    wait_for(has_settled)
+    for member in members:
+        member.drop()
 
 
 def replace_silent_consumer(cluster, stream, while_silent):

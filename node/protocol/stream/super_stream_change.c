@@ -22,6 +22,14 @@ enum step {
     DELETE_STREAMS,
 };
 
+struct change;
+
+struct partition {
+    struct change *change;
+    struct span stream, binding_key;
+    bool is_foreign;  // Declaring it failed. If it exists it is somebody else's, and must not be deleted.
+};
+
 struct change {
     struct broker *broker;
     broker_done_fn *done;
@@ -32,7 +40,7 @@ struct change {
     struct buf texts;  // It never grows, so the spans below stay valid.
     struct span vhost, name, arguments;
     uint32_t count;
-    struct super_stream_partition partitions[];
+    struct partition partitions[];
 };
 
 __attribute__((format(printf, 3, 4))) static bool refuse(struct broker_result *refusal, uint16_t code,
@@ -81,6 +89,13 @@ static void on_operation(void *ctx, const struct broker_result *result)
     }
 }
 
+static void on_declared(void *ctx, const struct broker_result *result)
+{
+    struct partition *partition = ctx;
+    partition->is_foreign = result->rc != RC_OK;
+    on_operation(partition->change, result);
+}
+
 static void start_operation(struct change *c, struct broker_vhost *v, uint32_t i)
 {
     const struct span system = span_of(NULL, 0);
@@ -91,7 +106,7 @@ static void start_operation(struct change *c, struct broker_vhost *v, uint32_t i
                              &(struct broker_queue_declare){.name = c->partitions[i].stream,
                                                             .is_durable = true,
                                                             .arguments = c->arguments},
-                             on_operation, c);
+                             on_declared, &c->partitions[i]);
         break;
     case DECLARE_EXCHANGE:
         table_put_bool(&table, "x-super-stream", true);
@@ -127,16 +142,19 @@ static void start_step(struct change *c, enum step step)
 {
     struct broker_vhost *v = broker_vhost_find(c->broker, c->vhost);
     c->step = step;
-    c->pending = step == DECLARE_EXCHANGE || step == DELETE_EXCHANGE ? 1 : c->count;
+    c->pending = 0;
     if (!v) {
         refuse(&c->result, SUPER_STREAM_NOT_FOUND, "the vhost was deleted");
     }
-    if (!v || c->pending == 0) {
-        finish(c);
-        return;
+    const uint32_t count = step == DECLARE_EXCHANGE || step == DELETE_EXCHANGE ? 1 : c->count;
+    for (uint32_t i = 0; v && i < count; i++) {
+        if (step != DELETE_STREAMS || !c->partitions[i].is_foreign) {
+            c->pending++;
+            start_operation(c, v, i);
+        }
     }
-    for (uint32_t i = 0, count = c->pending; i < count; i++) {
-        start_operation(c, v, i);
+    if (c->pending == 0) {
+        finish(c);
     }
 }
 
@@ -161,7 +179,7 @@ static void start(struct broker *b, const struct super_stream_request *r, enum s
     c->name = keep(c, r->name);
     c->arguments = keep(c, r->arguments);
     for (uint32_t i = 0; i < c->count; i++) {
-        c->partitions[i].stream = keep(c, r->partitions[i].stream);
+        c->partitions[i] = (struct partition){.change = c, .stream = keep(c, r->partitions[i].stream)};
         c->partitions[i].binding_key = keep(c, r->partitions[i].binding_key);
     }
     start_step(c, first);
