@@ -13,7 +13,7 @@ WERROR  ?= -Werror
 OPT     ?= -O2 -g
 SAN     ?=
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion $(WERROR)
-PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libdeflate
+PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd libdeflate
 PACKAGES := gcc libc6-dev make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
 	libpcre2-dev libjansson-dev libdeflate-dev libmicrohttpd-dev
 

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 
@@ -168,6 +169,18 @@ uint64_t measure_memory_used(void)
     char text[TEXT_BYTES];
     read_text("/proc/self/status", text, sizeof(text));
     return kilobytes_of(text, "RssAnon:") + kilobytes_of(text, "RssShmem:");
+}
+
+uint64_t measure_files_open(void)
+{
+    struct stat s;
+    return stat("/proc/self/fd", &s) == 0 ? (uint64_t)s.st_size : 0;
+}
+
+uint64_t measure_files_max(void)
+{
+    struct rlimit limit;
+    return getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < INT32_MAX ? limit.rlim_cur : INT32_MAX;
 }
 
 bool measure_is_wal_apart(const char *data_dir)

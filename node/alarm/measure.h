@@ -19,6 +19,9 @@ uint64_t measure_cpu_quota(void);
 uint64_t measure_memory_used(void);
 // Bytes that this process's user may still write below `path`. RC_SYSTEM.
 MUST_USE enum rc measure_disk_free(const char *path, uint64_t *out);
+// The descriptors that this process has open (0 before Linux 6.2), and may have. These two never wait.
+uint64_t measure_files_open(void);
+uint64_t measure_files_max(void);
 // True if `wal/` in this data directory is a mount point or a link to another file system.
 bool measure_is_wal_apart(const char *data_dir);
 

@@ -146,6 +146,8 @@ struct node_config {
     // Operators
     struct config_http management;
     char *management_path_prefix;  // NULL: none.
+    uint64_t http_body_max_bytes;
+    struct config_list http_allowed_origins;
     struct config_http prometheus;
     char *prometheus_path;
     bool is_prometheus_per_object;

@@ -5,6 +5,7 @@
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/internal.h"
+#include "node/mgmt/listing.h"
 
 enum { AUDIT_VALUE_MAX_BYTES = 300 };
 
@@ -42,7 +43,9 @@ bool access_check(struct mgmt_request *r)
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "%s", refusals[r->op->access]);
         return false;
     }
-    if (!(r->op->flags & MGMT_IN_VHOST) || (r->op->listing && request_flag(r, "global"))) {
+    // An HTTP route can name a vhost for any operation.
+    const bool names_vhost = request_is_http(r) && request_option(r, "vhost", NULL);
+    if (!((r->op->flags & MGMT_IN_VHOST) || names_vhost) || (r->op->listing && request_flag(r, "global"))) {
         return true;
     }
     struct broker_vhost *v = request_vhost(r);

@@ -49,6 +49,20 @@ bool request_may_change_component(struct mgmt_request *r, struct span component)
     return true;
 }
 
+bool request_may_change_user(struct mgmt_request *r, struct span name)
+{
+    const struct broker_user_info *u =
+        request_user(r).len > 0 ? broker_user_info(r->mgmt->broker, name) : NULL;
+    for (uint32_t i = 0; u && i < u->tags_count; i++) {
+        if (strcmp(u->tags[i], "protected") == 0) {
+            mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the user '%s' is protected: use warrenctl to change it",
+                      u->name);
+            return false;
+        }
+    }
+    return true;
+}
+
 void request_user_done(void *ctx, const struct broker_result *result)
 {
     struct mgmt_request *r = ctx;

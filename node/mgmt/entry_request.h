@@ -17,6 +17,8 @@ const struct broker_user_info *request_named_user(struct mgmt_request *r, const 
 // Only an administrator may change the runtime parameters that bind policymakers: operator policies and
 // limits. Returns false if it has answered.
 MUST_USE bool request_may_change_component(struct mgmt_request *r, struct span component);
+// A user with the tag "protected" can be changed only at the command line. False: answered.
+MUST_USE bool request_may_change_user(struct mgmt_request *r, struct span name);
 // A broker_done_fn for verbs whose first argument is a user: if that is what is missing, the exit code is 67.
 void request_user_done(void *ctx, const struct broker_result *result);
 

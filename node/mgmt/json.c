@@ -151,3 +151,11 @@ int json_compare(const json_t *a, const json_t *b)
     return span_compare(span_of(json_string_value(a), json_string_length(a)),
                         span_of(json_string_value(b), json_string_length(b)));
 }
+
+json_t *json_field_at(json_t *object, struct span path)
+{
+    const uint8_t *dot = memchr(path.ptr, '.', path.len);
+    const size_t len = dot ? (size_t)(dot - path.ptr) : path.len;
+    json_t *value = json_object_getn(object, (const char *)path.ptr, len);
+    return dot ? json_field_at(value, span_of(dot + 1, path.len - len - 1)) : value;
+}

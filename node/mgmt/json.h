@@ -17,3 +17,5 @@ json_t *json_table_object(struct span table);
 void json_append(struct buf *out, const json_t *value);
 // Orders values for sorting: absent and empty ones first, then booleans, numbers, strings and the rest.
 int json_compare(const json_t *a, const json_t *b);
+// The field with a dotted path, such as "queue.name". Borrowed; NULL if there is none.
+json_t *json_field_at(json_t *object, struct span path);

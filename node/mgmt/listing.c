@@ -152,7 +152,8 @@ static void finish(void *ctx)
         json_t *row = json_array_get(l->out.rows, i);
         if ((!l->listing->worker_rows || is_visible(l, row, sees_all)) &&
             mgmt_query_admits(&l->query, text_at(row, l->name_at))) {
-            kept[count++] = (struct sorted_row){row, json_array_get(row, l->sort_at), i};
+            kept[count++] =
+                (struct sorted_row){row, mgmt_query_key(&l->query, json_array_get(row, l->sort_at)), i};
         }
     }
     answer_rows(l, kept, count);

@@ -4,6 +4,7 @@
 #include "node/broker/nodes.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
+#include "node/mgmt/node_totals.h"
 #include "node/mgmt/parse.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -277,10 +278,12 @@ void mgmt_attach(struct mgmt *c, struct host *host, struct broker *broker, struc
     c->queues = queues;
     c->metastore = metastore;
     remote_attach(c);
+    node_totals_start(c);
 }
 
 void mgmt_destroy(struct mgmt *c)
 {
+    node_totals_stop(c);
     remote_deinit(c);
     free(c);
 }

@@ -20,6 +20,7 @@ struct mgmt;
 struct monitor;
 struct node_config;
 struct session_service;
+struct quota;
 struct tls_set;
 
 // What the failure detector knows of another node.
@@ -35,6 +36,7 @@ struct mgmt_config {
     const char *data_dir;
     const struct node_config *settings;
     struct tls_set *tls;
+    const struct quota *amqp_connections;
     uint32_t node_id, workers;
     struct host *host;            // Worker 0's; NULL until the node has an identity: mgmt_attach.
     uv_loop_t *loop;              // Worker 0's.
@@ -98,3 +100,9 @@ void mgmt_run(struct mgmt *c, json_t *request, mgmt_done_fn *done, void *ctx);
 typedef void mgmt_progress_fn(void *ctx, const char *text);
 void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progress, mgmt_done_fn *done,
                       void *ctx);
+
+// Checks a password for a front end, and logs why if it is refused. Fills in `user` on success.
+struct client_peer;
+enum mgmt_login { MGMT_LOGIN_OK, MGMT_LOGIN_REFUSED, MGMT_LOGIN_REMOTE, MGMT_LOGIN_NOT_READY };
+MUST_USE enum mgmt_login mgmt_login(struct mgmt *c, const struct client_peer *peer, struct span name,
+                                    struct span password, struct broker_user *user);

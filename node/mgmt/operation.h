@@ -19,6 +19,7 @@ struct mgmt {
     struct broker *broker;  // NULL until attached.
     struct queue_service *queues;
     struct metastore *metastore;
+    struct node_totals *totals;
     struct remote *remote;  // Calls to and from other nodes.
     uint64_t started_ns;
     struct list timers;     // struct mgmt_timer.

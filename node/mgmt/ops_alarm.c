@@ -3,7 +3,7 @@
 // script that reads them finds what it looks for.
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/listing.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -56,6 +56,9 @@ static void answer_alarms(struct mgmt_request *r, const char *banner, bool is_ch
     } else {
         object = json_pack("{s:s, s:s, s:[]}", "node", node, "result", "ok", "alarms");
     }
+    if (request_is_http(r)) {
+        json_object_set_new(object, "alarms", alarms_json(r->mgmt));
+    }
     if (!is_any) {
         json_array_append_new(
             l.rows, json_pack("[o]", json_sprintf("Node %s reported no alarms, local or clusterwide", node)));
@@ -81,6 +84,10 @@ static void verb_check_alarms(struct mgmt_request *r)
 // Has always passed since 4.3: alarms are the cluster's, check_alarms is the check.
 static void verb_check_local_alarms(struct mgmt_request *r)
 {
+    if (request_is_http(r) && r->mgmt->config.alarms->own != 0) {  // In the HTTP API it is still a check.
+        verb_check_alarms(r);
+        return;
+    }
     char text[512];
     snprintf(text, sizeof(text), "Node %s reported no local alarms", r->mgmt->config.node_name);
     mgmt_answer(r,

@@ -4,6 +4,7 @@
 #include "node/config/config.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/parse.h"
+#include "node/net/endpoint.h"
 #include <strings.h>
 
 // Takes `details`, which may be NULL, and `message`.
@@ -61,6 +62,25 @@ static void is_booting(struct mgmt_request *r)
                  : json_sprintf("RabbitMQ on node %s is fully booted (check with is_running), stopped or has "
                                 "not started booting yet",
                                 node_of(r)));
+}
+
+static void check_in_service(struct mgmt_request *r)
+{
+    const char *why = node_not_running(r->mgmt);
+    why = !why && r->mgmt->config.is_draining(r->mgmt->config.ctx) ? "it is in maintenance mode" : why;
+    conclude(r, !why, NULL,
+             why ? json_sprintf("Node %s is not in service: %s", node_of(r), why)
+                 : json_sprintf("Node %s is in service", node_of(r)));
+}
+
+static void check_connection_limit(struct mgmt_request *r)
+{
+    const struct quota *connections = r->mgmt->config.amqp_connections;
+    const uint32_t open = atomic_load_explicit(&connections->shared_used, memory_order_relaxed);
+    const bool is_below = open < connections->max;
+    conclude(
+        r, is_below, json_pack("{s:I}", "connections", (json_int_t)open),
+        json_sprintf("Node %s %s its connection limit", node_of(r), is_below ? "is below" : "has reached"));
 }
 
 static void check_ready(struct mgmt_request *r)
@@ -214,6 +234,16 @@ static const struct mgmt_op ops[] = {
      .run = check_ready,
      .help = "Fails unless the node runs, reaches a majority and is not in maintenance mode. This suits a "
              "readiness probe.",
+     .access = MGMT_ANYONE,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_in_service",
+     .run = check_in_service,
+     .help = "Fails while the node starts or is in maintenance mode.",
+     .access = MGMT_ANYONE,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "check_connection_limit",
+     .run = check_connection_limit,
+     .help = "Fails if the node has as many AMQP connections as it may have.",
      .access = MGMT_ANYONE,
      .flags = MGMT_BEFORE_READY},
     {.name = "is_running",

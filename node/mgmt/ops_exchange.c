@@ -3,6 +3,7 @@
 // published, and the sums become the request's "context": {vhost: {exchange: [in, out, in rate, out rate]}}.
 #include "node/base/mem.h"
 #include "node/broker/policies.h"
+#include "node/mgmt/binding_key.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include "node/mgmt/queue_columns.h"
@@ -137,13 +138,18 @@ static void exchange_rows(struct mgmt_rows *out, struct broker_vhost *v, struct 
     broker_exchange_each(v, add_exchange, &(struct vhost_rows){out, name});
 }
 
+// The HTTP API and rabbitmqctl have different names for the same columns.
 static void add_binding(void *ctx, const struct broker_binding *b)
 {
     struct vhost_rows *t = ctx;
-    mgmt_rows_add(t->out, json_pack("{s:o, s:s, s:o, s:s, s:o, s:o, s:o}", "source_name", json_span(b->source), "source_kind",
-                                    "exchange", "destination_name", json_span(b->destination), "destination_kind",
-                                    b->to_queue ? "queue" : "exchange", "routing_key", json_span(b->key), "arguments",
-                                    mgmt_rows_table(t->out, b->arguments), "vhost", json_span(t->vhost)));
+    json_t *source = json_span(b->source), *destination = json_span(b->destination);
+    const char *kind = b->to_queue ? "queue" : "exchange";
+    struct buf key = {0};
+    binding_key_put(&key, b->key, b->arguments);
+    mgmt_rows_add(t->out, json_pack("{s:O, s:o, s:s, s:O, s:o, s:s, s:s, s:o, s:o, s:o, s:o}", "source", source, "source_name", source, "source_kind",
+                                    "exchange", "destination", destination, "destination_name", destination, "destination_kind", kind, "destination_type", kind,
+                                    "routing_key", json_span(b->key), "arguments", mgmt_rows_table(t->out, b->arguments), "vhost", json_span(t->vhost), "properties_key", json_span(buf_span(&key))));
+    buf_deinit(&key);
 }
 
 static void binding_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
@@ -155,7 +161,7 @@ static void binding_rows(struct mgmt_rows *out, struct broker_vhost *v, struct s
 static const struct mgmt_listing exchanges = {.columns = "name type durable auto_delete internal arguments policy vhost message_stats",
                                               .defaults = "name type",
                                               .vhost_rows = exchange_rows};
-static const struct mgmt_listing bindings = {.columns = BINDING_COLUMNS " vhost", .defaults = BINDING_COLUMNS, .vhost_rows = binding_rows};
+static const struct mgmt_listing bindings = {.columns = BINDING_COLUMNS " vhost source destination destination_type properties_key", .defaults = BINDING_COLUMNS, .vhost_rows = binding_rows};
 
 static const struct mgmt_op ops[] = {
     {.name = "list_exchanges",

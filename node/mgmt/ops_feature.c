@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Feature flags, for tools that list or enable them. Warren has cluster levels instead (node/base/level.h),
 // which rise by themselves once every node knows them. Each flag shows whether the level it needs is reached.
+#include "node/config/config.h"
 #include "node/mgmt/listing.h"
 
 static const struct flag {
@@ -79,6 +80,27 @@ static void enable_feature_flag(struct mgmt_request *r)
     }
 }
 
+// RabbitMQ's deprecated features that Warren can permit.
+static void deprecated_rows(struct mgmt_rows *out)
+{
+    static const char *const features[][2] = {
+        {"queue_master_locator", "The queue argument x-queue-master-locator"},
+        {"transient_nonexcl_queues", "Queues that are neither durable nor exclusive"},
+    };
+    const struct config_list *permitted = &out->request->mgmt->config.settings->permitted_features;
+    for (size_t i = 0; i < sizeof(features) / sizeof(features[0]); i++) {
+        mgmt_rows_add(out,
+                      json_pack("{s:s, s:s, s:s, s:s, s:s, s:s}", "name", features[i][0], "deprecation_phase",
+                                "denied_by_default", "state",
+                                config_list_has(permitted, span_str(features[i][0])) ? "permitted" : "denied",
+                                "provided_by", "warren", "desc", features[i][1], "doc_url", ""));
+    }
+}
+
+static const struct mgmt_listing deprecated_features = {
+    .columns = "name deprecation_phase state provided_by desc doc_url",
+    .defaults = "name deprecation_phase state",
+    .rows = deprecated_rows};
 static const struct mgmt_listing feature_flags = {
     .columns = "name state stability provided_by desc doc_url", .defaults = "name state", .rows = flag_rows};
 
@@ -88,6 +110,12 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...]",
      .help = "Lists the feature flags and whether the cluster has enabled them.",
      .banner = "Listing feature flags ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "list_deprecated_features",
+     .listing = &deprecated_features,
+     .usage = "[COLUMN...]",
+     .help = "Lists the deprecated features, and whether this node's configuration permits them.",
+     .banner = "Listing deprecated features ...",
      .access = MGMT_MANAGEMENT},
     {.name = "enable_feature_flag",
      .run = enable_feature_flag,

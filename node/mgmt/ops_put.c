@@ -134,6 +134,10 @@ static void put(struct mgmt_request *r, entry_put_fn *how, exists_fn *exists)
         json_decref(entry);
         return;
     }
+    if (how == entry_put_user && !request_may_change_user(r, text_of(entry, "name"))) {
+        json_decref(entry);
+        return;
+    }
     if (v) {
         json_object_set_new(entry, "vhost", json_string(request_vhost_name(r)));
     }

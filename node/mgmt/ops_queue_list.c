@@ -131,8 +131,10 @@ static void consider_queue(void *ctx, const struct broker_queue *q)
     }
     if (mgmt_query_admits(&l->query, q->name)) {
         buf_span_bytes(&l->names, l->vhost);
-        const struct item item = {l->sort ? queue_column_value(l->sort, &row) : NULL, l->names.len,
-                                  (uint8_t)l->vhost.len, (uint8_t)q->name.len};
+        json_t *value = l->sort ? queue_column_value(l->sort, &row) : NULL;
+        json_t *key = json_incref(mgmt_query_key(&l->query, value));
+        json_decref(value);
+        const struct item item = {key, l->names.len, (uint8_t)l->vhost.len, (uint8_t)q->name.len};
         buf_span_bytes(&l->names, q->name);
         buf_bytes(&l->items, &item, sizeof(item));
     }
@@ -155,7 +157,7 @@ static void consider_vhost(void *ctx, struct broker_vhost *v, struct span name)
 static int compare_items(const void *a, const void *b, void *ctx)
 {
     const struct item *x = a, *y = b;
-    int order = x->key ? json_compare(x->key, y->key) : 0;
+    int order = x->key || y->key ? json_compare(x->key, y->key) : 0;
     order = order != 0 ? order : span_compare(name_of(ctx, x), name_of(ctx, y));
     return order != 0 ? order : span_compare(vhost_of(ctx, x), vhost_of(ctx, y));
 }

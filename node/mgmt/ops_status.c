@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a node says about itself: status, cluster_status, and the verbs that show one part of the status.
+#include "node/alarm/measure.h"
 #include "node/alarm/monitor.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
@@ -228,6 +229,11 @@ static void answer_status(struct status *s)
     json_object_set(o, "raft_data_directory", json_object_get(o, "data_directory"));
     json_object_set_new(o, "config_files", files);
     json_object_set_new(o, "log_files", log_files(c->config.settings));
+    const struct monitor_view *resources = monitor_view(c->config.monitor);
+    json_object_set_new(o, "memory_used", json_integer((json_int_t)resources->memory_used));
+    json_object_set_new(o, "file_descriptors",
+                        json_pack("{s:I, s:I}", "total_used", (json_int_t)measure_files_open(), "total_limit",
+                                  (json_int_t)measure_files_max()));
     alarms_status(c, o);
     json_object_set_new(o, "listeners", mgmt_listeners(c));
     uint64_t resident = 0;

@@ -54,7 +54,9 @@ static void clear_user_limits(struct mgmt_request *r)
 
 static void delete_user(struct mgmt_request *r)
 {
-    broker_user_delete(r->mgmt->broker, request_arg(r, 0), request_user_done, r);
+    if (request_may_change_user(r, span_str(request_arg(r, 0)))) {
+        broker_user_delete(r->mgmt->broker, request_arg(r, 0), request_user_done, r);
+    }
 }
 
 static void authenticate_user(struct mgmt_request *r)

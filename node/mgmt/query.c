@@ -2,6 +2,7 @@
 #include "node/mgmt/query.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
+#include <stdio.h>
 
 enum { PAGE_SIZE_DEFAULT = 100, PAGE_SIZE_MAX = 500 };
 
@@ -23,6 +24,12 @@ bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r)
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "pages count from 1 and hold 1 to %d rows", PAGE_SIZE_MAX);
         return false;
     }
+    const char *dot = q->sort ? strchr(q->sort, '.') : NULL;
+    if (dot) {
+        snprintf(q->sort_column, sizeof(q->sort_column), "%.*s", (int)(dot - q->sort), q->sort);
+        q->sort = q->sort_column;
+        q->sort_field = dot + 1;
+    }
     if (q->sort && !mgmt_has_word(r->op->listing->columns, q->sort)) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "cannot sort by '%.100s': it is not a column", q->sort);
         return false;
@@ -41,6 +48,11 @@ void mgmt_query_deinit(struct mgmt_query *q)
 {
     mgmt_pattern_destroy(q->pattern);
     q->pattern = NULL;
+}
+
+json_t *mgmt_query_key(const struct mgmt_query *q, json_t *value)
+{
+    return q->sort_field ? json_field_at(value, span_str(q->sort_field)) : value;
 }
 
 bool mgmt_query_admits(struct mgmt_query *q, struct span name)

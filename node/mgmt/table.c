@@ -8,6 +8,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
 // clang-format off
 #define SUBJECTS(X) \
     X(mgmt_status_ops) \
+    X(mgmt_overview_ops) \
+    X(mgmt_node_list_ops) \
     X(mgmt_node_ops) \
     X(mgmt_feature_ops) \
     X(mgmt_cli_node_ops) \
@@ -27,9 +29,12 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_connection_ops) \
     X(mgmt_consumer_ops) \
     X(mgmt_exchange_ops) \
+    X(mgmt_unbind_ops) \
     X(mgmt_queue_list_ops) \
     X(mgmt_purge_ops) \
     X(mgmt_queue_ops) \
+    X(mgmt_publish_ops) \
+    X(mgmt_get_ops) \
     X(mgmt_peek_ops) \
     X(mgmt_upkeep_ops) \
     X(mgmt_member_ops) \
@@ -42,6 +47,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_leaders_ops) \
     X(mgmt_queue_stats_ops) \
     X(mgmt_metrics_ops) \
+    X(mgmt_totals_ops) \
     X(mgmt_listing_ops)
 // clang-format on
 

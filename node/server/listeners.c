@@ -2,10 +2,11 @@
 // From the configuration to listening sockets, and from an accepted socket to a worker.
 //
 // Each port has one listening socket, so a second process cannot share it unnoticed.
+#include "node/alarm/measure.h"
 #include "node/base/log.h"
+#include "node/http/http.h"
 #include "node/server/node.h"
 #include <stdlib.h>
-#include <sys/resource.h>
 #include <unistd.h>
 
 // Descriptors that clients cannot take: for the log, segments, other nodes and warrenctl.
@@ -22,9 +23,7 @@ struct protocol_listeners {
 
 static uint32_t client_sockets_max(const struct node_config *config)
 {
-    struct rlimit limit;
-    const uint64_t files =
-        getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < INT32_MAX ? limit.rlim_cur : INT32_MAX;
+    const uint64_t files = measure_files_max();
     uint64_t reserved = files / RESERVED_FILES_SHARE;
     reserved = reserved < RESERVED_FILES_MIN ? RESERVED_FILES_MIN : reserved;
     reserved = reserved > RESERVED_FILES_MAX ? RESERVED_FILES_MAX : reserved;
@@ -70,6 +69,41 @@ static void add(struct node *n, const struct protocol_listeners *p, bool is_tls)
     }
 }
 
+struct http_listeners {
+    const struct protocol *protocol;
+    const struct config_http *config;
+    enum tls_use tls;
+    const char *names[2];  // Without and with TLS, as is the next.
+    const char *purposes[2];
+};
+
+static void add_http(struct node *n, const struct http_listeners *p, bool is_tls)
+{
+    struct listeners *l = &n->listeners;
+    const uint32_t port = is_tls ? p->config->tls_port : p->config->port;
+    const char *configured_ip = is_tls ? p->config->tls_ip : p->config->ip;
+    const char *ip = configured_ip ? configured_ip : "::";
+    if (port == 0) {
+        return;
+    }
+    struct buf address = {0};  // It is kept for the life of the process.
+    buf_printf(&address, strchr(ip, ':') ? "[%s]:%u%c" : "%s:%u%c", ip, port, '\0');
+    l->all = mem_realloc(l->all, (l->count + 1) * sizeof(*l->all));
+    l->all[l->count++] = (struct node_listener){
+        .endpoint = {.protocol = p->protocol,
+                     .address = (const char *)address.ptr,
+                     .options = {.backlog = HTTP_CONNECTIONS_MAX, .is_nodelay = true},
+                     .tls = is_tls ? n->tls.contexts[p->tls] : NULL,
+                     .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
+                     .sockets = &l->sockets,
+                     .connections = &l->http_connections},
+        .protocol_name = p->names[is_tls],
+        .purpose = p->purposes[is_tls],
+        .is_http = true,
+        .is_optional = !is_tls && p->config->is_port_default,
+    };
+}
+
 // Returns whether the node can go on after the error, which is then cleared.
 static bool skip_if_optional(const struct node_listener *l, struct buf *error)
 {
@@ -102,6 +136,18 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
     for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {
         add(n, &protocols[i], false);
         add(n, &protocols[i], true);
+    }
+    const struct http_listeners sites[] = {
+        {&http_api_protocol,
+         &n->config.management,
+         TLS_FOR_MANAGEMENT,
+         {"http", "https"},
+         {"HTTP API", "HTTP API over TLS (HTTPS)"}},
+    };
+    l->http_connections.max = HTTP_CONNECTIONS_MAX;
+    for (size_t i = 0; i < sizeof(sites) / sizeof(sites[0]); i++) {
+        add_http(n, &sites[i], false);
+        add_http(n, &sites[i], true);
     }
     for (uint32_t i = 0; i < l->count; i++) {
         const enum rc rc = net_listener_probe(&l->all[i].endpoint, error);
@@ -170,18 +216,15 @@ static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
     worker_post(w->worker, adopt, h);
 }
 
-void listeners_open(struct node_worker *w)
+static void open_all(struct node *n, bool is_http, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx)
 {
-    struct node *n = w->node;
-    atomic_store_explicit(&w->shared_is_accepting, true, memory_order_relaxed);
     struct buf error = {0};
-    for (uint32_t i = 0; w->number == 0 && i < n->listeners.count; i++) {
+    for (uint32_t i = 0; i < n->listeners.count; i++) {
         struct node_listener *l = &n->listeners.all[i];
-        if (l->is_skipped || l->open) {
+        if (l->is_http != is_http || l->is_skipped || l->open) {
             continue;
         }
-        if (net_listener_open(worker_loop(w->worker), &l->endpoint, on_accepted, n, &l->open, &error) ==
-            RC_OK) {
+        if (net_listener_open(loop, &l->endpoint, accepted, ctx, &l->open, &error) == RC_OK) {
             log_notice("listening for %s on %s", l->purpose, l->endpoint.address);
         } else if (!skip_if_optional(l, &error)) {
             log_critical("%.*s", (int)error.len, (const char *)error.ptr);
@@ -192,14 +235,38 @@ void listeners_open(struct node_worker *w)
     buf_deinit(&error);
 }
 
-void listeners_stop(struct node_worker *w)
+static void close_all(struct listeners *l, bool is_http)
 {
-    struct listeners *l = &w->node->listeners;
-    for (uint32_t i = 0; w->number == 0 && i < l->count; i++) {
-        if (l->all[i].open) {
+    for (uint32_t i = 0; i < l->count; i++) {
+        if (l->all[i].is_http == is_http && l->all[i].open) {
             net_listener_close(l->all[i].open);
             l->all[i].open = NULL;
         }
+    }
+}
+
+void listeners_open_http(struct node *n, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx)
+{
+    open_all(n, true, loop, accepted, ctx);
+}
+
+void listeners_stop_http(struct node *n)
+{
+    close_all(&n->listeners, true);
+}
+
+void listeners_open(struct node_worker *w)
+{
+    atomic_store_explicit(&w->shared_is_accepting, true, memory_order_relaxed);
+    if (w->number == 0) {
+        open_all(w->node, false, worker_loop(w->worker), on_accepted, w->node);
+    }
+}
+
+void listeners_stop(struct node_worker *w)
+{
+    if (w->number == 0) {
+        close_all(&w->node->listeners, false);
     }
     atomic_store_explicit(&w->shared_is_accepting, false, memory_order_relaxed);
 }

@@ -11,6 +11,7 @@ struct node_listener {
     struct endpoint endpoint;
     const char *protocol_name;  // As RabbitMQ lists it: "amqp", "amqp/ssl", "stream".
     const char *purpose;
+    bool is_http;               // The HTTP thread has it, and not worker 0.
     bool is_optional;           // Nobody configured it, so the node goes on if its port is taken.
     bool is_skipped;            // That has happened.
     struct net_listener *open;  // Worker 0's; NULL while it is closed.
@@ -23,12 +24,17 @@ struct listeners {
     struct quota sockets;
     struct quota amqp_connections;
     struct quota stream_connections;
+    struct quota http_connections;
 };
 
 // Main thread, before the workers start. Builds the endpoints, and fails if a configured port is taken.
 MUST_USE enum rc listeners_prepare(struct node *n, struct buf *error);
 // Any thread. A new reference: [{"protocol", "interface", "port", "purpose"}].
 json_t *listeners_json(void *node);
+
+// These run on the HTTP thread.
+void listeners_open_http(struct node *n, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx);
+void listeners_stop_http(struct node *n);
 
 // These run on the worker.
 void listeners_open(struct node_worker *w);   // It takes clients from now on.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A node's life: opening what is on disk, starting the threads, and ending them in the order in which nothing is lost.
 #include "node/server/node.h"
+#include "node/server/http_thread.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
@@ -439,6 +440,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .listeners = listeners_json,
         .settings = &n->config,
         .tls = &n->tls,
+        .amqp_connections = &n->listeners.amqp_connections,
         .ctx = n,
     };
     node_wait_for(n, "starting");
@@ -449,6 +451,9 @@ enum rc node_start(struct node *n, struct buf *error)
     }
     for (uint32_t i = 0; rc == RC_OK && i < n->workers_count; i++) {
         rc = worker_start(n->workers[i].worker);
+    }
+    if (rc == RC_OK) {
+        rc = http_thread_start(n, &n->http);
     }
     if (rc != RC_OK) {
         buf_printf(error, "cannot start: %s", rc_text(rc));
@@ -466,6 +471,7 @@ void node_stop(struct node *n)
     for (uint32_t i = 0; i < n->workers_count; i++) {
         worker_join(n->workers[i].worker);
     }
+    http_thread_stop(n->http);
     ctl_socket_stop(n->ctl);
     mgmt_destroy(n->mgmt);
     boot_definitions_deinit(&n->definitions);

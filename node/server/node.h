@@ -128,6 +128,7 @@ struct node {
     struct session_quotas *quotas;
     struct peer_net *peers;         // Worker 0.
     struct net_share *share;        // All workers' way to `peers`.
+    struct http_thread *http;
     struct mgmt *mgmt;              // Worker 0.
     struct ctl_socket *ctl;
     struct monitor *monitor;        // Admin thread's; asked on worker 0.

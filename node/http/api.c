@@ -1,0 +1,200 @@
+// SPDX-License-Identifier: Apache-2.0
+// The site on the management port: finds a request's route, logs its user in and parses its body.
+//
+// The API sets no cookie, but a browser may remember Basic credentials and attach them to a request from any
+// page. A change that a browser marks as coming from another origin is therefore refused, unless the
+// configuration allows that origin.
+#include "node/http/route.h"
+#include "node/mgmt/json.h"
+#include <strings.h>
+
+enum { JSON_DEPTH_MAX = 64 };
+
+static const struct http_route *const tables[] = {http_node_routes,     http_access_routes,
+                                                  http_topology_routes, http_client_routes,
+                                                  http_health_routes,   http_definition_routes};
+
+// ---- Origins ----
+
+static bool is_allowed_origin(const struct http_request *r, const char *origin)
+{
+    return config_list_has(&r->server->config->node->http_allowed_origins, span_str(origin));
+}
+
+static bool is_foreign(const struct http_request *r)
+{
+    const char *site = http_header(r, "Sec-Fetch-Site"), *origin = http_header(r, "Origin");
+    if (origin && is_allowed_origin(r, origin)) {
+        return false;
+    }
+    if (site) {
+        return strcmp(site, "same-origin") != 0 && strcmp(site, "none") != 0;
+    }
+    const char *host = http_header(r, "Host"), *authority = origin ? strstr(origin, "://") : NULL;
+    return origin && !(host && authority && strcasecmp(authority + 3, host) == 0);
+}
+
+static void set_common_headers(struct http_request *r)
+{
+    http_set_header(r, "Cache-Control", "no-cache");
+    http_set_header(r, "Vary", "origin");
+    http_set_header(r, "X-Content-Type-Options", "nosniff");
+    http_set_header(r, "Content-Security-Policy",
+                    "default-src 'self'; img-src 'self' data:; object-src 'none'; frame-ancestors 'none'");
+    const char *origin = http_header(r, "Origin");
+    if (origin && is_allowed_origin(r, origin)) {
+        http_set_header(r, "Access-Control-Allow-Origin", origin);
+        http_set_header(r, "Access-Control-Allow-Credentials", "true");
+    } else if (origin && is_allowed_origin(r, "*")) {
+        http_set_header(r, "Access-Control-Allow-Origin", "*");
+    }
+}
+
+// With "*", a browser sends no remembered credentials after a preflight, and this header forces a preflight.
+static bool is_preflighted_for_all(const struct http_request *r)
+{
+    const char *type = http_header(r, "Content-Type");
+    const bool is_simple =
+        strcmp(r->method, "POST") == 0 && !(type && strncasecmp(type, "application/json", 16) == 0);
+    return is_allowed_origin(r, "*") && !is_simple;
+}
+
+// ---- Routing ----
+
+// Returns the path's parameters, or NULL if it does not match.
+static json_t *match(const struct http_request *r, const char *pattern)
+{
+    json_t *params = json_object();
+    size_t i = 0;
+    for (; *pattern != '\0' && i < r->segments_count; i++) {
+        const size_t len = strcspn(pattern, "/");
+        if (*pattern == ':') {
+            json_object_setn_new(params, pattern + 1, len - 1, json_string(r->segments[i]));
+        } else if (!span_equal(span_of(pattern, len), span_str(r->segments[i]))) {
+            break;
+        }
+        pattern += len + (pattern[len] == '/');
+    }
+    if (*pattern != '\0' || i < r->segments_count) {
+        json_decref(params);
+        return NULL;
+    }
+    return params;
+}
+
+// Sets the request's route, or lists the methods that its path has in `allowed`.
+static void find_route(struct http_request *r, struct buf *allowed)
+{
+    for (size_t t = 0; t < sizeof(tables) / sizeof(tables[0]); t++) {
+        for (const struct http_route *route = tables[t]; route->path; route++) {
+            json_t *params = match(r, route->path);
+            if (params && strcmp(route->method, r->method) == 0) {
+                r->route = route;
+                r->params = params;
+                return;
+            }
+            if (params) {
+                buf_printf(allowed, "%s, ", route->method);
+            }
+            json_decref(params);
+        }
+    }
+}
+
+static void answer_without_route(struct http_request *r, struct buf *allowed)
+{
+    if (allowed->len == 0) {
+        http_not_found(r);
+        return;
+    }
+    buf_printf(allowed, "OPTIONS%c", '\0');
+    http_set_header(r, "Allow", (const char *)allowed->ptr);
+    if (strcmp(r->method, "OPTIONS") != 0) {
+        http_fail(r, 405, "this path has the methods %s", (const char *)allowed->ptr);
+        return;
+    }
+    http_set_header(r, "Access-Control-Allow-Methods", (const char *)allowed->ptr);
+    http_set_header(r, "Access-Control-Allow-Headers",
+                    "authorization, content-type, x-reason, x-requested-with");
+    http_set_header(r, "Access-Control-Max-Age", "1800");
+    http_respond(r, 200, NULL, NULL);
+}
+
+static void begin(struct http_request *r)
+{
+    set_common_headers(r);
+    const char *prefix = r->server->config->node->management_path_prefix;
+    if (!http_strip_prefix(r, prefix ? prefix : "") || !http_strip_prefix(r, "api")) {
+        http_not_found(r);
+        return;
+    }
+    struct buf allowed = {0};
+    find_route(r, &allowed);
+    if (!r->route) {
+        answer_without_route(r, &allowed);
+    } else if (strcmp(r->method, "GET") != 0 && is_foreign(r) && !is_preflighted_for_all(r)) {
+        http_fail(r, 403, "a page from another origin may change nothing; see management.cors.allow_origins");
+    } else if (r->route->is_public) {
+        http_accept(r);
+    } else {
+        http_login(r, http_accept);
+    }
+    buf_deinit(&allowed);
+}
+
+// ---- The body ----
+
+static bool is_too_deep(json_t *value, unsigned depth)
+{
+    if (depth > JSON_DEPTH_MAX) {
+        return true;
+    }
+    const char *key;
+    json_t *item;
+    json_object_foreach(value, key, item)
+    {
+        if (is_too_deep(item, depth + 1)) {
+            return true;
+        }
+    }
+    for (size_t i = 0; i < json_array_size(value); i++) {
+        if (is_too_deep(json_array_get(value, i), depth + 1)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool parse_body(struct http_request *r)
+{
+    struct span text = buf_span(&r->body);
+    if (text.len >= 3 && memcmp(text.ptr, "\xef\xbb\xbf", 3) == 0) {
+        text = span_of(text.ptr + 3, text.len - 3);
+    }
+    json_error_t error;
+    r->json = text.len == 0
+                  ? json_object()
+                  : json_loadb((const char *)text.ptr, text.len, JSON_DECODE_ANY | JSON_ALLOW_NUL, &error);
+    if (r->json ? is_too_deep(r->json, 1) : json_error_code(&error) == json_error_stack_overflow) {
+        http_fail(r, 400, "the body is nested more than %d levels deep", JSON_DEPTH_MAX);
+    } else if (!r->json) {
+        http_fail(r, 400, "the body is not JSON: %s (line %d, column %d)", error.text, error.line,
+                  error.column);
+    } else if (!json_is_object(r->json)) {
+        http_fail(r, 400, "the body must be a JSON object");
+    }
+    return r->status == 0;
+}
+
+static void handle(struct http_request *r)
+{
+    if (http_query(r, "lengths_age") || http_query(r, "msg_rates_age") || http_query(r, "data_rates_age") ||
+        http_query(r, "node_stats_age")) {
+        http_set_header(r, "X-Warren-Note", "no history is kept, so this has current rates and no samples");
+    }
+    if (r->route->has_raw_body || parse_body(r)) {
+        r->route->run(r);
+    }
+}
+
+const struct http_site http_api_site = {.begin = begin, .handle = handle};

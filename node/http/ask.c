@@ -1,0 +1,138 @@
+// SPDX-License-Identifier: Apache-2.0
+// The two things that a request needs worker 0 for: logging in, and running an operation.
+#include "node/base/mem.h"
+#include "node/http/request.h"
+#include "node/mgmt/base64.h"
+#include "node/mgmt/json.h"
+#include <openssl/crypto.h>
+#include <stdlib.h>
+#include <strings.h>
+
+// ---- Logging in ----
+
+struct login {
+    struct http_request *request;  // Worker 0 reads only its peer and its server's configuration.
+    http_step_fn *next;
+    struct buf credentials;  // "user:password"
+    enum mgmt_login result;
+    struct broker_user user;
+};
+
+static void refuse_login(struct http_request *r, const char *error, const char *reason)
+{
+    // This header would make a browser show its own login dialog over the console's.
+    if (!http_header(r, "X-Requested-With")) {
+        http_set_header(r, "WWW-Authenticate", "Basic realm=\"RabbitMQ Management\"");
+    }
+    http_fail_as(r, 401, error, reason);
+}
+
+static void on_login_checked(void *arg)
+{
+    struct login *l = arg;
+    struct http_request *r = l->request;
+    if (l->result == MGMT_LOGIN_NOT_READY) {
+        http_fail(r, 503, "the node is not up yet");
+    } else if (l->result == MGMT_LOGIN_REFUSED) {
+        refuse_login(r, "not_authorized", "Not_Authorized");
+    } else if (l->result == MGMT_LOGIN_REMOTE) {
+        refuse_login(r, "not_authorised", "User can only log in via localhost");
+    } else if (l->user.roles == 0) {
+        http_fail(r, 401, "Not management user");
+    } else {
+        r->user = l->user;
+        l->next(r);
+    }
+    OPENSSL_cleanse(l->credentials.ptr, l->credentials.len);
+    buf_deinit(&l->credentials);
+    free(l);
+}
+
+static void check_login(void *arg)
+{
+    struct login *l = arg;
+    const struct http_config *config = l->request->server->config;
+    const struct span all = buf_span(&l->credentials);
+    const size_t name_len = (size_t)((const uint8_t *)memchr(all.ptr, ':', all.len) - all.ptr);
+    l->result = mgmt_login(config->mgmt, &l->request->peer, span_of(all.ptr, name_len),
+                           span_of(all.ptr + name_len + 1, all.len - name_len - 1), &l->user);
+    config->post_to_http(config->ctx, on_login_checked, l);
+}
+
+void http_login(struct http_request *r, http_step_fn *next)
+{
+    const char *header = http_header(r, "Authorization");
+    struct buf credentials = {0};
+    if (!header || strncasecmp(header, "Basic ", 6) != 0 ||
+        !base64_decode(span_str(header + 6), &credentials) || credentials.len == 0 ||
+        !memchr(credentials.ptr, ':', credentials.len)) {
+        buf_deinit(&credentials);
+        refuse_login(r, "not_authorized", "Not_Authorized");
+        return;
+    }
+    struct login *l = mem_alloc(sizeof(*l));
+    *l = (struct login){.request = r, .next = next, .credentials = credentials};
+    r->server->config->post_to_mgmt(r->server->config->ctx, check_login, l);
+}
+
+// ---- Operations ----
+
+json_t *http_operation(const struct http_request *r, const char *verb)
+{
+    json_t *operation = json_pack("{s:s, s:[], s:{}, s:s}", "verb", verb, "args", "options", "style", "http");
+    if (r->user.name[0] != '\0') {
+        json_object_set_new(operation, "caller",
+                            json_pack("{s:o, s:s, s:s}", "user", json_text(r->user.name), "via", "HTTP",
+                                      "address", r->peer.peer_host));
+    }
+    return operation;
+}
+
+void operation_add_arg(json_t *operation, const char *value)
+{
+    json_array_append_new(json_object_get(operation, "args"), json_text(value));
+}
+
+void operation_set(json_t *operation, const char *option, const char *value)
+{
+    if (value) {
+        json_object_set_new(json_object_get(operation, "options"), option, json_text(value));
+    }
+}
+
+struct call {
+    struct http_request *request;
+    const struct http_config *config;
+    http_answer_fn *next;
+    json_t *operation, *answer;
+};
+
+static void on_answer_here(void *arg)
+{
+    struct call *c = arg;
+    c->next(c->request, c->answer);
+    json_decref(c->answer);
+    free(c);
+}
+
+static void on_answer(void *ctx, json_t *answer)
+{
+    struct call *c = ctx;
+    c->answer = answer;
+    c->config->post_to_http(c->config->ctx, on_answer_here, c);
+}
+
+static void run(void *arg)
+{
+    struct call *c = arg;
+    json_t *operation = c->operation;  // The call may be gone when mgmt_run returns.
+    mgmt_run(c->config->mgmt, operation, on_answer, c);
+    json_decref(operation);
+}
+
+void http_ask(struct http_request *r, json_t *operation, http_answer_fn *next)
+{
+    struct call *c = mem_alloc(sizeof(*c));
+    *c = (struct call){.request = r, .config = r->server->config, .next = next, .operation = operation};
+    c->config->post_to_mgmt(c->config->ctx, run, c);
+}

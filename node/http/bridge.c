@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+// Joins a client socket of node/net to libmicrohttpd.
+//
+// libmicrohttpd wants a descriptor, and Debian builds it with GnuTLS. Giving it one end of a socket pair lets
+// HTTP share the listeners, limits, OpenSSL settings and certificate reload of the other protocols.
+#include "node/base/mem.h"
+#include "node/http/server.h"
+#include <errno.h>
+#include <stdlib.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+enum { WINDOW_BYTES = 128 << 10 };  // Of a response that the client has not taken yet.
+
+struct bridge {
+    struct http_server *server;
+    struct client_socket *socket;
+    int fd;  // Our end of the pair; -1 if the client was refused.
+    uv_poll_t poll;
+    struct buf to_server, to_client;
+    uint64_t progress_ns;  // When the client last took output, or output began to wait.
+    bool has_client_ended, has_server_ended;
+};
+
+static uint64_t now_ns(const struct bridge *b)
+{
+    return clock_mono_ns(b->server->config->clock);
+}
+
+static void on_poll(uv_poll_t *poll, int status, int events);
+
+static void update(struct bridge *b)
+{
+    const bool can_read = !b->has_server_ended && b->to_client.len == 0;
+    const int events = (can_read ? UV_READABLE : 0) | (b->to_server.len > 0 ? UV_WRITABLE : 0);
+    if (events != 0) {
+        uv_poll_start(&b->poll, events, on_poll);
+    } else {
+        uv_poll_stop(&b->poll);
+    }
+    client_socket_set_reading(b->socket, b->to_server.len == 0 && !b->has_client_ended);
+    if (b->has_server_ended) {
+        client_socket_close(b->socket, false);
+    }
+}
+
+static void write_to_server(struct bridge *b)
+{
+    if (b->to_server.len > 0) {
+        const ssize_t n = send(b->fd, b->to_server.ptr, b->to_server.len, MSG_NOSIGNAL);
+        const bool is_broken = n < 0 && errno != EAGAIN && errno != EINTR;
+        buf_consume(&b->to_server, is_broken ? b->to_server.len : n > 0 ? (size_t)n : 0);
+        buf_shrink(&b->to_server, 0);
+    }
+    if (b->has_client_ended && b->to_server.len == 0) {
+        shutdown(b->fd, SHUT_WR);
+    }
+}
+
+static void read_from_server(struct bridge *b)
+{
+    buf_reserve(&b->to_client, WINDOW_BYTES);
+    const ssize_t n = recv(b->fd, b->to_client.ptr, WINDOW_BYTES, 0);
+    b->has_server_ended = n == 0 || (n < 0 && errno != EAGAIN && errno != EINTR);
+    b->to_client.len = n > 0 ? (size_t)n : 0;
+    buf_shrink(&b->to_client, 0);
+    b->progress_ns = now_ns(b);
+    client_socket_want_flush(b->socket);
+}
+
+static void on_poll(uv_poll_t *poll, int status, int events)
+{
+    struct bridge *b = poll->data;
+    (void)status;  // An error shows in the calls below.
+    (void)events;
+    write_to_server(b);
+    if (b->to_client.len == 0 && !b->has_server_ended) {
+        read_from_server(b);
+    }
+    update(b);
+}
+
+// The pair's two descriptors count against the node's limit, as the client's socket does.
+static bool open_pair(struct quota *sockets, int pair[2])
+{
+    if (!quota_take(sockets)) {
+        return false;
+    }
+    if (quota_take(sockets)) {
+        if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, pair) == 0) {
+            return true;
+        }
+        quota_give_back(sockets);
+    }
+    quota_give_back(sockets);
+    return false;
+}
+
+static void *bridge_create(void *service, struct client_socket *socket, const struct client_peer *peer)
+{
+    struct bridge *b = mem_alloc(sizeof(*b));
+    *b = (struct bridge){.server = service, .socket = socket, .fd = -1};
+    int pair[2];
+    if (peer->is_over_limit || !open_pair(b->server->config->sockets, pair)) {
+        buf_printf(&b->to_client, "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n"
+                                  "Content-Length: 20\r\n\r\ntoo many connections");
+        b->progress_ns = now_ns(b);
+        client_socket_close(socket, false);
+        return b;
+    }
+    b->fd = pair[0];
+    uv_poll_init(b->server->config->loop, &b->poll, b->fd);
+    b->poll.data = b;
+    b->has_server_ended = !http_server_adopt(b->server, pair[1], peer);
+    update(b);
+    return b;
+}
+
+static void on_closed(uv_handle_t *handle)
+{
+    free(handle->data);
+}
+
+static void bridge_destroy(void *connection)
+{
+    struct bridge *b = connection;
+    buf_deinit(&b->to_server);
+    buf_deinit(&b->to_client);
+    if (b->fd < 0) {
+        free(b);
+        return;
+    }
+    uv_close((uv_handle_t *)&b->poll, on_closed);
+    close(b->fd);
+    quota_give_back(b->server->config->sockets);
+    quota_give_back(b->server->config->sockets);
+}
+
+static void bridge_input(void *connection, struct span bytes)
+{
+    struct bridge *b = connection;
+    if (b->fd >= 0) {
+        buf_span_bytes(&b->to_server, bytes);
+        write_to_server(b);
+        update(b);
+    }
+}
+
+static bool bridge_hangup(void *connection, enum hangup how)
+{
+    struct bridge *b = connection;
+    if (how == HANGUP_END_OF_INPUT && b->fd >= 0) {
+        b->has_client_ended = true;
+        write_to_server(b);
+        update(b);
+    }
+    return how != HANGUP_BROKEN;
+}
+
+static int bridge_output(void *connection, struct output_part *parts, int max)
+{
+    struct bridge *b = connection;
+    assert(max > 0);
+    parts[0] = (struct output_part){.ptr = b->to_client.ptr, .len = b->to_client.len};
+    return b->to_client.len > 0;
+}
+
+static void bridge_output_taken(void *connection, size_t bytes)
+{
+    struct bridge *b = connection;
+    buf_consume(&b->to_client, bytes);
+    buf_shrink(&b->to_client, 0);
+    b->progress_ns = now_ns(b);
+    if (b->fd >= 0) {
+        update(b);
+    }
+}
+
+static bool bridge_has_output(const void *connection)
+{
+    return ((const struct bridge *)connection)->to_client.len > 0;
+}
+
+static uint64_t bridge_deadline(const void *connection)
+{
+    const struct bridge *b = connection;
+    return b->to_client.len > 0 ? b->progress_ns + HTTP_IDLE_S * UINT64_C(1000000000) : UINT64_MAX;
+}
+
+static void bridge_tick(void *connection)
+{
+    struct bridge *b = connection;
+    if (now_ns(b) >= bridge_deadline(b)) {
+        b->to_client.len = 0;
+        client_socket_close(b->socket, true);
+    }
+}
+
+#define BRIDGE(text)                                                                                         \
+    {                                                                                                        \
+        .name = (text), .create = bridge_create, .destroy = bridge_destroy, .input = bridge_input,           \
+        .hangup = bridge_hangup, .output = bridge_output, .output_taken = bridge_output_taken,               \
+        .has_output = bridge_has_output, .deadline = bridge_deadline, .tick = bridge_tick                    \
+    }
+
+const struct protocol http_api_protocol = BRIDGE("HTTP");
+const struct protocol http_metrics_protocol = BRIDGE("Prometheus");

@@ -1,0 +1,280 @@
+// SPDX-License-Identifier: Apache-2.0
+// Listings: the query parameters for columns, order and pages, and rows as objects.
+#include "node/mgmt/listing.h"
+#include "node/base/mem.h"
+#include "node/http/route.h"
+#include "node/mgmt/parse.h"
+#include <stdlib.h>
+
+enum { PAGE_SIZE_DEFAULT = 100 };
+
+// ---- Columns ----
+
+// Copies the field with a dotted path, such as "message_stats.publish", and the objects around it.
+static void copy_field(json_t *to, json_t *from, struct span path)
+{
+    const uint8_t *dot = memchr(path.ptr, '.', path.len);
+    const char *key = (const char *)path.ptr;
+    const size_t len = dot ? (size_t)(dot - path.ptr) : path.len;
+    json_t *value = json_object_getn(from, key, len);
+    if (value && !dot) {
+        json_object_setn(to, key, len, value);
+    } else if (json_is_object(value) && json_object_getn(to, key, len) != value) {
+        if (!json_object_getn(to, key, len)) {
+            json_object_setn_new(to, key, len, json_object());
+        }
+        copy_field(json_object_getn(to, key, len), value, span_of(dot + 1, path.len - len - 1));
+    }
+}
+
+// Takes `value`.
+static json_t *select_columns(json_t *value, const char *columns)
+{
+    if (!columns || *columns == '\0') {
+        return value;
+    }
+    json_t *selected = json_is_array(value) ? json_array() : json_object();
+    for (size_t i = 0; i < json_array_size(value); i++) {
+        json_array_append_new(selected, select_columns(json_incref(json_array_get(value, i)), columns));
+    }
+    for (const char *column = columns; json_is_object(value) && *column != '\0';) {
+        const size_t len = strcspn(column, ",");
+        copy_field(selected, value, span_of(column, len));
+        column += len + (column[len] == ',');
+    }
+    json_decref(value);
+    return selected;
+}
+
+void listing_respond(struct http_request *r, json_t *value)
+{
+    http_respond_json(r, 200, select_columns(value, http_query(r, "columns")));
+}
+
+// Asks only for the columns that are wanted. Those that Warren lacks are left out, as RabbitMQ does.
+static void narrow_columns(const struct http_request *r, json_t *operation, const char *known)
+{
+    json_t *wanted = json_array();
+    for (const char *column = http_query(r, "columns"); column && *column != '\0';) {
+        char *name = mem_strndup(column, strcspn(column, ",."));
+        if (mgmt_has_word(known, name)) {
+            json_array_append_new(wanted, json_string(name));
+        }
+        free(name);
+        column += strcspn(column, ",");
+        column += *column == ',';
+    }
+    if (json_array_size(wanted) > 0) {
+        json_object_set(operation, "columns", wanted);
+    }
+    json_decref(wanted);
+}
+
+// ---- Rows ----
+
+// Other columns are left out where they do not apply, because typed clients refuse null for a number.
+static const char nullable[] =
+    "policy operator_policy exclusive_consumer_tag head_message_timestamp ssl_protocol "
+    "ssl_key_exchange ssl_cipher ssl_hash peer_cert_subject peer_cert_issuer peer_cert_validity";
+
+static bool is_kept(const struct http_request *r, json_t *object, const char *where)
+{
+    while (where && *where != '\0') {
+        const size_t len = strcspn(where, " "), column_len = strcspn(where, " =");
+        const char *value = json_string_value(json_field_at(object, span_of(where, column_len)));
+        struct span wanted = span_of(where + column_len + 1, len - column_len - (len > column_len));
+        if (len == column_len || wanted.ptr[0] == ':') {  // A path parameter.
+            const struct span name =
+                len == column_len ? span_of(where, len) : span_of(wanted.ptr + 1, wanted.len - 1);
+            wanted =
+                span_str(json_string_value(json_object_getn(r->params, (const char *)name.ptr, name.len)));
+        }
+        if (!value || !span_equal(span_str(value), wanted)) {
+            return false;
+        }
+        where += len + (where[len] == ' ');
+    }
+    return true;
+}
+
+void listing_note_missing(struct http_request *r, json_t *answer)
+{
+    json_t *missing = json_object_get(answer, "missing_nodes");
+    struct buf names = {0};
+    for (size_t i = 0; i < json_array_size(missing); i++) {
+        buf_printf(&names, "%s%s", i > 0 ? ", " : "", json_string_value(json_array_get(missing, i)));
+    }
+    if (names.len > 0) {
+        buf_u8(&names, '\0');
+        http_set_header(r, "X-Warren-Missing-Nodes", (const char *)names.ptr);
+    }
+    buf_deinit(&names);
+}
+
+json_t *listing_objects(struct http_request *r, json_t *answer, const char *where)
+{
+    listing_note_missing(r, answer);
+    json_t *columns = json_object_get(answer, "columns"), *rows = json_object_get(answer, "rows");
+    json_t *objects = json_array();
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        json_t *object = json_object(), *row = json_array_get(rows, i);
+        for (size_t k = 0; k < json_array_size(columns); k++) {
+            const char *column = json_string_value(json_array_get(columns, k));
+            json_t *value = json_array_get(row, k);
+            if (!json_is_null(value) || mgmt_has_word(nullable, column)) {
+                json_object_set(object, column, value);
+            }
+        }
+        if (is_kept(r, object, where)) {
+            json_array_append(objects, object);
+        }
+        json_decref(object);
+    }
+    return objects;
+}
+
+static json_t *split(const char *words)
+{
+    json_t *array = json_array();
+    while (*words != '\0') {
+        const size_t len = strcspn(words, " ");
+        json_array_append_new(array, json_stringn(words, len));
+        words += len + (words[len] == ' ');
+    }
+    return array;
+}
+
+json_t *listing_operation(struct http_request *r, const char *verb)
+{
+    json_t *operation = verb == r->route->verb ? route_operation(r) : http_operation(r, verb);
+    const char *vhost = route_param(r, "vhost");
+    if (mgmt_op_find(verb)->flags & MGMT_IN_VHOST) {
+        operation_set(operation, vhost ? "vhost" : "global", vhost ? vhost : "true");
+    }
+    json_t *columns =
+        verb == r->route->verb && r->route->columns ? split(r->route->columns) : json_string("*");
+    json_object_set_new(operation, "columns", columns);
+    return operation;
+}
+
+// ---- Lists and pages ----
+
+// Adds a number of the query to `to`. Returns false if it is none.
+static bool copy_number(const struct http_request *r, const char *name, json_t *to)
+{
+    const char *text = http_query(r, name);
+    if (text && (*text == '\0' || text[strspn(text, "0123456789")] != '\0' || strlen(text) > 9)) {
+        return false;
+    }
+    if (text) {
+        json_object_set_new(to, name, json_integer(strtol(text, NULL, 10)));
+    }
+    return true;
+}
+
+static void respond_page(struct http_request *r, json_t *answer, json_t *items)
+{
+    const json_int_t filtered = json_integer_value(json_object_get(answer, "filtered_count"));
+    const json_int_t size = json_integer_value(json_object_get(r->kept, "page_size"));
+    const size_t count = json_array_size(items);
+    json_t *page = json_pack("{s:O, s:I, s:I, s:O, s:I, s:I, s:o}", "total_count",
+                             json_object_get(answer, "total_count"), "filtered_count", filtered, "item_count",
+                             (json_int_t)count, "page", json_object_get(r->kept, "page"), "page_size", size,
+                             "page_count", (filtered + size - 1) / size, "items",
+                             select_columns(items, http_query(r, "columns")));
+    if (json_object_get(answer, "missing_nodes")) {
+        json_object_set(page, "missing_nodes", json_object_get(answer, "missing_nodes"));
+    }
+    http_respond_json(r, 200, page);
+}
+
+static void on_list(struct http_request *r, json_t *answer)
+{
+    const char *error = json_string_value(json_object_get(answer, "error"));
+    if (error && strcmp(error, "page_out_of_range") == 0) {
+        http_fail_as(r, 400, error, "Page out of range");
+    } else if (!http_fail_with(r, answer)) {
+        json_t *items = listing_objects(r, answer, r->route->where);
+        if (json_object_get(r->kept, "page")) {
+            respond_page(r, answer, items);
+        } else {
+            listing_respond(r, items);
+        }
+    }
+}
+
+// As in RabbitMQ, the name filter applies only to a paged request.
+static bool add_page(const struct http_request *r, json_t *query)
+{
+    if (!http_query(r, "page") && !http_query(r, "page_size") && !http_query_is_true(r, "pagination")) {
+        return true;
+    }
+    json_object_update_new(query, json_pack("{s:i, s:i}", "page", 1, "page_size", PAGE_SIZE_DEFAULT));
+    const char *name = http_query(r, "name");
+    if (name && *name != '\0') {
+        json_object_update_new(
+            query, json_pack("{s:s, s:b}", "name", name, "regex", http_query_is_true(r, "use_regex")));
+    }
+    return copy_number(r, "page", query) && copy_number(r, "page_size", query);
+}
+
+void route_list(struct http_request *r)
+{
+    const char *known = mgmt_op_find(r->route->verb)->listing->columns, *sort = http_query(r, "sort");
+    r->kept = json_pack("{s:b}", "reverse", http_query_is_true(r, "sort_reverse"));
+    if ((sort && *sort != '\0') || mgmt_has_word(known, "name")) {
+        json_object_set_new(r->kept, "sort", json_string(sort && *sort != '\0' ? sort : "name"));
+    }
+    if (!r->route->where && !add_page(r, r->kept)) {
+        http_fail(r, 400, "Pagination parameters are invalid");
+        return;
+    }
+    json_t *operation = listing_operation(r, r->route->verb);
+    json_object_set_new(operation, "query", json_deep_copy(r->kept));
+    if (!r->route->where) {
+        narrow_columns(r, operation, known);
+    }
+    if (r->route->stateless_columns && http_query_is_true(r, "disable_stats") && !http_query(r, "columns") &&
+        !http_query_is_true(r, "enable_queue_totals")) {
+        json_object_set_new(operation, "columns", split(r->route->stateless_columns));
+    }
+    http_ask(r, operation, on_list);
+}
+
+// ---- One object ----
+
+static void on_found(struct http_request *r, json_t *answer)
+{
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    json_t *objects = listing_objects(r, answer, r->route->where);
+    r->kept = json_incref(json_array_get(objects, 0));
+    json_decref(objects);
+    if (r->kept) {
+        r->next(r);
+    } else {
+        http_not_found(r);
+    }
+}
+
+void listing_find(struct http_request *r, http_step_fn *next)
+{
+    json_t *operation = listing_operation(r, r->route->verb);
+    if (route_param(r, "name")) {
+        json_object_set_new(operation, "query",
+                            json_pack("{s:s, s:b}", "name", route_param(r, "name"), "exact", true));
+    }
+    r->next = next;
+    http_ask(r, operation, on_found);
+}
+
+static void respond_found(struct http_request *r)
+{
+    listing_respond(r, json_incref(r->kept));
+}
+
+void route_one(struct http_request *r)
+{
+    listing_find(r, respond_found);
+}

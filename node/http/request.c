@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+// Reading a request and answering it.
+#include "node/http/request.h"
+#include "node/mgmt/json.h"
+#include <ctype.h>
+#include <microhttpd.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+const char *http_header(const struct http_request *r, const char *name)
+{
+    return MHD_lookup_connection_value(r->connection, MHD_HEADER_KIND, name);
+}
+
+const char *http_query(const struct http_request *r, const char *name)
+{
+    return json_string_value(json_object_get(r->query, name));
+}
+
+bool http_query_is_true(const struct http_request *r, const char *name)
+{
+    const char *value = http_query(r, name);
+    return value && strcmp(value, "true") == 0;
+}
+
+bool http_strip_prefix(struct http_request *r, const char *prefix)
+{
+    size_t matched = 0;
+    while (*(prefix += strspn(prefix, "/")) != '\0') {
+        const struct span segment = span_of(prefix, strcspn(prefix, "/"));
+        if (matched == r->segments_count || !span_equal(segment, span_str(r->segments[matched++]))) {
+            return false;
+        }
+        prefix += segment.len;
+    }
+    for (size_t i = 0; i < matched; i++) {
+        free(r->segments[i]);
+    }
+    r->segments_count -= matched;
+    memmove(r->segments, r->segments + matched, r->segments_count * sizeof(r->segments[0]));
+    return true;
+}
+
+void http_percent_encode(struct buf *out, struct span text)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        const uint8_t c = text.ptr[i];
+        const bool is_plain = c < 128 && (isalnum(c) || c == '-' || c == '.' || c == '_');
+        buf_printf(out, is_plain ? "%c" : "%%%02X", c);
+    }
+}
+
+// ---- Answers ----
+
+void http_accept(struct http_request *r)
+{
+    r->stage = r->stage == HTTP_ADMITTING ? HTTP_ADMITTED : r->stage;
+    if (r->is_suspended) {
+        r->is_suspended = false;
+        MHD_resume_connection(r->connection);
+    }
+}
+
+void http_set_header(struct http_request *r, const char *name, const char *value)
+{
+    json_object_set_new(r->response_headers, name, json_text(value));
+}
+
+void http_respond(struct http_request *r, unsigned status, const char *content_type, struct buf *body)
+{
+    assert(r->status == 0);
+    r->status = status;
+    r->response =
+        MHD_create_response_from_buffer(body ? body->len : 0, body ? body->ptr : NULL, MHD_RESPMEM_MUST_COPY);
+    assert(r->response);
+    if (body) {
+        buf_deinit(body);
+    }
+    if (content_type) {
+        http_set_header(r, "Content-Type", content_type);
+    }
+    const char *name;
+    json_t *value;
+    json_object_foreach(r->response_headers, name, value)
+    {
+        MHD_add_response_header(r->response, name, json_string_value(value));  // It refuses line breaks.
+    }
+    http_accept(r);
+}
+
+void http_respond_json(struct http_request *r, unsigned status, json_t *value)
+{
+    struct buf body = {0};
+    json_append(&body, value);
+    json_decref(value);
+    http_respond(r, status, "application/json", &body);
+}
+
+void http_fail_as(struct http_request *r, unsigned status, const char *error, const char *reason)
+{
+    http_respond_json(r, status, json_pack("{s:s, s:o}", "error", error, "reason", json_text(reason)));
+}
+
+static const char *error_name(unsigned status)
+{
+    switch (status) {
+    case 400:
+        return "bad_request";
+    case 401:
+        return "not_authorised";
+    case 403:
+        return "forbidden";
+    case 404:
+        return "not_found";
+    case 405:
+        return "method_not_allowed";
+    case 412:
+        return "precondition_failed";
+    default:
+        return "service_unavailable";
+    }
+}
+
+void http_fail(struct http_request *r, unsigned status, const char *format, ...)
+{
+    char reason[4096];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(reason, sizeof(reason), format, args);
+    va_end(args);
+    http_fail_as(r, status, error_name(status), reason);
+}
+
+void http_not_found(struct http_request *r)
+{
+    http_fail_as(r, 404, "Object Not Found", "Not Found");
+}
+
+bool http_fail_with(struct http_request *r, json_t *answer)
+{
+    const char *error = json_string_value(json_object_get(answer, "error"));
+    const json_int_t exit_code = json_integer_value(json_object_get(answer, "exit"));
+    // A listing that lacks some nodes still has its rows.
+    if (exit_code == EXIT_OK || json_object_get(answer, "missing_nodes")) {
+        return false;
+    }
+    const char *cause = json_string_value(json_object_get(answer, "cause"));
+    cause = cause                                                         ? cause
+            : exit_code == EXIT_UNAVAILABLE || exit_code == EXIT_TEMPFAIL ? "unavailable"
+                                                                          : "invalid";
+    if (strcmp(cause, "not_found") == 0) {
+        http_not_found(r);
+        return true;
+    }
+    const bool is_unavailable = strcmp(cause, "unavailable") == 0 || strcmp(cause, "timeout") == 0;
+    const unsigned status = is_unavailable ? 503 : strcmp(cause, "denied") == 0 ? 401 : 400;
+    http_fail(r, status, "%s", error ? error : "the operation failed");
+    return true;
+}

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: Apache-2.0
+// One HTTP request, as the handlers of a site see it.
+//
+// A request lives until it is answered, even if its client has gone. After an answer it must not be used.
+#pragma once
+#include "node/http/server.h"
+
+enum { HTTP_SEGMENTS_MAX = 12 };
+
+struct http_route;
+
+enum http_stage {
+    HTTP_ADMITTING,  // The site looks at the headers.
+    HTTP_ADMITTED,   // It has accepted or refused the request, and the daemon has not seen that yet.
+    HTTP_READING,    // The body is arriving. It is discarded if there is a response already.
+    HTTP_HANDLING,
+};
+
+struct http_request {
+    struct http_server *server;
+    struct list link;
+    struct MHD_Connection *connection;
+    struct client_peer peer;
+    const char *method;                 // HEAD is given as GET.
+    char *segments[HTTP_SEGMENTS_MAX];  // Of the path, decoded; valid UTF-8 without NUL.
+    size_t segments_count;
+    bool has_trailing_slash;
+    json_t *query;  // The decoded query parameters, as an object of strings.
+    struct buf body;
+    uint64_t received_bytes;
+    struct broker_user user;  // Its name is empty until http_login succeeds.
+
+    // For the site's own use. The JSON values are released with the request.
+    const struct http_route *route;
+    json_t *params, *json, *kept;
+    void (*next)(struct http_request *r);
+
+    enum http_stage stage;
+    bool is_suspended;
+    unsigned status;  // 0 until there is a response.
+    struct MHD_Response *response;
+    json_t *response_headers;
+};
+
+const char *http_header(const struct http_request *r, const char *name);  // NULL if absent.
+const char *http_query(const struct http_request *r, const char *name);   // NULL if absent.
+bool http_query_is_true(const struct http_request *r, const char *name);
+// Drops the segments of `prefix`, such as "/a/b", from the front of the path. False if it has no such prefix.
+bool http_strip_prefix(struct http_request *r, const char *prefix);
+
+// ---- Going on ----
+
+typedef void http_step_fn(struct http_request *r);
+// Reads the body, and then calls the site's `handle`.
+void http_accept(struct http_request *r);
+// Checks the Authorization header, and calls `next` for a user with a management tag. Otherwise answers 401.
+void http_login(struct http_request *r, http_step_fn *next);
+
+// A management request (docs/management-protocol.md) on behalf of the request's user, without arguments yet.
+json_t *http_operation(const struct http_request *r, const char *verb);
+void operation_add_arg(json_t *operation, const char *value);
+void operation_set(json_t *operation, const char *option, const char *value);  // NULL sets nothing.
+// Runs an operation, which it takes. `next` borrows the answer, whether that is a success or not.
+typedef void http_answer_fn(struct http_request *r, json_t *answer);
+void http_ask(struct http_request *r, json_t *operation, http_answer_fn *next);
+
+// ---- Answers ----
+
+// Adds a header to the response that follows.
+void http_set_header(struct http_request *r, const char *name, const char *value);
+// Takes the content of `body`, which may be NULL.
+void http_respond(struct http_request *r, unsigned status, const char *content_type, struct buf *body);
+void http_respond_json(struct http_request *r, unsigned status, json_t *value);  // Takes the value.
+// Answers {"error", "reason"}, with the error name that RabbitMQ uses for the status.
+void http_fail(struct http_request *r, unsigned status, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+void http_fail_as(struct http_request *r, unsigned status, const char *error, const char *reason);
+void http_not_found(struct http_request *r);
+// If the operation failed, answers with the status for its cause and returns true.
+bool http_fail_with(struct http_request *r, json_t *answer);
+
+// Appends `text` with every byte but letters, digits and "-._" percent-encoded.
+void http_percent_encode(struct buf *out, struct span text);

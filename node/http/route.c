@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+// Turns a request into its route's operation, and the operation's answer into a status.
+#include "node/http/route.h"
+#include "node/mgmt/json.h"
+
+const char *route_param(const struct http_request *r, const char *name)
+{
+    return json_string_value(json_object_get(r->params, name));
+}
+
+static json_t *find_input(const struct http_request *r, struct span name)
+{
+    json_t *sources[] = {r->params, r->json, r->query};
+    for (size_t i = 0; i < sizeof(sources) / sizeof(sources[0]); i++) {
+        json_t *value = json_object_getn(sources[i], (const char *)name.ptr, name.len);
+        if (value && !json_is_null(value)) {
+            return value;
+        }
+    }
+    return NULL;
+}
+
+static bool add_input(struct http_request *r, json_t *operation, struct span name)
+{
+    const bool is_option = name.ptr[0] == '-';
+    name = is_option ? span_of(name.ptr + 2, name.len - 2) : name;
+    json_t *value = find_input(r, name);
+    if (value ? !json_is_string(value) : !is_option) {
+        http_fail(r, 400, "'%.*s' must be given as a string", (int)name.len, (const char *)name.ptr);
+        return false;
+    }
+    if (!is_option) {
+        json_array_append_new(json_object_get(operation, "args"), json_deep_copy(value));
+    } else if (value) {
+        struct buf option = {0};  // The API writes vhost_pattern for --vhost-pattern.
+        for (size_t i = 0; i < name.len; i++) {
+            buf_u8(&option, name.ptr[i] == '_' ? '-' : name.ptr[i]);
+        }
+        json_object_setn_new(json_object_get(operation, "options"), (const char *)option.ptr, option.len,
+                             json_deep_copy(value));
+        buf_deinit(&option);
+    }
+    return true;
+}
+
+json_t *route_operation(struct http_request *r)
+{
+    json_t *operation = http_operation(r, r->route->verb);
+    operation_set(operation, "vhost", route_param(r, "vhost"));
+    for (const char *word = r->route->inputs; word && *word != '\0';) {
+        const size_t len = strcspn(word, " ");
+        if (!add_input(r, operation, span_of(word, len))) {
+            json_decref(operation);
+            return NULL;
+        }
+        word += len + (word[len] == ' ');
+    }
+    return operation;
+}
+
+void route_ask(struct http_request *r, http_answer_fn *next)
+{
+    json_t *operation = route_operation(r);
+    if (operation) {
+        http_ask(r, operation, next);
+    }
+}
+
+void route_add_body(const struct http_request *r, json_t *operation)
+{
+    json_object_update(r->json, r->params);
+    struct buf text = {0};
+    json_append(&text, r->json);
+    json_object_set_new(operation, "body", json_stringn((const char *)text.ptr, text.len));
+    buf_deinit(&text);
+}
+
+void route_changed(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        const bool is_created = json_is_true(json_object_get(answer, "created"));
+        http_respond(r, r->route->status ? r->route->status : is_created ? 201 : 204, NULL, NULL);
+    }
+}
+
+void route_change(struct http_request *r)
+{
+    route_ask(r, route_changed);
+}
+
+void route_put(struct http_request *r)
+{
+    json_t *operation = route_operation(r);
+    if (operation) {
+        route_add_body(r, operation);
+        http_ask(r, operation, route_changed);
+    }
+}
+
+static void on_object(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        listing_note_missing(r, answer);
+        listing_respond(r, json_incref(json_object_get(answer, "object")));
+    }
+}
+
+void route_object(struct http_request *r)
+{
+    route_ask(r, on_object);
+}

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+// The routes of the management API (docs/http-api.md), and the handlers that most of them share.
+//
+// A route names a management operation, which checks the user's permissions. Handlers only translate.
+#pragma once
+#include "node/http/request.h"
+
+struct http_route {
+    const char *method;
+    // Below /api. A segment that starts with ":" is a parameter. ":vhost" becomes the operation's vhost.
+    const char *path;
+    http_step_fn *run;
+    const char *verb;
+    // Words separated by spaces. Each adds a value to the operation: "word" as an argument, and "--word" as
+    // an option. The value is the path parameter of that name, or else the body's field, or else the query's.
+    const char *inputs;
+    // For listings: words "column=value" or "column=:parameter", which keep only the rows with that value.
+    // "column" alone stands for "column=:column". A column may be a dotted path.
+    const char *where;
+    const char *columns;            // For listings: the columns, separated by spaces. NULL means all.
+    const char *stateless_columns;  // The columns under disable_stats=true, if they are fewer.
+    unsigned status;                // Of a success, for route_change; 0 means 204.
+    bool has_raw_body;              // Its body is not parsed.
+    bool is_public;                 // Needs no login.
+};
+
+// Each table ends with an empty row. The first matching route is taken.
+extern const struct http_route http_node_routes[], http_access_routes[], http_topology_routes[],
+    http_client_routes[], http_health_routes[], http_definition_routes[];
+
+const char *route_param(const struct http_request *r, const char *name);  // NULL if the route has none.
+// The route's operation with its vhost and inputs. NULL if an input is missing or wrong (answered).
+json_t *route_operation(struct http_request *r);
+// Runs route_operation and passes on its answer.
+void route_ask(struct http_request *r, http_answer_fn *next);
+// Sets the operation's body to the request's JSON object, with the path parameters added as fields.
+void route_add_body(const struct http_request *r, json_t *operation);
+
+// ---- Handlers ----
+
+void route_change(struct http_request *r);  // Answers with the route's status and no body.
+void route_put(struct http_request *r);     // Passes the body on. Answers 201 or 204.
+void route_object(struct http_request *r);  // Answers with the operation's object.
+http_answer_fn route_changed;               // The second half of route_change.
+
+// listing.c
+void route_list(struct http_request *r);  // All rows that `where` keeps, or one page of them.
+void route_one(struct http_request *r);   // The first such row, or 404.
+// A listing operation for all columns. A route without ":vhost" lists all vhosts.
+json_t *listing_operation(struct http_request *r, const char *verb);
+// The rows of a successful listing as an array of objects, filtered by `where`, which may be NULL.
+json_t *listing_objects(struct http_request *r, json_t *answer, const char *where);
+// Names the nodes that did not answer in a header of the response.
+void listing_note_missing(struct http_request *r, json_t *answer);
+// Looks for the object as route_one does, and stores it in r->kept before it calls `next`.
+void listing_find(struct http_request *r, http_step_fn *next);
+// Answers with an object or an array of objects, which it takes, cut down to the query's "columns".
+void listing_respond(struct http_request *r, json_t *value);

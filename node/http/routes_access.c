@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+// Routes for vhosts, users, permissions, limits, policies and parameters.
+#include "node/http/route.h"
+#include <stdlib.h>
+
+// The path has the limit's name, and the body its value.
+static void put_limit(struct http_request *r)
+{
+    const bool is_clearing = strcmp(r->method, "DELETE") == 0;
+    json_t *value = json_object_get(r->json, "value");
+    if (!is_clearing && !json_is_integer(value)) {
+        http_fail(r, 400, "'value' must be an integer");
+        return;
+    }
+    json_t *operation = route_operation(r);
+    json_t *limits = json_pack("{s:O}", route_param(r, "limit"), is_clearing ? json_null() : value);
+    json_t *vhost = json_pack("{s:s?, s:O}", "name", route_param(r, "vhost"), "limits", limits);
+    char *text = json_dumps(route_param(r, "vhost") ? vhost : limits, JSON_COMPACT);
+    if (route_param(r, "vhost")) {
+        json_object_set_new(operation, "body", json_string(text));
+    } else {
+        operation_add_arg(operation, text);
+    }
+    free(text);
+    json_decref(limits);
+    json_decref(vhost);
+    http_ask(r, operation, route_changed);
+}
+
+static void put_user(struct http_request *r)
+{
+    if (json_object_get(r->json, "tags")) {
+        route_put(r);
+    } else {
+        http_fail(r, 400, "'tags' is missing");
+    }
+}
+
+static void clear_permissions(struct http_request *r)
+{
+    json_t *operation =
+        http_operation(r, strstr(r->route->verb, "topic") ? "clear_topic_permissions" : "clear_permissions");
+    operation_set(operation, "vhost", route_param(r, "vhost"));
+    operation_add_arg(operation, route_param(r, "user"));
+    if (route_param(r, "exchange")) {
+        operation_add_arg(operation, route_param(r, "exchange"));
+    }
+    http_ask(r, operation, route_changed);
+}
+
+// The verbs succeed if there is nothing to clear, but the API answers 404.
+static void delete_permissions(struct http_request *r)
+{
+    listing_find(r, clear_permissions);
+}
+
+static void clear_parameter(struct http_request *r)
+{
+    json_t *operation = http_operation(r, "clear_parameter");
+    operation_set(operation, "vhost", route_param(r, "vhost"));
+    operation_add_arg(operation, route_param(r, "component"));
+    operation_add_arg(operation, route_param(r, "name"));
+    http_ask(r, operation, route_changed);
+}
+
+static void delete_parameter(struct http_request *r)
+{
+    listing_find(r, clear_parameter);
+}
+
+static void on_vhost_totals(struct http_request *r, json_t *answer)
+{
+    json_t *totals = json_object_get(json_object_get(answer, "object"), "vhost_totals");
+    json_object_update(r->kept, json_object_get(totals, route_param(r, "name")));
+    listing_respond(r, json_incref(r->kept));
+}
+
+static void add_vhost_totals(struct http_request *r)
+{
+    http_ask(r, http_operation(r, "overview"), on_vhost_totals);
+}
+
+static void get_vhost(struct http_request *r)
+{
+    listing_find(r, add_vhost_totals);
+}
+
+static void delete_next_user(struct http_request *r, json_t *answer)
+{
+    const char *cause = json_string_value(json_object_get(answer, "cause"));
+    if (answer && !(cause && strcmp(cause, "not_found") == 0) && http_fail_with(r, answer)) {
+        return;
+    }
+    json_t *users = json_object_get(r->json, "users");
+    if (json_array_size(users) == 0) {
+        http_respond(r, 204, NULL, NULL);
+        return;
+    }
+    json_t *operation = route_operation(r);
+    operation_add_arg(operation, json_string_value(json_array_get(users, json_array_size(users) - 1)));
+    json_array_remove(users, json_array_size(users) - 1);
+    http_ask(r, operation, delete_next_user);
+}
+
+static void delete_users(struct http_request *r)
+{
+    json_t *users = json_object_get(r->json, "users");
+    bool is_valid = json_is_array(users);
+    for (size_t i = 0; i < json_array_size(users); i++) {
+        json_t *name = json_array_get(users, i);
+        is_valid =
+            is_valid && json_is_string(name) && strlen(json_string_value(name)) == json_string_length(name);
+    }
+    if (is_valid) {
+        delete_next_user(r, NULL);
+    } else {
+        http_fail(r, 400, "'users' must be an array of names");
+    }
+}
+
+static void on_permissions(struct http_request *r, json_t *answer)
+{
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    json_t *permissions = listing_objects(r, answer, NULL), *permitted = json_object(),
+           *others = json_array();
+    for (size_t i = 0; i < json_array_size(permissions); i++) {
+        json_object_set_new(permitted,
+                            json_string_value(json_object_get(json_array_get(permissions, i), "user")),
+                            json_true());
+    }
+    for (size_t i = 0; i < json_array_size(r->kept); i++) {
+        json_t *user = json_array_get(r->kept, i);
+        if (!json_object_get(permitted, json_string_value(json_object_get(user, "name")))) {
+            json_array_append(others, user);
+        }
+    }
+    json_decref(permissions);
+    json_decref(permitted);
+    listing_respond(r, others);
+}
+
+static void on_users(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        r->kept = listing_objects(r, answer, NULL);
+        http_ask(r, listing_operation(r, "list_permissions"), on_permissions);
+    }
+}
+
+static void list_users_without_permissions(struct http_request *r)
+{
+    http_ask(r, listing_operation(r, r->route->verb), on_users);
+}
+
+static void on_some_rows(struct http_request *r, json_t *answer)
+{
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    json_t *objects = listing_objects(r, answer, r->route->where);
+    if (json_array_size(objects) > 0) {
+        listing_respond(r, objects);
+    } else {
+        json_decref(objects);
+        http_not_found(r);
+    }
+}
+
+// A list that does not exist if it is empty.
+static void list_some(struct http_request *r)
+{
+    http_ask(r, listing_operation(r, r->route->verb), on_some_rows);
+}
+
+static void on_vhost_deleted(struct http_request *r, json_t *answer)
+{
+    const char *error = json_string_value(json_object_get(answer, "error"));
+    if (error && strstr(error, "protected from deletion") && (r->user.roles & USER_ADMINISTRATOR)) {
+        http_fail(r, 412, "%s", error);
+    } else {
+        route_changed(r, answer);
+    }
+}
+
+static void delete_vhost(struct http_request *r)
+{
+    route_ask(r, on_vhost_deleted);
+}
+
+#define USERS "list_users", .columns = "name password_hash hashing_algorithm tags limits"
+
+// clang-format off
+const struct http_route http_access_routes[] = {
+    {"GET", "vhosts", route_list, .verb = "list_vhosts"},
+    {"GET", "vhosts/:name", get_vhost, .verb = "list_vhosts"},
+    {"PUT", "vhosts/:name", route_put, .verb = "put_vhost"},
+    {"DELETE", "vhosts/:name", delete_vhost, "delete_vhost", .inputs = "name"},
+    {"POST", "vhosts/:name/deletion/protection", route_change,
+     "enable_vhost_deletion_protection", .inputs = "name"},
+    {"DELETE", "vhosts/:name/deletion/protection", route_change,
+     "disable_vhost_deletion_protection", .inputs = "name"},
+    {"GET", "vhosts/:vhost/permissions", route_list, .verb = "list_permissions"},
+    {"GET", "vhosts/:vhost/topic-permissions", route_list, .verb = "list_topic_permissions"},
+
+    {"GET", "users", route_list, USERS},
+    {"GET", "users/without-permissions", list_users_without_permissions, USERS},
+    {"POST", "users/bulk-delete", delete_users, .verb = "delete_user"},
+    {"GET", "users/:name", route_one, USERS},
+    {"PUT", "users/:name", put_user, .verb = "put_user"},
+    {"DELETE", "users/:name", route_change, "delete_user", .inputs = "name"},
+    {"GET", "users/:user/permissions", route_list, "list_user_permissions", .inputs = "user"},
+    {"GET", "users/:user/topic-permissions", route_list, "list_user_topic_permissions", .inputs = "user"},
+
+    {"GET", "permissions", route_list, .verb = "list_permissions"},
+    {"GET", "permissions/:vhost/:user", route_one, "list_permissions", .where = "user"},
+    {"PUT", "permissions/:vhost/:user", route_put, .verb = "put_permission"},
+    {"DELETE", "permissions/:vhost/:user", delete_permissions, "list_permissions", .where = "user"},
+    {"GET", "topic-permissions", route_list, .verb = "list_topic_permissions"},
+    {"GET", "topic-permissions/:vhost/:user", list_some, "list_topic_permissions", .where = "user"},
+    {"PUT", "topic-permissions/:vhost/:user", route_put, .verb = "put_topic_permission"},
+    {"DELETE", "topic-permissions/:vhost/:user", delete_permissions,
+     "list_topic_permissions", .where = "user"},
+    {"GET", "topic-permissions/:vhost/:user/:exchange", list_some,
+     "list_topic_permissions", .where = "user exchange"},
+    {"DELETE", "topic-permissions/:vhost/:user/:exchange", delete_permissions,
+     "list_topic_permissions", .where = "user exchange"},
+
+    {"GET", "vhost-limits", route_list, "list_vhost_limits", .columns = "vhost value"},
+    {"GET", "vhost-limits/:vhost", route_list, "list_vhost_limits", .columns = "vhost value"},
+    {"PUT", "vhost-limits/:vhost/:limit", put_limit, .verb = "put_vhost"},
+    {"DELETE", "vhost-limits/:vhost/:limit", put_limit, .verb = "put_vhost"},
+    {"GET", "user-limits", route_list, "list_user_limits", .columns = "user value"},
+    {"GET", "user-limits/:user", route_list, "list_user_limits", "--user", .columns = "user value"},
+    {"PUT", "user-limits/:user/:limit", put_limit, "set_user_limits", .inputs = "user"},
+    {"DELETE", "user-limits/:user/:limit", put_limit, "set_user_limits", .inputs = "user"},
+
+    {"GET", "policies", route_list, .verb = "list_policies"},
+    {"GET", "policies/:vhost", route_list, .verb = "list_policies"},
+    {"GET", "policies/:vhost/:name", route_one, .verb = "list_policies"},
+    {"PUT", "policies/:vhost/:name", route_put, .verb = "put_policy"},
+    {"DELETE", "policies/:vhost/:name", route_change, "clear_policy", .inputs = "name"},
+    {"GET", "operator-policies", route_list, .verb = "list_operator_policies"},
+    {"GET", "operator-policies/:vhost", route_list, .verb = "list_operator_policies"},
+    {"GET", "operator-policies/:vhost/:name", route_one, .verb = "list_operator_policies"},
+    {"PUT", "operator-policies/:vhost/:name", route_put, .verb = "put_operator_policy"},
+    {"DELETE", "operator-policies/:vhost/:name", route_change, "clear_operator_policy", .inputs = "name"},
+
+    {"GET", "parameters", route_list, .verb = "list_parameters"},
+    {"GET", "parameters/:component", route_list, "list_parameters", .where = "component"},
+    {"GET", "parameters/:component/:vhost", route_list, "list_parameters", .where = "component"},
+    {"GET", "parameters/:component/:vhost/:name", route_one, "list_parameters", .where = "component"},
+    {"PUT", "parameters/:component/:vhost/:name", route_put, .verb = "put_parameter"},
+    {"DELETE", "parameters/:component/:vhost/:name", delete_parameter,
+     "list_parameters", .where = "component"},
+    {"GET", "global-parameters", route_list, .verb = "list_global_parameters"},
+    {"GET", "global-parameters/:name", route_one, .verb = "list_global_parameters"},
+    {"PUT", "global-parameters/:name", route_put, .verb = "put_global_parameter"},
+    {"DELETE", "global-parameters/:name", route_change, "clear_global_parameter", .inputs = "name"},
+    {0},
+};
+// clang-format on

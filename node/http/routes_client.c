@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+// Routes for connections, channels and consumers, of AMQP and of the stream protocol.
+#include "node/http/route.h"
+
+static void close_connections(struct http_request *r)
+{
+    const char *reason = http_header(r, "X-Reason");
+    json_t *operation = route_operation(r);
+    operation_add_arg(operation, reason ? reason : "Closed via management plugin");
+    http_ask(r, operation, route_changed);
+}
+
+static void on_consumers(struct http_request *r, json_t *answer)
+{
+    json_object_set_new(r->kept, "consumer_details",
+                        listing_objects(r, answer, "channel_details.name=:name"));
+    listing_respond(r, json_incref(r->kept));
+}
+
+static void add_consumers(struct http_request *r)
+{
+    http_ask(r, listing_operation(r, "list_consumers"), on_consumers);
+}
+
+static void get_channel(struct http_request *r)
+{
+    listing_find(r, add_consumers);
+}
+
+static void on_channels(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        listing_respond(r, listing_objects(r, answer, "connection_details.name=:name"));
+    }
+}
+
+static void list_channels(struct http_request *r)
+{
+    http_ask(r, listing_operation(r, "list_channels"), on_channels);
+}
+
+static void channels_of_connection(struct http_request *r)
+{
+    listing_find(r, list_channels);
+}
+
+// clang-format off
+const struct http_route http_client_routes[] = {
+    {"GET", "connections", route_list, .verb = "list_connections"},
+    {"GET", "vhosts/:vhost/connections", route_list, "list_connections", .where = "vhost"},
+    {"GET", "connections/:name", route_one, .verb = "list_connections"},
+    {"DELETE", "connections/:name", close_connections, "close_connection", .inputs = "name"},
+    {"GET", "connections/username/:user", route_list, "list_connections", .where = "user"},
+    {"DELETE", "connections/username/:user", close_connections, "close_all_user_connections",
+     .inputs = "user"},
+    {"GET", "connections/:name/channels", channels_of_connection, .verb = "list_connections"},
+    {"GET", "channels", route_list, .verb = "list_channels"},
+    {"GET", "vhosts/:vhost/channels", route_list, "list_channels", .where = "vhost"},
+    {"GET", "channels/:name", get_channel, .verb = "list_channels"},
+    {"GET", "consumers", route_list, .verb = "list_consumers"},
+    {"GET", "consumers/:vhost", route_list, .verb = "list_consumers"},
+
+    {"GET", "stream/connections", route_list, "list_connections", .where = "protocol=Stream"},
+    {"GET", "stream/connections/:vhost", route_list, "list_connections", .where = "protocol=Stream vhost"},
+    {"GET", "stream/connections/:vhost/:name", route_one, "list_connections",
+     .where = "protocol=Stream vhost"},
+    {"DELETE", "stream/connections/:vhost/:name", close_connections, "close_connection", .inputs = "name"},
+    {0},
+};
+// clang-format on

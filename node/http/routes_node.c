@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+// Routes about the cluster as a whole and its nodes.
+#include "node/base/version.h"
+#include "node/http/route.h"
+
+static void version(struct http_request *r)
+{
+    http_respond_json(r, 200, json_string(RABBITMQ_VERSION));
+}
+
+// These are scripts for RabbitMQ's own web interface.
+static void extensions(struct http_request *r)
+{
+    http_respond_json(r, 200, json_array());
+}
+
+static void respond_memory(struct http_request *r)
+{
+    json_t *memory = json_object_get(r->kept, "memory");
+    http_respond_json(r, 200,
+                      memory ? json_pack("{s:O}", "memory", memory)
+                             : json_pack("{s:s}", "memory", "not_available"));
+}
+
+static void respond_relative_memory(struct http_request *r)
+{
+    json_t *memory = json_object_get(r->kept, "memory"), *value;
+    const json_int_t total = json_integer_value(json_object_get(json_object_get(memory, "total"), "rss"));
+    const char *category;
+    json_object_foreach(memory, category, value)
+    {
+        if (json_is_integer(value) && total > 0) {
+            json_integer_set(value, (json_integer_value(value) * 100 + total - 1) / total);
+        }
+    }
+    json_object_del(memory, "strategy");
+    json_object_set_new(memory, "total", json_integer(100));
+    respond_memory(r);
+}
+
+static void memory(struct http_request *r)
+{
+    listing_find(r, respond_memory);
+}
+
+static void relative_memory(struct http_request *r)
+{
+    listing_find(r, respond_relative_memory);
+}
+
+const struct http_route http_node_routes[] = {
+    {"GET", "overview", route_object, .verb = "overview"},
+    {"GET", "whoami", route_object, .verb = "whoami"},
+    {"GET", "version", version, .is_public = true},
+    {"GET", "extensions", extensions, .verb = NULL},
+    {"GET", "cluster-name", route_object, .verb = "cluster_name"},
+    {"PUT", "cluster-name", route_change, "set_cluster_name", .inputs = "name"},
+    {"GET", "nodes", route_list, .verb = "list_nodes"},
+    {"GET", "nodes/:name", route_one, .verb = "list_nodes"},
+    {"GET", "nodes/:name/memory", memory, .verb = "list_nodes"},
+    {"GET", "nodes/:name/memory/relative", relative_memory, .verb = "list_nodes"},
+    {"GET", "feature-flags", route_list, .verb = "list_feature_flags"},
+    {"PUT", "feature-flags/:name/enable", route_change, "enable_feature_flag", .inputs = "name"},
+    {"GET", "deprecated-features", route_list, .verb = "list_deprecated_features"},
+    {"GET", "deprecated-features/used", route_list, "list_deprecated_features", .where = "state=permitted"},
+    {0},
+};

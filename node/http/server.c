@@ -1,0 +1,248 @@
+// SPDX-License-Identifier: Apache-2.0
+// Drives libmicrohttpd from the event loop, and takes each request through its stages (request.h).
+//
+// A connection is suspended whenever its request waits for worker 0. The daemon does not close a suspended
+// connection, which is what keeps a request alive until it is answered.
+#include "node/base/mem.h"
+#include "node/http/request.h"
+#include <microhttpd.h>
+#include <netinet/in.h>
+#include <stdlib.h>
+
+enum {
+    HEADERS_MAX_BYTES = 64 << 10,  // The request line and headers together.
+    // A refused body is read and discarded, so that the client gets to see the answer, but only this far.
+    DISCARD_MAX_BYTES = 1 << 30,
+};
+
+// ---- Reading the target ----
+
+// Returns NULL unless the decoded text is UTF-8 without NUL.
+static json_t *decode(const char *text, size_t len)
+{
+    char *copy = mem_strndup(text, len);
+    const size_t decoded_len = MHD_http_unescape(copy);
+    json_t *value = strlen(copy) == decoded_len ? json_string(copy) : NULL;
+    free(copy);
+    return value;
+}
+
+// The daemon must not decode the path, because "%2F" in a name is not a separator.
+static size_t leave_encoded(void *ctx, struct MHD_Connection *connection, char *text)
+{
+    (void)ctx;
+    (void)connection;
+    return strlen(text);
+}
+
+static enum MHD_Result add_query(void *ctx, enum MHD_ValueKind kind, const char *key, const char *value)
+{
+    struct http_request *r = ctx;
+    (void)kind;
+    if (json_object_set_new(r->query, key, value ? decode(value, strlen(value)) : json_string("")) != 0) {
+        http_fail(r, 400, "a query parameter is not valid UTF-8");
+        return MHD_NO;
+    }
+    return MHD_YES;
+}
+
+static void read_path(struct http_request *r, const char *path)
+{
+    while (*path == '/' && r->status == 0) {
+        const size_t len = strcspn(++path, "/");
+        if (*path == '\0') {
+            r->has_trailing_slash = true;
+            return;
+        }
+        json_t *segment = decode(path, len);
+        if (!segment) {
+            http_fail(r, 400, "a name in the path is not valid UTF-8");
+        } else if (r->segments_count == HTTP_SEGMENTS_MAX) {
+            http_not_found(r);
+        } else {
+            r->segments[r->segments_count++] =
+                mem_strndup(json_string_value(segment), json_string_length(segment));
+        }
+        json_decref(segment);
+        path += len;
+    }
+}
+
+// ---- Stages ----
+
+static struct http_request *begin(struct http_server *s, struct MHD_Connection *c, const char *url,
+                                  const char *method)
+{
+    struct http_request *r = mem_alloc(sizeof(*r));
+    *r = (struct http_request){.server = s,
+                               .connection = c,
+                               .method = strcmp(method, "HEAD") == 0 ? "GET" : method,
+                               .query = json_object(),
+                               .response_headers = json_object()};
+    const int fd = MHD_get_connection_info(c, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
+    r->peer = *(struct client_peer *)map_get(&s->peers, (uint64_t)fd);
+    list_add_tail(&s->requests, &r->link);
+    read_path(r, url);
+    if (r->status == 0) {
+        MHD_get_connection_values(c, MHD_GET_ARGUMENT_KIND, add_query, r);
+    }
+    if (r->status == 0) {
+        s->site->begin(r);
+    }
+    return r;
+}
+
+static enum MHD_Result take_body(struct http_request *r, const char *bytes, size_t len)
+{
+    const uint64_t max = r->server->config->node->http_body_max_bytes;
+    r->received_bytes += len;
+    if (r->status == 0 && r->received_bytes > max) {
+        buf_deinit(&r->body);
+        http_fail(r, 400, "the request body exceeds the limit of %llu bytes (management.http.max_body_size)",
+                  (unsigned long long)max);
+    }
+    if (r->status == 0) {
+        buf_bytes(&r->body, bytes, len);
+    }
+    return r->received_bytes < max + DISCARD_MAX_BYTES ? MHD_YES : MHD_NO;
+}
+
+static enum MHD_Result suspend(struct http_request *r)
+{
+    r->is_suspended = true;
+    MHD_suspend_connection(r->connection);
+    return MHD_YES;
+}
+
+// The daemon calls this for the headers, for each piece of the body, and at its end. After a resume it
+// repeats the call during which the connection was suspended.
+static enum MHD_Result on_request(void *ctx, struct MHD_Connection *c, const char *url, const char *method,
+                                  const char *version, const char *bytes, size_t *len, void **state)
+{
+    (void)version;
+    struct http_request *r = *state = *state ? *state : begin(ctx, c, url, method);
+    if (r->stage == HTTP_ADMITTING) {
+        return suspend(r);
+    }
+    if (r->stage == HTTP_ADMITTED) {
+        r->stage = HTTP_READING;
+        return MHD_YES;
+    }
+    if (*len > 0) {
+        const size_t taken = *len;
+        *len = 0;
+        return take_body(r, bytes, taken);
+    }
+    if (r->status == 0 && r->stage == HTTP_READING) {
+        r->stage = HTTP_HANDLING;
+        r->server->site->handle(r);
+    }
+    return r->status == 0 ? suspend(r) : MHD_queue_response(c, r->status, r->response);
+}
+
+static void on_completed(void *ctx, struct MHD_Connection *c, void **state,
+                         enum MHD_RequestTerminationCode why)
+{
+    (void)ctx;
+    (void)c;
+    (void)why;
+    struct http_request *r = *state;
+    if (!r) {
+        return;
+    }
+    list_remove(&r->link);
+    for (size_t i = 0; i < r->segments_count; i++) {
+        free(r->segments[i]);
+    }
+    json_t *owned[] = {r->query, r->params, r->json, r->kept, r->response_headers};
+    for (size_t i = 0; i < sizeof(owned) / sizeof(owned[0]); i++) {
+        json_decref(owned[i]);
+    }
+    if (r->response) {
+        MHD_destroy_response(r->response);
+    }
+    buf_deinit(&r->body);
+    free(r);
+}
+
+// ---- The daemon ----
+
+static void on_ready(uv_poll_t *poll, int status, int events)
+{
+    (void)poll;  // The turn that follows runs the daemon.
+    (void)status;
+    (void)events;
+}
+
+struct http_server *http_server_create(const struct http_config *config, const struct http_site *site)
+{
+    struct http_server *s = mem_zalloc(sizeof(*s));
+    s->config = config;
+    s->site = site;
+    const struct MHD_OptionItem options[] = {
+        {MHD_OPTION_CONNECTION_MEMORY_LIMIT, HEADERS_MAX_BYTES, NULL},
+        {MHD_OPTION_CONNECTION_TIMEOUT, HTTP_IDLE_S, NULL},
+        {MHD_OPTION_CONNECTION_LIMIT, INT32_MAX, NULL},  // The listener has the limit.
+        {MHD_OPTION_END, 0, NULL},
+    };
+    s->daemon =
+        MHD_start_daemon(MHD_USE_EPOLL | MHD_USE_NO_LISTEN_SOCKET | MHD_ALLOW_SUSPEND_RESUME, 0, NULL, NULL,
+                         on_request, s, MHD_OPTION_ARRAY, options, MHD_OPTION_NOTIFY_COMPLETED, on_completed,
+                         s, MHD_OPTION_UNESCAPE_CALLBACK, leave_encoded, s, MHD_OPTION_END);
+    if (!s->daemon) {
+        free(s);
+        return NULL;
+    }
+    map_init_u64(&s->peers);
+    list_init(&s->requests);
+    uv_poll_init(config->loop, &s->poll, MHD_get_daemon_info(s->daemon, MHD_DAEMON_INFO_EPOLL_FD)->epoll_fd);
+    s->poll.data = s;
+    uv_poll_start(&s->poll, UV_READABLE, on_ready);
+    return s;
+}
+
+bool http_server_adopt(struct http_server *s, int fd, const struct client_peer *peer)
+{
+    struct client_peer *known = map_get(&s->peers, (uint64_t)fd);
+    if (!known) {
+        known = mem_alloc(sizeof(*known));
+        map_put(&s->peers, (uint64_t)fd, known);
+    }
+    *known = *peer;
+    known->tls = NULL;  // It does not outlive the client's socket.
+    const struct sockaddr address = {.sa_family = AF_UNIX};
+    return MHD_add_connection(s->daemon, fd, &address, sizeof(address)) == MHD_YES;
+}
+
+uint64_t http_server_turn(struct http_server *s)
+{
+    MHD_run(s->daemon);
+    MHD_UNSIGNED_LONG_LONG wait_ms;
+    if (MHD_get_timeout(s->daemon, &wait_ms) == MHD_NO) {
+        return UINT64_MAX;
+    }
+    return clock_mono_ns(s->config->clock) + wait_ms * 1000000;
+}
+
+static void on_poll_closed(uv_handle_t *handle)
+{
+    free(handle->data);
+}
+
+void http_server_destroy(struct http_server *s)
+{
+    uv_close((uv_handle_t *)&s->poll, on_poll_closed);
+    list_each(item, &s->requests)
+    {
+        struct http_request *r = list_entry(item, struct http_request, link);
+        if (r->is_suspended) {  // The daemon cannot stop with a suspended connection.
+            http_fail(r, 503, "the node is stopping");
+        }
+    }
+    MHD_stop_daemon(s->daemon);
+    uint32_t position = 0;
+    for (void *peer; (peer = map_next(&s->peers, &position, NULL, NULL));) {
+        free(peer);
+    }
+    map_deinit(&s->peers);
+}

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+// One libmicrohttpd daemon on the HTTP thread's loop, and the site that it serves.
+#pragma once
+#include "node/base/map.h"
+#include "node/http/http.h"
+
+struct http_request;
+
+// Both functions must answer the request or pass it on, now or later (request.h).
+struct http_site {
+    // The headers have arrived. Ends with http_accept, which reads the body, or with an error.
+    void (*begin)(struct http_request *r);
+    void (*handle)(struct http_request *r);  // The body has arrived too.
+};
+extern const struct http_site http_api_site;
+
+struct http_server {
+    const struct http_config *config;
+    const struct http_site *site;
+    struct MHD_Daemon *daemon;
+    uv_poll_t poll;        // Wakes the loop when the daemon has work.
+    struct map peers;      // The daemon's descriptor -> struct client_peer of its latest connection.
+    struct list requests;  // Those that have not ended.
+};
+
+struct http_server *http_server_create(const struct http_config *config, const struct http_site *site);
+void http_server_destroy(struct http_server *s);
+// Takes `fd`, which carries the plain bytes of this client. Returns false if there are too many clients.
+bool http_server_adopt(struct http_server *s, int fd, const struct client_peer *peer);
+uint64_t http_server_turn(struct http_server *s);
+
+enum { HTTP_IDLE_S = 60 };  // A connection that makes no progress for this long is closed.

@@ -1,0 +1,8 @@
+// SPDX-License-Identifier: Apache-2.0
+// A message's AMQP 0-9-1 properties as the JSON object of the HTTP API. Any thread.
+#pragma once
+#include "node/mgmt/json.h"
+
+json_t *properties_to_json(struct span raw);  // The properties must have been checked.
+// Appends raw properties. Returns false, with the reason in `why`, for an unknown name or a wrong value.
+MUST_USE bool properties_from_json(json_t *object, struct buf *out, struct buf *why);

@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/server/http_thread.h"
+#include "node/base/log.h"
+#include "node/http/http.h"
+#include "node/server/node.h"
+#include <stdlib.h>
+
+struct http_thread {
+    struct node *node;
+    struct worker *loop;
+    struct socket_pool *pool;
+    struct http *http;
+};
+
+static void post_to_mgmt(void *ctx, void (*fn)(void *arg), void *arg)
+{
+    node_post(((struct http_thread *)ctx)->node, 0, fn, arg);
+}
+
+static void post_to_http(void *ctx, void (*fn)(void *arg), void *arg)
+{
+    worker_post(((struct http_thread *)ctx)->loop, fn, arg);
+}
+
+static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
+{
+    socket_pool_adopt(((struct http_thread *)ctx)->pool, endpoint, fd);
+}
+
+static void started(void *ctx)
+{
+    struct http_thread *t = ctx;
+    listeners_open_http(t->node, worker_loop(t->loop), on_accepted, t);
+}
+
+static uint64_t turn(void *ctx)
+{
+    struct http_thread *t = ctx;
+    const uint64_t served = http_turn(t->http), flushed = socket_pool_flush(t->pool);
+    return served < flushed ? served : flushed;
+}
+
+static void stopping(void *ctx)
+{
+    struct http_thread *t = ctx;
+    listeners_stop_http(t->node);
+    socket_pool_destroy(t->pool);
+    http_destroy(t->http);
+}
+
+enum rc http_thread_start(struct node *n, struct http_thread **out)
+{
+    struct http_thread *t = *out = mem_zalloc(sizeof(*t));
+    t->node = n;
+    TRY(worker_create(
+        &(struct worker_config){
+            .name = "http", .turn = turn, .started = started, .stopping = stopping, .ctx = t},
+        &t->loop));
+    t->pool = socket_pool_create(worker_loop(t->loop), env_system_clock());
+    t->http = http_create(&(struct http_config){.node = &n->config,
+                                                .loop = worker_loop(t->loop),
+                                                .clock = env_system_clock(),
+                                                .pool = t->pool,
+                                                .sockets = &n->listeners.sockets,
+                                                .mgmt = n->mgmt,
+                                                .post_to_mgmt = post_to_mgmt,
+                                                .post_to_http = post_to_http,
+                                                .ctx = t});
+    return t->http ? worker_start(t->loop) : RC_SYSTEM;
+}
+
+void http_thread_stop(struct http_thread *t)
+{
+    worker_stop(t->loop);
+    worker_join(t->loop);
+    worker_destroy(t->loop);
+    free(t);
+}

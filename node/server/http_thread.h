@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+// The thread that serves HTTP. Its listeners are open for the node's whole life, also while it waits for a
+// majority or is in maintenance mode, so that health checks get an answer.
+#pragma once
+#include "node/base/rc.h"
+
+struct node;
+struct http_thread;
+
+// Main thread, after the listeners are prepared and the management layer exists.
+MUST_USE enum rc http_thread_start(struct node *n, struct http_thread **out);
+// Main thread, after the workers have ended.
+void http_thread_stop(struct http_thread *t);

@@ -1,0 +1,90 @@
+"""Every route of the HTTP API is tried as nobody, with each tag, and as a user of another vhost.
+
+The routes are read from the server's tables, so a new one cannot be left out.
+"""
+import re
+from pathlib import Path
+
+import pytest
+
+import sandbox
+from http_api import Api, path
+
+TAGS = ("none", "management", "policymaker", "monitoring", "administrator")
+PUBLIC = {"nobody", *TAGS}
+ANY = set(TAGS[1:])
+POLICYMAKER = {"policymaker", "administrator"}
+MONITORING = {"monitoring", "administrator"}
+ADMINISTRATOR = {"administrator"}
+
+# The first match counts.
+RULES = [
+    (r"GET (version|health/checks/(is-in-service|below-node|ready-to|reached-target))", PUBLIC),
+    (r"GET (nodes|health/checks/quorum-queues-without)", MONITORING),
+    (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),
+    (r"GET (vhosts(/:name)?$|vhosts/:vhost/(connections|channels)|vhost-limits|(operator-)?policies)", ANY),
+    (r"(PUT|DELETE) policies|\w+ parameters|GET global-parameters", POLICYMAKER),
+    (r"(POST|DELETE) queues/quorum", ADMINISTRATOR),
+    (r"DELETE connections/username", ADMINISTRATOR),
+    (r"\w+ (exchanges|queues|bindings|connections|channels|consumers|stream/)", ANY),
+    (r"", ADMINISTRATOR),
+]
+SOURCES = "".join(p.read_text() for p in sorted(Path(sandbox.TOP, "node/http").glob("routes_*.c")))
+PREFIXES = {"": "", "CHECKS": "health/checks/",
+            "LEADERLESS": "health/checks/quorum-queues-without-elected-leaders/"}
+ROUTES = [(method, PREFIXES[prefix] + route)
+          for method, prefix, route in re.findall(r'\{"(GET|PUT|POST|DELETE)", (\w*) ?"([^"]+)"', SOURCES)]
+VALUES = {":vhost": "own", ":component": "policy", ":limit": "max-connections", ":within": "1",
+          ":unit": "days", ":port": "1", ":node": "n1@localhost"}
+BODY = {"tags": "", "password": "p", "value": 1, "users": ["absent"], "node": "n1@localhost", "name": "x",
+        "strategy": "all", "routing_key": "k", "payload": "", "payload_encoding": "string", "count": 1,
+        "ackmode": "ack_requeue_true", "encoding": "auto"}
+
+
+@pytest.fixture(scope="module")
+def users(single):
+    admin = Api(single)
+    everything = {"configure": ".*", "write": ".*", "read": ".*"}
+    admin.put("vhosts/own")
+    admin.put("vhosts/other")
+    admin.request("PUT", "permissions/own/guest", everything)
+    for tag in TAGS:
+        admin.put(f"users/{tag}", {"password": "p", "tags": tag})
+        admin.put(f"permissions/own/{tag}", everything)
+    admin.put("users/stranger", {"password": "p", "tags": "policymaker"})
+    admin.put("permissions/other/stranger", everything)
+    logins = {name: f"{name}:p" for name in (*TAGS, "stranger")} | {"nobody": None}
+    return {name: Api(single, login=login) for name, login in logins.items()}
+
+
+def status(api, method, route):
+    target = "/".join(VALUES.get(part, "x") if part[0] == ":" else part for part in route.split("/"))
+    return api.request(method, target, None if method == "GET" else BODY).status
+
+
+def test_the_routes_were_found():
+    assert len(ROUTES) == len(re.findall(r'\{"(GET|PUT|POST|DELETE)"', SOURCES)) > 130
+
+
+@pytest.mark.parametrize("method, route", ROUTES)
+def test_only_the_right_users_get_through(users, method, route):
+    allowed = next(who for pattern, who in RULES if re.match(pattern, f"{method} {route}"))
+    if ":vhost" not in route and "policymaker" in allowed:
+        allowed = allowed | {"stranger"}
+    statuses = {name: status(api, method, route) for name, api in users.items()}
+    assert {name for name, code in statuses.items() if code != 401} == allowed, statuses
+
+
+def test_lists_leave_out_other_vhosts_and_users(single, users):
+    users["administrator"].put("queues/own/secret", {"durable": True})
+    users["administrator"].put("policies/own/secret", {"pattern": "secret", "definition": {"max-length": 1}})
+    with single.connect("n1", virtual_host="own") as connection:
+        connection.channel().basic_consume("secret", print)
+        for target in ("queues", "exchanges", "bindings", "policies", "consumers", "connections", "channels",
+                       "vhosts", "overview"):
+            assert "'own'" in str(users["administrator"].get(target)), target
+            assert "'own'" not in str(users["stranger"].get(target)), target
+        [name] = [c["name"] for c in users["monitoring"].get("connections")]
+        for user in ("management", "monitoring"):
+            assert users[user].request("DELETE", path("connections", name)).status in (401, 404)
+        assert len(users["monitoring"].get("connections")) == 1
