@@ -3,6 +3,7 @@
 #include "node/base/mem.h"
 #include "node/config/loader.h"
 #include <stdlib.h>
+#include <strings.h>
 
 // Numbers within keys compare as numbers, so that auth_mechanisms.10 follows auth_mechanisms.9.
 static int by_key(const void *a, const void *b)
@@ -79,11 +80,36 @@ static void apply_defaults(struct node_config *c)
     free(matches);
 }
 
+// management.listener.* is the older way to describe one HTTP listener, with a switch for TLS.
+static void rename_old_http_keys(struct node_config *c)
+{
+    static const char old[] = "management.listener.";
+    const struct config_setting *use_tls = setting_find(c, "management.listener.ssl");
+    const bool is_tls = use_tls && strcasecmp(use_tls->value, "true") == 0;
+    for (uint32_t i = 0; i < c->settings_count; i++) {
+        struct config_setting *s = &c->settings[i];
+        const char *rest = span_starts_with(span_str(s->key), old) ? s->key + strlen(old) : "";
+        char *key = NULL;
+        if (strcmp(rest, "port") == 0 || strcmp(rest, "ip") == 0) {
+            key = config_text(c, "management.%s.%s", is_tls ? "ssl" : "tcp", rest);
+        } else if (span_starts_with(span_str(rest), "ssl_opts.")) {
+            key = config_text(c, "management.ssl.%s", rest + strlen("ssl_opts."));
+        }
+        if (key && !setting_find(c, key)) {
+            s->key = key;
+        }
+    }
+    if (is_tls && !setting_find(c, "management.ssl.port")) {
+        setting_put(c, "management.ssl.port", "15671", use_tls->origin);
+    }
+}
+
 enum rc loader_finish(struct loader *l)
 {
     struct node_config *c = l->config;
     alarm_limits_default(&c->alarm_limits);
     config_list_add(c, &c->loopback_users, config_text(c, "guest"));
+    rename_old_http_keys(c);
     sort_settings(c);
     for (uint32_t i = 0; i < c->settings_count; i++) {
         const enum rc rc = apply(l, &c->settings[i]);

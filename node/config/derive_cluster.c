@@ -202,11 +202,14 @@ enum rc derive_cluster(struct loader *l)
     if (strcmp(backend, "k8s") == 0) {
         TRY(list_by_ordinal(l));
     }
-    const char *hostname_origin = node_config_origin(c, "cluster_formation.dns.hostname");
-    if ((strcmp(backend, "dns") == 0) != (hostname_origin != NULL)) {
-        return loader_fail(l, hostname_origin ? hostname_origin : node_config_origin(c, backend_key),
-                           "DNS peer discovery needs both '%s = dns' and cluster_formation.dns.hostname",
-                           backend_key);
+    if (strcmp(backend, "dns") == 0 && !c->discovery.dns_hostname) {
+        return loader_fail(l, node_config_origin(c, backend_key),
+                           "DNS peer discovery needs cluster_formation.dns.hostname");
+    }
+    if (strcmp(backend, "dns") != 0 && c->discovery.dns_hostname) {
+        loader_warn(l, node_config_origin(c, "cluster_formation.dns.hostname"),
+                    "it has no effect without '%s = dns'", backend_key);
+        c->discovery.dns_hostname = NULL;
     }
     TRY(derive_addresses(l));
     TRY(derive_tls(l));

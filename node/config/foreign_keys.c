@@ -16,7 +16,7 @@ static const char http_tuning[] = "the HTTP server does not have that option";
 static const char tls_fixed[] = "Warren never renegotiates, resumes no sessions, and logs every TLS failure";
 static const char internal_only[] = "Warren checks users against its internal database only";
 static const char inline_key[] = "keys and certificates must be given as PEM files";
-static const char old_listener[] = "Warren reads management.tcp.* and management.ssl.* instead";
+static const char old_listener[] = "management.tcp.* or management.ssl.* says the same, and counts";
 
 // clang-format off
 #define IGNORED(name, reason) {name, false, reason, NULL}
@@ -86,7 +86,11 @@ const struct foreign_key foreign_keys[] = {
     IGNORED_UNLESS("ssl_options|tcp_listen_options", "none", "it takes no other value than none"),
     IGNORED_UNLESS("stream.tcp_listen_options", "none", "it takes no other value than none"),
     IGNORED_UNLESS("stream.ssl_cert_login", "false", "certificate logins use the EXTERNAL mechanism"),
-    REFUSED_UNLESS("management.listener.ssl", "false", old_listener),
+    REFUSED_UNLESS("management.listener.ssl", "true|false", "it must be true or false"),
+    REFUSED("management.ssl.cert|dh|psk_identity", inline_key),
+    REFUSED("management.ssl.key.*", inline_key),
+    REFUSED_UNLESS("management.ssl.crl_check", "false",
+                   "Warren reads revocation lists from management.ssl.crlfile"),
 
     // Durability and membership
     REFUSED_UNLESS("prevent_startup_if_node_was_reset", "false",
@@ -129,9 +133,8 @@ const struct foreign_key foreign_keys[] = {
     // HTTP
     IGNORED("management|prometheus.tcp|ssl." HTTP_TUNING, http_tuning),
     IGNORED("management.listener.server.*", http_tuning),
-    IGNORED("management.listener.ssl_opts." TLS_TUNING, tls_fixed),
-    REFUSED("management.listener.ssl_opts", old_listener),
-    REFUSED("management.listener.ssl_opts.**", old_listener),
+    IGNORED("management.listener.port|ip|ssl_opts", old_listener),
+    IGNORED("management.listener.ssl_opts.**", old_listener),
     IGNORED("management.cors|csp|hsts|headers|http|definitions|sample_retention_policies.**", http_tuning),
     IGNORED("management.http_log_dir|login_session_timeout|credential_encryption_secret|disable_stats|"
             "enable_queue_totals|rates_mode|require_auth_for_api_reference",

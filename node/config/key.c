@@ -32,12 +32,8 @@ const struct config_section config_sections[] = {
 const char *key_canonical(const char *name)
 {
     static const char *const aliases[][2] = {
-        {"max_channels_per_connection", "channel_max"},
-        {"connection_max", "max_connections"},
-        {"queue_master_locator", "queue_leader_locator"},
-        {"management.load_definitions", "load_definitions"},
-        {"management.listener.port", "management.tcp.port"},
-        {"management.listener.ip", "management.tcp.ip"},
+        {"max_channels_per_connection", "channel_max"},   {"connection_max", "max_connections"},
+        {"queue_master_locator", "queue_leader_locator"}, {"management.load_definitions", "load_definitions"},
         {"definitions.local.path", "load_definitions"},
     };
     for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++) {

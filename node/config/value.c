@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <inttypes.h>
 #include <stdio.h>
+#include <strings.h>
 #include <unistd.h>
 
 // In Warren's own numbers a unit of one letter is binary: 64M is 64 MiB.
@@ -164,6 +165,10 @@ enum rc value_apply(struct loader *l, const struct key_match *m, struct config_s
     }
     cut_comment(l, m->key, s);
     TRY(syntax_expand(l, s));
+    const bool is_true = strcasecmp(s->value, "true") == 0;
+    if (!is_free_text(m->key) && (is_true || strcasecmp(s->value, "false") == 0)) {
+        s->value = config_text(l->config, "%s", is_true ? "true" : "false");
+    }
     if (!store(l->config, m, s->value)) {
         struct buf expected = {0};
         value_describe(type, &expected);

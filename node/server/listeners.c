@@ -6,6 +6,7 @@
 #include "node/base/log.h"
 #include "node/http/http.h"
 #include "node/server/node.h"
+#include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
@@ -33,15 +34,12 @@ static uint32_t client_sockets_max(const struct node_config *config)
     return allowed < config->sockets_max ? allowed : config->sockets_max;
 }
 
-static bool shares_port(const struct config_list *addresses, uint32_t index)
+// "[::]" leaves IPv4 to a listener on "0.0.0.0" with the same port.
+static bool has_ipv4_twin(const struct config_list *addresses, const char *address)
 {
-    for (uint32_t i = 0; i < addresses->count; i++) {
-        if (i != index &&
-            strcmp(strrchr(addresses->items[i], ':'), strrchr(addresses->items[index], ':')) == 0) {
-            return true;
-        }
-    }
-    return false;
+    char twin[32];
+    snprintf(twin, sizeof(twin), "0.0.0.0%s", strrchr(address, ':'));
+    return config_list_has(addresses, span_str(twin));
 }
 
 static void add(struct node *n, const struct protocol_listeners *p, bool is_tls)
@@ -54,7 +52,7 @@ static void add(struct node *n, const struct protocol_listeners *p, bool is_tls)
         l->all[l->count++] = (struct node_listener){
             .endpoint = {.protocol = p->protocol,
                          .address = addresses->items[i],
-                         .is_ipv6_only = shares_port(addresses, i),
+                         .is_ipv6_only = has_ipv4_twin(addresses, addresses->items[i]),
                          .options = p->config->options,
                          .is_proxied = p->config->is_proxied,
                          .tls = is_tls ? n->tls.contexts[TLS_FOR_CLIENTS] : NULL,

@@ -148,7 +148,7 @@ _Noreturn static void print_settings(const struct node_config *c)
 static void open_log(const struct node_config *c)
 {
     const struct config_log *log = &c->log;
-    const struct log_config outputs = {
+    struct log_config outputs = {
         .console = {log->is_console_on ? log->console_level : LOG_NONE,
                     strcmp(log->console_formatter, "json") == 0},
         .file = {log->file_level, strcmp(log->file_formatter, "json") == 0},
@@ -156,13 +156,17 @@ static void open_log(const struct node_config *c)
         .rotation_bytes = log->rotation_bytes,
         .rotation_count = log->rotation_count,
     };
+    log_set_node(c->node_name);
     const int failure = log_configure(&outputs);
     if (failure != 0) {
-        log_critical("%s: cannot open the log file %s: %s (running as uid %u)",
-                     node_config_origin(c, "log.file"), log->file, strerror(failure), (unsigned)geteuid());
-        exit(EX_CONFIG);
+        // Nothing is lost by going on, and a file copied from RabbitMQ often names a directory of that
+        // package.
+        outputs.path = NULL;
+        outputs.console.level = log->is_console_on ? log->console_level : log->file_level;
+        log_warning("%s: cannot open the log file %s: %s (running as uid %u); logging to the console instead",
+                    node_config_origin(c, "log.file"), log->file, strerror(failure), (unsigned)geteuid());
+        log_configure(&outputs);
     }
-    log_set_node(c->node_name);
 }
 
 void options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)

@@ -25,7 +25,8 @@ static void check_loaded(const struct node_config *c)
     }
 }
 
-// Random bytes rarely spell a key, so a line may start with a byte from 128 up that stands for one.
+// Random bytes rarely spell a key, so a line may start with two bytes that stand for one. The first is 128 or
+// more.
 static void spell_keys(struct span in, struct buf *out)
 {
     for (size_t i = 0; i < in.len; i++) {
@@ -33,7 +34,8 @@ static void spell_keys(struct span in, struct buf *out)
             buf_u8(out, in.ptr[i]);
             continue;
         }
-        uint32_t left = (in.ptr[i] - 128) * 2 + (i + 1 < in.len && in.ptr[++i] % 2);
+        uint32_t left = (in.ptr[i] - 128) * 2 + (i + 1 < in.len ? in.ptr[i + 1] % 2 : 0);
+        i++;
         for (const struct config_section *s = config_sections; s->keys; s++) {
             for (const struct config_key *k = s->keys; k->name; k++) {
                 if (left-- == 0) {

@@ -4,6 +4,7 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 
 import pika
 import pytest
@@ -32,7 +33,6 @@ def test_a_password_can_come_from_a_variable(box):
     ("listeners.ssl.default = 5671", "TLS needs a certificate"),
     ("load_definitions = /no/such.json", "cannot read /no/such.json"),
     ("management.tcp.prot = 1", "did you mean 'management.tcp.port'?"),
-    ("log.file = /no/such/dir/warren.log", "cannot open the log file"),
 ])
 def test_a_wrong_setting_stops_the_start_and_touches_no_data(box, line, cause):
     node = Node(box, line + "\n")
@@ -84,6 +84,25 @@ def test_sighup_reopens_the_log(box):
         node.process.send_signal(signal.SIGHUP)
         wait_until(lambda: os.path.exists(path) and os.path.getsize(path) > 0, "a new log file")
         round_trip(node.connect())
+
+
+def test_a_log_file_that_cannot_be_opened_is_replaced_by_the_console(box):
+    with Node(box, "log.console = false\nlog.file = /no/such/dir/warren.log\n") as node:
+        node.start().await_log(f"node {node.name} is up")
+        assert "cannot open the log file /no/such/dir/warren.log: No such file" in node.log()
+
+
+@pytest.mark.parametrize("value, is_admitted", [("true", False), ("false", True)])
+def test_loopback_users_decides_whether_guest_may_come_from_elsewhere(box, value, is_admitted):
+    """Node and client run in a network namespace that has an address outside the loopback range."""
+    user = [] if os.geteuid() == 0 else ["--user"]
+    wrap = ["unshare", "--net", *(user and ["--map-root-user"]), "sh", "-c",
+            'ip link set lo up && ip address add 10.79.0.1/32 dev lo && exec "$@"', "sh"]
+    with Node(box, f"listeners.tcp.default = 5672\nloopback_users.guest = {value}\n", wrap=wrap) as node:
+        login = "import pika; pika.BlockingConnection(pika.ConnectionParameters('10.79.0.1'))"
+        inside = ["nsenter", "-t", str(node.start().process.pid), "--net", *user, "--preserve-credentials"]
+        done = subprocess.run([*inside, sys.executable, "-c", login], capture_output=True, text=True)
+        assert done.returncode == 0 if is_admitted else "ACCESS_REFUSED" in done.stderr
 
 
 def test_systemd_is_told_of_readiness_and_of_the_stop(box, tmp_path):

@@ -71,7 +71,7 @@ START_TEST(every_key_of_rabbitmqs_schema_has_a_verdict)
         const bool is_accepted = load(line) == RC_OK;
         ck_assert_msg(!strstr((char *)error.ptr, "unknown key"), "%s", (char *)error.ptr);
         struct key_match m;
-        if (key_find(key_canonical(key), &m)) {
+        if (key_find(key_canonical(key), &m) || !node_config_origin(&config, key)) {
             continue;
         }
         const char *said = (char *)(is_accepted ? warnings.ptr : error.ptr);
@@ -110,7 +110,7 @@ START_TEST(guest_stays_on_loopback_unless_it_is_released)
     static const char *const cases[][2] = {
         {"", "guest"},
         {"loopback_users.guest = true", "guest"},
-        {"loopback_users.guest = false", ""},
+        {"loopback_users.guest = False", ""},
         {"loopback_users = none", ""},
         {"loopback_users.guest = true\nloopback_users = none", ""},
         {"loopback_users.ops\\.bot = true", "guest ops.bot"},
@@ -164,6 +164,19 @@ START_TEST(listeners_take_ipv6_in_both_notations)
     ck_assert_str_eq(joined(&config.amqp.tcp), "[::]:1 [::1]:2 [::1]:3");
     ck_assert_str_eq(config.cluster_address, "[::1]:4");
     refused("listeners.tcp.1 = [::1:2", "a port or address:port");
+}
+END_TEST
+
+START_TEST(the_older_keys_of_the_http_listener_work)
+{
+    accepted("management.listener.port = 1\nmanagement.listener.ssl = false\n");
+    ck_assert_uint_eq(config.management.port, 1);
+    accepted("management.listener.port = 2\nmanagement.listener.ssl = true\n"
+             "management.listener.ssl_opts.certfile = /dev/null\n");
+    ck_assert_uint_eq(config.management.port, 0);
+    ck_assert_uint_eq(config.management.tls_port, 2);
+    ck_assert_str_eq(config.management.tls.certfile, "/dev/null");
+    refused("management.listener.ssl = true\n", "TLS needs a certificate");
 }
 END_TEST
 
@@ -225,6 +238,7 @@ int main(void)
     tcase_add_test(t, configured_lists_replace_their_defaults);
     tcase_add_test(t, values_mean_what_they_mean_in_rabbitmq);
     tcase_add_test(t, listeners_take_ipv6_in_both_notations);
+    tcase_add_test(t, the_older_keys_of_the_http_listener_work);
     tcase_add_test(t, the_file_level_applies_to_the_console_while_there_is_no_file);
     tcase_add_test(t, pods_of_a_statefulset_list_each_other_by_ordinal);
     tcase_add_test(t, secrets_are_never_shown);
