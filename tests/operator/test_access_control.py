@@ -245,6 +245,34 @@ def test_max_queues_at_its_edges(tenant):
     declare("d")
 
 
+@pytest.mark.parametrize("scope", ["vhost", "user"])
+def test_max_connections_counts_the_whole_cluster(cluster, tenant, scope):
+    target = () if scope == "vhost" else (tenant.user,)
+    tenant.ctl(f"set_{scope}_limits", *target, '{"max-connections": 2}')
+    first, _ = tenant.connect("n1"), tenant.connect("n2")
+
+    def is_refused(node):
+        """A node hears of the limit and of the others' connections a moment later."""
+        extra = tenant.try_connect(node)
+        if extra:
+            extra.close()
+        return extra is None
+
+    for node in NODES:
+        eventually(lambda node=node: is_refused(node))
+    first.close()
+    tenant.connect("n3")
+    eventually(lambda: is_refused("n1"))
+    tenant.ctl(f"clear_{scope}_limits", *target, *(("all",) if target else ()))
+    tenant.connect("n1")
+
+
+def test_max_channels_counts_all_connections_of_a_user(cluster, tenant):
+    cluster.ctl("n1", "set_user_limits", tenant.user, '{"max-channels": 2}')
+    tenant.channel(), tenant.channel()
+    assert refusal(tenant.connect().channel)[0] == 530
+
+
 def test_a_new_cluster_starts_with_what_is_configured():
     conf = """default_vhost = home
               default_user = admin
