@@ -13,7 +13,7 @@ static void accept_one(struct peer_net *n, int fd)
 {
     int one = 1;
     (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &one, sizeof(one));  // Only sharpens timing.
-    if (n->greetings_len >= LINK_GREETINGS_MAX) {
+    if (n->greetings_len >= n->greetings_max) {
         link_lost(list_entry(n->greetings.next, struct link, item));
     }
     struct link *l = link_create(n, fd, false);

@@ -117,7 +117,7 @@ struct peer_net {
     uint32_t peers_len;
     struct list greetings;          // struct link.item: accepted, unproven; oldest first.
     struct list dialling;           // struct link.item: dialled, not open.
-    uint32_t greetings_len;
+    uint32_t greetings_len, greetings_max;
     struct list dirty;              // struct lane.dirty
     uv_poll_t listener;
     int listener_fd;

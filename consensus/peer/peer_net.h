@@ -57,6 +57,7 @@ struct peer_net_config {
     struct peer_hello self;                    // Name, ids, address, list hash, versions; lane and nonce are set here.
     const struct net_upcalls *upcalls;         // Borrowed; may be NULL until peer_net_set_upcalls.
     struct peer_net_hooks hooks;
+    uint32_t greetings_max;                    // Descriptors that unproven connections may hold; 0 for the default.
     const struct peer_tls *tls;                // Borrowed; NULL for plain links only.
 };
 

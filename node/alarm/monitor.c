@@ -113,7 +113,8 @@ static void tell(struct monitor *m, struct change *change)
 static void look_at_memory(struct monitor *m)
 {
     struct monitor_view *v = &m->now;
-    v->memory_used = measure_memory_used();
+    const uint64_t measured = measure_memory_used();
+    v->memory_used = measured > 0 ? measured : v->memory_used;  // A failed reading must not clear the alarm.
     const bool was = m->bits & ALARM_MEMORY, is = v->memory_used > v->memory_limit;
     m->bits = is ? m->bits | ALARM_MEMORY : m->bits & ~(uint32_t)ALARM_MEMORY;
     if (was != is) {

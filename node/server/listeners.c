@@ -22,7 +22,7 @@ struct protocol_listeners {
     bool is_default_optional;
 };
 
-static uint32_t client_sockets_max(const struct node_config *config)
+static void share_descriptors(struct listeners *l, const struct node_config *config)
 {
     const uint64_t files = measure_files_max();
     uint64_t reserved = files / RESERVED_FILES_SHARE;
@@ -31,7 +31,8 @@ static uint32_t client_sockets_max(const struct node_config *config)
     reserved = reserved > files / 4 * 3 ? files / 4 * 3 : reserved;
     const uint32_t allowed = (uint32_t)(files - reserved);
     log_info("the limit of %llu open files allows %u client connections", (unsigned long long)files, allowed);
-    return allowed < config->sockets_max ? allowed : config->sockets_max;
+    l->sockets.max = allowed < config->sockets_max ? allowed : config->sockets_max;
+    l->reserved_files = (uint32_t)reserved;
 }
 
 // "[::]" leaves IPv4 to a listener on "0.0.0.0" with the same port.
@@ -130,7 +131,7 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
          {"the stream protocol", "the stream protocol over TLS"},
          true},
     };
-    l->sockets.max = client_sockets_max(&n->config);
+    share_descriptors(l, &n->config);
     for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {
         add(n, &protocols[i], false);
         add(n, &protocols[i], true);

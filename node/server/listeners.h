@@ -20,7 +20,8 @@ struct node_listener {
 struct listeners {
     struct node_listener *all;
     uint32_t count;
-    uint32_t next_worker;  // Worker 0's.
+    uint32_t reserved_files;  // Descriptors that clients cannot take.
+    uint32_t next_worker;     // Worker 0's.
     struct quota sockets;
     struct quota amqp_connections;
     struct quota stream_connections;

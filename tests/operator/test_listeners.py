@@ -106,6 +106,15 @@ def test_clients_cannot_take_the_descriptors_of_disk_peers_and_warrenctl():
         wait_until(lambda: is_greeted(dial(cluster.port("n1"))), "room for a new client")
 
 
+def test_strangers_on_the_cluster_port_cannot_take_the_descriptors(box):
+    with Node(box, wrap=["prlimit", "--nofile=256"]) as node:
+        node.start()
+        crowd = [dial(node.cluster_port) for _ in range(300)]
+        round_trip(node.connect())
+        assert crowd[0].recv(1) == b""
+        assert "Too many open files" not in node.log()
+
+
 def test_the_proxy_header_gives_the_clients_address(box):
     with Node(box, "proxy_protocol = true\nssl_handshake_timeout = 1000\ndefault_user = app\n") as node:
         node.start()
