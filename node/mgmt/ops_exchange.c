@@ -146,9 +146,12 @@ static void add_binding(void *ctx, const struct broker_binding *b)
     const char *kind = b->to_queue ? "queue" : "exchange";
     struct buf key = {0};
     binding_key_put(&key, b->key, b->arguments);
-    mgmt_rows_add(t->out, json_pack("{s:O, s:o, s:s, s:O, s:o, s:s, s:s, s:o, s:o, s:o, s:o}", "source", source, "source_name", source, "source_kind",
-                                    "exchange", "destination", destination, "destination_name", destination, "destination_kind", kind, "destination_type", kind,
-                                    "routing_key", json_span(b->key), "arguments", mgmt_rows_table(t->out, b->arguments), "vhost", json_span(t->vhost), "properties_key", json_span(buf_span(&key))));
+    mgmt_rows_add(t->out, json_pack("{s:O, s:o, s:s, s:O, s:o, s:s, s:s, s:o, s:o, s:o, s:o}", "source",
+                                    source, "source_name", source, "source_kind", "exchange", "destination",
+                                    destination, "destination_name", destination, "destination_kind", kind,
+                                    "destination_type", kind, "routing_key", json_span(b->key), "arguments",
+                                    mgmt_rows_table(t->out, b->arguments), "vhost", json_span(t->vhost),
+                                    "properties_key", json_span(buf_span(&key))));
     buf_deinit(&key);
 }
 
@@ -161,7 +164,10 @@ static void binding_rows(struct mgmt_rows *out, struct broker_vhost *v, struct s
 static const struct mgmt_listing exchanges = {.columns = "name type durable auto_delete internal arguments policy vhost message_stats",
                                               .defaults = "name type",
                                               .vhost_rows = exchange_rows};
-static const struct mgmt_listing bindings = {.columns = BINDING_COLUMNS " vhost source destination destination_type properties_key", .defaults = BINDING_COLUMNS, .vhost_rows = binding_rows};
+static const struct mgmt_listing bindings = {.columns = BINDING_COLUMNS
+                                             " vhost source destination destination_type properties_key",
+                                             .defaults = BINDING_COLUMNS,
+                                             .vhost_rows = binding_rows};
 
 static const struct mgmt_op ops[] = {
     {.name = "list_exchanges",

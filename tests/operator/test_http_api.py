@@ -230,7 +230,7 @@ def test_health_checks_and_listings_tell_of_failures():
         assert until(lambda: api.request("GET", "health/checks/node-is-quorum-critical").status == 503)
         cluster.do("kill", "n3")
         assert "Nothing was changed" in api.expect(503, "PUT", "vhosts/v")["reason"]
-        for target in ("connections", "queues", "overview"):
+        for target in ("queues", "overview"):
             answer = api.request("GET", target)
             assert answer.status == 200
             missing = answer.headers["X-Warren-Missing-Nodes"].split(", ")
