@@ -402,3 +402,8 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     reaper_queue_added(b, q);
     membership_check_size(b, q);
 }
+
+void broker_queue_settings(const struct broker_queue *q, struct queue_settings *out)
+{
+    queue_settings_of(container_of(q, const struct queue, pub), out);
+}

@@ -106,3 +106,6 @@ enum broker_queue_without broker_queue_without(const struct broker_queue *q, uin
 struct consensus_status;
 bool broker_group_lives_without(const struct consensus_status *s, uint32_t node_id, uint32_t own_id,
                                 bool (*is_here)(void *ctx, uint32_t node_id), void *ctx);
+
+// The settings that the queue's arguments and policies give it. Spans are borrowed until the end of the turn.
+void broker_queue_settings(const struct broker_queue *q, struct queue_settings *out);

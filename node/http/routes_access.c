@@ -68,6 +68,36 @@ static void delete_parameter(struct http_request *r)
     listing_find(r, clear_parameter);
 }
 
+static void on_creator_permitted(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        http_respond(r, 201, NULL, NULL);
+    }
+}
+
+// As in RabbitMQ, whoever creates a vhost over HTTP gets all permissions in it.
+static void on_vhost_put(struct http_request *r, json_t *answer)
+{
+    if (!json_is_true(json_object_get(answer, "created"))) {
+        route_changed(r, answer);
+        return;
+    }
+    json_t *operation = http_operation(r, "set_permissions");
+    operation_set(operation, "vhost", route_param(r, "name"));
+    operation_add_arg(operation, r->user.name);
+    for (int i = 0; i < ACCESS_KINDS; i++) {
+        operation_add_arg(operation, ".*");
+    }
+    http_ask(r, operation, on_creator_permitted);
+}
+
+static void put_vhost(struct http_request *r)
+{
+    json_t *operation = route_operation(r);
+    route_add_body(r, operation);
+    http_ask(r, operation, on_vhost_put);
+}
+
 static void on_vhost_totals(struct http_request *r, json_t *answer)
 {
     json_t *totals = json_object_get(json_object_get(answer, "object"), "vhost_totals");
@@ -195,7 +225,7 @@ static void delete_vhost(struct http_request *r)
 const struct http_route http_access_routes[] = {
     {"GET", "vhosts", route_list, .verb = "list_vhosts"},
     {"GET", "vhosts/:name", get_vhost, .verb = "list_vhosts"},
-    {"PUT", "vhosts/:name", route_put, .verb = "put_vhost"},
+    {"PUT", "vhosts/:name", put_vhost, .verb = "put_vhost"},
     {"DELETE", "vhosts/:name", delete_vhost, "delete_vhost", .inputs = "name"},
     {"POST", "vhosts/:name/deletion/protection", route_change,
      "enable_vhost_deletion_protection", .inputs = "name"},

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes about the cluster as a whole and its nodes.
+#include "node/base/metrics.h"
 #include "node/base/version.h"
 #include "node/http/route.h"
 
@@ -48,6 +49,36 @@ static void relative_memory(struct http_request *r)
     listing_find(r, respond_relative_memory);
 }
 
+static void on_metrics(struct http_request *r, json_t *answer)
+{
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    json_t *attempts = json_array(), *counters;
+    const char *protocol;
+    json_object_foreach(json_object_get(json_object_get(answer, "object"), "protocols"), protocol, counters)
+    {
+        const json_int_t good =
+            json_integer_value(json_object_get(counters, metrics_client_names[METRIC_AUTH_SUCCEEDED]));
+        const json_int_t bad =
+            json_integer_value(json_object_get(counters, metrics_client_names[METRIC_AUTH_FAILED]));
+        if (good + bad > 0) {
+            json_array_append_new(attempts, json_pack("{s:s, s:I, s:I, s:I}", "protocol",
+                                                      strcmp(protocol, "amqp091") == 0 ? "amqp" : protocol,
+                                                      "auth_attempts", good + bad, "auth_attempts_failed",
+                                                      bad, "auth_attempts_succeeded", good));
+        }
+    }
+    listing_respond(r, attempts);
+}
+
+static void auth_attempts(struct http_request *r)
+{
+    json_t *operation = route_operation(r);
+    json_object_set_new(operation, "node", json_string(route_param(r, "node")));
+    http_ask(r, operation, on_metrics);
+}
+
 const struct http_route http_node_routes[] = {
     {"GET", "overview", route_object, .verb = "overview"},
     {"GET", "whoami", route_object, .verb = "whoami"},
@@ -59,9 +90,10 @@ const struct http_route http_node_routes[] = {
     {"GET", "nodes/:name", route_one, .verb = "list_nodes"},
     {"GET", "nodes/:name/memory", memory, .verb = "list_nodes"},
     {"GET", "nodes/:name/memory/relative", relative_memory, .verb = "list_nodes"},
+    {"GET", "auth/attempts/:node", auth_attempts, .verb = "local_metrics"},
     {"GET", "feature-flags", route_list, .verb = "list_feature_flags"},
     {"PUT", "feature-flags/:name/enable", route_change, "enable_feature_flag", .inputs = "name"},
     {"GET", "deprecated-features", route_list, .verb = "list_deprecated_features"},
-    {"GET", "deprecated-features/used", route_list, "list_deprecated_features", .where = "state=permitted"},
+    {"GET", "deprecated-features/used", route_list, "list_deprecated_features", .where = "usage=used"},
     {0},
 };

@@ -31,6 +31,24 @@ static struct group_key group_key(uint64_t group)
 
 // ---- From the channels ----
 
+static json_int_t timeout_ms_of(const struct mgmt_rows *out, const struct amqp09_consumer_info *i)
+{
+    struct table_value value;
+    int64_t own;
+    if (table_find(i->arguments, "x-consumer-timeout", &value) && table_value_integer(&value, &own)) {
+        return own;
+    }
+    const struct mgmt_config *c = &out->request->mgmt->config;
+    struct broker_vhost *v = broker_vhost_find(c->broker_of(c->ctx, out->worker), i->channel->vhost);
+    const struct broker_queue *q = v ? broker_queue_find(v, i->queue_name) : NULL;
+    if (!q) {
+        return 0;
+    }
+    struct queue_settings settings;
+    broker_queue_settings(q, &settings);
+    return (json_int_t)queue_consumer_timeout_ms(c->queues(c->ctx, out->worker), &settings);
+}
+
 static void add_channel_consumer(void *ctx, const struct amqp09_consumer_info *i)
 {
     struct mgmt_rows *out = ctx;
@@ -52,6 +70,7 @@ static void add_channel_consumer(void *ctx, const struct amqp09_consumer_info *i
                   : is_active ? "single_active"
                               : "waiting",
                   "arguments", mgmt_rows_table(out, i->arguments));
+    json_object_set_new(row, "consumer_timeout", json_integer(timeout_ms_of(out, i)));
     json_object_del(channel, "pid");
     json_object_set_new(row, "channel_details", channel);
     mgmt_rows_add(out, row);
@@ -173,11 +192,11 @@ static void list_consumers(struct mgmt_request *r)
 }
 
 #define DEFAULTS "queue_name channel_pid consumer_tag ack_required prefetch_count active arguments"
-static const struct mgmt_listing consumers = {.columns = DEFAULTS
-                                              " activity_status exclusive vhost queue channel_details",
-                                              .defaults = DEFAULTS,
-                                              .worker_rows = consumer_rows,
-                                              .released_verb = "local_consumers"};
+static const struct mgmt_listing consumers = {
+    .columns = DEFAULTS " activity_status exclusive vhost queue channel_details consumer_timeout",
+    .defaults = DEFAULTS,
+    .worker_rows = consumer_rows,
+    .released_verb = "local_consumers"};
 
 static const struct mgmt_op ops[] = {
     {.name = "list_consumers",

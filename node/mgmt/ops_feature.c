@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Feature flags, for tools that list or enable them. Warren has cluster levels instead (node/base/level.h),
 // which rise by themselves once every node knows them. Each flag shows whether the level it needs is reached.
+#include "node/broker/queues.h"
 #include "node/config/config.h"
 #include "node/mgmt/listing.h"
 
@@ -80,6 +81,22 @@ static void enable_feature_flag(struct mgmt_request *r)
     }
 }
 
+enum { USES_MASTER_LOCATOR = 1, USES_TRANSIENT_QUEUES = 2 };  // In the order of the rows.
+
+static void note_uses(void *ctx, const struct broker_queue *q)
+{
+    struct table_value value;
+    *(unsigned *)ctx |=
+        (table_find(q->arguments, "x-queue-master-locator", &value) ? USES_MASTER_LOCATOR : 0) |
+        (!q->is_durable && !q->is_exclusive ? USES_TRANSIENT_QUEUES : 0);
+}
+
+static void note_uses_in(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_queue_each(v, note_uses, ctx);
+}
+
 // RabbitMQ's deprecated features that Warren can permit.
 static void deprecated_rows(struct mgmt_rows *out)
 {
@@ -87,18 +104,21 @@ static void deprecated_rows(struct mgmt_rows *out)
         {"queue_master_locator", "The queue argument x-queue-master-locator"},
         {"transient_nonexcl_queues", "Queues that are neither durable nor exclusive"},
     };
+    unsigned uses = 0;
+    broker_vhost_each(out->request->mgmt->broker, note_uses_in, &uses);
     const struct config_list *permitted = &out->request->mgmt->config.settings->permitted_features;
     for (size_t i = 0; i < sizeof(features) / sizeof(features[0]); i++) {
         mgmt_rows_add(out,
-                      json_pack("{s:s, s:s, s:s, s:s, s:s, s:s}", "name", features[i][0], "deprecation_phase",
-                                "denied_by_default", "state",
+                      json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:s}", "name", features[i][0], "usage",
+                                uses >> i & 1 ? "used" : "unused", "deprecation_phase", "denied_by_default",
+                                "state",
                                 config_list_has(permitted, span_str(features[i][0])) ? "permitted" : "denied",
                                 "provided_by", "warren", "desc", features[i][1], "doc_url", ""));
     }
 }
 
 static const struct mgmt_listing deprecated_features = {
-    .columns = "name deprecation_phase state provided_by desc doc_url",
+    .columns = "name deprecation_phase state usage provided_by desc doc_url",
     .defaults = "name deprecation_phase state",
     .rows = deprecated_rows};
 static const struct mgmt_listing feature_flags = {

@@ -76,14 +76,19 @@ static void add_status(json_t *row, json_t *status, struct span name)
     if (!json_is_integer(json_object_get(row, "disk_free"))) {
         json_object_del(row, "disk_free");
     }
+    // Tools look for these plugins before they use a feature. Here all of them are built in.
+    json_object_set_new(row, "enabled_plugins",
+                        json_pack("[s, s, s, s, s]", "rabbitmq_consistent_hash_exchange",
+                                  "rabbitmq_management", "rabbitmq_prometheus", "rabbitmq_random_exchange",
+                                  "rabbitmq_stream"));
     // Clients insist on the fields about Erlang processes, of which there are none.
     json_object_update_new(
-        row, json_pack("{s:o, s:I, s:b, s:b, s:s, s:i, s:i, s:i, s:[], s:[], s:[]}", "os_pid",
+        row, json_pack("{s:o, s:I, s:b, s:b, s:s, s:i, s:i, s:i, s:[], s:[]}", "os_pid",
                        json_sprintf("%lld", (long long)json_integer_value(json_object_get(status, "pid"))),
                        "uptime", json_integer_value(json_object_get(status, "uptime")) * 1000, "mem_alarm",
                        has_alarm(status, name, "memory"), "disk_free_alarm", has_alarm(status, name, "disk"),
-                       "rates_mode", "basic", "run_queue", 0, "proc_used", 0, "proc_total", 0,
-                       "enabled_plugins", "applications", "cluster_links"));
+                       "rates_mode", "basic", "run_queue", 0, "proc_used", 0, "proc_total", 0, "applications",
+                       "cluster_links"));
 }
 
 static void add_node(void *ctx, const struct broker_node *n)

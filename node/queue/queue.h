@@ -180,6 +180,9 @@ struct queue_counters {
     uint64_t dead_lettered[MESSAGE_DEATH_REASONS];
 };
 
+// The consumer timeout of a queue with these settings, for a consumer that names none. 0 means no timeout.
+uint64_t queue_consumer_timeout_ms(const struct queue_service *q, const struct queue_settings *settings);
+
 // Counts for declare-ok and listings: asks the leader, answers on this worker within `timeout_ms` (0s with the error).
 struct queue_info {
     uint64_t ready, unacked, consumers, ready_bytes, unacked_bytes;

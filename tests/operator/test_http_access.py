@@ -20,7 +20,7 @@ ADMINISTRATOR = {"administrator"}
 # The first match counts.
 RULES = [
     (r"GET (version|health/checks/(is-in-service|below-node|ready-to|reached-target))", PUBLIC),
-    (r"GET (nodes|health/checks/quorum-queues-without)", MONITORING),
+    (r"GET (nodes|auth|health/checks/quorum-queues-without)", MONITORING),
     (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),
     (r"GET (vhosts(/:name)?$|vhosts/:vhost/(connections|channels)|vhost-limits|(operator-)?policies)", ANY),
     (r"(PUT|DELETE) policies|\w+ parameters|GET global-parameters", POLICYMAKER),
@@ -47,7 +47,6 @@ def users(single):
     everything = {"configure": ".*", "write": ".*", "read": ".*"}
     admin.put("vhosts/own")
     admin.put("vhosts/other")
-    admin.request("PUT", "permissions/own/guest", everything)
     for tag in TAGS:
         admin.put(f"users/{tag}", {"password": "p", "tags": tag})
         admin.put(f"permissions/own/{tag}", everything)

@@ -10,7 +10,6 @@ from http_api import Api, path
 from warren import Cluster, until
 
 DURABLE = {"durable": True}
-ALL = {"configure": ".*", "write": ".*", "read": ".*"}
 
 
 @pytest.fixture
@@ -22,7 +21,6 @@ def api(cluster):
 def vhost(api, request):
     name = request.node.originalname
     api.put(f"vhosts/{name}")
-    api.request("PUT", f"permissions/{name}/guest", ALL)
     yield name
     api.expect(204, "DELETE", f"vhosts/{name}")
 
@@ -124,12 +122,13 @@ def test_connections_of_other_nodes_are_listed_and_closed(cluster, api, vhost):
     connection = cluster.connect("n3", virtual_host=vhost)
     channel = connection.channel()
     channel.queue_declare("q", durable=True)
-    channel.basic_consume("q", print, consumer_tag="tag")
+    channel.basic_consume("q", print, consumer_tag="tag", arguments={"x-consumer-timeout": 77000})
     [listed] = api.get(f"vhosts/{vhost}/connections")
     assert (listed["node"], listed["user"]) == ("n3@localhost", "guest")
     [its_channel] = api.get(path("connections", listed["name"], "channels"))
     for owner in (path("channels", its_channel["name"]), f"queues/{vhost}/q"):
-        assert [c["consumer_tag"] for c in api.get(owner)["consumer_details"]] == ["tag"]
+        consumers = api.get(owner)["consumer_details"]
+        assert [(c["consumer_tag"], c["consumer_timeout"]) for c in consumers] == [("tag", 77000)]
     totals = api.get("overview")["object_totals"]
     assert (totals["connections"], totals["channels"], totals["consumers"]) == (1, 1, 1)
     api.expect(204, "DELETE", path("connections", listed["name"]), headers={"X-Reason": "go away"})

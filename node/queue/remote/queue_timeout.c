@@ -19,23 +19,27 @@ struct step {
     uint64_t first_sent_at, last_sent_at;
 };
 
+uint64_t queue_consumer_timeout_ms(const struct queue_service *q, const struct queue_settings *settings)
+{
+    if (settings->has_consumer_timeout) {
+        return (uint64_t)settings->consumer_timeout_ms;
+    }
+    return settings->is_classic ? q->config.classic_consumer_timeout_ms : q->config.consumer_timeout_ms;
+}
+
 // Returns UINT64_MAX if there is no timeout.
 static uint64_t timeout_ms_of(const struct queue_server_consumer *c)
 {
     const struct queue_replica *r = c->server->replica;
     const struct queue_settings *s = &r->fsm->settings;
-    const struct queue_service_config *node = &r->service->config;
     if (c->fsm->is_no_ack || !queue_service_is_third_level(r->service)) {
         return UINT64_MAX;
     }
     if (c->fsm->has_timeout) {
         return c->fsm->timeout_ms < TIMEOUT_MAX_MS ? c->fsm->timeout_ms : UINT64_MAX;
     }
-    if (s->has_consumer_timeout) {
-        return (uint64_t)s->consumer_timeout_ms;
-    }
-    const uint64_t ms = s->is_classic ? node->classic_consumer_timeout_ms : node->consumer_timeout_ms;
-    return ms > 0 ? ms : UINT64_MAX;
+    const uint64_t ms = queue_consumer_timeout_ms(r->service, s);
+    return ms > 0 || s->has_consumer_timeout ? ms : UINT64_MAX;
 }
 
 static struct step *steps_of(const struct queue_server_consumer *c, size_t *count)
