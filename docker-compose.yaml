@@ -3,7 +3,6 @@
 #   docker compose exec n1 warrenctl cluster_status
 # `docker compose down` keeps the data, and `down -v` deletes it. All ports are open to this host only. For more
 # than a trial, set WARREN_CLUSTER_SECRET, replace the user guest, and set WARREN_LISTEN=0.0.0.0.
-version: "3.9"
 
 x-confined: &confined
   networks: [warren]

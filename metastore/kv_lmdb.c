@@ -478,14 +478,31 @@ static void generation_remove(const char *dir, uint64_t generation, uint64_t kee
 // elsewhere: LMDB merges pages that are less than a quarter full. Address space costs nothing.
 enum { MAP_SPARE = 4 };
 
-static enum rc env_open(struct kv_lmdb *k, uint64_t map_bytes)
+// Some hosts, such as emulators, refuse a large map. The store then gets the largest one that they allow.
+static enum rc env_map(struct kv_lmdb *k, uint64_t wanted_bytes)
 {
+    enum { MAP_BYTES_MIN = 64 << 20 };
     char path[PATH_MAX];
     path_of(path, k->dir, "gen-%llu", k->generation);
-    TRY(rc_of(mdb_env_create(&k->env)));
-    TRY(rc_of(mdb_env_set_mapsize(k->env, map_bytes * MAP_SPARE)));
-    TRY(rc_of(mdb_env_set_maxdbs(k->env, KV_TABLES)));
-    TRY(rc_of(mdb_env_open(k->env, path, MDB_NOMETASYNC | MDB_NOTLS, 0600)));
+    for (uint64_t bytes = wanted_bytes;; bytes /= 2) {
+        TRY(rc_of(mdb_env_create(&k->env)));
+        TRY(rc_of(mdb_env_set_mapsize(k->env, bytes)));
+        TRY(rc_of(mdb_env_set_maxdbs(k->env, KV_TABLES)));
+        const int error = mdb_env_open(k->env, path, MDB_NOMETASYNC | MDB_NOTLS, 0600);
+        if (error == 0 && bytes < wanted_bytes) {
+            log_warning("metadata store: this host allows a map of only %llu MiB", (unsigned long long)(bytes >> 20));
+        }
+        if (error != ENOMEM || bytes <= MAP_BYTES_MIN) {
+            return rc_of(error);
+        }
+        mdb_env_close(k->env);
+        k->env = NULL;
+    }
+}
+
+static enum rc env_open(struct kv_lmdb *k, uint64_t map_bytes)
+{
+    TRY(env_map(k, map_bytes * MAP_SPARE));
     MDB_txn *txn;
     TRY(rc_of(mdb_txn_begin(k->env, NULL, 0, &txn)));
     for (int i = 0; i < KV_TABLES; i++) {

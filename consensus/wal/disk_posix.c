@@ -140,7 +140,7 @@ static enum rc posix_open(struct disk *d, const char *path, int flags, struct di
     return RC_OK;
 }
 
-static void posix_close(struct disk_file *f)
+static void posix_close_file(struct disk_file *f)
 {
     fd_close(f->disk, f->fd);
     free(f);
@@ -530,7 +530,7 @@ enum rc disk_posix_open(const char *root, struct disk **out)
     struct disk_posix *d = mem_zalloc(sizeof(*d));
     d->base = (struct disk){
         .open = posix_open,
-        .close = posix_close,
+        .close = posix_close_file,
         .allocate = posix_allocate,
         .writev = posix_writev,
         .sync = posix_sync,

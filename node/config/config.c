@@ -48,6 +48,10 @@ static enum rc apply_foreign(struct loader *l, const struct foreign_key *k, stru
 
 static enum rc apply(struct loader *l, struct config_setting *s)
 {
+    static const struct foreign_key comparison = {.reason = "Warren takes a level but no comparison"};
+    if (strcmp(s->key, "log.file.level") == 0 && strpbrk(s->value, "=<") == s->value + (s->value[0] == '!')) {
+        return apply_foreign(l, &comparison, s);
+    }
     struct key_match m;
     if (key_find(s->key, &m)) {
         return value_apply(l, &m, s);

@@ -98,7 +98,8 @@ static void derive_log(struct node_config *c)
         log->file =
             derived(c, "log.file", config_text(c, "%s/%s", log->dir ? log->dir : "/var/log/warren", name));
     }
-    if (!setting_find(c, "log.file.level")) {
+    const struct config_setting *file_level = setting_find(c, "log.file.level");
+    if (!file_level || file_level->is_ignored) {
         log->file_level = log->default_level;
     }
     if (!setting_find(c, "log.console.level")) {

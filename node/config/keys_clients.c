@@ -22,7 +22,7 @@ static bool set_frame_max(struct node_config *c, const char *rest, const char *v
 const struct config_key config_client_keys[] = {
     {"ranch_connection_max", KEY_LIMIT(sockets_max, 0), "infinity",
      "The most client sockets of all protocols. Further ones are closed at once."},
-    {"handshake_timeout", KEY_U32(handshake_timeout_ms, 100, 3600000), "10000",
+    {"handshake_timeout", KEY_LIMIT(handshake_timeout_ms, 100), "10000",
      "The time in ms that a client has to log in."},
     {"ssl_handshake_timeout", KEY_U32(tls_handshake_timeout_ms, 100, 3600000), "5000",
      "The time in ms that a client has for the PROXY header and the TLS handshake."},

@@ -189,6 +189,9 @@ START_TEST(the_file_level_applies_to_the_console_while_there_is_no_file)
     ck_assert_str_eq(config.log.file, "/l/a@h.log");
     ck_assert_int_eq(config.log.console_level, LOG_INFO);
     ck_assert_int_eq(config.log.file_level, LOG_ERROR);
+    accepted("log.file.level = <=notice\nhandshake_timeout = infinity\n");
+    ck_assert_int_eq(config.log.console_level, LOG_INFO);
+    ck_assert_ptr_nonnull(strstr((char *)warnings.ptr, "'log.file.level' has no effect"));
 }
 END_TEST
 
