@@ -5,7 +5,9 @@ QUEUE_TYPE_DIRS := node/queue node/queue/quorum node/queue/classic node/queue/st
 	consensus/chunklog consensus/follow
 with_queue_types = $(1) $(if $(filter node/queue% node/broker node/session node/protocol/%,$(1)),$(QUEUE_TYPE_DIRS)) \
 	$(if $(filter consensus,$(1)),consensus/follow)
-links_of = $(foreach d,$(call with_queue_types,$(shell sed -n 's|^// links: *||p' $(1) | head -1)),$(B)/lib/$(subst /,-,$(d)).a)
+# "// links: all" stands for every folder.
+with_all = $(if $(filter all,$(1)),$(DIRS) gen,$(call with_queue_types,$(1)))
+links_of = $(foreach d,$(call with_all,$(shell sed -n 's|^// links: *||p' $(1) | head -1)),$(B)/lib/$(subst /,-,$(d)).a)
 .SECONDEXPANSION:
 .PRECIOUS: $(B)/obj/%.o
 $(B)/obj/tests/unit/%.o: WARN += -Wno-unused-parameter

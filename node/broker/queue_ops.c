@@ -5,6 +5,7 @@
 // it, so a queue either exists with its members or not at all. The checks run in RabbitMQ's order, because
 // clients see which of several faults is reported. What differs between types comes from their traits
 // (queue_type.h) and from the table of arguments (policy.h).
+#include "node/base/metrics.h"
 #include "node/broker/queue_parts.h"
 #include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
@@ -279,6 +280,7 @@ static void created(struct op *op, const struct meta_result *r)
     const bool has_met_another = r->rc == RC_EXISTS || r->rc == RC_CONFLICT ||
                                  (r->rc == RC_NOT_FOUND && r->failed_op > 0);
     if (r->rc == RC_OK) {
+        metrics_churn(METRIC_QUEUE_CREATED);
         op_ok(op);
     } else if (has_met_another && ++op->declared < OP_DECLARE_MAX) {
         // Somebody was faster: compare with theirs, if it is still there.
@@ -387,6 +389,9 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span 
     op->wants_counts = d->wants_counts;
     op->connection = d->connection;
     op->again = declare_again;
+    if (!d->is_passive) {
+        metrics_churn(METRIC_QUEUE_DECLARED);
+    }
     if (!d->is_passive && !d->is_server_named && span_starts_with(op->name, "amq.")) {
         op_refuse(op, RC_DENIED, 403, "queue name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
         return;

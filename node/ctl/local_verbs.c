@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/ctl/local_verbs.h"
+#include "node/broker/password.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <openssl/evp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -309,6 +311,21 @@ static json_t *log_tail(struct target *t)
     return answer;
 }
 
+static json_t *hash_password(struct target *t)
+{
+    const char *name = command_option(t->command, "hashing-algorithm");
+    enum password_algorithm algorithm = PASSWORD_SHA256;
+    if (name && !password_algorithm_parse(name, &algorithm)) {
+        return cli_error(EXIT_USAGE,
+                         "Error (argument validation): the algorithms are sha256, sha512 and md5");
+    }
+    const struct password_hash hash = password_hash(algorithm, span_str(command_arg(t->command, 0)));
+    unsigned char text[2 * PASSWORD_HASH_BYTES_MAX];
+    EVP_EncodeBlock(text, hash.bytes, (int)hash.len);
+    return json_pack("{s:i, s:{s:s, s:s}}", "exit", EXIT_OK, "object", "result", "ok", "value",
+                     (const char *)text);
+}
+
 json_t *local_verbs_run(struct target *t)
 {
     static const struct {
@@ -324,6 +341,7 @@ json_t *local_verbs_run(struct target *t)
         {"force_boot", force_boot},
         {"check_port_connectivity", check_port_connectivity},
         {"log_tail", log_tail},
+        {"hash_password", hash_password},
     };
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
         if (strcmp(verbs[i].verb, t->command->verb) == 0) {

@@ -241,6 +241,9 @@ json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout
         if (!json_object_get(answer, "restarting") && !(is_down && may_be_down)) {
             return answer;
         }
+        if (json_is_string(json_object_get(answer, "warning"))) {
+            fprintf(stderr, "Warning: %s\n", json_string_value(json_object_get(answer, "warning")));
+        }
         json_decref(answer);
         if (client_now_ms() >= deadline_ms) {
             return cli_error(EXIT_TEMPFAIL, "the node did not come up in time; see its log");

@@ -15,6 +15,9 @@ bool access_check(struct mgmt_request *r);
 // Writes the audit line of a change.
 void access_audit(struct mgmt_request *r, json_t *answer);
 
+// cluster_log.c
+void cluster_log_turn(struct mgmt *c, uint64_t now_ns);
+
 // remote.c
 void remote_init(struct mgmt *c);
 void remote_deinit(struct mgmt *c);

@@ -237,6 +237,7 @@ uint64_t mgmt_turn(struct mgmt *c)
         return UINT64_MAX;
     }
     const uint64_t now = host_now(c->config.host);
+    cluster_log_turn(c, now);
     const uint64_t timers = turn_timers(c, now), remote = remote_turn(c, now);
     return timers < remote ? timers : remote;
 }

@@ -29,7 +29,12 @@ struct mgmt_peer {
     const char *refusal;  // Why one of the two nodes refuses the other, or NULL. Valid for this loop turn.
 };
 
+enum mgmt_app_change { MGMT_APP_STOP, MGMT_APP_START, MGMT_APP_RESET, MGMT_APP_FORCE_RESET };
+typedef void mgmt_result_fn(void *arg, enum rc rc, const char *text);
+
 struct mgmt_config {
+    // `done` is called once. RC_PENDING means that the process restarts, and is to be asked again.
+    void (*app)(void *ctx, enum mgmt_app_change change, mgmt_result_fn *done, void *arg);
     bool is_app_stopped;  // This process only waits for start_app or reset.
     struct mgmt_peer (*peer)(void *ctx, uint32_t node_id);
     const char *node_name;

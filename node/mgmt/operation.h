@@ -24,6 +24,11 @@ struct mgmt {
     uint64_t started_ns;
     struct list timers;     // struct mgmt_timer.
     bool is_rebalancing;
+    struct {  // What cluster_log.c has last seen.
+        uint64_t next_ns, minority_since_ns;
+        uint64_t down_hash;  // Of the set of nodes that are down.
+        uint32_t leader_node, queues_down;
+    } logged;
 };
 
 // Runs fn once on worker 0, after `ms` and never from inside the call. The timer is the caller's until then.

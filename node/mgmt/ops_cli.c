@@ -43,6 +43,11 @@ static const struct mgmt_op own_ops[] = {
      .help = "Prints the version of RabbitMQ that this program is compatible with. The option --version also "
              "prints Warren's own.",
      .flags = MGMT_IN_CLI},
+    {.name = "hash_password",
+     .usage = "PASSWORD [--hashing-algorithm sha256|sha512|md5]",
+     .help =
+         "Prints the salted hash of a password, for a definitions file or add_user --pre-hashed-password.",
+     .flags = MGMT_IN_CLI},
     {.name = "completion",
      .usage = "bash|zsh|fish",
      .help = "Prints the script that sets up completion in a shell.",

@@ -103,7 +103,8 @@ static void changed(void *arg, enum rc rc, const char *text)
     if (rc == RC_OK) {
         mgmt_ok(r, text);
     } else if (rc == RC_PENDING || (rc == RC_BUSY && json_object_get(r->request, "repeated") && !is_up(r))) {
-        mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "restarting", 1));
+        const bool has_notice = rc == RC_PENDING && text && *text;
+        mgmt_answer(r, json_pack("{s:i, s:b, s:o*}", "exit", EXIT_OK, "restarting", 1, "warning", has_notice ? json_text(text) : NULL));
     } else {
         mgmt_fail(r, rc,
                   rc == RC_INVALID                         ? EXIT_SOFTWARE
@@ -116,7 +117,40 @@ static void changed(void *arg, enum rc rc, const char *text)
 static void verb_join_cluster(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
-    c->config.join(c->config.ctx, request_arg(r, 0), changed, r);
+    if (c->config.is_app_stopped) {
+        c->config.app(c->config.ctx, MGMT_APP_START, changed, r);  // The request is repeated after the start.
+    } else {
+        c->config.join(c->config.ctx, request_arg(r, 0), changed, r);
+    }
+}
+
+static void verb_stop_app(struct mgmt_request *r)
+{
+    if (json_object_get(r->request, "address")) {
+        mgmt_error(r, EXIT_UNAVAILABLE, "stop_app must be run on the node's own host, because only its command socket stays open");
+    } else {
+        r->mgmt->config.app(r->mgmt->config.ctx, MGMT_APP_STOP, changed, r);
+    }
+}
+
+static void on_app_started(void *arg, enum rc rc, const char *text)
+{
+    if (rc == RC_OK) {
+        verb_await_startup(arg);
+    } else {
+        changed(arg, rc, text);
+    }
+}
+
+static void verb_start_app(struct mgmt_request *r)
+{
+    r->mgmt->config.app(r->mgmt->config.ctx, MGMT_APP_START, on_app_started, r);
+}
+
+static void verb_reset(struct mgmt_request *r)
+{
+    const bool is_forced = strcmp(r->op->name, "force_reset") == 0;
+    r->mgmt->config.app(r->mgmt->config.ctx, is_forced ? MGMT_APP_FORCE_RESET : MGMT_APP_RESET, changed, r);
 }
 
 static void verb_forget_cluster_node(struct mgmt_request *r)
@@ -198,5 +232,30 @@ static const struct mgmt_op ops[] = {
      .help = "Stops the node. With a pid file it waits until that process has ended. With --idempotent it also "
              "succeeds if the node is not running.",
      .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
+    {.name = "stop_app",
+     .run = verb_stop_app,
+     .help = "Stops the broker but keeps its process, which then only answers on its command socket.",
+     .banner = "Stopping rabbit application on node {node} ...",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
+     .timeout_s = 120},
+    {.name = "start_app",
+     .run = verb_start_app,
+     .help = "Starts the broker after stop_app, and waits until it is up.",
+     .banner = "Starting node {node} ...",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
+     .timeout_s = 300},
+    {.name = "reset",
+     .run = verb_reset,
+     .help = "Makes a node that was stopped with stop_app leave its cluster, and deletes all its data. If the "
+             "other nodes cannot forget it, nothing is deleted.",
+     .banner = "Resetting node {node} ...",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
+     .timeout_s = 120},
+    {.name = "force_reset",
+     .run = verb_reset,
+     .help = "Deletes all data of a node that was stopped with stop_app, without telling its cluster.",
+     .banner = "Forcefully resetting node {node} ...",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
+     .timeout_s = 120},
 };
 MGMT_SUBJECT(mgmt_node_ops, "Nodes", ops);

@@ -205,6 +205,9 @@ static void on_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHead
     struct asker *to = mem_alloc(sizeof(*to));
     *to = (struct asker){c, node_id, h->request, h->accepts_parts};
     json_object_del(request, "node");
+    if (!json_object_get(request, "address")) {
+        json_object_set_new(request, "address", json_sprintf("node %s", node_name_of(c, node_id)));
+    }
     mgmt_run(c, request, answer_asker, to);
     json_decref(request);
 }

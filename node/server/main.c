@@ -176,6 +176,7 @@ int main(int argc, char **argv)
     block_hangups();
     pthread_setname_np(pthread_self(), "warren");  // After a start of its own it is named for the link it was started through.
     struct node *n = mem_zalloc(sizeof(*n));
+    app_recall(&n->app);
     options_apply(argc, argv, &n->config, &n->tls);
     configure_memory();
     raise_descriptor_limit();
@@ -225,6 +226,7 @@ int main(int argc, char **argv)
     if (atomic_load_explicit(&n->shared_restart, memory_order_acquire) && !is_told_to_end) {
         log_notice("starting again");
         log_flush();
+        app_hand_on(&n->app);
         execv("/proc/self/exe", argv);
         log_critical("cannot start again; start the node by hand");
         return 71;

@@ -7,6 +7,7 @@
 // caught up, one change at a time.
 #include "node/base/crc32c.h"
 #include "node/base/log.h"
+#include "node/server/data_dir.h"
 #include "node/server/node.h"
 #include "node/server/supervisor.h"
 #include <stdarg.h>
@@ -90,7 +91,12 @@ void member_introduce(struct node *n)
 
 static void fail_start(struct node *n, const char *what, enum rc rc)
 {
-    log_critical("%s: %s", what, rc_text(rc));
+    struct buf cause = {0};
+    if (rc != RC_IO || !data_dir_explain(n->config.data_dir, &cause)) {
+        buf_printf(&cause, "%s", rc_text(rc));
+    }
+    log_critical("%s: %.*s", what, (int)cause.len, (const char *)cause.ptr);
+    buf_deinit(&cause);
     node_fail(n);
 }
 

@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
+#include "node/server/data_dir.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/resource.h>
@@ -207,7 +208,7 @@ static const char *waiting_for(void *ctx)
 static void on_worker_started(void *ctx)
 {
     struct node_worker *w = ctx;
-    if (w->number == 0) {
+    if (w->number == 0 && !w->node->app.is_stopped) {
         member_peers_start(w->node);
     }
 }
@@ -378,12 +379,16 @@ static enum rc with_room(struct node *n, enum rc (*step)(struct node *n, struct 
     }
 }
 
-enum rc node_create(struct node *n, struct buf *error)
+static enum rc open_data(struct node *n, struct buf *error)
 {
     map_init_u64(&n->recovered);
     n->quotas = session_quotas_create();
     n->workers_count = n->config.workers;
     TRY(with_room(n, open_disk, error));
+    if (n->app.is_stopped) {
+        n->workers_count = 1;
+        return RC_OK;
+    }
     uint64_t room = UINT64_MAX;
     if (measure_disk_free(n->config.data_dir, &room) == RC_OK && room < 2 * n->config.wal_file_bytes) {
         store_make_room(n->disk);  // A start writes: a new log file, the identity.
@@ -401,6 +406,17 @@ enum rc node_create(struct node *n, struct buf *error)
     return with_room(n, look_for_loss, error);
 }
 
+enum rc node_create(struct node *n, struct buf *error)
+{
+    const enum rc rc = open_data(n, error);
+    struct buf cause = {0};
+    if (rc == RC_IO && data_dir_explain(n->config.data_dir, &cause)) {
+        buf_deinit(error);
+        *error = cause;
+    }
+    return rc;
+}
+
 static void on_admin_started(void *ctx, uv_loop_t *loop)
 {
     monitor_begin(((struct node *)ctx)->monitor, loop);
@@ -408,10 +424,10 @@ static void on_admin_started(void *ctx, uv_loop_t *loop)
 
 enum rc node_start(struct node *n, struct buf *error)
 {
-    TRY(listeners_prepare(n, error));
+    TRY(n->app.is_stopped ? RC_OK : listeners_prepare(n, error));
     alarm_create(n);
     enum rc rc = create_workers(n);
-    if (rc == RC_OK) {
+    if (rc == RC_OK && !n->app.is_stopped) {
         rc = start_threads(n);
     }
     struct mgmt_config c = {
@@ -430,6 +446,8 @@ enum rc node_start(struct node *n, struct buf *error)
         .streams_of = stream_clients_streams_of,
         .stream_server_of = stream_clients_server_of,
         .stop = request_stop,
+        .app = app_change,
+        .is_app_stopped = n->app.is_stopped,
         .maintenance = maintenance_set,
         .is_draining = maintenance_is_on,
         .waiting_for = waiting_for,
@@ -443,7 +461,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .amqp_connections = &n->listeners.amqp_connections,
         .ctx = n,
     };
-    node_wait_for(n, "starting");
+    node_wait_for(n, n->app.is_stopped ? "the application is stopped; start it with 'warrenctl start_app'" : "starting");
     if (rc == RC_OK) {
         n->mgmt = mgmt_create(&c);
         const struct ctl_socket_config socket = {n->config.control_socket, n->mgmt, node_post, on_admin_started, n};
@@ -475,6 +493,9 @@ void node_stop(struct node *n)
     ctl_socket_stop(n->ctl);
     mgmt_destroy(n->mgmt);
     boot_definitions_deinit(&n->definitions);
+    if (n->app.is_stopped) {
+        return;
+    }
     wal_thread_stop(n->wal);
     executor_stop(n->cold);
     executor_stop(n->removal);

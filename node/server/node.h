@@ -24,7 +24,9 @@
 #include "node/net/socket_pool.h"
 #include "node/net/tls_set.h"
 #include "node/server/boot_definitions.h"
+#include "node/server/app.h"
 #include "node/server/executor.h"
+#include "node/server/leader_log.h"
 #include "node/server/listeners.h"
 #include "node/server/stream_clients.h"
 #include "node/server/streams.h"
@@ -76,6 +78,7 @@ struct node_worker {
     uint32_t level;                 // The cluster's, as the queues were last told.
     _Atomic uint64_t shared_turns;  // Loop turns, for the beat (relaxed).
     _Atomic uint32_t shared_leading;  // Queues led here, as of the last turn, for the beat (relaxed).
+    struct leader_log leader_log;
     struct drain drain;             // Of an orderly stop.
     struct store_group lost;        // What node_memory says of a replica that lost everything.
 };
@@ -168,6 +171,7 @@ struct node {
     bool is_log_suspect;            // Damage was met at recovery, or the mark of a failed disk.
     bool is_memory_lost;            // It concerns every replica, also those of which nothing was found.
     bool is_store_suspect;          // The mark of a failed disk was found (node.c).
+    struct app app;
     struct force force;
     struct level level;
     struct boot_definitions definitions;

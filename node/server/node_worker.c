@@ -104,6 +104,7 @@ static void on_led(void *ctx, void *owner)
     struct node_worker *w = ctx;
     if (w->broker) {
         broker_queue_led(w->broker, owner);
+        leader_log_note(w, owner);
     }
 }
 
@@ -384,6 +385,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, socket_pool_flush(w->sockets));
         next = earlier(next, session_service_next(w->sessions));
         atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues), memory_order_relaxed);
+        next = earlier(next, leader_log_turn(&w->leader_log, host_now(w->host)));
         metrics_sample(host_now(w->host));
         open_when_ready(w);
         next = earlier(next, drain_turn(w, clock_mono_ns(env_system_clock())));
@@ -392,7 +394,7 @@ uint64_t node_worker_turn(void *ctx)
             abort();
         }
     }
-    if (w->number == 0) {
+    if (w->number == 0 && !n->app.is_stopped) {
         next = earlier(next, member_turn(n, clock_mono_ns(env_system_clock())));
         next = earlier(next, alarm_turn(n, clock_mono_ns(env_system_clock())));
         if (n->ctl) {

@@ -5,10 +5,11 @@
 #include "consensus/chunklog/chunk_files.h"
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 
 enum { NOTE_BYTES_MAX = 1024 };
 
-static const char *const kinds[] = {[NOTE_WIPE] = "wipe", [NOTE_JOIN] = "join", [NOTE_LOST] = "lost"};
+static const char *const kinds[] = {[NOTE_WIPE] = "wipe", [NOTE_JOIN] = "join", [NOTE_LOST] = "lost", [NOTE_RESET] = "reset"};
 
 static bool parse_store_id(const char *hex, uint8_t *out)
 {
@@ -77,49 +78,130 @@ enum rc note_remove(struct disk *d)
 
 struct wipe {
     struct disk *disk;
+    const char *data_dir;  // NULL if files are deleted rather than set aside.
+    char aside[32];
     const char *dir;
+    char to[128];  // Where the files of `dir` go; empty until it is made.
     enum rc rc;
 };
+
+static bool is_on_other_file_system(const char *data_dir, const char *dir)
+{
+    char path[4200];
+    snprintf(path, sizeof(path), "%s/%s", data_dir, dir);
+    struct stat top, own;
+    return stat(data_dir, &top) == 0 && stat(path, &own) == 0 && top.st_dev != own.st_dev;
+}
+
+static enum rc make_destination(struct wipe *w)
+{
+    const bool is_apart = is_on_other_file_system(w->data_dir, w->dir);
+    snprintf(w->to, sizeof(w->to), "%s/%s/", is_apart ? w->dir : w->aside, is_apart ? w->aside : w->dir);
+    for (char *slash = w->to; (slash = strchr(slash, '/')); *slash++ = '/') {
+        *slash = '\0';
+        TRY(w->disk->make_dir(w->disk, w->to));
+    }
+    return RC_OK;
+}
+
+static enum rc take_file(struct wipe *w, const char *name)
+{
+    char path[600], to[600];
+    snprintf(path, sizeof(path), "%s/%s", w->dir, name);
+    if (!w->data_dir) {
+        return w->disk->unlink(w->disk, path);
+    }
+    TRY(w->to[0] == '\0' ? make_destination(w) : RC_OK);
+    snprintf(to, sizeof(to), "%s%s", w->to, name);
+    return w->disk->rename(w->disk, path, to);
+}
 
 static void wipe_file(void *ctx, const char *name)
 {
     struct wipe *w = ctx;
-    char path[600];
-    snprintf(path, sizeof(path), "%s/%s", w->dir, name);
-    enum rc rc = w->disk->unlink(w->disk, path);
+    enum rc rc = take_file(w, name);
     if (rc != RC_OK && rc != RC_NO_FILE && w->rc == RC_OK) {
         w->rc = rc;
     }
 }
 
-static enum rc wipe_dir(struct disk *d, const char *dir)
+static enum rc sync_both(struct wipe *w)
 {
-    struct wipe w = {.disk = d, .dir = dir};
-    enum rc rc = d->list(d, dir, wipe_file, &w);
+    TRY(w->rc);
+    TRY(w->to[0] != '\0' ? w->disk->sync_dir(w->disk, w->to) : RC_OK);
+    return w->disk->sync_dir(w->disk, w->dir);
+}
+
+static enum rc wipe_dir(struct wipe *w, const char *dir)
+{
+    w->dir = dir;
+    w->to[0] = '\0';
+    enum rc rc = w->disk->list(w->disk, dir, wipe_file, w);
     if (rc == RC_NO_FILE) {
         return RC_OK;
     }
     TRY(rc);
-    TRY(w.rc);
-    return d->sync_dir(d, dir);
+    return sync_both(w);
+}
+
+static bool exists(struct disk *d, const char *path)
+{
+    struct disk_file *f;
+    if (d->open(d, path, DISK_READ, &f) != RC_OK) {
+        return false;
+    }
+    d->close(f);
+    return true;
+}
+
+static enum rc wipe_all(struct wipe *w)
+{
+    static const char *const dirs[] = {"wal", "seg", "meta"};
+    for (size_t i = 0; i < sizeof(dirs) / sizeof(dirs[0]); i++) {
+        TRY(wipe_dir(w, dirs[i]));
+    }
+    for (uint32_t bucket = 0; bucket < CHUNK_BUCKETS; bucket++) {
+        TRY(wipe_dir(w, chunk_bucket_path(bucket).text));
+    }
+    // The identity last: without it what lies beside it counts as damage.
+    static const char *const files[] = {"store.failed", STALE_FILE, "metadata-members", "identity"};
+    w->dir = ".";
+    w->to[0] = '\0';
+    for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {
+        if (!w->data_dir || exists(w->disk, files[i])) {
+            wipe_file(w, files[i]);
+        }
+        TRY(w->rc);
+    }
+    return sync_both(w);
 }
 
 enum rc note_wipe(struct disk *d)
 {
-    static const char *const dirs[] = {"wal", "seg", "meta"};
-    for (size_t i = 0; i < sizeof(dirs) / sizeof(dirs[0]); i++) {
-        TRY(wipe_dir(d, dirs[i]));
-    }
-    for (uint32_t bucket = 0; bucket < CHUNK_BUCKETS; bucket++) {
-        TRY(wipe_dir(d, chunk_bucket_path(bucket).text));
-    }
-    // The identity last: without it what lies beside it counts as damage.
-    static const char *const files[] = {"store.failed", STALE_FILE, "metadata-members", "identity"};
-    for (size_t i = 0; i < sizeof(files) / sizeof(files[0]); i++) {
-        enum rc rc = d->unlink(d, files[i]);
-        if (rc != RC_NO_FILE) {
-            TRY(rc);
+    return wipe_all(&(struct wipe){.disk = d});
+}
+
+enum rc note_finish_reset(struct disk *d)
+{
+    TRY(note_wipe(d));
+    return note_remove(d);
+}
+
+// The identity moves last, so a move that a crash interrupted goes on into the same directory.
+uint32_t note_aside_number(struct disk *d)
+{
+    for (uint32_t n = 1;; n++) {
+        char path[64];
+        snprintf(path, sizeof(path), "set-aside-%u/identity", n);
+        if (!exists(d, path)) {
+            return n;
         }
     }
-    return d->sync_dir(d, ".");
+}
+
+enum rc note_set_aside(struct disk *d, const char *data_dir)
+{
+    struct wipe w = {.disk = d, .data_dir = data_dir};
+    snprintf(w.aside, sizeof(w.aside), "set-aside-%u", note_aside_number(d));
+    return wipe_all(&w);
 }

@@ -2,6 +2,7 @@
 // The note in a data directory by which a node goes on with giving up its data and joining anew after a
 // restart: file "rejoin".
 // One line: "wipe|join NAME ADDRESS [STORE INCARNATION]" or "lost - - STORE INCARNATION"; see rejoin.c and lost.c.
+// "reset - -" means that the data is being deleted for good (app.c).
 //
 // Start-up or worker 0; blocks for the disk.
 #pragma once
@@ -11,7 +12,7 @@
 #define NOTE_FILE "rejoin"
 #define STALE_FILE "stale"  // Marks an old copy of a data directory (stale.c).
 
-enum note_kind { NOTE_WIPE, NOTE_JOIN, NOTE_LOST };
+enum note_kind { NOTE_WIPE, NOTE_JOIN, NOTE_LOST, NOTE_RESET };
 struct note {
     enum note_kind kind;
     char name[PEER_NAME_MAX + 1];  // Whose cluster is joined.
@@ -26,3 +27,10 @@ MUST_USE enum rc note_write(struct disk *d, const struct note *t);  // Durable w
 MUST_USE enum rc note_remove(struct disk *d);                       // Durable likewise. RC_NO_FILE.
 // Erases logs, segments, metadata, the mark of a failed disk and, last, the identity. May be repeated after a crash.
 MUST_USE enum rc note_wipe(struct disk *d);
+// Wipes, and then removes the note.
+MUST_USE enum rc note_finish_reset(struct disk *d);
+// The number N of the directory set-aside-N that note_set_aside uses.
+uint32_t note_aside_number(struct disk *d);
+// As note_wipe, but moves the files to set-aside-N, which becomes a data directory of its own. Those of a directory on
+// another file system go to set-aside-N inside that directory.
+MUST_USE enum rc note_set_aside(struct disk *d, const char *data_dir);

@@ -5,7 +5,7 @@
 // there, leaves a note in its data directory and starts itself again. What the process that then starts finds
 // in the note:
 //
-//   wipe NAME ADDRESS   erase logs, segments, metadata and identity, then turn the note into "join". Repeated after a
+//   wipe NAME ADDRESS   set logs, segments, metadata and identity aside, then turn the note into "join". Repeated after a
 //                       crash in the middle: the note goes last.
 //   join NAME ADDRESS   a blank node that joins NAME's cluster and no other, however long that takes; it never founds.
 //                       Beside the identity of a member: it has joined; the note is removed.
@@ -60,10 +60,13 @@ enum rc rejoin_prepare(struct node *n)
         return RC_OK;  // lost.c looks at that one.
     }
     TRY(rc);
+    if (t.kind == NOTE_RESET) {
+        return note_finish_reset(n->disk);
+    }
     take_target(n, &t);
     if (t.kind == NOTE_WIPE) {
         log_notice("giving up the data of this node to join the cluster of %s", n->joined_to);
-        TRY(note_wipe(n->disk));
+        TRY(t.has_store_id ? note_wipe(n->disk) : note_set_aside(n->disk, n->config.data_dir));
         if (t.has_store_id) {
             TRY(identity_make(n->disk, n->config.node_name, t.store_id, t.incarnation));
         }
@@ -312,6 +315,18 @@ enum peer_refusal rejoin_admit(struct node *n, const struct peer_hello *h, char 
     return REFUSED_NONE;
 }
 
+static void count_own_queue(void *ctx, const struct broker_queue *q)
+{
+    (void)q;
+    ++*(uint32_t *)ctx;
+}
+
+static void count_own_queues(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_queue_each(v, count_own_queue, ctx);
+}
+
 // The other cluster is there: this node's own life ends. The asker is told to ask the process that starts next.
 static void give_up_for_it(struct node *n)
 {
@@ -325,8 +340,16 @@ static void give_up_for_it(struct node *n)
         return;
     }
     log_notice("leaving the cluster of this one node to join that of %s; starting again", n->joined_to);
+    uint32_t queues = 0;
+    broker_vhost_each(n->workers[0].broker, count_own_queues, &queues);
+    char text[4400];
+    snprintf(text, sizeof(text),
+             "this node's own data (%u queues with their messages, and its users, vhosts and policies) is not carried over. "
+             "It is set aside in %s/set-aside-%u; delete that directory if you do not need it",
+             queues, n->config.data_dir, note_aside_number(n->disk));
+    log_warning("%s", text);
     atomic_store_explicit(&n->shared_restart, true, memory_order_release);
-    member_join_end(n, RC_PENDING, "");
+    member_join_end(n, RC_PENDING, text);
     n->stop_requested();
 }
 

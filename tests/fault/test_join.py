@@ -166,7 +166,7 @@ def joining(tap, a, b, c):
     declare(b, "old", 3)
     pid = b.process.pid
     p = b.ctl("join_cluster", b.at(a))
-    tap.ok(p.stdout == f"Clustering node {'warren@' + socket.gethostname()} with {b.at(a)}\n" and b.process.poll() is None and b.process.pid == pid,
+    tap.ok(p.stdout == f"Clustering node {b.name} with {b.at(a)}\n" and b.process.poll() is None and b.process.pid == pid,
            "a lone node with data joins another cluster without being wiped by hand, as the same process", p)
     with open(f"/proc/{pid}/comm") as f: comm = f.read()
     tap.ok(comm == "warren\n", "under its name", comm)

@@ -1,0 +1,5 @@
+# Rewrites the verb reference at the end of docs/cli.md.
+.PHONY: cli-reference
+cli-reference: $(B)/warrenctl
+	@{ sed '/^<!-- Generated/q' docs/cli.md && $(B)/warrenctl help --markdown; } >$(B)/cli.md
+	@mv $(B)/cli.md docs/cli.md

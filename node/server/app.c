@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/server/app.h"
+#include "node/base/log.h"
+#include "node/base/mem.h"
+#include "node/ctl/client.h"
+#include "node/server/node.h"
+#include "node/server/note.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+#define STOPPED_VARIABLE "WARREN_APP_STOPPED"
+enum { CONNECT_MS = 3000, FORGET_MS = 30000 };
+
+void app_recall(struct app *a)
+{
+    const char *members = getenv(STOPPED_VARIABLE);
+    a->is_stopped = members != NULL;
+    buf_printf(&a->members, "%s%c", members ? members : "", '\0');
+    unsetenv(STOPPED_VARIABLE);
+}
+
+void app_hand_on(struct app *a)
+{
+    if (a->stops_next) {
+        setenv(STOPPED_VARIABLE, (const char *)a->members.ptr, 1);
+    }
+}
+
+// ---- Stopping and starting ----
+
+static void note_member(void *ctx, const struct broker_node *member)
+{
+    struct node *n = ctx;
+    if (member->node_id != n->identity.node_id) {
+        buf_printf(&n->app.members, "%.*s %.*s\n", (int)member->name.len, (const char *)member->name.ptr,
+                   (int)member->address.len, (const char *)member->address.ptr);
+    }
+}
+
+static void restart(struct node *n, bool is_to_stop)
+{
+    n->app.stops_next = is_to_stop;
+    n->app.members.len = 0;
+    if (is_to_stop && n->workers[0].broker) {
+        broker_node_each(n->workers[0].broker, note_member, n);
+    }
+    buf_u8(&n->app.members, '\0');
+    atomic_store_explicit(&n->shared_restart, true, memory_order_release);
+    n->stop_requested();
+}
+
+// ---- Resetting ----
+
+// Runs on a thread of libuv's pool, because it waits for other nodes and for the disk.
+struct reset {
+    uv_work_t work;
+    struct node *node;
+    bool is_forced;
+    enum rc rc;
+    struct buf text;
+    mgmt_result_fn *done;
+    void *arg;
+};
+
+// Returns RC_OK once that member knows this node no more, RC_NOT_CONNECTED if it could not be asked.
+static enum rc ask_to_forget(struct reset *r, const char *name, const char *address)
+{
+    const struct node_config *config = &r->node->config;
+    struct client client;
+    buf_printf(&r->text, "\n%s: ", name);
+    if (!config->cluster_secret ||
+        !client_open_cluster(&client, config, name, address, client_now_ms() + CONNECT_MS, &r->text)) {
+        return RC_NOT_CONNECTED;
+    }
+    json_t *request = json_pack("{s:s, s:[s]}", "verb", "forget_cluster_node", "args", config->node_name);
+    json_t *answer = NULL;
+    const enum rc rc = client_ask(&client, request, client_now_ms() + FORGET_MS, NULL, NULL, &answer);
+    const char *error = rc == RC_OK ? json_string_value(json_object_get(answer, "error")) : rc_text(rc);
+    const char *cause = json_string_value(json_object_get(answer, "cause"));
+    const bool is_forgotten = !error || (cause && strcmp(cause, "not_found") == 0);
+    buf_printf(&r->text, "%s", error ? error : "");
+    json_decref(request);
+    json_decref(answer);
+    client_close(&client);
+    return is_forgotten ? RC_OK : RC_CONFLICT;
+}
+
+static enum rc leave_cluster(struct reset *r)
+{
+    buf_printf(&r->text,
+               "the node's data was kept, because it could not leave its cluster. force_reset deletes the "
+               "data without telling the others.");
+    const char *line = (const char *)r->node->app.members.ptr;
+    enum rc rc = *line ? RC_NOT_CONNECTED : RC_OK;
+    char name[PEER_NAME_MAX + 1], address[PEER_ADDRESS_MAX + 1];
+    for (int n = 0; rc == RC_NOT_CONNECTED && sscanf(line, "%255s %300s%n", name, address, &n) == 2;
+         line += n) {
+        rc = ask_to_forget(r, name, address);
+    }
+    return rc;
+}
+
+static void run_reset(uv_work_t *work)
+{
+    struct reset *r = container_of(work, struct reset, work);
+    struct node *n = r->node;
+    r->rc = r->is_forced ? RC_OK : leave_cluster(r);
+    if (r->rc != RC_OK) {
+        return;
+    }
+    log_notice("reset: deleting the data in %s", n->config.data_dir);
+    r->rc = note_write(n->disk, &(struct note){.kind = NOTE_RESET});
+    r->rc = r->rc == RC_OK ? note_finish_reset(n->disk) : r->rc;
+    r->text.len = 0;
+    buf_printf(&r->text, "the data in %s could not be deleted; see the node's log", n->config.data_dir);
+}
+
+static void after_reset(uv_work_t *work, int status)
+{
+    (void)status;
+    struct reset *r = container_of(work, struct reset, work);
+    struct app *a = &r->node->app;
+    a->is_resetting = false;
+    if (r->rc == RC_OK) {
+        a->members.ptr[0] = '\0';
+    }
+    buf_u8(&r->text, '\0');
+    r->done(r->arg, r->rc, r->rc == RC_OK ? NULL : (const char *)r->text.ptr);
+    buf_deinit(&r->text);
+    free(r);
+}
+
+void app_change(void *node, enum mgmt_app_change change, mgmt_result_fn *done, void *arg)
+{
+    struct node *n = node;
+    const bool is_reset = change == MGMT_APP_RESET || change == MGMT_APP_FORCE_RESET;
+    const bool is_restarting = atomic_load_explicit(&n->shared_restart, memory_order_relaxed);
+    if (n->app.is_resetting) {
+        done(arg, RC_CONFLICT, "the node is being reset");
+    } else if (is_reset && (!n->app.is_stopped || is_restarting)) {
+        done(arg, RC_CONFLICT,
+             "this command requires the application to be stopped. Stop it with 'warrenctl stop_app'.");
+    } else if (is_reset) {
+        struct reset *r = mem_alloc(sizeof(*r));
+        *r = (struct reset){.node = n, .is_forced = change == MGMT_APP_FORCE_RESET, .done = done, .arg = arg};
+        n->app.is_resetting = true;
+        uv_queue_work(worker_loop(n->workers[0].worker), &r->work, run_reset, after_reset);
+    } else if (!is_restarting && n->app.is_stopped == (change == MGMT_APP_STOP)) {
+        done(arg, RC_OK, NULL);
+    } else {
+        done(arg, RC_PENDING, NULL);
+        if (!is_restarting) {
+            restart(n, change == MGMT_APP_STOP);
+        }
+    }
+}

@@ -1,0 +1,8 @@
+// SPDX-License-Identifier: Apache-2.0
+// Explains why a data directory could not be used. Blocks for the disk; for failures at start-up.
+#pragma once
+#include "node/base/buf.h"
+
+// Looks for a path in or above `dir` that this process may not read and write. If there is one, appends the
+// path, the system's error and the user id, and returns true.
+bool data_dir_explain(const char *dir, struct buf *out);
