@@ -95,6 +95,7 @@ void peer_set_id(struct peer *p, uint32_t node_id)
         map_remove(&n->by_id, p->node_id);
     }
     p->node_id = node_id;
+    p->highest_id = node_id > p->highest_id ? node_id : p->highest_id;
     map_put(&n->by_id, node_id, p);
     p->is_id_new = true;
     net_wake(n);
@@ -206,7 +207,11 @@ enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *hello, cha
 {
     struct peer_hello h = *hello;  // Upcalls may free the link it lies in.
     const bool is_stranger = p->has_store_id && memcmp(p->store_id, h.store_id, STORE_ID_BYTES) != 0;
-    if (is_stranger && !h.is_blank) {
+    // Only a committed command grants a node id, and ids rise. So a higher one proves a replacement that this node has
+    // not heard of yet, and it may need this very peer to catch up.
+    const bool is_successor = is_stranger && p->highest_id != 0 && h.node_id > p->highest_id &&
+                              memcmp(h.cluster_id, p->net->self.cluster_id, CLUSTER_ID_BYTES) == 0;
+    if (is_stranger && !h.is_blank && !is_successor) {
         snprintf(text, PEER_TEXT_MAX + 1,
                  "%.255s is known under another store id: its data directory was replaced or copied from elsewhere. "
                  "Delete it and start the node: it is taken in again as a new one and filled from the others",
@@ -242,6 +247,7 @@ enum peer_refusal peer_greet(struct peer *p, const struct peer_hello *hello, cha
     peer_verdicts(p, &out);
     if (is_stranger && !p->is_removed) {
         peer_clear_id(p);
+        p->has_store_id = !is_successor;  // Then peer_learn binds the new one.
     }
     if (!p->is_removed) {
         peer_hello_store(p, &h);

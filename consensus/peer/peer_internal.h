@@ -77,6 +77,7 @@ struct peer {
     char name[PEER_NAME_MAX + 1];
     char address[PEER_ADDRESS_MAX + 1];
     uint32_t node_id;       // 0 unknown.
+    uint32_t highest_id;    // The highest node id that the name has had.
     bool is_id_new;         // The host has not heard of this id: peer_announce is due.
     bool is_removed;
     bool has_store_id;      // store_id is binding.

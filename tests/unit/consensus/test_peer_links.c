@@ -449,6 +449,23 @@ static bool is_1_back_as_3(void)
     struct net *net = peer_net_net(nodes[0].net);
     return nodes[0].verdict[3] == NODE_ALIVE && net->is_connected(net, 3, LANE_LOG);
 }
+
+// Node 0 was down while the cluster replaced a member's disk. It may need that member to learn of it.
+START_TEST(a_member_that_was_replaced_meanwhile_is_accepted_under_its_higher_id)
+{
+    node_start(0);
+    node_start(2);
+    char address[64];
+    uint8_t former_store[STORE_ID_BYTES] = {0xee};
+    snprintf(address, sizeof(address), "127.0.0.1:%u", nodes[2].port);
+    ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[2].self.name, address, 2, former_store), RC_OK);
+    introduce(2, 0);
+    run_until(is_1_back_as_3, 10000);
+    ck_assert(is_1_back_as_3());
+    ck_assert_int_ne(nodes[0].verdict[2], NODE_ALIVE);
+}
+END_TEST
+
 static bool is_1_connected(void)
 {
     struct net *net = peer_net_net(nodes[0].net);
@@ -689,6 +706,7 @@ int main(void)
     tcase_add_test(c, buffers_shrink_when_the_lane_is_quiet);
     tcase_add_test(c, a_wrong_secret_is_refused_and_named_on_both_sides);
     tcase_add_test(c, a_known_name_with_another_store_id_is_refused_with_the_cure);
+    tcase_add_test(c, a_member_that_was_replaced_meanwhile_is_accepted_under_its_higher_id);
     tcase_add_test(c, a_blank_node_under_a_members_name_may_greet_but_is_not_that_member);
     tcase_add_test(c, a_member_whose_name_was_given_to_another_disk_is_dead);
     tcase_add_test(c, a_copy_of_a_running_node_is_refused);
