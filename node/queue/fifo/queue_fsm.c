@@ -106,7 +106,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
 static void apply_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
                           struct queue_fsm_session *s, struct queue_effects *fx)
 {
-    if (!queue_fsm_enqueue(f, index, c)) {
+    if (!queue_fsm_enqueue(f, index, c, fx)) {
         queue_session_reject(s, c->fixed.seq);
         effect_session(fx, QUEUE_EFFECT_REJECTED, s, c->fixed.seq);
     }

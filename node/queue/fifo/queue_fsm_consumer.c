@@ -354,11 +354,8 @@ void queue_consumer_end(struct queue_fsm *f, struct queue_fsm_consumer *c, bool 
 
 // ---- checkout ------------------------------------------------------------------------------------------------------
 
-uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx)
+static uint64_t give(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_returned m, struct queue_effects *fx)
 {
-    struct queue_returned m;
-    bool has = queue_fsm_pop_head(f, &m);
-    assert(has);
     uint64_t number = c->next_number++;
     queue_consumer_push(
         c,
@@ -375,6 +372,26 @@ uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, 
     return number;
 }
 
+uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx)
+{
+    struct queue_returned m;
+    bool has = queue_fsm_pop_head(f, &m);
+    assert(has);
+    return give(f, c, m, fx);
+}
+
+// The consumer was given a message: it is the turn of the next one.
+static void end_turn(struct queue_fsm_consumer *c)
+{
+    if (c->prefetch == 0) {
+        c->credit--;
+    }
+    list_remove(&c->waiting);
+    if (has_room(c)) {
+        list_add_tail(&c->class_->waiting, &c->waiting);
+    }
+}
+
 static struct queue_fsm_consumer *first_waiting(const struct queue_busy *b)
 {
     list_each (l, &b->classes) {
@@ -384,6 +401,16 @@ static struct queue_fsm_consumer *first_waiting(const struct queue_busy *b)
         }
     }
     return NULL;
+}
+
+bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx)
+{
+    struct queue_fsm_consumer *c = f->busy ? first_waiting(f->busy) : NULL;
+    if (c) {
+        give(f, c, m, fx);
+        end_turn(c);
+    }
+    return c != NULL;
 }
 
 void queue_fsm_checkout(struct queue_fsm *f, uint64_t index, struct queue_effects *fx)
@@ -405,12 +432,6 @@ void queue_fsm_checkout(struct queue_fsm *f, uint64_t index, struct queue_effect
             return;
         }
         queue_consumer_take(f, c, fx);
-        if (c->prefetch == 0) {
-            c->credit--;
-        }
-        list_remove(&c->waiting);
-        if (has_room(c)) {
-            list_add_tail(&c->class_->waiting, &c->waiting);
-        }
+        end_turn(c);
     }
 }

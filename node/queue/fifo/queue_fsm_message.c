@@ -152,7 +152,14 @@ static queue_ref admit(struct queue_fsm *f, uint64_t index, const struct queue_c
     return queue_ref_make(index, size) | (is_transient ? QUEUE_REF_TRANSIENT : 0);
 }
 
-bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c)
+static struct queue_terms terms_of(const struct queue_fsm *f, uint32_t priority, uint64_t deadline)
+{
+    return (struct queue_terms){.expires_at = deadline & QUEUE_TIME_MAX,
+                                .level = (f->is_third_level ? priority + 1 : 0) & 0x1ff};
+}
+
+bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
+                       struct queue_effects *fx)
 {
     const uint32_t size = f->settings.is_classic ? c->enqueue.fixed.body_len : c->enqueue.size;
     if (refuses(f, size)) {
@@ -166,7 +173,14 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
     }
     const uint64_t deadline = deadline_of(f, c);
     f->may_expire = deadline != 0 || (f->may_expire && queue_fsm_live_count(f) > 0);
-    queue_ready_push(&f->ready, priority_of(&f->settings, c), admit(f, index, c, size), deadline);
+    const uint32_t priority = priority_of(&f->settings, c);
+    const struct queue_returned m = {.ref = admit(f, index, c, size),
+                                     .terms = terms_of(f, priority, deadline)};
+    // A checkout would do the same, but only after a bucket was allocated for this one message.
+    if (f->ready_count == 0 && queue_consumer_offer(f, m, fx)) {
+        return true;
+    }
+    queue_ready_push(&f->ready, priority, m.ref, deadline);
     f->ready_count++;
     f->ready_bytes += size;
     return true;
@@ -190,11 +204,10 @@ bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out)
     } else if (queue_fsm_is_requeued_next(f)) {
         *out = queue_heap_pop(&f->extra->requeued);
     } else {
-        const uint32_t level = f->ready.top;
+        const uint32_t priority = f->ready.top - 1;
         uint64_t deadline;
-        *out = (struct queue_returned){.ref = queue_ready_pop(&f->ready, level - 1, &deadline)};
-        out->terms = (struct queue_terms){.expires_at = deadline & QUEUE_TIME_MAX,
-                                          .level = (f->is_third_level ? level : 0) & 0x1ff};
+        *out = (struct queue_returned){.ref = queue_ready_pop(&f->ready, priority, &deadline)};
+        out->terms = terms_of(f, priority, deadline);
     }
     f->ready_count--;
     f->ready_bytes -= queue_fsm_size(f, out->ref);

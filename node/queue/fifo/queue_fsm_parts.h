@@ -9,7 +9,7 @@ void queue_effect_applied(struct queue_effects *fx, struct queue_fsm_session *s)
 // queue_fsm_message.c: where messages go.
 struct queue_extra *queue_fsm_make_extra(struct queue_fsm *f);
 void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t count);
-bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c);  // False: it is refused.
+bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx);  // False: refused.
 bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out);  // Off the ready list, in delivery order.
 bool queue_fsm_is_requeued_next(const struct queue_fsm *f);  // Once `returns` is empty, the heap comes before the buckets.
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref);                   // The message is gone for good.
@@ -49,6 +49,7 @@ void queue_consumer_settle(struct queue_fsm *f, struct queue_fsm_consumer *c,
 void queue_consumer_end(struct queue_fsm *f, struct queue_fsm_consumer *c, bool is_failed, struct queue_effects *fx);
 // Head of ready -> c.
 uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx);
+bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx);  // False: nobody waits.
 void queue_consumer_push(struct queue_fsm_consumer *c, struct queue_unsettled u);
 void queue_consumer_refresh(struct queue_fsm *f, struct queue_fsm_consumer *c);  // In or out of the waiting list.
 void queue_consumer_choose_active(struct queue_fsm *f);
