@@ -21,5 +21,5 @@ USER 999:999
 VOLUME /var/lib/warren
 EXPOSE 5671 5672 5551 5552 15671 15672 15692 25672
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["warrenctl", "-q", "check_running"]
+HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["warrenctl", "-q", "check_ready"]
 ENTRYPOINT ["warren"]

@@ -307,8 +307,8 @@ struct run run_of(const struct run_disk *d, struct segment *s, uint64_t first, u
     assert(index_pos <= index_pos_max);
     assert(d->base <= base_max);
     struct run r = {.segment = s, .first = first, .term = d->term, .span = (uint32_t)(last - first)};
-    r.index_pos = index_pos & index_pos_max;
-    r.base = d->base & base_max;
+    r.index_pos = index_pos & (((uint64_t)1 << RUN_INDEX_POS_BITS) - 1);
+    r.base = d->base & ((1u << RUN_BASE_BITS) - 1);
     r.count = r.live = is_dense ? r.span + 1 : d->count;
     r.bytes = (uint32_t)(d->bytes / 8 * r.count / d->count);
     return r;

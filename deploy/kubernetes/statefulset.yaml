@@ -74,7 +74,7 @@ spec:
             timeoutSeconds: 15
             failureThreshold: 6
           readinessProbe:
-            exec: {command: [warrenctl, -q, check_running]}
+            exec: {command: [warrenctl, -q, check_ready]}
             periodSeconds: 5
             timeoutSeconds: 5
           lifecycle:
