@@ -3,7 +3,7 @@
 //
 // All replicas must make the same of an entry, whichever program runs them and whenever it is replayed. So a change to what
 // a command does, or a new command, needs a new level here and waits for it. A cluster's level is raised by a committed
-// command once all its nodes know the new one (node/server/level.c), and never falls. What concerns only two nodes and
+// command once all its nodes know the new one (node/cluster/level.c), and never falls. What concerns only two nodes and
 // no log needs none: enum net_level.
 #pragma once
 

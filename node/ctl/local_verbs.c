@@ -177,7 +177,7 @@ static json_t *find_data_dir(struct target *t, char *out, size_t size)
     return error;
 }
 
-// Leaves a marker in the data directory, which node/server/force.c reads at the next start.
+// Leaves a marker in the data directory, which node/cluster/force.c reads at the next start.
 static json_t *force_boot(struct target *t)
 {
     char dir[PATH_MAX];

@@ -73,8 +73,8 @@ void alarm_beat(struct node *n, uint32_t node_id, const struct peer_beat *b)
     if (b->alarms != alarms_of_node(&n->alarms, node_id)) {
         n->alarms_at_ns = 0;
     }
-    if (n->metastore) {
-        metastore_commit_heard(n->metastore, b->meta_commit);
+    if (n->cluster.metastore) {
+        metastore_commit_heard(n->cluster.metastore, b->meta_commit);
     }
 }
 
@@ -112,11 +112,11 @@ static void look_for_room(void *arg)
 
 static uint64_t room_turn(struct node *n, uint64_t now)
 {
-    if (disk_has_failed(n->disk)) {
+    if (disk_has_failed(n->cluster.disk)) {
         // Another thread met it: the log's notices and ends the process, also while nothing is written.
         wal_thread_make_room(n->wal);
     }
-    const bool is_short = wal_thread_is_short(n->wal) || store_is_short(n->store) || metastore_is_short();
+    const bool is_short = wal_thread_is_short(n->wal) || store_is_short(n->cluster.store) || metastore_is_short();
     if (is_short != n->is_short) {
         n->is_short = is_short;
         n->room_at_ns = now + ROOM_RETRY_MS * 1000000ull;
@@ -142,8 +142,8 @@ static uint64_t others_turn(struct node *n, uint64_t now)
         return n->alarms_at_ns;
     }
     struct sync s = {.node = n, .now = now, .next = UINT64_MAX};
-    if (n->peers) {
-        peer_net_each(n->peers, look_at_peer, &s);
+    if (n->cluster.peers) {
+        peer_net_each(n->cluster.peers, look_at_peer, &s);
     }
     s.has_changed = alarms_retain(&n->alarms, s.ids, s.count) || s.has_changed;
     if (s.has_changed) {

@@ -2,9 +2,9 @@
 #include "node/server/app.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/cluster/note.h"
 #include "node/ctl/client.h"
 #include "node/server/node.h"
-#include "node/server/note.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -31,7 +31,7 @@ void app_hand_on(struct app *a)
 static void note_member(void *ctx, const struct broker_node *member)
 {
     struct node *n = ctx;
-    if (member->node_id != n->identity.node_id) {
+    if (member->node_id != n->cluster.identity.node_id) {
         buf_printf(&n->app.members, "%.*s %.*s\n", (int)member->name.len, (const char *)member->name.ptr,
                    (int)member->address.len, (const char *)member->address.ptr);
     }
@@ -45,8 +45,8 @@ static void restart(struct node *n, bool is_to_stop)
         broker_node_each(n->workers[0].broker, note_member, n);
     }
     buf_u8(&n->app.members, '\0');
-    atomic_store_explicit(&n->shared_restart, true, memory_order_release);
-    n->stop_requested();
+    atomic_store_explicit(&n->cluster.shared_restart, true, memory_order_release);
+    n->cluster.stop_requested();
 }
 
 // ---- Resetting ----
@@ -109,8 +109,8 @@ static void run_reset(uv_work_t *work)
         return;
     }
     log_notice("reset: deleting the data in %s", n->config.data_dir);
-    r->rc = note_write(n->disk, &(struct note){.kind = NOTE_RESET});
-    r->rc = r->rc == RC_OK ? note_finish_reset(n->disk) : r->rc;
+    r->rc = note_write(n->cluster.disk, &(struct note){.kind = NOTE_RESET});
+    r->rc = r->rc == RC_OK ? note_finish_reset(n->cluster.disk) : r->rc;
     r->text.len = 0;
     buf_printf(&r->text, "the data in %s could not be deleted; see the node's log", n->config.data_dir);
 }
@@ -134,7 +134,7 @@ void app_change(void *node, enum mgmt_app_change change, mgmt_result_fn *done, v
 {
     struct node *n = node;
     const bool is_reset = change == MGMT_APP_RESET || change == MGMT_APP_FORCE_RESET;
-    const bool is_restarting = atomic_load_explicit(&n->shared_restart, memory_order_relaxed);
+    const bool is_restarting = atomic_load_explicit(&n->cluster.shared_restart, memory_order_relaxed);
     if (n->app.is_resetting) {
         done(arg, RC_CONFLICT, "the node is being reset");
     } else if (is_reset && (!n->app.is_stopped || is_restarting)) {

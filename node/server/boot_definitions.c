@@ -157,8 +157,8 @@ uint64_t boot_definitions_turn(struct node *n, uint64_t now_ns)
 {
     struct boot_definitions *d = &n->definitions;
     struct broker *b = n->workers[0].broker;
-    if (!d->request || d->is_running || !b || !metastore_group(n->metastore) || !broker_is_loaded(b) ||
-        !broker_node_find(b, span_str(n->config.node_name))) {
+    if (!d->request || d->is_running || !b || !metastore_group(n->cluster.metastore) ||
+        !broker_is_loaded(b) || !broker_node_find(b, span_str(n->config.node_name))) {
         return UINT64_MAX;  // A change of any of these wakes the worker.
     }
     if (now_ns < d->retry_at_ns) {

@@ -79,8 +79,8 @@ enum rc discovery_run(struct node *n)
 {
     struct node_config *c = &n->config;
     struct answer a;
-    for (look_up(c, &a); a.problem[0] != '\0' && identity_is_blank(&n->identity); look_up(c, &a)) {
-        node_wait_for(n, "waiting for the DNS name %s: %s", c->discovery.dns_hostname, a.problem);
+    for (look_up(c, &a); a.problem[0] != '\0' && identity_is_blank(&n->cluster.identity); look_up(c, &a)) {
+        node_wait_for(&n->cluster, "waiting for the DNS name %s: %s", c->discovery.dns_hostname, a.problem);
         if (n->pause()) {
             return RC_SHUTDOWN;
         }

@@ -83,7 +83,7 @@ static uint32_t hand_over_all(struct node_worker *w)
 {
     struct handover h = {.host = w->host,
                          .broker = w->broker,
-                         .node_id = w->node->identity.node_id,
+                         .node_id = w->node->cluster.identity.node_id,
                          .is_maintenance = w->drain.is_maintenance};
     host_group_each(w->host, hand_over, &h);
     return h.left + stream_service_hand_over(w->streams, !h.is_maintenance);

@@ -45,6 +45,6 @@ int32_t leads_own(struct node *n)
         leading += atomic_load_explicit(&n->workers[i].shared_leading, memory_order_relaxed);
     }
     const int32_t moved = broker_leads_moved(n->workers[0].broker, leading);
-    leads_heard(n, n->identity.node_id, moved);
+    leads_heard(n, n->cluster.identity.node_id, moved);
     return moved;
 }

@@ -151,7 +151,7 @@ static int serve(struct node *n)
         }
         if (discovery_is_outdated(n)) {
             log_notice("DNS lists other nodes now");
-            atomic_store_explicit(&n->shared_restart, true, memory_order_release);
+            atomic_store_explicit(&n->cluster.shared_restart, true, memory_order_release);
             return OWN_REQUEST;
         }
         struct buf logged = {0};
@@ -192,7 +192,7 @@ int main(int argc, char **argv)
         return 0;
     }
 
-    n->stop_requested = request_stop;
+    n->cluster.stop_requested = request_stop;
     n->pause = pause_start;
     if (n->config.workers == 0) {
         n->config.workers = default_workers();
@@ -216,14 +216,14 @@ int main(int argc, char **argv)
     }
     is_told_to_end = serve(n) != OWN_REQUEST;
     log_notice("stopping");
-    if (is_told_to_end || !atomic_load_explicit(&n->shared_restart, memory_order_acquire)) {
+    if (is_told_to_end || !atomic_load_explicit(&n->cluster.shared_restart, memory_order_acquire)) {
         supervisor_notify("STOPPING=1", "stopping");
     }
     node_drain(n, is_hurried);
     let_signals_end_it();
     node_stop(n);
     pthread_sigmask(SIG_BLOCK, &signals, NULL);  // The next process looks at what comes now.
-    if (atomic_load_explicit(&n->shared_restart, memory_order_acquire) && !is_told_to_end) {
+    if (atomic_load_explicit(&n->cluster.shared_restart, memory_order_acquire) && !is_told_to_end) {
         log_notice("starting again");
         log_flush();
         app_hand_on(&n->app);

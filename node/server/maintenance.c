@@ -111,7 +111,7 @@ uint64_t maintenance_turn(struct node *n, uint64_t now)
     struct broker *b = n->workers[0].broker;
     const struct broker_node *own =
         b && broker_is_loaded(b) ? broker_node_find(b, span_str(n->config.node_name)) : NULL;
-    if (!own || own->is_draining == m->is_on || m->is_recording || n->waiting[0] != '\0') {
+    if (!own || own->is_draining == m->is_on || m->is_recording || n->cluster.waiting[0] != '\0') {
         return UINT64_MAX;
     }
     if (now < m->record_at_ns) {

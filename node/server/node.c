@@ -21,15 +21,15 @@ static void on_recovered(void *ctx, const struct store_group *g)
     struct node *n = ctx;
     struct recovered *r = mem_zalloc(sizeof(*r));
     r->group = *g;
-    r->group.is_amnesiac = g->is_amnesiac || n->is_store_suspect;
-    r->group.is_hiding = g->is_hiding || n->is_store_suspect;
-    r->group.is_alone = n->force.was_on;
+    r->group.is_amnesiac = g->is_amnesiac || n->cluster.is_store_suspect;
+    r->group.is_hiding = g->is_hiding || n->cluster.is_store_suspect;
+    r->group.is_alone = n->cluster.force.was_on;
     if (g->runs_count > 0) {
         r->runs = mem_alloc(g->runs_count * sizeof(*r->runs));
         memcpy(r->runs, g->runs, g->runs_count * sizeof(*r->runs));
     }
     r->group.runs = r->runs;
-    map_put(&n->recovered, g->group, r);
+    map_put(&n->cluster.recovered, g->group, r);
 }
 
 static const char *why_not(enum rc rc)
@@ -42,7 +42,7 @@ static void store_config_of(struct node *n, struct store_config *out)
     uint64_t seed;
     env_system_random(&seed, sizeof(seed));
     *out = (struct store_config){
-        .disk = n->disk,
+        .disk = n->cluster.disk,
         .workers = n->workers_count,
         .worker_of = worker_of,
         .worker_of_ctx = n,
@@ -56,10 +56,10 @@ static void store_config_of(struct node *n, struct store_config *out)
         .last_bytes = n->config.wal_file_bytes / 8,
         .is_wal_apart = measure_is_wal_apart(n->config.data_dir),
         .random = seed,
-        .must_exist = !identity_is_blank(&n->identity),
+        .must_exist = !identity_is_blank(&n->cluster.identity),
     };
-    if (!n->force.is_on) {  // Which may be about to leave its cluster.
-        memcpy(out->cluster_id, n->identity.cluster_id, sizeof(out->cluster_id));
+    if (!n->cluster.force.is_on) {  // Which may be about to leave its cluster.
+        memcpy(out->cluster_id, n->cluster.identity.cluster_id, sizeof(out->cluster_id));
     }
 }
 
@@ -73,14 +73,14 @@ enum rc node_salvage_store(struct node *n, uint64_t forget, struct store_salvage
 void node_close_store(struct node *n)
 {
     uint32_t pos = 0;
-    for (struct recovered *r; (r = map_next(&n->recovered, &pos, NULL, NULL)) != NULL;) {
+    for (struct recovered *r; (r = map_next(&n->cluster.recovered, &pos, NULL, NULL)) != NULL;) {
         free(r->runs);
         free(r);
     }
-    map_deinit(&n->recovered);
-    map_init_u64(&n->recovered);
-    store_close(n->store);
-    n->store = NULL;
+    map_deinit(&n->cluster.recovered);
+    map_init_u64(&n->cluster.recovered);
+    store_close(n->cluster.store);
+    n->cluster.store = NULL;
 }
 
 enum rc node_open_store(struct node *n, struct buf *error)
@@ -88,15 +88,15 @@ enum rc node_open_store(struct node *n, struct buf *error)
     struct store_config c;
     store_config_of(n, &c);
     struct wal_report report;
-    enum rc rc = store_open(&c, on_recovered, n, &report, &n->store);
+    enum rc rc = store_open(&c, on_recovered, n, &report, &n->cluster.store);
     if (rc != RC_OK) {
         buf_printf(error, "cannot open the log store in %s: %s", n->config.data_dir, why_not(rc));
         return rc;
     }
-    n->is_log_suspect = n->is_store_suspect || report.is_corrupt;
-    n->is_memory_lost = n->is_store_suspect || (report.is_corrupt && !report.corrupt_groups_known);
+    n->cluster.is_log_suspect = n->cluster.is_store_suspect || report.is_corrupt;
+    n->cluster.is_memory_lost = n->cluster.is_store_suspect || (report.is_corrupt && !report.corrupt_groups_known);
     log_notice("recovered %u groups, %llu records, %llu MB of log; %llu bytes of an unsynced tail dropped%s",
-               map_count(&n->recovered), (unsigned long long)report.records,
+               map_count(&n->cluster.recovered), (unsigned long long)report.records,
                (unsigned long long)(report.bytes >> 20), (unsigned long long)report.dropped_tail_bytes,
                report.is_corrupt ? "; THE LOG IS DAMAGED: the replicas touched neither vote nor acknowledge"
                                  : "");
@@ -166,8 +166,8 @@ static struct mgmt_peer peer_of(void *ctx, uint32_t node_id)
 {
     struct node *n = ctx;
     struct peer_search search = {.node_id = node_id};
-    if (n->peers) {
-        peer_net_each(n->peers, match_peer, &search);
+    if (n->cluster.peers) {
+        peer_net_each(n->cluster.peers, match_peer, &search);
     }
     return search.found;
 }
@@ -189,18 +189,28 @@ static struct broker *broker_of(void *ctx, uint32_t worker)
 
 static void request_stop(void *ctx)
 {
-    ((struct node *)ctx)->stop_requested();
+    ((struct node *)ctx)->cluster.stop_requested();
 }
 
 void node_fail(struct node *n)
 {
     atomic_store_explicit(&n->shared_has_failed, true, memory_order_release);
-    n->stop_requested();
+    n->cluster.stop_requested();
 }
 
 static const char *waiting_for(void *ctx)
 {
-    return ((struct node *)ctx)->waiting;
+    return ((struct node *)ctx)->cluster.waiting;
+}
+
+static void join(void *ctx, const char *target, void (*done)(void *arg, enum rc rc, const char *text), void *arg)
+{
+    member_join(&((struct node *)ctx)->cluster, target, done, arg);
+}
+
+static void forget(void *ctx, const char *name, void (*done)(void *arg, enum rc rc, const char *text), void *arg)
+{
+    member_forget(&((struct node *)ctx)->cluster, name, done, arg);
 }
 
 // ---- worker threads ----------------------------------------------------------------------------------------------
@@ -209,7 +219,7 @@ static void on_worker_started(void *ctx)
 {
     struct node_worker *w = ctx;
     if (w->number == 0 && !w->node->app.is_stopped) {
-        member_peers_start(w->node);
+        cluster_link_start(w->node);
     }
 }
 
@@ -218,9 +228,9 @@ static void on_worker_stopping(void *ctx)
     struct node_worker *w = ctx;
     metrics_release();
     listeners_close(w);
-    if (w->number == 0 && w->node->peers) {
-        peer_net_close(w->node->peers, NULL, NULL);
-        w->node->peers = NULL;
+    if (w->number == 0 && w->node->cluster.peers) {
+        peer_net_close(w->node->cluster.peers, NULL, NULL);
+        w->node->cluster.peers = NULL;
     }
 }
 
@@ -249,7 +259,7 @@ static enum rc start_threads(struct node *n)
                                     .wake = wake_worker,
                                     .wake_ctx = n,
                                     .on_file_closed = on_file_closed};
-    TRY(wal_thread_start(&wal, store_wal(n->store), &n->wal));
+    TRY(wal_thread_start(&wal, store_wal(n->cluster.store), &n->wal));
     struct executor_config cold = {.name = "cold", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&cold, &n->cold));
     struct executor_config removal = {.name = "removal", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
@@ -275,14 +285,14 @@ enum rc node_open_metastore(struct node *n)
     struct metastore_config c = {
         .dir = dir,
         .map_bytes = node_map_bytes(),
-        .node_id = n->identity.node_id,
+        .node_id = n->cluster.identity.node_id,
         .workers = n->workers_count,
         .meta = executor_port(n->meta, 0),
         .post = node_post,
         .post_ctx = n,
         .clock = env_system_clock(),
     };
-    return metastore_open(&c, &n->metastore);
+    return metastore_open(&c, &n->cluster.metastore);
 }
 
 // A write or sync of this directory failed in an earlier process (P6): what was acknowledged may be missing,
@@ -290,11 +300,11 @@ enum rc node_open_metastore(struct node *n)
 static void look_for_mark(struct node *n)
 {
     struct disk_file *f;
-    if (n->disk->open(n->disk, "store.failed", DISK_READ, &f) != RC_OK) {
+    if (n->cluster.disk->open(n->cluster.disk, "store.failed", DISK_READ, &f) != RC_OK) {
         return;
     }
-    n->disk->close(f);
-    n->is_store_suspect = true;
+    n->cluster.disk->close(f);
+    n->cluster.is_store_suspect = true;
     log_critical("the disk failed under this node (%s/store.failed says when and how): check it", n->config.data_dir);
 }
 
@@ -302,7 +312,7 @@ static void look_for_mark(struct node *n)
 
 static enum rc open_disk(struct node *n, struct buf *error)
 {
-    enum rc rc = disk_posix_open(n->config.data_dir, &n->disk);
+    enum rc rc = disk_posix_open(n->config.data_dir, &n->cluster.disk);
     if (rc != RC_OK) {
         buf_printf(error,
                    rc == RC_BUSY ? "the data directory %s is in use by another process"
@@ -314,7 +324,7 @@ static enum rc open_disk(struct node *n, struct buf *error)
 
 static enum rc prepare(struct node *n, struct buf *error)
 {
-    enum rc rc = rejoin_prepare(n);
+    enum rc rc = rejoin_prepare(&n->cluster);
     if (rc != RC_OK) {
         buf_printf(error, "the data in %s cannot be given up to join another cluster: %s", n->config.data_dir,
                    rc_text(rc));
@@ -324,7 +334,7 @@ static enum rc prepare(struct node *n, struct buf *error)
 
 static enum rc open_identity(struct node *n, struct buf *error)
 {
-    enum rc rc = identity_open(n->disk, n->config.node_name, env_system_random, &n->identity);
+    enum rc rc = identity_open(n->cluster.disk, n->config.node_name, env_system_random, &n->cluster.identity);
     if (rc != RC_OK) {
         buf_printf(error, "the identity file in %s cannot be used: %s", n->config.data_dir,
                    rc == RC_CONFLICT ? "the directory belongs to a node of another name" : why_not(rc));
@@ -338,9 +348,14 @@ static enum rc open_identity(struct node *n, struct buf *error)
     return rc;
 }
 
+static enum rc repair_if_forced(struct node *n, struct buf *error)
+{
+    return force_repair(&n->cluster, error);
+}
+
 static enum rc look_for_force(struct node *n, struct buf *error)
 {
-    enum rc rc = force_prepare(n);
+    enum rc rc = force_prepare(&n->cluster);
     if (rc != RC_OK) {
         buf_printf(error, "the file force_boot in %s cannot be read or removed: %s", n->config.data_dir, rc_text(rc));
     }
@@ -349,7 +364,7 @@ static enum rc look_for_force(struct node *n, struct buf *error)
 
 static enum rc look_for_loss(struct node *n, struct buf *error)
 {
-    enum rc rc = lost_check(n);
+    enum rc rc = lost_check(&n->cluster);
     if (rc != RC_OK) {
         buf_printf(error, "the file rejoin in %s cannot be written: %s", n->config.data_dir, rc_text(rc));
     }
@@ -366,7 +381,7 @@ static enum rc with_room(struct node *n, enum rc (*step)(struct node *n, struct 
         if (rc != RC_NO_SPACE) {
             return rc;
         }
-        if (n->disk == NULL || !store_make_last_room(n->disk)) {
+        if (n->cluster.disk == NULL || !store_make_last_room(n->cluster.disk)) {
             if (!is_told) {
                 log_critical("%.*s; waiting for room", (int)error->len, (const char *)error->ptr);
             }
@@ -381,9 +396,10 @@ static enum rc with_room(struct node *n, enum rc (*step)(struct node *n, struct 
 
 static enum rc open_data(struct node *n, struct buf *error)
 {
-    map_init_u64(&n->recovered);
+    map_init_u64(&n->cluster.recovered);
     n->quotas = session_quotas_create();
     n->workers_count = n->config.workers;
+    cluster_link_init(n);
     TRY(with_room(n, open_disk, error));
     if (n->app.is_stopped) {
         n->workers_count = 1;
@@ -391,18 +407,18 @@ static enum rc open_data(struct node *n, struct buf *error)
     }
     uint64_t room = UINT64_MAX;
     if (measure_disk_free(n->config.data_dir, &room) == RC_OK && room < 2 * n->config.wal_file_bytes) {
-        store_make_room(n->disk);  // A start writes: a new log file, the identity.
+        store_make_room(n->cluster.disk);  // A start writes: a new log file, the identity.
     }
     TRY(with_room(n, prepare, error));
     look_for_mark(n);
     TRY(with_room(n, open_identity, error));
-    if (rejoin_check(n) != RC_OK) {
+    if (rejoin_check(&n->cluster) != RC_OK) {
         buf_printf(error, "the file rejoin in %s cannot be removed", n->config.data_dir);
         return RC_IO;
     }
     TRY(with_room(n, look_for_force, error));
     TRY(with_room(n, node_open_store, error));
-    TRY(with_room(n, force_repair, error));
+    TRY(with_room(n, repair_if_forced, error));
     return with_room(n, look_for_loss, error);
 }
 
@@ -451,8 +467,8 @@ enum rc node_start(struct node *n, struct buf *error)
         .maintenance = maintenance_set,
         .is_draining = maintenance_is_on,
         .waiting_for = waiting_for,
-        .join = member_join,
-        .forget = member_forget,
+        .join = join,
+        .forget = forget,
         .alarms = &n->alarms,
         .monitor = n->monitor,
         .listeners = listeners_json,
@@ -461,7 +477,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .amqp_connections = &n->listeners.amqp_connections,
         .ctx = n,
     };
-    node_wait_for(n, n->app.is_stopped ? "the application is stopped; start it with 'warrenctl start_app'" : "starting");
+    node_wait_for(&n->cluster, n->app.is_stopped ? "the application is stopped; start it with 'warrenctl start_app'" : "starting");
     if (rc == RC_OK) {
         n->mgmt = mgmt_create(&c);
         const struct ctl_socket_config socket = {n->config.control_socket, n->mgmt, node_post, on_admin_started, n};

@@ -19,6 +19,7 @@
 #include "node/broker/route.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
+#include "node/cluster/cluster.h"
 #include "node/ctl/ctl_socket.h"
 #include "node/config/config.h"
 #include "node/net/socket_pool.h"
@@ -33,7 +34,7 @@
 #include "node/server/worker.h"
 #include <stdatomic.h>
 
-enum { WORKERS_MAX = FRAME_WORKERS_MAX, WAITING_BYTES = PEER_TEXT_MAX + 1 };
+enum { WORKERS_MAX = FRAME_WORKERS_MAX };
 
 struct node;
 
@@ -83,53 +84,17 @@ struct node_worker {
     struct store_group lost;        // What node_memory says of a replica that lost everything.
 };
 
-// By an operator's word this node is all there is (force.c). Worker 0's once started.
-struct force {
-    bool is_looking;         // It may not be: other nodes are looked for.
-    bool is_on;              // From the start until nothing is left of what was there before.
-    bool was_on;             // The same, as of the start: for all workers.
-    bool is_meta_given_up;   // The metadata group begins a new log.
-    bool was_damaged;
-    bool is_forgetting;      // A node's record is being deleted.
-    uint32_t nodes;          // In the metadata as found.
-    struct buf others;       // Of those the others: name, 0, address, 0.
-    uint64_t at_ns, until_ns;  // Next look; end of waiting for queues.
-};
-
-// Raising the cluster's level, and following it (level.c). Worker 0's.
-struct level {
-    bool is_busy;           // The command or the job is under way.
-    uint64_t at_ns;         // Next look at the others.
-    struct job job;         // Writes `saved` and sets `rc`, which are the job's until it is back.
-    struct identity saved;
-    enum rc rc;
-};
-
-// A copy of what recovery found, kept until the group is taken over.
-struct recovered {
-    struct store_group group;
-    struct term_run *runs;
-    bool is_taken;  // A group was made with it and owns its log; written by the group's worker.
-};
-
-// OPENING: a member, whose disk has no room for the metadata store yet.
-enum membership { MEMBERSHIP_NONE, MEMBERSHIP_JOINING, MEMBERSHIP_OPENING, MEMBERSHIP_MEMBER };
-
 struct node {
     struct node_config config;
+    struct cluster cluster;
     struct tls_set tls;
     struct peer_tls peer_tls;
     struct listeners listeners;
     uint32_t discovered_count;      // Peers that DNS listed at start-up. Main thread.
-    struct disk *disk;
-    struct identity identity;       // Worker 0's once started.
-    struct store *store;
     struct wal_thread *wal;
     struct executor *cold, *removal, *meta;
     struct node_streams streams;
-    struct metastore *metastore;
     struct session_quotas *quotas;
-    struct peer_net *peers;         // Worker 0.
     struct net_share *share;        // All workers' way to `peers`.
     struct http_thread *http;
     struct mgmt *mgmt;              // Worker 0.
@@ -138,52 +103,19 @@ struct node {
     _Atomic uint32_t shared_alarms;  // alarms.all, for the other workers (relaxed; a post follows each change).
     struct node_worker workers[WORKERS_MAX];
     uint32_t workers_count;
-    struct map recovered;           // group -> struct recovered; read-only once started, but for is_taken.
 
     // Worker 0:
-    enum membership membership;
     uint32_t attached;              // Workers that have made their parts.
-    bool is_founder;
-    struct config meta_config;      // Initial one, to start the metadata group with.
-    char via[PEER_NAME_MAX + 1];    // Whom we asked to let us in.
-    uint64_t join_token, join_at_ns;  // Next time to ask.
-    uint64_t open_at_ns;            // Opening: next try.
-    uint64_t name_absent_at_ns;     // Waiting for a majority: from then on those are named that are not there.
-    char ask[PEER_NAME_MAX + 1];    // Who decides on us, as another member said; empty: nobody in particular.
-    char joined_to[PEER_NAME_MAX + 1];  // Target of join_cluster; empty: none.
-    char joined_address[PEER_ADDRESS_MAX + 1];
-    bool is_lost;                   // A member whose disk vouches for nothing (lost.c): asks to be replaced.
-    uint8_t lost_cluster_id[CLUSTER_ID_BYTES];
-    bool is_healing;                // Blank after that, by the note: joins whoever of the cluster is there.
-    bool is_rejoining;              // Blank by the note of rejoin.c: joins `joined_to` and nobody else.
-    bool is_probing;                // Alone in its cluster: waits for a greeting of `joined_to`.
-    void (*join_done)(void *arg, enum rc rc, const char *text);
-    void *join_arg;
-    uint64_t join_deadline_ns;
-    struct forgetting *forgetting;  // NULL: nobody is being forgotten.
-    uint64_t reconcile_at_ns;
     struct alarms alarms;           // Of all nodes.
     uint32_t monitor_bits;          // What the monitor says of this one.
     bool is_short;                  // The log or the store lacks the room it keeps in reserve.
     uint64_t room_at_ns;            // What waits for room is tried again.
     uint64_t alarms_at_ns;          // Other nodes' are looked at again; 0: at once.
     uint64_t stepped_down_at_ns;    // Last time this node gave up leading for a stall of its own; 0: never.
-    bool is_log_suspect;            // Damage was met at recovery, or the mark of a failed disk.
-    bool is_memory_lost;            // It concerns every replica, also those of which nothing was found.
-    bool is_store_suspect;          // The mark of a failed disk was found (node.c).
     struct app app;
-    struct force force;
-    struct level level;
     struct boot_definitions definitions;
-    bool is_founding;               // The founding command is under way.
     struct maintenance maintenance;
-    uint32_t admitting;             // Records of nodes that are let in, under way.
-    bool is_replacing;              // A member that lost its disk is being given new ids.
-    char waiting[WAITING_BYTES];    // What the node waits for; empty: it is up.
-    char waiting_logged[WAITING_BYTES];
-    void (*stop_requested)(void);   // Main thread's.
     bool (*pause)(void);            // Main thread, in node_create: waits a moment for room. True: told to end.
-    _Atomic bool shared_restart;    // After having stopped the process starts itself again. Read by main, acquire.
     _Atomic bool shared_has_failed;  // node_fail. Read by main, acquire.
     _Atomic uint32_t shared_draining;  // Workers that have not finished drain.c's work.
 };
@@ -207,7 +139,6 @@ uint64_t node_worker_turn(void *ctx);
 void node_worker_attach(struct node_worker *w);  // The node is a member: makes its parts. That worker.
 uint32_t node_worker_of(void *ctx, uint64_t group);
 void node_post(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
-const struct store_group *node_recovered(void *ctx, uint64_t group);
 
 // drain.c: hands leadership over and says good-bye to clients. Main thread; bounded to a few seconds, sooner if
 // `is_hurried` says so.
@@ -224,44 +155,6 @@ bool maintenance_is_on(void *ctx);
 void maintenance_worker_done(struct node *n, uint32_t left);
 uint64_t maintenance_turn(struct node *n, uint64_t now_ns);
 
-// member.c (worker 0)
-void member_peers_start(struct node *n);
-uint64_t member_turn(struct node *n, uint64_t now_ns);  // Returns when it wants to run again.
-void member_node_changed(void *ctx, struct span name, uint32_t node_id, struct span store_id,
-                         struct span address, bool is_known);
-void node_wait_for(struct node *n, const char *format, ...) __attribute__((format(printf, 2, 3)));
-
-MUST_USE enum rc member_set_alone(struct node *n);  // Start-up: the metadata group is to begin with this node alone.
-void member_introduce(struct node *n);             // What this node says of itself has changed: tells the others.
-void member_ask(struct node *n, const char *via);  // Sends a JOIN there, if it is time to.
-
-// lost.c: a member whose disk vouches for nothing.
-// Start-up, behind the recovery: sets is_lost if the node is to be replaced. Not if that was done for a
-// failing disk in the last ten minutes: told in the log, and it goes on as it is. Disk errors of writing the note.
-MUST_USE enum rc lost_check(struct node *n);
-// Worker 0, instead of forming: asks a member to be replaced, the one that decides if known.
-void lost_ask(struct node *n);
-// Worker 0: it was (JOIN_OK). Leaves the note and starts the process anew, which wipes the data.
-void lost_granted(struct node *n, const struct join_reply *r);
-
-// stale.c
-bool stale_is_marked(struct node *n);                 // At start-up.
-void stale_refused_by(void *node, const char *name);  // A peer_net_hooks.found_stale.
-void stale_refuse_regressed(struct node *n, const struct consensus_status *metadata);  // On the metadata leader.
-
-// force.c: force_boot.
-// Start-up, between identity and store: looks whether it was asked for and may be done. Errors of the disk.
-MUST_USE enum rc force_prepare(struct node *n);
-MUST_USE enum rc force_repair(struct node *n, struct buf *error);  // Behind the store: makes it good if it is not.
-void force_dial(struct node *n);  // Worker 0, from here on.
-uint64_t force_turn(struct node *n, uint64_t now_ns, bool is_up);
-
-// level.c (worker 0 of a member). Returns when it wants to run again.
-uint64_t level_turn(struct node *n, uint64_t now_ns);
-
-// admission.c (worker 0): a JOIN frame arrived.
-void admission_asked(struct node *n, const struct frame *f);
-
 // alarm.c (worker 0)
 void alarm_create(struct node *n);              // Before the threads start.
 void alarm_attach(struct node_worker *w);       // That worker's connections exist now.
@@ -272,20 +165,7 @@ uint64_t alarm_turn(struct node *n, uint64_t now_ns);  // Returns when it wants 
 int32_t leads_own(struct node *n);  // For the next beat.
 void leads_heard(struct node *n, uint32_t node_id, int32_t moved);
 
-// rejoin.c (worker 0, but for the first two)
-MUST_USE enum rc rejoin_prepare(struct node *n);  // Start-up, before the identity is opened: reads the note, wipes.
-MUST_USE enum rc rejoin_check(struct node *n);    // Start-up, after it.
-void rejoin_joined(struct node *n);               // The identity of a member has been written.
-bool rejoin_is_refused(struct node *n);           // Blank: the target does not talk to this node; says why.
-uint64_t rejoin_turn(struct node *n, uint64_t now_ns);
-// The member `h` of another cluster is about to give that up for ours. REFUSED_NONE: this node will be there. Else
-// *text (PEER_TEXT_MAX + 1 bytes) says why not.
-enum peer_refusal rejoin_admit(struct node *n, const struct peer_hello *h, char *text);
-// join_cluster NAME[=HOST:PORT]. `done` once: RC_OK (with a text if there was nothing to do), RC_PENDING: the
-// process starts itself again and is to be asked again; RC_INVALID, RC_CONFLICT, RC_BUSY, RC_NOT_CONNECTED,
-// RC_DENIED, RC_TIMEOUT.
-void member_join(void *ctx, const char *target, void (*done)(void *arg, enum rc rc, const char *text), void *arg);
-void member_join_end(struct node *n, enum rc rc, const char *text);
-// forget_cluster_node. RC_OK, RC_NOT_FOUND, RC_CONFLICT, RC_BUSY, RC_NO_QUORUM, RC_TIMEOUT.
-void member_forget(void *ctx, const char *name, void (*done)(void *arg, enum rc rc, const char *text), void *arg);
-uint64_t forget_turn(struct node *n, uint64_t now_ns);
+// cluster_link.c (worker 0, but for the first)
+void cluster_link_init(struct node *n);  // Before the data directory is opened.
+void cluster_link_start(struct node *n);
+uint64_t cluster_link_turn(struct node *n, uint64_t now_ns);  // Returns when it wants to run again.

@@ -24,13 +24,6 @@ void node_post(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg)
     worker_post(n->workers[worker].worker, fn, arg);
 }
 
-const struct store_group *node_recovered(void *ctx, uint64_t group)
-{
-    struct node *n = ctx;
-    struct recovered *r = map_get(&n->recovered, group);
-    return r ? &r->group : NULL;
-}
-
 // What a replica that a queue's record names has here. In a store that is damaged as a whole, nothing may
 // mean that all is lost: what was recorded before the projection was proven fresh may have promised something
 // (law 2). Queues that are made later begin like everywhere.
@@ -38,7 +31,7 @@ static const struct store_group *node_memory(void *ctx, uint64_t group, uint64_t
 {
     struct node *n = ctx;
     struct node_worker *w = &n->workers[node_worker_of(n, group)];
-    struct recovered *found = map_get(&n->recovered, group);
+    struct recovered *found = map_get(&n->cluster.recovered, group);
     if (found) {
         // Given once: a replica that comes here again after its group was deleted begins like everywhere. Who is
         // named by a record that is behind does not get it (RC_STALE of host_group_add).
@@ -49,11 +42,11 @@ static const struct store_group *node_memory(void *ctx, uint64_t group, uint64_t
     if (atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed)) {
         return NULL;
     }
-    if (n->force.was_on) {
+    if (n->cluster.force.was_on) {
         w->lost = (struct store_group){.group = group, .is_alone = true};
         return &w->lost;
     }
-    if (!n->is_memory_lost) {
+    if (!n->cluster.is_memory_lost) {
         return NULL;
     }
     log_warning("group %llu: nothing is left of this node's replica in a damaged store: it neither votes nor "
@@ -61,6 +54,12 @@ static const struct store_group *node_memory(void *ctx, uint64_t group, uint64_t
                 (unsigned long long)group);
     w->lost = (struct store_group){.group = group, .is_amnesiac = true};
     return &w->lost;
+}
+
+static void on_node_changed(void *ctx, struct span name, uint32_t node_id, struct span store_id, struct span address,
+                            bool is_known)
+{
+    member_node_changed(&((struct node *)ctx)->cluster, name, node_id, store_id, address, is_known);
 }
 
 static struct queue_service *peer_service(void *ctx, uint32_t worker)
@@ -96,7 +95,7 @@ static void retire_wal_file(void *ctx, uint64_t file_seq)
 static bool is_current(void *ctx)
 {
     struct node_worker *w = ctx;
-    return metastore_is_current(w->node->metastore, w->number);
+    return metastore_is_current(w->node->cluster.metastore, w->number);
 }
 
 static void on_led(void *ctx, void *owner)
@@ -117,7 +116,7 @@ static bool is_retired(void *ctx, uint32_t node_id)
 static uint32_t level_of_cluster(void *ctx)
 {
     struct node_worker *w = ctx;
-    return metastore_level(w->node->metastore, w->number);
+    return metastore_level(w->node->cluster.metastore, w->number);
 }
 
 static void on_lost(void *ctx, void *owner)
@@ -165,8 +164,8 @@ static void make_sessions(struct node_worker *w)
         .clock = env_system_clock(),
         .random = env_system_random,
         .cluster = {.node_name = config->node_name,
-                    .node_id = w->node->identity.node_id,
-                    .incarnation = w->node->identity.incarnation,
+                    .node_id = w->node->cluster.identity.node_id,
+                    .incarnation = w->node->cluster.identity.incarnation,
                     .worker = w->number,
                     .workers = w->node->workers_count,
                     .net = host_net(w->host),
@@ -213,11 +212,11 @@ void node_worker_attach(struct node_worker *w)
     uint64_t seed;
     env_system_random(&seed, sizeof(seed));
     struct host_config h = {
-        .node_id = n->identity.node_id,
+        .node_id = n->cluster.identity.node_id,
         .worker = w->number,
         .clock = env_system_clock(),
         .rng_seed = seed,
-        .store = n->store,
+        .store = n->cluster.store,
         .net = net_share_net(n->share, w->number),
         .worker_of = host_worker_of,
         .pass_on = pass_on,
@@ -232,8 +231,8 @@ void node_worker_attach(struct node_worker *w)
     struct queue_service_config q = {
         .host = w->host,
         .net = host_net(w->host),
-        .node_id = n->identity.node_id,
-        .incarnation = n->identity.incarnation,
+        .node_id = n->cluster.identity.node_id,
+        .incarnation = n->cluster.identity.incarnation,
         .worker = w->number,
         .workers = n->workers_count,
         .worker_of = node_worker_of,
@@ -253,9 +252,9 @@ void node_worker_attach(struct node_worker *w)
     streams_attach(w);
     struct broker_config b = {
         .worker = w->number,
-        .node_id = n->identity.node_id,
+        .node_id = n->cluster.identity.node_id,
         .node_name = n->config.node_name,
-        .metastore = n->metastore,
+        .metastore = n->cluster.metastore,
         .queues = w->queues,
         .host = w->host,
         .default_queue_type = n->config.default_queue_type,
@@ -271,13 +270,13 @@ void node_worker_attach(struct node_worker *w)
         .worker_of = node_worker_of,
         .post = node_post,
         .recovered = node_memory,
-        .node_changed = member_node_changed,
+        .node_changed = on_node_changed,
         .ctx = n,
     };
     b.cluster_name = n->config.cluster_name;
     password_algorithm_parse(n->config.password_hashing_module, &b.password_algorithm);
     w->broker = broker_create(&b);
-    metastore_subscribe(n->metastore, w->number, broker_subscriber(w->broker));
+    metastore_subscribe(n->cluster.metastore, w->number, broker_subscriber(w->broker));
     w->sockets = socket_pool_create(worker_loop(w->worker), env_system_clock());
     make_sessions(w);
     queue_hooks_attach(w);
@@ -297,7 +296,7 @@ static void drop_deleted_groups(struct node_worker *w)
     uint32_t pos = 0;
     uint64_t id;
     const bool is_kept = broker_has_unread(w->broker);
-    for (struct recovered *r; (r = map_next(&n->recovered, &pos, &id, NULL));) {
+    for (struct recovered *r; (r = map_next(&n->cluster.recovered, &pos, &id, NULL));) {
         if (id == META_GROUP_ID || node_worker_of(n, id) != w->number || r->is_taken) {
             continue;  // A group that took it owns the log, and may have been deleted with it since this node started.
         }
@@ -336,7 +335,7 @@ static void open_when_ready(struct node_worker *w)
         w->drain.phase == DRAIN_NONE && broker_is_loaded(w->broker) &&
         broker_node_find(w->broker, span_str(w->node->config.node_name))) {
         w->is_fencing = true;
-        metastore_fence(w->node->metastore, w->number, 10000, on_fenced, w);
+        metastore_fence(w->node->cluster.metastore, w->number, 10000, on_fenced, w);
     }
 }
 
@@ -363,7 +362,7 @@ uint64_t node_worker_turn(void *ctx)
             host_wal_done(w->host, s);
         }
         if (w->number == 0) {
-            next = earlier(next, metastore_turn(n->metastore));
+            next = earlier(next, metastore_turn(n->cluster.metastore));
         }
         if (w->level != level_of_cluster(w)) {
             w->level = level_of_cluster(w);
@@ -395,7 +394,7 @@ uint64_t node_worker_turn(void *ctx)
         }
     }
     if (w->number == 0 && !n->app.is_stopped) {
-        next = earlier(next, member_turn(n, clock_mono_ns(env_system_clock())));
+        next = earlier(next, cluster_link_turn(n, clock_mono_ns(env_system_clock())));
         next = earlier(next, alarm_turn(n, clock_mono_ns(env_system_clock())));
         if (n->ctl) {
             next = earlier(next, boot_definitions_turn(n, clock_mono_ns(env_system_clock())));

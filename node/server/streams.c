@@ -18,7 +18,8 @@ enum rc streams_start(struct node *n, void (*give_back)(void *ctx, uint32_t work
     char boot_id[ENV_BOOT_ID_BYTES];
     uint64_t random;
     env_system_random(&random, sizeof(random));
-    n->streams.generation = chunk_boot_begin(n->disk, span_of(boot_id, env_system_boot_id(boot_id)), random);
+    n->streams.generation =
+        chunk_boot_begin(n->cluster.disk, span_of(boot_id, env_system_boot_id(boot_id)), random);
     struct executor_config config = {
         .name = "stream-write", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&config, &n->streams.write));
@@ -39,7 +40,7 @@ void streams_stop(struct node *n)
             return;
         }
     }
-    chunk_boot_end(n->disk, n->streams.generation);
+    chunk_boot_end(n->cluster.disk, n->streams.generation);
 }
 
 // ---- what the service asks of the worker ----
@@ -132,12 +133,12 @@ void streams_attach(struct node_worker *w)
     struct node *n = w->node;
     struct worker_streams *parts = &w->stream_parts;
     struct stream_service_config config = {
-        .node_id = n->identity.node_id,
-        .incarnation = n->identity.incarnation,
+        .node_id = n->cluster.identity.node_id,
+        .incarnation = n->cluster.identity.incarnation,
         .worker = w->number,
         .workers = n->workers_count,
         .net = host_net(w->host),
-        .store = {.disk = n->disk,
+        .store = {.disk = n->cluster.disk,
                   .clock = env_system_clock(),
                   .write = executor_port(n->streams.write, w->number),
                   .sync = executor_port(n->streams.sync, w->number),
@@ -171,7 +172,8 @@ void streams_turn(struct node_worker *w)
 {
     if (stream_service_has_failed(w->streams)) {
         log_critical("a stream cannot be written because the disk failed: this node stops");
-        w->node->disk->mark_failed(w->node->disk, "a write or sync of a stream's files failed\n");
+        w->node->cluster.disk->mark_failed(w->node->cluster.disk,
+                                           "a write or sync of a stream's files failed\n");
         abort();
     }
     stream_service_turn(w->streams);

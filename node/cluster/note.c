@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The note "rejoin" (note.h). It goes before what it announces and stays until that is done, so a crash in
 // between starts it over.
-#include "node/server/note.h"
+#include "node/cluster/note.h"
 #include "consensus/chunklog/chunk_files.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -7,9 +7,7 @@
 // caught up, one change at a time.
 #include "node/base/crc32c.h"
 #include "node/base/log.h"
-#include "node/server/data_dir.h"
-#include "node/server/node.h"
-#include "node/server/supervisor.h"
+#include "node/cluster/cluster.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,19 +17,14 @@
 enum {
     META_MEMBERS_MAX = 4096,
     JOIN_RETRY_MS = 100,
-    OPEN_RETRY_MS = 500,      // Of the metadata store, on a full disk.
     JOIN_LOST_MS = 500,       // Of a node with data: answering costs a look at all queues.
     JOIN_REFUSED_MS = 2000,  // After a refusal that only an operator can cure.
-    STALL_MS = 1000,          // Age of the oldest unsynced write from which the own disk counts as stalled.
-    STALL_HEALTHY_MS = 500,   // A peer with less has a good disk (decision 7).
-    STALL_HEARD_MS = 1000,    // What it said must be this young.
-    STALL_AGAIN_MS = 30000,
     RECONCILE_MS = 20,
     RECONCILE_IDLE_MS = 1000,
     ABSENT_MS = 300,          // Who is not there then is named; most starts are over before.
 };
 
-void node_wait_for(struct node *n, const char *format, ...)
+void node_wait_for(struct cluster *n, const char *format, ...)
 {
     va_list args;
     va_start(args, format);
@@ -39,9 +32,15 @@ void node_wait_for(struct node *n, const char *format, ...)
     va_end(args);
     if (strcmp(n->waiting, n->waiting_logged) != 0 && n->waiting[0] != '\0') {
         log_notice("%s", n->waiting);
-        supervisor_notify("", n->waiting);
+        n->hooks.waiting_changed(n->hooks.ctx, n->waiting);
     }
     snprintf(n->waiting_logged, sizeof(n->waiting_logged), "%s", n->waiting);
+}
+
+const struct store_group *node_recovered(struct cluster *n, uint64_t group)
+{
+    struct recovered *r = map_get(&n->recovered, group);
+    return r ? &r->group : NULL;
 }
 
 static uint64_t now_ns(void)
@@ -49,14 +48,14 @@ static uint64_t now_ns(void)
     return clock_mono_ns(env_system_clock());
 }
 
-static void list_names(struct node *n, const char **names)
+static void list_names(struct cluster *n, const char **names)
 {
-    for (uint32_t i = 0; i < n->config.peers_count; i++) {
-        names[i] = n->config.peers[i].name;
+    for (uint32_t i = 0; i < n->config->peers_count; i++) {
+        names[i] = n->config->peers[i].name;
     }
 }
 
-static void fill_hello(struct node *n, struct peer_hello *h)
+void member_hello(struct cluster *n, struct peer_hello *h)
 {
     const char *names[CONFIG_PEERS_MAX];
     list_names(n, names);
@@ -65,7 +64,7 @@ static void fill_hello(struct node *n, struct peer_hello *h)
         .protocol_max = PEER_PROTOCOL_MAX,
         .node_id = n->identity.node_id,
         .incarnation = n->identity.incarnation,
-        .list_hash = n->is_lost ? 0 : formation_list_hash(names, n->config.peers_count),
+        .list_hash = n->is_lost ? 0 : formation_list_hash(names, n->config->peers_count),
         .feature_level = NET_LEVEL_OWN,
         .is_blank = identity_is_blank(&n->identity),
         .fsms_len = 2,
@@ -76,33 +75,22 @@ static void fill_hello(struct node *n, struct peer_hello *h)
     }
     memcpy(h->cluster_id, n->identity.cluster_id, sizeof(h->cluster_id));
     memcpy(h->store_id, n->identity.store_id, sizeof(h->store_id));
-    snprintf(h->name, sizeof(h->name), "%s", n->config.node_name);
-    snprintf(h->address, sizeof(h->address), "%s", n->config.advertised_address);
+    snprintf(h->name, sizeof(h->name), "%s", n->config->node_name);
+    snprintf(h->address, sizeof(h->address), "%s", n->config->advertised_address);
 }
 
-void member_introduce(struct node *n)
+void member_introduce(struct cluster *n)
 {
     struct peer_hello h;
-    fill_hello(n, &h);
+    member_hello(n, &h);
     peer_net_set_self(n->peers, &h);
 }
 
 // ---- becoming a member -------------------------------------------------------------------------------------------
 
-static void fail_start(struct node *n, const char *what, enum rc rc)
-{
-    struct buf cause = {0};
-    if (rc != RC_IO || !data_dir_explain(n->config.data_dir, &cause)) {
-        buf_printf(&cause, "%s", rc_text(rc));
-    }
-    log_critical("%s: %.*s", what, (int)cause.len, (const char *)cause.ptr);
-    buf_deinit(&cause);
-    node_fail(n);
-}
-
 // The members that the metadata group is started with are on disk before the identity says that we belong to
 // it: a crash in between leaves a blank node, one behind it a member that can still start. File "metadata-members".
-static enum rc meta_config_save(struct node *n)
+static enum rc meta_config_save(struct cluster *n)
 {
     struct buf b = {0};
     config_encode(&n->meta_config, &b);
@@ -112,7 +100,7 @@ static enum rc meta_config_save(struct node *n)
     return rc;
 }
 
-enum rc member_set_alone(struct node *n)
+enum rc member_set_alone(struct cluster *n)
 {
     n->meta_config = (struct config){.count = 1,
                                      .members = {{.replica_id = n->identity.replica_id,
@@ -124,7 +112,7 @@ enum rc member_set_alone(struct node *n)
 // For a member whose log names no members yet. If there is no log at all, it crashed before the first record
 // was durable: it has promised nothing, and starts as it would have then. Not so if the log is damaged:
 // nobody knows what it had promised (law 2).
-static enum rc meta_config_load(struct node *n)
+static enum rc meta_config_load(struct cluster *n)
 {
     if (n->is_log_suspect && !node_recovered(n, META_GROUP_ID)) {
         return RC_CORRUPT;
@@ -142,9 +130,8 @@ static enum rc meta_config_load(struct node *n)
     return rc == RC_OK && n->meta_config.count == 0 ? RC_CORRUPT : rc;
 }
 
-static void start_metadata(struct node *n)
+bool member_start_metadata(struct cluster *n)
 {
-    struct node_worker *w = &n->workers[0];
     const struct store_group *recovered = node_recovered(n, META_GROUP_ID);
     const bool is_known = recovered && (recovered->config.count > 0 || recovered->snapshot_config.count > 0);
     if (n->meta_config.count == 0 && !is_known && meta_config_load(n) != RC_OK) {
@@ -152,68 +139,33 @@ static void start_metadata(struct node *n)
             "the log of the metadata group is lost on this node, and with it what the node had promised. On "
             "another member: `warrenctl "
             "forget_cluster_node %s`; then delete %s and start the node: it joins anew and is filled again",
-            n->config.node_name, n->config.data_dir);
-        node_fail(n);
-        return;
+            n->config->node_name, n->config->data_dir);
+        n->hooks.fail(n->hooks.ctx);
+        return false;
     }
-    enum rc rc = metastore_start(n->metastore, w->host, n->identity.replica_id, &n->meta_config, recovered,
+    enum rc rc = metastore_start(n->metastore, n->host, n->identity.replica_id, &n->meta_config, recovered,
                                  n->is_founder);
     if (rc != RC_OK) {
-        fail_start(n, "cannot start the metadata group", rc);
-        return;
+        n->hooks.fail_start(n->hooks.ctx, "cannot start the metadata group", rc);
     }
-    mgmt_attach(n->mgmt, w->host, w->broker, w->queues, n->metastore, n->identity.node_id);
+    return rc == RC_OK;
 }
 
-// A worker has made its parts; after the last one the metadata may tell them what exists.
-static void worker_is_attached(void *arg)
+void member_await_majority(struct cluster *n)
 {
-    struct node *n = arg;
-    if (++n->attached == n->workers_count) {
-        start_metadata(n);
-    }
-}
-
-static void attach_worker(void *arg)
-{
-    struct node_worker *w = arg;
-    node_worker_attach(w);
-    node_post(w->node, 0, worker_is_attached, w->node);
-}
-
-static void open_metadata(struct node *n)
-{
-    enum rc rc = node_open_metastore(n);
-    if (rc == RC_NO_SPACE) {
-        n->membership = MEMBERSHIP_OPENING;
-        n->open_at_ns = now_ns() + OPEN_RETRY_MS * 1000000ull;
-        node_wait_for(n, "waiting for room on the disk, for the metadata store");
-        return;
-    }
-    if (rc != RC_OK) {
-        fail_start(n, "cannot open the metadata store", rc);
-        return;
-    }
     n->membership = MEMBERSHIP_MEMBER;
     n->name_absent_at_ns = now_ns() + ABSENT_MS * 1000000ull;
     node_wait_for(n, WAITING_FOR_MAJORITY);
-    // Asked before the net may bring anything for them: mailboxes keep the order.
-    for (uint32_t i = 1; i < n->workers_count; i++) {
-        node_post(n, i, attach_worker, &n->workers[i]);
-    }
-    node_worker_attach(&n->workers[0]);
-    peer_net_set_upcalls(n->peers, net_share_upcalls(n->share));
-    worker_is_attached(n);
 }
 
-static void become_member(struct node *n)
+static void become_member(struct cluster *n)
 {
     member_introduce(n);
-    open_metadata(n);
+    n->hooks.became_member(n->hooks.ctx);
 }
 
 // Of a node that founds or joins. True: it does so again when there is room.
-static bool is_for_want_of_room(struct node *n, enum rc rc)
+static bool is_for_want_of_room(struct cluster *n, enum rc rc)
 {
     if (rc == RC_NO_SPACE) {
         node_wait_for(n, "waiting for room on the disk, to become a member of the cluster");
@@ -221,7 +173,7 @@ static bool is_for_want_of_room(struct node *n, enum rc rc)
     return rc == RC_NO_SPACE;
 }
 
-static void found(struct node *n)
+static void found(struct cluster *n)
 {
     uint8_t cluster_id[CLUSTER_ID_BYTES];
     env_system_random(cluster_id, sizeof(cluster_id));
@@ -234,17 +186,17 @@ static void found(struct node *n)
         return;
     }
     if (rc != RC_OK) {
-        fail_start(n, "cannot write the identity file", rc);
+        n->hooks.fail_start(n->hooks.ctx, "cannot write the identity file", rc);
         return;
     }
-    log_notice("founding a new cluster '%s'", n->config.cluster_name);
+    log_notice("founding a new cluster '%s'", n->config->cluster_name);
     n->is_founder = true;
     become_member(n);
 }
 
 // ---- joining -----------------------------------------------------------------------------------------------------
 
-void member_ask(struct node *n, const char *via)
+void member_ask(struct cluster *n, const char *via)
 {
     if (n->membership == MEMBERSHIP_JOINING && now_ns() < n->join_at_ns) {
         return;
@@ -256,8 +208,8 @@ void member_ask(struct node *n, const char *via)
     n->join_at_ns = now_ns() + (n->is_lost ? JOIN_LOST_MS : JOIN_RETRY_MS) * 1000000ull;
     struct join_request r = {.token = ++n->join_token, .has_data = n->is_lost};
     memcpy(r.store_id, n->identity.store_id, sizeof(r.store_id));
-    snprintf(r.name, sizeof(r.name), "%s", n->config.node_name);
-    snprintf(r.address, sizeof(r.address), "%s", n->config.advertised_address);
+    snprintf(r.name, sizeof(r.name), "%s", n->config->node_name);
+    snprintf(r.address, sizeof(r.address), "%s", n->config->advertised_address);
     snprintf(n->via, sizeof(n->via), "%s", via);
     struct buf envelope = {0};
     join_request_encode(&envelope, &r);
@@ -270,7 +222,7 @@ void member_ask(struct node *n, const char *via)
     buf_deinit(&envelope);
 }
 
-static void joined(struct node *n, const struct join_reply *r)
+static void joined(struct cluster *n, const struct join_reply *r)
 {
     n->meta_config = (struct config){0};
     for (uint32_t i = 0; i < r->members_len && i < LIMIT_MEMBERS; i++) {
@@ -287,11 +239,11 @@ static void joined(struct node *n, const struct join_reply *r)
         return;
     }
     if (rc != RC_OK) {
-        fail_start(n, "cannot write the identity file", rc);
+        n->hooks.fail_start(n->hooks.ctx, "cannot write the identity file", rc);
         return;
     }
     for (uint32_t i = 0; i < r->nodes_len; i++) {
-        if (strcmp(r->nodes[i].name, n->config.node_name) != 0 &&
+        if (strcmp(r->nodes[i].name, n->config->node_name) != 0 &&
             peer_net_add(n->peers, r->nodes[i].name, r->nodes[i].address, r->nodes[i].node_id,
                          r->nodes[i].store_id) != RC_OK) {
             log_warning("cannot add node %s at %s", r->nodes[i].name, r->nodes[i].address);
@@ -303,7 +255,7 @@ static void joined(struct node *n, const struct join_reply *r)
 }
 
 // The member asked is not the one to decide: another is, which may have to be dialled first.
-static void ask_there(struct node *n, const struct join_reply *r)
+static void ask_there(struct cluster *n, const struct join_reply *r)
 {
     if (strcmp(n->ask, r->ask) != 0) {
         snprintf(n->ask, sizeof(n->ask), "%s", r->ask);
@@ -313,7 +265,7 @@ static void ask_there(struct node *n, const struct join_reply *r)
     }
 }
 
-static void on_join_reply(struct node *n, const struct frame *f)
+static void on_join_reply(struct cluster *n, const struct frame *f)
 {
     struct join_reply r;
     if (join_reply_decode(f->envelope, &r) != RC_OK) {
@@ -339,9 +291,8 @@ static void on_join_reply(struct node *n, const struct frame *f)
     join_reply_deinit(&r);
 }
 
-static void on_join_frame(void *ctx, const char *name, const struct frame *f)
+void member_join_frame(struct cluster *n, const char *name, const struct frame *f)
 {
-    struct node *n = ctx;
     (void)name;
     if (f->type == FRAME_JOIN) {
         admission_asked(n, f);
@@ -352,25 +303,24 @@ static void on_join_frame(void *ctx, const char *name, const struct frame *f)
 
 // The name's record with ids above ours: they were given to a node with another disk. Records come in the
 // order in which they were committed, so ours may pass by on the way; ids only rise.
-static void look_at_own_record(struct node *n, uint32_t node_id, bool is_known)
+static void look_at_own_record(struct cluster *n, uint32_t node_id, bool is_known)
 {
     if (is_known && node_id > n->identity.node_id) {
         log_critical("the cluster knows %s by another disk than %s: that one was started under this name and "
                      "took this node's place. Delete the data directory "
                      "and start the node: it joins anew and is filled from the others",
-                     n->config.node_name, n->config.data_dir);
-        node_fail(n);
+                     n->config->node_name, n->config->data_dir);
+        n->hooks.fail(n->hooks.ctx);
     }
 }
 
-void member_node_changed(void *ctx, struct span name, uint32_t node_id, struct span store_id,
+void member_node_changed(struct cluster *n, struct span name, uint32_t node_id, struct span store_id,
                          struct span address, bool is_known)
 {
-    struct node *n = ctx;
     char node[PEER_NAME_MAX + 1], where[PEER_ADDRESS_MAX + 1];
     snprintf(node, sizeof(node), "%.*s", (int)name.len, (const char *)name.ptr);
     snprintf(where, sizeof(where), "%.*s", (int)address.len, (const char *)address.ptr);
-    if (strcmp(node, n->config.node_name) == 0) {
+    if (strcmp(node, n->config->node_name) == 0) {
         look_at_own_record(n, node_id, is_known);
         return;
     }
@@ -386,7 +336,7 @@ void member_node_changed(void *ctx, struct span name, uint32_t node_id, struct s
 // ---- the metadata group follows the nodes ------------------------------------------------------------------------
 
 struct reconcile {
-    struct node *node;
+    struct cluster *node;
     struct group *group;
     const struct config *config;
     bool is_changing;  // A change is under way: no other.
@@ -436,7 +386,7 @@ static void look_for_replica(void *ctx, const struct broker_node *b)
 // is proof (law 3).
 static void remove_retired(struct reconcile *r, uint64_t commit)
 {
-    struct node *n = r->node;
+    struct cluster *n = r->node;
     if (metastore_seen(n->metastore, 0) < commit) {
         r->is_waiting = r->is_changing = true;
         return;
@@ -444,7 +394,7 @@ static void remove_retired(struct reconcile *r, uint64_t commit)
     for (uint32_t i = 0; i < r->config->count && !r->is_changing; i++) {
         const struct member m = r->config->members[i];
         struct record_of record = {.replica_id = m.replica_id};
-        broker_node_each(n->workers[0].broker, look_for_replica, &record);
+        broker_node_each(n->broker, look_for_replica, &record);
         if (!record.is_there && m.replica_id != n->identity.replica_id) {
             char id[48];
             const int len = snprintf(id, sizeof(id), "%u, which was forgotten or lost its disk", m.node_id);
@@ -455,33 +405,33 @@ static void remove_retired(struct reconcile *r, uint64_t commit)
 
 static void on_founded(void *ctx, const struct meta_result *r)
 {
-    struct node *n = ctx;
+    struct cluster *n = ctx;
     n->is_founding = false;
     if (r->rc != RC_OK && r->rc != RC_EXISTS) {
         log_warning("the founding record was not written: %s; trying again", rc_text(r->rc));
     }
 }
 
-static void write_founding(struct node *n)
+static void write_founding(struct cluster *n)
 {
     struct broker_founding f = {
-        .node_name = span_str(n->config.node_name),
+        .node_name = span_str(n->config->node_name),
         .store_id = span_of(n->identity.store_id, STORE_ID_BYTES),
-        .address = span_str(n->config.advertised_address),
+        .address = span_str(n->config->advertised_address),
         .node_id = n->identity.node_id,
         .replica_id = n->identity.replica_id,
-        .has_defaults = !n->config.load_definitions,
-        .vhost = n->config.default_vhost,
-        .user = n->config.default_user,
-        .password = n->config.default_pass,
-        .tags = (const char *const *)n->config.default_user_tags.items,
-        .tags_count = n->config.default_user_tags.count,
-        .configure = n->config.default_configure,
-        .write = n->config.default_write,
-        .read = n->config.default_read,
+        .has_defaults = !n->config->load_definitions,
+        .vhost = n->config->default_vhost,
+        .user = n->config->default_user,
+        .password = n->config->default_pass,
+        .tags = (const char *const *)n->config->default_user_tags.items,
+        .tags_count = n->config->default_user_tags.count,
+        .configure = n->config->default_configure,
+        .write = n->config->default_write,
+        .read = n->config->default_read,
     };
     n->is_founding = true;
-    broker_found(n->workers[0].broker, &f, on_founded, n);
+    broker_found(n->broker, &f, on_founded, n);
 }
 
 static void count_node(void *ctx, const struct broker_node *b)
@@ -490,7 +440,7 @@ static void count_node(void *ctx, const struct broker_node *b)
     ++*(uint32_t *)ctx;
 }
 
-static uint64_t reconcile(struct node *n, uint64_t now)
+static uint64_t reconcile(struct cluster *n, uint64_t now)
 {
     struct group *g = metastore_group(n->metastore);
     if (now < n->reconcile_at_ns || !g) {
@@ -499,9 +449,9 @@ static uint64_t reconcile(struct node *n, uint64_t now)
     struct consensus_status s;
     group_status(g, &s);
     struct reconcile r = {.node = n, .group = g, .config = s.config};
-    if (s.role == ROLE_LEADER && s.is_ready && broker_is_loaded(n->workers[0].broker)) {
+    if (s.role == ROLE_LEADER && s.is_ready && broker_is_loaded(n->broker)) {
         uint32_t nodes = 0;
-        broker_node_each(n->workers[0].broker, count_node, &nodes);
+        broker_node_each(n->broker, count_node, &nodes);
         if (nodes == 0 && !n->is_founding) {
             write_founding(n);
         }
@@ -509,26 +459,19 @@ static uint64_t reconcile(struct node *n, uint64_t now)
             stale_refuse_regressed(n, &s);
             remove_retired(&r, s.commit);
         }
-        broker_node_each(n->workers[0].broker, add_or_promote, &r);
+        broker_node_each(n->broker, add_or_promote, &r);
     }
-    bool is_incomplete = !broker_node_find(n->workers[0].broker, span_str(n->config.node_name));
+    bool is_incomplete = !broker_node_find(n->broker, span_str(n->config->node_name));
     n->reconcile_at_ns = now + (r.is_waiting || is_incomplete ? RECONCILE_MS : RECONCILE_IDLE_MS) * 1000000ull;
     return n->reconcile_at_ns;
 }
 
 // ---- peers, turn -------------------------------------------------------------------------------------------------
 
-static void on_peers_changed(void *ctx)
-{
-    ((struct node *)ctx)->alarms_at_ns = 0;
-    worker_wake(((struct node *)ctx)->workers[0].worker);
-}
-
 // A node that was forgotten is told so.
-static enum peer_refusal admit(void *ctx, const struct peer_hello *h, char *text)
+enum peer_refusal member_admit(struct cluster *n, const struct peer_hello *h, char *text)
 {
-    struct node *n = ctx;
-    struct broker *b = n->workers[0].broker;
+    struct broker *b = n->broker;
     const bool is_of_ours = memcmp(h->cluster_id, n->identity.cluster_id, CLUSTER_ID_BYTES) == 0;
     if (!h->is_blank && !identity_is_blank(&n->identity) && !is_of_ours) {
         return rejoin_admit(n, h, text);
@@ -539,90 +482,15 @@ static enum peer_refusal admit(void *ctx, const struct peer_hello *h, char *text
     snprintf(text, PEER_TEXT_MAX + 1,
              "node %.255s thinks it is a member of the cluster of node %.255s, but that disagrees: it was "
              "forgotten. Delete its data directory and start it again to take it in as a new node",
-             h->name, n->config.node_name);
+             h->name, n->config->node_name);
     return REFUSED_DENIED;
 }
 
-static void on_beat(void *ctx, uint32_t node_id, const struct peer_beat *b)
+void member_start(struct cluster *n)
 {
-    struct node *n = ctx;
-    alarm_beat(n, node_id, b);
-    leads_heard(n, node_id, (int32_t)b->leads_moved);
-}
-
-static void fill_beat(void *ctx, struct peer_beat *b)
-{
-    struct node *n = ctx;
-    b->worker_progress = 0;
-    for (uint32_t i = 0; i < n->workers_count; i++) {
-        b->worker_progress += atomic_load_explicit(&n->workers[i].shared_turns, memory_order_relaxed);
-    }
-    b->wal_age_ms = wal_thread_age_ns(n->wal) / 1000000u;
-    b->alarms = n->alarms.own;
-    b->leads_moved = leads_own(n);
-    struct group *g = n->metastore ? metastore_group(n->metastore) : NULL;
-    if (g) {
-        struct consensus_status s;
-        group_status(g, &s);
-        b->meta_commit = s.commit;
-    }
-}
-
-static void on_tool_connected(void *ctx, const struct transport *t)
-{
-    ctl_socket_adopt(((struct node *)ctx)->ctl, t);
-}
-
-static void start_tls(void *context, struct transport *t, const char *host)
-{
-    tls_start(context, t, host);
-}
-
-void member_peers_start(struct node *n)
-{
-    n->peer_tls = (struct peer_tls){.is_dialled = n->config.cluster_tls_mode >= CLUSTER_TLS_PREFER,
-                                    .is_required = n->config.cluster_tls_mode == CLUSTER_TLS_REQUIRE,
-                                    .start = start_tls,
-                                    .handshake = tls_handshake,
-                                    .failure = tls_failure,
-                                    .names_host = tls_peer_names_host,
-                                    .ctx = n->tls.contexts[TLS_FOR_CLUSTER]};
-    // Without a secret of its own cluster a node knows nobody, and nobody may know what would let him in.
-    uint8_t nobodys[32];
-    env_system_random(nobodys, sizeof(nobodys));
-    struct peer_net_config c = {
-        .loop = worker_loop(n->workers[0].worker),
-        .clock = env_system_clock(),
-        .random = env_system_random,
-        .listen = n->config.cluster_address,
-        .greetings_max = n->listeners.reserved_files / 4,
-        .tls = n->peer_tls.ctx ? &n->peer_tls : NULL,
-        .secret = n->config.cluster_secret ? span_str(n->config.cluster_secret) : span_of(nobodys, sizeof(nobodys)),
-        .hooks = {.changed = on_peers_changed,
-                  .join_frame = on_join_frame,
-                  .admit = admit,
-                  .found_stale = stale_refused_by,
-                  .tool_connected = on_tool_connected,
-                  .beat_fill = fill_beat,
-                  .beat_seen = on_beat,
-                  .ctx = n},
-    };
-    fill_hello(n, &c.self);
-    enum rc rc = peer_net_create(&c, &n->peers);
-    if (rc != RC_OK) {
-        log_critical("cannot listen for other nodes on %s: %s", n->config.cluster_address,
-                     rc == RC_BUSY ? "address in use" : rc_text(rc));
-        node_fail(n);
-        return;
-    }
-    struct net_share_config share = {.net = peer_net_net(n->peers),
-                                     .workers = n->workers_count,
-                                     .post = node_post,
-                                     .post_ctx = n};
-    n->share = net_share_create(&share);
-    for (uint32_t i = 0; i < n->config.peers_count; i++) {
-        const struct config_peer *p = &n->config.peers[i];
-        if (strcmp(p->name, n->config.node_name) != 0 &&
+    for (uint32_t i = 0; i < n->config->peers_count; i++) {
+        const struct config_peer *p = &n->config->peers[i];
+        if (strcmp(p->name, n->config->node_name) != 0 &&
             peer_net_add(n->peers, p->name, p->address, 0, NULL) != RC_OK) {
             log_error("the address '%s' of node %s is not usable", p->address, p->name);
         }
@@ -635,10 +503,10 @@ void member_peers_start(struct node *n)
     }
 }
 
-static uint64_t form(struct node *n, uint64_t now)
+static uint64_t form(struct cluster *n, uint64_t now)
 {
     const char *names[CONFIG_PEERS_MAX + 1];
-    uint32_t count = n->config.peers_count;
+    uint32_t count = n->config->peers_count;
     list_names(n, names);
     if (n->is_lost || n->is_healing) {
         lost_ask(n);
@@ -668,56 +536,6 @@ static uint64_t form(struct node *n, uint64_t now)
     return now + JOIN_RETRY_MS * 1000000ull;
 }
 
-// ---- a stalled disk -----------------------------------------------------------------------------------------------
-
-struct disks {
-    uint64_t now;
-    uint32_t peers, healthy;
-};
-
-static void count_disk(void *ctx, const struct peer_info *p)
-{
-    struct disks *d = ctx;
-    if (p->node_id == 0) {
-        return;
-    }
-    d->peers++;
-    d->healthy += p->verdict == NODE_ALIVE && d->now - p->heard_ns < STALL_HEARD_MS * 1000000ull &&
-                  p->beat.wal_age_ms < STALL_HEALTHY_MS;
-}
-
-static void step_down(void *arg)
-{
-    struct node_worker *w = arg;
-    if (w->host) {
-        host_step_down_all(w->host);
-    }
-}
-
-// Decision 7: a node gives up leading for its own stall only if a majority of its peers are better off, and
-// rarely: if all disks stall, or this one does again and again, moving the lead about helps nobody.
-static uint64_t stall_turn(struct node *n, uint64_t now)
-{
-    const uint64_t age = wal_thread_age_ns(n->wal);
-    if (age < STALL_MS * 1000000ull ||
-        (n->stepped_down_at_ns != 0 && now - n->stepped_down_at_ns < STALL_AGAIN_MS * 1000000ull)) {
-        return UINT64_MAX;  // Beats arrive all the time: that is often enough to look.
-    }
-    struct disks d = {.now = now};
-    peer_net_each(n->peers, count_disk, &d);
-    if (d.healthy * 2 <= d.peers || d.peers == 0) {
-        return UINT64_MAX;
-    }
-    n->stepped_down_at_ns = now;
-    log_warning("this node's disk has not finished a write for %llu ms, %u of %u other nodes' disks do: "
-                "giving up the lead of all groups",
-                (unsigned long long)(age / 1000000u), d.healthy, d.peers);
-    for (uint32_t i = 0; i < n->workers_count; i++) {
-        node_post(n, i, step_down, &n->workers[i]);
-    }
-    return UINT64_MAX;
-}
-
 static uint64_t earlier(uint64_t a, uint64_t b)
 {
     return a < b ? a : b;
@@ -737,7 +555,7 @@ static void add_absent(void *ctx, const struct peer_info *p)
 }
 
 // A node that has come back waits without limit, and says for whom.
-static uint64_t wait_for_majority(struct node *n, uint64_t now)
+static uint64_t wait_for_majority(struct cluster *n, uint64_t now)
 {
     if (now < n->name_absent_at_ns) {
         return n->name_absent_at_ns;
@@ -748,7 +566,7 @@ static uint64_t wait_for_majority(struct node *n, uint64_t now)
     return UINT64_MAX;  // Whoever comes or goes wakes the worker.
 }
 
-uint64_t member_turn(struct node *n, uint64_t now)
+uint64_t member_turn(struct cluster *n, uint64_t now, bool is_up)
 {
     if (!n->peers) {
         return UINT64_MAX;
@@ -758,21 +576,17 @@ uint64_t member_turn(struct node *n, uint64_t now)
     }
     if (n->membership == MEMBERSHIP_OPENING) {
         if (now >= n->open_at_ns) {
-            open_metadata(n);
+            n->hooks.became_member(n->hooks.ctx);
         }
         return n->membership == MEMBERSHIP_OPENING ? n->open_at_ns : now;
     }
     if (n->membership != MEMBERSHIP_MEMBER) {
         return earlier(form(n, now), force_turn(n, now, false));
     }
-    bool is_up = true;
-    for (uint32_t i = 0; i < n->workers_count; i++) {
-        is_up = is_up && atomic_load_explicit(&n->workers[i].shared_is_fenced, memory_order_relaxed);
-    }
     if (is_up && n->waiting[0] != '\0') {
         n->waiting[0] = '\0';
-        supervisor_notify("READY=1", "running");
-        log_notice("node %s is up", n->config.node_name);
+        n->hooks.waiting_changed(n->hooks.ctx, "");
+        log_notice("node %s is up", n->config->node_name);
         member_join_end(n, RC_OK, NULL);
     }
     uint64_t next = reconcile(n, now);
@@ -780,7 +594,5 @@ uint64_t member_turn(struct node *n, uint64_t now)
     next = earlier(next, force_turn(n, now, is_up));
     next = earlier(next, level_turn(n, now));
     next = earlier(next, rejoin_turn(n, now));
-    next = earlier(next, forget_turn(n, now));
-    next = earlier(next, maintenance_turn(n, now));
-    return earlier(next, stall_turn(n, now));
+    return earlier(next, forget_turn(n, now));
 }

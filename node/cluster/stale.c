@@ -5,10 +5,10 @@
 // nodes notice: it reuses or lowers its incarnation, or the metadata leader finds that it has lost entries.
 // They refuse it. It then leaves a marker file and restarts, and lost.c has it replaced under a new identity.
 #include "node/base/log.h"
-#include "node/server/node.h"
-#include "node/server/note.h"
+#include "node/cluster/cluster.h"
+#include "node/cluster/note.h"
 
-bool stale_is_marked(struct node *n)
+bool stale_is_marked(struct cluster *n)
 {
     struct disk_file *file;
     if (n->force.was_on || n->disk->open(n->disk, STALE_FILE, DISK_READ, &file) != RC_OK) {
@@ -18,27 +18,26 @@ bool stale_is_marked(struct node *n)
     return true;
 }
 
-void stale_refused_by(void *ctx, const char *name)
+void stale_refused_by(struct cluster *n, const char *name)
 {
-    struct node *n = ctx;
     if (identity_is_blank(&n->identity) || atomic_load_explicit(&n->shared_restart, memory_order_relaxed)) {
         return;
     }
     const enum rc rc = disk_replace(n->disk, ".", STALE_FILE, span_str(name));
     if (rc != RC_OK) {
-        log_critical("cannot write %s/" STALE_FILE ": %s", n->config.data_dir, rc_text(rc));
-        node_fail(n);
+        log_critical("cannot write %s/" STALE_FILE ": %s", n->config->data_dir, rc_text(rc));
+        n->hooks.fail(n->hooks.ctx);
         return;
     }
     log_critical("node %s has seen a later state of this node, so %s is an old copy. The node restarts and "
                  "asks to be replaced. To restore the whole cluster from copies instead, stop every node and "
                  "delete the file " STALE_FILE " there before you start any",
-                 name, n->config.data_dir);
+                 name, n->config->data_dir);
     atomic_store_explicit(&n->shared_restart, true, memory_order_release);
     n->stop_requested();
 }
 
-void stale_refuse_regressed(struct node *n, const struct consensus_status *metadata)
+void stale_refuse_regressed(struct cluster *n, const struct consensus_status *metadata)
 {
     for (uint32_t i = 0; metadata->regressed > 0 && i < metadata->config->count; i++) {
         if (metadata->regressed_at >> i & 1) {

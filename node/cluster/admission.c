@@ -13,18 +13,18 @@
 // names its ids.
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include "node/server/node.h"
+#include "node/cluster/cluster.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 // One request whose record is being committed.
 struct admitting {
-    struct node *node;
+    struct cluster *node;
     struct join_request request;
     bool is_replacing;
 };
 
-static void send_reply(struct node *n, const char *to, const struct join_reply *r)
+static void send_reply(struct cluster *n, const char *to, const struct join_reply *r)
 {
     struct buf envelope = {0};
     join_reply_encode(&envelope, r);
@@ -34,7 +34,7 @@ static void send_reply(struct node *n, const char *to, const struct join_reply *
 }
 
 // `ask`: who decides instead, or NULL.
-static void refuse(struct node *n, const struct join_request *q, enum join_result result, const char *text,
+static void refuse(struct cluster *n, const struct join_request *q, enum join_result result, const char *text,
                    const struct broker_node *ask)
 {
     struct join_reply r = {.token = q->token, .result = result};
@@ -63,7 +63,7 @@ static void add_node(void *ctx, const struct broker_node *b)
     snprintf(j->address, sizeof(j->address), "%.*s", (int)b->address.len, (const char *)b->address.ptr);
 }
 
-static void accept_node(struct node *n, const struct join_request *q, const struct broker_node *known)
+static void accept_node(struct cluster *n, const struct join_request *q, const struct broker_node *known)
 {
     struct consensus_status s;
     group_status(metastore_group(n->metastore), &s);
@@ -80,7 +80,7 @@ static void accept_node(struct node *n, const struct join_request *q, const stru
     }
     r.nodes = calloc(JOIN_NODES_MAX, sizeof(*r.nodes));
     struct node_table t = {&r};
-    broker_node_each(n->workers[0].broker, add_node, &t);
+    broker_node_each(n->broker, add_node, &t);
     send_reply(n, q->name, &r);
     free(r.nodes);
 }
@@ -93,10 +93,10 @@ static bool is_its_store(const struct broker_node *known, const struct join_requ
 static void on_recorded(void *ctx, const struct broker_result *result)
 {
     struct admitting *a = ctx;
-    struct node *n = a->node;
+    struct cluster *n = a->node;
     n->is_replacing = n->is_replacing && !a->is_replacing;
     n->admitting--;
-    const struct broker_node *known = broker_node_find(n->workers[0].broker, span_str(a->request.name));
+    const struct broker_node *known = broker_node_find(n->broker, span_str(a->request.name));
     if (result->rc == RC_OK && known && !is_its_store(known, &a->request)) {
         refuse(n, &a->request, JOIN_RETRY, "another node of this name was faster", NULL);
     } else if (result->rc == RC_OK && known) {
@@ -109,7 +109,7 @@ static void on_recorded(void *ctx, const struct broker_result *result)
 }
 
 struct voters {
-    struct node *node;
+    struct cluster *node;
     uint32_t lost;  // Node id of the member that lost its disk.
     char missing[200];
 };
@@ -117,7 +117,7 @@ struct voters {
 static bool is_here(struct voters *v, uint32_t node_id)
 {
     return node_id != v->lost &&
-           (node_id == v->node->identity.node_id || host_node_is_alive(v->node->workers[0].host, node_id));
+           (node_id == v->node->identity.node_id || host_node_is_alive(v->node->host, node_id));
 }
 
 static void count_voters(struct voters *v, const struct config *c, struct admission_view *out)
@@ -127,7 +127,7 @@ static void count_voters(struct voters *v, const struct config *c, struct admiss
             continue;
         }
         const uint32_t id = c->members[i].node_id;
-        const struct broker_node *b = broker_node_by_id(v->node->workers[0].broker, id);
+        const struct broker_node *b = broker_node_by_id(v->node->broker, id);
         out->voters++;
         if (is_here(v, id)) {
             out->voters_up++;
@@ -170,13 +170,13 @@ static void look_at_vhost(void *ctx, struct broker_vhost *v, struct span name)
 
 // The node still has the disk, however doubtful: it may hold what a queue without a majority of its other
 // members lacks.
-static bool is_needed(struct node *n, const struct join_request *q, struct voters *v)
+static bool is_needed(struct cluster *n, const struct join_request *q, struct voters *v)
 {
     if (!q->has_data) {
         return false;
     }
     struct at_risk r = {.voters = v};
-    broker_vhost_each(n->workers[0].broker, look_at_vhost, &r);
+    broker_vhost_each(n->broker, look_at_vhost, &r);
     if (r.count > 0) {
         char text[PEER_TEXT_MAX + 1];
         if (r.is_first_single) {
@@ -189,9 +189,9 @@ static bool is_needed(struct node *n, const struct join_request *q, struct voter
     return r.count > 0;
 }
 
-static void make_record(struct node *n, const struct join_request *q, const struct broker_node *known)
+static void make_record(struct cluster *n, const struct join_request *q, const struct broker_node *known)
 {
-    struct broker *b = n->workers[0].broker;
+    struct broker *b = n->broker;
     struct admitting *a = mem_zalloc(sizeof(*a));
     *a = (struct admitting){.node = n, .request = *q, .is_replacing = known != NULL};
     n->admitting++;
@@ -206,9 +206,9 @@ static void make_record(struct node *n, const struct join_request *q, const stru
     }
 }
 
-static void answer(struct node *n, const struct join_request *q)
+static void answer(struct cluster *n, const struct join_request *q)
 {
-    struct broker *b = n->workers[0].broker;
+    struct broker *b = n->broker;
     const struct broker_node *known = broker_node_find(b, span_str(q->name));
     struct consensus_status s;
     group_status(metastore_group(n->metastore), &s);
@@ -221,7 +221,7 @@ static void answer(struct node *n, const struct join_request *q)
     struct admission_view v = {
         .is_known = known != NULL,
         .is_same_store = known && is_its_store(known, q),
-        .is_former_alive = known && host_node_is_alive(n->workers[0].host, known->node_id),
+        .is_former_alive = known && host_node_is_alive(n->host, known->node_id),
         .is_leading = s.role == ROLE_LEADER && s.is_ready,
         .leader = leader_name,
         .is_changing = n->is_replacing,
@@ -249,16 +249,16 @@ static void answer(struct node *n, const struct join_request *q)
     }
 }
 
-void admission_asked(struct node *n, const struct frame *f)
+void admission_asked(struct cluster *n, const struct frame *f)
 {
     struct join_request q;
     if (join_request_decode(f->envelope, &q) != RC_OK) {
         return;
     }
-    struct broker *b = n->workers[0].broker;
+    struct broker *b = n->broker;
     // Nobody is let in before the founding record is there: it stands for the cluster.
     if (n->membership != MEMBERSHIP_MEMBER || !broker_is_loaded(b) || !metastore_group(n->metastore) ||
-        !broker_node_find(b, span_str(n->config.node_name))) {
+        !broker_node_find(b, span_str(n->config->node_name))) {
         refuse(n, &q, JOIN_RETRY, "this node is not up yet itself", NULL);
         return;
     }

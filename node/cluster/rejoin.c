@@ -24,8 +24,8 @@
 // one is a reason to refuse. Who asked is answered when all have taken it out, or after 10 s.
 #include "node/base/log.h"
 #include "node/base/mem.h"
-#include "node/server/node.h"
-#include "node/server/note.h"
+#include "node/cluster/cluster.h"
+#include "node/cluster/note.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -45,13 +45,13 @@ static uint64_t now_ns(void)
 
 // ---- at start-up -------------------------------------------------------------------------------------------------
 
-static void take_target(struct node *n, const struct note *t)
+static void take_target(struct cluster *n, const struct note *t)
 {
     snprintf(n->joined_to, sizeof(n->joined_to), "%s", t->name);
     snprintf(n->joined_address, sizeof(n->joined_address), "%s", t->address);
 }
 
-enum rc rejoin_prepare(struct node *n)
+enum rc rejoin_prepare(struct cluster *n)
 {
     struct note t;
     enum rc rc = note_read(n->disk, &t);
@@ -66,9 +66,9 @@ enum rc rejoin_prepare(struct node *n)
     take_target(n, &t);
     if (t.kind == NOTE_WIPE) {
         log_notice("giving up the data of this node to join the cluster of %s", n->joined_to);
-        TRY(t.has_store_id ? note_wipe(n->disk) : note_set_aside(n->disk, n->config.data_dir));
+        TRY(t.has_store_id ? note_wipe(n->disk) : note_set_aside(n->disk, n->config->data_dir));
         if (t.has_store_id) {
-            TRY(identity_make(n->disk, n->config.node_name, t.store_id, t.incarnation));
+            TRY(identity_make(n->disk, n->config->node_name, t.store_id, t.incarnation));
         }
         t.kind = NOTE_JOIN;
         TRY(note_write(n->disk, &t));
@@ -78,7 +78,7 @@ enum rc rejoin_prepare(struct node *n)
     return RC_OK;
 }
 
-enum rc rejoin_check(struct node *n)
+enum rc rejoin_check(struct cluster *n)
 {
     if (!n->is_rejoining || identity_is_blank(&n->identity)) {
         return RC_OK;
@@ -88,7 +88,7 @@ enum rc rejoin_check(struct node *n)
     return note_remove(n->disk);
 }
 
-void rejoin_joined(struct node *n)
+void rejoin_joined(struct cluster *n)
 {
     n->joined_to[0] = '\0';
     if (n->is_rejoining) {
@@ -101,7 +101,7 @@ void rejoin_joined(struct node *n)
 
 // ---- joining -----------------------------------------------------------------------------------------------------
 
-static enum rc write_note(struct node *n, enum note_kind kind)
+static enum rc write_note(struct cluster *n, enum note_kind kind)
 {
     struct note t = {.kind = kind};
     snprintf(t.name, sizeof(t.name), "%s", n->joined_to);
@@ -109,7 +109,7 @@ static enum rc write_note(struct node *n, enum note_kind kind)
     return note_write(n->disk, &t);
 }
 
-void member_join_end(struct node *n, enum rc rc, const char *text)
+void member_join_end(struct cluster *n, enum rc rc, const char *text)
 {
     if (n->join_done) {
         void (*done)(void *arg, enum rc rc, const char *text) = n->join_done;
@@ -124,14 +124,14 @@ static void count_node(void *ctx, const struct broker_node *b)
     ++*(uint32_t *)ctx;
 }
 
-static uint32_t nodes_count(struct node *n)
+static uint32_t nodes_count(struct cluster *n)
 {
     uint32_t nodes = 0;
-    broker_node_each(n->workers[0].broker, count_node, &nodes);
+    broker_node_each(n->broker, count_node, &nodes);
     return nodes;
 }
 
-static void split_target(struct node *n, const char *target, char *name, char *address)
+static void split_target(struct cluster *n, const char *target, char *name, char *address)
 {
     const char *equals = strchr(target, '=');
     snprintf(name, PEER_NAME_MAX + 1, "%.*s", (int)(equals ? equals - target : (long)strlen(target)), target);
@@ -141,15 +141,15 @@ static void split_target(struct node *n, const char *target, char *name, char *a
              : host ? host + 1
                     : name,
              equals ? "" : ":25672");
-    for (uint32_t i = 0; i < n->config.peers_count && !equals; i++) {
-        if (strcmp(n->config.peers[i].name, name) == 0) {
-            snprintf(address, PEER_ADDRESS_MAX + 1, "%s", n->config.peers[i].address);
+    for (uint32_t i = 0; i < n->config->peers_count && !equals; i++) {
+        if (strcmp(n->config->peers[i].name, name) == 0) {
+            snprintf(address, PEER_ADDRESS_MAX + 1, "%s", n->config->peers[i].address);
         }
     }
 }
 
 // A member that is alone: does the other node answer?
-static void probe(struct node *n)
+static void probe(struct cluster *n)
 {
     n->is_probing = true;
     n->join_deadline_ns = now_ns() + PROBE_MS * NS_PER_MS;
@@ -167,7 +167,7 @@ static bool is_word(const char *s)
     return s[0] != '\0';
 }
 
-static enum rc is_joinable(struct node *n, const char *name, const char *address, char *text, size_t size)
+static enum rc is_joinable(struct cluster *n, const char *name, const char *address, char *text, size_t size)
 {
     if (!is_word(address)) {
         snprintf(text, size, "'%s' is not an address", address);
@@ -177,11 +177,11 @@ static enum rc is_joinable(struct node *n, const char *name, const char *address
         snprintf(text, size, "'%s' is not a node name", name);
         return RC_INVALID;
     }
-    if (!n->config.cluster_secret) {
+    if (!n->config->cluster_secret) {
         snprintf(text, size, "this node has no cluster secret: set warren.cluster_secret or warren.cluster_secret_file to the same value on every node");
         return RC_DENIED;
     }
-    if (strcmp(name, n->config.node_name) == 0) {
+    if (strcmp(name, n->config->node_name) == 0) {
         snprintf(text, size, "cannot cluster node with itself: %s", name);
         return RC_INVALID;
     }
@@ -192,7 +192,7 @@ static enum rc is_joinable(struct node *n, const char *name, const char *address
     if (n->membership != MEMBERSHIP_MEMBER && n->membership != MEMBERSHIP_OPENING) {
         return RC_OK;
     }
-    struct broker *b = n->workers[0].broker;
+    struct broker *b = n->broker;
     if (n->membership == MEMBERSHIP_OPENING || !broker_is_loaded(b) || n->waiting[0] != '\0') {
         snprintf(text, size, "this node is not up yet: %s", n->waiting);
         return RC_BUSY;
@@ -210,15 +210,14 @@ static enum rc is_joinable(struct node *n, const char *name, const char *address
         snprintf(text, size,
                  "this node is a member of a cluster of %u nodes. To move it, stop it, run `warrenctl "
                  "forget_cluster_node %s` on another member, delete its data directory, start it and join again",
-                 nodes, n->config.node_name);
+                 nodes, n->config->node_name);
         return RC_CONFLICT;
     }
     return RC_OK;
 }
 
-void member_join(void *ctx, const char *target, void (*done)(void *arg, enum rc rc, const char *text), void *arg)
+void member_join(struct cluster *n, const char *target, void (*done)(void *arg, enum rc rc, const char *text), void *arg)
 {
-    struct node *n = ctx;
     char name[PEER_NAME_MAX + 1], address[PEER_ADDRESS_MAX + 1], text[PEER_TEXT_MAX + 100] = "";
     split_target(n, target, name, address);
     enum rc rc = is_joinable(n, name, address, text, sizeof(text));
@@ -280,7 +279,7 @@ static void look_at_peer(void *ctx, const struct peer_info *p)
     snprintf(g->refusal, sizeof(g->refusal), "%s", p->refusal ? p->refusal : "");
 }
 
-bool rejoin_is_refused(struct node *n)
+bool rejoin_is_refused(struct cluster *n)
 {
     struct greeting g = {.name = n->joined_to};
     peer_net_each(n->peers, look_at_peer, &g);
@@ -292,7 +291,7 @@ bool rejoin_is_refused(struct node *n)
     return true;
 }
 
-static void probe_failed(struct node *n, enum rc rc, const char *text)
+static void probe_failed(struct cluster *n, enum rc rc, const char *text)
 {
     n->is_probing = false;
     peer_net_remove(n->peers, n->joined_to);
@@ -301,15 +300,15 @@ static void probe_failed(struct node *n, enum rc rc, const char *text)
     member_join_end(n, rc, text);
 }
 
-enum peer_refusal rejoin_admit(struct node *n, const struct peer_hello *h, char *text)
+enum peer_refusal rejoin_admit(struct cluster *n, const struct peer_hello *h, char *text)
 {
-    if (n->is_probing && strcmp(n->joined_to, h->name) == 0 && strcmp(n->config.node_name, h->name) < 0) {
+    if (n->is_probing && strcmp(n->joined_to, h->name) == 0 && strcmp(n->config->node_name, h->name) < 0) {
         char why[PEER_TEXT_MAX + 1];
         snprintf(why, sizeof(why), "node %s was told to join this one at the same time, so this one stays", h->name);
         probe_failed(n, RC_BUSY, why);
     }
     if (n->is_probing || atomic_load_explicit(&n->shared_restart, memory_order_relaxed)) {
-        snprintf(text, PEER_TEXT_MAX + 1, "node %.255s is about to join another cluster itself", n->config.node_name);
+        snprintf(text, PEER_TEXT_MAX + 1, "node %.255s is about to join another cluster itself", n->config->node_name);
         return REFUSED_DENIED;
     }
     return REFUSED_NONE;
@@ -328,7 +327,7 @@ static void count_own_queues(void *ctx, struct broker_vhost *v, struct span name
 }
 
 // The other cluster is there: this node's own life ends. The asker is told to ask the process that starts next.
-static void give_up_for_it(struct node *n)
+static void give_up_for_it(struct cluster *n)
 {
     if (nodes_count(n) > 1) {
         probe_failed(n, RC_CONFLICT, "another node has joined this one meanwhile");
@@ -341,19 +340,19 @@ static void give_up_for_it(struct node *n)
     }
     log_notice("leaving the cluster of this one node to join that of %s; starting again", n->joined_to);
     uint32_t queues = 0;
-    broker_vhost_each(n->workers[0].broker, count_own_queues, &queues);
+    broker_vhost_each(n->broker, count_own_queues, &queues);
     char text[4400];
     snprintf(text, sizeof(text),
              "this node's own data (%u queues with their messages, and its users, vhosts and policies) is not carried over. "
              "It is set aside in %s/set-aside-%u; delete that directory if you do not need it",
-             queues, n->config.data_dir, note_aside_number(n->disk));
+             queues, n->config->data_dir, note_aside_number(n->disk));
     log_warning("%s", text);
     atomic_store_explicit(&n->shared_restart, true, memory_order_release);
     member_join_end(n, RC_PENDING, text);
     n->stop_requested();
 }
 
-uint64_t rejoin_turn(struct node *n, uint64_t now)
+uint64_t rejoin_turn(struct cluster *n, uint64_t now)
 {
     if (!n->is_probing) {
         return UINT64_MAX;
@@ -401,7 +400,7 @@ struct queue_check {
 };
 
 struct forgetting {
-    struct node *node;
+    struct cluster *node;
     char name[PEER_NAME_MAX + 1];
     uint64_t replica_id;   // In the metadata group.
     uint64_t version;      // Of the node's record, when it was looked at.
@@ -469,7 +468,7 @@ static void check_vhost(void *ctx, struct broker_vhost *v, struct span name)
     broker_queue_each(v, check_queue, ctx);
 }
 
-static void forget_end(struct node *n, enum rc rc, const char *text)
+static void forget_end(struct cluster *n, enum rc rc, const char *text)
 {
     struct forgetting *f = n->forgetting;
     n->forgetting = NULL;
@@ -489,7 +488,7 @@ static void wait_until_it_is_out(struct forgetting *f)
 
 static void on_forgotten(void *ctx, const struct broker_result *r)
 {
-    struct node *n = ctx;
+    struct cluster *n = ctx;
     // Not found: another member was asked, too, and was faster. Conflict: it has come back with another disk, as a new member.
     if (r->rc != RC_OK && r->rc != RC_NOT_FOUND && r->rc != RC_CONFLICT) {
         forget_end(n, r->rc, r->text);
@@ -523,34 +522,34 @@ static void look_again(struct forgetting *f, uint64_t now)
 static void checked(void *arg)
 {
     struct forgetting *f = arg;
-    struct node *n = f->node;
+    struct cluster *n = f->node;
     if (f->check.groups > 0) {
         look_again(f, now_ns());
         return;
     }
-    broker_node_delete(n->workers[0].broker, span_str(f->name), f->version, on_forgotten, n);
+    broker_node_delete(n->broker, span_str(f->name), f->version, on_forgotten, n);
 }
 
 static void check_worker(void *arg)
 {
     struct forgetting *f = arg;
-    struct node *n = f->node;
-    host_group_each(n->workers[f->worker].host, check_group, &f->check);
+    struct cluster *n = f->node;
+    host_group_each(n->hooks.host_of(n->hooks.ctx, f->worker), check_group, &f->check);
     const bool is_last = ++f->worker == n->workers_count;
-    node_post(n, is_last ? 0 : f->worker, is_last ? checked : check_worker, f);
+    n->hooks.post(n->hooks.ctx, is_last ? 0 : f->worker, is_last ? checked : check_worker, f);
 }
 
 static void look(struct forgetting *f, uint64_t now)
 {
-    struct node *n = f->node;
-    struct broker *b = n->workers[0].broker;
+    struct cluster *n = f->node;
+    struct broker *b = n->broker;
     const struct broker_node *known = broker_node_find(b, span_str(f->name));
     char text[900];
     if (!known || known->replica_id != f->replica_id) {
         wait_until_it_is_out(f);  // Another member was asked, too.
         return;
     }
-    if (host_node_is_alive(n->workers[0].host, known->node_id)) {
+    if (host_node_is_alive(n->host, known->node_id)) {
         snprintf(text, sizeof(text), "node %s is running: it must be stopped before it is removed from the cluster", f->name);
         forget_end(n, RC_CONFLICT, text);
         return;
@@ -572,13 +571,12 @@ static void look(struct forgetting *f, uint64_t now)
     }
     f->look_at = UINT64_MAX;
     f->worker = 0;
-    node_post(n, 0, check_worker, f);
+    n->hooks.post(n->hooks.ctx, 0, check_worker, f);
 }
 
-void member_forget(void *ctx, const char *name, void (*done)(void *arg, enum rc rc, const char *text), void *arg)
+void member_forget(struct cluster *n, const char *name, void (*done)(void *arg, enum rc rc, const char *text), void *arg)
 {
-    struct node *n = ctx;
-    struct broker *b = n->workers[0].broker;
+    struct broker *b = n->broker;
     const struct broker_node *known = b ? broker_node_find(b, span_str(name)) : NULL;
     char text[700];
     if (n->forgetting && strcmp(n->forgetting->name, name) == 0) {
@@ -634,7 +632,7 @@ static uint64_t wait_for_queues(struct forgetting *f, uint64_t now)
     return UINT64_MAX;
 }
 
-uint64_t forget_turn(struct node *n, uint64_t now)
+uint64_t forget_turn(struct cluster *n, uint64_t now)
 {
     struct forgetting *f = n->forgetting;
     if (f && f->until == 0 && now >= f->look_at) {

@@ -6,7 +6,7 @@
 // command keeps older programs out: of the cluster by its hello, which offers no protocol below the level, and of its data
 // directory by the identity file, whose version the level is.
 #include "node/base/log.h"
-#include "node/server/node.h"
+#include "node/cluster/cluster.h"
 
 #define AGAIN_NS (100 * 1000000ull)
 enum { RAISE_MS = 5000 };
@@ -33,7 +33,7 @@ static void count_peer(void *ctx, const struct peer_info *p)
     }
 }
 
-static bool may_raise(struct node *n)
+static bool may_raise(struct cluster *n)
 {
     struct consensus_status s;
     group_status(metastore_group(n->metastore), &s);
@@ -41,7 +41,7 @@ static bool may_raise(struct node *n)
         return false;
     }
     struct census c = {.ready = 1};
-    broker_node_each(n->workers[0].broker, count_member, &c);
+    broker_node_each(n->broker, count_member, &c);
     peer_net_each(n->peers, count_peer, &c);
     return c.ready == c.members && !c.has_older;
 }
@@ -49,10 +49,10 @@ static bool may_raise(struct node *n)
 static void on_raised(void *ctx, const struct meta_result *r)
 {
     (void)r;  // If it was not, it is proposed again.
-    ((struct node *)ctx)->level.is_busy = false;
+    ((struct cluster *)ctx)->level.is_busy = false;
 }
 
-static void raise_level(struct node *n)
+static void raise_level(struct cluster *n)
 {
     struct meta_command c;
     meta_command_init(&c);
@@ -64,13 +64,13 @@ static void raise_level(struct node *n)
 
 static void save_run(struct job *job)
 {
-    struct node *n = container_of(job, struct node, level.job);
+    struct cluster *n = container_of(job, struct cluster, level.job);
     n->level.rc = identity_write(n->disk, &n->level.saved);
 }
 
 static void save_done(struct job *job)
 {
-    struct node *n = container_of(job, struct node, level.job);
+    struct cluster *n = container_of(job, struct cluster, level.job);
     n->level.is_busy = false;
     if (n->level.rc != RC_OK) {
         log_warning("the cluster's level was not written to the identity file: %s; the next start does it",
@@ -78,16 +78,16 @@ static void save_done(struct job *job)
     }
 }
 
-static void follow(struct node *n, uint32_t level)
+static void follow(struct cluster *n, uint32_t level)
 {
     log_notice("the cluster is at level %u: programs that do not know it can no longer run its nodes", level);
     n->identity.level = level;
     member_introduce(n);
     n->level = (struct level){.is_busy = true, .job = {.run = save_run, .done = save_done}, .saved = n->identity};
-    exec_submit(executor_port(n->meta, 0), &n->level.job);
+    exec_submit(n->hooks.disk_thread(n->hooks.ctx), &n->level.job);
 }
 
-uint64_t level_turn(struct node *n, uint64_t now)
+uint64_t level_turn(struct cluster *n, uint64_t now)
 {
     const uint32_t level = metastore_level(n->metastore, 0);
     if (n->level.is_busy || level == 0 || !metastore_group(n->metastore)) {

@@ -12,8 +12,8 @@
 //
 // A disk that fails again soon after that is not healed a second time: it would only fill and fail for ever.
 #include "node/base/log.h"
-#include "node/server/node.h"
-#include "node/server/note.h"
+#include "node/cluster/cluster.h"
+#include "node/cluster/note.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -50,7 +50,7 @@ static enum rc set_healed(struct disk *d)
 }
 
 // NULL: the directory is as good as it was.
-static const char *what_is_lost(struct node *n)
+static const char *what_is_lost(struct cluster *n)
 {
     if (n->is_store_suspect) {
         return "the disk failed under an earlier process";
@@ -68,14 +68,14 @@ static const char *what_is_lost(struct node *n)
     return NULL;
 }
 
-static void forget_note(struct node *n, bool is_there)
+static void forget_note(struct cluster *n, bool is_there)
 {
     if (is_there && note_remove(n->disk) != RC_OK) {
         log_warning("the file " NOTE_FILE " could not be removed");
     }
 }
 
-enum rc lost_check(struct node *n)
+enum rc lost_check(struct cluster *n)
 {
     struct note t;
     const bool is_noted = note_read(n->disk, &t) == RC_OK && t.kind == NOTE_LOST && t.has_store_id;
@@ -90,7 +90,7 @@ enum rc lost_check(struct node *n)
         log_critical("this disk was given up for a failure %lld s ago and has failed again: no more of that "
                      "by itself. Check it; then delete the file %s/" HEALED_FILE
                      " and start the node, or run `warrenctl forget_cluster_node %s` on another member",
-                     (long long)since, n->config.data_dir, n->config.node_name);
+                     (long long)since, n->config->data_dir, n->config->node_name);
         return RC_OK;
     }
     if (!is_noted) {
@@ -113,7 +113,7 @@ enum rc lost_check(struct node *n)
 }
 
 struct choice {
-    const struct node *node;
+    const struct cluster *node;
     char name[PEER_NAME_MAX + 1];
 };
 
@@ -129,7 +129,7 @@ static void consider(void *ctx, const struct peer_info *p)
     }
 }
 
-void lost_ask(struct node *n)
+void lost_ask(struct cluster *n)
 {
     struct choice c = {.node = n};
     peer_net_each(n->peers, consider, &c);
@@ -142,7 +142,7 @@ void lost_ask(struct node *n)
     }
 }
 
-void lost_granted(struct node *n, const struct join_reply *r)
+void lost_granted(struct cluster *n, const struct join_reply *r)
 {
     struct note t = {.kind = NOTE_WIPE, .has_store_id = true, .incarnation = n->identity.incarnation};
     memcpy(t.store_id, n->identity.store_id, sizeof(t.store_id));
@@ -154,7 +154,7 @@ void lost_granted(struct node *n, const struct join_reply *r)
     }
     if (t.address[0] == '\0' || set_healed(n->disk) != RC_OK || note_write(n->disk, &t) != RC_OK) {
         node_wait_for(n, "the cluster has replaced this node, but its data directory cannot be written: %s",
-                      n->config.data_dir);
+                      n->config->data_dir);
         return;
     }
     log_notice("the cluster has replaced this node: giving up its data, joining as node %u", r->node_id);

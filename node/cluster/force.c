@@ -17,9 +17,8 @@
 // Once the node is up the others are forgotten like by forget_cluster_node, which gives each group a configuration without
 // them. Then the file goes. Until then nobody is let in, and each start does all of this again, finding done what was done.
 #include "node/base/log.h"
-#include "node/server/node.h"
-#include "node/server/note.h"
-#include "node/server/note.h"
+#include "node/cluster/cluster.h"
+#include "node/cluster/note.h"
 #include "proto/broker.pb-c.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -34,7 +33,7 @@ static enum rc remove_file(struct disk *d, const char *name)
     return rc == RC_NO_FILE ? RC_OK : rc;
 }
 
-static enum rc refuse(struct node *n, const char *why)
+static enum rc refuse(struct cluster *n, const char *why)
 {
     log_critical("force_boot is refused: %s. Nothing was changed", why);
     TRY(remove_file(n->disk, FORCE_FILE));
@@ -43,19 +42,19 @@ static enum rc refuse(struct node *n, const char *why)
 
 // ---- may it be done? ---------------------------------------------------------------------------------------------
 
-static void meta_dir(const struct node *n, char *out, size_t size)
+static void meta_dir(const struct cluster *n, char *out, size_t size)
 {
-    snprintf(out, size, "%s/meta", n->config.data_dir);
+    snprintf(out, size, "%s/meta", n->config->data_dir);
 }
 
 static void look_at_record(void *ctx, const struct meta_change *c)
 {
-    struct node *n = ctx;
+    struct cluster *n = ctx;
     if (c->path->depth != 2 || !span_equal(c->path->names[0], span_str("nodes")) || c->payload.len < 8) {
         return;
     }
     n->force.nodes++;
-    Warren__NodeRecord *r = span_equal(c->path->names[1], span_str(n->config.node_name))
+    Warren__NodeRecord *r = span_equal(c->path->names[1], span_str(n->config->node_name))
                                 ? NULL
                                 : warren__node_record__unpack(NULL, c->payload.len - 8, c->payload.ptr + 8);
     if (r != NULL) {
@@ -67,7 +66,7 @@ static void look_at_record(void *ctx, const struct meta_change *c)
     }
 }
 
-enum rc force_prepare(struct node *n)
+enum rc force_prepare(struct cluster *n)
 {
     uint8_t *word = NULL;
     size_t len = 0;
@@ -83,7 +82,7 @@ enum rc force_prepare(struct node *n)
     meta_dir(n, dir, sizeof(dir));
     buf_deinit(&n->force.others);
     n->force = (struct force){0};
-    const enum rc known = metastore_survey(dir, node_map_bytes(), look_at_record, n);
+    const enum rc known = metastore_survey(dir, n->map_bytes, look_at_record, n);
     if (known != RC_OK || n->force.nodes == 0) {
         snprintf(why, sizeof(why), "the metadata store cannot be read (%s), so nothing says which nodes and queues there are",
                  known == RC_OK ? "it is empty" : rc_text(known));
@@ -103,7 +102,7 @@ enum rc force_prepare(struct node *n)
     return RC_OK;
 }
 
-void force_dial(struct node *n)
+void force_dial(struct cluster *n)
 {
     const char *at = (const char *)n->force.others.ptr, *end = at + n->force.others.len;
     while (n->force.is_looking && at < end) {
@@ -129,16 +128,16 @@ static void look_at_peer(void *ctx, const struct peer_info *p)
     }
 }
 
-static uint64_t stop_looking(struct node *n, const char *why)
+static uint64_t stop_looking(struct cluster *n, const char *why)
 {
     n->force.is_looking = false;
     if (refuse(n, why) != RC_OK) {
-        log_error("the file " FORCE_FILE " in %s cannot be removed: do that by hand", n->config.data_dir);
+        log_error("the file " FORCE_FILE " in %s cannot be removed: do that by hand", n->config->data_dir);
     }
     return UINT64_MAX;
 }
 
-static uint64_t look_for_others(struct node *n, uint64_t now)
+static uint64_t look_for_others(struct cluster *n, uint64_t now)
 {
     n->force.at_ns = n->force.at_ns == 0 ? now + LOOK_MS * NS_PER_MS : n->force.at_ns;
     struct look l = {.cluster_id = n->is_lost ? n->lost_cluster_id : n->identity.cluster_id};
@@ -155,7 +154,7 @@ static uint64_t look_for_others(struct node *n, uint64_t now)
     }
     n->force.is_looking = false;
     if (disk_replace(n->disk, ".", FORCE_FILE, span_str("alone\n")) != RC_OK) {
-        log_critical("force_boot: %s cannot be written", n->config.data_dir);
+        log_critical("force_boot: %s cannot be written", n->config->data_dir);
         return UINT64_MAX;
     }
     log_critical("force_boot: none of the other nodes can be reached. This one goes on without them, in a cluster of its own; "
@@ -167,7 +166,7 @@ static uint64_t look_for_others(struct node *n, uint64_t now)
 
 // ---- doing it ----------------------------------------------------------------------------------------------------
 
-static bool is_damaged(struct node *n)
+static bool is_damaged(struct cluster *n)
 {
     uint32_t pos = 0;
     bool is_any = n->is_log_suspect;
@@ -178,16 +177,16 @@ static bool is_damaged(struct node *n)
 }
 
 // What the metadata group's log has is not needed, or not there.
-static enum rc begin_metadata_log(struct node *n)
+static enum rc begin_metadata_log(struct cluster *n)
 {
     char dir[4096];
     meta_dir(n, dir, sizeof(dir));
     TRY(member_set_alone(n));
-    return metastore_start_over(dir, node_map_bytes());
+    return metastore_start_over(dir, n->map_bytes);
 }
 
 // The log names the old cluster, so all of it is retired first; what is written while this goes on names none.
-static enum rc leave_cluster(struct node *n)
+static enum rc leave_cluster(struct cluster *n)
 {
     uint8_t cluster_id[CLUSTER_ID_BYTES];
     env_system_random(cluster_id, sizeof(cluster_id));
@@ -198,7 +197,7 @@ static enum rc leave_cluster(struct node *n)
     return RC_OK;
 }
 
-static enum rc make_good(struct node *n)
+static enum rc make_good(struct cluster *n)
 {
     if (n->store != NULL) {  // Else there was no room the last time.
         const struct store_group *meta = node_recovered(n, META_GROUP_ID);
@@ -207,10 +206,10 @@ static enum rc make_good(struct node *n)
         if (n->force.is_meta_given_up) {
             TRY(begin_metadata_log(n));
         }
-        node_close_store(n);
+        n->hooks.close_store(n->hooks.ctx);
     }
     struct store_salvaged s;
-    TRY(node_salvage_store(n, n->force.is_meta_given_up ? META_GROUP_ID : 0, &s));
+    TRY(n->hooks.salvage_store(n->hooks.ctx, n->force.is_meta_given_up ? META_GROUP_ID : 0, &s));
     if (n->force.was_damaged) {
         log_critical("force_boot: this node goes on with what could be read. Missing may be: the newest messages, and others "
                      "that are behind damage, of %u of %u groups (named above); settlements, so that messages come again; what "
@@ -225,17 +224,17 @@ static enum rc make_good(struct node *n)
     return n->force.nodes > 1 ? leave_cluster(n) : RC_OK;
 }
 
-enum rc force_repair(struct node *n, struct buf *error)
+enum rc force_repair(struct cluster *n, struct buf *error)
 {
     if (!n->force.is_on || (n->store != NULL && !is_damaged(n) && n->force.nodes == 1)) {
         return RC_OK;
     }
     const enum rc rc = make_good(n);
     if (rc != RC_OK) {
-        buf_printf(error, "force_boot: the store in %s cannot be made good: %s", n->config.data_dir, rc_text(rc));
+        buf_printf(error, "force_boot: the store in %s cannot be made good: %s", n->config->data_dir, rc_text(rc));
         return rc;
     }
-    return node_open_store(n, error);
+    return n->hooks.open_store(n->hooks.ctx, error);
 }
 
 // ---- once the node is up -----------------------------------------------------------------------------------------
@@ -250,14 +249,14 @@ static void find_other(void *ctx, const struct broker_node *b)
 static void on_forgotten(void *ctx, const struct broker_result *r)
 {
     (void)r;  // If it was not, it is found again.
-    ((struct node *)ctx)->force.is_forgetting = false;
+    ((struct cluster *)ctx)->force.is_forgetting = false;
 }
 
 // True: the metadata know of no other node.
-static bool forget_others(struct node *n)
+static bool forget_others(struct cluster *n)
 {
-    struct broker *b = n->workers[0].broker;
-    const struct broker_node *found[2] = {NULL, broker_node_find(b, span_str(n->config.node_name))};
+    struct broker *b = n->broker;
+    const struct broker_node *found[2] = {NULL, broker_node_find(b, span_str(n->config->node_name))};
     if (found[1] == NULL || n->force.is_forgetting) {
         return false;
     }
@@ -294,7 +293,7 @@ static void count_vhost(void *ctx, struct broker_vhost *v, struct span name)
     broker_queue_each(v, count_queue, ctx);
 }
 
-static bool is_settled(struct node *n, uint64_t now)
+static bool is_settled(struct cluster *n, uint64_t now)
 {
     struct group *g = metastore_group(n->metastore);
     struct consensus_status s;
@@ -306,7 +305,7 @@ static bool is_settled(struct node *n, uint64_t now)
         (void)!group_snapshot(g);  // Asked again until it is there.
         return false;
     }
-    struct unsettled u = {.broker = n->workers[0].broker, .own = n->identity.node_id};
+    struct unsettled u = {.broker = n->broker, .own = n->identity.node_id};
     broker_vhost_each(u.broker, count_vhost, &u);
     n->force.until_ns = n->force.until_ns == 0 ? now + SETTLE_MS * NS_PER_MS : n->force.until_ns;
     if (u.queues > 0 && now >= n->force.until_ns) {
@@ -317,7 +316,7 @@ static bool is_settled(struct node *n, uint64_t now)
     return u.queues == 0 || now >= n->force.until_ns;
 }
 
-uint64_t force_turn(struct node *n, uint64_t now, bool is_up)
+uint64_t force_turn(struct cluster *n, uint64_t now, bool is_up)
 {
     if (n->force.is_looking) {
         return is_up ? stop_looking(n, "this node is up without it") : look_for_others(n, now);
@@ -337,7 +336,7 @@ uint64_t force_turn(struct node *n, uint64_t now, bool is_up)
         remove_file(n->disk, FORCE_FILE) != RC_OK ||
         n->disk->sync_dir(n->disk, ".") != RC_OK) {
         log_error("force_boot: the files store.failed and " FORCE_FILE " in %s cannot be removed: do that by hand",
-                  n->config.data_dir);
+                  n->config->data_dir);
         return UINT64_MAX;
     }
     log_notice("force_boot is done: this node is like any other again");

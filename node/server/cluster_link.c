@@ -1,0 +1,294 @@
+// SPDX-License-Identifier: Apache-2.0
+// Connects node/cluster to the rest of the node: the links to other nodes, their heartbeats, and the workers'
+// parts, which are made once the node is a member. Worker 0.
+#include "node/base/log.h"
+#include "node/server/data_dir.h"
+#include "node/server/node.h"
+#include "node/server/supervisor.h"
+
+enum {
+    OPEN_RETRY_MS = 500,     // Of the metadata store, on a full disk.
+    STALL_MS = 1000,         // Age of the oldest unsynced write from which the own disk counts as stalled.
+    STALL_HEALTHY_MS = 500,  // A peer with less has a good disk (decision 7).
+    STALL_HEARD_MS = 1000,   // What it said must be this young.
+    STALL_AGAIN_MS = 30000,
+};
+
+// ---- What node/cluster asks of the server ----
+
+static void fail_start(void *ctx, const char *what, enum rc rc)
+{
+    struct node *n = ctx;
+    struct buf cause = {0};
+    if (rc != RC_IO || !data_dir_explain(n->config.data_dir, &cause)) {
+        buf_printf(&cause, "%s", rc_text(rc));
+    }
+    log_critical("%s: %.*s", what, (int)cause.len, (const char *)cause.ptr);
+    buf_deinit(&cause);
+    node_fail(n);
+}
+
+// A worker has made its parts; after the last one the metadata may tell them what exists.
+static void worker_is_attached(void *arg)
+{
+    struct node *n = arg;
+    if (++n->attached == n->workers_count && member_start_metadata(&n->cluster)) {
+        struct node_worker *w = &n->workers[0];
+        mgmt_attach(n->mgmt, w->host, w->broker, w->queues, n->cluster.metastore,
+                    n->cluster.identity.node_id);
+    }
+}
+
+static void attach_worker(void *arg)
+{
+    struct node_worker *w = arg;
+    node_worker_attach(w);
+    node_post(w->node, 0, worker_is_attached, w->node);
+}
+
+static void open_metadata(void *ctx)
+{
+    struct node *n = ctx;
+    enum rc rc = node_open_metastore(n);
+    if (rc == RC_NO_SPACE) {
+        n->cluster.membership = MEMBERSHIP_OPENING;
+        n->cluster.open_at_ns = clock_mono_ns(env_system_clock()) + OPEN_RETRY_MS * 1000000ull;
+        node_wait_for(&n->cluster, "waiting for room on the disk, for the metadata store");
+        return;
+    }
+    if (rc != RC_OK) {
+        fail_start(n, "cannot open the metadata store", rc);
+        return;
+    }
+    member_await_majority(&n->cluster);
+    // Asked before the net may bring anything for them: mailboxes keep the order.
+    for (uint32_t i = 1; i < n->workers_count; i++) {
+        node_post(n, i, attach_worker, &n->workers[i]);
+    }
+    node_worker_attach(&n->workers[0]);
+    n->cluster.host = n->workers[0].host;
+    n->cluster.broker = n->workers[0].broker;
+    peer_net_set_upcalls(n->cluster.peers, net_share_upcalls(n->share));
+    worker_is_attached(n);
+}
+
+static void on_waiting(void *ctx, const char *text)
+{
+    (void)ctx;
+    supervisor_notify(*text ? "" : "READY=1", *text ? text : "running");
+}
+
+static void fail(void *ctx)
+{
+    node_fail(ctx);
+}
+
+static struct host *host_of(void *ctx, uint32_t worker)
+{
+    return ((struct node *)ctx)->workers[worker].host;
+}
+
+static struct exec *disk_thread(void *ctx)
+{
+    return executor_port(((struct node *)ctx)->meta, 0);
+}
+
+static enum rc open_store(void *ctx, struct buf *error)
+{
+    return node_open_store(ctx, error);
+}
+
+static void close_store(void *ctx)
+{
+    node_close_store(ctx);
+}
+
+static enum rc salvage_store(void *ctx, uint64_t forget, struct store_salvaged *out)
+{
+    return node_salvage_store(ctx, forget, out);
+}
+
+void cluster_link_init(struct node *n)
+{
+    n->cluster.config = &n->config;
+    n->cluster.workers_count = n->workers_count;
+    n->cluster.map_bytes = node_map_bytes();
+    n->cluster.hooks = (struct cluster_hooks){.became_member = open_metadata,
+                                              .waiting_changed = on_waiting,
+                                              .fail = fail,
+                                              .fail_start = fail_start,
+                                              .post = node_post,
+                                              .host_of = host_of,
+                                              .disk_thread = disk_thread,
+                                              .open_store = open_store,
+                                              .close_store = close_store,
+                                              .salvage_store = salvage_store,
+                                              .ctx = n};
+}
+
+// ---- Links to other nodes ----
+
+static void on_peers_changed(void *ctx)
+{
+    ((struct node *)ctx)->alarms_at_ns = 0;
+    worker_wake(((struct node *)ctx)->workers[0].worker);
+}
+
+static void on_join_frame(void *ctx, const char *name, const struct frame *f)
+{
+    member_join_frame(&((struct node *)ctx)->cluster, name, f);
+}
+
+static enum peer_refusal on_admit(void *ctx, const struct peer_hello *h, char *text)
+{
+    return member_admit(&((struct node *)ctx)->cluster, h, text);
+}
+
+static void on_stale(void *ctx, const char *name)
+{
+    stale_refused_by(&((struct node *)ctx)->cluster, name);
+}
+
+static void on_beat(void *ctx, uint32_t node_id, const struct peer_beat *b)
+{
+    struct node *n = ctx;
+    alarm_beat(n, node_id, b);
+    leads_heard(n, node_id, (int32_t)b->leads_moved);
+}
+
+static void fill_beat(void *ctx, struct peer_beat *b)
+{
+    struct node *n = ctx;
+    b->worker_progress = 0;
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        b->worker_progress += atomic_load_explicit(&n->workers[i].shared_turns, memory_order_relaxed);
+    }
+    b->wal_age_ms = wal_thread_age_ns(n->wal) / 1000000u;
+    b->alarms = n->alarms.own;
+    b->leads_moved = leads_own(n);
+    struct group *g = n->cluster.metastore ? metastore_group(n->cluster.metastore) : NULL;
+    if (g) {
+        struct consensus_status s;
+        group_status(g, &s);
+        b->meta_commit = s.commit;
+    }
+}
+
+static void on_tool_connected(void *ctx, const struct transport *t)
+{
+    ctl_socket_adopt(((struct node *)ctx)->ctl, t);
+}
+
+static void start_tls(void *context, struct transport *t, const char *host)
+{
+    tls_start(context, t, host);
+}
+
+void cluster_link_start(struct node *n)
+{
+    n->peer_tls = (struct peer_tls){.is_dialled = n->config.cluster_tls_mode >= CLUSTER_TLS_PREFER,
+                                    .is_required = n->config.cluster_tls_mode == CLUSTER_TLS_REQUIRE,
+                                    .start = start_tls,
+                                    .handshake = tls_handshake,
+                                    .failure = tls_failure,
+                                    .names_host = tls_peer_names_host,
+                                    .ctx = n->tls.contexts[TLS_FOR_CLUSTER]};
+    // Without a secret of its own cluster a node knows nobody, and nobody may know what would let him in.
+    uint8_t nobodys[32];
+    env_system_random(nobodys, sizeof(nobodys));
+    struct peer_net_config c = {
+        .loop = worker_loop(n->workers[0].worker),
+        .clock = env_system_clock(),
+        .random = env_system_random,
+        .listen = n->config.cluster_address,
+        .greetings_max = n->listeners.reserved_files / 4,
+        .tls = n->peer_tls.ctx ? &n->peer_tls : NULL,
+        .secret =
+            n->config.cluster_secret ? span_str(n->config.cluster_secret) : span_of(nobodys, sizeof(nobodys)),
+        .hooks = {.changed = on_peers_changed,
+                  .join_frame = on_join_frame,
+                  .admit = on_admit,
+                  .found_stale = on_stale,
+                  .tool_connected = on_tool_connected,
+                  .beat_fill = fill_beat,
+                  .beat_seen = on_beat,
+                  .ctx = n},
+    };
+    member_hello(&n->cluster, &c.self);
+    enum rc rc = peer_net_create(&c, &n->cluster.peers);
+    if (rc != RC_OK) {
+        log_critical("cannot listen for other nodes on %s: %s", n->config.cluster_address,
+                     rc == RC_BUSY ? "address in use" : rc_text(rc));
+        node_fail(n);
+        return;
+    }
+    struct net_share_config share = {
+        .net = peer_net_net(n->cluster.peers), .workers = n->workers_count, .post = node_post, .post_ctx = n};
+    n->share = net_share_create(&share);
+    member_start(&n->cluster);
+}
+
+// ---- A stalled disk ----
+
+struct disks {
+    uint64_t now;
+    uint32_t peers, healthy;
+};
+
+static void count_disk(void *ctx, const struct peer_info *p)
+{
+    struct disks *d = ctx;
+    if (p->node_id == 0) {
+        return;
+    }
+    d->peers++;
+    d->healthy += p->verdict == NODE_ALIVE && d->now - p->heard_ns < STALL_HEARD_MS * 1000000ull &&
+                  p->beat.wal_age_ms < STALL_HEALTHY_MS;
+}
+
+static void step_down(void *arg)
+{
+    struct node_worker *w = arg;
+    if (w->host) {
+        host_step_down_all(w->host);
+    }
+}
+
+// Decision 7: a node gives up leading for its own stall only if a majority of its peers are better off, and
+// rarely: if all disks stall, or this one does again and again, moving the lead about helps nobody.
+static uint64_t stall_turn(struct node *n, uint64_t now)
+{
+    const uint64_t age = wal_thread_age_ns(n->wal);
+    if (age < STALL_MS * 1000000ull ||
+        (n->stepped_down_at_ns != 0 && now - n->stepped_down_at_ns < STALL_AGAIN_MS * 1000000ull)) {
+        return UINT64_MAX;  // Beats arrive all the time: that is often enough to look.
+    }
+    struct disks d = {.now = now};
+    peer_net_each(n->cluster.peers, count_disk, &d);
+    if (d.healthy * 2 <= d.peers || d.peers == 0) {
+        return UINT64_MAX;
+    }
+    n->stepped_down_at_ns = now;
+    log_warning("this node's disk has not finished a write for %llu ms, %u of %u other nodes' disks do: "
+                "giving up the lead of all groups",
+                (unsigned long long)(age / 1000000u), d.healthy, d.peers);
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        node_post(n, i, step_down, &n->workers[i]);
+    }
+    return UINT64_MAX;
+}
+
+uint64_t cluster_link_turn(struct node *n, uint64_t now)
+{
+    bool is_up = true;
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        is_up = is_up && atomic_load_explicit(&n->workers[i].shared_is_fenced, memory_order_relaxed);
+    }
+    const uint64_t next = member_turn(&n->cluster, now, is_up);
+    if (n->cluster.membership != MEMBERSHIP_MEMBER) {
+        return next;
+    }
+    const uint64_t maintenance = maintenance_turn(n, now), stall = stall_turn(n, now);
+    const uint64_t own = maintenance < stall ? maintenance : stall;
+    return own < next ? own : next;
+}
