@@ -91,7 +91,9 @@ const roles = {
     },
     async consumeSuper(client) {
         const options = { superStream: stream, consumerRef: "app", offset: Offset.first() };
-        await client.declareSuperStreamConsumer(options, (m, consumer) => reportMessage(m, consumer.streamName));
+        await client.declareSuperStreamConsumer(options, (message, consumer) => {
+            reportMessage(message, consumer.streamName);
+        });
     },
 };
 
@@ -103,11 +105,14 @@ async function live(port) {
     });
     const listeners = {
         connection_closed: life.lose,
-        publish_confirm: (confirm) => confirm.publishingIds.forEach((id) => life.unconfirmed.delete(Number(id))),
+        publish_confirm({ publishingIds }) {
+            publishingIds.forEach((id) => life.unconfirmed.delete(Number(id)));
+        },
     };
     let client;
     const work = async () => {
-        client = await connect({ hostname: "localhost", port, username: "guest", password: "guest", listeners });
+        const login = { username: "guest", password: "guest" };
+        client = await connect({ hostname: "localhost", port, listeners, ...login });
         await roles[role](client, life);
         report({ ready: true });
         if (role.startsWith("publish") && !life.isOver) {
