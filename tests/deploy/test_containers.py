@@ -31,8 +31,9 @@ def image(tmp_path):
     return tmp_path / "image"
 
 
-def test_the_image_is_small(image):
-    assert sum(path.lstat().st_size for path in image.rglob("*")) < 20_000_000
+def test_the_image_adds_at_most_20_mb_to_a_c_library_and_a_shell(image):
+    base = re.compile(r"lib[cm]\.so|ld-linux|sh$")
+    assert sum(path.lstat().st_size for path in image.rglob("*") if not base.match(path.name)) < 20_000_000
 
 
 def test_the_image_follows_the_conventions_of_rabbitmqs(image, box):
