@@ -21,14 +21,15 @@ def read(path):
         return f.read()
 
 
-@pytest.fixture
-def image(tmp_path):
+@pytest.fixture(scope="module")
+def image(tmp_path_factory):
     if "WARREN_SANITIZED" in os.environ:
         pytest.skip("the image is made of ordinary builds")
-    run("deploy/image/assemble", build, tmp_path / "image")
+    root = tmp_path_factory.mktemp("image") / "root"
+    run("deploy/image/assemble", build, root)
     for name in ("proc", "dev", "var/lib/warren", "var/lib/rabbitmq"):
-        (tmp_path / "image" / name).mkdir()
-    return tmp_path / "image"
+        (root / name).mkdir()
+    return root
 
 
 def test_the_image_adds_at_most_20_mb_to_a_c_library_and_a_shell(image):
