@@ -36,6 +36,17 @@ def channel(broker):
         yield opened
 
 
+def column(broker, queue, name):
+    return next(row[name] for row in broker.json("n3", "list_queues", "name", name) if row["name"] == queue)
+
+
+def wait_for_drops(broker, queue, **expected):
+    def drops():
+        return {reason: count for reason, count in column(broker, queue, "dropped").items() if count}
+
+    wait_until(lambda: drops() == expected, f"the drops {expected} in {queue}")
+
+
 def set_policy(broker, queue, definition):
     broker.ctl("n1", "set_policy", queue, f"^{queue}$", json.dumps(definition), "--apply-to", "queues")
 
@@ -63,6 +74,23 @@ def test_a_policy_changes_a_queue_that_holds_messages(broker, channel, kind):
     wait_until(keeps_two_messages, "the policy to be removed")
     set_policy(broker, name, {"expires": 1})
     wait_until(lambda: {"name": name} not in broker.json("n1", "list_queues", "name"), "the queue to expire")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_every_dropped_message_is_counted_by_reason(broker, channel, kind):
+    name = f"drops-{kind}"
+    declare(channel, name, kind, max_length=3)
+    publish(channel, name, b"expires", expiration="0")
+    publish(channel, name, *[b"m"] * 5)
+    channel.basic_reject(channel.basic_get(name)[0].delivery_tag, requeue=False)
+    channel.queue_purge(name)
+    wait_for_drops(broker, name, expired=1, maxlen=2, rejected=1, purged=2)
+
+    declare(channel, f"{name}-lost", kind, dead_letter_exchange="missing", message_ttl=0)
+    declare(channel, f"{name}-cycle", kind, dead_letter_exchange="", message_ttl=0)
+    for suffix in ("lost", "cycle"):
+        publish(channel, f"{name}-{suffix}", b"m")
+        wait_for_drops(broker, f"{name}-{suffix}", **{f"dead_letter_{suffix}": 1})
 
 
 def test_at_least_once_waits_for_a_full_target_without_duplicates_in_the_others(channel):

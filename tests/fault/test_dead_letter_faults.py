@@ -114,3 +114,18 @@ def test_a_wall_clock_that_jumps_neither_expires_nor_holds_messages(tmp_path, ki
         restart(node, "n1")
         with node.connect("n1") as connection:
             assert_ttl_is_kept(connection.channel(), "q")
+
+
+@pytest.mark.parametrize("kind", ["quorum", "classic"])
+def test_messages_and_queues_expire_after_a_restart_without_being_touched(kind):
+    with Cluster(1) as node:
+        with node.connect("n1") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            declare_with_target(channel, "q", kind, message_ttl=2000, expires=4000)
+            publish(channel, "q", b"1", b"2")
+        node.do("kill", "n1")
+        restart(node, "n1")
+        with node.connect("n1") as connection:
+            wait_for_ready(connection.channel(), "q-dead", 2)
+        wait_until(lambda: node.json("n1", "list_queues", "name") == [{"name": "q-dead"}], "q to expire")
