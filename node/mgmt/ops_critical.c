@@ -23,26 +23,46 @@ struct critical {
     uv_timer_t timer;
 };
 
-static void look_at_group(void *ctx, struct group *g)
+static void judge(struct critical *c, uint64_t group, const struct member *members, uint32_t count, const struct host *host)
 {
-    struct critical *c = ctx;
     const uint32_t self = c->request->mgmt->config.node_id;
-    struct consensus_status s;
-    group_status(g, &s);
-    const struct member *own = config_find_node(s.config, self);
-    if (!own || !own->is_voter || !group_can_replicate(g)) {
-        return;
+    uint32_t voters = 0, up = 0;
+    bool votes_here = false;
+    for (const struct member *m = members; m < members + count; m++) {
+        voters += m->is_voter;
+        up += m->is_voter && (m->node_id == self || host_node_is_alive(host, m->node_id));
+        votes_here |= m->is_voter && m->node_id == self;
     }
-    uint32_t up = 0;
-    for (uint32_t i = 0; i < s.config->count; i++) {
-        const struct member *m = &s.config->members[i];
-        up += m->is_voter && (m->node_id == self || host_node_is_alive(group_host(g), m->node_id));
-    }
-    if (up <= config_voters(s.config) / 2 + 1) {
+    if (votes_here && up <= voters / 2 + 1) {
         if (c->count < NAMED_MAX) {
-            c->groups[c->count] = group_id(g);
+            c->groups[c->count] = group;
         }
         c->count++;
+    }
+}
+
+// A stream has no group in the host. Its record says who votes.
+static void look_at_queue(void *ctx, const struct broker_queue *q)
+{
+    struct critical *c = ctx;
+    const struct queue_traits *traits = queue_type_traits(q->type);
+    if (traits->is_replicated && !traits->has_raft_members) {
+        judge(c, q->target->group, q->target->members, q->target->members_count, c->request->mgmt->config.host);
+    }
+}
+
+static void look_at_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_queue_each(v, look_at_queue, ctx);
+}
+
+static void look_at_group(void *ctx, struct group *g)
+{
+    struct consensus_status s;
+    group_status(g, &s);
+    if (group_can_replicate(g)) {
+        judge(ctx, group_id(g), s.config->members, s.config->count, group_host(g));
     }
 }
 
@@ -152,6 +172,9 @@ static void begin(struct critical *c)
     broker_node_each(mgmt->broker, count_node, &nodes);
     c->worker = c->count = 0;
     const bool passes = nodes < 2 || mgmt->config.is_draining(mgmt->config.ctx);
+    if (!passes) {
+        broker_vhost_each(mgmt->broker, look_at_vhost, c);
+    }
     mgmt->config.post(mgmt->config.ctx, 0, passes ? finish : look, c);
 }
 

@@ -5,9 +5,10 @@
 // least two queues more than another member of a queue it leads, that queue is to move there. The transfers
 // go out a bounded number at a time; each is Raft's own, which refuses a target that is not level. Then the
 // nodes are asked again; what did not move is planned anew, a few rounds at most (law 4). The metadata
-// group's leader runs it, so there is one run at a time.
+// group's leader runs it, so there is one run at a time. Streams are spread in the same way, and counted apart.
 #include "node/base/mem.h"
 #include "node/mgmt/operation.h"
+#include "node/queue/stream/stream_admin.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -21,7 +22,7 @@ struct item {
 };
 
 struct node_count {
-    uint32_t node_id, leads;
+    uint32_t node_id, leads[QUEUE_TYPES];
     bool is_usable;  // Up and not in maintenance.
 };
 
@@ -34,7 +35,7 @@ struct rebalance {
     struct node_count *nodes;
     uint32_t nodes_count;
     uint32_t next, in_flight, moved, round;
-    bool is_pumping;
+    bool is_pumping, has_streams;
     struct mgmt_timer timer;
 };
 
@@ -55,17 +56,26 @@ static void end(struct rebalance *b)
 {
     json_t *rows = json_array(), *value = json_array();
     for (uint32_t i = 0; i < b->nodes_count; i++) {
-        if (b->nodes[i].leads > 0) {
+        const uint32_t *leads = b->nodes[i].leads;
+        if (leads[QUEUE_QUORUM] + leads[QUEUE_STREAM] > 0) {
             const char *name = node_name_of(b->mgmt, b->nodes[i].node_id);
-            json_array_append_new(rows, json_pack("[s, i]", name, (int)b->nodes[i].leads));
-            json_array_append_new(value, json_pack("{s:s, s:i}", "Node name", name, "Number of quorum queues",
-                                                   (int)b->nodes[i].leads));
+            json_t *row = json_pack("[s, i]", name, (int)leads[QUEUE_QUORUM]);
+            json_t *object = json_pack("{s:s, s:i}", "Node name", name, "Number of quorum queues", (int)leads[QUEUE_QUORUM]);
+            if (b->has_streams) {
+                json_array_append_new(row, json_integer(leads[QUEUE_STREAM]));
+                json_object_set_new(object, "Number of streams", json_integer(leads[QUEUE_STREAM]));
+            }
+            json_array_append_new(rows, row);
+            json_array_append_new(value, object);
         }
     }
     b->mgmt->is_rebalancing = false;
     char banner[100];
     snprintf(banner, sizeof(banner), "Re-balancing leaders of %s queues...", request_arg(b->request, 0));
     json_t *columns = json_pack("[s, s]", "Node name", "Number of quorum queues");
+    if (b->has_streams) {
+        json_array_append_new(columns, json_string("Number of streams"));
+    }
     mgmt_answer(b->request, json_pack("{s:i, s:s, s:o, s:o, s:{s:s, s:o, s:s}}", "exit", EXIT_OK, "banner",
                                      banner, "columns", columns, "rows", rows, "object", "node",
                                      b->mgmt->config.node_name, "value", value, "result", "ok"));
@@ -79,15 +89,16 @@ static void end(struct rebalance *b)
 static uint32_t better(struct rebalance *b, const struct item *it)
 {
     const struct node_count *from = node_of(b, it->leader);
+    const enum queue_type type = it->target.type;
     struct node_count *best = NULL;
     for (uint32_t i = 0; i < it->target.members_count; i++) {
         const struct member *m = &it->target.members[i];
         struct node_count *n = node_of(b, m->node_id);
-        if (m->is_voter && n && n->is_usable && (!best || n->leads < best->leads)) {
+        if (m->is_voter && n && n->is_usable && (!best || n->leads[type] < best->leads[type])) {
             best = n;
         }
     }
-    return from && best && best->leads + 1 < from->leads ? best->node_id : 0;
+    return from && best && best->leads[type] + 1 < from->leads[type] ? best->node_id : 0;
 }
 
 // Every item's place as it should be: `to` is where it moves.
@@ -105,8 +116,8 @@ static uint32_t plan(struct rebalance *b)
             struct item *it = &b->items[i];
             const uint32_t to = it->leader ? better(b, it) : 0;
             if (to != 0) {
-                node_of(b, it->leader)->leads--;
-                node_of(b, to)->leads++;
+                node_of(b, it->leader)->leads[it->target.type]--;
+                node_of(b, to)->leads[it->target.type]++;
                 it->leader = to;
                 is_changed = true;
             }
@@ -137,6 +148,17 @@ static void on_moved(void *ctx, json_t *answer)
     pump(b);
 }
 
+static void on_stream_moved(void *ctx, enum rc rc, const char *text)
+{
+    (void)rc, (void)text;
+    on_moved(ctx, NULL);
+}
+
+static struct stream_service *streams_of(const struct rebalance *b)
+{
+    return b->mgmt->config.streams_of(b->mgmt->config.ctx, 0);
+}
+
 static void pump(struct rebalance *b)
 {
     if (b->is_pumping) {
@@ -147,6 +169,11 @@ static void pump(struct rebalance *b)
     while (b->next < b->items_count && b->in_flight < MOVES_AT_ONCE) {
         const struct item *it = &b->items[b->next++];
         if (it->to == 0) {
+            continue;
+        }
+        if (it->target.type == QUEUE_STREAM) {
+            b->in_flight++;
+            stream_transfer(streams_of(b), it->target.group, it->to, on_stream_moved, b);
             continue;
         }
         char group[32], to[16];
@@ -173,7 +200,7 @@ static void all_told(void *ctx)
     for (uint32_t i = 0; i < b->items_count; i++) {
         struct node_count *n = node_of(b, b->items[i].leader);
         if (n) {
-            n->leads++;
+            n->leads[b->items[i].target.type]++;
         }
     }
     struct node_count *counts = mem_alloc((b->nodes_count + 1) * sizeof(*counts));
@@ -201,10 +228,11 @@ static void add_lead(void *ctx, uint32_t node_id, uint64_t group)
 static void ask_leaders(struct rebalance *b)
 {
     for (uint32_t i = 0; i < b->items_count; i++) {
-        b->items[i].leader = 0;
+        struct stream_topology t;
+        b->items[i].leader = stream_topology(streams_of(b), b->items[i].target.group, &t) ? t.leader_node : 0;
     }
     for (uint32_t i = 0; i < b->nodes_count; i++) {
-        b->nodes[i].leads = 0;
+        memset(b->nodes[i].leads, 0, sizeof(b->nodes[i].leads));
     }
     mgmt_leaders(b->mgmt, NODE_TIMEOUT_MS, add_lead, all_told, b);
 }
@@ -217,6 +245,7 @@ static void add_item(void *ctx, struct span vhost, const struct broker_queue *q)
         b->items = mem_realloc(b->items, (b->items_count ? b->items_count * 2 : 1) * sizeof(*b->items));
     }
     b->items[b->items_count++] = (struct item){0};
+    b->has_streams |= q->type == QUEUE_STREAM;
     queue_target_copy(&b->items[b->items_count - 1].target, q->target);
     map_put(&b->by_group, q->target->group, (void *)(uintptr_t)b->items_count);
 }
@@ -242,8 +271,7 @@ static void start(struct mgmt_request *r)
     b->request = r;
     b->mgmt = c;
     map_init_u64(&b->by_group);
-    const bool is_quorum = strcmp(request_arg(r, 0), "all") == 0 || strcmp(request_arg(r, 0), "quorum") == 0;
-    if (is_quorum && !request_queues(r, add_item, b)) {
+    if (!request_queues_of_type(r, request_arg(r, 0), add_item, b)) {
         map_deinit(&b->by_group);
         free(b->items);
         free(b);

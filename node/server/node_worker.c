@@ -383,7 +383,8 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, queue_service_next(w->queues));
         next = earlier(next, socket_pool_flush(w->sockets));
         next = earlier(next, session_service_next(w->sessions));
-        atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues), memory_order_relaxed);
+        atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues) + stream_service_leading(w->streams),
+                              memory_order_relaxed);
         next = earlier(next, leader_log_turn(&w->leader_log, host_now(w->host)));
         metrics_sample(host_now(w->host));
         open_when_ready(w);
