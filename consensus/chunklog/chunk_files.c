@@ -36,8 +36,9 @@ bool chunk_file_parse(const char *name, struct chunklog_id *id, uint64_t *first_
     id->replica = *end == '-' ? strtoull(end + 1, &end, 10) : 0;
     *first_index = *end == '-' ? strtoull(end + 1, &end, 10) : 0;
     for (int i = CHUNK_FILE_SEGMENT; i <= CHUNK_FILE_STATE; i++) {
-        if (id->replica != 0 && strcmp(end, suffixes[i]) == 0) {
-            *kind = (enum chunk_file_kind)i;
+        *kind = (enum chunk_file_kind)i;
+        if (strcmp(end, suffixes[i]) == 0 &&
+            strcmp(name, strrchr(chunk_file_path(*id, *first_index, *kind).text, '/') + 1) == 0) {
             return true;
         }
     }

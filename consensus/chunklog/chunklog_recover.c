@@ -194,6 +194,7 @@ static bool can_continue(struct recover_job *j, uint64_t first)
         return true;
     }
     if (!j->options.is_alone || first > j->trusted) {
+        j->has_lost_chunks = true;
         return false;
     }
     log_error("stream %" PRIu64 ": chunks %" PRIu64 " to %" PRIu64

@@ -1,0 +1,311 @@
+// SPDX-License-Identifier: Apache-2.0
+// links: consensus/chunklog consensus/wal node/base tests/sim
+// The chunk log: lookups, recovery, cutting, retention and damage.
+#include "node/base/crc32c.h"
+#include "tests/unit/consensus/chunklog_fixture.h"
+
+static void flip(uint64_t first_index, enum chunk_file_kind kind, uint64_t position)
+{
+    sim_disk_flip_bit(fx.disk, chunk_file_path(ID, first_index, kind).text, position, 0);
+}
+
+START_TEST(chunks_are_found_by_offset_and_by_time)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(10, 1);
+    for (uint64_t offset = 0; offset < 100; offset++) {
+        ck_assert_int_eq(read_files(CHUNKLOG_READ_OFFSET, offset), RC_OK);
+        ck_assert_uint_eq(fx.first_read.first_offset, offset / 10 * 10);
+    }
+    const int64_t times[][2] = {{-5, 0}, {1000, 0}, {1001, 10}, {4001, 40}, {10000, 90}, {10001, 100}};
+    for (size_t i = 0; i < sizeof(times) / sizeof(times[0]); i++) {
+        ck_assert_int_eq(read_files(CHUNKLOG_READ_TIMESTAMP, (uint64_t)times[i][0]), RC_OK);
+        ck_assert_uint_eq(fx.result.offset, times[i][1]);
+    }
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_read_by_offset_stops_at_the_commit_index)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    append_through(4, 1);
+    chunklog_commit(fx.log, 2);
+    struct chunk_slice slices[4];
+    uint64_t last;
+    const struct chunklog_read read = {.kind = CHUNKLOG_READ_OFFSET, .from = 0, .max_bytes = 1 << 20};
+    ck_assert_uint_eq(chunklog_peek(fx.log, &read, slices, 4, &last), 2);
+    settle();
+    ck_assert_int_eq(read_files(CHUNKLOG_READ_OFFSET, 0), RC_OK);
+    ck_assert_uint_eq(fx.result.last_index, 2);
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_killed_process_finds_everything_and_its_epochs)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(2, 1);
+    commit_through(4, 3);
+    commit_through(10, 7);
+    restart(false);
+    ck_assert(fx.status->is_complete);
+    ck_assert_uint_eq(fx.status->last.index, 10);
+    ck_assert_uint_eq(fx.status->last.end_offset, 100);
+    ck_assert_int_eq(fx.status->last.chunk_id, 90);
+    ck_assert_uint_eq(fx.status->bytes, 3 * SEGMENT_HEADER_BYTES + 10 * CHUNK_BYTES);
+    ck_assert_uint_eq(fx.runs_count, 3);
+    ck_assert_mem_eq(fx.runs, ((struct term_run[]){{1, 1}, {3, 3}, {5, 7}}), 3 * sizeof(struct term_run));
+    tear_down();
+}
+END_TEST
+
+// The power fails after a different number of jobs for each seed.
+START_TEST(a_power_loss_leaves_a_valid_prefix_with_all_that_was_synced)
+{
+    const enum chunklog_sync sync = (enum chunklog_sync)(_i % 3);
+    set_up(sync, (uint64_t)_i);
+    commit_through(5, 1);
+    pass_seconds(sync == CHUNKLOG_SYNC_INTERVAL ? 2 : 31);
+    append_through(14, 1);
+    for (int jobs = _i / 3 % 8; jobs > 0; jobs--) {
+        run_one_job();
+    }
+    const uint64_t promised = sync == CHUNKLOG_SYNC_COMMIT ? fx.status->stored : 5;
+    restart(true);
+    ck_assert_uint_ge(fx.status->last.index, promised);
+    ck_assert(!fx.status->is_complete || sync == CHUNKLOG_SYNC_COMMIT);
+    assert_all_readable();
+    commit_through(16, 2);
+    restart(false);
+    ck_assert_uint_eq(fx.status->last.index, 16);
+    assert_all_readable();
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_log_stays_incomplete_across_restarts_until_it_has_caught_up)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(3, 1);
+    restart(true);
+    restart(false);
+    ck_assert(!fx.status->is_complete);
+    chunklog_set_complete(fx.log);
+    settle();
+    restart(false);
+    ck_assert(fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
+START_TEST(an_orderly_stop_keeps_a_log_complete_across_a_reboot)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(6, 1);
+    struct disk *disk = sim_disk_base(fx.disk);
+    ck_assert(chunk_store_sync_all(fx.store, UINT64_MAX));
+    chunk_boot_end(disk, chunk_boot_begin(disk, span_of(&fx.boot, sizeof(fx.boot)), 0));
+    restart(true);
+    ck_assert(fx.status->is_complete);
+    ck_assert_uint_eq(fx.status->last.index, 6);
+    restart(true);
+    ck_assert(!fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
+START_TEST(cut_chunks_do_not_come_back)
+{
+    const uint64_t from = 1 + (uint64_t)_i;
+    set_up(CHUNKLOG_SYNC_NONE, from);
+    append_through(10, 1);
+    pass_seconds(31);
+    chunklog_cut(fx.log, from);
+    settle();
+    ck_assert_uint_eq(fx.status->last.index, from - 1);
+    ck_assert(fx.status->is_complete);
+    restart(true);
+    ck_assert_uint_eq(fx.status->last.index, from - 1);
+    commit_through(10, 2);
+    assert_all_readable();
+    ck_assert_uint_eq(fx.first_read.epoch, 2);
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_reset_log_continues_behind_the_given_base)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(6, 1);
+    chunklog_reset(fx.log, &(struct chunklog_base){.index = 20, .epoch = 4, .end_offset = 200});
+    settle();
+    ck_assert(!has_segment(1) && !has_segment(5));
+    commit_through(22, 5);
+    restart(false);
+    ck_assert(fx.status->base.index == 20 && fx.status->base.epoch == 4 && fx.status->base.end_offset == 200);
+    assert_all_readable();
+    tear_down();
+}
+END_TEST
+
+START_TEST(retention_removes_whole_committed_segments_but_never_the_newest)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    append_through(14, 1);
+    commit_through(4, 1);
+    chunklog_retain(fx.log, 0, INT64_MIN);
+    settle();
+    ck_assert_uint_eq(fx.status->segments, 4);  // The chunk that starts the second segment is not committed.
+    commit_through(14, 1);
+    chunklog_retain(fx.log, fx.status->bytes - 1, INT64_MIN);
+    settle();
+    ck_assert(!has_segment(1) && has_segment(5));
+    chunklog_retain(fx.log, UINT64_MAX, 8000);
+    settle();
+    ck_assert(has_segment(5));
+    chunklog_retain(fx.log, UINT64_MAX, 8001);
+    settle();
+    ck_assert(!has_segment(5) && has_segment(9));
+    chunklog_retain(fx.log, 0, INT64_MAX);
+    settle();
+    restart(true);
+    ck_assert_uint_eq(fx.status->segments, 1);
+    ck_assert_uint_eq(fx.status->base.end_offset, 120);
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_damaged_chunk_is_withheld_until_a_true_copy_repairs_it)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(6, 1);
+    const uint64_t places[] = {3, CHUNK_HEADER_BYTES + 5, CHUNK_BYTES - 1};
+    flip(1, CHUNK_FILE_SEGMENT, SEGMENT_HEADER_BYTES + 2 * CHUNK_BYTES + places[_i]);
+    restart(false);
+    ck_assert_uint_eq(fx.status->last.index, 6);
+    ck_assert_int_eq(read_files(CHUNKLOG_READ_INDEX, 1), RC_OK);
+    ck_assert_uint_eq(fx.result.last_index, 2);
+    for (uint64_t epoch = 2; epoch >= 1; epoch--) {
+        ck_assert_int_eq(read_files(CHUNKLOG_READ_INDEX, 3), RC_CORRUPT);
+        ck_assert_uint_eq(fx.result.damaged_index, 3);
+        struct chunk c;
+        const struct chunk_slice copy = make_chunk(3, epoch, &c);
+        chunklog_repair(fx.log, &c, copy);
+        chunk_buf_release(copy.buf);
+    }
+    assert_all_readable();
+    tear_down();
+}
+END_TEST
+
+START_TEST(damage_to_an_index_or_a_header_is_cured_without_help)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(6, 1);
+    flip(1, CHUNK_FILE_INDEX, index_position(1, 2) + 3);
+    assert_all_readable();
+    flip(1, CHUNK_FILE_SEGMENT, 10);
+    flip(5, CHUNK_FILE_INDEX, 10);
+    flip(5, CHUNK_FILE_INDEX, index_position(5, 6));
+    restart(false);
+    ck_assert(fx.status->is_complete);
+    ck_assert_uint_eq(fx.status->last.index, 6);
+    assert_all_readable();
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_missing_segment_costs_the_newer_part_unless_the_replica_is_alone)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(10, 1);
+    ck_assert_int_eq(segment_unlink(sim_disk_base(fx.disk), ID, 5), RC_OK);
+    fx.is_alone = _i == 1;
+    restart(false);
+    ck_assert_uint_eq(fx.status->base.index, fx.is_alone ? 8 : 0);
+    ck_assert_uint_eq(fx.status->last.index, fx.is_alone ? 10 : 4);
+    ck_assert(fx.is_alone || !fx.status->is_complete);
+    ck_assert(has_segment(1));
+    tear_down();
+}
+END_TEST
+
+START_TEST(an_oldest_segment_that_was_removed_by_hand_counts_as_expired)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(10, 1);
+    ck_assert_int_eq(segment_unlink(sim_disk_base(fx.disk), ID, 1), RC_OK);
+    restart(false);
+    ck_assert_uint_eq(fx.status->base.end_offset, 40);
+    ck_assert_uint_eq(fx.status->last.index, 10);
+    tear_down();
+}
+END_TEST
+
+START_TEST(a_full_disk_delays_the_write_and_loses_nothing)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(2, 1);
+    sim_disk_set_budget(fx.disk, sim_disk_used(fx.disk) + 100);
+    commit_through(6, 1);
+    ck_assert_uint_eq(fx.status->stored, 2);
+    ck_assert(!chunk_store_has_failed(fx.store));
+    sim_disk_set_budget(fx.disk, UINT64_MAX);
+    pass_seconds(2);
+    ck_assert_uint_eq(fx.status->stored, 6);
+    assert_all_readable();
+    tear_down();
+}
+END_TEST
+
+START_TEST(files_of_a_later_version_are_left_alone)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(2, 1);
+    struct buf header = {0};
+    segment_header_encode(&(struct segment_header){.first_index = 1}, CHUNK_FILE_SEGMENT, &header);
+    buf_patch_u32(&header, 4, CHUNK_FILES_VERSION + 1);
+    buf_patch_u32(&header, header.len - 4, crc32c(0, header.ptr, header.len - 4));
+    sim_disk_poke(fx.disk, chunk_file_path(ID, 1, CHUNK_FILE_SEGMENT).text, 0, header.ptr, header.len);
+    const uint64_t used = sim_disk_used(fx.disk);
+    restart(false);
+    ck_assert_int_eq(fx.open_rc, RC_UNSUPPORTED);
+    ck_assert_uint_eq(sim_disk_used(fx.disk), used);
+    buf_deinit(&header);
+    tear_down();
+}
+END_TEST
+
+START_TEST(an_idle_log_wants_no_timer)
+{
+    set_up((enum chunklog_sync)_i, 1);
+    commit_through(2, 1);
+    pass_seconds(31);
+    pass_seconds(1);
+    ck_assert_uint_eq(chunk_store_turn(fx.store), UINT64_MAX);
+    tear_down();
+}
+END_TEST
+
+int main(void)
+{
+    TCase *tc = tcase_create("chunk log");
+    tcase_add_test(tc, chunks_are_found_by_offset_and_by_time);
+    tcase_add_test(tc, a_read_by_offset_stops_at_the_commit_index);
+    tcase_add_test(tc, a_killed_process_finds_everything_and_its_epochs);
+    tcase_add_loop_test(tc, a_power_loss_leaves_a_valid_prefix_with_all_that_was_synced, 0, 96);
+    tcase_add_test(tc, a_log_stays_incomplete_across_restarts_until_it_has_caught_up);
+    tcase_add_test(tc, an_orderly_stop_keeps_a_log_complete_across_a_reboot);
+    tcase_add_loop_test(tc, cut_chunks_do_not_come_back, 0, 10);
+    tcase_add_test(tc, a_reset_log_continues_behind_the_given_base);
+    tcase_add_test(tc, retention_removes_whole_committed_segments_but_never_the_newest);
+    tcase_add_loop_test(tc, a_damaged_chunk_is_withheld_until_a_true_copy_repairs_it, 0, 3);
+    tcase_add_test(tc, damage_to_an_index_or_a_header_is_cured_without_help);
+    tcase_add_loop_test(tc, a_missing_segment_costs_the_newer_part_unless_the_replica_is_alone, 0, 2);
+    tcase_add_test(tc, an_oldest_segment_that_was_removed_by_hand_counts_as_expired);
+    tcase_add_test(tc, a_full_disk_delays_the_write_and_loses_nothing);
+    tcase_add_test(tc, files_of_a_later_version_are_left_alone);
+    tcase_add_loop_test(tc, an_idle_log_wants_no_timer, 0, 3);
+    return suite_run("chunk log", tc);
+}
