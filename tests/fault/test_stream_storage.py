@@ -1,0 +1,150 @@
+"""One node's stream files: retention, restarts, torn and damaged files, and what idle streams cost."""
+import os
+
+import pytest
+
+from stream_client import Chunk, Code, MetadataUpdate
+from stream_files import damage, file_with, files, open_stream_files, read_from, reboot, start
+from stream_testing import connect, new_stream, wait_for
+from warren import Cluster
+
+SMALL_SEGMENTS = {"stream-max-segment-size-bytes": 5000}
+
+
+def body(stream, number):
+    return f"{stream}:{number:06}".encode().ljust(1000, b".")
+
+
+def fill(client, stream, count, first=0):
+    """Writes one chunk for each message."""
+    for number in range(first, first + count):
+        client.write(0, number, [body(stream, number)])
+
+
+def first_offset(client, stream):
+    return client.stats(stream)[1]["first_chunk_id"]
+
+
+def restart(cluster, how="kill"):
+    cluster.do(how, "n1")
+    start(cluster, "n1")
+
+
+def test_readers_of_expired_offsets_start_at_the_oldest_kept_one_also_after_a_restart(single):
+    with connect(single) as client:
+        stream = new_stream(client, {**SMALL_SEGMENTS, "max-length-bytes": 20000})
+        fill(client, stream, 100)
+        wait_for(lambda: first_offset(client, stream) == 85)  # Three segments of five messages fit.
+    for how in ("kill", "stop"):
+        for offset in ("first", 0, 40):
+            assert read_from(single, "n1", stream, 15, offset) == [(n, body(stream, n)) for n in range(85, 100)]
+        restart(single, how)
+        with connect(single) as client:
+            assert first_offset(client, stream) == 85
+
+
+def test_an_idle_stream_expires_all_its_messages_and_keeps_its_offsets_and_sequences(single):
+    with connect(single) as client:
+        stream = new_stream(client, {"max-age": "2s"})
+        assert client.declare_publisher(1, stream, "writer") == Code.OK
+        client.write(1, 1, [body(stream, n) for n in range(100)])
+        wait_for(lambda: first_offset(client, stream) == -1)
+    assert not any(body(stream, 0) in path.read_bytes() for path in files(single, "n1"))
+    restart(single)
+    with connect(single) as client:
+        assert client.query_sequence("writer", stream) == (Code.OK, 100)
+        assert client.subscribe(0, stream, "first") == Code.OK
+        assert client.declare_publisher(0, stream) == Code.OK
+        client.write(0, 0, [b"new"])
+        assert client.read(1) == [(100, b"new")]
+
+
+def test_a_policy_shortens_a_stream_that_gets_no_writes(single):
+    with connect(single) as client:
+        stream = new_stream(client, SMALL_SEGMENTS)
+        fill(client, stream, 30)
+        client.store_offset("reader", stream, 3)
+        assert client.query_offset("reader", stream) == (Code.OK, 3)
+        fill(client, stream, 30, first=30)
+        single.ctl("n1", "set_policy", "short", f"^{stream}$", '{"max-length-bytes": 1}', "--apply-to", "streams")
+        wait_for(lambda: first_offset(client, stream) > 50)
+    restart(single)
+    with connect(single) as client:
+        assert client.query_offset("reader", stream) == (Code.OK, 3)
+
+
+@pytest.mark.parametrize("tear, kept", [
+    pytest.param(lambda path: os.truncate(path, path.stat().st_size - 500), 9, id="cut short"),
+    pytest.param(lambda path: path.write_bytes(path.read_bytes()[:-500] + bytes(500)), 9, id="zeroed"),
+    pytest.param(lambda path: path.write_bytes(path.read_bytes() + b"\x50" * 300), 10, id="garbage behind"),
+    pytest.param(lambda path: path.with_suffix(".index").unlink(), 10, id="index missing"),
+])
+def test_a_torn_tail_is_cut_and_the_stream_goes_on(single, tear, kept):
+    with connect(single) as client:
+        stream = new_stream(client)
+        fill(client, stream, 10)
+    single.do("kill", "n1")
+    tear(file_with(single, "n1", body(stream, 9)))
+    reboot(single, "n1")
+    start(single, "n1")
+    with connect(single) as client:
+        assert client.declare_publisher(0, stream) == Code.OK
+        client.write(0, 0, [b"after"])
+    expected = [body(stream, n) for n in range(kept)] + [b"after"]
+    assert read_from(single, "n1", stream, kept + 1) == list(enumerate(expected))
+
+
+def test_a_damaged_chunk_without_another_copy_ends_the_subscription_and_can_be_skipped(single):
+    with connect(single) as client:
+        stream = new_stream(client)
+        fill(client, stream, 10)
+    restart(single)
+    damage(file_with(single, "n1", body(stream, 5)), body(stream, 5))
+    with connect(single) as client:
+        assert client.subscribe(0, stream, "first", credit=100) == Code.OK
+        assert [offset for offset, _ in client.read(5)] == [0, 1, 2, 3, 4]
+        assert client.wait(Chunk, MetadataUpdate) == (Code.NOT_AVAILABLE, stream)
+    assert "a chunk is damaged" in single.do("logs", "n1").stdout
+    assert read_from(single, "n1", stream, 4, offset=6) == [(n, body(stream, n)) for n in range(6, 10)]
+
+
+def test_large_chunks_are_read_from_disk_again_and_again_without_changing_it(single):
+    bodies = [n.to_bytes(4, "big") * 250 for n in range(5000)]
+    with connect(single) as client:
+        stream = new_stream(client)
+        for first in range(0, len(bodies), 500):
+            client.write(0, first, bodies[first:first + 500])
+    restart(single)
+    assert [data for _, data in read_from(single, "n1", stream, len(bodies))] == bodies
+    size = file_with(single, "n1", bodies[-1]).stat().st_size
+    assert size < 1.03 * 1000 * len(bodies)
+    for _ in range(3):
+        assert [data for _, data in read_from(single, "n1", stream, len(bodies))] == bodies
+    assert file_with(single, "n1", bodies[-1]).stat().st_size == size
+    wait_for(lambda: not open_stream_files(single, "n1"))
+
+
+def test_deleting_a_stream_removes_its_files(single):
+    before = files(single, "n1", "*")
+    with connect(single) as client:
+        stream = new_stream(client, SMALL_SEGMENTS)
+        fill(client, stream, 20)
+        assert len(files(single, "n1", "*")) > len(before)
+        assert client.delete(stream) == Code.OK
+    wait_for(lambda: set(files(single, "n1", "*")) <= set(before))
+
+
+@pytest.mark.parametrize("count", [300, pytest.param(10000, marks=pytest.mark.long)])
+def test_many_streams_share_few_descriptors_and_idle_ones_hold_none(count):
+    with Cluster(1) as node, connect(node) as client:
+        before = node.memory("n1")
+        for number in range(count):
+            stream = new_stream(client)
+            client.write(0, 0, [body(stream, 0)])
+            assert client.delete_publisher(0) == Code.OK
+            if number % 100 == 99:
+                assert len(open_stream_files(node, "n1")) <= 140
+        wait_for(lambda: not open_stream_files(node, "n1"))
+        if count >= 10000 and "WARREN_SANITIZED" not in os.environ:
+            wait_for(lambda: node.memory("n1") - before <= 4096 * count)
+            print(f"# {(node.memory('n1') - before) // count} bytes for each idle stream")
