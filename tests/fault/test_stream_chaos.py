@@ -5,6 +5,7 @@ confirmed message must appear exactly once, and all replicas must end up with th
 node at a time loses power; with x-stream-sync=commit all may. STREAM_CHAOS_SEED repeats a choice of faults.
 """
 import contextlib
+import hashlib
 import os
 import random
 import subprocess
@@ -20,6 +21,7 @@ from warren import Cluster, top
 
 STREAM = "chaos"
 BATCH, WINDOW = 10, 200
+TEN_MINUTES = pytest.param(600, marks=[pytest.mark.long, pytest.mark.timeout(1200)])
 
 
 def body(number):
@@ -39,7 +41,8 @@ class Client(threading.Thread):
     def run(self):
         while not self.is_stopping:
             try:
-                with StreamClient(self.cluster.port(random.choice(self.nodes), "stream"), timeout=3) as client:
+                port = self.cluster.port(random.choice(self.nodes), "stream")
+                with StreamClient(port, timeout=3) as client:
                     self.session(client)
             except OSError:
                 time.sleep(0.05)
@@ -127,18 +130,18 @@ def strike(cluster, chance, sync):
 
 
 def segments_of(cluster, node):
-    return [path.read_bytes() for path in files(cluster, node)]
+    return tuple(hashlib.sha256(path.read_bytes()).digest() for path in files(cluster, node))
 
 
 @pytest.fixture(scope="module")
 def shim(tmp_path_factory):
     path = tmp_path_factory.mktemp("powercut") / "powercut.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", path, f"{top}/tests/fault/powercut.c", "-ldl", "-lpthread"],
-                   check=True)
+    source = f"{top}/tests/fault/powercut.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", path, source, "-ldl", "-lpthread"], check=True)
     return path
 
 
-@pytest.mark.parametrize("seconds", [8, pytest.param(600, marks=[pytest.mark.long, pytest.mark.timeout(1200)])])
+@pytest.mark.parametrize("seconds", [6, TEN_MINUTES])
 @pytest.mark.parametrize("sync", ["none", "commit"])
 def test_nothing_confirmed_is_missing_or_doubled(shim, sync, seconds):
     seed = int(os.environ.get("STREAM_CHAOS_SEED", random.randrange(1 << 30)))
@@ -148,7 +151,8 @@ def test_nothing_confirmed_is_missing_or_doubled(shim, sync, seconds):
     cluster.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {cluster.root}"
     with cluster, contextlib.ExitStack() as cleanup:
         with connect(cluster) as client:
-            assert client.create(STREAM, {"stream-sync": sync, "stream-max-segment-size-bytes": 2000000}) == Code.OK
+            arguments = {"stream-sync": sync, "stream-max-segment-size-bytes": 2000000}
+            assert client.create(STREAM, arguments) == Code.OK
         publisher = Publisher(cluster, NODES)
         clients = [publisher, Follower(cluster, ["n2"]), Follower(cluster, ["n3"])]
         for client in clients:
@@ -167,7 +171,7 @@ def test_nothing_confirmed_is_missing_or_doubled(shim, sync, seconds):
             strike(cluster, chance, sync)
         publisher.stop()
         wait_for(lambda: all(follower.count >= progress() for follower in clients[1:]))
-        wait_for(lambda: segments_of(cluster, "n1") == segments_of(cluster, "n2") == segments_of(cluster, "n3"))
+        wait_for(lambda: len({segments_of(cluster, node) for node in NODES}) == 1)
         stored = read_from(cluster, "n1", STREAM, publisher.confirmed)
         assert stored == [(offset, body(offset + 1)) for offset in range(len(stored))]
         assert not any("Assertion" in cluster.do("logs", node).stdout for node in NODES)

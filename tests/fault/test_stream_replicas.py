@@ -119,7 +119,8 @@ def test_after_a_power_loss_the_election_waits_for_the_absent_replica_unless_it_
         cluster.do("kill", node)
     reboot(cluster, "n2")
     start(cluster, "n2")
-    wait_for(lambda: f"'{stream}' in vhost '/' waits for an absent replica" in cluster.do("logs", "n3").stdout)
+    warning = f"'{stream}' in vhost '/' waits for an absent replica"
+    wait_for(lambda: warning in cluster.do("logs", "n3").stdout)
     with connect(cluster, "n3") as client:
         assert client.metadata(stream)[stream].leader is None
         cluster.ctl("n3", "restart_stream", stream)
@@ -214,6 +215,21 @@ def test_drain_rebalance_the_quorum_check_and_forget_cover_streams():
             amqp_write(cluster, "n2", stream, [b"after"])
             assert len(cluster.json("n1", "stream_status", stream)) == 2
             assert bodies_on(cluster, "n1", stream, 2) == [b"kept", b"after"]
+
+
+@pytest.mark.long  # A forced boot first looks for the other nodes for ten seconds.
+def test_a_stream_goes_on_after_a_forced_boot_of_one_node():
+    with Cluster(3) as cluster:
+        cluster.declare("n1", "forced", {"x-queue-type": "stream"})
+        amqp_write(cluster, "n1", "forced", [b"forced-before"])
+        wait_for(lambda: holds(cluster, "n2", b"forced-before"))
+        for node in NODES:
+            cluster.do("kill", node)
+        cluster.ctl("n2", "force_boot")
+        start(cluster, "n2")
+        amqp_write(cluster, "n2", "forced", [b"after"])
+        assert bodies_on(cluster, "n2", "forced", 2) == [b"forced-before", b"after"]
+        wait_for(lambda: len(cluster.json("n2", "stream_status", "forced")) == 1)
 
 
 def test_a_stream_is_refused_while_a_node_runs_the_first_release():

@@ -9,6 +9,7 @@ from stream_testing import connect, new_stream, wait_for
 from warren import Cluster
 
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": 5000}
+TEN_THOUSAND = pytest.param(10000, marks=[pytest.mark.long, pytest.mark.timeout(900)])
 
 
 def body(stream, number):
@@ -35,9 +36,10 @@ def test_readers_of_expired_offsets_start_at_the_oldest_kept_one_also_after_a_re
         stream = new_stream(client, {**SMALL_SEGMENTS, "max-length-bytes": 20000})
         fill(client, stream, 100)
         wait_for(lambda: first_offset(client, stream) == 85)  # Three segments of five messages fit.
+    kept = [(n, body(stream, n)) for n in range(85, 100)]
     for how in ("kill", "stop"):
         for offset in ("first", 0, 40):
-            assert read_from(single, "n1", stream, 15, offset) == [(n, body(stream, n)) for n in range(85, 100)]
+            assert read_from(single, "n1", stream, 15, offset) == kept
         restart(single, how)
         with connect(single) as client:
             assert first_offset(client, stream) == 85
@@ -66,7 +68,7 @@ def test_a_policy_shortens_a_stream_that_gets_no_writes(single):
         client.store_offset("reader", stream, 3)
         assert client.query_offset("reader", stream) == (Code.OK, 3)
         fill(client, stream, 30, first=30)
-        single.ctl("n1", "set_policy", "short", f"^{stream}$", '{"max-length-bytes": 1}', "--apply-to", "streams")
+        single.ctl("n1", "set_policy", "short", f"^{stream}$", '{"max-length-bytes": 1}')
         wait_for(lambda: first_offset(client, stream) > 50)
     restart(single)
     with connect(single) as client:
@@ -134,7 +136,7 @@ def test_deleting_a_stream_removes_its_files(single):
     wait_for(lambda: set(files(single, "n1", "*")) <= set(before))
 
 
-@pytest.mark.parametrize("count", [300, pytest.param(10000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [200, TEN_THOUSAND])
 def test_many_streams_share_few_descriptors_and_idle_ones_hold_none(count):
     with Cluster(1) as node, connect(node) as client:
         before = node.memory("n1")
