@@ -132,16 +132,20 @@ enum rc queue_command_decode(struct span payload, struct queue_command *out)
     return decode_by_kind(&r, out);
 }
 
+// `rest` is left behind the fixed parts.
+static enum rc open_enqueue(struct span payload, struct queue_command *c, struct reader *rest)
+{
+    TRY(queue_command_decode(payload, c));
+    *rest = reader_of(payload);
+    return c->fixed.kind == QUEUE_COMMAND_ENQUEUE && reader_take(rest, QUEUE_ENQUEUE_FIXED) ? RC_OK : RC_MALFORMED;
+}
+
 enum rc queue_message_decode(struct span payload, struct queue_message *out)
 {
     struct queue_command c;
-    TRY(queue_command_decode(payload, &c));
-    if (c.fixed.kind != QUEUE_COMMAND_ENQUEUE) {
-        return RC_MALFORMED;
-    }
+    struct reader r;
+    TRY(open_enqueue(payload, &c, &r));
     const struct queue_enqueue_wire *e = &c.enqueue.fixed;
-    struct reader r = reader_of(payload);
-    (void)reader_take(&r, QUEUE_ENQUEUE_FIXED);  // Was there: decoded above.
     out->exchange = reader_span(&r, e->exchange_len);
     struct reader keys = reader_of(reader_span(&r, e->keys_len));
     out->routing_key = reader_span(&keys, reader_u16(&keys) & QUEUE_KEY_MAX);
@@ -155,13 +159,9 @@ enum rc queue_message_decode(struct span payload, struct queue_message *out)
 enum rc queue_stored_message_decode(struct span payload, struct buf *keys, struct stored_message *out)
 {
     struct queue_command c;
-    TRY(queue_command_decode(payload, &c));
-    if (c.fixed.kind != QUEUE_COMMAND_ENQUEUE) {
-        return RC_MALFORMED;
-    }
+    struct reader r;
+    TRY(open_enqueue(payload, &c, &r));
     const struct queue_enqueue_wire *e = &c.enqueue.fixed;
-    struct reader r = reader_of(payload);
-    (void)reader_take(&r, QUEUE_ENQUEUE_FIXED);  // Was there: decoded above.
     keys->len = 0;
     struct span *names = (void *)buf_extend(keys, e->keys_count * (sizeof(struct span) + sizeof(bool)));
     bool *bcc = (bool *)(names + e->keys_count);
