@@ -86,6 +86,7 @@ const struct http_route http_node_routes[] = {
     {"GET", "extensions", extensions, .verb = NULL},
     {"GET", "cluster-name", route_object, .verb = "cluster_name"},
     {"PUT", "cluster-name", route_change, "set_cluster_name", .inputs = "name"},
+    {"GET", "cluster-map", route_object, .verb = "cluster_map"},
     {"GET", "nodes", route_list, .verb = "list_nodes"},
     {"GET", "nodes/:name", route_one, .verb = "list_nodes"},
     {"GET", "nodes/:name/memory", memory, .verb = "list_nodes"},

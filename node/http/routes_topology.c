@@ -102,7 +102,7 @@ static void on_status(struct http_request *r, json_t *answer)
     }
 }
 
-static void quorum_status(struct http_request *r)
+static void replica_status(struct http_request *r)
 {
     route_ask(r, on_status);
 }
@@ -206,7 +206,8 @@ const struct http_route http_topology_routes[] = {
     {"GET", "queues/:vhost/:destination/bindings", route_list, BINDINGS,
      .where = "destination destination_type=queue"},
 
-    {"GET", "queues/quorum/:vhost/:name/status", quorum_status, "quorum_status", .inputs = "name"},
+    {"GET", "queues/quorum/:vhost/:name/status", replica_status, "quorum_status", .inputs = "name"},
+    {"GET", "queues/stream/:vhost/:name/status", replica_status, "stream_status", .inputs = "name"},
     {"POST", "queues/quorum/:vhost/:name/replicas/add", route_change, "add_member",
      .inputs = "name node --membership"},
     {"DELETE", "queues/quorum/:vhost/:name/replicas/delete", route_change, "delete_member", "name node",

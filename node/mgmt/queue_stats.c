@@ -251,16 +251,21 @@ void queue_stats_destroy(struct queue_stats_table *t)
 
 // ---- Collecting ----
 
-bool queue_has_majority_up(struct mgmt *c, const struct broker_queue *q)
+bool queue_has_majority_without(struct mgmt *c, const struct broker_queue *q, uint32_t node_id)
 {
     uint32_t voters = 0, up = 0;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         if (!((q->joining | q->non_voters | q->filling | q->vacant) >> i & 1)) {
             voters++;
-            up += node_is_up(c, q->target->members[i].node_id);
+            up += q->target->members[i].node_id != node_id && node_is_up(c, q->target->members[i].node_id);
         }
     }
     return up > voters / 2;
+}
+
+bool queue_has_majority_up(struct mgmt *c, const struct broker_queue *q)
+{
+    return queue_has_majority_without(c, q, 0);
 }
 
 struct question {

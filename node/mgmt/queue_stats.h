@@ -53,3 +53,5 @@ void queue_stats_destroy(struct queue_stats_table *table);
 
 // Whether most of the queue's members are on nodes that this one can reach.
 bool queue_has_majority_up(struct mgmt *c, const struct broker_queue *q);
+// Whether that would still hold if one more node were down. The id 0 names none.
+bool queue_has_majority_without(struct mgmt *c, const struct broker_queue *q, uint32_t node_id);

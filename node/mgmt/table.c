@@ -10,6 +10,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_status_ops) \
     X(mgmt_overview_ops) \
     X(mgmt_node_list_ops) \
+    X(mgmt_cluster_map_ops) \
     X(mgmt_node_ops) \
     X(mgmt_feature_ops) \
     X(mgmt_cli_node_ops) \

@@ -20,7 +20,7 @@ ADMINISTRATOR = {"administrator"}
 # The first match counts.
 RULES = [
     (r"GET (version|health/checks/(is-in-service|below-node|ready-to|reached-target))", PUBLIC),
-    (r"GET (nodes|auth|health/checks/quorum-queues-without)", MONITORING),
+    (r"GET (nodes|cluster-map|auth|health/checks/quorum-queues-without)", MONITORING),
     (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),
     (r"GET (vhosts(/:name)?$|vhosts/:vhost/(connections|channels)|vhost-limits|(operator-)?policies)", ANY),
     (r"(PUT|DELETE) policies|\w+ parameters|GET global-parameters", POLICYMAKER),
