@@ -15,7 +15,11 @@ SAN     ?=
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion $(WERROR)
 PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd libdeflate
 PACKAGES := gcc libc6-dev make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
-	libpcre2-dev libjansson-dev libdeflate-dev libmicrohttpd-dev
+	libpcre2-dev libjansson-dev libdeflate-dev libmicrohttpd-dev esbuild node-react node-react-dom node-chart.js
+# The web console's libraries, the folder that holds them, and its bundler (node/console/build.mk).
+CONSOLE_LIBRARIES := react react-dom scheduler chart.js
+NODE_MODULES ?= /usr/share/nodejs
+ESBUILD ?= esbuild
 
 # Every source folder that has C files.
 DIRS    := $(sort $(patsubst %/,%,$(dir $(shell find node proto consensus metastore -name "*.c" 2>/dev/null))))
@@ -24,7 +28,8 @@ PROTOS  := $(wildcard proto/*.proto)
 PB_C    := $(PROTOS:proto/%.proto=$(B)/gen/proto/%.pb-c.c)
 PB_O    := $(PB_C:.c=.o)
 
-HAVE_PKGS := $(shell $(PKG_CONFIG) --exists $(PKGS) 2>/dev/null && command -v protoc-c >/dev/null && echo yes)
+HAVE_PKGS := $(shell $(PKG_CONFIG) --exists $(PKGS) 2>/dev/null && command -v protoc-c >/dev/null && \
+	command -v $(ESBUILD) >/dev/null && ls $(CONSOLE_LIBRARIES:%=$(NODE_MODULES)/%/package.json) >/dev/null 2>&1 && echo yes)
 PKG_CFLAGS := $(shell $(PKG_CONFIG) --silence-errors --cflags $(PKGS))
 PKG_LIBS   := $(shell $(PKG_CONFIG) --silence-errors --libs $(PKGS))
 CHECK_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs check)
@@ -49,7 +54,7 @@ programs: $(B)/warren $(B)/warrenctl
 
 deps:
 ifneq ($(HAVE_PKGS),yes)
-	@command -v apt-get >/dev/null || { echo "install pkg-config, protoc-c and these libraries first: $(PKGS)"; exit 1; }
+	@command -v apt-get >/dev/null || { echo "install pkg-config, protoc-c, esbuild and these libraries first: $(PKGS) $(CONSOLE_LIBRARIES)"; exit 1; }
 	@echo "installing Debian packages: $(PACKAGES)"
 	@SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); $$SUDO apt-get update -qq && \
 	  DEBIAN_FRONTEND=noninteractive $$SUDO apt-get install -y -qq --no-install-recommends $(PACKAGES) >/dev/null
@@ -88,6 +93,7 @@ cluster: all
 	@deploy/local-cluster start-all 3
 	@deploy/local-cluster status
 	@echo; echo "Connect with amqp://guest:guest@127.0.0.1:5672 (n1), 5673 (n2), 5674 (n3). Stop it with: make cluster-stop"
+	@echo "The web console is at http://127.0.0.1:15672 (user guest, password guest)."
 cluster-stop:
 	@deploy/local-cluster stop-all
 	@echo "The cluster has stopped and keeps its data. Delete that with: make cluster-reset"

@@ -23,6 +23,7 @@ install: all
 	  "$(TO)/share/fish/vendor_completions.d"
 	for tool in $(RABBITMQ_TOOLS); do ln -sf ../../../bin/warrenctl "$(TO)/lib/warren/bin/$$tool"; done
 	install -m644 -Dt "$(TO)/share/doc/warren" deploy/warren.conf $(wildcard docs/*.md)
+	install -m644 $(B)/console/licenses.txt "$(TO)/share/doc/warren/console-licenses.txt"
 	install -m644 -D deploy/systemd/warren.sysusers "$(TO)/lib/sysusers.d/warren.conf"
 	umask 022; sed 's|@PREFIX@|$(PREFIX)|' deploy/systemd/warren.service.in >"$(DESTDIR)$(UNIT_DIR)/warren.service"
 	umask 022; $(call manual_page,deploy/man/warren.md,warren,8,a message broker for RabbitMQ clients)

@@ -124,8 +124,13 @@ static void begin(struct http_request *r)
 {
     set_common_headers(r);
     const char *prefix = r->server->config->node->management_path_prefix;
-    if (!http_strip_prefix(r, prefix ? prefix : "") || !http_strip_prefix(r, "api")) {
+    prefix = prefix ? prefix : "";
+    if (!http_strip_prefix(r, prefix)) {
         http_not_found(r);
+        return;
+    }
+    if (!http_strip_prefix(r, "api")) {
+        route_console(r, prefix);
         return;
     }
     struct buf allowed = {0};

@@ -43,6 +43,9 @@ void route_put(struct http_request *r);     // Passes the body on. Answers 201 o
 void route_object(struct http_request *r);  // Answers with the operation's object.
 http_answer_fn route_changed;               // The second half of route_change.
 
+// console_files.c: answers a request outside /api. `prefix` has been dropped from its path.
+void route_console(struct http_request *r, const char *prefix);
+
 // listing.c
 void route_list(struct http_request *r);  // All rows that `where` keeps, or one page of them.
 void route_one(struct http_request *r);   // The first such row, or 404.

@@ -6,4 +6,10 @@ export default [
     js.configs.recommended,
     { files: ["tests/**"], languageOptions: { globals: globals.node } },
     { files: ["node/**"], languageOptions: { globals: globals.browser } },
+    {
+        // ESLint does not see that JSX uses a component. tsc reports those that are unused.
+        files: ["node/**/*.jsx"],
+        languageOptions: { parserOptions: { ecmaFeatures: { jsx: true } } },
+        rules: { "no-unused-vars": ["error", { varsIgnorePattern: "^[A-Z]" }] },
+    },
 ];

@@ -1,0 +1,121 @@
+// Requests to the HTTP API. The login is kept for this browser tab only.
+
+const LOGIN_KEY = "warren.login";
+
+/** Sends "change" after every attempted change, and "logout" when the login is gone. */
+export const events = new EventTarget();
+
+export class ApiError extends Error {
+    /** @param {number} status 0 if the node did not answer. @param {string} message */
+    constructor(status, message) {
+        super(message);
+        this.status = status;
+    }
+}
+
+/**
+ * A template tag that percent-encodes the values put into a path.
+ * @param {TemplateStringsArray} parts
+ * @param {...string} names
+ */
+export function path(parts, ...names) {
+    return parts.reduce((all, part, i) => all + encodeURIComponent(names[i - 1]) + part);
+}
+
+/** The path of a list, for one vhost or for all. @param {string} list @param {string} vhost */
+export const inVhost = (list, vhost) => list + (vhost ? path`/${vhost}` : "");
+
+/** A path cannot hold the default exchange's empty name. @param {string} name */
+export const exchangeSegment = (name) => name || "amq.default";
+
+/** @param {Response} response */
+async function reasonOf(response) {
+    const body = await response.json().catch(() => ({}));
+    return response.status === 404 ? "It does not exist." : String(body.reason ?? response.statusText);
+}
+
+/**
+ * @param {string} method
+ * @param {string} target Below /api.
+ * @param {{body?: unknown, signal?: AbortSignal, login?: string}} options A Blob is sent as it is.
+ */
+export async function request(method, target, { body, signal, login } = {}) {
+    // A browser resolves these segments, even encoded ones, and would address another object.
+    if (
+        target
+            .split("?")[0]
+            .split("/")
+            .some((segment) => /^\.{0,2}$/.test(segment))
+    ) {
+        throw new ApiError(400, 'A browser cannot address the names "." and "..". Use warrenctl.');
+    }
+    if (!login && !hasLogin()) {
+        throw new ApiError(401, "You are not logged in.");
+    }
+    const response = await fetch(`api/${target}`, {
+        method,
+        signal,
+        credentials: "omit",
+        headers: {
+            "Authorization": `Basic ${login ?? sessionStorage.getItem(LOGIN_KEY)}`,
+            "Content-Type": "application/json",
+            "X-Requested-With": "XMLHttpRequest",
+        },
+        body: body === undefined || body instanceof Blob ? body : JSON.stringify(body),
+    }).catch(() => {
+        const outcome = method === "GET" ? "" : " The change may or may not have taken effect.";
+        throw new ApiError(0, `The node at ${location.host} did not answer.${outcome}`);
+    });
+    if (response.ok) {
+        return response;
+    }
+    // The status 401 also means a missing permission. Only "whoami" tells that the login is at fault.
+    if (response.status === 401 && !login) {
+        if (target === "whoami") {
+            logOut();
+        } else {
+            request("GET", "whoami").catch(() => {});
+        }
+    }
+    throw new ApiError(response.status, await reasonOf(response));
+}
+
+/**
+ * Makes a change, after which every view reloads.
+ * @param {"PUT" | "POST" | "DELETE"} method
+ * @param {string} target
+ * @param {unknown} [body]
+ */
+export async function change(method, target, body) {
+    try {
+        return await request(method, target, { body });
+    } finally {
+        events.dispatchEvent(new Event("change"));
+    }
+}
+
+/** Fails if the object exists, for forms whose PUT would replace it. @param {string} target */
+export async function requireUnused(target) {
+    const found = await request("GET", target).catch((/** @type {ApiError} */ error) => {
+        if (error.status !== 404) {
+            throw error;
+        }
+    });
+    if (found) {
+        throw new ApiError(400, "This name is in use. Edit the existing one instead.");
+    }
+}
+
+export const hasLogin = () => sessionStorage.getItem(LOGIN_KEY) !== null;
+
+/** @param {string} user @param {string} password */
+export async function logIn(user, password) {
+    const login = btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)));
+    await request("GET", "whoami", { login });
+    sessionStorage.setItem(LOGIN_KEY, login);
+}
+
+export function logOut() {
+    sessionStorage.removeItem(LOGIN_KEY);
+    events.dispatchEvent(new Event("logout"));
+}

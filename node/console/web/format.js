@@ -1,0 +1,57 @@
+// Numbers and values as text. An unknown number is a dash, never 0.
+
+export const UNKNOWN = "–";
+
+/** @param {number | undefined} n */
+export const count = (n) => n?.toLocaleString("en", { maximumFractionDigits: n < 100 ? 1 : 0 }) ?? UNKNOWN;
+
+/** @param {number} n @param {string} noun */
+export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
+
+/** @param {MessageStats | undefined} stats @param {string} key */
+export function rate(stats, key) {
+    const details = stats?.[`${key}_details`];
+    return typeof details === "object" ? details.rate : 0;
+}
+
+/** @param {MessageStats | undefined} stats @param {string} key */
+export const perSecond = (stats, key) => `${count(rate(stats, key))}/s`;
+
+/** @param {number | undefined} n */
+export function bytes(n) {
+    if (n === undefined) {
+        return UNKNOWN;
+    }
+    const power = Math.min(4, Math.floor(Math.log2(Math.max(n, 1)) / 10));
+    return `${count(n / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+/** @param {number | undefined} ms */
+export function duration(ms) {
+    if (ms === undefined) {
+        return UNKNOWN;
+    }
+    const [s, min, h, d] = [1, 60, 3600, 86400].map((unit) => Math.floor(Math.max(ms, 0) / 1000 / unit));
+    if (h > 0) {
+        return d > 0 ? `${d} d ${h % 24} h` : `${h} h ${min % 60} min`;
+    }
+    return min > 0 ? `${min} min` : `${s} s`;
+}
+
+/** @param {unknown} value */
+export const text = (value) => (typeof value === "string" ? value : JSON.stringify(value));
+
+/** @param {Counts} counts */
+export const sum = (counts) => Object.values(counts).reduce((a, b) => a + b, 0);
+
+/** @param {string} name */
+export const exchangeName = (name) => name || "(default)";
+
+/** The words whose value is true. @param {Record<string, unknown>} flags */
+export const flagged = (flags) => Object.keys(flags).filter((word) => flags[word]);
+
+/** Keeps the part of each node's name that tells it from the others. @param {string[]} names */
+export function shortNodeNames(names) {
+    const parts = [0, 1].map((i) => names.map((name) => name.split("@")[i]?.split(".")[0]));
+    return (names.length > 1 && parts.find((part) => new Set(part).size === names.length)) || names;
+}

@@ -1,0 +1,175 @@
+// Who leads what, and what the loss of each node would stop. The server works both out.
+import { change } from "../api.js";
+import { count, plural, sum } from "../format.js";
+import { usePoll } from "../poll.js";
+import { href } from "../router.js";
+import { useSession } from "../session.js";
+import { Action } from "../ui/action.jsx";
+import { Card, Heading, Loaded, Notice } from "../ui/layout.jsx";
+import { NodeState } from "./nodes.jsx";
+
+const KINDS = { quorum: "Quorum queues", stream: "Streams", classic: "Classic queues" };
+const SQUARES_MAX = 120;
+
+/** @param {{set: QueueSet}} props */
+function QueueLinks({ set }) {
+    const others = set.count - set.queues.length;
+    return (
+        <ul className="links">
+            {set.queues.map(({ vhost, name }) => (
+                <li key={href(vhost, name)}>
+                    <a href={href("queues", vhost, name)}>{name}</a>
+                    {vhost !== "/" && <span className="muted"> in {vhost}</span>}
+                </li>
+            ))}
+            {others > 0 && <li>and {count(others)} more</li>}
+        </ul>
+    );
+}
+
+/**
+ * One square for every `scale` replicas, filled for leaders.
+ * @param {{node: MapNode, scale: number}} props
+ */
+function Squares({ node, scale }) {
+    const squares = Object.keys(KINDS).flatMap((kind) => {
+        const leads = node.leads[kind] ?? 0;
+        const follows = (node.replicas[kind] ?? 0) - leads;
+        return [
+            ...Array(Math.ceil(leads / scale)).fill(`${kind} leads`),
+            ...Array(Math.ceil(follows / scale)).fill(kind),
+        ];
+    });
+    return (
+        <div className={node.running ? "squares" : "squares down"} aria-hidden="true">
+            {squares.map((className, i) => (
+                <i key={i} className={className} />
+            ))}
+        </div>
+    );
+}
+
+/** @param {{node: MapNode}} props */
+function Loss({ node }) {
+    const { loss_stops: stops, loss_stops_metadata: stopsMetadata, loss_moves: moves } = node;
+    if (!node.running) {
+        return (
+            <div className="loss bad">
+                <h3>This node is down</h3>
+                <p>Its replicas are offline.</p>
+            </div>
+        );
+    }
+    return (
+        <div className={`loss ${stopsMetadata ? "bad" : stops.count > 0 ? "warn" : "good"}`}>
+            <h3>If this node is lost</h3>
+            {stopsMetadata && (
+                <p>
+                    <b>The cluster loses its majority:</b> nothing can be declared or changed.
+                </p>
+            )}
+            {stops.count > 0 && (
+                <p>
+                    <b>{plural(stops.count, "queue")} would stop:</b>
+                </p>
+            )}
+            {stops.count > 0 && <QueueLinks set={stops} />}
+            {stops.count === 0 && (
+                <p>
+                    <b>No queue would stop.</b>
+                </p>
+            )}
+            {moves > 0 && <p>{plural(moves, "queue")} would move to a new leader.</p>}
+        </div>
+    );
+}
+
+/** @param {{node: MapNode, scale: number}} props */
+function NodeCard({ node, scale }) {
+    return (
+        <Card title={node.name} action={<NodeState node={node} />}>
+            <Squares node={node} scale={scale} />
+            <table className="roles">
+                <thead>
+                    <tr>
+                        <td />
+                        <th className="number">Leads</th>
+                        <th className="number">Holds</th>
+                    </tr>
+                </thead>
+                <tbody>
+                    {Object.entries(KINDS).map(([kind, label]) => (
+                        <tr key={kind}>
+                            <th scope="row">
+                                <i className={`${kind} leads`} />
+                                {label}
+                            </th>
+                            <td className="number">{count(node.leads[kind] ?? 0)}</td>
+                            <td className="number">{count(node.replicas[kind] ?? 0)}</td>
+                        </tr>
+                    ))}
+                    <tr>
+                        <th scope="row">
+                            <i className="metadata leads" />
+                            Metadata store
+                        </th>
+                        <td className="number">{node.leads_metadata ? 1 : 0}</td>
+                        <td className="number">1</td>
+                    </tr>
+                </tbody>
+            </table>
+            <Loss node={node} />
+        </Card>
+    );
+}
+
+/** @param {{map: ClusterMap}} props */
+function MapView({ map: { nodes, unavailable, metadata } }) {
+    const most = Math.max(1, ...nodes.map((node) => sum(node.replicas)));
+    const scale = Math.ceil(most / SQUARES_MAX);
+    const sorted = [...nodes].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
+    return (
+        <>
+            {!metadata.has_majority && (
+                <Notice>
+                    <b>The cluster has no majority.</b> This node reaches {metadata.voters_up} of{" "}
+                    {metadata.voters} nodes, so nothing can be declared or changed.
+                </Notice>
+            )}
+            {unavailable.count > 0 && (
+                <Notice>
+                    <b>{plural(unavailable.count, "queue")} unavailable now:</b>
+                    <QueueLinks set={unavailable} />
+                </Notice>
+            )}
+            <div className="node-cards">
+                {sorted.map((node) => (
+                    <NodeCard key={node.name} node={node} scale={scale} />
+                ))}
+            </div>
+            <p className="muted">
+                A square stands for {scale > 1 ? `up to ${count(scale)} replicas` : "one replica"}. Filled
+                squares are leaders, and outlined ones are not.
+            </p>
+        </>
+    );
+}
+
+export function ClusterMapPage() {
+    const { may } = useSession();
+    /** @type {import("../poll.js").Polled<ClusterMap>} */
+    const map = usePoll("cluster-map");
+    const rebalance = () => change("POST", "rebalance/queues").then(() => "Rebalanced the leaders.");
+    return (
+        <>
+            <Heading title="Cluster map" note="Who leads what, and what the loss of each node would stop.">
+                {may("administrator") && (
+                    <Action label="Rebalance leaders" verb="Rebalance" run={rebalance}>
+                        <p>This spreads the leaders evenly over the nodes. A queue pauses while it moves.</p>
+                    </Action>
+                )}
+            </Heading>
+            <Loaded from={map}>{(data) => <MapView map={data} />}</Loaded>
+        </>
+    );
+}

@@ -1,0 +1,133 @@
+import { change, path } from "../api.js";
+import { bytes, count, duration } from "../format.js";
+import { usePoll } from "../poll.js";
+import { go, href } from "../router.js";
+import { useSession } from "../session.js";
+import { Action } from "../ui/action.jsx";
+import { Badge, Card, Facts, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
+import { PagedTable, Table } from "../ui/table.jsx";
+import { CHANNEL_COLUMNS } from "./channels.jsx";
+
+const FIELDS = "name,user_provided_name,vhost,user,node,state,protocol,ssl,channels,recv_oct,send_oct";
+
+/** @type {import("../ui/table.jsx").Column<Connection>[]} */
+const COLUMNS = [
+    {
+        label: "Name",
+        sort: "name",
+        cell: (c) => (
+            <>
+                <a href={href("connections", c.name)}>{c.name}</a>
+                {c.user_provided_name && <div className="muted">{c.user_provided_name}</div>}
+            </>
+        ),
+    },
+    { label: "User", sort: "user", cell: (c) => c.user },
+    { label: "Vhost", sort: "vhost", cell: (c) => c.vhost },
+    { label: "Node", sort: "node", cell: (c) => c.node },
+    { label: "State", sort: "state", cell: (c) => <State state={c.state} /> },
+    {
+        label: "Protocol",
+        sort: "protocol",
+        cell: (c) => (
+            <Badge>
+                {c.protocol}
+                {c.ssl && ", TLS"}
+            </Badge>
+        ),
+    },
+    { label: "Channels", sort: "channels", isNumber: true, cell: (c) => count(c.channels) },
+    { label: "Received", sort: "recv_oct", isNumber: true, cell: (c) => bytes(c.recv_oct) },
+    { label: "Sent", sort: "send_oct", isNumber: true, cell: (c) => bytes(c.send_oct) },
+];
+
+export function ConnectionsPage() {
+    const { may } = useSession();
+    const note = may("monitoring") ? "In all virtual hosts." : "Your own, in all virtual hosts.";
+    return (
+        <>
+            <Heading title="Connections" note={note} />
+            <PagedTable
+                source="connections"
+                fields={FIELDS}
+                columns={COLUMNS}
+                identify={(c) => [c.node, c.name]}
+                empty="No client is connected."
+            />
+        </>
+    );
+}
+
+/** @param {{target: string}} props */
+function Close({ target }) {
+    async function run() {
+        await change("DELETE", target);
+        go("connections");
+        return "Closed the connection.";
+    }
+    return (
+        <Action label="Close connection" title="Close this connection?" tone="danger" run={run}>
+            <p>Its unacknowledged messages are requeued, and its exclusive queues are deleted.</p>
+        </Action>
+    );
+}
+
+/** @param {{names: string[]}} props */
+export function ConnectionPage({ names: [name] }) {
+    const { user, may } = useSession();
+    const target = path`connections/${name}`;
+    /** @type {import("../poll.js").Polled<Connection>} */
+    const polled = usePoll(target);
+    /** @type {import("../poll.js").Polled<Channel[]>} */
+    const channels = usePoll(`${target}/channels`);
+    const known = polled.data;
+    return (
+        <>
+            <Heading title={name} back={["connections", "Connections"]} note={known?.user_provided_name}>
+                {known && (may("administrator") || known.user === user) && <Close target={target} />}
+            </Heading>
+            <Loaded from={polled}>
+                {(c) => (
+                    <>
+                        <div className="columns">
+                            <Card title="Details">
+                                <Facts
+                                    of={{
+                                        "State": <State state={c.state} />,
+                                        "User": c.user,
+                                        "Login": c.auth_mechanism,
+                                        "Virtual host": c.vhost,
+                                        "Node": c.node,
+                                        "Protocol": c.protocol,
+                                        "TLS": c.ssl_protocol || "no",
+                                        "Heartbeat": c.timeout ? `${c.timeout} s` : "off",
+                                        "Open for": c.connected_at && duration(Date.now() - c.connected_at),
+                                        "Received": bytes(c.recv_oct),
+                                        "Sent": bytes(c.send_oct),
+                                    }}
+                                />
+                            </Card>
+                            <Card title="Client properties">
+                                <div className="padded">
+                                    {pairs(c.client_properties) || "The client sent none."}
+                                </div>
+                            </Card>
+                        </div>
+                        <Card title="Channels">
+                            <Loaded from={channels}>
+                                {(rows) => (
+                                    <Table
+                                        rows={rows}
+                                        columns={CHANNEL_COLUMNS}
+                                        identify={(row) => [row.name]}
+                                        empty="It has no channels."
+                                    />
+                                )}
+                            </Loaded>
+                        </Card>
+                    </>
+                )}
+            </Loaded>
+        </>
+    );
+}

@@ -1,0 +1,141 @@
+import { change, exchangeSegment, inVhost, path } from "../api.js";
+import { exchangeName, flagged, perSecond } from "../format.js";
+import { usePoll } from "../poll.js";
+import { go, href } from "../router.js";
+import { useSession } from "../session.js";
+import { Action, Delete } from "../ui/action.jsx";
+import { Check, Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
+import { Badge, Badges, Card, Facts, Heading, Loaded, pairs } from "../ui/layout.jsx";
+import { PagedTable } from "../ui/table.jsx";
+import { Bindings } from "./bindings.jsx";
+import { EXCHANGE_ARGUMENTS } from "./known_keys.js";
+import { Publish } from "./messages.jsx";
+
+/** @param {Exchange} x */
+const features = (x) => (
+    <Badges
+        words={flagged({
+            [x.durable ? "durable" : "transient"]: true,
+            "auto-delete": x.auto_delete,
+            "internal": x.internal,
+        })}
+    />
+);
+
+function AddExchange() {
+    const types = useSession().overview.exchange_types.map((type) => type.name);
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const response = await change("PUT", path`exchanges/${form.text("vhost")}/${form.text("name")}`, {
+            type: form.text("type"),
+            durable: form.has("durable"),
+            auto_delete: form.has("auto_delete"),
+            internal: form.has("internal"),
+            arguments: form.table("arguments"),
+        });
+        return response.status === 201 ? `Declared ${form.text("name")}.` : "This exchange exists already.";
+    }
+    return (
+        <Action label="Add exchange" title="Add an exchange" verb="Declare" tone="primary" run={run}>
+            <Field label="Name" name="name" required />
+            <VhostSelect />
+            <Select label="Type" name="type" options={types} initial="direct" />
+            <Check label="Durable" name="durable" defaultChecked />
+            <Check label="Delete it when its last binding is removed" name="auto_delete" />
+            <Check label="Internal: clients cannot publish to it" name="internal" />
+            <Pairs label="Arguments" name="arguments" known={EXCHANGE_ARGUMENTS} />
+        </Action>
+    );
+}
+
+export function ExchangesPage() {
+    const { vhost, vhosts } = useSession();
+    /** @type {import("../ui/table.jsx").Column<Exchange>[]} */
+    const columns = [
+        {
+            label: "Name",
+            sort: "name",
+            cell: (x) => <a href={href("exchanges", x.vhost, x.name)}>{exchangeName(x.name)}</a>,
+        },
+        { label: "Vhost", sort: "vhost", isHidden: vhost !== "" || vhosts.length < 2, cell: (x) => x.vhost },
+        { label: "Type", sort: "type", cell: (x) => x.type },
+        { label: "Features", cell: features },
+        { label: "Policy", sort: "policy", cell: (x) => x.policy },
+        {
+            label: "In",
+            sort: "message_stats.publish_in_details.rate",
+            isNumber: true,
+            cell: (x) => perSecond(x.message_stats, "publish_in"),
+        },
+        {
+            label: "Out",
+            sort: "message_stats.publish_out_details.rate",
+            isNumber: true,
+            cell: (x) => perSecond(x.message_stats, "publish_out"),
+        },
+    ];
+    return (
+        <>
+            <Heading title="Exchanges">
+                <AddExchange />
+            </Heading>
+            <PagedTable
+                source={inVhost("exchanges", vhost)}
+                columns={columns}
+                identify={(x) => [x.vhost, x.name]}
+                empty="There are no exchanges."
+            />
+        </>
+    );
+}
+
+/** @param {{names: string[]}} props */
+export function ExchangePage({ names: [vhost, name = ""] }) {
+    const target = path`exchanges/${vhost}/${exchangeSegment(name)}`;
+    /** @type {import("../poll.js").Polled<Exchange>} */
+    const polled = usePoll(target);
+    const known = polled.data;
+    const isBuiltIn = name === "" || name.startsWith("amq.");
+    return (
+        <>
+            <Heading
+                title={exchangeName(name)}
+                back={["exchanges", "Exchanges"]}
+                note={
+                    known && (
+                        <>
+                            <Badge>{known.type}</Badge> in vhost {vhost}
+                        </>
+                    )
+                }
+            >
+                {known && !known.internal && <Publish vhost={vhost} exchange={name} />}
+                {known && !isBuiltIn && (
+                    <Delete what={`exchange ${name}`} target={target} after={() => go("exchanges")}>
+                        Its bindings are removed, and publishing to it will fail.
+                    </Delete>
+                )}
+            </Heading>
+            <Loaded from={polled}>
+                {(exchange) => (
+                    <>
+                        <Card title="Details">
+                            <Facts
+                                of={{
+                                    "Routing": name === "" && "To the queue that the routing key names.",
+                                    "Features": features(exchange),
+                                    "Arguments": pairs(exchange.arguments),
+                                    "Policy": exchange.policy || "none",
+                                    "Messages in": perSecond(exchange.message_stats, "publish_in"),
+                                    "Messages out": perSecond(exchange.message_stats, "publish_out"),
+                                }}
+                            />
+                        </Card>
+                        {name && <Bindings vhost={vhost} name={name} side="source" />}
+                        {name && <Bindings vhost={vhost} name={name} side="destination" />}
+                    </>
+                )}
+            </Loaded>
+        </>
+    );
+}

@@ -1,0 +1,41 @@
+// The keys that forms suggest, with the types of their values. The server decides what is valid.
+
+const SHARED = {
+    "dead-letter-exchange": "string",
+    "dead-letter-routing-key": "string",
+    "dead-letter-strategy": "string",
+    "delivery-limit": "number",
+    "expires": "number",
+    "max-age": "string",
+    "max-length": "number",
+    "max-length-bytes": "number",
+    "message-ttl": "number",
+    "overflow": "string",
+    "queue-leader-locator": "string",
+    "stream-max-segment-size-bytes": "number",
+};
+
+export const EXCHANGE_ARGUMENTS = { "alternate-exchange": "string" };
+
+export const POLICY_KEYS = { ...EXCHANGE_ARGUMENTS, ...SHARED };
+
+export const QUEUE_ARGUMENTS = {
+    ...Object.fromEntries(Object.entries(SHARED).map(([key, type]) => [`x-${key}`, type])),
+    "x-initial-cluster-size": "number",
+    "x-max-priority": "number",
+    "x-quorum-initial-group-size": "number",
+    "x-single-active-consumer": "boolean",
+};
+
+export const MESSAGE_PROPERTIES = {
+    app_id: "string",
+    content_encoding: "string",
+    content_type: "string",
+    correlation_id: "string",
+    expiration: "string",
+    message_id: "string",
+    priority: "number",
+    reply_to: "string",
+    timestamp: "number",
+    type: "string",
+};

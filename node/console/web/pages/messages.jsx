@@ -1,0 +1,108 @@
+// Publishing a message, and getting some from a queue.
+import { change, exchangeSegment, path } from "../api.js";
+import { bytes, exchangeName, plural } from "../format.js";
+import { Action } from "../ui/action.jsx";
+import { Check, Field, Pairs, Select } from "../ui/form.jsx";
+import { Card, Facts, pairs } from "../ui/layout.jsx";
+import { MESSAGE_PROPERTIES } from "./known_keys.js";
+
+const SHOWN_BYTES = 50000;
+
+/**
+ * With `queue`, the routing key is that queue's name.
+ * @param {{vhost: string, exchange: string, queue?: string}} props
+ */
+export function Publish({ vhost, exchange, queue }) {
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const headers = form.table("headers");
+        const response = await change("POST", path`exchanges/${vhost}/${exchangeSegment(exchange)}/publish`, {
+            routing_key: queue ?? form.text("routing_key"),
+            payload: form.text("payload"),
+            payload_encoding: form.has("base64") ? "base64" : "string",
+            properties: {
+                delivery_mode: form.has("persistent") ? 2 : 1,
+                ...(Object.keys(headers).length > 0 && { headers }),
+                ...form.table("properties"),
+            },
+        });
+        if (!(await response.json()).routed) {
+            throw new Error("The message reached no queue, because no binding matches it.");
+        }
+        return "Published the message.";
+    }
+    return (
+        <Action
+            label="Publish"
+            title={`Publish to ${queue ?? exchangeName(exchange)}`}
+            tone="primary"
+            run={run}
+        >
+            {queue === undefined && <Field label="Routing key" name="routing_key" />}
+            <label className="field">
+                <span>Payload</span>
+                <textarea name="payload" rows={5} />
+            </label>
+            <Check label="The payload is in base64" name="base64" />
+            <Check label="Persistent" name="persistent" defaultChecked />
+            <Pairs label="Headers" name="headers" />
+            <Pairs label="Properties" name="properties" known={MESSAGE_PROPERTIES} />
+        </Action>
+    );
+}
+
+/** @param {{queue: Named, onMessages: (messages: Message[]) => void}} props */
+export function GetMessages({ queue: { vhost, name }, onMessages }) {
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const response = await change("POST", path`queues/${vhost}/${name}/get`, {
+            count: Number(form.text("count")),
+            ackmode: form.text("ackmode"),
+            encoding: "auto",
+            truncate: SHOWN_BYTES,
+        });
+        const messages = await response.json();
+        onMessages(messages);
+        return `Got ${plural(messages.length, "message")}.`;
+    }
+    return (
+        <Action label="Get messages" title={`Get messages from ${name}`} verb="Get" run={run}>
+            <Field label="How many" name="count" type="number" min={1} max={100} defaultValue={1} required />
+            <Select
+                label="Afterwards"
+                name="ackmode"
+                hint="A message that is put back is marked as redelivered."
+                options={{
+                    ack_requeue_true: "Put them back",
+                    ack_requeue_false: "Remove them for good",
+                    reject_requeue_false: "Reject them: dead-letter or drop",
+                }}
+            />
+        </Action>
+    );
+}
+
+/** @param {{messages: Message[], onClose: () => void}} props */
+export function Messages({ messages, onClose }) {
+    return (
+        <Card title="Messages" action={<button onClick={onClose}>Hide</button>}>
+            {messages.length === 0 && <p className="empty">The queue had no ready messages.</p>}
+            {messages.map((message, i) => (
+                <article key={i} className="message">
+                    <Facts
+                        of={{
+                            "Exchange": exchangeName(message.exchange),
+                            "Routing key": message.routing_key,
+                            "Redelivered": message.redelivered ? "yes" : "no",
+                            "Size": bytes(message.payload_bytes),
+                            "Shown": message.payload_bytes > SHOWN_BYTES && `the first ${bytes(SHOWN_BYTES)}`,
+                            "Encoding": message.payload_encoding === "base64" && "base64",
+                            "Properties": pairs(message.properties),
+                        }}
+                    />
+                    <pre tabIndex={0}>{message.payload}</pre>
+                </article>
+            ))}
+        </Card>
+    );
+}

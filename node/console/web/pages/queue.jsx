@@ -1,0 +1,138 @@
+// One queue or stream.
+import { useState } from "react";
+import { change, path } from "../api.js";
+import { bytes, count, flagged } from "../format.js";
+import { useHistory, usePoll } from "../poll.js";
+import { go } from "../router.js";
+import { Action } from "../ui/action.jsx";
+import { FlowCharts } from "../ui/chart.jsx";
+import { Check } from "../ui/form.jsx";
+import { Badge, Badges, Card, Facts, Heading, Loaded, Notice, pairs, State, Tiles } from "../ui/layout.jsx";
+import { Table } from "../ui/table.jsx";
+import { Bindings } from "./bindings.jsx";
+import { Consumers } from "./channels.jsx";
+import { GetMessages, Messages, Publish } from "./messages.jsx";
+import { Replicas } from "./replicas.jsx";
+
+/** @param {{queue: Queue}} props */
+function Purge({ queue: { vhost, name, messages_ready: ready } }) {
+    const run = () => change("DELETE", path`queues/${vhost}/${name}/contents`).then(() => `Purged ${name}.`);
+    return (
+        <Action label="Purge" title={`Purge ${name}?`} tone="danger" run={run}>
+            <p>This discards all ready messages (now {count(ready)}). It cannot be undone.</p>
+        </Action>
+    );
+}
+
+/** @param {{queue: Queue}} props */
+function DeleteQueue({ queue: { vhost, name, type, messages } }) {
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const conditions = ["if-empty", "if-unused"].filter((c) => form.has(c)).map((c) => [c, "true"]);
+        await change("DELETE", `${path`queues/${vhost}/${name}`}?${new URLSearchParams(conditions)}`);
+        go("queues");
+        return `Deleted ${name}.`;
+    }
+    return (
+        <Action label="Delete" title={`Delete ${name}?`} tone="danger" run={run}>
+            <p>This discards its messages (now {count(messages)}) and its bindings. It cannot be undone.</p>
+            {type === "classic" && <Check label="Only if it is empty" name="if-empty" />}
+            {type === "classic" && <Check label="Only if it has no consumers" name="if-unused" />}
+        </Action>
+    );
+}
+
+/** @param {{queue: Queue}} props */
+function Drops({ queue: { dropped = {}, dead_lettered: deadLettered = {} } }) {
+    const rows = Object.entries({ "dropped": dropped, "dead-lettered": deadLettered }).flatMap(
+        ([fate, counts]) => Object.entries(counts).map(([reason, n]) => ({ fate, reason, n })),
+    );
+    return (
+        <Card title="Dropped and dead-lettered">
+            <Table
+                rows={rows.filter((row) => row.n > 0)}
+                identify={(row) => [row.fate, row.reason]}
+                empty="There are none."
+                columns={[
+                    { label: "Reason", cell: (row) => row.reason.replaceAll("_", " ") },
+                    { label: "Outcome", cell: (row) => <Badge>{row.fate}</Badge> },
+                    { label: "Messages", isNumber: true, cell: (row) => count(row.n) },
+                ]}
+            />
+        </Card>
+    );
+}
+
+/** @param {{queue: Queue}} props */
+function Settings({ queue }) {
+    const features = flagged({
+        [queue.durable ? "durable" : "transient"]: true,
+        "exclusive": queue.exclusive,
+        "auto-delete": queue.auto_delete,
+    });
+    return (
+        <Card title="Settings">
+            <Facts
+                of={{
+                    "Features": <Badges words={features} />,
+                    "Arguments": pairs(queue.arguments),
+                    "Policy": queue.policy || "none",
+                    "Operator policy": queue.operator_policy,
+                    "Set by policies": pairs(queue.effective_policy_definition),
+                }}
+            />
+        </Card>
+    );
+}
+
+/** @param {{names: string[]}} props */
+export function QueuePage({ names: [vhost, name = ""] }) {
+    /** @type {import("../poll.js").Polled<Queue>} */
+    const polled = usePoll(path`queues/${vhost}/${name}`);
+    const history = useHistory(polled.data);
+    const [messages, setMessages] = useState(/** @type {Message[] | null} */ (null));
+    const known = polled.data;
+    const note = known && (
+        <>
+            <Badge>{known.type}</Badge> <State state={known.state} /> in vhost {vhost}
+        </>
+    );
+    return (
+        <>
+            <Heading title={name} back={["queues", "Queues and streams"]} note={note}>
+                {known && <Publish vhost={vhost} exchange="" queue={name} />}
+                {known && known.type !== "stream" && <GetMessages queue={known} onMessages={setMessages} />}
+                {known && known.type !== "stream" && <Purge queue={known} />}
+                {known && <DeleteQueue queue={known} />}
+            </Heading>
+            {messages && <Messages messages={messages} onClose={() => setMessages(null)} />}
+            <Loaded from={polled}>
+                {(queue) => (
+                    <>
+                        {queue.state !== "running" && (
+                            <Notice>
+                                This queue is unavailable until it has a leader and most of its replicas.
+                            </Notice>
+                        )}
+                        <Tiles
+                            of={[
+                                ["Ready", count(queue.messages_ready)],
+                                ["Unacknowledged", count(queue.messages_unacknowledged)],
+                                ["Size", bytes(queue.message_bytes)],
+                                ["Consumers", count(queue.consumers)],
+                            ]}
+                        />
+                        <FlowCharts history={history} />
+                        <Replicas queue={queue} />
+                        <div className="columns">
+                            <Settings queue={queue} />
+                            <Drops queue={queue} />
+                        </div>
+                        <Consumers rows={queue.consumer_details ?? []} />
+                        <Bindings vhost={vhost} name={name} side="queue" />
+                    </>
+                )}
+            </Loaded>
+        </>
+    );
+}

@@ -1,0 +1,80 @@
+// The replicas of one queue or stream, and how far each is behind the leader.
+import { path } from "../api.js";
+import { count } from "../format.js";
+import { usePoll } from "../poll.js";
+import { Card, Loaded, State } from "../ui/layout.jsx";
+import { Table } from "../ui/table.jsx";
+
+/** @typedef {{node: string, role: string, written?: number, committed?: number, term?: number}} Replica */
+
+/** A replica that is down reports empty strings. @param {unknown} value */
+const numberOf = (value) => (typeof value === "number" ? value : undefined);
+
+/** @param {Table} row @returns {Replica} */
+const ofQuorumQueue = (row) => ({
+    node: String(row["Node Name"]),
+    role: row["Raft State"] === "noproc" ? "down" : String(row["Raft State"]),
+    written: numberOf(row["Last Written"]),
+    committed: numberOf(row["Commit Index"]),
+    term: numberOf(row.Term),
+});
+
+/** @param {Table} row @returns {Replica} */
+const ofStream = (row) => ({
+    node: String(row.node),
+    role: String(row.role),
+    written: numberOf(row.offset),
+    committed: numberOf(row.committed_offset),
+    term: numberOf(row.epoch),
+});
+
+/** @param {{replicas: Replica[], isStream: boolean}} props */
+function ReplicaTable({ replicas, isStream }) {
+    const end = replicas.find((r) => r.role === (isStream ? "writer" : "leader"))?.written;
+    const lag = (/** @type {Replica} */ r) =>
+        end === undefined || r.written === undefined ? undefined : Math.max(0, end - r.written);
+    const position = isStream ? "offset" : "index";
+    const sorted = [...replicas].sort((a, b) => a.node.localeCompare(b.node));
+    return (
+        <Table
+            rows={sorted}
+            identify={(r) => [r.node]}
+            empty="There are no replicas."
+            columns={[
+                { label: "Node", cell: (r) => r.node },
+                { label: "Role", cell: (r) => <State state={r.role} /> },
+                {
+                    label: isStream ? "Lag in messages" : "Lag in entries",
+                    isNumber: true,
+                    cell: (r) => count(lag(r)),
+                },
+                { label: `Written ${position}`, isNumber: true, cell: (r) => count(r.written) },
+                { label: `Committed ${position}`, isNumber: true, cell: (r) => count(r.committed) },
+                { label: isStream ? "Epoch" : "Term", isNumber: true, cell: (r) => count(r.term) },
+            ]}
+        />
+    );
+}
+
+/** @param {{queue: Queue}} props */
+export function Replicas({ queue: { vhost, name, type, members } }) {
+    const isStream = type === "stream";
+    /** @type {import("../poll.js").Polled<Table[]>} */
+    const status = usePoll(type === "classic" ? null : path`queues/${type}/${vhost}/${name}/status`);
+    return (
+        <Card title="Replicas">
+            {type === "classic" ? (
+                <p className="empty">A classic queue is not replicated. This one is on {members[0]}.</p>
+            ) : (
+                <Loaded from={status}>
+                    {(rows) => (
+                        <ReplicaTable
+                            replicas={rows.map(isStream ? ofStream : ofQuorumQueue)}
+                            isStream={isStream}
+                        />
+                    )}
+                </Loaded>
+            )}
+        </Card>
+    );
+}

@@ -1,0 +1,119 @@
+import { change, path, requireUnused } from "../api.js";
+import { count } from "../format.js";
+import { useSession } from "../session.js";
+import { Action } from "../ui/action.jsx";
+import { Check, Field, Select } from "../ui/form.jsx";
+import { Badge, Badges, Heading } from "../ui/layout.jsx";
+import { PagedTable } from "../ui/table.jsx";
+
+const QUEUE_TYPES = ["classic", "quorum", "stream"];
+
+/** Adds a vhost, or edits the given one. @param {{vhost?: Vhost}} props */
+function EditVhost({ vhost }) {
+    const type = QUEUE_TYPES.find((t) => t === vhost?.default_queue_type);
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const name = vhost?.name ?? form.text("name");
+        if (!vhost) {
+            await requireUnused(path`vhosts/${name}`);
+        }
+        await change("PUT", path`vhosts/${name}`, {
+            description: form.text("description"),
+            tags: form.words("tags"),
+            protected_from_deletion: form.has("protected"),
+            ...(QUEUE_TYPES.includes(form.text("type")) && { default_queue_type: form.text("type") }),
+        });
+        return `Saved ${name}.`;
+    }
+    return (
+        <Action
+            label={vhost ? "Edit" : "Add virtual host"}
+            verb="Save"
+            tone={vhost ? undefined : "primary"}
+            title={vhost ? `Edit ${vhost.name}` : "Add a virtual host"}
+            run={run}
+        >
+            {!vhost && <Field label="Name" name="name" required />}
+            <Field label="Description" name="description" defaultValue={vhost?.description} />
+            <Field
+                label="Tags"
+                name="tags"
+                defaultValue={vhost?.tags?.join(", ")}
+                hint="Separated by commas."
+            />
+            <Select
+                label="Default queue type"
+                name="type"
+                initial={type}
+                options={type ? QUEUE_TYPES : ["as configured on the node", ...QUEUE_TYPES]}
+            />
+            <Check
+                label="Protect it from deletion"
+                name="protected"
+                defaultChecked={vhost?.protected_from_deletion}
+            />
+        </Action>
+    );
+}
+
+/** @param {{name: string}} props */
+function DeleteVhost({ name }) {
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        if (form.text("name") !== name) {
+            throw new Error("That is not the name of this virtual host.");
+        }
+        await change("DELETE", path`vhosts/${name}`);
+        return `Deleted ${name}.`;
+    }
+    return (
+        <Action label="Delete" title={`Delete virtual host ${name}?`} tone="danger" run={run}>
+            <p>This discards all its queues, messages, exchanges and policies. It cannot be undone.</p>
+            <Field label="Type its name to confirm" name="name" required />
+        </Action>
+    );
+}
+
+export function VhostsPage() {
+    const {
+        may,
+        overview: { vhost_totals: totals },
+    } = useSession();
+    /** @type {import("../ui/table.jsx").Column<Vhost>[]} */
+    const columns = [
+        {
+            label: "Name",
+            sort: "name",
+            cell: (v) => (
+                <>
+                    <b>{v.name}</b> {v.protected_from_deletion && <Badge>protected</Badge>}
+                </>
+            ),
+        },
+        { label: "Description", cell: (v) => v.description },
+        { label: "Tags", cell: (v) => <Badges words={v.tags ?? []} /> },
+        { label: "Default type", cell: (v) => QUEUE_TYPES.find((t) => t === v.default_queue_type) },
+        { label: "Messages", isNumber: true, cell: (v) => count(totals[v.name]?.messages) },
+        {
+            label: "",
+            isHidden: !may("administrator"),
+            cell: (v) => (
+                <>
+                    <EditVhost vhost={v} />
+                    <DeleteVhost name={v.name} />
+                </>
+            ),
+        },
+    ];
+    return (
+        <>
+            <Heading title="Virtual hosts">{may("administrator") && <EditVhost />}</Heading>
+            <PagedTable
+                source="vhosts"
+                columns={columns}
+                identify={(v) => [v.name]}
+                empty="You have access to no virtual host."
+            />
+        </>
+    );
+}

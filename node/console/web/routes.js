@@ -1,0 +1,50 @@
+// The pages, in the order of the menu, and the tag that each needs.
+import { ChannelPage, ChannelsPage, ConsumersPage } from "./pages/channels.jsx";
+import { ClusterMapPage } from "./pages/cluster_map.jsx";
+import { ConnectionPage, ConnectionsPage } from "./pages/connections.jsx";
+import { DefinitionsPage } from "./pages/definitions.jsx";
+import { ExchangePage, ExchangesPage } from "./pages/exchanges.jsx";
+import { LimitsPage } from "./pages/limits.jsx";
+import { NodesPage } from "./pages/nodes.jsx";
+import { OverviewPage } from "./pages/overview.jsx";
+import { PermissionsPage } from "./pages/permissions.jsx";
+import { PoliciesPage } from "./pages/policies.jsx";
+import { QueuePage } from "./pages/queue.jsx";
+import { QueuesPage } from "./pages/queues.jsx";
+import { UsersPage } from "./pages/users.jsx";
+import { VhostsPage } from "./pages/vhosts.jsx";
+
+/**
+ * @typedef {object} Route
+ * @property {string} id The first segment of the address.
+ * @property {string} label
+ * @property {Tag} [tag]
+ * @property {() => JSX.Element} page
+ * @property {(props: {names: string[]}) => JSX.Element} [detail] For an address with more segments.
+ */
+
+/** @type {Record<string, Route[]>} */
+export const MENU = {
+    Cluster: [
+        { id: "", label: "Overview", page: OverviewPage },
+        { id: "map", label: "Cluster map", tag: "monitoring", page: ClusterMapPage },
+        { id: "nodes", label: "Nodes", tag: "monitoring", page: NodesPage },
+    ],
+    Messaging: [
+        { id: "queues", label: "Queues and streams", page: QueuesPage, detail: QueuePage },
+        { id: "exchanges", label: "Exchanges", page: ExchangesPage, detail: ExchangePage },
+        { id: "policies", label: "Policies", page: PoliciesPage },
+    ],
+    Clients: [
+        { id: "connections", label: "Connections", page: ConnectionsPage, detail: ConnectionPage },
+        { id: "channels", label: "Channels", page: ChannelsPage, detail: ChannelPage },
+        { id: "consumers", label: "Consumers", page: ConsumersPage },
+    ],
+    Administration: [
+        { id: "vhosts", label: "Virtual hosts", page: VhostsPage },
+        { id: "users", label: "Users", tag: "administrator", page: UsersPage },
+        { id: "permissions", label: "Permissions", tag: "administrator", page: PermissionsPage },
+        { id: "limits", label: "Limits", page: LimitsPage },
+        { id: "definitions", label: "Definitions", tag: "administrator", page: DefinitionsPage },
+    ],
+};

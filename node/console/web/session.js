@@ -1,0 +1,20 @@
+// What all pages share once a user has logged in.
+import { createContext, useContext } from "react";
+
+/**
+ * @typedef {object} Session
+ * @property {string} user
+ * @property {(tag: Tag) => boolean} may Whether the user has this tag or a stronger one.
+ * @property {string} vhost The one chosen in the header; "" means all.
+ * @property {string[]} vhosts
+ * @property {Overview} overview
+ * @property {import("./poll.js").Sample[]} history Of the overview, since the login.
+ */
+
+export const SessionContext = createContext(/** @type {Session | null} */ (null));
+
+export const useSession = () => /** @type {Session} */ (useContext(SessionContext));
+
+/** @param {string[]} tags @param {Tag} wanted */
+export const hasTag = (tags, wanted) =>
+    wanted === "management" || tags.includes(wanted) || tags.includes("administrator");

@@ -1,0 +1,171 @@
+// The frame around every page: the menu, the header and the notices about the cluster as a whole.
+import { useEffect, useMemo, useRef, useState } from "react";
+import { logOut } from "./api.js";
+import { IntervalContext, useHistory, usePoll } from "./poll.js";
+import { href, useRoute, useVisit } from "./router.js";
+import { MENU } from "./routes.js";
+import { hasTag, SessionContext, useSession } from "./session.js";
+import { toggleTheme, useTheme } from "./theme.js";
+import { Toasts } from "./ui/action.jsx";
+import { Brand, Heading, Notice } from "./ui/layout.jsx";
+
+const INTERVALS = [2, 5, 30, 0];
+
+export function Shell() {
+    const [interval, setInterval] = useState(() => Number(localStorage.getItem("warren.interval") ?? 5));
+    useEffect(() => localStorage.setItem("warren.interval", String(interval)), [interval]);
+    const chooser = (
+        <select aria-label="Refresh" value={interval} onChange={(e) => setInterval(Number(e.target.value))}>
+            {INTERVALS.map((s) => (
+                <option key={s} value={s}>
+                    {s ? `Every ${s} s` : "Paused"}
+                </option>
+            ))}
+        </select>
+    );
+    return (
+        <IntervalContext.Provider value={interval}>
+            <Frame chooser={chooser} />
+        </IntervalContext.Provider>
+    );
+}
+
+/** @param {{chooser: JSX.Element}} props */
+function Frame({ chooser }) {
+    /** @type {import("./poll.js").Polled<User>} */
+    const me = usePoll("whoami");
+    /** @type {import("./poll.js").Polled<Overview>} */
+    const { data: overview, error, missing } = usePoll("overview");
+    /** @type {import("./poll.js").Polled<Vhost[]>} */
+    const listed = usePoll("vhosts?columns=name");
+    const history = useHistory(
+        useMemo(
+            () => overview && { ...overview.queue_totals, message_stats: overview.message_stats },
+            [overview],
+        ),
+    );
+    const [chosen, setChosen] = useState(() => sessionStorage.getItem("warren.vhost") ?? "");
+    useEffect(() => sessionStorage.setItem("warren.vhost", chosen), [chosen]);
+    const theme = useTheme();
+    if (!me.data || !overview || !listed.data) {
+        const failure = me.error ?? error ?? listed.error;
+        return <div className="login">{failure ? <Notice>{failure.message}</Notice> : "Loading…"}</div>;
+    }
+    const { name: user, tags } = me.data;
+    const vhosts = listed.data.map((v) => v.name);
+    const vhost = vhosts.includes(chosen) ? chosen : "";
+    const may = (/** @type {Tag} */ tag) => hasTag(tags, tag);
+    return (
+        <SessionContext.Provider value={{ user, may, vhost, vhosts, overview, history }}>
+            <div className="shell">
+                <button className="skip" onClick={() => document.querySelector("main")?.focus()}>
+                    Skip to content
+                </button>
+                <Menu />
+                <header className="top">
+                    <span className="cluster-name" title="Cluster name">
+                        {overview.cluster_name}
+                    </span>
+                    <select
+                        aria-label="Virtual host"
+                        value={vhost}
+                        onChange={(e) => setChosen(e.target.value)}
+                    >
+                        <option value="">All vhosts</option>
+                        {vhosts.map((name) => (
+                            <option key={name} value={name}>
+                                {name}
+                            </option>
+                        ))}
+                    </select>
+                    {chooser}
+                    <button onClick={toggleTheme}>{theme === "dark" ? "Light" : "Dark"}</button>
+                </header>
+                <Content>
+                    {error && <Notice>{error.message} What you see may be out of date.</Notice>}
+                    {!error && missing.length > 0 && (
+                        <Notice tone="warn">
+                            No answer from <b>{missing.join(", ")}</b>. Lists and totals may be partial.{" "}
+                            {may("monitoring") && <a href={href("map")}>See what it affects</a>}
+                        </Notice>
+                    )}
+                </Content>
+            </div>
+            <Toasts />
+        </SessionContext.Provider>
+    );
+}
+
+function Menu() {
+    const { user, may, overview } = useSession();
+    const [id] = useRoute();
+    const [isOpen, setOpen] = useState(false);
+    return (
+        <nav className={isOpen ? "menu open" : "menu"} aria-label="Pages">
+            <div className="menu-head">
+                <Brand />
+                <button aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
+                    Menu
+                </button>
+            </div>
+            {Object.entries(MENU).map(([group, routes]) => (
+                <div key={group} className="menu-group" role="group" aria-label={group}>
+                    <span aria-hidden="true">{group}</span>
+                    {routes
+                        .filter((r) => may(r.tag ?? "management"))
+                        .map((r) => (
+                            <a
+                                key={r.id}
+                                href={href(r.id)}
+                                aria-current={r.id === id ? "page" : undefined}
+                                onClick={() => setOpen(false)}
+                            >
+                                {r.label}
+                            </a>
+                        ))}
+                </div>
+            ))}
+            <div className="menu-foot">
+                <div>
+                    <b>{user}</b>
+                    <button onClick={logOut}>Log out</button>
+                </div>
+                <small>
+                    Warren {overview.warren_version} · <a href="licenses.txt">Licences</a>
+                </small>
+            </div>
+        </nav>
+    );
+}
+
+/** @param {{children: React.ReactNode}} props The notices above the page. */
+function Content({ children }) {
+    const { may, vhost } = useSession();
+    const [id, ...names] = useRoute();
+    const visit = useVisit();
+    const main = useRef(/** @type {HTMLElement | null} */ (null));
+    useEffect(() => {
+        main.current?.focus({ preventScroll: true });
+        scrollTo(0, 0);
+    }, [visit]);
+    const route = Object.values(MENU)
+        .flat()
+        .find((r) => r.id === id);
+    let page = <Heading title="There is no such page" />;
+    if (route && !may(route.tag ?? "management")) {
+        page = <Heading title={route.label} note={`This page needs the ${route.tag} tag.`} />;
+    } else if (route) {
+        page =
+            names.length > 0 && route.detail ? (
+                <route.detail key={`${visit} ${href(...names)}`} names={names} />
+            ) : (
+                <route.page key={`${visit} ${vhost}`} />
+            );
+    }
+    return (
+        <main ref={main} tabIndex={-1}>
+            {children}
+            {page}
+        </main>
+    );
+}

@@ -1,0 +1,195 @@
+// The objects of the HTTP API, as far as the console reads them. A number is absent while it is unknown.
+
+type Table = Record<string, unknown>;
+type Counts = Record<string, number>;
+type MessageStats = Record<string, number | { rate: number } | undefined>;
+type Tag = "management" | "policymaker" | "monitoring" | "administrator";
+
+interface Page<Row> {
+    items: Row[];
+    page_count: number;
+    filtered_count: number;
+    total_count: number;
+}
+interface Named {
+    vhost: string;
+    name: string;
+}
+
+interface QueueTotals {
+    messages?: number;
+    messages_ready?: number;
+    messages_unacknowledged?: number;
+}
+interface Flow extends QueueTotals {
+    message_stats?: MessageStats;
+}
+
+interface Overview {
+    cluster_name: string;
+    node: string;
+    warren_version: string;
+    message_stats: MessageStats;
+    queue_totals: QueueTotals;
+    object_totals: Counts;
+    vhost_totals: Record<string, Flow | undefined>;
+    exchange_types: { name: string }[];
+    listeners: { node: string; protocol: string; ip_address: string; port: number }[];
+}
+
+interface ClusterNode {
+    name: string;
+    running: boolean;
+    being_drained: boolean;
+    uptime?: number;
+    warren_version?: string;
+    mem_used?: number;
+    mem_limit?: number;
+    mem_alarm?: boolean;
+    disk_free?: number;
+    disk_free_limit?: number;
+    disk_free_alarm?: boolean;
+    fd_used?: number;
+    fd_total?: number;
+    sockets_used?: number;
+    processors?: number;
+    db_dir?: string;
+}
+
+interface QueueSet {
+    count: number;
+    queues: (Named & { type: string })[];
+}
+interface MapNode extends ClusterNode {
+    leads_metadata: boolean;
+    leads: Counts;
+    replicas: Counts;
+    loss_stops_metadata: boolean;
+    loss_moves: number;
+    loss_stops: QueueSet;
+}
+interface ClusterMap {
+    nodes: MapNode[];
+    unavailable: QueueSet;
+    metadata: { voters: number; voters_up: number; has_majority: boolean };
+}
+
+interface Queue extends Named, Flow {
+    type: string;
+    state: string;
+    durable: boolean;
+    auto_delete: boolean;
+    exclusive: boolean;
+    arguments: Table;
+    policy: string | null;
+    operator_policy: string | null;
+    effective_policy_definition: Table;
+    leader?: string;
+    members: string[];
+    online: string[];
+    replicas_behind?: number;
+    consumers?: number;
+    message_bytes?: number;
+    messages_delayed?: number;
+    dropped?: Counts;
+    dead_lettered?: Counts;
+    consumer_details?: Consumer[];
+}
+
+interface Message {
+    exchange: string;
+    routing_key: string;
+    redelivered: boolean;
+    properties: Table;
+    payload: string;
+    payload_bytes: number;
+    payload_encoding: string;
+}
+
+interface Exchange extends Named {
+    type: string;
+    durable: boolean;
+    auto_delete: boolean;
+    internal: boolean;
+    arguments: Table;
+    policy: string | null;
+    message_stats?: MessageStats;
+}
+
+interface Binding {
+    vhost: string;
+    source: string;
+    destination: string;
+    destination_type: string;
+    routing_key: string;
+    arguments: Table;
+    properties_key: string;
+}
+
+interface Connection extends Named {
+    user: string;
+    node: string;
+    state: string;
+    protocol: string;
+    user_provided_name?: string;
+    auth_mechanism?: string;
+    channels?: number;
+    ssl: boolean;
+    ssl_protocol: string | null;
+    timeout?: number;
+    recv_oct?: number;
+    send_oct?: number;
+    connected_at?: number;
+    client_properties?: Table;
+}
+
+interface Channel extends Named {
+    user: string;
+    node: string;
+    state: string;
+    confirm: boolean;
+    transactional: boolean;
+    consumer_count: number;
+    prefetch_count: number;
+    messages_unacknowledged: number;
+    messages_unconfirmed: number;
+    message_stats?: Counts;
+    connection_details?: { name: string };
+    consumer_details?: Consumer[];
+}
+
+interface Consumer {
+    consumer_tag: string;
+    queue: Named;
+    channel_details?: { name: string };
+    ack_required: boolean;
+    exclusive: boolean;
+    active: boolean;
+    prefetch_count: number;
+}
+
+interface User {
+    name: string;
+    tags: string[];
+}
+interface Permission {
+    user: string;
+    vhost: string;
+    exchange?: string; // Of a topic permission, which has no "configure".
+    configure?: string;
+    write: string;
+    read: string;
+}
+interface Vhost {
+    name: string;
+    description?: string;
+    tags?: string[];
+    default_queue_type?: string;
+    protected_from_deletion?: boolean;
+}
+interface Policy extends Named {
+    "pattern": string;
+    "apply-to": string;
+    "priority": number;
+    "definition": Table;
+}

@@ -1,0 +1,214 @@
+// Tables. The server pages, filters and sorts a PagedTable. A Table has all its rows already.
+import { useEffect, useState } from "react";
+import { count } from "../format.js";
+import { usePoll } from "../poll.js";
+import { useQuery } from "../router.js";
+import { Card, Loaded } from "./layout.jsx";
+
+const PAGE_SIZE = 50;
+const TYPING_PAUSE_MS = 250;
+
+/**
+ * @template Row
+ * @typedef {object} Column
+ * @property {string} label Empty for the column of actions.
+ * @property {(row: Row) => React.ReactNode} cell
+ * @property {string} [sort] The API's field.
+ * @property {boolean} [isNumber]
+ * @property {boolean} [isHidden]
+ */
+
+/**
+ * @typedef {object} Order
+ * @property {string} field
+ * @property {boolean} isReversed
+ * @property {(field: string, isReversed: boolean) => void} set
+ */
+
+/** @param {{label: string, isNumber?: boolean}} column */
+const classOf = (column) => (column.isNumber ? "number" : column.label ? undefined : "row-actions");
+
+/** @template Row @param {{column: Column<Row>, order?: Order}} props */
+function Header({ column, order }) {
+    const { label, sort, isNumber } = column;
+    if (!order || !sort) {
+        return (
+            <th className={classOf(column)} aria-label={label ? undefined : "Actions"}>
+                {label}
+            </th>
+        );
+    }
+    const isSorted = order.field === sort;
+    const direction = order.isReversed ? "descending" : "ascending";
+    return (
+        <th className={classOf(column)} aria-sort={isSorted ? direction : undefined}>
+            <button onClick={() => order.set(sort, isSorted ? !order.isReversed : Boolean(isNumber))}>
+                {label}
+            </button>
+        </th>
+    );
+}
+
+/**
+ * @template Row
+ * @param {object} props
+ * @param {Column<Row>[]} props.columns
+ * @param {Row[]} props.rows
+ * @param {(row: Row) => unknown[]} props.identify The fields that tell a row from the others.
+ * @param {string} props.empty
+ * @param {Order} [props.order]
+ */
+export function Table({ columns, rows, identify, empty, order }) {
+    const [chosenPage, setPage] = useState(1);
+    if (rows.length === 0) {
+        return <p className="empty">{empty}</p>;
+    }
+    const page = Math.min(chosenPage, Math.ceil(rows.length / PAGE_SIZE));
+    const shown = columns.filter((column) => !column.isHidden);
+    return (
+        <>
+            <div className="scroll" tabIndex={0}>
+                <table>
+                    <thead>
+                        <tr>
+                            {shown.map((c) => (
+                                <Header key={c.label} column={c} order={order} />
+                            ))}
+                        </tr>
+                    </thead>
+                    <tbody>
+                        {rows.slice((page - 1) * PAGE_SIZE, page * PAGE_SIZE).map((row) => (
+                            <tr key={JSON.stringify(identify(row))}>
+                                {shown.map((c) => (
+                                    <td key={c.label} className={classOf(c)} data-label={c.label}>
+                                        {c.cell(row)}
+                                    </td>
+                                ))}
+                            </tr>
+                        ))}
+                    </tbody>
+                </table>
+            </div>
+            <Pager page={page} total={rows.length} onPage={setPage} />
+        </>
+    );
+}
+
+/** @param {{page: number, total: number, onPage: (page: number) => void}} props */
+function Pager({ page, total, onPage }) {
+    const last = Math.ceil(total / PAGE_SIZE);
+    return last < 2 ? null : (
+        <div className="pager">
+            <span className="muted">
+                Page {count(page)} of {count(last)}
+            </span>
+            <button disabled={page <= 1} onClick={() => onPage(1)}>
+                First
+            </button>
+            <button disabled={page <= 1} onClick={() => onPage(page - 1)}>
+                Previous
+            </button>
+            <button disabled={page >= last} onClick={() => onPage(page + 1)}>
+                Next
+            </button>
+            <button disabled={page >= last} onClick={() => onPage(last)}>
+                Last
+            </button>
+        </div>
+    );
+}
+
+/** @param {{query: ReturnType<typeof useQuery>[0], update: ReturnType<typeof useQuery>[1]}} props */
+function Filter({ query, update }) {
+    const [typed, setTyped] = useState(query.name ?? "");
+    useEffect(() => {
+        if (typed !== (query.name ?? "")) {
+            const timer = setTimeout(() => update({ name: typed, page: "" }), TYPING_PAUSE_MS);
+            return () => clearTimeout(timer);
+        }
+    }, [typed]);
+    return (
+        <>
+            <input
+                type="search"
+                aria-label="Filter by name"
+                placeholder="Filter by name"
+                value={typed}
+                onChange={(e) => setTyped(e.target.value)}
+            />
+            <label className="check">
+                <input
+                    type="checkbox"
+                    checked={query.use_regex === "true"}
+                    onChange={(e) => update({ use_regex: e.target.checked ? "true" : "", page: "" })}
+                />
+                Regex
+            </label>
+        </>
+    );
+}
+
+/**
+ * A page's main list. Its state is in the address, so a page has at most one.
+ * @template Row
+ * @param {object} props
+ * @param {string} props.source The list's path.
+ * @param {string} [props.fields] Those to ask for, separated by commas; all by default.
+ * @param {string} [props.sort] The first order. Only a list that is ordered by name has a filter.
+ * @param {Column<Row>[]} props.columns
+ * @param {(row: Row) => unknown[]} props.identify
+ * @param {string} props.empty
+ */
+export function PagedTable({ source, fields = "", sort = "name", columns, identify, empty }) {
+    const [query, update] = useQuery();
+    const search = new URLSearchParams({
+        page: "1",
+        sort,
+        ...query,
+        page_size: `${PAGE_SIZE}`,
+        columns: fields,
+    });
+    /** @type {import("../poll.js").Polled<Page<Row>>} */
+    const polled = usePoll(`${source}?${search}`);
+    useEffect(() => {
+        if (polled.error?.status === 400 && query.page) {
+            // The list has shrunk.
+            update({ page: "" });
+        }
+    }, [polled.error]);
+    /** @type {Order} */
+    const order = {
+        field: query.sort ?? sort,
+        isReversed: query.sort_reverse === "true",
+        set: (field, isReversed) => update({ sort: field, sort_reverse: isReversed ? "true" : "", page: "" }),
+    };
+    const { filtered_count: filtered, total_count: total } = polled.data ?? {};
+    return (
+        <Card>
+            <div className="toolbar">
+                {sort === "name" && <Filter query={query} update={update} />}
+                <span className="muted" role="status">
+                    {filtered === total ? `${count(total)} in all` : `${count(filtered)} of ${count(total)}`}
+                </span>
+            </div>
+            <Loaded from={polled}>
+                {(page) => (
+                    <>
+                        <Table
+                            columns={columns}
+                            rows={page.items}
+                            identify={identify}
+                            order={order}
+                            empty={page.total_count > 0 ? "Nothing matches the filter." : empty}
+                        />
+                        <Pager
+                            page={Number(query.page ?? 1)}
+                            total={page.filtered_count}
+                            onPage={(n) => update({ page: `${n}` })}
+                        />
+                    </>
+                )}
+            </Loaded>
+        </Card>
+    );
+}

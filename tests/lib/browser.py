@@ -1,0 +1,108 @@
+"""Headless Chromium on the web console. Elements are found as a user finds them, by their text."""
+import json
+import os
+import shutil
+from urllib.parse import quote
+
+from selenium import webdriver
+from selenium.common.exceptions import NoSuchElementException, StaleElementReferenceException
+from selenium.webdriver.chrome.service import Service
+from selenium.webdriver.common.by import By
+from selenium.webdriver.support.ui import Select, WebDriverWait
+
+FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
+         "--disable-component-update", "--disable-sync", "--disable-dev-shm-usage", "--no-proxy-server",
+         "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1", "--window-size=1280,900"]
+
+
+class Browser:
+    def __init__(self, port, downloads, prefix=""):
+        options = webdriver.ChromeOptions()
+        options.binary_location = shutil.which("chromium")
+        for flag in FLAGS + (["--no-sandbox"] if os.geteuid() == 0 else []):
+            options.add_argument(flag)
+        options.add_experimental_option("prefs", {"download.default_directory": str(downloads)})
+        options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
+        self.origin, self.downloads = f"http://127.0.0.1:{port}", downloads
+        self.driver = webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options)
+        self.driver.get(self.origin + prefix)
+
+    def wait(self, condition, what):
+        ignored = (NoSuchElementException, StaleElementReferenceException)
+        try:
+            return WebDriverWait(self.driver, 40, 0.05, ignored).until(lambda _: condition(), what)
+        except Exception:
+            print(self.text("body"))
+            raise
+
+    def find(self, xpath):
+        return self.wait(lambda: self.driver.find_element(By.XPATH, xpath), xpath)
+
+    def texts(self, selector):
+        script = "return [...document.querySelectorAll(arguments[0])].map(e => e.innerText)"
+        return self.driver.execute_script(script, selector)
+
+    def text(self, selector="main"):
+        return "\n".join(self.texts(selector))
+
+    def see(self, text, selector="main"):
+        self.wait(lambda: text in self.text(selector), f"{text!r} in {selector}")
+
+    def miss(self, text, selector="main"):
+        self.wait(lambda: text not in self.text(selector), f"no {text!r} in {selector}")
+
+    def open(self, *segments):
+        """Returns when the page has its data."""
+        script = "location.hash = arguments[0]; setTimeout(arguments[1], 0)"
+        self.driver.execute_async_script(script, "#/" + "/".join(quote(s, safe="") for s in segments))
+        self.miss("Loading…")
+
+    def click(self, label, within=""):
+        self.find(f'{within}//*[self::button or self::a][normalize-space()="{label}"]').click()
+
+    def fill(self, **fields):
+        for name, value in fields.items():
+            field = self.find(f'//*[@name="{name}"]')
+            if field.tag_name == "select":
+                Select(field).select_by_value(value)
+            else:
+                field.clear()
+                field.send_keys(value)
+
+    def add_entry(self, table, key, value):
+        within = f'//fieldset[legend="{table}"]'
+        self.click("Add entry", within)
+        self.find(f'({within}//*[@aria-label="Key"])[last()]').send_keys(key)
+        self.find(f'({within}//*[@aria-label="Value"])[last()]').send_keys(value)
+
+    def submit(self, refusal=None):
+        """Confirms the open dialog. After an expected refusal, cancels it."""
+        self.find('//dialog//button[contains(@class, "primary")]').click()
+        if refusal:
+            self.see(refusal, "dialog [role=alert]")
+            self.click("Cancel")
+        self.wait(lambda: not self.texts("dialog"), "the dialog to close")
+
+    def act(self, label, within="", refusal=None, **fields):
+        self.click(label, within)
+        self.fill(**fields)
+        self.submit(refusal)
+
+    def log_in(self, user="guest", password="guest"):
+        self.wait(lambda: self.texts("nav, form"), "the console or its login page")
+        if self.texts(".menu-foot b") == [user]:
+            return
+        if self.texts("nav"):
+            self.click("Log out")
+        self.driver.execute_script("localStorage['warren.interval'] = 2; location.hash = '#/'")
+        self.fill(user=user, password=password + "\n")
+
+    def errors(self):
+        """What the browser has complained about since the last call."""
+        return [e["message"] for e in self.driver.get_log("browser") if e["level"] in ("WARNING", "SEVERE")]
+
+    def requests(self):
+        """The addresses that the console has asked for since the last call."""
+        events = [json.loads(e["message"])["message"] for e in self.driver.get_log("performance")]
+        sent = [e["params"] for e in events if e["method"] == "Network.requestWillBeSent"]
+        return [p["request"]["url"] for p in sent if p["documentURL"].startswith(self.origin)]

@@ -1,0 +1,283 @@
+"""The web console in headless Chromium, and the routes that exist for it."""
+import gzip
+import json
+import re
+
+import pika
+import pytest
+from selenium.webdriver.common.keys import Keys
+
+from browser import Browser
+from http_api import Api, path
+from warren import Cluster, until
+
+MARKUP = "<img src=x onerror=alert(1)>"
+PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "connections", "channels", "consumers",
+         "vhosts", "users", "permissions", "limits", "definitions"]
+EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
+
+
+@pytest.fixture(scope="module")
+def api(cluster):
+    return Api(cluster)
+
+
+@pytest.fixture(scope="module")
+def browser(cluster, tmp_path_factory):
+    running = Browser(cluster.port("n1", "http"), tmp_path_factory.mktemp("downloads"))
+    yield running
+    running.driver.quit()
+
+
+@pytest.fixture
+def page(browser):
+    """Logged in as guest. The browser logs every failed request, so a test lists those that it causes."""
+    browser.log_in()
+    browser.see("guest", "nav")
+    browser.expected = []
+    yield browser
+    browser.open("")
+    failed = [f"Failed to load resource: .*{cause}" for cause in browser.expected]
+    assert [e for e in browser.errors() if not any(re.search(pattern, e) for pattern in failed)] == []
+    requests = browser.requests()
+    assert any("/api/" in url for url in requests)
+    assert [url for url in requests if not url.startswith((browser.origin + "/", "blob:", "data:"))] == []
+
+
+def declare(api, name, kind="quorum", vhost="/"):
+    api.put(path("queues", vhost, name), {"durable": True, "arguments": {"x-queue-type": kind}})
+
+
+def row(text):
+    return f'//tr[td[normalize-space()="{text}"]]'
+
+
+def card(title):
+    return f'//section[header/h2[starts-with(., "{title}")]]'
+
+
+def test_a_queue_is_declared_used_and_deleted_and_its_name_stays_text(page, api):
+    page.expected = [400, 404]
+    target = path("queues", "/", MARKUP)
+    page.open("queues")
+    page.click("Add queue")
+    page.fill(name=MARKUP, type="quorum")
+    page.add_entry("Arguments", "x-max-length", "2")
+    page.submit()
+    assert api.get(target)["arguments"] == {"x-queue-type": "quorum", "x-max-length": 2}
+    page.act("Add queue", name=MARKUP, type="classic", refusal="inequivalent arg")
+
+    page.click(MARKUP)
+    page.see(MARKUP, "h1")
+    for number in range(3):
+        page.click("Publish")
+        page.fill(payload=f"{MARKUP} {number}")
+        page.submit()
+    page.see("Ready\n2", ".tiles")
+    page.find(f'{card("Dropped")}//td[.="1"]')
+    page.find(f'{card("Replicas")}//td[.="leader"]')
+    page.act("Get messages")
+    page.see(f"{MARKUP} 1", "pre")
+    assert page.texts("main img") == []
+
+    page.click("Purge")
+    page.driver.switch_to.active_element.send_keys(Keys.ENTER)  # The focus starts on Cancel.
+    page.miss("Purge", "dialog")
+    assert page.driver.switch_to.active_element.text == "Purge"
+    assert api.get(target)["messages"] == 2
+    page.act("Purge")
+    page.see("Ready\n0", ".tiles")
+    page.act("Delete")
+    page.see("Queues and streams", "h1")
+    api.expect(404, "GET", target)
+
+
+def test_a_name_that_a_browser_would_resolve_is_refused(page):
+    page.open("queues")
+    page.act("Add queue", name=".", refusal="cannot address")
+
+
+def test_an_exchange_routes_by_the_bindings_that_were_added(page, api):
+    declare(api, "bound")
+    page.open("exchanges")
+    page.act("Add exchange", name="a/b #?", type="topic")
+    page.click("a/b #?")
+    page.act("Add binding", card("Routes to"), other="bound", routing_key="k.#")
+    page.act("Publish", routing_key="other", refusal="reached no queue")
+    page.act("Publish", routing_key="k.1", payload="routed")
+    assert [message["payload"] for message in api.take("bound")] == ["routed"]
+    page.act("Unbind")
+    assert api.get(path("exchanges", "/", "a/b #?", "bindings", "source")) == []
+
+
+def test_the_server_pages_filters_and_sorts_the_queues(page, api):
+    page.expected = [400]
+    queues = [{"name": f"many-{i:02}", "vhost": "/", "durable": True, "auto_delete": False,
+               "arguments": {"x-queue-type": "classic"}} for i in range(55)]
+    api.expect(204, "POST", "definitions", {"queues": queues})
+    api.publish("many-54", "one")
+    page.open("queues")
+    page.find('//input[@type="search"]').send_keys("many-")
+    page.see("55 ", ".toolbar")
+    page.click("Next")
+    page.wait(lambda: page.texts("tbody a") == [f"many-{i}" for i in range(50, 55)], "the second page")
+    page.click("Ready")
+    page.wait(lambda: len(page.texts("tbody a")) == 50 and page.texts("tbody a")[0] == "many-54", "the order")
+    for queue in queues:
+        api.expect(204, "DELETE", path("queues", "/", queue["name"]))
+    page.see("0 ", ".toolbar")
+
+
+def test_a_client_is_followed_from_its_consumer_to_its_connection_and_closed(page, api, cluster):
+    page.expected = [404]
+    declare(api, "consumed")
+    connection = cluster.connect("n2", client_properties={"connection_name": MARKUP})
+    connection.channel().basic_consume("consumed", print, consumer_tag="worker")
+    page.open("consumers")
+    page.find(f'{row("worker")}//a[contains(@href, "channels")]').click()
+    page.find('//dd/a').click()
+    page.see(f"connection_name: {MARKUP}")
+    page.act("Close connection")
+    with pytest.raises(pika.exceptions.ConnectionClosedByBroker):
+        connection.sleep(30)
+    page.see("No client is connected")
+
+
+def test_access_is_administered_exported_and_imported(page, api):
+    page.expected = [400, 404]
+    page.open("vhosts")
+    page.act("Add virtual host", name="shop", description="first")
+    page.open("users")
+    page.act("Add user", name="anna", password="pässword", repeated="pässword", tags="management")
+    page.act("Add user", name="anna", password="x", repeated="x", refusal="in use")
+    page.act("Edit", row("anna"), tags="policymaker")
+    page.open("permissions")
+    page.act("Set permission", user="anna", vhost="shop", read="^a")
+    page.open("limits")
+    page.act("Set vhost limit", vhost="shop", limit="max-queues", value="7")
+    page.open("policies")
+    page.click("Add policy")
+    page.fill(name="short", vhost="shop", pattern="^s")
+    page.add_entry("Definition", "max-length", "5")
+    page.submit()
+    page.act("Edit", row("short"), priority="3")
+
+    page.open("definitions")
+    page.act("Export", name="saved.json")
+    saved = page.downloads / "saved.json"
+    page.wait(lambda: saved.exists() and saved.stat().st_size > 0, "the download")
+    assert json.loads(saved.read_text()) == api.get("definitions")
+    page.open("vhosts")
+    page.act("Delete", row("shop"), name="shoe", refusal="not the name")
+    page.act("Delete", row("shop"), name="shop")
+    api.expect(404, "GET", "vhosts/shop")
+    page.open("definitions")
+    (page.downloads / "cut.json").write_text('{"users": [')
+    page.act("Import", file=str(page.downloads / "cut.json"), refusal="line 1")
+    page.act("Import", file=str(saved))
+
+    policy = api.get("policies/shop/short")
+    assert (policy["definition"], policy["priority"]) == ({"max-length": 5}, 3)
+    assert api.get("permissions/shop/anna")["read"] == "^a"
+    assert api.get("vhost-limits/shop")[0]["value"] == {"max-queues": 7}
+    page.log_in("anna", "pässword")
+    page.see("anna", "nav")
+    page.open("policies")
+    assert page.texts("section > header button") == ["Add policy"]
+
+
+def test_a_user_sees_only_what_its_tag_allows_and_is_logged_out_when_deleted(page, api):
+    api.put("users/clerk", {"password": "p", "tags": "management"})
+    api.put("permissions/%2F/clerk", EVERYTHING)
+    page.log_in("clerk", "p")
+    page.see("Overview", "h1")
+    assert {"Cluster map", "Nodes", "Users", "Permissions", "Definitions"}.isdisjoint(page.texts("nav a"))
+    for name in PAGES:
+        page.open(name)
+        assert page.texts("[role=alert]") == []
+    assert "needs the administrator tag" in page.text()
+    assert page.errors() == []
+
+    page.expected = [401]
+    api.expect(204, "DELETE", "users/clerk")
+    page.see("Log in")
+    page.fill(user="clerk", password="p\n")
+    page.see("The user name or password is wrong")
+
+
+def test_every_page_fits_a_phone_and_the_theme_is_remembered(page, api):
+    declare(api, "w" * 200, "stream")
+    page.click("Dark")
+    page.driver.refresh()
+    page.find('//html[@data-theme="dark"]')
+    page.click("Light")
+    size = {"width": 360, "height": 740, "deviceScaleFactor": 1, "mobile": False}
+    page.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", size)
+    try:
+        page.click("Menu")
+        page.click("Nodes")
+        for address in [[name] for name in PAGES] + [["queues", "/", "w" * 200]]:
+            page.open(*address)
+            assert page.texts("[role=alert]") == []
+            assert page.driver.execute_script("return document.documentElement.scrollWidth") <= 360, address
+        page.see("writer")
+    finally:
+        page.driver.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
+
+
+def test_the_map_predicts_and_shows_the_loss_of_nodes(page, api, cluster):
+    page.expected = [404, 503, "net::ERR_"]
+    for queue in api.get("queues"):
+        api.expect(204, "DELETE", path("queues", queue["vhost"], queue["name"]))
+    for name, kind in (("replicated", "quorum"), ("log", "stream"), ("only-on-n3", "classic")):
+        declare(Api(cluster, "n3"), name, kind)
+
+    def losses():
+        return {node["name"][:2]: (sorted(q["name"] for q in node["loss_stops"]["queues"]),
+                                   node["loss_moves"], node["loss_stops_metadata"])
+                for node in api.get("cluster-map")["nodes"]}
+    healthy = {"n1": ([], 0, False), "n2": ([], 0, False), "n3": (["only-on-n3"], 2, False)}
+    assert until(lambda: losses() == healthy, 30, 0.2), losses()
+    page.open("map")
+    page.find(f'{card("n3@")}//a[.="only-on-n3"]')
+
+    cluster.do("kill", "n3")
+    page.see("No answer from n3@localhost")
+    page.find(f'{card("n3@")}//*[.="This node is down"]')
+    page.see("1 queue unavailable now:\nonly-on-n3")
+    page.find(f'{card("n2@")}//*[.="2 queues would stop:"]')
+    assert losses()["n1"] == (["log", "replicated"], 0, True)
+
+    cluster.do("kill", "n2")
+    page.see("The cluster has no majority")
+    page.open("vhosts")
+    page.act("Add virtual host", name="refused", refusal="majority")
+
+    page.open("map")
+    cluster.do("kill", "n1")
+    page.see("did not answer. What you see may be out of date")
+    for node in ("n1", "n2", "n3"):
+        cluster.do("start", node)
+    page.wait(lambda: page.texts(".state") == ["running"] * 3 and not page.texts(".notice"), "all nodes")
+
+
+def test_the_console_is_served_under_a_prefix(page):
+    with Cluster(1, "management.path_prefix = /a/b\n") as node:
+        nobody = Api(node, login=None)
+        assert nobody.request("GET", "/a/b").headers["Location"] == "/a/b/"
+        for target in ("/", "/console.js", "/a/b/absent.js", "/a/b/x/console.js"):
+            nobody.expect(404, "GET", target)
+        nobody.expect(405, "POST", "/a/b/")
+        plain = nobody.request("GET", "/a/b/console.js")
+        assert plain.headers["Content-Security-Policy"].startswith("default-src 'self';")
+        packed = nobody.expect(200, "GET", "/a/b/console.js", headers={"Accept-Encoding": "br, gzip"})
+        assert gzip.decompress(packed) == plain.body
+        nobody.expect(304, "GET", "/a/b/console.js", headers={"If-None-Match": plain.headers["ETag"]})
+        licenses = nobody.get("/a/b/licenses.txt").decode()
+        assert re.findall(r"^==== (\S+)", licenses, re.M) == ["react", "react-dom", "scheduler", "chart.js"]
+
+        page.driver.get(f"http://127.0.0.1:{nobody.port}/a/b")
+        page.fill(user="guest", password="guest\n")
+        page.see("Overview", "h1")
+        page.driver.get(page.origin)
+        page.see("guest", "nav")
