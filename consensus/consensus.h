@@ -181,6 +181,7 @@ struct consensus_status {
     uint32_t regressed;  // Leader: peers found to have lost what they acknowledged; they count for nothing (law 2).
     uint32_t level_at;   // Leader: bit i: position i of `config` holds what is committed, or was sent all there is. A transfer
                          // to another stops proposals until it has caught up, for which there may be no time.
+    uint64_t lag;        // On a Raft leader, the committed entries that the slowest member has not acknowledged.
 };
 
 // ---- the engine ------------------------------------------------------------------------------------------------

@@ -247,8 +247,10 @@ static void execute_role(struct group *g)
     } else if (g->work) {
         g->work->uncommitted = 0;
         g->work->proposed_first = UINT64_MAX;
+        g->work->timed_index = 0;
         list_remove(&g->work->news);
     }
+    g->latency = st.role == ROLE_LEADER ? g->latency : 0;
     if (g->flags & GROUP_RECEIVING) {
         host_snapshot_role(g, st.leader);
     }
@@ -658,6 +660,10 @@ static enum rc propose(struct group *g, const struct glog_part *parts, uint32_t 
     w->uncommitted += record_size((uint32_t)len);
     if (w->proposed_first == UINT64_MAX) {
         w->proposed_first = *index_out;
+    }
+    if (w->timed_index == 0) {
+        w->timed_index = *index_out;
+        w->timed_at = host_now(g->host);
     }
     g->host->metrics.proposals++;
     if (is_lazy) {

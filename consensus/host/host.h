@@ -71,6 +71,8 @@ bool group_is_asleep(const struct group *g);
 // Somebody waits for the machine: it is restored soon, before those for whom nobody waits. Nothing if it is awake.
 void group_wake(struct group *g);
 void group_status(const struct group *g, struct consensus_status *out);
+// The time from proposing to applying the entry that was timed last, to within an eighth. 0 unless this replica leads.
+uint64_t group_commit_latency_us(const struct group *g);
 // Takes a snapshot however little lies behind the last one. RC_OK: it is asked for, or there is nothing it would hold.
 // RC_BUSY: not now, the machine is being restored (one asleep is woken for it) or a member needs the last one: ask again.
 MUST_USE enum rc group_snapshot(struct group *g);

@@ -80,6 +80,22 @@ void host_apply_done(struct group *g, uint64_t index)
     host_read_applied(g, index);
 }
 
+// An idle group has one byte to spare, so a latency is kept as a small floating-point number: its four leading
+// bits, plus eight times the number of bits that were cut off.
+static uint8_t latency_encode(uint64_t us)
+{
+    unsigned cut = 0;
+    for (; us >= 16 && cut < 30; us >>= 1) {
+        cut++;
+    }
+    return (uint8_t)(cut * 8 + (us < 16 ? us : 15));
+}
+
+uint64_t group_commit_latency_us(const struct group *g)
+{
+    return g->latency < 16 ? g->latency : (uint64_t)(8 + g->latency % 8) << (g->latency / 8 - 1);
+}
+
 static void give(struct group *g, const struct entry *entries, uint32_t n)
 {
     assert(n > 0 && entries[0].index == g->handed + 1);
@@ -96,6 +112,10 @@ static void give(struct group *g, const struct entry *entries, uint32_t n)
     const uint64_t before = g->handed;
     g->handed += n;
     g->host->metrics.applied += n;
+    if (g->work && g->work->timed_index != 0 && g->work->timed_index <= g->handed) {
+        g->latency = latency_encode((host_now(g->host) - g->work->timed_at) / 1000);
+        g->work->timed_index = 0;
+    }
     const uint32_t applied = g->fsm->apply(g->fsm_ctx, entries, n);
     assert(applied <= n);
     if (applied > 0 && !group_is_gone(g)) {

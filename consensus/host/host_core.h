@@ -115,6 +115,8 @@ struct group_work {
     struct blocked *blocked;
     uint64_t uncommitted;     // Bytes proposed here and not applied yet,
     uint64_t proposed_first;  // from this index on. UINT64_MAX: none.
+    uint64_t timed_index;     // The one proposal whose commit latency is being measured (0: none),
+    uint64_t timed_at;        // and when it was made.
     uint64_t news_due;
     uint64_t feeding;         // Peers (by slot) for which a cold read is under way.
     struct config *config_applied;  // Only while the newest config entry is not applied: the one before it.
@@ -147,6 +149,7 @@ struct group {
     uint32_t refs;            // Notes and jobs that point here.
     uint16_t flags;
     uint8_t tries;            // Campaigns that came to nothing since it last followed or led; stays at its maximum.
+    uint8_t latency;          // The last commit latency, in the encoding of host_apply.c.
 };
 static_assert(sizeof(struct group) <= 152, "an idle group is one small struct (engine-notes 7.9)");
 

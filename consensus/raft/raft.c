@@ -472,6 +472,9 @@ static void raft_status(const struct replica *r, struct consensus_status *out)
         out->regressed += is_regressed;
         out->regressed_at |= (uint32_t)is_regressed << i;
         out->level_at |= (uint32_t)is_level(r, i) << i;
+        if (i != r->lead->self && raft_peer(r, i)->match + out->lag < r->commit) {
+            out->lag = r->commit - raft_peer(r, i)->match;
+        }
     }
 }
 

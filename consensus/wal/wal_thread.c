@@ -76,7 +76,13 @@ struct wal_thread {
     _Atomic bool shared_is_short;                // Relaxed: workers are woken when it changes.
     _Atomic bool shared_is_stuck;                // The same: the composed batch waits for room.
     _Atomic bool shared_wants_room;              // wal_thread_make_room was called (release, acquire).
+    // The fields of struct wal_metrics. Relaxed: counters that only the WAL thread writes.
+    _Alignas(64) _Atomic uint64_t shared_syncs[WAL_SYNC_BUCKETS];
+    _Atomic uint64_t shared_sync_us, shared_bytes;
 };
+
+const uint64_t wal_sync_limits_us[WAL_SYNC_BUCKETS] = {
+    100, 250, 500, 1000, 2500, 5000, 10000, 25000, 50000, 100000, 250000, 500000, 1000000, 2500000, 10000000, UINT64_MAX};
 
 // ---- any thread ------------------------------------------------------------------------------------------------
 
@@ -171,6 +177,15 @@ void wal_thread_make_room(struct wal_thread *t)
 uint32_t wal_thread_file_count(struct wal_thread *t)
 {
     return atomic_load_explicit(&t->shared_file_count, memory_order_relaxed);
+}
+
+void wal_thread_metrics(struct wal_thread *t, struct wal_metrics *out)
+{
+    for (size_t i = 0; i < WAL_SYNC_BUCKETS; i++) {
+        out->syncs[i] = atomic_load_explicit(&t->shared_syncs[i], memory_order_relaxed);
+    }
+    out->sync_us = atomic_load_explicit(&t->shared_sync_us, memory_order_relaxed);
+    out->bytes = atomic_load_explicit(&t->shared_bytes, memory_order_relaxed);
 }
 
 // ---- WAL thread ------------------------------------------------------------------------------------------------
@@ -291,6 +306,17 @@ static _Noreturn void die(struct wal_thread *t, enum rc rc)
     abort();
 }
 
+static void count_sync(struct wal_thread *t, uint64_t took_us)
+{
+    size_t bucket = 0;
+    while (took_us > wal_sync_limits_us[bucket]) {
+        bucket++;
+    }
+    atomic_fetch_add_explicit(&t->shared_syncs[bucket], 1, memory_order_relaxed);
+    atomic_fetch_add_explicit(&t->shared_sync_us, took_us, memory_order_relaxed);
+    atomic_fetch_add_explicit(&t->shared_bytes, t->wal->batch.padded_bytes + t->wal->batch.slice_bytes, memory_order_relaxed);
+}
+
 // False: there is no room. The batch is to be written again later.
 static bool write_batch(struct wal_thread *t)
 {
@@ -313,8 +339,12 @@ static bool write_batch(struct wal_thread *t)
     if (rc != RC_OK) {
         die(t, rc);
     }
+    const uint64_t took_ns = clock_mono_ns(env_system_clock()) - now;
     if (records > 0) {
-        t->sync_ns = t->sync_ns - t->sync_ns / 8 + (clock_mono_ns(env_system_clock()) - now) / 8;
+        t->sync_ns = t->sync_ns - t->sync_ns / 8 + took_ns / 8;
+    }
+    if (records > 0 || t->wal->batch.slice_bytes > 0) {
+        count_sync(t, took_ns / 1000);
     }
     wal_complete(t->wal, rc);
     atomic_store_explicit(&t->shared_batch_start_ns, 0, memory_order_relaxed);

@@ -277,6 +277,8 @@ struct queue_metrics {  // Since start; read by others through the driver's publ
     uint64_t replicas, leading, commands_proposed, commands_refused, commands_repeated, held_bytes;
     uint64_t cold_reads, node_downs, bad_items, commands_ignored;
     uint64_t lanes_stuck;  // Lanes begun anew because a live node took no parts.
+    // What queues counted while they were led here, by `is_classic` and `dead_lettering` of their settings.
+    struct queue_counters counted[2][QUEUE_DEAD_LETTER_AT_LEAST_ONCE + 1];
 };
 void queue_service_metrics(const struct queue_service *q, struct queue_metrics *out);
 

@@ -28,8 +28,16 @@ void client_send(struct stream_client *c, size_t at)
     client_socket_want_flush(c->socket);
 }
 
+void client_count_code(struct stream_client *c, enum stream_code code, uint32_t times)
+{
+    if (code <= STREAM_CODE_NO_PUBLISHER) {
+        c->server->code_counts[code] += times;
+    }
+}
+
 size_t client_begin_response(struct stream_client *c, enum stream_code code)
 {
+    client_count_code(c, code, 1);
     return stream_frame_begin_response(&c->output.frames, c->request.key, c->request.correlation, code);
 }
 

@@ -27,6 +27,7 @@ struct stream_server {
     struct list due;      // stream_client.due_link
     struct stream_endpoints *endpoints;
     struct consumer_groups *groups;
+    uint64_t code_counts[STREAM_CODE_NO_PUBLISHER + 1];
 };
 
 enum client_state {
@@ -114,6 +115,8 @@ bool client_take_back(struct stream_client *c);
 void client_send(struct stream_client *c, size_t at);
 // Begins the response to the current request.
 size_t client_begin_response(struct stream_client *c, enum stream_code code);
+// Counts a code that is sent in another frame than a response.
+void client_count_code(struct stream_client *c, enum stream_code code, uint32_t times);
 // Sends a response to the current request that has only a code.
 void client_respond(struct stream_client *c, enum stream_code code);
 

@@ -3,6 +3,7 @@
 // ExchangeCommandVersions and a new SaslAuthenticate.
 #include "node/base/limits.h"
 #include "node/base/log.h"
+#include "node/base/metrics.h"
 #include "node/base/version.h"
 #include "node/broker/parameters.h"
 #include "node/protocol/stream/client.h"
@@ -93,6 +94,7 @@ void handle_sasl_authenticate(struct stream_client *c, const struct stream_comma
         return;
     }
     const enum login_result result = session_login(&c->session, command->name, command->opaque);
+    metrics_client(METRICS_STREAM, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     if (result != LOGIN_OK) {
         refuse_login(c, result);
         return;

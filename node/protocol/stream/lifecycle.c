@@ -48,6 +48,7 @@ void client_disconnect(struct stream_client *c, const char *problem)
 
 void client_fail(struct stream_client *c, enum stream_code code, const char *reason)
 {
+    client_count_code(c, code, 1);
     if (c->state < CLIENT_OPEN) {
         client_disconnect(c, reason);
     } else if (c->state == CLIENT_OPEN) {

@@ -197,6 +197,7 @@ static void reject(struct stream_client *c, const struct stream_command *command
                    uint32_t count, enum stream_code code)
 {
     struct buf *out = &c->output.frames;
+    client_count_code(c, code, count);
     while (count > 0) {
         const uint32_t part = count < IDS_PER_FRAME ? count : IDS_PER_FRAME;
         const size_t at = stream_frame_begin(out, STREAM_KEY_PUBLISH_ERROR, 1);

@@ -66,6 +66,12 @@ struct consumer_groups *stream_server_groups(struct stream_server *s)
     return s->groups;
 }
 
+uint64_t stream_server_code_count(const struct stream_server *s, enum stream_code code)
+{
+    assert(code <= STREAM_CODE_NO_PUBLISHER);
+    return s->code_counts[code];
+}
+
 uint32_t stream_server_partitions_max(const struct stream_server *s)
 {
     return s->config.partitions_max;

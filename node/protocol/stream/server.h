@@ -71,3 +71,5 @@ void stream_server_visit(struct stream_server *s, const struct stream_server_vis
 
 struct consumer_groups *stream_server_groups(struct stream_server *s);
 uint32_t stream_server_partitions_max(const struct stream_server *s);
+// How often clients were sent this code. `code` is at most STREAM_CODE_NO_PUBLISHER.
+uint64_t stream_server_code_count(const struct stream_server *s, enum stream_code code);

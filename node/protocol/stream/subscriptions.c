@@ -137,7 +137,9 @@ void handle_credit(struct stream_client *c, const struct stream_command *command
     if (!s || !s->reader) {
         struct buf *out = &c->output.frames;
         const size_t at = stream_frame_begin(out, STREAM_KEY_CREDIT | STREAM_KEY_RESPONSE, 1);
-        buf_u16be(out, s ? STREAM_CODE_PRECONDITION_FAILED : STREAM_CODE_NO_SUBSCRIPTION);
+        const enum stream_code code = s ? STREAM_CODE_PRECONDITION_FAILED : STREAM_CODE_NO_SUBSCRIPTION;
+        client_count_code(c, code, 1);
+        buf_u16be(out, (uint16_t)code);
         buf_u8(out, command->id);
         client_send(c, at);
     }

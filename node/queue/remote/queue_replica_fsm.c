@@ -102,13 +102,33 @@ static void want(struct queue_replica *r, const struct queue_settings *settings)
     r->wanted->metadata_version = version;
 }
 
+// A queue's own counters move with its leader. The node's counters only ever rise, as a monitoring system expects.
+static void count_since(struct queue_replica *r, const struct queue_counters *before)
+{
+    const struct queue_fsm *f = queue_replica_state(r);
+    if (!f->extra) {
+        return;
+    }
+    struct queue_counters *sum = &r->service->metrics.counted[f->settings.is_classic][f->settings.dead_lettering];
+    for (size_t i = 0; i < QUEUE_DROPS; i++) {
+        sum->dropped[i] += f->extra->counters.dropped[i] - before->dropped[i];
+    }
+    for (size_t i = 0; i < MESSAGE_DEATH_REASONS; i++) {
+        sum->dead_lettered[i] += f->extra->counters.dead_lettered[i] - before->dead_lettered[i];
+    }
+}
+
 static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
 {
     struct queue_replica *r = ctx;
     struct queue_effects *fx = &r->service->effects;
+    struct queue_counters before = queue_fsm_extra(queue_replica_state(r))->counters;
     for (uint32_t i = 0; i < n; i++) {
         const struct entry *e = &entries[i];
         r->applied = e->index;
+        if (r->is_leader && !r->leading) {  // Earlier terms were counted by their own leaders.
+            before = queue_fsm_extra(queue_replica_state(r))->counters;
+        }
         if (e->kind == RECORD_ENTRY) {
             struct queue_fsm *f = queue_replica_machine(r);
             uint32_t ignored = f->ignored;
@@ -131,6 +151,7 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
     }
     settle(r);
     if (r->leading) {
+        count_since(r, &before);
         queue_replica_mark(r);  // Answers and deliveries leave together in the turn that follows.
     }
     return n;
