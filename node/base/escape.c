@@ -73,6 +73,24 @@ void escape_json(struct buf *out, struct span s)
     buf_u8(out, '"');
 }
 
+void escape_label(struct buf *out, struct span s)
+{
+    buf_u8(out, '"');
+    for (size_t at = 0, n; at < s.len; at += n) {
+        const uint8_t *p = s.ptr + at;
+        n = utf8_char_len(rest_of(s, at));
+        if (n == 0 || *p == '\0') {
+            buf_printf(out, "\\\\x%02x", *p);
+            n = 1;
+        } else if (*p == '"' || *p == '\\' || *p == '\n') {
+            buf_printf(out, "\\%c", *p == '\n' ? 'n' : *p);
+        } else {
+            buf_bytes(out, p, n);
+        }
+    }
+    buf_u8(out, '"');
+}
+
 struct escaped_name escape_name(struct span name)
 {
     struct escaped_name result = {{0}};

@@ -8,6 +8,9 @@
 void escape_text(struct buf *out, struct span s);
 // Appends `s` as a JSON string, with its quotes. Bytes that are not UTF-8 become the text \xNN.
 void escape_json(struct buf *out, struct span s);
+// Appends `s` as a label value of the Prometheus text format, with its quotes. NUL and bytes that are not
+// UTF-8 become the text \xNN.
+void escape_label(struct buf *out, struct span s);
 
 // A name for printf, which would stop at a NUL in it: log_info("queue '%s'", escape_name(name).text).
 // Only the first 255 bytes are shown.

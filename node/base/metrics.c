@@ -52,6 +52,16 @@ static struct objects *objects(void)
     return &own;
 }
 
+// The struct holds nothing but 64-bit counters, and a gauge that is negative on one worker wraps correctly.
+void metrics_add_own(struct metrics *sum)
+{
+    uint64_t *to = (uint64_t *)sum;
+    const uint64_t *from = (const uint64_t *)&metrics_own;
+    for (size_t i = 0; i < sizeof(metrics_own) / sizeof(*from); i++) {
+        to[i] += from[i];
+    }
+}
+
 void metrics_received(enum metrics_protocol protocol, uint64_t count, uint64_t bytes)
 {
     size_t bucket = 0;

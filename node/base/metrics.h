@@ -57,6 +57,8 @@ struct metrics {
     uint64_t flow[METRICS_PROTOCOLS][METRICS_QUEUE_TYPES][METRICS_FLOW];
 };
 extern _Thread_local struct metrics metrics_own;
+// Adds this thread's counters to `sum`.
+void metrics_add_own(struct metrics *sum);
 // The largest body size of each bucket. The last one is UINT64_MAX.
 extern const uint64_t metrics_size_limits[METRICS_SIZE_BUCKETS];
 

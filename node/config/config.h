@@ -150,6 +150,7 @@ struct node_config {
     struct config_list http_allowed_origins;
     struct config_http prometheus;
     char *prometheus_path;
+    char *prometheus_queue_filter;
     bool is_prometheus_per_object;
     bool is_prometheus_authenticated;
     struct config_log log;

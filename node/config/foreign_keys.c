@@ -142,7 +142,6 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("http_dispatch.access_log_dir", http_tuning),
     IGNORED("management_agent.disable_metrics_collector|filter_aggregated_queue_metrics_pattern",
             "Warren has no separate metrics collector"),
-    IGNORED("prometheus.filter_aggregated_queue_metrics_pattern", http_tuning),
 
     // Features that Warren does not have
     IGNORED("mqtt|stomp|web_mqtt|web_stomp|shovel|federation|event_exchange|tracing|aws.**", plugin),

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The keys for logging, the HTTP API and Prometheus.
+#define PCRE2_CODE_UNIT_WIDTH 8
 #include "node/config/loader.h"
+#include <pcre2.h>
 #include <stdlib.h>
 
 #define CONFIG_OWNER struct node_config
@@ -45,6 +47,18 @@ static bool set_prometheus_listener(struct node_config *c, const char *rest, con
     return true;
 }
 
+static bool set_queue_filter(struct node_config *c, const char *rest, const char *value)
+{
+    (void)rest;
+    int error;
+    PCRE2_SIZE at;
+    pcre2_code *code = pcre2_compile((PCRE2_SPTR)value, PCRE2_ZERO_TERMINATED, 0, &error, &at, NULL);
+    const bool is_valid = code != NULL;
+    pcre2_code_free(code);
+    c->prometheus_queue_filter = config_text(c, "%s", value);
+    return is_valid;
+}
+
 const struct config_key config_operator_keys[] = {
     {"prometheus.tcp.listener", KEY_CALL(set_prometheus_listener, "address:port or none"), NULL,
      "The plain Prometheus listener, in one key."},
@@ -57,6 +71,8 @@ const struct config_key config_operator_keys[] = {
     {"prometheus.path", KEY_TEXT(prometheus_path), "/metrics", "The path of the metrics."},
     {"prometheus.return_per_object_metrics", KEY_BOOL(is_prometheus_per_object), "false",
      "Returns one series per queue and connection instead of totals."},
+    {"prometheus.filter_aggregated_queue_metrics_pattern", KEY_CALL(set_queue_filter, "a regular expression"),
+     NULL, "Queues whose names match are left out of the totals of messages and consumers."},
     {"prometheus.authentication.enabled", KEY_BOOL(is_prometheus_authenticated), "false",
      "Requires a user with the monitoring tag."},
     KEY_END,

@@ -9,6 +9,7 @@ static const struct {
     const struct http_site *site;
 } sites[] = {
     {&http_api_protocol, &http_api_site},
+    {&http_metrics_protocol, &http_metrics_site},
 };
 enum { SITES = sizeof(sites) / sizeof(sites[0]) };
 

@@ -45,6 +45,8 @@ struct http_request {
 const char *http_header(const struct http_request *r, const char *name);  // NULL if absent.
 const char *http_query(const struct http_request *r, const char *name);   // NULL if absent.
 bool http_query_is_true(const struct http_request *r, const char *name);
+// Gives a new array of all values of a parameter that may be repeated.
+json_t *http_query_all(const struct http_request *r, const char *name);
 // Drops the segments of `prefix`, such as "/a/b", from the front of the path. False if it has no such prefix.
 bool http_strip_prefix(struct http_request *r, const char *prefix);
 

@@ -46,6 +46,23 @@ static enum MHD_Result add_query(void *ctx, enum MHD_ValueKind kind, const char 
     return MHD_YES;
 }
 
+static enum MHD_Result add_repeated(void *ctx, enum MHD_ValueKind kind, const char *key, const char *value)
+{
+    (void)kind;
+    if (value && json_object_get(ctx, key)) {
+        json_array_append_new(json_object_get(ctx, key), decode(value, strlen(value)));
+    }
+    return MHD_YES;
+}
+
+json_t *http_query_all(const struct http_request *r, const char *name)
+{
+    json_t *values = json_array(), *wanted = json_pack("{s:O}", name, values);
+    MHD_get_connection_values(r->connection, MHD_GET_ARGUMENT_KIND, add_repeated, wanted);
+    json_decref(wanted);
+    return values;
+}
+
 static void read_path(struct http_request *r, const char *path)
 {
     while (*path == '/' && r->status == 0) {

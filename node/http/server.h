@@ -12,7 +12,7 @@ struct http_site {
     void (*begin)(struct http_request *r);
     void (*handle)(struct http_request *r);  // The body has arrived too.
 };
-extern const struct http_site http_api_site;
+extern const struct http_site http_api_site, http_metrics_site;
 
 struct http_server {
     const struct http_config *config;

@@ -22,6 +22,7 @@ struct node_config;
 struct session_service;
 struct quota;
 struct tls_set;
+struct wal_thread;
 
 // What the failure detector knows of another node.
 struct mgmt_peer {
@@ -47,6 +48,8 @@ struct mgmt_config {
     uv_loop_t *loop;              // Worker 0's.
     const struct alarms *alarms;  // Worker 0's.
     struct monitor *monitor;
+    struct wal_thread *wal;
+    const uint8_t *cluster_id;  // CLUSTER_ID_BYTES; zeros until the node is a member.
     // Runs fn on a worker.
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     // A worker's AMQP connections (NULL: not yet), to be called on that worker.

@@ -142,6 +142,8 @@ void mgmt_leaders(struct mgmt *c, uint32_t timeout_ms, mgmt_leader_fn *each, voi
 // pattern.c: matching names against a text of the request. NULL: it does not compile (answered).
 enum mgmt_match { MGMT_MATCH_REGEX, MGMT_MATCH_REGEX_ANY_CASE, MGMT_MATCH_SUBSTRING };
 struct mgmt_pattern *request_pattern(struct mgmt_request *r, const char *text, enum mgmt_match how);
+struct mgmt_pattern *mgmt_pattern_create(const char *text, enum mgmt_match how);  // The same without a request.
+bool mgmt_pattern_has_given_up(const struct mgmt_pattern *p);
 bool mgmt_pattern_matches(struct mgmt_pattern *p, struct span s);
 // Call this after the last match. False: matching cost too much and was given up (answered).
 MUST_USE bool request_pattern_finished(struct mgmt_request *r, const struct mgmt_pattern *p);

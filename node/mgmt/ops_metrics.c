@@ -13,15 +13,10 @@ struct sums {
     struct metrics metrics;
 };
 
-// The struct holds nothing but 64-bit counters, and a gauge that is negative on one worker wraps correctly.
 static void add_worker(void *ctx, uint32_t worker)
 {
     (void)worker;
-    uint64_t *sum = (uint64_t *)&((struct sums *)ctx)->metrics;
-    const uint64_t *own = (const uint64_t *)&metrics_own;
-    for (size_t i = 0; i < sizeof(metrics_own) / sizeof(*own); i++) {
-        sum[i] += own[i];
-    }
+    metrics_add_own(&((struct sums *)ctx)->metrics);
 }
 
 static json_t *named(const char *const *names, const uint64_t *values, size_t count)

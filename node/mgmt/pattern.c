@@ -21,7 +21,7 @@ struct mgmt_pattern {
     bool has_given_up;
 };
 
-struct mgmt_pattern *request_pattern(struct mgmt_request *r, const char *text, enum mgmt_match how)
+struct mgmt_pattern *mgmt_pattern_create(const char *text, enum mgmt_match how)
 {
     const uint32_t options = how == MGMT_MATCH_REGEX       ? 0
                              : how == MGMT_MATCH_SUBSTRING ? PCRE2_CASELESS | PCRE2_LITERAL
@@ -30,12 +30,25 @@ struct mgmt_pattern *request_pattern(struct mgmt_request *r, const char *text, e
     PCRE2_SIZE at;
     pcre2_code *code = pcre2_compile((PCRE2_SPTR)text, PCRE2_ZERO_TERMINATED, options, &error, &at, NULL);
     if (!code) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the pattern '%s' is not a regular expression", text);
         return NULL;
     }
     struct mgmt_pattern *p = mem_alloc(sizeof(*p));
     *p = (struct mgmt_pattern){code, pcre2_match_data_create(1, NULL), pcre2_match_context_create(NULL), text, 0, false};
     return p;
+}
+
+struct mgmt_pattern *request_pattern(struct mgmt_request *r, const char *text, enum mgmt_match how)
+{
+    struct mgmt_pattern *p = mgmt_pattern_create(text, how);
+    if (!p) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the pattern '%s' is not a regular expression", text);
+    }
+    return p;
+}
+
+bool mgmt_pattern_has_given_up(const struct mgmt_pattern *p)
+{
+    return p->has_given_up;
 }
 
 void mgmt_pattern_destroy(struct mgmt_pattern *p)

@@ -142,6 +142,11 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
          TLS_FOR_MANAGEMENT,
          {"http", "https"},
          {"HTTP API", "HTTP API over TLS (HTTPS)"}},
+        {&http_metrics_protocol,
+         &n->config.prometheus,
+         TLS_FOR_PROMETHEUS,
+         {"http/prometheus", "https/prometheus"},
+         {"Prometheus exporter API over HTTP", "Prometheus exporter API over TLS (HTTPS)"}},
     };
     l->http_connections.max = HTTP_CONNECTIONS_MAX;
     for (size_t i = 0; i < sizeof(sites) / sizeof(sites[0]); i++) {

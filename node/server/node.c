@@ -471,6 +471,8 @@ enum rc node_start(struct node *n, struct buf *error)
         .forget = forget,
         .alarms = &n->alarms,
         .monitor = n->monitor,
+        .wal = n->wal,
+        .cluster_id = n->cluster.identity.cluster_id,
         .listeners = listeners_json,
         .settings = &n->config,
         .tls = &n->tls,

@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+// The rows about what this node's clients do: connections, channels, exchanges and the counters by protocol.
+#include "node/base/metrics.h"
+#include "node/prometheus/tables.h"
+#include "node/protocol/stream/server.h"
+
+// Adds the pid by which listings know the connection, or its channel if `channel` is not 0. RabbitMQ names
+// the label "channel" in both cases.
+static void label_pid(struct scrape *s, struct rows *t, uint64_t connection, uint16_t channel)
+{
+    if (!t->is_wanted || t->is_total) {
+        return;
+    }
+    struct buf pid = {0};
+    buf_printf(&pid, "<%s.%u.%llu", s->mgmt->config.node_name, s->worker, (unsigned long long)connection);
+    if (channel != 0) {
+        buf_printf(&pid, ".%u", channel);
+    }
+    buf_u8(&pid, '>');
+    rows_label(t, "channel", buf_span(&pid));
+    buf_deinit(&pid);
+}
+
+static void add_connection(void *ctx, struct session *session)
+{
+    struct scrape *s = ctx;
+    struct session_details d;
+    session_describe(session, &d);
+    const uint64_t values[CONNECTION_COLUMNS] = {
+        [CONNECTION_BYTES_IN] = d.recv_oct, [CONNECTION_BYTES_OUT] = d.send_oct,
+        [CONNECTION_READS] = d.recv_cnt,    [CONNECTION_WRITES] = d.send_cnt,
+        [CONNECTION_PENDING] = d.send_pend, [CONNECTION_CHANNELS] = d.channels,
+    };
+    label_pid(s, &s->tables[TABLE_CONNECTIONS], session->id, 0);
+    rows_add(&s->tables[TABLE_CONNECTIONS], values);
+    s->node[NODE_CONNECTIONS]++;
+}
+
+static void add_channel(void *ctx, const struct amqp09_channel_info *i)
+{
+    struct scrape *s = ctx;
+    uint64_t values[CHANNEL_COLUMNS] = {
+        [CHANNEL_CONFIRMED] = i->counters.confirmed,
+        [CHANNEL_RETURNED] = i->counters.unroutable_returned,
+        [CHANNEL_DROPPED] = i->counters.unroutable_dropped,
+        [CHANNEL_CONSUMERS] = i->consumer_count,
+        [CHANNEL_UNACKED] = i->messages_unacknowledged,
+        [CHANNEL_UNCONFIRMED] = i->messages_unconfirmed,
+        [CHANNEL_UNCOMMITTED] = i->messages_uncommitted,
+        [CHANNEL_ACKS_UNCOMMITTED] = i->acks_uncommitted,
+        [CHANNEL_PREFETCH] = i->prefetch_count,
+    };
+    memcpy(values, i->counters.flow, sizeof(i->counters.flow));
+    label_pid(s, &s->tables[TABLE_CHANNELS], i->connection_id, i->number);
+    rows_add(&s->tables[TABLE_CHANNELS], values);
+    s->node[NODE_CHANNELS]++;
+}
+
+static void add_exchange(void *ctx, const struct metrics_exchange *x)
+{
+    struct rows *t = ctx;
+    rows_label(t, "vhost", x->vhost);
+    rows_label(t, "exchange", x->name);
+    rows_merge(t, &x->publish_in.total);
+}
+
+static void add_subscription(void *ctx, const struct stream_subscription_row *row)
+{
+    struct scrape *s = ctx;
+    if (scrape_shows_queue(s, row->session->vhost_name, row->stream)) {
+        label_queue(&s->tables[TABLE_CONSUMER_LAG], row->session->vhost_name, row->stream);
+        rows_merge(&s->tables[TABLE_CONSUMER_LAG], &row->offset_lag);
+    }
+}
+
+static void add_stream_server(struct scrape *s, struct stream_server *server)
+{
+    uint64_t counts[STREAM_CODE_NO_PUBLISHER + 1] = {0};
+    for (enum stream_code code = STREAM_CODE_OK; code <= STREAM_CODE_NO_PUBLISHER; code++) {
+        counts[code] = stream_server_code_count(server, code);
+    }
+    rows_label(&s->tables[TABLE_STREAM_ERRORS], "protocol", span_str(metrics_protocol_names[METRICS_STREAM]));
+    rows_merge(&s->tables[TABLE_STREAM_ERRORS], counts);
+    stream_server_visit(server, &(struct stream_server_visitor){.subscription = add_subscription}, s);
+}
+
+void collect_clients(struct scrape *s)
+{
+    const struct mgmt_config *c = &s->mgmt->config;
+    struct session_service *sessions = c->sessions(c->ctx, s->worker);
+    struct amqp09 *amqp = c->amqp(c->ctx, s->worker);
+    struct stream_server *streams = c->stream_server_of(c->ctx, s->worker);
+    metrics_add_own(&s->counters);
+    metrics_exchange_each(add_exchange, &s->tables[TABLE_EXCHANGES]);
+    if (sessions) {
+        session_each(sessions, add_connection, s);
+    }
+    if (amqp) {
+        amqp09_channels_each(amqp, add_channel, s);
+    }
+    if (streams) {
+        add_stream_server(s, streams);
+    }
+}
+
+static void add_deliveries(struct scrape *s, enum metrics_protocol protocol, enum queue_type type)
+{
+    const uint64_t *flow = s->counters.flow[protocol][type];
+    uint64_t values[DELIVERY_COLUMNS] = {[DELIVERY_ALL] = flow[METRIC_DELIVER] + flow[METRIC_DELIVER_NO_ACK] +
+                                                          flow[METRIC_GET] + flow[METRIC_GET_NO_ACK]};
+    memcpy(values, flow, METRICS_FLOW * sizeof(*flow));
+    rows_label(&s->tables[TABLE_DELIVERIES], "protocol", span_str(metrics_protocol_names[protocol]));
+    rows_label(&s->tables[TABLE_DELIVERIES], "queue_type", span_str(queue_type_traits(type)->module));
+    rows_add(&s->tables[TABLE_DELIVERIES], values);
+    // Unlike a sum over the queues, this does not fall when one is deleted.
+    if (s->endpoint == SCRAPE_AGGREGATED) {
+        rows_add(&s->tables[TABLE_QUEUE_FLOWS], flow);
+    }
+}
+
+void collect_clients_end(struct scrape *s)
+{
+    const struct metrics *m = &s->counters;
+    memcpy(s->node, m->churn, sizeof(m->churn));
+    for (enum metrics_protocol p = 0; p < METRICS_PROTOCOLS; p++) {
+        uint64_t values[PROTOCOL_COLUMNS];
+        memcpy(values, m->client[p], sizeof(m->client[p]));
+        values[PROTOCOL_AUTH_ATTEMPTS] = values[METRIC_AUTH_SUCCEEDED] + values[METRIC_AUTH_FAILED];
+        rows_label(&s->tables[TABLE_PROTOCOLS], "protocol", span_str(metrics_protocol_names[p]));
+        rows_add(&s->tables[TABLE_PROTOCOLS], values);
+        add_buckets(&s->tables[TABLE_SIZE_BUCKETS], metrics_protocol_names[p], m->sizes[p],
+                    metrics_size_limits, METRICS_SIZE_BUCKETS, false);
+        s->node[NODE_CONSUMERS] += values[METRIC_CONSUMERS];
+        for (enum queue_type type = 0; (int)type < QUEUE_TYPES; type++) {
+            if (p != METRICS_STREAM || type == QUEUE_STREAM) {
+                add_deliveries(s, p, type);
+            }
+        }
+    }
+}

@@ -1,0 +1,154 @@
+// SPDX-License-Identifier: Apache-2.0
+// The rows about the node itself and the cluster's topology, all of which worker 0 knows.
+#include "consensus/peer/formation.h"
+#include "consensus/wal/wal.h"
+#include "node/alarm/measure.h"
+#include "node/alarm/monitor.h"
+#include "node/base/log.h"
+#include "node/base/version.h"
+#include "node/broker/exchanges.h"
+#include "node/broker/parameters.h"
+#include "node/mgmt/cluster_view.h"
+#include "node/prometheus/tables.h"
+#include <stdio.h>
+
+uint64_t add_buckets(struct rows *t, const char *protocol, const uint64_t *counts, const uint64_t *limits,
+                     size_t buckets, bool is_micro)
+{
+    uint64_t total = 0;
+    for (size_t i = 0; i < buckets; i++) {
+        char limit[32] = "+Inf";
+        if (i + 1 < buckets) {
+            snprintf(limit, sizeof(limit), "%.10g", (double)limits[i] / (is_micro ? 1e6 : 1));
+        }
+        if (protocol) {
+            rows_label(t, "protocol", span_str(protocol));
+        }
+        rows_label(t, "le", span_str(limit));
+        total += counts[i];
+        rows_add(t, &total);
+    }
+    return total;
+}
+
+static void add_identity(struct scrape *s)
+{
+    static const char *const endpoints[] = {"aggregated", "per-object", "detailed", "memory-breakdown"};
+    const struct mgmt *c = s->mgmt;
+    const struct span node = span_str(c->config.node_name);
+    struct buf id = {0};
+    buf_printf(&id, "rabbitmq-cluster-id-");
+    for (size_t i = 0; i < CLUSTER_ID_BYTES; i++) {
+        buf_printf(&id, "%02x", c->config.cluster_id[i]);
+    }
+    struct rows *t = &s->tables[TABLE_IDENTITY];
+    rows_label(t, "rabbitmq_node", node);
+    rows_label(t, "rabbitmq_cluster", c->broker ? broker_cluster_name(c->broker) : node);
+    rows_label(t, "rabbitmq_cluster_permanent_id", buf_span(&id));
+    rows_label(t, "rabbitmq_endpoint", span_str(endpoints[s->endpoint]));
+    rows_add(t, &(uint64_t){1});
+    buf_deinit(&id);
+
+    t = &s->tables[TABLE_BUILD];
+    rows_label(t, "rabbitmq_version", span_str(RABBITMQ_VERSION));
+    rows_label(t, "prometheus_plugin_version", span_str(RABBITMQ_VERSION));
+    rows_label(t, "product_name", span_str("Warren"));
+    rows_label(t, "product_version", span_str(WARREN_VERSION));
+    rows_add(t, &(uint64_t){1});
+}
+
+static void add_resources(struct scrape *s)
+{
+    struct mgmt *c = s->mgmt;
+    const struct monitor_view *view = monitor_view(c->config.monitor);
+    const uint64_t uptime_us = (clock_mono_ns(env_system_clock()) - c->started_ns) / 1000;
+    struct cluster_view cluster;
+    cluster_view_get(c, &cluster);
+    s->node[NODE_OPEN_FILES] = measure_files_open();
+    s->node[NODE_MAX_FILES] = measure_files_max();
+    s->node[NODE_MEMORY] = view->memory_used;
+    s->node[NODE_MEMORY_LIMIT] = view->memory_limit;
+    s->node[NODE_DISK] = view->disk_free;
+    s->node[NODE_DISK_LIMIT] = view->disk_limit;
+    s->node[NODE_UPTIME_US] = uptime_us;
+    s->node[NODE_START_S] = ((uint64_t)clock_wall_ms(env_system_clock()) - uptime_us / 1000) / 1000;
+    s->node[NODE_MEMORY_ALARM] = (c->config.alarms->own & ALARM_MEMORY) != 0;
+    s->node[NODE_DISK_ALARM] = (c->config.alarms->own & ALARM_DISK) != 0;
+    s->node[NODE_UNREACHABLE_PEERS] = cluster.nodes - cluster.nodes_up;
+    s->node[NODE_HAS_MAJORITY] = cluster_has_majority(&cluster);
+    s->node[NODE_IS_DRAINING] = c->config.is_draining(c->config.ctx);
+    s->node[NODE_LOG_LINES_DROPPED] = log_dropped();
+}
+
+static void add_wal(struct scrape *s, struct wal_thread *wal)
+{
+    struct wal_metrics m;
+    wal_thread_metrics(wal, &m);
+    s->node[NODE_SYNCS] = add_buckets(&s->tables[TABLE_SYNC_BUCKETS], NULL, m.syncs, wal_sync_limits_us,
+                                      WAL_SYNC_BUCKETS, true);
+    s->node[NODE_SYNC_US] = m.sync_us;
+    s->node[NODE_SYNC_BYTES] = m.bytes;
+    s->node[NODE_SYNC_WAIT_US] = wal_thread_age_ns(wal) / 1000;
+    const uint64_t values[WAL_COLUMNS] = {
+        [WAL_FILES] = wal_thread_file_count(wal), [WAL_BYTES] = m.bytes, [WAL_BATCHES] = s->node[NODE_SYNCS]};
+    rows_label(&s->tables[TABLE_WAL], "module", span_str("ra_log_wal"));
+    rows_label(&s->tables[TABLE_WAL], "ra_system", span_str("quorum_queues"));
+    rows_add(&s->tables[TABLE_WAL], values);
+}
+
+// ---- Topology ----
+
+struct topology {
+    struct rows *table;
+    struct broker_vhost *vhost;
+    struct span vhost_name;
+};
+
+// RabbitMQ leaves out the default exchange and its own.
+static void count(const struct topology *t, const struct broker_exchange *x, uint32_t column)
+{
+    static const char own[] = "amq.rabbitmq.";
+    if (!x || x->name.len == 0 ||
+        (x->name.len >= strlen(own) && memcmp(x->name.ptr, own, strlen(own)) == 0)) {
+        return;
+    }
+    uint64_t values[BINDINGS_COLUMNS] = {0};
+    values[column] = 1;
+    rows_label(t->table, "vhost", t->vhost_name);
+    rows_label(t->table, "exchange", x->name);
+    rows_label(t->table, "type", span_str(exchange_type_name(x->type)));
+    rows_merge(t->table, values);
+}
+
+static void count_exchange(void *ctx, const struct broker_exchange *x)
+{
+    count(ctx, x, BINDINGS_EXCHANGE);
+}
+
+static void count_binding(void *ctx, const struct broker_binding *b)
+{
+    const struct topology *t = ctx;
+    count(t, broker_exchange_find(t->vhost, b->source), BINDINGS_COUNT);
+}
+
+static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    struct scrape *s = ctx;
+    rows_label(&s->tables[TABLE_VHOSTS], "vhost", name);
+    rows_add(&s->tables[TABLE_VHOSTS], &(uint64_t){1});
+    struct topology t = {&s->tables[TABLE_BINDINGS], v, name};
+    if (t.table->is_wanted) {
+        broker_exchange_each(v, count_exchange, &t);
+        broker_binding_each(v, count_binding, &t);
+    }
+}
+
+void collect_node(struct scrape *s)
+{
+    add_identity(s);
+    add_resources(s);
+    add_wal(s, s->mgmt->config.wal);
+    if (s->mgmt->broker && s->endpoint == SCRAPE_DETAILED) {
+        broker_vhost_each(s->mgmt->broker, add_vhost, s);
+    }
+}

@@ -1,0 +1,289 @@
+// SPDX-License-Identifier: Apache-2.0
+// The rows about queues and streams. Only the leader reports a queue's length, so sums over the nodes count
+// every queue once.
+#include "node/base/mem.h"
+#include "node/broker/queues.h"
+#include "node/prometheus/tables.h"
+#include "node/queue/stream/stream_report.h"
+
+enum { SLICE_GROUPS = 500 };  // Replicas that are read in one turn of a worker's loop.
+
+bool scrape_shows_queue(struct scrape *s, struct span vhost, struct span name)
+{
+    if (s->endpoint != SCRAPE_DETAILED) {
+        return true;
+    }
+    bool has_vhost = json_array_size(s->vhosts) == 0;
+    for (size_t i = 0; i < json_array_size(s->vhosts) && !has_vhost; i++) {
+        has_vhost = span_equal(vhost, span_str(json_string_value(json_array_get(s->vhosts, i))));
+    }
+    return has_vhost && (!s->pattern || mgmt_pattern_matches(s->pattern, name));
+}
+
+void label_queue(struct rows *t, struct span vhost, struct span name)
+{
+    rows_label(t, "vhost", vhost);
+    rows_label(t, "queue", name);
+}
+
+// ---- One replica ----
+
+struct replica_name {
+    struct span vhost, name;
+    enum queue_type type;
+};
+
+static void add_row(struct scrape *s, enum table table, const struct replica_name *n, const uint64_t *values)
+{
+    label_queue(&s->tables[table], n->vhost, n->name);
+    rows_add(&s->tables[table], values);
+}
+
+static void add_info(struct scrape *s, const struct replica_name *n, bool is_leader)
+{
+    struct rows *t = &s->tables[TABLE_QUEUE_INFO];
+    label_queue(t, n->vhost, n->name);
+    rows_label(t, "queue_type", span_str(queue_type_traits(n->type)->module));
+    rows_label(t, "membership", span_str(is_leader ? "leader" : "follower"));
+    rows_add(t, &(uint64_t){1});
+}
+
+// Reasons that never occurred get no row, or an idle queue would have thirteen more series.
+static void add_reason(struct rows *t, const struct replica_name *n, const char *reason, uint64_t count)
+{
+    if (count > 0) {
+        label_queue(t, n->vhost, n->name);
+        rows_label(t, "reason", span_str(reason));
+        rows_add(t, &count);
+    }
+}
+
+static void add_led(struct scrape *s, const struct replica_name *n, const struct queue_info *info)
+{
+    s->node[NODE_QUEUES]++;
+    if (s->endpoint == SCRAPE_AGGREGATED && s->pattern && mgmt_pattern_matches(s->pattern, n->name)) {
+        return;
+    }
+    const uint64_t values[QUEUE_COLUMNS] = {
+        [COLUMN_READY] = info->ready,
+        [COLUMN_UNACKED] = info->unacked,
+        [COLUMN_MESSAGES] = info->ready + info->unacked + info->delayed,
+        [COLUMN_CONSUMERS] = info->consumers,
+        [COLUMN_READY_BYTES] = info->ready_bytes,
+        [COLUMN_UNACKED_BYTES] = info->unacked_bytes,
+        [COLUMN_BYTES] = info->ready_bytes + info->unacked_bytes,
+        [COLUMN_DEAD_LETTERS] = info->dead_letters,
+    };
+    add_row(s, TABLE_QUEUES, n, values);
+    for (enum queue_drop i = 0; (int)i < QUEUE_DROPS; i++) {
+        add_reason(&s->tables[TABLE_QUEUE_DROPS], n, queue_drop_name(i), info->counters.dropped[i]);
+    }
+    for (enum message_death_reason i = 0; (int)i < MESSAGE_DEATH_REASONS; i++) {
+        add_reason(&s->tables[TABLE_QUEUE_DEATHS], n, message_death_reason_name(i),
+                   info->counters.dead_lettered[i]);
+    }
+}
+
+// The caller has added the labels.
+static void add_raft(struct scrape *s, const struct group *g, const struct consensus_status *status)
+{
+    const uint64_t values[RAFT_COLUMNS] = {
+        [RAFT_TERM] = status->term,       [RAFT_SNAPSHOT] = status->snapshot,
+        [RAFT_APPLIED] = status->applied, [RAFT_COMMIT] = status->commit,
+        [RAFT_WRITTEN] = status->durable, [RAFT_LATENCY_US] = group_commit_latency_us(g),
+    };
+    rows_add(&s->tables[TABLE_RAFT], values);
+}
+
+static void add_member(struct scrape *s, const struct replica_name *n, const struct group *g,
+                       const struct consensus_status *status)
+{
+    if (s->endpoint != SCRAPE_AGGREGATED) {
+        label_queue(&s->tables[TABLE_RAFT], n->vhost, n->name);
+        add_raft(s, g, status);
+    }
+    const uint32_t own = s->mgmt->config.node_id;
+    uint32_t voters = 0, voters_up = 0, down = 0;
+    for (uint32_t i = 0; i < status->config->count; i++) {
+        const struct member *m = &status->config->members[i];
+        const bool is_up = m->node_id == own || host_node_is_alive(group_host(g), m->node_id);
+        voters += m->is_voter;
+        voters_up += m->is_voter && is_up;
+        down += !is_up;
+    }
+    s->node[NODE_LEADERLESS_QUEUES] += status->leader_node == 0 || voters_up <= voters / 2;
+    if (status->role == ROLE_LEADER) {
+        const uint64_t latency_us = group_commit_latency_us(g);
+        s->commit_latency_us = latency_us > s->commit_latency_us ? latency_us : s->commit_latency_us;
+        s->node[NODE_DEGRADED_QUEUES] += down > 0;
+        add_row(s, TABLE_QUEUE_LAG, n, &status->lag);
+    }
+}
+
+static void add_replica(struct scrape *s, struct queue_service *queues, uint64_t group)
+{
+    const struct broker_queue *q = queue_replica_owner(queues, group);
+    const struct group *g = queue_replica_group(queues, group);
+    if (!q || !g) {
+        return;  // It is the metadata store's, or was deleted since the last slice.
+    }
+    struct replica_name n = {.type = q->type};
+    broker_queue_describe(q, &n.vhost, &n.name);
+    struct queue_info info;
+    struct consensus_status status;
+    if (!scrape_shows_queue(s, n.vhost, n.name) || !queue_replica_info(queues, group, &info, &status)) {
+        return;
+    }
+    add_info(s, &n, status.role == ROLE_LEADER);
+    if (queue_replica_leads(queues, group)) {
+        add_led(s, &n, &info);
+    }
+    if (queue_type_traits(q->type)->has_raft_members) {
+        add_member(s, &n, g, &status);
+    }
+}
+
+static void add_stream(void *ctx, const struct stream_report *r)
+{
+    struct scrape *s = ctx;
+    const struct replica_name n = {r->vhost, r->name, QUEUE_STREAM};
+    if (!scrape_shows_queue(s, n.vhost, n.name)) {
+        return;
+    }
+    add_info(s, &n, r->is_leader);
+    add_row(s, TABLE_STREAM_EPOCHS, &n, &r->epoch);
+    s->node[NODE_LEADERLESS_QUEUES] += !r->has_leader;
+    if (r->is_leader) {
+        add_led(s, &n,
+                &(struct queue_info){.ready = r->messages, .ready_bytes = r->bytes, .consumers = r->readers});
+        add_row(s, TABLE_STREAM_SEGMENTS, &n, &(uint64_t){r->segments});
+        add_row(s, TABLE_STREAM_LAG, &n, &r->lag_chunks);
+        s->node[NODE_DEGRADED_QUEUES] += r->is_degraded;
+    }
+}
+
+// ---- One worker ----
+
+static void add_drops(struct scrape *s, struct span module, const struct queue_counters *by_strategy)
+{
+    static const char *const strategies[] = {"disabled", "at_most_once", "at_least_once"};
+    uint64_t dropped[QUEUE_DROPS] = {0};
+    for (enum queue_dead_lettering how = 0; how <= QUEUE_DEAD_LETTER_AT_LEAST_ONCE; how++) {
+        const struct queue_counters *c = &by_strategy[how];
+        struct rows *t = &s->tables[TABLE_DEAD_LETTERS];
+        rows_label(t, "queue_type", module);
+        rows_label(t, "dead_letter_strategy", span_str(strategies[how]));
+        // The first reasons for a drop are those for dead-lettering.
+        rows_merge(t, how == QUEUE_DEAD_LETTER_NONE ? c->dropped : c->dead_lettered);
+        for (size_t i = 0; i < QUEUE_DROPS; i++) {
+            dropped[i] += c->dropped[i];
+        }
+    }
+    for (enum queue_drop i = 0; (int)i < QUEUE_DROPS; i++) {
+        rows_label(&s->tables[TABLE_DROPS], "queue_type", module);
+        rows_label(&s->tables[TABLE_DROPS], "reason", span_str(queue_drop_name(i)));
+        rows_merge(&s->tables[TABLE_DROPS], &dropped[i]);
+    }
+}
+
+static void add_flow(void *ctx, const struct metrics_queue *q)
+{
+    struct scrape *s = ctx;
+    struct metrics_queue *sum = map_get(&s->flows, q->group);
+    if (!sum) {
+        sum = mem_zalloc(sizeof(*sum));
+        sum->group = q->group;
+        map_put(&s->flows, q->group, sum);
+    }
+    for (size_t i = 0; i < METRICS_FLOW; i++) {
+        sum->flow[i].total += q->flow[i].total;
+    }
+}
+
+static void note_group(void *ctx, struct group *g)
+{
+    buf_u64(ctx, group_id(g));
+}
+
+void collect_queues_begin(struct scrape *s)
+{
+    const struct mgmt_config *c = &s->mgmt->config;
+    struct queue_service *queues = c->queues(c->ctx, s->worker);
+    struct stream_service *streams = c->streams_of(c->ctx, s->worker);
+    s->groups.len = s->groups_done = 0;
+    if (!queues || !streams || s->endpoint == SCRAPE_MEMORY) {
+        return;
+    }
+    struct host *host = c->host_of(c->ctx, s->worker);
+    struct host_metrics engine;
+    host_metrics(host, &engine);
+    s->node[NODE_ELECTIONS] += engine.elections;
+    s->node[NODE_CACHE_BYTES] += engine.memtable_bytes;
+    s->node[NODE_COLD_READS] += engine.cold_reads;
+    struct queue_metrics own;
+    queue_service_metrics(queues, &own);
+    add_drops(s, span_str(queue_type_traits(QUEUE_QUORUM)->module), own.counted[false]);
+    add_drops(s, span_str(queue_type_traits(QUEUE_CLASSIC)->module), own.counted[true]);
+    if (s->tables[TABLE_QUEUE_FLOWS].is_wanted && s->endpoint != SCRAPE_AGGREGATED) {
+        metrics_queue_each(add_flow, s);
+    }
+    stream_report_each(streams, add_stream, s);
+    host_group_each(host, note_group, &s->groups);
+}
+
+bool collect_queues_slice(struct scrape *s)
+{
+    struct queue_service *queues = s->mgmt->config.queues(s->mgmt->config.ctx, s->worker);
+    const uint64_t *groups = (const uint64_t *)s->groups.ptr;
+    const size_t count = s->groups.len / sizeof(*groups);
+    for (size_t i = 0; i < SLICE_GROUPS && s->groups_done < count; i++) {
+        add_replica(s, queues, groups[s->groups_done++]);
+    }
+    return s->groups_done < count;
+}
+
+// ---- After all workers ----
+
+// This node's clients may use queues that have no replica here, so the names come from the list of all
+// queues.
+static void name_flow(void *ctx, const struct broker_queue *q)
+{
+    struct scrape *s = ctx;
+    const struct metrics_queue *sum = map_get(&s->flows, q->target->group);
+    if (!sum) {
+        return;
+    }
+    struct replica_name n = {.type = q->type};
+    broker_queue_describe(q, &n.vhost, &n.name);
+    uint64_t values[METRICS_FLOW];
+    for (size_t i = 0; i < METRICS_FLOW; i++) {
+        values[i] = sum->flow[i].total;
+    }
+    if (scrape_shows_queue(s, n.vhost, n.name)) {
+        add_row(s, TABLE_QUEUE_FLOWS, &n, values);
+    }
+}
+
+static void name_flows(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_queue_each(v, name_flow, ctx);
+}
+
+void collect_queues_end(struct scrape *s)
+{
+    struct mgmt *c = s->mgmt;
+    rows_label(&s->tables[TABLE_COMMIT_LATENCY], "ra_system", span_str("quorum_queues"));
+    rows_add(&s->tables[TABLE_COMMIT_LATENCY], &s->commit_latency_us);
+    if (!c->broker || !metastore_group(c->metastore)) {
+        return;
+    }
+    struct consensus_status status;
+    group_status(metastore_group(c->metastore), &status);
+    rows_label(&s->tables[TABLE_RAFT], "module", span_str("rabbit_khepri"));
+    rows_label(&s->tables[TABLE_RAFT], "ra_system", span_str("coordination"));
+    add_raft(s, metastore_group(c->metastore), &status);
+    if (map_count(&s->flows) > 0) {
+        broker_vhost_each(c->broker, name_flows, s);
+    }
+}

@@ -1,0 +1,111 @@
+// SPDX-License-Identifier: Apache-2.0
+// Writes a scrape in version 0.0.4 of the Prometheus text format.
+#include "node/prometheus/tables.h"
+#include <stdio.h>
+
+enum { NAME_MAX_BYTES = 128, MICRO = 1000000 };
+
+// A large scrape has hundreds of thousands of numbers, for which printf is too slow.
+static void put_number(struct buf *out, uint64_t n)
+{
+    char digits[20];
+    size_t at = sizeof(digits);
+    do {
+        digits[--at] = (char)('0' + n % 10);
+        n /= 10;
+    } while (n > 0);
+    buf_bytes(out, digits + at, sizeof(digits) - at);
+}
+
+static void put_micro(struct buf *out, uint64_t n)
+{
+    put_number(out, n / MICRO);
+    if (n % MICRO != 0) {
+        const size_t point = out->len;
+        put_number(out, MICRO + n % MICRO);  // The leading 1 keeps the zeros, and makes way for the point.
+        out->ptr[point] = '.';
+    }
+}
+
+static bool is_in_microseconds(const struct series *series)
+{
+    const uint32_t c = series->column;
+    return series->table == TABLE_COMMIT_LATENCY || (series->table == TABLE_RAFT && c == RAFT_LATENCY_US) ||
+           (series->table == TABLE_NODE &&
+            (c == NODE_UPTIME_US || c == NODE_SYNC_US || c == NODE_SYNC_WAIT_US));
+}
+
+// A detailed scrape has names of its own, so that it can be stored beside an aggregated one.
+static void name_of(const struct scrape *s, const struct series *series, char *name)
+{
+    const bool is_renamed = s->endpoint == SCRAPE_DETAILED && series->table != TABLE_IDENTITY &&
+                            series->table != TABLE_BUILD && series->table != TABLE_VHOSTS &&
+                            series->table != TABLE_BINDINGS;
+    const char *rest = strchr(series->name, '_');
+    snprintf(name, NAME_MAX_BYTES, "%.*s%s%s", (int)(rest - series->name), series->name,
+             is_renamed ? "_detailed" : "", rest);
+}
+
+static void print_series(const struct scrape *s, const struct series *series, struct buf *out)
+{
+    const struct rows *t = &s->tables[series->table];
+    const size_t count = rows_count(t);
+    char name[NAME_MAX_BYTES];
+    name_of(s, series, name);
+    if (series->type && count > 0) {
+        buf_printf(out, "# HELP %s %s\n# TYPE %s %s\n", name, series->help, name, series->type);
+    }
+    const struct span start = span_str(name);
+    const struct span suffix =
+        span_str(series->type && strcmp(series->type, "histogram") == 0 ? "_bucket" : "");
+    void (*put_value)(struct buf *, uint64_t) = is_in_microseconds(series) ? put_micro : put_number;
+    for (size_t row = 0; row < count; row++) {
+        struct span labels;
+        const uint64_t value = rows_at(t, row, &labels)[series->column];
+        if (value == ROWS_UNKNOWN) {
+            continue;
+        }
+        buf_span_bytes(out, start);
+        buf_span_bytes(out, suffix);
+        if (labels.len > 0) {
+            buf_u8(out, '{');
+            buf_span_bytes(out, labels);
+            buf_u8(out, '}');
+        }
+        buf_u8(out, ' ');
+        put_value(out, value);
+        buf_u8(out, '\n');
+    }
+}
+
+bool scrape_print(const struct scrape *s, struct buf *out)
+{
+    if (s->pattern && mgmt_pattern_has_given_up(s->pattern)) {
+        return false;
+    }
+    size_t position = 0;
+    for (const struct series *series; (series = series_next(s, &position));) {
+        print_series(s, series, out);
+    }
+    return true;
+}
+
+void scrape_print_memory(json_t *breakdown, struct buf *out)
+{
+    // The categories that Warren fills, their names in RabbitMQ's exporter, and what they hold here.
+    static const char *const categories[][3] = {
+        {"code", "code_module", "Mapped program and library files."},
+        {"connection_writers", "client_connection_writer", "Output that clients have not taken yet."},
+        {"quorum_ets", "quorum_queue_ets_table", "The cache of message bodies."},
+        {"metadata_store_ets", "modern_metadata_store_ets_table", "The metadata store."},
+        {"other_system", "other_system", "All other resident memory."},
+    };
+    for (size_t i = 0; i < sizeof(categories) / sizeof(categories[0]); i++) {
+        const char *const *c = categories[i];
+        const json_int_t bytes =
+            json_integer_value(json_object_get(json_object_get(breakdown, c[0]), "bytes"));
+        buf_printf(out, "# HELP rabbitmq_memory_%s_bytes %s\n", c[1], c[2]);
+        buf_printf(out, "# TYPE rabbitmq_memory_%s_bytes gauge\n", c[1]);
+        buf_printf(out, "rabbitmq_memory_%s_bytes %lld\n", c[1], (long long)bytes);
+    }
+}

@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+// Takes a scrape from worker to worker. A worker only copies numbers, and returns to its loop between slices
+// of its queues, so that a large scrape does not hold up messages.
+#include "node/base/mem.h"
+#include "node/prometheus/tables.h"
+#include "proto/stream/frame.h"
+#include <stdlib.h>
+
+static const struct {
+    uint32_t width;
+    bool is_per_object;  // An aggregated scrape has only its totals.
+    bool keeps_max;
+} shapes[TABLES] = {
+    [TABLE_IDENTITY] = {1},
+    [TABLE_BUILD] = {1},
+    [TABLE_NODE] = {NODE_COLUMNS},
+    [TABLE_SYNC_BUCKETS] = {1},
+    [TABLE_PROTOCOLS] = {PROTOCOL_COLUMNS},
+    [TABLE_SIZE_BUCKETS] = {1},
+    [TABLE_DELIVERIES] = {DELIVERY_COLUMNS},
+    [TABLE_STREAM_ERRORS] = {STREAM_CODE_NO_PUBLISHER + 1},
+    [TABLE_DEAD_LETTERS] = {MESSAGE_DEATH_REASONS},
+    [TABLE_DROPS] = {1},
+    [TABLE_WAL] = {WAL_COLUMNS},
+    [TABLE_COMMIT_LATENCY] = {1},
+    [TABLE_RAFT] = {RAFT_COLUMNS},
+    [TABLE_QUEUE_INFO] = {1},
+    [TABLE_QUEUES] = {QUEUE_COLUMNS, true},
+    [TABLE_QUEUE_LAG] = {1, true, true},
+    [TABLE_QUEUE_FLOWS] = {METRICS_FLOW, true},
+    [TABLE_QUEUE_DROPS] = {1},
+    [TABLE_QUEUE_DEATHS] = {1},
+    [TABLE_STREAM_SEGMENTS] = {1, true},
+    [TABLE_STREAM_EPOCHS] = {1},
+    [TABLE_STREAM_LAG] = {1, true, true},
+    [TABLE_CONSUMER_LAG] = {1, true, true},
+    [TABLE_CONNECTIONS] = {CONNECTION_COLUMNS, true},
+    [TABLE_CHANNELS] = {CHANNEL_COLUMNS, true},
+    [TABLE_EXCHANGES] = {1, true},
+    [TABLE_VHOSTS] = {1},
+    [TABLE_BINDINGS] = {BINDINGS_COLUMNS},
+};
+
+struct scrape *scrape_create(const struct scrape_options *options)
+{
+    struct scrape *s = mem_zalloc(sizeof(*s));
+    s->endpoint = options->endpoint;
+    s->families = json_deep_copy(options->families);
+    s->vhosts = json_deep_copy(options->vhosts);
+    map_init_keyed(&s->flows);
+    for (enum table t = 0; t < TABLES; t++) {
+        rows_init(&s->tables[t], shapes[t].width,
+                  t == TABLE_NODE || (shapes[t].is_per_object && s->endpoint == SCRAPE_AGGREGATED));
+        s->tables[t].keeps_max = shapes[t].keeps_max;
+    }
+    size_t position = 0;
+    for (const struct series *series; (series = series_next(s, &position));) {
+        s->tables[series->table].is_wanted = true;
+    }
+    struct span no_labels;
+    s->node = rows_at(&s->tables[TABLE_NODE], 0, &no_labels);
+    if (options->queue_pattern) {
+        s->pattern_text = mem_strndup(options->queue_pattern, strlen(options->queue_pattern));
+        s->pattern = mgmt_pattern_create(s->pattern_text, MGMT_MATCH_REGEX);
+        if (!s->pattern) {
+            scrape_destroy(s);
+            return NULL;
+        }
+    }
+    return s;
+}
+
+void scrape_destroy(struct scrape *s)
+{
+    for (enum table t = 0; t < TABLES; t++) {
+        rows_deinit(&s->tables[t]);
+    }
+    uint32_t position = 0;
+    for (void *flow; (flow = map_next(&s->flows, &position, NULL, NULL));) {
+        free(flow);
+    }
+    map_deinit(&s->flows);
+    buf_deinit(&s->groups);
+    mgmt_pattern_destroy(s->pattern);
+    free(s->pattern_text);
+    json_decref(s->families);
+    json_decref(s->vhosts);
+    free(s);
+}
+
+static void post(struct scrape *s, uint32_t worker, void (*step)(void *arg))
+{
+    s->worker = worker;
+    s->mgmt->config.post(s->mgmt->config.ctx, worker, step, s);
+}
+
+static void finish(void *arg)
+{
+    struct scrape *s = arg;
+    collect_node(s);
+    collect_clients_end(s);
+    collect_queues_end(s);
+    s->done(s->ctx);
+}
+
+static void begin_worker(void *arg);
+
+static void continue_worker(void *arg)
+{
+    struct scrape *s = arg;
+    if (collect_queues_slice(s)) {
+        post(s, s->worker, continue_worker);
+    } else if (s->worker + 1 < s->mgmt->config.workers) {
+        post(s, s->worker + 1, begin_worker);
+    } else {
+        post(s, 0, finish);
+    }
+}
+
+static void begin_worker(void *arg)
+{
+    struct scrape *s = arg;
+    collect_clients(s);
+    collect_queues_begin(s);
+    post(s, s->worker, continue_worker);
+}
+
+void scrape_collect(struct scrape *s, struct mgmt *mgmt, void (*done)(void *ctx), void *ctx)
+{
+    s->mgmt = mgmt;
+    s->done = done;
+    s->ctx = ctx;
+    post(s, 0, begin_worker);
+}

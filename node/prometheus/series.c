@@ -1,0 +1,264 @@
+// SPDX-License-Identifier: Apache-2.0
+// Every series that is exported: its name, the column that it shows, and its families in /metrics/detailed.
+#include "node/mgmt/parse.h"
+#include "node/prometheus/tables.h"
+#include "proto/stream/frame.h"
+
+#define NO_FAMILY ""
+#define QUEUE_FAMILIES "queue_coarse_metrics queue_consumer_count queue_metrics"
+
+// clang-format off
+#define COUNTER(name, table, column, families, help) {name, "counter", TABLE_##table, column, families, help}
+#define GAUGE(name, table, column, families, help) {name, "gauge", TABLE_##table, column, families, help}
+#define CHURN(name, column, help) \
+    COUNTER("rabbitmq_" name "_total", NODE, column, "connection_churn_metrics", help)
+#define AUTH(name, column, help) \
+    COUNTER("rabbitmq_auth_" name "_total", PROTOCOLS, column, "auth_attempt_metrics", help)
+#define GLOBAL(name, table, column, help) \
+    COUNTER("rabbitmq_global_messages_" name "_total", table, column, NO_FAMILY, help)
+#define DEAD_LETTERED(name, column) \
+    GLOBAL("dead_lettered_" name, DEAD_LETTERS, column, "Messages that left their queue for the reason " name ".")
+#define STREAM_ERROR(name, code) \
+    COUNTER("rabbitmq_global_stream_error_" name "_total", STREAM_ERRORS, STREAM_CODE_##code, NO_FAMILY, \
+            "Times that a stream client was sent the code " name ".")
+#define QUEUE(name, column, families, help) GAUGE("rabbitmq_queue_" name, QUEUES, column, families, help)
+#define CHANNEL(name, column, help) GAUGE("rabbitmq_" name, CHANNELS, column, "channel_metrics", help)
+#define PUBLISHES(name, column, help) \
+    COUNTER("rabbitmq_channel_messages_" name "_total", CHANNELS, column, "channel_exchange_metrics", help)
+// Counted both by channel and by queue.
+#define FLOW(name, column, help) \
+    COUNTER("rabbitmq_channel_" name "_total", CHANNELS, column, "channel_queue_metrics", help), \
+    COUNTER("rabbitmq_queue_" name "_total", QUEUE_FLOWS, column, "queue_delivery_metrics", help)
+// Dashboards for RabbitMQ 4.1 and earlier use the second name.
+#define RAFT(name, older_name, column, help) \
+    GAUGE("rabbitmq_raft_" name, RAFT, column, "ra_metrics", help), \
+    {"rabbitmq_raft_" older_name, "untyped", TABLE_RAFT, column, "ra_metrics", help}
+
+static const struct series all[] = {
+    GAUGE("rabbitmq_identity_info", IDENTITY, 0, NO_FAMILY, "Names the node and its cluster."),
+    GAUGE("rabbitmq_build_info", BUILD, 0, NO_FAMILY, "Names Warren's version and the RabbitMQ it follows."),
+
+    // The node
+    GAUGE("rabbitmq_process_open_fds", NODE, NODE_OPEN_FILES, "node_coarse_metrics", "Open file descriptors."),
+    GAUGE("rabbitmq_process_max_fds", NODE, NODE_MAX_FILES, "node_metrics", "The limit on file descriptors."),
+    GAUGE("rabbitmq_process_resident_memory_bytes", NODE, NODE_MEMORY, "node_coarse_metrics",
+          "Resident memory without mapped files."),
+    GAUGE("rabbitmq_resident_memory_limit_bytes", NODE, NODE_MEMORY_LIMIT, "node_metrics",
+          "The memory at which the alarm is raised."),
+    GAUGE("rabbitmq_disk_space_available_bytes", NODE, NODE_DISK, "node_coarse_metrics",
+          "Free space in the data directory."),
+    GAUGE("rabbitmq_disk_space_available_limit_bytes", NODE, NODE_DISK_LIMIT, "node_metrics",
+          "The free space at which the alarm is raised."),
+    GAUGE("rabbitmq_erlang_uptime_seconds", NODE, NODE_UPTIME_US, "node_metrics", "Time since the start."),
+    GAUGE("process_start_time_seconds", NODE, NODE_START_S, NO_FAMILY, "The Unix time of the start."),
+    GAUGE("rabbitmq_alarms_memory_used_watermark", NODE, NODE_MEMORY_ALARM, NO_FAMILY,
+          "1 during this node's memory alarm."),
+    GAUGE("rabbitmq_alarms_free_disk_space_watermark", NODE, NODE_DISK_ALARM, NO_FAMILY,
+          "1 during this node's disk alarm."),
+    {"rabbitmq_unreachable_cluster_peers_count", "untyped", TABLE_NODE, NODE_UNREACHABLE_PEERS, NO_FAMILY,
+     "Other nodes that this one cannot reach."},
+    GAUGE("warren_has_majority", NODE, NODE_HAS_MAJORITY, "node_metrics",
+          "1 if this node reaches a majority of the cluster."),
+    GAUGE("warren_maintenance", NODE, NODE_IS_DRAINING, "node_metrics", "1 in maintenance mode."),
+    COUNTER("warren_log_lines_dropped_total", NODE, NODE_LOG_LINES_DROPPED, "node_metrics",
+            "Log lines that were lost because the output was too slow."),
+
+    // The disk
+    {"warren_wal_sync_seconds", "histogram", TABLE_SYNC_BUCKETS, 0, "node_persister_metrics",
+     "Time to write and sync one batch of the write-ahead log."},
+    {"warren_wal_sync_seconds_sum", NULL, TABLE_NODE, NODE_SYNC_US, "node_persister_metrics", NULL},
+    {"warren_wal_sync_seconds_count", NULL, TABLE_NODE, NODE_SYNCS, "node_persister_metrics", NULL},
+    GAUGE("warren_wal_sync_wait_seconds", NODE, NODE_SYNC_WAIT_US, "node_persister_metrics",
+          "How long the current sync has been running."),
+    GAUGE("warren_message_cache_bytes", NODE, NODE_CACHE_BYTES, "node_persister_metrics",
+          "Log entries held in memory."),
+    COUNTER("rabbitmq_io_read_ops_total", NODE, NODE_COLD_READS, "node_persister_metrics",
+            "Reads of log entries that were no longer in memory."),
+    COUNTER("rabbitmq_io_write_bytes_total", NODE, NODE_SYNC_BYTES, "node_persister_metrics",
+            "Bytes written to the write-ahead log."),
+    COUNTER("rabbitmq_io_sync_ops_total", NODE, NODE_SYNCS, "node_persister_metrics",
+            "Syncs of the write-ahead log."),
+    COUNTER("rabbitmq_io_sync_time_seconds_total", NODE, NODE_SYNC_US, "node_persister_metrics",
+            "Time spent writing and syncing the write-ahead log."),
+    GAUGE("rabbitmq_raft_wal_files", WAL, WAL_FILES, "ra_metrics", "Files of the write-ahead log."),
+    GAUGE("rabbitmq_raft_bytes_written", WAL, WAL_BYTES, "ra_metrics", "Bytes written to the write-ahead log."),
+    GAUGE("rabbitmq_raft_batches", WAL, WAL_BATCHES, "ra_metrics", "Batches written to the write-ahead log."),
+
+    // Replication
+    RAFT("term", "term_total", RAFT_TERM, "The replica's current term."),
+    RAFT("snapshot_index", "log_snapshot_index", RAFT_SNAPSHOT, "The index of the replica's snapshot."),
+    RAFT("last_applied", "log_last_applied_index", RAFT_APPLIED, "The last index that was applied."),
+    RAFT("commit_index", "log_commit_index", RAFT_COMMIT, "The last index that is known to be committed."),
+    RAFT("last_written_index", "log_last_written_index", RAFT_WRITTEN, "The last index on this node's disk."),
+    RAFT("commit_latency_seconds", "entry_commit_latency_seconds", RAFT_LATENCY_US,
+         "On the leader, the time that a recent entry took to commit."),
+    GAUGE("rabbitmq_raft_max_commit_latency_seconds", COMMIT_LATENCY, 0, "ra_metrics",
+          "The longest commit latency among the quorum queues led here."),
+    COUNTER("warren_elections_total", NODE, NODE_ELECTIONS, "ra_metrics",
+            "Raft elections that this node has won."),
+    GAUGE("warren_queues_leaderless", NODE, NODE_LEADERLESS_QUEUES, "ra_metrics",
+          "Quorum queues and streams whose replica on this node has no working leader."),
+    GAUGE("warren_queues_degraded", NODE, NODE_DEGRADED_QUEUES, "ra_metrics",
+          "Quorum queues and streams led here that have a replica on an unreachable node."),
+    GAUGE("warren_queue_replica_lag_entries", QUEUE_LAG, 0, "ra_metrics",
+          "Committed entries that a quorum queue's slowest replica has not acknowledged."),
+    GAUGE("warren_stream_replica_lag_chunks", STREAM_LAG, 0, "ra_metrics",
+          "Committed chunks that a stream's slowest replica has not stored."),
+    GAUGE("warren_stream_epoch", STREAM_EPOCHS, 0, "ra_metrics", "Rises when a stream's leader or members change."),
+
+    // Totals and churn
+    GAUGE("rabbitmq_connections", NODE, NODE_CONNECTIONS, NO_FAMILY, "Open connections."),
+    GAUGE("rabbitmq_channels", NODE, NODE_CHANNELS, NO_FAMILY, "Open channels."),
+    GAUGE("rabbitmq_consumers", NODE, NODE_CONSUMERS, NO_FAMILY, "Consumers connected to this node."),
+    GAUGE("rabbitmq_queues", NODE, NODE_QUEUES, NO_FAMILY, "Queues and streams led by this node."),
+    CHURN("connections_opened", METRIC_CONNECTION_CREATED, "Connections opened."),
+    CHURN("connections_closed", METRIC_CONNECTION_CLOSED, "Connections closed."),
+    CHURN("channels_opened", METRIC_CHANNEL_CREATED, "Channels opened."),
+    CHURN("channels_closed", METRIC_CHANNEL_CLOSED, "Channels closed."),
+    CHURN("queues_declared", METRIC_QUEUE_DECLARED, "Declarations of queues, new or not."),
+    CHURN("queues_created", METRIC_QUEUE_CREATED, "Queues created."),
+    CHURN("queues_deleted", METRIC_QUEUE_DELETED, "Queues deleted."),
+    AUTH("attempts", PROTOCOL_AUTH_ATTEMPTS, "Logins attempted."),
+    AUTH("attempts_succeeded", METRIC_AUTH_SUCCEEDED, "Logins accepted."),
+    AUTH("attempts_failed", METRIC_AUTH_FAILED, "Logins refused."),
+
+    // Messages, by protocol and queue type
+    GAUGE("rabbitmq_global_publishers", PROTOCOLS, METRIC_PUBLISHERS, NO_FAMILY, "Current publishers."),
+    GAUGE("rabbitmq_global_consumers", PROTOCOLS, METRIC_CONSUMERS, NO_FAMILY, "Current consumers."),
+    GLOBAL("received", PROTOCOLS, METRIC_RECEIVED, "Messages from publishers."),
+    GLOBAL("received_confirm", PROTOCOLS, METRIC_RECEIVED_CONFIRM, "Messages that expect a confirm."),
+    GLOBAL("routed", PROTOCOLS, METRIC_ROUTED, "Messages routed, once for each queue."),
+    GLOBAL("unroutable_dropped", PROTOCOLS, METRIC_UNROUTABLE_DROPPED, "Messages dropped for lack of a route."),
+    GLOBAL("unroutable_returned", PROTOCOLS, METRIC_UNROUTABLE_RETURNED, "Messages returned to publishers."),
+    GLOBAL("confirmed", PROTOCOLS, METRIC_CONFIRMED, "Messages confirmed to publishers."),
+    GLOBAL("delivered", DELIVERIES, DELIVERY_ALL, "Messages given to clients in any way."),
+    GLOBAL("delivered_consume_manual_ack", DELIVERIES, METRIC_DELIVER, "Deliveries that need an ack."),
+    GLOBAL("delivered_consume_auto_ack", DELIVERIES, METRIC_DELIVER_NO_ACK, "Deliveries that need no ack."),
+    GLOBAL("delivered_get_manual_ack", DELIVERIES, METRIC_GET, "Gets that need an ack."),
+    GLOBAL("delivered_get_auto_ack", DELIVERIES, METRIC_GET_NO_ACK, "Gets that need no ack."),
+    GLOBAL("get_empty", DELIVERIES, METRIC_GET_EMPTY, "Gets that found no message."),
+    GLOBAL("redelivered", DELIVERIES, METRIC_REDELIVER, "Messages delivered again."),
+    GLOBAL("acknowledged", DELIVERIES, METRIC_ACK, "Messages acknowledged."),
+    DEAD_LETTERED("rejected", MESSAGE_REJECTED),
+    DEAD_LETTERED("expired", MESSAGE_EXPIRED),
+    DEAD_LETTERED("maxlen", MESSAGE_MAXLEN),
+    DEAD_LETTERED("delivery_limit", MESSAGE_DELIVERY_LIMIT),
+    COUNTER("warren_messages_dropped_total", DROPS, 0, NO_FAMILY,
+            "Messages that queues dropped while this node led them."),
+    {"rabbitmq_message_size_bytes", "histogram", TABLE_SIZE_BUCKETS, 0, NO_FAMILY, "Sizes of published bodies."},
+    {"rabbitmq_message_size_bytes_sum", NULL, TABLE_PROTOCOLS, METRIC_RECEIVED_BYTES, NO_FAMILY, NULL},
+    {"rabbitmq_message_size_bytes_count", NULL, TABLE_PROTOCOLS, METRIC_RECEIVED, NO_FAMILY, NULL},
+    STREAM_ERROR("stream_does_not_exist", NO_STREAM),
+    STREAM_ERROR("subscription_id_already_exists", SUBSCRIPTION_EXISTS),
+    STREAM_ERROR("subscription_id_does_not_exist", NO_SUBSCRIPTION),
+    STREAM_ERROR("stream_already_exists", STREAM_EXISTS),
+    STREAM_ERROR("stream_not_available", NOT_AVAILABLE),
+    STREAM_ERROR("sasl_mechanism_not_supported", SASL_MECHANISM),
+    STREAM_ERROR("authentication_failure", AUTHENTICATION_FAILURE),
+    STREAM_ERROR("sasl_error", SASL_ERROR),
+    STREAM_ERROR("sasl_challenge", SASL_CHALLENGE),
+    STREAM_ERROR("sasl_authentication_failure_loopback", LOOPBACK_ONLY),
+    STREAM_ERROR("vhost_access_failure", VHOST_ACCESS),
+    STREAM_ERROR("unknown_frame", UNKNOWN_FRAME),
+    STREAM_ERROR("frame_too_large", FRAME_TOO_LARGE),
+    STREAM_ERROR("internal_error", INTERNAL_ERROR),
+    STREAM_ERROR("access_refused", ACCESS_REFUSED),
+    STREAM_ERROR("precondition_failed", PRECONDITION_FAILED),
+    STREAM_ERROR("publisher_does_not_exist", NO_PUBLISHER),
+
+    // Queues
+    GAUGE("rabbitmq_queue_info", QUEUE_INFO, 0, QUEUE_FAMILIES, "Names a replica's queue type and role."),
+    QUEUE("messages_ready", COLUMN_READY, "queue_coarse_metrics", "Messages that wait for a consumer."),
+    QUEUE("messages_unacked", COLUMN_UNACKED, "queue_coarse_metrics", "Messages that wait for an ack."),
+    QUEUE("messages", COLUMN_MESSAGES, "queue_coarse_metrics", "All messages in the queue."),
+    QUEUE("consumers", COLUMN_CONSUMERS, "queue_consumer_count queue_metrics", "Consumers of the queue."),
+    QUEUE("messages_ready_bytes", COLUMN_READY_BYTES, "queue_metrics", "The size of the ready messages."),
+    QUEUE("messages_unacked_bytes", COLUMN_UNACKED_BYTES, "queue_metrics", "The size of the unacked messages."),
+    QUEUE("messages_bytes", COLUMN_BYTES, "queue_metrics", "The size of the ready and unacked messages."),
+    GAUGE("warren_queue_dead_letters_pending", QUEUES, COLUMN_DEAD_LETTERS, "queue_metrics",
+          "Messages that wait to be dead-lettered."),
+    COUNTER("warren_queue_messages_dropped_total", QUEUE_DROPS, 0, "queue_metrics",
+            "Messages that the queue has dropped since it was declared."),
+    COUNTER("warren_queue_messages_dead_lettered_total", QUEUE_DEATHS, 0, "queue_metrics",
+            "Messages that the queue has dead-lettered since it was declared."),
+    GAUGE("rabbitmq_stream_segments", STREAM_SEGMENTS, 0, "queue_metrics", "Segment files of the stream."),
+    GAUGE("rabbitmq_stream_consumer_max_offset_lag", CONSUMER_LAG, 0, "stream_consumer_metrics",
+          "Offsets that the stream's slowest subscription on this node has yet to read."),
+    COUNTER("rabbitmq_queue_messages_published_total", QUEUE_FLOWS, METRIC_PUBLISH,
+            "channel_queue_exchange_metrics", "Messages that this node's clients published to the queue."),
+    COUNTER("rabbitmq_queue_exchange_messages_published_total", QUEUE_FLOWS, METRIC_PUBLISH,
+            "queue_exchange_metrics", "Messages that this node's clients published to the queue."),
+    FLOW("messages_delivered_ack", METRIC_DELIVER, "Deliveries that need an ack."),
+    FLOW("messages_delivered", METRIC_DELIVER_NO_ACK, "Deliveries that need no ack."),
+    FLOW("get_ack", METRIC_GET, "Gets that need an ack."),
+    FLOW("get", METRIC_GET_NO_ACK, "Gets that need no ack."),
+    FLOW("get_empty", METRIC_GET_EMPTY, "Gets that found no message."),
+    FLOW("messages_redelivered", METRIC_REDELIVER, "Messages delivered again."),
+    FLOW("messages_acked", METRIC_ACK, "Messages acknowledged."),
+
+    // Channels, connections and exchanges
+    CHANNEL("channel_consumers", CHANNEL_CONSUMERS, "Consumers on the channel."),
+    CHANNEL("channel_messages_unacked", CHANNEL_UNACKED, "Deliveries that wait for an ack."),
+    CHANNEL("channel_messages_unconfirmed", CHANNEL_UNCONFIRMED, "Publishes that wait for a confirm."),
+    CHANNEL("channel_messages_uncommitted", CHANNEL_UNCOMMITTED, "Publishes in an open transaction."),
+    CHANNEL("channel_acks_uncommitted", CHANNEL_ACKS_UNCOMMITTED, "Acks in an open transaction."),
+    CHANNEL("consumer_prefetch", CHANNEL_PREFETCH, "The prefetch count for new consumers."),
+    PUBLISHES("published", METRIC_PUBLISH, "Messages published on the channel."),
+    PUBLISHES("confirmed", CHANNEL_CONFIRMED, "Messages confirmed on the channel."),
+    PUBLISHES("unroutable_returned", CHANNEL_RETURNED, "Messages returned for lack of a route."),
+    PUBLISHES("unroutable_dropped", CHANNEL_DROPPED, "Messages dropped for lack of a route."),
+    COUNTER("rabbitmq_connection_incoming_bytes_total", CONNECTIONS, CONNECTION_BYTES_IN,
+            "connection_coarse_metrics", "Bytes received."),
+    COUNTER("rabbitmq_connection_outgoing_bytes_total", CONNECTIONS, CONNECTION_BYTES_OUT,
+            "connection_coarse_metrics", "Bytes sent."),
+    COUNTER("rabbitmq_connection_incoming_packets_total", CONNECTIONS, CONNECTION_READS, "connection_metrics",
+            "Reads from the socket."),
+    COUNTER("rabbitmq_connection_outgoing_packets_total", CONNECTIONS, CONNECTION_WRITES, "connection_metrics",
+            "Writes to the socket."),
+    GAUGE("rabbitmq_connection_pending_packets", CONNECTIONS, CONNECTION_PENDING, "connection_metrics",
+          "Bytes that wait to be sent."),
+    GAUGE("rabbitmq_connection_channels", CONNECTIONS, CONNECTION_CHANNELS, "connection_metrics",
+          "Channels of the connection."),
+    COUNTER("rabbitmq_exchange_messages_published_total", EXCHANGES, 0, "exchange_metrics",
+            "Messages that this node's clients published to the exchange."),
+
+    // The same on every node
+    GAUGE("rabbitmq_cluster_vhost_status", VHOSTS, 0, "vhost_status", "1 for each vhost."),
+    GAUGE("rabbitmq_cluster_exchange_bindings", BINDINGS, BINDINGS_COUNT, "exchange_bindings",
+          "Bindings whose source is the exchange."),
+    GAUGE("rabbitmq_cluster_exchange_name", BINDINGS, BINDINGS_EXCHANGE, "exchange_names",
+          "1 for each exchange."),
+};
+// clang-format on
+
+static bool is_shown(const struct scrape *s, const struct series *series)
+{
+    const enum table t = series->table;
+    if (t == TABLE_IDENTITY || t == TABLE_BUILD) {
+        return true;
+    }
+    if (s->endpoint == SCRAPE_DETAILED) {
+        for (size_t i = 0; i < json_array_size(s->families); i++) {
+            const char *family = json_string_value(json_array_get(s->families, i));
+            if (*family != '\0' && mgmt_has_word(series->families, family)) {
+                return true;
+            }
+        }
+        return false;
+    }
+    const bool has_total = t != TABLE_QUEUE_INFO && t != TABLE_QUEUE_DROPS && t != TABLE_QUEUE_DEATHS &&
+                           t != TABLE_STREAM_EPOCHS;
+    return t != TABLE_VHOSTS && t != TABLE_BINDINGS &&
+           (s->endpoint == SCRAPE_PER_OBJECT || (s->endpoint == SCRAPE_AGGREGATED && has_total));
+}
+
+const struct series *series_next(const struct scrape *s, size_t *position)
+{
+    while (*position < sizeof(all) / sizeof(all[0])) {
+        const struct series *series = &all[(*position)++];
+        if (is_shown(s, series)) {
+            return series;
+        }
+    }
+    return NULL;
+}

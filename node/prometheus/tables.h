@@ -1,0 +1,172 @@
+// SPDX-License-Identifier: Apache-2.0
+// The tables that a scrape collects, and their columns. Private to this folder.
+#pragma once
+#include "node/base/metrics.h"
+#include "node/mgmt/operation.h"
+#include "node/prometheus/rows.h"
+#include "node/prometheus/scrape.h"
+
+// Each comment names the table's labels.
+enum table {
+    TABLE_IDENTITY,
+    TABLE_BUILD,
+    TABLE_NODE,             // None.
+    TABLE_SYNC_BUCKETS,     // le
+    TABLE_PROTOCOLS,        // protocol
+    TABLE_SIZE_BUCKETS,     // protocol, le
+    TABLE_DELIVERIES,       // protocol, queue_type
+    TABLE_STREAM_ERRORS,    // protocol; a column for each enum stream_code
+    TABLE_DEAD_LETTERS,     // queue_type, dead_letter_strategy; a column for each enum message_death_reason
+    TABLE_DROPS,            // queue_type, reason
+    TABLE_WAL,              // module, ra_system
+    TABLE_COMMIT_LATENCY,   // ra_system
+    TABLE_RAFT,             // module and ra_system, or vhost and queue
+    TABLE_QUEUE_INFO,       // vhost, queue, queue_type, membership
+    TABLE_QUEUES,           // vhost, queue
+    TABLE_QUEUE_LAG,        // vhost, queue
+    TABLE_QUEUE_FLOWS,      // vhost, queue; a column for each enum metrics_flow
+    TABLE_QUEUE_DROPS,      // vhost, queue, reason
+    TABLE_QUEUE_DEATHS,     // vhost, queue, reason
+    TABLE_STREAM_SEGMENTS,  // vhost, queue
+    TABLE_STREAM_EPOCHS,    // vhost, queue
+    TABLE_STREAM_LAG,       // vhost, queue
+    TABLE_CONSUMER_LAG,     // vhost, queue
+    TABLE_CONNECTIONS,      // channel
+    TABLE_CHANNELS,         // channel
+    TABLE_EXCHANGES,        // vhost, exchange
+    TABLE_VHOSTS,           // vhost
+    TABLE_BINDINGS,         // vhost, exchange, type
+    TABLES
+};
+
+// The first columns are those of enum metrics_churn.
+enum node_column {
+    NODE_OPEN_FILES = METRICS_CHURN,
+    NODE_MAX_FILES,
+    NODE_MEMORY,
+    NODE_MEMORY_LIMIT,
+    NODE_DISK,
+    NODE_DISK_LIMIT,
+    NODE_UPTIME_US,
+    NODE_START_S,
+    NODE_MEMORY_ALARM,
+    NODE_DISK_ALARM,
+    NODE_UNREACHABLE_PEERS,
+    NODE_HAS_MAJORITY,
+    NODE_IS_DRAINING,
+    NODE_CONNECTIONS,
+    NODE_CHANNELS,
+    NODE_CONSUMERS,
+    NODE_QUEUES,
+    NODE_LEADERLESS_QUEUES,
+    NODE_DEGRADED_QUEUES,
+    NODE_ELECTIONS,
+    NODE_CACHE_BYTES,
+    NODE_COLD_READS,
+    NODE_SYNCS,
+    NODE_SYNC_US,
+    NODE_SYNC_BYTES,
+    NODE_SYNC_WAIT_US,
+    NODE_LOG_LINES_DROPPED,
+    NODE_COLUMNS
+};
+
+// The first columns are those of enum metrics_client, and then of enum metrics_flow.
+enum { PROTOCOL_AUTH_ATTEMPTS = METRICS_CLIENT, PROTOCOL_COLUMNS };
+enum { DELIVERY_ALL = METRICS_FLOW, DELIVERY_COLUMNS };
+
+enum { WAL_FILES, WAL_BYTES, WAL_BATCHES, WAL_COLUMNS };
+enum { RAFT_TERM, RAFT_SNAPSHOT, RAFT_APPLIED, RAFT_COMMIT, RAFT_WRITTEN, RAFT_LATENCY_US, RAFT_COLUMNS };
+enum { BINDINGS_COUNT, BINDINGS_EXCHANGE, BINDINGS_COLUMNS };
+
+enum queue_column {
+    COLUMN_READY,
+    COLUMN_UNACKED,
+    COLUMN_MESSAGES,
+    COLUMN_CONSUMERS,
+    COLUMN_READY_BYTES,
+    COLUMN_UNACKED_BYTES,
+    COLUMN_BYTES,
+    COLUMN_DEAD_LETTERS,
+    QUEUE_COLUMNS
+};
+
+enum connection_column {
+    CONNECTION_BYTES_IN,
+    CONNECTION_BYTES_OUT,
+    CONNECTION_READS,
+    CONNECTION_WRITES,
+    CONNECTION_PENDING,
+    CONNECTION_CHANNELS,
+    CONNECTION_COLUMNS
+};
+
+// The first columns are those of enum metrics_flow.
+enum channel_column {
+    CHANNEL_CONFIRMED = METRICS_FLOW,
+    CHANNEL_RETURNED,
+    CHANNEL_DROPPED,
+    CHANNEL_CONSUMERS,
+    CHANNEL_UNACKED,
+    CHANNEL_UNCONFIRMED,
+    CHANNEL_UNCOMMITTED,
+    CHANNEL_ACKS_UNCOMMITTED,
+    CHANNEL_PREFETCH,
+    CHANNEL_COLUMNS
+};
+
+struct scrape {
+    enum scrape_endpoint endpoint;
+    json_t *families, *vhosts;  // Owned copies.
+    char *pattern_text;
+    struct mgmt_pattern *pattern;  // NULL if there is none.
+    struct rows tables[TABLES];
+    uint64_t *node;  // The one row of TABLE_NODE.
+
+    // While the workers are being visited.
+    struct mgmt *mgmt;
+    uint32_t worker;
+    struct buf groups;  // uint64_t: the ids of the worker's replicas.
+    size_t groups_done;
+    struct metrics counters;  // The sum of the workers' counters.
+    struct map flows;         // Group id -> struct metrics_queue, added up over the workers.
+    uint64_t commit_latency_us;
+    void (*done)(void *ctx);
+    void *ctx;
+};
+
+// ---- series.c ----
+
+struct series {
+    const char *name;
+    // "counter", "gauge", "histogram" or "untyped". NULL for the _sum and _count that follow a histogram.
+    const char *type;
+    enum table table;
+    uint32_t column;
+    const char *families;  // Of /metrics/detailed, separated by spaces.
+    const char *help;
+};
+// Returns the next series at or after *position that the scrape shows, or NULL.
+const struct series *series_next(const struct scrape *s, size_t *position);
+
+// ---- collect_queues.c ----
+
+void collect_queues_begin(struct scrape *s);  // On each worker.
+bool collect_queues_slice(struct scrape *s);  // Then, until it returns false.
+void collect_queues_end(struct scrape *s);    // On worker 0, after all workers.
+// Whether the filters of a detailed scrape let the queue through.
+bool scrape_shows_queue(struct scrape *s, struct span vhost, struct span name);
+void label_queue(struct rows *t, struct span vhost, struct span name);
+
+// ---- collect_clients.c ----
+
+void collect_clients(struct scrape *s);      // On each worker.
+void collect_clients_end(struct scrape *s);  // On worker 0, after all workers.
+
+// ---- collect_node.c ----
+
+void collect_node(struct scrape *s);  // On worker 0.
+// Adds the cumulative buckets of a histogram, with a protocol label unless that is NULL. `limits` are in
+// millionths if `is_micro`, and the last one stands for infinity. Returns the number of observations.
+uint64_t add_buckets(struct rows *t, const char *protocol, const uint64_t *counts, const uint64_t *limits,
+                     size_t buckets, bool is_micro);
