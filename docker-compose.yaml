@@ -83,6 +83,7 @@ services:
     volumes:
       - prometheus:/prometheus
       - ./deploy/compose/prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ./deploy/monitoring/alerts.yml:/etc/prometheus/alerts.yml:ro
 
 networks:
   warren:

@@ -1,5 +1,7 @@
 global:
   scrape_interval: 15s
+rule_files:
+  - alerts.yml
 scrape_configs:
   - job_name: warren
     static_configs:

@@ -1,0 +1,118 @@
+# Prometheus alert rules for Warren. They need only the aggregated /metrics endpoint; see docs/monitoring.md.
+groups:
+  - name: warren
+    rules:
+      - alert: WarrenNodeDown
+        expr: up{job="warren"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes."
+          description: Check its process and its log. `warrenctl doctor` on another node says what is at risk.
+      - alert: WarrenNoMajority
+        expr: warren_has_majority == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a majority of the cluster."
+          description: Nothing can be declared or deleted through it. Start the missing nodes or repair the network.
+      - alert: WarrenPeerUnreachable
+        expr: rabbitmq_unreachable_cluster_peers_count > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $value }} other nodes."
+          description: "`warrenctl cluster_status` names them."
+      - alert: WarrenQueuesWithoutLeader
+        expr: warren_queues_leaderless > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} queues or streams on {{ $labels.instance }} have no leader."
+          description: They confirm and deliver nothing until most of their replicas are running.
+      - alert: WarrenQueuesDegraded
+        expr: warren_queues_degraded > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} queues or streams led by {{ $labels.instance }} lack a replica."
+          description: Another failure may stop them. Start the missing node, or replace it.
+      - alert: WarrenQueueReplicaLags
+        expr: warren_queue_replica_lag_entries > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica of a queue led by {{ $labels.instance }} is {{ $value }} entries behind."
+          description: The family ra_metrics of /metrics/detailed names the queue. Check the other nodes' disks.
+      - alert: WarrenStreamReplicaLags
+        expr: warren_stream_replica_lag_chunks > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica of a stream led by {{ $labels.instance }} is {{ $value }} chunks behind."
+          description: The family ra_metrics of /metrics/detailed names the stream. Check the other nodes' disks.
+      - alert: WarrenRepeatedElections
+        expr: increase(warren_elections_total[5m]) > rabbitmq_queues + 3
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Leaders keep moving to {{ $labels.instance }}."
+          description: A node is probably stalling or losing its network. The log gives the reason for each change.
+      - alert: WarrenSlowSyncs
+        expr: histogram_quantile(0.99, rate(warren_wal_sync_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The slowest 1% of syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }}."
+          description: Confirms wait for these syncs. Check the load on the data disk.
+      - alert: WarrenDiskStalled
+        expr: warren_wal_sync_wait_seconds > 5
+        labels: {severity: critical}
+        annotations:
+          summary: "A sync on {{ $labels.instance }} has been running for {{ $value | humanizeDuration }}."
+          description: The data disk is full or does not respond.
+      - alert: WarrenMemoryAlarm
+        expr: rabbitmq_alarms_memory_used_watermark == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is short of memory, which blocks all publishers."
+          description: "`warrenctl memory_breakdown` shows what uses it."
+      - alert: WarrenDiskAlarm
+        expr: rabbitmq_alarms_free_disk_space_watermark == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is short of disk space, which blocks all publishers."
+          description: Consume or purge long queues, shorten the retention of streams, or add space.
+      - alert: WarrenDiskFillingUp
+        expr: predict_linear(rabbitmq_disk_space_available_bytes[1h], 4 * 3600) < rabbitmq_disk_space_available_limit_bytes
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "At this rate {{ $labels.instance }} raises the disk alarm within four hours."
+          description: Look for queues that nobody consumes and streams without retention.
+      - alert: WarrenFileDescriptorsLow
+        expr: rabbitmq_process_open_fds / rabbitmq_process_max_fds > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
+          description: It will refuse new connections. Raise the limit or look for a connection leak.
+      - alert: WarrenMessagesDropped
+        expr: increase(warren_messages_dropped_total{reason=~"delivery_limit|dead_letter_lost"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Queues on {{ $labels.instance }} drop messages ({{ $labels.reason }})."
+          description: The family queue_metrics of /metrics/detailed names them. Check their dead-letter exchanges.
+      - alert: WarrenUnroutableMessages
+        expr: increase(rabbitmq_global_messages_unroutable_dropped_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Messages published to {{ $labels.instance }} reach no queue."
+          description: Add a binding or an alternate exchange, or publish with the mandatory flag.
+      - alert: WarrenLogLinesDropped
+        expr: increase(warren_log_lines_dropped_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The log of {{ $labels.instance }} is incomplete."
+          description: Its output is too slow. Repair it, or raise the log level.
