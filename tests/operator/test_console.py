@@ -147,14 +147,20 @@ def test_access_is_administered_exported_and_imported(page, api):
     page.expected = [400, 404]
     page.open("vhosts")
     page.act("Add virtual host", name="shop", description="first")
+    page.act("Edit", row("shop"), description="second", type="classic")
     page.open("users")
     page.act("Add user", name="anna", password="pässword", repeated="pässword", tags="management")
     page.act("Add user", name="anna", password="x", repeated="x", refusal="in use")
     page.act("Edit", row("anna"), tags="policymaker")
     page.open("permissions")
     page.act("Set permission", user="anna", vhost="shop", read="^a")
+    page.act("Set topic permission", user="anna", vhost="shop", exchange="amq.topic", write="^k")
     page.open("limits")
     page.act("Set vhost limit", vhost="shop", limit="max-queues", value="7")
+    page.act("Set user limit", user="anna", limit="max-channels", value="4")
+    assert api.get("user-limits/anna")[0]["value"] == {"max-channels": 4}
+    page.act("Delete", row("anna"))
+    page.see("No limits are set")
     page.open("policies")
     page.click("Add policy")
     page.fill(name="short", vhost="shop", pattern="^s")
@@ -179,6 +185,9 @@ def test_access_is_administered_exported_and_imported(page, api):
     policy = api.get("policies/shop/short")
     assert (policy["definition"], policy["priority"]) == ({"max-length": 5}, 3)
     assert api.get("permissions/shop/anna")["read"] == "^a"
+    assert api.get("topic-permissions/shop/anna")[0]["write"] == "^k"
+    vhost = api.get("vhosts/shop")
+    assert (vhost["description"], vhost["default_queue_type"]) == ("second", "classic")
     assert api.get("vhost-limits/shop")[0]["value"] == {"max-queues": 7}
     page.log_in("anna", "pässword")
     page.see("anna", "nav")
@@ -259,6 +268,8 @@ def test_the_map_predicts_and_shows_the_loss_of_nodes(page, api, cluster):
     for node in ("n1", "n2", "n3"):
         cluster.do("start", node)
     page.wait(lambda: page.texts(".state") == ["running"] * 3 and not page.texts(".notice"), "all nodes")
+    page.act("Rebalance leaders")
+    page.see("Rebalanced", ".toasts")
 
 
 def test_the_console_is_served_under_a_prefix(page):

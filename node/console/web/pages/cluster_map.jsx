@@ -9,7 +9,7 @@ import { Card, Heading, Loaded, Notice } from "../ui/layout.jsx";
 import { NodeState } from "./nodes.jsx";
 
 const KINDS = { quorum: "Quorum queues", stream: "Streams", classic: "Classic queues" };
-const SQUARES_MAX = 120;
+const SQUARES_MAX = 60;
 
 /** @param {{set: QueueSet}} props */
 function QueueLinks({ set }) {
@@ -142,7 +142,7 @@ function MapView({ map: { nodes, unavailable, metadata } }) {
                     <QueueLinks set={unavailable} />
                 </Notice>
             )}
-            <div className="node-cards">
+            <div className="node-cards map">
                 {sorted.map((node) => (
                     <NodeCard key={node.name} node={node} scale={scale} />
                 ))}
