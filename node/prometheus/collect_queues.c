@@ -48,7 +48,7 @@ static void add_info(struct scrape *s, const struct replica_name *n, bool is_lea
     rows_add(t, &(uint64_t){1});
 }
 
-// Reasons that never occurred get no row, or an idle queue would have thirteen more series.
+// Reasons that never occurred get no row, or an idle queue would have a series for each.
 static void add_reason(struct rows *t, const struct replica_name *n, const char *reason, uint64_t count)
 {
     if (count > 0) {
@@ -72,6 +72,7 @@ static void add_led(struct scrape *s, const struct replica_name *n, const struct
         [COLUMN_READY_BYTES] = info->ready_bytes,
         [COLUMN_UNACKED_BYTES] = info->unacked_bytes,
         [COLUMN_BYTES] = info->ready_bytes + info->unacked_bytes,
+        [COLUMN_DELAYED] = info->delayed,
         [COLUMN_DEAD_LETTERS] = info->dead_letters,
     };
     add_row(s, TABLE_QUEUES, n, values);

@@ -175,6 +175,8 @@ static const struct series all[] = {
     QUEUE("messages_ready_bytes", COLUMN_READY_BYTES, "queue_metrics", "The size of the ready messages."),
     QUEUE("messages_unacked_bytes", COLUMN_UNACKED_BYTES, "queue_metrics", "The size of the unacked messages."),
     QUEUE("messages_bytes", COLUMN_BYTES, "queue_metrics", "The size of the ready and unacked messages."),
+    GAUGE("warren_queue_messages_delayed", QUEUES, COLUMN_DELAYED, "queue_metrics",
+          "Messages that wait for their delay to end."),
     GAUGE("warren_queue_dead_letters_pending", QUEUES, COLUMN_DEAD_LETTERS, "queue_metrics",
           "Messages that wait to be dead-lettered."),
     COUNTER("warren_queue_messages_dropped_total", QUEUE_DROPS, 0, "queue_metrics",
