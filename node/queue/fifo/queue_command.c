@@ -98,6 +98,10 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         return reader_end(r);
     case QUEUE_COMMAND_FORWARDED:
         return decode_forwarded(r, out);
+    case QUEUE_COMMAND_REMOVE:
+        out->remove.is_moved = reader_u8(r) != 0;
+        out->remove.indexes = reader_span(r, (size_t)reader_u32(r) * sizeof(uint64_t));
+        return reader_end(r);
     case QUEUE_COMMAND_NODE_DOWN:
         out->node_down.node = reader_u32(r);
         out->node_down.incarnation = reader_u64(r);

@@ -30,6 +30,7 @@ enum queue_command_kind {
     QUEUE_COMMAND_SETTINGS = 14,   // As CONFIGURE, with the settings that CONFIGURE has no room for.
     QUEUE_COMMAND_TICK = 15,       // Time has passed. i64: the stamp minus the leader's wall clock.
     QUEUE_COMMAND_FORWARDED = 16,  // Dead letters leave. u32 lost, u32 cycles (both only counted), u32 n, n x u64 index.
+    QUEUE_COMMAND_REMOVE = 20,     // An operator deletes or moves messages. u8 is_moved, u32 n, n x u64 index, ascending.
 };
 
 struct queue_session_id {
@@ -128,6 +129,10 @@ struct queue_command {
             uint32_t lost, cycles;
             struct span indexes;  // Whole u64, not aligned, in the order of the dead letters.
         } forwarded;
+        struct {
+            bool is_moved;
+            struct span indexes;  // Whole u64, not aligned.
+        } remove;
         struct {
             uint32_t node;
             uint64_t incarnation;

@@ -18,7 +18,7 @@ void queue_effects_init(struct queue_effects *fx)
 void queue_effects_reset(struct queue_effects *fx)
 {
     fx->count = 0;
-    fx->poisoned = 0;
+    fx->poisoned = fx->removed = 0;
     fx->round++;
 }
 
@@ -272,6 +272,9 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
         return;
     case QUEUE_COMMAND_FORWARDED:
         queue_dead_forwarded(f, c);
+        return;
+    case QUEUE_COMMAND_REMOVE:
+        queue_fsm_remove(f, c, fx);
         return;
     default:
         assert(c->fixed.kind == QUEUE_COMMAND_CONTINUE);

@@ -173,6 +173,7 @@ struct queue_effects {
     uint32_t count, cap;
     uint64_t round;
     uint32_t poisoned;  // Messages that were dropped at the delivery limit in this round.
+    uint32_t removed;   // Messages that QUEUE_COMMAND_REMOVE took out in this round.
 };
 void queue_effects_init(struct queue_effects *fx);
 void queue_effects_reset(struct queue_effects *fx);  // Starts the next round.
@@ -212,6 +213,7 @@ struct queue_snapshot;
 struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f);                  // Worker.
 bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to);           // Any one thread.
 void queue_snapshot_live(struct queue_snapshot *s, struct buf *out);           // Worker: struct live_range, ascending.
+void queue_snapshot_pin(struct queue_snapshot *s, uint64_t index);             // Worker: one more live entry.
 void queue_snapshot_free(struct queue_snapshot *s);                            // Worker.
 uint64_t queue_fsm_size_estimate(const struct queue_fsm *f);
 struct queue_restore {

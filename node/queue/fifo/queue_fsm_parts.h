@@ -27,6 +27,9 @@ void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms);         // No m
 void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms);
 bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed);  // False: no delay applies.
 
+// queue_fsm_remove.c
+void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx);
+
 // queue_fsm_dead.c
 void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death);  // Dead-letters it or drops it.
 void queue_dead_push(struct queue_fsm *f, struct queue_dead_letter letter);

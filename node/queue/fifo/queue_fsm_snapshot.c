@@ -22,6 +22,7 @@ struct queue_snapshot {
     struct buf rest;
     size_t rest_at;
     struct buf others;    // queue_ref of every message that is not in a run, for the live set.
+    struct buf pinned;    // struct live_range: entries that scans still need, which may be live anyway.
 };
 
 static void encode_settings(const struct queue_fsm *f, struct buf *to)
@@ -239,6 +240,7 @@ void queue_snapshot_free(struct queue_snapshot *s)
     queue_runs_release(&s->runs);
     buf_deinit(&s->rest);
     buf_deinit(&s->others);
+    buf_deinit(&s->pinned);
     free(s);
 }
 
@@ -264,6 +266,11 @@ static int by_first(const void *a, const void *b)
     return (x->first > y->first) - (x->first < y->first);
 }
 
+void queue_snapshot_pin(struct queue_snapshot *s, uint64_t index)
+{
+    add_index(&s->pinned, index);
+}
+
 void queue_snapshot_live(struct queue_snapshot *s, struct buf *out)
 {
     struct buf ranges = {0};
@@ -279,6 +286,7 @@ void queue_snapshot_live(struct queue_snapshot *s, struct buf *out)
         memcpy(&ref, s->others.ptr + at, sizeof(ref));
         add_index(&ranges, queue_ref_index(ref));
     }
+    buf_span_bytes(&ranges, buf_span(&s->pinned));
     size_t count = ranges.len / sizeof(struct live_range);
     if (count > 0) {
         qsort(ranges.ptr, count, sizeof(struct live_range), by_first);
@@ -290,9 +298,9 @@ void queue_snapshot_live(struct queue_snapshot *s, struct buf *out)
         memcpy(&r, ranges.ptr + i * sizeof(r), sizeof(r));
         if (out->len > start) {
             memcpy(&last, out->ptr + out->len - sizeof(last), sizeof(last));
-            assert(last.last < r.first);  // A message is in one place.
-            if (last.last + 1 == r.first) {
-                last.last = r.last;
+            assert(last.last < r.first || s->pinned.len > 0);  // A message is in one place.
+            if (last.last + 1 >= r.first) {
+                last.last = r.last > last.last ? r.last : last.last;
                 memcpy(out->ptr + out->len - sizeof(last), &last, sizeof(last));
                 continue;
             }

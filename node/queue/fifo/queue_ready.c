@@ -129,13 +129,8 @@ static uint32_t top_below(const struct queue_ready *r, uint32_t end)
     return normal;
 }
 
-queue_ref queue_ready_pop(struct queue_ready *r, uint32_t priority, uint64_t *word)
+static void note_empty(struct queue_ready *r, uint32_t priority)
 {
-    struct queue_bucket *b = priority == QUEUE_PRIORITY_ABSENT ? &r->normal : &r->others->buckets[priority];
-    const queue_ref ref = queue_bucket_pop(b, word);
-    if (b->count > 0) {
-        return ref;
-    }
     if (priority != QUEUE_PRIORITY_ABSENT) {
         r->others->bitmap[priority / 64] &= ~(1ull << priority % 64);
     }
@@ -144,7 +139,70 @@ queue_ref queue_ready_pop(struct queue_ready *r, uint32_t priority, uint64_t *wo
         free(r->others);
         r->others = NULL;
     }
+}
+
+queue_ref queue_ready_pop(struct queue_ready *r, uint32_t priority, uint64_t *word)
+{
+    struct queue_bucket *b = priority == QUEUE_PRIORITY_ABSENT ? &r->normal : &r->others->buckets[priority];
+    const queue_ref ref = queue_bucket_pop(b, word);
+    if (b->count == 0) {
+        note_empty(r, priority);
+    }
     return ref;
+}
+
+// A snapshot may be reading a chunk, so one that loses references is replaced by a copy. Returns how many went.
+static uint64_t bucket_filter(struct queue_bucket *b, uint64_t most, bool (*take)(void *ctx, queue_ref ref), void *ctx)
+{
+    uint64_t taken = 0;
+    struct queue_chunk *before = NULL;
+    for (struct queue_chunk *c = b->head, *next; c && taken < most; c = next) {
+        next = c->next;
+        const uint32_t from = before ? 0 : b->head_at, to = next ? c->cap : b->tail_at;
+        uint16_t kept[QUEUE_CHUNK_REFS], count = 0;
+        for (uint32_t i = from; i < to; i++) {
+            if (!take(ctx, c->items[i])) {
+                kept[count++] = (uint16_t)i;
+            }
+        }
+        if (count == to - from) {
+            before = c;
+            continue;
+        }
+        taken += to - from - count;
+        b->head_at = before ? b->head_at : 0;
+        struct queue_chunk **place = before ? &before->next : &b->head;
+        *place = next;
+        if (count > 0) {
+            before = *place = mem_alloc(sizeof(*c) + count * sizeof(c->items[0]) * (c->has_words ? 2 : 1));
+            *before = (struct queue_chunk){.next = next, .refs = 1, .cap = count, .has_words = c->has_words};
+        }
+        for (uint32_t i = 0; i < count; i++) {
+            before->items[i] = c->items[kept[i]];
+            if (c->has_words) {
+                before->items[count + i] = queue_chunk_word(c, kept[i]);
+            }
+        }
+        if (!next) {
+            b->tail = before;
+            b->tail_at = before ? before->cap : 0;
+        }
+        chunk_release(c);
+    }
+    b->count -= taken;
+    return taken;
+}
+
+void queue_ready_filter(struct queue_ready *r, uint64_t most, bool (*take)(void *ctx, queue_ref ref), void *ctx)
+{
+    uint64_t taken = 0;
+    for (uint32_t priority = r->top; taken < most && queue_ready_below(r, &priority);) {
+        struct queue_bucket *b = priority == QUEUE_PRIORITY_ABSENT ? &r->normal : &r->others->buckets[priority];
+        taken += bucket_filter(b, most - taken, take, ctx);
+        if (b->count == 0) {
+            note_empty(r, priority);
+        }
+    }
 }
 
 const struct queue_bucket *queue_ready_below(const struct queue_ready *r, uint32_t *priority)

@@ -75,6 +75,9 @@ uint32_t queue_ready_look(const struct queue_ready *r, uint64_t skip, queue_ref 
 // What pop would give after `skip` others of whatever priority; 0 if there are no more. Passes a chunk at a time.
 queue_ref queue_ready_at(const struct queue_ready *r, uint64_t skip);
 
+// Takes out the references for which `take` returns true, wherever they are. It may stop once `most` have gone.
+void queue_ready_filter(struct queue_ready *r, uint64_t most, bool (*take)(void *ctx, queue_ref ref), void *ctx);
+
 // Filled places of one chunk, held.
 struct queue_run {
     struct queue_chunk *chunk;

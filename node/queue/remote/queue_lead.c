@@ -358,6 +358,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     free(l->duties);
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.
     queue_doubts_lead_stop(r);
+    queue_scans_lead_stop(r);
     struct queue_serving *serving = l->serving;
     while (serving && !list_is_empty(&serving->servers)) {
         struct list *item = serving->servers.next;

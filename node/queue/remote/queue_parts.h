@@ -333,6 +333,12 @@ uint32_t queue_replica_leader_hint(const struct queue_replica *r);  // Node; 0 u
 // Stamps and proposes a whole command. As group_propose.
 MUST_USE enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool is_reserved, uint64_t *index);
 
+// queue_scan.c
+void queue_scans_applied(struct queue_replica *r, uint32_t removed);  // The leader has applied a command.
+void queue_scans_lead_stop(struct queue_replica *r);
+// Adds what the replica's scans still need to the snapshot, which may be NULL. Returns a bound on the number of entries.
+uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *snapshot);
+
 // queue_deliver.c
 void queue_deliver_pump(struct queue_server_consumer *c);
 void queue_deliver_mark(struct queue_server_consumer *c);
@@ -361,6 +367,7 @@ struct queue_service {
     struct map deleted;      // group -> itself, oldest first.
     struct list dirty_sessions, seeking, questions;
     struct list dirty_leads, leading;
+    struct list scans;       // queue_scan.c
     struct list doubts;      // queue_doubt.c
     struct queue_effects effects;
     struct buf scratch;

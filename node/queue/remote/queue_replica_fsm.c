@@ -136,6 +136,9 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
             queue_fsm_apply(f, e->index, e->payload, r->leading ? fx : NULL);
             r->service->metrics.commands_ignored += f->ignored - ignored;
             check_wanted(r);
+            if (r->leading && !list_is_empty(&r->service->scans)) {
+                queue_scans_applied(r, fx->removed);
+            }
             if (r->leading) {
                 queue_replica_effects(r, fx);
             }
@@ -170,6 +173,7 @@ static struct fsm_snapshot *snapshot_begin(void *ctx)
 {
     struct queue_replica *r = ctx;
     struct queue_snapshot *s = queue_fsm_freeze(queue_replica_machine(r));
+    queue_scans_pin(r, s);
     settle(r);
     return (struct fsm_snapshot *)(void *)s;
 }
@@ -232,7 +236,7 @@ static uint64_t size_estimate(void *ctx)
 static uint64_t live_count(void *ctx)
 {
     struct queue_replica *r = ctx;
-    return queue_fsm_live_count(queue_replica_state(r));
+    return queue_fsm_live_count(queue_replica_state(r)) + queue_scans_pin(r, NULL);
 }
 
 const struct fsm_ops *queue_replica_fsm_ops(void)

@@ -193,6 +193,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     list_init(&q->dirty_leads);
     list_init(&q->leading);
     list_init(&q->doubts);
+    list_init(&q->scans);
     list_init(&q->stopped_forwardings);
     queue_effects_init(&q->effects);
     q->next_counter = q->next_token = 1;

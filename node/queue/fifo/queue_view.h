@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: Apache-2.0
+// The messages of a queue at one moment, wherever the state machine keeps them, in the order of their log
+// indexes. A view shares the chunks of the buckets, as a snapshot does, and copies the other references.
+//
+// Thread: the worker of the queue's group.
+#pragma once
+#include "node/queue/fifo/queue_fsm.h"
+#include "node/queue/queue_scan.h"
+
+struct queue_viewed {
+    queue_ref ref;
+    uint32_t acquired, failed;
+    uint64_t expires_at;  // In the queue's time; 0: never.
+    uint64_t due_at : 56;
+    uint64_t state : 8;  // enum queue_message_state
+};
+
+struct queue_view {
+    struct buf runs;    // struct queue_run, bucket by bucket.
+    struct buf lanes;   // A cursor for each bucket that has messages left.
+    struct buf others;  // struct queue_viewed, ascending.
+    size_t others_at;
+    uint64_t last;   // No index in the view is higher.
+    uint64_t count;  // Not less than the number of messages that are left.
+};
+
+// Takes the messages that `after`, `last` and `states` of the options select. Without `is_whole`, it lowers
+// v->last rather than copy many references.
+void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const struct queue_scan_options *o);
+void queue_view_deinit(struct queue_view *v);
+bool queue_view_next(struct queue_view *v, struct queue_viewed *out);
+// Adds the messages that are left to the live set of a snapshot.
+void queue_view_pin(const struct queue_view *v, struct queue_snapshot *s);

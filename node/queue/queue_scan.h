@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+// Reading the messages of a quorum or classic queue without taking them, and removing chosen ones.
+//
+// A scan sees the queue as of one point in its log, which is later than every confirm that was sent before it
+// was opened. It gives the messages in the order of their ids, which are their log indexes. While it is open,
+// the log keeps the messages that it has not given yet, even if they are consumed meanwhile.
+//
+// Thread: the worker that owns the queue's group, on the node that leads it. Callbacks may run inside the
+// call that asks for them, or while the queue applies a command. So `done` must not call back into this
+// interface; it should post the next step.
+#pragma once
+#include "node/queue/queue.h"
+
+// The values are stored in backups.
+enum queue_message_state { QUEUE_IS_READY, QUEUE_IS_UNACKED, QUEUE_IS_DELAYED, QUEUE_IS_DEAD_LETTER };
+enum { QUEUE_MESSAGE_STATES = QUEUE_IS_DEAD_LETTER + 1, QUEUE_SCAN_BATCH = 4096 };
+
+struct queue_scanned {
+    uint64_t id;
+    enum queue_message_state state;
+    uint32_t acquired_count, delivery_count;  // As in struct queue_message.
+    int64_t ttl_ms;                           // What is left of its time to live; -1 if it has none.
+    int64_t due_ms;                           // When a delayed message becomes ready, by the wall clock; or 0.
+    bool is_transient;                        // A restart of its node would drop it.
+    struct stored_message message;            // Borrowed for the call.
+};
+
+struct queue_scan_options {
+    uint64_t after, last;  // The ids are above `after`, and at most `last`.
+    unsigned states;       // Bit n is set to get the messages in state n.
+    // Otherwise the scan may end early, so that it needs little memory: see queue_scan_end.
+    bool is_whole;
+    bool will_remove;  // A queue has only one such scan at a time.
+    // Returns false for a message that need not be read. May be NULL.
+    bool (*wants)(void *ctx, uint64_t id);
+    // Returns false to end the batch behind this message.
+    bool (*each)(void *ctx, const struct queue_scanned *m);
+    // Ends each operation below. RC_NOT_LEADER: the scan is of no further use.
+    void (*done)(void *ctx, enum rc rc);
+    void *ctx;
+};
+
+struct queue_scan;
+
+// One operation runs at a time. Opening fails with RC_BUSY because of `will_remove`.
+struct queue_scan *queue_scan_open(struct queue_service *q, uint64_t group,
+                                   const struct queue_scan_options *options);
+// Gives the next messages: at most QUEUE_SCAN_BATCH and about a megabyte. Ends with RC_MORE if others may
+// follow, with RC_OK at the end, or with the error that reading the log met.
+void queue_scan_read(struct queue_scan *s);
+// Commits the removal of those of the messages that are still ready or delayed. `ids` ascend. Unless they
+// were moved, they count as purged. RC_FULL: try again. RC_UNSUPPORTED: the cluster's level is too low.
+void queue_scan_remove(struct queue_scan *s, const uint64_t *ids, uint32_t count, bool is_moved);
+// May be called during an operation. No callback follows.
+void queue_scan_close(struct queue_scan *s);
+
+// The highest id that the scan covers. It is below queue_scan_last if the scan ends early.
+uint64_t queue_scan_end(const struct queue_scan *s);
+uint64_t queue_scan_last(const struct queue_scan *s);      // No message that was asked for has a higher id.
+uint64_t queue_scan_position(const struct queue_scan *s);  // A new scan continues after this id.
+uint64_t queue_scan_removed(const struct queue_scan *s);   // By all calls of queue_scan_remove.
