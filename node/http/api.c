@@ -10,9 +10,9 @@
 
 enum { JSON_DEPTH_MAX = 64 };
 
-static const struct http_route *const tables[] = {http_node_routes,     http_access_routes,
-                                                  http_topology_routes, http_client_routes,
-                                                  http_health_routes,   http_definition_routes};
+static const struct http_route *const tables[] = {
+    http_node_routes,   http_access_routes,     http_topology_routes, http_client_routes,
+    http_health_routes, http_definition_routes, http_message_routes};
 
 // ---- Origins ----
 

@@ -26,7 +26,7 @@ struct http_route {
 
 // Each table ends with an empty row. The first matching route is taken.
 extern const struct http_route http_node_routes[], http_access_routes[], http_topology_routes[],
-    http_client_routes[], http_health_routes[], http_definition_routes[];
+    http_client_routes[], http_health_routes[], http_definition_routes[], http_message_routes[];
 
 const char *route_param(const struct http_request *r, const char *name);  // NULL if the route has none.
 // The route's operation with its vhost and inputs. NULL if an input is missing or wrong (answered).

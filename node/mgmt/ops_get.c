@@ -5,7 +5,6 @@
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
 #include "node/broker/queues.h"
-#include "node/mgmt/base64.h"
 #include "node/mgmt/definitions.h"
 #include "node/mgmt/entry_request.h"
 #include "node/mgmt/properties.h"
@@ -90,21 +89,6 @@ static void on_timeout(void *ctx)
     }
 }
 
-static void add_payload(const struct get *g, json_t *object, struct span body)
-{
-    const struct span shown =
-        span_of(body.ptr, body.len < (uint64_t)g->truncate_bytes ? body.len : (size_t)g->truncate_bytes);
-    json_t *text = g->is_base64 ? NULL : json_stringn(shown.len ? (const char *)shown.ptr : "", shown.len);
-    json_object_set_new(object, "payload_encoding", json_string(text ? "string" : "base64"));
-    if (!text) {
-        struct buf encoded = {0};
-        base64_encode(shown, &encoded);
-        text = json_stringn((const char *)encoded.ptr, encoded.len);
-        buf_deinit(&encoded);
-    }
-    json_object_set_new(object, "payload", text);
-}
-
 static void add_message(struct get *g, const struct queue_message *m, uint64_t ready)
 {
     struct buf counted = {0}, scratch = {0};
@@ -116,7 +100,7 @@ static void add_message(struct get *g, const struct queue_message *m, uint64_t r
                                "redelivered", m->acquired_count > 0 || m->was_delivered, "exchange",
                                json_span(m->exchange), "routing_key", json_span(m->routing_key),
                                "message_count", (json_int_t)ready, "properties", properties_to_json(header));
-    add_payload(g, object, m->body);
+    payload_to_json(object, m->body, (uint64_t)g->truncate_bytes, g->is_base64);
     json_array_append_new(g->messages, object);
     g->bytes += header.len + json_string_length(json_object_get(object, "payload"));
     g->first = g->first == 0 ? m->number : g->first;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/properties.h"
+#include "node/mgmt/base64.h"
 #include "node/mgmt/entry.h"
 #include "proto/amqp09/content.h"
 #include <stddef.h>
@@ -118,4 +119,18 @@ bool properties_from_json(json_t *object, struct buf *out, struct buf *why)
     }
     buf_deinit(&headers);
     return ok;
+}
+
+void payload_to_json(json_t *object, struct span body, uint64_t bytes_max, bool is_base64)
+{
+    const struct span shown = span_of(body.ptr, body.len < bytes_max ? body.len : (size_t)bytes_max);
+    json_t *text = is_base64 ? NULL : json_stringn(shown.len ? (const char *)shown.ptr : "", shown.len);
+    json_object_set_new(object, "payload_encoding", json_string(text ? "string" : "base64"));
+    if (!text) {
+        struct buf encoded = {0};
+        base64_encode(shown, &encoded);
+        text = json_stringn((const char *)encoded.ptr, encoded.len);
+        buf_deinit(&encoded);
+    }
+    json_object_set_new(object, "payload", text);
 }

@@ -6,3 +6,5 @@
 json_t *properties_to_json(struct span raw);  // The properties must have been checked.
 // Appends raw properties. Returns false, with the reason in `why`, for an unknown name or a wrong value.
 MUST_USE bool properties_from_json(json_t *object, struct buf *out, struct buf *why);
+// Sets "payload" and "payload_encoding" to the start of a body: as text if that is UTF-8, else as base64.
+void payload_to_json(json_t *object, struct span body, uint64_t bytes_max, bool is_base64);

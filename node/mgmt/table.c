@@ -37,6 +37,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_publish_ops) \
     X(mgmt_get_ops) \
     X(mgmt_peek_ops) \
+    X(mgmt_browse_ops) \
     X(mgmt_upkeep_ops) \
     X(mgmt_member_ops) \
     X(mgmt_rebalance_ops) \
@@ -46,6 +47,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \
+    X(mgmt_browse_step_ops) \
     X(mgmt_queue_stats_ops) \
     X(mgmt_metrics_ops) \
     X(mgmt_totals_ops) \

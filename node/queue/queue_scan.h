@@ -20,9 +20,9 @@ struct queue_scanned {
     enum queue_message_state state;
     uint32_t acquired_count, delivery_count;  // As in struct queue_message.
     int64_t ttl_ms;                           // What is left of its time to live; -1 if it has none.
-    int64_t due_ms;                           // When a delayed message becomes ready, by the wall clock; or 0.
-    bool is_transient;                        // A restart of its node would drop it.
-    struct stored_message message;            // Borrowed for the call.
+    int64_t due_ms;                 // When a delayed message becomes ready, by the wall clock; or 0.
+    bool is_transient;              // A restart of its node would drop it.
+    struct stored_message message;  // Borrowed for the call.
 };
 
 struct queue_scan_options {

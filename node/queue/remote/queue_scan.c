@@ -18,7 +18,7 @@ struct queue_scan {
     struct queue_scan_options options;
     struct queue_view view;
     uint64_t end, position, removed;
-    uint64_t removal_index;  // Of the removal that is not applied yet; 0: none.
+    uint64_t removal_index;   // Of the removal that is not applied yet; 0: none.
     int64_t now_ms, wall_ms;  // The queue's time and the wall clock when the view was made.
     bool is_waiting;          // For the barrier or the cold thread, which then frees a closed scan.
     bool is_closed, is_drained;
@@ -119,7 +119,8 @@ static void refill(struct queue_scan *s)
 {
     const struct queue_scan_options *o = &s->options;
     s->at = s->count = 0;
-    for (uint32_t passed = 0; s->count < QUEUE_SCAN_BATCH && passed < PASSED_MAX && !s->is_drained; passed++) {
+    for (uint32_t passed = 0; s->count < QUEUE_SCAN_BATCH && passed < PASSED_MAX && !s->is_drained;
+         passed++) {
         struct queue_viewed *m = &s->pending[s->count];
         s->is_drained = !queue_view_next(&s->view, m);
         if (!s->is_drained && (!o->wants || o->wants(o->ctx, queue_ref_index(m->ref)))) {
@@ -169,7 +170,8 @@ static void on_read(struct glog_read *read)
         for (uint32_t i = 0; i < read->read_count && rc == RC_MORE; i++, at += size) {
             struct record_disk head;
             const enum rc peeked = record_peek(span_of(bytes.ptr + at, bytes.len - at), &head, &size);
-            rc = peeked != RC_OK ? RC_CORRUPT : give(s, span_of(bytes.ptr + at + RECORD_HEADER_BYTES, head.len));
+            rc = peeked != RC_OK ? RC_CORRUPT
+                                 : give(s, span_of(bytes.ptr + at + RECORD_HEADER_BYTES, head.len));
         }
         end_batch(s, rc);
     }
@@ -181,7 +183,8 @@ static void read_cold(struct queue_scan *s)
     struct group *g = s->replica->handle;
     uint32_t end = s->at + 1;
     uint64_t bytes = 0;
-    for (struct entry e; end < s->count && bytes < BATCH_BYTES && group_entry(g, s->indexes[end], &e) == RC_COLD;) {
+    for (struct entry e;
+         end < s->count && bytes < BATCH_BYTES && group_entry(g, s->indexes[end], &e) == RC_COLD;) {
         bytes += queue_ref_size(s->pending[end++].ref);
     }
     s->read = (struct glog_read){.group = s->replica->group,
@@ -227,9 +230,10 @@ void queue_scan_remove(struct queue_scan *s, const uint64_t *ids, uint32_t count
     buf_u8(&body, is_moved);
     buf_u32(&body, count);
     buf_bytes(&body, ids, count * sizeof(*ids));
-    const enum rc rc = queue_service_is_third_level(s->replica->service)
-                           ? queue_lead_propose(s->replica, QUEUE_COMMAND_REMOVE, buf_span(&body), &s->removal_index)
-                           : RC_UNSUPPORTED;
+    const enum rc rc =
+        queue_service_is_third_level(s->replica->service)
+            ? queue_lead_propose(s->replica, QUEUE_COMMAND_REMOVE, buf_span(&body), &s->removal_index)
+            : RC_UNSUPPORTED;
     buf_deinit(&body);
     if (rc != RC_OK) {
         s->removal_index = 0;

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+// Routes that browse, delete and move the messages of a queue (docs/browse-and-redrive.md).
+#include "node/http/route.h"
+#include "node/mgmt/json.h"
+#include "node/mgmt/parse.h"
+
+#define FILTER "--header --routing_key --ids --state --after --limit"
+
+// Operations take text, but a JSON client would rather write numbers, booleans and an array of ids.
+static json_t *as_text(json_t *value)
+{
+    struct buf text = {0};
+    json_append(&text, value);
+    const size_t bracket = json_is_array(value);
+    json_t *string = json_span(span_of(text.ptr + bracket, text.len - 2 * bracket));
+    buf_deinit(&text);
+    return string;
+}
+
+// A filter with a misspelt name must not be ignored: the request would then choose too many messages.
+static bool check_names(struct http_request *r, json_t *inputs)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach(inputs, name, value)
+    {
+        struct buf option = {0};
+        buf_printf(&option, "--%s%c", name, '\0');
+        const bool is_known = mgmt_has_word(r->route->inputs, name) || strcmp(name, "columns") == 0 ||
+                              mgmt_has_word(r->route->inputs, (const char *)option.ptr);
+        buf_deinit(&option);
+        if (!is_known) {
+            http_fail(r, 400, "'%s' is not a parameter of this route", name);
+            return false;
+        }
+        if (!json_is_string(value) && !json_is_null(value)) {
+            json_object_set_new(inputs, name, as_text(value));
+        }
+    }
+    return true;
+}
+
+static void run(struct http_request *r)
+{
+    if (check_names(r, r->json) && check_names(r, r->query)) {
+        route_object(r);
+    }
+}
+
+const struct http_route http_message_routes[] = {
+    {"GET", "queues/:vhost/:name/messages", run, "browse", .inputs = "name --truncate " FILTER},
+    {"POST", "queues/:vhost/:name/messages/delete", run, "delete_messages", .inputs = "name --all " FILTER},
+    {"POST", "queues/:vhost/:name/messages/move", run, "move_messages",
+     .inputs = "name target --all " FILTER},
+    {"POST", "queues/:vhost/:name/messages/redrive", run, "redrive",
+     .inputs = "name --trust_headers " FILTER},
+    {0},
+};

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+// The options with which an operator chooses messages of a queue (docs/browse-and-redrive.md).
+// A filter borrows from the request. Once it is made, any thread may use it.
+#pragma once
+#include "node/mgmt/operation.h"
+#include "node/queue/queue_scan.h"
+
+#define MESSAGE_FILTER_USAGE                                                                                 \
+    "[--header NAME=VALUE] [--routing-key KEY] [--ids IDS] [--state STATE] [--after ID] [--limit COUNT]"
+
+enum {
+    MESSAGE_STATES_ALL = (1 << QUEUE_MESSAGE_STATES) - 1,
+    MESSAGE_STATES_REMOVABLE = 1 << QUEUE_IS_READY | 1 << QUEUE_IS_DELAYED,
+};
+
+struct message_filter {
+    const char *header;       // "NAME=VALUE", or "NAME" for any value. May be NULL.
+    const char *routing_key;  // May be NULL.
+    struct buf ids;           // Ascending uint64_t; empty for all.
+    unsigned states;          // As in struct queue_scan_options.
+    uint64_t after, limit;
+    bool is_selective;  // It has a header, a routing key, ids or a state.
+};
+
+// `states` are those that the operation works on. Returns false after answering the request.
+MUST_USE bool message_filter_init(struct message_filter *f, struct mgmt_request *r, unsigned states);
+void message_filter_deinit(struct message_filter *f);
+bool message_filter_has_id(const struct message_filter *f, uint64_t id);
+bool message_filter_matches(const struct message_filter *f, const struct stored_message *m);
+
+const char *message_state_name(enum queue_message_state state);
+int message_id_compare(const void *a, const void *b);  // For qsort.
+// Reads an option that is a whole number of at least `least`, and leaves *value alone if it is absent.
+// Returns false after answering the request.
+MUST_USE bool request_number(struct mgmt_request *r, const char *name, uint64_t least, uint64_t *value);
