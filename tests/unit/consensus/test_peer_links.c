@@ -401,12 +401,18 @@ END_TEST
 
 // ---- tests: who is let in ----------------------------------------------------------------------------------------
 
+static bool both_refuse(void)
+{
+    return refusal_of(0) && refusal_of(1);
+}
+
 START_TEST(a_wrong_secret_is_refused_and_named_on_both_sides)
 {
     node_start(0);
     node_start_with(1, "Secret", 1, false);
     introduce_all(2);
     run_until(never, 400);
+    ck_assert(run_until(both_refuse, 10000));
     ck_assert_int_eq(nodes[0].verdict[2], NODE_SUSPECT);
     ck_assert_uint_eq(metrics_of(0).links_open, 0);
     ck_assert_uint_eq(metrics_of(1).links_open, 0);
@@ -431,6 +437,7 @@ START_TEST(a_known_name_with_another_store_id_is_refused_with_the_cure)
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, address, 2, store), RC_OK);
     introduce(1, 0);
     run_until(never, 300);
+    ck_assert(run_until(both_refuse, 10000));
     ck_assert_uint_eq(nodes[0].deaths[2], 0);
     ck_assert_int_eq(nodes[0].verdict[2], NODE_SUSPECT);
     ck_assert_ptr_nonnull(strstr(refusal_of(0), "another store id"));
@@ -641,15 +648,19 @@ static void become_member(int i)
     peer_net_set_self(nodes[i].net, &nodes[i].self);
 }
 
+static bool waits_only_for_the_third(void)
+{
+    return strcmp(form(0).reason, "waiting for n3@localhost") == 0;
+}
+
 START_TEST(three_blank_nodes_form_a_cluster_and_learn_each_others_ids)
 {
     node_start_with(0, "secret", 1, true);
     node_start_with(1, "secret", 1, true);
     introduce(0, 1);
     introduce(1, 0);
-    run_until(never, 200);
+    ck_assert(run_until(waits_only_for_the_third, 10000));
     ck_assert_int_eq(form(0).state, FORMATION_WAIT);
-    ck_assert_str_eq(form(0).reason, "waiting for n3@localhost");
     node_start_with(2, "secret", 1, true);
     introduce_all(NODES);
     ck_assert(run_until(is_founding, 3000));
