@@ -13,13 +13,20 @@
 
 enum net_lane { LANE_CONTROL, LANE_LOG, LANE_SESSION, LANE_BULK, LANE_COUNT };
 
+// Each worker has its own connection for these lanes, if the peer is at NET_LEVEL_WORKER_LINKS.
+static inline bool net_lane_is_per_worker(enum net_lane lane)
+{
+    return lane == LANE_LOG || lane == LANE_SESSION;
+}
+
 // What a node's program can do, announced in its hello (feature_level); each level includes those below it. A node that
 // is to be asked for something newer than the first level is looked up here first.
 enum net_level {
     NET_LEVEL_FIRST = 1,
     NET_LEVEL_SESSION_TAKEN = 2,  // It answers parts of session frames with FRAME_SESSION_TAKEN.
     NET_LEVEL_SESSION_NEW = 3,    // It knows FRAME_SESSION_NEW.
-    NET_LEVEL_OWN = NET_LEVEL_SESSION_NEW,
+    NET_LEVEL_WORKER_LINKS = 4,   // It accepts a log and a session link from each worker.
+    NET_LEVEL_OWN = NET_LEVEL_WORKER_LINKS,
 };
 
 struct net {

@@ -88,7 +88,7 @@ static void on_resolved(uv_poll_t *handle, int status, int events)
     if (answer.count > 0) {
         addrs_take(p, &answer);
     }
-    for (int i = 0; i < LANE_COUNT; i++) {
+    for (int i = 0; i < PEER_LANES; i++) {
         struct lane *l = &p->lanes[i];
         if (p->addrs_len > 0) {
             l->retry_at = 0;
@@ -246,6 +246,7 @@ void lane_dial(struct lane *l)
     struct link *k = link_create(n, fd, true);
     k->peer = p;
     k->lane = l->id;
+    k->worker = l->worker;
     k->begun_at = begun_at;
     k->deadline = begun_at + LINK_DIAL_NS;
     l->out = k;

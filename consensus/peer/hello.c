@@ -43,6 +43,7 @@ void peer_hello_encode(struct buf *to, const struct peer_hello *h, bool is_chall
     m.incarnation = h->incarnation;
     m.process_id = h->process_id;
     m.lane = h->lane;
+    m.worker = h->worker;
     m.is_blank = h->is_blank;
     m.list_hash = h->list_hash;
     m.feature_level = h->feature_level;
@@ -70,12 +71,16 @@ static bool hello_take(const hello_pb *m, struct peer_hello *out)
         .incarnation = m->incarnation,
         .process_id = m->process_id,
         .lane = m->lane,
+        .worker = m->worker,
         .is_blank = m->is_blank,
         .list_hash = m->list_hash,
         .feature_level = m->feature_level,
     };
     if (m->magic != PEER_MAGIC || m->node_name[0] == 0 || m->incarnation == 0 || m->lane >= LANE_COUNT ||
         m->protocol_min > m->protocol_max || m->is_blank != (m->node_id == 0)) {
+        return false;
+    }
+    if (m->worker != 0 && (m->worker >= FRAME_WORKERS_MAX || !net_lane_is_per_worker((enum net_lane)m->lane))) {
         return false;
     }
     if (m->n_fsm_versions > PEER_FSMS_MAX) {

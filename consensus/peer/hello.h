@@ -59,6 +59,7 @@ struct peer_hello {
     uint64_t list_hash;
     uint32_t feature_level;
     uint32_t lane;  // enum net_lane.
+    uint32_t worker;  // The dialler's worker that sends on the link.
     bool is_blank;
     char name[PEER_NAME_MAX + 1];
     char address[PEER_ADDRESS_MAX + 1];

@@ -66,7 +66,10 @@ void link_close(struct link *l)
     assert(l->state != LINK_CLOSED);
     list_leave(l);
     if (l->peer) {
-        struct lane *lane = &l->peer->lanes[l->lane];
+        struct lane *lane = peer_lane(l->peer, l->lane, l->worker);
+        if (l->lane == LANE_CONTROL && l->state == LINK_OPEN) {
+            lend_recall(l->peer, l->is_dialled);
+        }
         if (lane->out == l) {
             lane->out = NULL;
             output_clear(&lane->output);
@@ -96,7 +99,7 @@ void link_lost(struct link *l)
     if (!p || p->is_removed) {
         return;
     }
-    struct lane *lane = &p->lanes[lane_id];
+    struct lane *lane = peer_lane(p, lane_id, l->worker);
     uint64_t now = net_now(p->net);
     if (was_open && lane_id == LANE_CONTROL) {
         struct liveness_out out;
@@ -150,6 +153,7 @@ static struct handshake *greeting_new(struct link *l, struct peer_hello *own)
 {
     *own = l->net->self;
     own->lane = (uint32_t)l->lane;
+    own->worker = l->worker;
     l->net->random(own->nonce, PEER_NONCE_BYTES);
     l->greeting = mem_zalloc(sizeof(*l->greeting));
     return l->greeting;
@@ -213,6 +217,7 @@ static void judge(struct link *l, struct buf *to)
     }
     l->peer = p;
     l->lane = (enum net_lane)h->peer.lane;
+    l->worker = h->peer.worker;
     handshake_accept(h, to);
 }
 
@@ -313,7 +318,7 @@ static void greeting_failed(struct link *l, enum rc rc)
         return;
     }
     if (l->is_dialled && is_patient) {
-        l->peer->lanes[l->lane].backoff_ns = DIAL_BACKOFF_MAX_NS / 2;
+        peer_lane(l->peer, l->lane, l->worker)->backoff_ns = DIAL_BACKOFF_MAX_NS / 2;
     }
     link_lost(l);
 }
@@ -367,7 +372,7 @@ static void greet(struct link *l, const struct frame *f)
     } else if (!is_written) {
         link_lost(l);
     } else if (rc == RC_OK) {
-        opened(l);
+        (l->worker == 0 ? opened : lend_link)(l);
     }
 }
 
@@ -557,7 +562,7 @@ void link_shrink(struct link *l, uint64_t now)
 
 static void link_connected(struct link *l)
 {
-    struct lane *lane = &l->peer->lanes[l->lane];
+    struct lane *lane = peer_lane(l->peer, l->lane, l->worker);
     int error = 0;
     socklen_t len = sizeof(error);
     if (getsockopt(l->transport.fd, SOL_SOCKET, SO_ERROR, &error, &len) != 0) {

@@ -15,6 +15,7 @@
 // that said RC_FULL set `shared_wants_room`; stores and loads of the two are sequentially consistent, so
 // either the worker sees the room or worker 0 sees the wish.
 #include "consensus/peer/net_share.h"
+#include "consensus/peer/worker_links.h"
 #include "node/base/crc32c.h"
 #include "node/base/limits.h"
 #include "node/base/list.h"
@@ -70,13 +71,14 @@ struct port {
     struct net_share *share;
     uint32_t worker;
     const struct net_upcalls *upcalls;
+    struct worker_links *links;  // NULL without config.peers.
     struct map nodes;     // Node id -> struct port_node.
     struct list dirty;
     uint32_t dirty_parts;
     struct buf events;    // Worker 0's: what is to be posted to this worker.
 };
 
-enum event_kind { EVENT_FRAME, EVENT_RESET, EVENT_WRITABLE, EVENT_NODE_STATE };
+enum event_kind { EVENT_FRAME, EVENT_RESET, EVENT_WRITABLE, EVENT_NODE_STATE, EVENT_LENT, EVENT_RECALL };
 
 struct event {
     uint32_t size;  // With what follows, a multiple of 8.
@@ -84,7 +86,7 @@ struct event {
     uint16_t type, flags;
     uint32_t node;
     uint32_t envelope_len, raw_len;
-    uint64_t number;  // Epoch or incarnation.
+    uint64_t number;  // Epoch (0 if the worker has its own link), incarnation, or whether recalled links are dialled.
     struct share_node *shared;
 };
 
@@ -121,6 +123,12 @@ static struct port_lane *lane_open(struct net *n, uint32_t node, enum net_lane l
     return open != 0 && open == l->epoch ? l : NULL;
 }
 
+static struct worker_link *own_link(struct net *n, uint32_t node, enum net_lane lane)
+{
+    struct worker_links *links = port_of(n)->links;
+    return links ? worker_links_find(links, node, lane) : NULL;
+}
+
 static size_t lane_queued(const struct port_node *p, enum net_lane lane)
 {
     struct share_lane *s = &p->shared->lanes[lane];
@@ -130,6 +138,10 @@ static size_t lane_queued(const struct port_node *p, enum net_lane lane)
 static enum rc port_send(struct net *n, uint32_t node, enum net_lane lane, enum frame_type type, struct span envelope,
                          const struct iovec *raw, int raw_count, bool raw_crc)
 {
+    struct worker_link *own = own_link(n, node, lane);
+    if (own) {
+        return worker_link_send(own, type, envelope, raw, raw_count, raw_crc);
+    }
     struct port *port = port_of(n);
     struct port_node *p;
     struct port_lane *l = lane_open(n, node, lane, &p);
@@ -196,6 +208,9 @@ static void parcel_open(void *arg)
 static void port_flush(struct net *n)
 {
     struct port *port = port_of(n);
+    if (port->links) {
+        worker_links_flush(port->links);
+    }
     if (list_is_empty(&port->dirty)) {
         return;
     }
@@ -225,13 +240,14 @@ static void port_flush(struct net *n)
 static size_t port_queued(struct net *n, uint32_t node, enum net_lane lane)
 {
     struct port_node *p;
-    return lane_open(n, node, lane, &p) ? lane_queued(p, lane) : 0;
+    const struct worker_link *own = own_link(n, node, lane);
+    return own ? worker_link_queued(own) : lane_open(n, node, lane, &p) ? lane_queued(p, lane) : 0;
 }
 
 static bool port_is_connected(struct net *n, uint32_t node, enum net_lane lane)
 {
     struct port_node *p;
-    return lane_open(n, node, lane, &p) != NULL;
+    return own_link(n, node, lane) || lane_open(n, node, lane, &p);
 }
 
 // Of a node that this worker was told of.
@@ -263,7 +279,16 @@ static void port_reset(struct port *port, const struct event *e)
         port->dirty_parts--;
     }
     l->epoch = e->number;
-    port->upcalls->reset(port->upcalls->ctx, e->node, (enum net_lane)e->lane);
+    if (l->epoch != 0) {
+        port->upcalls->reset(port->upcalls->ctx, e->node, (enum net_lane)e->lane);
+    }
+}
+
+static void port_adopt(struct port *port, const uint8_t *bytes)
+{
+    struct lent_link link;
+    memcpy(&link, bytes, sizeof(link));
+    worker_links_adopt(port->links, &link);
 }
 
 static void letter_open(void *arg)
@@ -293,6 +318,12 @@ static void letter_open(void *arg)
             break;
         case EVENT_NODE_STATE:
             u->node_state(u->ctx, e.node, (enum node_verdict)e.verdict, e.number);
+            break;
+        case EVENT_LENT:
+            port_adopt(port, bytes);
+            break;
+        case EVENT_RECALL:
+            worker_links_recall(port->links, e.node, e.number != 0);
             break;
         }
         at += e.size;
@@ -367,6 +398,9 @@ static void on_reset(void *ctx, uint32_t node, enum net_lane lane)
     l->epoch++;
     atomic_store_explicit(&l->shared_open, l->epoch, memory_order_release);
     struct event e = {.kind = EVENT_RESET, .lane = (uint8_t)lane, .node = node, .number = l->epoch, .shared = n};
+    if (s->config.peers && level >= NET_LEVEL_WORKER_LINKS && net_lane_is_per_worker(lane)) {
+        e.number = 0;
+    }
     event_to_all(s, &e);
     own(s)->reset(own(s)->ctx, node, lane);
 }
@@ -383,6 +417,24 @@ static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, u
     struct event e = {.kind = EVENT_NODE_STATE, .verdict = (uint8_t)verdict, .node = node, .number = incarnation};
     event_to_all(s, &e);
     own(s)->node_state(own(s)->ctx, node, verdict, incarnation);
+}
+
+static void on_lend(void *ctx, const struct lent_link *link)
+{
+    struct net_share *s = ctx;
+    struct port *port = &s->ports[link->worker % s->config.workers];
+    if (port->worker == 0) {
+        worker_links_adopt(port->links, link);
+        return;
+    }
+    event_add(&port->events, &(struct event){.kind = EVENT_LENT}, span_of(link, sizeof(*link)), span_of(NULL, 0));
+}
+
+static void on_recall(void *ctx, uint32_t node, bool is_dialled)
+{
+    struct net_share *s = ctx;
+    event_to_all(s, &(struct event){.kind = EVENT_RECALL, .node = node, .number = is_dialled});
+    worker_links_recall(s->ports[0].links, node, is_dialled);
 }
 
 static void letters_post(struct net_share *s)
@@ -453,6 +505,45 @@ void net_share_pass_on(struct net_share *s, uint32_t worker, uint32_t node, enum
     s->config.post(s->config.post_ctx, worker, letter_open, letter);
 }
 
+struct ended_loan {
+    struct net_share *share;
+    struct lent_link link;
+};
+
+static void dial_again(void *arg)
+{
+    struct ended_loan *e = arg;
+    if (e->share->config.peers) {
+        peer_net_loan_ended(e->share->config.peers, &e->link);
+    }
+    free(e);
+}
+
+static void on_link_ended(void *ctx, const struct lent_link *link)
+{
+    struct net_share *s = ctx;
+    struct ended_loan *e = mem_alloc(sizeof(*e));
+    *e = (struct ended_loan){s, *link};
+    s->config.post(s->config.post_ctx, 0, dial_again, e);
+}
+
+void net_share_own_links(struct net_share *s, uint32_t worker, uv_loop_t *loop)
+{
+    struct port *port = &s->ports[worker];
+    port->links = worker_links_create(&(struct worker_links_config){loop, port->upcalls, on_link_ended, s});
+    if (worker == 0) {
+        peer_net_set_lending(s->config.peers, &(struct peer_lending){s->config.workers, on_lend, on_recall, s});
+    }
+}
+
+void net_share_stop(struct net_share *s, uint32_t worker)
+{
+    worker_links_close(s->ports[worker].links);
+    if (worker == 0) {
+        s->config.peers = NULL;
+    }
+}
+
 // ---- life --------------------------------------------------------------------------------------------------------
 
 struct net_share *net_share_create(const struct net_share_config *config)
@@ -495,6 +586,9 @@ void net_share_destroy(struct net_share *s)
                 buf_deinit(&n->lanes[k].out);
             }
             free(n);
+        }
+        if (p->links) {
+            worker_links_destroy(p->links);
         }
         map_deinit(&p->nodes);
         buf_deinit(&p->events);

@@ -1,16 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// One net for all workers of a node: worker 0 has the real one (peer_net), each other worker a `struct net` of its own
-// that hands what it sends to worker 0, once a turn; upcalls reach every worker in the order in which they happened.
+// One net for all workers of a node: worker 0 has the real one (peer_net), each other worker a `struct net` of its own.
+// That sends log and session frames on the worker's own links (worker_links.h), and hands the rest to worker 0 once a
+// turn, as it does everything for a peer of an older version. Upcalls reach every worker in the order in which they
+// happened.
 //
 // Frames go to the worker whose number the sender's worker has (modulo our workers), because counters and streams are
 // kept per pair of workers; what else is for another worker is passed on by the host. Threads: see each function.
 #pragma once
-#include "consensus/host/net.h"
+#include "consensus/peer/peer_net.h"
 
 struct net_share;
 
 struct net_share_config {
     struct net *net;    // The real one; worker 0's. Must have send_encoded if there are several workers.
+    struct peer_net *peers;  // The same, to lend links to the workers. NULL: everything goes through worker 0.
     uint32_t workers;   // At most FRAME_WORKERS_MAX.
     // Runs fn(arg) on a worker, in the order of the calls of one thread. Called by any worker. May be NULL with one.
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
@@ -25,6 +28,9 @@ void net_share_destroy(struct net_share *s);
 struct net *net_share_net(struct net_share *s, uint32_t worker);
 // Whom a worker's upcalls go to; called on that worker before anything is posted to it that came from the net.
 void net_share_listen(struct net_share *s, uint32_t worker, const struct net_upcalls *upcalls);
+// Lets a worker own links. Called on that worker directly after net_share_listen, if there is `peers`.
+void net_share_own_links(struct net_share *s, uint32_t worker, uv_loop_t *loop);
+void net_share_stop(struct net_share *s, uint32_t worker);  // Closes them. On worker 0, before `peers` is closed.
 // For the real net. Worker 0.
 const struct net_upcalls *net_share_upcalls(struct net_share *s);
 

@@ -5,6 +5,7 @@
 // so that they are found again without pointers into a buffer that may move; `rest` is only ever sent from its front.
 #include "consensus/peer/output.h"
 #include "node/base/crc32c.h"
+#include "node/base/limits.h"
 #include "node/base/mem.h"
 #include <stdlib.h>
 
@@ -42,6 +43,15 @@ static void piece_add(struct output *o, void *base, size_t len)
     o->pieces[o->pieces_len++] = (struct iovec){.iov_base = base, .iov_len = len};
 }
 
+bool output_fits(const struct output *o, struct span envelope, const struct iovec *raw, int raw_count, bool raw_crc)
+{
+    size_t size = FRAME_HEADER_BYTES + envelope.len + (raw_crc ? 4 : 0);
+    for (int i = 0; i < raw_count; i++) {
+        size += raw[i].iov_len;
+    }
+    return output_bytes(o) + size <= LIMIT_LANE_OUTPUT_BYTES;
+}
+
 void output_frame(struct output *o, enum frame_type type, struct span envelope, const struct iovec *raw, int raw_count,
                   bool raw_crc)
 {
@@ -49,7 +59,7 @@ void output_frame(struct output *o, enum frame_type type, struct span envelope, 
     for (int i = 0; i < raw_count; i++) {
         raw_len += raw[i].iov_len;
     }
-    frame_encode_head(&o->heads, type, raw_crc ? FRAME_RAW_CRC : 0, envelope, raw_len);
+    frame_encode_head(&o->heads, type, (uint16_t)((raw_crc ? FRAME_RAW_CRC : 0) | o->worker << FRAME_WORKER_SHIFT), envelope, raw_len);
     piece_add(o, NULL, FRAME_HEADER_BYTES + envelope.len);
     uint32_t sum = 0;
     for (int i = 0; i < raw_count; i++) {

@@ -17,10 +17,13 @@ struct output {
     struct buf rest;       // Not taken by the socket in earlier flushes; goes out first.
     size_t rest_pos;       // Start of it.
     uint64_t taken;        // Bytes given to the socket in all.
+    uint8_t worker;        // The sender that output_frame names.
 };
 
 void output_init(struct output *o);
 void output_deinit(struct output *o);
+// Whether such a frame stays within LIMIT_LANE_OUTPUT_BYTES.
+bool output_fits(const struct output *o, struct span envelope, const struct iovec *raw, int raw_count, bool raw_crc);
 // Adds a frame. Its total size must be within FRAME_TOTAL_MAX (asserted).
 void output_frame(struct output *o, enum frame_type type, struct span envelope, const struct iovec *raw, int raw_count,
                   bool raw_crc);

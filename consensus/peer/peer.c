@@ -39,9 +39,11 @@ struct peer *peer_obtain(struct peer_net *n, const char *name, const char *addre
     snprintf(p->name, sizeof(p->name), "%s", name);
     snprintf(p->address, sizeof(p->address), "%s", address);
     liveness_init(&p->liveness);
-    for (int i = 0; i < LANE_COUNT; i++) {
+    for (int i = 0; i < PEER_LANES; i++) {
+        const int lent = i - LANE_COUNT;
         p->lanes[i].peer = p;
-        p->lanes[i].id = (enum net_lane)i;
+        p->lanes[i].id = lent < 0 ? (enum net_lane)i : lent % 2 ? LANE_SESSION : LANE_LOG;
+        p->lanes[i].worker = lent < 0 ? 0 : (uint32_t)lent / 2 + 1;
         output_init(&p->lanes[i].output);
         list_init(&p->lanes[i].dirty);
     }
@@ -53,7 +55,7 @@ struct peer *peer_obtain(struct peer_net *n, const char *name, const char *addre
 
 void peer_free(struct peer *p)
 {
-    for (int i = 0; i < LANE_COUNT; i++) {
+    for (int i = 0; i < PEER_LANES; i++) {
         output_deinit(&p->lanes[i].output);
     }
     free(p);
@@ -64,7 +66,7 @@ void peer_drop(struct peer *p)
     struct peer_net *n = p->net;
     p->is_removed = true;
     dial_forget(p);
-    for (int i = 0; i < LANE_COUNT; i++) {
+    for (int i = 0; i < PEER_LANES; i++) {
         if (p->lanes[i].out) {
             link_close(p->lanes[i].out);
         }
@@ -80,6 +82,8 @@ void peer_drop(struct peer *p)
     n->peers_len--;
 }
 
+static void peer_clear_id(struct peer *p);
+
 void peer_set_id(struct peer *p, uint32_t node_id)
 {
     struct peer_net *n = p->net;
@@ -91,9 +95,7 @@ void peer_set_id(struct peer *p, uint32_t node_id)
                   node_id);
         return;
     }
-    if (p->node_id) {
-        map_remove(&n->by_id, p->node_id);
-    }
+    peer_clear_id(p);
     p->node_id = node_id;
     p->highest_id = node_id > p->highest_id ? node_id : p->highest_id;
     map_put(&n->by_id, node_id, p);
@@ -106,6 +108,8 @@ void peer_set_id(struct peer *p, uint32_t node_id)
 static void peer_clear_id(struct peer *p)
 {
     if (p->node_id) {
+        lend_recall(p, true);
+        lend_recall(p, false);
         map_remove(&p->net->by_id, p->node_id);
         p->node_id = 0;
         p->is_id_new = false;

@@ -32,6 +32,7 @@ enum {
     LINK_GREETINGS_MAX = 256,   // Accepted and unproven; beyond, the oldest is closed.
     LINK_ACCEPTS_PER_TURN = 64,
     NET_LOG_TLS_LINES = 10,     // Different TLS failures that are logged within NET_LOG_NS.
+    PEER_LANES = LANE_COUNT + 2 * (FRAME_WORKERS_MAX - 1),  // Worker 0's lanes, then two for each other worker.
     PEER_BEAT_OUTPUT_MAX = 64 << 10,  // Beats are skipped while this much is unsent on the control lane.
 };
 
@@ -42,6 +43,7 @@ struct link {
     struct peer_net *net;
     struct peer *peer;           // NULL while accepted and unproven, and after link_close.
     enum net_lane lane;          // Known from the start if dialled, else from the proof on.
+    uint32_t worker;             // Likewise. Unless it is 0, the link is lent out when it opens.
     bool is_dialled;
     bool is_securing;            // In LINK_GREETING: TLS is being negotiated, and the greeting has not begun.
     enum link_state state;
@@ -60,6 +62,8 @@ struct link {
 struct lane {
     struct peer *peer;
     enum net_lane id;
+    uint32_t worker;
+    uint64_t loan;          // Of the dialled link that a worker has; 0 if there is none.
     struct link *out;       // Ours, in any state; NULL between dials.
     struct link *in;        // The peer's, OPEN.
     struct output output;   // For `out`.
@@ -92,7 +96,7 @@ struct peer {
     enum peer_refusal refusal;         // REFUSED_NONE once it has accepted a dial of ours.
     char refusal_text[PEER_TEXT_MAX + 1];
     bool is_awaiting_us;    // See struct peer_info.
-    struct lane lanes[LANE_COUNT];
+    struct lane lanes[PEER_LANES];
     struct sockaddr_in6 addrs[LOOKUP_ADDRS_MAX];  // Big enough for either family.
     uint32_t addrs_len, addr_next, addr_tried;  // Round over the addresses; addr_next is where the last success was.
     bool is_own_address;    // The address in `hello` is to be looked up, not `address`.
@@ -109,6 +113,8 @@ struct peer_net {
     struct peer_hello self;
     const struct net_upcalls *upcalls;
     struct peer_net_hooks hooks;
+    struct peer_lending lending;
+    uint64_t loans;
     const struct peer_tls *tls;     // NULL for plain links only.
     uint64_t tls_logged_at;         // End of the period in which `tls_lines` were logged.
     uint32_t tls_lines;
@@ -173,6 +179,12 @@ void link_lost(struct link *l);
 void link_poll(struct link *l);
 void link_greet_as_dialler(struct link *l);
 void link_shrink(struct link *l, uint64_t now);
+
+// lend.c
+struct lane *peer_lane(struct peer *p, enum net_lane lane, uint32_t worker);
+bool lend_may_dial(const struct lane *l);
+void lend_link(struct link *l);  // Its handshake is done. The net's part of the link ends in any case.
+void lend_recall(struct peer *p, bool is_dialled);
 
 // link_tls.c
 // Takes TLS a step further on a link that is securing. Returns true when the greeting may begin. The link may be closed.

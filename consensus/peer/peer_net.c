@@ -46,11 +46,7 @@ static struct lane *lane_open(struct peer_net *n, uint32_t node, enum net_lane l
 static enum rc lane_send(struct lane *l, enum frame_type type, struct span envelope, const struct iovec *raw,
                          int raw_count, bool raw_crc)
 {
-    size_t size = FRAME_HEADER_BYTES + envelope.len + (raw_crc ? 4 : 0);
-    for (int i = 0; i < raw_count; i++) {
-        size += raw[i].iov_len;
-    }
-    if (output_bytes(&l->output) + size > LIMIT_LANE_OUTPUT_BYTES) {
+    if (!output_fits(&l->output, envelope, raw, raw_count, raw_crc)) {
         l->wants_room = true;
         return RC_FULL;
     }
@@ -156,6 +152,7 @@ static void run_lane(struct lane *l, uint64_t now, uint64_t *next)
     struct link *control = p->lanes[LANE_CONTROL].out;
     // The control lane goes first: a node that is away costs one dial per round, not four.
     bool may_dial = l->id == LANE_CONTROL || (control && control->state == LINK_OPEN);
+    may_dial = may_dial && (l->worker == 0 || lend_may_dial(l));
     if (!l->out) {
         if (may_dial && l->retry_at <= now) {
             lane_dial(l);
@@ -205,7 +202,7 @@ static void run_peer(struct peer *p, uint64_t now, bool is_late, uint64_t *next)
     if (!p->is_removed && p->is_id_new) {
         peer_announce(p);
     }
-    for (int i = 0; i < LANE_COUNT && !p->is_removed; i++) {
+    for (int i = 0; i < PEER_LANES && !p->is_removed; i++) {
         run_lane(&p->lanes[i], now, next);
     }
     if (p->is_removed) {
@@ -237,7 +234,7 @@ static void run_deadlines(struct peer_net *n, uint64_t now, uint64_t *next)
             continue;
         }
         if (l->state == LINK_CONNECTING) {
-            lane_dial_failed(&l->peer->lanes[l->lane], false);  // Timed out is not refused: no verdict, no upcall.
+            lane_dial_failed(peer_lane(l->peer, l->lane, l->worker), false);  // Timed out is not refused: no verdict, no upcall.
         } else {
             link_lost(l);
         }
@@ -430,6 +427,7 @@ void peer_net_close(struct peer_net *n, void (*done)(void *ctx), void *ctx)
     n->closed_ctx = ctx;
     n->upcalls = NULL;
     n->hooks = (struct peer_net_hooks){.ctx = NULL};
+    n->lending = (struct peer_lending){.ctx = NULL};
     // The port first: a peer that dials at once because its link closed must be refused (then it knows: dead).
     uv_close((uv_handle_t *)&n->listener, on_listener_closed);
     close(n->listener_fd);

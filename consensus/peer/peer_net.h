@@ -84,6 +84,26 @@ void peer_net_mark_stale(struct peer_net *n, uint32_t node_id);
 // Our identity changed (founded, joined, other versions): told to every peer on its lanes.
 void peer_net_set_self(struct peer_net *n, const struct peer_hello *self);
 
+// An authenticated link that leaves the net for a worker (worker_links.h).
+struct lent_link {
+    uint32_t node;
+    enum net_lane lane;
+    uint32_t worker;  // The worker that sends on it: ours if the link is dialled, and otherwise the peer's.
+    bool is_dialled;
+    uint64_t loan;    // Tells this link from earlier ones of its lane.
+    struct transport transport;
+};
+
+struct peer_lending {
+    uint32_t workers;
+    void (*lend)(void *ctx, const struct lent_link *link);  // Takes the transport.
+    // The links of one direction must be closed. It may be called within net.flush, so it makes no upcall.
+    void (*recall)(void *ctx, uint32_t node, bool is_dialled);
+    void *ctx;
+};
+void peer_net_set_lending(struct peer_net *n, const struct peer_lending *lending);
+void peer_net_loan_ended(struct peer_net *n, const struct lent_link *link);  // The net dials it again.
+
 // One small frame on the control lane by name, written at once (join exchange). RC_NOT_CONNECTED, RC_FULL.
 MUST_USE enum rc peer_net_send_named(struct peer_net *n, const char *name, enum frame_type type, struct span envelope);
 

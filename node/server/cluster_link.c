@@ -222,8 +222,11 @@ void cluster_link_start(struct node *n)
         node_fail(n);
         return;
     }
-    struct net_share_config share = {
-        .net = peer_net_net(n->cluster.peers), .workers = n->workers_count, .post = node_post, .post_ctx = n};
+    struct net_share_config share = {.net = peer_net_net(n->cluster.peers),
+                                     .peers = n->cluster.peers,
+                                     .workers = n->workers_count,
+                                     .post = node_post,
+                                     .post_ctx = n};
     n->share = net_share_create(&share);
     member_start(&n->cluster);
 }

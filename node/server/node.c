@@ -228,6 +228,9 @@ static void on_worker_stopping(void *ctx)
     struct node_worker *w = ctx;
     metrics_release();
     listeners_close(w);
+    if (w->host) {
+        net_share_stop(w->node->share, w->number);
+    }
     if (w->number == 0 && w->node->cluster.peers) {
         peer_net_close(w->node->cluster.peers, NULL, NULL);
         w->node->cluster.peers = NULL;

@@ -283,6 +283,7 @@ void node_worker_attach(struct node_worker *w)
     make_amqp(w);
     stream_clients_attach(w);
     net_share_listen(n->share, w->number, host_net_upcalls(w->host));
+    net_share_own_links(n->share, w->number, worker_loop(w->worker));
 }
 
 // ---- opening -----------------------------------------------------------------------------------------------------

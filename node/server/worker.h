@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A worker: one libuv loop that owns client connections, group shards and (worker 0) the links to other nodes.
+// A worker: one libuv loop that owns client connections, group shards and its links to other nodes.
 //
 // The turn (node/README.md) runs once per loop iteration, before the loop waits. Others reach a worker only through its
 // mailbox: worker_post from any thread.

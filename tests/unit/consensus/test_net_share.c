@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/base proto consensus/peer
+// links: node/base proto consensus/peer gen
 // One net for several workers (consensus/peer/net_share.h): a real net that writes down what it is given, and mailboxes
 // that the test empties worker by worker, so that every interleaving of turns can be played.
 #include "consensus/peer/net_share.h"

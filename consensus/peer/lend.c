@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+// Lends links to the other workers. Each of them has its own log and session link to every peer. The net
+// dials and authenticates such a link like any other, and then gives its socket away.
+//
+// A lent link lives no longer than the control link of its direction. So whatever ends a peer's links also
+// recalls the lent ones, and a worker learns of that before it hears the verdict on the peer.
+#include "consensus/peer/peer_internal.h"
+
+#define HEALTHY_LINK_NS 1000000000ull  // A link that lasted this long is dialled again at once.
+
+struct lane *peer_lane(struct peer *p, enum net_lane lane, uint32_t worker)
+{
+    assert(worker == 0 || (worker < FRAME_WORKERS_MAX && net_lane_is_per_worker(lane)));
+    return &p->lanes[worker == 0 ? lane : LANE_COUNT + (worker - 1) * 2 + (lane == LANE_SESSION)];
+}
+
+static bool is_open(const struct link *l)
+{
+    return l && l->state == LINK_OPEN;
+}
+
+bool lend_may_dial(const struct lane *l)
+{
+    const struct peer *p = l->peer;
+    const struct peer_net *n = p->net;
+    return l->worker < n->lending.workers && l->loan == 0 && n->upcalls && p->node_id && !p->is_id_new &&
+           p->is_greeted && !p->hello.is_blank && p->hello.feature_level >= NET_LEVEL_WORKER_LINKS;
+}
+
+void lend_link(struct link *l)
+{
+    struct peer *p = l->peer;
+    struct peer_net *n = l->net;
+    const struct lane *control = &p->lanes[LANE_CONTROL];
+    struct lane *lane = peer_lane(p, l->lane, l->worker);
+    const bool is_wanted = l->is_dialled
+                               ? is_open(control->out) && lend_may_dial(lane)
+                               : is_open(control->in) && n->lending.lend && n->upcalls && p->node_id;
+    // Neither side sends anything between the last proof and the hand-over.
+    if (!is_wanted || l->in_pos != l->in_len) {
+        link_lost(l);
+        return;
+    }
+    const struct lent_link lent = {.node = p->node_id,
+                                   .lane = l->lane,
+                                   .worker = l->worker,
+                                   .is_dialled = l->is_dialled,
+                                   .loan = ++n->loans,
+                                   .transport = l->transport};
+    if (l->is_dialled) {
+        lane->loan = lent.loan;
+        lane->progress_at = net_now(n);
+    }
+    l->transport.fd = -1;
+    link_close(l);
+    n->lending.lend(n->lending.ctx, &lent);
+}
+
+void lend_recall(struct peer *p, bool is_dialled)
+{
+    struct peer_net *n = p->net;
+    if (!n->lending.recall || !p->node_id) {
+        return;
+    }
+    for (int i = LANE_COUNT; i < PEER_LANES && is_dialled; i++) {
+        struct lane *l = &p->lanes[i];
+        l->loan = l->retry_at = l->backoff_ns = 0;
+    }
+    n->lending.recall(n->lending.ctx, p->node_id, is_dialled);
+}
+
+void peer_net_set_lending(struct peer_net *n, const struct peer_lending *lending)
+{
+    n->lending = *lending;
+    net_wake(n);
+}
+
+void peer_net_loan_ended(struct peer_net *n, const struct lent_link *link)
+{
+    struct peer *p = map_get(&n->by_id, link->node);
+    struct lane *l = p ? peer_lane(p, link->lane, link->worker) : NULL;
+    if (!l || l->loan != link->loan) {
+        return;
+    }
+    l->loan = 0;
+    if (net_now(n) - l->progress_at >= HEALTHY_LINK_NS) {
+        l->retry_at = l->backoff_ns = 0;
+    } else {
+        lane_retry(l);
+    }
+    net_wake(n);
+}
