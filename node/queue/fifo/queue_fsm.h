@@ -74,6 +74,7 @@ struct queue_fsm_session {
     uint64_t query_ready;                // GET: ready behind it.
     struct list consumers;
     struct queue_fsm_consumer *recent;   // Not state.
+    struct map by_id;                    // Not state: the consumers, from the second one on.
     uint64_t mark;                       // Not state.
     void *user;                          // Not state: the replica's.
 };

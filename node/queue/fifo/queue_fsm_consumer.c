@@ -78,6 +78,9 @@ struct queue_fsm_consumer *queue_consumer_add(struct queue_fsm *f, struct queue_
         memcpy(c->tag, tag.ptr, tag.len);
     }
     list_init(&c->waiting);
+    if (!list_is_empty(&s->consumers)) {
+        map_put(&s->by_id, id, c);
+    }
     list_add_tail(&s->consumers, &c->in_session);
     list_add_tail(&f->busy->consumers, &c->in_queue);
     f->busy->consumers_count++;
@@ -97,6 +100,7 @@ static void consumer_free(struct queue_fsm *f, struct queue_fsm_consumer *c, str
         c->session->recent = NULL;
     }
     class_leave(c);
+    map_remove(&c->session->by_id, c->id);
     list_remove(&c->in_session);
     list_remove(&c->in_queue);
     f->busy->consumers_count--;

@@ -35,14 +35,13 @@ struct queue_fsm_consumer *queue_fsm_consumer_find(struct queue_fsm_session *s, 
     if (s->recent && s->recent->id == consumer) {
         return s->recent;
     }
-    list_each (l, &s->consumers) {
-        struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_session);
-        if (c->id == consumer) {
-            s->recent = c;
-            return c;
-        }
+    if (list_is_empty(&s->consumers)) {
+        return NULL;
     }
-    return NULL;
+    // Only the oldest can be missing from the map, so a session with one consumer needs none.
+    struct queue_fsm_consumer *oldest = list_entry(s->consumers.next, struct queue_fsm_consumer, in_session);
+    s->recent = oldest->id == consumer ? oldest : map_get(&s->by_id, consumer);
+    return s->recent;
 }
 
 struct queue_fsm_session *queue_session_add(struct queue_fsm *f, struct queue_session_id id)
@@ -57,6 +56,7 @@ struct queue_fsm_session *queue_session_add(struct queue_fsm *f, struct queue_se
     struct queue_fsm_session *s = mem_zalloc(sizeof(*s));
     s->id = id;
     list_init(&s->consumers);
+    map_init_u64(&s->by_id);
     list_add_tail(&f->busy->sessions, &s->link);
     f->busy->sessions_count++;
     uint64_t key = key_of(id);
@@ -105,6 +105,7 @@ void queue_session_remove(struct queue_fsm *f, struct queue_fsm_session *s, bool
     }
     free(s->rejected);
     free(s->refusals);
+    map_deinit(&s->by_id);
     free(s);
     if (--b->sessions_count == 0) {
         assert(b->consumers_count == 0);

@@ -254,15 +254,15 @@ static void set_cursors(struct queue_server *v, const struct queue_cursor_wire *
     list_each (l, &v->fsm->consumers) {
         struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_session);
         struct queue_server_consumer *mine = c->user ? c->user : consumer_add(v, c, UINT64_MAX);
-        struct queue_cursor_wire w = {.last = UINT64_MAX};
-        for (uint32_t i = 0; i < count; i++) {
-            struct queue_cursor_wire at;
-            memcpy(&at, (const uint8_t *)cursors + i * sizeof(at), sizeof(at));
-            if (at.consumer == c->id) {
-                w = at;
-            }
+        set_cursor(mine, &(struct queue_cursor_wire){.last = UINT64_MAX});
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        struct queue_cursor_wire w;
+        memcpy(&w, (const uint8_t *)cursors + i * sizeof(w), sizeof(w));
+        struct queue_server_consumer *named = queue_server_consumer_find(v, w.consumer);
+        if (named) {
+            set_cursor(named, &w);
         }
-        set_cursor(mine, &w);
     }
 }
 
