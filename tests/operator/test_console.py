@@ -92,6 +92,32 @@ def test_a_queue_is_declared_used_and_deleted_and_its_name_stays_text(page, api)
     api.expect(404, "GET", target)
 
 
+def test_messages_are_browsed_moved_and_deleted_one_by_one(page, api):
+    for name in ("inbox", "parked"):
+        declare(api, name)
+    api.publish("inbox", MARKUP, properties={"headers": {"kind": "a&b"}})
+    for number in range(21):
+        api.publish("inbox", f"plain {number}")
+    page.open("queues", "/", "inbox")
+    page.click("Browse")
+    page.click("Next")
+    page.wait(lambda: page.texts("summary code") == ["plain 19", "plain 20"], "the second page")
+    page.find('(//*[@class="stored"]/input)[2]').click()
+    page.act("Delete ticked")
+    page.wait(lambda: page.texts("summary code") == ["plain 19"], "the rest")
+
+    page.fill(by_header="kind=a&b\n")
+    page.wait(lambda: page.texts("summary code") == [MARKUP], "the match")
+    page.find('//*[@class="stored"]/input').click()
+    page.act("Redrive ticked")
+    page.see("0 of 1 message", ".toasts")
+    page.find('//*[@class="stored"]/input').click()
+    page.act("Move ticked", target="parked")
+    assert [message["payload"] for message in api.take("parked")] == [MARKUP]
+    left = api.take("inbox", count=30)
+    assert [(m["payload"], m["redelivered"]) for m in left] == [(f"plain {i}", False) for i in range(20)]
+
+
 def test_a_name_that_a_browser_would_resolve_is_refused(page):
     page.open("queues")
     page.act("Add queue", name=".", refusal="cannot address")

@@ -106,6 +106,11 @@ interface Message {
     payload_encoding: string;
 }
 
+interface StoredMessage extends Message {
+    id: number;
+    state: string;
+}
+
 interface Exchange extends Named {
     type: string;
     durable: boolean;

@@ -6,7 +6,7 @@ import { Check, Field, Pairs, Select } from "../ui/form.jsx";
 import { Card, Facts, pairs } from "../ui/layout.jsx";
 import { MESSAGE_PROPERTIES } from "./known_keys.js";
 
-const SHOWN_BYTES = 50000;
+export const SHOWN_BYTES = 50000;
 
 /**
  * With `queue`, the routing key is that queue's name.
@@ -82,26 +82,33 @@ export function GetMessages({ queue: { vhost, name }, onMessages }) {
     );
 }
 
+/** @param {{message: Message}} props */
+export function MessageView({ message }) {
+    return (
+        <article className="message">
+            <Facts
+                of={{
+                    "Exchange": exchangeName(message.exchange),
+                    "Routing key": message.routing_key,
+                    "Redelivered": message.redelivered ? "yes" : "no",
+                    "Size": bytes(message.payload_bytes),
+                    "Shown": message.payload_bytes > SHOWN_BYTES && `the first ${bytes(SHOWN_BYTES)}`,
+                    "Encoding": message.payload_encoding === "base64" && "base64",
+                    "Properties": pairs(message.properties),
+                }}
+            />
+            <pre tabIndex={0}>{message.payload}</pre>
+        </article>
+    );
+}
+
 /** @param {{messages: Message[], onClose: () => void}} props */
 export function Messages({ messages, onClose }) {
     return (
         <Card title="Messages" action={<button onClick={onClose}>Hide</button>}>
             {messages.length === 0 && <p className="empty">The queue had no ready messages.</p>}
             {messages.map((message, i) => (
-                <article key={i} className="message">
-                    <Facts
-                        of={{
-                            "Exchange": exchangeName(message.exchange),
-                            "Routing key": message.routing_key,
-                            "Redelivered": message.redelivered ? "yes" : "no",
-                            "Size": bytes(message.payload_bytes),
-                            "Shown": message.payload_bytes > SHOWN_BYTES && `the first ${bytes(SHOWN_BYTES)}`,
-                            "Encoding": message.payload_encoding === "base64" && "base64",
-                            "Properties": pairs(message.properties),
-                        }}
-                    />
-                    <pre tabIndex={0}>{message.payload}</pre>
-                </article>
+                <MessageView key={i} message={message} />
             ))}
         </Card>
     );

@@ -10,6 +10,7 @@ import { Check } from "../ui/form.jsx";
 import { Badge, Badges, Card, Facts, Heading, Loaded, Notice, pairs, State, Tiles } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 import { Bindings } from "./bindings.jsx";
+import { Browse } from "./browse.jsx";
 import { Consumers } from "./channels.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
 import { Replicas } from "./replicas.jsx";
@@ -123,6 +124,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                             ]}
                         />
                         <FlowCharts history={history} />
+                        {queue.type !== "stream" && <Browse vhost={vhost} name={name} />}
                         <Replicas queue={queue} />
                         <div className="columns">
                             <Settings queue={queue} />

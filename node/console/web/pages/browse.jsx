@@ -1,0 +1,159 @@
+// Looks through a queue without consuming from it, and deletes or moves the messages that are ticked.
+import { useState } from "react";
+import { change, path } from "../api.js";
+import { plural } from "../format.js";
+import { IntervalContext, usePoll } from "../poll.js";
+import { Action } from "../ui/action.jsx";
+import { Field, Form, Select } from "../ui/form.jsx";
+import { Badge, Card, Loaded } from "../ui/layout.jsx";
+import { MessageView, SHOWN_BYTES } from "./messages.jsx";
+
+const PAGE_SIZE = 20;
+const PREVIEW_CHARACTERS = 200;
+const STATES = {
+    "": "Any",
+    "ready": "Ready",
+    "unacknowledged": "Unacknowledged",
+    "delayed": "Delayed",
+    "dead_letter": "Being dead-lettered",
+};
+
+/** @param {{target: string, ids: number[], onDone: () => void}} props */
+function Changes({ target, ids, onDone }) {
+    /** @param {string} verb @param {string} done @param {Record<string, string>} [more] */
+    async function apply(verb, done, more) {
+        const response = await change("POST", `${target}/${verb}`, { ids: ids.join(","), ...more });
+        const { removed } = await response.json();
+        onDone();
+        const rest =
+            removed < ids.length ? " The others were gone, with a consumer, or had nowhere to go." : "";
+        return `${done} ${removed} of ${plural(ids.length, "message")}.${rest}`;
+    }
+    const what = plural(ids.length, "message");
+    return (
+        <div className="actions">
+            <Action
+                label="Move ticked"
+                title={`Move ${what}`}
+                verb="Move"
+                run={(form) => apply("move", "Moved", { target: form.text("target") })}
+            >
+                <Field label="To the queue" name="target" required />
+            </Action>
+            <Action
+                label="Redrive ticked"
+                title={`Redrive ${what}?`}
+                verb="Redrive"
+                run={() => apply("redrive", "Redrove")}
+            >
+                <p>Each goes back to the queue that dead-lettered it.</p>
+            </Action>
+            <Action
+                label="Delete ticked"
+                title={`Delete ${what}?`}
+                verb="Delete"
+                tone="danger"
+                run={() => apply("delete", "Deleted")}
+            >
+                <p>It cannot be undone.</p>
+            </Action>
+        </div>
+    );
+}
+
+/** Each parameter in `filter` starts with "&". @param {{target: string, filter: string}} props */
+function Results({ target, filter }) {
+    const [cursors, setCursors] = useState(/** @type {number[]} */ ([]));
+    const [ticked, setTicked] = useState(/** @type {number[]} */ ([]));
+    const after = cursors.length > 0 ? `&after=${cursors.at(-1)}` : "";
+    /** @type {import("../poll.js").Polled<{messages: StoredMessage[], next: number | null}>} */
+    const polled = usePoll(`${target}?limit=${PAGE_SIZE}&truncate=${SHOWN_BYTES}${filter}${after}`);
+    const toggle = (/** @type {number} */ id) =>
+        setTicked(ticked.includes(id) ? ticked.filter((other) => other !== id) : [...ticked, id]);
+    /** @param {number[]} to */
+    function turn(to) {
+        setCursors(to);
+        setTicked([]);
+    }
+    return (
+        <Loaded from={polled}>
+            {({ messages, next }) => (
+                <>
+                    {messages.length === 0 && (
+                        <p className="empty">
+                            {next === null ? "No message matches." : "No match so far. Go on with Next."}
+                        </p>
+                    )}
+                    {messages.map((message) => (
+                        <div key={message.id} className="stored">
+                            <input
+                                type="checkbox"
+                                aria-label={`Tick message ${message.id}`}
+                                checked={ticked.includes(message.id)}
+                                onChange={() => toggle(message.id)}
+                            />
+                            <details>
+                                <summary>
+                                    <Badge>{message.state.replace("_", " ")}</Badge>{" "}
+                                    <code>{message.payload.slice(0, PREVIEW_CHARACTERS)}</code>
+                                </summary>
+                                <MessageView message={message} />
+                            </details>
+                        </div>
+                    ))}
+                    <div className="pager">
+                        <span className="muted">Page {cursors.length + 1}</span>
+                        {ticked.length > 0 && (
+                            <Changes target={target} ids={ticked} onDone={() => setTicked([])} />
+                        )}
+                        <button disabled={cursors.length === 0} onClick={() => turn(cursors.slice(0, -1))}>
+                            Previous
+                        </button>
+                        <button
+                            disabled={next === null}
+                            onClick={() => next !== null && turn([...cursors, next])}
+                        >
+                            Next
+                        </button>
+                    </div>
+                </>
+            )}
+        </Loaded>
+    );
+}
+
+/** A search reads the whole queue at worst, so it is not repeated at intervals. @param {Named} queue */
+export function Browse({ vhost, name }) {
+    const [search, setSearch] = useState({ number: 0, filter: "" });
+
+    /** @param {React.FormEvent<HTMLFormElement>} event */
+    function submit(event) {
+        event.preventDefault();
+        const form = new Form(event.currentTarget);
+        const given = ["routing_key", "header", "state"].filter((field) => form.text(`by_${field}`));
+        setSearch({
+            number: search.number + 1,
+            filter: given.map((field) => path`&${field}=${form.text(`by_${field}`)}`).join(""),
+        });
+    }
+
+    return (
+        <Card title="Browse without consuming">
+            <form className="search" onSubmit={submit}>
+                <Field label="Routing key" name="by_routing_key" />
+                <Field label="Header" name="by_header" placeholder="name=value" />
+                <Select label="State" name="by_state" options={STATES} />
+                <button>Browse</button>
+            </form>
+            <IntervalContext.Provider value={0}>
+                {search.number > 0 && (
+                    <Results
+                        key={search.number}
+                        target={path`queues/${vhost}/${name}/messages`}
+                        filter={search.filter}
+                    />
+                )}
+            </IntervalContext.Provider>
+        </Card>
+    );
+}
