@@ -119,6 +119,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                             of={[
                                 ["Ready", count(queue.messages_ready)],
                                 ["Unacknowledged", count(queue.messages_unacknowledged)],
+                                ["Delayed", count(queue.messages_delayed)],
                                 ["Size", bytes(queue.message_bytes)],
                                 ["Consumers", count(queue.consumers)],
                             ]}
