@@ -38,9 +38,12 @@ void session_init(struct session *session, struct session_service *s, const stru
     metrics_churn(METRIC_CONNECTION_CREATED);
 }
 
-void session_deinit(struct session *session)
+void session_end(struct session *session)
 {
     assert(session->channels == 0);
+    if (list_is_empty(&session->link)) {
+        return;
+    }
     if (session->is_open) {
         const struct broker_vhost *v = session_vhost(session);
         quota_give(session->service, QUOTA_VHOST_CONNECTIONS, session->vhost_name,
@@ -51,6 +54,11 @@ void session_deinit(struct session *session)
     list_remove(&session->link);
     session->service->sessions_count--;
     metrics_churn(METRIC_CONNECTION_CLOSED);
+}
+
+void session_deinit(struct session *session)
+{
+    session_end(session);
     free((void *)session->vhost_name.ptr);
 }
 

@@ -46,6 +46,9 @@ struct session_cluster {
     void *ctx;
 };
 
+// Whether the broker adds a value to the messages of clients.
+enum session_stamp { STAMP_OFF, STAMP_IF_ABSENT, STAMP_ALWAYS };
+
 struct session_service_config {
     struct broker *broker;
     struct queue_service *queues;
@@ -55,6 +58,8 @@ struct session_service_config {
     struct session_quotas *quotas;
     int64_t channels_max;  // Of the node; negative: no limit.
     struct login_config login;
+    enum session_stamp timestamp;     // The timestamp property and the header timestamp_in_ms.
+    enum session_stamp routing_node;  // The header x-routed-by.
     // Whether this worker's projection has everything that is known to be committed. NULL means always.
     bool (*is_current)(void *ctx);
     uint32_t (*level)(void *ctx);  // The cluster's enum cluster_level. NULL means our own.
@@ -140,6 +145,8 @@ struct session {
 // Registers the session. `peer` is copied.
 void session_init(struct session *session, struct session_service *s, const struct session_protocol *protocol,
                   const struct client_peer *peer);
+// The client has closed the connection: it is no longer listed or counted. session_deinit includes this.
+void session_end(struct session *session);
 void session_deinit(struct session *session);
 
 bool session_offers(const struct session *session, enum login_mechanism m);

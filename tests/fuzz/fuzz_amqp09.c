@@ -85,7 +85,7 @@ static void put_frame(struct buf *in, struct reader *r)
     uint16_t channel = reader_u8(r) % 4;
     uint8_t choice = reader_u8(r);
     uint8_t a = reader_u8(r), b = reader_u8(r), c = reader_u8(r);
-    switch (choice % 12) {
+    switch (choice % 15) {
     case 0:
         amqp_send_channel_open(in, channel, &(struct amqp_channel_open){});
         break;
@@ -129,6 +129,22 @@ static void put_frame(struct buf *in, struct reader *r)
         (a & 1 ? (void)amqp_send_tx_commit(in, channel, &(struct amqp_tx_commit){})
                : (void)amqp_send_tx_rollback(in, channel, &(struct amqp_tx_rollback){}));
         break;
+    case 11:
+        amqp_send_channel_close(in, channel, &(struct amqp_channel_close){});
+        if (a & 1) {
+            amqp_send_channel_open(in, channel, &(struct amqp_channel_open){});
+        }
+        break;
+    case 12:
+        amqp_send_basic_cancel(in, channel, &(struct amqp_basic_cancel){.consumer_tag = some_name(a)});
+        break;
+    case 13:
+        if (a % 8 == 0) {
+            amqp_send_connection_close(in, 0, &(struct amqp_connection_close){});
+        } else {
+            amqp_send_queue_delete(in, channel, &(struct amqp_queue_delete){.queue = some_name(b)});
+        }
+        break;
     default: {  // Any method with raw arguments.
         size_t at = amqp_frame_begin(in, AMQP_FRAME_METHOD, channel);
         buf_u32be(in, methods[a % METHODS]);
@@ -146,6 +162,10 @@ static void happen(uint8_t what, uint8_t which)
     struct queue_service *q = &stub.service;
     if (what % 8 == 0 && stub.ops_count > 0) {
         stub_answer(which & 1 ? RC_OK : RC_NOT_FOUND, which & 1 ? 0 : 404, which & 2, "text");
+        return;
+    }
+    if (what % 8 == 0) {
+        stub_catch_up();
         return;
     }
     if (q->sessions_count == 0) {
@@ -176,7 +196,11 @@ static void happen(uint8_t what, uint8_t which)
         s->cb->get_done(s->ctx, s, 1 + which % 4, RC_OK, which & 1 ? &m : NULL, 3);
         break;
     case 6:
-        s->cb->consumer_lost(s->ctx, s, consumer);
+        if (which & 1) {
+            s->cb->consumer_lost(s->ctx, s, consumer);
+        } else {
+            s->cb->consumer_timed_out(s->ctx, s, consumer - 1, 1000);
+        }
         break;
     default:
         s->cb->ended(s->ctx, s, which & 1);
@@ -217,6 +241,9 @@ static void run(struct amqp09 *s, struct connection *c, const bool *is_closed, u
         if (start == START_FRAMES) {
             happen(reader_u8(&r), reader_u8(&r));
         }
+        if (!*is_closed && start == START_FRAMES && reader_u8(&r) == UINT8_MAX) {
+            (void)connection_hangup(c, cut % 3);  // It is destroyed at the end in any case.
+        }
         stub_turn_end(s);
         connection_output_taken(c, connection_output(c).len);
         stub.now_ns += 100000000;
@@ -238,7 +265,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     stub_init();
     stub.service.is_quiet = true;
     stub_queue_add("q");
-    stub_queue_add("r");
+    stub_queue_add("r")->pub.is_auto_delete = true;
+    stub.service.is_slow = data[1] & 64;
+    stub.has_exclusive_queues = data[1] & 128;
     struct amqp09_config config = {.version = "4.3.6",
                                    .channel_max = 5,
                                    .frame_max = 8192,

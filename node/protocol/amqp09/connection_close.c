@@ -12,7 +12,8 @@
 #include <stdlib.h>
 
 enum {
-    CLOSE_TIMEOUT_S = 30,  // The longest wait for close-ok.
+    CLOSED_LINGER_MS = 1000,  // After close-ok, for the client to close the socket.
+    CLOSE_TIMEOUT_S = 30,     // The longest wait for close-ok.
     // A leaving connection fails when no channel has moved for this long. The limit is above that of any
     // single operation, so that an operation's own error comes first.
     LEAVE_TIMEOUT_MS = 12000,
@@ -95,11 +96,21 @@ void connection_fail(struct connection *c, uint16_t code, uint32_t method, const
 
 // ---- leaving ------------------------------------------------------------------------------------
 
+// Some clients report an error if the end of the stream comes right behind close-ok, so the client gets the
+// chance to close the socket first.
 static void answer_close(struct connection *c)
 {
     amqp_send_connection_close_ok(connection_out(c), 0, &(struct amqp_connection_close_ok){});
     connection_out_done(c);
-    connection_close_socket(c, false);
+    if (c->is_peer_gone || c->is_hung_up) {
+        connection_close_socket(c, false);
+        return;
+    }
+    c->state = CONNECTION_SILENT;
+    c->state_deadline = amqp09_later(c->service, CLOSED_LINGER_MS);
+    connection_release(c);
+    session_end(&c->session);
+    connection_reading_changed(c);
 }
 
 static void exclusive_queues_deleted(void *ctx, const struct broker_result *r)
@@ -163,6 +174,11 @@ bool connection_hangup(struct connection *c, enum hangup how)
 {
     if (c->state == CONNECTION_LEAVING) {
         c->is_peer_gone |= how == HANGUP_BROKEN;  // Otherwise the client may still be waiting for close-ok.
+        c->is_hung_up = true;
+        return true;
+    }
+    if (c->state == CONNECTION_SILENT && how == HANGUP_END_OF_INPUT) {
+        connection_close_socket(c, false);  // The last frames may not have been written yet.
         return true;
     }
     if (c->state != CONNECTION_RUNNING) {

@@ -38,6 +38,9 @@ START_TEST(close_ok_follows_the_frames_that_wait_then_the_queues_then_the_exclus
     expect_nothing(t);
     stub_ok();
     EXPECT(t, 0, CONNECTION_CLOSE_OK);
+    ck_assert_uint_eq(session_count(stub.sessions), 0);
+    ck_assert(!t->is_closed);  // The client may close the socket first.
+    pass_ms(1100);
     ck_assert(t->is_closed && !t->is_abrupt);
     end();
 }

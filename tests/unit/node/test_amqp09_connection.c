@@ -425,6 +425,7 @@ START_TEST(close_by_the_client_is_answered_last)
     client_channel(t, 1);
     SEND(t, 0, connection_close, .reply_code = 200, .reply_text = span_str("bye"));
     EXPECT(t, 0, CONNECTION_CLOSE_OK);
+    ck_assert(connection_hangup(t->connection, HANGUP_END_OF_INPUT));
     ck_assert(t->is_closed);
     ck_assert(!t->is_abrupt);
     expect_nothing(t);

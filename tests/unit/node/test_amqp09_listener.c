@@ -166,6 +166,7 @@ START_TEST(a_client_logs_in_publishes_and_closes_with_everything_answered)
     // Bytes behind the close are still unread when we close: they must not reset the connection.
     buf_bytes(&in, "trailing", 8);
     ck_assert(send_all(buf_span(&in), 1000));
+    ck_assert_int_eq(shutdown(fd, SHUT_WR), 0);
     bool at_end;
     receive(SIZE_MAX, &at_end);
     ck_assert(at_end);
