@@ -102,6 +102,8 @@ struct node_config {
     uint32_t channels_per_node_max;      // Or CONFIG_UNLIMITED.
     uint32_t consumers_per_channel_max;  // Or CONFIG_UNLIMITED.
     uint64_t max_message_size;
+    bool overwrites_timestamp;  // This and the next apply only if node_config_origin knows their key.
+    bool overwrites_routing_node;
 
     // Access
     struct config_list auth_mechanisms;  // Any of PLAIN, AMQPLAIN, ANONYMOUS and EXTERNAL.

@@ -37,6 +37,11 @@ const struct config_key config_client_keys[] = {
      "The most consumers on a channel."},
     {"max_message_size", KEY_U64(max_message_size, 1, LIMIT_MESSAGE_BYTES_MAX), "16MiB",
      "The largest message body."},
+    {"message_interceptors.incoming.set_header_timestamp.overwrite", KEY_BOOL(overwrites_timestamp), NULL,
+     "If set, published messages get `timestamp` and the header `timestamp_in_ms`. `true` replaces the "
+     "client's."},
+    {"message_interceptors.incoming.set_header_routing_node.overwrite", KEY_BOOL(overwrites_routing_node),
+     NULL, "If set, published messages get the header `x-routed-by`. `true` replaces the client's."},
     KEY_END,
 };
 

@@ -155,6 +155,11 @@ static void on_courier_frame(void *ctx, uint32_t node, enum net_lane lane, const
     session_service_receive(ctx, node, f);
 }
 
+static enum session_stamp stamp_of(const struct node_config *config, const char *key, bool overwrites)
+{
+    return !node_config_origin(config, key) ? STAMP_OFF : overwrites ? STAMP_ALWAYS : STAMP_IF_ABSENT;
+}
+
 static void make_sessions(struct node_worker *w)
 {
     const struct node_config *config = &w->node->config;
@@ -175,6 +180,10 @@ static void make_sessions(struct node_worker *w)
         .quotas = w->node->quotas,
         .channels_max = config->channels_per_node_max == CONFIG_UNLIMITED ? -1 : (int64_t)config->channels_per_node_max,
         .login = login_config_of(config),
+        .timestamp = stamp_of(config, "message_interceptors.incoming.set_header_timestamp.overwrite",
+                              config->overwrites_timestamp),
+        .routing_node = stamp_of(config, "message_interceptors.incoming.set_header_routing_node.overwrite",
+                                 config->overwrites_routing_node),
         .is_current = is_current,
         .level = level_of_cluster,
         .ctx = w,
@@ -202,6 +211,10 @@ static void make_amqp(struct node_worker *w)
         .handshake_timeout_ms = n->config.handshake_timeout_ms,
     };
     w->amqp = amqp09_create(&c);
+    if (w->number == 0 && config_list_has(&n->config.permitted_features, span_str("global_qos"))) {
+        log_warning("deprecated_features.permit.global_qos has no effect: a prefetch count always applies to each "
+                    "consumer by itself");
+    }
     socket_pool_serve(w->sockets, &amqp09_protocol, w->amqp);
     alarm_attach(w);
 }

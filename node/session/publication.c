@@ -114,6 +114,36 @@ static bool check_user_id(const struct draft *d, const struct broker_user *user,
                           SPAN_TEXT(d->properties.user_id), user->name);
 }
 
+static void put_stamps(struct draft *d, enum session_stamp which)
+{
+    const struct session_service_config *config = &d->service->config;
+    struct content_properties *p = &d->properties;
+    if (config->timestamp == which) {
+        const int64_t now_ms = clock_wall_ms(config->clock);
+        table_put_i64(&d->service->stamped, "timestamp_in_ms", now_ms);
+        if (which == STAMP_ALWAYS || !(p->flags & PROPERTY_TIMESTAMP)) {
+            p->flags |= PROPERTY_TIMESTAMP;
+            p->timestamp = (uint64_t)now_ms / 1000;
+        }
+    }
+    if (config->routing_node == which) {
+        table_put_text(&d->service->stamped, "x-routed-by", config->cluster.node_name);
+    }
+}
+
+// Sorting keeps the first of equal keys, so a stamp goes before or behind the client's headers.
+static void stamp(struct draft *d)
+{
+    struct buf *headers = &d->service->stamped;
+    headers->len = 0;
+    put_stamps(d, STAMP_ALWAYS);
+    buf_span_bytes(headers, d->properties.headers);
+    put_stamps(d, STAMP_IF_ABSENT);
+    d->properties.flags |= PROPERTY_HEADERS;
+    d->properties.headers = buf_span(headers);
+    d->is_changed = true;
+}
+
 // RabbitMQ delivers headers sorted by key, without BCC, and with the unused flag bits clear.
 static struct span stored_properties(const struct draft *d, struct span raw)
 {
@@ -150,6 +180,9 @@ bool publication_prepare(struct session_service *s, const struct client_message 
         (p->headers.len > 0 && (!read_keys(&d, "CC", false, error) || !read_keys(&d, "BCC", true, error))) ||
         ((p->flags & PROPERTY_USER_ID) && !check_user_id(&d, in->user, error))) {
         return false;
+    }
+    if (s->config.timestamp != STAMP_OFF || s->config.routing_node != STAMP_OFF) {
+        stamp(&d);
     }
     const struct span stored = stored_properties(&d, in->properties);
     if (in->properties_max > 0 && stored.len > in->properties_max) {

@@ -28,6 +28,7 @@ void session_service_destroy(struct session_service *s)
     publishers_turn(s);
     replies_deinit(&s->replies);
     courier_deinit(&s->courier);
+    buf_deinit(&s->stamped);
     buf_deinit(&s->headers);
     buf_deinit(&s->properties);
     free(s->keys);
