@@ -1,0 +1,95 @@
+"""A real Celery worker with rpc results, events and remote control, also while a node is killed."""
+import contextlib
+import os
+import subprocess
+import sys
+
+import kombu.pools
+import pytest
+
+import celery_app
+from warren import Cluster, until
+
+
+@pytest.fixture(autouse=True)
+def fresh_connection_pools():
+    """Kombu keeps connections by address, and the next cluster may get the same ports."""
+    yield
+    kombu.pools.reset()
+
+
+def urls(cluster, *nodes):
+    return ";".join(f"amqp://guest:guest@127.0.0.1:{cluster.port(node)}//" for node in nodes)
+
+
+@contextlib.contextmanager
+def worker(cluster, log, *nodes):
+    command = [sys.executable, "-m", "celery", "-A", "celery_app", "worker", "--pool", "solo", "-n", "w@test"]
+    env = {
+        **os.environ,
+        "PYTHONPATH": os.path.dirname(celery_app.__file__),
+        "WARREN_CELERY_BROKERS": urls(cluster, *nodes),
+    }
+    with open(log, "w") as output:
+        process = subprocess.Popen([*command, "-l", "info"], env=env, stdout=output, stderr=output)
+    try:
+        assert until(lambda: "w@test ready" in log.read_text() or process.poll() is not None, 90, 0.1)
+        assert process.poll() is None
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+        print(log.read_text()[-4000:])
+
+
+def answers_ping(app):
+    return until(lambda: app.control.ping(timeout=2, limit=1) == [{"w@test": {"ok": "pong"}}], 90, 0.1)
+
+
+def check_tasks(app, count=20):
+    results = [app.send_task("add", (n, n)) for n in range(count)]
+    assert [result.get(timeout=60) for result in results] == [2 * n for n in range(count)]
+
+
+def events_of_a_task(app):
+    seen = []
+    with app.connection_for_read() as template:
+        receiver = app.events.Receiver(template, handlers={"*": seen.append})
+        with receiver.consumer_context(wakeup=False) as (connection, _, _):
+            task = app.send_task("add", (1, 2))
+            while not any(event["type"] == "task-succeeded" and event["uuid"] == task.id for event in seen):
+                connection.drain_events(timeout=60)
+    return [event["type"] for event in seen if event.get("uuid") == task.id]
+
+
+# Celery's defaults need classic queues for its reply and control queues, and work with either type for tasks.
+@pytest.mark.parametrize("default_queue_type", ["classic", "quorum"])
+def test_tasks_events_and_remote_control(tmp_path, default_queue_type):
+    with (
+        Cluster(3, conf=f"default_queue_type = {default_queue_type}\n") as cluster,
+        worker(cluster, tmp_path / "worker.log", "n1") as process,
+        celery_app.make_app(urls(cluster, "n2")) as app,
+    ):
+        assert answers_ping(app)
+        check_tasks(app)
+        assert events_of_a_task(app) == ["task-received", "task-started", "task-succeeded"]
+        queues = app.control.inspect(timeout=30, limit=1).active_queues()
+        assert [queue["name"] for queue in queues["w@test"]] == ["celery"]
+        app.control.shutdown()
+        assert process.wait(60) == 0
+
+
+def test_the_worker_carries_on_when_its_node_is_killed(tmp_path):
+    with (
+        Cluster(3) as cluster,
+        worker(cluster, tmp_path / "worker.log", "n1", "n2"),
+        celery_app.make_app(urls(cluster, "n3")) as app,
+    ):
+        check_tasks(app)
+        cluster.lead("celery", "n1")
+        for n in range(50):  # Work in progress. Celery does not confirm results, so one of these may be lost.
+            app.send_task("add", (n, 1))
+        cluster.do("kill", "n1")
+        check_tasks(app)
+        assert answers_ping(app)
+        assert events_of_a_task(app)[-1] == "task-succeeded"
