@@ -140,3 +140,18 @@ def test_the_filter_leaves_queues_out_of_the_totals(box):
                 channel.basic_publish("", queue, b"")
         assert Scrape(port).values("rabbitmq_queue_messages") == [2]
         assert Scrape(port, "/metrics/per-object").total("rabbitmq_queue_messages") == 3
+
+
+def test_a_node_that_waits_for_its_first_peers_is_scraped(box):
+    port = box.spare_port()
+    conf = (f"prometheus.tcp.port = {port}\ncluster_formation.peer_discovery_backend = classic_config\n"
+            "cluster_formation.classic_config.nodes.1 = solo@localhost\n"
+            "cluster_formation.classic_config.nodes.2 = absent@localhost\n"
+            "warren.cluster_secret = secret\n"
+            f"warren.peer_address.absent@localhost = 127.0.0.1:{box.spare_port()}\n")
+    with Node(box, conf).launch() as node:
+        node.await_log("listening for Prometheus")
+        for target in ("/metrics", "/metrics/per-object"):
+            assert Scrape(port, target).values("warren_has_majority") == [0]
+        assert fetch(port, "/metrics/detailed?family=exchange_names&family=ra_metrics")[0] == 200
+        assert fetch(port, "/metrics/memory-breakdown")[0] == 200
