@@ -51,9 +51,9 @@ static const char *bool_text(bool b)
 
 static bool exchange_equivalent(struct op *op, const struct broker_exchange *x)
 {
-    if (!span_equal(op->type, span_str(exchange_type_name(x->type)))) {
+    if (!span_equal(op->type, span_str(broker_exchange_type_name(x)))) {
         // RabbitMQ prints types as Erlang atoms, which are quoted if they have a hyphen.
-        const char *name = exchange_type_name(x->type);
+        const char *name = broker_exchange_type_name(x);
         const char *quote = memchr(op->type.ptr, '-', op->type.len) ? "'" : "", *own_quote = strchr(name, '-') ? "'" : "";
         char received[64], current[64];
         snprintf(received, sizeof(received), "%s%.*s%s", quote, SPAN_ARGS(op->type), quote);
@@ -70,9 +70,14 @@ static bool exchange_equivalent(struct op *op, const struct broker_exchange *x)
         return refuse_property(op, "internal", bool_text(op->is_internal), bool_text(x->is_internal));
     }
     struct buf text = {0};
-    bool differs = argument_differs(op->arguments, x->arguments, "alternate-exchange", &text);
+    const char *key = "alternate-exchange";
+    bool differs = argument_differs(op->arguments, x->arguments, key, &text);
+    if (!differs && x->is_delaying) {
+        key = EXCHANGE_DELAYED_ARGUMENT;
+        differs = argument_differs(op->arguments, x->arguments, key, &text);
+    }
     if (differs) {
-        op_refuse(op, RC_CONFLICT, 406, "inequivalent arg 'alternate-exchange' for exchange '%.*s' in vhost '%s': %.*s",
+        op_refuse(op, RC_CONFLICT, 406, "inequivalent arg '%s' for exchange '%.*s' in vhost '%s': %.*s", key,
                   SPAN_ARGS(op->name), op->vhost, (int)text.len, (const char *)text.ptr);
     }
     buf_deinit(&text);
@@ -126,9 +131,10 @@ static void exchange_declare_again(struct op *op)
     struct broker_vhost *v = op_vhost(op);
     struct exchange *x = v ? vhost_exchange(v, op->name) : NULL;
     enum exchange_type type = EXCHANGE_DIRECT;
-    if (!op->is_passive && !exchange_type_parse(op->type, &type)) {
-        op_refuse(op, RC_UNSUPPORTED, 406, "%s exchange type '%.*s'",
-                  op->type.len > 0 ? "unknown" : "invalid", SPAN_ARGS(op->type));
+    struct buf why = {0};
+    if (!op->is_passive && !exchange_type_resolve(op->type, op->arguments, &type, &why)) {
+        op_refuse(op, RC_UNSUPPORTED, 406, "%.*s", SPAN_ARGS(why));
+        buf_deinit(&why);
         return;
     }
     if (op->name.len == 0) {
@@ -175,13 +181,13 @@ static void exchange_declare_again(struct op *op)
         op_refuse(op, RC_DENIED, 403, "exchange name '%.*s' contains reserved prefix 'amq.*'", SPAN_ARGS(op->name));
         return;
     }
-    struct buf why = {0};
+    const bool is_delaying = span_equal(op->type, span_str(EXCHANGE_DELAYED_NAME));
     if (!exchange_type_check_arguments(type, op->arguments, &why)) {
         op_refuse(op, RC_INVALID, 406, "%.*s", SPAN_ARGS(why));
-    } else if (!exchange_kind(type)->is_of_third_level || broker_is_at_third_level(op->broker)) {
+    } else if ((!exchange_kind(type)->is_of_third_level && !is_delaying) || broker_is_at_third_level(op->broker)) {
         exchange_create_submit(op);
     } else if (!op_fence_first(op)) {
-        op_refuse_until_upgraded(op, "hash and random exchanges");
+        op_refuse_until_upgraded(op, is_delaying ? "delayed message exchanges" : "hash and random exchanges");
     }
     buf_deinit(&why);
 }

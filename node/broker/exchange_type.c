@@ -114,6 +114,29 @@ bool exchange_type_parse(struct span name, enum exchange_type *out)
     return false;
 }
 
+bool exchange_type_resolve(struct span name, struct span arguments, enum exchange_type *out, struct buf *why)
+{
+    if (!span_equal(name, span_str(EXCHANGE_DELAYED_NAME))) {
+        if (exchange_type_parse(name, out)) {
+            return true;
+        }
+        buf_printf(why, "%s exchange type '", name.len > 0 ? "unknown" : "invalid");
+        buf_span_bytes(why, name);
+        buf_printf(why, "'");
+        return false;
+    }
+    if (table_find_string(arguments, EXCHANGE_DELAYED_ARGUMENT, &name) && exchange_type_parse(name, out)) {
+        return true;
+    }
+    buf_printf(why, "Invalid argument, '%s' must be an existing exchange type", EXCHANGE_DELAYED_ARGUMENT);
+    return false;
+}
+
+const char *broker_exchange_type_name(const struct broker_exchange *x)
+{
+    return x->is_delaying ? EXCHANGE_DELAYED_NAME : exchange_type_name(x->type);
+}
+
 bool exchange_type_check_arguments(enum exchange_type type, struct span arguments, struct buf *why)
 {
     return !kinds[type]->check_arguments || kinds[type]->check_arguments(arguments, why);

@@ -16,20 +16,30 @@ enum exchange_type {
 };
 enum { EXCHANGE_TYPES = EXCHANGE_LOCAL_RANDOM + 1 };
 
-// These four are pure. The checks return false and append RabbitMQ's explanation to `why`.
+// An exchange of this type routes as the type in its argument x-delayed-type does, and delays the messages
+// that have the header x-delay (docs/delayed-messages.md).
+#define EXCHANGE_DELAYED_NAME "x-delayed-message"
+#define EXCHANGE_DELAYED_ARGUMENT "x-delayed-type"
+
+// These five are pure. The checks return false and append RabbitMQ's explanation to `why`.
 const char *exchange_type_name(enum exchange_type type);
 bool exchange_type_parse(struct span name, enum exchange_type *out);
+// Finds the type by which an exchange that is declared with this type name and these arguments routes.
+MUST_USE bool exchange_type_resolve(struct span name, struct span arguments, enum exchange_type *out,
+                                    struct buf *why);
 MUST_USE bool exchange_type_check_arguments(enum exchange_type type, struct span arguments, struct buf *why);
 // `queue` is the type of the destination, or NULL if that is an exchange.
 MUST_USE bool exchange_type_check_binding(enum exchange_type type, struct span key, struct span arguments,
                                           const enum queue_type *queue, struct buf *why);
 
 struct broker_exchange {
-    struct span name;  // "" is the default exchange.
-    enum exchange_type type;
+    struct span name;         // "" is the default exchange.
+    enum exchange_type type;  // How it routes.
     bool is_durable, is_auto_delete, is_internal;
+    bool is_delaying;       // It was declared as EXCHANGE_DELAYED_NAME.
     struct span arguments;  // Field table, encoded, without its length.
 };
+const char *broker_exchange_type_name(const struct broker_exchange *x);  // As it was declared.
 const struct broker_exchange *broker_exchange_find(struct broker_vhost *v, struct span name);
 // Whether every vhost starts with an exchange of this name, other than the default exchange.
 bool broker_is_predeclared(struct span name, enum exchange_type *type);

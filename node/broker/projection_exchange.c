@@ -188,7 +188,8 @@ static void exchange_remove(struct exchange *x)
 static bool is_same_exchange(const struct broker_exchange *a, const struct broker_exchange *b)
 {
     return a->type == b->type && a->is_durable == b->is_durable && a->is_auto_delete == b->is_auto_delete &&
-           a->is_internal == b->is_internal && span_equal(a->arguments, b->arguments);
+           a->is_internal == b->is_internal && a->is_delaying == b->is_delaying &&
+           span_equal(a->arguments, b->arguments);
 }
 
 static void exchange_put(struct broker_vhost *v, const struct broker_exchange *declared)
@@ -218,14 +219,18 @@ void exchange_told(struct broker_vhost *v, struct span name, const struct meta_c
     }
     Warren__ExchangeRecord *r = warren__exchange_record__unpack(NULL, c->payload.len, c->payload.ptr);
     enum exchange_type type;
-    if (r && exchange_type_parse(span_str(r->type), &type)) {
+    struct buf why = {0};
+    if (r &&
+        exchange_type_resolve(span_str(r->type), span_of(r->arguments.data, r->arguments.len), &type, &why)) {
         exchange_put(v, &(struct broker_exchange){.name = name,
                                                   .type = type,
                                                   .is_durable = r->durable,
                                                   .is_auto_delete = r->auto_delete,
                                                   .is_internal = r->internal,
+                                                  .is_delaying = strcmp(r->type, EXCHANGE_DELAYED_NAME) == 0,
                                                   .arguments = span_of(r->arguments.data, r->arguments.len)});
     }
+    buf_deinit(&why);
     warren__exchange_record__free_unpacked(r, NULL);
 }
 

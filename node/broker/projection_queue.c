@@ -296,6 +296,9 @@ static struct queue *queue_make(struct broker *b, struct span name, const struct
     bool is_single_active = false;
     table_find_bool(q->pub.arguments, "x-single-active-consumer", &is_single_active);
     q->pub.is_single_active = is_single_active;
+    bool is_delaying = false;
+    table_find_bool(q->pub.arguments, "x-delayed-delivery", &is_delaying);
+    q->pub.is_delaying = is_delaying;
     queue_record_note(b, group, r, c->payload);
     list_init(&q->incoming);
     warren__queue_record__free_unpacked(r, NULL);

@@ -58,7 +58,7 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
     if (is_checked && rc != RC_OK) {
         op_refuse(op, rc, 404, "failed to perform operation on queue '%.*s' in vhost '%s' due to timeout",
                   SPAN_ARGS(op->name), op->vhost);
-    } else if (is_checked && op->if_empty && info->ready > 0) {
+    } else if (is_checked && op->if_empty && info->ready + info->delayed > 0) {
         op_refuse(op, RC_CONFLICT, 406, "queue '%.*s' in vhost '%s' not empty", SPAN_ARGS(op->name),
                   op->vhost);
     } else if (is_checked && op->if_unused && info->consumers > 0) {

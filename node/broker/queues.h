@@ -9,6 +9,7 @@ struct broker_queue {
     enum queue_type type : 8;
     bool is_durable : 1, is_single_active : 1;
     bool is_exclusive : 1, is_auto_delete : 1;  // An exclusive queue is never durable.
+    bool is_delaying : 1;                       // It has x-delayed-delivery.
     uint8_t joining, non_voters;  // Members by position (bits): announced, not known to be in the group; not
                                   // to be promoted.
     uint8_t filling;              // Likewise: announced or in the group, not known to vote yet.

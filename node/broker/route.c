@@ -4,6 +4,8 @@
 //
 // A route has a number; exchanges and queues carry the number of the last route that met them, so the visited set costs
 // one comparison. Exchanges still to be looked at wait in a worklist, not on the stack.
+//
+// Exchanges that delay are put off to a second pass under a new number, which finds the queues behind them.
 #include "node/broker/exchange_type.h"
 #include "node/base/mem.h"
 #include <stdlib.h>
@@ -77,6 +79,32 @@ static void route_exchange(struct routing *w, struct exchange *x)
     }
 }
 
+// Returns how many queues lie behind the exchanges in `delaying`, and puts them at the end of the route.
+static uint32_t route_delaying(struct routing *w, struct span delaying)
+{
+    struct broker *b = w->broker;
+    const uint32_t immediate = b->route_count;
+    b->route_number++;
+    for (struct reader r = reader_of(delaying); reader_left(&r) > 0;) {
+        struct exchange *x;
+        memcpy(&x, reader_take(&r, sizeof(struct exchange *)), sizeof(struct exchange *));
+        add_exchange(w, x);
+    }
+    while (w->todo_count > 0) {
+        route_exchange(w, w->todo[--w->todo_count]);
+    }
+    // A queue that both passes have reached gets the message once, with the delay.
+    const uint32_t delayed = b->route_count - immediate;
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < b->route_count; i++) {
+        if (i >= immediate || container_of(b->route[i], struct queue, pub)->visited != b->route_number) {
+            b->route[kept++] = b->route[i];
+        }
+    }
+    b->route_count = kept;
+    return delayed;
+}
+
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x, const struct span *keys,
                   uint32_t keys_count, struct span headers, struct span properties, struct broker_route *out)
 {
@@ -92,12 +120,23 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     b->route_number++;
     b->route_count = 0;
     add_exchange(&w, container_of(x, struct exchange, pub));
+    struct buf put_off = {0};
     while (w.todo_count > 0) {
         struct exchange *next = w.todo[--w.todo_count];
-        route_exchange(&w, next);
+        if (next->pub.is_delaying) {
+            buf_bytes(&put_off, &next, sizeof(struct exchange *));
+        } else {
+            route_exchange(&w, next);
+        }
+    }
+    uint32_t delaying = 0;
+    if (put_off.len > 0) {
+        delaying = route_delaying(&w, buf_span(&put_off));
+        buf_deinit(&put_off);
     }
     if (w.todo != w.inline_todo) {
         free(w.todo);
     }
-    *out = (struct broker_route){.count = b->route_count, .is_cacheable = w.is_cacheable, .queues = b->route};
+    *out = (struct broker_route){
+        .count = b->route_count, .delaying = delaying, .is_cacheable = w.is_cacheable, .queues = b->route};
 }

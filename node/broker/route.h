@@ -8,6 +8,7 @@
 enum { BROKER_ROUTE_INLINE = 16 };
 struct broker_route {
     uint32_t count;
+    uint32_t delaying;  // The last so many queues are reached through an exchange that delays.
     // The same exchange and keys give the same result for as long as broker_version stays the same.
     bool is_cacheable;
     const struct broker_queue **queues;  // Each once. Borrowed until the next broker_route on this worker.

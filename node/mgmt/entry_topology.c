@@ -10,7 +10,7 @@
 json_t *entry_of_exchange(const char *vhost, const struct broker_exchange *x)
 {
     return json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o}", "vhost", json_text(vhost), "name",
-                     json_span(x->name), "type", exchange_type_name(x->type), "durable", x->is_durable,
+                     json_span(x->name), "type", broker_exchange_type_name(x), "durable", x->is_durable,
                      "auto_delete", x->is_auto_delete, "internal", x->is_internal, "arguments",
                      json_table_object(x->arguments));
 }
@@ -69,8 +69,7 @@ bool entry_read_exchange(json_t *entry, struct broker_exchange_declare *d, enum 
         return false;
     }
     d->arguments = buf_span(arguments);
-    if (!exchange_type_parse(d->type, type)) {
-        buf_printf(why, "unknown exchange type '%.*s'", (int)d->type.len, (const char *)d->type.ptr);
+    if (!exchange_type_resolve(d->type, d->arguments, type, why)) {
         return false;
     }
     return check_string_argument(d->arguments, "alternate-exchange", why) &&

@@ -127,7 +127,7 @@ static void add_exchange(void *ctx, const struct broker_exchange *x)
     struct vhost_rows *t = ctx;
     const struct broker_policy *policy = broker_exchange_policy(x);
     mgmt_rows_add(t->out, json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o, s:s*, s:o}", "name", json_span(x->name), "vhost",
-                                    json_span(t->vhost), "type", exchange_type_name(x->type), "durable", x->is_durable,
+                                    json_span(t->vhost), "type", broker_exchange_type_name(x), "durable", x->is_durable,
                                     "auto_delete", x->is_auto_delete, "internal", x->is_internal, "arguments",
                                     mgmt_rows_table(t->out, x->arguments), "policy", policy ? policy->name : NULL,
                                     "message_stats", message_stats(t, x->name)));

@@ -186,8 +186,9 @@ static void count_own(struct overview *o, const char *verb, mgmt_done_fn *done)
 static json_t *exchange_types(void)
 {
     json_t *types = json_array();
-    for (int t = 0; t < EXCHANGE_TYPES; t++) {
-        const char *name = exchange_type_name((enum exchange_type)t);
+    for (int t = 0; t <= EXCHANGE_TYPES; t++) {
+        const char *name =
+            t < EXCHANGE_TYPES ? exchange_type_name((enum exchange_type)t) : EXCHANGE_DELAYED_NAME;
         json_array_append_new(types, json_pack("{s:s, s:s+, s:b}", "name", name, "description", name,
                                                " exchange", "enabled", true));
     }

@@ -122,6 +122,11 @@ static void resolve_limits(const struct policy_sources *s, struct queue_settings
 static void resolve_times(const struct policy_sources *s, struct queue_settings *out)
 {
     integer_of(s, "expires", &out->expires_ms);
+    int64_t max_ids = 0;
+    if (integer_of(s, "deduplication-window", &out->deduplication_window_ms)) {
+        integer_of(s, "deduplication-max-ids", &max_ids);
+    }
+    out->deduplication_max_ids = (uint32_t)max_ids;
     out->has_message_ttl = integer_of(s, "message-ttl", &out->message_ttl_ms);
     out->has_consumer_timeout = integer_of(s, "consumer-timeout", &out->consumer_timeout_ms);
     out->has_disconnected_timeout =

@@ -78,6 +78,13 @@ const struct policy_key policy_keys[] = {
     {"x-delayed-retry-max", "delayed retry maximum delay. Must be a positive integer", 1, INT64_MAX,
      .is_unchecked_argument = true, .types = QUORUM, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    // Warren's own: delayed messages and deduplication.
+    {"x-delayed-delivery", .kind = KEY_FLAG, .types = CLASSIC | QUORUM, .is_of_third_level = true},
+    {"x-deduplication-window", "deduplication window", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM,
+     .excludes = STREAM, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX,
+     .types = CLASSIC | QUORUM, .excludes = STREAM, .with_policy = RULE_SMALLER,
+     .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
     // The last two are no arguments of any queue type.
     {"x-target-group-size", "qq target count value", 1, INT64_MAX, .types = QUORUM,
      .excludes = CLASSIC | STREAM, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
@@ -88,13 +95,15 @@ const struct policy_key policy_keys[] = {
 static const char *const classic_arguments[] = {
     "x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-max-length",
     "x-max-length-bytes", "x-max-priority", "x-overflow", "x-queue-mode", "x-queue-version",
-    "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator", NULL};
+    "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator",
+    "x-delayed-delivery", "x-deduplication-window", "x-deduplication-max-ids", NULL};
 static const char *const quorum_arguments[] = {
     "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy", "x-expires",
     "x-max-length", "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
     "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-delivery-limit",
     "x-message-ttl", "x-queue-leader-locator", "x-consumer-disconnected-timeout", "x-consumer-timeout",
-    "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", NULL};
+    "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-delayed-delivery",
+    "x-deduplication-window", "x-deduplication-max-ids", NULL};
 static const char *const stream_arguments[] = {
     "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
     "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", "x-stream-sync", NULL};

@@ -118,12 +118,15 @@ struct queue_publish {
     struct span body;                 // May come in two pieces:
     struct span body_more;            // ... continued.
     int64_t expiry_ms;                // Per-message TTL, -1 none.
+    int64_t delay_ms;                 // It becomes ready after this long; 0: at once. Needs CLUSTER_LEVEL_THIRD.
     uint8_t priority;                 // 0..255; has_priority false: absent.
     bool has_priority;
     bool is_persistent;
+    bool skips_deduplication;         // Its message-id is neither checked nor remembered.
     bool is_body_disposable;          // The bytes of `body` may be destroyed: they are not read after this call.
 };
 // A stored message as a publish, with the priority and delivery mode of its properties, and without a TTL.
+// It skips deduplication, because it may be on its way back to a queue that knows its id.
 struct queue_publish queue_publish_of(const struct stored_message *m);
 // So much room in front of a large body that is given away (in a block with has_room, and RECORD_ALIGN behind
 // it) lets it stay where it is on its way into the log.
@@ -170,8 +173,10 @@ enum queue_drop {
     QUEUE_DROP_DEAD_LETTER_LOST,    // Dead-lettered, but it had no route, a target refused it or dead-lettering was turned off.
     QUEUE_DROP_DEAD_LETTER_CYCLE,   // Dead-lettered, but a target was left out to break a cycle.
     QUEUE_DROP_TRANSIENT,           // Not persistent, and the node of its classic queue restarted.
+    QUEUE_DROP_DUPLICATE,           // Its message-id was taken within the deduplication window; the publisher got an ack.
+    QUEUE_DROP_DEDUPLICATION_FULL,  // No further id could be remembered; the publisher got a nack.
 };
-enum { QUEUE_DROPS = QUEUE_DROP_TRANSIENT + 1 };
+enum { QUEUE_DROPS = QUEUE_DROP_DEDUPLICATION_FULL + 1 };
 const char *queue_drop_name(enum queue_drop reason);  // Such as "delivery_limit".
 
 // Since the queue was declared. They are part of the replicated state.
@@ -187,7 +192,7 @@ uint64_t queue_consumer_timeout_ms(const struct queue_service *q, const struct q
 struct queue_info {
     uint64_t ready, unacked, consumers, ready_bytes, unacked_bytes;
     uint64_t active_consumers;  // declare-ok's count: in a quorum queue, without those behind a single active consumer.
-    uint64_t delayed;           // Messages that wait for a delayed retry. They are not among `ready`.
+    uint64_t delayed;           // Messages that wait for their delay or a delayed retry. They are not among `ready`.
     uint64_t dead_letters;      // Messages that wait to be dead-lettered. They are not among `ready`.
     struct queue_counters counters;
     uint32_t leader_node;  // Who answered; 0: nobody did.

@@ -114,9 +114,17 @@ void queue_session_pause(struct queue_session *s, bool is_paused)
 
 const char *queue_drop_name(enum queue_drop reason)
 {
-    static const char *const names[QUEUE_DROPS] = {
-        "rejected",         "expired",           "maxlen",   "delivery_limit", "purged", "publish_refused",
-        "dead_letter_lost", "dead_letter_cycle", "transient"};
+    static const char *const names[QUEUE_DROPS] = {"rejected",
+                                                   "expired",
+                                                   "maxlen",
+                                                   "delivery_limit",
+                                                   "purged",
+                                                   "publish_refused",
+                                                   "dead_letter_lost",
+                                                   "dead_letter_cycle",
+                                                   "transient",
+                                                   "duplicate",
+                                                   "deduplication_full"};
     assert((unsigned)reason < QUEUE_DROPS);
     return names[reason];
 }

@@ -30,6 +30,7 @@ enum queue_retry {
 enum queue_locator { QUEUE_LOCATOR_DEFAULT, QUEUE_LOCATOR_CLIENT_LOCAL, QUEUE_LOCATOR_BALANCED };
 
 enum { QUEUE_DELIVERY_LIMIT_DEFAULT = 20 };
+enum { QUEUE_DEDUPLICATION_IDS_DEFAULT = 3000000, QUEUE_DEDUPLICATION_IDS_MAX = 100000000 };
 
 struct queue_settings {
     // Settings with a lower version never replace these. It must rise with every change, and be the same on
@@ -45,6 +46,8 @@ struct queue_settings {
     int64_t disconnected_timeout_ms;  // Valid if has_disconnected_timeout; otherwise the node's default.
     int64_t retry_min_ms;             // Delayed retry waits retry_min_ms times the delivery count,
     int64_t retry_max_ms;             // but at most this long. 0: the same as retry_min_ms.
+    int64_t deduplication_window_ms;  // A message-id is remembered for this long.
+    uint32_t deduplication_max_ids;   // 0: QUEUE_DEDUPLICATION_IDS_DEFAULT.
 
     // Borrowed; whoever keeps the settings copies the bytes. Both are at most 255 bytes long.
     struct span dead_letter_exchange;  // Valid unless dead_lettering is NONE. Empty: the default exchange.

@@ -86,14 +86,25 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
     if (route->replies > 0) {
         replies_send(p->service, p->config.vhost, m);
     }
+    const uint32_t immediate = route->delay_ms > 0 ? route->count - route->delaying : route->count;
+    struct queue_publish delayed;
+    struct buf properties = {0};
     const bool is_disposable = m->is_body_disposable;
     for (uint32_t i = 0; i < route->count; i++) {
+        if (i == immediate) {
+            delayed = *m;
+            m = &delayed;
+            publisher_mark_delayed(m, route->delay_ms, &properties);
+        }
         struct publisher_queue *pq = route->queues[i];
         m->is_body_disposable = is_disposable && i == route->count - 1;
         if (block) {
             block->is_disposable = m->is_body_disposable;
         }
         publisher_queue_published(pq, queue_session_publish(pq->session, m), number);
+    }
+    if (immediate < route->count) {
+        buf_deinit(&properties);
     }
     if (route->count == 0) {
         publisher_note_outcomes(p);

@@ -33,6 +33,11 @@ struct publisher {
 // Makes sure that new outcomes are reported at the end of the turn.
 void publisher_note_outcomes(struct publisher *p);
 void publisher_routes_free(struct publisher *p);
+// Sets route->delay_ms from the message's x-delay header. Returns false if the message must be refused.
+MUST_USE bool publisher_find_delay(const struct publication *m, struct publisher_route *route,
+                                   struct session_error *error);
+// Gives the message its delay, and the properties that consumers are to see, which lie in `properties`.
+void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct buf *properties);
 // Records that a publish was handed to the queue's session.
 void publisher_queue_published(struct publisher_queue *pq, uint64_t session_seq, uint64_t number);
 void publisher_queues_drop(struct publisher *p);

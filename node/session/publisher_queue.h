@@ -84,7 +84,9 @@ void publisher_confirm(struct publisher *p,
 struct publisher_route {
     struct publisher_queue *const *queues;
     uint32_t count;
-    uint32_t replies;  // Routing keys that are addresses of direct reply-to.
+    uint32_t replies;   // Routing keys that are addresses of direct reply-to.
+    uint32_t delaying;  // The last so many queues honour the header x-delay.
+    int64_t delay_ms;   // What this message asks of them; 0: no delay.
 };
 // Checks only that the user may publish to the exchange.
 MUST_USE enum publish_status publisher_check(struct publisher *p, struct span exchange,

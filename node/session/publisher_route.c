@@ -26,6 +26,7 @@ struct cached_route {
     uint8_t key[ROUTE_KEY_BYTES];  // The exchange, then the routing key.
     uint16_t exchange_len, key_len;
     uint32_t queues_count, queues_cap;
+    uint32_t delaying;                // As in struct publisher_route.
     struct publisher_queue **queues;  // The array is owned.
 };
 
@@ -136,6 +137,24 @@ static uint32_t count_replies(const struct queue_publish *m)
     return count;
 }
 
+// Adds the queues that honour a delay, or those that do not. Returns how many, counting the skipped ones too.
+static uint32_t add_queues(struct publisher *p, const struct publication *m, const struct broker_route *found,
+                           bool is_delaying, struct cached_route *to)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < found->count; i++) {
+        const struct broker_queue *q = found->queues[i];
+        if ((q->is_delaying || i >= found->count - found->delaying) != is_delaying) {
+            continue;
+        }
+        count++;
+        if (!m->skip || !m->skip(m->skip_ctx, q)) {
+            to->queues[to->queues_count++] = publisher_queue_open(p, q);
+        }
+    }
+    return count;
+}
+
 // Returns whether the result depends on the exchange and the key alone.
 static bool compute(struct publisher *p, const struct source *source, const struct publication *m,
                     struct cached_route *to)
@@ -148,13 +167,22 @@ static bool compute(struct publisher *p, const struct source *source, const stru
         to->queues = mem_realloc(to->queues, found.count * sizeof(struct publisher_queue *));
     }
     to->generation = 0;
-    to->queues_count = 0;
-    for (uint32_t i = 0; i < found.count; i++) {
-        if (!m->skip || !m->skip(m->skip_ctx, found.queues[i])) {
-            to->queues[to->queues_count++] = publisher_queue_open(p, found.queues[i]);
-        }
+    to->queues_count = to->delaying = 0;
+    if (add_queues(p, m, &found, false, to) < found.count) {
+        const uint32_t immediate = to->queues_count;
+        add_queues(p, m, &found, true, to);
+        to->delaying = to->queues_count - immediate;
     }
     return found.is_cacheable;
+}
+
+static enum publish_status route_of(const struct cached_route *r, const struct publication *m,
+                                    uint32_t replies, struct publisher_route *route,
+                                    struct session_error *error)
+{
+    *route = (struct publisher_route){
+        .queues = r->queues, .count = r->queues_count, .replies = replies, .delaying = r->delaying};
+    return r->delaying == 0 || publisher_find_delay(m, route, error) ? PUBLISH_OK : PUBLISH_REFUSED;
 }
 
 enum publish_status publisher_route(struct publisher *p, const struct publication *m,
@@ -175,8 +203,7 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
         const bool is_live = slot->generation == p->routes_generation &&
                              slot->version == broker_version(p->service->config.broker);
         if (is_live && is_of(slot, hash, exchange, key)) {
-            *route = (struct publisher_route){.queues = slot->queues, .count = slot->queues_count};
-            return PUBLISH_OK;
+            return route_of(slot, m, 0, route, error);
         }
         if (is_live && p->routes_cap < ROUTES_MOST) {
             routes_resize(p, p->routes_cap * 2);
@@ -196,7 +223,5 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     if (compute(p, &source, m, slot) && can_cache && replies == 0) {
         remember(p, slot, hash, exchange, key);
     }
-    *route =
-        (struct publisher_route){.queues = slot->queues, .count = slot->queues_count, .replies = replies};
-    return PUBLISH_OK;
+    return route_of(slot, m, replies, route, error);
 }

@@ -202,6 +202,11 @@ bool content_find_expiration(struct span raw, struct span *expiration)
     return find_str8(raw, PROPERTY_EXPIRATION, expiration);
 }
 
+bool content_find_message_id(struct span raw, struct span *message_id)
+{
+    return find_str8(raw, PROPERTY_MESSAGE_ID, message_id);
+}
+
 bool content_find_user_id(struct span raw, struct span *user_id)
 {
     return find_str8(raw, PROPERTY_USER_ID, user_id);

@@ -63,6 +63,7 @@ bool content_find_delivery_mode(struct span raw, uint8_t *mode);
 bool content_find_priority(struct span raw, uint8_t *priority);
 bool content_find_reply_to(struct span raw, struct span *reply_to);
 bool content_find_expiration(struct span raw, struct span *expiration);
+bool content_find_message_id(struct span raw, struct span *message_id);
 bool content_find_user_id(struct span raw, struct span *user_id);
 
 // Appends raw properties with `headers` in place of the header table; an empty one removes the property.

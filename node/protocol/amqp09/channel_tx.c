@@ -89,6 +89,8 @@ void channel_tx_publish(struct channel *ch, const struct client_message *m, cons
     tx->messages_count++;
     buf_u32(b, route->count);
     buf_u32(b, route->replies);
+    buf_u32(b, route->delaying);
+    buf_u64(b, (uint64_t)route->delay_ms);
     buf_u8(b, is_returned);
     buf_str32(b, m->exchange);
     buf_str32(b, m->routing_key);
@@ -117,6 +119,8 @@ static void publish_next(struct channel *ch, struct reader *r, struct publisher_
     route->queues += route->count;
     route->count = reader_u32(r);
     route->replies = reader_u32(r);
+    route->delaying = reader_u32(r);
+    route->delay_ms = (int64_t)reader_u64(r);
     const bool is_returned = reader_u8(r) != 0;
     struct client_message in = {0};
     in.exchange = reader_str32(r);

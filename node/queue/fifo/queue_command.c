@@ -28,6 +28,7 @@ static enum rc decode_enqueue(struct reader *r, struct queue_command *out)
         return RC_MALFORMED;
     }
     out->enqueue.size = size > 0 ? (uint32_t)size : 1;
+    out->enqueue.header = span_of(p + sizeof(*e) + e->exchange_len + e->keys_len, e->header_len);
     return RC_OK;
 }
 
@@ -228,7 +229,8 @@ struct queue_publish queue_publish_of(const struct stored_message *m)
                               .header = m->header,
                               .annotations = m->annotations,
                               .body = m->body,
-                              .expiry_ms = -1};
+                              .expiry_ms = -1,
+                              .skips_deduplication = true};
     uint8_t mode;
     p.is_persistent = content_find_delivery_mode(m->header, &mode) && mode == 2;
     p.has_priority = content_find_priority(m->header, &p.priority);
@@ -258,7 +260,10 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
         .version = QUEUE_COMMAND_VERSION,
         .kind = QUEUE_COMMAND_ENQUEUE,
         .flags = (uint16_t)((p->is_persistent ? QUEUE_FLAG_PERSISTENT : 0) |
-                            (p->has_priority ? QUEUE_FLAG_HAS_PRIORITY : 0)),
+                            (p->has_priority ? QUEUE_FLAG_HAS_PRIORITY : 0) |
+                            (p->skips_deduplication ? QUEUE_FLAG_SKIPS_DEDUPLICATION : 0) |
+                            // The leader's node may not have heard of the level yet.
+                            (p->delay_ms > 0 ? QUEUE_FLAG_THIRD_LEVEL : 0)),
         .node = id.node,
         .incarnation = id.incarnation,
         .counter = id.counter,
@@ -267,6 +272,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
     };
     struct queue_enqueue_wire e = {
         .expiry_ms = p->expiry_ms,
+        .delay_ms = p->delay_ms,
         .priority = p->priority,
         .exchange_len = (uint16_t)p->exchange.len,
         .keys_count = (uint16_t)p->routing_keys_count,

@@ -73,13 +73,14 @@ enum queue_command_flag {
     // Set by the leader from CLUSTER_LEVEL_THIRD on. A command without it does exactly what the released version made of
     // it: a message's own TTL is ignored, and nothing is kept that a version 1 snapshot cannot hold.
     QUEUE_FLAG_THIRD_LEVEL = 32,
+    QUEUE_FLAG_SKIPS_DEDUPLICATION = 64,  // ENQUEUE.
 };
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.
 // A key: u16 length, its top bit set if BCC; bytes.
 struct queue_enqueue_wire {
     int64_t expiry_ms;  // Per-message TTL, -1 none.
-    int64_t due_ms;     // Deliver not before; 0 at once.
+    int64_t delay_ms;   // From the stamp until the message is ready; 0: at once.
     uint8_t priority;
     uint8_t reserved;
     uint16_t exchange_len;
@@ -108,6 +109,7 @@ struct queue_command {
         struct {
             struct queue_enqueue_wire fixed;
             uint32_t size;  // header + body, at least 1: what limits count.
+            struct span header;
         } enqueue;
         struct {
             uint32_t consumer, prefetch;

@@ -15,14 +15,15 @@ enum {
     IS_SINGLE_ACTIVE = 16,
     IS_AUTO_DELETE = 32,
     IS_CLASSIC = 64,
-    FLAGS_END = 128,
+    HAS_DEDUPLICATION = 128,  // Its window and its limit follow the flags.
 };
 
 bool queue_settings_have_newer_feature(const struct queue_settings *s)
 {
     return s->has_message_ttl || s->has_consumer_timeout || s->has_disconnected_timeout ||
            s->is_auto_delete || s->dead_lettering != QUEUE_DEAD_LETTER_NONE ||
-           s->retry != QUEUE_RETRY_DISABLED || s->expires_ms != 0 || s->max_priority != 0;
+           s->retry != QUEUE_RETRY_DISABLED || s->expires_ms != 0 || s->max_priority != 0 ||
+           s->deduplication_window_ms != 0;
 }
 
 bool queue_settings_need_third_level(const struct queue_settings *s)
@@ -65,7 +66,12 @@ void queue_settings_write(struct buf *to, const struct queue_settings *s)
                          (s->has_disconnected_timeout ? HAS_DISCONNECTED_TIMEOUT : 0) |
                          (s->has_dead_letter_key ? HAS_DEAD_LETTER_KEY : 0) |
                          (s->is_single_active ? IS_SINGLE_ACTIVE : 0) |
-                         (s->is_auto_delete ? IS_AUTO_DELETE : 0) | (s->is_classic ? IS_CLASSIC : 0)));
+                         (s->is_auto_delete ? IS_AUTO_DELETE : 0) | (s->is_classic ? IS_CLASSIC : 0) |
+                         (s->deduplication_window_ms > 0 ? HAS_DEDUPLICATION : 0)));
+    if (s->deduplication_window_ms > 0) {
+        buf_u64(to, duration_of(s->deduplication_window_ms));
+        buf_u32(to, s->deduplication_max_ids);
+    }
 }
 
 enum rc queue_settings_read(struct reader *r, struct queue_settings *out)
@@ -94,7 +100,12 @@ enum rc queue_settings_read(struct reader *r, struct queue_settings *out)
     out->is_single_active = (flags & IS_SINGLE_ACTIVE) != 0;
     out->is_auto_delete = (flags & IS_AUTO_DELETE) != 0;
     out->is_classic = (flags & IS_CLASSIC) != 0;
-    const bool is_known = flags < FLAGS_END && out->overflow <= QUEUE_OVERFLOW_REJECT_PUBLISH_DLX &&
+    if (flags & HAS_DEDUPLICATION) {
+        out->deduplication_window_ms = read_duration(r);
+        out->deduplication_max_ids = reader_u32(r);
+    }
+    const bool is_known = out->deduplication_max_ids <= QUEUE_DEDUPLICATION_IDS_MAX &&
+                          out->overflow <= QUEUE_OVERFLOW_REJECT_PUBLISH_DLX &&
                           out->dead_lettering <= QUEUE_DEAD_LETTER_AT_LEAST_ONCE &&
                           out->retry <= QUEUE_RETRY_ALL;
     return r->is_bad || !is_known ? RC_MALFORMED : RC_OK;

@@ -88,6 +88,8 @@ void queue_fsm_deinit(struct queue_fsm *f)
     if (f->extra) {
         queue_heap_clear(&f->extra->requeued);
         queue_heap_clear(&f->extra->delayed);
+        queue_schedule_clear(&f->extra->schedule);
+        queue_ids_clear(&f->extra->ids);
         queue_bucket_clear(&f->extra->dead);
         free(f->extra->window);
         free(f->extra);
@@ -235,6 +237,7 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
     }
     queue_settings_release(&f->settings);
     queue_settings_copy(&f->settings, s);
+    queue_dedup_forget(f);
     if (s->dead_lettering == QUEUE_DEAD_LETTER_NONE) {
         queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, queue_dead_drop_all(f));
     }
@@ -268,7 +271,7 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
         }
         return;
     case QUEUE_COMMAND_TICK:
-        queue_fsm_tick(f, c->clock_offset_ms);
+        queue_fsm_tick(f, c->clock_offset_ms, fx);
         return;
     case QUEUE_COMMAND_FORWARDED:
         queue_dead_forwarded(f, c);
@@ -338,6 +341,7 @@ void queue_fsm_check(const struct queue_fsm *f)
         count += b->count;
     }
     assert(extra->delayed.count > 0 || extra->delayed_bytes == 0);
+    assert(extra->schedule.count > 0 || extra->schedule.bytes == 0);
     assert(extra->window_count > 0 || extra->dead_bytes == 0);
     assert(extra->dead.count == 0 || extra->window_count == QUEUE_DEAD_WINDOW);
     assert(extra->window_count == 0 || f->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE);

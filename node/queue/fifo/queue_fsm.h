@@ -8,6 +8,8 @@
 #include "node/base/map.h"
 #include "node/queue/fifo/queue_command.h"
 #include "node/queue/fifo/queue_heap.h"
+#include "node/queue/fifo/queue_ids.h"
+#include "node/queue/fifo/queue_schedule.h"
 
 enum { QUEUE_FSM_VERSION = 1 };
 
@@ -117,6 +119,8 @@ struct queue_extra {
     struct queue_heap requeued;  // Ready messages that are back at their original position; the key is the priority.
     struct queue_heap delayed;   // Messages that wait for a delayed retry; the key is the time when they are due.
     uint64_t delayed_bytes;
+    struct queue_schedule schedule;  // Messages that were published with a delay and are not due yet.
+    struct queue_ids ids;            // For deduplication.
     struct queue_dead_letter *window;  // The oldest dead letters.
     uint32_t window_count, window_cap;
     struct queue_bucket dead;          // The other dead letters. It is empty unless the window is full.
@@ -196,7 +200,7 @@ uint64_t queue_fsm_dead_count(const struct queue_fsm *f);
 uint64_t queue_fsm_live_count(const struct queue_fsm *f);  // The messages whose log entries are still needed.
 uint64_t queue_fsm_persistent_count(const struct queue_fsm *f);  // Those of them that are not transient.
 bool queue_fsm_has_consumers(const struct queue_fsm *f);  // That are not cancelled.
-// The queue's time at which a tick will expire a message or end a delay; INT64_MAX if none will.
+// The queue's time at which a tick will expire a message, end a delay or forget the last id; INT64_MAX if none will.
 int64_t queue_fsm_due(const struct queue_fsm *f);
 
 struct queue_fsm_session *queue_fsm_session_find(const struct queue_fsm *f, struct queue_session_id id);

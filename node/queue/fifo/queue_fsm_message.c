@@ -30,7 +30,9 @@ void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t
 
 uint64_t queue_fsm_live_count(const struct queue_fsm *f)
 {
-    return f->ready_count + f->unacked_count + queue_fsm_extra(f)->delayed.count + queue_fsm_dead_count(f);
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    return f->ready_count + f->unacked_count + extra->delayed.count + extra->schedule.count +
+           queue_fsm_dead_count(f);
 }
 
 uint64_t queue_fsm_persistent_count(const struct queue_fsm *f)
@@ -73,7 +75,8 @@ static int64_t four_fifths(int64_t limit)
     return limit < 0 ? limit : limit / 5 * 4 + limit % 5 * 4 / 5;
 }
 
-// Unacknowledged messages do not count. Dead letters do if the queue has promised to keep them.
+// Unacknowledged messages do not count. Dead letters do if the queue has promised to keep them. Messages
+// with a delay do if the queue refuses publishes, because it cannot refuse them later.
 static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_bytes)
 {
     uint64_t count = f->ready_count, bytes = f->ready_bytes;
@@ -81,6 +84,10 @@ static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_b
         const bool keeps_dead = f->settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE;
         count += f->extra->delayed.count + (keeps_dead ? queue_fsm_dead_count(f) : 0);
         bytes += f->extra->delayed_bytes + (keeps_dead ? f->extra->dead_bytes : 0);
+        if (f->settings.overflow != QUEUE_OVERFLOW_DROP_HEAD) {
+            count += f->extra->schedule.count;
+            bytes += f->extra->schedule.bytes;
+        }
     }
     return exceeds(max_length, count) || exceeds(max_bytes, bytes);
 }
@@ -111,8 +118,10 @@ static bool refuses(const struct queue_fsm *f, uint64_t size)
     if (!s->is_classic) {
         return f->is_rejecting;
     }
-    return s->overflow != QUEUE_OVERFLOW_DROP_HEAD && (exceeds(s->max_length, f->ready_count + 1) ||
-                                                       exceeds(s->max_length_bytes, f->ready_bytes + size));
+    const struct queue_schedule *later = &queue_fsm_extra(f)->schedule;
+    return s->overflow != QUEUE_OVERFLOW_DROP_HEAD &&
+           (exceeds(s->max_length, f->ready_count + later->count + 1) ||
+            exceeds(s->max_length_bytes, f->ready_bytes + later->bytes + size));
 }
 
 // ---- in ----
@@ -129,9 +138,8 @@ static uint32_t priority_of(const struct queue_settings *s, const struct queue_c
 }
 
 // Returns 0 for a message without a TTL.
-static uint64_t deadline_of(const struct queue_fsm *f, const struct queue_command *c)
+static uint64_t deadline_of(const struct queue_fsm *f, int64_t ttl)
 {
-    int64_t ttl = f->is_third_level ? c->enqueue.fixed.expiry_ms : -1;
     if (f->settings.has_message_ttl && (ttl < 0 || f->settings.message_ttl_ms < ttl)) {
         ttl = f->settings.message_ttl_ms;
     }
@@ -158,9 +166,32 @@ static struct queue_terms terms_of(const struct queue_fsm *f, uint32_t priority,
                                 .level = (f->is_third_level ? priority + 1 : 0) & 0x1ff};
 }
 
+void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms,
+                          struct queue_effects *fx)
+{
+    const uint64_t deadline = deadline_of(f, ttl_ms);
+    f->may_expire = deadline != 0 || (f->may_expire && queue_fsm_live_count(f) > 0);
+    const struct queue_returned m = {.ref = ref, .terms = terms_of(f, priority, deadline)};
+    // A checkout would do the same, but only after a bucket was allocated for this one message.
+    if (f->ready_count == 0 && queue_consumer_offer(f, m, fx)) {
+        return;
+    }
+    queue_ready_push(&f->ready, priority, ref, deadline);
+    f->ready_count++;
+    f->ready_bytes += queue_fsm_size(f, ref);
+}
+
 bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
                        struct queue_effects *fx)
 {
+    struct queue_id id;
+    const enum queue_dedup_verdict verdict =
+        f->settings.deduplication_window_ms > 0 ? queue_dedup_check(f, c, &id) : QUEUE_DEDUP_EXEMPT;
+    if (verdict == QUEUE_DEDUP_DUPLICATE || verdict == QUEUE_DEDUP_FULL) {
+        const bool is_duplicate = verdict == QUEUE_DEDUP_DUPLICATE;
+        queue_fsm_count_drops(f, is_duplicate ? QUEUE_DROP_DUPLICATE : QUEUE_DROP_DEDUPLICATION_FULL, 1);
+        return is_duplicate;
+    }
     const uint32_t size = f->settings.is_classic ? c->enqueue.fixed.body_len : c->enqueue.size;
     if (refuses(f, size)) {
         if (f->settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX &&
@@ -171,18 +202,20 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
         }
         return false;
     }
-    const uint64_t deadline = deadline_of(f, c);
-    f->may_expire = deadline != 0 || (f->may_expire && queue_fsm_live_count(f) > 0);
-    const uint32_t priority = priority_of(&f->settings, c);
-    const struct queue_returned m = {.ref = admit(f, index, c, size),
-                                     .terms = terms_of(f, priority, deadline)};
-    // A checkout would do the same, but only after a bucket was allocated for this one message.
-    if (f->ready_count == 0 && queue_consumer_offer(f, m, fx)) {
-        return true;
+    if (verdict == QUEUE_DEDUP_NEW) {
+        queue_ids_push(&queue_fsm_make_extra(f)->ids, id);
     }
-    queue_ready_push(&f->ready, priority, m.ref, deadline);
-    f->ready_count++;
-    f->ready_bytes += size;
+    if (f->extra && f->extra->schedule.count > 0) {
+        queue_fsm_release_due(f, fx);
+    }
+    const queue_ref ref = admit(f, index, c, size);
+    const uint32_t priority = priority_of(&f->settings, c);
+    const int64_t ttl_ms = f->is_third_level ? c->enqueue.fixed.expiry_ms : -1;
+    if (f->is_third_level && c->enqueue.fixed.delay_ms > 0) {
+        queue_fsm_schedule(f, ref, priority, ttl_ms, c->enqueue.fixed.delay_ms);
+    } else {
+        queue_fsm_make_ready(f, ref, priority, ttl_ms, fx);
+    }
     return true;
 }
 
@@ -312,7 +345,7 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
 
 uint64_t queue_fsm_purge(struct queue_fsm *f)
 {
-    uint64_t count = f->ready_count + queue_dead_drop_all(f);
+    uint64_t count = f->ready_count + queue_dead_drop_all(f) + queue_fsm_unschedule(f, NULL, NULL);
     if (f->extra) {
         count += f->extra->delayed.count;
         while (f->extra->delayed.count > 0) {
@@ -331,6 +364,12 @@ uint64_t queue_fsm_purge(struct queue_fsm *f)
     }
     queue_fsm_count_drops(f, QUEUE_DROP_PURGED, count);
     return count;
+}
+
+static bool is_transient_ref(void *ctx, queue_ref ref)
+{
+    (void)ctx;
+    return (ref & QUEUE_REF_TRANSIENT) != 0;
 }
 
 static void drop_transient(struct queue_fsm *f)
@@ -356,6 +395,7 @@ static void drop_transient(struct queue_fsm *f)
         queue_fsm_push_requeued(f, queue_heap_pop(&requeued));
     }
     queue_dead_drop_transient(f);
+    queue_fsm_unschedule(f, is_transient_ref, NULL);
 }
 
 void queue_fsm_restart(struct queue_fsm *f)
@@ -370,5 +410,6 @@ void queue_fsm_restart(struct queue_fsm *f)
         queue_fsm_count_drops(f, QUEUE_DROP_TRANSIENT, f->transient_count);
         drop_transient(f);
     }
+    queue_dedup_drop_transient(f);
     assert(f->transient_count == 0);
 }

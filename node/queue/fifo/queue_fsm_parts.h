@@ -3,6 +3,10 @@
 #pragma once
 #include "node/queue/fifo/queue_fsm.h"
 
+// Added to a period that must not end early. Stamps are rounded down, and each leader's clock is up to a
+// millisecond off the wall clock from which it was set.
+enum { QUEUE_CLOCK_MARGIN_MS = 3 };
+
 struct queue_effect *queue_effect_push(struct queue_effects *fx, enum queue_effect_kind kind);  // NULL if fx is.
 void queue_effect_applied(struct queue_effects *fx, struct queue_fsm_session *s);
 
@@ -10,6 +14,8 @@ void queue_effect_applied(struct queue_effects *fx, struct queue_fsm_session *s)
 struct queue_extra *queue_fsm_make_extra(struct queue_fsm *f);
 void queue_fsm_count_drops(struct queue_fsm *f, enum queue_drop reason, uint64_t count);
 bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx);  // False: refused.
+// Puts a message at the end of its priority and starts its TTL. `ttl_ms` is its own, or -1.
+void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms, struct queue_effects *fx);
 bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out);  // Off the ready list, in delivery order.
 bool queue_fsm_is_requeued_next(const struct queue_fsm *f);  // Once `returns` is empty, the heap comes before the buckets.
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref);                   // The message is gone for good.
@@ -24,11 +30,26 @@ uint64_t queue_fsm_purge(struct queue_fsm *f);  // Returns how many messages wen
 void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index);
 uint64_t queue_fsm_deadline(const struct queue_fsm *f, int64_t ttl_ms);  // From now on; 0 if it is too far away.
 void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms);         // No message lives longer than that from now on.
-void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms);
+void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_effects *fx);
 bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed);  // False: no delay applies.
 
 // queue_fsm_remove.c
 void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx);
+
+// queue_fsm_schedule.c
+void queue_fsm_schedule(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms, int64_t delay_ms);
+int64_t queue_fsm_schedule_due(const struct queue_fsm *f);                  // Of the first; INT64_MAX if there is none.
+void queue_fsm_release_due(struct queue_fsm *f, struct queue_effects *fx);  // f->extra must exist.
+// Drops the scheduled messages that are chosen, or all if `is_chosen` is NULL. Returns how many.
+uint64_t queue_fsm_unschedule(struct queue_fsm *f, bool (*is_chosen)(void *ctx, queue_ref ref), void *ctx);
+
+// queue_fsm_dedup.c
+enum queue_dedup_verdict { QUEUE_DEDUP_EXEMPT, QUEUE_DEDUP_NEW, QUEUE_DEDUP_DUPLICATE, QUEUE_DEDUP_FULL };
+// For a queue with a window. If the message is new and the queue takes it, the caller remembers `id`.
+enum queue_dedup_verdict queue_dedup_check(struct queue_fsm *f, const struct queue_command *c, struct queue_id *id);
+void queue_dedup_forget(struct queue_fsm *f);        // Removes ids that the window no longer covers.
+int64_t queue_dedup_due(const struct queue_fsm *f);  // When that holds for all of them; INT64_MAX if there are none.
+void queue_dedup_drop_transient(struct queue_fsm *f);
 
 // queue_fsm_dead.c
 void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death);  // Dead-letters it or drops it.
@@ -41,6 +62,21 @@ void queue_dead_drop_transient(struct queue_fsm *f);
 // Returns false, and writes nothing, if there is no such state.
 bool queue_extra_encode(const struct queue_fsm *f, struct buf *to);
 MUST_USE enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in);  // After the version 1 part.
+
+// queue_fsm_snapshot_lists.c
+enum { QUEUE_TAG_SCHEDULED = 4, QUEUE_TAG_IDS = 5 };  // The other tags are in queue_fsm_snapshot.c.
+struct queue_lists {
+    struct queue_scheduled *scheduled;
+    size_t scheduled_count, scheduled_at;
+    struct queue_ids ids;
+    uint32_t ids_at;
+};
+void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to);
+bool queue_lists_chunk(struct queue_lists *l, struct buf *to);  // False: nothing was left to write.
+uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc);
+void queue_lists_free(struct queue_lists *l);
+MUST_USE enum rc queue_lists_restore_scheduled(struct queue_fsm *f, struct reader *in);  // Behind the tag.
+MUST_USE enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in);
 
 // queue_fsm_consumer.c
 struct queue_fsm_consumer *queue_consumer_add(struct queue_fsm *f, struct queue_fsm_session *s, uint32_t id,

@@ -62,6 +62,11 @@ static bool take_delayed(void *ctx, queue_ref ref)
     return true;
 }
 
+static bool is_scheduled_chosen(void *ctx, queue_ref ref)
+{
+    return is_chosen(ctx, ref);
+}
+
 // The items that stay are pushed again in place: a push never writes beyond the item that was just read.
 static void filter_heap(struct removal *r, struct queue_heap *h, bool (*take)(void *ctx, queue_ref ref))
 {
@@ -107,6 +112,7 @@ void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct
     if (f->extra) {
         filter_heap(&r, &f->extra->requeued, take_ready);
         filter_heap(&r, &f->extra->delayed, take_delayed);
+        r.removed += (uint32_t)queue_fsm_unschedule(f, is_scheduled_chosen, &r);
     }
     queue_ready_filter(&f->ready, r.count - r.removed, take_ready, &r);
     f->has_more = f->has_more && f->ready_count > 0;

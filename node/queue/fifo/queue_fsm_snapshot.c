@@ -5,6 +5,7 @@
 // sessions, consumers, unsettled and returned messages, big sizes. Chunks of a snapshot: u8 tag; PART: bytes
 // of the rest, to be joined; READY: u32 priority, u32 count, references. Ready chunks of a priority come in
 // order, the rest last. READY_WORDS is as READY, with a word behind each reference; its priority may be DEAD_LETTERS.
+// Delayed messages and remembered ids have chunks of their own (queue_fsm_snapshot_lists.c).
 //
 // The rest starts with its version. Version 2 is the whole of version 1 as a string, then what queue_fsm_snapshot_extra.c
 // writes. It is used only when there is such state, so a queue stays readable by older nodes while the cluster has any.
@@ -23,6 +24,7 @@ struct queue_snapshot {
     size_t rest_at;
     struct buf others;    // queue_ref of every message that is not in a run, for the live set.
     struct buf pinned;    // struct live_range: entries that scans still need, which may be live anyway.
+    struct queue_lists lists;
 };
 
 static void encode_settings(const struct queue_fsm *f, struct buf *to)
@@ -186,6 +188,7 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f)
     }
     buf_deinit(&extra);
     collect_refs(f, &s->others);
+    queue_lists_freeze(f, &s->lists);
     return s;
 }
 
@@ -225,6 +228,9 @@ bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to)
     if (s->runs_at < s->runs.len) {
         return write_runs(s, to);
     }
+    if (queue_lists_chunk(&s->lists, to)) {
+        return true;
+    }
     size_t n = s->rest.len - s->rest_at;
     if (n > PART_BYTES) {
         n = PART_BYTES;
@@ -241,6 +247,7 @@ void queue_snapshot_free(struct queue_snapshot *s)
     buf_deinit(&s->rest);
     buf_deinit(&s->others);
     buf_deinit(&s->pinned);
+    queue_lists_free(&s->lists);
     free(s);
 }
 
@@ -287,6 +294,7 @@ void queue_snapshot_live(struct queue_snapshot *s, struct buf *out)
         add_index(&ranges, queue_ref_index(ref));
     }
     buf_span_bytes(&ranges, buf_span(&s->pinned));
+    queue_schedule_indexes(s->lists.scheduled, s->lists.scheduled_count, add_index, &ranges);
     size_t count = ranges.len / sizeof(struct live_range);
     if (count > 0) {
         qsort(ranges.ptr, count, sizeof(struct live_range), by_first);
@@ -316,7 +324,8 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
                  f->nodes_count * 24ull;
     const struct queue_extra *extra = queue_fsm_extra(f);
     n += (f->may_expire ? f->ready_count * 8 : 0) + extra->requeued.count * 24ull + extra->delayed.count * 32ull +
-         queue_fsm_dead_count(f) * 16;
+         queue_fsm_dead_count(f) * 16 + extra->schedule.count * sizeof(struct queue_scheduled) +
+         extra->ids.count * sizeof(struct queue_id);
     if (f->busy) {
         n += f->busy->sessions_count * 80ull + f->busy->consumers_count * 80ull;
     }
@@ -326,7 +335,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
 uint64_t queue_fsm_digest(struct queue_fsm *f)
 {
     struct queue_snapshot *s = queue_fsm_freeze(f);
-    uint32_t rest = crc32c(0, s->rest.ptr, s->rest.len), ready = 0;
+    uint32_t rest = crc32c(0, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, 0);
     struct queue_run run;
     for (size_t at = 0; at < s->runs.len; at += sizeof(run)) {
         memcpy(&run, s->runs.ptr + at, sizeof(run));
@@ -382,6 +391,10 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return restore_ready(r, &in, false);
     case TAG_READY_WORDS:
         return restore_ready(r, &in, true);
+    case QUEUE_TAG_SCHEDULED:
+        return queue_lists_restore_scheduled(r->fsm, &in);
+    case QUEUE_TAG_IDS:
+        return queue_lists_restore_ids(r->fsm, &in);
     case TAG_PART:
         buf_span_bytes(&r->rest, reader_span(&in, reader_left(&in)));
         return RC_OK;
@@ -560,6 +573,11 @@ static void count_messages(struct queue_fsm *f)
     queue_runs_release(&runs);
     for (uint32_t i = 0; i < f->returns.count; i++) {
         f->ready_bytes += queue_fsm_size(f, queue_returns_at(&f->returns, i)->ref);
+    }
+    for (size_t i = 0; i < extra->schedule.count; i++) {
+        const queue_ref ref = extra->schedule.items[i].ref;
+        f->extra->schedule.bytes += queue_fsm_size(f, ref);
+        f->transient_count += (ref & QUEUE_REF_TRANSIENT) != 0;
     }
     collect_refs(f, &others);
     for (struct reader refs = reader_of(buf_span(&others)); reader_left(&refs) > 0;) {

@@ -57,7 +57,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
     buf_u8(to, f->has_had_consumer);
     buf_u8(to, f->is_abandoned);
     buf_u64(to, (uint64_t)extra->clock_offset_ms);
-    static_assert(sizeof(extra->counters) == 13 * sizeof(uint64_t), "a new counter needs a new version");
+    static_assert(sizeof(extra->counters) == 15 * sizeof(uint64_t), "a new counter needs a new version");
     buf_bytes(to, &extra->counters, sizeof(extra->counters));
     put_heap(to, &extra->requeued);
     put_heap(to, &extra->delayed);
@@ -70,7 +70,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
         put_busy(to, f->busy);
     }
     for (size_t at = start; at < to->len; at++) {
-        if (to->ptr[at] != 0) {
+        if (to->ptr[at] != 0 || extra->schedule.count > 0) {
             return true;
         }
     }

@@ -115,7 +115,7 @@ static void expire_bucket(struct queue_fsm *f, const struct queue_bucket *b, uin
     }
 }
 
-void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms)
+void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_effects *fx)
 {
     if (!f->extra && clock_offset_ms != 0) {
         queue_fsm_make_extra(f);
@@ -128,6 +128,8 @@ void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms)
             extra->delayed_bytes -= queue_fsm_size(f, m.ref);
             queue_fsm_push_returned(f, m);
         }
+        queue_fsm_release_due(f, fx);
+        queue_dedup_forget(f);
     }
     queue_fsm_expire_head(f, 0);
     while (extra && extra->requeued.count > 0 &&
@@ -149,6 +151,9 @@ int64_t queue_fsm_due(const struct queue_fsm *f)
 {
     const struct queue_extra *extra = queue_fsm_extra(f);
     int64_t due = extra->delayed.count > 0 ? (int64_t)extra->delayed.items[0].key : INT64_MAX;
+    if (f->extra) {
+        due = sooner(sooner(due, (uint64_t)queue_fsm_schedule_due(f)), (uint64_t)queue_dedup_due(f));
+    }
     if (!f->may_expire) {
         return due;
     }

@@ -75,6 +75,15 @@ static void add_returned(const struct builder *b, struct queue_returned m, enum 
                                  .state = state & 0xff});
 }
 
+static void add_scheduled(const struct builder *b, struct queue_scheduled m)
+{
+    const uint64_t due = m.due_ms, ttl = m.ttl_ms;
+    add(b, (struct queue_viewed){.ref = m.ref,
+                                 .expires_at = ttl == QUEUE_SCHEDULE_NO_TTL ? 0 : due + ttl,
+                                 .due_at = due & QUEUE_TIME_MAX,
+                                 .state = QUEUE_IS_DELAYED});
+}
+
 static struct queue_viewed viewed_at(const struct queue_chunk *c, uint32_t at, enum queue_message_state state)
 {
     // The word of a dead letter is its death, not a deadline.
@@ -140,6 +149,9 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
     }
     for (uint32_t i = 0; i < extra->delayed.count; i++) {
         add_returned(&b, extra->delayed.items[i].message, QUEUE_IS_DELAYED, extra->delayed.items[i].key);
+    }
+    for (size_t i = 0; i < extra->schedule.count; i++) {
+        add_scheduled(&b, extra->schedule.items[i]);
     }
     for (uint32_t i = 0; i < extra->window_count; i++) {
         add(&b, (struct queue_viewed){.ref = extra->window[i].ref, .state = QUEUE_IS_DEAD_LETTER});

@@ -430,7 +430,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .unacked = f->unacked_count,
         .consumers = consumers,
         .active_consumers = f->settings.is_single_active && !f->settings.is_classic && consumers > 0 ? 1 : consumers,
-        .delayed = queue_fsm_extra(f)->delayed.count,
+        .delayed = queue_fsm_extra(f)->delayed.count + queue_fsm_extra(f)->schedule.count,
         .dead_letters = queue_fsm_dead_count(f),
         .counters = queue_fsm_extra(f)->counters,
         .ready_bytes = f->ready_bytes,

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+// The delayed messages and the remembered ids in a snapshot (queue_fsm_snapshot.c).
+//
+// Both lists can be long, so they have chunks of their own: a tag, and then whole items as they lie in
+// memory.
+#include "node/base/crc32c.h"
+#include "node/queue/fifo/queue_fsm_parts.h"
+#include <stdlib.h>
+
+enum { ITEMS_PER_CHUNK = (LIMIT_SNAPSHOT_CHUNK_BYTES - 64) / sizeof(struct queue_id) };
+static_assert(sizeof(struct queue_scheduled) <= sizeof(struct queue_id), "both kinds of chunk fit");
+
+void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to)
+{
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    *to = (struct queue_lists){.scheduled_count = extra->schedule.count};
+    if (to->scheduled_count > 0) {
+        const size_t bytes = to->scheduled_count * sizeof(*to->scheduled);
+        to->scheduled = memcpy(mem_alloc(bytes), extra->schedule.items, bytes);
+    }
+    queue_ids_freeze(&extra->ids, &to->ids);
+}
+
+void queue_lists_free(struct queue_lists *l)
+{
+    free(l->scheduled);
+    queue_ids_clear(&l->ids);
+}
+
+bool queue_lists_chunk(struct queue_lists *l, struct buf *to)
+{
+    if (l->scheduled_at < l->scheduled_count) {
+        const size_t left = l->scheduled_count - l->scheduled_at;
+        const size_t count = left < ITEMS_PER_CHUNK ? left : ITEMS_PER_CHUNK;
+        buf_u8(to, QUEUE_TAG_SCHEDULED);
+        buf_bytes(to, l->scheduled + l->scheduled_at, count * sizeof(*l->scheduled));
+        l->scheduled_at += count;
+        return true;
+    }
+    if (l->ids_at == l->ids.count) {
+        return false;
+    }
+    buf_u8(to, QUEUE_TAG_IDS);
+    for (size_t n = 0; n < ITEMS_PER_CHUNK && l->ids_at < l->ids.count; n++) {
+        buf_bytes(to, queue_ids_at(&l->ids, l->ids_at++), sizeof(struct queue_id));
+    }
+    return true;
+}
+
+uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc)
+{
+    if (l->scheduled_count > 0) {
+        crc = crc32c(crc, l->scheduled, l->scheduled_count * sizeof(*l->scheduled));
+    }
+    for (uint32_t i = 0; i < l->ids.count; i++) {
+        crc = crc32c(crc, queue_ids_at(&l->ids, i), sizeof(struct queue_id));
+    }
+    return crc;
+}
+
+enum rc queue_lists_restore_scheduled(struct queue_fsm *f, struct reader *in)
+{
+    struct queue_scheduled m;
+    while (reader_left(in) >= sizeof(m)) {
+        memcpy(&m, reader_take(in, sizeof(m)), sizeof(m));
+        if (queue_ref_index(m.ref) == 0) {
+            return RC_MALFORMED;
+        }
+        queue_schedule_push(&queue_fsm_make_extra(f)->schedule, m);
+    }
+    return reader_end(in);
+}
+
+enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in)
+{
+    struct queue_id id;
+    while (reader_left(in) >= sizeof(id)) {
+        memcpy(&id, reader_take(in, sizeof(id)), sizeof(id));
+        if (id.taken_at > QUEUE_TIME_MAX || queue_fsm_extra(f)->ids.count == QUEUE_DEDUPLICATION_IDS_MAX) {
+            return RC_MALFORMED;
+        }
+        queue_ids_push(&queue_fsm_make_extra(f)->ids, id);
+    }
+    return reader_end(in);
+}

@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+// The header x-delay (docs/delayed-messages.md). It is looked at only if the route has a queue that delays.
+#include "node/session/publisher_parts.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp09/table.h"
+
+enum { PRECONDITION_FAILED = 406 };
+static const char *const DELAY_HEADER = "x-delay";
+static const int64_t DELAY_MAX_MS = 315360000000;  // Ten years, as for a TTL.
+
+// Values beyond the maximum are not read exactly.
+static bool read_digits(struct span text, int64_t *out)
+{
+    const size_t first = text.len > 0 && (text.ptr[0] == '+' || text.ptr[0] == '-');
+    int64_t value = 0;
+    for (size_t at = first; at < text.len; at++) {
+        if (text.ptr[at] < '0' || text.ptr[at] > '9') {
+            return false;
+        }
+        value = value <= DELAY_MAX_MS ? value * 10 + (text.ptr[at] - '0') : value;
+    }
+    *out = first > 0 && text.ptr[0] == '-' ? -value : value;
+    return text.len > first;
+}
+
+// Rounds up, so that the message is not early. Returns false for a NaN and beyond the maximum.
+static bool read_real(double value, int64_t *out)
+{
+    if (!(value <= (double)DELAY_MAX_MS)) {
+        return false;
+    }
+    const int64_t whole = value > 0 ? (int64_t)value : 0;
+    *out = whole + ((double)whole < value);
+    return true;
+}
+
+static bool read_delay(const struct table_value *v, int64_t *out)
+{
+    switch (v->type) {
+    case TABLE_VOID:
+        *out = 0;
+        return true;
+    case TABLE_STRING:
+        return read_digits(v->bytes, out);
+    case TABLE_F32:
+        return read_real(v->f32, out);
+    case TABLE_F64:
+        return read_real(v->f64, out);
+    case TABLE_DECIMAL: {
+        double divisor = 1;
+        for (int i = 0; i < v->decimal.scale; i++) {
+            divisor *= 10;
+        }
+        return read_real((int32_t)v->decimal.digits / divisor, out);
+    }
+    default:
+        return table_value_integer(v, out);
+    }
+}
+
+static bool refuse_value(const struct table_value *v, struct session_error *error)
+{
+    struct buf text = {0};
+    table_value_print(v, &text);
+    session_refuse(error, PRECONDITION_FAILED,
+                   "invalid header '%s': expected a number of milliseconds up to %lld, got %.*s",
+                   DELAY_HEADER, (long long)DELAY_MAX_MS, text.len < 64 ? (int)text.len : 64,
+                   (const char *)text.ptr);
+    buf_deinit(&text);
+    return false;
+}
+
+bool publisher_find_delay(const struct publication *m, struct publisher_route *route,
+                          struct session_error *error)
+{
+    struct table_value v;
+    int64_t delay = 0;
+    if (!table_find(m->headers, DELAY_HEADER, &v)) {
+        return true;
+    }
+    // Nobody could be told that a dead letter was refused, so it goes on without a delay that it cannot have.
+    const bool is_dead_letter = m->message.annotations.len > 0;
+    if (!read_delay(&v, &delay) || delay > DELAY_MAX_MS) {
+        return is_dead_letter || refuse_value(&v, error);
+    }
+    for (uint32_t i = route->count - route->delaying; delay > 0 && !is_dead_letter && i < route->count; i++) {
+        if (queue_type_traits(route->queues[i]->type)->is_log) {
+            return session_refuse(error, PRECONDITION_FAILED,
+                                  "cannot delay a message for stream '%.*s': streams do not support '%s'",
+                                  SPAN_TEXT(route->queues[i]->name), DELAY_HEADER);
+        }
+    }
+    route->delay_ms = delay > 0 ? delay : 0;
+    return true;
+}
+
+// A negative x-delay tells consumers that the message was delayed, and keeps it from being delayed again.
+void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct buf *properties)
+{
+    struct span headers = {0}, key;
+    (void)content_find_headers(m->header, &headers);  // It is there, because it holds the delay.
+    struct buf table = {0};
+    struct table_value v;
+    for (struct table_reader entries = table_reader_of(headers); table_next(&entries, &key, &v);) {
+        if (span_equal(key, span_str(DELAY_HEADER))) {
+            const bool is_signed = v.type == TABLE_I8 || v.type == TABLE_I16 || v.type == TABLE_I64;
+            const enum table_type wide_enough = delay_ms <= INT32_MAX ? TABLE_I32 : TABLE_I64;
+            v = (struct table_value){.type = is_signed ? v.type : wide_enough, .i = -delay_ms};
+        }
+        table_put(&table, key, &v);
+    }
+    content_put_with_headers(properties, m->header, buf_span(&table));
+    buf_deinit(&table);
+    m->header = buf_span(properties);
+    m->delay_ms = delay_ms;
+}
