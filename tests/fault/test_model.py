@@ -151,6 +151,7 @@ class Run:
             client.send(0, "connection.close", reply_code=200)
             client.wait(lambda: client.is_closed, "connection.close-ok")
         elif how == "cut":
+            client.is_reading = False  # An answer to the broker would continue the frame that is cut off.
             del client.output[self.random.randint(0, len(client.output)):]
         client.flush()
         if how == "reset":

@@ -158,7 +158,9 @@ class Client:
         elif kind == 3 and self.delivery:
             (channel, tag), self.delivery = self.delivery, None
             channel.held[tag] = struct.unpack_from(">Q", payload)[0]
-            self.model.check_delivery(channel.held[tag], self.properties)
+            # A client that was not reading sees deliveries that its channel's end has since given back.
+            if not channel.is_closing:
+                self.model.check_delivery(channel.held[tag], self.properties)
 
     def on_method(self, number: int, name: str, values: dict[str, Any]) -> None:
         assert name not in ("connection.close", "basic.return", "basic.cancel"), (name, values)
