@@ -25,7 +25,7 @@ test-programs: $(B)/sim
 
 # ---- load ----------------------------------------------------------------------------------------------------
 $(eval $(call archive_rule,tests/tools))
-LOAD_LIBS := $(B)/lib/tests-tools.a $(foreach d,proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
+LOAD_LIBS := $(B)/lib/tests-tools.a $(foreach d,node/perf proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
 $(B)/warren-load: $(LOAD_LIBS)
 	$(CC) $(LDFLAGS_ALL) -o $@ -Wl,--whole-archive $(B)/lib/tests-tools.a -Wl,--no-whole-archive $(LOAD_LIBS) $(LIBS_ALL)
 test-programs: $(B)/warren-load
@@ -84,4 +84,4 @@ bench: all
 	@mkdir -p $(B)/bench-data && $(B)/tests/bench/bench_wal $(B)/bench-data && rm -rf $(B)/bench-data
 	@$(B)/tests/bench/bench_peer && $(B)/tests/bench/bench_amqp09
 	@export WARREN_BUILD=$(abspath $(B)) WARREN_CLUSTER_DIR=$(abspath $(B))/bench-cluster; \
-	  deploy/local-cluster up 3 && $(B)/warren-load --port 5672 --seconds 10; deploy/local-cluster down
+	  deploy/local-cluster up 3 && $(B)/warren-perf -qq -s 1000 -c 1000 -q 1000 -z 10; deploy/local-cluster down

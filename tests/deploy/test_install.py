@@ -23,6 +23,7 @@ def prefix(tmp_path_factory):
 def test_the_installed_programs_print_the_version(prefix):
     version = re.match(r"warren (\d+\.\d+\.\d+) ", run(prefix / "bin/warren", "--version"))[1]
     assert version in run(prefix / "bin/warrenctl", "--version")
+    assert version in run(prefix / "bin/warren-perf", "--version")
     assert "list_queues" in run(prefix / "lib/warren/bin/rabbitmqctl", "help")
     run(prefix / "bin/warren", "--check-config", prefix / "share/doc/warren/warren.conf")
 

@@ -2,6 +2,7 @@
 // Inside of warren-load: what its files share. One thread, one poll loop, any number of connections.
 #pragma once
 #include "node/base/buf.h"
+#include "node/perf/histogram.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/method.h"
@@ -14,7 +15,6 @@ enum {
     BODY_HEAD_BYTES = 24,      // Time of publishing, producer, number: each a big-endian u64.
     OUTPUT_BYTES = 256 << 10,  // A producer adds nothing while more than this waits for its socket.
     PATTERN_BYTES = 64 << 10,  // Bodies repeat it, from a place that depends on their number.
-    HISTOGRAM_BUCKETS = 64 * 64,
 };
 
 struct options {
@@ -38,13 +38,6 @@ struct options {
     bool is_backlog;       // Nothing is consumed before everything is confirmed and a line came on standard input.
     bool is_every_second;  // Prints a line every second.
 };
-
-struct histogram {
-    uint64_t count[HISTOGRAM_BUCKETS];  // Logarithmic in microseconds, 64 steps per doubling.
-    uint64_t max_us, total;
-};
-void histogram_add(struct histogram *h, uint64_t ns);
-double histogram_quantile_ms(const struct histogram *h, double q);
 
 struct totals {
     uint64_t published, confirmed, nacked, consumed, redelivered, duplicates, corrupt, disordered, held;

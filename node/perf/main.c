@@ -1,0 +1,165 @@
+// SPDX-License-Identifier: Apache-2.0
+// warren-perf: sets up the queues and the clients, runs the load, and cleans up (docs/performance.md).
+#include "node/base/env.h"
+#include "node/base/mem.h"
+#include "node/perf/perf.h"
+#include <poll.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define SECOND_NS 1000000000ull
+enum { OUTPUT_BYTES = 256 << 10 };  // What a producer writes at a time.
+
+static volatile sig_atomic_t is_interrupted;
+
+static void on_signal(int number)
+{
+    is_interrupted = number;
+}
+
+static uint64_t least(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+// Connects the `index`th client of its kind. It takes the URIs and the queues in turn.
+static void connect_client(struct perf_client *c, struct perf_run *run, uint64_t index)
+{
+    const struct perf_options *o = run->options;
+    *c = (struct perf_client){.run = run, .uri = &o->uris[index % o->uris_count]};
+    perf_connect(c);
+}
+
+static void name_queue(char *name, const struct perf_run *run, uint64_t index)
+{
+    const struct perf_options *o = run->options;
+    const int len = o->queue ? snprintf(name, PERF_NAME_BYTES, "%s", o->queue)
+                             : snprintf(name, PERF_NAME_BYTES, "warren-perf-%08x", run->id);
+    if (o->queues > 1) {
+        snprintf(name + len, PERF_NAME_BYTES - (size_t)len, "-%u", (unsigned)(index % o->queues + 1));
+    }
+}
+
+// Each queue is declared through the node that its first producer uses, which then leads it.
+static void for_each_queue(struct perf_run *run, void (*action)(struct perf_client *c, const char *queue))
+{
+    const struct perf_options *o = run->options;
+    for (uint64_t first = 0; first < least(o->uris_count, o->queues); first++) {
+        struct perf_client c;
+        connect_client(&c, run, first);
+        for (uint64_t i = first; i < o->queues; i += o->uris_count) {
+            name_queue(c.queue, run, i);
+            action(&c, c.queue);
+        }
+        perf_disconnect(&c);
+    }
+}
+
+// Publishes what the window, the count and the rate allow. Returns when to go on, once the output is written.
+static uint64_t produce(struct perf_client *c, uint64_t began_ns)
+{
+    const struct perf_options *o = c->run->options;
+    uint64_t until = o->publish_limit ? o->publish_limit : UINT64_MAX;
+    until = o->confirm ? least(until, c->first_unconfirmed + o->confirm) : until;
+    if (c->out.len > 0 || c->sent >= until) {
+        return c->out.len > 0 ? 0 : UINT64_MAX;
+    }
+    perf_stamp(c->run);
+    const double interval_ns = o->rate ? (double)SECOND_NS / (double)o->rate : 0;
+    if (o->rate) {
+        until = least(until, (uint64_t)((double)(c->run->now_ns - began_ns) / interval_ns) + 1);
+    }
+    while (c->sent < until && c->out.len < OUTPUT_BYTES) {
+        o->protocol->publish(c, until - c->sent);
+    }
+    return began_ns + (uint64_t)((double)c->sent * interval_ns);
+}
+
+// Whether every count that the options give has been reached.
+static bool is_finished(const struct perf_run *run, const struct perf_client *clients, size_t count)
+{
+    const struct perf_options *o = run->options;
+    const bool counts_sent = o->publish_limit && o->producers,
+               counts_received = o->consume_limit && o->consumers;
+    for (size_t i = 0; i < count && (counts_sent || counts_received); i++) {
+        const struct perf_client *c = &clients[i];
+        const uint64_t done = o->confirm ? c->first_unconfirmed : c->out.len ? 0 : c->sent;
+        if (c->is_producer ? counts_sent && done < o->publish_limit
+                           : counts_received && !perf_has_received_all(c)) {
+            return false;
+        }
+    }
+    return counts_sent || counts_received;
+}
+
+static double run_load(struct perf_run *run, struct perf_client *clients, size_t count)
+{
+    struct pollfd *polls = mem_zalloc(count * sizeof(*polls));
+    const uint64_t began = perf_now();
+    const uint64_t end = run->options->seconds ? began + run->options->seconds * SECOND_NS : UINT64_MAX;
+    uint64_t now = began, printed = began, print_at = began + SECOND_NS;
+    while (!is_interrupted && now < end && !is_finished(run, clients, count)) {
+        uint64_t wake = least(end, print_at);
+        for (size_t i = 0; i < count; i++) {
+            struct perf_client *c = &clients[i];
+            const uint64_t due = c->is_producer ? produce(c, began) : UINT64_MAX;
+            perf_write(c);
+            wake = c->out.len > 0 ? wake : least(wake, due);
+            polls[i] = (struct pollfd){.fd = c->fd, .events = c->out.len ? POLLIN | POLLOUT : POLLIN};
+        }
+        now = perf_now();
+        const uint64_t wait = wake > now ? wake - now : 0;
+        ppoll(polls, count, &(struct timespec){(time_t)(wait / SECOND_NS), (long)(wait % SECOND_NS)}, NULL);
+        for (size_t i = 0; i < count; i++) {
+            if (polls[i].revents & ~POLLOUT) {
+                perf_read(&clients[i]);
+            }
+        }
+        now = perf_now();
+        if (now >= print_at) {
+            perf_print_second(run, (double)(now - began) / SECOND_NS, (double)(now - printed) / SECOND_NS);
+            printed = now;
+            print_at = now - (now - began) % SECOND_NS + SECOND_NS;
+        }
+    }
+    free(polls);
+    return (double)(perf_now() - began) / SECOND_NS;
+}
+
+int main(int argc, char **argv)
+{
+    static struct perf_options o;
+    static struct perf_run run = {.options = &o};
+    perf_options_parse(argc, argv, &o);
+    env_system_random(&run.id, sizeof(run.id));
+    env_system_random(buf_extend(&run.body, o.size), o.size);
+    if (!o.is_predeclared) {
+        for_each_queue(&run, o.protocol->declare);
+    }
+    // A second signal ends the program without cleaning up.
+    const struct sigaction stop = {.sa_handler = on_signal, .sa_flags = (int)SA_RESETHAND};
+    sigaction(SIGINT, &stop, NULL);
+    sigaction(SIGTERM, &stop, NULL);
+
+    const size_t count = o.consumers + o.producers;
+    struct perf_client *clients = mem_zalloc(count * sizeof(*clients));
+    for (size_t i = 0; i < count; i++) {
+        struct perf_client *c = &clients[i];
+        const uint64_t index = i < o.consumers ? i : i - o.consumers;
+        connect_client(c, &run, index);
+        name_queue(c->queue, &run, index);
+        c->is_producer = i >= o.consumers;
+        c->sent_at = c->is_producer && o.confirm ? mem_zalloc(o.confirm * sizeof(*c->sent_at)) : NULL;
+        o.protocol->start(c);
+    }
+    perf_print_result(&run, run_load(&run, clients, count));
+    for (size_t i = count; i-- > 0;) {
+        perf_disconnect(&clients[i]);
+    }
+    free(clients);
+    if (!o.queue) {
+        for_each_queue(&run, o.protocol->remove);
+    }
+    return 0;
+}

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the files of warren-perf share. One thread polls all connections.
+#pragma once
+#include "node/base/buf.h"
+#include "node/perf/histogram.h"
+
+enum {
+    PERF_URIS_MAX = 16,
+    PERF_ARGUMENTS_MAX = 32,
+    PERF_NAME_BYTES = 256,
+    PERF_STAMP_BYTES = 12,  // A body begins with the run's id and the time of publishing.
+};
+
+struct perf_client;
+
+struct perf_protocol {
+    const char *scheme, *default_port;
+    // These five wait for the broker's answer.
+    void (*log_in)(struct perf_client *c);
+    void (*declare)(struct perf_client *c, const char *queue);
+    void (*remove)(struct perf_client *c, const char *queue);
+    void (*start)(struct perf_client *c);  // Becomes a producer or a consumer.
+    void (*log_out)(struct perf_client *c);
+    // Appends at most `count` messages to the output, and at least one.
+    void (*publish)(struct perf_client *c, uint64_t count);
+    // Handles the first frame of `input` and returns its size, or 0 if it is not whole.
+    size_t (*read_frame)(struct perf_client *c, struct span input);
+};
+extern const struct perf_protocol perf_amqp, perf_stream;
+
+struct perf_uri {
+    const char *host, *port, *user, *password, *vhost;
+};
+
+struct perf_options {
+    const struct perf_protocol *protocol;
+    struct perf_uri uris[PERF_URIS_MAX];
+    uint32_t uris_count;
+    uint64_t producers, consumers, queues;
+    const char *queue;  // NULL: the run makes up its queues and deletes them afterwards.
+    const char *queue_type;
+    struct perf_argument {
+        const char *key, *value;
+    } arguments[PERF_ARGUMENTS_MAX];
+    uint32_t arguments_count;
+    const char *offset;
+    uint64_t size, rate, confirm, prefetch, ack_every, batch;
+    uint64_t seconds, publish_limit, consume_limit;
+    bool is_persistent, is_autoack, is_predeclared, is_json;
+};
+
+struct perf_counts {
+    uint64_t sent, confirmed, nacked, received;
+    struct histogram confirm_latency, consumer_latency;
+};
+
+struct perf_run {
+    const struct perf_options *options;
+    uint32_t id;
+    uint64_t now_ns;  // As of the last read or publish.
+    struct buf body;
+    struct perf_counts total, second;
+};
+
+struct perf_client {
+    struct perf_run *run;
+    const struct perf_uri *uri;
+    char queue[PERF_NAME_BYTES];
+    bool is_producer, is_closing;
+    int fd;
+    struct buf in, out;
+    size_t out_at;
+    uint32_t awaited;    // The id of the answer that perf_await waits for; 0 once it has come.
+    uint32_t frame_max;  // As negotiated.
+    // A producer numbers its messages from 0.
+    uint64_t sent, first_unconfirmed;
+    uint64_t *sent_at;  // By number modulo options.confirm; 0 once confirmed.
+    // A consumer.
+    uint64_t received, tag, unacked;
+    bool is_body_begun;
+};
+
+// options.c. It exits on --help, --version and errors.
+void perf_options_parse(int argc, char **argv, struct perf_options *out);
+
+// client.c. Every failure ends the program through perf_fail.
+_Noreturn void perf_fail(const struct perf_client *c, const char *format, ...)
+    __attribute__((format(printf, 2, 3)));
+uint64_t perf_now(void);
+void perf_connect(struct perf_client *c);
+void perf_disconnect(struct perf_client *c);
+void perf_read(struct perf_client *c);
+void perf_write(struct perf_client *c);
+void perf_await(struct perf_client *c,
+                uint32_t id);  // Sends the output and reads until that answer has come.
+
+// tally.c
+void perf_stamp(struct perf_run *run);  // Writes the present time into the body.
+void perf_sent(struct perf_client *c);
+void perf_confirmed(struct perf_client *c, uint64_t number, bool is_accepted);
+bool perf_has_received_all(const struct perf_client *c);
+void perf_received(struct perf_client *c, struct span body_start);
+void perf_print_second(struct perf_run *run, double elapsed_s, double interval_s);
+void perf_print_result(const struct perf_run *run, double elapsed_s);
