@@ -333,3 +333,8 @@ bool command_is_chatty(const struct command *c)
 {
     return !c->is_quiet && (c->formatter == FORMAT_TABLE || c->formatter == FORMAT_PRETTY_TABLE);
 }
+
+bool command_has_flag(const struct command *c, const char *name)
+{
+    return command_option(c, name) && strcmp(command_option(c, name), "true") == 0;
+}

@@ -35,6 +35,7 @@ void command_deinit(struct command *c);
 size_t command_args_count(const struct command *c);
 const char *command_arg(const struct command *c, size_t i);             // NULL if absent.
 const char *command_option(const struct command *c, const char *name);  // NULL if absent.
+bool command_has_flag(const struct command *c, const char *name);
 // The node's time limit for the command.
 uint64_t command_timeout_ms(const struct command *c);
 // Whether banners and other remarks are printed: the output is for a person, and -q was not given.

@@ -240,16 +240,27 @@ static enum rc receive_object(struct client *c, uint64_t deadline_ms, json_t **o
     }
     const size_t n = (size_t)(end - c->in.ptr);
     *out = json_loadb((const char *)c->in.ptr, n, JSON_ALLOW_NUL, NULL);
-    buf_consume(&c->in, n + 1);
-    return *out ? RC_OK : RC_MALFORMED;
+    const size_t attached = json_announced_bytes(*out);
+    enum rc rc = *out && attached <= ATTACHMENT_BYTES_MAX ? RC_OK : RC_MALFORMED;
+    buf_reserve(&c->in, rc == RC_OK ? attached + READ_BYTES : 0);
+    while (rc == RC_OK && c->in.len < n + 1 + attached) {
+        rc = receive_more(c, deadline_ms);
+    }
+    if (rc != RC_OK) {
+        json_decref(*out);
+        *out = NULL;
+        return rc;
+    }
+    json_attach(*out, span_of(c->in.ptr + n + 1, attached));
+    buf_consume(&c->in, n + 1 + attached);
+    return RC_OK;
 }
 
 enum rc client_ask(struct client *c, json_t *request, uint64_t deadline_ms, mgmt_progress_fn *progress,
                    void *ctx, json_t **answer)
 {
     struct buf line = {0};
-    json_append(&line, request);
-    buf_u8(&line, '\n');
+    json_append_line(&line, request);
     const enum rc rc = send_all(c, buf_span(&line), deadline_ms);
     buf_deinit(&line);
     TRY(rc);

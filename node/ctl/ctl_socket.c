@@ -46,6 +46,7 @@ struct client {
     struct buf in, out;
     size_t searched, sent;  // Bytes of `in` without a newline; bytes of `out` that were written.
     char address[64];       // Of a client on the cluster port; otherwise empty.
+    json_t *parsed;         // A request whose attachment has not arrived yet.
     json_t *request;        // Worker 0's while it is under way.
     uint32_t handles;
     bool is_busy;
@@ -62,6 +63,7 @@ struct message {
 static void client_release(struct client *c)
 {
     if (c->handles == 0 && !c->is_busy) {
+        json_decref(c->parsed);
         buf_deinit(&c->in);
         buf_deinit(&c->out);
         free(c);
@@ -130,8 +132,17 @@ static enum rc write_output(struct client *c)
     return RC_OK;
 }
 
-// Reads until a whole line is there, and starts its request.
-static enum rc read_request(struct client *c)
+static enum rc read_more(struct client *c)
+{
+    buf_reserve(&c->in, READ_BYTES);
+    size_t got = 0;
+    TRY(transport_read(&c->transport, c->in.ptr + c->in.len, c->in.cap - c->in.len, &got));
+    c->in.len += got;
+    return RC_OK;
+}
+
+// Reads until a whole line is there, and parses it.
+static enum rc read_line(struct client *c)
 {
     const uint8_t *end;
     while (c->searched == c->in.len || !(end = memchr(c->in.ptr + c->searched, '\n', c->in.len - c->searched))) {
@@ -139,20 +150,31 @@ static enum rc read_request(struct client *c)
         if (c->in.len > REQUEST_MAX_BYTES) {
             return RC_TOO_LARGE;
         }
-        buf_reserve(&c->in, READ_BYTES);
-        size_t got = 0;
-        TRY(transport_read(&c->transport, c->in.ptr + c->in.len, READ_BYTES, &got));
-        c->in.len += got;
+        TRY(read_more(c));
     }
     const size_t n = (size_t)(end - c->in.ptr);
-    c->request = json_loadb((const char *)c->in.ptr, n, JSON_ALLOW_NUL, NULL);
+    c->parsed = json_loadb((const char *)c->in.ptr, n, JSON_ALLOW_NUL, NULL);
     buf_consume(&c->in, n + 1);
-    buf_shrink(&c->in, 0);
     c->searched = 0;
-    if (!json_is_object(c->request)) {
-        json_decref(c->request);
-        return RC_MALFORMED;
+    return json_is_object(c->parsed) && json_announced_bytes(c->parsed) <= ATTACHMENT_BYTES_MAX ? RC_OK : RC_MALFORMED;
+}
+
+// Reads until a line and its attachment are there, and starts the request.
+static enum rc read_request(struct client *c)
+{
+    if (!c->parsed) {
+        TRY(read_line(c));
     }
+    const size_t attached = json_announced_bytes(c->parsed);
+    while (c->in.len < attached) {
+        buf_reserve(&c->in, attached - c->in.len);
+        TRY(read_more(c));
+    }
+    c->request = c->parsed;
+    c->parsed = NULL;
+    json_attach(c->request, span_of(c->in.ptr, attached));
+    buf_consume(&c->in, attached);
+    buf_shrink(&c->in, 0);
     if (c->address[0] != '\0') {
         json_object_set_new(c->request, "address", json_text(c->address));
     }
@@ -204,8 +226,7 @@ static void on_line(struct job *j)
     if (c->transport.fd < 0) {
         client_release(c);
     } else if (m->is_answer || c->out.len == 0) {  // Progress is skipped for a client that does not read.
-        json_append(&c->out, m->line);
-        buf_u8(&c->out, '\n');
+        json_append_line(&c->out, m->line);
         client_run(c);
     }
     json_decref(m->line);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/ctl/local_verbs.h"
 #include "node/broker/password.h"
+#include "node/ctl/backup.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include <errno.h>
@@ -342,6 +343,8 @@ json_t *local_verbs_run(struct target *t)
         {"check_port_connectivity", check_port_connectivity},
         {"log_tail", log_tail},
         {"hash_password", hash_password},
+        {"backup", backup_run},
+        {"restore", restore_run},
     };
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++) {
         if (strcmp(verbs[i].verb, t->command->verb) == 0) {

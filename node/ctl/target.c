@@ -92,9 +92,8 @@ const char *target_name(const struct target *t)
 
 // ---- One attempt ----
 
-static void on_progress(void *ctx, const char *text)
+void target_progress(struct target *t, const char *text)
 {
-    struct target *t = ctx;
     if (isatty(STDERR_FILENO)) {
         fprintf(stderr, "\r\033[K%s", escape_name(span_str(text)).text);
         t->shows_progress = true;
@@ -102,6 +101,19 @@ static void on_progress(void *ctx, const char *text)
         fprintf(stderr, "%s\n", escape_name(span_str(text)).text);
         t->progress_at_ms = client_now_ms();
     }
+}
+
+void target_progress_end(struct target *t)
+{
+    if (t->shows_progress) {
+        fputs("\r\033[K", stderr);
+        t->shows_progress = false;
+    }
+}
+
+static void on_progress(void *ctx, const char *text)
+{
+    target_progress(ctx, text);
 }
 
 static json_t *no_answer(struct target *t, json_t *request, enum rc rc)
@@ -130,10 +142,7 @@ static json_t *exchange(struct target *t, struct client *client, json_t *request
     json_t *answer = NULL;
     const enum rc rc = client_ask(client, request, deadline_ms + GRACE_MS, on_progress, t, &answer);
     client_close(client);
-    if (t->shows_progress) {
-        fputs("\r\033[K", stderr);
-        t->shows_progress = false;
-    }
+    target_progress_end(t);
     return rc == RC_OK ? answer : no_answer(t, request, rc);
 }
 

@@ -27,4 +27,8 @@ json_t *target_ask_verb(struct target *t, const char *verb, uint64_t timeout_ms)
 // If the node says that it restarts, asks again, with "repeated" set, until the new process answers.
 json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout_ms);
 
+// Shows a line of progress on standard error. On a terminal it stays until the next answer, or until its end.
+void target_progress(struct target *t, const char *text);
+void target_progress_end(struct target *t);
+
 json_t *cli_error(int exit_code, const char *format, ...) __attribute__((format(printf, 2, 3)));

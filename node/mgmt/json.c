@@ -132,6 +132,39 @@ void json_append(struct buf *out, const json_t *value)
     json_dump_callback(value, append_chunk, out, JSON_COMPACT | JSON_ENCODE_ANY | JSON_REAL_PRECISION(15));
 }
 
+void json_attach(json_t *object, struct span bytes)
+{
+    json_object_del(object, "attachment_bytes");
+    if (bytes.len > 0) {
+        json_object_set_new(object, "attachment", json_stringn_nocheck((const char *)bytes.ptr, bytes.len));
+    }
+}
+
+struct span json_attachment(const json_t *object)
+{
+    const json_t *bytes = json_object_get(object, "attachment");
+    return span_of(json_string_value(bytes), json_string_length(bytes));
+}
+
+void json_append_line(struct buf *out, json_t *object)
+{
+    const struct span bytes = json_attachment(object);
+    json_t *line = bytes.len > 0 ? json_copy(object) : json_incref(object);
+    if (bytes.len > 0) {
+        json_object_del(line, "attachment");
+        json_object_set_new(line, "attachment_bytes", json_integer((json_int_t)bytes.len));
+    }
+    json_append(out, line);
+    json_decref(line);
+    buf_u8(out, '\n');
+    buf_span_bytes(out, bytes);
+}
+
+size_t json_announced_bytes(const json_t *object)
+{
+    return (size_t)json_integer_value(json_object_get(object, "attachment_bytes"));
+}
+
 static int rank_of(const json_t *v)
 {
     if (!v || json_is_null(v) || (json_is_string(v) && json_string_length(v) == 0)) {

@@ -15,6 +15,13 @@ json_t *json_table_object(struct span table);
 
 // Appends a value of any type as compact JSON.
 void json_append(struct buf *out, const json_t *value);
+// A request or an answer can carry raw bytes, its attachment. In transit they follow its line of JSON, which
+// has their number in "attachment_bytes".
+void json_attach(json_t *object, struct span bytes);  // Copies.
+struct span json_attachment(const json_t *object);    // Empty if there is none.
+// Appends the line, its newline and the attachment.
+void json_append_line(struct buf *out, json_t *object);
+size_t json_announced_bytes(const json_t *object);  // How many bytes follow the line that gave this object.
 // Orders values for sorting: absent and empty ones first, then booleans, numbers, strings and the rest.
 int json_compare(const json_t *a, const json_t *b);
 // The field with a dotted path, such as "queue.name". Borrowed; NULL if there is none.

@@ -266,6 +266,7 @@ struct mgmt *mgmt_create(const struct mgmt_config *config)
     c->config = *config;
     c->started_ns = clock_mono_ns(env_system_clock());
     list_init(&c->timers);
+    list_init(&c->exports);
     remote_init(c);
     return c;
 }

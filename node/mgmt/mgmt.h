@@ -99,6 +99,9 @@ enum {
     EXIT_TEMPFAIL = 75
 };
 
+// The attachment of a request or an answer (json.h) has room for the largest message behind a full batch.
+enum { ATTACHMENT_BYTES_MAX = LIMIT_MESSAGE_BYTES_MAX + (64 << 20) };
+
 // Runs a request, which is borrowed. `done` is given the answer (a new reference) exactly once, at the
 // latest shortly after the request's deadline, and possibly before mgmt_run returns.
 // A request without a "caller" may do everything: a front end that logs users in must always name one.

@@ -23,6 +23,8 @@ struct mgmt {
     struct remote *remote;  // Calls to and from other nodes.
     uint64_t started_ns;
     struct list timers;     // struct mgmt_timer.
+    struct list exports;    // ops_backup.c: the queues that backups are reading here.
+    uint64_t exports_count;
     bool is_rebalancing;
     struct {  // What cluster_log.c has last seen.
         uint64_t next_ns, minority_since_ns;

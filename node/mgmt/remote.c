@@ -82,6 +82,18 @@ static void send_frame(struct mgmt *c, uint32_t node_id, enum frame_type type, c
     }
 }
 
+// Names and messages of clients may contain any byte. A node of the first release sends no newline.
+static json_t *parse(struct span text)
+{
+    const uint8_t *end = text.len > 0 ? memchr(text.ptr, '\n', text.len) : NULL;
+    const size_t line = end ? (size_t)(end - text.ptr) + 1 : text.len;
+    json_t *object = json_loadb((const char *)text.ptr, line, JSON_ALLOW_NUL, NULL);
+    if (line < text.len) {
+        json_attach(object, span_of(text.ptr + line, text.len - line));
+    }
+    return object;
+}
+
 // ---- The asking side ----
 
 void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeout_ms, mgmt_done_fn *done,
@@ -96,7 +108,7 @@ void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeou
     *call = (struct call){.id = ++c->remote->next_id, .node_id = node_id, .done = done, .ctx = ctx};
     map_put(&c->remote->calls, call->id, call);
     struct buf text = {0};
-    json_append(&text, request);
+    json_append_line(&text, request);
     json_decref(request);
     // A failure is reported in the next turn, because the deadline stays 0.
     if (!host_node_is_alive(c->config.host, node_id)) {
@@ -137,8 +149,7 @@ static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader
         send_frame(c, node_id, FRAME_ADMIN, &next, span_str("{}"));
         return;
     }
-    // Answers hold clients' names and messages, which may contain any byte.
-    json_t *answer = json_loadb((const char *)call->parts.ptr, call->parts.len, JSON_ALLOW_NUL, NULL);
+    json_t *answer = parse(buf_span(&call->parts));
     finish(c, call, answer ? answer : error_answer(RC_OK, EXIT_SOFTWARE, "the node's answer is not JSON"));
 }
 
@@ -169,7 +180,7 @@ static void answer_asker(void *ctx, json_t *answer)
     Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
     h.request = to->id;
     struct buf text = {0};
-    json_append(&text, answer);
+    json_append_line(&text, answer);
     json_decref(answer);
     if (text.len > (to->accepts_parts ? ANSWER_MAX_BYTES : FRAME_JSON_MAX)) {
         text.len = 0;
@@ -201,7 +212,7 @@ static void on_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHead
         }
         return;
     }
-    json_t *request = json_loadb((const char *)text.ptr, text.len, JSON_ALLOW_NUL, NULL);
+    json_t *request = parse(text);
     struct asker *to = mem_alloc(sizeof(*to));
     *to = (struct asker){c, node_id, h->request, h->accepts_parts};
     json_object_del(request, "node");

@@ -27,6 +27,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_policy_ops) \
     X(mgmt_definitions_ops) \
     X(mgmt_put_ops) \
+    X(mgmt_backup_ops) \
     X(mgmt_connection_ops) \
     X(mgmt_consumer_ops) \
     X(mgmt_exchange_ops) \
@@ -48,6 +49,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \
     X(mgmt_browse_step_ops) \
+    X(mgmt_restore_ops) \
     X(mgmt_queue_stats_ops) \
     X(mgmt_metrics_ops) \
     X(mgmt_totals_ops) \

@@ -19,7 +19,7 @@ struct queue_scanned {
     uint64_t id;
     enum queue_message_state state;
     uint32_t acquired_count, delivery_count;  // As in struct queue_message.
-    int64_t ttl_ms;                           // What is left of its time to live; -1 if it has none.
+    int64_t ttl_ms;                           // Left to live once it is ready; -1 for no limit.
     int64_t due_ms;                 // When a delayed message becomes ready, by the wall clock; or 0.
     bool is_transient;              // A restart of its node would drop it.
     struct stored_message message;  // Borrowed for the call.

@@ -133,7 +133,8 @@ static void refill(struct queue_scan *s)
 static enum rc give(struct queue_scan *s, struct span payload)
 {
     const struct queue_viewed *v = &s->pending[s->at];
-    const int64_t ttl_ms = (int64_t)v->expires_at - s->now_ms;
+    const int64_t ttl_ms =
+        (int64_t)v->expires_at - ((int64_t)v->due_at > s->now_ms ? (int64_t)v->due_at : s->now_ms);
     struct queue_scanned m = {.id = queue_ref_index(v->ref),
                               .state = (enum queue_message_state)v->state,
                               .acquired_count = v->acquired,

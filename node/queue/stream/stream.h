@@ -115,6 +115,7 @@ struct stream_chunk {
     uint16_t entries;
     int64_t timestamp_ms;
     uint64_t committed_chunk_id;  // First offset of the newest committed chunk, for Deliver version 2.
+    struct span bloom;            // Its filter, which only a backup needs.
     uint32_t data_bytes;
     const uint8_t *data;     // The entries, in the stream protocol's encoding. NULL if they are in a file:
     int fd;                  // then this descriptor

@@ -3,7 +3,7 @@
 // chunk, so it is stored whole or not at all.
 //
 // The payload is the entries as a chunk holds them (head.index bytes), a stream_batch_entry_wire for each
-// (head.value of them), and the publisher's reference. With head.flag it is tracking items instead.
+// (head.value of them), and the publisher's reference. head.flag says if it is something else.
 #pragma once
 #include <assert.h>
 #include <stdint.h>
@@ -11,6 +11,13 @@
 enum {
     STREAM_BATCH_BYTES = 256 << 10,  // A batch is closed before it would exceed this, or
     STREAM_BATCH_ENTRIES = 8192,     // this. One entry may be larger.
+};
+
+// The values of head.flag.
+enum stream_batch_kind {
+    STREAM_BATCH_OF_ENTRIES = 0,
+    STREAM_BATCH_OF_OFFSETS = 1,  // Tracking items.
+    STREAM_BATCH_OF_COPY = 2,     // One struct stream_copy.
 };
 
 struct stream_batch_entry_wire {

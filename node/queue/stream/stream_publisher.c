@@ -5,6 +5,7 @@
 // again. The leader remembers the last batch of each publisher in the log itself, so a repeat is never stored
 // twice.
 #include "node/queue/stream/stream_batch.h"
+#include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_parts.h"
 #include "node/queue/stream/stream_tracking.h"
 #include <stdlib.h>
@@ -37,7 +38,8 @@ struct stream_publisher {
     size_t bytes;            // Unconfirmed.
     uint64_t last_sequence, confirmed, attempt;
     uint64_t send_at_ns, stall_at_ns, give_up_at_ns;
-    bool is_closed, was_full, carries_offsets;
+    bool is_closed, was_full;
+    uint8_t kind;  // enum stream_batch_kind
     uint8_t reference_len;
     uint8_t reference[];
 };
@@ -132,6 +134,17 @@ void stream_publish(struct stream_publisher *p, const struct stream_entry *entry
     p->was_full |= stream_publisher_is_full(p);
 }
 
+void stream_publish_copy(struct stream_publisher *p, struct span encoded)
+{
+    const struct stream_batch_entry_wire row = {.bytes = (uint32_t)encoded.len};
+    p->kind = STREAM_BATCH_OF_COPY;
+    p->size_hint = 0;
+    memcpy(reserve(p, encoded.len), encoded.ptr, encoded.len);
+    buf_bytes(&p->open_table, &row, sizeof(row));
+    p->bytes += sizeof(row);
+    close_batch(p);
+}
+
 bool stream_publisher_is_full(const struct stream_publisher *p)
 {
     return p->bytes >= WINDOW_BYTES;
@@ -156,7 +169,7 @@ static void send_batches(struct stream_publisher *p, uint32_t leader)
          p->unsent = p->unsent->next) {
         const struct batch *b = list_entry(p->unsent, struct batch, link);
         const struct stream_head_wire head = {.kind = PACKET_PUBLISH,
-                                              .flag = p->carries_offsets,
+                                              .flag = p->kind,
                                               .stream = c->stream->id,
                                               .client = c->id,
                                               .sequence = b->sequence,
@@ -285,7 +298,7 @@ static void reply(struct stream_client *c, struct stream_packet *packet)
         p->stall_at_ns = 0;
         confirm_oldest(p);
     }
-    if (p->carries_offsets) {
+    if (p->kind == STREAM_BATCH_OF_OFFSETS) {
         wake_clients(c->stream);  // Queries for offsets wait for this.
     }
     if (p->was_full && !stream_publisher_is_full(p) && p->callbacks != NULL) {
@@ -335,7 +348,7 @@ void stream_store_offset(struct stream_service *s, uint64_t stream, struct span 
     }
     if (st->offsets == NULL) {
         st->offsets = stream_publisher_open(s, stream, span_of(NULL, 0), NULL, NULL);
-        st->offsets->carries_offsets = true;
+        st->offsets->kind = STREAM_BATCH_OF_OFFSETS;
     }
     if (!stream_publisher_is_full(st->offsets)) {
         const struct tracking_item item = {.kind = TRACKING_OFFSET, .key = reference, .value = offset};

@@ -106,6 +106,7 @@ static void present(struct stream_reader *r, struct stream_hold *hold, const uin
                                      .data_bytes = (uint32_t)c->data.len,
                                      .fd = -1,
                                      .hold = hold};
+    r->chunk.bloom = c->bloom;
     chunk_client_header(head, r->chunk.header);
     if (buf->file != NULL) {
         r->chunk.fd = r->client.service->config.store.disk->descriptor(buf->file);

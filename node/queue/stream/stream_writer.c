@@ -5,6 +5,7 @@
 // A writer exists only while the stream is in use. It begins by loading the tracking state from the log, and
 // requests wait in order until it has, or while the replicas are too far behind.
 #include "node/queue/stream/stream_batch.h"
+#include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_replica.h"
 #include "node/queue/stream/stream_tracking.h"
 #include <stdlib.h>
@@ -43,6 +44,7 @@ struct stream_writer {
     struct chunk_buf *open;
     uint32_t entries;
     uint64_t records;
+    int64_t timestamp_ms;  // Of a copy; otherwise 0.
     bool has_offsets, has_filter_values;
     uint8_t bloom_bytes;
     uint8_t bloom[CHUNK_BLOOM_MAX];
@@ -60,7 +62,7 @@ static int64_t wall_ms(const struct stream_replica *r)
 static void append_chunk(struct stream_replica *r, struct chunk_buf *data, struct chunk *c)
 {
     const struct chunklog_status *log = chunklog_status(r->log);
-    const int64_t now = c->entries > 0 ? wall_ms(r) : 0;
+    const int64_t now = c->entries > 0 && c->timestamp_ms == 0 ? wall_ms(r) : c->timestamp_ms;
     c->index = log->last.index + 1;
     c->epoch = r->epoch;
     c->first_offset = log->last.end_offset;
@@ -102,7 +104,8 @@ static void seal(struct stream_replica *r)
     struct buf items = {0};
     // As in RabbitMQ, a chunk that holds nothing but stored offsets takes up one offset.
     struct chunk c = {.entries = (uint16_t)w->entries,
-                      .records = w->entries > 0 ? (uint32_t)w->records : w->has_offsets,
+                      .records = w->records > 0 ? (uint32_t)w->records : w->has_offsets,
+                      .timestamp_ms = w->timestamp_ms,
                       .flags = choose_flags(r),
                       .bloom = span_of(w->bloom, w->has_filter_values ? w->bloom_bytes : 0)};
     tracking_write(&w->tracking, c.flags & CHUNK_HAS_SNAPSHOT, wall_ms(r), &items);
@@ -117,6 +120,7 @@ static void seal(struct stream_replica *r)
     w->chunks_since_snapshot = c.flags & CHUNK_HAS_SNAPSHOT ? 0 : w->chunks_since_snapshot + 1;
     w->open = NULL;
     w->records = w->entries = 0;
+    w->timestamp_ms = 0;
     w->has_offsets = w->has_filter_values = w->wants_segment = false;
 }
 
@@ -127,6 +131,7 @@ struct batch_view {
     const struct stream_batch_entry_wire *rows;
     uint32_t count;
     uint64_t records;
+    struct stream_copy copy;  // In a batch of that kind.
 };
 
 static bool batch_parse(const struct stream_packet *p, struct batch_view *out)
@@ -142,6 +147,9 @@ static bool batch_parse(const struct stream_packet *p, struct batch_view *out)
     for (uint32_t i = 0; !r.is_bad && i < out->count; i++) {
         bytes += out->rows[i].bytes;
         out->records += out->rows[i].records;
+    }
+    if (p->head.flag == STREAM_BATCH_OF_COPY) {
+        return !r.is_bad && stream_copy_decode(out->data, &out->copy) > 0;
     }
     return !r.is_bad && out->reference.len <= STREAM_REFERENCE_MAX &&
            (p->head.flag || bytes == out->data.len);
@@ -201,6 +209,35 @@ static void add_offsets(struct stream_writer *w, struct span items)
     }
 }
 
+// A copy is a chunk by itself, which also records `batch`. Chunks without entries take up the offsets before
+// it, so that its messages keep theirs.
+static void add_copy(struct stream_replica *r, const struct stream_copy *copy,
+                     const struct tracking_item *batch)
+{
+    struct stream_writer *w = r->writer;
+    if (has_open_chunk(w)) {
+        seal(r);
+    }
+    for (uint64_t end; (end = chunklog_status(r->log)->last.end_offset) < copy->first_offset;) {
+        w->records = copy->first_offset - end < INT32_MAX ? copy->first_offset - end : INT32_MAX;
+        seal(r);
+    }
+    struct reader items = reader_of(copy->tracking);
+    for (struct tracking_item item; tracking_item_next(&items, &item);) {
+        tracking_set(&w->tracking, &item);
+    }
+    tracking_set(&w->tracking, batch);
+    w->open = w->open != NULL ? w->open : chunk_begin(copy->data.len);
+    add_bytes(w, copy->data.ptr, copy->data.ptr + copy->data.len);
+    w->entries = copy->entries;
+    w->records = copy->records;
+    w->timestamp_ms = copy->timestamp_ms;
+    w->bloom_bytes = (uint8_t)copy->bloom.len;
+    w->has_filter_values = copy->bloom.len > 0;
+    memcpy(w->bloom, copy->bloom.ptr, copy->bloom.len);
+    seal(r);
+}
+
 // Holds `reply` until everything that the writer has accepted so far is committed.
 static struct waiter *hold_reply(struct stream_replica *r, struct list *waiters,
                                  const struct stream_packet *request, struct stream_packet *reply)
@@ -235,8 +272,10 @@ static void on_publish(struct stream_replica *r, const struct stream_packet *p)
         replica_refuse(r->service, p);
         return;
     }
-    if (p->head.sequence == known + 1) {
-        if (p->head.flag) {
+    if (p->head.sequence == known + 1 && p->head.flag == STREAM_BATCH_OF_COPY) {
+        add_copy(r, &batch.copy, &item);
+    } else if (p->head.sequence == known + 1) {
+        if (p->head.flag == STREAM_BATCH_OF_OFFSETS) {
             add_offsets(w, batch.data);
         } else {
             add_entries(r, &batch);

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+// `warrenctl backup` and `warrenctl restore` (docs/backup.md). The file is on this host, and the node is
+// asked for one batch at a time.
+#pragma once
+#include "node/ctl/backup_file.h"
+#include "node/ctl/target.h"
+
+json_t *backup_run(struct target *t);
+json_t *restore_run(struct target *t);
+
+// ---- what the two share ----
+
+struct backup_totals {
+    uint64_t queues, messages;  // Queues and streams that have content.
+};
+
+// A request for `verb` with the command's caller and timeout. `queue`, which may be NULL, is an object with
+// "vhost" and "name".
+json_t *backup_request(const struct target *t, const char *verb, json_t *queue);
+json_t *backup_ask(struct target *t, json_t *request);  // Takes the request.
+bool backup_is_ok(json_t *answer);
+bool backup_is_not_found(json_t *answer);
+// Appends "'NAME' in vhost 'VHOST'", or what else identifies an entry of the definitions.
+void backup_describe(struct buf *to, json_t *entry);
+// Each gives an error answer. The first takes `answer`, and puts `prefix` and the queue before its text.
+json_t *backup_queue_error(const char *prefix, json_t *queue, json_t *answer);
+json_t *backup_file_error(const struct backup_file *f, const char *prefix);
+json_t *backup_refuse_vhost(const struct target *t);  // NULL unless -p was given.
+json_t *backup_answer(const char *done, const struct backup_totals *totals, uint64_t bytes,
+                      struct span warning);
+void backup_progress(struct target *t, const struct backup_totals *totals, uint64_t bytes);
+
+// restore_plan.c
+struct restore_plan {
+    json_t *differences;  // Lines for a person.
+    json_t *replaced;     // [verb, entry] for what must be deleted before it can be restored.
+    json_t *kept;         // The definitions without the entries that differ.
+    json_t *blocked;      // By restore_key: the queues that differ or are not empty.
+};
+// Compares a backup's definitions with the cluster. `filled` has the keys of the queues that have content in
+// the backup. Returns an error answer, or NULL. The plan must be deinitialized in either case.
+json_t *restore_plan_make(struct restore_plan *p, struct target *t, json_t *definitions, json_t *filled);
+void restore_plan_deinit(struct restore_plan *p);
+char *restore_key(json_t *entry);  // What identifies an entry within its section. The caller frees it.

@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/ctl/backup_file.h"
+#include "node/base/crc32c.h"
+#include "node/mgmt/mgmt.h"
+#include <errno.h>
+#include <fcntl.h>
+#include <libgen.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+struct header_disk {
+    char magic[8];
+    uint32_t version;
+};
+static const struct header_disk header = {{'W', 'A', 'R', 'R', 'E', 'N', 'B', 'K'}, BACKUP_VERSION};
+
+struct record_head_disk {
+    uint32_t kind, len;
+    uint32_t crc;  // Of the header, and of the kind, length and payload of every record up to this one.
+};
+
+static uint32_t sum(uint32_t before, const struct record_head_disk *head, const void *payload)
+{
+    return crc32c(crc32c(before, head, offsetof(struct record_head_disk, crc)), payload, head->len);
+}
+
+static bool fail(struct backup_file *f, const char *action)
+{
+    buf_printf(&f->error, "cannot %s %s: %s", action, f->path, strerror(errno));
+    return false;
+}
+
+void backup_file_close(struct backup_file *f)
+{
+    if (f->fd >= 0) {
+        close(f->fd);
+        if (f->partial_path) {
+            unlink(f->partial_path);
+        }
+    }
+    free(f->partial_path);
+    buf_deinit(&f->payload);
+    buf_deinit(&f->error);
+}
+
+// ---- writing ----
+
+static bool put(struct backup_file *f, const void *bytes, size_t len)
+{
+    for (size_t done = 0; done < len;) {
+        const ssize_t n =
+            pwrite(f->fd, (const char *)bytes + done, len - done, (off_t)(f->at.position + done));
+        if (n < 0 && errno != EINTR) {
+            return fail(f, "write");
+        }
+        done += n > 0 ? (size_t)n : 0;
+    }
+    f->at.position += len;
+    return true;
+}
+
+bool backup_file_create(struct backup_file *f, const char *path)
+{
+    *f = (struct backup_file){.path = path, .fd = -1, .at.crc = crc32c(0, &header, sizeof(header))};
+    struct stat status;
+    if (strcmp(path, "-") == 0 || (stat(path, &status) == 0 && !S_ISREG(status.st_mode))) {
+        buf_printf(&f->error, "cannot write %s: a backup needs a regular file", path);
+        return false;
+    }
+    struct buf name = {0};
+    buf_printf(&name, "%s.partial-XXXXXX%c", path, '\0');
+    f->partial_path = (char *)name.ptr;
+    f->fd = mkostemp(f->partial_path, O_CLOEXEC);  // Only its owner may read it.
+    return f->fd < 0 ? fail(f, "write") : put(f, &header, sizeof(header));
+}
+
+bool backup_file_write(struct backup_file *f, enum backup_record kind, struct span payload)
+{
+    struct record_head_disk head = {.kind = kind, .len = (uint32_t)payload.len};
+    head.crc = f->at.crc = sum(f->at.crc, &head, payload.ptr);
+    const uint64_t start = f->at.position;
+    if (!put(f, &head, sizeof(head)) || !put(f, payload.ptr, payload.len)) {
+        return false;
+    }
+    // The disk can work while the next batch is fetched. An error here is reported by the last fsync.
+    if (payload.len >= 1 << 20) {
+        sync_file_range(f->fd, (off_t)start, (off_t)payload.len, SYNC_FILE_RANGE_WRITE);
+    }
+    return true;
+}
+
+bool backup_file_cut(struct backup_file *f, struct backup_mark mark)
+{
+    f->at = mark;
+    return ftruncate(f->fd, (off_t)mark.position) == 0 || fail(f, "write");
+}
+
+bool backup_file_commit(struct backup_file *f)
+{
+    if (fsync(f->fd) != 0 || rename(f->partial_path, f->path) != 0) {
+        return fail(f, "write");
+    }
+    const int directory = open(dirname(f->partial_path), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    free(f->partial_path);
+    f->partial_path = NULL;
+    const bool is_synced = (directory >= 0 && fsync(directory) == 0) || fail(f, "sync the directory of");
+    if (directory >= 0) {
+        close(directory);
+    }
+    return is_synced;
+}
+
+// ---- reading ----
+
+static bool refuse(struct backup_file *f, const char *what, uint64_t position)
+{
+    buf_printf(&f->error, "%s is %s at byte %llu", f->path, what, (unsigned long long)position);
+    return false;
+}
+
+static bool get(struct backup_file *f, void *bytes, size_t len)
+{
+    for (size_t done = 0; done < len;) {
+        const ssize_t n = pread(f->fd, (char *)bytes + done, len - done, (off_t)(f->at.position + done));
+        if (n == 0) {
+            return refuse(f, "truncated", f->at.position + done);
+        }
+        if (n < 0 && errno != EINTR) {
+            return fail(f, "read");
+        }
+        done += n > 0 ? (size_t)n : 0;
+    }
+    f->at.position += len;
+    return true;
+}
+
+bool backup_file_open(struct backup_file *f, const char *path)
+{
+    *f = (struct backup_file){.path = path, .fd = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK)};
+    struct stat status;
+    if (f->fd < 0 || fstat(f->fd, &status) != 0) {
+        return fail(f, "read");
+    }
+    if (!S_ISREG(status.st_mode)) {
+        buf_printf(&f->error, "cannot read %s: a backup is read twice, so it must be a regular file", path);
+        return false;
+    }
+    f->size = (uint64_t)status.st_size;
+    posix_fadvise(f->fd, 0, 0, POSIX_FADV_SEQUENTIAL);
+    struct header_disk found;
+    if (!get(f, &found, sizeof(found))) {
+        return false;
+    }
+    if (memcmp(found.magic, header.magic, sizeof(header.magic)) != 0) {
+        buf_printf(&f->error, "%s is not a backup of Warren", path);
+    } else if (found.version != BACKUP_VERSION) {
+        buf_printf(&f->error, "%s has format version %u, and this program reads version %d", path,
+                   found.version, BACKUP_VERSION);
+    }
+    f->at.crc = crc32c(0, &found, sizeof(found));
+    return f->error.len == 0;
+}
+
+bool backup_file_read(struct backup_file *f, enum backup_record *kind)
+{
+    const uint64_t start = f->at.position;
+    struct record_head_disk head;
+    if (!get(f, &head, sizeof(head))) {
+        return false;
+    }
+    if (head.len > ATTACHMENT_BYTES_MAX || f->at.position + head.len > f->size) {
+        return refuse(f, "truncated or damaged in the record", start);
+    }
+    f->payload.len = 0;
+    buf_reserve(&f->payload, head.len + 1);
+    if (!get(f, buf_extend(&f->payload, head.len), head.len)) {
+        return false;
+    }
+    f->at.crc = sum(f->at.crc, &head, f->payload.ptr);
+    if (f->at.crc != head.crc || head.kind < BACKUP_DEFINITIONS || head.kind > BACKUP_END) {
+        return refuse(f, "damaged in the record", start);
+    }
+    *kind = (enum backup_record)head.kind;
+    return *kind != BACKUP_END || f->at.position == f->size ||
+           refuse(f, "followed by other data", f->at.position);
+}

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+// A backup file: a header and records with chained checksums (docs/formats.md). The calls block.
+// Each that returns false has appended the reason to f->error.
+#pragma once
+#include "node/base/buf.h"
+
+enum { BACKUP_VERSION = 1 };
+
+// The values are stored.
+enum backup_record {
+    BACKUP_DEFINITIONS = 1,
+    BACKUP_QUEUE = 2,  // Names the queue or stream to which the following batches belong.
+    BACKUP_MESSAGES = 3,
+    BACKUP_CHUNKS = 4,
+    BACKUP_END = 5,
+};
+
+// A place between two records.
+struct backup_mark {
+    uint64_t position;
+    uint32_t crc;
+};
+
+struct backup_file {
+    const char *path;
+    char *partial_path;  // Of a file that is being written.
+    int fd;
+    uint64_t size;  // Of a file that is being read.
+    struct backup_mark at;
+    struct buf payload;  // Of the record that was read last.
+    struct buf error;
+};
+
+// Writing goes to a temporary file, which takes the place of `path` only in backup_file_commit.
+MUST_USE bool backup_file_create(struct backup_file *f, const char *path);
+MUST_USE bool backup_file_write(struct backup_file *f, enum backup_record kind, struct span payload);
+MUST_USE bool backup_file_cut(struct backup_file *f, struct backup_mark mark);  // Drops what follows.
+MUST_USE bool backup_file_commit(struct backup_file *f);
+
+// To read the records again, set f->at back.
+MUST_USE bool backup_file_open(struct backup_file *f, const char *path);
+// Reads and verifies the next record into f->payload. BACKUP_END is given only at the end of the file.
+MUST_USE bool backup_file_read(struct backup_file *f, enum backup_record *kind);
+
+// Also after a failure. Deletes a file that was not committed.
+void backup_file_close(struct backup_file *f);

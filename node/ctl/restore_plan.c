@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+// Finds what a restore would overwrite: objects that exist with other properties, and queues with content.
+#include "node/broker/password.h"
+#include "node/ctl/backup.h"
+#include "node/mgmt/base64.h"
+#include "node/mgmt/json.h"
+#include <stdlib.h>
+
+// Bindings are not here: all their fields identify them, so they cannot differ.
+static const struct section {
+    const char *key, *noun;
+    const char *delete_verb;  // NULL if an import replaces it.
+} sections[] = {
+    {"users", "user", NULL},
+    {"vhosts", "vhost", NULL},
+    {"permissions", "permissions of", NULL},
+    {"topic_permissions", "topic permissions of", NULL},
+    {"global_parameters", "global parameter", NULL},
+    {"policies", "policy", NULL},
+    {"parameters", "parameter", NULL},
+    {"exchanges", "exchange", "delete_exchange"},
+    {"queues", "queue", "delete_queue"},
+};
+
+char *restore_key(json_t *entry)
+{
+    json_t *fields = json_pack("[O?, O?, O?, O?, O?]", json_object_get(entry, "vhost"),
+                               json_object_get(entry, "name"), json_object_get(entry, "user"),
+                               json_object_get(entry, "component"), json_object_get(entry, "exchange"));
+    char *key = json_dumps(fields, JSON_COMPACT);
+    json_decref(fields);
+    return key;
+}
+
+static bool has_default_password(json_t *user)
+{
+    const char *algorithm = json_string_value(json_object_get(user, "hashing_algorithm"));
+    const char *encoded = json_string_value(json_object_get(user, "password_hash"));
+    struct password_hash hash = {0};
+    struct buf bytes = {0};
+    if (algorithm && encoded && password_algorithm_parse(algorithm, &hash.algorithm) &&
+        base64_decode(span_str(encoded), &bytes) && bytes.len == password_hash_bytes(hash.algorithm)) {
+        hash.len = (uint32_t)bytes.len;
+        memcpy(hash.bytes, bytes.ptr, bytes.len);
+    }
+    buf_deinit(&bytes);
+    return password_matches(&hash, span_str("guest"));
+}
+
+// Every new cluster salts the default user's password anew, which is no difference.
+static bool is_same(json_t *saved, json_t *present)
+{
+    if (!has_default_password(saved) || !has_default_password(present)) {
+        return json_equal(saved, present);
+    }
+    return json_equal(json_object_get(saved, "tags"), json_object_get(present, "tags")) &&
+           json_equal(json_object_get(saved, "limits"), json_object_get(present, "limits"));
+}
+
+static void add_difference(struct restore_plan *p, const struct section *s, json_t *entry, const char *key,
+                           const char *how)
+{
+    struct buf line = {0};
+    buf_printf(&line, "%s ", s->noun);
+    backup_describe(&line, entry);
+    buf_printf(&line, ": %s", how);
+    json_array_append_new(p->differences, json_span(buf_span(&line)));
+    buf_deinit(&line);
+    if (s->delete_verb) {
+        json_array_append_new(p->replaced, json_pack("[s, O]", s->delete_verb, entry));
+    }
+    if (strcmp(s->key, "queues") == 0) {
+        json_object_set_new(p->blocked, key, json_true());
+    }
+}
+
+static json_t *index_by_key(json_t *entries)
+{
+    json_t *index = json_object();
+    for (size_t i = 0; i < json_array_size(entries); i++) {
+        char *key = restore_key(json_array_get(entries, i));
+        json_object_set(index, key, json_array_get(entries, i));
+        free(key);
+    }
+    return index;
+}
+
+static json_t *check_empty(struct restore_plan *p, struct target *t, const struct section *s, json_t *queue,
+                           const char *key)
+{
+    json_t *answer = backup_ask(t, backup_request(t, "restore_probe", queue));
+    if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
+        return backup_queue_error("nothing was restored", queue, answer);
+    }
+    if (json_is_false(json_object_get(answer, "is_empty"))) {
+        add_difference(p, s, queue, key, "not empty");
+    }
+    json_decref(answer);
+    return NULL;
+}
+
+static json_t *compare_section(struct restore_plan *p, struct target *t, const struct section *s,
+                               json_t *saved, json_t *present, json_t *filled)
+{
+    json_t *index = index_by_key(present), *kept = json_array(), *error = NULL;
+    for (size_t i = 0; i < json_array_size(saved) && !error; i++) {
+        json_t *entry = json_array_get(saved, i);
+        char *key = restore_key(entry);
+        json_t *existing = json_object_get(index, key);
+        if (!existing) {
+            json_array_append(kept, entry);
+        } else if (!is_same(entry, existing)) {
+            add_difference(p, s, entry, key, "not as in the backup");
+        } else if (strcmp(s->key, "queues") == 0 && json_object_get(filled, key)) {
+            error = check_empty(p, t, s, entry, key);
+        }
+        free(key);
+    }
+    json_object_set_new(p->kept, s->key, kept);
+    json_decref(index);
+    return error;
+}
+
+json_t *restore_plan_make(struct restore_plan *p, struct target *t, json_t *definitions, json_t *filled)
+{
+    *p = (struct restore_plan){json_array(), json_array(), json_copy(definitions), json_object()};
+    json_t *answer = backup_ask(t, backup_request(t, "backup_definitions", NULL)), *error = NULL;
+    if (!backup_is_ok(answer)) {
+        return answer;
+    }
+    for (size_t i = 0; i < sizeof(sections) / sizeof(sections[0]) && !error; i++) {
+        error = compare_section(p, t, &sections[i], json_object_get(definitions, sections[i].key),
+                                json_object_get(json_object_get(answer, "object"), sections[i].key), filled);
+    }
+    json_decref(answer);
+    return error;
+}
+
+void restore_plan_deinit(struct restore_plan *p)
+{
+    json_decref(p->differences);
+    json_decref(p->replaced);
+    json_decref(p->kept);
+    json_decref(p->blocked);
+}

@@ -1,0 +1,246 @@
+"""warrenctl backup and restore."""
+import select
+import shutil
+import socket
+import subprocess
+import threading
+from contextlib import contextmanager
+from pathlib import Path
+
+import pika
+import pytest
+
+from stream_client import StreamClient
+from warren import Cluster, Consumer, Publisher, build, until
+
+QUORUM, CLASSIC = {"x-queue-type": "quorum"}, {"x-queue-type": "classic"}
+# Written by the first version of the format, from the cluster that `populate` makes. Never replace it.
+VERSION_1 = Path(__file__).with_name("backup_version_1.bin")
+PROPERTIES = {"content_type": "text/plain", "delivery_mode": 2, "message_id": "m", "headers": {"a": [1, "b"]}}
+
+
+def populate(cluster):
+    cluster.ctl("n1", "add_vhost", "shop")
+    cluster.ctl("n1", "add_user", "app", "secret")
+    cluster.ctl("n1", "set_permissions", "-p", "shop", "app", ".*", ".*", ".*")
+    cluster.ctl("n1", "set_policy", "limit", "^ranked$", '{"max-length": 100}')
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.exchange_declare("events", "topic", durable=True)
+        channel.queue_declare("orders", durable=True, arguments=QUORUM | {"x-quorum-initial-group-size": 3})
+        channel.queue_declare("ranked", durable=True, arguments=CLASSIC | {"x-max-priority": 5})
+        channel.queue_bind("orders", "events", "order.#")
+        for i in range(3):
+            channel.basic_publish("events", f"order.{i}", bytes([i, 255]), pika.BasicProperties(**PROPERTIES))
+            channel.basic_publish("", "ranked", str(i).encode(), pika.BasicProperties(priority=i))
+    with StreamClient(cluster.port("n1", "stream")) as client:
+        client.create("log", {"initial-cluster-size": "3"})
+        client.declare_publisher(0, "log", "writer")
+        client.write(0, 1, [b"a", b"b"], ["east", "east"])
+        client.store_offset("reader", "log", 1)
+        client.query_offset("reader", "log")
+        client.write(0, 3, [b"c"], ["west"])
+        client.store_offset("other", "log", 0)
+        client.query_offset("other", "log")
+
+
+def check_queues(cluster):
+    cluster.ctl("n1", "authenticate_user", "app", "secret")
+    assert [p["name"] for p in cluster.json("n1", "list_policies")] == ["limit"]
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        for i in range(3):
+            method, properties, body = channel.basic_get("orders", auto_ack=True)
+            assert (method.exchange, method.routing_key, body) == ("events", f"order.{i}", bytes([i, 255]))
+            assert properties == pika.BasicProperties(**PROPERTIES)
+        assert [channel.basic_get("ranked", auto_ack=True)[2] for _ in range(4)] == [b"2", b"1", b"0", None]
+        channel.confirm_delivery()
+        channel.basic_publish("events", "order.new", b"new", mandatory=True)
+        assert channel.basic_get("orders", auto_ack=True)[2] == b"new"
+
+
+def check_stream(cluster):
+    with StreamClient(cluster.port("n1", "stream")) as client:
+        assert client.query_offset("reader", "log")[1] == 1
+        assert client.query_sequence("writer", "log")[1] == 3
+        client.declare_publisher(0, "log", "writer")
+        client.write(0, 3, [b"repeated", b"d"])
+        client.subscribe(0, "log")
+        assert client.read(4) == [(0, b"a"), (1, b"b"), (3, b"c"), (5, b"d")]
+        client.subscribe(1, "log", properties={"filter.0": "west"})
+        assert client.read(1) == [(3, b"c")]
+
+
+def first_timestamp(cluster):
+    with StreamClient(cluster.port("n1", "stream")) as client:
+        client.subscribe(0, "log")
+        return client.next_chunk().timestamp
+
+
+def numbers_in(cluster, queue):
+    found, after = [], 0
+    while after is not None:
+        page = cluster.json("n1", "browse", queue, "--limit", "10000", "--truncate", "12", "--after", after)
+        found += [int(m["payload"].split(":")[1]) for m in page["messages"]]
+        after = page["next"]
+    return found
+
+
+def test_a_backup_under_load_from_three_nodes_restores_into_one(tmp_path):
+    with Cluster(3) as source:
+        populate(source)
+        source.declare("n3", "busy")
+        publisher, consumer = Publisher(source, "n2", "busy", size=500), Consumer(source, "n1", "busy", 10)
+        holder = Consumer(source, "n3", "busy", prefetch=50, ack=False)
+        for session in (holder, publisher, consumer):
+            session.start()
+        assert until(lambda: len(publisher.confirmed) > len(consumer.got) + 20000 and holder.got, 120)
+        confirmed = set(publisher.confirmed)
+        source.ctl("n1", "backup", tmp_path / "file")
+        consumed = {number for _, number, _ in consumer.got}
+        held = {number for _, number, _ in holder.got}
+        for session in (publisher, consumer, holder):
+            session.stop()
+        timestamp = first_timestamp(source)
+    with Cluster(1) as target:
+        target.ctl("n1", "restore", tmp_path / "file")
+        restored = numbers_in(target, "busy")
+        assert restored == sorted(set(restored))
+        assert held <= set(restored) and confirmed - consumed <= set(restored)
+        assert first_timestamp(target) == timestamp
+        check_queues(target)
+        target.do("stop", "n1")
+        target.do("start", "n1")
+        target.do("await", "n1")
+        check_stream(target)
+
+
+def test_the_first_format_restores_into_three_nodes():
+    with Cluster(3) as target:
+        assert target.json("n2", "restore", VERSION_1)["messages"] == 9
+        target.do("kill", "n3")
+        check_queues(target)
+        check_stream(target)
+
+
+def test_delays_and_times_to_live_go_on_after_a_restore(single, tmp_path):
+    with single.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.queue_declare("later", durable=True, arguments={"x-delayed-delivery": True})
+        channel.queue_declare("brief", durable=True)
+        channel.basic_publish("", "later", b"", pika.BasicProperties(headers={"x-delay": 3600000}))
+        channel.basic_publish("", "brief", b"", pika.BasicProperties(expiration="3000"))
+        [before] = single.json("n1", "browse", "later")["messages"]
+        single.ctl("n1", "backup", tmp_path / "file")
+        assert single.json("n1", "delete_messages", "later", "--state", "delayed")["removed"] == 1
+    single.ctl("n1", "restore", tmp_path / "file", "--overwrite")
+    [after] = single.json("n1", "browse", "later")["messages"]
+    assert after["state"] == "delayed" and -100 < after["due"] - before["due"] < 60000
+    assert until(lambda: single.json("n1", "browse", "brief")["messages"] == [], 60, 0.2)
+
+
+def warrenctl(*words):
+    return subprocess.run([Path(build, "warrenctl"), *map(str, words)], capture_output=True, text=True)
+
+
+def test_any_damage_is_refused_before_a_node_is_asked(tmp_path):
+    whole, damaged = VERSION_1.read_bytes(), tmp_path / "damaged"
+    assert warrenctl("restore", "--check", VERSION_1).returncode == 0
+    places = sorted({*range(0, len(whole), 37), *range(8, 24, 4), *range(len(whole) - 12, len(whole), 4)})
+    flipped = [whole[:i] + bytes([whole[i] ^ 1]) + whole[i + 1:] for i in places]
+    for content in [*(whole[:i] for i in places), *flipped, whole + b"\0"]:
+        damaged.write_bytes(content)
+        result = warrenctl("--socket", tmp_path / "absent", "restore", damaged)
+        assert result.returncode == 65 and "nothing was restored" in result.stderr, result.stderr
+
+
+def test_restore_overwrites_only_when_told_to():
+    with Cluster(1) as target:
+        target.declare("n1", "orders", CLASSIC)
+        target.ctl("n1", "add_user", "app", "another")
+        before = target.ctl("n1", "export_definitions", "-").stdout
+        refused = target.ctl("n1", "restore", VERSION_1, check=False)
+        assert refused.returncode == 65
+        assert "user 'app'" in refused.stderr and "queue 'orders' in vhost '/'" in refused.stderr
+        assert target.ctl("n1", "export_definitions", "-").stdout == before
+
+        assert target.json("n1", "restore", VERSION_1, "--keep-existing")["messages"] == 6
+        target.ctl("n1", "authenticate_user", "app", "another")
+        again = target.ctl("n1", "restore", VERSION_1, check=False).stderr
+        assert "'ranked' in vhost '/': not empty" in again and "'log' in vhost '/': not empty" in again
+
+        target.ctl("n1", "restore", VERSION_1, "--overwrite")
+        check_queues(target)
+        check_stream(target)
+
+
+@contextmanager
+def relay(path, node_socket, before_request):
+    """Passes warrenctl's requests on to a node, and shows each to `before_request` first."""
+    def serve():
+        while True:
+            with listener.accept()[0] as client, socket.socket(socket.AF_UNIX) as node:
+                if not (request := client.recv(65536)):
+                    return
+                before_request(request)
+                node.connect(str(node_socket))
+                node.sendall(request)
+                while client not in select.select([client, node], [], [])[0]:
+                    client.sendall(node.recv(1 << 20))
+
+    with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as last:
+        listener.bind(str(path))
+        listener.listen()
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
+        yield
+        last.connect(str(path))
+        last.close()
+        thread.join()
+
+
+@pytest.mark.parametrize("event", ["purge", "new leader"])
+def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
+    total = 5000
+    cluster.declare("n2", "big")
+    cluster.lead("big", "n2")
+    publisher = Publisher(cluster, "n2", "big", size=16000, limit=total)
+    publisher.start()
+    assert until(lambda: len(publisher.confirmed) == total, 120)
+    publisher.stop()
+    reads, disturbed = [], []
+
+    def disturb(request):
+        reads.append(b"backup_read" in request)
+        if sum(reads) == 2 and event == "purge":
+            before = snapshot_index()
+            cluster.ctl("n2", "purge_queue", "big")
+            cluster.ctl("n2", "force_checkpoint")
+            disturbed.append(until(lambda: snapshot_index() > max(before, total), 60, 0.1))
+        elif sum(reads) == 2:
+            cluster.lead("big", "n3")
+            disturbed.append(True)
+
+    def snapshot_index():
+        rows = cluster.json("n2", "quorum_status", "big")
+        return next(int(row["Snapshot Index"]) for row in rows if row["Node Name"].startswith("n2"))
+
+    [node_socket] = (p for p in Path(cluster.root, "n1").rglob("*") if p.is_socket())
+    with relay(tmp_path / "relay", node_socket, disturb):
+        result = warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / "file")
+    assert result.returncode == 0 and disturbed == [True], result.stderr
+    cluster.ctl("n1", "delete_queue", "big")
+    cluster.ctl("n1", "restore", tmp_path / "file")
+    assert numbers_in(cluster, "big") == list(range(total))
+    cluster.ctl("n1", "delete_queue", "big")
+
+
+def test_a_failed_backup_leaves_the_older_file(cluster, tmp_path):
+    shutil.copy(VERSION_1, tmp_path / "file")
+    cluster.declare("n3", "lonely", CLASSIC)
+    cluster.do("kill", "n3")
+    result = cluster.ctl("n1", "backup", tmp_path / "file", check=False)
+    assert result.returncode != 0 and "no backup was written: 'lonely'" in result.stderr
+    assert [p.read_bytes() for p in tmp_path.iterdir()] == [VERSION_1.read_bytes()]
