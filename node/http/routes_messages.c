@@ -18,7 +18,8 @@ static json_t *as_text(json_t *value)
 }
 
 // A filter with a misspelt name must not be ignored: the request would then choose too many messages.
-static bool check_names(struct http_request *r, json_t *inputs)
+// Returns the first unknown name, or NULL.
+static const char *prepare(struct http_request *r, json_t *inputs)
 {
     const char *name;
     json_t *value;
@@ -26,24 +27,34 @@ static bool check_names(struct http_request *r, json_t *inputs)
     {
         struct buf option = {0};
         buf_printf(&option, "--%s%c", name, '\0');
-        const bool is_known = mgmt_has_word(r->route->inputs, name) || strcmp(name, "columns") == 0 ||
+        const bool is_known = mgmt_has_word(r->route->inputs, name) ||
                               mgmt_has_word(r->route->inputs, (const char *)option.ptr);
         buf_deinit(&option);
         if (!is_known) {
-            http_fail(r, 400, "'%s' is not a parameter of this route", name);
-            return false;
+            return name;
         }
         if (!json_is_string(value) && !json_is_null(value)) {
             json_object_set_new(inputs, name, as_text(value));
         }
     }
-    return true;
+    return NULL;
 }
 
+static void on_answer(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        http_respond_json(r, 200, json_incref(json_object_get(answer, "object")));
+    }
+}
+
+// The operation refuses an unknown name, so that a missing permission is reported first.
 static void run(struct http_request *r)
 {
-    if (check_names(r, r->json) && check_names(r, r->query)) {
-        route_object(r);
+    const char *in_body = prepare(r, r->json), *in_query = prepare(r, r->query);
+    json_t *operation = route_operation(r);
+    if (operation) {
+        operation_set(operation, "unknown-parameter", in_body ? in_body : in_query);
+        http_ask(r, operation, on_answer);
     }
 }
 

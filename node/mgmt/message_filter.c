@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/message_filter.h"
+#include "node/mgmt/parse.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
@@ -37,8 +38,7 @@ static const char *read_number(const char *text, uint64_t *value)
 bool request_number(struct mgmt_request *r, const char *name, uint64_t least, uint64_t *value)
 {
     const char *text = request_option(r, name, NULL);
-    const char *end = text ? read_number(text, value) : "";
-    if (!end || *end != '\0' || (text && *value < least)) {
+    if (text && (!mgmt_parse_number(text, INT64_MAX, value) || *value < least)) {
         return refuse(r, name, least > 0 ? "a positive whole number" : "a whole number");
     }
     return true;

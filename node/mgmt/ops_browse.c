@@ -249,6 +249,11 @@ static void start(struct mgmt_request *r, const char *action)
     const bool is_browsing = strcmp(action, "browse") == 0;
     struct task t = {.request = r, .action = action, .last = UINT64_MAX, .truncate_bytes = TRUNCATE_DEFAULT};
     struct message_filter filter;
+    const char *unknown = request_option(r, "unknown-parameter", NULL);  // From an HTTP request.
+    if (unknown) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "'%.200s' is not a parameter of this route", unknown);
+        return;
+    }
     if (!request_number(r, "truncate", 0, &t.truncate_bytes) ||
         !message_filter_init(&filter, r, is_browsing ? MESSAGE_STATES_ALL : MESSAGE_STATES_REMOVABLE)) {
         return;

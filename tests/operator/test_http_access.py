@@ -38,7 +38,7 @@ VALUES = {":vhost": "own", ":component": "policy", ":limit": "max-connections", 
           ":unit": "days", ":port": "1", ":node": "n1@localhost"}
 BODY = {"tags": "", "password": "p", "value": 1, "users": ["absent"], "node": "n1@localhost", "name": "x",
         "strategy": "all", "routing_key": "k", "payload": "", "payload_encoding": "string", "count": 1,
-        "ackmode": "ack_requeue_true", "encoding": "auto"}
+        "ackmode": "ack_requeue_true", "encoding": "auto", "target": "x"}
 
 
 @pytest.fixture(scope="module")
