@@ -93,7 +93,7 @@ static json_t *stop(struct target *t)
     json_t *answer = ask(t);
     if (json_object_get(answer, "unreachable") && command_option(t->command, "idempotent")) {
         json_decref(answer);
-        return ok_answer(t, json_sprintf("Node %s is no longer running", target_name(t)));
+        return ok_answer(t, json_sprintf("Node %s is no longer running", target_label(t)));
     }
     if (path && pid <= 0 && is_ok(answer)) {
         json_object_set_new(answer, "warning",
@@ -141,7 +141,7 @@ static json_t *wait_for_process(struct target *t)
         }
         json_decref(answer);
     }
-    return cli_error(EXIT_TEMPFAIL, "timed out waiting for node %s to start", target_name(t));
+    return cli_error(EXIT_TEMPFAIL, "timed out waiting for node %s to start", target_label(t));
 }
 
 // The node restarts its process for these verbs, and is then asked again.

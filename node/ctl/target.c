@@ -90,6 +90,11 @@ const char *target_name(const struct target *t)
     return t->config.node_name ? t->config.node_name : t->name ? t->name : "?";
 }
 
+const char *target_label(const struct target *t)
+{
+    return t->socket && t->socket != t->config.control_socket && !t->name ? t->socket : target_name(t);
+}
+
 // ---- One attempt ----
 
 void target_progress(struct target *t, const char *text)
@@ -222,7 +227,7 @@ json_t *target_ask(struct target *t, json_t *request, uint64_t timeout_ms)
             "DIAGNOSTICS\n===========\n\n%.*s\n"
             "Is the node running, and may you open its socket? If its configuration is not in the "
             "usual place, name it with --config, or name the socket with --socket.",
-            target_name(t), (int)tried.len, tried.len > 0 ? (const char *)tried.ptr : "");
+            target_label(t), (int)tried.len, tried.len > 0 ? (const char *)tried.ptr : "");
         json_object_set_new(answer, "unreachable", json_true());
     }
     buf_deinit(&tried);

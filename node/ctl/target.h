@@ -19,6 +19,8 @@ void target_init(struct target *t, const struct command *c);
 void target_deinit(struct target *t);
 // The node's name, as far as it is known without asking.
 const char *target_name(const struct target *t);
+// What a message calls a node that has not answered: its name, or its socket if only that was given.
+const char *target_label(const struct target *t);
 // Gives the answer to `request`, after `timeout_ms` and a little more at the latest. The answer has
 // "unreachable" if the request was never sent.
 json_t *target_ask(struct target *t, json_t *request, uint64_t timeout_ms);

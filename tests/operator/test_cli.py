@@ -96,6 +96,14 @@ def test_hash_password_has_the_format_of_rabbitmq():
     assert hashed[4:] == hashlib.sha256(hashed[:4] + b"secret").digest()
 
 
+@pytest.mark.parametrize("words", [["status"], ["stop", "--idempotent"]])
+def test_a_dead_socket_is_not_blamed_on_the_default_node(tmp_path, words):
+    path = str(tmp_path / "absent")
+    result = offline("--socket", path, *words)
+    first_line = (result.stderr or result.stdout).splitlines()[0]
+    assert path in first_line and "warren@" not in first_line
+
+
 def test_the_version_names_warren():
     assert "Warren 0." in offline("--version").stdout
     assert offline("version").stdout == "4.3.6\n"
