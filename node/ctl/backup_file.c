@@ -85,7 +85,7 @@ bool backup_file_write(struct backup_file *f, enum backup_record kind, struct sp
         return false;
     }
     // The disk can work while the next batch is fetched. An error here is reported by the last fsync.
-    if (payload.len >= 1 << 20) {
+    if (payload.len >= 512 << 10) {
         sync_file_range(f->fd, (off_t)start, (off_t)payload.len, SYNC_FILE_RANGE_WRITE);
     }
     return true;

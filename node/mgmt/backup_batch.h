@@ -5,7 +5,9 @@
 #include "node/base/reader.h"
 #include "node/queue/queue_scan.h"
 
-enum { BACKUP_BATCH_BYTES = 4 << 20 };  // A batch ends with the message that takes it beyond this.
+// A batch ends with the message that takes it beyond this. Its buffers then usually stay within a megabyte,
+// which the allocator reuses; a larger one is mapped afresh, and its page faults cost more than the copying.
+enum { BACKUP_BATCH_BYTES = 896 << 10 };
 
 void backup_message_put(struct buf *to, const struct queue_scanned *m);
 // Reads the next message, without an id. Its routing keys are kept in `keys`, which is overwritten. Returns
