@@ -132,6 +132,8 @@ static json_t *copy_queue(struct backup *b, json_t *queue)
     do {
         json_t *request = backup_request(b->target, "backup_read", queue);
         json_array_append_new(json_object_get(request, "args"), cursor);
+        // Batches of a queue that was declared again with another type would not match the definitions.
+        json_object_set(request, "type", json_object_get(queue, "type"));
         json_t *answer = backup_ask(b->target, request);
         if (!backup_is_ok(answer)) {
             return answer;

@@ -16,8 +16,10 @@ const struct broker_queue *request_backup_queue(struct mgmt_request *r)
     json_t *name = json_object_get(r->request, "queue");
     const struct broker_queue *q =
         broker_queue_find(request_vhost(r), span_of(json_string_value(name), json_string_length(name)));
-    if (!q) {
+    const char *type = json_string_value(json_object_get(r->request, "type"));
+    if (!q || (type && strcmp(type, queue_type_name(q->type)) != 0)) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "the queue does not exist");
+        return NULL;
     }
     return q;
 }

@@ -201,6 +201,28 @@ def relay(path, node_socket, before_request):
         thread.join()
 
 
+def socket_of(cluster, node):
+    [path] = (p for p in Path(cluster.root, node).rglob("*") if p.is_socket())
+    return path
+
+
+def test_a_queue_that_becomes_a_stream_meanwhile_is_saved_as_empty(cluster, tmp_path):
+    cluster.declare("n1", "changing")
+
+    def disturb(request):
+        if b"backup_read" in request:
+            cluster.ctl("n1", "delete_queue", "changing")
+            with StreamClient(cluster.port("n1", "stream")) as client:
+                client.create("changing")
+                client.declare_publisher(0, "changing")
+                client.write(0, 1, [b"a"])
+
+    with relay(tmp_path / "relay", socket_of(cluster, "n1"), disturb):
+        assert warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / "file").returncode == 0
+    assert cluster.json("n1", "restore", "--check", tmp_path / "file")["messages"] == 0
+    cluster.ctl("n1", "delete_queue", "changing")
+
+
 @pytest.mark.parametrize("event", ["purge", "new leader"])
 def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
     total = 5000
@@ -227,8 +249,7 @@ def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
         rows = cluster.json("n2", "quorum_status", "big")
         return next(int(row["Snapshot Index"]) for row in rows if row["Node Name"].startswith("n2"))
 
-    [node_socket] = (p for p in Path(cluster.root, "n1").rglob("*") if p.is_socket())
-    with relay(tmp_path / "relay", node_socket, disturb):
+    with relay(tmp_path / "relay", socket_of(cluster, "n1"), disturb):
         result = warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / "file")
     assert result.returncode == 0 and disturbed == [True], result.stderr
     cluster.ctl("n1", "delete_queue", "big")
