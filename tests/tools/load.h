@@ -29,6 +29,8 @@ struct options {
     uint64_t count;   // Messages per producer; 0: until `seconds` are over.
     double seconds, drain_s;
     bool is_transient;
+    bool has_message_ids;
+    uint64_t delay_ms;
     uint64_t hold;                 // First deliveries of each consumer that are never acknowledged.
     bool is_deaf_producer;         // Never reads its socket once it publishes.
     uint64_t deaf_consumer_after;  // Deliveries after which a consumer reads no more; UINT64_MAX: never.

@@ -2,6 +2,7 @@
 // What warren-load's producers and consumers do. A body begins with the time of publishing, the producer's
 // and the message's number; the rest is a stretch of a fixed pattern that begins at a place given by the
 // number, so that a consumer can tell damaged bodies frame by frame without keeping them.
+#include "proto/amqp09/table.h"
 #include "tests/tools/load.h"
 #include <endian.h>
 #include <stdlib.h>
@@ -43,6 +44,25 @@ void producer_start(struct connection *c)
     }
 }
 
+static void put_properties(struct connection *c)
+{
+    const struct options *o = c->options;
+    struct content_properties p = {.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = o->is_transient ? 1 : 2};
+    const uint64_t id[] = {c->id, c->next};
+    if (o->has_message_ids) {
+        p.flags |= PROPERTY_MESSAGE_ID;
+        p.message_id = span_of(id, sizeof(id));
+    }
+    static struct buf headers;
+    if (o->delay_ms > 0) {
+        headers.len = 0;
+        table_put_i64(&headers, "x-delay", (int64_t)o->delay_ms);
+        p.flags |= PROPERTY_HEADERS;
+        p.headers = buf_span(&headers);
+    }
+    content_properties_put(&c->out, &p);
+}
+
 static void put_message(struct connection *c, uint64_t now)
 {
     const struct options *o = c->options;
@@ -52,8 +72,7 @@ static void put_message(struct connection *c, uint64_t now)
     buf_u16be(&c->out, CONTENT_CLASS_BASIC);
     buf_u16be(&c->out, 0);
     buf_u64be(&c->out, o->size);
-    content_properties_put(&c->out,
-                           &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = o->is_transient ? 1 : 2});
+    put_properties(c);
     amqp_frame_end(&c->out, at);
     for (uint64_t done = 0; done < o->size;) {
         uint64_t n = o->size - done < FRAME_MAX - AMQP_FRAME_EMPTY_BYTES ? o->size - done
@@ -61,7 +80,7 @@ static void put_message(struct connection *c, uint64_t now)
         const uint64_t next = done + n;
         at = amqp_frame_begin(&c->out, AMQP_FRAME_BODY, 1);
         if (done == 0) {
-            buf_u64be(&c->out, now);
+            buf_u64be(&c->out, now + o->delay_ms * 1000000);
             buf_u64be(&c->out, c->id);
             buf_u64be(&c->out, c->next);
             done = BODY_HEAD_BYTES;

@@ -35,6 +35,8 @@ static const char usage_text[] =
     "  --drain S                wait this long for confirms and deliveries that are missing (5)\n"
     "  --prefetch N             1000   --ack-every N      1\n"
     "  --transient              publishes with delivery mode 1 instead of 2\n"
+    "  --message-ids            gives every message a message-id of its own\n"
+    "  --delay MS               gives every message this x-delay; delivery times count from when it is due\n"
     "  --hold N                 the first N deliveries of each consumer are never acknowledged\n"
     "  --deaf-producers         producers never read their sockets and know no window\n"
     "  --deaf-consumers-after N consumers read no more after N deliveries\n"
@@ -74,6 +76,8 @@ enum {
     OPT_ACK_EVERY,
     OPT_HOLD,
     OPT_TRANSIENT,
+    OPT_MESSAGE_IDS,
+    OPT_DELAY,
     OPT_DEAF_PRODUCERS,
     OPT_DEAF_CONSUMERS,
     OPT_DECLARE,
@@ -99,6 +103,8 @@ static const struct option long_options[] = {{"publish-port", 1, NULL, OPT_PUBLI
                                              {"ack-every", 1, NULL, OPT_ACK_EVERY},
                                              {"hold", 1, NULL, OPT_HOLD},
                                              {"transient", 0, NULL, OPT_TRANSIENT},
+                                             {"message-ids", 0, NULL, OPT_MESSAGE_IDS},
+                                             {"delay", 1, NULL, OPT_DELAY},
                                              {"deaf-producers", 0, NULL, OPT_DEAF_PRODUCERS},
                                              {"deaf-consumers-after", 1, NULL, OPT_DEAF_CONSUMERS},
                                              {"declare", 1, NULL, OPT_DECLARE},
@@ -155,6 +161,12 @@ static bool option_set(struct options *o, int option, const char *value)
         break;
     case OPT_TRANSIENT:
         o->is_transient = true;
+        break;
+    case OPT_MESSAGE_IDS:
+        o->has_message_ids = true;
+        break;
+    case OPT_DELAY:
+        o->delay_ms = strtoull(value, NULL, 10);
         break;
     case OPT_HOLD:
         o->hold = strtoull(value, NULL, 10);
