@@ -140,6 +140,7 @@ void sim_queue_start(struct sim *s)
             x->books[i] = mem_zalloc(sizeof(*x->books[i]));
             x->books[i]->slot = i;
             draw_settings(s, &x->books[i]->settings);
+            sim_delay_draw(s, x->books[i]);
         }
     }
 }
@@ -158,6 +159,13 @@ static struct queue_replica *leader_of(struct sim *s, uint32_t slot)
     return NULL;
 }
 
+// It was confirmed, and has not left in a way that the queue allows.
+static bool is_owed(const struct book *b, const struct message *m)
+{
+    return m->is_confirmed && !m->is_rejected && !m->is_purged && !sim_expiry_is_accounted(b, m) &&
+           !sim_delay_may_be_duplicate(b, m);
+}
+
 static bool is_drained(struct sim *s, struct book *b)
 {
     const struct queue_replica *r = leader_of(s, b->slot);
@@ -166,7 +174,7 @@ static bool is_drained(struct sim *s, struct book *b)
     }
     for (uint32_t i = 0; i < b->count; i++) {
         const struct message *m = &b->messages[i];
-        if (m->is_confirmed && !m->is_rejected && !m->is_purged && !sim_expiry_is_accounted(b, m)) {
+        if (is_owed(b, m)) {
             return false;
         }
     }
@@ -224,7 +232,7 @@ static void check_lost(struct sim *s, const struct book *b)
     }
     for (uint32_t i = 0; i < b->count; i++) {
         const struct message *m = &b->messages[i];
-        if (m->is_confirmed && !m->is_rejected && !m->is_purged && !sim_expiry_is_accounted(b, m)) {
+        if (is_owed(b, m)) {
             sim_violation(s,
                           "queue %llu: message %u (entry %llu) was confirmed and is lost (delivered %u "
                           "times, never settled)",

@@ -23,6 +23,10 @@ struct message {
     uint64_t published_at;
     uint64_t expires_at;      // Not before this; UINT64_MAX: never.
     bool is_forwarded, has_reached_exchange;  // As a dead letter.
+    uint64_t due_at;          // It is not seen before this; 0: it has no delay.
+    int64_t stamp_ms;         // Of its entry.
+    uint32_t message_id;      // The id of the first message with the same message-id property.
+    uint32_t same_id;         // The next of those; 0: none.
 };
 
 struct book {
@@ -30,6 +34,7 @@ struct book {
     struct message *messages;
     uint32_t count, cap;
     struct queue_settings settings;
+    bool has_delays;
     struct channel *drainer;
 };
 
@@ -106,6 +111,12 @@ void sim_expiry_init_node(struct sim_node *n);
 int64_t sim_expiry_of_publish(struct sim *s, const struct book *b, struct message *m);  // The message's own TTL, or -1.
 bool sim_expiry_is_accounted(const struct book *b, const struct message *m);  // It has left in a way that the queue allows.
 void sim_expiry_free(struct sim *s);
+
+// sim_queue_delay.c
+void sim_delay_draw(struct sim *s, struct book *b);
+int64_t sim_delay_of_publish(struct sim *s, struct book *b, uint32_t id);  // Draws its message-id too.
+const char *sim_delay_what_is_wrong(struct sim *s, const struct book *b, const struct message *m);  // With seeing it now.
+bool sim_delay_may_be_duplicate(const struct book *b, const struct message *m);
 
 // sim_queue.c
 void sim_queue_init_node(struct sim *s, struct sim_node *n);

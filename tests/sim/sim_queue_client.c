@@ -46,7 +46,8 @@ static void publish(struct channel *c)
     uint8_t head[BODY_HEAD], header[6];
     const uint32_t words[4] = {b->slot, id, c->number, number};
     memcpy(head, words, sizeof(words));
-    encode_header(id, header);
+    const int64_t delay_ms = sim_delay_of_publish(s, b, id);
+    encode_header(message_of(b, id)->message_id, header);
     const struct span key = span_of((const uint8_t *)"key", 1 + id % 3);
     const struct queue_publish p = {
         .exchange = span_of((const uint8_t *)"ex", 2),
@@ -56,6 +57,7 @@ static void publish(struct channel *c)
         .body = span_of(head, sizeof(head)),
         .body_more = span_of(filler + id % 256, extra),
         .expiry_ms = sim_expiry_of_publish(s, b, message_of(b, id)),
+        .delay_ms = delay_ms,
         .is_persistent = true,
     };
     const uint64_t seq = queue_session_publish(c->session, &p);
@@ -128,7 +130,7 @@ static bool check_content(const struct channel *c, const struct queue_message *m
         known->size != m->body.len) {
         return false;
     }
-    encode_header(*id, header);
+    encode_header(known->message_id, header);
     return m->exchange.len == 2 && m->routing_key.len == 1 + *id % 3 && m->header.len == sizeof(header) &&
            memcmp(m->header.ptr, header, sizeof(header)) == 0 &&
            memcmp(m->body.ptr + BODY_HEAD, filler + *id % 256, m->body.len - BODY_HEAD) == 0;
@@ -153,13 +155,14 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
         wrong = "failed more often than it was taken";
     } else if (m->number != k->last + 1 || !k->is_ready) {
         wrong = "has a delivery number out of order";
-    } else if (m->acquired_count == 0 && !m->was_delivered) {
+    } else if (m->acquired_count == 0 && !m->was_delivered && x->due_at == 0) {
         const uintptr_t before = (uintptr_t)map_get(&k->fifo, x->publisher);
         if (before >= x->number) {
             wrong = "overtook an earlier one of its publisher";
         }
         map_put(&k->fifo, x->publisher, (void *)(uintptr_t)x->number);
     }
+    wrong = wrong ? wrong : sim_delay_what_is_wrong(s, c->book, x);
     if (wrong) {
         sim_violation(s,
                       "channel %u on node %u, consumer %u, queue %llu: message %u (entry %llu) %s (number "
@@ -362,6 +365,7 @@ void sim_queue_committed(struct sim *s, uint32_t slot, const struct entry *e)
         } else if (x->index == 0) {  // Else it is in the log twice.
             x->index = e->index;
             x->term = e->term;
+            x->stamp_ms = c.fixed.stamp_ms;
         }
     } else if (c.fixed.kind == QUEUE_COMMAND_OPEN) {
         session_opened(s, slot, c.session);

@@ -45,7 +45,7 @@ int64_t sim_expiry_of_publish(struct sim *s, const struct book *b, struct messag
     const int64_t own = has_own ? (int64_t)sim_range(s, 0, TTL_MAX_MS) : -1;
     const int64_t ttl = q->has_message_ttl && (own < 0 || q->message_ttl_ms < own) ? q->message_ttl_ms : own;
     m->published_at = s->now;
-    m->expires_at = ttl < 0 ? UINT64_MAX : s->now + (uint64_t)ttl * SIM_MS;
+    m->expires_at = ttl < 0 ? UINT64_MAX : (m->due_at > 0 ? m->due_at : s->now) + (uint64_t)ttl * SIM_MS;
     return own;
 }
 
@@ -129,6 +129,7 @@ static void forward(void *forwarder, const struct stored_message *m, uint64_t to
     }
     struct message *x = &f->book->messages[id - 1];
     const char *wrong = what_is_wrong(s, x, m->annotations, is_retried);
+    wrong = wrong ? wrong : sim_delay_what_is_wrong(s, f->book, x);
     if (wrong) {
         sim_violation(s, "queue %llu: message %u (entry %llu) %s", queue, id, (unsigned long long)x->index,
                       wrong);
