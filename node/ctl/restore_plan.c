@@ -1,25 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finds what a restore would overwrite: objects that exist with other properties, and queues with content.
-#include "node/broker/password.h"
 #include "node/ctl/backup.h"
-#include "node/mgmt/base64.h"
+#include "node/mgmt/definitions_diff.h"
 #include "node/mgmt/json.h"
 #include <stdlib.h>
 
 // Bindings are not here: all their fields identify them, so they cannot differ.
 static const struct section {
-    const char *key, *noun;
+    enum definitions_section section;
+    const char *noun;
     const char *delete_verb;  // NULL if an import replaces it.
 } sections[] = {
-    {"users", "user", NULL},
-    {"vhosts", "vhost", NULL},
-    {"permissions", "permissions of", NULL},
-    {"topic_permissions", "topic permissions of", NULL},
-    {"global_parameters", "global parameter", NULL},
-    {"policies", "policy", NULL},
-    {"parameters", "parameter", NULL},
-    {"exchanges", "exchange", "delete_exchange"},
-    {"queues", "queue", "delete_queue"},
+    {SECTION_USERS, "user", NULL},
+    {SECTION_VHOSTS, "vhost", NULL},
+    {SECTION_PERMISSIONS, "permissions of", NULL},
+    {SECTION_TOPIC_PERMISSIONS, "topic permissions of", NULL},
+    {SECTION_GLOBAL_PARAMETERS, "global parameter", NULL},
+    {SECTION_POLICIES, "policy", NULL},
+    {SECTION_PARAMETERS, "parameter", NULL},
+    {SECTION_EXCHANGES, "exchange", "delete_exchange"},
+    {SECTION_QUEUES, "queue", "delete_queue"},
 };
 
 char *restore_key(json_t *entry)
@@ -30,31 +30,6 @@ char *restore_key(json_t *entry)
     char *key = json_dumps(fields, JSON_COMPACT);
     json_decref(fields);
     return key;
-}
-
-static bool has_default_password(json_t *user)
-{
-    const char *algorithm = json_string_value(json_object_get(user, "hashing_algorithm"));
-    const char *encoded = json_string_value(json_object_get(user, "password_hash"));
-    struct password_hash hash = {0};
-    struct buf bytes = {0};
-    if (algorithm && encoded && password_algorithm_parse(algorithm, &hash.algorithm) &&
-        base64_decode(span_str(encoded), &bytes) && bytes.len == password_hash_bytes(hash.algorithm)) {
-        hash.len = (uint32_t)bytes.len;
-        memcpy(hash.bytes, bytes.ptr, bytes.len);
-    }
-    buf_deinit(&bytes);
-    return password_matches(&hash, span_str("guest"));
-}
-
-// Every new cluster salts the default user's password anew, which is no difference.
-static bool is_same(json_t *saved, json_t *present)
-{
-    if (!has_default_password(saved) || !has_default_password(present)) {
-        return json_equal(saved, present);
-    }
-    return json_equal(json_object_get(saved, "tags"), json_object_get(present, "tags")) &&
-           json_equal(json_object_get(saved, "limits"), json_object_get(present, "limits"));
 }
 
 static void add_difference(struct restore_plan *p, const struct section *s, json_t *entry, const char *key,
@@ -69,7 +44,7 @@ static void add_difference(struct restore_plan *p, const struct section *s, json
     if (s->delete_verb) {
         json_array_append_new(p->replaced, json_pack("[s, O]", s->delete_verb, entry));
     }
-    if (strcmp(s->key, "queues") == 0) {
+    if (s->section == SECTION_QUEUES) {
         json_object_set_new(p->blocked, key, json_true());
     }
 }
@@ -109,14 +84,14 @@ static json_t *compare_section(struct restore_plan *p, struct target *t, const s
         json_t *existing = json_object_get(index, key);
         if (!existing) {
             json_array_append(kept, entry);
-        } else if (!is_same(entry, existing)) {
+        } else if (definitions_difference(s->section, entry, existing)) {
             add_difference(p, s, entry, key, "not as in the backup");
-        } else if (strcmp(s->key, "queues") == 0 && json_object_get(filled, key)) {
+        } else if (s->section == SECTION_QUEUES && json_object_get(filled, key)) {
             error = check_empty(p, t, s, entry, key);
         }
         free(key);
     }
-    json_object_set_new(p->kept, s->key, kept);
+    json_object_set_new(p->kept, definitions_sections[s->section].key, kept);
     json_decref(index);
     return error;
 }
@@ -129,8 +104,9 @@ json_t *restore_plan_make(struct restore_plan *p, struct target *t, json_t *defi
         return answer;
     }
     for (size_t i = 0; i < sizeof(sections) / sizeof(sections[0]) && !error; i++) {
-        error = compare_section(p, t, &sections[i], json_object_get(definitions, sections[i].key),
-                                json_object_get(json_object_get(answer, "object"), sections[i].key), filled);
+        const char *key = definitions_sections[sections[i].section].key;
+        error = compare_section(p, t, &sections[i], json_object_get(definitions, key),
+                                json_object_get(json_object_get(answer, "object"), key), filled);
     }
     json_decref(answer);
     return error;
