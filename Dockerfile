@@ -1,4 +1,4 @@
-# Warren's image: the two programs, the libraries they load and a small shell. It runs as an ordinary user.
+# Warren's image: the programs, the libraries they load and a small shell. It runs as an ordinary user.
 # BASE may name any Debian 12 image that reaches a package mirror; it serves the build alone.
 #   docker build -t warren .
 ARG BASE=debian:12-slim

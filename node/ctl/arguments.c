@@ -231,7 +231,8 @@ static bool take_option(struct command *c, int argc, char *const *argv, int *i, 
     const bool is_common = !is_own && find_common(&w, c->op && c->op->listing, &item);
     if (!is_own && !is_common &&
         !(c->op ? find_in(released_options, &w, &item) : find_in_any_verb(&w, &item))) {
-        buf_printf(error, "unknown option %s", escape_name(span_str(typed)).text);
+        // Its value may be a password.
+        buf_printf(error, "unknown option %s", escape_name(span_of(typed, strcspn(typed, "="))).text);
         return false;
     }
     char name[OPTION_NAME_MAX + 1];

@@ -5,15 +5,16 @@
 #include "node/base/version.h"
 #include "node/ctl/help.h"
 #include "node/ctl/local_verbs.h"
+#include "node/ctl/password_prompt.h"
 #include "node/ctl/print.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <termios.h>
 #include <unistd.h>
 
 enum { FILE_MAX_BYTES = 64 << 20, WORDS_MAX = 256 };
@@ -106,27 +107,13 @@ static int print_completion_script(const struct command *c)
 // Each of these returns an error, or NULL.
 static json_t *read_password(struct command *c)
 {
-    struct termios before;
-    const bool is_terminal = tcgetattr(STDIN_FILENO, &before) == 0;
-    if (is_terminal) {
-        struct termios quiet = before;
-        quiet.c_lflag = (quiet.c_lflag & ~(tcflag_t)ECHO) | ECHONL;
-        tcsetattr(STDIN_FILENO, TCSANOW, &quiet);
-        fputs("Password: ", stderr);
-    }
-    char *line = NULL;
-    size_t capacity = 0;
-    const ssize_t n = getline(&line, &capacity, stdin);
-    if (is_terminal) {
-        tcsetattr(STDIN_FILENO, TCSANOW, &before);
-    }
-    json_t *password = n > 0 && strlen(line) == (size_t)n ? json_stringn(line, strcspn(line, "\r\n")) : NULL;
-    free(line);
+    bool is_empty;
+    json_t *password = password_prompt(stdin, &is_empty);
     if (json_array_append_new(json_object_get(c->request, "args"), password) == 0) {
         return NULL;
     }
-    return n > 0 ? cli_error(EXIT_USAGE, "Error (argument validation): the password is not UTF-8 text")
-                 : cli_error(EXIT_DATAERR, "a password is needed, as an argument or on standard input");
+    return is_empty ? cli_error(EXIT_DATAERR, "a password is needed, as an argument or on standard input")
+                    : cli_error(EXIT_USAGE, "Error (argument validation): the password is not UTF-8 text");
 }
 
 static json_t *read_body(struct command *c)
@@ -210,7 +197,20 @@ static json_t *run_on_node(struct command *c)
     return answer;
 }
 
-static int run_verb(struct command *c)
+// Becomes the program warren-migrate, which is installed beside this one. Returns only with an error.
+static json_t *execute_migrate(char **argv)
+{
+    static const char name[] = "/warren-migrate";
+    char path[PATH_MAX + sizeof(name)] = "";
+    char *slash = readlink("/proc/self/exe", path, PATH_MAX) > 0 ? strrchr(path, '/') : NULL;
+    if (slash) {
+        memcpy(slash, name, sizeof(name));
+        execv(path, argv);
+    }
+    return cli_error(EXIT_UNAVAILABLE, "cannot run %s: %s", slash ? path : name + 1, strerror(errno));
+}
+
+static int run_verb(struct command *c, char **argv)
 {
     const bool lacks_password = span_equal(mgmt_usage_arg(c->op->usage, command_args_count(c)), span_str("PASSWORD"));
     json_t *answer = lacks_password ? read_password(c) : NULL;
@@ -228,13 +228,16 @@ static int run_verb(struct command *c)
         answer = json_pack("{s:i, s:{s:s, s:s, s:s}}", "exit", EXIT_OK, "object", "result", "ok", "value",
                            RABBITMQ_VERSION, "warren_version", WARREN_VERSION);
     }
+    if (strcmp(c->verb, "migrate") == 0) {
+        answer = execute_migrate(argv);
+    }
     answer = answer ? answer : run_on_node(c);
     const int exit_code = print_answer(c, answer);
     json_decref(answer);
     return exit_code;
 }
 
-static int run(struct command *c)
+static int run(struct command *c, char **argv)
 {
     if (c->wants_version) {
         puts(c->is_rabbitmq_name ? RABBITMQ_VERSION : RABBITMQ_VERSION " (Warren " WARREN_VERSION ")");
@@ -256,7 +259,7 @@ static int run(struct command *c)
         return EXIT_DATAERR;
     }
     print_text(stderr, &c->warnings, EXIT_OK);
-    return run_verb(c);
+    return run_verb(c, argv);
 }
 
 int main(int argc, char **argv)
@@ -264,7 +267,7 @@ int main(int argc, char **argv)
     signal(SIGPIPE, SIG_IGN);
     struct command c;
     struct buf error = {0};
-    int exit_code = command_parse(&c, argc, argv, &error) ? run(&c) : fail_usage(&c, &error);
+    int exit_code = command_parse(&c, argc, argv, &error) ? run(&c, argv) : fail_usage(&c, &error);
     command_deinit(&c);
     // A reader that has had enough, such as head, is no failure; a full disk is.
     if ((fflush(stdout) != 0 || ferror(stdout)) && errno != EPIPE && exit_code == EXIT_OK) {

@@ -48,5 +48,10 @@ void definitions_warn(json_t *warnings, enum definitions_section section, size_t
 
 // definitions_check.c: checks a prepared document, also against what exists, and changes nothing.
 MUST_USE bool definitions_check(struct broker *b, json_t *document, struct buf *why);
+// The same check, but each entry that fails it is reported and becomes null.
+typedef void definitions_refused_fn(void *ctx, enum definitions_section section, json_t *entry,
+                                    struct span why);
+void definitions_remove_refused(struct broker *b, json_t *document, definitions_refused_fn *refused,
+                                void *ctx);
 // definitions_export.c: everything, or what is in one vhost. Returns a new reference.
 json_t *definitions_export(struct broker *b, struct broker_vhost *only);

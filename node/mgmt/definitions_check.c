@@ -232,7 +232,9 @@ static void plan_deinit(struct plan *p)
     buf_deinit(&p->why);
 }
 
-bool definitions_check(struct broker *b, json_t *document, struct buf *why)
+// Without `refused` it stops at the first mistake, and explains it in `why`.
+static bool check_all(struct broker *b, json_t *document, definitions_refused_fn *refused, void *ctx,
+                      struct buf *why)
 {
     struct plan p = {.broker = b};
     map_init_bytes(&p.users);
@@ -243,7 +245,12 @@ bool definitions_check(struct broker *b, json_t *document, struct buf *why)
         for (size_t i = 0; ok && i < json_array_size(section); i++) {
             json_t *entry = json_array_get(section, i);
             ok = json_is_null(entry) || check_entry(&p, s, entry);
-            if (!ok) {
+            if (!ok && refused) {
+                refused(ctx, s, entry, buf_span(&p.why));
+                json_array_set_new(section, i, json_null());
+                p.why.len = 0;
+                ok = true;
+            } else if (!ok) {
                 definitions_describe(s, i, entry, why);
                 buf_span_bytes(why, buf_span(&p.why));
             }
@@ -251,4 +258,15 @@ bool definitions_check(struct broker *b, json_t *document, struct buf *why)
     }
     plan_deinit(&p);
     return ok;
+}
+
+bool definitions_check(struct broker *b, json_t *document, struct buf *why)
+{
+    return check_all(b, document, NULL, NULL, why);
+}
+
+void definitions_remove_refused(struct broker *b, json_t *document, definitions_refused_fn *refused,
+                                void *ctx)
+{
+    check_all(b, document, refused, ctx, NULL);
 }

@@ -34,6 +34,20 @@ static const struct mgmt_op check_ops[] = {
 };
 MGMT_SUBJECT(mgmt_cli_check_ops, "Health checks", check_ops);
 
+static const struct mgmt_op migrate_ops[] = {
+    {.name = "migrate",
+     .usage =
+         "--from URL [--password-file PATH] [--amqp URL] [--cacert PATH] [--overwrite] [--keep-existing] "
+         "[--skip-unsupported] [--definitions-only]",
+     .help =
+         "Imports the definitions of a running RabbitMQ, moves its queued messages and copies its streams. "
+         "URL is its HTTP API, such as http://admin@rabbit:15672. The password comes from the file, from "
+         "WARREN_MIGRATE_PASSWORD or from standard input. --dry-run lists what would move and what is not "
+         "supported, and -p chooses one vhost. After an interruption, run it again.",
+     .flags = MGMT_IN_CLI},
+};
+MGMT_SUBJECT(mgmt_cli_migrate_ops, "Definitions", migrate_ops);
+
 static const struct mgmt_op own_ops[] = {
     {.name = "help",
      .usage = "[VERB] [--markdown]",

@@ -26,6 +26,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_vhost_ops) \
     X(mgmt_policy_ops) \
     X(mgmt_definitions_ops) \
+    X(mgmt_cli_migrate_ops) \
     X(mgmt_put_ops) \
     X(mgmt_backup_ops) \
     X(mgmt_connection_ops) \
@@ -48,6 +49,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \
+    X(mgmt_import_plan_ops) \
+    X(mgmt_load_ops) \
     X(mgmt_browse_step_ops) \
     X(mgmt_restore_ops) \
     X(mgmt_queue_stats_ops) \

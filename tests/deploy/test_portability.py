@@ -86,10 +86,11 @@ def test_the_sources_compile_with_musl_and_use_nothing_that_it_lacks(tmp_path):
     """Debian has the other libraries for glibc only, so the programs are not linked."""
     triplet = run("cc", "-print-multiarch").strip()
     archives = make_variable("ARCHIVES", f"B={tmp_path}").split() + [f"{tmp_path}/lib/gen.a"]
-    objects = [f"{tmp_path}/obj/node/{name}.o" for name in ("server/main", "ctl/warrenctl")]
+    objects = [f"{tmp_path}/obj/node/{name}.o" for name in ("server/main", "ctl/warrenctl", "migrate/main")]
     run("make", "-s", JOBS, f"B={tmp_path}", "CC=musl-gcc", "OPT=-O1",
         f"CPPFLAGS=-idirafter /usr/include -idirafter /usr/include/{triplet}", *archives, *objects)
-    libraries = [f"/usr/lib/{triplet}/lib{flag[2:]}.so" for flag in make_variable("PKG_LIBS").split()]
+    flags = make_variable("PKG_LIBS").split() + make_variable("MIGRATE_LIBS").split()
+    libraries = [f"/usr/lib/{triplet}/lib{flag[2:]}.so" for flag in flags]
     musl = glob.glob(f"/usr/lib/{triplet.replace('gnu', 'musl')}/libc.a")
     libgcc = run("cc", "-print-libgcc-file-name").strip()
     available = symbols("--defined-only", *archives, *objects, *musl, libgcc)

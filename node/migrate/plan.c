@@ -1,0 +1,249 @@
+// SPDX-License-Identifier: Apache-2.0
+// The definitions: read from the source, judged by the Warren node (plan_import) and imported.
+#include "node/base/escape.h"
+#include "node/mgmt/definitions.h"
+#include "node/migrate/http_get.h"
+#include "node/migrate/migration.h"
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+// What was read from the source.
+struct survey {
+    json_t *overview, *document, *exchanges, *queues;
+};
+
+static bool has_flag(const struct migration *m, const char *name)
+{
+    const char *value = command_option(m->command, name);
+    return value && strcmp(value, "true") == 0;
+}
+
+static bool is_in(json_t *entries, json_t *entry)
+{
+    for (size_t i = 0; i < json_array_size(entries); i++) {
+        json_t *other = json_array_get(entries, i);
+        if (strcmp(text_at(other, "name"), text_at(entry, "name")) == 0 &&
+            strcmp(text_at(other, "vhost"), text_at(entry, "vhost")) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// ---- reading ----
+
+static json_t *read_source(struct migration *m, struct survey *s)
+{
+    const struct address *a = &m->address;
+    json_t *error = http_get(a, "/api/overview", &s->overview);
+    error = error ? error : http_get(a, "/api/definitions", &s->document);
+    error = error ? error : http_get(a, "/api/exchanges?disable_stats=true", &s->exchanges);
+    error = error ? error : http_get(a, "/api/queues?columns=name,vhost,exclusive", &s->queues);
+    if (!error && !json_is_array(json_object_get(s->document, "vhosts"))) {
+        error = cli_error(EXIT_DATAERR, "%s/api/definitions is not an export of a whole cluster", a->http);
+    }
+    return error;
+}
+
+// Names prove nothing, since a new cluster is often given those of the old one. So this writes a parameter to
+// Warren and looks for it at the source.
+static json_t *check_is_another_cluster(struct migration *m)
+{
+    char name[64], path[128];
+    snprintf(name, sizeof(name), "warren-migrate-%ld-%llu", (long)getpid(),
+             (unsigned long long)client_now_ms());
+    snprintf(path, sizeof(path), "/api/global-parameters/%s", name);
+    json_t *answer =
+        migration_ask(m, "set_global_parameter", json_pack("[s, s]", name, "1"), json_object(), NULL);
+    if (!answer_is_ok(answer)) {
+        return answer;
+    }
+    json_decref(answer);
+    json_t *found;
+    json_decref(http_get(&m->address, path, &found));
+    json_decref(migration_ask(m, "clear_global_parameter", json_pack("[s]", name), json_object(), NULL));
+    json_t *error = found ? cli_error(EXIT_DATAERR, "--from names the cluster that is migrated into") : NULL;
+    json_decref(found);
+    return error;
+}
+
+// RabbitMQ exports the bindings of internal exchanges, but not the exchanges.
+static void add_internal_exchanges(struct survey *s)
+{
+    json_t *exported = json_object_get(s->document, "exchanges");
+    for (size_t i = 0; i < json_array_size(s->exchanges); i++) {
+        json_t *x = json_array_get(s->exchanges, i);
+        if (json_is_true(json_object_get(x, "internal")) && strncmp(text_at(x, "name"), "amq.", 4) != 0 &&
+            !is_in(exported, x)) {
+            json_array_append(exported, x);
+        }
+    }
+}
+
+// Keeps what is in the vhost, and the users who have permissions there.
+static json_t *keep_only(json_t *document, const char *vhost)
+{
+    json_t *users = json_object();
+    for (int s = SECTIONS - 1; s >= 0; s--) {
+        json_t *section = json_object_get(document, definitions_sections[s].key), *kept = json_array();
+        for (size_t i = 0; i < json_array_size(section); i++) {
+            json_t *entry = json_array_get(section, i);
+            if (s == SECTION_USERS
+                    ? json_object_get(users, text_at(entry, "name")) != NULL
+                    : strcmp(text_at(entry, s == SECTION_VHOSTS ? "name" : "vhost"), vhost) == 0) {
+                json_array_append(kept, entry);
+                json_object_set(users, text_at(entry, "user"), json_true());
+            }
+        }
+        json_object_set_new(document, definitions_sections[s].key, kept);
+    }
+    json_decref(users);
+    return json_array_size(json_object_get(document, "vhosts")) > 0
+               ? NULL
+               : cli_error(EXIT_DATAERR, "the source has no vhost '%s'", escape_name(span_str(vhost)).text);
+}
+
+// ---- reporting ----
+
+static void report_warnings(struct migration *m, json_t *warnings)
+{
+    for (size_t i = 0; i < json_array_size(warnings); i++) {
+        migration_report(m, "definitions", NULL, "warning", -1,
+                         json_string_value(json_array_get(warnings, i)));
+    }
+}
+
+static void report_exclusive_queues(struct migration *m, json_t *queues, const char *vhost)
+{
+    for (size_t i = 0; i < json_array_size(queues); i++) {
+        json_t *q = json_array_get(queues, i);
+        if (json_is_true(json_object_get(q, "exclusive")) &&
+            (!vhost || strcmp(text_at(q, "vhost"), vhost) == 0)) {
+            migration_report(m, "queues", q, "skip", -1, "an exclusive queue belongs to its connection");
+        }
+    }
+}
+
+// Returns the reason why the migration may not go on, or NULL. Appends unsupported queues to `left_out`.
+static json_t *report_findings(struct migration *m, json_t *findings, json_t *left_out)
+{
+    const bool is_decided = has_flag(m, "overwrite") || has_flag(m, "keep-existing");
+    bool lacks_decision = false, lacks_skip = false;
+    for (size_t i = 0; i < json_array_size(findings); i++) {
+        json_t *f = json_array_get(findings, i), *entry = json_object_get(f, "entry");
+        const char *section = text_at(f, "section");
+        if (json_object_get(f, "unsupported")) {
+            migration_report(m, section, entry, "unsupported", -1, text_at(f, "unsupported"));
+            lacks_skip = !has_flag(m, "skip-unsupported");
+            if (strcmp(section, "queues") == 0) {
+                json_array_append(left_out, entry);
+            }
+            continue;
+        }
+        char detail[128];
+        snprintf(detail, sizeof(detail), "Warren has it with another value of %s", text_at(f, "differs"));
+        const bool is_replaced = json_is_true(json_object_get(f, "is_replaced"));
+        migration_report(m, section, entry,
+                         is_replaced  ? "overwrite"
+                         : is_decided ? "keep"
+                                      : "differs",
+                         -1, detail);
+        lacks_decision = !is_decided;
+    }
+    if (!lacks_decision && !lacks_skip) {
+        return NULL;
+    }
+    return json_sprintf(
+        "%s%s", lacks_decision ? " Some objects differ; give --overwrite or --keep-existing." : "",
+        lacks_skip ? " Some objects are unsupported; give --skip-unsupported to leave them out." : "");
+}
+
+static void report_imports(struct migration *m, json_t *document)
+{
+    for (int s = 0; s < SECTIONS; s++) {
+        const size_t count = json_array_size(json_object_get(document, definitions_sections[s].key));
+        char detail[32];
+        snprintf(detail, sizeof(detail), "%zu object%s", count, count == 1 ? "" : "s");
+        if (count > 0) {
+            migration_report(m, definitions_sections[s].key, NULL, "import", -1, detail);
+        }
+    }
+}
+
+// ---- importing ----
+
+static json_t *ask_with_document(struct migration *m, const char *verb, json_t *options, json_t *document)
+{
+    char *text = json_dumps(document, JSON_COMPACT);
+    json_t *answer = migration_ask(m, verb, json_array(), options, json_string(text));
+    free(text);
+    return answer;
+}
+
+static void choose_queues(struct migration *m, json_t *queues, json_t *left_out)
+{
+    for (size_t i = 0; !has_flag(m, "definitions-only") && i < json_array_size(queues); i++) {
+        json_t *q = json_array_get(queues, i);
+        if (strncmp(text_at(q, "name"), "amq.", 4) != 0 && !is_in(left_out, q)) {
+            json_array_append(m->queues, q);
+        }
+    }
+}
+
+static json_t *plan_and_import(struct migration *m, json_t *document, json_t **refusal)
+{
+    json_t *options = json_pack("{s:s*}", "overwrite", has_flag(m, "overwrite") ? "true" : NULL);
+    json_t *answer = ask_with_document(m, "plan_import", options, document);
+    if (!answer_is_ok(answer)) {
+        return answer;
+    }
+    json_t *plan = json_object_get(answer, "object"), *left_out = json_array(), *error = NULL;
+    report_warnings(m, json_object_get(plan, "warnings"));
+    *refusal = report_findings(m, json_object_get(plan, "findings"), left_out);
+    choose_queues(m, json_object_get(document, "queues"), left_out);
+    if (m->command->is_dry_run || !*refusal) {
+        report_imports(m, json_object_get(plan, "document"));
+    }
+    if (!m->command->is_dry_run && !*refusal) {
+        json_t *imported =
+            ask_with_document(m, "import_definitions", json_object(), json_object_get(plan, "document"));
+        report_warnings(m, json_object_get(imported, "warnings"));
+        error = answer_is_ok(imported) ? NULL : json_incref(imported);
+        json_decref(imported);
+    }
+    json_decref(left_out);
+    json_decref(answer);
+    return error;
+}
+
+json_t *migration_definitions(struct migration *m, json_t **refusal)
+{
+    if (has_flag(m, "overwrite") && has_flag(m, "keep-existing")) {
+        return cli_error(EXIT_USAGE, "give either --overwrite or --keep-existing");
+    }
+    const char *vhost = command_option(m->command, "vhost");
+    struct survey s = {0};
+    json_t *error = read_source(m, &s);
+    if (!error && !has_flag(m, "definitions-only")) {
+        error = address_find_amqp(&m->address, s.overview);
+    }
+    if (!error && !m->command->is_dry_run && strcmp(text_at(s.document, "product_name"), "Warren") == 0) {
+        error = check_is_another_cluster(m);
+    }
+    if (!error) {
+        add_internal_exchanges(&s);
+        error = vhost ? keep_only(s.document, vhost) : NULL;
+    }
+    if (!error) {
+        snprintf(m->reference, sizeof(m->reference), "warren-migrate %s",
+                 text_at(s.overview, "cluster_name"));
+        report_exclusive_queues(m, s.queues, vhost);
+        error = plan_and_import(m, s.document, refusal);
+    }
+    json_decref(s.overview);
+    json_decref(s.document);
+    json_decref(s.exchanges);
+    json_decref(s.queues);
+    return error;
+}

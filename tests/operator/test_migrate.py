@@ -1,0 +1,293 @@
+"""warrenctl migrate. The source is a second Warren, which serves RabbitMQ's HTTP API."""
+import collections
+import contextlib
+import datetime
+import decimal
+import json
+import os
+import select
+import socket
+import subprocess
+
+import pika
+import pytest
+
+from certificates import Identity
+from http_api import Api, path
+from warren import Cluster, Publisher, build, until
+
+TYPES = ["classic", "quorum", "stream"]
+PASSWORD = "s3cret/#@word"
+DUPLICATES_MAX = 1000
+EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
+
+
+@pytest.fixture(scope="module")
+def target():
+    with Cluster(1, conf="deprecated_features.permit.transient_nonexcl_queues = false\n") as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def source():
+    with Cluster(1) as running:
+        Api(running).put(path("users", "mover"), {"password": PASSWORD, "tags": "administrator"})
+        yield running
+
+
+class Migration:
+    """A vhost of its own at the source, and the command that migrates it."""
+
+    def __init__(self, source, target, vhost):
+        self.source, self.target, self.vhost = source, target, vhost
+        self.api = Api(source)
+        self.api.request("PUT", path("vhosts", vhost))
+        for user in ("guest", "mover"):
+            self.api.request("PUT", path("permissions", vhost, user), EVERYTHING)
+        self.host = f"127.0.0.1:{source.port('n1', 'http')}"
+
+    def connect(self, broker):
+        return broker.connect("n1", virtual_host=self.vhost)
+
+    def parameters(self, node):
+        return self.source.parameters(node, virtual_host=self.vhost)
+
+    def fill(self, queue, kind, count, start=0, arguments=None, **flags):
+        with self.connect(self.source) as connection:
+            connection.channel().queue_declare(queue, **{"durable": True, **flags},
+                                               arguments={"x-queue-type": kind, **(arguments or {})})
+        publisher = Publisher(self, "n1", queue, start=start, limit=start + count, size=20)
+        publisher.start()
+        assert until(lambda: len(publisher.confirmed) == count, 120)
+        publisher.stop()
+
+    def command(self, *options, url=None):
+        return [os.path.join(build, "warrenctl"), "--socket", f"{self.target.root}/n1/control.sock",
+                "migrate", "--from", url or f"http://mover@{self.host}", "-p", self.vhost, *options]
+
+    def call(self, *options, url=None, password=PASSWORD):
+        done = subprocess.run(self.command(*options, url=url), input=password, capture_output=True, text=True)
+        assert "s3cret" not in done.stdout + done.stderr
+        return done
+
+    def run(self, *options, code=0):
+        done = self.call("--formatter", "json", *options)
+        assert done.returncode == code, done.stdout + done.stderr
+        return {(row["kind"], row["name"]): row for row in json.loads(done.stdout)}
+
+    def counts(self, broker, queue):
+        with self.connect(broker) as connection:
+            return connection.channel().queue_declare(queue, passive=True).method
+
+    def ready(self, broker, queue):
+        return self.counts(broker, queue).message_count
+
+    def read(self, broker, queue, kind, count):
+        """Takes `count` messages, and checks that no more follow."""
+        taken = []
+        with self.connect(broker) as connection:
+            channel = connection.channel()
+            channel.basic_qos(prefetch_count=1000)
+            arguments = {"x-stream-offset": "first"} if kind == "stream" else None
+            idle = 0
+            for message in channel.consume(queue, arguments=arguments, inactivity_timeout=0.3):
+                if message[0]:
+                    taken.append(message)
+                    channel.basic_ack(message[0].delivery_tag)
+                elif len(taken) >= count or (idle := idle + 1) > 100:
+                    break
+        assert len(taken) == count
+        return taken
+
+    def numbers(self, broker, queue, kind, count):
+        return [int(body.split(b":")[1]) for _, _, body in self.read(broker, queue, kind, count)]
+
+
+@pytest.fixture
+def migration(source, target, request):
+    return Migration(source, target, request.node.name)
+
+
+@pytest.mark.parametrize("kind", TYPES)
+def test_a_message_keeps_its_route_properties_and_body(migration, kind):
+    headers = {"text": "zoë", "number": 1 << 40, "flag": True, "x-own": "kept", "CC": ["other"]}
+    if kind != "stream":
+        headers |= {"list": [1, "a"], "table": {"k": None}, "bytes": b"\xff\x00",
+                    "decimal": decimal.Decimal("1.25"), "time": datetime.datetime(2020, 1, 2)}
+    properties = pika.BasicProperties(
+        content_type="a/b", content_encoding="c", headers=headers, delivery_mode=2, priority=4,
+        correlation_id="d", reply_to="e", expiration="3600000", message_id="f", timestamp=1234567890,
+        type="g", user_id="guest", app_id="h")
+    bodies = [b"", b"\x00\xff", os.urandom(3_000_000)]
+    with migration.connect(migration.source) as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.exchange_declare("events", "topic", durable=True)
+        channel.queue_declare("q", durable=True, arguments={"x-queue-type": kind})
+        channel.queue_declare("other", durable=True)
+        channel.queue_bind("q", "events", "order.#")
+        for body in bodies:
+            channel.basic_publish("events", "order.paid", body, properties)
+
+    row = migration.run()["messages", "q"]
+    assert (row["action"], row["messages"]) == ("copy" if kind == "stream" else "move", 3)
+    for (method, got, body), sent in zip(migration.read(migration.target, "q", kind, 3), bodies):
+        got.headers.pop("x-stream-offset", None)
+        assert (method.exchange, method.routing_key) == ("events", "order.paid")
+        assert vars(got) == vars(properties) and body == sent
+    assert migration.ready(migration.target, "other") == 0
+    migration.read(migration.source, "q", kind, 3 if kind == "stream" else 0)
+    # Everything that was imported compares as equal, and nothing moves twice.
+    assert {(row["kind"], row["messages"]) for row in migration.run().values()} == {("messages", 0)}
+
+
+@contextlib.contextmanager
+def relay_until(listener, port, limit):
+    """Relays connections until the source has sent `limit` bytes, then stalls with the last one open."""
+    listener.settimeout(60)
+    while limit > 0:
+        with listener.accept()[0] as client, socket.create_connection(("127.0.0.1", port)) as server:
+            data = b"open"
+            while data and limit > 0:
+                sender = select.select([client, server], [], [], 60)[0][0]
+                data = sender.recv(4096)
+                (server if sender is client else client).sendall(data)
+                limit -= len(data) if sender is server else 0
+            if limit <= 0:
+                yield
+
+
+@pytest.mark.parametrize("kind", TYPES + ["auto-delete"])
+def test_a_run_that_is_killed_loses_nothing(migration, kind):
+    count = 4000
+    migration.fill("q", kind.replace("auto-delete", "classic"), count, auto_delete=kind == "auto-delete")
+    with socket.create_server(("127.0.0.1", 0)) as listener, subprocess.Popen(
+            migration.command("--amqp", f"amqp://127.0.0.1:{listener.getsockname()[1]}"),
+            env={**os.environ, "WARREN_MIGRATE_PASSWORD": PASSWORD}) as running:
+        try:
+            with relay_until(listener, migration.source.port("n1"), 150_000):
+                assert until(lambda: migration.ready(migration.target, "q"), 60)
+                running.kill()
+        finally:
+            running.kill()
+    assert until(lambda: migration.counts(migration.source, "q").consumer_count == 0, 60)
+
+    row = migration.run()["messages", "q"]
+    assert 0 < row["messages"] < count
+    if kind == "stream":
+        assert row["detail"].startswith("resumed at offset")
+        migration.fill("q", kind, 10, start=count)
+        assert migration.run()["messages", "q"]["messages"] == 10
+        assert migration.numbers(migration.target, "q", kind, count + 10) == list(range(count + 10))
+        return
+    assert migration.ready(migration.source, "q") == 0
+    arrived = migration.ready(migration.target, "q")
+    assert arrived <= count + DUPLICATES_MAX
+    taken = migration.read(migration.target, "q", kind, arrived)
+    assert list(collections.Counter(int(body.split(b":")[1]) for _, _, body in taken)) == list(range(count))
+    assert not any(properties.headers for _, properties, _ in taken)
+
+
+def test_what_warren_refuses_stays_at_the_source(migration):
+    migration.fill("q", "classic", 50)
+    migration.run("--definitions-only")
+    Api(migration.target).put(path("policies", migration.vhost, "full"),
+                              {"pattern": "q", "definition": {"max-length": 20, "overflow": "reject-publish"}})
+    row = migration.run(code=75)["messages", "q"]
+    assert (row["action"], row["messages"]) == ("incomplete", 20) and "refused" in row["detail"]
+    assert migration.numbers(migration.target, "q", "classic", 20) == list(range(20))
+    assert migration.numbers(migration.source, "q", "classic", 30) == list(range(20, 50))
+
+
+def test_messages_that_a_consumer_holds_make_the_run_incomplete(migration):
+    migration.fill("q", "quorum", 5)
+    with migration.connect(migration.source) as connection:
+        channel = connection.channel()
+        channel.basic_qos(prefetch_count=2)
+        next(channel.consume("q"))
+        row = migration.run(code=75)["messages", "q"]
+    assert row["messages"] == 3 and "1 consumers" in row["detail"]
+    assert until(lambda: migration.ready(migration.source, "q") == 2)
+    assert migration.run()["messages", "q"]["messages"] == 2
+
+
+def test_a_dry_run_lists_what_moves_and_what_is_unsupported(migration):
+    migration.fill("q", "quorum", 7)
+    migration.fill("transient", "classic", 1, durable=False)
+    with migration.connect(migration.source) as connection:
+        connection.channel().queue_declare("private", exclusive=True)
+        rows = migration.run("--dry-run")
+    assert (rows["messages", "q"]["action"], rows["messages", "q"]["messages"]) == ("move", 7)
+    assert (rows["queues", "transient"]["action"], rows["queues", "private"]["action"]) == ("unsupported", "skip")
+    migration.run(code=65)
+    Api(migration.target).expect(404, "GET", path("vhosts", migration.vhost))
+    assert migration.ready(migration.source, "q") == 7
+
+    migration.run("--skip-unsupported")
+    assert (migration.ready(migration.target, "q"), migration.ready(migration.source, "transient")) == (7, 1)
+
+
+def test_an_object_that_differs_is_replaced_only_when_asked(migration):
+    policy, target = path("policies", migration.vhost, "limit"), Api(migration.target)
+    migration.api.put(policy, {"pattern": "x", "definition": {"max-length": 1}})
+    migration.fill("q", "quorum", 3)
+    target.put(path("vhosts", migration.vhost))
+    target.put(policy, {"pattern": "x", "definition": {"max-length": 2}})
+    target.put(path("queues", migration.vhost, "q"), {"durable": True, "arguments": {"x-queue-type": "classic"}})
+
+    rows = migration.run(code=65)
+    assert rows["policies", "limit"]["action"] == rows["queues", "q"]["action"] == "differs"
+    assert migration.ready(migration.source, "q") == 3
+    assert migration.run("--keep-existing")["messages", "q"]["messages"] == 3
+    assert target.get(policy)["definition"] == {"max-length": 2}
+    assert migration.run("--overwrite")["queues", "q"]["action"] == "keep"
+    assert target.get(policy)["definition"] == {"max-length": 1}
+    assert migration.ready(migration.target, "q") == 3
+
+
+def test_the_password_can_come_from_a_file_or_the_url(migration, tmp_path):
+    (tmp_path / "password").write_bytes(PASSWORD.encode() + b"\r\n")
+    assert migration.call("--password-file", tmp_path / "password", password="").returncode == 0
+    done = migration.call(url=f"http://mover:s3cret%2F%23%40word@{migration.host}/#/queues", password="")
+    assert done.returncode == 0
+    for broker in (migration.source, migration.target):
+        assert "s3cret" not in broker.do("logs", "n1").stdout
+
+
+def test_a_source_with_tls_is_verified(target, box, tmp_path):
+    ca = Identity(str(tmp_path), "ca")
+    server, https = ca.issue("server"), box.spare_port()
+    conf = (f"listeners.ssl.default = 127.0.0.1:{box.spare_port()}\n{server.options('ssl_options')}"
+            f"management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = {https}\n{server.options('management.ssl')}")
+    with Cluster(1, conf=conf) as source:
+        migration = Migration(source, target, "tls")
+        migration.fill("q", "quorum", 3)
+        url = f"https://guest:guest@localhost:{https}"
+        assert migration.call(url=url).returncode == 69
+        done = migration.call("--cacert", ca.cert, url=url)
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert migration.ready(target, "q") == 3
+
+
+@pytest.mark.parametrize("url, options, code, text", [
+    ("amqp://mover:s3cret@{host}", [], 64, "--from takes"),
+    ("http://mover:1/s3cret@{host}", [], 64, "percent-encoded"),
+    ("http://{host}", [], 64, "must name an administrator"),
+    ("http://mover:s3cret-wrong@{host}", [], 65, "refused the user 'mover'"),
+    ("http://mover:s3cret@127.0.0.1:{unused}", [], 69, "cannot read"),
+    ("http://mover@{host}", ["--form=http://mover:s3cret@host"], 64, "unknown option --form"),
+    ("http://mover@{host}", ["--overwrite", "--keep-existing"], 64, "either"),
+    ("http://mover@{host}", ["-p", "absent"], 65, "no vhost 'absent'"),
+    ("http://guest:guest@{itself}", [], 65, "the cluster that is migrated into"),
+])
+def test_bad_input_is_named_without_the_password(source, target, url, options, code, text):
+    migration = Migration(source, target, "bad-input")
+    done = migration.call(*options, url=url.format(host=migration.host, unused=target.sandbox.spare_port(),
+                                                   itself=f"127.0.0.1:{target.port('n1', 'http')}"))
+    assert done.returncode == code and text in done.stderr, done.stderr
+
+
+@pytest.mark.parametrize("program", ["warren", "warrenctl"])
+def test_only_the_migration_program_loads_its_libraries(program):
+    loaded = subprocess.run(["ldd", os.path.join(build, program)], capture_output=True, text=True).stdout
+    assert "libjansson" in loaded and "libcurl" not in loaded and "librabbitmq" not in loaded
