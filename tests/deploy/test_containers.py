@@ -4,6 +4,7 @@ No container engine is used here; the script `compose` beside this file runs one
 """
 import os
 import re
+import subprocess
 import shlex
 
 import pytest
@@ -35,6 +36,13 @@ def image(tmp_path_factory):
 def test_the_image_adds_at_most_20_mb_to_a_c_library_and_a_shell(image):
     base = re.compile(r"lib[cm]\.so|ld-linux|sh$")
     assert sum(path.lstat().st_size for path in image.rglob("*") if not base.match(path.name)) < 20_000_000
+
+
+def test_the_migrate_image_can_run_its_further_program(tmp_path):
+    run("deploy/image/assemble", build, tmp_path, f"{build}/warren-migrate")
+    done = subprocess.run(["unshare", "--map-root-user", "chroot", tmp_path, "/usr/bin/warren-migrate"],
+                          capture_output=True, text=True)
+    assert "warrenctl migrate --from URL" in done.stderr
 
 
 def test_the_image_follows_the_conventions_of_rabbitmqs(image, box):

@@ -191,8 +191,8 @@ def test_a_run_that_is_killed_loses_nothing(migration, kind):
 def test_what_warren_refuses_stays_at_the_source(migration):
     migration.fill("q", "classic", 50)
     migration.run("--definitions-only")
-    Api(migration.target).put(path("policies", migration.vhost, "full"),
-                              {"pattern": "q", "definition": {"max-length": 20, "overflow": "reject-publish"}})
+    policy = {"pattern": "q", "definition": {"max-length": 20, "overflow": "reject-publish"}}
+    Api(migration.target).put(path("policies", migration.vhost, "full"), policy)
     row = migration.run(code=75)["messages", "q"]
     assert (row["action"], row["messages"]) == ("incomplete", 20) and "refused" in row["detail"]
     assert migration.numbers(migration.target, "q", "classic", 20) == list(range(20))
@@ -218,7 +218,8 @@ def test_a_dry_run_lists_what_moves_and_what_is_unsupported(migration):
         connection.channel().queue_declare("private", exclusive=True)
         rows = migration.run("--dry-run")
     assert (rows["messages", "q"]["action"], rows["messages", "q"]["messages"]) == ("move", 7)
-    assert (rows["queues", "transient"]["action"], rows["queues", "private"]["action"]) == ("unsupported", "skip")
+    assert rows["queues", "transient"]["action"] == "unsupported"
+    assert rows["queues", "private"]["action"] == "skip"
     migration.run(code=65)
     Api(migration.target).expect(404, "GET", path("vhosts", migration.vhost))
     assert migration.ready(migration.source, "q") == 7
@@ -233,7 +234,8 @@ def test_an_object_that_differs_is_replaced_only_when_asked(migration):
     migration.fill("q", "quorum", 3)
     target.put(path("vhosts", migration.vhost))
     target.put(policy, {"pattern": "x", "definition": {"max-length": 2}})
-    target.put(path("queues", migration.vhost, "q"), {"durable": True, "arguments": {"x-queue-type": "classic"}})
+    classic = {"durable": True, "arguments": {"x-queue-type": "classic"}}
+    target.put(path("queues", migration.vhost, "q"), classic)
 
     rows = migration.run(code=65)
     assert rows["policies", "limit"]["action"] == rows["queues", "q"]["action"] == "differs"
@@ -258,7 +260,8 @@ def test_a_source_with_tls_is_verified(target, box, tmp_path):
     ca = Identity(str(tmp_path), "ca")
     server, https = ca.issue("server"), box.spare_port()
     conf = (f"listeners.ssl.default = 127.0.0.1:{box.spare_port()}\n{server.options('ssl_options')}"
-            f"management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = {https}\n{server.options('management.ssl')}")
+            f"management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = {https}\n"
+            f"{server.options('management.ssl')}")
     with Cluster(1, conf=conf) as source:
         migration = Migration(source, target, "tls")
         migration.fill("q", "quorum", 3)
