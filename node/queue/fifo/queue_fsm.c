@@ -348,17 +348,20 @@ void queue_fsm_check(const struct queue_fsm *f)
     assert(f->transient_count <= queue_fsm_live_count(f));
     assert(count == f->ready_count);
     assert(f->ready_count > 0 || f->ready_bytes == 0);
-    uint32_t sessions = 0, consumers = 0;
+    uint32_t sessions = 0, consumers = 0, attached = 0;
     if (f->busy) {
         list_each (l, &f->busy->sessions) {
             sessions++;
         }
         list_each (l, &f->busy->consumers) {
+            const struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
             consumers++;
-            check_consumer(f, list_entry(l, struct queue_fsm_consumer, in_queue), &held, &bytes);
+            attached += c->id != 0 && !c->is_cancelled;
+            check_consumer(f, c, &held, &bytes);
         }
         assert(sessions == f->busy->sessions_count && sessions > 0);
         assert(consumers == f->busy->consumers_count);
+        assert(attached == f->busy->attached_count);
     }
     assert(held == f->unacked_count);
     assert(bytes == f->unacked_bytes);

@@ -97,6 +97,7 @@ struct queue_busy {  // Only while there are sessions.
     struct queue_fsm_consumer *active;  // Single active consumer.
     bool is_quiescing;                  // The active one gets nothing more; the next takes over when it holds nothing.
     uint32_t sessions_count, consumers_count;
+    uint32_t attached_count;            // The consumers that are not cancelled, without those of basic.get.
     struct queue_fsm_session *recent;   // Not state.
 };
 

@@ -84,13 +84,22 @@ struct queue_fsm_consumer *queue_consumer_add(struct queue_fsm *f, struct queue_
     list_add_tail(&s->consumers, &c->in_session);
     list_add_tail(&f->busy->consumers, &c->in_queue);
     f->busy->consumers_count++;
+    f->busy->attached_count += id != 0;
     class_join(f->busy, c, priority);
     return c;
+}
+
+void queue_consumer_set_cancelled(struct queue_fsm *f, struct queue_fsm_consumer *c, bool is_cancelled)
+{
+    f->busy->attached_count -= c->id != 0 && !c->is_cancelled;
+    f->busy->attached_count += c->id != 0 && !is_cancelled;
+    c->is_cancelled = is_cancelled;
 }
 
 static void consumer_free(struct queue_fsm *f, struct queue_fsm_consumer *c, struct queue_effects *fx)
 {
     assert(c->held == 0);
+    assert(c->is_cancelled);
     struct queue_effect *e = queue_effect_push(fx, QUEUE_EFFECT_GONE);
     if (e) {
         e->user = c->user;
@@ -116,6 +125,9 @@ void queue_consumer_choose_active(struct queue_fsm *f)
         struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
         if (c->id != 0 && !c->is_cancelled && (!best || c->priority > best->priority)) {
             best = c;
+            if (f->busy->classes.next == &c->class_->link) {
+                break;  // No priority is higher.
+            }
         }
     }
     struct queue_fsm_consumer *old = f->busy->active;
@@ -181,7 +193,7 @@ static const struct queue_fsm_consumer *first_attached(const struct queue_fsm *f
 
 bool queue_fsm_has_consumers(const struct queue_fsm *f)
 {
-    return first_attached(f) != NULL;
+    return f->busy && f->busy->attached_count > 0;
 }
 
 // An exclusive consumer is the only one, so it is enough to look at the first. Quorum queues ignore the flag.
@@ -214,7 +226,7 @@ void queue_consumer_attach(struct queue_fsm *f, struct queue_fsm_session *s, con
     consumer->is_exclusive = (c->fixed.flags & QUEUE_FLAG_EXCLUSIVE) != 0;
     consumer->has_timeout = (c->fixed.flags & QUEUE_FLAG_HAS_TIMEOUT) != 0;
     consumer->timeout_ms = c->checkout.timeout_ms;
-    consumer->is_cancelled = false;
+    queue_consumer_set_cancelled(f, consumer, false);
     single_active_review(f, consumer);
     queue_consumer_refresh(f, consumer);
 }
@@ -224,7 +236,7 @@ void queue_consumer_cancel(struct queue_fsm *f, struct queue_fsm_consumer *c, st
     if (c->id == 0) {
         return;
     }
-    c->is_cancelled = true;
+    queue_consumer_set_cancelled(f, c, true);
     queue_consumer_refresh(f, c);
     single_active_review(f, NULL);
     if (c->held == 0) {
@@ -347,7 +359,7 @@ void queue_consumer_end(struct queue_fsm *f, struct queue_fsm_consumer *c, bool 
     }
     c->held = 0;
     c->start = c->len = 0;
-    c->is_cancelled = true;
+    queue_consumer_set_cancelled(f, c, true);
     queue_consumer_refresh(f, c);
     single_active_review(f, NULL);
     if (f->busy->active == c) {

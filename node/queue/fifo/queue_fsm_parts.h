@@ -91,6 +91,7 @@ uint64_t queue_consumer_take(struct queue_fsm *f, struct queue_fsm_consumer *c, 
 bool queue_consumer_offer(struct queue_fsm *f, struct queue_returned m, struct queue_effects *fx);  // False: nobody waits.
 void queue_consumer_push(struct queue_fsm_consumer *c, struct queue_unsettled u);
 void queue_consumer_refresh(struct queue_fsm *f, struct queue_fsm_consumer *c);  // In or out of the waiting list.
+void queue_consumer_set_cancelled(struct queue_fsm *f, struct queue_fsm_consumer *c, bool is_cancelled);
 void queue_consumer_choose_active(struct queue_fsm *f);
 void queue_fsm_checkout(struct queue_fsm *f, uint64_t index, struct queue_effects *fx);  // After the command at `index`.
 

@@ -498,7 +498,7 @@ static enum rc restore_consumer(struct queue_fsm *f, struct reader *in)
     c->credit = credit;
     c->is_no_ack = flags & 1;
     c->is_exclusive = (flags & 2) != 0;
-    c->is_cancelled = (flags & 4) != 0;
+    queue_consumer_set_cancelled(f, c, (flags & 4) != 0);
     c->next_number = reader_u64(in);
     uint64_t before = 0;
     for (uint32_t n = reader_u32(in); n > 0 && !in->is_bad; n--) {

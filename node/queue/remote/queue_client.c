@@ -41,6 +41,7 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     map_put(&q->sessions, s->id.counter, s);
     s->link = queue_link_get(q, t);
     list_add_tail(&s->link->sessions, &s->in_link);
+    s->link->seekers++;
     queue_link_seek(s->link, 0);
     s->led_at = queue_service_now(q);
     q->metrics.sessions++;
@@ -50,6 +51,13 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
 static bool session_is_led(const struct queue_session *s)
 {
     return s->state == SESSION_ATTACHED || queue_service_now(s->service) - s->led_at < QUEUE_LEADERLESS_NS;
+}
+
+void queue_session_move(struct queue_session *s, enum queue_session_state next)
+{
+    s->link->seekers -= s->state == SESSION_SEEKING;
+    s->link->seekers += next == SESSION_SEEKING;
+    s->state = next;
 }
 
 void queue_session_mark(struct queue_session *s)
@@ -78,6 +86,7 @@ void queue_session_destroy(struct queue_session *s)
     }
     map_remove(&s->service->sessions, s->id.counter);
     list_remove(&s->dirty);
+    queue_session_move(s, SESSION_ENDED);
     list_remove(&s->in_link);
     queue_link_put(s->link);
     uint32_t pos = 0;
@@ -612,7 +621,7 @@ void queue_session_turn(struct queue_session *s)
     list_remove(&s->dirty);
     if ((s->is_closing && s->state == SESSION_ENDED) || queue_session_is_untouched(s)) {
         queue_session_seek(s);
-        s->state = SESSION_ENDED;
+        queue_session_move(s, SESSION_ENDED);
         queue_session_end_waits(s);
         queue_session_destroy(s);
         return;
@@ -660,7 +669,7 @@ void queue_session_seek(struct queue_session *s)
     if (s->state == SESSION_ATTACHED) {
         s->led_at = queue_service_now(s->service);
     }
-    s->state = SESSION_SEEKING;
+    queue_session_move(s, SESSION_SEEKING);
     s->place = (struct queue_place){0};
 }
 
@@ -672,7 +681,7 @@ void queue_session_attach(struct queue_session *s, const struct queue_place *pla
     const uint64_t trace = 1ull << s->attach % QUEUE_TRACES;
     s->is_traced = s->is_traced || (s->traces & trace) != 0;
     s->traces |= trace;
-    s->state = SESSION_ATTACHING;
+    queue_session_move(s, SESSION_ATTACHING);
     s->place = *place;
     s->asked_at = queue_service_now(q);
     s->needs_query = false;

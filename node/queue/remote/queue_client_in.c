@@ -188,7 +188,7 @@ void queue_client_attached(struct queue_session *s, uint32_t attach, const uint6
     if (!is_current(s, attach) || s->state != SESSION_ATTACHING) {
         return;
     }
-    s->state = SESSION_ATTACHED;
+    queue_session_move(s, SESSION_ATTACHED);
     s->was_open = s->is_traced = true;
     s->is_pause_dirty = s->is_paused;
     s->link->leader_node = s->place.node;
@@ -273,7 +273,7 @@ void queue_client_ended(struct queue_session *s, bool is_deleted)
     if (!is_deleted) {
         queue_home_reject_publishes(s);
     }
-    s->state = SESSION_ENDED;
+    queue_session_move(s, SESSION_ENDED);
     if (s->is_closing) {
         queue_session_mark(s);
         return;

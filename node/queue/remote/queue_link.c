@@ -30,6 +30,7 @@ void queue_link_put(struct queue_link *l)
     assert(l->users > 0);
     if (--l->users == 0) {
         assert(list_is_empty(&l->sessions));
+        assert(l->seekers == 0);
         list_remove(&l->seeking);
         map_remove(&l->service->links, l->group);
         free(l);
@@ -109,13 +110,21 @@ bool queue_link_place(struct queue_link *l, struct queue_place *out)
     return false;
 }
 
+// Searches from the end, where new sessions are, so that opening one does not walk all the others.
+static struct list *oldest_seeker(struct queue_link *l)
+{
+    struct list *item = &l->sessions;
+    for (uint32_t left = l->seekers; left > 0;) {
+        item = item->prev;
+        assert(item != &l->sessions);
+        left -= list_entry(item, struct queue_session, in_link)->state == SESSION_SEEKING;
+    }
+    return item;
+}
+
 bool queue_link_turn(struct queue_link *l, uint64_t now)
 {
-    bool is_asked = false;
-    list_each (item, &l->sessions) {
-        is_asked = is_asked || list_entry(item, struct queue_session, in_link)->state == SESSION_SEEKING;
-    }
-    if (!is_asked) {
+    if (l->seekers == 0) {
         return true;
     }
     struct queue_place place;
@@ -128,7 +137,8 @@ bool queue_link_turn(struct queue_link *l, uint64_t now)
         l->retry_at = now + l->retry_ns;
         return false;
     }
-    list_each (item, &l->sessions) {
+    for (struct list *item = oldest_seeker(l), *next; item != &l->sessions; item = next) {
+        next = item->next;
         struct queue_session *s = list_entry(item, struct queue_session, in_link);
         if (s->state == SESSION_SEEKING && !queue_session_is_untouched(s)) {
             queue_session_attach(s, &place);

@@ -47,6 +47,7 @@ struct queue_link {
     uint64_t group;
     struct queue_target target;
     struct list sessions;       // All of them.
+    uint32_t seekers;           // How many of them are in SESSION_SEEKING.
     uint32_t users;             // Sessions and questions.
     uint32_t leader_node;       // Believed; 0 unknown.
     uint32_t next_member;       // Round robin when nothing is known.
@@ -187,6 +188,7 @@ void queue_session_mark_consumer(struct queue_session *s, struct queue_client_co
 void queue_session_mark(struct queue_session *s);      // Wants a turn.
 void queue_session_turn(struct queue_session *s);      // Hands in what waits; may free a closed one.
 void queue_session_check(struct queue_session *s, uint64_t now);  // Time-outs.
+void queue_session_move(struct queue_session *s, enum queue_session_state next);  // Every change of state.
 void queue_session_seek(struct queue_session *s);      // Detach; look for the leader.
 void queue_session_attach(struct queue_session *s, const struct queue_place *place);
 bool queue_session_is_untouched(const struct queue_session *s);  // Closing, and no log knows of it: it may just go.

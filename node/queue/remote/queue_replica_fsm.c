@@ -418,13 +418,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         return false;
     }
     const struct queue_fsm *f = queue_replica_state(r);
-    uint64_t consumers = 0;
-    if (f->busy) {
-        list_each (l, &f->busy->consumers) {
-            const struct queue_fsm_consumer *c = list_entry(l, struct queue_fsm_consumer, in_queue);
-            consumers += c->id != 0 && !c->is_cancelled;
-        }
-    }
+    const uint64_t consumers = f->busy ? f->busy->attached_count : 0;
     *info = (struct queue_info){
         .ready = f->ready_count,
         .unacked = f->unacked_count,
