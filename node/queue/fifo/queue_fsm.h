@@ -190,6 +190,8 @@ void queue_fsm_deinit(struct queue_fsm *f);
 // Applies one command. `fx` may be NULL (followers). Order of effects is order of cause.
 // GONE and ENDED carry the `user` pointers of what was freed.
 void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, struct queue_effects *fx);
+// Tells a queue that deduplicates of a command that comes soon, so that it can load the memory for it. No state changes.
+void queue_fsm_prefetch(const struct queue_fsm *f, struct span payload);
 // The single active consumer is held back for one that has left: it wants QUEUE_COMMAND_RESUME_ACTIVE.
 bool queue_fsm_wants_resume(const struct queue_fsm *f);
 

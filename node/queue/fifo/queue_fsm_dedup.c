@@ -64,6 +64,19 @@ enum queue_dedup_verdict queue_dedup_check(struct queue_fsm *f, const struct que
                                                                           : QUEUE_DEDUP_FULL;
 }
 
+// In a large table, waiting for memory is most of the cost of a lookup.
+void queue_fsm_prefetch(const struct queue_fsm *f, struct span payload)
+{
+    struct queue_command c;
+    struct span message_id;
+    if (queue_command_decode(payload, &c) == RC_OK && c.fixed.kind == QUEUE_COMMAND_ENQUEUE &&
+        content_find_message_id(c.enqueue.header, &message_id)) {
+        uint64_t fingerprint[2];
+        queue_id_fingerprint(message_id, fingerprint);
+        queue_ids_prefetch(&queue_fsm_extra(f)->ids, fingerprint);
+    }
+}
+
 void queue_dedup_drop_transient(struct queue_fsm *f)
 {
     if (!f->extra) {

@@ -8,7 +8,7 @@
 #include "node/base/mem.h"
 #include <stdlib.h>
 
-enum { PAGE_IDS = 128, SLOTS_MIN = 16 };
+enum { PAGE_IDS = 128, SLOTS_MIN = 16, PREFETCH_AHEAD = 8 };
 
 struct queue_ids_page {
     uint32_t refs;  // The list and each snapshot that needs it.
@@ -160,6 +160,13 @@ bool queue_ids_has(const struct queue_ids *s, const uint64_t fingerprint[2], int
     return false;
 }
 
+void queue_ids_prefetch(const struct queue_ids *s, const uint64_t fingerprint[2])
+{
+    if (s->count > 0) {
+        __builtin_prefetch(&s->slots[wrap(s, hash_of(s, fingerprint))]);
+    }
+}
+
 void queue_ids_push(struct queue_ids *s, struct queue_id id)
 {
     const uint64_t position = s->first + s->count;
@@ -181,7 +188,9 @@ void queue_ids_pop(struct queue_ids *s)
         return;
     }
     remove_slot(s, slot_of(s, queue_ids_at(s, 0), s->first));
-    s->count--;
+    if (--s->count > PREFETCH_AHEAD) {
+        queue_ids_prefetch(s, queue_ids_at(s, PREFETCH_AHEAD)->fingerprint);
+    }
     if (++s->first % PAGE_IDS == 0) {
         page_release(*page_place(s, s->first / PAGE_IDS - 1));
     }

@@ -31,6 +31,7 @@ struct queue_ids {
 
 // Whether an id with this fingerprint was taken at `since` or later.
 bool queue_ids_has(const struct queue_ids *s, const uint64_t fingerprint[2], int64_t since);
+void queue_ids_prefetch(const struct queue_ids *s, const uint64_t fingerprint[2]);  // For a coming lookup.
 void queue_ids_push(struct queue_ids *s, struct queue_id id);
 void queue_ids_pop(struct queue_ids *s);                                     // Forgets the oldest.
 const struct queue_id *queue_ids_at(const struct queue_ids *s, uint32_t n);  // 0 is the oldest.

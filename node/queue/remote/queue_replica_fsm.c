@@ -12,6 +12,8 @@
 #include "node/queue/remote/queue_parts.h"
 #include <stdlib.h>
 
+enum { PREFETCH_AHEAD = 4 };  // Entries.
+
 // By queue_replica.is_plain_classic. A new machine starts as the first, whatever its type.
 static const struct queue_fsm plain_states[] = {
     {.settings = QUEUE_SETTINGS_DEFAULT},
@@ -131,6 +133,9 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
         }
         if (e->kind == RECORD_ENTRY) {
             struct queue_fsm *f = queue_replica_machine(r);
+            if (f->settings.deduplication_window_ms > 0 && n - i > PREFETCH_AHEAD && e[PREFETCH_AHEAD].kind == RECORD_ENTRY) {
+                queue_fsm_prefetch(f, e[PREFETCH_AHEAD].payload);
+            }
             uint32_t ignored = f->ignored;
             queue_effects_reset(fx);
             queue_fsm_apply(f, e->index, e->payload, r->leading ? fx : NULL);
