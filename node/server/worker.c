@@ -50,6 +50,12 @@ static void on_async(uv_async_t *a)
     (void)a;
 }
 
+static void let_go(uv_handle_t *handle, void *arg)
+{
+    (void)arg;
+    uv_unref(handle);
+}
+
 static void close_all(struct worker *w)
 {
     w->is_stopping = true;
@@ -57,6 +63,7 @@ static void close_all(struct worker *w)
     uv_close((uv_handle_t *)&w->async, NULL);
     uv_close((uv_handle_t *)&w->prepare, NULL);
     uv_close((uv_handle_t *)&w->timer, NULL);
+    uv_walk(&w->loop, let_go, NULL);  // What is still open, such as the timer of a waiting command, must not hold up the end.
 }
 
 static void on_prepare(uv_prepare_t *p)

@@ -4,11 +4,13 @@ import os
 import re
 import signal
 import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from lone_node import Node, round_trip, wait_until
-from warren import build
+from warren import Cluster, build, until
 
 SECRET = "warren.cluster_secret = lifecycle\n"
 
@@ -126,3 +128,12 @@ def test_wrong_permissions_are_reported_with_the_path(box, part):
         assert done.returncode != 0 and f"{path}: Permission denied" in done.stderr, done.stderr
         assert "the disk failed" not in done.stderr
         node.start()
+
+
+def test_a_waiting_command_does_not_keep_the_node_from_stopping():
+    with Cluster(1) as node, ThreadPoolExecutor() as pool:
+        waiting = pool.submit(node.ctl, "n1", "await_online_nodes", "2", "--timeout", "25", check=False)
+        time.sleep(1)  # Nothing shows that the command has arrived.
+        os.kill(node.pid("n1"), signal.SIGTERM)
+        assert until(lambda: node.do("pid", "n1", check=False).returncode != 0, 20, 0.1)
+        assert waiting.result().returncode != 0
