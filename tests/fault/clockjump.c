@@ -33,6 +33,9 @@ __attribute__((constructor)) static void begin(void)
 
 int clock_gettime(clockid_t id, struct timespec *t)
 {
+    if (!offset_ms) {
+        begin();  // Another library's constructor may read the clock before ours has run.
+    }
     const int rc = real_clock_gettime(id, t);
     if (rc == 0 && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) {
         int64_t ns = t->tv_nsec + *offset_ms % 1000 * 1000000;
