@@ -4,6 +4,7 @@
 #include "node/base/metrics.h"
 #include "node/base/map.h"
 #include "node/base/mem.h"
+#include "node/base/slab.h"
 #include <assert.h>
 #include <stdlib.h>
 
@@ -79,7 +80,7 @@ static struct metrics_queue *queue_of(uint64_t group)
 {
     struct metrics_queue *q = map_get(&objects()->queues, group);
     if (!q) {
-        q = mem_zalloc(sizeof(*q));
+        q = slab_zalloc(sizeof(*q));
         q->group = group;
         map_put(&own.queues, group, q);
     }
@@ -112,7 +113,7 @@ void metrics_queue_each(void (*each)(void *ctx, const struct metrics_queue *q), 
 
 void metrics_queue_forget(uint64_t group)
 {
-    free(map_remove(&objects()->queues, group));
+    slab_free(map_remove(&objects()->queues, group), sizeof(struct metrics_queue));
     own.last_queue = NULL;
 }
 
@@ -201,18 +202,17 @@ void metrics_sample(uint64_t now_ns)
     }
 }
 
-static void free_all(struct map *m)
-{
-    uint32_t pos = 0;
-    for (void *value; (value = map_next(m, &pos, NULL, NULL));) {
-        free(value);
-    }
-    map_deinit(m);
-}
-
 void metrics_release(void)
 {
-    free_all(&objects()->queues);
-    free_all(&own.exchanges);
+    uint32_t pos = 0;
+    for (struct metrics_queue *q; (q = map_next(&objects()->queues, &pos, NULL, NULL));) {
+        slab_free(q, sizeof(*q));
+    }
+    pos = 0;
+    for (struct metrics_exchange *x; (x = map_next(&own.exchanges, &pos, NULL, NULL));) {
+        free(x);
+    }
+    map_deinit(&own.queues);
+    map_deinit(&own.exchanges);
     own = (struct objects){0};
 }

@@ -273,7 +273,10 @@ struct queue_replica {
     void *owner;
     struct group *handle;
     struct queue_fsm *fsm;            // NULL while it is plain: queue_replica_state, queue_replica_machine.
-    int64_t plain_stamp_ms;           // What a plain state still has: its stamp, and plain_version.
+    union {                           // What a plain state still has, besides plain_version:
+        int64_t plain_stamp_ms;       // its stamp,
+        struct queue_used *used;      // or with is_plain_used, its stamp and the workers that have opened sessions.
+    };
     struct queue_settings *wanted;    // Newer than the state's; NULL: the state has them.
     struct queue_leading *leading;    // While leader and ready.
     uint64_t term;                    // As of the last role call.
@@ -283,11 +286,12 @@ struct queue_replica {
     bool is_single : 1;               // The queue is not replicated.
     bool is_volatile : 1;             // As in struct queue_replica_spec.
     bool is_plain_classic : 1;        // The plain state has the settings of a classic queue without arguments.
+    bool is_plain_used : 1;           // The plain state is that of a queue that has had a session.
     bool is_restoring;                // A snapshot is being loaded: service->restores has its struct queue_restore.
 };
 static_assert(sizeof(struct queue_replica) <= 88, "an idle queue costs one small struct (engine-notes 7.9)");
 
-// The machine as it is, to be read, but for the stamp and the settings' version (below); until the next machine or settle.
+// The machine as it is, to be read, but for the stamp (below), the settings' version and `nodes`; until the next apply.
 const struct queue_fsm *queue_replica_state(const struct queue_replica *r);
 int64_t queue_replica_state_stamp(const struct queue_replica *r);
 // The machine itself, to be changed: made if there is none, given back by the next apply that leaves it plain.

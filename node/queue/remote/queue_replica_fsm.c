@@ -4,9 +4,9 @@
 // A new machine starts with settings that are the same everywhere and always; the real ones come by a CONFIGURE command
 // that every new leader proposes if its record is newer (decision 2), so replicas made at different times agree.
 //
-// A queue that nobody has used yet and whose arguments say nothing has a plain state: nothing but a stamp and
-// the version of its settings. Such a machine is not kept: it is made when a command comes, and given back
-// when it is plain again.
+// An empty queue without sessions whose arguments say nothing has a plain state: nothing but a stamp, the version
+// of its settings, and the highest session counter of each worker that has used it. Such a machine is not kept:
+// it is made when a command comes, and given back when it is plain again.
 #include "node/base/log.h"
 #include "node/base/slab.h"
 #include "node/queue/remote/queue_parts.h"
@@ -20,6 +20,30 @@ static const struct queue_fsm plain_states[] = {
     {.settings = {.max_length = -1, .max_length_bytes = -1, .delivery_limit = -1, .is_classic = true}},
 };
 
+struct queue_used {
+    int64_t stamp_ms;
+    uint32_t nodes_count;
+    struct queue_fsm_node nodes[];
+};
+
+static size_t used_bytes(uint32_t nodes_count)
+{
+    return sizeof(struct queue_used) + nodes_count * sizeof(struct queue_fsm_node);
+}
+
+static void drop_used(struct queue_replica *r)
+{
+    if (r->is_plain_used) {
+        slab_free(r->used, used_bytes(r->used->nodes_count));
+        r->is_plain_used = false;
+    }
+}
+
+static int64_t plain_stamp(const struct queue_replica *r)
+{
+    return r->is_plain_used ? r->used->stamp_ms : r->plain_stamp_ms;
+}
+
 const struct queue_fsm *queue_replica_state(const struct queue_replica *r)
 {
     return r->fsm ? r->fsm : &plain_states[r->is_plain_classic];
@@ -27,7 +51,7 @@ const struct queue_fsm *queue_replica_state(const struct queue_replica *r)
 
 int64_t queue_replica_state_stamp(const struct queue_replica *r)
 {
-    return r->fsm ? r->fsm->stamp_ms : r->plain_stamp_ms;
+    return r->fsm ? r->fsm->stamp_ms : plain_stamp(r);
 }
 
 static uint64_t state_version(const struct queue_replica *r)
@@ -41,7 +65,13 @@ struct queue_fsm *queue_replica_machine(struct queue_replica *r)
         r->fsm = mem_alloc(sizeof(*r->fsm));
         queue_fsm_init(r->fsm, &plain_states[r->is_plain_classic].settings);
         r->fsm->settings.metadata_version = r->plain_version;
-        r->fsm->stamp_ms = r->plain_stamp_ms;
+        r->fsm->stamp_ms = plain_stamp(r);
+        if (r->is_plain_used) {
+            const size_t bytes = r->used->nodes_count * sizeof(r->used->nodes[0]);
+            r->fsm->nodes = memcpy(mem_alloc(bytes), r->used->nodes, bytes);
+            r->fsm->nodes_count = r->used->nodes_count;
+        }
+        drop_used(r);
     }
     return r->fsm;
 }
@@ -49,7 +79,7 @@ struct queue_fsm *queue_replica_machine(struct queue_replica *r)
 static bool is_plain(const struct queue_fsm *f)
 {
     const struct queue_settings *s = &f->settings, *first = &plain_states[s->is_classic].settings;
-    if (f->busy || f->nodes_count > 0 || s->metadata_version > UINT32_MAX) {
+    if (f->busy || f->has_had_consumer || f->is_abandoned || s->metadata_version > UINT32_MAX) {
         return false;  // The replica keeps the version as 32 bits.
     }
     return !f->extra && !queue_settings_have_newer_feature(s) && f->ready_count == 0 && f->unacked_count == 0 && !f->big &&
@@ -65,7 +95,15 @@ static void settle(struct queue_replica *r)
         return;
     }
     r->is_plain_classic = r->fsm->settings.is_classic;
-    r->plain_stamp_ms = r->fsm->stamp_ms;
+    r->is_plain_used = r->fsm->nodes_count > 0;
+    if (r->is_plain_used) {
+        r->used = slab_zalloc(used_bytes(r->fsm->nodes_count));
+        r->used->stamp_ms = r->fsm->stamp_ms;
+        r->used->nodes_count = r->fsm->nodes_count;
+        memcpy(r->used->nodes, r->fsm->nodes, r->fsm->nodes_count * sizeof(r->fsm->nodes[0]));
+    } else {
+        r->plain_stamp_ms = r->fsm->stamp_ms;
+    }
     r->plain_version = (uint32_t)r->fsm->settings.metadata_version;
     queue_fsm_deinit(r->fsm);
     free(r->fsm);
@@ -277,6 +315,7 @@ static void replica_free(struct queue_replica *r)
         queue_fsm_deinit(r->fsm);
         free(r->fsm);
     }
+    drop_used(r);
     drop_wanted(r);
     r->service->metrics.replicas--;
     slab_free(r, sizeof(*r));

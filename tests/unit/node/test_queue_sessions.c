@@ -229,11 +229,11 @@ static void work_finish(struct work *k)
     for (uint32_t node = 1; node <= NODES; node++) {
         ck_assert_uint_eq(map_count(&k->w->hosts[node].q->sessions), 0);
     }
-    uint64_t digest = queue_fsm_digest(r->fsm);
+    uint64_t digest = queue_fsm_digest(queue_replica_machine(r));
     for (uint32_t node = 1; node <= MEMBERS; node++) {
         world_apply(k->w, node);
-        queue_fsm_check(world_replica(k->w, node)->fsm);
-        ck_assert_uint_eq(queue_fsm_digest(world_replica(k->w, node)->fsm), digest);
+        queue_fsm_check(queue_replica_machine(world_replica(k->w, node)));
+        ck_assert_uint_eq(queue_fsm_digest(queue_replica_machine(world_replica(k->w, node))), digest);
     }
 }
 // Runs the workload; returns the number of events.
