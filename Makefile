@@ -108,6 +108,11 @@ cluster-reset:
 
 -include tests/suites.mk tests/tests.mk $(wildcard node/*/build.mk deploy/*.mk)
 
+# The broker's CPU time for n and 10 n objects. DIMENSIONS chooses some, such as "bindings fanout".
+.PHONY: bench-scaling
+bench-scaling: all
+	@WARREN_BUILD=$(abspath $(B)) tests/bench/scaling.py $(DIMENSIONS)
+
 # The data of `make cluster` stays.
 clean:
 	rm -rf $(filter-out $(B)/local-cluster,$(wildcard $(B)/*))
