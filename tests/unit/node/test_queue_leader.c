@@ -207,6 +207,32 @@ START_TEST(an_unused_classic_queue_keeps_no_machine_and_stays_classic)
 }
 END_TEST
 
+START_TEST(a_used_queue_gives_its_machine_back_and_remembers_its_sessions)
+{
+    struct client c;
+    start(settings_plain());
+    open_on(0, &c);
+    const struct queue_session_id id = c.session->id;
+    rounds(w, 40);
+    ck_assert_ptr_nonnull(world_replica(w, 1)->fsm);
+    queue_session_close(c.session);
+    rounds(w, 40);
+    for (uint32_t node = 1; node <= MEMBERS; node++) {
+        struct queue_replica *r = world_replica(w, node);
+        ck_assert_ptr_null(r->fsm);
+        const int64_t stamp = queue_replica_state_stamp(r);
+        ck_assert_int_gt(stamp, 0);
+        const struct queue_fsm *f = queue_replica_machine(r);
+        ck_assert_int_eq(f->stamp_ms, stamp);
+        ck_assert_uint_eq(f->nodes_count, 1);
+        ck_assert_uint_eq(f->nodes[0].node, id.node);
+        ck_assert_uint_eq(f->nodes[0].incarnation, id.incarnation);
+        ck_assert_uint_eq(f->nodes[0].highest, id.counter);
+    }
+    world_destroy(w);
+}
+END_TEST
+
 START_TEST(a_refused_consumer_is_told_whatever_happens_to_the_answer)
 {
     struct queue_settings settings = settings_plain();
@@ -468,6 +494,7 @@ int main(void)
     tcase_add_loop_test(t, a_dying_connection_with_30_consumers_costs_a_message_one_count, 0, 2);
     tcase_add_loop_test(t, deliveries_that_were_never_sent_return_behind_the_seen_ones_without_a_count, 0, 2);
     tcase_add_test(t, an_unused_classic_queue_keeps_no_machine_and_stays_classic);
+    tcase_add_test(t, a_used_queue_gives_its_machine_back_and_remembers_its_sessions);
     tcase_add_loop_test(t, a_refused_consumer_is_told_whatever_happens_to_the_answer, 0, 2);
     tcase_add_loop_test(t, only_overdue_deliveries_return_and_the_consumer_is_told_once, 0, 2);
     tcase_add_loop_test(t, a_timeout_that_is_set_later_applies_to_what_is_already_held, 0, 2);

@@ -87,33 +87,6 @@ static void consume(struct queue_session *s, uint32_t prefetch)
     queue_session_consume(s, &c);
 }
 
-START_TEST(a_used_queue_gives_its_machine_back_and_remembers_its_sessions)
-{
-    struct world *w = world_create(1, settings_plain());
-    rounds(w, 40);
-    struct answers a = {0};
-    struct queue_session *s = open_on(w, 4, &a);
-    const struct queue_session_id id = s->id;
-    rounds(w, 40);
-    ck_assert_ptr_nonnull(world_replica(w, 1)->fsm);
-    queue_session_close(s);
-    rounds(w, 40);
-    for (uint32_t node = 1; node <= MEMBERS; node++) {
-        struct queue_replica *r = world_replica(w, node);
-        ck_assert_ptr_null(r->fsm);
-        const int64_t stamp = queue_replica_state_stamp(r);
-        ck_assert_int_gt(stamp, 0);
-        const struct queue_fsm *f = queue_replica_machine(r);
-        ck_assert_int_eq(f->stamp_ms, stamp);
-        ck_assert_uint_eq(f->nodes_count, 1);
-        ck_assert_uint_eq(f->nodes[0].node, id.node);
-        ck_assert_uint_eq(f->nodes[0].incarnation, id.incarnation);
-        ck_assert_uint_eq(f->nodes[0].highest, id.counter);
-    }
-    world_destroy(w);
-}
-END_TEST
-
 START_TEST(an_untouched_queue_keeps_no_machine)
 {
     struct world *w = world_create(1, settings_plain());
@@ -810,7 +783,6 @@ int main(void)
     tcase_add_test(t, counts_are_asked_of_the_leader_and_time_out_without_one);
     tcase_add_test(t, an_idle_service_wants_no_turn);
     tcase_add_test(t, an_untouched_queue_keeps_no_machine);
-    tcase_add_test(t, a_used_queue_gives_its_machine_back_and_remembers_its_sessions);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_ENV);
