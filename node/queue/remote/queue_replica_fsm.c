@@ -374,10 +374,11 @@ void queue_replica_settings(struct queue_service *q, uint64_t group, const struc
 
 static void remember_deleted(struct queue_service *q, uint64_t group)
 {
-    if (map_count(&q->deleted) >= QUEUE_DELETED_GROUPS) {
+    // Finding the oldest passes the holes that earlier ones left, so many are forgotten in one walk.
+    if (map_count(&q->deleted) >= QUEUE_DELETED_GROUPS + QUEUE_DELETED_GROUPS / 8) {
         uint32_t pos = 0;
         uint64_t oldest;
-        if (map_next(&q->deleted, &pos, &oldest, NULL)) {
+        while (map_count(&q->deleted) >= QUEUE_DELETED_GROUPS && map_next(&q->deleted, &pos, &oldest, NULL)) {
             map_remove(&q->deleted, oldest);
         }
     }
