@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 """Measures Warren and RabbitMQ in turn with warren-perf, and prints the table of docs/performance.md."""
 import argparse
+import functools
 import json
 import math
 import os
@@ -19,7 +20,7 @@ class Scenario:
     flags: str
     figure: str = "received_per_s"
     is_stream_protocol: bool = False
-    backlog: int = 0  # Messages that are written first, and then replayed.
+    backlog: int = 0  # Messages that are replayed from a full stream.
 
 
 BUSY = "-c 1000 -q 1000"
@@ -51,13 +52,18 @@ def perf(uri: str, flags: str) -> dict:
     return json.loads(done.stdout)
 
 
+@functools.cache
+def filled_stream(uri: str) -> str:
+    """Returns the name of a stream that holds the longest backlog. It stays on the broker."""
+    perf(uri, f"-u compare-replay -y 0 -C {max(s.backlog for s in SCENARIOS)}")
+    return "compare-replay"
+
+
 def measure(scenario: Scenario, uris: list[str], seconds: int) -> float:
     uri = uris[scenario.is_stream_protocol]
     flags = f"{scenario.flags} -z {seconds}"
     if scenario.backlog:
-        stream = f"-u compare-replay-{scenario.backlog}"
-        perf(uris[1], f"{stream} -y 0 -C {scenario.backlog}")
-        flags = f"{scenario.flags} {stream} -p -x 0 --offset first -D {scenario.backlog}"
+        flags = f"{scenario.flags} -u {filled_stream(uris[1])} -p -x 0 --offset first -D {scenario.backlog}"
     os.sync()
     time.sleep(0.3)
     result = perf(uri, flags)
