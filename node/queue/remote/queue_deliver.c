@@ -88,7 +88,9 @@ static void cold_done(struct glog_read *read)
 // How much one more may read ahead: a thousand queues that are drained at once would else hold a quarter of a GiB.
 static uint64_t cold_share(const struct queue_service *q)
 {
-    const uint64_t share = QUEUE_COLD_ALL_BYTES / ((uint64_t)q->cold_count + 1);
+    const uint64_t part = QUEUE_COLD_ALL_BYTES / (q->config.workers > 1 ? q->config.workers : 1);
+    const uint64_t all = part > QUEUE_COLD_WORKER_BYTES_MIN ? part : QUEUE_COLD_WORKER_BYTES_MIN;
+    const uint64_t share = all / ((uint64_t)q->cold_count + 1);
     return share > QUEUE_COLD_BYTES ? QUEUE_COLD_BYTES : share < QUEUE_COLD_BYTES_MIN ? QUEUE_COLD_BYTES_MIN : share;
 }
 

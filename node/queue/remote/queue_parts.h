@@ -17,7 +17,8 @@ enum {
     QUEUE_HELD_BYTES = 8 << 20,            // Publishes of other nodes a group holds while it is full.
     QUEUE_COLD_BYTES = 256 << 10,          // One cold read-ahead of a consumer,
     QUEUE_COLD_BYTES_MIN = 16 << 10,       // which shrinks to this, so that
-    QUEUE_COLD_ALL_BYTES = 8 << 20,        // those of all consumers of a worker are about this.
+    QUEUE_COLD_ALL_BYTES = 8 << 20,        // those of all consumers of a node are about this,
+    QUEUE_COLD_WORKER_BYTES_MIN = 2 << 20, // of which each worker has an equal part, but at least this.
     QUEUE_COLD_INDEXES = 256,
     QUEUE_TAKEN_STEP_BYTES = LIMIT_REMOTE_CONSUMER_WINDOW / 4,  // The leader is told of taken bytes in such steps.
     QUEUE_CREDIT_STEP = LIMIT_PREFETCH_UNLIMITED / 4,           // Messages per credit command.
