@@ -7,6 +7,7 @@
 #include "node/base/block.h"
 #include "node/base/crc32c.h"
 #include "node/base/mem.h"
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <sys/mman.h>
 #include <unistd.h>
@@ -49,6 +50,34 @@ struct block *block_hold(struct block *b)
     return b;
 }
 
+static bool has_one_owner(const struct block *b)
+{
+    return b->refs == 1 && (b->sharers == NULL || atomic_load(b->sharers) == 1);
+}
+
+struct block *block_lend(struct block *b, bool with_room)
+{
+    struct block *lent = mem_alloc(sizeof(*lent));
+    *lent = (struct block){.ptr = b->ptr, .cap = b->cap, .refs = 1, .has_room = with_room && has_one_owner(b)};
+    block_set_sum(lent, b->sum_from, b->sum_end, b->sum);
+    if (lent->has_room) {
+        block_set_sum(b, 0, 0, 0);  // The borrower may change what was summed.
+    }
+    if (b->sharers == NULL) {
+        b->sharers = mem_alloc(sizeof(*b->sharers));
+        atomic_init(b->sharers, 1);
+    }
+    atomic_fetch_add(b->sharers, 1);
+    lent->sharers = b->sharers;
+    return lent;
+}
+
+void block_borrow(struct block *lent)
+{
+    lent->next = blocks;
+    blocks = lent;
+}
+
 void block_release(struct block *b)
 {
     if (b == NULL) {
@@ -64,6 +93,11 @@ void block_release(struct block *b)
             break;
         }
     }
+    if (b->sharers != NULL && atomic_fetch_sub(b->sharers, 1) > 1) {
+        free(b);
+        return;
+    }
+    free((void *)b->sharers);
     if (is_sweeping && b->cap >= SWEEP_BYTES_MIN) {
         b->next = dead;
         dead = b;
@@ -145,7 +179,11 @@ bool block_sum(struct span s, uint32_t *sum)
 bool block_has_room(struct span s, size_t before, size_t behind)
 {
     const struct block *b = block_of(s);
-    if (b == NULL || !b->has_room || !block_is_disposable(s)) {
+    if (b == NULL || !b->has_room) {
+        return false;
+    }
+    const bool is_lent_with_room = b->sharers != NULL && !b->is_disposable && b->refs == 1;
+    if (!is_lent_with_room && !block_is_disposable(s)) {
         return false;
     }
     const size_t at = (size_t)(s.ptr - b->ptr);
@@ -155,7 +193,7 @@ bool block_has_room(struct span s, size_t before, size_t behind)
 bool block_is_disposable(struct span s)
 {
     const struct block *b = block_of(s);
-    return b != NULL && b->is_disposable && b->refs == 1;
+    return b != NULL && b->is_disposable && has_one_owner(b);
 }
 
 void block_move(void *to, struct span s)

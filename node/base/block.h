@@ -6,6 +6,7 @@
 // A span that is large (BLOCK_BYTES_MIN) may lie in a block: block_of finds it by address, so spans travel as
 // ever and only who wants to keep the bytes asks. Blocks belong to the thread that created them: holding,
 // releasing and finding happen there.
+// Another thread gets a block of its own over the same memory (block_lend); the last of them frees it.
 // Other threads may read the bytes while an owner on that thread keeps them. What is left when the thread has
 // ended may be released by whoever tears its owners down.
 #pragma once
@@ -26,6 +27,7 @@ struct block {
     // again. Who changes bytes within says so (block_set_sum). sum_from == sum_end: not known.
     size_t sum_from, sum_end;
     uint32_t sum;
+    _Atomic uint32_t *sharers;  // How many blocks have this memory; NULL: it was never lent.
     size_t swept;        // Given back already, while it waits to be freed.
     struct block *next;  // Of this thread's blocks.
 };
@@ -33,6 +35,11 @@ struct block {
 struct block *block_create(size_t bytes);      // One reference, the caller's.
 struct block *block_adopt(struct buf *b);      // Takes the buffer's memory and leaves it empty.
 struct block *block_hold(struct block *b);     // Returns `b`.
+// A block over the same memory, with one reference, for another thread, which calls block_borrow before it uses it.
+// If `with_room` is set and the caller is the only owner, the borrower may write heads as `has_room` allows; it may
+// never discard the bytes.
+struct block *block_lend(struct block *b, bool with_room);
+void block_borrow(struct block *lent);
 // NULL: nothing. The last one frees the memory, or leaves that to block_sweep.
 void block_release(struct block *b);
 // Frees about `bytes` of what was released on this thread; true: there is more. Freeing 16 MiB at once takes
@@ -50,7 +57,7 @@ void block_set_sum(struct block *b, size_t from, size_t end, uint32_t sum);
 void block_sum_extend(struct block *b, size_t from);
 // The CRC32C of `s`, if it is the end of what was summed in its block. Reads at most what was summed before it.
 MUST_USE bool block_sum(struct span s, uint32_t *sum);
-// Are there `before` bytes in front of `s` and `behind` bytes after it that its disposable block lets be overwritten?
+// Are there `before` bytes in front of `s` and `behind` bytes after it that its disposable or lent block lets be overwritten?
 bool block_has_room(struct span s, size_t before, size_t behind);
 // True if `s` may be destroyed by copying it: it lies in a disposable block with one owner.
 bool block_is_disposable(struct span s);

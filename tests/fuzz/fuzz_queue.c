@@ -22,7 +22,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     r = reader_of(span_of(data, size));
     struct queue_delivery_wire delivery;
-    while (reader_left(&r) > 0 && queue_delivery_next(&r, &delivery, &message) == RC_OK) {
+    while (reader_left(&r) > 0 && queue_delivery_next(&r, &delivery, &message, span_of(NULL, 0)) == RC_OK) {
     }
     return 0;
 }

@@ -482,7 +482,7 @@ static bool item_deliver(struct queue_session *s, const struct queue_item *item,
     struct queue_delivery_wire w;
     struct queue_message m;
     enum rc rc;
-    while ((rc = queue_delivery_next(r, &w, &m)) == RC_OK) {
+    while ((rc = queue_delivery_next(r, &w, &m, s->service->lanes.lent)) == RC_OK) {
         queue_client_deliver(s, item->attach, w.consumer, w.before, &m);
     }
     return rc == RC_MORE;

@@ -39,6 +39,9 @@ struct letter {  // To another worker.
     struct queue_service *to;
     void (*receive)(struct queue_service *q, struct span items);
     struct buf bytes;
+    struct block *lent;  // Holds `tail`; NULL: the items are whole.
+    struct span tail;    // The end of the last item,
+    size_t last_at;      // which starts here.
 };
 
 void queue_lanes_init(struct queue_lanes *l)
@@ -247,12 +250,57 @@ void queue_lane_end(struct queue_lane *lane, size_t at)
     }
 }
 
+static void letter_open(void *arg)
+{
+    struct letter *letter = arg;
+    const struct span all = buf_span(&letter->bytes);
+    letter->receive(letter->to, span_of(all.ptr, letter->last_at));
+    if (letter->lent) {
+        block_borrow(letter->lent);
+        letter->to->lanes.lent = letter->tail;
+        letter->receive(letter->to, span_of(all.ptr + letter->last_at, all.len - letter->last_at));
+        letter->to->lanes.lent = span_of(NULL, 0);
+        letter->lent->has_room = false;
+        block_release(letter->lent);
+    }
+    buf_deinit(&letter->bytes);
+    free(letter);
+}
+
+// Posts the lane's items. With a block, the last item starts at `last_at` and goes on with `tail`, which is lent.
+static void post_to_worker(struct queue_lane *lane, size_t last_at, struct block *block, struct span tail,
+                           bool with_room)
+{
+    struct queue_lanes *l = lane->lanes;
+    struct queue_service *to = lane->out.len > 0 && l->peer ? l->peer(l->post_ctx, lane->worker) : NULL;
+    if (to) {
+        struct letter *letter = mem_alloc(sizeof(*letter));
+        *letter = (struct letter){.to = to,
+                                  .receive = l->receive,
+                                  .bytes = lane->out,
+                                  .lent = block ? block_lend(block, with_room) : NULL,
+                                  .tail = tail,
+                                  .last_at = last_at};
+        buf_init(&lane->out);
+        l->post(l->post_ctx, lane->worker, letter_open, letter);
+    }
+    lane->out.len = 0;
+    lane->waiting_bytes = 0;
+}
+
 void queue_lane_end_shared(struct queue_lane *lane, size_t at, struct block *block, struct span tail)
 {
     struct queue_item_wire w;
     memcpy(&w, lane->out.ptr + at, sizeof(w));
-    if (lane->node == lane->lanes->node || tail.len < BATCH_BYTES || run_of(lane, &w)) {
-        buf_span_bytes(&lane->out, tail);  // To another worker, or behind something of the same session.
+    if (lane->node == lane->lanes->node) {
+        // A command may become the log's record where it lies. The leader then stamps it, which does not change
+        // what the session would send again: the next leader stamps it anew.
+        queue_item_end(&lane->out, at);
+        post_to_worker(lane, at, block, tail, w.type == QUEUE_ITEM_COMMANDS);
+        return;
+    }
+    if (tail.len < BATCH_BYTES || run_of(lane, &w)) {
+        buf_span_bytes(&lane->out, tail);  // Behind something of the same session.
         queue_lane_end(lane, at);
         return;
     }
@@ -286,28 +334,6 @@ enum rc queue_lane_send(struct queue_lanes *l, uint32_t node, enum frame_type ty
     cluster__session_frame__pack(e, envelope);
     struct iovec iov = {.iov_base = (void *)raw.ptr, .iov_len = raw.len};
     return l->net->send(l->net, node, LANE_SESSION, type, span_of(envelope, n), &iov, 1, true);
-}
-
-static void letter_open(void *arg)
-{
-    struct letter *letter = arg;
-    letter->receive(letter->to, buf_span(&letter->bytes));
-    buf_deinit(&letter->bytes);
-    free(letter);
-}
-
-static void flush_to_worker(struct queue_lane *lane)
-{
-    struct queue_lanes *l = lane->lanes;
-    struct queue_service *to = lane->out.len > 0 && l->peer ? l->peer(l->post_ctx, lane->worker) : NULL;
-    if (to) {
-        struct letter *letter = mem_alloc(sizeof(*letter));
-        *letter = (struct letter){.to = to, .receive = l->receive, .bytes = lane->out};
-        buf_init(&lane->out);
-        l->post(l->post_ctx, lane->worker, letter_open, letter);
-    }
-    lane->out.len = 0;
-    lane->waiting_bytes = 0;
 }
 
 // Sends one part of a run. False if the run is over or the lane took nothing.
@@ -386,7 +412,7 @@ void queue_lane_flush(struct queue_lane *lane)
 {
     struct queue_lanes *l = lane->lanes;
     if (lane->node == l->node) {
-        flush_to_worker(lane);
+        post_to_worker(lane, lane->out.len, NULL, span_of(NULL, 0), false);
         return;
     }
     if (lane->is_new && !say_new(lane)) {

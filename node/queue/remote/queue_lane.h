@@ -40,6 +40,7 @@ struct queue_lanes {
     struct map arriving;    // hash of (node, stream) -> struct arriving: runs that are coming in.
     struct map inflows;     // node << 16 | worker of the sender -> struct inflow: what was taken of runs.
     bool owes_answer;       // An inflow does.
+    struct span lent;       // The end of the item that is being received, if another worker lent it.
     uint64_t bad_frames;
 };
 

@@ -396,7 +396,8 @@ static void server_commands(struct queue_server *v, struct span body)
 {
     struct reader r = reader_of(body);
     while (reader_left(&r) > 0) {
-        struct span payload = reader_str32(&r);
+        const uint32_t len = reader_u32(&r);
+        struct span payload = queue_item_span(&r, len, v->replica->service->lanes.lent);
         if (payload.len < sizeof(struct queue_command_wire)) {
             v->replica->service->metrics.bad_items++;
             return;

@@ -52,6 +52,7 @@ static void forward(struct queue_service *q, uint32_t worker, const struct queue
     struct queue_lane *lane = queue_lane_to(&q->lanes, q->config.node_id, worker);
     size_t at = queue_lane_begin(lane, item->type, item->group, item->session, item->attach);
     buf_span_bytes(&lane->out, item->body);
+    buf_span_bytes(&lane->out, q->lanes.lent);
     queue_lane_end(lane, at);
     q->wants_turn = true;
 }

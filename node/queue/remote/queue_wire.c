@@ -51,7 +51,12 @@ enum rc queue_item_next(struct reader *r, struct queue_item *out)
     return RC_OK;
 }
 
-enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, struct queue_message *m)
+struct span queue_item_span(struct reader *r, size_t len, struct span lent)
+{
+    return len > 0 && len == lent.len && reader_left(r) == 0 ? lent : reader_span(r, len);
+}
+
+enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, struct queue_message *m, struct span lent)
 {
     if (reader_left(r) == 0) {
         return RC_MORE;
@@ -69,7 +74,7 @@ enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, s
         .exchange = reader_span(r, out->exchange_len),
         .routing_key = reader_span(r, out->key_len & QUEUE_KEY_MAX),
         .header = reader_span(r, out->header_len),
-        .body = reader_span(r, out->body_len),
+        .body = queue_item_span(r, out->body_len, lent),
     };
     return r->is_bad ? RC_MALFORMED : RC_OK;
 }

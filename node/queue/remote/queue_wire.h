@@ -88,6 +88,8 @@ struct queue_item {
     struct span body;  // Borrowed.
 };
 
+// Reads the next `len` bytes of an item. At its end they may be `lent`, which another worker passed without a copy.
+struct span queue_item_span(struct reader *r, size_t len, struct span lent);
 // Starts an item behind `to`; the caller appends the body, then ends it with the returned place.
 size_t queue_item_begin(struct buf *to, enum queue_item_type type, uint64_t group,
                         struct queue_session_id session, uint32_t attach);
@@ -95,4 +97,5 @@ void queue_item_end(struct buf *to, size_t at);
 // The next item of `r`. RC_MORE at a clean end or if the bytes end inside the item (`r` is where it was), RC_MALFORMED.
 MUST_USE enum rc queue_item_next(struct reader *r, struct queue_item *out);
 // One delivery out of a DELIVER body. RC_MORE at the end.
-MUST_USE enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, struct queue_message *m);
+MUST_USE enum rc queue_delivery_next(struct reader *r, struct queue_delivery_wire *out, struct queue_message *m,
+                                     struct span lent);

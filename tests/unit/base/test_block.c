@@ -147,6 +147,28 @@ START_TEST(a_thread_that_sweeps_frees_large_blocks_by_and_by)
 }
 END_TEST
 
+START_TEST(lent_memory_lasts_until_its_last_block_goes_and_nobody_may_destroy_it)
+{
+    struct block *b = block_create(2 << 20);
+    memset(b->ptr, 7, b->cap);
+    const struct span s = span_of(b->ptr + 64, 1 << 20);
+    struct block *first = block_lend(b, true), *second = block_lend(b, true);
+    ck_assert(!second->has_room);  // Only one borrower may write.
+    block_release(second);
+    b->is_disposable = true;
+    ck_assert(!block_is_disposable(s));
+    block_release(b);
+    ck_assert_ptr_null(block_of(s));
+    block_borrow(first);
+    ck_assert_ptr_eq(block_of(s), first);
+    ck_assert(block_has_room(s, 64, 8));
+    ck_assert(!block_is_disposable(s));
+    ck_assert_uint_eq(s.ptr[s.len - 1], 7);
+    block_release(first);
+    ck_assert_ptr_null(block_of(s));
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("block");
@@ -158,6 +180,7 @@ int main(void)
     tcase_add_test(t, the_sum_of_what_came_is_known_for_every_end_of_it_and_for_nothing_else);
     tcase_add_test(t, room_around_a_span_is_there_only_if_its_single_owner_gives_it);
     tcase_add_test(t, a_thread_that_sweeps_frees_large_blocks_by_and_by);
+    tcase_add_test(t, lent_memory_lasts_until_its_last_block_goes_and_nobody_may_destroy_it);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);

@@ -249,11 +249,11 @@ START_TEST(items_and_deliveries_survive_every_prefix_and_flip)
     struct queue_delivery_wire w;
     struct queue_message m;
     for (uint64_t n = 1; n <= 2; n++) {
-        ck_assert_int_eq(queue_delivery_next(&in, &w, &m), RC_OK);
+        ck_assert_int_eq(queue_delivery_next(&in, &w, &m, span_of(NULL, 0)), RC_OK);
         ck_assert_uint_eq(m.number, n);
         ck_assert(span_equal(m.body, span_str("body")));
     }
-    ck_assert_int_eq(queue_delivery_next(&in, &w, &m), RC_MORE);
+    ck_assert_int_eq(queue_delivery_next(&in, &w, &m, span_of(NULL, 0)), RC_MORE);
     for (size_t n = 0; n < b.len; n++) {
         struct reader part = reader_of(span_of(b.ptr, n));
         ck_assert_int_eq(queue_item_next(&part, &item), RC_MORE);
@@ -263,7 +263,7 @@ START_TEST(items_and_deliveries_survive_every_prefix_and_flip)
         struct reader flipped = reader_of(buf_span(&b));
         while (queue_item_next(&flipped, &item) == RC_OK) {
             struct reader body = reader_of(item.body);
-            while (queue_delivery_next(&body, &w, &m) == RC_OK) {
+            while (queue_delivery_next(&body, &w, &m, span_of(NULL, 0)) == RC_OK) {
             }
         }
         b.ptr[bit / 8] ^= (uint8_t)(1u << (bit % 8));
