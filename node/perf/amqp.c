@@ -206,6 +206,8 @@ static size_t read_frame(struct perf_client *c, struct span input)
 
 const struct perf_protocol perf_amqp = {.scheme = "amqp",
                                         .default_port = "5672",
+                                        .tls_scheme = "amqps",
+                                        .default_tls_port = "5671",
                                         .log_in = log_in,
                                         .declare = declare,
                                         .remove = remove_queue,

@@ -54,6 +54,9 @@ void perf_connect(struct perf_client *c)
         perf_fail(c, "cannot connect: %s", strerror(error));
     }
     setsockopt(c->fd, IPPROTO_TCP, TCP_NODELAY, &(int){1}, sizeof(int));
+    if (c->uri->is_tls) {
+        perf_tls_start(c);
+    }
     fcntl(c->fd, F_SETFL, O_NONBLOCK);
     c->run->options->protocol->log_in(c);
 }
@@ -62,6 +65,7 @@ void perf_disconnect(struct perf_client *c)
 {
     c->is_closing = true;
     c->run->options->protocol->log_out(c);
+    perf_tls_end(c);
     close(c->fd);
     buf_deinit(&c->in);
     buf_deinit(&c->out);
@@ -71,7 +75,9 @@ void perf_disconnect(struct perf_client *c)
 void perf_read(struct perf_client *c)
 {
     buf_reserve(&c->in, READ_BYTES);
-    const ssize_t got = read(c->fd, c->in.ptr + c->in.len, c->in.cap - c->in.len);
+    uint8_t *to = c->in.ptr + c->in.len;
+    const size_t space = c->in.cap - c->in.len;
+    const ssize_t got = c->tls ? perf_tls_read(c, to, space) : read(c->fd, to, space);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) {
         return;
     }
@@ -92,7 +98,9 @@ void perf_write(struct perf_client *c)
     if (c->out.len == 0) {
         return;
     }
-    const ssize_t taken = send(c->fd, c->out.ptr + c->out_at, c->out.len - c->out_at, MSG_NOSIGNAL);
+    const uint8_t *from = c->out.ptr + c->out_at;
+    const size_t len = c->out.len - c->out_at;
+    const ssize_t taken = c->tls ? perf_tls_write(c, from, len) : write(c->fd, from, len);
     if (taken < 0 && errno != EAGAIN && errno != EINTR) {
         const int error = errno;
         perf_read(c);  // The broker may have said why.

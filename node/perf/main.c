@@ -132,6 +132,7 @@ int main(int argc, char **argv)
     static struct perf_options o;
     static struct perf_run run = {.options = &o};
     perf_options_parse(argc, argv, &o);
+    signal(SIGPIPE, SIG_IGN);
     env_system_random(&run.id, sizeof(run.id));
     env_system_random(buf_extend(&run.body, o.size), o.size);
     if (!o.is_predeclared) {

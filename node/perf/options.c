@@ -15,6 +15,7 @@ static const char help[] =
     "Measures throughput and latency of a broker that speaks AMQP 0-9-1 or the RabbitMQ stream protocol.\n\n"
     "  -h, --uri URI, -H, --uris URI,URI   amqp://USER:PASSWORD@HOST:PORT/VHOST or rabbitmq-stream://...\n"
     "                              Connections take the URIs in turn. Default: amqp://localhost\n"
+    "      --cacertfile FILE       The CA for amqps:// and rabbitmq-stream+tls://. Default: the system's\n"
     "  -x, --producers N           Default: 1\n"
     "  -y, --consumers N           Default: 1\n"
     "  -u, --queue NAME            A durable queue that is kept. Default: a new one, deleted afterwards\n"
@@ -39,7 +40,7 @@ static const char help[] =
     "      --json                  Print the result as JSON, and progress on standard error\n"
     "      --help, --version\n";
 
-enum { QUEUES = 256, QUORUM, STREAM, ARGUMENTS, OFFSET, BATCH, JSON, HELP, VERSION };
+enum { QUEUES = 256, QUORUM, STREAM, ARGUMENTS, OFFSET, CA_FILE, BATCH, JSON, HELP, VERSION };
 
 // clang-format off
 static const struct option flags[] = {
@@ -51,7 +52,7 @@ static const struct option flags[] = {
     {"qos", 1, NULL, 'q'}, {"multi-ack-every", 1, NULL, 'A'}, {"autoack", 0, NULL, 'a'},
     {"offset", 1, NULL, OFFSET}, {"batch-size", 1, NULL, BATCH}, {"time", 1, NULL, 'z'},
     {"pmessages", 1, NULL, 'C'}, {"cmessages", 1, NULL, 'D'}, {"json", 0, NULL, JSON},
-    {"help", 0, NULL, HELP}, {"version", 0, NULL, VERSION}, {0},
+    {"cacertfile", 1, NULL, CA_FILE}, {"help", 0, NULL, HELP}, {"version", 0, NULL, VERSION}, {0},
 };
 // clang-format on
 
@@ -116,9 +117,10 @@ static char *cut(char *at)
 static void add_uri(struct perf_options *o, char *text)
 {
     char *rest = cut(strstr(text, "://"));
-    const struct perf_protocol *protocol = strcmp(text, perf_stream.scheme) == 0 ? &perf_stream : &perf_amqp;
-    if (!rest || strcmp(text, protocol->scheme) != 0 || strchr(rest, '?')) {
-        refuse("a URI begins with amqp:// or rabbitmq-stream:// and has no query; TLS is not supported");
+    const struct perf_protocol *protocol = text[0] == perf_stream.scheme[0] ? &perf_stream : &perf_amqp;
+    const bool is_tls = strcmp(text, protocol->tls_scheme) == 0;
+    if (!rest || (!is_tls && strcmp(text, protocol->scheme) != 0) || strchr(rest, '?')) {
+        refuse("a URI has the scheme amqp, amqps, rabbitmq-stream or rabbitmq-stream+tls, and no query");
     }
     if (o->uris_count == PERF_URIS_MAX || (o->protocol && o->protocol != protocol)) {
         refuse("give at most %d URIs, all with the same protocol", PERF_URIS_MAX);
@@ -134,7 +136,10 @@ static void add_uri(struct perf_options *o, char *text)
     const char *port = cut(strchr(after_ipv6 ? after_ipv6 : host, ':'));
     o->uris[o->uris_count++] = (struct perf_uri){
         .host = *host ? host : "localhost",
-        .port = port ? port : protocol->default_port,
+        .port = port     ? port
+                : is_tls ? protocol->default_tls_port
+                         : protocol->default_port,
+        .is_tls = is_tls,
         .user = user ? percent_decoded(user) : "guest",
         .password = password ? percent_decoded(password) : "guest",
         .vhost = vhost && *vhost ? percent_decoded(vhost) : "/",
@@ -213,6 +218,9 @@ static void take(struct perf_options *o, int flag)
         }
         o->offset = optarg;
         return;
+    case CA_FILE:
+        o->ca_file = optarg;
+        return;
     case 'p':
     case 'a':
     case JSON:
@@ -255,6 +263,9 @@ static void complete(struct perf_options *o)
     const bool is_stream = strcmp(o->queue_type, "stream") == 0;
     o->is_persistent = o->is_persistent || strcmp(o->queue_type, "classic") != 0;
     o->prefetch = is_stream && !o->prefetch ? 200 : o->prefetch;
+    if (o->ca_file && !o->uris[0].is_tls) {
+        refuse("--cacertfile needs a URI with TLS");
+    }
     if (o->offset && !is_stream) {
         refuse("--offset is for streams");
     }

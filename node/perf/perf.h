@@ -3,6 +3,7 @@
 #pragma once
 #include "node/base/buf.h"
 #include "node/perf/histogram.h"
+#include <sys/types.h>
 
 enum {
     PERF_URIS_MAX = 16,
@@ -14,7 +15,7 @@ enum {
 struct perf_client;
 
 struct perf_protocol {
-    const char *scheme, *default_port;
+    const char *scheme, *default_port, *tls_scheme, *default_tls_port;
     // These five wait for the broker's answer.
     void (*log_in)(struct perf_client *c);
     void (*declare)(struct perf_client *c, const char *queue);
@@ -30,6 +31,7 @@ extern const struct perf_protocol perf_amqp, perf_stream;
 
 struct perf_uri {
     const char *host, *port, *user, *password, *vhost;
+    bool is_tls;
 };
 
 struct perf_options {
@@ -43,7 +45,7 @@ struct perf_options {
         const char *key, *value;
     } arguments[PERF_ARGUMENTS_MAX];
     uint32_t arguments_count;
-    const char *offset;
+    const char *offset, *ca_file;
     uint64_t size, rate, confirm, prefetch, ack_every, batch;
     uint64_t seconds, publish_limit, consume_limit;
     bool is_persistent, is_autoack, is_predeclared, is_json;
@@ -68,6 +70,7 @@ struct perf_client {
     char queue[PERF_NAME_BYTES];
     bool is_producer, is_closing;
     int fd;
+    struct ssl_st *tls;  // NULL for a plain connection.
     struct buf in, out;
     size_t out_at;
     uint32_t awaited;    // The id of the answer that perf_await waits for; 0 once it has come.
@@ -93,6 +96,12 @@ void perf_read(struct perf_client *c);
 void perf_write(struct perf_client *c);
 void perf_await(struct perf_client *c,
                 uint32_t id);  // Sends the output and reads until that answer has come.
+
+// tls.c. The first runs on the blocking socket. The others behave like read and send, including errno.
+void perf_tls_start(struct perf_client *c);
+ssize_t perf_tls_read(struct perf_client *c, uint8_t *to, size_t len);
+ssize_t perf_tls_write(struct perf_client *c, const uint8_t *from, size_t len);
+void perf_tls_end(struct perf_client *c);
 
 // tally.c
 void perf_stamp(struct perf_run *run);  // Writes the present time into the body.

@@ -216,6 +216,8 @@ static size_t read_frame(struct perf_client *c, struct span input)
 
 const struct perf_protocol perf_stream = {.scheme = "rabbitmq-stream",
                                           .default_port = "5552",
+                                          .tls_scheme = "rabbitmq-stream+tls",
+                                          .default_tls_port = "5551",
                                           .log_in = log_in,
                                           .declare = declare,
                                           .remove = remove_stream,

@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 import sandbox
+from warren import Cluster
 
 PERF = os.path.join(sandbox.BUILD, "warren-perf")
 
@@ -67,6 +68,18 @@ def test_refused_messages_are_counted_as_nacked(cluster):
     assert (got["confirmed"], got["nacked"]) == (5, 15)
 
 
+def test_tls_is_used_and_the_broker_is_verified(box, tmp_path):
+    subprocess.run([os.path.join(sandbox.BUILD, "warren"), "--trial-certificates", tmp_path, "localhost"],
+                   check=True)
+    port = box.spare_port()
+    conf = (f"listeners.ssl.default = 127.0.0.1:{port}\nssl_options.certfile = {tmp_path}/localhost.pem\n"
+            f"ssl_options.keyfile = {tmp_path}/localhost.key\n")
+    with Cluster(1, conf=conf):
+        load = ["-h", f"amqps://localhost:{port}", "-C", 100, "-D", 100, "-s", 100000]
+        assert result(*load, "--cacertfile", tmp_path / "ca.pem")["received"] == 100
+        assert "unable to get local issuer" in run(*load).stderr
+
+
 def test_the_rate_is_a_limit_and_an_interrupt_ends_the_run_cleanly(cluster):
     with subprocess.Popen([PERF, "-h", uri(cluster), "-r", "50", "--json"], text=True,
                           stdout=subprocess.PIPE, stderr=subprocess.PIPE) as perf:
@@ -90,7 +103,7 @@ def test_a_refusal_by_the_broker_ends_the_run(cluster, stream, login, flags, tex
 
 @pytest.mark.parametrize("flags, text", [
     (["-s", "11"], "--size"), (["-r", "fast"], "--rate"), (["-c", "-1"], "--confirm"), (["-p"], "--queue"),
-    (["-h", "amqps://127.0.0.1"], "TLS"), (["-q", 5, "-A", 6], "--qos"), (["-f", "mandatory"], "--flag"),
+    (["-h", "http://127.0.0.1"], "scheme"), (["-q", 5, "-A", 6], "--qos"), (["-f", "mandatory"], "--flag"),
     (["--offset", "first"], "--offset"), (["--nonsense"], "--nonsense"), (["-qa", "x"], "KEY=VALUE"),
 ])
 def test_bad_options_are_named(cluster, flags, text):
