@@ -42,6 +42,18 @@ def test_a_wrong_setting_stops_the_start_and_touches_no_data(box, line, cause):
     assert not os.path.exists(node.data)
 
 
+def test_a_default_file_that_cannot_be_read_stops_the_start():
+    """The node gets an /etc, a /var/lib and a network of its own, and no right to override permissions."""
+    script = ("mount -t tmpfs none /var/lib && mount -t tmpfs none /etc && mkdir /etc/warren && "
+              "touch /etc/warren/warren.conf && chmod 0 /etc/warren/warren.conf && "
+              'exec setpriv --bounding-set=-all timeout 20 "$0"')
+    env = {key: value for key, value in os.environ.items() if not key.startswith(("WARREN_", "RABBITMQ_"))}
+    done = subprocess.run(["unshare", "--map-root-user", "--mount", "--net", "sh", "-c", script,
+                           WARREN], env=env, capture_output=True, text=True)
+    assert done.returncode == 78, done.stderr
+    assert "/etc/warren/warren.conf" in done.stderr and "Permission denied" in done.stderr
+
+
 def test_a_directory_is_read_as_conf_d(box):
     with Node(box) as node:
         with open(os.path.join(node.directory, "zz-later.conf"), "w") as f:
