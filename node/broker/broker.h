@@ -93,5 +93,9 @@ struct broker_result {
 // Every operation checks, in RabbitMQ's order: names, permissions (user), existence, equivalence. `user` may
 // be empty for the system itself. Strings are copied. Not found is proven by a fence first (decision 16).
 
+// Calls `done` once this worker knows all that was committed before the call. Without a majority it gives up
+// after a second, and calls `done` all the same.
+void broker_read_barrier(struct broker *b, broker_done_fn *done, void *ctx);
+
 // Every turn of the worker, before host_turn. Returns when it wants to run again.
 uint64_t broker_turn(struct broker *b);

@@ -103,6 +103,13 @@ bool op_fence_first(struct op *op)
     return true;
 }
 
+void broker_read_barrier(struct broker *b, broker_done_fn *done, void *ctx)
+{
+    struct op *op = op_create(b, NULL, span_str(""), done, ctx);
+    op->again = op_ok;
+    (void)!op_fence_first(op);
+}
+
 static void on_submitted(void *ctx, const struct meta_result *r)
 {
     struct op *op = ctx;

@@ -114,6 +114,9 @@ struct connection {
     struct buf client_properties;
     struct span client_name;  // connection_name of the client properties; points into them.
 
+    // Set while connection.open waits for a read barrier.
+    struct pending_open *pending_open;
+
     // Set while a leaving connection waits for the deletion of its exclusive queues.
     struct queue_deletion *deletion;
     bool has_released_queues;  // The broker has been told that the connection has ended.
@@ -216,4 +219,5 @@ void connection_watch_stall(struct connection *c);
 void handshake_begin(struct connection *c);  // The header was ours: sends start.
 void handshake_method(struct connection *c, const struct amqp_method *m);
 // Drops the connection after the silent delay (data-plane §1.2).
+void handshake_release(struct connection *c);  // A pending connection.open is no longer answered.
 void handshake_drop(struct connection *c);

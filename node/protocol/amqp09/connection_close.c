@@ -34,6 +34,7 @@ static bool delete_exclusive_queues(struct connection *c, broker_done_fn *done, 
 
 void connection_release(struct connection *c)
 {
+    handshake_release(c);
     list_each(item, &c->channel_list)
     {
         channel_release(list_entry(item, struct channel, link));

@@ -7,6 +7,7 @@
 // connection.close.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/base/mem.h"
 #include "node/broker/parameters.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
@@ -176,10 +177,15 @@ static void tune_ok(struct connection *c, const struct amqp_connection_tune_ok *
 
 // ---- open ---------------------------------------------------------------------------------------
 
-static void open(struct connection *c, const struct amqp_connection_open *m)
+struct pending_open {
+    struct connection *connection;  // NULL once it does not wait any more.
+    struct buf vhost;
+};
+
+static void answer_open(struct connection *c, struct span vhost)
 {
     struct session_error error;
-    if (!session_open(&c->session, m->virtual_host, &error)) {
+    if (!session_open(&c->session, vhost, &error)) {
         connection_fail(c, error.code, AMQP_CONNECTION_OPEN_ID, "%s", error.text);
         return;
     }
@@ -189,13 +195,51 @@ static void open(struct connection *c, const struct amqp_connection_open *m)
     connection_out_done(c);
 }
 
+void handshake_release(struct connection *c)
+{
+    if (c->pending_open) {
+        c->pending_open->connection = NULL;
+        c->pending_open = NULL;
+    }
+}
+
+static void open_after_barrier(void *ctx, const struct broker_result *result)
+{
+    (void)result;
+    struct pending_open *p = ctx;
+    struct connection *c = p->connection;
+    if (c) {
+        c->pending_open = NULL;
+        if (c->state == CONNECTION_OPENING) {
+            answer_open(c, buf_span(&p->vhost));
+        }
+    }
+    buf_deinit(&p->vhost);
+    free(p);
+}
+
+// The vhost or the permission may just have been made through another node, so a refusal needs a read barrier.
+static void open(struct connection *c, const struct amqp_connection_open *m)
+{
+    struct broker *b = c->service->shared->broker;
+    struct broker_vhost *v = broker_vhost_find(b, m->virtual_host);
+    if (v && broker_may_enter(b, c->session.user_name, v)) {
+        answer_open(c, m->virtual_host);
+        return;
+    }
+    struct pending_open *p = c->pending_open = mem_zalloc(sizeof(*p));
+    p->connection = c;
+    buf_span_bytes(&p->vhost, m->virtual_host);
+    broker_read_barrier(b, open_after_barrier, p);
+}
+
 void handshake_method(struct connection *c, const struct amqp_method *m)
 {
     if (c->state == CONNECTION_STARTING && m->id == AMQP_CONNECTION_START_OK_ID) {
         start_ok(c, &m->connection_start_ok);
     } else if (c->state == CONNECTION_TUNING && m->id == AMQP_CONNECTION_TUNE_OK_ID) {
         tune_ok(c, &m->connection_tune_ok);
-    } else if (c->state == CONNECTION_OPENING && m->id == AMQP_CONNECTION_OPEN_ID) {
+    } else if (c->state == CONNECTION_OPENING && m->id == AMQP_CONNECTION_OPEN_ID && !c->pending_open) {
         open(c, &m->connection_open);
     } else {
         connection_fail(c, REPLY_CHANNEL_ERROR, m->id, "unexpected method in connection state %s",

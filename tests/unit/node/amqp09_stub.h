@@ -345,6 +345,11 @@ bool broker_user_exists(struct broker *b, struct span user)
     (void)user;
     return !b->is_refusing;
 }
+void broker_read_barrier(struct broker *b, broker_done_fn *done, void *ctx)
+{
+    done(ctx, &(struct broker_result){.rc = RC_OK});
+}
+
 bool broker_may_enter(struct broker *b, struct span user, struct broker_vhost *v)
 {
     (void)v;
