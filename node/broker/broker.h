@@ -7,7 +7,7 @@
 // Lookups return records of the worker's own projection: borrowed until the end of the loop turn, no lock, no LMDB.
 // Operations are asynchronous: `done` is called once on the same worker, never from inside the call, with a
 // `broker_result` that already has RabbitMQ's reply code and text (data-plane §1.10), so sessions only pass it on.
-// Records and paths: paths.c (RabbitMQ's layout, operator-plane §4.2). Thread: the worker's.
+// Records and paths: paths.c (the layout is RabbitMQ's). Thread: the worker's.
 #pragma once
 #include "metastore/metastore.h"
 #include "node/broker/password.h"

@@ -10,7 +10,7 @@ struct broker_node {
     uint32_t node_id;
     uint64_t replica_id;  // In the metadata group.
     uint64_t version;     // Of the record.
-    bool is_draining;     // In maintenance mode: it gets no leads (operator-plane §5.6).
+    bool is_draining;     // In maintenance mode: it leads no queue.
     const uint32_t
         *former_ids;  // Node ids this name had before its disk was lost, oldest first: retired for ever.
     uint32_t former_ids_count;

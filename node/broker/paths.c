@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Where things stand in the metadata store (RabbitMQ's layout, operator-plane §4.2).
+// Where things stand in the metadata store (the layout is RabbitMQ's).
 //
 //   nodes/NODE                                   NodeRecord
 //   users/USER                                   UserRecord

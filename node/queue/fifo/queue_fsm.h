@@ -151,7 +151,7 @@ struct queue_fsm {
     bool is_third_level;                // Not state: the command being applied follows the rules of CLUSTER_LEVEL_THIRD.
     uint32_t ignored;                   // Not state: commands that did not decode.
 };
-static_assert(sizeof(struct queue_fsm) <= 320, "an idle queue is small (engine-notes §7.9)");
+static_assert(sizeof(struct queue_fsm) <= 320, "an idle queue is small");
 
 enum queue_effect_kind {
     QUEUE_EFFECT_APPLIED,   // session->seq moved, or a repeat wants the answer again. Once per round and session.
