@@ -2,7 +2,7 @@
 // `warrenctl restore`: verifies the whole file, compares it with the cluster, imports the definitions, and
 // then reads the file again to load the messages.
 #include "node/ctl/backup.h"
-#include "node/mgmt/backup_batch.h"
+#include "node/mgmt/backup/backup_batch.h"
 #include "node/mgmt/json.h"
 #include <stdlib.h>
 

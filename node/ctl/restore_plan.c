@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finds what a restore would overwrite: objects that exist with other properties, and queues with content.
 #include "node/ctl/backup.h"
-#include "node/mgmt/definitions_diff.h"
+#include "node/mgmt/definitions/definitions_diff.h"
 #include "node/mgmt/json.h"
 #include <stdlib.h>
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for exchanges, queues and bindings, and for publishing and getting messages.
 #include "node/http/route.h"
-#include "node/mgmt/binding_key.h"
-#include "node/mgmt/entry.h"
+#include "node/mgmt/definitions/entry.h"
+#include "node/mgmt/topology/binding_key.h"
 
 static void default_to(json_t *object, const char *key, json_t *value)
 {

@@ -4,7 +4,7 @@
 #include "node/broker/nodes.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
-#include "node/mgmt/node_totals.h"
+#include "node/mgmt/cluster/node_totals.h"
 #include "node/mgmt/parse.h"
 #include <stdio.h>
 #include <stdlib.h>

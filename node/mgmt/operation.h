@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // How to write an operation, and what it may use.
 //
-// Each ops_*.c file holds the operations of one subject and ends with their table (table.h; ops_user.c is a
+// Each file in a subject folder holds related operations and ends with their table (table.h; access/users.c is a
 // short example). That table alone gives warrenctl its parser, help, completion and manual. By the time an
 // operation's function runs, its arguments have been counted and the caller's permission has been checked.
 // The function must end the request exactly once, now or later, with one of the calls under "Answers". If
@@ -23,7 +23,7 @@ struct mgmt {
     struct remote *remote;  // Calls to and from other nodes.
     uint64_t started_ns;
     struct list timers;     // struct mgmt_timer.
-    struct list exports;    // ops_backup.c: the queues that backups are reading here.
+    struct list exports;    // backup/backup.c: the queues that backups are reading here.
     uint64_t exports_count;
     bool is_rebalancing;
     struct {  // What cluster_log.c has last seen.
@@ -78,9 +78,9 @@ uint32_t request_left_ms(struct mgmt_request *r);
 // The deadline for an operation that waits for a condition. With "--timeout 0" it checks only once.
 uint64_t request_wait_deadline_ns(struct mgmt_request *r);
 struct broker_vhost *request_vhost(struct mgmt_request *r);  // NULL: answered.
-// ops_queue.c: the queue that the first argument names. NULL: answered.
+// queues/status_transfer.c: the queue that the first argument names. NULL: answered.
 const struct broker_queue *request_queue(struct mgmt_request *r);
-// ops_queue.c: the quorum queue that the first argument names; NULL: answered, for a classic one with that text.
+// queues/status_transfer.c: the quorum queue that the first argument names; NULL: answered, for a classic one with that text.
 const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const char *not_classic);
 
 void request_banner(struct mgmt_request *r, const char *banner);  // Printed before what the request ends with.
@@ -171,8 +171,8 @@ struct mgmt_replica {
 typedef void mgmt_look_fn(void *ctx, const struct mgmt_replica *r);
 void mgmt_look(struct mgmt *c, uint64_t group, uint32_t transfer_to, mgmt_look_fn *done, void *ctx);
 
-// ops_alarm.c: for status and cluster_status.
+// health/alarms.c: for status and cluster_status.
 json_t *alarms_json(struct mgmt *c);  // New reference.
 void alarms_status(struct mgmt *c, json_t *status);
-json_t *mgmt_listeners(struct mgmt *c);      // ops_status.c. New reference.
-json_t *feature_flags_json(struct mgmt *c);  // ops_feature.c. New reference.
+json_t *mgmt_listeners(struct mgmt *c);      // cluster/status.c. New reference.
+json_t *feature_flags_json(struct mgmt *c);  // cluster/feature_flags.c. New reference.

@@ -54,7 +54,7 @@ struct mgmt_op {
     uint32_t timeout_s;  // Unless -t gives one. 0 means 10 s for a change and 60 s otherwise.
 };
 
-// A group of operations: one ops_*.c file, and one heading in the help. Subjects may share a title.
+// A group of operations: one file, and one heading in the help. Subjects may share a title.
 struct mgmt_subject {
     const char *title;  // NULL if all its operations are internal.
     const struct mgmt_op *ops;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The definitions: read from the source, judged by the Warren node (plan_import) and imported.
 #include "node/base/escape.h"
-#include "node/mgmt/definitions.h"
+#include "node/mgmt/definitions/definitions.h"
 #include "node/migrate/http_get.h"
 #include "node/migrate/migration.h"
 #include <stdio.h>

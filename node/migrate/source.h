@@ -4,7 +4,7 @@
 // The first failure is kept in `failure`, and every later call then does nothing. The broker requeues what
 // was not acknowledged when the connection ends.
 #pragma once
-#include "node/mgmt/load_record.h"
+#include "node/mgmt/messages/load_record.h"
 #include "node/migrate/address.h"
 #include <amqp.h>
 

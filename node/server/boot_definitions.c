@@ -5,7 +5,7 @@
 // In a new cluster the import waits for all listed nodes, because a queue is placed on the nodes that are
 // members when it is declared. During a rolling upgrade it waits for the last node, and clients do not.
 #include "node/base/log.h"
-#include "node/mgmt/definitions.h"
+#include "node/mgmt/definitions/definitions.h"
 #include "node/server/node.h"
 #include <dirent.h>
 #include <errno.h>

@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: Apache-2.0
+// Verbs about users: passwords, tags and limits.
+#include "node/mgmt/definitions/entry_request.h"
+
+// Sets one field of the user that the first argument names. Takes the value.
+static void put_field(struct mgmt_request *r, enum broker_put how, const char *key, json_t *value,
+                      int invalid_exit)
+{
+    request_put_entry(r, entry_put_user, json_pack("{s:s, s:o}", "name", request_arg(r, 0), key, value), how,
+                      invalid_exit, request_user_done);
+}
+
+static void add_user(struct mgmt_request *r)
+{
+    put_field(r, PUT_NEW, request_flag(r, "pre-hashed-password") ? "password_hash" : "password",
+              json_string(request_arg(r, 1)), EXIT_DATAERR);
+}
+
+static void change_password(struct mgmt_request *r)
+{
+    put_field(r, PUT_EXISTING, "password", json_string(request_arg(r, 1)), EXIT_DATAERR);
+}
+
+static void clear_password(struct mgmt_request *r)
+{
+    put_field(r, PUT_EXISTING, "password_hash", json_string(""), EXIT_DATAERR);
+}
+
+static void set_user_tags(struct mgmt_request *r)
+{
+    json_t *tags = json_array();
+    for (size_t i = 1; i < request_args_count(r); i++) {
+        json_array_append_new(tags, json_string(request_arg(r, i)));
+    }
+    put_field(r, PUT_EXISTING, "tags", tags, EXIT_DATAERR);
+}
+
+static void set_user_limits(struct mgmt_request *r)
+{
+    json_t *limits = request_json_arg(r, 1);
+    if (limits) {
+        put_field(r, PUT_EXISTING, "limits", limits, EXIT_UNAVAILABLE);
+    }
+}
+
+static void clear_user_limits(struct mgmt_request *r)
+{
+    const char *name = request_arg(r, 1);
+    put_field(r, PUT_EXISTING, "limits",
+              strcmp(name, "all") == 0 ? json_pack("{s:n, s:n}", "max-connections", "max-channels")
+                                       : json_pack("{s:n}", name),
+              EXIT_DATAERR);
+}
+
+static void delete_user(struct mgmt_request *r)
+{
+    if (request_may_change_user(r, span_str(request_arg(r, 0)))) {
+        broker_user_delete(r->mgmt->broker, request_arg(r, 0), request_user_done, r);
+    }
+}
+
+static void authenticate_user(struct mgmt_request *r)
+{
+    struct broker_user user;
+    if (broker_authenticate(r->mgmt->broker, span_str(request_arg(r, 0)), span_str(request_arg(r, 1)), &user)) {
+        mgmt_ok(r, "Success");
+    } else {
+        mgmt_error(r, EXIT_DATAERR, "Error: failed to authenticate user \"%s\"", request_arg(r, 0));
+    }
+}
+
+// ---- listings ----
+
+static void add_user_row(void *ctx, const struct broker_user_info *u)
+{
+    json_t *row = entry_of_user(u);
+    json_object_set(row, "user", json_object_get(row, "name"));
+    mgmt_rows_add(ctx, row);
+}
+
+static void user_rows(struct mgmt_rows *out)
+{
+    broker_user_each(out->request->mgmt->broker, add_user_row, out);
+}
+
+static json_t *limits_of(const struct broker_user_info *u)
+{
+    json_t *entry = entry_of_user(u), *limits = json_incref(json_object_get(entry, "limits"));
+    json_decref(entry);
+    return limits;
+}
+
+static void add_limits_row(void *ctx, const struct broker_user_info *u)
+{
+    struct mgmt_rows *out = ctx;
+    const char *only = request_option(out->request, "user", u->name);
+    json_t *limits = limits_of(u);
+    if (json_object_size(limits) > 0 && strcmp(only, u->name) == 0) {
+        mgmt_rows_add_with_json(
+            out, json_pack("{s:o, s:O, s:O}", "user", json_text(u->name), "limits", limits, "value", limits),
+            "limits");
+    }
+    json_decref(limits);
+}
+
+static void limits_rows(struct mgmt_rows *out)
+{
+    broker_user_each(out->request->mgmt->broker, add_limits_row, out);
+}
+
+static void list_user_limits(struct mgmt_request *r)
+{
+    const char *name = request_option(r, "user", request_flag(r, "global") ? NULL : "guest");
+    const struct broker_user_info *u = name ? request_named_user(r, name) : NULL;
+    if (name && !u) {
+        return;
+    }
+    if (u && !request_is_http(r)) {
+        mgmt_ok_json(r, limits_of(u));
+    } else {
+        mgmt_listing_run(r);
+    }
+}
+
+static const struct mgmt_listing users = {.columns = "user tags name password_hash hashing_algorithm limits",
+                                          .defaults = "user tags",
+                                          .rows = user_rows};
+static const struct mgmt_listing limits = {
+    .columns = "user limits value", .defaults = "user limits", .rows = limits_rows};
+
+static const struct mgmt_op ops[] = {
+    {.name = "add_user",
+     .run = add_user,
+     .usage = "USER PASSWORD [--pre-hashed-password]",
+     .help = "Creates a user, who has no permissions yet. With --pre-hashed-password, PASSWORD is a hash as "
+             "hash_password prints it.",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "change_password",
+     .run = change_password,
+     .usage = "USER PASSWORD",
+     .help = "Sets a user's password.",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "clear_password",
+     .run = clear_password,
+     .usage = "USER",
+     .help = "Removes a user's password. The user can then log in only with a client certificate.",
+     .banner = "Clearing password for user \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "authenticate_user",
+     .run = authenticate_user,
+     .usage = "USER PASSWORD",
+     .help = "Checks a user's password."},
+    {.name = "delete_user",
+     .run = delete_user,
+     .usage = "USER",
+     .help = "Deletes a user with its permissions, and closes its connections.",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "set_user_tags",
+     .run = set_user_tags,
+     .usage = "USER [TAG...]",
+     .help = "Replaces a user's tags. The tags administrator, monitoring, policymaker, management and "
+             "impersonator grant rights; others are only labels.",
+     .banner = "Setting tags for user \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "list_users",
+     .listing = &users,
+     .help = "Lists the users and their tags.",
+     .banner = "Listing users ..."},
+    {.name = "set_user_limits",
+     .run = set_user_limits,
+     .usage = "USER JSON",
+     .help = "Limits a user's connections or channels in the whole cluster. JSON is an object with "
+             "max-connections or max-channels; a negative number means no limit.",
+     .banner = "Setting user limits to \"{1}\" for user \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "clear_user_limits",
+     .run = clear_user_limits,
+     .usage = "USER LIMIT",
+     .help = "Removes a limit of a user. LIMIT is max-connections, max-channels or all.",
+     .banner = "Clearing \"{1}\" limit for user \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "list_user_limits",
+     .run = list_user_limits,
+     .listing = &limits,
+     .usage = "[--user USER] [--global]",
+     .help = "Shows the limits of one user, by default guest, or with --global those of all users.",
+     .banner = "Listing user limits ..."},
+};
+MGMT_SUBJECT(mgmt_user_ops, "Users and permissions", ops);

@@ -1,0 +1,235 @@
+// SPDX-License-Identifier: Apache-2.0
+// Verbs about virtual hosts and their limits.
+#include "node/broker/nodes.h"
+#include "node/mgmt/definitions/entry_request.h"
+
+// An entry for the vhost that the first argument names, with the fields that the options set.
+static json_t *entry_of_request(struct mgmt_request *r)
+{
+    return json_pack("{s:s, s:s*, s:s*, s:s*, s:s*}", "name", request_arg(r, 0), "description",
+                     request_option(r, "description", NULL), "tags", request_option(r, "tags", NULL),
+                     "default_queue_type", request_option(r, "default-queue-type", NULL),
+                     "protected_from_deletion", request_option(r, "protected-from-deletion", NULL));
+}
+
+static void on_added(void *ctx, const struct broker_result *result)
+{
+    if (result->rc == RC_EXISTS) {
+        mgmt_ok(ctx, NULL);
+    } else {
+        mgmt_broker_done(ctx, result);
+    }
+}
+
+static void add_vhost(struct mgmt_request *r)
+{
+    request_put_entry(r, entry_put_vhost, entry_of_request(r), PUT_NEW, EXIT_DATAERR, on_added);
+}
+
+static void update(struct mgmt_request *r, json_t *entry)
+{
+    request_put_entry(r, entry_put_vhost, entry, PUT_EXISTING, EXIT_DATAERR, mgmt_broker_done);
+}
+
+static void update_vhost_metadata(struct mgmt_request *r)
+{
+    json_t *entry = entry_of_request(r);
+    if (json_object_size(entry) > 1) {
+        update(r, entry);
+        return;
+    }
+    json_decref(entry);
+    mgmt_fail(
+        r, RC_INVALID, EXIT_USAGE,
+        "give at least one of --description, --tags, --default-queue-type and --protected-from-deletion");
+}
+
+static void set_vhost_tags(struct mgmt_request *r)
+{
+    json_t *tags = json_array();
+    for (size_t i = 1; i < request_args_count(r); i++) {
+        json_array_append_new(tags, json_string(request_arg(r, i)));
+    }
+    update(r, json_pack("{s:s, s:o}", "name", request_arg(r, 0), "tags", tags));
+}
+
+static void enable_protection(struct mgmt_request *r)
+{
+    update(r, json_pack("{s:s, s:b}", "name", request_arg(r, 0), "protected_from_deletion", true));
+}
+
+static void disable_protection(struct mgmt_request *r)
+{
+    update(r, json_pack("{s:s, s:b}", "name", request_arg(r, 0), "protected_from_deletion", false));
+}
+
+static void on_deleted(void *ctx, const struct broker_result *result)
+{
+    if (result->rc == RC_DENIED) {
+        mgmt_fail(ctx, RC_CONFLICT, EXIT_DATAERR, "%s", result->text);
+    } else {
+        mgmt_broker_done(ctx, result);
+    }
+}
+
+static void delete_vhost(struct mgmt_request *r)
+{
+    broker_vhost_delete(r->mgmt->broker, request_arg(r, 0), on_deleted, r);
+}
+
+// Takes the limits.
+static void replace_limits(struct mgmt_request *r, json_t *limits)
+{
+    json_t *entry = json_pack("{s:s, s:s, s:s, s:o}", "vhost", request_vhost_name(r), "component",
+                              "vhost-limits", "name", "limits", "value", limits);
+    request_put_entry(r, entry_put_parameter, entry, PUT_EXISTING, EXIT_UNAVAILABLE, mgmt_broker_done);
+}
+
+static void set_vhost_limits(struct mgmt_request *r)
+{
+    json_t *limits = request_json_arg(r, 0);
+    if (limits) {
+        replace_limits(r, limits);
+    }
+}
+
+static void clear_vhost_limits(struct mgmt_request *r)
+{
+    replace_limits(r, json_object());
+}
+
+// ---- listings ----
+
+struct node_states {
+    struct mgmt *mgmt;
+    json_t *object;
+};
+
+static void add_node_state(void *ctx, const struct broker_node *n)
+{
+    struct node_states *states = ctx;
+    json_object_setn_new(states->object, (const char *)n->name.ptr, n->name.len,
+                         json_string(node_is_up(states->mgmt, n->node_id) ? "running" : "nodedown"));
+}
+
+static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    struct node_states states = {out->request->mgmt, json_object()};
+    if (mgmt_rows_wants(out, "cluster_state")) {
+        broker_node_each(states.mgmt->broker, add_node_state, &states);
+    }
+    json_t *row = json_pack("{s:b, s:b, s:o}", "protected_from_deletion", false, "tracing", false,
+                            "cluster_state", states.object);
+    json_object_update_new(row, entry_of_vhost(v));
+    json_object_update(row, json_object_get(row, "metadata"));
+    mgmt_rows_add(out, row);
+}
+
+static json_t *limits_of(const struct broker_vhost *v)
+{
+    json_t *entry = entry_of_vhost(v), *limits = json_incref(json_object_get(entry, "limits"));
+    json_decref(entry);
+    return limits;
+}
+
+static void limits_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    json_t *limits = limits_of(v);
+    if (json_object_size(limits) > 0) {
+        mgmt_rows_add_with_json(
+            out, json_pack("{s:o, s:O, s:O}", "vhost", json_span(name), "limits", limits, "value", limits),
+            "limits");
+    }
+    json_decref(limits);
+}
+
+static void list_vhost_limits(struct mgmt_request *r)
+{
+    if (request_flag(r, "global") || request_is_http(r)) {
+        mgmt_listing_run(r);
+        return;
+    }
+    const struct broker_vhost *v = request_vhost(r);
+    if (v) {
+        mgmt_ok_json(r, limits_of(v));
+    }
+}
+
+static const struct mgmt_listing vhosts = {
+    .columns =
+        "name description tags default_queue_type protected_from_deletion tracing cluster_state metadata",
+    .defaults = "name",
+    .vhost_rows = vhost_rows};
+static const struct mgmt_listing limits = {
+    .columns = "vhost limits value", .defaults = "vhost limits", .vhost_rows = limits_rows};
+
+static const struct mgmt_op ops[] = {
+    {.name = "add_vhost",
+     .run = add_vhost,
+     .usage = "VHOST [--description TEXT] [--tags TAGS] [--default-queue-type TYPE]",
+     .help =
+         "Creates a virtual host, in which nobody has permissions yet. TAGS are separated by commas. TYPE "
+         "is classic, quorum or stream. A vhost that exists is left as it is.",
+     .banner = "Adding vhost \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "update_vhost_metadata",
+     .run = update_vhost_metadata,
+     .usage =
+         "VHOST [--description TEXT] [--tags TAGS] [--default-queue-type TYPE] [--protected-from-deletion]",
+     .help = "Changes what the options name, and leaves the rest of a vhost as it is.",
+     .banner = "Updating metadata of vhost \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "set_vhost_tags",
+     .run = set_vhost_tags,
+     .usage = "VHOST [TAG...]",
+     .help = "Replaces the tags of a vhost.",
+     .banner = "Setting tags for virtual host \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "enable_vhost_deletion_protection",
+     .run = enable_protection,
+     .usage = "VHOST",
+     .help = "Makes delete_vhost refuse this vhost.",
+     .banner = "Protecting virtual host \"{0}\" from removal ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "disable_vhost_deletion_protection",
+     .run = disable_protection,
+     .usage = "VHOST",
+     .help = "Allows a protected vhost to be deleted again.",
+     .banner = "Removing deletion protection from virtual host \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "delete_vhost",
+     .run = delete_vhost,
+     .usage = "VHOST",
+     .help = "Deletes a virtual host with its queues, messages, exchanges, policies and permissions, and "
+             "closes its connections.",
+     .banner = "Deleting vhost \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "list_vhosts",
+     .listing = &vhosts,
+     .usage = "[COLUMN...]",
+     .help = "Lists the virtual hosts.",
+     .banner = "Listing vhosts ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "set_vhost_limits",
+     .run = set_vhost_limits,
+     .usage = "JSON",
+     .help = "Replaces the limits of a vhost. JSON is an object with max-connections or max-queues; a "
+             "negative number means no limit.",
+     .banner = "Setting vhost limits to \"{0}\" for vhost \"{vhost}\" ...",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "clear_vhost_limits",
+     .run = clear_vhost_limits,
+     .help = "Removes the limits of a vhost.",
+     .banner = "Clearing vhost \"{vhost}\" limits ...",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "list_vhost_limits",
+     .run = list_vhost_limits,
+     .listing = &limits,
+     .usage = "[--global]",
+     .help = "Shows the limits of one vhost, or with --global those of all vhosts.",
+     .banner = "Listing vhost limits ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+};
+MGMT_SUBJECT(mgmt_vhost_ops, "Virtual hosts", ops);

@@ -1,0 +1,246 @@
+// SPDX-License-Identifier: Apache-2.0
+// The node's side of `warrenctl backup`: the definitions, and the messages of one queue in batches.
+//
+// The leader of a queue keeps a scan open between the requests, and fills the next batch while the last one
+// travels. If the scan is lost, warrenctl starts that queue again.
+#include "node/mgmt/backup/backup.h"
+#include "node/mgmt/ask_leader.h"
+#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/messages/message_filter.h"
+#include <stdlib.h>
+
+enum { IDLE_MS = 60000 };  // A scan that nobody continues is then closed, and stops holding the log.
+
+const struct broker_queue *request_backup_queue(struct mgmt_request *r)
+{
+    json_t *name = json_object_get(r->request, "queue");
+    const struct broker_queue *q =
+        broker_queue_find(request_vhost(r), span_of(json_string_value(name), json_string_length(name)));
+    const char *type = json_string_value(json_object_get(r->request, "type"));
+    if (!q || (type && strcmp(type, queue_type_name(q->type)) != 0)) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "the queue does not exist");
+        return NULL;
+    }
+    return q;
+}
+
+json_t *backup_batch_answer(struct span batch, uint64_t messages, json_t *cursor)
+{
+    json_t *answer =
+        json_pack("{s:i, s:I, s:o*}", "exit", EXIT_OK, "messages", (json_int_t)messages, "cursor", cursor);
+    json_attach(answer, batch);
+    return answer;
+}
+
+// ---- the leader's side ----
+
+struct export
+{
+    struct list link;  // In mgmt->exports.
+    struct mgmt *mgmt;
+    struct mgmt_request *request;  // Waits for the batch; may be NULL.
+    struct mgmt_timer idle;
+    uint64_t token, group;
+    uint32_t worker;
+    bool is_filling;  // What follows belongs to the queue's worker meanwhile.
+    struct queue_scan *scan;
+    bool is_open;
+    enum rc rc;  // RC_MORE until the scan has ended.
+    struct buf batch;
+    uint64_t messages;
+};
+
+static void post(struct export *e, uint32_t worker, void (*fn)(void *arg))
+{
+    e->mgmt->config.post(e->mgmt->config.ctx, worker, fn, e);
+}
+
+static void on_filled(void *arg);
+
+static bool on_message(void *ctx, const struct queue_scanned *m)
+{
+    struct export *e = ctx;
+    backup_message_put(&e->batch, m);
+    e->messages++;
+    return e->batch.len < BACKUP_BATCH_BYTES;
+}
+
+static void fill(void *arg);
+
+static void on_scan_done(void *ctx, enum rc rc)
+{
+    struct export *e = ctx;
+    e->rc = !e->is_open && rc == RC_OK ? RC_MORE : rc;
+    e->is_open = true;
+    post(e, e->worker, fill);
+}
+
+static void fill(void *arg)
+{
+    struct export *e = arg;
+    const struct mgmt_config *c = &e->mgmt->config;
+    if (!e->scan) {
+        e->scan = queue_scan_open(c->queues(c->ctx, e->worker), e->group,
+                                  &(struct queue_scan_options){.last = UINT64_MAX,
+                                                               .states = MESSAGE_STATES_ALL,
+                                                               .is_whole = true,
+                                                               .each = on_message,
+                                                               .done = on_scan_done,
+                                                               .ctx = e});
+    } else if (e->rc == RC_MORE && e->batch.len < BACKUP_BATCH_BYTES) {
+        queue_scan_read(e->scan);
+    } else {
+        post(e, 0, on_filled);
+    }
+}
+
+static void close_on_worker(void *arg)
+{
+    struct export *e = arg;
+    queue_scan_close(e->scan);
+    buf_deinit(&e->batch);
+    free(e);
+}
+
+static void export_end(struct export *e)
+{
+    list_remove(&e->link);
+    post(e, e->worker, close_on_worker);
+}
+
+static void on_idle(void *arg)
+{
+    export_end(arg);
+}
+
+static void start_filling(struct export *e)
+{
+    e->is_filling = true;
+    e->batch.len = e->messages = 0;
+    post(e, e->worker, fill);
+}
+
+static void give_batch(struct export *e)
+{
+    json_t *cursor = e->rc == RC_MORE
+                         ? json_sprintf("%u:%llu", e->mgmt->config.node_id, (unsigned long long)e->token)
+                         : NULL;
+    mgmt_answer(e->request, e->rc == RC_OK || e->rc == RC_MORE
+                                ? backup_batch_answer(buf_span(&e->batch), e->messages, cursor)
+                                : scan_error_answer(e->rc));
+    e->request = NULL;
+    if (e->rc == RC_MORE) {
+        start_filling(e);
+    } else {
+        export_end(e);
+    }
+}
+
+static void on_filled(void *arg)
+{
+    struct export *e = arg;
+    e->is_filling = false;
+    if (e->request) {
+        give_batch(e);
+    } else {
+        mgmt_after(e->mgmt, IDLE_MS, on_idle, e, &e->idle);
+    }
+}
+
+static void local_backup_open(struct mgmt_request *r)
+{
+    struct mgmt *c = r->mgmt;
+    struct export *e = mem_zalloc(sizeof(*e));
+    e->mgmt = c;
+    e->request = r;
+    e->token = c->started_ns + ++c->exports_count;  // A token of the previous process must not match.
+    e->group = strtoull(request_arg(r, 0), NULL, 10);
+    e->worker = c->config.worker_of(c->config.ctx, e->group);
+    list_add_tail(&c->exports, &e->link);
+    start_filling(e);
+}
+
+static void local_backup_next(struct mgmt_request *r)
+{
+    const uint64_t token = strtoull(request_arg(r, 0), NULL, 10);
+    list_each(item, &r->mgmt->exports)
+    {
+        struct export *e = list_entry(item, struct export, link);
+        if (e->token == token && !e->request) {
+            e->request = r;
+            if (!e->is_filling) {
+                list_remove(&e->idle.link);
+                give_batch(e);
+            }
+            return;
+        }
+    }
+    mgmt_answer(r, scan_error_answer(RC_NOT_LEADER));
+}
+
+// ---- the asking side ----
+
+static void pass_answer(void *ctx, json_t *answer)
+{
+    mgmt_answer(ctx, answer);
+}
+
+static void backup_read(struct mgmt_request *r)
+{
+    const struct broker_queue *q = request_backup_queue(r);
+    const char *cursor = request_arg(r, 0), *colon = cursor ? strchr(cursor, ':') : NULL;
+    if (q && queue_type_traits(q->type)->is_log) {
+        backup_read_stream(r, q->target->group);
+    } else if (q && colon) {
+        mgmt_ask(r->mgmt, (uint32_t)strtoul(cursor, NULL, 10),
+                 json_pack("{s:s, s:[s]}", "verb", "local_backup_next", "args", colon + 1), LEADER_ANSWER_MS,
+                 pass_answer, r);
+    } else if (q) {
+        mgmt_ask_leader(r->mgmt, q->target,
+                        json_pack("{s:s, s:[o]}", "verb", "local_backup_open", "args",
+                                  json_sprintf("%llu", (unsigned long long)q->target->group)),
+                        pass_answer, r);
+    }
+}
+
+static void count_queue(void *ctx, const struct broker_queue *q)
+{
+    *(json_int_t *)ctx += !q->is_exclusive;
+}
+
+static void count_queues(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_queue_each(v, count_queue, ctx);
+}
+
+// Unlike export_definitions it passes a read barrier, so no queue that has confirmed a message is missing.
+static void backup_definitions(struct mgmt_request *r)
+{
+    json_t *document = definitions_export(r->mgmt->broker, NULL);
+    json_int_t left_out = -(json_int_t)json_array_size(json_object_get(document, "queues"));
+    broker_vhost_each(r->mgmt->broker, count_queues, &left_out);
+    mgmt_answer(r, json_pack("{s:i, s:o, s:I}", "exit", EXIT_OK, "object", document, "left_out", left_out));
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "backup",
+     .usage = "FILE",
+     .help = "Saves the definitions, the messages of all queues, the streams and their stored offsets to a "
+             "file, while the cluster runs. The file holds password hashes.",
+     .flags = MGMT_IN_CLI,
+     .timeout_s = 120},
+    {.name = "restore",
+     .usage = "FILE [--check] [--overwrite] [--keep-existing]",
+     .help =
+         "Loads a backup into the cluster. It changes nothing if the file is damaged, or if an object "
+         "differs or a queue has messages already; --overwrite replaces those, and --keep-existing leaves "
+         "them. With --check it only verifies the file.",
+     .flags = MGMT_IN_CLI,
+     .timeout_s = 600},
+    {.name = "backup_definitions", .run = backup_definitions, .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},
+    {.name = "backup_read", .run = backup_read, .usage = "[CURSOR]", .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
+    {.name = "local_backup_open", .run = local_backup_open, .usage = "GROUP", .flags = MGMT_INTERNAL},
+    {.name = "local_backup_next", .run = local_backup_next, .usage = "TOKEN", .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_backup_ops, "Backup", ops);

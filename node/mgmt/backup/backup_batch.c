@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/backup/backup_batch.h"
+#include "node/queue/stream/stream_copy.h"
+#include "proto/amqp09/content.h"
+#include "proto/amqp09/table.h"
+
+enum { KEY_HIDDEN = 0x8000, KEY_MAX = 0x7fff };
+
+void backup_message_put(struct buf *to, const struct queue_scanned *m)
+{
+    const struct stored_message *stored = &m->message;
+    buf_u8(to, (uint8_t)m->state);
+    buf_u32(to, m->acquired_count);
+    buf_u32(to, m->delivery_count);
+    buf_u64(to, (uint64_t)m->ttl_ms);
+    buf_u64(to, (uint64_t)m->due_ms);
+    buf_str16(to, stored->exchange);
+    buf_u16(to, (uint16_t)stored->routing_keys_count);
+    for (uint32_t i = 0; i < stored->routing_keys_count; i++) {
+        buf_u16(to,
+                (uint16_t)(stored->routing_keys[i].len | (stored->bcc && stored->bcc[i] ? KEY_HIDDEN : 0)));
+        buf_span_bytes(to, stored->routing_keys[i]);
+    }
+    buf_str32(to, stored->header);
+    buf_str32(to, stored->annotations);
+    buf_str32(to, stored->body);
+}
+
+static void read_keys(struct reader *r, struct buf *keys, struct stored_message *out)
+{
+    out->routing_keys_count = reader_u16(r);
+    keys->len = 0;
+    struct span *names = (void *)buf_extend(keys, (out->routing_keys_count + 1) * (sizeof(*names) + 1));
+    bool *hidden = (bool *)(names + out->routing_keys_count);
+    for (uint32_t i = 0; i < out->routing_keys_count; i++) {
+        const uint16_t len = reader_u16(r);
+        hidden[i] = (len & KEY_HIDDEN) != 0;
+        names[i] = reader_span(r, len & KEY_MAX);
+    }
+    out->routing_keys = names;
+    out->bcc = hidden;
+}
+
+bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanned *out)
+{
+    const uint8_t state = reader_u8(r);
+    *out = (struct queue_scanned){.state = (enum queue_message_state)state, .acquired_count = reader_u32(r)};
+    out->delivery_count = reader_u32(r);
+    out->ttl_ms = (int64_t)reader_u64(r);
+    out->due_ms = (int64_t)reader_u64(r);
+    struct stored_message *m = &out->message;
+    m->exchange = reader_str16(r);
+    read_keys(r, keys, m);
+    m->header = reader_str32(r);
+    m->annotations = reader_str32(r);
+    m->body = reader_str32(r);
+    return !r->is_bad && state < QUEUE_MESSAGE_STATES && out->ttl_ms >= -1 && out->due_ms >= 0 &&
+           m->routing_keys_count > 0 && m->routing_keys[0].len <= UINT8_MAX && m->exchange.len <= UINT8_MAX &&
+           m->body.len <= LIMIT_MESSAGE_BYTES_MAX;
+}
+
+static bool check_copies(struct span batch, uint64_t *count)
+{
+    for (size_t at = 0, size; at < batch.len; at += size) {
+        struct stream_copy copy;
+        size = stream_copy_decode(span_of(batch.ptr + at, batch.len - at), &copy);
+        if (size == 0) {
+            return false;
+        }
+        *count += copy.records;
+    }
+    return true;
+}
+
+bool backup_batch_check(struct span batch, bool is_stream, uint64_t *count)
+{
+    if (is_stream) {
+        return check_copies(batch, count);
+    }
+    struct buf keys = {0};
+    bool is_valid = true;
+    for (struct reader r = reader_of(batch); is_valid && reader_left(&r) > 0; ++*count) {
+        struct queue_scanned m;
+        struct content_properties properties;
+        is_valid = backup_message_read(&r, &keys, &m) &&
+                   content_properties_read(m.message.header, &properties) == RC_OK &&
+                   table_check(m.message.annotations) == RC_OK;
+    }
+    buf_deinit(&keys);
+    return is_valid;
+}

@@ -1,0 +1,378 @@
+// SPDX-License-Identifier: Apache-2.0
+// Client connections of all protocols and their channels: listing them and closing them.
+#include "node/mgmt/clients/connections.h"
+#include "node/base/mem.h"
+#include "node/broker/nodes.h"
+#include "node/mgmt/parse.h"
+#include "node/session/session.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+json_t *connection_pid(const char *node, uint32_t worker, uint64_t id)
+{
+    return json_sprintf("<%s.%u.%llu>", node, worker, (unsigned long long)id);
+}
+
+static void set_number(json_t *row, const char *key, uint64_t n)
+{
+    json_object_set_new(row, key, json_integer((json_int_t)n));
+}
+
+static void set_text(json_t *row, const char *key, const char *text)
+{
+    if (text) {
+        json_object_set_new(row, key, json_text(text));
+    }
+}
+
+// ---- Listing ----
+
+static void set_tls(json_t *row, const struct client_tls *tls)
+{
+    json_object_set_new(row, "ssl", json_boolean(tls));
+    if (tls) {
+        set_text(row, "ssl_protocol", tls->protocol);
+        set_text(row, "ssl_cipher", tls->cipher);
+        set_text(row, "peer_cert_subject", tls->subject);
+        set_text(row, "peer_cert_issuer", tls->issuer);
+        set_text(row, "peer_cert_validity", tls->validity);
+    }
+}
+
+json_t *connection_row(const struct mgmt_rows *out, const struct session *s)
+{
+    const char *node = out->request->mgmt->config.node_name;
+    struct session_details d;
+    session_describe(s, &d);
+    json_t *row =
+        json_pack("{s:o, s:o, s:o, s:s, s:s, s:s, s:s, s:s}", "pid", connection_pid(node, out->worker, s->id),
+                  "user", json_span(s->user_name), "vhost", json_span(s->vhost_name), "node", node, "type",
+                  "network", "state", d.state, "protocol", s->protocol->name, "auth_mechanism", s->mechanism);
+    set_text(row, "name", s->name);
+    set_text(row, "host", s->peer.host);
+    set_text(row, "peer_host", s->peer.peer_host);
+    set_tls(row, s->peer.tls);
+    set_number(row, "port", s->peer.port);
+    set_number(row, "peer_port", s->peer.peer_port);
+    set_number(row, "channels", d.channels);
+    set_number(row, "timeout", d.heartbeat_s);
+    set_number(row, "frame_max", d.frame_max);
+    set_number(row, "channel_max", d.channel_max);
+    set_number(row, "recv_oct", d.recv_oct);
+    set_number(row, "recv_cnt", d.recv_cnt);
+    set_number(row, "send_oct", d.send_oct);
+    set_number(row, "send_cnt", d.send_cnt);
+    set_number(row, "send_pend", d.send_pend);
+    set_number(row, "connected_at", (uint64_t)s->connected_at_ms);
+    if (d.client_name.len > 0) {
+        json_object_set_new(row, "user_provided_name", json_span(d.client_name));
+    }
+    if (mgmt_rows_wants(out, "client_properties")) {
+        json_object_set_new(row, "client_properties", mgmt_rows_table(out, d.client_properties));
+    }
+    return row;
+}
+
+static void add_connection(void *ctx, struct session *s)
+{
+    mgmt_rows_add(ctx, connection_row(ctx, s));
+}
+
+static void connection_rows(struct mgmt_rows *out)
+{
+    const struct mgmt_config *c = &out->request->mgmt->config;
+    session_each(c->sessions(c->ctx, out->worker), add_connection, out);
+}
+
+json_t *channel_identity(const struct mgmt_rows *out, const struct amqp09_channel_info *i)
+{
+    const char *node = out->request->mgmt->config.node_name;
+    return json_pack(
+        "{s:o, s:o, s:i, s:o, s:s, s:o, s:s, s:i}", "pid",
+        json_sprintf("<%s.%u.%llu.%u>", node, out->worker, (unsigned long long)i->connection_id, i->number),
+        "name",
+        json_sprintf("%.*s (%u)", (int)i->connection_name.len, (const char *)i->connection_name.ptr,
+                     i->number),
+        "number", i->number, "user", json_span(i->user), "node", node, "connection_name",
+        json_span(i->connection_name), "peer_host", i->session->peer.peer_host, "peer_port",
+        i->session->peer.peer_port);
+}
+
+// Channels keep totals only, so these have no rates.
+static json_t *channel_stats(const struct amqp09_channel_counters *counters)
+{
+    json_t *stats = json_object();
+    for (size_t i = 0; i < METRICS_FLOW; i++) {
+        set_number(stats, metrics_flow_names[i], counters->flow[i]);
+    }
+    set_number(stats, "confirm", counters->confirmed);
+    set_number(stats, "drop_unroutable", counters->unroutable_dropped);
+    set_number(stats, "return_unroutable", counters->unroutable_returned);
+    return stats;
+}
+
+static void add_channel(void *ctx, const struct amqp09_channel_info *i)
+{
+    struct mgmt_rows *out = ctx;
+    json_t *row = channel_identity(out, i);
+    json_object_set_new(row, "connection",
+                        connection_pid(out->request->mgmt->config.node_name, out->worker, i->connection_id));
+    json_object_set_new(row, "connection_details",
+                        json_pack("{s:o, s:s, s:i}", "name", json_span(i->connection_name), "peer_host",
+                                  i->session->peer.peer_host, "peer_port", i->session->peer.peer_port));
+    json_object_set_new(row, "vhost", json_span(i->vhost));
+    json_object_set_new(row, "transactional", json_boolean(i->is_transactional));
+    json_object_set_new(row, "confirm", json_boolean(i->is_confirm));
+    set_text(row, "state", i->state);
+    if (mgmt_rows_wants(out, "message_stats")) {
+        json_object_set_new(row, "message_stats", channel_stats(&i->counters));
+    }
+    set_number(row, "consumer_count", i->consumer_count);
+    set_number(row, "messages_unacknowledged", i->messages_unacknowledged);
+    set_number(row, "messages_uncommitted", i->messages_uncommitted);
+    set_number(row, "acks_uncommitted", i->acks_uncommitted);
+    set_number(row, "messages_unconfirmed", i->messages_unconfirmed);
+    set_number(row, "prefetch_count", i->prefetch_count);
+    mgmt_rows_add(out, row);
+}
+
+static void channel_rows(struct mgmt_rows *out)
+{
+    const struct mgmt_config *c = &out->request->mgmt->config;
+    struct amqp09 *amqp = c->amqp(c->ctx, out->worker);
+    if (amqp) {
+        amqp09_channels_each(amqp, add_channel, out);
+    }
+}
+
+// ---- Closing, on each node ----
+
+struct local_close {
+    struct mgmt_request *request;
+    uint32_t worker;
+    uint64_t closed, limit;
+    char name[sizeof(((struct session *)NULL)->name)];  // Of the connection that the option "id" names.
+};
+
+static void match_id(void *ctx, struct session *s)
+{
+    struct local_close *l = ctx;
+    const char *id = request_option(l->request, "id", "");
+    json_t *pid = connection_pid(l->request->mgmt->config.node_name, l->worker, s->id);
+    if (strcmp(id, json_string_value(pid)) == 0 || strcmp(id, s->name) == 0) {
+        memcpy(l->name, s->name, sizeof(l->name));
+    }
+    json_decref(pid);
+}
+
+static void close_on_worker(void *ctx, uint32_t worker)
+{
+    struct local_close *l = ctx;
+    struct mgmt_request *r = l->request;
+    struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, worker);
+    const char *id = request_option(r, "id", NULL), *user = request_option(r, "user", NULL);
+    const char *vhost = request_option(r, "vhost", NULL);
+    l->worker = worker;
+    if (id) {
+        session_each(sessions, match_id, l);
+    }
+    const struct span texts[] = {span_str(l->name), span_str(user ? user : ""), span_str(vhost ? vhost : "")};
+    const struct session_filter filter = {.name = id ? &texts[0] : NULL,
+                                          .user = user ? &texts[1] : NULL,
+                                          .vhost = vhost ? &texts[2] : NULL,
+                                          .limit = (uint32_t)(l->limit - l->closed)};
+    if (filter.limit > 0) {
+        l->closed += session_close_matching(sessions, &filter, request_arg(r, 0));
+    }
+}
+
+static void answer_closed(void *ctx)
+{
+    struct local_close *l = ctx;
+    mgmt_object(l->request, json_pack("{s:I}", "closed", (json_int_t)l->closed));
+    free(l);
+}
+
+static void local_close(struct mgmt_request *r)
+{
+    struct local_close *l = mem_alloc(sizeof(*l));
+    *l = (struct local_close){.request = r, .limit = strtoull(request_option(r, "limit", "0"), NULL, 10)};
+    mgmt_visit_workers(r->mgmt, close_on_worker, answer_closed, l);
+}
+
+// ---- Closing, on the node that was asked ----
+
+// Nodes are asked one after another, so that a limit holds for all of them together. With a delay, each
+// question closes one connection.
+struct closing {
+    struct mgmt_request *request;
+    json_t *filter, *missing;
+    const char *reason;
+    struct buf nodes;  // uint32_t
+    size_t at;
+    uint64_t closed, limit, delay_ms;
+    struct mgmt_timer timer;
+};
+
+static void finish_closing(struct closing *c)
+{
+    struct mgmt_request *r = c->request;
+    if (c->closed == 0 && json_object_get(c->filter, "id") && json_array_size(c->missing) == 0) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "there is no connection '%s'", request_arg(r, 0));
+    } else {
+        json_t *answer = json_pack("{s:i, s:s, s:o}", "exit", EXIT_OK, "result", "ok", "message",
+                                   json_sprintf("Closed %llu connections", (unsigned long long)c->closed));
+        mgmt_note_missing(answer, c->closed == c->limit ? json_array() : json_deep_copy(c->missing));
+        mgmt_answer(r, answer);
+    }
+    json_decref(c->filter);
+    json_decref(c->missing);
+    buf_deinit(&c->nodes);
+    free(c);
+}
+
+static void close_more(void *arg);
+
+static void on_closed(void *ctx, json_t *answer)
+{
+    struct closing *c = ctx;
+    json_t *count = json_object_get(json_object_get(answer, "object"), "closed");
+    if (!count && !json_object_get(answer, "stopped")) {
+        json_array_append_new(c->missing,
+                              json_text(node_name_of(c->request->mgmt, ((uint32_t *)c->nodes.ptr)[c->at])));
+    }
+    const bool stays_on_node = c->delay_ms > 0 && json_integer_value(count) > 0;
+    c->closed += (uint64_t)json_integer_value(count);
+    c->at += !stays_on_node;
+    json_decref(answer);
+    request_progress(c->request, "Closed %llu connections", (unsigned long long)c->closed);
+    mgmt_after(c->request->mgmt, stays_on_node ? (uint32_t)c->delay_ms : 0, close_more, c, &c->timer);
+}
+
+static void close_more(void *arg)
+{
+    struct closing *c = arg;
+    struct mgmt_request *r = c->request;
+    if (c->at == c->nodes.len / sizeof(uint32_t) || c->closed >= c->limit || !r->done) {
+        finish_closing(c);
+        return;
+    }
+    json_object_set_new(
+        c->filter, "limit",
+        json_sprintf("%llu", c->delay_ms > 0 ? 1 : (unsigned long long)(c->limit - c->closed)));
+    mgmt_ask(r->mgmt, ((uint32_t *)c->nodes.ptr)[c->at],
+             json_pack("{s:s, s:[s], s:o}", "verb", "local_close", "args", c->reason, "options",
+                       json_copy(c->filter)),
+             request_node_timeout_ms(r), on_closed, c);
+}
+
+static void add_node(void *ctx, const struct broker_node *n)
+{
+    buf_u32(ctx, n->node_id);
+}
+
+// Takes `filter`. Only an administrator may close the connections of other users.
+static void close_matching(struct mgmt_request *r, json_t *filter, bool is_on_all_nodes)
+{
+    struct closing c = {.request = r, .filter = filter, .reason = request_arg(r, request_args_count(r) - 1)};
+    const char *user = json_string_value(json_object_get(filter, "user"));
+    const bool is_restricted = !request_has_access(r, MGMT_ADMINISTRATOR);
+    if (!mgmt_parse_number(request_option(r, "limit", "0"), INT32_MAX, &c.limit) ||
+        !mgmt_parse_number(request_option(r, "per-connection-delay", "0"), INT32_MAX, &c.delay_ms)) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE,
+                  "Error (argument validation): the limit and the delay are whole numbers");
+    } else if (is_restricted && user && !span_equal(span_str(user), request_user(r))) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "Not administrator user");
+    } else {
+        if (is_restricted) {
+            json_object_set_new(filter, "user", json_span(request_user(r)));
+        }
+        c.limit = json_object_get(filter, "id") ? 1 : c.limit > 0 ? c.limit : INT32_MAX;
+        c.missing = json_array();
+        if (is_on_all_nodes) {
+            broker_node_each(r->mgmt->broker, add_node, &c.nodes);
+        } else {
+            buf_u32(&c.nodes, r->mgmt->config.node_id);
+        }
+        close_more(memcpy(mem_alloc(sizeof(c)), &c, sizeof(c)));
+        return;
+    }
+    json_decref(filter);
+}
+
+static void close_connection(struct mgmt_request *r)
+{
+    close_matching(r, json_pack("{s:s}", "id", request_arg(r, 0)), true);
+}
+
+static void close_all_connections(struct mgmt_request *r)
+{
+    if (request_flag(r, "global")) {
+        close_matching(r, json_object(), false);
+    } else if (request_vhost(r)) {
+        close_matching(r, json_pack("{s:s}", "vhost", request_option(r, "vhost", "/")), true);
+    }
+}
+
+static void close_all_user_connections(struct mgmt_request *r)
+{
+    close_matching(r, json_pack("{s:s}", "user", request_arg(r, 0)), true);
+}
+
+static const struct mgmt_listing connections = {
+    .columns =
+        "pid name node type port host peer_port peer_host ssl ssl_protocol ssl_key_exchange ssl_cipher "
+        "ssl_hash peer_cert_subject peer_cert_issuer peer_cert_serial_number peer_cert_validity state "
+        "channels protocol auth_mechanism user vhost container_id timeout frame_max channel_max "
+        "client_properties user_provided_name recv_oct recv_cnt send_oct send_cnt send_pend connected_at",
+    .defaults = "user peer_host peer_port state",
+    .worker_rows = connection_rows,
+    .released_verb = "local_connections"};
+static const struct mgmt_listing channels = {
+    .columns = "pid connection connection_details name number node user vhost state transactional confirm "
+               "consumer_count messages_unacknowledged messages_uncommitted acks_uncommitted "
+               "messages_unconfirmed prefetch_count message_stats",
+    .defaults = "pid user consumer_count messages_unacknowledged",
+    .worker_rows = channel_rows,
+    .released_verb = "local_channels"};
+
+static const struct mgmt_op ops[] = {
+    {.name = "list_connections",
+     .listing = &connections,
+     .usage = "[COLUMN...]",
+     .help = "Lists the client connections of all nodes and protocols.",
+     .banner = "Listing connections ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "list_channels",
+     .listing = &channels,
+     .usage = "[COLUMN...]",
+     .help = "Lists the AMQP channels of all nodes.",
+     .banner = "Listing channels ...",
+     .access = MGMT_MANAGEMENT},
+    {.name = "close_connection",
+     .run = close_connection,
+     .usage = "CONNECTION REASON",
+     .help = "Closes the connection that has this pid or name in list_connections. The client is told the "
+             "reason.",
+     .banner = "Closing connection {0}, reason: {1}...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_CHANGES},
+    {.name = "close_all_connections",
+     .run = close_all_connections,
+     .usage = "REASON [--global] [--limit N] [--per-connection-delay MS]",
+     .help = "Closes all connections to the vhost that -p names. With --global it closes all connections to "
+             "this node instead, whatever their vhost.",
+     .banner = "Closing all connections, reason: {0}...",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 3600},
+    {.name = "close_all_user_connections",
+     .run = close_all_user_connections,
+     .usage = "USER REASON",
+     .help = "Closes all connections of a user.",
+     .banner = "Closing connections of user {0}, reason: {1}...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_CHANGES,
+     .timeout_s = 60},
+    {.name = "local_close", .run = local_close, .usage = "REASON", .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_connection_ops, "Connections", ops);

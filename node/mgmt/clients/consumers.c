@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+// list_consumers.
+//
+// A consumer's channel knows everything about it except whether it is the active one of a single active
+// consumer queue, so the leaders of those queues are asked first. Nodes of the first release can only report
+// the consumers of the queues that they lead. Until the cluster is upgraded all nodes report that way, or
+// consumers would be listed twice or not at all.
+#include "node/base/mem.h"
+#include "node/broker/queues.h"
+#include "node/broker/vhosts.h"
+#include "node/mgmt/clients/connections.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+// Identifies a consumer in both places: by its node, the number of its queue session, and its tag.
+static json_t *consumer_key(uint32_t node_id, uint64_t session, struct span tag)
+{
+    return json_pack("[I, I, o]", (json_int_t)node_id, (json_int_t)session, json_span(tag));
+}
+
+struct group_key {
+    char text[24];
+};
+
+static struct group_key group_key(uint64_t group)
+{
+    struct group_key key;
+    snprintf(key.text, sizeof(key.text), "%llu", (unsigned long long)group);
+    return key;
+}
+
+// ---- From the channels ----
+
+static json_int_t timeout_ms_of(const struct mgmt_rows *out, const struct amqp09_consumer_info *i)
+{
+    struct table_value value;
+    int64_t own;
+    if (table_find(i->arguments, "x-consumer-timeout", &value) && table_value_integer(&value, &own)) {
+        return own;
+    }
+    const struct mgmt_config *c = &out->request->mgmt->config;
+    struct broker_vhost *v = broker_vhost_find(c->broker_of(c->ctx, out->worker), i->channel->vhost);
+    const struct broker_queue *q = v ? broker_queue_find(v, i->queue_name) : NULL;
+    if (!q) {
+        return 0;
+    }
+    struct queue_settings settings;
+    broker_queue_settings(q, &settings);
+    return (json_int_t)queue_consumer_timeout_ms(c->queues(c->ctx, out->worker), &settings);
+}
+
+static void add_channel_consumer(void *ctx, const struct amqp09_consumer_info *i)
+{
+    struct mgmt_rows *out = ctx;
+    json_t *active =
+        json_object_get(json_object_get(out->request->request, "context"), group_key(i->group).text);
+    json_t *own = consumer_key(out->request->mgmt->config.node_id,
+                               i->session ? queue_session_number(i->session) : 0, i->consumer_tag);
+    const bool is_active = !active || json_equal(active, own);
+    json_decref(own);
+    json_t *channel = channel_identity(out, i->channel);
+    json_t *row =
+        json_pack("{s:o, s:o, s:{s:o, s:o}, s:O, s:o, s:b, s:b, s:I, s:b, s:s, s:o}", "queue_name",
+                  json_span(i->queue_name), "vhost", json_span(i->channel->vhost), "queue", "name",
+                  json_span(i->queue_name), "vhost", json_span(i->channel->vhost), "channel_pid",
+                  json_object_get(channel, "pid"), "consumer_tag", json_span(i->consumer_tag), "ack_required",
+                  i->is_ack_required, "exclusive", i->is_exclusive, "prefetch_count",
+                  (json_int_t)i->prefetch_count, "active", is_active, "activity_status",
+                  !active     ? "up"
+                  : is_active ? "single_active"
+                              : "waiting",
+                  "arguments", mgmt_rows_table(out, i->arguments));
+    json_object_set_new(row, "consumer_timeout", json_integer(timeout_ms_of(out, i)));
+    json_object_del(channel, "pid");
+    json_object_set_new(row, "channel_details", channel);
+    mgmt_rows_add(out, row);
+}
+
+// ---- From the leaders ----
+
+struct led_queue {
+    struct mgmt_rows *out;
+    struct queue_service *queues;
+    struct span vhost, name;
+};
+
+static void add_led_consumer(void *ctx, const struct queue_consumer_info *i)
+{
+    struct led_queue *q = ctx;
+    json_t *arguments = request_is_http(q->out->request) ? json_object() : json_array();
+    if (i->priority != 0 && json_is_array(arguments)) {  // The queue keeps only the argument that it needs.
+        json_array_append_new(arguments, json_pack("[s, s, i]", "x-priority", "signedint", i->priority));
+    }
+    mgmt_rows_add(q->out,
+                  json_pack("{s:o, s:o, s:o, s:b, s:I, s:b, s:o, s:o}", "queue_name", json_span(q->name),
+                            "channel_pid", json_span(i->channel), "consumer_tag", json_span(i->tag),
+                            "ack_required", !i->is_no_ack, "prefetch_count", (json_int_t)i->prefetch,
+                            "active", i->is_active, "arguments", arguments, "vhost", json_span(q->vhost)));
+}
+
+static void add_led_queue(void *ctx, void *owner)
+{
+    struct led_queue *q = ctx;
+    broker_queue_describe(owner, &q->vhost, &q->name);
+    queue_replica_consumers(q->queues, ((const struct broker_queue *)owner)->target->group, add_led_consumer,
+                            q);
+}
+
+static void consumer_rows(struct mgmt_rows *out)
+{
+    const struct mgmt_config *c = &out->request->mgmt->config;
+    if (!json_object_get(out->request->request, "context")) {
+        struct led_queue q = {.out = out, .queues = c->queues(c->ctx, out->worker)};
+        queue_leading_each(q.queues, UINT32_MAX, add_led_queue, &q);
+    } else if (c->amqp(c->ctx, out->worker)) {
+        amqp09_consumers_each(c->amqp(c->ctx, out->worker), add_channel_consumer, out);
+    }
+}
+
+// ---- Which consumers are active ----
+
+struct active_search {
+    struct mgmt_request *request;
+    struct queue_service *queues;
+    uint64_t group;
+    json_t *found;  // group_key -> consumer_key
+};
+
+static void note_if_active(void *ctx, const struct queue_consumer_info *i)
+{
+    struct active_search *s = ctx;
+    if (i->is_active) {
+        json_object_set_new(s->found, group_key(s->group).text,
+                            consumer_key(i->node_id, i->session_number, i->tag));
+    }
+}
+
+static void search_queue(void *ctx, void *owner)
+{
+    struct active_search *s = ctx;
+    const struct broker_queue *q = owner;
+    if (q->is_single_active) {
+        s->group = q->target->group;
+        queue_replica_consumers(s->queues, s->group, note_if_active, s);
+    }
+}
+
+static void search_worker(void *ctx, uint32_t worker)
+{
+    struct active_search *s = ctx;
+    const struct mgmt_config *c = &s->request->mgmt->config;
+    s->queues = c->queues(c->ctx, worker);
+    queue_leading_each(s->queues, UINT32_MAX, search_queue, s);
+}
+
+static void answer_active(void *ctx)
+{
+    struct active_search *s = ctx;
+    mgmt_object(s->request, s->found);
+    free(s);
+}
+
+static void local_active_consumers(struct mgmt_request *r)
+{
+    struct active_search *s = mem_alloc(sizeof(*s));
+    *s = (struct active_search){.request = r, .found = json_object()};
+    mgmt_visit_workers(r->mgmt, search_worker, answer_active, s);
+}
+
+static void on_active(void *ctx, uint32_t node_id, json_t *answer)
+{
+    (void)node_id;
+    struct mgmt_request *r = ctx;
+    json_object_update(json_object_get(r->request, "context"), json_object_get(answer, "object"));
+}
+
+static void run_listing(void *ctx)
+{
+    mgmt_listing_run(ctx);
+}
+
+static void list_consumers(struct mgmt_request *r)
+{
+    json_object_del(r->request, "context");
+    if (metastore_level(r->mgmt->metastore, 0) < CLUSTER_LEVEL_THIRD) {
+        mgmt_listing_run(r);
+        return;
+    }
+    json_object_set_new(r->request, "context", json_object());
+    mgmt_ask_all(r->mgmt, json_pack("{s:s}", "verb", "local_active_consumers"),
+                 request_node_timeout_ms(r) / 2, on_active, run_listing, r);
+}
+
+#define DEFAULTS "queue_name channel_pid consumer_tag ack_required prefetch_count active arguments"
+static const struct mgmt_listing consumers = {
+    .columns = DEFAULTS " activity_status exclusive vhost queue channel_details consumer_timeout",
+    .defaults = DEFAULTS,
+    .worker_rows = consumer_rows,
+    .released_verb = "local_consumers"};
+
+static const struct mgmt_op ops[] = {
+    {.name = "list_consumers",
+     .run = list_consumers,
+     .listing = &consumers,
+     .usage = "[COLUMN...] [--global]",
+     .help = "Lists the AMQP consumers in a vhost, or with --global in all vhosts.",
+     .banner = "Listing consumers for vhost {vhost} ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "local_active_consumers", .run = local_active_consumers, .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_consumer_ops, "Connections", ops);

@@ -1,0 +1,255 @@
+// SPDX-License-Identifier: Apache-2.0
+// The totals of the whole cluster. A user without the monitoring tag gets those of their own vhosts and
+// connections.
+#include "node/base/mem.h"
+#include "node/base/version.h"
+#include "node/broker/exchanges.h"
+#include "node/broker/parameters.h"
+#include "node/broker/queues.h"
+#include "node/broker/users.h"
+#include "node/broker/vhosts.h"
+#include "node/config/config.h"
+#include "node/mgmt/cluster/node_totals.h"
+#include "node/mgmt/listing.h"
+#include "node/mgmt/queues/queue_stats.h"
+#include <stdlib.h>
+
+struct overview {
+    struct mgmt_request *request;
+    json_t *object, *missing;
+    struct queue_stats_table *stats;
+    uint64_t sums[QUEUE_STATS];  // Of the vhost that is being walked.
+    json_int_t queues, exchanges, consumers;
+    uint32_t waiting;
+};
+
+static void finish(void *ctx)
+{
+    struct overview *o = ctx;
+    if (--o->waiting > 0) {
+        return;
+    }
+    json_t *answer = json_pack("{s:i, s:o}", "exit", EXIT_OK, "object", o->object);
+    json_object_set(o->object, "missing_nodes", o->missing);
+    mgmt_note_missing(answer, o->missing);
+    mgmt_answer(o->request, answer);
+    free(o);
+}
+
+// ---- Queues ----
+
+static void add_queue(void *ctx, const struct broker_queue *q)
+{
+    struct overview *o = ctx;
+    struct queue_stats stats;
+    queue_stats_get(o->stats, q->target->group, &stats);
+    for (size_t i = 0; i < QUEUE_STATS; i++) {
+        o->sums[i] += stats.values[i];
+    }
+    o->queues++;
+}
+
+static void add_exchange(void *ctx, const struct broker_exchange *x)
+{
+    (void)x;
+    ((struct overview *)ctx)->exchanges++;
+}
+
+static json_t *flows_of(const uint64_t *sums)
+{
+    json_t *stats = json_object();
+    for (size_t i = 0; i < METRICS_FLOW; i++) {
+        const json_int_t total = (json_int_t)sums[STAT_FLOW + i];
+        const double rate = (double)sums[STAT_FLOW_RATE + i] / 1000;
+        totals_count(stats, metrics_flow_names[i], total, rate);
+        if (i >= METRIC_DELIVER && i <= METRIC_GET_NO_ACK) {
+            totals_count(stats, "deliver_get", total, rate);
+        }
+    }
+    return stats;
+}
+
+static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    struct overview *o = ctx;
+    if (!request_may_see(o->request, v)) {
+        return;
+    }
+    memset(o->sums, 0, sizeof(o->sums));
+    broker_queue_each(v, add_queue, o);
+    broker_exchange_each(v, add_exchange, o);
+    o->consumers += (json_int_t)o->sums[STAT_CONSUMERS];
+    const json_int_t ready = (json_int_t)o->sums[STAT_READY], unacked = (json_int_t)o->sums[STAT_UNACKED];
+    json_t *totals = json_pack("{s:I, s:I, s:I}", "messages", ready + unacked, "messages_ready", ready,
+                               "messages_unacknowledged", unacked);
+    totals_add(json_object_get(o->object, "queue_totals"), totals);
+    json_object_set_new(totals, "message_stats", flows_of(o->sums));
+    if (!request_has_access(o->request, MGMT_MONITORING)) {
+        totals_add(json_object_get(o->object, "message_stats"), json_object_get(totals, "message_stats"));
+    }
+    json_object_setn_new(json_object_get(o->object, "vhost_totals"), (const char *)name.ptr, name.len,
+                         totals);
+}
+
+static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
+{
+    struct overview *o = ctx;
+    o->stats = stats;
+    broker_vhost_each(o->request->mgmt->broker, add_vhost, o);
+    json_array_extend(o->missing, queue_stats_missing_nodes(stats));
+    queue_stats_destroy(stats);
+    json_object_update_new(json_object_get(o->object, "object_totals"),
+                           json_pack("{s:I, s:I, s:I}", "queues", o->queues, "exchanges", o->exchanges,
+                                     "consumers", o->consumers));
+    finish(o);
+}
+
+// ---- Nodes, for a monitoring user ----
+
+static json_int_t still_open(json_t *churn, enum metrics_churn created, enum metrics_churn closed)
+{
+    return json_integer_value(json_object_get(churn, metrics_churn_names[created])) -
+           json_integer_value(json_object_get(churn, metrics_churn_names[closed]));
+}
+
+static void on_node_totals(void *ctx, uint32_t node_id, json_t *answer)
+{
+    (void)node_id;
+    struct overview *o = ctx;
+    totals_add(o->object, json_object_get(answer, "object"));
+    json_t *churn = json_object_get(o->object, "churn_rates");
+    json_object_update_new(json_object_get(o->object, "object_totals"),
+                           json_pack("{s:I, s:I}", "connections",
+                                     still_open(churn, METRIC_CONNECTION_CREATED, METRIC_CONNECTION_CLOSED),
+                                     "channels",
+                                     still_open(churn, METRIC_CHANNEL_CREATED, METRIC_CHANNEL_CLOSED)));
+}
+
+static void on_node_listeners(void *ctx, uint32_t node_id, json_t *answer)
+{
+    (void)node_id;
+    struct overview *o = ctx;
+    json_t *listeners = json_object_get(json_object_get(answer, "object"), "listeners");
+    for (size_t i = 0; i < json_array_size(listeners); i++) {
+        const char *node = "", *protocol = "", *interface = "";
+        int port = 0;
+        json_unpack(json_array_get(listeners, i), "{s:s, s:s, s:s, s:i}", "node", &node, "protocol",
+                    &protocol, "interface", &interface, "port", &port);
+        const size_t bracket = interface[0] == '[';
+        const bool is_tls = strstr(protocol, "ssl") || strstr(protocol, "https");
+        json_array_append_new(json_object_get(o->object, "listeners"),
+                              json_pack("{s:s, s:s, s:s%, s:i, s:{}, s:b}", "node", node, "protocol",
+                                        protocol, "ip_address", interface + bracket,
+                                        strcspn(interface + bracket, "]"), "port", port, "socket_opts", "tls",
+                                        is_tls));
+    }
+}
+
+static void ask_nodes(struct overview *o, const char *verb, mgmt_node_answer_fn *each)
+{
+    o->waiting++;
+    mgmt_ask_all(o->request->mgmt, json_pack("{s:s}", "verb", verb), request_node_timeout_ms(o->request),
+                 each, finish, o);
+}
+
+// ---- Own connections, for other users ----
+
+static void set_own(struct overview *o, const char *kind, json_t *answer)
+{
+    json_object_set(json_object_get(o->object, "object_totals"), kind,
+                    json_object_get(answer, "total_count"));
+    json_decref(answer);
+    finish(o);
+}
+
+static void on_own_connections(void *ctx, json_t *answer)
+{
+    set_own(ctx, "connections", answer);
+}
+
+static void on_own_channels(void *ctx, json_t *answer)
+{
+    set_own(ctx, "channels", answer);
+}
+
+static void count_own(struct overview *o, const char *verb, mgmt_done_fn *done)
+{
+    o->waiting++;
+    json_t *request = json_pack("{s:s, s:[s], s:O}", "verb", verb, "columns", "user", "caller",
+                                json_object_get(o->request->request, "caller"));
+    mgmt_run(o->request->mgmt, request, done, o);
+    json_decref(request);
+}
+
+// ---- The verbs ----
+
+static json_t *exchange_types(void)
+{
+    json_t *types = json_array();
+    for (int t = 0; t <= EXCHANGE_TYPES; t++) {
+        const char *name =
+            t < EXCHANGE_TYPES ? exchange_type_name((enum exchange_type)t) : EXCHANGE_DELAYED_NAME;
+        json_array_append_new(types, json_pack("{s:s, s:s+, s:b}", "name", name, "description", name,
+                                               " exchange", "enabled", true));
+    }
+    return types;
+}
+
+static void overview(struct mgmt_request *r)
+{
+    struct mgmt *c = r->mgmt;
+    struct overview *o = mem_alloc(sizeof(*o));
+    *o = (struct overview){.request = r, .missing = json_array(), .waiting = 1};
+    o->object = json_pack(
+        "{s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:o, s:o, s:s, s:s, s:o, s:{}, s:{}, s:b, s:b, s:b, s:i, s:[], "
+        "s:[], s:{}, s:{},"
+        " s:{s:i, s:i, s:i}, s:{s:i, s:i}, s:{}}",
+        "management_version", RABBITMQ_VERSION, "product_name", "RabbitMQ", "product_version",
+        RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION, "warren_version", WARREN_VERSION,
+        "erlang_version", "", "erlang_full_version", "", "node", json_text(c->config.node_name),
+        "cluster_name", json_span(broker_cluster_name(c->broker)), "default_queue_type",
+        c->config.settings->default_queue_type, "rates_mode", "basic", "exchange_types", exchange_types(),
+        "cluster_tags", "node_tags", "disable_stats", false, "enable_queue_totals", false,
+        "is_op_policy_updating_enabled", true, "statistics_db_event_queue", 0, "listeners", "contexts",
+        "message_stats", "churn_rates", "queue_totals", "messages", 0, "messages_ready", 0,
+        "messages_unacknowledged", 0, "object_totals", "connections", 0, "channels", 0, "vhost_totals");
+    if (request_has_access(r, MGMT_MONITORING)) {
+        ask_nodes(o, "local_totals", on_node_totals);
+        ask_nodes(o, "listeners", on_node_listeners);
+    } else {
+        count_own(o, "list_connections", on_own_connections);
+        count_own(o, "list_channels", on_own_channels);
+    }
+    const struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 3) |
+                                                      STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW)};
+    queue_stats_collect(r, &wanted, on_queue_stats, o);
+}
+
+static void whoami(struct mgmt_request *r)
+{
+    const struct broker_user_info *u = broker_user_info(r->mgmt->broker, request_user(r));
+    json_t *tags = json_array();
+    for (uint32_t i = 0; u && i < u->tags_count; i++) {
+        json_array_append_new(tags, json_text(u->tags[i]));
+    }
+    mgmt_object(r, json_pack("{s:o, s:o, s:b}", "name", json_span(request_user(r)), "tags", tags,
+                             "is_internal_user", true));
+}
+
+static void cluster_name(struct mgmt_request *r)
+{
+    mgmt_object(r, json_pack("{s:o}", "name", json_span(broker_cluster_name(r->mgmt->broker))));
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "overview",
+     .run = overview,
+     .help = "Shows the cluster's totals of queues, messages and connections, and its message rates.",
+     .access = MGMT_MANAGEMENT},
+    {.name = "cluster_name",
+     .run = cluster_name,
+     .help = "Shows the cluster's name.",
+     .access = MGMT_MANAGEMENT},
+    {.name = "whoami", .run = whoami, .access = MGMT_MANAGEMENT, .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_overview_ops, "Nodes", ops);

@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: Apache-2.0
+// Compares definitions that are to be imported with those that exist. Pure; any thread.
+#pragma once
+#include "node/mgmt/definitions/definitions.h"
+
+// Compares two entries for the same object. Returns the name of the first field that differs, or NULL.
+const char *definitions_difference(enum definitions_section section, json_t *wanted, json_t *existing);
+
+// `field` names the first field that differs. Returns true to keep the entry in the document.
+typedef bool definitions_differs_fn(void *ctx, enum definitions_section section, json_t *entry,
+                                    const char *field);
+
+// `wanted` has passed definitions_prepare, and `existing` is an export of a whole cluster. Entries of
+// `wanted` that exist with the same values become null. `differs` is called for those that exist with other
+// values.
+void definitions_diff(json_t *wanted, json_t *existing, definitions_differs_fn *differs, void *ctx);
+// Removes the null entries, so that the document can be imported.
+void definitions_compact(json_t *document);

@@ -1,0 +1,277 @@
+// SPDX-License-Identifier: Apache-2.0
+// From the text of a definitions file to a document that is ready to be checked (definitions.h).
+#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/parse.h"
+
+const struct section_kind definitions_sections[SECTIONS] = {
+    [SECTION_USERS] = {"users", entry_put_user, false},
+    [SECTION_VHOSTS] = {"vhosts", entry_put_vhost, false},
+    [SECTION_EXCHANGES] = {"exchanges", entry_put_exchange, true},
+    [SECTION_TOPIC_PERMISSIONS] = {"topic_permissions", entry_put_topic_permission, false},
+    [SECTION_PERMISSIONS] = {"permissions", entry_put_permission, false},
+    [SECTION_GLOBAL_PARAMETERS] = {"global_parameters", entry_put_global_parameter, false},
+    [SECTION_POLICIES] = {"policies", entry_put_policy, true},
+    [SECTION_PARAMETERS] = {"parameters", entry_put_parameter, true},
+    [SECTION_QUEUES] = {"queues", entry_put_queue, true},
+    [SECTION_BINDINGS] = {"bindings", entry_put_binding, true},
+};
+
+// What an export says about itself and about the vhost that it came from.
+static const char informative_keys[] =
+    "rabbit_version rabbitmq_version product_name product_version rabbitmq_definition_format explanation "
+    "original_cluster_name original_vhost_name description metadata limits";
+
+json_t *definitions_parse(struct span text, struct buf *why)
+{
+    if (span_starts_with(text, "\xff\xfe") || span_starts_with(text, "\xfe\xff")) {
+        buf_printf(why, "the text is UTF-16; save it as UTF-8");
+        return NULL;
+    }
+    while (span_starts_with(text, "\xef\xbb\xbf")) {
+        text = span_of(text.ptr + 3, text.len - 3);
+    }
+    if (text.len == 0) {
+        buf_printf(why, "the text is empty; a JSON object is expected");
+        return NULL;
+    }
+    json_error_t error;
+    json_t *document =
+        json_loadb((const char *)text.ptr, text.len, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL, &error);
+    if (!document) {
+        // What follows " near " is a piece of the text, which may be a password.
+        const char *quote = strstr(error.text, " near '");
+        buf_printf(why, "not valid JSON at line %d, column %d: %.*s", error.line, error.column,
+                   quote ? (int)(quote - error.text) : JSON_ERROR_TEXT_LENGTH, error.text);
+    } else if (!json_is_object(document)) {
+        buf_printf(why, "a JSON object is expected, not an array");
+        json_decref(document);
+        document = NULL;
+    }
+    return document;
+}
+
+static bool check_is_array(const char *key, json_t *section, struct buf *why)
+{
+    if (section && !json_is_array(section)) {
+        buf_printf(why, "'%s' must be an array", key);
+    }
+    return !section || json_is_array(section);
+}
+
+bool definitions_merge(json_t *all, json_t *more, struct buf *why)
+{
+    for (int s = 0; s < SECTIONS; s++) {
+        const char *key = definitions_sections[s].key;
+        if (!check_is_array(key, entry_field(more, key), why)) {
+            return false;
+        }
+        if (!entry_field(all, key)) {
+            json_object_set_new(all, key, json_array());
+        }
+        json_array_extend(json_object_get(all, key), entry_field(more, key));
+    }
+    json_object_update_missing(all, more);
+    return true;
+}
+
+static const char *text_of(json_t *entry, const char *key)
+{
+    const char *text = json_string_value(json_object_get(entry, key));
+    return text ? text : "";
+}
+
+void definitions_describe(enum definitions_section section, size_t index, json_t *entry, struct buf *to)
+{
+    buf_printf(to, "%s[%zu]", definitions_sections[section].key, index);
+    if (section == SECTION_BINDINGS) {
+        buf_printf(to, " from '%.255s' to '%.255s'", text_of(entry, "source"), text_of(entry, "destination"));
+    } else if (text_of(entry, "name")[0] || text_of(entry, "user")[0]) {
+        buf_printf(to, " '%.255s'", text_of(entry, text_of(entry, "name")[0] ? "name" : "user"));
+    }
+    if (text_of(entry, "vhost")[0]) {
+        buf_printf(to, " in vhost '%.255s'", text_of(entry, "vhost"));
+    }
+    buf_printf(to, ": ");
+}
+
+void definitions_warn(json_t *warnings, enum definitions_section section, size_t index, json_t *entry,
+                      const char *text)
+{
+    struct buf line = {0};
+    definitions_describe(section, index, entry, &line);
+    buf_bytes(&line, text, strlen(text) + 1);
+    json_array_append_new(warnings, json_text((const char *)line.ptr));
+    buf_deinit(&line);
+}
+
+// ---- what RabbitMQ 3 had and RabbitMQ 4 has not ----
+// These return a warning or NULL, and set `is_skipped` if the entry is to be left out.
+
+static bool remove_mirroring(json_t *definition)
+{
+    bool was_mirrored = false;
+    const char *key;
+    json_t *value;
+    void *next;
+    json_object_foreach_safe(definition, next, key, value)
+    {
+        if (strncmp(key, "ha-", 3) == 0) {
+            json_object_del(definition, key);
+            was_mirrored = true;
+        }
+    }
+    return was_mirrored;
+}
+
+static bool rename_key(json_t *object, const char *from, const char *to)
+{
+    json_t *value = json_object_get(object, from);
+    if (value && !json_object_get(object, to)) {
+        json_object_set(object, to, value);
+    }
+    return json_object_del(object, from) == 0;
+}
+
+// `policy` has the pattern, the definition and apply-to.
+static const char *upgrade_policy(json_t *policy, bool *is_skipped)
+{
+    json_t *definition = json_object_get(policy, "definition");
+    const bool was_mirrored = remove_mirroring(definition);
+    if (!rename_key(definition, "queue-master-locator", "queue-leader-locator") && !was_mirrored) {
+        return NULL;
+    }
+    *is_skipped = json_object_size(definition) == 0;
+    if (*is_skipped) {
+        return "skipped, because it only mirrors classic queues; use quorum queues for replication";
+    }
+    // These keys kept the policy away from the other queue types. Its limits must not reach them now.
+    const char *apply_to = text_of(policy, "apply-to");
+    const bool is_for_all = apply_to[0] == '\0' || strcmp(apply_to, "all") == 0;
+    if (is_for_all && json_object_get(definition, "alternate-exchange")) {
+        return "its keys for mirroring or the master locator were removed or renamed, so it may now apply to "
+               "quorum queues and streams too";
+    }
+    if (is_for_all || strcmp(apply_to, "queues") == 0) {
+        json_object_set_new(policy, "apply-to", json_string("classic_queues"));
+    }
+    return was_mirrored ? "its ha-* keys were removed, because classic queues are not mirrored; use quorum "
+                          "queues for replication"
+                        : "queue-master-locator was renamed to queue-leader-locator";
+}
+
+static const char *upgrade_queue(json_t *queue, bool *is_skipped)
+{
+    *is_skipped = strncmp(text_of(queue, "name"), "amq.", 4) == 0;
+    if (*is_skipped) {
+        return "skipped, because names that start with 'amq.' are chosen by the server";
+    }
+    json_t *arguments = json_object_get(queue, "arguments");
+    const bool has_old_version = json_integer_value(json_object_get(arguments, "x-queue-version")) == 1;
+    if (has_old_version) {
+        json_object_del(arguments, "x-queue-version");
+    }
+    const bool has_old_locator = rename_key(arguments, "x-queue-master-locator", "x-queue-leader-locator");
+    return has_old_locator   ? "x-queue-master-locator was renamed to x-queue-leader-locator"
+           : has_old_version ? "x-queue-version 1 was removed"
+                             : NULL;
+}
+
+static const char *upgrade(enum definitions_section section, json_t *entry, bool *is_skipped)
+{
+    const char *name = text_of(entry, "name"), *component = text_of(entry, "component");
+    switch (section) {
+    case SECTION_POLICIES:
+        return upgrade_policy(entry, is_skipped);
+    case SECTION_PARAMETERS:
+        return strcmp(component, "policy") == 0 || strcmp(component, "operator_policy") == 0
+                   ? upgrade_policy(json_object_get(entry, "value"), is_skipped)
+                   : NULL;
+    case SECTION_QUEUES:
+        return upgrade_queue(entry, is_skipped);
+    case SECTION_GLOBAL_PARAMETERS:
+        *is_skipped = strncmp(name, "internal_", 9) == 0 || strcmp(name, DEFINITIONS_DIGEST) == 0;
+        return NULL;
+    case SECTION_EXCHANGES: {
+        enum exchange_type type;
+        const bool is_default = json_is_string(json_object_get(entry, "name")) && name[0] == '\0';
+        *is_skipped = is_default || strncmp(name, "amq.", 4) == 0;
+        const bool is_built_in = is_default || strcmp(name, "amq.rabbitmq.log") == 0 ||
+                                 broker_is_predeclared(span_str(name), &type);
+        return *is_skipped && !is_built_in ? "skipped, because names that start with 'amq.' are reserved"
+                                           : NULL;
+    }
+    case SECTION_BINDINGS:
+        // Every queue is bound to the default exchange by itself.
+        *is_skipped = json_is_string(json_object_get(entry, "source")) &&
+                      text_of(entry, "source")[0] == '\0' &&
+                      strcmp(text_of(entry, "routing_key"), text_of(entry, "destination")) == 0;
+        return NULL;
+    default:
+        return NULL;
+    }
+}
+
+// ---- preparing ----
+
+static void warn_of_unknown_keys(json_t *document, json_t *warnings)
+{
+    const char *key;
+    json_t *value;
+    json_object_foreach(document, key, value)
+    {
+        bool is_known = mgmt_has_word(informative_keys, key);
+        for (int s = 0; s < SECTIONS; s++) {
+            is_known |= strcmp(key, definitions_sections[s].key) == 0;
+        }
+        if (!is_known) {
+            json_array_append_new(warnings, json_sprintf("'%s' is no section of a definitions file", key));
+        }
+    }
+}
+
+static bool prepare_section(enum definitions_section s, json_t *section, const char *vhost, json_t *warnings,
+                            struct buf *why)
+{
+    if (vhost && !definitions_sections[s].is_in_vhost_file && json_array_size(section) > 0) {
+        buf_printf(why, "these definitions have %s, so they cannot be imported into a single vhost",
+                   definitions_sections[s].key);
+        return false;
+    }
+    for (size_t i = 0; i < json_array_size(section); i++) {
+        json_t *entry = json_array_get(section, i);
+        if (!json_is_object(entry)) {
+            definitions_describe(s, i, NULL, why);
+            buf_printf(why, "it must be an object");
+            return false;
+        }
+        if (vhost) {
+            json_object_set_new(entry, "vhost", json_string(vhost));
+        }
+        bool is_skipped = false;
+        const char *warning = upgrade(s, entry, &is_skipped);
+        if (warning) {
+            definitions_warn(warnings, s, i, entry, warning);
+        }
+        if (is_skipped) {
+            json_array_set_new(section, i, json_null());
+        }
+    }
+    return true;
+}
+
+bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, struct buf *why)
+{
+    if (!vhost && strcmp(text_of(document, "rabbitmq_definition_format"), "single_virtual_host") == 0) {
+        buf_printf(why, "these are the definitions of a single vhost; name the vhost to import them into");
+        return false;
+    }
+    warn_of_unknown_keys(document, warnings);
+    for (int s = 0; s < SECTIONS; s++) {
+        const char *key = definitions_sections[s].key;
+        json_t *section = entry_field(document, key);
+        if (!check_is_array(key, section, why) || !prepare_section(s, section, vhost, warnings, why)) {
+            return false;
+        }
+    }
+    return true;
+}

@@ -1,0 +1,112 @@
+// SPDX-License-Identifier: Apache-2.0
+// The broker's objects as entries (entry.h).
+#include "node/broker/parameters.h"
+#include "node/mgmt/definitions/entry.h"
+#include <openssl/evp.h>
+
+static json_t *tags_json(const char *const *tags, uint32_t count)
+{
+    json_t *array = json_array();
+    for (uint32_t i = 0; i < count; i++) {
+        json_array_append_new(array, json_text(tags[i]));
+    }
+    return array;
+}
+
+static json_t *limits_json(int64_t max_connections, const char *other_name, int64_t other)
+{
+    json_t *limits = json_object();
+    if (max_connections != BROKER_NO_LIMIT) {
+        json_object_set_new(limits, "max-connections", json_integer(max_connections));
+    }
+    if (other != BROKER_NO_LIMIT) {
+        json_object_set_new(limits, other_name, json_integer(other));
+    }
+    return limits;
+}
+
+json_t *entry_of_user(const struct broker_user_info *u)
+{
+    unsigned char hash[2 * PASSWORD_HASH_BYTES_MAX];
+    EVP_EncodeBlock(hash, u->password.bytes, (int)u->password.len);
+    return json_pack("{s:o, s:s, s:s, s:o, s:o}", "name", json_text(u->name), "password_hash", hash,
+                     "hashing_algorithm", password_algorithm_name(u->password.algorithm), "tags",
+                     tags_json(u->tags, u->tags_count), "limits",
+                     limits_json(u->max_connections, "max-channels", u->max_channels));
+}
+
+json_t *entry_of_vhost(const struct broker_vhost *v)
+{
+    const struct broker_vhost_info *info = broker_vhost_info(v);
+    json_t *metadata = json_pack("{s:o, s:o, s:o}", "description", json_text(info->description), "tags",
+                                 tags_json(info->tags, info->tags_count), "default_queue_type",
+                                 json_text(broker_vhost_queue_type(v)));
+    if (info->is_protected) {
+        json_object_set_new(metadata, "protected_from_deletion", json_true());
+    }
+    return json_pack("{s:o, s:o, s:o}", "name", json_text(info->name), "metadata", metadata, "limits",
+                     limits_json(info->max_connections, "max-queues", info->max_queues));
+}
+
+json_t *entry_of_permission(const struct broker_permission *p)
+{
+    return json_pack("{s:o, s:o, s:o, s:o, s:o}", "user", json_text(p->user), "vhost", json_text(p->vhost),
+                     p->exchange ? "exchange" : "configure",
+                     json_text(p->exchange ? p->exchange : p->patterns[ACCESS_CONFIGURE]), "write",
+                     json_text(p->patterns[ACCESS_WRITE]), "read", json_text(p->patterns[ACCESS_READ]));
+}
+
+static json_t *policy_value(const struct broker_policy *p)
+{
+    return json_pack("{s:o, s:o, s:I, s:o}", "pattern", json_text(p->pattern), "definition",
+                     json_table_object(p->definition), "priority", (json_int_t)p->priority, "apply-to",
+                     json_text(p->apply_to));
+}
+
+json_t *entry_of_policy(const char *vhost, const struct broker_policy *p)
+{
+    json_t *entry = json_pack("{s:o, s:o}", "vhost", json_text(vhost), "name", json_text(p->name));
+    json_object_update_new(entry, policy_value(p));
+    return entry;
+}
+
+struct parameter_list {
+    json_t *array;
+    const char *vhost;
+};
+
+static void add_parameter(struct parameter_list *list, const char *component, const char *name, json_t *value)
+{
+    json_array_append_new(list->array,
+                          json_pack("{s:o, s:s, s:o, s:o}", "vhost", json_text(list->vhost), "component",
+                                    component, "name", json_text(name), "value", value));
+}
+
+static void add_operator_policy(void *ctx, const struct broker_policy *p)
+{
+    add_parameter(ctx, "operator_policy", p->name, policy_value(p));
+}
+
+void entry_add_parameters(json_t *array, struct broker_vhost *v)
+{
+    const struct broker_vhost_info *info = broker_vhost_info(v);
+    struct parameter_list list = {array, info->name};
+    if (info->max_connections != BROKER_NO_LIMIT || info->max_queues != BROKER_NO_LIMIT) {
+        add_parameter(&list, "vhost-limits", "limits",
+                      limits_json(info->max_connections, "max-queues", info->max_queues));
+    }
+    broker_policy_each(v, true, add_operator_policy, &list);
+}
+
+static void add_global_parameter(void *ctx, struct span name, const json_t *value)
+{
+    json_array_append_new(ctx,
+                          json_pack("{s:o, s:o}", "name", json_span(name), "value", json_deep_copy(value)));
+}
+
+json_t *entry_global_parameters(struct broker *b)
+{
+    json_t *array = json_array();
+    broker_parameter_each(b, add_global_parameter, array);
+    return array;
+}

@@ -1,0 +1,330 @@
+// SPDX-License-Identifier: Apache-2.0
+// Checking entries and writing them to the broker (entry.h).
+#include "node/broker/parameters.h"
+#include "node/mgmt/definitions/entry.h"
+#include <errno.h>
+#include <openssl/evp.h>
+#include <stdlib.h>
+
+// ---- limits ----
+
+struct limit_key {
+    const char *name;
+    uint32_t part;
+    int64_t *value;
+};
+
+// Adds the part of each limit that the object names to `parts`.
+static bool read_limits(json_t *limits, const struct limit_key keys[2], uint32_t *parts, struct buf *why)
+{
+    if (limits && !json_is_object(limits) && !entry_is_empty_list(limits)) {
+        buf_printf(why, "limits must be an object");
+        return false;
+    }
+    const char *name;
+    json_t *value;
+    json_object_foreach(limits, name, value)
+    {
+        const struct limit_key *key = &keys[strcmp(name, keys[0].name) != 0];
+        if (strcmp(name, key->name) != 0) {
+            buf_printf(why, "'%s' is not a limit; known are %s and %s", name, keys[0].name, keys[1].name);
+            return false;
+        }
+        if (!json_is_integer(value) && !json_is_null(value)) {
+            buf_printf(why, "the limit %s must be an integer", name);
+            return false;
+        }
+        *key->value = json_is_null(value) ? BROKER_NO_LIMIT : json_integer_value(value);
+        *parts |= key->part;
+    }
+    return true;
+}
+
+// ---- users ----
+
+static bool decode_hash(const char *base64, struct password_hash *out, struct buf *why)
+{
+    unsigned char bytes[PASSWORD_HASH_BYTES_MAX + 3];
+    const size_t len = strlen(base64);
+    int decoded = len / 4 * 3 <= sizeof(bytes) && len % 4 == 0
+                      ? EVP_DecodeBlock(bytes, (const unsigned char *)base64, (int)len)
+                      : -1;
+    for (size_t i = len; i > 0 && base64[i - 1] == '='; i--) {
+        decoded--;
+    }
+    if (decoded < 0 || decoded > PASSWORD_HASH_BYTES_MAX) {
+        buf_printf(why, "the password hash is not the base64 of a salt and a digest");
+        return false;
+    }
+    out->len = (uint32_t)decoded;
+    memcpy(out->bytes, bytes, out->len);
+    return true;
+}
+
+static bool read_password(struct entry_put *put, json_t *entry, struct password_hash *out, uint32_t *parts)
+{
+    const char *password = "", *hash = "", *algorithm = "";
+    if (!entry_text(entry, "password", &password, &put->why) ||
+        !entry_text(entry, "password_hash", &hash, &put->why) ||
+        !entry_text(entry, "hashing_algorithm", &algorithm, &put->why)) {
+        return false;
+    }
+    out->algorithm = broker_password_algorithm(put->broker);
+    if (algorithm[0] && !password_algorithm_parse(algorithm, &out->algorithm)) {
+        buf_printf(&put->why, "unknown hashing algorithm '%s'", algorithm);
+        return false;
+    }
+    if (password[0] && hash[0]) {
+        buf_printf(&put->why, "both 'password' and 'password_hash' are given");
+        return false;
+    }
+    if (entry_field(entry, "password") || entry_field(entry, "password_hash")) {
+        *parts |= USER_PASSWORD;
+    }
+    if (password[0]) {
+        *out = password_hash(out->algorithm, span_str(password));
+        return true;
+    }
+    if (!decode_hash(hash, out, &put->why)) {
+        return false;
+    }
+    // Old exports name no algorithm. No two algorithms have hashes of the same length.
+    for (int i = 0; algorithm[0] == '\0' && i < PASSWORD_ALGORITHMS; i++) {
+        out->algorithm = out->len == password_hash_bytes(i) ? (enum password_algorithm)i : out->algorithm;
+    }
+    return true;
+}
+
+bool entry_put_user(struct entry_put *put, json_t *entry)
+{
+    struct broker_user_info u = {0};
+    const struct limit_key limits[] = {{"max-connections", USER_MAX_CONNECTIONS, &u.max_connections},
+                                       {"max-channels", USER_MAX_CHANNELS, &u.max_channels}};
+    struct entry_tags tags = {0};
+    uint32_t parts = entry_field(entry, "tags") ? USER_TAGS : 0;
+    bool ok = entry_text(entry, "name", &u.name, &put->why) &&
+              read_password(put, entry, &u.password, &parts) && entry_tags(entry, "tags", &tags, &put->why) &&
+              read_limits(entry_field(entry, "limits"), limits, &parts, &put->why);
+    u.tags = (const char *const *)tags.items;
+    u.tags_count = tags.count;
+    ok = ok && broker_user_check(&u, &put->why);
+    if (ok && put->done) {
+        broker_user_put(put->broker, &u, parts, put->how, put->done, put->ctx);
+    }
+    entry_tags_deinit(&tags);
+    return ok;
+}
+
+// ---- vhosts ----
+
+// Reads what stands either in a vhost's "metadata" or beside it.
+static bool read_metadata(json_t *from, struct broker_vhost_info *info, struct entry_tags *tags,
+                          uint32_t *parts, struct buf *why)
+{
+    if (entry_field(from, "tags")) {
+        entry_tags_deinit(tags);
+        *tags = (struct entry_tags){0};
+    }
+    *parts |= (entry_field(from, "description") ? VHOST_DESCRIPTION : 0) |
+              (entry_field(from, "default_queue_type") ? VHOST_QUEUE_TYPE : 0) |
+              (entry_field(from, "tags") ? VHOST_TAGS : 0) |
+              (entry_field(from, "protected_from_deletion") ? VHOST_PROTECTION : 0);
+    bool is_tracing = false;
+    const bool ok = entry_text(from, "description", &info->description, why) &&
+                    entry_text(from, "default_queue_type", &info->default_queue_type, why) &&
+                    entry_tags(from, "tags", tags, why) &&
+                    entry_flag(from, "protected_from_deletion", &info->is_protected, why) &&
+                    entry_flag(from, "tracing", &is_tracing, why);
+    if (ok && is_tracing) {
+        buf_printf(why, "'tracing' must be false: Warren does not trace messages");
+    }
+    return ok && !is_tracing;
+}
+
+bool entry_put_vhost(struct entry_put *put, json_t *entry)
+{
+    struct broker_vhost_info info = {.description = "", .default_queue_type = ""};
+    const struct limit_key limits[] = {{"max-connections", VHOST_MAX_CONNECTIONS, &info.max_connections},
+                                       {"max-queues", VHOST_MAX_QUEUES, &info.max_queues}};
+    struct entry_tags tags = {0};
+    uint32_t parts = 0;
+    json_t *metadata = entry_field(entry, "metadata");
+    if (metadata && !json_is_object(metadata) && !entry_is_empty_list(metadata)) {
+        buf_printf(&put->why, "'metadata' must be an object");
+        return false;
+    }
+    bool ok = entry_text(entry, "name", &info.name, &put->why) &&
+              read_metadata(entry, &info, &tags, &parts, &put->why) &&
+              read_metadata(metadata, &info, &tags, &parts, &put->why) &&
+              read_limits(entry_field(entry, "limits"), limits, &parts, &put->why);
+    if (strcmp(info.default_queue_type, "undefined") == 0) {
+        info.default_queue_type = "";  // RabbitMQ 3 exports this for a vhost without a type of its own.
+    }
+    info.tags = (const char *const *)tags.items;
+    info.tags_count = tags.count;
+    ok = ok && broker_vhost_check(&info, &put->why);
+    if (ok && put->done) {
+        broker_vhost_put(put->broker, &info, parts, put->how, put->done, put->ctx);
+    }
+    entry_tags_deinit(&tags);
+    return ok;
+}
+
+// ---- permissions ----
+
+static bool put_permission(struct entry_put *put, json_t *entry, bool is_topic)
+{
+    struct broker_permission p = {0};
+    const bool ok = entry_text(entry, "user", &p.user, &put->why) &&
+                    entry_text(entry, "vhost", &p.vhost, &put->why) &&
+                    (is_topic ? entry_text(entry, "exchange", &p.exchange, &put->why)
+                              : entry_text(entry, "configure", &p.patterns[ACCESS_CONFIGURE], &put->why)) &&
+                    entry_text(entry, "write", &p.patterns[ACCESS_WRITE], &put->why) &&
+                    entry_text(entry, "read", &p.patterns[ACCESS_READ], &put->why) &&
+                    broker_permission_check(&p, &put->why);
+    if (ok && put->done) {
+        broker_permission_put(put->broker, &p, put->done, put->ctx);
+    }
+    return ok;
+}
+
+bool entry_put_permission(struct entry_put *put, json_t *entry)
+{
+    return put_permission(put, entry, false);
+}
+
+bool entry_put_topic_permission(struct entry_put *put, json_t *entry)
+{
+    return put_permission(put, entry, true);
+}
+
+// ---- policies ----
+
+static bool read_priority(json_t *value, int64_t *out, struct buf *why)
+{
+    const char *text = json_string_value(value);
+    char *end = NULL;
+    errno = 0;
+    *out = text ? strtoll(text, &end, 10) : json_integer_value(value);
+    const bool ok = text ? errno == 0 && end != text && *end == '\0' : !value || json_is_integer(value);
+    if (!ok) {
+        buf_printf(why, "the priority must be an integer");
+    }
+    return ok;
+}
+
+// `entry` has the vhost and the name, and `value` the rest.
+static bool put_policy(struct entry_put *put, json_t *entry, json_t *value, bool is_operator)
+{
+    const char *vhost = NULL;
+    struct broker_policy p = {.apply_to = "all", .is_operator = is_operator};
+    struct buf definition = {0};
+    bool ok = entry_text(entry, "vhost", &vhost, &put->why) &&
+              entry_text(entry, "name", &p.name, &put->why) &&
+              entry_text(value, "pattern", &p.pattern, &put->why) &&
+              entry_text(value, "apply-to", &p.apply_to, &put->why) &&
+              read_priority(entry_field(value, "priority"), &p.priority, &put->why) &&
+              entry_table(value, "definition", &definition, &put->why);
+    p.definition = buf_span(&definition);
+    ok = ok && broker_policy_check(&p, &put->why);
+    if (ok && put->done) {
+        broker_policy_put(put->broker, vhost, &p, put->done, put->ctx);
+    }
+    buf_deinit(&definition);
+    return ok;
+}
+
+bool entry_put_policy(struct entry_put *put, json_t *entry)
+{
+    return put_policy(put, entry, entry, false);
+}
+
+bool entry_put_operator_policy(struct entry_put *put, json_t *entry)
+{
+    return put_policy(put, entry, entry, true);
+}
+
+// ---- parameters ----
+// A runtime parameter is another way to name a policy or the limits of a vhost. No other component exists.
+
+// The value replaces all limits of the vhost.
+static bool put_vhost_limits(struct entry_put *put, const char *vhost, json_t *value)
+{
+    struct broker_vhost_info info = {
+        .name = vhost, .max_connections = BROKER_NO_LIMIT, .max_queues = BROKER_NO_LIMIT};
+    const struct limit_key limits[] = {{"max-connections", 0, &info.max_connections},
+                                       {"max-queues", 0, &info.max_queues}};
+    uint32_t parts = VHOST_MAX_CONNECTIONS | VHOST_MAX_QUEUES;
+    const bool ok = read_limits(value, limits, &parts, &put->why);
+    if (ok && put->done) {
+        broker_vhost_put(put->broker, &info, parts, PUT_EXISTING, put->done, put->ctx);
+    }
+    return ok;
+}
+
+static bool names_limits(const char *component, const char *name)
+{
+    return strcmp(component, "vhost-limits") == 0 && strcmp(name, "limits") == 0;
+}
+
+static bool names_policy(const char *component, bool *is_operator)
+{
+    *is_operator = strcmp(component, "operator_policy") == 0;
+    return *is_operator || strcmp(component, "policy") == 0;
+}
+
+static bool has_value(json_t *entry, struct buf *why)
+{
+    if (!json_object_get(entry, "value")) {
+        buf_printf(why, "'value' is missing");
+    }
+    return json_object_get(entry, "value") != NULL;
+}
+
+bool entry_put_parameter(struct entry_put *put, json_t *entry)
+{
+    const char *vhost = NULL, *component = NULL, *name = NULL;
+    if (!entry_text(entry, "vhost", &vhost, &put->why) ||
+        !entry_text(entry, "component", &component, &put->why) ||
+        !entry_text(entry, "name", &name, &put->why) || !has_value(entry, &put->why)) {
+        return false;
+    }
+    bool is_operator;
+    if (names_policy(component, &is_operator)) {
+        return put_policy(put, entry, json_object_get(entry, "value"), is_operator);
+    }
+    if (names_limits(component, name)) {
+        return put_vhost_limits(put, vhost, json_object_get(entry, "value"));
+    }
+    if (strcmp(component, "vhost-limits") == 0) {
+        buf_printf(&put->why, "the only parameter of the component vhost-limits is named 'limits'");
+    } else {
+        buf_printf(&put->why, "component %s not found: Warren has policy, operator_policy and vhost-limits",
+                   component);
+    }
+    return false;
+}
+
+bool entry_delete_parameter(struct broker *b, const char *vhost, const char *component, const char *name,
+                            broker_done_fn *done, void *ctx)
+{
+    bool is_operator;
+    if (names_policy(component, &is_operator)) {
+        broker_policy_delete(b, vhost, name, is_operator, done, ctx);
+        return true;
+    }
+    return names_limits(component, name) &&
+           put_vhost_limits(&(struct entry_put){.broker = b, .done = done, .ctx = ctx}, vhost, NULL);
+}
+
+bool entry_put_global_parameter(struct entry_put *put, json_t *entry)
+{
+    const char *name = NULL;
+    json_t *value = json_object_get(entry, "value");
+    const bool ok = entry_text(entry, "name", &name, &put->why) && has_value(entry, &put->why) &&
+                    broker_parameter_check(name, value, &put->why);
+    if (ok && put->done) {
+        broker_parameter_put(put->broker, name, value, put->done, put->ctx);
+    }
+    return ok;
+}

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the verbs about entries share (entry_request.h).
+#include "node/mgmt/definitions/entry_request.h"
+
+void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
+                       int invalid_exit, broker_done_fn *done)
+{
+    struct entry_put p = {
+        .broker = r->mgmt->broker, .how = how, .user = request_user(r), .done = done, .ctx = r};
+    if (!put(&p, entry)) {
+        mgmt_fail(r, RC_INVALID, invalid_exit, "Validation failed: %.*s", (int)p.why.len, (char *)p.why.ptr);
+    }
+    buf_deinit(&p.why);
+    json_decref(entry);
+}
+
+json_t *request_json_arg(struct mgmt_request *r, size_t i)
+{
+    json_error_t error;
+    json_t *value = json_loads(request_arg(r, i), JSON_DECODE_ANY | JSON_REJECT_DUPLICATES, &error);
+    if (!value) {
+        mgmt_fail(r, RC_INVALID, EXIT_UNAVAILABLE, "Could not parse JSON document: %s", error.text);
+    }
+    return value;
+}
+
+const char *request_vhost_name(struct mgmt_request *r)
+{
+    return request_option(r, "vhost", "/");
+}
+
+const struct broker_user_info *request_named_user(struct mgmt_request *r, const char *name)
+{
+    const struct broker_user_info *u = broker_user_info(r->mgmt->broker, span_str(name));
+    if (!u) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_NOUSER, "User '%s' does not exist", name);
+    }
+    return u;
+}
+
+bool request_may_change_component(struct mgmt_request *r, struct span component)
+{
+    const bool is_binding =
+        span_equal(component, span_str("operator_policy")) || span_equal(component, span_str("vhost-limits"));
+    if (is_binding && !request_has_access(r, MGMT_ADMINISTRATOR)) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "Not administrator user");
+        return false;
+    }
+    return true;
+}
+
+bool request_may_change_user(struct mgmt_request *r, struct span name)
+{
+    const struct broker_user_info *u =
+        request_user(r).len > 0 ? broker_user_info(r->mgmt->broker, name) : NULL;
+    for (uint32_t i = 0; u && i < u->tags_count; i++) {
+        if (strcmp(u->tags[i], "protected") == 0) {
+            mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the user '%s' is protected: use warrenctl to change it",
+                      u->name);
+            return false;
+        }
+    }
+    return true;
+}
+
+void request_user_done(void *ctx, const struct broker_result *result)
+{
+    struct mgmt_request *r = ctx;
+    if (result->rc == RC_NOT_FOUND && !broker_user_exists(r->mgmt->broker, span_str(request_arg(r, 0)))) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_NOUSER, "%s", result->text);
+    } else {
+        mgmt_broker_done(r, result);
+    }
+}
+
+static json_t *as_string(const json_t *value)
+{
+    struct buf text = {0};
+    json_append(&text, value);
+    json_t *string = json_span(buf_span(&text));
+    buf_deinit(&text);
+    return string;
+}
+
+void mgmt_rows_add_with_json(struct mgmt_rows *out, json_t *object, const char *key)
+{
+    if (!request_is_http(out->request)) {
+        json_object_set_new(object, key, as_string(json_object_get(object, key)));
+    }
+    mgmt_rows_add(out, object);
+}
+
+void mgmt_ok_json(struct mgmt_request *r, json_t *value)
+{
+    mgmt_object(r, json_pack("{s:s, s:s, s:o}", "result", "ok", "node", r->mgmt->config.node_name, "value",
+                             as_string(value)));
+    json_decref(value);
+}

@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the verbs about users, vhosts, permissions, policies and parameters share. Thread: worker 0.
+#pragma once
+#include "node/mgmt/definitions/entry.h"
+#include "node/mgmt/listing.h"
+
+// Writes an entry, which it takes, and answers through `done`, whose ctx is the request. A wrong entry is
+// answered here, with that exit code.
+void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
+                       int invalid_exit, broker_done_fn *done);
+// An argument as JSON: a new reference, or NULL if it is none (answered).
+json_t *request_json_arg(struct mgmt_request *r, size_t i);
+// The vhost that -p names.
+const char *request_vhost_name(struct mgmt_request *r);
+// The user of that name, or NULL (answered).
+const struct broker_user_info *request_named_user(struct mgmt_request *r, const char *name);
+// Only an administrator may change the runtime parameters that bind policymakers: operator policies and
+// limits. Returns false if it has answered.
+MUST_USE bool request_may_change_component(struct mgmt_request *r, struct span component);
+// A user with the tag "protected" can be changed only at the command line. False: answered.
+MUST_USE bool request_may_change_user(struct mgmt_request *r, struct span name);
+// A broker_done_fn for verbs whose first argument is a user: if that is what is missing, the exit code is 67.
+void request_user_done(void *ctx, const struct broker_result *result);
+
+// Adds a row. rabbitmqctl prints a JSON value in a listing as a string, so the value of `key` is made one
+// unless the caller is the HTTP API.
+void mgmt_rows_add_with_json(struct mgmt_rows *out, json_t *object, const char *key);
+// Answers with a value, which it takes, as one line of JSON text.
+void mgmt_ok_json(struct mgmt_request *r, json_t *value);

@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+// Exchanges, queues and bindings as entries (entry.h), in both directions.
+//
+// The checks here are those that need no knowledge of what exists. The broker repeats them when it declares.
+#include "node/mgmt/definitions/entry.h"
+#include "node/queue/policy.h"
+
+// ---- from the broker ----
+
+json_t *entry_of_exchange(const char *vhost, const struct broker_exchange *x)
+{
+    return json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o}", "vhost", json_text(vhost), "name",
+                     json_span(x->name), "type", broker_exchange_type_name(x), "durable", x->is_durable,
+                     "auto_delete", x->is_auto_delete, "internal", x->is_internal, "arguments",
+                     json_table_object(x->arguments));
+}
+
+json_t *entry_of_queue(const char *vhost, const struct broker_queue *q)
+{
+    json_t *arguments = json_table_object(q->arguments);
+    json_object_set_new(arguments, "x-queue-type", json_string(queue_type_name(q->type)));
+    return json_pack("{s:o, s:o, s:s, s:b, s:b, s:o}", "vhost", json_text(vhost), "name", json_span(q->name),
+                     "type", queue_type_name(q->type), "durable", q->is_durable, "auto_delete",
+                     q->is_auto_delete, "arguments", arguments);
+}
+
+json_t *entry_of_binding(const char *vhost, const struct broker_binding *b)
+{
+    return json_pack("{s:o, s:o, s:o, s:s, s:o, s:o}", "vhost", json_text(vhost), "source",
+                     json_span(b->source), "destination", json_span(b->destination), "destination_type",
+                     b->to_queue ? "queue" : "exchange", "routing_key", json_span(b->key), "arguments",
+                     json_table_object(b->arguments));
+}
+
+// ---- reading ----
+
+// A name or a routing key, which unlike other texts may hold NUL.
+static bool read_name(json_t *entry, const char *key, struct span *out, struct buf *why)
+{
+    json_t *value = entry_field(entry, key);
+    *out = span_of(json_string_value(value), json_string_length(value));
+    if (!value) {
+        buf_printf(why, "'%s' is missing", key);
+    } else if (!json_is_string(value) || out->len > META_NAME_MAX) {
+        buf_printf(why, "'%s' must be a string of at most %d bytes", key, META_NAME_MAX);
+    }
+    return json_is_string(value) && out->len <= META_NAME_MAX;
+}
+
+static bool check_string_argument(struct span arguments, const char *key, struct buf *why)
+{
+    struct table_value v;
+    const bool is_wrong = table_find(arguments, key, &v) && v.type != TABLE_STRING;
+    if (is_wrong) {
+        buf_printf(why, "invalid type '%s' for arg '%s'", table_type_name(v.type), key);
+    }
+    return !is_wrong;
+}
+
+bool entry_read_exchange(json_t *entry, struct broker_exchange_declare *d, enum exchange_type *type,
+                         struct buf *arguments, struct buf *why)
+{
+    *d = (struct broker_exchange_declare){.is_durable = true};
+    if (!read_name(entry, "name", &d->name, why) || !read_name(entry, "type", &d->type, why) ||
+        !entry_flag(entry, "durable", &d->is_durable, why) ||
+        !entry_flag(entry, "auto_delete", &d->is_auto_delete, why) ||
+        !entry_flag(entry, "internal", &d->is_internal, why) ||
+        !entry_table(entry, "arguments", arguments, why)) {
+        return false;
+    }
+    d->arguments = buf_span(arguments);
+    if (!exchange_type_resolve(d->type, d->arguments, type, why)) {
+        return false;
+    }
+    return check_string_argument(d->arguments, "alternate-exchange", why) &&
+           exchange_type_check_arguments(*type, d->arguments, why);
+}
+
+// Finds the type that the entry names, as an argument or else as its field "type". `type` stays as it is if
+// the entry names none.
+static bool read_queue_type(json_t *entry, const char **type, struct buf *why)
+{
+    const char *argument = "";
+    if (!entry_text(entry, "type", type, why) ||
+        !entry_text(entry_field(entry, "arguments"), "x-queue-type", &argument, why)) {
+        return false;
+    }
+    if (argument[0] && strcmp(argument, "undefined") != 0) {
+        *type = argument;
+    }
+    return true;
+}
+
+// The arguments, with x-queue-type set to the type.
+static bool read_queue_arguments(json_t *entry, enum queue_type type, struct buf *arguments, struct buf *why)
+{
+    static const char *const without[] = {"x-queue-type"};
+    struct buf given = {0};
+    const bool ok = entry_table(entry, "arguments", &given, why);
+    if (ok) {
+        table_put_sorted(arguments, buf_span(&given), without, 1);
+        table_put_text(arguments, "x-queue-type", queue_type_name(type));
+    }
+    buf_deinit(&given);
+    return ok;
+}
+
+bool entry_read_queue(json_t *entry, const char *default_type, struct broker_queue_declare *d,
+                      enum queue_type *type, struct buf *arguments, struct buf *why)
+{
+    *d = (struct broker_queue_declare){.is_durable = true};
+    const char *vhost = NULL, *name = "";
+    if (!entry_text(entry, "vhost", &vhost, why) || !read_name(entry, "name", &d->name, why) ||
+        !entry_flag(entry, "durable", &d->is_durable, why) ||
+        !entry_flag(entry, "auto_delete", &d->is_auto_delete, why) || !read_queue_type(entry, &name, why)) {
+        return false;
+    }
+    if (d->name.len == 0) {
+        buf_printf(why, "'name' is empty");
+        return false;
+    }
+    if (!queue_type_parse(span_str(name[0] ? name : default_type), type)) {
+        buf_printf(why, "unsupported queue type '%s'", name[0] ? name : default_type);
+        return false;
+    }
+    if ((!d->is_durable || d->is_auto_delete) && !queue_type_traits(*type)->can_be_temporary) {
+        if (name[0]) {
+            buf_printf(why, "invalid property '%s' for a queue of type %s",
+                       d->is_auto_delete ? "auto-delete" : "non-durable", name);
+            return false;
+        }
+        *type = queue_type_fallback();
+    }
+    const bool ok = read_queue_arguments(entry, *type, arguments, why);
+    d->arguments = buf_span(arguments);
+    return ok && policy_check_arguments(*type, span_str(vhost), d->name, d->arguments, why);
+}
+
+bool entry_read_binding(json_t *entry, struct broker_bind *d, struct buf *arguments, struct buf *why)
+{
+    *d = (struct broker_bind){.key = span_str("")};
+    const char *kind = NULL;
+    if (!read_name(entry, "source", &d->source, why) ||
+        !read_name(entry, "destination", &d->destination, why) ||
+        !entry_text(entry, "destination_type", &kind, why) ||
+        (entry_field(entry, "routing_key") && !read_name(entry, "routing_key", &d->key, why)) ||
+        !entry_table(entry, "arguments", arguments, why)) {
+        return false;
+    }
+    d->arguments = buf_span(arguments);
+    d->to_queue = strcmp(kind, "queue") == 0;
+    if (!d->to_queue && strcmp(kind, "exchange") != 0) {
+        buf_printf(why, "'destination_type' must be queue or exchange");
+        return false;
+    }
+    return true;
+}
+
+// ---- to the broker ----
+
+static struct broker_vhost *find_vhost(struct entry_put *put, json_t *entry)
+{
+    assert(put->done);
+    const char *name = NULL;
+    if (!entry_text(entry, "vhost", &name, &put->why)) {
+        return NULL;
+    }
+    struct broker_vhost *v = broker_vhost_find(put->broker, span_str(name));
+    if (!v) {
+        buf_printf(&put->why, "Virtual host '%s' does not exist", name);
+    }
+    return v;
+}
+
+bool entry_put_exchange(struct entry_put *put, json_t *entry)
+{
+    struct broker_vhost *v = find_vhost(put, entry);
+    struct broker_exchange_declare d;
+    enum exchange_type type;
+    struct buf arguments = {0};
+    const bool ok = v && entry_read_exchange(entry, &d, &type, &arguments, &put->why);
+    if (ok) {
+        broker_exchange_declare(put->broker, v, put->user, &d, put->done, put->ctx);
+    }
+    buf_deinit(&arguments);
+    return ok;
+}
+
+bool entry_put_queue(struct entry_put *put, json_t *entry)
+{
+    struct broker_vhost *v = find_vhost(put, entry);
+    struct broker_queue_declare d;
+    enum queue_type type;
+    struct buf arguments = {0};
+    const bool ok =
+        v && entry_read_queue(entry, broker_vhost_queue_type(v), &d, &type, &arguments, &put->why);
+    if (ok) {
+        broker_queue_declare(put->broker, v, put->user, &d, put->done, put->ctx);
+    }
+    buf_deinit(&arguments);
+    return ok;
+}
+
+bool entry_put_binding(struct entry_put *put, json_t *entry)
+{
+    struct broker_vhost *v = find_vhost(put, entry);
+    struct broker_bind d;
+    struct buf arguments = {0};
+    const bool ok = v && entry_read_binding(entry, &d, &arguments, &put->why);
+    if (ok) {
+        broker_bind(put->broker, v, put->user, &d, put->done, put->ctx);
+    }
+    buf_deinit(&arguments);
+    return ok;
+}

@@ -1,0 +1,262 @@
+// SPDX-License-Identifier: Apache-2.0
+// export_definitions and import_definitions.
+//
+// An import checks the whole document first. It then writes one section after another, with many entries in
+// flight at once so that they share the syncs of the metadata log. It is not atomic: if the majority is lost
+// half way, importing the same file again completes it.
+#include "node/base/log.h"
+#include "node/broker/parameters.h"
+#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/operation.h"
+#include <openssl/sha.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { IN_FLIGHT_MAX = 256, WARNINGS_SHOWN_MAX = 50 };
+
+struct import {
+    struct mgmt_request *request;
+    json_t *document, *warnings;
+    json_t *digest;  // To be stored at the end; NULL if it is not, or has been.
+    enum definitions_section section;
+    size_t next;  // In the section.
+    uint32_t in_flight;
+    enum rc rc;  // Of the first failure, which `why` explains.
+    struct buf why;
+};
+
+// One entry that is being written.
+struct write {
+    struct import *import;
+    size_t index;
+};
+
+static json_t *entries_of(const struct import *im)
+{
+    return json_object_get(im->document, definitions_sections[im->section].key);
+}
+
+static void import_free(struct import *im)
+{
+    json_decref(im->document);
+    json_decref(im->warnings);
+    json_decref(im->digest);
+    buf_deinit(&im->why);
+    free(im);
+}
+
+// "warning" is the text for a person, and "warnings" has every line.
+static void answer_ok(struct import *im)
+{
+    struct buf text = {0};
+    const size_t count = json_array_size(im->warnings);
+    for (size_t i = 0; i < count; i++) {
+        const char *line = json_string_value(json_array_get(im->warnings, i));
+        log_warning("importing definitions: %s", line);
+        if (i < WARNINGS_SHOWN_MAX) {
+            buf_printf(&text, "%s%s", i > 0 ? "\nWarning: " : "", line);
+        }
+    }
+    if (count > WARNINGS_SHOWN_MAX) {
+        buf_printf(&text, "\nThe node's log has %zu more warnings.", count - WARNINGS_SHOWN_MAX);
+    }
+    mgmt_answer(im->request,
+                json_pack("{s:i, s:s, s:s, s:o*, s:O}", "exit", EXIT_OK, "result", "ok", "message",
+                          "The definitions were imported.", "warning",
+                          count > 0 ? json_span(buf_span(&text)) : NULL, "warnings", im->warnings));
+    buf_deinit(&text);
+}
+
+static void finish(struct import *im)
+{
+    if (im->rc == RC_OK) {
+        answer_ok(im);
+    } else {
+        const bool is_temporary = im->rc == RC_TIMEOUT || im->rc == RC_NO_QUORUM;
+        mgmt_fail(im->request, im->rc, is_temporary ? EXIT_TEMPFAIL : EXIT_UNAVAILABLE,
+                  "the import stopped part of the way, and importing again completes it: %.*s",
+                  (int)im->why.len, (const char *)im->why.ptr);
+    }
+    import_free(im);
+}
+
+static void fail(struct import *im, size_t index, enum rc rc, struct span text)
+{
+    if (im->rc == RC_OK) {
+        im->rc = rc;
+        definitions_describe(im->section, index, json_array_get(entries_of(im), index), &im->why);
+        buf_span_bytes(&im->why, text);
+    }
+}
+
+// Whether the import goes on without the entry. As in RabbitMQ, an exchange or a queue that exists is never
+// changed, and a binding with a missing end is left out. So is a transient queue, unless those are permitted.
+static bool is_skippable(enum definitions_section section, const struct broker_result *r)
+{
+    if (section == SECTION_QUEUES) {
+        return r->rc == RC_CONFLICT || r->code == 404 || r->code == 405 ||
+               (r->rc == RC_UNSUPPORTED && r->code == 541);
+    }
+    return section == SECTION_EXCHANGES ? r->rc == RC_CONFLICT
+                                        : section == SECTION_BINDINGS && (r->code == 404 || r->code == 405);
+}
+
+static void advance(struct import *im);
+
+static void on_written(void *ctx, const struct broker_result *r)
+{
+    struct write *w = ctx;
+    struct import *im = w->import;
+    if (r->rc != RC_OK && is_skippable(im->section, r)) {
+        char text[sizeof(r->text) + 16];
+        snprintf(text, sizeof(text), "skipped: %s", r->text);
+        for (char *line_end; (line_end = strchr(text, '\n'));) {
+            *line_end = ' ';
+        }
+        definitions_warn(im->warnings, im->section, w->index, json_array_get(entries_of(im), w->index), text);
+    } else if (r->rc != RC_OK) {
+        fail(im, w->index, r->rc, span_str(r->text));
+    }
+    free(w);
+    im->in_flight--;
+    advance(im);
+}
+
+static void write_next(struct import *im)
+{
+    const size_t index = im->next++;
+    json_t *entry = json_array_get(entries_of(im), index);
+    if (json_is_null(entry)) {
+        return;
+    }
+    if (request_left_ms(im->request) == 0) {
+        fail(im, index, RC_TIMEOUT, span_str("the time is up"));
+        return;
+    }
+    struct write *w = mem_alloc(sizeof(*w));
+    *w = (struct write){im, index};
+    struct entry_put put = {.broker = im->request->mgmt->broker, .done = on_written, .ctx = w};
+    if (definitions_sections[im->section].put(&put, entry)) {
+        im->in_flight++;
+    } else {
+        fail(im, index, RC_CONFLICT, buf_span(&put.why));  // Something was changed since the check.
+        free(w);
+    }
+    buf_deinit(&put.why);
+}
+
+static void on_digest_stored(void *ctx, const struct broker_result *r)
+{
+    (void)r;  // Without it the next import is not skipped, which does no harm.
+    finish(ctx);
+}
+
+static void advance(struct import *im)
+{
+    for (; im->section < SECTIONS; im->section++, im->next = 0) {
+        const size_t count = json_array_size(entries_of(im));
+        while (im->rc == RC_OK && im->next < count && im->in_flight < IN_FLIGHT_MAX) {
+            write_next(im);
+        }
+        if (im->in_flight > 0) {
+            request_progress(im->request, "%s: %zu of %zu", definitions_sections[im->section].key, im->next,
+                             count);
+            return;
+        }
+    }
+    if (im->rc == RC_OK && im->digest) {
+        broker_parameter_put(im->request->mgmt->broker, DEFINITIONS_DIGEST, im->digest, on_digest_stored, im);
+    } else {
+        finish(im);
+    }
+}
+
+// The digest is of the parsed document, so line ends and the order of keys do not count.
+static json_t *digest_of(json_t *document, const char *vhost)
+{
+    json_t *both = json_pack("[O, s?]", document, vhost);
+    char *text = json_dumps(both, JSON_COMPACT | JSON_SORT_KEYS);
+    unsigned char sum[SHA256_DIGEST_LENGTH];
+    SHA256((const unsigned char *)text, strlen(text), sum);
+    char hex[2 * sizeof(sum) + 1];
+    for (size_t i = 0; i < sizeof(sum); i++) {
+        snprintf(hex + 2 * i, 3, "%02x", sum[i]);
+    }
+    free(text);
+    json_decref(both);
+    return json_string(hex);
+}
+
+// Returns false if it has answered.
+static bool check_options(struct mgmt_request *r)
+{
+    const char *format = request_option(r, "format", "json");
+    if (strcmp(format, "json") != 0) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "Format '%s' is not supported; the only format is json",
+                  format);
+        return false;
+    }
+    return !request_option(r, "vhost", NULL) || request_vhost(r);
+}
+
+static void import_definitions(struct mgmt_request *r)
+{
+    struct broker *b = r->mgmt->broker;
+    if (!check_options(r)) {
+        return;
+    }
+    if (!broker_is_at_third_level(b)) {
+        mgmt_fail(
+            r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
+            "definitions cannot be imported until every node of the cluster runs this version of Warren");
+        return;
+    }
+    const char *vhost = request_option(r, "vhost", NULL);
+    struct import *im = mem_alloc(sizeof(*im));
+    *im = (struct import){.request = r, .warnings = json_array()};
+    im->document = definitions_parse(request_body(r), &im->why);
+    if (im->document && request_flag(r, "skip-if-unchanged")) {
+        im->digest = digest_of(im->document, vhost);
+    }
+    if (im->digest && json_equal(im->digest, broker_parameter_find(b, DEFINITIONS_DIGEST))) {
+        mgmt_ok(r, "The definitions have not changed since the last import; nothing was done.");
+    } else if (im->document && definitions_prepare(im->document, vhost, im->warnings, &im->why) &&
+               definitions_check(b, im->document, &im->why)) {
+        advance(im);
+        return;
+    } else {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "nothing was imported: %.*s", (int)im->why.len,
+                  (const char *)im->why.ptr);
+    }
+    import_free(im);
+}
+
+static void export_definitions(struct mgmt_request *r)
+{
+    if (check_options(r)) {
+        const char *vhost = request_option(r, "vhost", NULL);
+        struct broker *b = r->mgmt->broker;
+        mgmt_object(r, definitions_export(b, vhost ? broker_vhost_find(b, span_str(vhost)) : NULL));
+    }
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "export_definitions",
+     .run = export_definitions,
+     .usage = "FILE [--format FORMAT]",
+     .help =
+         "Writes the users, vhosts, permissions, policies, exchanges, queues and bindings to a JSON file. "
+         "The file \"-\" is standard output. With -p it writes what is in one vhost. The file holds password "
+         "hashes.",
+     .flags = MGMT_WRITES_FILE},
+    {.name = "import_definitions",
+     .run = import_definitions,
+     .usage = "[FILE] [--format FORMAT] [--skip-if-unchanged]",
+     .help =
+         "Creates or updates what a definitions file describes. The whole file is checked first, and "
+         "nothing is deleted. Without FILE it reads standard input. With -p it imports the definitions of "
+         "one vhost into that vhost.",
+     .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE,
+     .timeout_s = 600},
+};
+MGMT_SUBJECT(mgmt_definitions_ops, "Definitions", ops);

@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/messages/properties.h"
+#include "node/mgmt/base64.h"
+#include "node/mgmt/definitions/entry.h"
+#include "proto/amqp09/content.h"
+#include <stddef.h>
+
+enum property_kind { KIND_TEXT, KIND_OCTET, KIND_TIMESTAMP, KIND_TABLE };
+
+#define PROPERTY(field, flag, kind)                                                                          \
+    {                                                                                                        \
+#field, flag, kind, offsetof(struct content_properties, field)                                       \
+    }
+
+static const struct property {
+    const char *name;
+    uint16_t flag;
+    enum property_kind kind;
+    size_t offset;
+} properties[] = {
+    PROPERTY(content_type, PROPERTY_CONTENT_TYPE, KIND_TEXT),
+    PROPERTY(content_encoding, PROPERTY_CONTENT_ENCODING, KIND_TEXT),
+    PROPERTY(headers, PROPERTY_HEADERS, KIND_TABLE),
+    PROPERTY(delivery_mode, PROPERTY_DELIVERY_MODE, KIND_OCTET),
+    PROPERTY(priority, PROPERTY_PRIORITY, KIND_OCTET),
+    PROPERTY(correlation_id, PROPERTY_CORRELATION_ID, KIND_TEXT),
+    PROPERTY(reply_to, PROPERTY_REPLY_TO, KIND_TEXT),
+    PROPERTY(expiration, PROPERTY_EXPIRATION, KIND_TEXT),
+    PROPERTY(message_id, PROPERTY_MESSAGE_ID, KIND_TEXT),
+    PROPERTY(timestamp, PROPERTY_TIMESTAMP, KIND_TIMESTAMP),
+    PROPERTY(type, PROPERTY_TYPE, KIND_TEXT),
+    PROPERTY(user_id, PROPERTY_USER_ID, KIND_TEXT),
+    PROPERTY(app_id, PROPERTY_APP_ID, KIND_TEXT),
+    PROPERTY(cluster_id, PROPERTY_CLUSTER_ID, KIND_TEXT),
+};
+enum { PROPERTIES = sizeof(properties) / sizeof(properties[0]) };
+
+static json_t *value_of(const struct property *p, const void *field)
+{
+    switch (p->kind) {
+    case KIND_TEXT:
+        return json_span(*(const struct span *)field);
+    case KIND_OCTET:
+        return json_integer(*(const uint8_t *)field);
+    case KIND_TIMESTAMP:
+        return json_integer((json_int_t)(*(const uint64_t *)field));
+    default:
+        return json_table_object(*(const struct span *)field);
+    }
+}
+
+json_t *properties_to_json(struct span raw)
+{
+    json_t *object = json_object();
+    struct content_properties all;
+    if (content_properties_read_checked(raw, &all) != RC_OK) {
+        return object;
+    }
+    for (const struct property *p = properties; p < properties + PROPERTIES; p++) {
+        if (all.flags & p->flag) {
+            json_object_set_new(object, p->name, value_of(p, (const char *)&all + p->offset));
+        }
+    }
+    return object;
+}
+
+static bool set_scalar(const struct property *p, json_t *value, void *field, struct buf *why)
+{
+    const json_int_t number = json_is_integer(value) ? json_integer_value(value) : -1;
+    if (p->kind == KIND_TEXT && json_is_string(value) && json_string_length(value) <= UINT8_MAX) {
+        *(struct span *)field = span_of(json_string_value(value), json_string_length(value));
+    } else if (p->kind == KIND_OCTET && number >= 0 && number <= UINT8_MAX) {
+        *(uint8_t *)field = (uint8_t)number;
+    } else if (p->kind == KIND_TIMESTAMP && number >= 0) {
+        *(uint64_t *)field = (uint64_t)number;
+    } else {
+        buf_printf(why, "the property '%s' must be %s", p->name,
+                   p->kind == KIND_TEXT    ? "a string of at most 255 bytes"
+                   : p->kind == KIND_OCTET ? "an integer from 0 to 255"
+                                           : "a whole number of seconds");
+        return false;
+    }
+    return true;
+}
+
+static bool set_property(json_t *object, const char *name, struct content_properties *all,
+                         struct buf *headers, struct buf *why)
+{
+    for (const struct property *p = properties; p < properties + PROPERTIES; p++) {
+        if (strcmp(p->name, name) == 0) {
+            all->flags |= p->flag;
+            return p->kind == KIND_TABLE
+                       ? entry_table(object, name, headers, why)
+                       : set_scalar(p, json_object_get(object, name), (char *)all + p->offset, why);
+        }
+    }
+    buf_printf(why, "'%.100s' is not a message property; put it into 'headers'", name);
+    return false;
+}
+
+bool properties_from_json(json_t *object, struct buf *out, struct buf *why)
+{
+    if (object && !json_is_object(object) && !entry_is_empty_list(object)) {
+        buf_printf(why, "'properties' must be an object");
+        return false;
+    }
+    struct content_properties all = {0};
+    struct buf headers = {0};
+    bool ok = true;
+    const char *name;
+    json_t *value;
+    json_object_foreach(object, name, value)
+    {
+        ok = ok && (json_is_null(value) || set_property(object, name, &all, &headers, why));
+    }
+    if (ok) {
+        all.headers = buf_span(&headers);
+        content_properties_put(out, &all);
+    }
+    buf_deinit(&headers);
+    return ok;
+}
+
+void payload_to_json(json_t *object, struct span body, uint64_t bytes_max, bool is_base64)
+{
+    const struct span shown = span_of(body.ptr, body.len < bytes_max ? body.len : (size_t)bytes_max);
+    json_t *text = is_base64 ? NULL : json_stringn(shown.len ? (const char *)shown.ptr : "", shown.len);
+    json_object_set_new(object, "payload_encoding", json_string(text ? "string" : "base64"));
+    if (!text) {
+        struct buf encoded = {0};
+        base64_encode(shown, &encoded);
+        text = json_stringn((const char *)encoded.ptr, encoded.len);
+        buf_deinit(&encoded);
+    }
+    json_object_set_new(object, "payload", text);
+}

@@ -1,0 +1,149 @@
+// SPDX-License-Identifier: Apache-2.0
+// Publishes one message and waits for its confirm.
+#include "node/base/mem.h"
+#include "node/config/config.h"
+#include "node/mgmt/base64.h"
+#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/messages/properties.h"
+#include "node/session/publisher.h"
+#include "proto/amqp09/content.h"
+#include <stdlib.h>
+
+struct publish {
+    struct mgmt_request *request;
+    struct publisher *publisher;
+    struct mgmt_timer timer;
+    bool is_routed;
+};
+
+static void end(struct publish *p)
+{
+    publisher_destroy(p->publisher);
+    free(p);
+}
+
+static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
+{
+    struct publish *p = ctx;
+    (void)number;
+    (void)is_multiple;
+    list_remove(&p->timer.link);
+    if (is_rejected) {
+        mgmt_fail(p->request, RC_INVALID, EXIT_DATAERR, "Unable to publish message. Check queue limits.");
+    } else {
+        mgmt_object(p->request, json_pack("{s:b}", "routed", p->is_routed));
+    }
+    end(p);
+}
+
+static void on_timeout(void *ctx)
+{
+    struct publish *p = ctx;
+    mgmt_fail(p->request, RC_TIMEOUT, EXIT_TEMPFAIL,
+              "the message was not confirmed in time, and may still arrive");
+    end(p);
+}
+
+static void send_message(struct mgmt_request *r, struct client_message *message)
+{
+    struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, 0);
+    struct broker_user user;
+    message->user = broker_user_find(r->mgmt->broker, request_user(r), &user) ? &user : NULL;
+    struct publish *p = mem_zalloc(sizeof(*p));
+    p->request = r;
+    p->publisher =
+        publisher_create(sessions, &(struct publisher_config){.vhost = span_str(request_vhost_name(r)),
+                                                              .user = request_user(r),
+                                                              .protocol = METRICS_HTTP,
+                                                              .confirmed = on_confirmed,
+                                                              .ctx = p});
+    struct publication publication;
+    struct publish_result result;
+    struct session_error error;
+    if (!publication_prepare(sessions, message, &publication, &error) ||
+        publisher_publish(p->publisher, &publication, &result, &error) != PUBLISH_OK) {
+        const enum rc cause = error.code == 404 ? RC_NOT_FOUND : error.code == 403 ? RC_DENIED : RC_INVALID;
+        mgmt_fail(r, cause, EXIT_DATAERR, "%s", error.text);
+        end(p);
+        return;
+    }
+    p->is_routed = result.routed > 0;
+    mgmt_after(r->mgmt, request_left_ms(r), on_timeout, p, &p->timer);
+}
+
+static bool read_payload(json_t *body, struct buf *out, struct buf *why)
+{
+    const char *encoding = NULL;
+    json_t *payload = json_object_get(body, "payload");
+    const struct span text = span_of(json_string_value(payload), json_string_length(payload));
+    if (!entry_text(body, "payload_encoding", &encoding, why)) {
+        return false;
+    }
+    if (!json_is_string(payload)) {
+        buf_printf(why, "'payload' must be a string");
+    } else if (strcmp(encoding, "string") == 0) {
+        buf_span_bytes(out, text);
+    } else if (strcmp(encoding, "base64") != 0) {
+        buf_printf(why, "'payload_encoding' must be string or base64");
+    } else if (!base64_decode(text, out)) {
+        buf_printf(why, "'payload' is not base64");
+    }
+    return why->len == 0;
+}
+
+static bool check_sizes(const struct mgmt_config *config, const struct client_message *m, struct buf *why)
+{
+    if (m->routing_key.len > UINT8_MAX || m->exchange.len > UINT8_MAX) {
+        buf_printf(why, "a routing key or an exchange's name has at most 255 bytes");
+    } else if (m->body.len > config->settings->max_message_size) {
+        buf_printf(why, "message size %zu is larger than configured max size %llu", m->body.len,
+                   (unsigned long long)config->settings->max_message_size);
+    }
+    return why->len == 0;
+}
+
+static void publish_message(struct mgmt_request *r)
+{
+    if (r->mgmt->config.alarms->all != 0) {
+        mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "publishing is blocked by a memory or disk alarm");
+        return;
+    }
+    const char *exchange = NULL, *key = NULL;
+    struct buf properties = {0}, payload = {0}, why = {0};
+    json_t *body = definitions_parse(request_body(r), &why);
+    json_t *given =
+        entry_field(body, "properties") ? entry_field(body, "properties") : entry_field(body, "props");
+    if (body && entry_text(body, "exchange", &exchange, &why) &&
+        entry_text(body, "routing_key", &key, &why) && properties_from_json(given, &properties, &why) &&
+        read_payload(body, &payload, &why)) {
+        struct client_message message = {.exchange = span_str(exchange),
+                                         .routing_key = span_str(key),
+                                         .properties = buf_span(&properties),
+                                         .body = buf_span(&payload),
+                                         .properties_max =
+                                             content_properties_max(r->mgmt->config.settings->frame_max)};
+        if (check_sizes(&r->mgmt->config, &message, &why)) {
+            send_message(r, &message);
+        }
+    }
+    if (why.len > 0) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&why)));
+    }
+    buf_deinit(&properties);
+    buf_deinit(&payload);
+    buf_deinit(&why);
+    json_decref(body);
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "publish_message",
+     .run = publish_message,
+     .usage = "[FILE]",
+     .help = "Publishes one message and waits for its confirm. The file holds a JSON object with exchange, "
+             "routing_key, properties, payload and payload_encoding (string or base64).",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST | MGMT_READS_FILE,
+     .timeout_s = 30},
+};
+MGMT_SUBJECT(mgmt_publish_ops, "Queues", ops);

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+// delete_queue and purge_queue.
+//
+// Once a purge has been sent, a log may hold it and apply it much later. So it is only sent after the queue's
+// leader has answered and a majority of its members is reachable. Until then a timeout is a plain refusal.
+#include "node/base/escape.h"
+#include "node/base/mem.h"
+#include "node/broker/queues.h"
+#include "node/broker/users.h"
+#include "node/broker/vhosts.h"
+#include "node/mgmt/queues/queue_stats.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { RETRY_MS = 50, LEADER_TIMEOUT_MS = 1000 };
+
+// ---- delete_queue ----
+
+static void on_deleted(void *ctx, const struct broker_result *result)
+{
+    if (result->rc != RC_OK) {
+        mgmt_broker_done(ctx, result);
+        return;
+    }
+    char text[100];
+    snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages",
+             (unsigned long long)result->messages);
+    mgmt_ok(ctx, text);
+}
+
+static void delete_queue(struct mgmt_request *r)
+{
+    const char *vhost = request_option(r, "vhost", "/");
+    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(vhost));
+    const struct broker_queue_delete what = {.name = span_str(request_arg(r, 0)),
+                                             .if_empty = request_flag(r, "if-empty"),
+                                             .if_unused = request_flag(r, "if-unused"),
+                                             .wants_counts = true,
+                                             .is_operator = request_has_access(r, MGMT_ADMINISTRATOR)};
+    if (broker_queue_find(v, what.name)) {
+        broker_queue_delete(r->mgmt->broker, v, request_user(r), &what, on_deleted, r);
+    } else {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_USAGE, "queue '%s' was not found in virtual host '%s'",
+                  escape_name(what.name).text, vhost);
+    }
+}
+
+// ---- purge_queue ----
+
+struct purge {
+    struct mgmt_request *request;
+    struct queue_session *session;
+    struct mgmt_timer timer;
+};
+
+static void end_purge(struct purge *p)
+{
+    list_remove(&p->timer.link);
+    queue_session_close(p->session);
+    free(p);
+}
+
+static void on_purged(void *ctx, struct queue_session *s, uint64_t token, uint64_t count)
+{
+    (void)s;
+    (void)token;
+    (void)count;
+    struct purge *p = ctx;
+    mgmt_ok(p->request, NULL);
+    end_purge(p);
+}
+
+static void on_session_ended(void *ctx, struct queue_session *s, bool is_deleted)
+{
+    (void)s;
+    struct purge *p = ctx;
+    mgmt_fail(p->request, is_deleted ? RC_NOT_FOUND : RC_TIMEOUT, EXIT_UNAVAILABLE, "the queue went away");
+    end_purge(p);
+}
+
+// Closing the session stops the purge from being sent again.
+static void on_purge_timeout(void *arg)
+{
+    struct purge *p = arg;
+    mgmt_fail(p->request, RC_TIMEOUT, EXIT_TEMPFAIL, "the queue's leader did not confirm the purge in time");
+    end_purge(p);
+}
+
+static void await_leader(void *arg);
+
+static void on_leader(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    (void)info;
+    static const struct queue_callbacks callbacks = {.purge_done = on_purged, .ended = on_session_ended};
+    struct purge *p = ctx;
+    struct mgmt_request *r = p->request;
+    const struct broker_queue *q = request_queue(r);
+    if (!q) {
+        free(p);
+    } else if (rc != RC_OK || !queue_has_majority_up(r->mgmt, q) || request_left_ms(r) == 0) {
+        mgmt_after(r->mgmt, RETRY_MS, await_leader, p, &p->timer);
+    } else {
+        p->session = queue_session_open(r->mgmt->queues, q->target, &callbacks, p);
+        queue_session_purge(p->session, 1);
+        mgmt_after(r->mgmt, request_left_ms(r), on_purge_timeout, p, &p->timer);
+    }
+}
+
+static void await_leader(void *arg)
+{
+    struct purge *p = arg;
+    struct mgmt_request *r = p->request;
+    const uint32_t left_ms = request_left_ms(r);
+    const struct broker_queue *q = request_queue(r);
+    if (q && left_ms > 0) {
+        request_progress(r, "Waiting for the queue's leader");
+        queue_info_get(r->mgmt->queues, q->target, left_ms < LEADER_TIMEOUT_MS ? left_ms : LEADER_TIMEOUT_MS,
+                       on_leader, p);
+        return;
+    }
+    if (q) {
+        mgmt_refuse(r, "the queue has no leader with a majority of its members");
+    }
+    free(p);
+}
+
+static void purge_queue(struct mgmt_request *r)
+{
+    const struct broker_queue *q = request_queue(r);
+    if (!q) {
+        return;
+    }
+    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(request_option(r, "vhost", "/")));
+    const struct span user = request_user(r);
+    if (user.len > 0 && !broker_allowed(r->mgmt->broker, user, v, ACCESS_READ, q->name)) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused for user '%s'",
+                  escape_name(q->name).text, escape_name(user).text);
+    } else if (q->is_exclusive && !request_has_access(r, MGMT_ADMINISTRATOR)) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "queue '%s' is exclusive to a connection",
+                  escape_name(q->name).text);
+    } else if (queue_type_traits(q->type)->is_log) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "not_supported: a stream cannot be purged");
+    } else {
+        struct purge *p = mem_zalloc(sizeof(*p));
+        p->request = r;
+        await_leader(p);
+    }
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "delete_queue",
+     .run = delete_queue,
+     .usage = "QUEUE [-e|--if-empty] [-u|--if-unused] [--force]",
+     .help = "Deletes a queue or stream with its messages. It does so even if the queue is exclusive or its "
+             "node is down, so --force changes nothing.",
+     .banner = "Deleting queue '{0}' on vhost '{vhost}' ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "purge_queue",
+     .run = purge_queue,
+     .usage = "QUEUE",
+     .help = "Deletes the ready messages of a queue.",
+     .banner = "Purging queue '{0}' in vhost '{vhost}' ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+};
+MGMT_SUBJECT(mgmt_purge_ops, "Queues", ops);

@@ -1,0 +1,399 @@
+// SPDX-License-Identifier: Apache-2.0
+// Verbs that change who is a member of queues: add_member, delete_member, grow, grow_to_count, shrink (operator-plane §1.5).
+// Texts and exit codes as RabbitMQ 4.3.6 has them where it has them.
+#include "node/base/mem.h"
+#include "node/mgmt/queues/stream_request.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+enum {
+    CHANGE_TIMEOUT_MS = 9500,  // A refusal is out after 10 s (decision 18),
+    TIMEOUT_MAX_MS = 100000,   // unless --timeout asks for more; what goes to another node waits 120 s there.
+    CHANGES_AT_ONCE = 64
+};
+
+// ---- one queue ---------------------------------------------------------------------------------------------------
+
+static bool parse_how(struct mgmt_request *r, enum broker_member_how *out)
+{
+    const char *how = request_option(r, "membership", "promotable");
+    *out = strcmp(how, "voter") == 0       ? MEMBER_VOTER
+           : strcmp(how, "non_voter") == 0 ? MEMBER_NON_VOTER
+                                           : MEMBER_PROMOTABLE;
+    if (*out == MEMBER_PROMOTABLE && strcmp(how, "promotable") != 0) {
+        mgmt_error(r, EXIT_USAGE, "Error (argument validation): \"voter status '%s' is not recognised.\"", how);
+        return false;
+    }
+    return true;
+}
+
+static const struct broker_node *request_node(struct mgmt_request *r, size_t i, bool must_run)
+{
+    const char *name = request_arg(r, i);
+    const struct broker_node *n = broker_node_find(r->mgmt->broker, span_str(name));
+    if (!n) {
+        mgmt_error(r, EXIT_USAGE, "Error: node %s is not a member of the cluster", name);
+    } else if (must_run && !host_node_is_alive(r->mgmt->config.host, n->node_id)) {
+        mgmt_error(r, EXIT_USAGE, "Error: node %s is not running", name);
+        n = NULL;
+    }
+    return n;
+}
+
+static uint32_t request_timeout_ms(struct mgmt_request *r)
+{
+    const double ms = atof(request_option(r, "timeout", "0")) * 1000;
+    return ms < 1 ? CHANGE_TIMEOUT_MS : ms < TIMEOUT_MAX_MS ? (uint32_t)ms : TIMEOUT_MAX_MS;
+}
+
+static void on_changed(void *ctx, enum rc rc, const char *text)
+{
+    struct mgmt_request *r = ctx;
+    if (rc == RC_OK || rc == RC_EXISTS) {
+        mgmt_ok(r, NULL);
+    } else {
+        mgmt_fail(r, rc,
+                  rc == RC_NO_QUORUM || rc == RC_TIMEOUT ? EXIT_TEMPFAIL
+                  : rc == RC_NOT_FOUND                   ? EXIT_DATAERR
+                                                         : EXIT_UNAVAILABLE,
+                  "%s", text);
+    }
+}
+
+static void change_one(struct mgmt_request *r, bool is_removal)
+{
+    struct broker_vhost *v = request_vhost(r);
+    if (!v) {
+        return;  // It was answered, and is gone.
+    }
+    const struct broker_queue *q = broker_queue_find(v, span_str(request_arg(r, 0)));
+    struct broker_member_change what = {.is_removal = is_removal};
+    char banner[700];
+    snprintf(banner, sizeof(banner),
+             is_removal ? "Removing a replica of queue %s on node %s..."
+                        : "Adding a member for queue %s on node %s...",
+             request_arg(r, 0), request_arg(r, 1));
+    request_banner(r, banner);
+    if (!is_removal && !parse_how(r, &what.how)) {
+        return;
+    }
+    if (!q) {
+        mgmt_error(r, EXIT_DATAERR, "queue '%s' was not found in virtual host '%s'", request_arg(r, 0),
+                  request_option(r, "vhost", "/"));
+        return;
+    }
+    if (!queue_type_traits(q->type)->has_raft_members) {
+        mgmt_error(r, EXIT_UNAVAILABLE, "Cannot %s members %s a %s queue", is_removal ? "delete" : "add",
+                  is_removal ? "from" : "to", queue_type_name(q->type));
+        return;
+    }
+    if (is_removal && !broker_node_find(r->mgmt->broker, span_str(request_arg(r, 1)))) {
+        mgmt_ok(r, NULL);  // It has none, whoever that is.
+        return;
+    }
+    const struct broker_node *n = request_node(r, 1, !is_removal);
+    if (n) {
+        what.node_id = n->node_id;
+        mgmt_member_change(r->mgmt, span_str(request_option(r, "vhost", "/")), q, &what, request_timeout_ms(r),
+                          on_changed, r);
+    }
+}
+
+static void verb_add_member(struct mgmt_request *r)
+{
+    change_one(r, false);
+}
+
+static void verb_delete_member(struct mgmt_request *r)
+{
+    change_one(r, true);
+}
+
+// ---- many queues -------------------------------------------------------------------------------------------------
+
+// One change of one queue.
+struct sweep_item {
+    char *vhost, *name;
+    uint32_t size, node_id;
+};
+
+struct sweep_node {
+    uint32_t node_id, added;
+};
+
+struct sweep {
+    struct mgmt_request *request;
+    struct broker_member_change what;  // With the item's node.
+    bool only_even, only_errors;
+    uint32_t size_wanted;              // grow_to_count; 0: `what` names the one node.
+    struct sweep_node *nodes;          // Those that are up, for grow_to_count.
+    uint32_t nodes_count;
+    struct sweep_item *items;
+    json_t **rows;  // By item.
+    uint32_t count, next, in_flight, done;
+    bool is_pumping;
+};
+
+struct sweep_call {
+    struct sweep *sweep;
+    uint32_t at;
+};
+
+static bool has_member(const struct broker_queue *q, uint32_t node_id)
+{
+    for (uint32_t i = 0; i < q->target->members_count; i++) {
+        if (q->target->members[i].node_id == node_id) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void sweep_put(struct sweep *s, struct span vhost, const struct broker_queue *q, uint32_t size, uint32_t node_id)
+{
+    s->items = mem_realloc(s->items, (s->count + 1) * sizeof(*s->items));
+    s->items[s->count++] = (struct sweep_item){.vhost = mem_strndup(vhost.ptr, vhost.len),
+                                               .name = mem_strndup(q->name.ptr, q->name.len),
+                                               .size = size,
+                                               .node_id = node_id};
+}
+
+// Members for a queue that has too few, each on the node that was given the fewest so far.
+static void sweep_fill(struct sweep *s, struct span vhost, const struct broker_queue *q, uint32_t size)
+{
+    uint64_t taken = 0;  // By place in `nodes`.
+    for (; size < s->size_wanted; size++) {
+        struct sweep_node *best = NULL;
+        for (uint32_t i = 0; i < s->nodes_count; i++) {
+            struct sweep_node *n = &s->nodes[i];
+            if (!(taken >> i & 1) && !has_member(q, n->node_id) && (!best || n->added < best->added)) {
+                best = n;
+            }
+        }
+        if (!best) {
+            return;
+        }
+        taken |= UINT64_C(1) << (best - s->nodes);
+        best->added++;
+        sweep_put(s, vhost, q, size, best->node_id);
+    }
+}
+
+static void sweep_add(void *ctx, struct span vhost, const struct broker_queue *q)
+{
+    struct sweep *s = ctx;
+    uint32_t size = 0;
+    for (uint32_t i = 0; i < q->target->members_count; i++) {
+        size += broker_node_by_id(s->request->mgmt->broker, q->target->members[i].node_id) != NULL;
+    }
+    if (s->only_even && size % 2 != 0) {
+        return;
+    }
+    if (s->size_wanted > 0) {
+        sweep_fill(s, vhost, q, size);
+    } else if (has_member(q, s->what.node_id) == s->what.is_removal) {
+        sweep_put(s, vhost, q, size, s->what.node_id);
+    }
+}
+
+static void sweep_end(struct sweep *s)
+{
+    json_t *rows = json_array();
+    for (uint32_t i = 0; i < s->count; i++) {
+        if (s->rows[i]) {
+            json_array_append_new(rows, s->rows[i]);
+        }
+        free(s->items[i].vhost);
+        free(s->items[i].name);
+    }
+    char banner[400];
+    if (s->what.is_removal) {
+        snprintf(banner, sizeof(banner), "Shrinking queues on %s...", request_arg(s->request, 0));
+    } else {
+        snprintf(banner, sizeof(banner),
+                 s->size_wanted > 0 ? "Growing %s quorum queues on %s nodes..." : "Growing %s queues on %s...",
+                 request_arg(s->request, 1), request_arg(s->request, 0));
+    }
+    mgmt_list(s->request, banner, json_pack("[s, s, s, s]", "vhost", "name", "size", "result"), rows);
+    free(s->items);
+    free(s->nodes);
+    free(s->rows);
+    free(s);
+}
+
+static void sweep_pump(struct sweep *s);
+
+static void on_swept(void *ctx, enum rc rc, const char *text)
+{
+    struct sweep_call *c = ctx;
+    struct sweep *s = c->sweep;
+    const struct sweep_item *item = &s->items[c->at];
+    const bool ok = rc == RC_OK || rc == RC_EXISTS;
+    const bool is_unknown = rc == RC_TIMEOUT || rc == RC_NO_QUORUM;  // A leader that was asked may do it yet.
+    const int by = ok ? s->what.is_removal ? -1 : 1 : 0;
+    char result[300];
+    snprintf(result, sizeof(result), ok ? "ok" : is_unknown ? "error: timed out, but may be done yet: %s" : "error: %s",
+             rc == RC_INVALID ? "the last node cannot be removed" : text);
+    if (!ok || !s->only_errors) {
+        s->rows[c->at] = json_pack("[o, o, o, o]", json_span(span_str(item->vhost)), json_span(span_str(item->name)),
+                                   is_unknown ? json_string("?") : json_integer((int)item->size + by), json_text(result));
+    }
+    free(c);
+    s->in_flight--;
+    s->done++;
+    request_progress(s->request, "Changed %u of %u replicas", s->done, s->count);
+    sweep_pump(s);
+}
+
+static void sweep_pump(struct sweep *s)
+{
+    if (s->is_pumping) {
+        return;
+    }
+    s->is_pumping = true;
+    struct mgmt *c = s->request->mgmt;
+    while (s->next < s->count && s->in_flight < CHANGES_AT_ONCE) {
+        struct sweep_call *call = mem_zalloc(sizeof(*call));
+        *call = (struct sweep_call){s, s->next++};
+        const struct sweep_item *item = &s->items[call->at];
+        struct broker_vhost *v = broker_vhost_find(c->broker, span_str(item->vhost));
+        const struct broker_queue *q = v ? broker_queue_find(v, span_str(item->name)) : NULL;
+        struct broker_member_change what = s->what;
+        what.node_id = item->node_id;
+        s->in_flight++;
+        if (request_left_ms(s->request) == 0) {
+            on_swept(call, RC_SHUTDOWN, "not tried, because the command timed out");
+        } else if (q && q->type == QUEUE_STREAM) {
+            (what.is_removal ? stream_delete_replica : stream_add_replica)(request_streams(s->request), q->target->group,
+                                                                           what.node_id, on_swept, call);
+        } else if (q) {
+            mgmt_member_change(c, span_str(item->vhost), q, &what, CHANGE_TIMEOUT_MS, on_swept, call);
+        } else {
+            on_swept(call, RC_NOT_FOUND, "the queue was deleted");
+        }
+    }
+    s->is_pumping = false;
+    if (s->done == s->count) {
+        sweep_end(s);
+    }
+}
+
+static void sweep_start(struct sweep *s)
+{
+    struct mgmt_request *r = s->request;
+    s->only_errors = strcmp(request_option(r, "errors-only", "false"), "true") == 0;
+    // Streams have no replicas that never vote, and grow_to_count is a verb of quorum queues only.
+    const bool is_for_quorum = s->size_wanted > 0 || s->what.how == MEMBER_NON_VOTER;
+    if (!request_queues_of_type(r, is_for_quorum ? "quorum" : request_option(r, "type", "all"), sweep_add, s)) {
+        free(s->nodes);
+        free(s);
+        return;
+    }
+    s->rows = mem_zalloc((s->count + 1) * sizeof(json_t *));
+    sweep_pump(s);
+}
+
+static bool parse_strategy(struct mgmt_request *r, bool *only_even)
+{
+    const char *strategy = request_arg(r, 1);
+    *only_even = strcmp(strategy, "even") == 0;
+    if (!*only_even && strcmp(strategy, "all") != 0) {
+        mgmt_error(r, EXIT_USAGE, "Error (argument validation): \"strategy '%s' is not recognised.\"", strategy);
+        return false;
+    }
+    return true;
+}
+
+static void verb_grow(struct mgmt_request *r)
+{
+    struct broker_member_change what = {0};
+    bool only_even;
+    if (!parse_strategy(r, &only_even) || !parse_how(r, &what.how)) {
+        return;
+    }
+    const struct broker_node *n = request_node(r, 0, true);
+    if (n) {
+        what.node_id = n->node_id;
+        struct sweep *s = mem_zalloc(sizeof(*s));
+        *s = (struct sweep){.request = r, .what = what, .only_even = only_even};
+        sweep_start(s);
+    }
+}
+
+static void sweep_node_add(void *ctx, const struct broker_node *n)
+{
+    struct sweep *s = ctx;
+    if (host_node_is_alive(s->request->mgmt->config.host, n->node_id) && s->nodes_count < 64) {
+        s->nodes = mem_realloc(s->nodes, (s->nodes_count + 1) * sizeof(*s->nodes));
+        s->nodes[s->nodes_count++] = (struct sweep_node){.node_id = n->node_id};
+    }
+}
+
+static void verb_grow_to_count(struct mgmt_request *r)
+{
+    const char *count = request_arg(r, 0);
+    struct broker_member_change what = {0};
+    bool only_even;
+    if (!parse_strategy(r, &only_even)) {
+        return;
+    }
+    char *end;
+    const long n = strtol(count, &end, 10);
+    if (end == count || *end != '\0' || n <= 0) {
+        mgmt_error(r, EXIT_USAGE, "Error (argument validation): \"node count '%s' must be greater than 0.\"", count);
+        return;
+    }
+    if (parse_how(r, &what.how)) {
+        struct sweep *s = mem_zalloc(sizeof(*s));
+        *s = (struct sweep){.request = r, .what = what, .only_even = only_even};
+        s->size_wanted = n < LIMIT_VOTERS ? (uint32_t)n : LIMIT_VOTERS;
+        broker_node_each(r->mgmt->broker, sweep_node_add, s);
+        sweep_start(s);
+    }
+}
+
+static void verb_shrink(struct mgmt_request *r)
+{
+    const struct broker_node *n = request_node(r, 0, false);
+    if (n) {
+        struct sweep *s = mem_zalloc(sizeof(*s));
+        *s = (struct sweep){.request = r, .what = {.is_removal = true, .node_id = n->node_id}};
+        sweep_start(s);
+    }
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "add_member",
+     .run = verb_add_member,
+     .usage = "QUEUE NODE [--membership promotable|voter|non_voter]",
+     .help = "Adds a replica of a quorum queue on NODE. A promotable replica starts to vote once it has "
+             "caught up; with voter the command waits for that.",
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+    {.name = "delete_member",
+     .run = verb_delete_member,
+     .usage = "QUEUE NODE",
+     .help = "Removes the replica of a quorum queue from NODE. The last replica cannot be removed.",
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+    {.name = "grow",
+     .run = verb_grow,
+     .usage = "NODE all|even [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream]"
+              " [--membership promotable|voter|non_voter] [--errors-only]",
+     .help = "Adds a replica on NODE to all matching quorum queues and streams, or to those with an even "
+             "number of replicas. --membership applies to quorum queues; with non_voter streams are left out.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 3600},
+    {.name = "grow_to_count",
+     .run = verb_grow_to_count,
+     .usage = "COUNT all|even [--vhost-pattern REGEX] [--queue-pattern REGEX]"
+              " [--membership promotable|voter|non_voter] [--errors-only]",
+     .help = "Adds replicas to matching quorum queues until each has COUNT.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 3600},
+    {.name = "shrink",
+     .run = verb_shrink,
+     .usage = "NODE [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream] [--errors-only]",
+     .help = "Removes the replicas of all matching quorum queues and streams from NODE.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 3600},
+};
+MGMT_SUBJECT(mgmt_member_ops, "Replicas", ops);

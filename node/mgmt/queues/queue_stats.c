@@ -1,0 +1,397 @@
+// SPDX-License-Identifier: Apache-2.0
+// A node answers "local_queue_stats" with records in base64, since JSON numbers would cost ten times as much.
+// A record is a sequence of varints: the group, a mask of enum queue_stat shifted left by one with the low
+// bit set by a leader, and one value for each bit of the mask. Values of zero are left out. The table keeps
+// the records as they came and decodes them on demand.
+#include "node/mgmt/queues/queue_stats.h"
+#include "node/base/mem.h"
+#include "node/base/reader.h"
+#include "node/broker/nodes.h"
+#include "node/broker/queues.h"
+#include "node/broker/vhosts.h"
+#include "node/mgmt/listing.h"
+#include <openssl/evp.h>
+#include <stdlib.h>
+
+enum {
+    ASK_TIMEOUT_MS = 1000,  // For one queue; an election takes less.
+    ASKS_AT_ONCE = 256,
+    FAILURES_MAX = 2 * ASKS_AT_ONCE,  // After so many timeouts in a row, the remaining queues are not asked.
+};
+
+// ---- Records ----
+
+static void put_varint(struct buf *out, uint64_t n)
+{
+    for (; n >= 0x80; n >>= 7) {
+        buf_u8(out, (uint8_t)(n | 0x80));
+    }
+    buf_u8(out, (uint8_t)n);
+}
+
+static uint64_t read_varint(struct reader *r)
+{
+    uint64_t n = 0;
+    for (unsigned shift = 0; shift < 64; shift += 7) {
+        const uint8_t byte = reader_u8(r);
+        n |= (uint64_t)(byte & 0x7f) << shift;
+        if (byte < 0x80) {
+            break;
+        }
+    }
+    return n;
+}
+
+static void put_record(struct buf *out, uint64_t group, bool is_leader, const uint64_t *values,
+                       uint64_t wanted)
+{
+    uint64_t mask = 0;
+    for (unsigned i = 0; i < QUEUE_STATS; i++) {
+        mask |= (uint64_t)(values[i] != 0) << i;
+    }
+    mask &= wanted;
+    put_varint(out, group);
+    put_varint(out, mask << 1 | is_leader);
+    for (; mask != 0; mask &= mask - 1) {
+        put_varint(out, values[__builtin_ctzll(mask)]);
+    }
+}
+
+// Adds the record's values to `values`, unless that is NULL. Returns whether it is a leader's.
+static bool read_record(struct reader *r, uint64_t *group, uint64_t *values)
+{
+    *group = read_varint(r);
+    const uint64_t head = read_varint(r);
+    for (uint64_t mask = head >> 1; mask != 0; mask &= mask - 1) {
+        const uint64_t value = read_varint(r);
+        if (values && __builtin_ctzll(mask) < QUEUE_STATS) {
+            values[__builtin_ctzll(mask)] += value;
+        }
+    }
+    return head & 1;
+}
+
+static void values_of_info(const struct queue_info *info, uint64_t *values)
+{
+    values[STAT_READY] = info->ready;
+    values[STAT_UNACKED] = info->unacked;
+    values[STAT_CONSUMERS] = info->consumers;
+    values[STAT_READY_BYTES] = info->ready_bytes;
+    values[STAT_UNACKED_BYTES] = info->unacked_bytes;
+    values[STAT_DELAYED] = info->delayed;
+    values[STAT_DEAD_LETTERS] = info->dead_letters;
+    memcpy(values + STAT_DROPPED, info->counters.dropped, sizeof(info->counters.dropped));
+    memcpy(values + STAT_DEAD_LETTERED, info->counters.dead_lettered, sizeof(info->counters.dead_lettered));
+}
+
+// ---- A node's own records ----
+
+struct local_stats {
+    struct mgmt_request *request;
+    struct queue_service *queues;  // Of the worker that is being visited.
+    uint64_t mask, group;
+    struct buf records;
+};
+
+static void add_led(void *ctx, void *owner)
+{
+    struct local_stats *l = ctx;
+    const uint64_t group = ((const struct broker_queue *)owner)->target->group;
+    struct queue_info info;
+    struct consensus_status s;
+    if (!queue_replica_info(l->queues, group, &info, &s)) {
+        return;
+    }
+    uint64_t values[QUEUE_STATS] = {
+        [STAT_TERM] = s.term,
+        [STAT_LAST_INDEX] = s.last,
+        [STAT_COMMIT_INDEX] = s.commit,
+        [STAT_APPLIED_INDEX] = s.applied,
+        [STAT_SNAPSHOT_INDEX] = s.snapshot,
+    };
+    for (uint32_t i = 0; i < s.config->count; i++) {
+        values[STAT_BEHIND] += s.config->members[i].node_id != s.leader_node && !(s.level_at >> i & 1);
+    }
+    values_of_info(&info, values);
+    put_record(&l->records, group, true, values, l->mask);
+}
+
+static void add_flow(void *ctx, const struct metrics_queue *q)
+{
+    struct local_stats *l = ctx;
+    uint64_t values[QUEUE_STATS] = {0};
+    for (size_t i = 0; i < METRICS_FLOW; i++) {
+        values[STAT_FLOW + i] = q->flow[i].total;
+        values[STAT_FLOW_RATE + i] = (uint64_t)(q->flow[i].rate * 1000);
+    }
+    put_record(&l->records, q->group, false, values, l->mask);
+}
+
+static void visit_worker(void *ctx, uint32_t worker)
+{
+    struct local_stats *l = ctx;
+    const struct mgmt_config *c = &l->request->mgmt->config;
+    l->queues = c->queues(c->ctx, worker);
+    const bool wants_flow = l->mask >> STAT_FLOW != 0;
+    metrics_sample(host_now(c->host_of(c->ctx, worker)));
+    if (l->group == 0) {
+        queue_leading_each(l->queues, UINT32_MAX, add_led, l);
+        if (wants_flow) {
+            metrics_queue_each(add_flow, l);
+        }
+        return;
+    }
+    if (queue_replica_leads(l->queues, l->group)) {
+        add_led(l, queue_replica_owner(l->queues, l->group));
+    }
+    if (wants_flow && metrics_queue_find(l->group)) {
+        add_flow(l, metrics_queue_find(l->group));
+    }
+}
+
+static void answer_local_stats(void *ctx)
+{
+    struct local_stats *l = ctx;
+    unsigned char *text = mem_alloc(l->records.len * 4 / 3 + 8);
+    const int n = EVP_EncodeBlock(text, l->records.ptr, (int)l->records.len);
+    mgmt_object(l->request,
+                json_pack("{s:o, s:I}", "records", json_stringn_nocheck((const char *)text, (size_t)n),
+                          "bytes", (json_int_t)l->records.len));
+    free(text);
+    buf_deinit(&l->records);
+    free(l);
+}
+
+static void local_queue_stats(struct mgmt_request *r)
+{
+    struct local_stats *l = mem_alloc(sizeof(*l));
+    *l = (struct local_stats){.request = r,
+                              .mask = strtoull(request_arg(r, 0), NULL, 10),
+                              .group = strtoull(request_arg(r, 1), NULL, 10)};
+    mgmt_visit_workers(r->mgmt, visit_worker, answer_local_stats, l);
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "local_queue_stats", .run = local_queue_stats, .usage = "MASK GROUP", .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_queue_stats_ops, NULL, ops);
+
+// ---- The table ----
+
+// Where one record lies. Those of one queue are chained.
+struct place {
+    size_t offset;
+    uint32_t node_id;
+    uint32_t previous;  // Position in `entries` plus one; 0 ends the chain.
+};
+
+struct queue_stats_table {
+    struct mgmt_request *request;
+    struct queue_stats_wanted wanted;
+    struct buf records, entries;
+    struct map last_entry;  // Group -> position in `entries` plus one.
+    json_t *missing;
+    struct buf unanswered;  // struct queue_target: the queues to ask one by one.
+    size_t next;
+    uint32_t asking, failures;
+    queue_stats_fn *done;
+    void *ctx;
+};
+
+static void index_records(struct queue_stats_table *t, size_t from, uint32_t node_id)
+{
+    struct reader r = reader_of(span_of(t->records.ptr + from, t->records.len - from));
+    while (reader_left(&r) > 0) {
+        struct place e = {.offset = t->records.len - reader_left(&r), .node_id = node_id};
+        uint64_t group;
+        read_record(&r, &group, NULL);
+        if (r.is_bad) {
+            return;
+        }
+        e.previous = (uint32_t)(uintptr_t)map_get(&t->last_entry, group);
+        buf_bytes(&t->entries, &e, sizeof(e));
+        map_put(&t->last_entry, group, (void *)(t->entries.len / sizeof(e)));
+    }
+}
+
+// While leadership moves, two nodes may answer as leader. The later term counts.
+void queue_stats_get(const struct queue_stats_table *t, uint64_t group, struct queue_stats *out)
+{
+    *out = (struct queue_stats){0};
+    const struct place *entries = (const struct place *)t->entries.ptr;
+    for (size_t at = (uintptr_t)map_get(&t->last_entry, group); at != 0; at = entries[at - 1].previous) {
+        const struct place *e = &entries[at - 1];
+        struct reader r = reader_of(span_of(t->records.ptr + e->offset, t->records.len - e->offset));
+        uint64_t values[QUEUE_STATS] = {0}, same_group;
+        if (!read_record(&r, &same_group, values)) {
+            for (size_t i = STAT_FLOW; i < QUEUE_STATS; i++) {
+                out->values[i] += values[i];
+            }
+        } else if (out->leader_node == 0 || values[STAT_TERM] > out->values[STAT_TERM]) {
+            memcpy(out->values, values, STAT_FLOW * sizeof(values[0]));
+            out->leader_node = e->node_id;
+        }
+    }
+}
+
+json_t *queue_stats_missing_nodes(const struct queue_stats_table *t)
+{
+    return t->missing;
+}
+
+void queue_stats_destroy(struct queue_stats_table *t)
+{
+    buf_deinit(&t->records);
+    buf_deinit(&t->entries);
+    buf_deinit(&t->unanswered);
+    map_deinit(&t->last_entry);
+    json_decref(t->missing);
+    free(t);
+}
+
+// ---- Collecting ----
+
+bool queue_has_majority_without(struct mgmt *c, const struct broker_queue *q, uint32_t node_id)
+{
+    uint32_t voters = 0, up = 0;
+    for (uint32_t i = 0; i < q->target->members_count; i++) {
+        if (!((q->joining | q->non_voters | q->filling | q->vacant) >> i & 1)) {
+            voters++;
+            up += q->target->members[i].node_id != node_id && node_is_up(c, q->target->members[i].node_id);
+        }
+    }
+    return up > voters / 2;
+}
+
+bool queue_has_majority_up(struct mgmt *c, const struct broker_queue *q)
+{
+    return queue_has_majority_without(c, q, 0);
+}
+
+struct question {
+    struct queue_stats_table *table;
+    uint64_t group;
+};
+
+static void ask_next(struct queue_stats_table *t);
+
+static void on_info(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    struct question *q = ctx;
+    struct queue_stats_table *t = q->table;
+    if (rc == RC_OK && info->leader_node != 0) {
+        uint64_t values[QUEUE_STATS] = {0};
+        values_of_info(info, values);
+        const size_t from = t->records.len;
+        put_record(&t->records, q->group, true, values, t->wanted.mask);
+        index_records(t, from, info->leader_node);
+    }
+    t->failures = rc == RC_OK ? 0 : t->failures + 1;
+    t->asking--;
+    free(q);
+    ask_next(t);
+}
+
+static void ask_next(struct queue_stats_table *t)
+{
+    const struct queue_target *targets = (const struct queue_target *)t->unanswered.ptr;
+    const size_t count = t->unanswered.len / sizeof(*targets);
+    const uint32_t left_ms = request_left_ms(t->request);
+    while (t->next < count && t->asking < ASKS_AT_ONCE && t->failures < FAILURES_MAX && left_ms > 0) {
+        struct question *q = mem_alloc(sizeof(*q));
+        *q = (struct question){t, targets[t->next].group};
+        t->asking++;
+        queue_info_get(t->request->mgmt->queues, &targets[t->next++],
+                       left_ms < ASK_TIMEOUT_MS ? left_ms : ASK_TIMEOUT_MS, on_info, q);
+    }
+    if (t->asking == 0) {
+        t->done(t->ctx, t);
+    }
+}
+
+static bool has_leader(const struct queue_stats_table *t, uint64_t group)
+{
+    const struct place *entries = (const struct place *)t->entries.ptr;
+    for (size_t at = (uintptr_t)map_get(&t->last_entry, group); at != 0; at = entries[at - 1].previous) {
+        const size_t offset = entries[at - 1].offset;
+        struct reader r = reader_of(span_of(t->records.ptr + offset, t->records.len - offset));
+        if (read_record(&r, &group, NULL)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void note_unanswered(void *ctx, const struct broker_queue *q)
+{
+    struct queue_stats_table *t = ctx;
+    const uint64_t group = q->target->group;
+    const bool can_be_known = !t->wanted.is_local || queue_type_traits(q->type)->has_driver;
+    if ((t->wanted.group == 0 || t->wanted.group == group) && can_be_known && !has_leader(t, group) &&
+        queue_has_majority_up(t->request->mgmt, q)) {
+        queue_target_copy((struct queue_target *)buf_extend(&t->unanswered, sizeof(struct queue_target)),
+                          q->target);
+    }
+}
+
+static void note_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    struct queue_stats_table *t = ctx;
+    if (request_covers_vhost(t->request, v, name)) {
+        broker_queue_each(v, note_unanswered, t);
+    }
+}
+
+static void on_all_nodes(void *ctx)
+{
+    struct queue_stats_table *t = ctx;
+    broker_vhost_each(t->request->mgmt->broker, note_vhost, t);
+    ask_next(t);
+}
+
+static void on_node(void *ctx, uint32_t node_id, json_t *answer)
+{
+    struct queue_stats_table *t = ctx;
+    json_t *object = json_object_get(answer, "object"), *text = json_object_get(object, "records");
+    if (!json_is_string(text)) {
+        if (json_integer_value(json_object_get(answer, "exit")) != EXIT_USAGE) {  // Not merely an older node.
+            json_array_append_new(t->missing, json_text(node_name_of(t->request->mgmt, node_id)));
+        }
+        return;
+    }
+    const size_t from = t->records.len;
+    buf_reserve(&t->records, json_string_length(text) + 1);
+    const int decoded = EVP_DecodeBlock(t->records.ptr + from, (const unsigned char *)json_string_value(text),
+                                        (int)json_string_length(text));
+    const json_int_t bytes = json_integer_value(json_object_get(object, "bytes"));
+    if (bytes > 0 && bytes <= decoded) {
+        t->records.len += (size_t)bytes;
+        index_records(t, from, node_id);
+    }
+}
+
+static void on_own_node(void *ctx, json_t *answer)
+{
+    struct queue_stats_table *t = ctx;
+    on_node(t, t->request->mgmt->config.node_id, answer);
+    json_decref(answer);
+    on_all_nodes(t);
+}
+
+void queue_stats_collect(struct mgmt_request *r, const struct queue_stats_wanted *wanted,
+                         queue_stats_fn *done, void *ctx)
+{
+    struct queue_stats_table *t = mem_alloc(sizeof(*t));
+    *t = (struct queue_stats_table){
+        .request = r, .wanted = *wanted, .missing = json_array(), .done = done, .ctx = ctx};
+    t->wanted.mask |= STAT_BITS(STAT_TERM, 1);
+    map_init_u64(&t->last_entry);
+    json_t *request = json_pack("{s:s, s:[o, o]}", "verb", "local_queue_stats", "args",
+                                json_sprintf("%llu", (unsigned long long)t->wanted.mask),
+                                json_sprintf("%llu", (unsigned long long)wanted->group));
+    if (wanted->is_local) {
+        mgmt_ask(r->mgmt, r->mgmt->config.node_id, request, 0, on_own_node, t);
+    } else {
+        mgmt_ask_all(r->mgmt, request, request_node_timeout_ms(r), on_node, on_all_nodes, t);
+    }
+}

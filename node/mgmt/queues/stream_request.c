@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/queues/stream_request.h"
+#include "node/protocol/stream/super_stream.h"
+
+struct stream_service *request_streams(struct mgmt_request *r)
+{
+    return r->mgmt->config.streams_of(r->mgmt->config.ctx, 0);
+}
+
+struct stream_server *request_stream_server(struct mgmt_request *r)
+{
+    return r->mgmt->config.stream_server_of(r->mgmt->config.ctx, 0);
+}
+
+uint64_t request_stream(struct mgmt_request *r, const char *name)
+{
+    struct broker_vhost *v = request_vhost(r);
+    if (!v) {
+        return 0;
+    }
+    const uint64_t stream = stream_id_find(v, span_str(name));
+    const struct broker_queue *q = broker_queue_find(v, span_str(name));
+    if (!q) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "stream '%s' was not found in virtual host '%s'", name,
+                  request_option(r, "vhost", "/"));
+    } else if (stream == 0) {
+        mgmt_fail(r, RC_INVALID, EXIT_UNAVAILABLE, "'%s' is a %s queue, not a stream", name,
+                  queue_type_name(q->type));
+    }
+    return stream;
+}
+
+void mgmt_stream_done(void *ctx, enum rc rc, const char *text)
+{
+    if (rc == RC_OK || rc == RC_EXISTS) {
+        mgmt_ok(ctx, NULL);
+        return;
+    }
+    const int exit_code = rc == RC_NO_QUORUM || rc == RC_TIMEOUT ? EXIT_TEMPFAIL
+                          : rc == RC_NOT_FOUND                   ? EXIT_DATAERR
+                                                                 : EXIT_UNAVAILABLE;
+    mgmt_fail(ctx, rc, exit_code, "%s", text);
+}
+
+void mgmt_stream_unavailable(struct mgmt_request *r, enum rc rc)
+{
+    mgmt_error(r, EXIT_UNAVAILABLE,
+               rc == RC_NOT_FOUND ? "The stream does not exist" : "The stream is not available");
+}

@@ -1,0 +1,264 @@
+// SPDX-License-Identifier: Apache-2.0
+// The verbs of rabbitmq-streams that concern one stream: its replicas and what it tracks for clients.
+#include "node/base/mem.h"
+#include "node/mgmt/queues/stream_request.h"
+#include <stdlib.h>
+
+// ---- replicas ----
+
+// Returns 0 after answering if there is no such node.
+static uint32_t request_node_id(struct mgmt_request *r, const char *name)
+{
+    const struct broker_node *node = broker_node_find(r->mgmt->broker, span_str(name));
+    if (!node) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Error: node %s is not a member of the cluster", name);
+    }
+    return node ? node->node_id : 0;
+}
+
+static void verb_add_replica(struct mgmt_request *r)
+{
+    const uint64_t stream = request_stream(r, request_arg(r, 0));
+    const uint32_t node = stream ? request_node_id(r, request_arg(r, 1)) : 0;
+    if (node) {
+        stream_add_replica(request_streams(r), stream, node, mgmt_stream_done, r);
+    }
+}
+
+static void verb_delete_replica(struct mgmt_request *r)
+{
+    const uint64_t stream = request_stream(r, request_arg(r, 0));
+    const uint32_t node = stream ? request_node_id(r, request_arg(r, 1)) : 0;
+    if (node) {
+        stream_delete_replica(request_streams(r), stream, node, mgmt_stream_done, r);
+    }
+}
+
+static void verb_restart_stream(struct mgmt_request *r)
+{
+    const uint64_t stream = request_stream(r, request_arg(r, 0));
+    if (stream == 0) {
+        return;
+    }
+    const char *preferred = request_option(r, "preferred-leader-node", NULL);
+    const uint32_t node = preferred ? request_node_id(r, preferred) : 0;
+    if (node || !preferred) {
+        stream_restart(request_streams(r), stream, node, mgmt_stream_done, r);
+    }
+}
+
+// ---- tracking ----
+
+// Each row is the kind, which is "offset" or `sequence_label`, the reference and the value.
+static json_t *tracking_rows(const struct stream_tracked *items, uint32_t count, bool has_offsets,
+                             const char *sequence_label)
+{
+    json_t *rows = json_array();
+    for (uint32_t i = 0; i < count; i++) {
+        if (items[i].is_offset ? has_offsets : sequence_label != NULL) {
+            json_array_append_new(rows, json_pack("[s, o, I]", items[i].is_offset ? "offset" : sequence_label,
+                                                  json_span(items[i].reference), (json_int_t)items[i].value));
+        }
+    }
+    return rows;
+}
+
+static void on_status_tracking(void *ctx, enum rc rc, const struct stream_tracked *items, uint32_t count)
+{
+    if (rc != RC_OK) {
+        mgmt_stream_unavailable(ctx, rc);
+        return;
+    }
+    mgmt_list(ctx, "", json_pack("[s, s, s]", "type", "reference", "value"),
+              tracking_rows(items, count, true, "sequence"));
+}
+
+static void on_listed_tracking(void *ctx, enum rc rc, const struct stream_tracked *items, uint32_t count)
+{
+    struct mgmt_request *r = ctx;
+    if (rc != RC_OK) {
+        mgmt_stream_unavailable(r, rc);
+        return;
+    }
+    mgmt_list(
+        r, "", json_pack("[s, s, s]", "type", "name", "tracking_value"),
+        tracking_rows(items, count, !request_flag(r, "writer"), request_flag(r, "offset") ? NULL : "writer"));
+}
+
+static void verb_list_stream_tracking(struct mgmt_request *r)
+{
+    if (request_flag(r, "all") + request_flag(r, "offset") + request_flag(r, "writer") > 1) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Specify only one of --all, --offset, --writer.");
+        return;
+    }
+    const uint64_t stream = request_stream(r, request_arg(r, 0));
+    if (stream) {
+        stream_query_tracking(request_streams(r), stream, on_listed_tracking, r);
+    }
+}
+
+static void on_offset_reset(void *ctx, enum rc rc, bool is_known, uint64_t offset)
+{
+    (void)is_known;
+    if (rc != RC_OK) {
+        mgmt_stream_done(ctx, rc, "the stream has no leader");
+    } else if (offset != 0) {
+        mgmt_fail(ctx, RC_CONFLICT, EXIT_SOFTWARE,
+                  "A consumer has stored another offset; stop it and try again");
+    } else {
+        mgmt_ok(ctx, "Done");
+    }
+}
+
+static void on_offset_found(void *ctx, enum rc rc, bool is_known, uint64_t offset)
+{
+    (void)offset;
+    struct mgmt_request *r = ctx;
+    if (rc != RC_OK) {
+        mgmt_stream_unavailable(r, rc);
+        return;
+    }
+    if (!is_known) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_SOFTWARE,
+                  "There is no stored offset for this reference, no need to reset");
+        return;
+    }
+    const uint64_t stream = request_stream(r, request_option(r, "stream", ""));
+    if (stream) {
+        const struct span reference = span_str(request_option(r, "reference", ""));
+        stream_store_offset(request_streams(r), stream, reference, 0);
+        stream_query_offset(request_streams(r), stream, reference, on_offset_reset, r);
+    }
+}
+
+static void verb_reset_offset(struct mgmt_request *r)
+{
+    const struct span reference = span_str(request_option(r, "reference", ""));
+    if (reference.len > STREAM_REFERENCE_MAX) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "The reference is too long");
+        return;
+    }
+    const uint64_t stream = request_stream(r, request_option(r, "stream", ""));
+    if (stream) {
+        stream_query_offset(request_streams(r), stream, reference, on_offset_found, r);
+    }
+}
+
+// ---- stream_status ----
+
+struct status;
+
+struct replica_status {
+    struct status *status;
+    uint32_t node;
+    enum rc rc;
+    struct stream_stats stats;
+};
+
+struct status {
+    struct mgmt_request *request;
+    uint32_t count, pending;
+    struct replica_status replicas[LIMIT_VOTERS];
+};
+
+// A replica that did not answer has no figures, rather than zeros.
+static json_t *status_row(struct mgmt *mgmt, const struct replica_status *replica)
+{
+    const char *node = node_name_of(mgmt, replica->node);
+    const struct stream_stats *s = &replica->stats;
+    if (replica->rc != RC_OK) {
+        return json_pack("[s, s, s, s, s, s, s, s, s]", "down", node, "", "", "", "", "", "", "");
+    }
+    return json_pack("[s, s, I, I, I, I, I, I, I]", s->is_leader ? "writer" : "replica", node,
+                     (json_int_t)s->epoch, (json_int_t)s->written_end - 1, (json_int_t)s->committed_end - 1,
+                     (json_int_t)s->committed_chunk_id, (json_int_t)s->first_offset, (json_int_t)s->readers,
+                     (json_int_t)s->segments);
+}
+
+static void on_replica_stats(void *ctx, enum rc rc, const struct stream_stats *stats)
+{
+    struct replica_status *replica = ctx;
+    struct status *status = replica->status;
+    replica->rc = rc;
+    replica->stats = *stats;
+    if (--status->pending > 0) {
+        return;
+    }
+    json_t *rows = json_array();
+    for (uint32_t i = 0; i < status->count; i++) {
+        json_array_append_new(rows, status_row(status->request->mgmt, &status->replicas[i]));
+    }
+    mgmt_list(status->request, "",
+              json_pack("[s, s, s, s, s, s, s, s, s]", "role", "node", "epoch", "offset", "committed_offset",
+                        "committed_chunk_id", "first_offset", "readers", "segments"),
+              rows);
+    free(status);
+}
+
+static void verb_stream_status(struct mgmt_request *r)
+{
+    const uint64_t stream = request_stream(r, request_arg(r, 0));
+    if (stream == 0) {
+        return;
+    }
+    struct stream_topology topology;
+    if (request_flag(r, "tracking")) {
+        stream_query_tracking(request_streams(r), stream, on_status_tracking, r);
+    } else if (!stream_topology(request_streams(r), stream, &topology) || topology.members_count == 0) {
+        mgmt_stream_unavailable(r, RC_NO_QUORUM);
+    } else {
+        struct status *status = mem_alloc(sizeof(*status));
+        *status =
+            (struct status){.request = r, .count = topology.members_count, .pending = topology.members_count};
+        for (uint32_t i = 0; i < status->count; i++) {
+            status->replicas[i] = (struct replica_status){.status = status, .node = topology.member_nodes[i]};
+            const uint32_t timeout_ms = topology.is_online[i] ? request_node_timeout_ms(r) : 1;
+            stream_query_stats(request_streams(r), stream, topology.member_nodes[i], timeout_ms,
+                               on_replica_stats, &status->replicas[i]);
+        }
+    }
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "stream_status",
+     .run = verb_stream_status,
+     .usage = "STREAM [--tracking]",
+     .help = "Shows the role and offsets of each replica of a stream. With --tracking it shows the stored "
+             "offsets and publisher sequences instead.",
+     .banner = "Status of stream {0} on node {node} ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "add_replica",
+     .run = verb_add_replica,
+     .usage = "STREAM NODE",
+     .help = "Adds a replica of a stream on NODE. It counts towards the majority once it has caught up.",
+     .banner = "Adding a replica for stream {0} on node {1}...",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "delete_replica",
+     .run = verb_delete_replica,
+     .usage = "STREAM NODE",
+     .help = "Removes the replica of a stream from NODE. The last replica cannot be removed.",
+     .banner = "Removing a replica of queue {0} on node {1}...",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "restart_stream",
+     .run = verb_restart_stream,
+     .usage = "STREAM [--preferred-leader-node NODE]",
+     .help = "Elects a stream's leader anew. Clients stay connected.",
+     .banner = "Restarting stream {0}...",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "list_stream_tracking",
+     .run = verb_list_stream_tracking,
+     .usage = "STREAM [--all] [--offset] [--writer]",
+     .help = "Lists the offsets that consumers have stored in a stream, and the last publishing id of each "
+             "named publisher.",
+     .banner = "Listing tracking information for stream {0} ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "reset_offset",
+     .run = verb_reset_offset,
+     .usage = "--stream STREAM --reference NAME",
+     .help = "Sets the offset that a consumer has stored in a stream to 0.",
+     .banner = "Resetting stored offset ...",
+     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+};
+MGMT_SUBJECT(mgmt_stream_ops, "Streams", ops);

@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: Apache-2.0
+// add_super_stream and delete_super_stream.
+#include "node/alarm/limits.h"
+#include "node/base/mem.h"
+#include "node/mgmt/parse.h"
+#include "node/mgmt/queues/stream_request.h"
+#include "node/protocol/stream/super_stream.h"
+#include <ctype.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { DAY_S = 86400, DURATION_NUMBER_MAX = 1000000000 };
+
+// ---- options ----
+
+// Reads an ISO 8601 duration such as P5DT8H. As in RabbitMQ, a year has 365 days and a month 30. Returns 0 if
+// the text is none.
+static uint64_t duration_s(const char *text)
+{
+    static const char UNITS[] = "YMDTHMS";
+    static const uint64_t SECONDS[] = {365 * DAY_S, 30 * DAY_S, DAY_S, 0, 3600, 60, 1};
+    if (*text++ != 'P') {
+        return 0;
+    }
+    uint64_t total = 0;
+    for (size_t i = 0; UNITS[i] != '\0' && *text != '\0'; i++) {
+        char *end = NULL;
+        const uint64_t number = isdigit((unsigned char)*text) ? strtoull(text, &end, 10) : 0;
+        if (UNITS[i] == 'T' && *text++ != 'T') {
+            return 0;
+        }
+        if (UNITS[i] != 'T' && end && *end == UNITS[i] && number <= DURATION_NUMBER_MAX) {
+            total += number * SECONDS[i];
+            text = end + 1;
+        }
+    }
+    return *text == '\0' ? total : 0;
+}
+
+static bool put_size(struct mgmt_request *r, const char *option, const char *argument, struct buf *table)
+{
+    const char *text = request_option(r, option, NULL);
+    uint64_t bytes;
+    if (text && (!size_parse(text, &bytes) || bytes > INT64_MAX)) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Invalid value for --%s, valid example values: 100gb, 50mb",
+                  option);
+        return false;
+    }
+    if (text) {
+        table_put_i64(table, argument, (int64_t)bytes);
+    }
+    return true;
+}
+
+// Returns false after answering if an option is not valid.
+static bool put_arguments(struct mgmt_request *r, struct buf *table)
+{
+    table_put_text(table, "x-queue-type", "stream");
+    const char *age = request_option(r, "max-age", NULL);
+    if (age && duration_s(age) == 0) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE,
+                  "Invalid value for --max-age, expected an ISO 8601 duration such as P5DT8H");
+        return false;
+    }
+    if (age) {
+        char text[32];
+        snprintf(text, sizeof(text), "%" PRIu64 "s", duration_s(age));
+        table_put_text(table, "x-max-age", text);
+    }
+    const char *size = request_option(r, "initial-cluster-size", NULL);
+    uint64_t replicas = 0;
+    if (size && (!mgmt_parse_number(size, INT32_MAX, &replicas) || replicas == 0)) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE,
+                  "Invalid value for --initial-cluster-size, the value must be positive.");
+        return false;
+    }
+    if (size) {
+        table_put_i64(table, "x-initial-cluster-size", (int64_t)replicas);
+    }
+    const char *locator = request_option(r, "leader-locator", NULL);
+    if (locator) {
+        table_put_text(table, "x-queue-leader-locator", locator);
+    }
+    return put_size(r, "max-length-bytes", "x-max-length-bytes", table) &&
+           put_size(r, "stream-max-segment-size-bytes", "x-stream-max-segment-size-bytes", table);
+}
+
+// Appends the binding keys, separated by commas. Returns false after answering if the options are not valid.
+static bool put_keys(struct mgmt_request *r, uint32_t partitions_max, struct buf *keys)
+{
+    const char *listed = request_option(r, "binding-keys", request_option(r, "routing-keys", NULL));
+    if (listed && request_option(r, "partitions", NULL)) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Specify --partitions or --binding-keys, not both.");
+        return false;
+    }
+    if (listed) {
+        buf_span_bytes(keys, span_str(listed));
+        return true;
+    }
+    const uint32_t most = partitions_max < UINT16_MAX ? partitions_max : UINT16_MAX;
+    uint64_t count;
+    if (!mgmt_parse_number(request_option(r, "partitions", "3"), most, &count) || count == 0) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "The partition number must be between 1 and %u", most);
+        return false;
+    }
+    for (uint64_t i = 0; i < count; i++) {
+        buf_printf(keys, "%" PRIu64 ",", i);
+    }
+    return true;
+}
+
+// Appends a struct super_stream_partition for each key. Its stream is named NAME-KEY, in memory of its own.
+static void put_partitions(const char *name, char *keys, struct buf *partitions)
+{
+    char *rest;
+    for (char *key = strtok_r(keys, ",", &rest); key; key = strtok_r(NULL, ",", &rest)) {
+        struct span trimmed = span_str(key + strspn(key, " "));
+        while (trimmed.len > 0 && trimmed.ptr[trimmed.len - 1] == ' ') {
+            trimmed.len--;
+        }
+        if (trimmed.len > 0) {
+            struct buf stream = {0};
+            buf_printf(&stream, "%s-", name);
+            buf_span_bytes(&stream, trimmed);
+            const struct super_stream_partition partition = {buf_span(&stream), trimmed};
+            buf_bytes(partitions, &partition, sizeof(partition));
+        }
+    }
+}
+
+// ---- the verbs ----
+
+static void answer(struct mgmt_request *r, const struct broker_result *result, const char *outcome)
+{
+    if (result->rc != RC_OK) {
+        mgmt_broker_done(r, result);
+        return;
+    }
+    char text[320];
+    snprintf(text, sizeof(text), "Super stream %s has been %s", request_arg(r, 0), outcome);
+    mgmt_ok(r, text);
+}
+
+static void on_created(void *ctx, const struct broker_result *result)
+{
+    answer(ctx, result, "created");
+}
+
+static void on_deleted(void *ctx, const struct broker_result *result)
+{
+    answer(ctx, result, "deleted");
+}
+
+static struct super_stream_request super_stream_request_of(struct mgmt_request *r)
+{
+    return (struct super_stream_request){.vhost = span_str(request_option(r, "vhost", "/")),
+                                         .user = request_user(r),
+                                         .name = span_str(request_arg(r, 0)),
+                                         .partitions_max =
+                                             stream_server_partitions_max(request_stream_server(r))};
+}
+
+static void verb_add_super_stream(struct mgmt_request *r)
+{
+    struct super_stream_request request = super_stream_request_of(r);
+    struct buf arguments = {0}, keys = {0}, partitions = {0};
+    if (put_arguments(r, &arguments) && put_keys(r, request.partitions_max, &keys)) {
+        buf_u8(&keys, '\0');
+        put_partitions(request_arg(r, 0), (char *)keys.ptr, &partitions);
+        request.arguments = buf_span(&arguments);
+        request.partitions = (const struct super_stream_partition *)partitions.ptr;
+        request.partitions_count = (uint32_t)(partitions.len / sizeof(*request.partitions));
+        struct broker_result refusal;
+        if (!super_stream_create(r->mgmt->broker, &request, &refusal, on_created, r)) {
+            mgmt_broker_done(r, &refusal);
+        }
+    }
+    for (uint32_t i = 0; i < request.partitions_count; i++) {
+        free((void *)request.partitions[i].stream.ptr);
+    }
+    buf_deinit(&arguments);
+    buf_deinit(&keys);
+    buf_deinit(&partitions);
+}
+
+static void verb_delete_super_stream(struct mgmt_request *r)
+{
+    const struct super_stream_request request = super_stream_request_of(r);
+    struct broker_result refusal;
+    if (!super_stream_delete(r->mgmt->broker, &request, &refusal, on_deleted, r)) {
+        mgmt_broker_done(r, &refusal);
+    }
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "add_super_stream",
+     .run = verb_add_super_stream,
+     .usage = "NAME [--partitions N] [--binding-keys KEYS] [--routing-keys KEYS] [--max-length-bytes SIZE]"
+              " [--max-age DURATION] [--stream-max-segment-size-bytes SIZE]"
+              " [--leader-locator client-local|balanced] [--initial-cluster-size N]",
+     .help =
+         "Creates a super stream with three partitions, with N, or with one for each of the comma-separated "
+         "KEYS. DURATION has the form of ISO 8601, such as P7D. --routing-keys is the older name of "
+         "--binding-keys.",
+     .banner = "Adding a super stream...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA,
+     .timeout_s = 60},
+    {.name = "delete_super_stream",
+     .run = verb_delete_super_stream,
+     .usage = "NAME",
+     .help = "Deletes a super stream's exchange and all its partitions, with their messages.",
+     .banner = "Deleting a super stream...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA,
+     .timeout_s = 60},
+};
+MGMT_SUBJECT(mgmt_super_stream_ops, "Streams", ops);

@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: Apache-2.0
+// Lists of exchanges and bindings. If message_stats is wanted, every node is first asked what its clients have
+// published, and the sums become the request's "context": {vhost: {exchange: [in, out, in rate, out rate]}}.
+#include "node/base/mem.h"
+#include "node/broker/policies.h"
+#include "node/mgmt/topology/binding_key.h"
+#include "node/mgmt/listing.h"
+#include "node/mgmt/parse.h"
+#include "node/mgmt/queues/queue_columns.h"
+#include <stdlib.h>
+
+enum { SUM_IN, SUM_OUT, SUM_IN_RATE, SUM_OUT_RATE, SUMS };
+
+// ---- counters ------------------------------------------------------------------------------------------------------
+
+static json_t *member_of(json_t *object, struct span key)
+{
+    return json_object_getn(object, key.len > 0 ? (const char *)key.ptr : "", key.len);
+}
+
+// Takes `values`.
+static void add_sums(json_t *all, struct span vhost, struct span name, json_t *values)
+{
+    if (!member_of(all, vhost)) {
+        json_object_setn_new(all, (const char *)vhost.ptr, vhost.len, json_object());
+    }
+    json_t *before = member_of(member_of(all, vhost), name);
+    for (size_t i = 0; i < SUMS; i++) {
+        json_array_set_new(values, i,
+                           json_real(json_number_value(json_array_get(values, i)) + json_number_value(json_array_get(before, i))));
+    }
+    if (memchr(name.ptr, '\0', name.len)) {
+        json_decref(values);  // Such a key would make the whole answer unreadable for the asking node.
+    } else {
+        json_object_setn_new(member_of(all, vhost), (const char *)name.ptr, name.len, values);
+    }
+}
+
+static void add_counters(void *ctx, const struct metrics_exchange *x)
+{
+    add_sums(ctx, x->vhost, x->name,
+             json_pack("[f, f, f, f]", (double)x->publish_in.total, (double)x->publish_out.total, (double)x->publish_in.rate,
+                       (double)x->publish_out.rate));
+}
+
+struct local_counters {
+    struct mgmt_request *request;
+    json_t *sums;
+};
+
+static void visit_worker(void *ctx, uint32_t worker)
+{
+    struct local_counters *l = ctx;
+    const struct mgmt_config *c = &l->request->mgmt->config;
+    metrics_sample(host_now(c->host_of(c->ctx, worker)));
+    metrics_exchange_each(add_counters, l->sums);
+}
+
+static void answer_counters(void *ctx)
+{
+    struct local_counters *l = ctx;
+    mgmt_object(l->request, l->sums);
+    free(l);
+}
+
+static void local_exchange_stats(struct mgmt_request *r)
+{
+    struct local_counters *l = mem_alloc(sizeof(*l));
+    *l = (struct local_counters){r, json_object()};
+    mgmt_visit_workers(r->mgmt, visit_worker, answer_counters, l);
+}
+
+static void on_node_counters(void *ctx, uint32_t node_id, json_t *answer)
+{
+    (void)node_id;
+    struct mgmt_request *r = ctx;
+    const char *vhost, *name;
+    json_t *exchanges, *values;
+    json_object_foreach(json_object_get(answer, "object"), vhost, exchanges)
+    {
+        json_object_foreach(exchanges, name, values)
+        {
+            add_sums(json_object_get(r->request, "context"), span_str(vhost), span_str(name), json_incref(values));
+        }
+    }
+}
+
+static void run_listing(void *ctx)
+{
+    mgmt_listing_run(ctx);
+}
+
+static void list_exchanges(struct mgmt_request *r)
+{
+    json_t *columns = mgmt_parse_columns(r->op, r->request);
+    const bool wants_stats = mgmt_rows_wants(&(struct mgmt_rows){.columns = columns}, "message_stats");
+    json_decref(columns);
+    if (!wants_stats) {
+        mgmt_listing_run(r);
+        return;
+    }
+    json_object_set_new(r->request, "context", json_object());
+    mgmt_ask_all(r->mgmt, json_pack("{s:s}", "verb", "local_exchange_stats"), request_node_timeout_ms(r), on_node_counters,
+                 run_listing, r);
+}
+
+// ---- rows ----------------------------------------------------------------------------------------------------------
+
+struct vhost_rows {
+    struct mgmt_rows *out;
+    struct span vhost;
+};
+
+static json_t *message_stats(const struct vhost_rows *t, struct span name)
+{
+    json_t *sums = member_of(member_of(json_object_get(t->out->request->request, "context"), t->vhost), name);
+    json_t *stats = json_object();
+    message_stats_add(stats, "publish_in", (uint64_t)json_number_value(json_array_get(sums, SUM_IN)),
+                      json_number_value(json_array_get(sums, SUM_IN_RATE)));
+    message_stats_add(stats, "publish_out", (uint64_t)json_number_value(json_array_get(sums, SUM_OUT)),
+                      json_number_value(json_array_get(sums, SUM_OUT_RATE)));
+    return stats;
+}
+
+static void add_exchange(void *ctx, const struct broker_exchange *x)
+{
+    struct vhost_rows *t = ctx;
+    const struct broker_policy *policy = broker_exchange_policy(x);
+    mgmt_rows_add(t->out, json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o, s:s*, s:o}", "name", json_span(x->name), "vhost",
+                                    json_span(t->vhost), "type", broker_exchange_type_name(x), "durable", x->is_durable,
+                                    "auto_delete", x->is_auto_delete, "internal", x->is_internal, "arguments",
+                                    mgmt_rows_table(t->out, x->arguments), "policy", policy ? policy->name : NULL,
+                                    "message_stats", message_stats(t, x->name)));
+}
+
+static void exchange_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    broker_exchange_each(v, add_exchange, &(struct vhost_rows){out, name});
+}
+
+// The HTTP API and rabbitmqctl have different names for the same columns.
+static void add_binding(void *ctx, const struct broker_binding *b)
+{
+    struct vhost_rows *t = ctx;
+    json_t *source = json_span(b->source), *destination = json_span(b->destination);
+    const char *kind = b->to_queue ? "queue" : "exchange";
+    struct buf key = {0};
+    binding_key_put(&key, b->key, b->arguments);
+    mgmt_rows_add(t->out, json_pack("{s:O, s:o, s:s, s:O, s:o, s:s, s:s, s:o, s:o, s:o, s:o}", "source",
+                                    source, "source_name", source, "source_kind", "exchange", "destination",
+                                    destination, "destination_name", destination, "destination_kind", kind,
+                                    "destination_type", kind, "routing_key", json_span(b->key), "arguments",
+                                    mgmt_rows_table(t->out, b->arguments), "vhost", json_span(t->vhost),
+                                    "properties_key", json_span(buf_span(&key))));
+    buf_deinit(&key);
+}
+
+static void binding_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    broker_binding_each(v, add_binding, &(struct vhost_rows){out, name});
+}
+
+#define BINDING_COLUMNS "source_name source_kind destination_name destination_kind routing_key arguments"
+static const struct mgmt_listing exchanges = {.columns = "name type durable auto_delete internal arguments policy vhost message_stats",
+                                              .defaults = "name type",
+                                              .vhost_rows = exchange_rows};
+static const struct mgmt_listing bindings = {.columns = BINDING_COLUMNS
+                                             " vhost source destination destination_type properties_key",
+                                             .defaults = BINDING_COLUMNS,
+                                             .vhost_rows = binding_rows};
+
+static const struct mgmt_op ops[] = {
+    {.name = "list_exchanges",
+     .run = list_exchanges,
+     .listing = &exchanges,
+     .usage = "[COLUMN...] [--global]",
+     .help = "Lists the exchanges of a vhost, or with --global of all vhosts.",
+     .banner = "Listing exchanges for vhost {vhost} ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "list_bindings",
+     .listing = &bindings,
+     .usage = "[COLUMN...] [--global]",
+     .help = "Lists the bindings of a vhost, or with --global of all vhosts.",
+     .banner = "Listing bindings for vhost {vhost} ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "local_exchange_stats", .run = local_exchange_stats, .flags = MGMT_INTERNAL},
+};
+MGMT_SUBJECT(mgmt_exchange_ops, "Exchanges", ops);

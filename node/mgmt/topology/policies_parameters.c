@@ -1,0 +1,292 @@
+// SPDX-License-Identifier: Apache-2.0
+// Verbs about policies, operator policies, runtime parameters and global parameters.
+#include "node/broker/parameters.h"
+#include "node/mgmt/definitions/entry_request.h"
+
+// rabbitmqctl ends with 69 for a wrong or missing policy or parameter.
+static void put(struct mgmt_request *r, entry_put_fn *how, json_t *entry)
+{
+    request_put_entry(r, how, entry, PUT_ANY, EXIT_UNAVAILABLE, mgmt_broker_done);
+}
+
+static void on_cleared(void *ctx, const struct broker_result *result)
+{
+    if (result->rc == RC_NOT_FOUND) {
+        mgmt_fail(ctx, RC_NOT_FOUND, EXIT_UNAVAILABLE, "%s", result->text);
+    } else {
+        mgmt_broker_done(ctx, result);
+    }
+}
+
+// ---- policies ----
+
+static void put_policy(struct mgmt_request *r, entry_put_fn *how)
+{
+    json_t *definition = request_json_arg(r, 2);
+    if (definition) {
+        put(r, how,
+            json_pack("{s:s, s:s, s:s, s:o, s:s*, s:s*}", "vhost", request_vhost_name(r), "name",
+                      request_arg(r, 0), "pattern", request_arg(r, 1), "definition", definition, "priority",
+                      request_option(r, "priority", NULL), "apply-to", request_option(r, "apply-to", NULL)));
+    }
+}
+
+static void set_policy(struct mgmt_request *r)
+{
+    put_policy(r, entry_put_policy);
+}
+
+static void set_operator_policy(struct mgmt_request *r)
+{
+    put_policy(r, entry_put_operator_policy);
+}
+
+static void clear_policy(struct mgmt_request *r)
+{
+    broker_policy_delete(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0), false, on_cleared, r);
+}
+
+static void clear_operator_policy(struct mgmt_request *r)
+{
+    broker_policy_delete(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0), true, on_cleared, r);
+}
+
+struct policy_rows {
+    struct mgmt_rows *out;
+    struct broker_vhost *vhost;
+};
+
+static void add_policy_row(void *ctx, const struct broker_policy *p)
+{
+    const struct policy_rows *rows = ctx;
+    mgmt_rows_add_with_json(rows->out, entry_of_policy(broker_vhost_info(rows->vhost)->name, p),
+                            "definition");
+}
+
+static void policy_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_policy_each(v, false, add_policy_row, &(struct policy_rows){out, v});
+}
+
+static void operator_policy_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    broker_policy_each(v, true, add_policy_row, &(struct policy_rows){out, v});
+}
+
+// Finds the queue or the exchange that the request names.
+static bool find_object(struct mgmt_request *r, struct broker_vhost *v, const struct broker_queue **q,
+                        const struct broker_exchange **x)
+{
+    const char *type = request_option(r, "object-type", "queue");
+    const struct span name = span_str(request_arg(r, 0));
+    *q = strcmp(type, "queue") == 0 ? broker_queue_find(v, name) : NULL;
+    *x = strcmp(type, "exchange") == 0 ? broker_exchange_find(v, name) : NULL;
+    return *q || *x;
+}
+
+static void matching_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    const struct broker_queue *q;
+    const struct broker_exchange *x;
+    if (find_object(out->request, v, &q, &x)) {
+        broker_policy_each_matching(v, q, x, add_policy_row, &(struct policy_rows){out, v});
+    }
+}
+
+static void list_policies_that_match(struct mgmt_request *r)
+{
+    const char *type = request_option(r, "object-type", "queue");
+    const struct broker_queue *q;
+    const struct broker_exchange *x;
+    struct broker_vhost *v = request_vhost(r);
+    if (!v) {
+        return;
+    }
+    if (strcmp(type, "queue") != 0 && strcmp(type, "exchange") != 0) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--object-type is queue or exchange, not '%s'", type);
+    } else if (!find_object(r, v, &q, &x)) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "no %s '%s' in vhost '%s'", type, request_arg(r, 0),
+                  request_vhost_name(r));
+    } else {
+        mgmt_listing_run(r);
+    }
+}
+
+// ---- parameters ----
+
+static void set_parameter(struct mgmt_request *r)
+{
+    json_t *value =
+        request_may_change_component(r, span_str(request_arg(r, 0))) ? request_json_arg(r, 2) : NULL;
+    if (value) {
+        put(r, entry_put_parameter,
+            json_pack("{s:s, s:s, s:s, s:o}", "vhost", request_vhost_name(r), "component", request_arg(r, 0),
+                      "name", request_arg(r, 1), "value", value));
+    }
+}
+
+static void clear_parameter(struct mgmt_request *r)
+{
+    if (request_may_change_component(r, span_str(request_arg(r, 0))) &&
+        !entry_delete_parameter(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0), request_arg(r, 1),
+                                on_cleared, r)) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_UNAVAILABLE, "Parameter does not exist");
+    }
+}
+
+static void set_global_parameter(struct mgmt_request *r)
+{
+    json_t *value = request_json_arg(r, 1);
+    if (value) {
+        put(r, entry_put_global_parameter,
+            json_pack("{s:s, s:o}", "name", request_arg(r, 0), "value", value));
+    }
+}
+
+static void set_cluster_name(struct mgmt_request *r)
+{
+    put(r, entry_put_global_parameter,
+        json_pack("{s:s, s:s}", "name", "cluster_name", "value", request_arg(r, 0)));
+}
+
+static void clear_global_parameter(struct mgmt_request *r)
+{
+    broker_parameter_put(r->mgmt->broker, request_arg(r, 0), NULL, on_cleared, r);
+}
+
+// Takes the array.
+static void add_parameter_rows(struct mgmt_rows *out, json_t *parameters)
+{
+    for (size_t i = 0; i < json_array_size(parameters); i++) {
+        mgmt_rows_add_with_json(out, json_incref(json_array_get(parameters, i)), "value");
+    }
+    json_decref(parameters);
+}
+
+static void parameter_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    json_t *parameters = json_array();
+    entry_add_parameters(parameters, v);
+    add_parameter_rows(out, parameters);
+}
+
+static void global_parameter_rows(struct mgmt_rows *out)
+{
+    add_parameter_rows(out, entry_global_parameters(out->request->mgmt->broker));
+}
+
+#define POLICY_COLUMNS "vhost name pattern apply-to definition priority"
+#define POLICY_USAGE "NAME PATTERN JSON [--priority N] [--apply-to KIND]"
+static const struct mgmt_listing policies = {.columns = POLICY_COLUMNS, .vhost_rows = policy_rows};
+static const struct mgmt_listing operator_policies = {.columns = POLICY_COLUMNS,
+                                                      .vhost_rows = operator_policy_rows};
+static const struct mgmt_listing matching = {.columns = POLICY_COLUMNS, .vhost_rows = matching_rows};
+static const struct mgmt_listing parameters = {.columns = "vhost component name value",
+                                               .defaults = "component name value",
+                                               .vhost_rows = parameter_rows};
+static const struct mgmt_listing global_parameters = {.columns = "name value", .rows = global_parameter_rows};
+
+static const struct mgmt_op ops[] = {
+    {.name = "set_policy",
+     .run = set_policy,
+     .usage = POLICY_USAGE,
+     .help =
+         "Creates or replaces a policy for the queues and exchanges whose names match PATTERN. Of several "
+         "that match, only the one with the highest priority applies. KIND is all (the default), "
+         "exchanges, queues, classic_queues, quorum_queues or streams.",
+     .banner = "Setting policy \"{0}\" for pattern \"{1}\" to \"{2}\" for vhost \"{vhost}\" ...",
+     .access = MGMT_POLICYMAKER,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "clear_policy",
+     .run = clear_policy,
+     .usage = "NAME",
+     .help = "Deletes a policy.",
+     .banner = "Clearing policy \"{0}\" on vhost \"{vhost}\" ...",
+     .access = MGMT_POLICYMAKER,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "list_policies",
+     .listing = &policies,
+     .help = "Lists the policies of a vhost, the highest priority first.",
+     .banner = "Listing policies for vhost \"{vhost}\" ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "list_policies_that_match",
+     .run = list_policies_that_match,
+     .listing = &matching,
+     .usage = "NAME [--object-type TYPE]",
+     .help =
+         "Lists the policies that match a queue or an exchange. The first one applies. TYPE is queue (the "
+         "default) or exchange.",
+     .banner = "Listing policies that match \"{0}\" in vhost \"{vhost}\" ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "set_operator_policy",
+     .run = set_operator_policy,
+     .usage = POLICY_USAGE,
+     .help = "Creates or replaces an operator policy, which caps what arguments and policies ask for. The "
+             "options are those of set_policy.",
+     .banner =
+         "Setting operator policy override \"{0}\" for pattern \"{1}\" to \"{2}\" for vhost \"{vhost}\" ...",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "clear_operator_policy",
+     .run = clear_operator_policy,
+     .usage = "NAME",
+     .help = "Deletes an operator policy.",
+     .banner = "Clearing operator policy \"{0}\" on vhost \"{vhost}\" ...",
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "list_operator_policies",
+     .listing = &operator_policies,
+     .help = "Lists the operator policies of a vhost, the highest priority first.",
+     .banner = "Listing operator policy overrides for vhost \"{vhost}\" ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
+    {.name = "set_parameter",
+     .run = set_parameter,
+     .usage = "COMPONENT NAME VALUE",
+     .help =
+         "Sets a runtime parameter to a JSON value. COMPONENT is policy, operator_policy or vhost-limits.",
+     .banner = "Setting runtime parameter \"{1}\" for component \"{0}\" in vhost \"{vhost}\" ...",
+     .access = MGMT_POLICYMAKER,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "clear_parameter",
+     .run = clear_parameter,
+     .usage = "COMPONENT NAME",
+     .help = "Deletes a runtime parameter.",
+     .banner = "Clearing runtime parameter \"{1}\" for component \"{0}\" on vhost \"{vhost}\" ...",
+     .access = MGMT_POLICYMAKER,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "list_parameters",
+     .listing = &parameters,
+     .help = "Lists the runtime parameters of a vhost, other than its policies.",
+     .banner = "Listing runtime parameters for vhost \"{vhost}\" ...",
+     .access = MGMT_POLICYMAKER,
+     .flags = MGMT_IN_VHOST},
+    {.name = "set_global_parameter",
+     .run = set_global_parameter,
+     .usage = "NAME VALUE",
+     .help = "Stores a JSON value under a name, for the whole cluster.",
+     .banner = "Setting global runtime parameter \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "clear_global_parameter",
+     .run = clear_global_parameter,
+     .usage = "NAME",
+     .help = "Deletes a global parameter.",
+     .banner = "Clearing global runtime parameter \"{0}\" ...",
+     .flags = MGMT_WRITES_METADATA},
+    {.name = "list_global_parameters",
+     .listing = &global_parameters,
+     .help = "Lists the global parameters.",
+     .banner = "Listing global runtime parameters ...",
+     .access = MGMT_POLICYMAKER},
+    {.name = "set_cluster_name",
+     .run = set_cluster_name,
+     .usage = "NAME",
+     .help = "Sets the cluster's name, which clients are told when they connect.",
+     .banner = "Setting cluster name to {0} ...",
+     .flags = MGMT_WRITES_METADATA},
+};
+MGMT_SUBJECT(mgmt_policy_ops, "Policies and parameters", ops);
