@@ -7,7 +7,7 @@ import pika
 import pytest
 
 from dead_letters import declare, declare_with_target, publish, ready, take_all, wait_for_ready
-from lone_node import wait_until
+from waiting import wait_until
 
 KINDS = ["quorum", "classic"]
 HOUR_MS = 3600 * 1000

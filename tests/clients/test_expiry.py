@@ -16,7 +16,7 @@ from dead_letters import (
     wait_for_ready,
 )
 from load import Backlog
-from lone_node import wait_until
+from waiting import wait_until
 from warren import Cluster
 
 KINDS = ["quorum", "classic"]

@@ -4,8 +4,9 @@ import contextlib
 import pytest
 
 from amqp_raw import Broker
-from lone_node import Node, wait_until
+from lone_node import Node
 from raw_client import CAPABILITIES, counts, login
+from waiting import wait_until
 from warren import until
 
 ADMIN = "default_user = admin\ndefault_pass = secret\n"

@@ -18,7 +18,7 @@ import pika
 import pytest
 
 from commands import debian_mirror, make_built, run
-from lone_node import wait_until
+from waiting import wait_until
 from warren import QUORUM, Consumer, Publisher, build, check_deliveries, top
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]

@@ -8,7 +8,7 @@ import time
 import pytest
 
 from dead_letters import AT_LEAST_ONCE, declare, declare_with_target, publish, ready, take_all, wait_for_ready
-from lone_node import wait_until
+from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, build, release_build, top
 
 YEAR_MS = 365 * 24 * 3600 * 1000

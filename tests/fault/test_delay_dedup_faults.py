@@ -8,7 +8,7 @@ import pika
 import pytest
 
 from dead_letters import declare, publish, ready, take_all, wait_for_ready
-from lone_node import wait_until
+from waiting import wait_until
 from warren import Consumer, Session
 
 NODES = ["n1", "n2", "n3"]

@@ -11,7 +11,7 @@ from warren import *
 
 t = Tap()
 SECRET = b"local-cluster"
-LEVEL = 3  # node/base/level.h
+LEVEL = 4  # node/base/level.h
 HELLO, CHALLENGE, PROOF, BEAT = 1, 2, 3, 4
 ROOT = cluster_root()
 

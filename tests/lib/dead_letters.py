@@ -1,8 +1,8 @@
 """What the tests of expiry and dead-lettering share."""
 
 import pika
+from waiting import wait_until
 
-from lone_node import wait_until
 
 AT_LEAST_ONCE = {"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish"}
 

@@ -6,15 +6,8 @@ import time
 
 import pika
 
+from waiting import wait_until
 from warren import build
-
-
-def wait_until(condition, what, limit_s=60):
-    until = time.monotonic() + limit_s
-    while not (result := condition()):
-        assert time.monotonic() < until, f"waited {limit_s} s for {what}"
-        time.sleep(0.05)
-    return result
 
 
 class Node:

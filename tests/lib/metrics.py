@@ -8,8 +8,8 @@ import urllib.parse
 import urllib.request
 
 import yaml
+from waiting import wait_until
 
-from lone_node import wait_until
 
 SAMPLE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
 LABEL = re.compile(r'(\w+)="((?:\\.|[^"\\])*)"')

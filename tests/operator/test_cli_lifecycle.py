@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lone_node import Node, round_trip, wait_until
+from lone_node import Node, round_trip
+from waiting import wait_until
 from warren import Cluster, build, until
 
 SECRET = "warren.cluster_secret = lifecycle\n"

@@ -9,7 +9,8 @@ import sys
 import pika
 import pytest
 
-from lone_node import Node, round_trip, wait_until
+from lone_node import Node, round_trip
+from waiting import wait_until
 from warren import build, top
 
 WARREN = os.path.join(build, "warren")

@@ -7,7 +7,8 @@ import pika
 import pytest
 
 from amqp_raw import HEADER
-from lone_node import Node, round_trip, wait_until
+from lone_node import Node, round_trip
+from waiting import wait_until
 from warren import Cluster
 
 PROXY_V2 = b"\r\n\r\n\0\r\nQUIT\n"

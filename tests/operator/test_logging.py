@@ -10,7 +10,8 @@ import threading
 import pika
 import pytest
 
-from lone_node import Node, round_trip, wait_until
+from lone_node import Node, round_trip
+from waiting import wait_until
 
 LINE = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+\+00:00 \[\w+\] <solo@localhost> ")
 FORGED = "2026-01-01 00:00:00.000+00:00 [critical] <solo@localhost> forged"

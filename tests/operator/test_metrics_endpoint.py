@@ -8,8 +8,9 @@ import pytest
 
 from certificates import Identity
 from http_api import Api, path
-from lone_node import Node, wait_until
+from lone_node import Node
 from metrics import Scrape, fetch
+from waiting import wait_until
 
 
 @pytest.fixture(scope="module")

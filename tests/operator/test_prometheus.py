@@ -8,9 +8,9 @@ import pytest
 import yaml
 
 import sandbox
-from lone_node import wait_until
 from metrics import Prometheus, Scrape
 from stream_client import StreamClient
+from waiting import wait_until
 
 NODES = ("n1", "n2", "n3")
 MONITORING = Path(sandbox.TOP, "deploy/monitoring")

@@ -13,7 +13,8 @@ import pytest
 import sandbox
 from amqp_raw import HEADER
 from certificates import Identity
-from lone_node import Node, round_trip, wait_until
+from lone_node import Node, round_trip
+from waiting import wait_until
 from warren import build
 
 MUTUAL = "ssl_options.verify = verify_peer\nssl_options.fail_if_no_peer_cert = true\n"

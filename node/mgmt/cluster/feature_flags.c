@@ -21,6 +21,7 @@ static const struct flag {
     {"virtual_host_metadata", CLUSTER_LEVEL_THIRD, "Descriptions and tags of virtual hosts"},
     {"warren_level_2", CLUSTER_LEVEL_SECOND, "Cluster level 2"},
     {"warren_level_3", CLUSTER_LEVEL_THIRD, "Cluster level 3: classic queues, streams, policies and vhosts"},
+    {"warren_level_4", CLUSTER_LEVEL_FOURTH, "Cluster level 4"},
 };
 enum { FLAGS = sizeof(flags) / sizeof(flags[0]) };
 

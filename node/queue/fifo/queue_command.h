@@ -74,6 +74,8 @@ enum queue_command_flag {
     // it: a message's own TTL is ignored, and nothing is kept that a version 1 snapshot cannot hold.
     QUEUE_FLAG_THIRD_LEVEL = 32,
     QUEUE_FLAG_SKIPS_DEDUPLICATION = 64,  // ENQUEUE.
+    // Set by the leader from CLUSTER_LEVEL_FOURTH on. A command without it does exactly what version 0.2 made of it.
+    QUEUE_FLAG_FOURTH_LEVEL = 128,
 };
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.

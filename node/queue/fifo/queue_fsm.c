@@ -295,6 +295,7 @@ void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, s
         f->stamp_ms = c.fixed.stamp_ms;
     }
     f->is_third_level = (c.fixed.flags & QUEUE_FLAG_THIRD_LEVEL) != 0 || queue_settings_need_third_level(&f->settings);
+    f->is_fourth_level = (c.fixed.flags & QUEUE_FLAG_FOURTH_LEVEL) != 0;
     if (queue_command_has_session(c.fixed.kind)) {
         apply_session_command(f, index, &c, fx);
     } else {

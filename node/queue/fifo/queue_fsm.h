@@ -149,6 +149,7 @@ struct queue_fsm {
     bool is_abandoned;                  // An auto-delete queue has lost its last consumer. It takes no new one.
     bool may_expire;                    // Not state: false only if no message has a deadline.
     bool is_third_level;                // Not state: the command being applied follows the rules of CLUSTER_LEVEL_THIRD.
+    bool is_fourth_level;               // The same for CLUSTER_LEVEL_FOURTH.
     uint32_t ignored;                   // Not state: commands that did not decode.
 };
 static_assert(sizeof(struct queue_fsm) <= 320, "an idle queue is small");
