@@ -277,7 +277,7 @@ static bool check_local_binding(struct span key, struct span arguments, const en
         buf_printf(why, "Non empty binding '%.*s' key not permitted", SPAN_ARGS(key));
     } else if (!queue) {
         buf_printf(why, "Destination not found");
-    } else if (queue_type_traits(*queue)->is_replicated) {
+    } else if (queue_type_is_replicated(*queue)) {
         buf_printf(why, "Queue type %s not valid for this exchange type", queue_type_traits(*queue)->module);
     } else {
         return true;

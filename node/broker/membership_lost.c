@@ -108,7 +108,7 @@ static void tell(struct broker *b, struct telling *t)
         return;
     }
     log_warning("queue '%.*s': this node's replica has lost its memory and takes part in nothing; %s", SPAN_ARGS(q->pub.name),
-                queue_type_traits(q->pub.type)->is_replicated ? "it is to be made anew"
+                queue_is_replicated(q->pub.target) ? "it is to be made anew"
                                                               : "there is no other, so the queue is unavailable until it is deleted");
     t->is_written = true;
     list_remove(&t->link);

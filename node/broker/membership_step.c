@@ -22,7 +22,7 @@ bool node_is_gone(struct broker *b, uint32_t node_id)
 
 uint32_t queue_target_size(const struct broker *b, const struct queue *q)
 {
-    if (!queue_type_traits(q->pub.type)->has_raft_members) {
+    if (!queue_has_raft_members(q->pub.target)) {
         return 0;
     }
     struct queue_settings settings;

@@ -217,6 +217,7 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
     q->pub.target = t;
     t->group = group;
     t->type = q->pub.type;
+    t->engine = QUEUE_ENGINE_DEFAULT;
     t->is_damaged = false;
     if (r->n_members == 0) {
         t->members_count = q->founders_count;
@@ -240,7 +241,7 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
         q->pub.vacant |= (uint8_t)(m->is_vacant << i);
         q->pub.successors |= (uint8_t)(m->is_successor << i);
     }
-    t->is_damaged = q->pub.lost && !queue_type_traits(t->type)->is_replicated;
+    t->is_damaged = q->pub.lost && !queue_is_replicated(t);
     if (q->founders_count > 0) {
         memcpy((uint32_t *)(uintptr_t)founders_of(q), r->member_nodes, q->founders_count * sizeof(uint32_t));
     }
@@ -252,7 +253,7 @@ static Warren__QueueRecord *unpack_queue(const struct meta_change *c, enum queue
                                  ? NULL
                                  : warren__queue_record__unpack(NULL, c->payload.len - 8, c->payload.ptr + 8);
     if (r && (!queue_type_parse(span_str(r->type), type) || r->n_member_nodes > LIMIT_VOTERS ||
-              r->n_members > LIMIT_VOTERS || (r->n_member_nodes != 1 && !queue_type_traits(*type)->is_replicated))) {
+              r->n_members > LIMIT_VOTERS || (r->n_member_nodes != 1 && !queue_type_is_replicated(*type)))) {
         warren__queue_record__free_unpacked(r, NULL);
         r = NULL;
     }

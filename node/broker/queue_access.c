@@ -37,7 +37,7 @@ void queue_locked_result(const struct queue *q, struct broker_result *why)
 
 bool queue_is_down(struct broker *b, const struct queue *q, struct broker_result *why)
 {
-    if (queue_type_traits(q->pub.type)->is_replicated) {
+    if (queue_is_replicated(q->pub.target)) {
         return false;
     }
     if (q->pub.lost) {

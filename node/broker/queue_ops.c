@@ -224,7 +224,7 @@ static bool check_equivalent(struct op *op, const struct queue *q)
         return false;
     }
     const bool is_relaxed = op->broker->config.is_redeclare_relaxed && type == queue_type_fallback() &&
-                            queue_type_traits(q->pub.type)->has_raft_members;
+                            queue_type_traits(q->pub.type)->default_engine == QUEUE_ENGINE_RAFT;
     if (!is_relaxed && (!is_same_flag(op, "durable", op->is_durable, q->pub.is_durable) ||
                         !is_same_flag(op, "auto_delete", op->is_auto_delete, q->pub.is_auto_delete))) {
         return false;

@@ -81,7 +81,7 @@ uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_
                                  : settings->leader_locator == QUEUE_LOCATOR_BALANCED;
     struct candidate *all = mem_alloc((map_count(&b->nodes) + 1) * sizeof(*all));
     uint32_t count = list_candidates(b, all);
-    if (count > 0 && !traits->is_replicated) {
+    if (count > 0 && !queue_type_is_replicated(type)) {
         nodes[0] = is_exclusive ? b->config.node_id : all[choose_leader(all, count, is_balanced)].node_id;
         count = 1;
     } else {

@@ -78,15 +78,14 @@ static uint64_t ends_at(struct broker *b, const struct queue *q)
 
 bool queue_has_ended(struct broker *b, const struct queue *q)
 {
-    return q->is_doomed ||
-           (!queue_type_traits(q->pub.type)->is_replicated && ends_at(b, q) <= membership_now(b));
+    return q->is_doomed || (!queue_is_replicated(q->pub.target) && ends_at(b, q) <= membership_now(b));
 }
 
 // The queue lived on this node under an id that went with a lost disk.
 static bool is_inherited(struct broker *b, const struct queue *q)
 {
     const struct broker_node *heir = q->pub.is_durable ? broker_node_successor(b, queue_home(&q->pub)) : NULL;
-    return heir && heir->node_id == b->config.node_id && !queue_type_traits(q->pub.type)->is_replicated;
+    return heir && heir->node_id == b->config.node_id && !queue_is_replicated(q->pub.target);
 }
 
 // ---- owners ---------------------------------------------------------------------------------------------
@@ -291,7 +290,7 @@ bool broker_connection_closed(struct broker *b, uint64_t connection, broker_done
 // Worker 0 watches the nodes on behalf of all workers.
 static void look_at(struct broker *b, struct queue *q)
 {
-    if (b->config.worker != 0 || queue_type_traits(q->pub.type)->is_replicated) {
+    if (b->config.worker != 0 || queue_is_replicated(q->pub.target)) {
         return;
     }
     const uint64_t at = ends_at(b, q);

@@ -158,7 +158,7 @@ static void look_at_queue(void *ctx, const struct broker_queue *q)
     struct at_risk *r = ctx;
     if (broker_queue_without(q, r->voters->lost, is_queue_node_here, r->voters) != QUEUE_LIVES && r->count++ == 0) {
         snprintf(r->first, sizeof(r->first), "%.*s", (int)q->name.len, (const char *)q->name.ptr);
-        r->is_first_single = !queue_type_traits(q->type)->is_replicated;
+        r->is_first_single = !queue_is_replicated(q->target);
     }
 }
 

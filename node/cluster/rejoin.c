@@ -428,7 +428,7 @@ static bool is_known(void *ctx, uint32_t node_id)
 static void check_queue(void *ctx, const struct broker_queue *q)
 {
     struct queue_check *c = ctx;
-    if (!queue_type_traits(q->type)->is_replicated) {
+    if (!queue_is_replicated(q->target)) {
         return;  // It is deleted with its node, as in RabbitMQ.
     }
     const enum broker_queue_without how = broker_queue_without(q, c->leaving, is_known, c);

@@ -46,7 +46,7 @@ static void add_led(void *ctx, void *owner)
 {
     struct led *l = ctx;
     const struct broker_queue *q = owner;
-    if (q->target->group <= l->after || !queue_type_traits(q->type)->is_replicated) {
+    if (q->target->group <= l->after || !queue_is_replicated(q->target)) {
         return;
     }
     if (l->count == l->cap) {

@@ -103,7 +103,7 @@ struct pick {
 static void pick_queue(void *ctx, const struct broker_queue *q)
 {
     struct pick *p = ctx;
-    const bool is_wanted = queue_type_traits(q->type)->has_raft_members ? !p->skips_quorum : q->type == QUEUE_STREAM && p->takes_streams;
+    const bool is_wanted = queue_has_raft_members(q->target) ? !p->skips_quorum : q->type == QUEUE_STREAM && p->takes_streams;
     if (is_wanted && mgmt_pattern_matches(p->queue, q->name)) {
         buf_bytes(&p->picked, &(struct picked){p->vhost_name, q}, sizeof(struct picked));
     }

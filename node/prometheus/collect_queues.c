@@ -139,7 +139,7 @@ static void add_replica(struct scrape *s, struct queue_service *queues, uint64_t
     if (queue_replica_leads(queues, group)) {
         add_led(s, &n, &info);
     }
-    if (queue_type_traits(q->type)->has_raft_members) {
+    if (queue_has_raft_members(q->target)) {
         add_member(s, &n, g, &status);
     }
 }

@@ -10,6 +10,7 @@
 #include "consensus/host/host.h"
 #include "node/base/level.h"
 #include "node/message/message.h"
+#include "node/queue/queue_engine.h"
 #include "node/queue/queue_settings.h"
 #include "node/queue/queue_type.h"
 
@@ -21,6 +22,7 @@ struct queue_target {
     uint64_t group;        // Of the queue's consensus group. Names the queue for ever, unlike its name.
     uint32_t members_count;
     enum queue_type type : 8;
+    enum queue_engine engine : 8;  // As its record says; read it with queue_engine_of.
     bool is_damaged;       // It is not replicated and its log cannot be read, so it will never have a leader.
     struct member members[LIMIT_VOTERS];
 };
@@ -30,6 +32,7 @@ static inline void queue_target_copy(struct queue_target *to, const struct queue
     to->group = from->group;
     to->members_count = from->members_count;
     to->type = from->type;
+    to->engine = from->engine;
     to->is_damaged = from->is_damaged;
     memcpy(to->members, from->members, from->members_count * sizeof(from->members[0]));
 }

@@ -60,6 +60,7 @@ struct queue_settings {
     uint8_t stream_sync;  // 0: never; 1: at an interval; 2: before each commit.
 
     // Placement.
+    uint8_t engine;          // enum queue_engine: the one that is asked for, which it may not run on yet.
     uint8_t leader_locator;  // enum queue_locator.
     uint8_t initial_size;    // Replicas at creation; larger values are stored as 255.
     uint8_t target_size;     // Replicas that membership reconciliation aims for; likewise.

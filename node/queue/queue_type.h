@@ -14,6 +14,9 @@
 enum queue_type { QUEUE_QUORUM, QUEUE_CLASSIC, QUEUE_STREAM };
 enum { QUEUE_TYPES = QUEUE_STREAM + 1 };
 
+// The values are not stored anywhere: records name an engine as consensus/consensus.h does.
+enum queue_engine { QUEUE_ENGINE_DEFAULT, QUEUE_ENGINE_SOLO, QUEUE_ENGINE_RAFT, QUEUE_ENGINE_FOLLOW };
+
 // What queue.delete does with its if-unused and if-empty flags.
 enum queue_delete_flags {
     QUEUE_DELETE_FLAGS_REFUSED,
@@ -24,7 +27,6 @@ enum queue_delete_flags {
 struct queue_traits {
     const char *name;          // The value of x-queue-type.
     const char *module;        // RabbitMQ's name for the type in error texts, such as "rabbit_quorum_queue".
-    const char *engine;        // The consensus engine that keeps its log (consensus/consensus.h).
     enum cluster_level level;  // Declaring is refused until the cluster has reached this level.
     bool has_driver;           // It does not run on the shared state machine (queue_driver.h).
 
@@ -32,9 +34,9 @@ struct queue_traits {
     bool can_be_temporary;  // It may be exclusive, auto-delete, transient or server-named.
     enum queue_delete_flags delete_flags;
 
-    // Placement. A type that is not replicated lives on one node and is unavailable while that node is down.
-    bool is_replicated;
-    bool has_raft_members;      // Its members are a Raft group: add_member, grow, shrink and the like apply.
+    // Engine and placement. What holds for one queue is asked through queue_engine.h.
+    enum queue_engine default_engine;
+    enum queue_engine other_engine;  // A durable queue may choose it instead. QUEUE_ENGINE_DEFAULT: none.
     const char *size_argument;  // The argument that sets the initial number of replicas; NULL: there is one.
     bool starts_on_all_nodes;   // Without that argument every node gets a replica, not quorum_cluster_size.
 

@@ -107,7 +107,7 @@ static void add_queue(void *ctx, const struct broker_queue *q)
             increment(json_object_get(n->object, "leads"), queue_type_name(q->type));
         }
         // Only a Raft group elects its own leader. The metadata store chooses that of a stream.
-        const bool can_elect = queue_type_traits(q->type)->has_raft_members || !n->stops_metadata;
+        const bool can_elect = queue_has_raft_members(q->target) || !n->stops_metadata;
         if (!queue_has_majority_without(m->mgmt, q, n->id) || (is_leader && !can_elect)) {
             set_add(json_object_get(n->object, "loss_stops"), m->vhost, q);
         } else if (is_leader) {

@@ -188,11 +188,11 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     const uint64_t *dropped = s.values + STAT_DROPPED;
     note_if(d, DOWN, q, s.leader_node == 0 || up <= members / 2);
     note_if(d, NO_SPARE, q, s.leader_node != 0 && up < members && up == members / 2 + 1);
-    note_if(d, FEW_REPLICAS, q, traits->has_raft_members && members < 3 && d->view.nodes >= 3);
+    note_if(d, FEW_REPLICAS, q, queue_has_raft_members(q->target) && members < 3 && d->view.nodes >= 3);
     note_if(d, UNCONSUMED, q,
             !traits->is_log && s.values[STAT_READY] >= BACKLOG_MESSAGES && s.values[STAT_CONSUMERS] == 0);
     note_if(d, DROPPING, q, dropped[QUEUE_DROP_DELIVERY_LIMIT] + dropped[QUEUE_DROP_DEAD_LETTER_LOST] > 0);
-    if (s.leader_node != 0 && traits->has_raft_members && members > 1) {
+    if (s.leader_node != 0 && queue_has_raft_members(q->target) && members > 1) {
         map_put(&d->leaders, s.leader_node, (void *)((uintptr_t)map_get(&d->leaders, s.leader_node) + 1));
     }
 }

@@ -82,7 +82,7 @@ static void change_one(struct mgmt_request *r, bool is_removal)
                   request_option(r, "vhost", "/"));
         return;
     }
-    if (!queue_type_traits(q->type)->has_raft_members) {
+    if (!queue_has_raft_members(q->target)) {
         mgmt_error(r, EXIT_UNAVAILABLE, "Cannot %s members %s a %s queue", is_removal ? "delete" : "add",
                   is_removal ? "from" : "to", queue_type_name(q->type));
         return;

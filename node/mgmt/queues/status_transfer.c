@@ -28,8 +28,8 @@ const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const ch
     const struct broker_queue *q = v ? broker_queue_find(v, span_str(request_arg(r, 0))) : NULL;
     if (!q) {
         mgmt_error(r, EXIT_UNAVAILABLE, "Target queue was not found in virtual host '%s'", vhost);
-    } else if (!queue_type_traits(q->type)->has_raft_members) {
-        mgmt_error(r, EXIT_UNAVAILABLE, "%s", queue_type_traits(q->type)->is_replicated ? "not_quorum_queue" : not_classic);
+    } else if (!queue_has_raft_members(q->target)) {
+        mgmt_error(r, EXIT_UNAVAILABLE, "%s", queue_is_replicated(q->target) ? "not_quorum_queue" : not_classic);
         q = NULL;
     }
     return q;
@@ -126,7 +126,7 @@ static void ask_members(struct mgmt_request *r, struct queue_target t, uint8_t n
 static void verb_quorum_status(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_queue(r);
-    if (q && !queue_type_traits(q->type)->has_raft_members) {
+    if (q && !queue_has_raft_members(q->target)) {
         mgmt_fail(r, RC_INVALID, EXIT_UNAVAILABLE, "Cannot get quorum status of a %s queue", queue_type_name(q->type));
     } else if (q) {
         struct queue_target t;

@@ -31,7 +31,7 @@ uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node)
 
 bool queue_home_is_down(const struct queue_link *l)
 {
-    return !queue_type_traits(l->target.type)->is_replicated &&
+    return !queue_is_replicated(&l->target) &&
            (l->target.is_damaged || queue_node_is_down(l->service, l->target.members[0].node_id));
 }
 
@@ -39,7 +39,7 @@ bool queue_home_is_down(const struct queue_link *l)
 void queue_home_reject_publishes(struct queue_session *s)
 {
     struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
-    if (p->count == 0 || queue_type_traits(s->link->target.type)->is_replicated) {
+    if (p->count == 0 || queue_is_replicated(&s->link->target)) {
         return;
     }
     const uint64_t last = queue_pending_last(p);

@@ -330,14 +330,14 @@ enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_sp
     r->service = q;
     r->owner = spec->owner;
     r->group = spec->target.group;
-    r->is_single = !queue_type_traits(spec->target.type)->is_replicated;
+    r->is_single = !queue_is_replicated(&spec->target);
     r->is_volatile = r->is_single && spec->is_volatile;
     want(r, &spec->settings);
     map_put(&q->replicas, r->group, r);
     q->metrics.replicas++;
     struct group_spec group = {
         .group = r->group,
-        .engine = queue_type_traits(spec->target.type)->engine,
+        .engine = queue_engine_name(queue_engine_of(&spec->target)),
         .replica_id = spec->replica_id,
         .recovered = spec->recovered,
         .fsm = queue_replica_fsm_ops(),

@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/queue/queue_engine.h"
+#include "node/queue/queue.h"
+
+static const struct {
+    const char *name;
+    bool is_replicated, has_raft_members;
+} engines[] = {
+    [QUEUE_ENGINE_SOLO] = {.name = "solo"},
+    [QUEUE_ENGINE_RAFT] = {.name = "raft", .is_replicated = true, .has_raft_members = true},
+    [QUEUE_ENGINE_FOLLOW] = {.name = "follow", .is_replicated = true},
+};
+enum { ENGINES = sizeof(engines) / sizeof(engines[0]) };
+
+enum queue_engine queue_engine_of(const struct queue_target *t)
+{
+    return t->engine != QUEUE_ENGINE_DEFAULT ? t->engine : queue_type_traits(t->type)->default_engine;
+}
+
+const char *queue_engine_name(enum queue_engine engine)
+{
+    assert(engine != QUEUE_ENGINE_DEFAULT && (unsigned)engine < ENGINES);
+    return engines[engine].name;
+}
+
+bool queue_engine_parse(struct span name, enum queue_engine *out)
+{
+    for (int i = QUEUE_ENGINE_DEFAULT + 1; i < ENGINES; i++) {
+        if (span_equal(name, span_str(engines[i].name))) {
+            *out = (enum queue_engine)i;
+            return true;
+        }
+    }
+    return false;
+}
+
+bool queue_is_replicated(const struct queue_target *t)
+{
+    return engines[queue_engine_of(t)].is_replicated;
+}
+
+bool queue_has_raft_members(const struct queue_target *t)
+{
+    return engines[queue_engine_of(t)].has_raft_members;
+}
+
+bool queue_type_is_replicated(enum queue_type type)
+{
+    return engines[queue_type_traits(type)->default_engine].is_replicated;
+}

@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// The consensus engine of one queue, and what follows from it.
+//
+// A queue runs on the default engine of its type unless its record names another. Ask these functions, not
+// the type, whether a queue has replicas. They read only the target, so any thread may call them.
+#pragma once
+#include "node/queue/queue_type.h"
+
+struct queue_target;
+
+// Never QUEUE_ENGINE_DEFAULT.
+enum queue_engine queue_engine_of(const struct queue_target *t);
+// "solo", "raft" or "follow". `engine` must not be QUEUE_ENGINE_DEFAULT.
+const char *queue_engine_name(enum queue_engine engine);
+// Returns false if no engine has that name.
+bool queue_engine_parse(struct span name, enum queue_engine *out);
+
+// False: the queue lives on one node and is unavailable while that node is down.
+bool queue_is_replicated(const struct queue_target *t);
+// Its members are a Raft group: add_member, grow, shrink and the like apply.
+bool queue_has_raft_members(const struct queue_target *t);
+// Whether a queue of this type is replicated if nothing chooses its engine.
+bool queue_type_is_replicated(enum queue_type type);
