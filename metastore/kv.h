@@ -108,6 +108,8 @@ MUST_USE enum rc kv_lmdb_forget(const char *dir);
 // Room. LMDB cannot go on after a commit that met a full disk, so its blocks are allocated first; without
 // room it waits, on its thread. Any thread: one does.
 bool kv_lmdb_is_short(void);
+// Before a store is opened. `fn` is asked to free `bytes` on a full disk, and returns true if it has freed something.
+void kv_lmdb_set_more_room(bool (*fn)(void *ctx, uint64_t bytes), void *ctx);
 // Before the meta thread is stopped: commits wait no more. One for which there is no room is dropped; the log
 // has its content.
 void kv_lmdb_stop_waiting(void);

@@ -186,6 +186,7 @@ enum {
     // the one after the next, or, while somebody reads, by none.
     COMMIT_BYTES = 1 << 20,
     COMMIT_FACTOR = 3,
+    SPARE_BYTES = 2 << 20,  // Allocated beyond that if the disk has it, so that deletions go on when it is full.
     DEPTH = 4,  // Of branches above a leaf.
     LOCK_BYTES = 64 << 10,  // More than LMDB's table of readers.
     ROOM_RETRY_NS = 100000000,
@@ -203,6 +204,25 @@ static int (*allocate)(int fd, uint64_t bytes) = allocate_file;
 void kv_lmdb_set_allocate(int (*fn)(int fd, uint64_t bytes))
 {
     allocate = fn ? fn : allocate_file;
+}
+
+static bool (*more_room)(void *ctx, uint64_t bytes);
+static void *more_room_ctx;
+
+void kv_lmdb_set_more_room(bool (*fn)(void *ctx, uint64_t bytes), void *ctx)
+{
+    more_room = fn;
+    more_room_ctx = ctx;
+}
+
+static bool ask_for_room(uint64_t bytes)
+{
+    return more_room != NULL && more_room(more_room_ctx, bytes);
+}
+
+static bool means_full(int error)
+{
+    return error == ENOSPC || error == EDQUOT;
 }
 
 bool kv_lmdb_is_short(void)
@@ -226,13 +246,20 @@ static bool has_room(struct kv_lmdb *k, uint64_t need)
         return true;
     }
     const uint64_t end = (info.me_last_pgno + 1) * s.ms_psize + need;
-    if (k->allocated >= end) {
+    if (k->allocated >= end + SPARE_BYTES / 2) {
         return true;
     }
-    const int e = allocate(fd, end + COMMIT_BYTES);
-    const bool is_full = e == ENOSPC || e == EDQUOT;
+    uint64_t wanted = end + SPARE_BYTES;
+    int e = allocate(fd, wanted);
+    if (means_full(e)) {
+        wanted = end > k->allocated ? end : k->allocated;
+        do {
+            e = k->allocated >= end ? 0 : allocate(fd, end);
+        } while (means_full(e) && ask_for_room(need));
+    }
+    const bool is_full = means_full(e);
     if (e == 0) {
-        k->allocated = end + COMMIT_BYTES;
+        k->allocated = wanted;
     } else if (!is_full) {
         k->allocated = UINT64_MAX;  // As it was before: a full disk ends the process.
     }
@@ -268,8 +295,7 @@ static bool room_wait(struct kv_lmdb *k, uint64_t need)
 // Gives a file of a few pages its blocks before it is written. RC_NO_SPACE; file systems that do not do that pass.
 static enum rc allocate_small(int fd, uint64_t bytes)
 {
-    const int e = allocate(fd, bytes);
-    const bool is_full = e == ENOSPC || e == EDQUOT;
+    const bool is_full = means_full(allocate(fd, bytes));
     atomic_store_explicit(&shared_is_short, is_full, memory_order_relaxed);
     return is_full ? RC_NO_SPACE : RC_OK;
 }
@@ -529,7 +555,11 @@ static enum rc lmdb_publish(struct kv *kv)
     path_of(path, k->dir, "gen-%llu", k->generation);
     TRY(dir_sync(path));
     TRY(dir_sync(k->dir));
-    TRY(current_write(k->dir, k->generation));
+    enum rc written;
+    do {
+        written = current_write(k->dir, k->generation);
+    } while (written == RC_NO_SPACE && ask_for_room(LOCK_BYTES));
+    TRY(written);
     generations_each(k->dir, generation_remove, k->generation);
     return RC_OK;
 }
@@ -599,7 +629,7 @@ static enum rc generation_allocate(const char *dir, uint64_t generation)
     return RC_OK;
 }
 
-enum rc kv_lmdb_create(const char *dir, uint64_t map_bytes, struct kv **out)
+static enum rc generation_make(const char *dir, uint64_t map_bytes, struct kv **out)
 {
     TRY(dir_make(dir));
     uint64_t current = 0;
@@ -618,6 +648,15 @@ enum rc kv_lmdb_create(const char *dir, uint64_t map_bytes, struct kv **out)
     if (rc == RC_NO_SPACE) {
         generation_remove(dir, generation, 0);
     }
+    return rc;
+}
+
+enum rc kv_lmdb_create(const char *dir, uint64_t map_bytes, struct kv **out)
+{
+    enum rc rc;
+    do {
+        rc = generation_make(dir, map_bytes, out);
+    } while (rc == RC_NO_SPACE && ask_for_room(COMMIT_BYTES + LOCK_BYTES));
     return rc;
 }
 

@@ -509,6 +509,11 @@ bool metastore_is_damaged(const struct metastore *m)
     return atomic_load_explicit(&m->shared_is_damaged, memory_order_acquire);
 }
 
+void metastore_set_more_room(bool (*fn)(void *ctx, uint64_t bytes), void *ctx)
+{
+    kv_lmdb_set_more_room(fn, ctx);
+}
+
 bool metastore_is_short(void)
 {
     return kv_lmdb_is_short();

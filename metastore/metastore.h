@@ -176,6 +176,8 @@ uint64_t metastore_turn(struct metastore *m);
 bool metastore_is_damaged(const struct metastore *m);
 // The disk has no room for the metadata's growth: nothing more should be made. Any thread.
 bool metastore_is_short(void);
+// Before metastore_open. On a full disk `fn` is asked to free `bytes`, and returns true if it has freed something.
+void metastore_set_more_room(bool (*fn)(void *ctx, uint64_t bytes), void *ctx);
 // Before the meta thread is stopped: it waits for room no more.
 void metastore_stop_waiting(void);
 

@@ -31,6 +31,9 @@ static void job_done(struct job *job)
     struct chunk_job *j = container_of(job, struct chunk_job, job);
     j->store->now_ns = clock_mono_ns(j->store->config.clock);
     j->store->has_failed |= j->rc != RC_OK && disk_has_failed(j->disk);
+    if (j->rc == RC_NO_SPACE) {
+        j->store->no_space_at_ns = j->store->now_ns;
+    }
     if (j->finish != NULL) {
         j->finish(j);
     }
@@ -129,6 +132,11 @@ bool chunk_store_is_full(const struct chunk_store *store)
 bool chunk_store_has_failed(const struct chunk_store *store)
 {
     return store->has_failed;
+}
+
+uint64_t chunk_store_no_space_at(const struct chunk_store *store)
+{
+    return store->no_space_at_ns;
 }
 
 // ---- closing a lent descriptor ----

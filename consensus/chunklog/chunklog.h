@@ -37,6 +37,8 @@ uint64_t chunk_store_turn(struct chunk_store *store);
 bool chunk_store_is_full(const struct chunk_store *store);
 // True once a job of this store has met a disk that failed for good (disk.h).
 bool chunk_store_has_failed(const struct chunk_store *store);
+// When a job last found the disk full, or 0. Such a job is repeated every second.
+uint64_t chunk_store_no_space_at(const struct chunk_store *store);
 // Releases a buffer that may hold a descriptor, which is then closed in the background.
 void chunk_store_release(struct chunk_store *store, struct chunk_buf *buf);
 // Lists the logs on disk and deletes those for which `is_stale` returns true.

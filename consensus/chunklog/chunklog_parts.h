@@ -92,6 +92,7 @@ struct chunk_store {
     uint64_t now_ns, tick_at_ns;
     uint64_t cached_bytes, unwritten_bytes;
     uint32_t checkpoints;  // Under way.
+    uint64_t no_space_at_ns;
     bool has_failed;
 };
 

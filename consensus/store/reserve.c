@@ -17,7 +17,9 @@
 // If the log has a file system of its own, giving up a file there helps no segment or checkpoint. Then `seg/` has the same two
 // files for those, and the ones in `wal/` serve the log alone.
 //
-// Threads: the cold ones, the WAL's, and the start. They have a mutex of their own: to make a reserve may take as long as
+// The metadata store may ask for the reserves too, because deleting a queue or a stream is a change to it.
+//
+// Threads: the cold ones, the WAL's, the metadata's, and the start. They have a mutex of their own: to make a reserve may take as long as
 // the disk likes, and the store's is taken by workers, who never wait for a disk.
 #include "consensus/store/core.h"
 
@@ -98,10 +100,15 @@ bool reserve_for_segment(void *store, uint64_t bytes)
     return bytes <= s->config.last_bytes / 2 && reserve_release_last(s, bytes);
 }
 
+bool store_yield_reserve(struct store *s, bool is_beside_wal, uint64_t bytes)
+{
+    const enum reserve_place at = is_beside_wal ? RESERVE_WAL : segment_place(s);
+    return release(s, at, false) || (bytes <= s->config.last_bytes / 2 && release(s, at, true));
+}
+
 bool reserve_for_wal(void *store, uint64_t bytes)
 {
-    struct store *s = store;
-    return release(s, RESERVE_WAL, false) || (bytes <= s->config.last_bytes / 2 && release(s, RESERVE_WAL, true));
+    return store_yield_reserve(store, true, bytes);
 }
 
 static bool make(struct store *s, const char *path, uint64_t bytes)

@@ -86,6 +86,9 @@ MUST_USE enum rc store_salvage(const struct store_config *config, uint64_t forge
 void store_make_room(struct disk *d);
 // The same for a start that has found no room: the reserve or, without one, the last one. False: there is none.
 bool store_make_last_room(struct disk *d);
+// Not on a worker that serves. Gives up a reserve for another user of the file system of `wal/`, or else of `seg/`, that
+// needs `bytes`. The last reserve goes only for little. False: none was given up.
+bool store_yield_reserve(struct store *s, bool is_beside_wal, uint64_t bytes);
 // Any thread: the disk was full, or is nearly so; nothing more should be published.
 bool store_is_short(const struct store *s);
 struct wal *store_wal(struct store *s);

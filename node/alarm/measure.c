@@ -4,6 +4,7 @@
 // The trap in containers is /proc/meminfo, which tells of the host: a node that goes by it is shot before its alarm is
 // raised. So limits of control groups count, along the whole path of groups this process is in.
 #include "node/alarm/measure.h"
+#include <dirent.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -177,22 +178,24 @@ uint64_t measure_files_open(void)
     return stat("/proc/self/fd", &s) == 0 ? (uint64_t)s.st_size : 0;
 }
 
+uint64_t measure_files_listed(void)
+{
+    DIR *dir = opendir("/proc/self/fd");
+    if (!dir) {
+        return errno == EMFILE ? measure_files_max() : 0;
+    }
+    uint64_t count = 0;
+    for (const struct dirent *e; (e = readdir(dir));) {
+        count += e->d_name[0] != '.';
+    }
+    closedir(dir);
+    return count - (count > 0);  // The listing's own descriptor.
+}
+
 uint64_t measure_files_max(void)
 {
     struct rlimit limit;
     return getrlimit(RLIMIT_NOFILE, &limit) == 0 && limit.rlim_cur < INT32_MAX ? limit.rlim_cur : INT32_MAX;
-}
-
-bool measure_is_wal_apart(const char *data_dir)
-{
-    char wal_path[PATH_BYTES], seg_path[PATH_BYTES];
-    snprintf(wal_path, sizeof(wal_path), "%s/wal", data_dir);
-    snprintf(seg_path, sizeof(seg_path), "%s/seg", data_dir);
-    struct stat wal, seg;
-    if (stat(wal_path, &wal) != 0 || (stat(seg_path, &seg) != 0 && stat(data_dir, &seg) != 0)) {
-        return false;
-    }
-    return wal.st_dev != seg.st_dev;
 }
 
 enum rc measure_disk_free(const char *path, uint64_t *out)
@@ -206,6 +209,7 @@ enum rc measure_disk_free(const char *path, uint64_t *out)
         return RC_SYSTEM;
     }
     // Counted in fragments, not in blocks; what is kept for the superuser does not count (case AL-10).
-    *out = (uint64_t)s.f_bavail * s.f_frsize;
+    // Without a free inode no file can be begun. A file system that has no fixed number of them reports 0 in all.
+    *out = s.f_files > 0 && s.f_favail == 0 ? 0 : (uint64_t)s.f_bavail * s.f_frsize;
     return RC_OK;
 }

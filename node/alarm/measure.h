@@ -22,8 +22,8 @@ MUST_USE enum rc measure_disk_free(const char *path, uint64_t *out);
 // The descriptors that this process has open (0 before Linux 6.2), and may have. These two never wait.
 uint64_t measure_files_open(void);
 uint64_t measure_files_max(void);
-// True if `wal/` in this data directory is a mount point or a link to another file system.
-bool measure_is_wal_apart(const char *data_dir);
+// Counts the open descriptors one by one, which works on any kernel but takes about a microsecond for each.
+uint64_t measure_files_listed(void);
 
 // For tests: the parts that read text. Control group files are looked for below `root`.
 uint64_t measure_group_limit(const char *root, const char *groups_text, char *source, uint64_t source_size);

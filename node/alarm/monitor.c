@@ -9,12 +9,16 @@
 // A file system that cannot be asked keeps the alarm it had.
 #include "node/alarm/monitor.h"
 #include "node/alarm/measure.h"
+#include "node/alarm/volumes.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/inbox.h"
 #include <stdlib.h>
 
-enum { MEMORY_INTERVAL_MS = 1000 };
+enum {
+    MEMORY_INTERVAL_MS = 1000,
+    FILES_LISTED_PER_MS = 10,  // Spaces the listings of open files, so that they take about 1 % of a core.
+};
 
 // A change of limits on its way to the admin thread and back.
 struct change {
@@ -35,6 +39,7 @@ struct seen {
 
 struct monitor {
     struct monitor_config config;
+    struct volumes volumes;  // Constant.
     uv_timer_t timer;
     uv_async_t async;
     _Atomic bool shared_has_loop;  // Posts may wake it (release, acquire).
@@ -43,6 +48,7 @@ struct monitor {
     struct monitor_view now;
     uint32_t bits;
     uint64_t disk_at_ms;  // Loop time.
+    uint64_t files_at_ms;
     bool is_disk_silent;  // Told that it cannot be asked.
     // Worker 0:
     struct monitor_view view;
@@ -54,9 +60,11 @@ struct monitor *monitor_create(const struct monitor_config *config)
     struct monitor *m = mem_zalloc(sizeof(*m));
     m->config = *config;
     inbox_init(&m->inbox);
+    volumes_find(config->path, &m->volumes);
     m->now = (struct monitor_view){.limits = config->limits,
                                    .memory_total = config->memory_total,
-                                   .disk_free = UINT64_MAX};
+                                   .disk_free = UINT64_MAX,
+                                   .disk_path = config->path};
     m->now.memory_limit = alarm_limit_bytes(&config->limits.memory, config->memory_total);
     m->now.disk_limit = alarm_limit_bytes(&config->limits.disk_free, config->memory_total);
     m->view = m->now;
@@ -65,12 +73,19 @@ struct monitor *monitor_create(const struct monitor_config *config)
 
 void monitor_destroy(struct monitor *m)
 {
+    volumes_deinit(&m->volumes);
     free(m);
 }
 
 const struct monitor_view *monitor_view(const struct monitor *m)
 {
     return &m->view;
+}
+
+uint64_t monitor_files_open(const struct monitor *m)
+{
+    const uint64_t count = measure_files_open();
+    return count > 0 ? count : m->view.files_listed;
 }
 
 // ---- worker 0 ------------------------------------------------------------------------------------------------------
@@ -127,10 +142,11 @@ static void look_at_disk(struct monitor *m)
 {
     struct monitor_view *v = &m->now;
     uint64_t free_bytes;
-    if (measure_disk_free(m->config.path, &free_bytes) != RC_OK) {
+    v->disk_path = volumes_fullest(&m->volumes, &free_bytes)->path;
+    if (free_bytes == UINT64_MAX) {
         if (!m->is_disk_silent) {
             log_error("the room left on the disk of %s cannot be asked for; the disk alarm stays as it is",
-                      m->config.path);
+                      v->disk_path);
         }
         m->is_disk_silent = true;
         v->disk_free = UINT64_MAX;
@@ -141,8 +157,16 @@ static void look_at_disk(struct monitor *m)
     const bool was = m->bits & ALARM_DISK, is = free_bytes < v->disk_limit;
     m->bits = is ? m->bits | ALARM_DISK : m->bits & ~(uint32_t)ALARM_DISK;
     if (was != is) {
-        log_notice("Free disk space is %s. Free bytes: %llu. Limit: %llu", is ? "insufficient" : "sufficient",
-                   (unsigned long long)free_bytes, (unsigned long long)v->disk_limit);
+        log_notice("Free disk space is %s. Free bytes: %llu. Limit: %llu. Path: %s", is ? "insufficient" : "sufficient",
+                   (unsigned long long)free_bytes, (unsigned long long)v->disk_limit, v->disk_path);
+    }
+}
+
+static void count_files(struct monitor *m, uint64_t now)
+{
+    if (now >= m->files_at_ms && measure_files_open() == 0) {
+        m->now.files_listed = measure_files_listed();
+        m->files_at_ms = now + m->now.files_listed / FILES_LISTED_PER_MS;
     }
 }
 
@@ -152,6 +176,7 @@ static void look(struct monitor *m, bool is_whole)
 {
     const uint64_t now = uv_now(m->timer.loop);
     look_at_memory(m);
+    count_files(m, now);
     if (is_whole || now >= m->disk_at_ms) {
         look_at_disk(m);
         m->disk_at_ms = now + alarm_disk_interval_ms(m->now.disk_free, m->now.disk_limit);

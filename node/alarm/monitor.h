@@ -25,6 +25,8 @@ struct monitor_view {
     struct alarm_limits limits;
     uint64_t memory_total, memory_limit, memory_used;
     uint64_t disk_limit, disk_free;  // UINT64_MAX: not known.
+    const char *disk_path;           // A directory on the fullest file system, of which disk_free tells.
+    uint64_t files_listed;           // See monitor_files_open.
 };
 
 // Before the threads start. What `config` borrows outlives it. Never NULL.
@@ -36,5 +38,7 @@ void monitor_begin(struct monitor *m, uv_loop_t *loop);
 void monitor_set_limits(struct monitor *m, const struct alarm_limits *limits, void (*done)(void *arg), void *arg);
 // Worker 0: what was seen last; borrowed, changes with later posts.
 const struct monitor_view *monitor_view(const struct monitor *m);
+// Worker 0: the descriptors that this process has open. Before Linux 6.2, the admin thread's last count of them.
+uint64_t monitor_files_open(const struct monitor *m);
 // After the admin thread and worker 0 have ended.
 void monitor_destroy(struct monitor *m);

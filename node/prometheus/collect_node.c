@@ -64,7 +64,7 @@ static void add_resources(struct scrape *s)
     const uint64_t uptime_us = (clock_mono_ns(env_system_clock()) - c->started_ns) / 1000;
     struct cluster_view cluster;
     cluster_view_get(c, &cluster);
-    s->node[NODE_OPEN_FILES] = measure_files_open();
+    s->node[NODE_OPEN_FILES] = monitor_files_open(c->config.monitor);
     s->node[NODE_MAX_FILES] = measure_files_max();
     s->node[NODE_MEMORY] = view->memory_used;
     s->node[NODE_MEMORY_LIMIT] = view->memory_limit;

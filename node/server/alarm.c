@@ -9,6 +9,7 @@
 enum {
     GONE_MS = 5000,        // Silent for so long a node's alarms count no more.
     ROOM_RETRY_MS = 1000,  // While the disk is short of room, what waits for it is tried again.
+    STREAM_SHORT_MS = 3000,  // Longer than a stream waits before it repeats a write that found no space.
 };
 
 static_assert((int)ALARM_MEMORY == (int)SESSION_ALARM_MEMORY, "one set of bits");
@@ -110,13 +111,26 @@ static void look_for_room(void *arg)
     }
 }
 
+// A quota, or a limit of 0, hides a full disk from the monitor.
+static bool streams_lack_space(struct node *n, uint64_t now)
+{
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        const uint64_t at = atomic_load_explicit(&n->workers[i].stream_parts.shared_no_space_at_ns, memory_order_relaxed);
+        if (at != 0 && now < at + STREAM_SHORT_MS * 1000000ull) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static uint64_t room_turn(struct node *n, uint64_t now)
 {
     if (disk_has_failed(n->cluster.disk)) {
         // Another thread met it: the log's notices and ends the process, also while nothing is written.
         wal_thread_make_room(n->wal);
     }
-    const bool is_short = wal_thread_is_short(n->wal) || store_is_short(n->cluster.store) || metastore_is_short();
+    const bool is_short = wal_thread_is_short(n->wal) || store_is_short(n->cluster.store) || metastore_is_short() ||
+                          streams_lack_space(n, now);
     if (is_short != n->is_short) {
         n->is_short = is_short;
         n->room_at_ns = now + ROOM_RETRY_MS * 1000000ull;

@@ -2,6 +2,7 @@
 // A node's life: opening what is on disk, starting the threads, and ending them in the order in which nothing is lost.
 #include "node/server/node.h"
 #include "node/server/http_thread.h"
+#include "node/alarm/volumes.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
@@ -54,7 +55,7 @@ static void store_config_of(struct node *n, struct store_config *out)
         // once what is known of it is in the log.
         .reserve_bytes = 2 * n->config.wal_file_bytes + n->config.wal_file_bytes / 8,
         .last_bytes = n->config.wal_file_bytes / 8,
-        .is_wal_apart = measure_is_wal_apart(n->config.data_dir),
+        .is_wal_apart = !volumes_are_shared(n->config.data_dir, "wal", "seg"),
         .random = seed,
         .must_exist = !identity_is_blank(&n->cluster.identity),
     };
@@ -281,8 +282,18 @@ uint64_t node_map_bytes(void)
     return share < usual ? share : usual;
 }
 
+// Only a reserve on the metadata store's own file system can help it.
+static bool make_room_for_metadata(void *ctx, uint64_t bytes)
+{
+    struct node *n = ctx;
+    const bool is_beside_wal = volumes_are_shared(n->config.data_dir, "meta", "wal");
+    return (is_beside_wal || volumes_are_shared(n->config.data_dir, "meta", "seg")) &&
+           store_yield_reserve(n->cluster.store, is_beside_wal, bytes);
+}
+
 enum rc node_open_metastore(struct node *n)
 {
+    metastore_set_more_room(make_room_for_metadata, n);
     char dir[4096];
     snprintf(dir, sizeof(dir), "%s/meta", n->config.data_dir);
     struct metastore_config c = {

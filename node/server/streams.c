@@ -176,6 +176,8 @@ void streams_turn(struct node_worker *w)
                                            "a write or sync of a stream's files failed\n");
         abort();
     }
+    atomic_store_explicit(&w->stream_parts.shared_no_space_at_ns,
+                          chunk_store_no_space_at(stream_service_store(w->streams)), memory_order_relaxed);
     stream_service_turn(w->streams);
     stream_sessions_turn(w->stream_parts.driver.sessions);
 }

@@ -16,6 +16,7 @@ struct worker_streams {
     struct stream_driver driver;
     struct host_watcher watcher;
     _Atomic(struct stream_service *) shared_service;  // For the other workers (release, acquire).
+    _Atomic uint64_t shared_no_space_at_ns;           // For the disk alarm (relaxed).
 };
 
 // Main thread. Stop it after the workers and the other executors.

@@ -232,7 +232,8 @@ static void answer_status(struct status *s)
     const struct monitor_view *resources = monitor_view(c->config.monitor);
     json_object_set_new(o, "memory_used", json_integer((json_int_t)resources->memory_used));
     json_object_set_new(o, "file_descriptors",
-                        json_pack("{s:I, s:I}", "total_used", (json_int_t)measure_files_open(), "total_limit",
+                        json_pack("{s:I, s:I}", "total_used",
+                                  (json_int_t)monitor_files_open(c->config.monitor), "total_limit",
                                   (json_int_t)measure_files_max()));
     alarms_status(c, o);
     json_object_set_new(o, "listeners", mgmt_listeners(c));

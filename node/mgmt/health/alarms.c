@@ -114,6 +114,7 @@ void alarms_status(struct mgmt *c, json_t *status)
     json_object_set_new(status, "vm_memory_high_watermark_limit", json_integer((json_int_t)v->memory_limit));
     json_object_set_new(status, "disk_free_limit", json_integer((json_int_t)v->disk_limit));
     json_object_set_new(status, "disk_free", number_or_nan(v->disk_free));
+    json_object_set_new(status, "disk_free_path", json_text(v->disk_path));
 }
 
 // ---- setting -------------------------------------------------------------------------------------------------------

@@ -411,7 +411,7 @@ START_TEST(who_stops_does_not_wait_for_the_room_of_a_snapshot_and_publishes_no_p
     kv_lmdb_set_allocate(allocate_in_time);
     asked = 0;
     refused_at = (uint32_t)_i;
-    refused_until = refused_at + 1;
+    refused_until = refused_at + 2;  // A commit asks twice: with spare space, and without.
     kv_lmdb_stop_waiting();
     ck_assert_int_eq(give(3, &image), RC_OK);
     pump();

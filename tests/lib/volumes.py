@@ -1,0 +1,94 @@
+"""Small file systems that a test can fill and freeze. They need root and loop devices."""
+import contextlib
+import errno
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+SMALL_WAL = "warren.wal_file_bytes = 4MiB\nwarren.memtable_bytes = 8MiB\n"
+
+
+def run(*command):
+    subprocess.run([str(word) for word in command], check=True, capture_output=True)
+
+
+class Volume:
+    """An ext4 file system that takes the place of a directory, with that directory's content."""
+
+    def __init__(self, path, image, mib):
+        self.path, self.image = Path(path), Path(image)
+        self.ballast = self.path / "ballast"
+        self.is_frozen = False
+        self.path.mkdir(exist_ok=True)
+        with open(self.image, "wb") as file:
+            file.truncate(mib << 20)
+        run("mkfs.ext4", "-q", "-F", "-m", "0", "-b", "4096", self.image)
+        before = self.image.with_suffix(".before")
+        self.path.rename(before)
+        self.path.mkdir()
+        run("mount", "-o", "loop,noatime", self.image, self.path)
+        run("cp", "-a", f"{before}/.", self.path)
+        shutil.rmtree(before)
+
+    def free_mib(self):
+        stats = os.statvfs(self.path)
+        return stats.f_bavail * stats.f_frsize / (1 << 20)
+
+    def fill(self):
+        """Takes every free block, as another program might."""
+        with open(self.ballast, "ab") as file:
+            size, before = file.tell(), -1
+            while size != before:
+                before = size
+                os.fsync(file.fileno())  # ext4 frees blocks only when it commits its journal.
+                for step in (1 << 24, 1 << 20, 1 << 16, 4096):
+                    try:
+                        while True:
+                            os.posix_fallocate(file.fileno(), size, step)
+                            size += step
+                    except OSError as error:
+                        if error.errno != errno.ENOSPC:
+                            raise
+
+    def unfill(self):
+        self.ballast.unlink(missing_ok=True)
+
+    def freeze(self):
+        """Every write waits from now on. A process that waits for one cannot be killed."""
+        self.is_frozen = True
+        run("fsfreeze", "--freeze", self.path)
+
+    def thaw(self):
+        if self.is_frozen:
+            run("fsfreeze", "--unfreeze", self.path)
+            self.is_frozen = False
+
+    def empty(self):
+        for entry in self.path.iterdir():
+            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+
+    def remove(self):
+        run("umount", "--lazy", self.path)
+        self.image.unlink()
+
+
+@contextlib.contextmanager
+def on_volumes(cluster, nodes, mib, subdirectory=""):
+    """Restarts these nodes with their data, or one subdirectory of it, on volumes. Yields them by node."""
+    volumes = {}
+    try:
+        for node in nodes:
+            cluster.do("stop", node)
+            image = Path(cluster.sandbox.directory, f"{node}-{subdirectory}.image")
+            volumes[node] = Volume(Path(cluster.root, node, subdirectory), image, mib)
+            cluster.do("start", node)
+            cluster.do("await", node)
+        cluster.ctl("n1", "await_online_nodes", cluster.nodes)
+        yield volumes
+    finally:
+        for volume in volumes.values():
+            volume.thaw()
+        for node, volume in volumes.items():
+            cluster.do("kill", node, check=False)
+            volume.remove()
