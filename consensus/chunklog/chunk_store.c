@@ -75,7 +75,9 @@ struct chunk_store *chunk_store_create(const struct chunk_store_config *config)
     list_init(&store->ready);
     list_init(&store->timed);
     list_init(&store->waiting);
+    list_init(&store->unrecorded);
     list_init(&store->jobs);
+    store->used_recorded = config->used;
     store->now_ns = clock_mono_ns(config->clock);
     return store;
 }
@@ -115,6 +117,7 @@ uint64_t chunk_store_turn(struct chunk_store *store)
     for (struct list *item; (item = list_pop(&store->ready)) != NULL;) {
         chunklog_step(list_entry(item, struct chunklog, in_ready));
     }
+    chunk_store_record_used(store);
     while (store->checkpoints < CHECKPOINTS_MAX && !list_is_empty(&store->waiting)) {
         struct chunklog *log = list_entry(list_pop(&store->waiting), struct chunklog, in_waiting);
         if (chunklog_wants_checkpoint(log)) {

@@ -20,6 +20,7 @@ struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_
     list_init(&log->in_ready);
     list_init(&log->in_timed);
     list_init(&log->in_waiting);
+    list_init(&log->in_unrecorded);
     list_add_tail(&store->logs, &log->in_store);
     chunklog_wake(log);
     return log;
@@ -262,6 +263,7 @@ void chunklog_free(struct chunklog *log)
     list_remove(&log->in_ready);
     list_remove(&log->in_timed);
     list_remove(&log->in_waiting);
+    list_remove(&log->in_unrecorded);
     free(log->segments);
     free(log);
 }

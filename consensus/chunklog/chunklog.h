@@ -6,6 +6,7 @@
 // never from inside a call.
 #pragma once
 #include "consensus/chunklog/chunk_files.h"
+#include "consensus/chunklog/chunk_used.h"
 #include "consensus/consensus.h"
 #include "node/base/exec.h"
 
@@ -21,6 +22,7 @@ struct chunk_store_config {
     struct exec *read;        // Reads of chunks that are no longer in memory.
     struct exec *background;  // Slow work that nobody waits for: periodic syncs and removing files.
     uint64_t generation;      // From chunk_boot_begin.
+    uint64_t used;            // From chunk_used_read.
     uint32_t open_logs_max;   // Logs that keep their two descriptors between writes.
     uint64_t cache_bytes;     // Committed chunks kept in memory for readers and followers.
 };
@@ -41,6 +43,9 @@ bool chunk_store_has_failed(const struct chunk_store *store);
 uint64_t chunk_store_no_space_at(const struct chunk_store *store);
 // Releases a buffer that may hold a descriptor, which is then closed in the background.
 void chunk_store_release(struct chunk_store *store, struct chunk_buf *buf);
+// Declares that no earlier run of the node had a replica with a higher id. It matters only if the node has no
+// record of its own (chunk_used.h). Call it before the first log is opened.
+void chunk_store_assume_used(struct chunk_store *store, uint64_t replica);
 // Lists the logs on disk and deletes those for which `is_stale` returns true.
 void chunk_store_sweep(struct chunk_store *store, bool (*is_stale)(void *ctx, struct chunklog_id id),
                        void *ctx);

@@ -52,9 +52,10 @@ struct chunklog {
     bool is_writing, is_syncing, is_checkpointing, must_delete;
 
     struct list in_store;
-    struct list in_ready;    // It has work for the next turn.
-    struct list in_timed;    // It has a timer or cached chunks.
-    struct list in_waiting;  // It waits for its turn on the background executor.
+    struct list in_ready;       // It has work for the next turn.
+    struct list in_timed;       // It has a timer or cached chunks.
+    struct list in_waiting;     // It waits for its turn on the background executor.
+    struct list in_unrecorded;  // It must not write until streams/used covers its id.
 };
 
 // The head of every job.
@@ -88,12 +89,13 @@ struct chunk_writer {
 struct chunk_store {
     struct chunk_store_config config;
     struct chunk_writer writer;
-    struct list logs, ready, timed, waiting, jobs;
+    struct list logs, ready, timed, waiting, unrecorded, jobs;
     uint64_t now_ns, tick_at_ns;
     uint64_t cached_bytes, unwritten_bytes;
     uint32_t checkpoints;  // Under way.
     uint64_t no_space_at_ns;
-    bool has_failed;
+    uint64_t used_recorded;  // The file streams/used covers the replica ids up to this one.
+    bool has_failed, is_recording_used;
 };
 
 // chunk_store.c
@@ -101,6 +103,11 @@ struct chunk_store {
 void *chunk_job_create(struct chunk_store *store, struct chunklog *log, size_t bytes,
                        enum rc (*work)(struct chunk_job *job), void (*finish)(struct chunk_job *job));
 void chunk_store_delete_files(struct chunk_store *store, struct chunklog_id id);
+
+// chunk_used.c
+// Returns true if the log may write. Otherwise the log is woken when it should ask again.
+bool chunklog_await_recorded(struct chunklog *log);
+void chunk_store_record_used(struct chunk_store *store);  // Starts a job for the logs that wait.
 
 // chunklog.c
 void chunklog_wake(struct chunklog *log);  // chunklog_step runs in the next turn.

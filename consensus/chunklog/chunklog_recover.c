@@ -15,6 +15,7 @@ struct recover_job {
     struct chunklog_reopen reopen;
     uint64_t generation;
     bool was_complete;  // The log is open already and knows more than its state file.
+    bool is_unused;     // No earlier run of the node has written a chunk for this replica.
 
     struct chunklog_state state;
     uint64_t trusted;  // Chunks up to here were written whole.
@@ -309,6 +310,7 @@ static enum rc recover(struct chunk_job *job)
     if (rc == RC_OK) {
         rc = recover_segments(j, (const uint64_t *)firsts.ptr, firsts.len / sizeof(uint64_t));
     }
+    j->was_complete |= j->is_unused && firsts.len == 0;
     buf_deinit(&firsts);
     return rc == RC_OK ? conclude(j) : rc;
 }
@@ -374,6 +376,7 @@ void chunklog_recover(struct chunklog *log)
     j->reopen = log->reopen;
     j->generation = log->store->config.generation;
     j->was_complete = log->status.is_complete || log->options.is_new;
+    j->is_unused = log->life == 0 && log->options.id.replica > log->store->config.used;
     log->phase = CHUNKLOG_OPENING;
     exec_submit(log->store->config.write, &j->head.job);
 }

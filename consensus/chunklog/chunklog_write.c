@@ -142,6 +142,9 @@ static void write_finish(struct chunk_job *job)
 // The job borrows the chunks from the ring, which they cannot leave before they are written.
 void chunklog_write(struct chunklog *log)
 {
+    if (!chunklog_await_recorded(log)) {
+        return;
+    }
     const uint64_t first = log->status.written + 1;
     const uint32_t segment = chunklog_segment_of(log, first);
     const uint64_t end = segment + 1 < log->status.segments ? log->segments[segment + 1].header.first_index

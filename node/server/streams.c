@@ -20,6 +20,7 @@ enum rc streams_start(struct node *n, void (*give_back)(void *ctx, uint32_t work
     env_system_random(&random, sizeof(random));
     n->streams.generation =
         chunk_boot_begin(n->cluster.disk, span_of(boot_id, env_system_boot_id(boot_id)), random);
+    n->streams.used = chunk_used_read(n->cluster.disk);
     struct executor_config config = {
         .name = "stream-write", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&config, &n->streams.write));
@@ -145,6 +146,7 @@ void streams_attach(struct node_worker *w)
                   .read = executor_port(n->cold, w->number),
                   .background = executor_port(n->removal, w->number),
                   .generation = n->streams.generation,
+                  .used = n->streams.used,
                   .open_logs_max = OPEN_LOGS / n->workers_count,
                   .cache_bytes = CACHE_BYTES},
         .worker_of = worker_of,

@@ -9,6 +9,7 @@ struct node_worker;
 struct node_streams {
     struct executor *write, *sync;
     uint64_t generation;  // See chunk_boot.h.
+    uint64_t used;        // See chunk_used.h.
 };
 
 // Owner thread: the worker.

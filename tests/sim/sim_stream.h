@@ -54,7 +54,7 @@ struct world_node {
     bool is_up, is_retired, is_cut_from_metadata;
     size_t retired_at;  // The metadata change that retired it.
     uint64_t incarnation;
-    uint64_t boot, generation;
+    uint64_t boot, generation, used;
     struct sim_disk *disk;
     uint32_t workers_count;
     struct world_worker workers[WORLD_WORKERS_MAX];

@@ -316,6 +316,7 @@ static void worker_start(struct world_node *n, uint32_t number)
                   .read = exec_init(&worker->read, worker, w->disk_delay / 4),
                   .background = exec_init(&worker->background, worker, 4 * w->disk_delay),
                   .generation = n->generation,
+                  .used = n->used,
                   .open_logs_max = 1,
                   .cache_bytes = world_chance(w, 2) ? 0 : 1 << 20},
         .worker_of = worker_of,
@@ -338,6 +339,7 @@ void world_node_start(struct world_node *n)
     n->incarnation++;
     n->generation =
         chunk_boot_begin(sim_disk_base(n->disk), span_of(&n->boot, sizeof(n->boot)), rng_next(&w->rng));
+    n->used = chunk_used_read(sim_disk_base(n->disk));
     n->workers_count = (uint32_t)world_range(w, 1, WORLD_WORKERS_MAX);
     memset(n->sees, 0, sizeof(n->sees));
     for (uint32_t i = 0; i < n->workers_count; i++) {

@@ -197,10 +197,16 @@ void stream_service_start(struct stream_service *s, bool may_sweep)
 {
     s->is_started = true;
     uint32_t pos = 0;
+    uint64_t newest_replica = 0;
     for (struct stream *st; (st = map_next(&s->streams, &pos, NULL, NULL)) != NULL;) {
+        const int position = stream_member_position(&st->grant, s->config.node_id);
+        if (position >= 0 && st->grant.members[position].replica_id > newest_replica) {
+            newest_replica = st->grant.members[position].replica_id;
+        }
         note_change(st);
     }
     if (may_sweep) {
+        chunk_store_assume_used(s->store, newest_replica);
         chunk_store_sweep(s->store, is_stale_log, s);
     }
 }

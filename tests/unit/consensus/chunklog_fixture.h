@@ -90,7 +90,9 @@ static inline void start(bool is_new)
         .read = &exec,
         .background = &exec,
         .generation = chunk_boot_begin(disk, span_of(&fx.boot, sizeof(fx.boot)), rng_next(&fx.rng)),
+        .used = chunk_used_read(disk),
         .open_logs_max = 1});
+    chunk_store_assume_used(fx.store, is_new ? 0 : ID.replica);
     const struct chunklog_options options = {ID, fx.sync, is_new, fx.is_alone};
     fx.log = chunklog_open(fx.store, &options, &callbacks, NULL);
     fx.status = chunklog_status(fx.log);

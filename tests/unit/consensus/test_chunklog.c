@@ -99,6 +99,34 @@ START_TEST(a_log_stays_incomplete_across_restarts_until_it_has_caught_up)
 }
 END_TEST
 
+START_TEST(a_log_that_never_wrote_a_chunk_is_complete_even_after_a_power_loss)
+{
+    set_up(CHUNKLOG_SYNC_NONE, (uint64_t)_i);
+    restart(true);
+    ck_assert(fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
+// The power fails after a different number of jobs for each seed.
+START_TEST(a_log_that_stored_a_chunk_and_lost_all_its_files_is_incomplete)
+{
+    set_up(CHUNKLOG_SYNC_NONE, (uint64_t)_i);
+    append_through(1, 1);
+    for (int jobs = _i % 4; jobs > 0; jobs--) {
+        run_one_job();
+    }
+    const bool has_stored = fx.status->stored > 0;
+    ck_assert(has_stored || _i % 4 < 3);
+    struct disk *disk = sim_disk_base(fx.disk);
+    ck_assert_int_eq(segment_unlink(disk, ID, 1), RC_OK);
+    ck_assert_int_eq(disk->unlink(disk, chunk_file_path(ID, 0, CHUNK_FILE_STATE).text), RC_OK);
+    restart(_i % 8 < 4);
+    ck_assert(!has_stored || !fx.status->is_complete);
+    tear_down();
+}
+END_TEST
+
 START_TEST(an_orderly_stop_keeps_a_log_complete_across_a_reboot)
 {
     set_up(CHUNKLOG_SYNC_NONE, 1);
@@ -296,6 +324,8 @@ int main(void)
     tcase_add_test(tc, a_killed_process_finds_everything_and_its_epochs);
     tcase_add_loop_test(tc, a_power_loss_leaves_a_valid_prefix_with_all_that_was_synced, 0, 96);
     tcase_add_test(tc, a_log_stays_incomplete_across_restarts_until_it_has_caught_up);
+    tcase_add_loop_test(tc, a_log_that_never_wrote_a_chunk_is_complete_even_after_a_power_loss, 0, 8);
+    tcase_add_loop_test(tc, a_log_that_stored_a_chunk_and_lost_all_its_files_is_incomplete, 0, 32);
     tcase_add_test(tc, an_orderly_stop_keeps_a_log_complete_across_a_reboot);
     tcase_add_loop_test(tc, cut_chunks_do_not_come_back, 0, 10);
     tcase_add_test(tc, a_reset_log_continues_behind_the_given_base);

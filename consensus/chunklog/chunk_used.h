@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+// The highest replica id for which this node has ever written a chunk, kept in the file streams/used.
+//
+// A replica without files has either never run here or lost what it stored. Replica ids only rise, and the
+// file is synced before a replica writes its first chunk, so an id above the recorded one proves the first
+// case. Such a replica has acknowledged nothing and can vouch in an election at once.
+#pragma once
+#include "consensus/wal/disk.h"
+
+#define CHUNK_USED_UNKNOWN UINT64_MAX  // The file is absent or damaged, so any replica may have run here.
+
+// Blocks. Call it once at start, before any store of the node runs.
+uint64_t chunk_used_read(struct disk *disk);
