@@ -25,8 +25,16 @@ uint64_t host_now(const struct host *h)
     if (!h->is_now_known) {
         // The cache is not part of what const promises.
         struct host *m = (struct host *)h;
+        // The two must be of one moment, so they are read again if the thread was preempted between them.
         m->now = clock_mono_ns(h->config.clock);
-        m->wall_ms = clock_wall_ms(h->config.clock);
+        for (int tries = 0; tries < 3; tries++) {
+            const uint64_t before = m->now;
+            m->wall_ms = clock_wall_ms(h->config.clock);
+            m->now = clock_mono_ns(h->config.clock);
+            if (m->now - before < 1000000) {
+                break;
+            }
+        }
         m->is_now_known = true;
     }
     return h->now;

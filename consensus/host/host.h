@@ -133,7 +133,7 @@ void host_room(struct host *h);
 // time at which it wants to be called again at the latest (UINT64_MAX: only when something arrives).
 uint64_t host_turn(struct host *h);
 uint64_t host_now(const struct host *h);  // Cached monotonic ns of this turn.
-void host_forget_time(struct host *h);    // The driver's last call before it waits: the cached time is dropped.
+void host_forget_time(struct host *h);    // Drops the cached time. The driver calls it last before it waits.
 int64_t host_wall_ms(const struct host *h);
 
 // The write-ahead log failed: nothing leaves this host any more, the process is to end (P6).

@@ -67,6 +67,7 @@ static void forward(struct queue_service *q, uint32_t worker, const struct queue
 
 static void receive(struct queue_service *q, struct span items)
 {
+    host_forget_time(q->config.host);  // As in queue_service_turn.
     struct reader r = reader_of(items);
     struct queue_item item;
     while (queue_item_next(&r, &item) == RC_OK) {
@@ -339,6 +340,8 @@ static void check_lanes(struct queue_service *q, uint64_t now)
 
 uint64_t queue_service_turn(struct queue_service *q)
 {
+    // A command must not be stamped with a time from before it arrived, or its delay and its TTL would end early.
+    host_forget_time(q->config.host);
     uint64_t now = queue_service_now(q), proposed = q->metrics.commands_proposed;
     queue_lanes_recycle(&q->lanes);
     check_lanes(q, now);

@@ -38,6 +38,7 @@ struct host {
     struct world *w;
     uint32_t node;
     int64_t wall_ahead_ms;
+    uint64_t cached_now;  // Unless 0, host_now gives this until host_forget_time.
     struct net net;
     struct list watchers;
     host_frame_fn *frame;
@@ -101,7 +102,11 @@ bool host_node_is_alive(const struct host *h, uint32_t node)
 }
 uint64_t host_now(const struct host *h)
 {
-    return h->w->now;
+    return h->cached_now != 0 ? h->cached_now : h->w->now;
+}
+void host_forget_time(struct host *h)
+{
+    h->cached_now = 0;
 }
 int64_t host_wall_ms(const struct host *h)
 {

@@ -487,6 +487,28 @@ START_TEST(nothing_new_enters_the_log_before_every_node_knows_it)
 }
 END_TEST
 
+// The leader's worker reads its clock, loses the processor for 100 ms, and reads the publish in the same turn.
+START_TEST(a_delay_does_not_start_before_its_message_has_arrived)
+{
+    struct client c;
+    start(settings_plain());
+    open_on(_i, &c);
+    rounds(w, 50);
+    w->hosts[w->leader].cached_now = w->now;
+    w->now += 100000000;
+    const struct span key = span_str("k");
+    queue_session_publish(c.session, &(struct queue_publish){
+                                         .routing_keys = &key, .routing_keys_count = 1, .expiry_ms = -1, .delay_ms = 200});
+    rounds(w, 20);
+    w->hosts[w->leader].cached_now = 0;
+    rounds(w, 179);
+    ck_assert_uint_eq(state()->ready_count, 0);
+    rounds(w, 40);
+    ck_assert_uint_eq(state()->ready_count, 1);
+    world_destroy(w);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("queue_leader");
@@ -507,5 +529,6 @@ int main(void)
     tcase_add_test(t, a_dead_letter_that_was_read_is_still_sent_when_its_queue_is_deleted);
     tcase_add_test(t, drops_at_the_delivery_limit_are_logged_at_a_bounded_rate);
     tcase_add_loop_test(t, nothing_new_enters_the_log_before_every_node_knows_it, 0, 2);
+    tcase_add_loop_test(t, a_delay_does_not_start_before_its_message_has_arrived, 0, 2);
     return suite_run("queue_leader", t);
 }
