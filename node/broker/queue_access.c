@@ -70,6 +70,22 @@ bool broker_queue_refuses(struct broker *b, const struct broker_queue *pub, uint
     return queue_is_locked(b, q, connection, why) || queue_is_down(b, q, why);
 }
 
+bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why)
+{
+    if (!q->is_single_active ||
+        (queue_type_traits(q->type)->has_get_beside_single_active &&
+         metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH)) {
+        return false;
+    }
+    *why = (struct broker_result){.rc = RC_CONFLICT, .code = 405};
+    explain(
+        why,
+        "cannot obtain access to locked queue '%.*s' in vhost '%s'. basic.get operations are not supported "
+        "by <<\"%s\">> queues with single active consumer",
+        SPAN_ARGS(q->name), ((const struct queue *)q)->vhost->name, queue_type_name(q->type));
+    return true;
+}
+
 bool op_is_locked_out(struct op *op, const struct queue *q)
 {
     struct broker_result why;

@@ -57,6 +57,8 @@ void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span u
 // if not: 405 if another connection owns it, 404 if it is not replicated and its node is down.
 bool broker_queue_refuses(struct broker *b, const struct broker_queue *q, uint64_t connection,
                           struct broker_result *why);
+// The same for basic.get alone, which a single active consumer may rule out (405).
+bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why);
 // Call when a connection ends, however it ends. Returns false if it owns no queue. Otherwise its exclusive
 // queues are deleted, and `done` (which may be NULL) runs once they are gone or the first attempt has failed.
 // The broker keeps trying until they are gone.

@@ -144,6 +144,7 @@ struct queue_consume {
     uint32_t prefetch;      // 0: unlimited (decision 9).
     bool is_no_ack;
     bool is_exclusive;
+    bool is_single_active;  // The queue has a single active consumer, whose successor must continue in order.
     int32_t priority;
     struct span tag;        // For listings.
     bool has_timeout;       // x-consumer-timeout, which overrides the queue's setting. Needs CLUSTER_LEVEL_THIRD.

@@ -4,7 +4,7 @@
 A Broker is a port, a transcript and a mark. Names in scenarios contain "~", which stands for the mark on the wire
 (different in each run) and for "~" again in the transcript, so that transcripts of different runs and brokers compare.
 """
-import re, socket, struct, time
+import contextlib, re, socket, struct, time
 
 SPEC = """
 10.10 connection.start version_major:o version_minor:o server_properties:t mechanisms:S locales:S
@@ -256,6 +256,15 @@ class Connection:
         self.sent_at = time.monotonic()
         try: self.s.sendall(data)
         except OSError: pass  # Seen when reading.
+
+    @contextlib.contextmanager
+    def one_write(self):
+        """What is sent inside the block leaves together at its end."""
+        parts = []
+        self.push = parts.append
+        try: yield
+        finally: del self.push
+        self.push(b"".join(parts))
 
     def frame(self, kind, channel, payload, size=None, end=0xCE):
         return struct.pack(">BHI", kind, channel, len(payload) if size is None else size) + payload + bytes([end])

@@ -29,6 +29,7 @@ struct entry_put {
     struct broker *broker;
     enum broker_put how;   // For users and vhosts.
     struct span user;      // Whose permissions apply to exchanges, queues and bindings. Empty: nobody's.
+    bool is_import;        // The entry is part of a document, and does not count as a use of its queue.
     broker_done_fn *done;  // NULL: only check the entry.
     void *ctx;
     struct buf why;  // The caller frees it.

@@ -195,6 +195,7 @@ bool entry_put_queue(struct entry_put *put, json_t *entry)
     const bool ok =
         v && entry_read_queue(entry, broker_vhost_queue_type(v), &d, &type, &arguments, &put->why);
     if (ok) {
+        d.wants_counts = !put->is_import;  // Asking the queue renews its x-expires.
         broker_queue_declare(put->broker, v, put->user, &d, put->done, put->ctx);
     }
     buf_deinit(&arguments);

@@ -135,7 +135,8 @@ static void write_next(struct import *im)
     }
     struct write *w = mem_alloc(sizeof(*w));
     *w = (struct write){im, index};
-    struct entry_put put = {.broker = im->request->mgmt->broker, .done = on_written, .ctx = w};
+    struct entry_put put = {
+        .broker = im->request->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
     if (definitions_sections[im->section].put(&put, entry)) {
         im->in_flight++;
     } else {

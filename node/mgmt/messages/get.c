@@ -186,7 +186,7 @@ static const struct broker_queue *find_queue(struct mgmt_request *r, const char 
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused", name);
     } else if (!q) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "no queue '%s'", name);
-    } else if (broker_queue_refuses(b, q, 0, &refusal)) {
+    } else if (broker_queue_refuses(b, q, 0, &refusal) || broker_queue_refuses_get(b, q, &refusal)) {
         mgmt_fail(r, refusal.code == 404 ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
                   refusal.text);
     } else if (queue_type_traits(q->type)->is_log) {

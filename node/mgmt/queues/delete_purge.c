@@ -8,11 +8,26 @@
 #include "node/broker/queues.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/listing.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 enum { RETRY_MS = 50, LEADER_TIMEOUT_MS = 1000 };
+
+// As in RabbitMQ, the HTTP API leaves an exclusive queue to its connection, even for an administrator.
+// Returns true if it has answered.
+static bool refuse_exclusive(struct mgmt_request *r, const struct broker_queue *q)
+{
+    struct broker_result why;
+    const bool is_refused = request_is_http(r) && q->is_exclusive &&
+                            node_is_up(r->mgmt, q->target->members[0].node_id) &&
+                            broker_queue_refuses(r->mgmt->broker, q, 0, &why) && why.rc == RC_CONFLICT;
+    if (is_refused) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "%s", why.text);
+    }
+    return is_refused;
+}
 
 // ---- delete_queue ----
 
@@ -37,7 +52,11 @@ static void delete_queue(struct mgmt_request *r)
                                              .if_unused = request_flag(r, "if-unused"),
                                              .wants_counts = true,
                                              .is_operator = request_has_access(r, MGMT_ADMINISTRATOR)};
-    if (broker_queue_find(v, what.name)) {
+    const struct broker_queue *q = broker_queue_find(v, what.name);
+    if (q && request_has_access(r, MGMT_ADMINISTRATOR) && refuse_exclusive(r, q)) {
+        return;  // The broker refuses all others itself, after it has checked their permissions.
+    }
+    if (q) {
         broker_queue_delete(r->mgmt->broker, v, request_user(r), &what, on_deleted, r);
     } else {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_USAGE, "queue '%s' was not found in virtual host '%s'",
@@ -135,6 +154,8 @@ static void purge_queue(struct mgmt_request *r)
     if (user.len > 0 && !broker_allowed(r->mgmt->broker, user, v, ACCESS_READ, q->name)) {
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused for user '%s'",
                   escape_name(q->name).text, escape_name(user).text);
+    } else if (refuse_exclusive(r, q)) {
+        return;
     } else if (q->is_exclusive && !request_has_access(r, MGMT_ADMINISTRATOR)) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "queue '%s' is exclusive to a connection",
                   escape_name(q->name).text);

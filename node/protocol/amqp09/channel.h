@@ -102,7 +102,7 @@ struct operation {
     bool is_passive, is_durable, is_auto_delete, is_server_named;
     size_t more_pos;  // Of a channel that ends: how much of `more` has been dealt with.
     struct buf arguments;
-    struct buf more;                                                   // A consumer tag, or names of queues.
+    struct buf more;                                                   // Consumer tags, or names of queues.
     void (*then)(struct operation *op, const struct broker_queue *q);  // channel_with_queue
     void (*poll)(struct operation *op, uint64_t waited_ms);  // If set, it takes the place of operation_look.
     void (*synced)(struct operation *op);
@@ -272,6 +272,7 @@ void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m);
 void channel_consume_done(struct channel_queue *cq, uint32_t consumer, enum rc rc);
 void channel_cancel_done(struct channel_queue *cq, uint32_t consumer);
 void channel_cancel_late(struct operation *op);  // The queue takes its time: answers in its place.
+void channel_tell_cancel(struct channel *ch, struct span tag);  // Sends basic.cancel.
 void channel_consumer_lost(struct channel_queue *cq, uint32_t consumer);
 void channel_consumer_timed_out(struct channel_queue *cq, uint32_t consumer, uint64_t timeout_ms);
 // Cancels the consumers of queues that the user may no longer read.

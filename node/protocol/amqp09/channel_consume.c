@@ -215,6 +215,7 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
                               .prefetch = ch->prefetch,
                               .is_no_ack = op->is_no_ack,
                               .is_exclusive = op->is_exclusive,
+                              .is_single_active = q->is_single_active,
                               .tag = buf_span(&op->more),
                               .arguments = buf_span(&op->arguments)};
     if (!read_arguments(ch, q, &c) || (queue_type_traits(q->type)->is_log && !check_log_consumer(ch, q, &c))) {
@@ -319,6 +320,16 @@ static void tell_cancel_ok(struct channel *ch, struct span tag, bool is_nowait)
     }
 }
 
+// The queue has taken the channel's earlier publishes, so the consumer still gets them.
+static void cancel_synced(struct operation *op)
+{
+    struct consumer *k = channel_consumer(op->channel, op->consumer);
+    operation_ask(op, k->queue);
+    if (publisher_queue_is_open(&k->queue->base)) {
+        queue_session_cancel(k->queue->base.session, k->id);
+    }
+}
+
 void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m)
 {
     if (channel_reply_has_tag(ch, m->consumer_tag)) {
@@ -335,8 +346,9 @@ void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m)
     struct operation *op = operation_start(ch, AMQP_BASIC_CANCEL_ID);
     op->is_nowait = m->nowait;
     op->consumer = k->id;
-    operation_ask(op, k->queue);
-    queue_session_cancel(k->queue->base.session, k->id);
+    op->synced = cancel_synced;
+    const struct publisher_queue *pq = &k->queue->base;
+    operation_sync(op, pq->settled < pq->published ? channel_find_queue(ch, pq->name) : NULL);
 }
 
 static void cancelled(struct channel *ch, struct operation *op, struct consumer *k)
@@ -389,6 +401,15 @@ void channel_cancel_late(struct operation *op)
     cancelled(op->channel, op, channel_consumer(op->channel, op->consumer));
 }
 
+void channel_tell_cancel(struct channel *ch, struct span tag)
+{
+    if (ch->connection->state == CONNECTION_RUNNING) {
+        amqp_send_basic_cancel(channel_out(ch), ch->number,
+                               &(struct amqp_basic_cancel){.consumer_tag = tag, .nowait = true});
+        channel_out_done(ch);
+    }
+}
+
 // The queue took the consumer away. False: the client has not asked to be told of such things.
 static bool consumer_lost(struct channel *ch, struct consumer *k)
 {
@@ -403,10 +424,11 @@ static bool consumer_lost(struct channel *ch, struct consumer *k)
         operation_end(op);
     }
     bool can_tell = ch->connection->has_cancel_notify;
-    if (can_tell && ch->connection->state == CONNECTION_RUNNING) {
-        amqp_send_basic_cancel(channel_out(ch), ch->number,
-                               &(struct amqp_basic_cancel){.consumer_tag = k->tag, .nowait = true});
-        channel_out_done(ch);
+    op = channel_operation(ch, AMQP_QUEUE_DELETE_ID);
+    if (can_tell && op) {
+        buf_str8(&op->more, k->tag);  // As in RabbitMQ, delete-ok comes first.
+    } else if (can_tell) {
+        channel_tell_cancel(ch, k->tag);
     }
     consumer_remove(ch, k);
     return can_tell;

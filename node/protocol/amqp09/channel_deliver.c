@@ -108,12 +108,9 @@ static void get_found(struct operation *op, const struct broker_queue *q)
     if (channel_refuses_log(ch, q, op->method)) {
         return;
     }
-    if (q->is_single_active) {
-        channel_fail(ch, REPLY_RESOURCE_LOCKED, op->method,
-                     "cannot obtain access to locked queue '%.*s' in vhost '%.*s'. basic.get operations are "
-                     "not supported by <<\"%s\">> queues with single active consumer",
-                     SPAN_TEXT(q->name), SPAN_TEXT(ch->connection->session.vhost_name),
-                     queue_type_name(q->type));
+    struct broker_result why;
+    if (broker_queue_refuses_get(channel_service(ch)->shared->broker, q, &why)) {
+        channel_fail_result(ch, op->method, &why);
         return;
     }
     struct channel_queue *cq = channel_queue_open(ch, q);

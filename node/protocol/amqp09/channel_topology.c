@@ -340,6 +340,9 @@ static void queue_deleted(struct operation *op, const struct broker_result *r)
                                   &(struct amqp_queue_delete_ok){.message_count = clamp_count(r->messages)});
         channel_out_done(ch);
     }
+    for (struct reader tags = reader_of(buf_span(&op->more)); reader_left(&tags) > 0;) {
+        channel_tell_cancel(ch, reader_str8(&tags));
+    }
     operation_end(op);
 }
 

@@ -109,7 +109,8 @@ void operation_look(struct operation *op)
         return;
     }
     if (!list_is_empty(&op->sync.link)) {
-        if (!publisher_queue_is_open(&cq->base) || !queue_session_is_led(cq->base.session)) {
+        const bool is_late = op->method == AMQP_BASIC_CANCEL_ID && waited_ms >= CANCEL_WAIT_MS;
+        if (is_late || !publisher_queue_is_open(&cq->base) || !queue_session_is_led(cq->base.session)) {
             synced(&op->sync);  // A queue without a leader can still be declared and deleted.
         }
         return;

@@ -88,7 +88,8 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         return decode_settle(r, out);
     case QUEUE_COMMAND_CANCEL:
         out->cancel_consumer = reader_u32(r);
-        return reader_end(r);
+        out->settle.count = 0;
+        return reader_left(r) > 0 ? decode_settle(r, out) : reader_end(r);
     case QUEUE_COMMAND_CONFIGURE:
         return decode_configure(r, &out->configure);
     case QUEUE_COMMAND_SETTINGS:

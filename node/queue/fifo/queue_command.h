@@ -18,7 +18,8 @@ enum queue_command_kind {
     QUEUE_COMMAND_CHECKOUT = 4,  // Attaches a consumer.
     QUEUE_COMMAND_CREDIT = 5,
     QUEUE_COMMAND_SETTLE = 6,
-    QUEUE_COMMAND_CANCEL = 7,
+    QUEUE_COMMAND_CANCEL = 7,    // u32 consumer. From CLUSTER_LEVEL_FOURTH on the body of a SETTLE may follow, which is
+                                 // applied before any other consumer gets a message.
     QUEUE_COMMAND_GET = 8,
     QUEUE_COMMAND_PURGE = 9,
     // By the leader, without session.
@@ -107,6 +108,7 @@ static_assert(sizeof(struct queue_settle_wire) == 24, "one range");
 struct queue_command {
     struct queue_command_wire fixed;
     struct queue_session_id session;
+    uint32_t cancel_consumer;  // A CANCEL has `settle` too.
     union {
         struct {
             struct queue_enqueue_wire fixed;
@@ -126,7 +128,6 @@ struct queue_command {
             struct span ranges;  // Whole queue_settle_wire, not aligned.
             uint32_t count;
         } settle;
-        uint32_t cancel_consumer;
         struct queue_settings configure;  // Of CONFIGURE and SETTINGS.
         int64_t clock_offset_ms;
         struct {

@@ -131,8 +131,9 @@ static void apply_get(struct queue_fsm *f, struct queue_fsm_session *s, struct q
 {
     s->query_number = 0;
     queue_fsm_expire_head(f, 0);
-    // A queue with a single active consumer gives nothing to others (the channel refuses before; law 5).
-    if (f->ready_count > 0 && !f->settings.is_single_active) {
+    // Where a single active consumer rules out a get, the channel has refused it already.
+    const bool is_allowed = !f->settings.is_single_active || (f->settings.is_classic && f->is_fourth_level);
+    if (f->ready_count > 0 && is_allowed) {
         struct queue_fsm_consumer *c = queue_fsm_consumer_find(s, 0);
         if (!c) {
             c = queue_consumer_add(f, s, 0, 0, (struct span){0});
@@ -173,6 +174,7 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
         if (consumer) {
             queue_consumer_cancel(f, consumer, fx);
         }
+        apply_settle(f, c, s, fx);
         queue_session_forget_refusal(s, c->cancel_consumer);
         return;
     case QUEUE_COMMAND_GET:

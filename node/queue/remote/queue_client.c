@@ -194,6 +194,7 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     push_settles(s);  // What was given back before is what it gets first.
     struct queue_client_consumer *consumer = consumer_add(s, c->consumer);
     consumer->is_no_ack = c->is_no_ack;
+    consumer->is_single_active = c->is_single_active;
     consumer->has_credit = c->is_no_ack || c->prefetch == 0;
     struct queue_consume known = *c;
     known.has_timeout = c->has_timeout && queue_service_is_third_level(s->service);  // An older leader would refuse it.
@@ -205,6 +206,21 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     buf_deinit(&body);
 }
 
+void queue_client_hand_over(struct queue_session *s, struct queue_client_consumer *c, uint64_t overdue)
+{
+    push_settles(s);  // An acknowledgement that was handed in must not find its message given back.
+    c->is_cancelling = c->is_muted = true;
+    const struct queue_settle_wire ranges[] = {
+        {.first = 1, .last = overdue, .consumer = c->id, .how = QUEUE_RELEASE},
+        {.first = c->last + 1, .last = UINT64_MAX, .consumer = c->id, .how = QUEUE_UNSEEN}};
+    struct buf body = {0};
+    buf_u32(&body, c->id);
+    buf_u32(&body, sizeof(ranges) / sizeof(ranges[0]));
+    buf_bytes(&body, ranges, sizeof(ranges));
+    push_control(s, QUEUE_COMMAND_CANCEL, 0, c->id, buf_span(&body));
+    buf_deinit(&body);
+}
+
 static void session_cancel(struct queue_session *s, uint32_t consumer)
 {
     struct queue_client_consumer *c = map_get(&s->consumers, consumer);
@@ -212,6 +228,12 @@ static void session_cancel(struct queue_session *s, uint32_t consumer)
         return;
     }
     c->is_cancelling = true;
+    if (c->is_single_active && c->is_ready && queue_service_is_fourth_level(s->service)) {
+        // The deliveries that are on their way arrive before the answer to this empty settle. The hand-over follows it.
+        const uint32_t ranges = 0;
+        push_control(s, QUEUE_COMMAND_SETTLE, 0, consumer, span_of(&ranges, sizeof(ranges)));
+        return;
+    }
     push_control(s, QUEUE_COMMAND_CANCEL, 0, consumer, span_of(&consumer, sizeof(consumer)));
 }
 

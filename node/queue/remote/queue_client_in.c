@@ -126,10 +126,15 @@ void queue_client_timed_out(struct queue_session *s, uint32_t attach, const stru
         return;
     }
     const bool is_news = c && !c->is_cancelling;
-    if (is_news && c->id != 0) {
-        withdraw(s, c);
+    if (is_news && c->id != 0 && queue_service_is_fourth_level(s->service)) {
+        c->is_withdrawn = true;
+        queue_client_hand_over(s, c, through);
+    } else {
+        if (is_news && c->id != 0) {
+            withdraw(s, c);
+        }
+        queue_session_settle(s, w->consumer, 1, through, QUEUE_RELEASE);
     }
-    queue_session_settle(s, w->consumer, 1, through, QUEUE_RELEASE);
     if (is_news && s->cb.consumer_timed_out) {
         s->cb.consumer_timed_out(s->head.ctx, s, w->consumer, w->timeout_ms);
     }
@@ -150,6 +155,8 @@ static void controls_applied(struct queue_session *s, uint64_t through)
             consume_done(s, item.aux);
         } else if (item.kind == QUEUE_COMMAND_CANCEL) {
             cancel_done(s, item.aux);
+        } else if (item.kind == QUEUE_COMMAND_SETTLE && item.aux != 0 && !s->is_closing) {
+            queue_client_hand_over(s, map_get(&s->consumers, item.aux), 0);
         }
     }
     if (s->sent[QUEUE_STREAM_CONTROL] < s->applied[QUEUE_STREAM_CONTROL]) {
@@ -376,7 +383,7 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
     }
     struct queue_client_consumer *c =
         s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
-    if (!c || !c->is_ready || c->is_withdrawn) {
+    if (!c || !c->is_ready || c->is_withdrawn || c->is_muted) {
         return;
     }
     s->recent = c;

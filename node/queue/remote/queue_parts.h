@@ -70,6 +70,8 @@ struct queue_client_consumer {
     bool has_credit;       // Prefetch 0: topped up by credit commands.
     bool is_ready;         // consume_done was called.
     bool is_cancelling;
+    bool is_single_active; // As in struct queue_consume.
+    bool is_muted;         // Its cancel gives back all deliveries behind `last`, so none of them may be passed on.
     bool is_withdrawn;     // The session has cancelled it by itself, so the channel hears no more of it.
     enum rc refusal;       // Why the queue has not attached it; RC_OK if it has.
     struct list due;       // In the session's due_consumers while the leader is to be told something of it.
@@ -176,6 +178,9 @@ void queue_client_refusals(struct queue_session *s, uint32_t attach, struct span
 void queue_client_timed_out(struct queue_session *s, uint32_t attach, const struct queue_timeout_wire *w);
 void queue_client_item(struct queue_service *q, const struct queue_item *item);
 
+// Cancels the consumer and, in the same command, gives back what it has not seen and its deliveries up to `overdue`.
+// Needs CLUSTER_LEVEL_FOURTH.
+void queue_client_hand_over(struct queue_session *s, struct queue_client_consumer *c, uint64_t overdue);
 void queue_session_end_waits(struct queue_session *s);  // Those whose commands are applied; all once the session has ended.
 void queue_client_publishes_applied(struct queue_session *s, uint64_t through, const struct queue_seq_range *rejected, uint32_t count);
 void queue_client_tell_ended(struct queue_session *s, bool is_deleted);  // Calls consumer_lost and ended.

@@ -459,6 +459,12 @@ bool broker_queue_refuses(struct broker *b, const struct broker_queue *q, uint64
     *why = (struct broker_result){.rc = RC_DENIED, .code = 405, .text = "locked"};
     return q->is_exclusive;
 }
+bool broker_queue_refuses_get(struct broker *b, const struct broker_queue *q, struct broker_result *why)
+{
+    (void)b;
+    *why = (struct broker_result){.rc = RC_CONFLICT, .code = 405, .text = "locked"};
+    return q->is_single_active;
+}
 bool broker_connection_closed(struct broker *b, uint64_t connection, broker_done_fn *done, void *ctx)
 {
     (void)connection;

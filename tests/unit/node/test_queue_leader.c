@@ -487,7 +487,8 @@ START_TEST(nothing_new_enters_the_log_before_every_node_knows_it)
 }
 END_TEST
 
-// The leader's worker reads its clock, loses the processor for 100 ms, and reads the publish in the same turn.
+// The leader's worker reads its clock, loses the processor for 100 ms, and reads the publish in the same
+// turn.
 START_TEST(a_delay_does_not_start_before_its_message_has_arrived)
 {
     struct client c;
@@ -497,8 +498,9 @@ START_TEST(a_delay_does_not_start_before_its_message_has_arrived)
     w->hosts[w->leader].cached_now = w->now;
     w->now += 100000000;
     const struct span key = span_str("k");
-    queue_session_publish(c.session, &(struct queue_publish){
-                                         .routing_keys = &key, .routing_keys_count = 1, .expiry_ms = -1, .delay_ms = 200});
+    queue_session_publish(
+        c.session, &(struct queue_publish){
+                       .routing_keys = &key, .routing_keys_count = 1, .expiry_ms = -1, .delay_ms = 200});
     rounds(w, 20);
     w->hosts[w->leader].cached_now = 0;
     rounds(w, 179);
