@@ -98,7 +98,7 @@ static enum rc load_trust(SSL_CTX *ctx, const struct config_tls *o, struct tls_e
             return fail(error, "crlfile", "cannot load PEM revocation lists from %s: %s", o->crlfile,
                         tls_take_error());
         }
-        X509_STORE_set_flags(store, X509_V_FLAG_CRL_CHECK);
+        X509_STORE_set_flags(store, X509_V_FLAG_CRL_CHECK | X509_V_FLAG_CRL_CHECK_ALL);
     }
     if (o->is_peer_verified) {
         const int required = o->is_peer_cert_required ? SSL_VERIFY_FAIL_IF_NO_PEER_CERT : 0;

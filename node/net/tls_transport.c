@@ -32,7 +32,7 @@ static void set_failure(struct tls_session *s, const char *what, const char *sub
     }
 }
 
-// Only notes why a certificate was rejected, in an operator's terms.
+// Notes why a certificate was rejected, in an operator's terms.
 static int on_verify(int is_valid, X509_STORE_CTX *store)
 {
     if (is_valid) {
@@ -40,6 +40,11 @@ static int on_verify(int is_valid, X509_STORE_CTX *store)
     }
     const SSL *ssl = X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx());
     const int code = X509_STORE_CTX_get_error(store);
+    // An authority is checked against its issuer's revocation list if the file has one, but needs none.
+    if (code == X509_V_ERR_UNABLE_TO_GET_CRL && X509_STORE_CTX_get_error_depth(store) > 0) {
+        X509_STORE_CTX_set_error(store, X509_V_OK);
+        return 1;
+    }
     const char *why = X509_verify_cert_error_string(code);
     if (code == X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY ||
         code == X509_V_ERR_SELF_SIGNED_CERT_IN_CHAIN || code == X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT ||

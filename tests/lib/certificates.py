@@ -33,7 +33,8 @@ def alternative_name(text):
 class Identity:
     """A certificate and its key, in the files NAME.pem and NAME.key. Without an issuer it is a CA."""
 
-    def __init__(self, directory, name, issuer=None, hosts=("localhost",), valid_days=365, password=None):
+    def __init__(self, directory, name, issuer=None, hosts=("localhost",), valid_days=365, password=None,
+                 is_authority=False):
         self.directory = directory
         self.issuer = issuer or self
         self.private = ec.generate_private_key(ec.SECP256R1())
@@ -42,7 +43,7 @@ class Identity:
         builder = x509.CertificateBuilder(self.issuer.subject, self.subject, self.private.public_key(),
                                           self.serial)
         builder = builder.not_valid_before(days(-10)).not_valid_after(days(valid_days))
-        builder = builder.add_extension(x509.BasicConstraints(issuer is None, None), critical=True)
+        builder = builder.add_extension(x509.BasicConstraints(is_authority or not issuer, None), critical=True)
         if issuer:
             names = x509.SubjectAlternativeName([alternative_name(host) for host in hosts])
             builder = builder.add_extension(names, critical=False)

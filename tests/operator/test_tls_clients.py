@@ -207,3 +207,26 @@ def test_trial_certificates_verify_and_are_never_overwritten(tmp_path):
     key = (tmp_path / "b.key").read_bytes()
     assert "File exists" in issue("b").stderr and (tmp_path / "b.key").read_bytes() == key
     assert issue("../c").returncode == 64
+
+
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_a_revoked_intermediate_authority_takes_its_clients_with_it(box, tmp_path, is_revoked):
+    root = Identity(str(tmp_path), "root")
+    middle = root.issue("middle", is_authority=True)
+    client = middle.issue("client")
+    with open(client.cert, "ab") as chain, open(middle.cert, "rb") as issuer:
+        chain.write(issuer.read())
+    lists = b""
+    for issuer, revoked in [(middle, middle.issue("another"))] + [(root, middle)] * is_revoked:
+        with open(issuer.revoke(revoked), "rb") as f:
+            lists += f.read()
+    conf = f"{MUTUAL}ssl_options.crlfile = {root.write('all.crl', lists)}\n"
+    with tls_node(box, root.issue("server"), conf) as node:
+        node.start()
+        if is_revoked:
+            with pytest.raises((pika.exceptions.AMQPError, ssl.SSLError)):
+                connect(node, root.client_context(client))
+            node.await_log("certificate revoked")
+        else:
+            with connect(node, root.client_context(client)) as connection:
+                round_trip(connection)
