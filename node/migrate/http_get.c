@@ -25,6 +25,7 @@ static CURLcode perform(const struct address *a, const char *url, struct buf *bo
     curl_easy_setopt(curl, CURLOPT_PROXY, "");  // The AMQP connection to the same host uses none either.
     if (a->ca_file) {
         curl_easy_setopt(curl, CURLOPT_CAINFO, a->ca_file);
+        curl_easy_setopt(curl, CURLOPT_CAPATH, NULL);  // Otherwise the system's authorities are trusted too.
     }
     const CURLcode code = curl_easy_perform(curl);
     curl_easy_getinfo(curl, CURLINFO_RESPONSE_CODE, status);

@@ -66,6 +66,11 @@ static bool check_rpc(struct source *s)
 static amqp_socket_t *new_tls_socket(struct source *s)
 {
     amqp_socket_t *tls = amqp_ssl_socket_new(s->connection);
+    // librabbitmq compares only host names, so OpenSSL is left to compare an IP address.
+    if (tls && X509_VERIFY_PARAM_set1_ip_asc(SSL_CTX_get0_param(amqp_ssl_socket_get_context(tls)),
+                                             s->address->amqp_host) == 1) {
+        amqp_ssl_socket_set_verify_hostname(tls, false);
+    }
     if (tls && s->address->ca_file) {
         return amqp_ssl_socket_set_cacert(tls, s->address->ca_file) == AMQP_STATUS_OK ? tls : NULL;
     }

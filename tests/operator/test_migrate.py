@@ -7,6 +7,7 @@ import json
 import os
 import select
 import socket
+import shutil
 import subprocess
 
 import pika
@@ -270,6 +271,39 @@ def test_a_source_with_tls_is_verified(target, box, tmp_path):
         done = migration.call("--cacert", ca.cert, url=url)
         assert done.returncode == 0, done.stdout + done.stderr
         assert migration.ready(target, "q") == 3
+
+
+def test_only_the_named_authority_is_trusted_and_an_address_is_checked(target, box, tmp_path):
+    ca, other = Identity(str(tmp_path), "ca"), Identity(str(tmp_path), "other")
+    by_address, by_name = ca.issue("address", hosts=["127.0.0.1"]), ca.issue("name")
+    https, amqps = box.spare_port(), box.spare_port()
+    system = tmp_path / "system"
+    system.mkdir()
+    shutil.copy(ca.cert, system)
+    subprocess.run(["openssl", "rehash", system], check=True)
+    # In a mount namespace of its own, the command finds `ca` among the system's authorities.
+    as_system = ["unshare", "--mount", "sh", "-c", f'mount --bind {system} /etc/ssl/certs && exec "$@"', "sh"]
+    conf = (f"listeners.ssl.default = 127.0.0.1:{amqps}\n{by_address.options('ssl_options')}"
+            f"management.ssl.ip = 127.0.0.1\nmanagement.ssl.port = {https}\n"
+            f"{ca.issue('https', hosts=['127.0.0.1']).options('management.ssl')}")
+    url = f"https://guest:guest@127.0.0.1:{https}"
+    with Cluster(1, conf=conf) as source:
+        migration = Migration(source, target, "by-address")
+        migration.fill("q", "quorum", 3)
+        done = migration.call("--cacert", ca.cert, url=url)
+        assert done.returncode == 0, done.stdout + done.stderr
+        assert migration.ready(target, "q") == 3
+
+        migration.fill("q", "quorum", 1)
+        shutil.copy(by_name.cert, by_address.cert)
+        shutil.copy(by_name.key, by_address.key)
+        source.ctl("n1", "reload_certificates")
+        assert migration.call("--cacert", ca.cert, url=url).returncode != 0
+        assert migration.ready(source, "q") == 1
+
+        done = subprocess.run([*as_system, *migration.command("--cacert", other.cert, "--dry-run", url=url)],
+                              capture_output=True, text=True)
+        assert done.returncode == 69 and "cannot read https" in done.stderr, done.stderr
 
 
 @pytest.mark.parametrize("url, options, code, text", [
