@@ -38,6 +38,7 @@ struct seen {
 };
 
 struct monitor {
+    _Atomic uint64_t shared_watermark_bytes;  // A copy of now.memory_limit. It guards no other memory.
     struct monitor_config config;
     struct volumes volumes;  // Constant.
     uv_timer_t timer;
@@ -66,6 +67,7 @@ struct monitor *monitor_create(const struct monitor_config *config)
                                    .disk_free = UINT64_MAX,
                                    .disk_path = config->path};
     m->now.memory_limit = alarm_limit_bytes(&config->limits.memory, config->memory_total);
+    atomic_store_explicit(&m->shared_watermark_bytes, m->now.memory_limit, memory_order_relaxed);
     m->now.disk_limit = alarm_limit_bytes(&config->limits.disk_free, config->memory_total);
     m->view = m->now;
     return m;
@@ -200,6 +202,7 @@ static void on_async(uv_async_t *a)
         struct change *c = container_of(j, struct change, job);
         m->now.limits = c->limits;
         m->now.memory_limit = alarm_limit_bytes(&c->limits.memory, m->now.memory_total);
+        atomic_store_explicit(&m->shared_watermark_bytes, m->now.memory_limit, memory_order_relaxed);
         m->now.disk_limit = alarm_limit_bytes(&c->limits.disk_free, m->now.memory_total);
         look(m, true);
         tell(m, c);
@@ -216,4 +219,9 @@ void monitor_begin(struct monitor *m, uv_loop_t *loop)
     look(m, true);
     tell(m, NULL);
     on_async(&m->async);  // What came before there was a loop to wake.
+}
+
+uint64_t monitor_watermark_bytes(const struct monitor *m)
+{
+    return atomic_load_explicit(&m->shared_watermark_bytes, memory_order_relaxed);
 }

@@ -178,6 +178,7 @@ static enum rc read_request(struct client *c)
     if (c->address[0] != '\0') {
         json_object_set_new(c->request, "address", json_text(c->address));
     }
+    mgmt_parse_body(c->socket->config.mgmt, c->request);
     c->is_busy = true;
     c->socket->config.post(c->socket->config.ctx, 0, run_on_worker, c);
     return RC_OK;

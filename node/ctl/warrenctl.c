@@ -15,6 +15,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 enum { FILE_MAX_BYTES = 64 << 20, WORDS_MAX = 256 };
@@ -142,13 +143,43 @@ static json_t *read_body(struct command *c)
     return error;
 }
 
-// The file may hold password hashes, so only its owner may read it.
+static bool dump_object(int fd, json_t *object, bool is_synced)
+{
+    FILE *f = fd >= 0 ? fdopen(fd, "w") : NULL;
+    const bool is_written = f && json_dumpf(object, f, JSON_INDENT(2)) == 0 && fputc('\n', f) != EOF && fflush(f) == 0 &&
+                            (!is_synced || fsync(fd) == 0);
+    return f && fclose(f) == 0 && is_written;
+}
+
+// For a device or a pipe, and for a file whose directory is read-only or that is mounted by itself.
+static bool write_in_place(const char *path, json_t *object)
+{
+    struct stat status;
+    const int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
+    if (fd >= 0 && fstat(fd, &status) == 0 && S_ISREG(status.st_mode) && (fchmod(fd, 0600) != 0 || ftruncate(fd, 0) != 0)) {
+        close(fd);
+        return false;
+    }
+    return dump_object(fd, object, false);
+}
+
+// The file may hold password hashes, so only its owner may read it. It replaces an older one only once it is whole.
 static json_t *write_object(const char *path, json_t *object)
 {
-    const int fd = open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    FILE *f = fd >= 0 ? fdopen(fd, "w") : NULL;
-    bool is_written = f && json_dumpf(object, f, JSON_INDENT(2)) == 0 && fputc('\n', f) != EOF;
-    is_written = f && fclose(f) == 0 && is_written;
+    struct stat status;
+    char resolved[PATH_MAX], partial[PATH_MAX + 16];
+    const char *target = realpath(path, resolved) ? resolved : path;
+    snprintf(partial, sizeof(partial), "%s.partial-XXXXXX", target);
+    const bool is_special = strncmp(path, "/dev/std", 8) == 0 || strncmp(path, "/dev/fd/", 8) == 0 ||
+                            (stat(path, &status) == 0 && !S_ISREG(status.st_mode));
+    const int fd = is_special ? -1 : mkostemp(partial, O_CLOEXEC);
+    bool is_written = fd >= 0 ? dump_object(fd, object, true) : write_in_place(path, object);
+    if (fd >= 0 && !(is_written && rename(partial, target) == 0)) {
+        is_written = is_written && write_in_place(path, object);
+        const int failure = errno;
+        unlink(partial);
+        errno = failure;
+    }
     return is_written ? NULL : cli_error(EXIT_DATAERR, "cannot write %s: %s", path, strerror(errno));
 }
 

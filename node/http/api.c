@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The site on the management port: finds a request's route, logs its user in and parses its body.
+// The site on the management port: finds a request's route, logs its user in and runs the route.
 //
 // The API sets no cookie, but a browser may remember Basic credentials and attach them to a request from any
 // page. A change that a browser marks as coming from another origin is therefore refused, unless the
@@ -7,8 +7,6 @@
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
 #include <strings.h>
-
-enum { JSON_DEPTH_MAX = 64 };
 
 static const struct http_route *const tables[] = {
     http_node_routes,   http_access_routes,     http_topology_routes, http_client_routes,
@@ -142,64 +140,28 @@ static void begin(struct http_request *r)
     } else if (r->route->is_public) {
         http_accept(r);
     } else {
-        http_login(r, http_accept);
+        http_login(r, body_admit);
     }
     buf_deinit(&allowed);
 }
 
-// ---- The body ----
+// ---- Running ----
 
-static bool is_too_deep(json_t *value, unsigned depth)
-{
-    if (depth > JSON_DEPTH_MAX) {
-        return true;
-    }
-    const char *key;
-    json_t *item;
-    json_object_foreach(value, key, item)
-    {
-        if (is_too_deep(item, depth + 1)) {
-            return true;
-        }
-    }
-    for (size_t i = 0; i < json_array_size(value); i++) {
-        if (is_too_deep(json_array_get(value, i), depth + 1)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static bool parse_body(struct http_request *r)
-{
-    struct span text = buf_span(&r->body);
-    if (text.len >= 3 && memcmp(text.ptr, "\xef\xbb\xbf", 3) == 0) {
-        text = span_of(text.ptr + 3, text.len - 3);
-    }
-    json_error_t error;
-    r->json = text.len == 0
-                  ? json_object()
-                  : json_loadb((const char *)text.ptr, text.len, JSON_DECODE_ANY | JSON_ALLOW_NUL, &error);
-    if (r->json ? is_too_deep(r->json, 1) : json_error_code(&error) == json_error_stack_overflow) {
-        http_fail(r, 400, "the body is nested more than %d levels deep", JSON_DEPTH_MAX);
-    } else if (!r->json) {
-        http_fail(r, 400, "the body is not JSON: %s (line %d, column %d)", error.text, error.line,
-                  error.column);
-    } else if (!json_is_object(r->json)) {
-        http_fail(r, 400, "the body must be a JSON object");
-    }
-    return r->status == 0;
-}
-
-static void handle(struct http_request *r)
+void route_run(struct http_request *r)
 {
     if (http_query(r, "lengths_age") || http_query(r, "msg_rates_age") || http_query(r, "data_rates_age") ||
         http_query(r, "node_stats_age")) {
         http_set_header(r, "X-Warren-Note", "no history is kept, so this has current rates and no samples");
     }
-    if (r->route->has_raw_body || parse_body(r)) {
+    // A health check is small, and must be answered while listings wait.
+    const bool is_check = r->route->is_public || span_starts_with(span_str(r->route->path), "health");
+    const bool takes_messages = r->route->verb && strcmp(r->route->verb, "get_messages") == 0;
+    if (takes_messages || (strcmp(r->method, "GET") == 0 && !is_check)) {
+        http_reserve_listing(r, (uintptr_t)r->route + (http_query(r, "page") != NULL), r->route->run);
+    } else {
         r->route->run(r);
     }
 }
 
-const struct http_site http_api_site = {.begin = begin, .handle = handle};
+const struct http_site http_api_site = {
+    .begin = begin, .handle = body_parse, .connections_max = HTTP_CONNECTIONS_MAX};

@@ -2,7 +2,8 @@
 // Joins a client socket of node/net to libmicrohttpd.
 //
 // libmicrohttpd wants a descriptor, and Debian builds it with GnuTLS. Giving it one end of a socket pair lets
-// HTTP share the listeners, limits, OpenSSL settings and certificate reload of the other protocols.
+// HTTP share the listeners, limits, OpenSSL settings and certificate reload of the other protocols. The
+// bridge also keeps the deadlines that the library lacks, and the limit on a site's connections.
 #include "node/base/mem.h"
 #include "node/http/server.h"
 #include <errno.h>
@@ -10,7 +11,16 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { WINDOW_BYTES = 128 << 10 };  // Of a response that the client has not taken yet.
+enum {
+    WINDOW_BYTES = 128 << 10,  // Of a response that the client has not taken yet.
+    HEAD_MAX_S = 10,           // From the first byte of a request to the end of its headers.
+    TRANSFER_BASE_S = 30,  // A body or an answer may take this long, and longer in proportion to its size.
+    TRANSFER_MIN_BYTES_PER_S = 50000,
+    DISCARD_QUIET_S = 2,  // Discarding ends when the client has sent nothing for this long.
+    // A connection takes three descriptors, so one site can take a quarter of the node's.
+    SOCKETS_PER_CONNECTION = 12,
+};
+#define NS_PER_S UINT64_C(1000000000)
 
 struct bridge {
     struct http_server *server;
@@ -20,6 +30,13 @@ struct bridge {
     struct buf to_server, to_client;
     uint64_t progress_ns;  // When the client last took output, or output began to wait.
     bool has_client_ended, has_server_ended;
+    struct http_client *client;  // NULL if the client was refused. It may since belong to another bridge.
+    struct list link;            // In the server's `closable`, or empty.
+    enum bridge_phase phase;
+    uint64_t phase_deadline_ns;  // UINT64_MAX: none.
+    uint64_t discard_until_ns;   // 0: input is not being discarded.
+    uint64_t input_ns;           // When input last arrived.
+    bool is_counted;             // In the server's connections_count.
 };
 
 static uint64_t now_ns(const struct bridge *b)
@@ -39,7 +56,7 @@ static void update(struct bridge *b)
         uv_poll_stop(&b->poll);
     }
     client_socket_set_reading(b->socket, b->to_server.len == 0 && !b->has_client_ended);
-    if (b->has_server_ended) {
+    if (b->has_server_ended && (b->discard_until_ns == 0 || b->has_client_ended)) {
         client_socket_close(b->socket, false);
     }
 }
@@ -80,6 +97,66 @@ static void on_poll(uv_poll_t *poll, int status, int events)
     update(b);
 }
 
+// ---- Phases and the limit on connections ----
+
+static void uncount(struct bridge *b)
+{
+    b->server->connections_count -= b->is_counted;
+    b->is_counted = false;
+    list_remove(&b->link);
+}
+
+void bridge_enter(struct bridge *b, enum bridge_phase phase, uint64_t bytes)
+{
+    if (!b || !b->is_counted) {
+        return;
+    }
+    const bool is_transfer = phase == BRIDGE_UPLOADING || phase == BRIDGE_ENDING;
+    b->phase = phase;
+    b->phase_deadline_ns = is_transfer
+                               ? now_ns(b) + (TRANSFER_BASE_S + bytes / TRANSFER_MIN_BYTES_PER_S) * NS_PER_S
+                               : UINT64_MAX;
+    list_remove(&b->link);
+    if (phase == BRIDGE_IDLE || phase == BRIDGE_ENDING) {
+        list_add_tail(&b->server->closable, &b->link);
+    }
+    client_socket_want_flush(b->socket);
+}
+
+void bridge_discard_input(struct bridge *b)
+{
+    if (b) {
+        b->input_ns = now_ns(b);
+        b->discard_until_ns = b->input_ns + TRANSFER_BASE_S * NS_PER_S;
+    }
+}
+
+static void drop(struct bridge *b)
+{
+    uncount(b);
+    b->to_client.len = 0;
+    b->phase_deadline_ns = UINT64_MAX;
+    b->discard_until_ns = 0;
+    client_socket_close(b->socket, true);
+}
+
+// At the limit the connection that has been unused for longest gives way, so that idle or slow clients cannot
+// lock out a health check.
+static bool make_room(struct http_server *s)
+{
+    const uint32_t share = s->config->sockets->max / SOCKETS_PER_CONNECTION + 1;
+    if (s->connections_count < share && s->connections_count < s->site->connections_max) {
+        return true;
+    }
+    if (list_is_empty(&s->closable)) {
+        return false;
+    }
+    drop(list_entry(s->closable.next, struct bridge, link));
+    return true;
+}
+
+// ---- The protocol ----
+
 // The pair's two descriptors count against the node's limit, as the client's socket does.
 static bool open_pair(struct quota *sockets, int pair[2])
 {
@@ -99,9 +176,10 @@ static bool open_pair(struct quota *sockets, int pair[2])
 static void *bridge_create(void *service, struct client_socket *socket, const struct client_peer *peer)
 {
     struct bridge *b = mem_alloc(sizeof(*b));
-    *b = (struct bridge){.server = service, .socket = socket, .fd = -1};
+    *b = (struct bridge){.server = service, .socket = socket, .fd = -1, .phase_deadline_ns = UINT64_MAX};
+    list_init(&b->link);
     int pair[2];
-    if (peer->is_over_limit || !open_pair(b->server->config->sockets, pair)) {
+    if (!make_room(b->server) || !open_pair(b->server->config->sockets, pair)) {
         buf_printf(&b->to_client, "HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\n"
                                   "Content-Length: 20\r\n\r\ntoo many connections");
         b->progress_ns = now_ns(b);
@@ -111,7 +189,14 @@ static void *bridge_create(void *service, struct client_socket *socket, const st
     b->fd = pair[0];
     uv_poll_init(b->server->config->loop, &b->poll, b->fd);
     b->poll.data = b;
-    b->has_server_ended = !http_server_adopt(b->server, pair[1], peer);
+    b->client = http_server_adopt(b->server, pair[1], peer);
+    b->has_server_ended = !b->client;
+    if (b->client) {
+        b->client->bridge = b;
+        b->is_counted = true;
+        b->server->connections_count++;
+        bridge_enter(b, BRIDGE_IDLE, 0);
+    }
     update(b);
     return b;
 }
@@ -124,6 +209,10 @@ static void on_closed(uv_handle_t *handle)
 static void bridge_destroy(void *connection)
 {
     struct bridge *b = connection;
+    uncount(b);
+    if (b->client && b->client->bridge == b) {
+        b->client->bridge = NULL;
+    }
     buf_deinit(&b->to_server);
     buf_deinit(&b->to_client);
     if (b->fd < 0) {
@@ -139,7 +228,12 @@ static void bridge_destroy(void *connection)
 static void bridge_input(void *connection, struct span bytes)
 {
     struct bridge *b = connection;
-    if (b->fd >= 0) {
+    b->input_ns = now_ns(b);
+    if (b->is_counted && b->phase == BRIDGE_IDLE && b->phase_deadline_ns == UINT64_MAX &&
+        b->discard_until_ns == 0) {
+        b->phase_deadline_ns = b->input_ns + HEAD_MAX_S * NS_PER_S;
+    }
+    if (b->fd >= 0 && b->discard_until_ns == 0) {
         buf_span_bytes(&b->to_server, bytes);
         write_to_server(b);
         update(b);
@@ -181,18 +275,36 @@ static bool bridge_has_output(const void *connection)
     return ((const struct bridge *)connection)->to_client.len > 0;
 }
 
+static uint64_t earlier(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static uint64_t discard_end_ns(const struct bridge *b)
+{
+    return b->discard_until_ns == 0 ? UINT64_MAX
+                                    : earlier(b->discard_until_ns, b->input_ns + DISCARD_QUIET_S * NS_PER_S);
+}
+
+static uint64_t drop_deadline_ns(const struct bridge *b)
+{
+    return earlier(b->phase_deadline_ns,
+                   b->to_client.len > 0 ? b->progress_ns + HTTP_IDLE_S * NS_PER_S : UINT64_MAX);
+}
+
 static uint64_t bridge_deadline(const void *connection)
 {
-    const struct bridge *b = connection;
-    return b->to_client.len > 0 ? b->progress_ns + HTTP_IDLE_S * UINT64_C(1000000000) : UINT64_MAX;
+    return earlier(drop_deadline_ns(connection), discard_end_ns(connection));
 }
 
 static void bridge_tick(void *connection)
 {
     struct bridge *b = connection;
-    if (now_ns(b) >= bridge_deadline(b)) {
-        b->to_client.len = 0;
-        client_socket_close(b->socket, true);
+    if (now_ns(b) >= drop_deadline_ns(b)) {
+        drop(b);
+    } else if (now_ns(b) >= discard_end_ns(b)) {
+        b->discard_until_ns = 0;
+        update(b);
     }
 }
 

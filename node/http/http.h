@@ -22,7 +22,7 @@ struct http_config {
     void *ctx;
 };
 
-enum { HTTP_CONNECTIONS_MAX = 1024 };  // Of all HTTP listeners together. Further clients get 503.
+enum { HTTP_CONNECTIONS_MAX = 1024 };  // Of the API. The Prometheus port has a quarter of that for itself.
 
 extern const struct protocol http_api_protocol, http_metrics_protocol;
 

@@ -127,7 +127,7 @@ static bool is_endpoint(const struct http_request *r, const char *name)
     return r->segments_count == 1 && strcmp(r->segments[0], name) == 0;
 }
 
-static void handle(struct http_request *r)
+static void choose_endpoint(struct http_request *r)
 {
     const struct node_config *config = r->server->config->node;
     if (is_endpoint(r, "per-object") || (r->segments_count == 0 && config->is_prometheus_per_object)) {
@@ -148,6 +148,13 @@ static void handle(struct http_request *r)
     }
 }
 
+// A detailed scrape is as large as a per-object one if it names every family.
+static void handle(struct http_request *r)
+{
+    const bool is_large = is_endpoint(r, "per-object") || is_endpoint(r, "detailed");
+    http_reserve_listing(r, is_large ? SCRAPE_PER_OBJECT + 1 : SCRAPE_AGGREGATED + 1, choose_endpoint);
+}
+
 // ---- Admitting ----
 
 static void require_monitoring(struct http_request *r)
@@ -159,12 +166,6 @@ static void require_monitoring(struct http_request *r)
     }
 }
 
-static bool has_body(const struct http_request *r)
-{
-    const char *length = http_header(r, "Content-Length");
-    return http_header(r, "Transfer-Encoding") || (length && strcmp(length, "0") != 0);
-}
-
 static void begin(struct http_request *r)
 {
     const struct node_config *config = r->server->config->node;
@@ -173,7 +174,7 @@ static void begin(struct http_request *r)
     } else if (strcmp(r->method, "GET") != 0) {
         http_set_header(r, "Allow", "GET, HEAD");
         http_fail(r, 405, "metrics are read with GET");
-    } else if (has_body(r)) {
+    } else if (r->announced_bytes > 0) {
         http_fail(r, 400, "a request for metrics has no body");
     } else if (config->is_prometheus_authenticated) {
         http_login(r, require_monitoring);
@@ -182,4 +183,5 @@ static void begin(struct http_request *r)
     }
 }
 
-const struct http_site http_metrics_site = {.begin = begin, .handle = handle};
+const struct http_site http_metrics_site = {
+    .begin = begin, .handle = handle, .connections_max = HTTP_CONNECTIONS_MAX / 4};

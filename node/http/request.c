@@ -71,11 +71,13 @@ void http_respond(struct http_request *r, unsigned status, const char *content_t
 {
     assert(r->status == 0);
     r->status = status;
+    r->response_bytes = body ? body->len : 0;
+    http_charge_answer(r, r->response_bytes);
     r->response =
-        MHD_create_response_from_buffer(body ? body->len : 0, body ? body->ptr : NULL, MHD_RESPMEM_MUST_COPY);
+        MHD_create_response_from_buffer(r->response_bytes, body ? body->ptr : NULL, MHD_RESPMEM_MUST_FREE);
     assert(r->response);
     if (body) {
-        buf_deinit(body);
+        buf_init(body);
     }
     if (content_type) {
         http_set_header(r, "Content-Type", content_type);
@@ -117,6 +119,8 @@ static const char *error_name(unsigned status)
         return "method_not_allowed";
     case 412:
         return "precondition_failed";
+    case 413:
+        return "payload_too_large";
     default:
         return "service_unavailable";
     }
@@ -130,6 +134,17 @@ void http_fail(struct http_request *r, unsigned status, const char *format, ...)
     vsnprintf(reason, sizeof(reason), format, args);
     va_end(args);
     http_fail_as(r, status, error_name(status), reason);
+}
+
+// RabbitMQ answers 400 once it has read such a body. A client that asks before it sends, or whose body would
+// never be read to its end, gets the status that HTTP has for this (RFC 9110, section 15.5.14).
+void http_fail_too_large(struct http_request *r)
+{
+    const bool is_unsent =
+        r->announced_bytes != HTTP_CHUNKED && (http_header(r, "Expect") || r->announced_bytes > 1 << 30);
+    http_fail(r, is_unsent ? 413 : 400,
+              "the request body exceeds the limit of %llu bytes (management.http.max_body_size)",
+              (unsigned long long)r->body_max_bytes);
 }
 
 void http_not_found(struct http_request *r)

@@ -6,13 +6,17 @@
 #include "node/http/server.h"
 
 enum { HTTP_SEGMENTS_MAX = 12 };
+// A body up to this size is read without a reservation, and is read to its end even if it is refused.
+enum { HTTP_SMALL_BODY_BYTES = 16 << 10 };
+#define HTTP_CHUNKED UINT64_MAX  // In place of the length of a body.
 
 struct http_route;
 
 enum http_stage {
     HTTP_ADMITTING,  // The site looks at the headers.
     HTTP_ADMITTED,   // It has accepted or refused the request, and the daemon has not seen that yet.
-    HTTP_READING,    // The body is arriving. It is discarded if there is a response already.
+    HTTP_READING,    // The body is arriving. It is discarded if there is a response already, or no limit for
+                     // it.
     HTTP_HANDLING,
 };
 
@@ -20,6 +24,7 @@ struct http_request {
     struct http_server *server;
     struct list link;
     struct MHD_Connection *connection;
+    struct http_client *client;
     struct client_peer peer;
     const char *method;                 // HEAD is given as GET.
     char *segments[HTTP_SEGMENTS_MAX];  // Of the path, decoded; valid UTF-8 without NUL.
@@ -27,7 +32,9 @@ struct http_request {
     bool has_trailing_slash;
     json_t *query;  // The decoded query parameters, as an object of strings.
     struct buf body;
-    uint64_t received_bytes;
+    uint64_t announced_bytes;  // The Content-Length, or HTTP_CHUNKED.
+    uint64_t body_max_bytes;   // Set by the site. 0: the body is not needed, and is never kept.
+    struct http_charges charges;
     struct broker_user user;  // Its name is empty until http_login succeeds.
 
     // For the site's own use. The JSON values are released with the request.
@@ -39,6 +46,7 @@ struct http_request {
     bool is_suspended;
     unsigned status;  // 0 until there is a response.
     struct MHD_Response *response;
+    uint64_t response_bytes;
     json_t *response_headers;
 };
 
@@ -77,6 +85,8 @@ void http_respond_json(struct http_request *r, unsigned status, json_t *value); 
 void http_fail(struct http_request *r, unsigned status, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 void http_fail_as(struct http_request *r, unsigned status, const char *error, const char *reason);
+// Refuses a body that is larger than body_max_bytes.
+void http_fail_too_large(struct http_request *r);
 void http_not_found(struct http_request *r);
 // If the operation failed, answers with the status for its cause and returns true.
 bool http_fail_with(struct http_request *r, json_t *answer);

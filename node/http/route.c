@@ -66,13 +66,11 @@ void route_ask(struct http_request *r, http_answer_fn *next)
     }
 }
 
-void route_add_body(const struct http_request *r, json_t *operation)
+void route_add_body(struct http_request *r, json_t *operation)
 {
-    json_object_update(r->json, r->params);
-    struct buf text = {0};
-    json_append(&text, r->json);
-    json_object_set_new(operation, "body", json_stringn((const char *)text.ptr, text.len));
-    buf_deinit(&text);
+    json_object_update_new(r->json, json_deep_copy(r->params));
+    json_object_set_new(operation, "document", r->json);
+    r->json = NULL;
 }
 
 void route_changed(struct http_request *r, json_t *answer)

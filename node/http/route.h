@@ -20,8 +20,8 @@ struct http_route {
     const char *columns;            // For listings: the columns, separated by spaces. NULL means all.
     const char *stateless_columns;  // The columns under disable_stats=true, if they are fewer.
     unsigned status;                // Of a success, for route_change; 0 means 204.
-    bool has_raw_body;              // Its body is not parsed.
-    bool is_public;                 // Needs no login.
+    bool reads_definitions;         // Its body is a definitions file, which has higher limits.
+    bool is_public;                 // Needs no login. A body is ignored.
 };
 
 // Each table ends with an empty row. The first matching route is taken.
@@ -33,8 +33,8 @@ const char *route_param(const struct http_request *r, const char *name);  // NUL
 json_t *route_operation(struct http_request *r);
 // Runs route_operation and passes on its answer.
 void route_ask(struct http_request *r, http_answer_fn *next);
-// Sets the operation's body to the request's JSON object, with the path parameters added as fields.
-void route_add_body(const struct http_request *r, json_t *operation);
+// Moves the request's JSON object into the operation, with the path parameters added as fields.
+void route_add_body(struct http_request *r, json_t *operation);
 
 // ---- Handlers ----
 
@@ -42,6 +42,13 @@ void route_change(struct http_request *r);  // Answers with the route's status a
 void route_put(struct http_request *r);     // Passes the body on. Answers 201 or 204.
 void route_object(struct http_request *r);  // Answers with the operation's object.
 http_answer_fn route_changed;               // The second half of route_change.
+
+// body.c. The user is logged in: accepts the request once its body may be read, or refuses it.
+void body_admit(struct http_request *r);
+// The body has arrived: parses it into r->json and calls route_run, or refuses the request.
+void body_parse(struct http_request *r);
+// api.c: runs the route's handler when there is memory for its answer.
+void route_run(struct http_request *r);
 
 // console_files.c: answers a request outside /api. `prefix` has been dropped from its path.
 void route_console(struct http_request *r, const char *prefix);

@@ -2,7 +2,6 @@
 // Export and import of definitions. An import is a JSON body, or the field "file" of a form.
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
-#include <microhttpd.h>
 #include <openssl/sha.h>
 #include <stdio.h>
 
@@ -54,55 +53,20 @@ static void export_definitions(struct http_request *r)
     http_ask(r, operation, on_exported);
 }
 
-static enum MHD_Result add_field(void *ctx, enum MHD_ValueKind kind, const char *key, const char *file_name,
-                                 const char *type, const char *encoding, const char *bytes, uint64_t offset,
-                                 size_t len)
-{
-    (void)kind;
-    (void)file_name;
-    (void)type;
-    (void)encoding;
-    (void)offset;
-    if (key && strcmp(key, "file") == 0) {
-        buf_bytes(ctx, bytes, len);
-    }
-    return MHD_YES;
-}
-
-static void unwrap_form(struct http_request *r)
-{
-    struct buf file = {0};
-    struct MHD_PostProcessor *form = MHD_create_post_processor(r->connection, 64 << 10, add_field, &file);
-    if (form) {
-        MHD_post_process(form, (const char *)r->body.ptr, r->body.len);
-        MHD_destroy_post_processor(form);
-    }
-    buf_deinit(&r->body);
-    r->body = file;
-}
-
 static void import_definitions(struct http_request *r)
 {
-    const char *type = http_header(r, "Content-Type");
-    if (type && span_starts_with(span_str(type), "multipart/form-data")) {
-        unwrap_form(r);
-    }
-    json_t *text = r->body.len > 0 ? json_stringn((const char *)r->body.ptr, r->body.len) : NULL;
-    if (!text) {
-        http_fail(r, 400, "the definitions are missing, or are not UTF-8");
-        return;
-    }
     json_t *operation = route_operation(r);
-    json_object_set_new(operation, "body", text);
+    json_object_set_new(operation, "document", r->json);
+    r->json = NULL;
     http_ask(r, operation, route_changed);
 }
 
 const struct http_route http_definition_routes[] = {
     {"GET", "definitions", export_definitions, .verb = "export_definitions"},
-    {"POST", "definitions", import_definitions, "import_definitions", .has_raw_body = true},
+    {"POST", "definitions", import_definitions, "import_definitions", .reads_definitions = true},
     {"GET", "definitions/:vhost", export_definitions, .verb = "export_definitions"},
-    {"POST", "definitions/:vhost", import_definitions, "import_definitions", .has_raw_body = true},
+    {"POST", "definitions/:vhost", import_definitions, "import_definitions", .reads_definitions = true},
     {"GET", "all-configuration", export_definitions, .verb = "export_definitions"},
-    {"POST", "all-configuration", import_definitions, "import_definitions", .has_raw_body = true},
+    {"POST", "all-configuration", import_definitions, "import_definitions", .reads_definitions = true},
     {0},
 };

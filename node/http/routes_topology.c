@@ -140,8 +140,8 @@ static void on_bound(struct http_request *r, json_t *answer)
         return;
     }
     struct buf arguments = {0}, key = {0}, location = {0};
-    if (entry_table(r->json, "arguments", &arguments, &key)) {
-        binding_key_put(&key, span_str(json_string_value(json_object_get(r->json, "routing_key"))),
+    if (entry_table(r->kept, "arguments", &arguments, &key)) {
+        binding_key_put(&key, span_str(json_string_value(json_object_get(r->kept, "routing_key"))),
                         buf_span(&arguments));
         http_percent_encode(&location, span_str(route_param(r, "destination")));
         buf_u8(&location, '/');
@@ -162,6 +162,7 @@ static void bind_destination(struct http_request *r)
         json_object_set_new(r->json, "routing_key", json_string(""));
     }
     json_t *operation = route_operation(r);
+    r->kept = json_deep_copy(r->json);
     route_add_body(r, operation);
     http_ask(r, operation, on_bound);
 }

@@ -9,11 +9,7 @@
 #include <netinet/in.h>
 #include <stdlib.h>
 
-enum {
-    HEADERS_MAX_BYTES = 64 << 10,  // The request line and headers together.
-    // A refused body is read and discarded, so that the client gets to see the answer, but only this far.
-    DISCARD_MAX_BYTES = 1 << 30,
-};
+enum { HEADERS_MAX_BYTES = 64 << 10 };  // The request line and headers together.
 
 // ---- Reading the target ----
 
@@ -87,6 +83,14 @@ static void read_path(struct http_request *r, const char *path)
 
 // ---- Stages ----
 
+// The daemon has refused a length that is no number.
+static uint64_t announced_bytes(const struct http_request *r)
+{
+    const char *length = http_header(r, "Content-Length");
+    const uint64_t bytes = length ? strtoull(length, NULL, 10) : 0;
+    return http_header(r, "Transfer-Encoding") ? HTTP_CHUNKED : bytes - (bytes == HTTP_CHUNKED);
+}
+
 static struct http_request *begin(struct http_server *s, struct MHD_Connection *c, const char *url,
                                   const char *method)
 {
@@ -97,7 +101,10 @@ static struct http_request *begin(struct http_server *s, struct MHD_Connection *
                                .query = json_object(),
                                .response_headers = json_object()};
     const int fd = MHD_get_connection_info(c, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
-    r->peer = *(struct client_peer *)map_get(&s->peers, (uint64_t)fd);
+    r->client = map_get(&s->clients, (uint64_t)fd);
+    r->peer = r->client->peer;
+    r->announced_bytes = announced_bytes(r);
+    bridge_enter(r->client->bridge, BRIDGE_WORKING, 0);
     list_add_tail(&s->requests, &r->link);
     read_path(r, url);
     if (r->status == 0) {
@@ -109,19 +116,35 @@ static struct http_request *begin(struct http_server *s, struct MHD_Connection *
     return r;
 }
 
-static enum MHD_Result take_body(struct http_request *r, const char *bytes, size_t len)
+// The daemon cannot answer in the middle of a body. One that grows beyond its limit is discarded until it
+// ends or the bridge's deadline passes.
+static void take_body(struct http_request *r, const char *bytes, size_t len)
 {
-    const uint64_t max = r->server->config->node->http_body_max_bytes;
-    r->received_bytes += len;
-    if (r->status == 0 && r->received_bytes > max) {
-        buf_deinit(&r->body);
-        http_fail(r, 400, "the request body exceeds the limit of %llu bytes (management.http.max_body_size)",
-                  (unsigned long long)max);
+    if (r->status != 0 || r->body_max_bytes == 0) {
+        return;
     }
-    if (r->status == 0) {
+    if (r->body.len + len <= r->body_max_bytes) {
         buf_bytes(&r->body, bytes, len);
+        return;
     }
-    return r->received_bytes < max + DISCARD_MAX_BYTES ? MHD_YES : MHD_NO;
+    buf_deinit(&r->body);
+    http_release(r, HTTP_BUDGET_BODY);
+    http_fail_too_large(r);
+    bridge_enter(r->client->bridge, BRIDGE_ENDING, 0);
+}
+
+// Returns false if the request goes on without its body. The daemon then closes the connection after it.
+static bool start_reading(struct http_request *r)
+{
+    const bool is_wanted = r->status == 0 && r->body_max_bytes > 0;
+    r->stage = HTTP_READING;
+    if (!is_wanted && (r->announced_bytes > HTTP_SMALL_BODY_BYTES || http_header(r, "Expect"))) {
+        bridge_discard_input(r->client->bridge);
+        return false;
+    }
+    const uint64_t bytes = r->announced_bytes == HTTP_CHUNKED ? r->body_max_bytes : r->announced_bytes;
+    bridge_enter(r->client->bridge, is_wanted ? BRIDGE_UPLOADING : BRIDGE_ENDING, bytes);
+    return true;
 }
 
 static enum MHD_Result suspend(struct http_request *r)
@@ -141,20 +164,24 @@ static enum MHD_Result on_request(void *ctx, struct MHD_Connection *c, const cha
     if (r->stage == HTTP_ADMITTING) {
         return suspend(r);
     }
-    if (r->stage == HTTP_ADMITTED) {
-        r->stage = HTTP_READING;
+    if (r->stage == HTTP_ADMITTED && start_reading(r)) {
         return MHD_YES;
     }
     if (*len > 0) {
-        const size_t taken = *len;
+        take_body(r, bytes, *len);
         *len = 0;
-        return take_body(r, bytes, taken);
+        return MHD_YES;
     }
     if (r->status == 0 && r->stage == HTTP_READING) {
         r->stage = HTTP_HANDLING;
+        bridge_enter(r->client->bridge, BRIDGE_WORKING, 0);
         r->server->site->handle(r);
     }
-    return r->status == 0 ? suspend(r) : MHD_queue_response(c, r->status, r->response);
+    if (r->status == 0) {
+        return suspend(r);
+    }
+    bridge_enter(r->client->bridge, BRIDGE_ENDING, r->response_bytes);
+    return MHD_queue_response(c, r->status, r->response);
 }
 
 static void on_completed(void *ctx, struct MHD_Connection *c, void **state,
@@ -168,6 +195,11 @@ static void on_completed(void *ctx, struct MHD_Connection *c, void **state,
         return;
     }
     list_remove(&r->link);
+    bridge_enter(r->client->bridge, BRIDGE_IDLE, 0);
+    assert(!r->charges.next);
+    for (enum http_budget budget = 0; budget < HTTP_BUDGETS; budget++) {
+        http_release(r, budget);
+    }
     for (size_t i = 0; i < r->segments_count; i++) {
         free(r->segments[i]);
     }
@@ -210,7 +242,9 @@ struct http_server *http_server_create(const struct http_config *config, const s
         free(s);
         return NULL;
     }
-    map_init_u64(&s->peers);
+    map_init_u64(&s->clients);
+    list_init(&s->closable);
+    http_budgets_init(&s->budgets);
     list_init(&s->requests);
     uv_poll_init(config->loop, &s->poll, MHD_get_daemon_info(s->daemon, MHD_DAEMON_INFO_EPOLL_FD)->epoll_fd);
     s->poll.data = s;
@@ -218,27 +252,29 @@ struct http_server *http_server_create(const struct http_config *config, const s
     return s;
 }
 
-bool http_server_adopt(struct http_server *s, int fd, const struct client_peer *peer)
+struct http_client *http_server_adopt(struct http_server *s, int fd, const struct client_peer *peer)
 {
-    struct client_peer *known = map_get(&s->peers, (uint64_t)fd);
-    if (!known) {
-        known = mem_alloc(sizeof(*known));
-        map_put(&s->peers, (uint64_t)fd, known);
+    struct http_client *client = map_get(&s->clients, (uint64_t)fd);
+    if (!client) {
+        client = mem_alloc(sizeof(*client));
+        map_put(&s->clients, (uint64_t)fd, client);
     }
-    *known = *peer;
-    known->tls = NULL;  // It does not outlive the client's socket.
+    *client = (struct http_client){.peer = *peer};
+    client->peer.tls = NULL;  // It does not outlive the client's socket.
     const struct sockaddr address = {.sa_family = AF_UNIX};
-    return MHD_add_connection(s->daemon, fd, &address, sizeof(address)) == MHD_YES;
+    return MHD_add_connection(s->daemon, fd, &address, sizeof(address)) == MHD_YES ? client : NULL;
 }
 
 uint64_t http_server_turn(struct http_server *s)
 {
     MHD_run(s->daemon);
+    const uint64_t budgets_due = http_budgets_turn(s);
     MHD_UNSIGNED_LONG_LONG wait_ms;
     if (MHD_get_timeout(s->daemon, &wait_ms) == MHD_NO) {
-        return UINT64_MAX;
+        return budgets_due;
     }
-    return clock_mono_ns(s->config->clock) + wait_ms * 1000000;
+    const uint64_t daemon_due = clock_mono_ns(s->config->clock) + wait_ms * 1000000;
+    return daemon_due < budgets_due ? daemon_due : budgets_due;
 }
 
 static void on_poll_closed(uv_handle_t *handle)
@@ -252,14 +288,16 @@ void http_server_destroy(struct http_server *s)
     list_each(item, &s->requests)
     {
         struct http_request *r = list_entry(item, struct http_request, link);
-        if (r->is_suspended) {  // The daemon cannot stop with a suspended connection.
+        if (r->is_suspended || r->charges.next) {  // The daemon cannot stop with a suspended connection.
             http_fail(r, 503, "the node is stopping");
         }
     }
     MHD_stop_daemon(s->daemon);
     uint32_t position = 0;
-    for (void *peer; (peer = map_next(&s->peers, &position, NULL, NULL));) {
-        free(peer);
+    for (struct http_client *client; (client = map_next(&s->clients, &position, NULL, NULL));) {
+        assert(!client->bridge);
+        free(client);
     }
-    map_deinit(&s->peers);
+    http_budgets_deinit(&s->budgets);
+    map_deinit(&s->clients);
 }

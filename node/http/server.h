@@ -2,6 +2,8 @@
 // One libmicrohttpd daemon on the HTTP thread's loop, and the site that it serves.
 #pragma once
 #include "node/base/map.h"
+#include "node/http/bridge.h"
+#include "node/http/budget.h"
 #include "node/http/http.h"
 
 struct http_request;
@@ -11,22 +13,32 @@ struct http_site {
     // The headers have arrived. Ends with http_accept, which reads the body, or with an error.
     void (*begin)(struct http_request *r);
     void (*handle)(struct http_request *r);  // The body has arrived too.
+    uint32_t connections_max;
 };
 extern const struct http_site http_api_site, http_metrics_site;
+
+// The latest client on one of the daemon's descriptors. It lives as long as the server.
+struct http_client {
+    struct client_peer peer;
+    struct bridge *bridge;  // NULL once the client's socket is gone.
+};
 
 struct http_server {
     const struct http_config *config;
     const struct http_site *site;
     struct MHD_Daemon *daemon;
     uv_poll_t poll;        // Wakes the loop when the daemon has work.
-    struct map peers;      // The daemon's descriptor -> struct client_peer of its latest connection.
+    struct map clients;    // The daemon's descriptor -> struct http_client.
     struct list requests;  // Those that have not ended.
+    struct http_budgets budgets;
+    uint32_t connections_count;
+    struct list closable;  // The bridges that may be closed to make room, the longest unused first.
 };
 
 struct http_server *http_server_create(const struct http_config *config, const struct http_site *site);
 void http_server_destroy(struct http_server *s);
-// Takes `fd`, which carries the plain bytes of this client. Returns false if there are too many clients.
-bool http_server_adopt(struct http_server *s, int fd, const struct client_peer *peer);
+// Takes `fd`, which carries the plain bytes of this client. Returns NULL if the daemon refuses it.
+struct http_client *http_server_adopt(struct http_server *s, int fd, const struct client_peer *peer);
 uint64_t http_server_turn(struct http_server *s);
 
 enum { HTTP_IDLE_S = 60 };  // A connection that makes no progress for this long is closed.

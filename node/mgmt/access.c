@@ -66,14 +66,17 @@ static void add_value(struct buf *line, json_t *value)
                 span_of(json_string_value(value), len < AUDIT_VALUE_MAX_BYTES ? len : AUDIT_VALUE_MAX_BYTES));
 }
 
-static void describe_request(struct mgmt_request *r, struct buf *line)
+// Returns true if it has hidden an argument.
+static bool describe_request(struct mgmt_request *r, struct buf *line)
 {
+    bool has_hidden = false;
     json_t *args = json_object_get(r->request, "args"), *options = json_object_get(r->request, "options");
     buf_printf(line, "%s", r->op->name);
     for (size_t i = 0; i < json_array_size(args); i++) {
         const struct span name = mgmt_usage_arg(r->op->usage, i);
         if (span_equal(name, span_str("PASSWORD")) || span_equal(name, span_str("VALUE"))) {
             buf_printf(line, " (hidden)");
+            has_hidden = true;
         } else {
             add_value(line, json_array_get(args, i));
         }
@@ -92,6 +95,7 @@ static void describe_request(struct mgmt_request *r, struct buf *line)
         buf_printf(line, " in vhost ");
         escape_json(line, span_str(request_option(r, "vhost", "/")));
     }
+    return has_hidden;
 }
 
 void access_audit(struct mgmt_request *r, json_t *answer)
@@ -108,7 +112,12 @@ void access_audit(struct mgmt_request *r, json_t *answer)
     const struct log_actor actor = {
         .user = request_user(r), .via = via ? via : "warrenctl", .address = origin};
     struct buf action = {0};
-    describe_request(r, &action);
+    const char *cause = json_string_value(json_object_get(answer, "cause"));
+    // The reason why a value is invalid may quote it. The value of a parameter may also come in the body.
+    const bool has_secret = describe_request(r, &action) || strstr(r->op->name, "parameter") != NULL;
+    if (has_secret && cause && strcmp(cause, "invalid") == 0) {
+        error = "a value is not valid";
+    }
     log_audit(&actor,
               is_ok   ? NULL
               : error ? error

@@ -10,6 +10,9 @@ json_t *error_answer(enum rc cause, int exit_code, const char *text);
 // The answer for a change that may or may not take effect.
 json_t *unknown_outcome_answer(const char *why);
 
+// A name without a host stands for the node whose name has that part before the '@'.
+bool mgmt_is_name_of(const char *given, struct span node);
+
 // access.c. Returns false if it has refused and answered the request.
 bool access_check(struct mgmt_request *r);
 // Writes the audit line of a change.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The life of a request: parse, forward or check permissions, pass a read barrier, run, and meet the deadline.
+#include "node/alarm/monitor.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
 #include "node/mgmt/internal.h"
@@ -44,8 +45,7 @@ static void fail_usage(struct mgmt_request *r, struct buf *error)
 
 // ---- Requests for another node ----
 
-// A name without a host stands for the node whose name has that part before the '@'.
-static bool is_name_of(const char *given, struct span node)
+bool mgmt_is_name_of(const char *given, struct span node)
 {
     const size_t n = strlen(given);
     return span_starts_with(node, given) && (node.len == n || node.ptr[n] == '@');
@@ -59,7 +59,7 @@ struct node_search {
 static void match_node(void *ctx, const struct broker_node *n)
 {
     struct node_search *search = ctx;
-    if (is_name_of(search->name, n->name)) {
+    if (mgmt_is_name_of(search->name, n->name)) {
         search->node_id = n->node_id;
         search->count++;
     }
@@ -107,14 +107,32 @@ static void forward(struct mgmt_request *r, const struct mgmt_op *op, const char
         r->op = NULL;
     }
     const uint64_t ms = timeout_ms_of(r, op) + 2 * GRACE_MS;
-    mgmt_ask(c, search.node_id, json_deep_copy(r->request), ms < INT32_MAX ? (uint32_t)ms : INT32_MAX, on_forwarded, r);
+    json_t *copy = json_deep_copy(r->request), *document = json_object_get(copy, "document");
+    if (json_is_object(document)) {  // Older nodes read only the body.
+        struct buf text = {0};
+        json_append(&text, document);
+        json_object_set_new(copy, "body", json_stringn((const char *)text.ptr, text.len));
+        json_object_del(copy, "document");
+        buf_deinit(&text);
+    }
+    mgmt_ask(c, search.node_id, copy, ms < INT32_MAX ? (uint32_t)ms : INT32_MAX, on_forwarded, r);
 }
 
 // ---- Requests for this node ----
 
+static bool is_permission_check(struct mgmt_request *r)
+{
+    return json_is_true(json_object_get(r->request, "check_permission"));
+}
+
 static void start(struct mgmt_request *r)
 {
     if (!access_check(r)) {
+        return;
+    }
+    if (is_permission_check(r)) {
+        r->op = NULL;  // Nothing was done, so there is no audit line.
+        mgmt_ok(r, NULL);
         return;
     }
     r->has_started = true;
@@ -142,7 +160,7 @@ static void run_here(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
     struct buf text = {0};
-    if (!mgmt_parse_usage(r->op, r->request, &text)) {
+    if (!is_permission_check(r) && !mgmt_parse_usage(r->op, r->request, &text)) {
         fail_usage(r, &text);
         return;
     }
@@ -152,7 +170,7 @@ static void run_here(struct mgmt_request *r)
                   waiting && *waiting ? waiting : "it is starting");
         return;
     }
-    if (r->op->banner) {
+    if (r->op->banner && !is_permission_check(r)) {
         mgmt_banner_render(r->op, r->request, c->config.node_name, &text);
         r->banner = json_span(buf_span(&text));
         buf_deinit(&text);
@@ -186,7 +204,7 @@ void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progres
     const char *verb = json_string_value(json_object_get(request, "verb"));
     const char *node = json_string_value(json_object_get(request, "node"));
     const struct mgmt_op *op = mgmt_op_find(verb);
-    if (node && !is_name_of(node, span_str(c->config.node_name))) {
+    if (node && !mgmt_is_name_of(node, span_str(c->config.node_name))) {
         forward(r, op, node);
     } else if (!op || (op->flags & MGMT_IN_CLI)) {
         mgmt_error(r, EXIT_USAGE, "Command '%s' not found", verb);
@@ -240,6 +258,11 @@ uint64_t mgmt_turn(struct mgmt *c)
     cluster_log_turn(c, now);
     const uint64_t timers = turn_timers(c, now), remote = remote_turn(c, now);
     return timers < remote ? timers : remote;
+}
+
+uint64_t mgmt_watermark_bytes(const struct mgmt *c)
+{
+    return monitor_watermark_bytes(c->config.monitor);
 }
 
 const char *node_name_of(struct mgmt *c, uint32_t node_id)

@@ -112,6 +112,11 @@ typedef void mgmt_progress_fn(void *ctx, const char *text);
 void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progress, mgmt_done_fn *done,
                       void *ctx);
 
+// Any thread. Replaces the request's JSON "body" by its "document", so that worker 0 need not parse it.
+void mgmt_parse_body(struct mgmt *c, json_t *request);
+// Any thread. The memory watermark as it is set now.
+uint64_t mgmt_watermark_bytes(const struct mgmt *c);
+
 // Checks a password for a front end, and logs why if it is refused. Fills in `user` on success.
 struct client_peer;
 enum mgmt_login { MGMT_LOGIN_OK, MGMT_LOGIN_REFUSED, MGMT_LOGIN_REMOTE, MGMT_LOGIN_NOT_READY };

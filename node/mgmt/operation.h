@@ -66,6 +66,8 @@ const char *request_option(struct mgmt_request *r, const char *name, const char 
 bool request_flag(struct mgmt_request *r, const char *name);
 // The content of the file that an MGMT_READS_FILE operation was given.
 struct span request_body(struct mgmt_request *r);
+// Gives that content as a JSON object, once. NULL, with the reason in `why`, if it is none or is too large.
+json_t *request_document(struct mgmt_request *r, struct buf *why);
 // The user on whose behalf the request runs, for the broker's own permission checks. Empty for an operator.
 struct span request_user(struct mgmt_request *r);
 // Whether the caller has a tag, or a stronger one.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Reading a request and answering it (operation.h).
 #include "node/broker/vhosts.h"
+#include "node/mgmt/document.h"
 #include "node/mgmt/internal.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -39,6 +40,36 @@ static struct span span_of_json(json_t *string)
 struct span request_body(struct mgmt_request *r)
 {
     return span_of_json(json_object_get(r->request, "body"));
+}
+
+json_t *request_document(struct mgmt_request *r, struct buf *why)
+{
+    json_t *document = json_incref(json_object_get(r->request, "document"));
+    json_object_del(r->request, "document");
+    if (!document) {
+        document = document_read(request_body(r), r->op->flags & MGMT_READS_DEFINITIONS,
+                                 mgmt_watermark_bytes(r->mgmt));
+    }
+    if (!json_is_object(document)) {
+        buf_span_bytes(why, span_of_json(document));
+        json_decref(document);
+        return NULL;
+    }
+    return document;
+}
+
+void mgmt_parse_body(struct mgmt *c, json_t *request)
+{
+    const char *verb = json_string_value(json_object_get(request, "verb"));
+    const char *node = json_string_value(json_object_get(request, "node"));
+    const struct mgmt_op *op = verb ? mgmt_op_find(verb) : NULL;
+    if (op && (op->flags & (MGMT_READS_FILE | MGMT_READS_DEFINITIONS)) && json_object_get(request, "body") &&
+        (!node || mgmt_is_name_of(node, span_str(c->config.node_name)))) {
+        json_object_set_new(request, "document",
+                            document_read(span_of_json(json_object_get(request, "body")),
+                                          op->flags & MGMT_READS_DEFINITIONS, mgmt_watermark_bytes(c)));
+        json_object_del(request, "body");
+    }
 }
 
 struct span request_user(struct mgmt_request *r)

@@ -34,6 +34,8 @@ enum mgmt_flag {
     MGMT_WRITES_FILE = 1 << 6,
     // Runs inside warrenctl and needs no node. It has no function here.
     MGMT_IN_CLI = 1 << 7,
+    // Its body is a definitions file, which has higher limits than other JSON (document.h).
+    MGMT_READS_DEFINITIONS = 1 << 15,
 };
 
 struct mgmt_op {

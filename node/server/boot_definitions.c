@@ -38,7 +38,7 @@ static bool read_text(const char *path, struct buf *text, struct buf *why)
 static bool add_file(json_t *all, const char *path)
 {
     struct buf text = {0}, why = {0};
-    json_t *document = read_text(path, &text, &why) ? definitions_parse(buf_span(&text), &why) : NULL;
+    json_t *document = read_text(path, &text, &why) ? document_parse(buf_span(&text), &why) : NULL;
     const bool ok = document && definitions_merge(all, document, &why);
     if (!ok) {
         log_critical("cannot load the definitions in %s: %.*s", path, (int)why.len, (const char *)why.ptr);
@@ -91,6 +91,7 @@ enum rc boot_definitions_read(struct node *n)
             json_pack("{s:s, s:[], s:{s:s}, s:s, s:s}", "verb", "import_definitions", "args", "options",
                       "skip-if-unchanged", n->config.is_unchanged_definitions_skipped ? "true" : "false",
                       "body", body, "address", "load_definitions");
+        json_object_set(n->definitions.request, "document", all);  // Only a second try parses the body.
         atomic_store_explicit(&n->definitions.shared_holds_clients, true, memory_order_relaxed);
         free(body);
     }

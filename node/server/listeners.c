@@ -148,7 +148,7 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
          {"http/prometheus", "https/prometheus"},
          {"Prometheus exporter API over HTTP", "Prometheus exporter API over TLS (HTTPS)"}},
     };
-    l->http_connections.max = HTTP_CONNECTIONS_MAX;
+    l->http_connections.max = UINT32_MAX;  // Each site keeps its own limit (node/http/bridge.c).
     for (size_t i = 0; i < sizeof(sites) / sizeof(sites[0]); i++) {
         add_http(n, &sites[i], false);
         add_http(n, &sites[i], true);

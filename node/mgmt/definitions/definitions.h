@@ -3,6 +3,7 @@
 // (docs/definitions.md). A document is an object of sections, each an array of entries (entry.h).
 #pragma once
 #include "node/mgmt/definitions/entry.h"
+#include "node/mgmt/document.h"
 
 // The global parameter that holds the digest of what was last imported with "skip if unchanged".
 #define DEFINITIONS_DIGEST "imported_definition_hash"
@@ -31,8 +32,6 @@ extern const struct section_kind definitions_sections[SECTIONS];
 
 // ---- definitions_read.c; any thread ----
 
-// Parses a JSON object, which may start with a byte order mark. Returns NULL with the reason in `why`.
-json_t *definitions_parse(struct span text, struct buf *why);
 // Appends the sections of `more` to those of `all`. Returns false if one is no array.
 MUST_USE bool definitions_merge(json_t *all, json_t *more, struct buf *why);
 // Rewrites what older versions of RabbitMQ export, and removes entries that cannot or need not be imported.

@@ -21,35 +21,6 @@ static const char informative_keys[] =
     "rabbit_version rabbitmq_version product_name product_version rabbitmq_definition_format explanation "
     "original_cluster_name original_vhost_name description metadata limits";
 
-json_t *definitions_parse(struct span text, struct buf *why)
-{
-    if (span_starts_with(text, "\xff\xfe") || span_starts_with(text, "\xfe\xff")) {
-        buf_printf(why, "the text is UTF-16; save it as UTF-8");
-        return NULL;
-    }
-    while (span_starts_with(text, "\xef\xbb\xbf")) {
-        text = span_of(text.ptr + 3, text.len - 3);
-    }
-    if (text.len == 0) {
-        buf_printf(why, "the text is empty; a JSON object is expected");
-        return NULL;
-    }
-    json_error_t error;
-    json_t *document =
-        json_loadb((const char *)text.ptr, text.len, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL, &error);
-    if (!document) {
-        // What follows " near " is a piece of the text, which may be a password.
-        const char *quote = strstr(error.text, " near '");
-        buf_printf(why, "not valid JSON at line %d, column %d: %.*s", error.line, error.column,
-                   quote ? (int)(quote - error.text) : JSON_ERROR_TEXT_LENGTH, error.text);
-    } else if (!json_is_object(document)) {
-        buf_printf(why, "a JSON object is expected, not an array");
-        json_decref(document);
-        document = NULL;
-    }
-    return document;
-}
-
 static bool check_is_array(const char *key, json_t *section, struct buf *why)
 {
     if (section && !json_is_array(section)) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the verbs about entries share (entry_request.h).
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/definitions/definitions_diff.h"
 
 void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
                        int invalid_exit, broker_done_fn *done)
@@ -19,7 +20,11 @@ json_t *request_json_arg(struct mgmt_request *r, size_t i)
     json_error_t error;
     json_t *value = json_loads(request_arg(r, i), JSON_DECODE_ANY | JSON_REJECT_DUPLICATES, &error);
     if (!value) {
-        mgmt_fail(r, RC_INVALID, EXIT_UNAVAILABLE, "Could not parse JSON document: %s", error.text);
+        struct buf why = {0};
+        document_explain(&error, &why);
+        mgmt_fail(r, RC_INVALID, EXIT_UNAVAILABLE, "Could not parse JSON document: %.*s at column %d",
+                  SPAN_TEXT(buf_span(&why)), error.column);
+        buf_deinit(&why);
     }
     return value;
 }
@@ -49,16 +54,47 @@ bool request_may_change_component(struct mgmt_request *r, struct span component)
     return true;
 }
 
-bool request_may_change_user(struct mgmt_request *r, struct span name)
+// Returns the user if it is protected from the caller, or else NULL.
+static const struct broker_user_info *find_protected(struct mgmt_request *r, struct span name)
 {
     const struct broker_user_info *u =
         request_user(r).len > 0 ? broker_user_info(r->mgmt->broker, name) : NULL;
     for (uint32_t i = 0; u && i < u->tags_count; i++) {
         if (strcmp(u->tags[i], "protected") == 0) {
-            mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the user '%s' is protected: use warrenctl to change it",
-                      u->name);
+            return u;
+        }
+    }
+    return NULL;
+}
+
+bool request_may_change_user(struct mgmt_request *r, struct span name)
+{
+    const struct broker_user_info *u = find_protected(r, name);
+    if (u) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the user '%s' is protected: use warrenctl to change it",
+                  u->name);
+    }
+    return !u;
+}
+
+bool request_skip_protected_users(struct mgmt_request *r, json_t *users, struct buf *why)
+{
+    for (size_t i = 0; request_user(r).len > 0 && i < json_array_size(users); i++) {
+        json_t *entry = json_array_get(users, i), *name = json_object_get(entry, "name");
+        const struct broker_user_info *u =
+            find_protected(r, span_of(json_string_value(name), json_string_length(name)));
+        if (!u) {
+            continue;
+        }
+        json_t *existing = entry_of_user(u);
+        const bool differs =
+            json_object_get(entry, "password") || definitions_difference(SECTION_USERS, entry, existing);
+        json_decref(existing);
+        if (differs) {
+            buf_printf(why, "the user '%s' is protected: use warrenctl to change it", u->name);
             return false;
         }
+        json_array_set_new(users, i, json_null());
     }
     return true;
 }

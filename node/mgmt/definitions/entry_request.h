@@ -19,6 +19,8 @@ const struct broker_user_info *request_named_user(struct mgmt_request *r, const 
 MUST_USE bool request_may_change_component(struct mgmt_request *r, struct span component);
 // A user with the tag "protected" can be changed only at the command line. False: answered.
 MUST_USE bool request_may_change_user(struct mgmt_request *r, struct span name);
+// The same for the users of a definitions file. A protected one that is as the file says becomes null.
+MUST_USE bool request_skip_protected_users(struct mgmt_request *r, json_t *users, struct buf *why);
 // A broker_done_fn for verbs whose first argument is a user: if that is what is missing, the exit code is 67.
 void request_user_done(void *ctx, const struct broker_result *result);
 

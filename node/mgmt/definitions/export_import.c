@@ -7,7 +7,7 @@
 #include "node/base/log.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/definitions/entry_request.h"
 #include <openssl/sha.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -215,13 +215,14 @@ static void import_definitions(struct mgmt_request *r)
     const char *vhost = request_option(r, "vhost", NULL);
     struct import *im = mem_alloc(sizeof(*im));
     *im = (struct import){.request = r, .warnings = json_array()};
-    im->document = definitions_parse(request_body(r), &im->why);
+    im->document = request_document(r, &im->why);
     if (im->document && request_flag(r, "skip-if-unchanged")) {
         im->digest = digest_of(im->document, vhost);
     }
     if (im->digest && json_equal(im->digest, broker_parameter_find(b, DEFINITIONS_DIGEST))) {
         mgmt_ok(r, "The definitions have not changed since the last import; nothing was done.");
     } else if (im->document && definitions_prepare(im->document, vhost, im->warnings, &im->why) &&
+               request_skip_protected_users(r, json_object_get(im->document, "users"), &im->why) &&
                definitions_check(b, im->document, &im->why)) {
         advance(im);
         return;
@@ -257,7 +258,7 @@ static const struct mgmt_op ops[] = {
          "Creates or updates what a definitions file describes. The whole file is checked first, and "
          "nothing is deleted. Without FILE it reads standard input. With -p it imports the definitions of "
          "one vhost into that vhost.",
-     .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE,
+     .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | MGMT_READS_DEFINITIONS,
      .timeout_s = 600},
 };
 MGMT_SUBJECT(mgmt_definitions_ops, "Definitions", ops);

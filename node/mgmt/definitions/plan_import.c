@@ -45,7 +45,7 @@ static void remove_transient_queues(json_t *queues, struct planning *p)
 static void plan_import(struct mgmt_request *r)
 {
     struct buf why = {0};
-    json_t *document = definitions_parse(request_body(r), &why), *warnings = json_array();
+    json_t *document = request_document(r, &why), *warnings = json_array();
     if (document && definitions_prepare(document, NULL, warnings, &why)) {
         struct planning p = {.findings = json_array(), .overwrites = request_flag(r, "overwrite")};
         json_t *existing = definitions_export(r->mgmt->broker, NULL);
@@ -72,6 +72,6 @@ static const struct mgmt_op ops[] = {
     {.name = "plan_import",
      .run = plan_import,
      .usage = "[--overwrite]",
-     .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},
+     .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY | MGMT_READS_DEFINITIONS},
 };
 MGMT_SUBJECT(mgmt_import_plan_ops, NULL, ops);

@@ -69,6 +69,7 @@ struct namer {
     const struct critical *critical;
     const char *vhost;
     struct buf *out;
+    uint32_t named;
 };
 
 static void name_queue(void *ctx, const struct broker_queue *q)
@@ -77,6 +78,7 @@ static void name_queue(void *ctx, const struct broker_queue *q)
     for (uint32_t i = 0; i < n->critical->count && i < NAMED_MAX; i++) {
         if (n->critical->groups[i] == q->target->group) {
             buf_printf(n->out, "\n%s in virtual host '%s'", escape_name(q->name).text, escape_name(span_str(n->vhost)).text);
+            n->named++;
         }
     }
 }
@@ -84,6 +86,9 @@ static void name_queue(void *ctx, const struct broker_queue *q)
 static void name_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
     struct namer *n = ctx;
+    if (!request_may_see(n->critical->request, v)) {
+        return;
+    }
     char vhost[META_NAME_MAX + 1];
     snprintf(vhost, sizeof(vhost), "%.*s", (int)name.len, (const char *)name.ptr);
     n->vhost = vhost;
@@ -94,15 +99,16 @@ static void fail(struct critical *c)
 {
     struct mgmt_request *r = c->request;
     struct buf names = {0};
+    struct namer n = {.critical = c, .out = &names};
     for (uint32_t i = 0; i < c->count && i < NAMED_MAX; i++) {
         if (c->groups[i] == META_GROUP_ID) {
             buf_printf(&names, "\nmetadata store");
+            n.named++;
         }
     }
-    struct namer n = {.critical = c, .out = &names};
     broker_vhost_each(r->mgmt->broker, name_vhost, &n);
-    if (c->count > NAMED_MAX) {
-        buf_printf(&names, "\nand %u more", c->count - NAMED_MAX);
+    if (c->count > n.named) {
+        buf_printf(&names, "\nand %u more", c->count - n.named);
     }
     mgmt_error(r, EXIT_UNAVAILABLE, "%sNode %s reported local queues with minimum online quorum:%.*s",
               c->is_waiting ? "Error: timed out. " : "", r->mgmt->config.node_name, (int)names.len,

@@ -217,7 +217,7 @@ static void get_messages(struct mgmt_request *r)
     struct get options = {.request = r};
     struct buf why = {0};
     const char *name = NULL;
-    json_t *body = definitions_parse(request_body(r), &why);
+    json_t *body = request_document(r, &why);
     if (body && entry_text(body, "queue", &name, &why) && read_options(body, &options, &why)) {
         const struct broker_queue *q = find_queue(r, name);
         if (q) {

@@ -111,7 +111,7 @@ static void publish_message(struct mgmt_request *r)
     }
     const char *exchange = NULL, *key = NULL;
     struct buf properties = {0}, payload = {0}, why = {0};
-    json_t *body = definitions_parse(request_body(r), &why);
+    json_t *body = request_document(r, &why);
     json_t *given =
         entry_field(body, "properties") ? entry_field(body, "properties") : entry_field(body, "props");
     if (body && entry_text(body, "exchange", &exchange, &why) &&

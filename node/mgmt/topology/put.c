@@ -123,7 +123,7 @@ static void put(struct mgmt_request *r, entry_put_fn *how, exists_fn *exists)
         return;
     }
     struct buf why = {0};
-    json_t *entry = definitions_parse(request_body(r), &why);
+    json_t *entry = request_document(r, &why);
     if (!entry) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", (int)why.len, (const char *)why.ptr);
         buf_deinit(&why);

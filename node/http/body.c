@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+// The body of an API request: who may send one, how large it may be, and parsing it.
+//
+// Nothing large is read before the user's permission is known, and nothing is parsed before it has been
+// measured. The parsed document goes to worker 0 as it is.
+#include "node/http/route.h"
+#include "node/mgmt/document.h"
+#include "node/mgmt/json.h"
+#include <microhttpd.h>
+
+enum {
+    JSON_DEPTH_MAX = 64,
+    BODY_DEFAULT_MAX_BYTES = 20000000,  // The default of management.http.max_body_size.
+    DEFINITIONS_MAX_BYTES = 128 << 20,  // Unless that key is set lower than its default.
+};
+
+// ---- Before it is read ----
+
+static void reserve_body(struct http_request *r)
+{
+    http_reserve(r, HTTP_BUDGET_BODY,
+                 r->announced_bytes == HTTP_CHUNKED ? r->body_max_bytes : r->announced_bytes, http_accept);
+}
+
+static void on_permission_checked(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        reserve_body(r);
+    }
+}
+
+void body_admit(struct http_request *r)
+{
+    const uint64_t configured = r->server->config->node->http_body_max_bytes;
+    const bool is_raised = r->route->reads_definitions && configured >= BODY_DEFAULT_MAX_BYTES &&
+                           configured < DEFINITIONS_MAX_BYTES;
+    r->body_max_bytes = is_raised ? DEFINITIONS_MAX_BYTES : configured;
+    if (r->announced_bytes != HTTP_CHUNKED && r->announced_bytes > r->body_max_bytes) {
+        http_fail_too_large(r);
+    } else if (r->announced_bytes <= HTTP_SMALL_BODY_BYTES) {
+        http_accept(r);
+    } else if (r->route->verb) {
+        json_t *check = http_operation(r, r->route->verb);
+        operation_set(check, "vhost", route_param(r, "vhost"));
+        json_object_set_new(check, "check_permission", json_true());
+        http_ask(r, check, on_permission_checked);
+    } else {
+        reserve_body(r);
+    }
+}
+
+// ---- After it has arrived ----
+
+static enum MHD_Result add_field(void *ctx, enum MHD_ValueKind kind, const char *key, const char *file_name,
+                                 const char *type, const char *encoding, const char *bytes, uint64_t offset,
+                                 size_t len)
+{
+    (void)kind;
+    (void)file_name;
+    (void)type;
+    (void)encoding;
+    (void)offset;
+    if (key && strcmp(key, "file") == 0) {
+        buf_bytes(ctx, bytes, len);
+    }
+    return MHD_YES;
+}
+
+static void unwrap_form(struct http_request *r)
+{
+    struct buf file = {0};
+    struct MHD_PostProcessor *form = MHD_create_post_processor(r->connection, 64 << 10, add_field, &file);
+    if (form) {
+        MHD_post_process(form, (const char *)r->body.ptr, r->body.len);
+        MHD_destroy_post_processor(form);
+    }
+    buf_deinit(&r->body);
+    r->body = file;
+}
+
+static void parse_definitions(struct http_request *r)
+{
+    struct buf why = {0};
+    r->json = document_parse(buf_span(&r->body), &why);
+    if (!r->json) {
+        http_fail(r, 400, "nothing was imported: %.*s", SPAN_TEXT(buf_span(&why)));
+    }
+    buf_deinit(&why);
+}
+
+static void parse_object(struct http_request *r)
+{
+    struct span text = buf_span(&r->body);
+    if (span_starts_with(text, "\xef\xbb\xbf")) {
+        text = span_of(text.ptr + 3, text.len - 3);
+    }
+    json_error_t error;
+    r->json = text.len == 0
+                  ? json_object()
+                  : json_loadb((const char *)text.ptr, text.len, JSON_DECODE_ANY | JSON_ALLOW_NUL, &error);
+    if (!r->json) {
+        http_fail(r, 400, "the body is not JSON: %s (line %d, column %d)", error.text, error.line,
+                  error.column);
+    } else if (!json_is_object(r->json)) {
+        http_fail(r, 400, "the body must be a JSON object");
+    }
+}
+
+static void parse(struct http_request *r)
+{
+    (r->route->reads_definitions ? parse_definitions : parse_object)(r);
+    buf_deinit(&r->body);
+    http_release(r, HTTP_BUDGET_BODY);
+    if (r->status == 0) {
+        route_run(r);
+    }
+}
+
+void body_parse(struct http_request *r)
+{
+    const bool is_definitions = r->route->reads_definitions;
+    const char *type = http_header(r, "Content-Type");
+    if (is_definitions && type && span_starts_with(span_str(type), "multipart/form-data")) {
+        unwrap_form(r);
+    }
+    struct buf why = {0};
+    const struct document_size size = document_measure(buf_span(&r->body));
+    if (is_definitions && r->body.len == 0) {
+        http_fail(r, 400, "the definitions are missing");
+    } else if (!is_definitions && size.depth > JSON_DEPTH_MAX) {
+        http_fail(r, 400, "the body is nested more than %d levels deep", JSON_DEPTH_MAX);
+    } else if (!document_fits(&size, is_definitions, mgmt_watermark_bytes(r->server->config->mgmt), &why)) {
+        http_fail(r, 400, "%.*s", SPAN_TEXT(buf_span(&why)));
+    } else if (size.memory_bytes <= HTTP_SMALL_BODY_BYTES / 4) {
+        parse(r);
+    } else {
+        http_reserve(r, HTTP_BUDGET_DOCUMENT, size.memory_bytes, parse);
+    }
+    buf_deinit(&why);
+}

@@ -1,0 +1,70 @@
+"""Secrets stay out of files and logs that others can read, and users see and change only what they may."""
+import json
+import os
+import stat
+
+import pytest
+
+from http_api import Api
+from waiting import wait_until
+from warren import Cluster
+
+
+def test_an_export_over_a_readable_file_is_private_and_whole(single, tmp_path):
+    target, link = tmp_path / "definitions.json", tmp_path / "link.json"
+    link.symlink_to(target)
+    for path in (target, link):
+        target.write_text("old")
+        target.chmod(0o644)
+        with open(target) as opened_before:
+            single.ctl("n1", "export_definitions", path)
+            assert opened_before.read() == "old"
+        assert stat.S_IMODE(target.stat().st_mode) == 0o600
+        assert json.loads(target.read_text())["users"]
+    assert link.is_symlink() and sorted(os.listdir(tmp_path)) == ["definitions.json", "link.json"]
+    assert '"users"' in single.ctl("n1", "-q", "export_definitions", "/dev/stdout").stdout
+    assert single.ctl("n1", "export_definitions", tmp_path / "absent" / "x", check=False).returncode == 65
+
+
+@pytest.mark.parametrize("command", [
+    ["set_global_parameter", "g", '{"password": "s3cret}'],
+    ["set_global_parameter", "g", "s3cret"],
+    ["set_parameter", "vhost-limits", "limits", '{"s3cret": 1}'],
+    ["set_parameter", "operator_policy", "p", '{"pattern": "(s3cret", "definition": {"max-length": 1}}'],
+    ["add_user", "u", "s3cret!", "--pre-hashed-password"],
+])
+def test_a_refused_value_stays_out_of_the_audit_log(single, command):
+    before = len(single.do("logs", "n1").stdout)
+    assert single.ctl("n1", *command, check=False).returncode != 0
+    wait_until(lambda: command[0] in single.do("logs", "n1").stdout[before:], "the audit line")
+    assert "s3cret" not in single.do("logs", "n1").stdout[before:]
+
+
+def test_an_import_over_http_cannot_change_a_protected_user(single):
+    api = Api(single)
+    api.put("users/kept", {"password": "first", "tags": "management,protected"})
+    exported = api.get("definitions")
+    api.expect(204, "POST", "definitions", exported)
+    [user] = [u for u in exported["users"] if u["name"] == "kept"]
+    for entry in (user | {"tags": ["administrator"]}, user | {"password_hash": ""},
+                  {"name": "kept", "password": "second", "tags": user["tags"]}):
+        refused = api.expect(400, "POST", "definitions", {"users": [entry], "vhosts": [{"name": "beside"}]})
+        assert "'kept' is protected" in refused["reason"]
+    api.expect(404, "GET", "vhosts/beside")
+    assert Api(single, login="kept:first").get("whoami")["tags"] == user["tags"]
+
+
+def test_the_quorum_check_names_only_queues_that_the_user_may_see():
+    with Cluster(3) as cluster:
+        api = Api(cluster)
+        api.put("users/tenant", {"password": "p", "tags": "management"})
+        for vhost in ("own", "foreign"):
+            api.put(f"vhosts/{vhost}")
+            for kind in ("quorum", "stream"):
+                api.put(f"queues/{vhost}/{vhost}-{kind}", {"durable": True, "arguments": {"x-queue-type": kind}})
+        api.put("permissions/own/tenant", {"configure": ".*", "write": ".*", "read": ".*"})
+        cluster.do("stop", "n3")
+        check = "health/checks/node-is-quorum-critical"
+        wait_until(lambda: "foreign-quorum" in str(api.request("GET", check).body), "the check to fail")
+        reason = Api(cluster, login="tenant:p").expect(503, "GET", check)["reason"]
+        assert "own-quorum" in reason and "own-stream" in reason and "foreign" not in reason

@@ -1,0 +1,191 @@
+"""No HTTP request, with or without a login, can exhaust a node or stall its workers."""
+import base64
+import contextlib
+import http.client
+import json
+import os
+import resource
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from http_api import Api
+from waiting import wait_until
+from warren import Cluster
+
+LOGIN = "Authorization: Basic " + base64.b64encode(b"guest:guest").decode() + "\r\n"
+PUBLISH = "exchanges/%2F/amq.default/publish"
+MESSAGE = b'{"routing_key": "nowhere", "properties": {}, "payload": "", "payload_encoding": "string"'
+MIB = 1 << 20
+# A sanitizer reserves terabytes, and keeps freed memory for a while.
+IS_SANITIZED = "WARREN_SANITIZED" in os.environ
+
+
+@pytest.fixture(scope="module")
+def node():
+    cap = {} if IS_SANITIZED else {"WARREN_WRAP": f"prlimit --data={512 * MIB}"}
+    with Cluster(1, conf="vm_memory_high_watermark.absolute = 300MB\n", env=cap) as running:
+        Api(running).put("users/nobody", {"password": "p", "tags": "management"})
+        yield running
+
+
+@pytest.fixture
+def api(node):
+    return Api(node)
+
+
+@contextlib.contextmanager
+def growth_below(node, limit_bytes):
+    """Fails if the node's resident memory rises further than this at any moment."""
+    process = Path(f"/proc/{node.pid('n1')}")
+
+    def status(key):
+        return int((process / "status").read_text().split(f"{key}:")[1].split()[0]) * 1024
+
+    (process / "clear_refs").write_text("5")
+    before = status("VmRSS")
+    yield
+    assert IS_SANITIZED or status("VmHWM") - before < limit_bytes
+
+
+def workers_cpu_s(node):
+    threads = [t for t in Path(f"/proc/{node.pid('n1')}/task").iterdir() if "worker" in (t / "comm").read_text()]
+    assert threads
+    return sum(int((t / "schedstat").read_text().split()[0]) for t in threads) / 1e9
+
+
+def many(value, size):
+    return b"[" + (value + b",") * (size // (len(value) + 1)) + value + b"]"
+
+
+def open_with(port, text):
+    client = socket.create_connection(("127.0.0.1", port), timeout=60)
+    client.sendall(text.encode())
+    return client
+
+
+def status_of(client):
+    return int(client.recv(4096).split()[1])
+
+
+@pytest.mark.parametrize("target, status", [("version", 200), ("health/checks/is-in-service", 200),
+                                            ("overview", 401), ("absent", 404), ("/", 200)])
+def test_no_body_is_kept_before_a_login(node, target, status):
+    with growth_below(node, 12 * MIB):
+        Api(node, login=None).expect(status, "GET", target, b'{"a":' + many(b"{}", 19_000_000) + b"}")
+
+
+def test_the_permission_is_checked_before_a_large_body_is_read(node):
+    with growth_below(node, 12 * MIB):
+        for target in (PUBLISH, "definitions"):
+            Api(node, login="nobody:p").expect(401, "POST", target, b'{"a":' + many(b"{}", 15_000_000) + b"}")
+
+
+@pytest.mark.parametrize("value", [b"0", b"{}", b'""'])
+def test_a_body_of_too_many_values_is_refused_without_being_parsed(node, api, value):
+    with growth_below(node, 64 * MIB):
+        refused = api.expect(400, "POST", PUBLISH, MESSAGE + b', "more":' + many(value, 19_000_000) + b"}")
+    assert "the limit is 100000" in refused["reason"]
+
+
+def test_definitions_that_do_not_fit_into_memory_are_refused_by_name(node, api, tmp_path):
+    document = b'{"queues":' + many(b"{}", 19_000_000) + b"}"
+    assert "vm_memory_high_watermark" in api.expect(400, "POST", "definitions", document)["reason"]
+    (tmp_path / "large.json").write_bytes(document)
+    done = node.ctl("n1", "import_definitions", tmp_path / "large.json", check=False)
+    assert done.returncode == 65 and "vm_memory_high_watermark" in done.stderr
+
+
+def test_a_large_body_is_not_parsed_on_a_worker(node, api):
+    body = MESSAGE + b', "more": "' + b"\\u00e4" * 3_000_000 + b'"}'
+    before = workers_cpu_s(node)
+    assert api.expect(200, "POST", PUBLISH, body) == {"routed": False}
+    assert workers_cpu_s(node) - before < 0.05
+
+
+def test_definitions_may_be_larger_than_other_bodies(api):
+    api.expect(204, "POST", "definitions", b'{"vhosts": [{"name": "padded"}]' + b" " * 21_000_000 + b"}")
+    api.get("vhosts/padded")
+
+
+def test_many_large_requests_wait_for_each_other(node, api):
+    bodies = [MESSAGE + b"}" + b" " * 12_000_000, MESSAGE + b', "more":' + many(b"{}", 290_000) + b"}"]
+    with growth_below(node, 200 * MIB), ThreadPoolExecutor(48) as pool:
+        answers = list(pool.map(lambda body: api.request("POST", PUBLISH, body).status, bodies * 24))
+    assert answers == [200] * 48
+
+
+def test_a_chunked_body_is_bounded_too(api):
+    headers = dict([LOGIN.strip().split(": ")])
+    for padding, status in ((1, 200), (21, 400)):
+        connection = http.client.HTTPConnection("127.0.0.1", api.port, timeout=60)
+        connection.request("POST", f"/api/{PUBLISH}", iter([MESSAGE, *[b" " * MIB] * padding, b"}"]), headers)
+        assert connection.getresponse().status == status
+        connection.close()
+
+
+@pytest.mark.parametrize("length, expect, status", [
+    (5_000_000_000, "", 413), (5_000_000_000, "Expect: 100-continue\r\n", 413),
+    (20_000_001, "Expect: 100-continue\r\n", 413), (20_000_001, "", 400),
+    (20_000_000, "Expect: 100-continue\r\n", 100)])
+def test_an_announced_size_is_judged_from_the_head(api, length, expect, status):
+    head = f"POST /api/{PUBLISH} HTTP/1.1\r\nHost: a\r\n{LOGIN}{expect}Content-Length: {length}\r\n\r\n"
+    with open_with(api.port, head) as client:
+        client.settimeout(20)
+        assert status_of(client) == status
+
+
+def test_a_refusal_of_a_small_body_keeps_the_connection(api):
+    connection = http.client.HTTPConnection("127.0.0.1", api.port, timeout=60)
+    connection.request("PUT", "/api/vhosts/challenged", b"{}")
+    answer = connection.getresponse()
+    assert answer.status == 401 and answer.read() and not answer.will_close
+    connection.close()
+
+
+@pytest.mark.parametrize("kind", ["prometheus", "http"])
+def test_idle_connections_lock_nobody_out(node, api, kind):
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    port = node.port("n1", kind)
+    starts = ["", "GET /", "GET /api/version HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n{"]
+    with contextlib.ExitStack() as stack:
+        for i in range(1100):
+            stack.enter_context(open_with(port, starts[i % 3]))
+        api.get("overview")
+        Api(node, login=None).get("health/checks/ready-to-serve-clients")
+        with open_with(node.port("n1", "prometheus"), "GET /metrics HTTP/1.1\r\nHost: a\r\n\r\n") as client:
+            assert status_of(client) == 200
+
+
+def test_a_head_that_trickles_in_is_cut_off(node):
+    clients = [open_with(node.port("n1", kind), "GET /") for kind in ("http", "prometheus")]
+
+    def is_closed(client):
+        try:
+            client.sendall(b"a")
+            return False
+        except OSError:
+            client.close()
+            return True
+
+    started = time.monotonic()
+    wait_until(lambda: all([is_closed(c) for c in clients]), "the deadline of a head", limit_s=45, step_s=1)
+    assert time.monotonic() - started > 9
+
+
+def test_clients_that_take_no_answers_hold_a_bounded_amount(node, api):
+    value = "x" * 60_000
+    parameters = [{"name": f"large-{i}", "value": value} for i in range(100)]
+    api.expect(204, "POST", "definitions", json.dumps({"global_parameters": parameters}).encode())
+    request = f"GET /api/global-parameters HTTP/1.1\r\nHost: a\r\n{LOGIN}\r\n"
+    api.get("whoami")
+    with growth_below(node, 150 * MIB), contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(open_with(api.port, request)) for _ in range(60)]
+        assert status_of(clients[0]) == 200
+        for _ in range(20):
+            api.get("whoami")
+            api.get("health/checks/alarms")
+    assert len(api.get("global-parameters")) >= 100
