@@ -34,7 +34,7 @@ check: lint
 
 # Every feature. Ends with `N passed, N failed, N skipped`.
 test sanitized: test-deps releases
-	@$(SUBMAKE) programs unit-programs test-programs
+	@$(SUBMAKE) programs unit-programs test-programs fuzz-programs
 	@$(PYTEST) -n $(TEST_JOBS)
 
 # Scale, soak and long chaos, one at a time.

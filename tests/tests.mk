@@ -50,10 +50,13 @@ soak: deps
 
 # ---- fuzzers and benchmarks ------------------------------------------------------------------------------------
 FUZZ_S ?= 20
-FUZZERS := $(patsubst tests/fuzz/%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
+FUZZERS ?= $(patsubst tests/fuzz/%.c,%,$(wildcard tests/fuzz/fuzz_*.c))
 $(B)/tests/fuzz/%: tests/fuzz/%.c $$(call links_of,tests/fuzz/$$*.c) | $(PB_H)
 	@mkdir -p $(@D)
-	$(CC) $(CFLAGS_ALL) $(FUZZ_FLAGS) -Wno-unused-parameter -MMD -MP -MF $@.d -MT $@ $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(call links_of,$<) -Wl,--end-group $(LIBS_ALL)
+	$(CC) $(CFLAGS_ALL) $(FUZZ_FLAGS) -Wno-unused-parameter -MMD -MP -MF $@.d -MT $@ $(LDFLAGS_ALL) $(WRAPPED_$*:%=-Wl,--wrap=%) -o $@ $< -Wl,--start-group $(call links_of,$<) -Wl,--end-group $(LIBS_ALL)
+# These two have functions of their own in place of a running node.
+WRAPPED_fuzz_http := mgmt_run mgmt_login mgmt_watermark_bytes scrape_collect
+WRAPPED_fuzz_definitions := metastore_level
 fuzz-programs: $(FUZZERS:%=$(B)/tests/fuzz/%)
 
 # With clang: coverage-guided. Without: random and damaged bytes.
@@ -61,7 +64,7 @@ fuzz: deps
 	@if command -v clang >/dev/null && echo 'int LLVMFuzzerTestOneInput(const char *d, long n) { return 0; }' | clang -x c -fsanitize=fuzzer -o /dev/null - 2>/dev/null; then \
 	  $(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz CC=clang SAN=address,undefined OPT="-O1 -g" CFLAGS="-fsanitize=fuzzer-no-link -Wno-error" \
 	    FUZZ_FLAGS="-fsanitize=fuzzer -DFUZZ_ENGINE" fuzz-programs && \
-	  for f in $(FUZZERS); do echo "$$f"; build/fuzz/tests/fuzz/$$f -max_total_time=$(FUZZ_S) -timeout=10 -max_len=4096 -print_final_stats=1 >build/fuzz/$$f.log 2>&1; rc=$$?; \
+	  for f in $(FUZZERS); do echo "$$f"; build/fuzz/tests/fuzz/$$f -max_total_time=$(FUZZ_S) -timeout=10 -max_len=4096 -rss_limit_mb=1024 -malloc_limit_mb=64 -artifact_prefix=build/fuzz/ -print_final_stats=1 >build/fuzz/$$f.log 2>&1; rc=$$?; \
 	    grep -E 'ERROR|SUMMARY|number_of_executed|Assert|runtime error' build/fuzz/$$f.log; [ $$rc = 0 ] || exit 1; done; \
 	else \
 	  $(MAKE) --no-print-directory -j$$(nproc) B=build/fuzz SAN=address,undefined OPT="-O1 -g" fuzz-programs && \
