@@ -43,7 +43,8 @@ class Identity:
         builder = x509.CertificateBuilder(self.issuer.subject, self.subject, self.private.public_key(),
                                           self.serial)
         builder = builder.not_valid_before(days(-10)).not_valid_after(days(valid_days))
-        builder = builder.add_extension(x509.BasicConstraints(is_authority or not issuer, None), critical=True)
+        builder = builder.add_extension(x509.BasicConstraints(is_authority or not issuer, None),
+                                        critical=True)
         if issuer:
             names = x509.SubjectAlternativeName([alternative_name(host) for host in hosts])
             builder = builder.add_extension(names, critical=False)

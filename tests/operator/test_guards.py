@@ -61,7 +61,8 @@ def test_the_quorum_check_names_only_queues_that_the_user_may_see():
         for vhost in ("own", "foreign"):
             api.put(f"vhosts/{vhost}")
             for kind in ("quorum", "stream"):
-                api.put(f"queues/{vhost}/{vhost}-{kind}", {"durable": True, "arguments": {"x-queue-type": kind}})
+                api.put(f"queues/{vhost}/{vhost}-{kind}",
+                        {"durable": True, "arguments": {"x-queue-type": kind}})
         api.put("permissions/own/tenant", {"configure": ".*", "write": ".*", "read": ".*"})
         cluster.do("stop", "n3")
         check = "health/checks/node-is-quorum-critical"

@@ -52,7 +52,8 @@ def growth_below(node, limit_bytes):
 
 
 def workers_cpu_s(node):
-    threads = [t for t in Path(f"/proc/{node.pid('n1')}/task").iterdir() if "worker" in (t / "comm").read_text()]
+    threads = [t for t in Path(f"/proc/{node.pid('n1')}/task").iterdir()
+               if "worker" in (t / "comm").read_text()]
     assert threads
     return sum(int((t / "schedstat").read_text().split()[0]) for t in threads) / 1e9
 
