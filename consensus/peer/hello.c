@@ -161,6 +161,7 @@ void peer_beat_encode(struct buf *to, const struct peer_beat *b)
     m.echo = b->echo;
     m.worker_progress = b->worker_progress;
     m.wal_age_ms = b->wal_age_ms;
+    m.stream_age_ms = b->stream_age_ms;
     m.meta_commit = b->meta_commit;
     m.alarms = (uint32_t)b->alarms;
     m.leads_moved = (int32_t)b->leads_moved;
@@ -179,6 +180,7 @@ enum rc peer_beat_decode(struct span envelope, struct peer_beat *out)
         .echo = m->echo,
         .worker_progress = m->worker_progress,
         .wal_age_ms = m->wal_age_ms,
+        .stream_age_ms = m->stream_age_ms,
         .meta_commit = m->meta_commit,
         .alarms = m->alarms,
         .leads_moved = m->leads_moved,

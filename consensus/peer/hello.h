@@ -80,6 +80,7 @@ struct peer_beat {
     uint64_t incarnation, number, echo;
     uint64_t worker_progress;  // Sum of the workers' loop turns.
     uint64_t wal_age_ms;       // Age of the oldest write not yet synced.
+    uint64_t stream_age_ms;    // How long the disk has held up the sender's streams.
     uint64_t meta_commit;      // Metadata group's commit index.
     uint64_t alarms;           // The sender's own resource alarms, bits (node/alarm).
     int64_t leads_moved;       // Queues it leads, less those whose records name it first; fits 32 bits.

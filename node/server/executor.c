@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // One thread, one inbox, an eventfd to sleep on. A job carries its submitter's number through `job->submitter`.
 #include "node/server/executor.h"
+#include "node/base/env.h"
 #include "node/base/mem.h"
 #include "node/base/inbox.h"
 #include <assert.h>
@@ -21,6 +22,7 @@ struct executor {
     struct inbox inbox;
     int wake_fd;
     _Atomic bool shared_stop;  // Set once, release; seen after a wake-up, acquire.
+    _Atomic uint64_t shared_job_began_ns;  // 0 between jobs (relaxed).
     pthread_t thread;
     struct port *ports;
 };
@@ -46,7 +48,9 @@ static void run_all(struct executor *e)
     for (struct job *j = inbox_take(&e->inbox); j;) {
         struct job *next = inbox_next(j);
         struct port *p = j->submitter;
+        atomic_store_explicit(&e->shared_job_began_ns, clock_mono_ns(env_system_clock()), memory_order_relaxed);
         j->run(j);
+        atomic_store_explicit(&e->shared_job_began_ns, 0, memory_order_relaxed);
         e->config.give_back(e->config.ctx, p->submitter, j);
         j = next;
     }
@@ -96,6 +100,12 @@ void executor_stop(struct executor *e)
     close(e->wake_fd);
     free(e->ports);
     free(e);
+}
+
+uint64_t executor_job_age_ns(const struct executor *e)
+{
+    const uint64_t began = atomic_load_explicit(&e->shared_job_began_ns, memory_order_relaxed);
+    return began == 0 ? 0 : clock_mono_ns(env_system_clock()) - began;
 }
 
 struct exec *executor_port(struct executor *e, uint32_t submitter)

@@ -19,5 +19,7 @@ struct executor_config {
 MUST_USE enum rc executor_start(const struct executor_config *config, struct executor **out);
 // Runs what was submitted, then joins. Call when no submitter is active any more.
 void executor_stop(struct executor *e);
+// How long the current job has been running; 0 if there is none. Any thread.
+uint64_t executor_job_age_ns(const struct executor *e);
 // The seam as one submitter sees it.
 struct exec *executor_port(struct executor *e, uint32_t submitter);

@@ -12,6 +12,8 @@ enum {
     CACHE_BYTES = 8 << 20,
     STOP_SYNC_MS = 2000,
 };
+#define COLD_JOB_NS UINT64_C(4000000000)  // The cold thread also has long jobs of queues, which are no stall.
+#define NO_SPACE_NS UINT64_C(6000000000)  // A write that found no space is repeated within this time.
 
 enum rc streams_start(struct node *n, void (*give_back)(void *ctx, uint32_t worker, struct job *job))
 {
@@ -33,6 +35,7 @@ void streams_stop(struct node *n)
 {
     executor_stop(n->streams.write);
     executor_stop(n->streams.sync);
+    buf_deinit(&n->streams.stalls.nodes);
     const uint64_t deadline_ns = clock_mono_ns(env_system_clock()) + STOP_SYNC_MS * UINT64_C(1000000);
     for (uint32_t i = 0; i < n->workers_count; i++) {
         const struct node_worker *w = &n->workers[i];
@@ -42,6 +45,20 @@ void streams_stop(struct node *n)
         }
     }
     chunk_boot_end(n->cluster.disk, n->streams.generation);
+}
+
+uint64_t streams_stall_age_ns(const struct node *n)
+{
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        const uint64_t at =
+            atomic_load_explicit(&n->workers[i].stream_parts.shared_no_space_at_ns, memory_order_relaxed);
+        if (at != 0 && clock_mono_ns(env_system_clock()) < at + NO_SPACE_NS) {
+            return NO_SPACE_NS;
+        }
+    }
+    const uint64_t write = executor_job_age_ns(n->streams.write), sync = executor_job_age_ns(n->streams.sync);
+    const uint64_t cold = executor_job_age_ns(n->cold), longer = write > sync ? write : sync;
+    return cold > longer + COLD_JOB_NS ? cold - COLD_JOB_NS : longer;
 }
 
 // ---- what the service asks of the worker ----

@@ -2,6 +2,7 @@
 // Wires the stream service into a node: its two threads, and one service per worker.
 #pragma once
 #include "node/queue/stream/stream_driver.h"
+#include "node/server/stream_stalls.h"
 
 struct node;
 struct node_worker;
@@ -10,6 +11,7 @@ struct node_streams {
     struct executor *write, *sync;
     uint64_t generation;  // See chunk_boot.h.
     uint64_t used;        // See chunk_used.h.
+    struct stream_stalls stalls;
 };
 
 // Owner thread: the worker.
@@ -24,6 +26,8 @@ struct worker_streams {
 MUST_USE enum rc streams_start(struct node *n,
                                void (*give_back)(void *ctx, uint32_t worker, struct job *job));
 void streams_stop(struct node *n);
+// How long the disk has held up this node's streams. A disk without space counts as stalled too. Any thread.
+uint64_t streams_stall_age_ns(const struct node *n);
 // The worker's thread. Attach before the broker subscribes to the metadata store.
 void streams_attach(struct node_worker *w);
 void streams_turn(struct node_worker *w);

@@ -6,7 +6,8 @@ import pytest
 
 from stream_client import Code
 from stream_files import files, read_from, reboot, start
-from stream_testing import connect, leader_of, new_stream
+from stream_testing import amqp_read, amqp_write, connect, leader_of, new_stream
+from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
 
@@ -59,3 +60,39 @@ def test_a_replica_that_lost_its_files_does_not_help_a_stale_replica_to_lead(los
         wait_until(lambda: "waits for an absent replica" in cluster.do("logs", "n2").stdout, "the warning")
         start(cluster, "n1")
         assert read_from(cluster, "n3", stream, 2) == [(0, b"on all"), (1, b"not on n2")]
+
+
+@pytest.mark.parametrize("subdirectory", ["", "streams"])
+def test_a_stream_leaves_a_node_whose_disk_stalls_and_that_nodes_clients_go_on(subdirectory):
+    with Cluster(3, SMALL_WAL) as cluster, on_volumes(cluster, ["n1"], 400, subdirectory) as volumes:
+        with connect(cluster) as client:
+            idle = new_stream(client, LOCAL)
+            assert client.delete_publisher(0) == Code.OK
+            stream = new_stream(client, LOCAL)
+            client.write(0, 0, [b"before"])
+            assert client.subscribe(0, stream, "first") == Code.OK
+            assert client.read(1) == [(0, b"before")]
+            assert leader_of(cluster, stream) == "n1"
+            volumes["n1"].freeze()
+            client.write(0, 1, [b"frozen"])
+            wait_until(lambda: leader_of(cluster, stream, "n2") != "n1", "the leader to move")
+            client.write(0, 2, [b"moved"])
+            assert client.read(2) == [(1, b"frozen"), (2, b"moved")]
+            assert client.metadata(stream)[stream].leader[1] != cluster.port("n1", "stream")
+        wait_until(lambda: leader_of(cluster, idle, "n2") != "n1", "the idle stream to move")
+        amqp_write(cluster, "n1", idle, [b"through the stalled node"])
+        assert amqp_read(cluster, "n1", idle, 1)[0][1] == b"through the stalled node"
+        volumes["n1"].thaw()
+        cluster.ctl("n2", "transfer_leadership", stream, "n1@localhost")
+        write_on(cluster, "n2", stream, b"thawed")
+        assert [body for _, body in read_from(cluster, "n1", stream, 4)] == [
+            b"before", b"frozen", b"moved", b"thawed"]
+
+
+def test_a_stream_whose_leader_is_placed_on_a_stalled_node_gets_another():
+    with Cluster(3, SMALL_WAL) as cluster, on_volumes(cluster, ["n1"], 400, "streams") as volumes:
+        volumes["n1"].freeze()
+        with connect(cluster) as client:
+            stream = new_stream(client, LOCAL)
+            client.write(0, 0, [b"first"])
+        assert read_from(cluster, "n1", stream, 1) == [(0, b"first")]

@@ -52,7 +52,8 @@ struct world_node {
     struct world *world;
     uint32_t id, successor;
     bool is_up, is_retired, is_cut_from_metadata;
-    size_t retired_at;  // The metadata change that retired it.
+    uint64_t stalled_until;  // Its disk finishes no job, and it applies no metadata, before this time.
+    size_t retired_at;       // The metadata change that retired it.
     uint64_t incarnation;
     uint64_t boot, generation, used;
     struct sim_disk *disk;

@@ -84,6 +84,32 @@ static void fill_disk(struct world *w, struct world_node *n)
     world_after(w, world_range(w, 10 * SIM_MS, SIM_S), NULL, on_mend, NULL, 0);
 }
 
+static void on_stall_noticed(struct world *w, void *arg, uint64_t value, bool is_dropped)
+{
+    (void)value;
+    struct world_node *stalled = arg;
+    for (uint32_t id = 1; !is_dropped && id <= w->nodes_count; id++) {
+        struct world_node *n = &w->nodes[id];
+        for (uint32_t i = 0; n->is_up && i < n->workers_count; i++) {
+            stream_service_node_stalled(n->workers[i].service, stalled->id, w->now < stalled->stalled_until);
+            world_wake(&n->workers[i]);
+        }
+        world_tell_changes(n);
+    }
+}
+
+static void stall_disk(struct world *w, struct world_node *n)
+{
+    if (w->now < n->stalled_until) {
+        return;
+    }
+    const uint64_t length = world_range(w, 200 * SIM_MS, 4 * SIM_S);
+    world_say(w, "the disk of n%u stalls for %" PRIu64 " ms", n->id, (uint64_t)(length / SIM_MS));
+    n->stalled_until = w->now + length;
+    world_after(w, world_range(w, 1, length / 2), NULL, on_stall_noticed, n, 0);
+    world_after(w, length, NULL, on_stall_noticed, n, 0);
+}
+
 static void wipe(struct world *w)
 {
     struct world_node *old = &w->nodes[w->victim];
@@ -165,7 +191,7 @@ static void on_fault(struct world *w, void *arg, uint64_t value, bool is_dropped
     const struct world_stream *s = &w->streams[rng_below(&w->rng, w->streams_count)];
     const bool hits_leader = s->grant.leader_node != 0 && world_chance(w, 2);
     struct world_node *n = &w->nodes[hits_leader ? s->grant.leader_node : world_range(w, 1, w->nodes_count)];
-    const uint64_t kind = world_range(w, 0, 39);
+    const uint64_t kind = world_range(w, 0, 41);
     if (kind < 8) {
         crash(n, false);
     } else if (kind < 17) {
@@ -180,6 +206,8 @@ static void on_fault(struct world *w, void *arg, uint64_t value, bool is_dropped
         wipe(w);
     } else if (kind < 35 && w->has_flips) {
         flip_bit(w, s);
+    } else if (kind >= 40) {
+        stall_disk(w, n);
     } else {
         operate(w, s, (uint32_t)world_range(w, 1, w->nodes_count));
     }

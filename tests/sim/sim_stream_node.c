@@ -74,6 +74,8 @@ static void submit(struct exec *exec, struct job *job)
     struct world_exec *e = container_of(exec, struct world_exec, base);
     struct world *w = world_of(e->worker);
     const bool is_slow = !w->is_calm && world_chance(w, 300);
+    const uint64_t stalled_until = e->worker->node->stalled_until;
+    e->free_at = e->free_at > stalled_until ? e->free_at : stalled_until;
     const uint64_t run_at =
         (e->free_at > w->now ? e->free_at : w->now) + world_range(w, 1, is_slow ? 300 * SIM_MS : e->delay);
     const uint64_t done_after = world_range(w, 1, e->delay);
@@ -152,9 +154,8 @@ static void tell_next_change(struct world_worker *worker)
 
 static void on_tell(struct world *w, void *arg, uint64_t through, bool is_dropped)
 {
-    (void)w;
     struct world_worker *worker = arg;
-    if (is_dropped || worker->node->is_cut_from_metadata) {
+    if (is_dropped || worker->node->is_cut_from_metadata || w->now < worker->node->stalled_until) {
         return;
     }
     while (worker->seen < through) {

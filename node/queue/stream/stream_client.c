@@ -41,6 +41,17 @@ void stream_client_wake(struct stream_client *c)
     }
 }
 
+void stream_reroute_clients(struct stream *st)
+{
+    list_each(item, &st->clients)
+    {
+        struct stream_client *c = list_entry(item, struct stream_client, in_stream);
+        c->failures = 0;
+        c->ops->reroute(c);
+        stream_client_wake(c);
+    }
+}
+
 uint64_t stream_client_back_off(struct stream_client *c)
 {
     const uint32_t doublings = c->failures < BACK_OFF_DOUBLINGS ? c->failures : BACK_OFF_DOUBLINGS;
@@ -50,11 +61,11 @@ uint64_t stream_client_back_off(struct stream_client *c)
 
 uint32_t stream_reachable_leader(const struct stream *st)
 {
-    const uint32_t node = st->grant.leader_node;
+    const uint32_t node = stream_leader(st).node;
     return node != 0 && stream_node(st->service, node).is_alive ? node : 0;
 }
 
-// A replica that does not vote yet is still being filled, so it is the last choice.
+// A replica that does not vote yet is still being filled, so only one on a stalled disk is a worse choice.
 uint32_t stream_reachable_member(const struct stream *st, uint32_t avoid)
 {
     uint32_t best = 0, best_score = 0;
@@ -63,10 +74,11 @@ uint32_t stream_reachable_member(const struct stream *st, uint32_t avoid)
         if ((avoid >> i & 1) || !stream_node(st->service, m->node_id).is_alive) {
             continue;
         }
-        const uint32_t score = !m->is_voter                                ? 1
-                               : m->node_id == st->service->config.node_id ? 4
-                               : m->node_id == st->grant.leader_node       ? 3
-                                                                           : 2;
+        const uint32_t score = stream_node_is_stalled(st->service, m->node_id) ? 1
+                               : !m->is_voter                                  ? 2
+                               : m->node_id == st->service->config.node_id     ? 5
+                               : m->node_id == stream_leader(st).node          ? 4
+                                                                               : 3;
         if (score > best_score) {
             best = m->node_id;
             best_score = score;
@@ -81,8 +93,8 @@ bool stream_topology(struct stream_service *s, uint64_t stream, struct stream_to
     if (st == NULL || st->is_deleted) {
         return false;
     }
-    *out = (struct stream_topology){.epoch = st->grant.epoch,
-                                    .leader_node = st->grant.leader_node,
+    *out = (struct stream_topology){.epoch = stream_leader(st).epoch,
+                                    .leader_node = stream_leader(st).node,
                                     .members_count = st->grant.members_count};
     for (uint32_t i = 0; i < out->members_count; i++) {
         out->member_nodes[i] = st->grant.members[i].node_id;

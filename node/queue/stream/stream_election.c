@@ -3,9 +3,9 @@
 //
 // 1. Voters that cannot reach the leader complain to each other. Once a majority does, one of them writes a
 //    grant for the next epoch without a leader. A single voter with a bad link therefore deposes nobody.
+//    Voters with a working disk also complain about a leader whose disk has stalled.
 // 2. That grant fences every replica that sees it. The voters report their logs to each other, and the one
-// that
-//    follow_judge picks writes itself into the grant.
+//    that follow_judge picks writes itself into the grant.
 #include "consensus/follow/follow_election.h"
 #include "node/base/log.h"
 #include "node/queue/stream/stream_replica.h"
@@ -13,8 +13,9 @@
 
 #define REPEAT_NS (500 * STREAM_MS)
 #define COMPLAINT_VALID_NS (3 * REPEAT_NS)
-#define GRACE_NS (100 * STREAM_MS)          // For the report of a voter whose node is running.
-#define FIRST_CHOICE_NS (1000 * STREAM_MS)  // After this, a voter acts although another one should have.
+#define GRACE_NS (100 * STREAM_MS)            // For the report of a voter whose node is running.
+#define FIRST_CHOICE_NS (1000 * STREAM_MS)    // After this, a voter acts although another one should have.
+#define STALLED_CHOICE_NS (3000 * STREAM_MS)  // A voter with a stalled disk leaves the others this long.
 #define WARN_NS (5000 * STREAM_MS)
 
 // The last that one voter has said. It is kept by node, because it may belong to a grant that has not
@@ -67,6 +68,18 @@ static bool is_voter(const struct stream_replica *r)
 {
     const struct stream_grant *g = &r->stream->grant;
     return g->members[stream_member_position(g, r->service->config.node_id)].is_voter;
+}
+
+static bool is_stalled_here(const struct stream_replica *r)
+{
+    return stream_node_is_stalled(r->service, r->service->config.node_id);
+}
+
+static bool accepts_leader(const struct stream_replica *r)
+{
+    const uint32_t leader = r->stream->grant.leader_node;
+    return leader != 0 && stream_node(r->service, leader).is_alive &&
+           (!stream_node_is_stalled(r->service, leader) || is_stalled_here(r));
 }
 
 static struct follow_report own_report(const struct stream_replica *r)
@@ -151,7 +164,8 @@ static uint32_t rank_of(const struct stream_replica *r, uint32_t position, const
     }
     const uint32_t turn =
         (uint32_t)(hash_u64(g->members[position].replica_id + g->epoch) >> 48) * LIMIT_VOTERS;
-    return 1 + position + turn + (node->is_draining ? 1u << 24 : 0);
+    const bool is_stalled = stream_node_is_stalled(r->service, g->members[position].node_id);
+    return 1 + position + turn + (node->is_draining ? 1u << 24 : 0) + (is_stalled ? 1u << 25 : 0);
 }
 
 // If so many voters are gone for good that the rest is no majority, the leader starts again as the only
@@ -220,8 +234,9 @@ static void choose(struct stream_replica *r, struct stream_election *e)
                                   : is_synced  ? FOLLOW_RISK_NONE
                                                : FOLLOW_RISK_POWER_LOSS;
     const enum follow_verdict verdict = follow_judge(reports, voters, own, risk);
-    const uint64_t due_ns =
-        e->began_ns + (verdict == FOLLOW_MAY_LEAD ? FIRST_CHOICE_NS : expects_more * GRACE_NS);
+    const uint64_t due_ns = e->began_ns + (is_stalled_here(r)           ? STALLED_CHOICE_NS
+                                           : verdict == FOLLOW_MAY_LEAD ? FIRST_CHOICE_NS
+                                                                        : expects_more * GRACE_NS);
     if (verdict == FOLLOW_WAIT) {
         if (!e->has_warned && r->service->now_ns >= e->began_ns + WARN_NS) {
             warn_of_wait(r, reports, voters);
@@ -249,7 +264,7 @@ void election_run(struct stream_replica *r)
 {
     const struct stream_grant *g = &r->stream->grant;
     const uint64_t now = r->service->now_ns;
-    if (stream_reachable_leader(r->stream) != 0 || !is_voter(r)) {
+    if (accepts_leader(r) || !is_voter(r)) {
         if (r->election != NULL) {
             rest(r);
         }

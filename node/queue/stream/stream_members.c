@@ -45,7 +45,8 @@ static void remove_member(struct stream_grant *g, uint32_t position)
 static bool can_succeed(const struct stream_replica *r, uint32_t position)
 {
     const struct member *m = &r->stream->grant.members[position];
-    return m->is_voter && m->replica_id != r->id && stream_node(r->service, m->node_id).is_alive;
+    return m->is_voter && m->replica_id != r->id && stream_node(r->service, m->node_id).is_alive &&
+           !stream_node_is_stalled(r->service, m->node_id);
 }
 
 static bool is_near(const struct stream_replica *r, uint32_t position, uint64_t lag)

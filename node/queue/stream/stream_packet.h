@@ -37,7 +37,8 @@ enum stream_packet_kind {
     PACKET_DATA = 33,     // outcome, value: the committed chunk id. Payload: chunks.
     PACKET_ANSWER = 34,   // outcome, value, flag: the value is known. The payload depends on the question.
 
-    PACKET_LINK_RESET = 48,  // Earlier packets of the sender may have been lost.
+    PACKET_LINK_RESET = 48,    // Earlier packets of the sender may have been lost.
+    PACKET_LEADER_HEARD = 49,  // Only within a node. epoch, value: the node that leads it.
 };
 
 enum stream_question {

@@ -14,12 +14,18 @@ struct stream_timer {
     void (*fire)(struct stream_timer *timer);
 };
 
+struct stream_leader {
+    uint64_t epoch;
+    uint32_t node;  // 0 while one is being chosen.
+};
+
 // Every worker has one for every stream.
 struct stream {
     uint64_t id;  // First, as the key of stream_service.streams.
     struct stream_service *service;
     uint64_t version;
     struct stream_grant grant;
+    struct stream_leader heard;  // From an append, while this node could not apply metadata.
     struct stream_settings settings;
     struct stream_replica *replica;    // Only on the worker that owns the stream, on a member's node.
     struct stream_publisher *offsets;  // Carries this worker's stored offsets while any are under way.
@@ -62,6 +68,7 @@ struct stream_service {
     struct chunk_store *store;
     struct map streams, clients, links;
     struct map remote_readers;  // By client id: the readers of this worker's replicas.
+    struct map stalled_nodes;   // A set of node ids.
     struct list inbox, sent;    // Packets.
     struct list changed;        // Streams.
     struct list ready_clients, ready_replicas;
@@ -87,8 +94,19 @@ void stream_write_grant(struct stream *st, const struct stream_grant *grant);
 // The same for a grant that starts the next epoch without a leader.
 void stream_fence(struct stream *st, uint32_t preferred_node, bool is_forced);
 void stream_unblock_replicas(struct stream_service *s);
+// Makes replicas and clients look at the node again, in order with the packets that have arrived.
+void stream_note_link_event(struct stream_service *s, uint32_t node);
+
+// stream_stall.c
+bool stream_node_is_stalled(const struct stream_service *s, uint32_t node);
+// The newest leader that this worker knows of. Clients send their requests there.
+struct stream_leader stream_leader(const struct stream *st);
+// Tells all workers if the packet comes from a leader whose grant this stalled node has not seen.
+void stream_stall_notice_leader(struct stream *st, const struct stream_packet *p);
+void stream_stall_leader_heard(struct stream_service *s, const struct stream_head_wire *head);
 
 // stream_client.c
+void stream_reroute_clients(struct stream *st);  // The leader or the members have changed.
 void stream_client_init(struct stream_client *c, struct stream_service *s, uint64_t stream,
                         const struct stream_client_ops *ops);
 void stream_client_deinit(struct stream_client *c);

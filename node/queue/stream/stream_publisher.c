@@ -173,7 +173,7 @@ static void send_batches(struct stream_publisher *p, uint32_t leader)
                                               .stream = c->stream->id,
                                               .client = c->id,
                                               .sequence = b->sequence,
-                                              .epoch = c->stream->grant.epoch,
+                                              .epoch = stream_leader(c->stream).epoch,
                                               .index = b->data_bytes,
                                               .last = p->confirmed,
                                               .round = p->attempt,
@@ -207,12 +207,12 @@ static void destroy(struct stream_client *c)
 static void finish(struct stream_publisher *p)
 {
     struct stream_client *c = &p->client;
-    if (c->stream != NULL && c->stream->grant.leader_node != 0 && p->confirmed > 0 && oldest(p) == NULL) {
-        const struct stream_head_wire head = {.kind = PACKET_PUBLISHER_CLOSE,
-                                              .stream = c->stream->id,
-                                              .client = c->id,
-                                              .epoch = c->stream->grant.epoch};
-        packet_send_head(c->service, stream_replica_on(c->stream->grant.leader_node), &head);
+    const struct stream_leader leader =
+        c->stream != NULL ? stream_leader(c->stream) : (struct stream_leader){0};
+    if (leader.node != 0 && p->confirmed > 0 && oldest(p) == NULL) {
+        const struct stream_head_wire head = {
+            .kind = PACKET_PUBLISHER_CLOSE, .stream = c->stream->id, .client = c->id, .epoch = leader.epoch};
+        packet_send_head(c->service, stream_replica_on(leader.node), &head);
     }
     destroy(c);
 }

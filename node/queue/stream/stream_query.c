@@ -202,7 +202,7 @@ static void ask(struct stream_query *q, struct stream *st)
         restart(q, st);
     } else if (node != 0 && stream_offsets_are_committed(st, q->offsets)) {
         q->request.round++;
-        q->request.epoch = st->grant.epoch;
+        q->request.epoch = stream_leader(st).epoch;
         packet_send(c->service, stream_replica_on(node),
                     packet_of_bytes(&q->request, span_of(q->reference, q->reference_len)));
         c->asked_node = node;

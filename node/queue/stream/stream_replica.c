@@ -342,6 +342,7 @@ void replica_receive(struct stream_replica *r, struct stream_packet *p)
 {
     replica_wake(r);
     follow_grant(r);
+    stream_stall_notice_leader(r->stream, p);
     if (p->head.kind == PACKET_READER_CLOSE) {
         serve_close(r, p);
     } else if (r->engine == NULL) {

@@ -19,6 +19,7 @@ struct stream_service *stream_service_create(const struct stream_service_config 
     map_init_keyed(&s->clients);
     map_init_keyed(&s->remote_readers);
     map_init_u64(&s->links);
+    map_init_u64(&s->stalled_nodes);
     struct list *lists[] = {&s->inbox,          &s->sent,   &s->changed,  &s->ready_clients,
                             &s->ready_replicas, &s->timers, &s->watchers, &s->blocked_replicas};
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
@@ -49,6 +50,7 @@ void stream_service_destroy(struct stream_service *s)
     map_deinit(&s->streams);
     map_deinit(&s->clients);
     map_deinit(&s->remote_readers);
+    map_deinit(&s->stalled_nodes);
     free(s);
 }
 
@@ -160,19 +162,11 @@ static void apply_change(struct stream_service *s, struct stream *st)
     if (!is_news) {
         return;
     }
-    list_each(item, &st->clients)
-    {
-        struct stream_client *c = list_entry(item, struct stream_client, in_stream);
-        if (st->is_deleted) {
-            list_remove(item);
-            c->stream = NULL;
-        } else {
-            c->failures = 0;
-            c->ops->reroute(c);
-        }
-        stream_client_wake(c);
-    }
+    stream_reroute_clients(st);
     if (st->is_deleted) {
+        for (struct list *item; (item = list_pop(&st->clients)) != NULL;) {
+            list_entry(item, struct stream_client, in_stream)->stream = NULL;
+        }
         map_remove(&s->streams, st->id);
     }
     list_each(item, &s->watchers)
@@ -259,7 +253,7 @@ void stream_fence(struct stream *st, uint32_t preferred_node, bool is_forced)
 // ---- nodes and links ----
 
 // Link events are packets to this worker, so that they keep their place among the packets that have arrived.
-static void note_link_event(struct stream_service *s, uint32_t node)
+void stream_note_link_event(struct stream_service *s, uint32_t node)
 {
     struct stream_packet *p = packet_create(&(struct stream_head_wire){.kind = PACKET_LINK_RESET}, NULL, 0);
     p->node = node;
@@ -269,7 +263,7 @@ static void note_link_event(struct stream_service *s, uint32_t node)
 void stream_service_lane_reset(struct stream_service *s, uint32_t node)
 {
     stream_link_reset(s, node, true);
-    note_link_event(s, node);
+    stream_note_link_event(s, node);
 }
 
 void stream_service_lane_writable(struct stream_service *s)
@@ -283,7 +277,7 @@ void stream_service_node_state(struct stream_service *s, uint32_t node, bool is_
     if (is_alive) {
         stream_link_reset(s, node, false);
     }
-    note_link_event(s, node);
+    stream_note_link_event(s, node);
 }
 
 void stream_service_nodes_changed(struct stream_service *s)
@@ -364,6 +358,8 @@ static void dispatch(struct stream_service *s, struct stream_packet *p)
     const uint8_t kind = p->head.kind;
     if (kind == PACKET_LINK_RESET) {
         on_link_event(s, p->node);
+    } else if (kind == PACKET_LEADER_HEARD) {
+        stream_stall_leader_heard(s, &p->head);
     } else if (kind >= PACKET_CONFIRM) {
         struct stream_client *c = map_get(&s->clients, p->head.client);
         if (c != NULL && c->stream != NULL) {

@@ -82,6 +82,8 @@ void stream_service_frame(struct stream_service *s, uint32_t node, const struct 
 void stream_service_lane_reset(struct stream_service *s, uint32_t node);
 void stream_service_lane_writable(struct stream_service *s);
 void stream_service_node_state(struct stream_service *s, uint32_t node, bool is_alive);
+// A node's disk has stalled or recovered. It may be this node.
+void stream_service_node_stalled(struct stream_service *s, uint32_t node, bool is_stalled);
 // A node was retired, replaced or put into maintenance mode.
 void stream_service_nodes_changed(struct stream_service *s);
 

@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+// A stream changes its leader through the metadata store, which a node with a stalled disk cannot follow. So
+// the stalled node does not hand its streams over. It only reports the age of its oldest write, and the other
+// replicas depose it as if it were unreachable.
+#include "node/server/stream_stalls.h"
+#include "node/base/log.h"
+#include "node/server/node.h"
+#include <stdlib.h>
+
+#define MS UINT64_C(1000000)
+
+enum {
+    CHECK_MS = 50,
+    STALLED_MS = 1000,
+    RECOVERED_MS = 500,
+    // If disks stall again and again, moving the leaders each time helps nobody (decision 7).
+    RECENT_MS = 30000,
+    STALLED_AGAIN_MS = 5000,
+};
+
+struct node_stall {
+    uint32_t node_id;
+    bool is_stalled;
+    uint64_t began_ns;
+};
+
+struct notice {
+    struct node_worker *worker;
+    struct node_stall stall;
+};
+
+struct check {
+    struct node *node;
+    uint64_t now_ns;
+};
+
+static void tell_worker(void *arg)
+{
+    struct notice *notice = arg;
+    stream_service_node_stalled(notice->worker->streams, notice->stall.node_id, notice->stall.is_stalled);
+    free(notice);
+}
+
+static void announce(struct node *n, struct node_stall stall, const char *name)
+{
+    if (stall.is_stalled) {
+        log_warning("the disk of node %s has stalled, so streams avoid that node", name);
+    } else {
+        log_notice("the disk of node %s no longer counts as stalled", name);
+    }
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        struct notice *notice = mem_alloc(sizeof(*notice));
+        *notice = (struct notice){.worker = &n->workers[i], .stall = stall};
+        node_post(n, i, tell_worker, notice);
+    }
+}
+
+static struct node_stall *find(struct stream_stalls *stalls, uint32_t node_id)
+{
+    struct node_stall *all = (struct node_stall *)stalls->nodes.ptr;
+    for (size_t i = 0; i < stalls->nodes.len / sizeof(*all); i++) {
+        if (all[i].node_id == node_id) {
+            return &all[i];
+        }
+    }
+    return NULL;
+}
+
+static void judge(const struct check *c, uint32_t node_id, const char *name, uint64_t wal_age_ms,
+                  uint64_t stream_age_ms)
+{
+    struct stream_stalls *stalls = &c->node->streams.stalls;
+    struct node_stall *known = find(stalls, node_id);
+    const uint64_t age_ms = wal_age_ms > stream_age_ms ? wal_age_ms : stream_age_ms;
+    const bool is_recent = known != NULL && c->now_ns < known->began_ns + RECENT_MS * MS;
+    if (known != NULL && known->is_stalled) {
+        if (age_ms < RECOVERED_MS) {
+            known->is_stalled = false;
+            announce(c->node, *known, name);
+        }
+    } else if (age_ms >= (is_recent ? STALLED_AGAIN_MS : STALLED_MS)) {
+        known = known != NULL ? known : (struct node_stall *)buf_extend(&stalls->nodes, sizeof(*known));
+        *known = (struct node_stall){.node_id = node_id, .is_stalled = true, .began_ns = c->now_ns};
+        announce(c->node, *known, name);
+    }
+}
+
+static void judge_peer(void *ctx, const struct peer_info *p)
+{
+    if (p->node_id != 0 && p->verdict == NODE_ALIVE) {
+        judge(ctx, p->node_id, p->name, p->beat.wal_age_ms, p->beat.stream_age_ms);
+    }
+}
+
+void stream_stalls_turn(struct node *n, uint64_t now_ns)
+{
+    if (now_ns < n->streams.stalls.check_at_ns) {
+        return;
+    }
+    n->streams.stalls.check_at_ns = now_ns + CHECK_MS * MS;
+    struct check c = {.node = n, .now_ns = now_ns};
+    peer_net_each(n->cluster.peers, judge_peer, &c);
+    judge(&c, n->cluster.identity.node_id, n->config.node_name, wal_thread_age_ns(n->wal) / MS,
+          streams_stall_age_ns(n) / MS);
+}
