@@ -46,7 +46,9 @@ static inline void config_copy(struct config *to, const struct config *from)
     memcpy(to->members, from->members, from->count * sizeof(from->members[0]));
 }
 
-enum member_change_kind { MEMBER_ADD_LEARNER, MEMBER_PROMOTE, MEMBER_REMOVE };
+// MEMBER_TAKE_OVER is for a group whose majority can never return. It makes the replica that is asked the only
+// member, and starts its election. Asked again once it leads, it appends that configuration to the log.
+enum member_change_kind { MEMBER_ADD_LEARNER, MEMBER_PROMOTE, MEMBER_REMOVE, MEMBER_TAKE_OVER };
 struct member_change {
     enum member_change_kind kind;
     struct member member;  // PROMOTE and REMOVE look at replica_id only.

@@ -594,6 +594,13 @@ void group_status(const struct group *g, struct consensus_status *out)
     g->ops->status(g->replica, out);
 }
 
+uint64_t group_last_term(const struct group *g)
+{
+    struct consensus_status st;
+    group_status(g, &st);
+    return g->ops->term_at(g->replica, st.last);
+}
+
 enum rc group_entry(struct group *g, uint64_t index, struct entry *out)
 {
     return glog_get(g->log, index, out);

@@ -71,6 +71,7 @@ bool group_is_asleep(const struct group *g);
 // Somebody waits for the machine: it is restored soon, before those for whom nobody waits. Nothing if it is awake.
 void group_wake(struct group *g);
 void group_status(const struct group *g, struct consensus_status *out);
+uint64_t group_last_term(const struct group *g);  // Of the last entry in its log; 0 if there is none.
 // The time from proposing to applying the entry that was timed last, to within an eighth. 0 unless this replica leads.
 uint64_t group_commit_latency_us(const struct group *g);
 // Takes a snapshot however little lies behind the last one. RC_OK: it is asked for, or there is nothing it would hold.

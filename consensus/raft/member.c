@@ -132,8 +132,27 @@ static enum rc apply_change(struct replica *r, const struct member_change *c, ui
         to->count--;
         memmove(&to->members[at], &to->members[at + 1], (to->count - (uint32_t)at) * sizeof(to->members[0]));
         return RC_OK;
+    case MEMBER_TAKE_OVER:
+        return RC_OK;
     }
     return RC_INVALID;
+}
+
+// The configuration keeps its index, because the log has no entry for it yet.
+static enum rc take_over(struct replica *r, uint64_t now_ns, struct consensus_out *out)
+{
+    if (r->is_amnesiac || r->is_installing) {
+        return r->is_amnesiac ? RC_CORRUPT : RC_BUSY;
+    }
+    raft_become_follower(r, r->hard.term, 0, out);
+    const struct config alone = {.index = r->config->index,
+                                 .count = 1,
+                                 .members = {{.replica_id = r->id, .node_id = r->node_id, .is_voter = true}}};
+    raft_config_set(r, &alone);
+    raft_config_set(r, &alone);  // It is also the one to roll back to.
+    r->hand_over = HAND_OVER_NONE;
+    raft_campaign(r, false, now_ns, out);
+    return RC_PENDING;
 }
 
 // Peers keep their progress under their new position.
@@ -160,6 +179,9 @@ static struct lead *lead_remap(struct replica *r, const struct config *to)
 enum rc raft_change_members(struct replica *r, const struct member_change *c, uint64_t now_ns,
                             struct consensus_out *out)
 {
+    if (c->kind == MEMBER_TAKE_OVER && (r->config->count > 1 || raft_member_at(r, r->id) < 0)) {
+        return take_over(r, now_ns, out);
+    }
     if (r->role != ROLE_LEADER) {
         return RC_NOT_LEADER;
     }

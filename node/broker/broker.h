@@ -31,6 +31,7 @@ struct broker_config {
     bool permits_master_locator;     // deprecated_features.permit.queue_master_locator
     bool is_redeclare_relaxed;       // quorum_queue.property_equivalence.relaxed_checks_on_redeclaration
     bool is_leader_balanced;         // queue_leader_locator = balanced; else client-local.
+    uint32_t copies_max;             // warren.replica_copies_max; 0: no limit.
     // quorum_queue.continuous_membership_reconciliation.*: members are added up to a target (0: none).
     bool is_reconciling;
     uint32_t reconcile_target;

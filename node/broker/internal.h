@@ -89,6 +89,7 @@ struct node {
     struct broker_node pub;
     char *name;
     uint64_t told;
+    uint32_t zone_number;  // As in struct planner_node.
 };
 
 struct broker {
@@ -108,6 +109,8 @@ struct broker {
     bool has_unread;  // broker_has_unread.
     bool is_resetting;  // Everything is being told again.
     struct membership *membership;
+    struct repair *repair;
+    struct map plans;  // group -> struct queue_plan, if the record has any of it
     struct reaper *reaper;
     struct map foreign_records;  // group -> struct buf: the record of a queue, if it has fields that we do not know
     uint64_t route_number;
@@ -152,7 +155,6 @@ void membership_init(struct broker *b);
 void membership_deinit(struct broker *b);
 void membership_note(struct broker *b, struct queue *q);     // Look at its members soon, if it is led here.
 void membership_queue_gone(struct broker *b, struct queue *q);
-void membership_check_size(struct broker *b, const struct queue *q);  // Its target size may be above its size now.
 void membership_nodes_changed(struct broker *b);            // Look at all that are led here.
 
 // nodes.c
@@ -161,6 +163,7 @@ void nodes_deinit(struct broker *b);
 void nodes_sweep(struct broker *b);
 void nodes_change(struct broker *b, struct span name, const struct meta_change *c);
 void nodes_maintenance_change(struct broker *b, struct span name, const struct meta_change *c);
+void nodes_placement_change(struct broker *b, struct span name);  // Its kept PlacementRecord has changed.
 // Puts a node's record, with ids if they are not 0; with `known` in its place, and its node id is retired.
 void node_record_put(struct broker *b, struct meta_command *c, struct span name, struct span store_id, struct span address,
                      uint32_t node_id, uint64_t replica_id, const struct broker_node *known);
@@ -189,6 +192,7 @@ void exchange_find_alternate(struct exchange *x);
 // paths.c
 struct meta_path path_node(struct span name);
 struct meta_path path_maintenance(struct span name);
+struct meta_path path_placement(struct span name);
 struct meta_path path_user(struct span name);
 struct meta_path path_vhost(struct span vhost);
 struct meta_path path_parameter(struct span name);

@@ -18,6 +18,7 @@
 #include "node/broker/membership.h"
 #include "node/base/mem.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/repair.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -127,6 +128,7 @@ void membership_queue_gone(struct broker *b, struct queue *q)
 {
     struct change *c = q->change;
     lost_replica_gone(q);
+    repair_queue_gone(b, q);
     if (!c) {
         return;
     }
@@ -166,7 +168,8 @@ static void run(struct change *c)
 static bool is_settled(struct broker *b, const struct queue *q, const struct consensus_status *s)
 {
     const struct config *config = s->config;
-    if (q->pub.lost || q->pub.filling || s->regressed > 0) {
+    const struct queue_plan plan = queue_plan_of(q);
+    if (q->pub.lost || q->pub.filling || s->regressed > 0 || plan.move.from || plan.move.to || plan.survivor) {
         return false;
     }
     for (uint32_t i = 0; i < q->pub.target->members_count; i++) {
@@ -182,17 +185,14 @@ static bool is_settled(struct broker *b, const struct queue *q, const struct con
 
 static void look(struct broker *b, struct queue *q)
 {
-    struct membership *m = b->membership;
     struct group *g = queue_replica_group(b->config.queues, q->pub.target->group);
     struct consensus_status s;
     if (!g) {
         return;
     }
     group_status(g, &s);
-    const bool is_small = m->is_filling && q->pub.target->members_count < queue_target_size(b, q);
-    if (!is_settled(b, q, &s) || is_small) {
-        struct change *c = change_of(b, q);
-        c->wants_more = c->wants_more || m->is_filling;
+    if (!is_settled(b, q, &s)) {
+        change_of(b, q);
     }
 }
 
@@ -207,13 +207,9 @@ static void scan_turn(struct broker *b, uint64_t now)
     if (b->is_resetting || !b->is_loaded) {
         return;
     }
-    if (m->scan_left == 0 && now >= (m->scan_at < m->fill_at ? m->scan_at : m->fill_at)) {
-        m->is_filling = now >= m->fill_at;
+    if (m->scan_left == 0 && now >= m->scan_at) {
         m->scan_at = UINT64_MAX;
         m->scan_left = queue_leading_count(b->config.queues);
-        if (m->is_filling) {
-            m->fill_at = now + b->config.reconcile_interval_ms * NS_PER_MS;
-        }
     }
     if (m->scan_left > 0) {
         const uint32_t n = queue_leading_each(
@@ -231,7 +227,7 @@ void membership_note(struct broker *b, struct queue *q)
         if (q->change->place == PLACE_LATER) {
             change_move(q->change, PLACE_WAITING, 0);
         }
-    } else if (queue_replica_leads(b->config.queues, q->pub.target->group)) {
+    } else if (queue_replica_leads(b->config.queues, q->pub.target->group) || queue_survives_here(b, q)) {
         look(b, q);
     }
 }
@@ -245,18 +241,7 @@ void membership_nodes_changed(struct broker *b)
     struct membership *m = b->membership;
     const uint64_t now = membership_now(b), at = now + SCAN_DELAY_MS * NS_PER_MS;
     m->scan_at = at < m->scan_at ? at : m->scan_at;
-    const uint64_t fill = now + b->config.reconcile_trigger_ms * NS_PER_MS;
-    if (b->config.is_reconciling && fill < m->fill_at) {
-        m->fill_at = fill;
-    }
-}
-
-void membership_check_size(struct broker *b, const struct queue *q)
-{
-    if (b->config.host && b->config.is_reconciling && q->pub.target->members_count < queue_target_size(b, q)) {
-        const uint64_t fill = membership_now(b) + b->config.reconcile_trigger_ms * NS_PER_MS;
-        b->membership->fill_at = fill < b->membership->fill_at ? fill : b->membership->fill_at;
-    }
+    repair_nodes_changed(b);
 }
 
 static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, uint64_t incarnation)
@@ -313,10 +298,12 @@ uint64_t broker_turn(struct broker *b)
     while (!list_is_empty(soon) && list_entry(soon->next, struct change, link)->due <= now) {
         run(list_entry(soon->next, struct change, link));
     }
-    uint64_t next = m->scan_left > 0 ? 0 : m->scan_at < m->fill_at ? m->scan_at : m->fill_at;
+    uint64_t next = m->scan_left > 0 ? 0 : m->scan_at;
     if (b->is_resetting || !b->is_loaded) {
         next = UINT64_MAX;
     }
+    const uint64_t repaired = repair_turn(b, now);
+    next = repaired < next ? repaired : next;
     const uint64_t lost = lost_turn(b, now);
     next = lost < next ? lost : next;
     const uint64_t reaped = reaper_turn(b, now);
@@ -339,7 +326,8 @@ void membership_init(struct broker *b)
         list_init(&m->lists[i]);
     }
     m->scan_at = UINT64_MAX;
-    m->fill_at = UINT64_MAX;
+    repair_init(b);
+    queue_plans_init(b);
     lost_init(b);
     reaper_init(b);
     map_init_u64(&b->foreign_records);
@@ -357,6 +345,8 @@ void membership_deinit(struct broker *b)
     for (struct list *l; (l = list_pop(&m->lists[PLACE_ASKING]));) {
         free(list_entry(l, struct change, link));
     }
+    repair_deinit(b);
+    queue_plans_deinit(b);
     lost_deinit(b);
     reaper_deinit(b);
     map_deinit(&b->foreign_records);

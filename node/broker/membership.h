@@ -2,7 +2,7 @@
 // What membership.c (who is looked at, and when) and membership_step.c (what is done then) share. Thread: the
 // broker's worker.
 #pragma once
-#include "node/broker/internal.h"
+#include "node/broker/queue_draft.h"
 
 enum {
     CHANGES_AT_ONCE = 64,
@@ -36,7 +36,6 @@ struct change {
     uint64_t due;         // SOON, LATER.
     uint64_t seen_version, seen_at;       // The record as it is, and since when this node knows it.
     uint64_t proven_version, proven_term;  // What the configuration of this term lacks, and this record has, is gone.
-    bool wants_more;                      // Members are to be added up to the target.
     bool is_waiting;                      // This step met a learner that is catching up.
     struct request request;
 };
@@ -47,8 +46,6 @@ struct membership {
     uint32_t active;            // In SOON or ASKING: at most CHANGES_AT_ONCE.
     uint32_t scan_left;       // Led queues still to be looked at.
     uint64_t scan_at;         // When to begin; UINT64_MAX: no scan is wanted.
-    uint64_t fill_at;         // From then on a scan also adds members up to the target.
-    bool is_filling;          // This scan does.
     struct host_watcher watcher;
     struct list lost;         // struct telling: to be written into the record, from lost_at on.
     struct list tellings;     // struct telling: being written; at most CHANGES_AT_ONCE.
@@ -72,8 +69,8 @@ __attribute__((format(printf, 3, 4))) void change_answer(struct change *c, enum 
 
 // membership_step.c
 enum step change_step(struct change *c);
-// The number of members that reconciliation aims for: the largest of the configured, the argument and the policy.
-uint32_t queue_target_size(const struct broker *b, const struct queue *q);
+// Whether the record asks this node's replica to take over.
+bool queue_survives_here(const struct broker *b, const struct queue *q);
 bool node_is_gone(struct broker *b, uint32_t node_id);
 bool queue_member_is_joining(const struct queue *q, uint32_t i);
 bool queue_member_is_filling(const struct queue *q, uint32_t i);

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The next step for one queue's members: record and configuration are compared and brought one step nearer to
-// each other, then to what a request or the target size asks for. Which half-way states there are, and what
-// follows: README.md.
+// each other, then to what a request or the planner's move asks for. docs/queue-membership.md lists the
+// half-way states and what follows from each.
 #include "node/broker/membership.h"
 #include "node/base/log.h"
-#include "node/broker/queue_parts.h"
+#include "node/broker/repair.h"
 
 // ---- looking -----------------------------------------------------------------------------------------------------
 
@@ -18,22 +18,6 @@ static bool is_up(struct broker *b, uint32_t node_id)
 bool node_is_gone(struct broker *b, uint32_t node_id)
 {
     return !broker_node_by_id(b, node_id);
-}
-
-uint32_t queue_target_size(const struct broker *b, const struct queue *q)
-{
-    if (!queue_has_raft_members(q->pub.target)) {
-        return 0;
-    }
-    struct queue_settings settings;
-    queue_settings_of(q, &settings);
-    int64_t size = settings.target_size > b->config.reconcile_target ? settings.target_size : b->config.reconcile_target;
-    int64_t asked;
-    struct table_value argument;
-    if (table_find(q->pub.arguments, "x-quorum-target-group-size", &argument) && table_value_integer(&argument, &asked) && asked > size) {
-        size = asked;
-    }
-    return size < LIMIT_VOTERS ? (uint32_t)size : LIMIT_VOTERS;
 }
 
 int queue_place_of_node(const struct queue *q, uint32_t node_id)
@@ -97,79 +81,7 @@ static bool can_remove(struct broker *b, const struct queue *q, const struct con
     return voters > 0 && up >= voters / 2 + 1;
 }
 
-// The node that took the place of one that is gone, and is to get its replica. NULL: there is none, or it has one already.
-static const struct broker_node *heir_of(struct broker *b, const struct queue *q, uint32_t node_id)
-{
-    const struct broker_node *n = broker_node_successor(b, node_id);
-    return n && queue_place_of_node(q, n->node_id) < 0 ? n : NULL;
-}
-
-// A node that may get a new replica: the heir of `instead_of` (0: nobody), if there is one, and no other; else the one with
-// the fewest. 0: none now.
-static uint32_t candidate(struct broker *b, const struct queue *q, uint32_t instead_of)
-{
-    const struct broker_node *heir = instead_of ? heir_of(b, q, instead_of) : NULL;
-    uint32_t best = 0, best_count = UINT32_MAX, pos = 0;
-    for (struct node *n; (n = map_next(&b->nodes, &pos, NULL, NULL));) {
-        const uint32_t id = n->pub.node_id, count = node_replica_count(b, id);
-        if ((heir && heir->node_id != id) || queue_place_of_node(q, id) >= 0 || !is_up(b, id) ||
-            (!heir && n->pub.is_draining)) {
-            continue;
-        }
-        if (count < best_count) {
-            best = id;
-            best_count = count;
-        }
-    }
-    return best;
-}
-
 // ---- writing the record ------------------------------------------------------------------------------------------
-
-// The record's members, to be changed and written.
-struct draft {
-    uint32_t count;
-    Warren__QueueMember members[LIMIT_VOTERS];
-    bool is_announcing;  // One of them gets its id from the store.
-};
-
-static void draft_init(struct draft *d, const struct queue *q)
-{
-    *d = (struct draft){.count = q->pub.target->members_count};
-    for (uint32_t i = 0; i < d->count; i++) {
-        const struct member *m = &q->pub.target->members[i];
-        warren__queue_member__init(&d->members[i]);
-        d->members[i].replica_id = m->replica_id;
-        d->members[i].node_id = m->node_id;
-        d->members[i].is_joining = queue_member_is_joining(q, i);
-        d->members[i].is_filling = queue_member_is_filling(q, i);
-        d->members[i].is_non_voter = !queue_member_wants_vote(q, i);
-        d->members[i].is_lost = queue_member_is_lost(q, i);
-        d->members[i].is_vacant = q->pub.vacant >> i & 1;
-        d->members[i].is_successor = q->pub.successors >> i & 1;
-    }
-}
-
-static void draft_drop(struct draft *d, uint32_t at)
-{
-    d->count--;
-    memmove(&d->members[at], &d->members[at + 1], (d->count - at) * sizeof(d->members[0]));
-}
-
-// A new member at `at`, which may be the place of one that is gone.
-static void draft_announce(struct draft *d, uint32_t at, uint32_t node_id, bool is_non_voter)
-{
-    assert(at < LIMIT_VOTERS && at <= d->count);
-    const bool is_successor = at < d->count;
-    d->count += at == d->count;
-    warren__queue_member__init(&d->members[at]);
-    d->members[at].is_successor = is_successor;
-    d->members[at].node_id = node_id;
-    d->members[at].is_joining = true;
-    d->members[at].is_filling = !is_non_voter;
-    d->members[at].is_non_voter = is_non_voter;
-    d->is_announcing = true;
-}
 
 static void on_written(void *ctx, const struct meta_result *r)
 {
@@ -183,35 +95,20 @@ static void on_written(void *ctx, const struct meta_result *r)
     change_move(c, PLACE_LATER, LATER_MS);
 }
 
-static void record_command(const struct queue *q, struct draft *d, struct meta_command *m)
-{
-    struct queue_target founding;
-    queue_founding(q, &founding);
-    struct buf payload = {0};
-    queue_record_encode(q, &founding, d->members, d->count, NULL, d->is_announcing, &payload);
-    struct meta_path path = path_queue(span_str(q->vhost->name), q->pub.name);
-    meta_command_init(m);
-    meta_put(m, &path, buf_span(&payload), META_IF_VERSION, q->version);
-    if (d->is_announcing) {
-        meta_allocate_ids(m, (uint32_t)payload.len - 8, 1);
-    }
-    buf_deinit(&payload);
-}
-
 void queue_lost_command(const struct queue *q, uint32_t at, struct meta_command *m)
 {
     struct draft d;
     draft_init(&d, q);
     assert(at < d.count);
     d.members[at].is_lost = true;
-    record_command(q, &d, m);
+    draft_command(q, &d, m);
 }
 
 static enum step write_record(struct change *c, struct draft *d)
 {
     struct broker *b = c->broker;
     struct meta_command m;
-    record_command(c->queue, d, &m);
+    draft_command(c->queue, d, &m);
     change_move(c, PLACE_ASKING, 0);
     metastore_submit(b->config.metastore, b->config.worker, &m, STORE_MS, on_written, c);
     meta_command_deinit(&m);
@@ -307,20 +204,18 @@ static enum step step_removed(struct change *c, struct group *g, const struct co
     struct queue *q = c->queue;
     const uint32_t node_id = q->pub.target->members[i].node_id;
     const bool is_gone = node_is_gone(b, node_id), is_lost = queue_member_is_lost(q, i);
-    const uint32_t heir = is_gone ? candidate(b, q, node_id) : is_lost && is_up(b, node_id) ? node_id : 0;
-    const bool is_vacated = heir == 0 && is_gone && !(q->pub.vacant >> i & 1) && !heir_of(b, q, node_id);
-    if ((is_gone || is_lost) && heir == 0 && !is_vacated) {
-        return STEP_NOTHING;  // Its place stays, for a node that comes.
+    if (is_gone ? q->pub.vacant >> i & 1 : is_lost && !is_up(b, node_id)) {
+        return STEP_NOTHING;  // Its place waits for the planner, or for its node.
     }
     if (!is_proven(c, s)) {
         return prove(c, g, s);
     }
     struct draft d;
     draft_init(&d, q);
-    if (is_vacated) {
-        d.members[i].is_vacant = true;  // No voter, for who asks whether the queue lives without another member.
-    } else if (heir != 0) {
-        draft_announce(&d, i, heir, !queue_member_wants_vote(q, i));
+    if (is_gone) {
+        d.members[i].is_vacant = true;
+    } else if (is_lost) {
+        draft_announce(&d, i, node_id, !queue_member_wants_vote(q, i));
     } else {
         draft_drop(&d, i);
     }
@@ -367,14 +262,20 @@ static enum step step_member(struct change *c, struct group *g, const struct con
 
 // ---- requests ----------------------------------------------------------------------------------------------------
 
-static enum step announce(struct change *c, const struct consensus_status *s, uint32_t node_id, bool is_non_voter)
+// The new member takes a vacant place if there is one, unless it is to replace a member that is still there.
+static enum step announce(struct change *c, const struct consensus_status *s, struct replica_move move,
+                          bool is_non_voter)
 {
     struct queue *q = c->queue;
-    uint32_t at = q->pub.target->members_count;
-    for (uint32_t i = 0; i < q->pub.target->members_count; i++) {
-        if (is_vacant(c->broker, q, s->config, i)) {
-            at = i;
-        }
+    if (!queue_has_raft_members(q->pub.target)) {
+        change_answer(c, RC_INVALID, "the queue is not replicated");  // It has changed its engine meanwhile.
+        return STEP_NOTHING;
+    }
+    const uint32_t count = q->pub.target->members_count;
+    const int from = queue_place_of_node(q, move.from);
+    uint32_t at = from >= 0 && is_vacant(c->broker, q, s->config, (uint32_t)from) ? (uint32_t)from : count;
+    for (uint32_t i = 0; i < count && at == count && (from < 0 || count == LIMIT_VOTERS); i++) {
+        at = is_vacant(c->broker, q, s->config, i) ? i : count;
     }
     if (at == LIMIT_VOTERS) {
         change_answer(c, RC_TOO_LARGE, "a queue has at most %d members", LIMIT_VOTERS);
@@ -382,7 +283,7 @@ static enum step announce(struct change *c, const struct consensus_status *s, ui
     }
     struct draft d;
     draft_init(&d, q);
-    draft_announce(&d, at, node_id, is_non_voter);
+    draft_announce(&d, at, move.to, is_non_voter);
     return write_record(c, &d);
 }
 
@@ -411,7 +312,7 @@ static enum step request_add(struct change *c, const struct consensus_status *s)
         change_answer(c, RC_NOT_CONNECTED, "the node is not running");
         return STEP_NOTHING;
     }
-    return announce(c, s, r->what.node_id, r->what.how == MEMBER_NON_VOTER);
+    return announce(c, s, (struct replica_move){.to = r->what.node_id}, r->what.how == MEMBER_NON_VOTER);
 }
 
 // This node leads the queue and is to leave it: somebody else leads first, and removes it then.
@@ -429,25 +330,18 @@ static void hand_over(struct change *c, struct group *g, const struct consensus_
     change_answer(c, RC_NOT_LEADER, "the lead is handed over first");
 }
 
-static enum step request_remove(struct change *c, struct group *g, const struct consensus_status *s)
+static enum step remove_place(struct change *c, struct group *g, const struct consensus_status *s, uint32_t at)
 {
     struct broker *b = c->broker;
-    struct request *r = &c->request;
-    const int at = queue_place_of_node(c->queue, r->what.node_id);
-    if (at < 0) {
-        change_answer(c, r->has_started ? RC_OK : RC_EXISTS, "%s", r->has_started ? "" : "the node has no replica");
-        return STEP_NOTHING;
-    }
-    r->has_started = true;
     const struct member *m = &c->queue->pub.target->members[at];
     const struct member *in = config_find(s->config, m->replica_id);
-    if (queue_member_is_joining(c->queue, (uint32_t)at)) {
+    if (queue_member_is_joining(c->queue, at)) {
         return STEP_SOON;
     }
     if (!in) {  // Only a place that waits for its node (step_removed).
         struct draft d;
         draft_init(&d, c->queue);
-        draft_drop(&d, (uint32_t)at);
+        draft_drop(&d, at);
         return is_proven(c, s) ? write_record(c, &d) : prove(c, g, s);
     }
     if (s->config->count == 1 || (in->is_voter && config_voters(s->config) == 1)) {
@@ -465,19 +359,68 @@ static enum step request_remove(struct change *c, struct group *g, const struct 
     return propose(c, g, MEMBER_REMOVE, m);
 }
 
-// Members up to the target, one by one.
-static enum step fill(struct change *c, const struct consensus_status *s)
+static enum step request_remove(struct change *c, struct group *g, const struct consensus_status *s)
 {
-    struct broker *b = c->broker;
-    if (!c->wants_more || !b->config.is_reconciling) {
+    struct request *r = &c->request;
+    const int at = queue_place_of_node(c->queue, r->what.node_id);
+    if (at < 0) {
+        change_answer(c, r->has_started ? RC_OK : RC_EXISTS, "%s", r->has_started ? "" : "the node has no replica");
         return STEP_NOTHING;
     }
-    uint32_t size = 0;
-    for (uint32_t i = 0; i < c->queue->pub.target->members_count; i++) {
-        size += !node_is_gone(b, c->queue->pub.target->members[i].node_id);
+    r->has_started = true;
+    return remove_place(c, g, s, (uint32_t)at);
+}
+
+// ---- the planner's move, and recovery ----------------------------------------------------------------------------
+
+static bool is_in_service(struct broker *b, const struct queue *q, uint32_t at)
+{
+    const bool is_unready = (q->pub.joining | q->pub.filling | q->pub.lost) >> at & 1;
+    return !is_unready && is_up(b, q->pub.target->members[at].node_id);
+}
+
+// A queue that has as many members as it can have must remove before it adds. While the target is down nothing
+// happens: its return brings the next look.
+static enum step step_move(struct change *c, struct group *g, const struct consensus_status *s)
+{
+    struct broker *b = c->broker;
+    const struct queue *q = c->queue;
+    const struct replica_move move = repair_move_of(b, q);
+    const int from = queue_place_of_node(q, move.from), to = queue_place_of_node(q, move.to);
+    if (move.to != 0 && (to < 0 ? !is_up(b, move.to) : !is_in_service(b, q, (uint32_t)to))) {
+        return STEP_NOTHING;
     }
-    const uint32_t node = size < queue_target_size(b, c->queue) ? candidate(b, c->queue, 0) : 0;
-    return node != 0 ? announce(c, s, node, false) : STEP_NOTHING;
+    if (move.to != 0 && to < 0 && (q->pub.target->members_count < LIMIT_VOTERS || q->pub.vacant != 0)) {
+        return announce(c, s, move, from >= 0 && !queue_member_wants_vote(q, (uint32_t)from));
+    }
+    if (from < 0) {
+        return STEP_NOTHING;
+    }
+    const enum step done = remove_place(c, g, s, (uint32_t)from);
+    return done == STEP_NOTHING ? STEP_LATER : done;
+}
+
+bool queue_survives_here(const struct broker *b, const struct queue *q)
+{
+    const int at = queue_place_of_node(q, b->config.node_id);
+    return at >= 0 && q->pub.target->members[at].replica_id == queue_plan_of(q).survivor &&
+           !queue_member_is_lost(q, (uint32_t)at);
+}
+
+// After a crash this node may see an old version of the record again. The index keeps it from taking over twice.
+static bool must_take_over(const struct broker *b, const struct queue *q, const struct group *g)
+{
+    struct consensus_status s;
+    group_status(g, &s);
+    return queue_survives_here(b, q) && s.config->index <= queue_plan_of(q).survivor_index;
+}
+
+static enum step end_recovery(struct change *c)
+{
+    struct draft d;
+    draft_init(&d, c->queue);
+    d.plan.survivor = d.plan.survivor_index = 0;
+    return write_record(c, &d);
 }
 
 enum step change_step(struct change *c)
@@ -485,6 +428,11 @@ enum step change_step(struct change *c)
     struct broker *b = c->broker;
     struct queue *q = c->queue;
     struct group *g = queue_replica_group(b->config.queues, q->pub.target->group);
+    if (g && must_take_over(b, q, g)) {
+        change_answer(c, RC_BUSY, "the queue is being recovered");
+        queue_replica_take_over(b->config.queues, q->pub.target->group);
+        return STEP_LATER;
+    }
     if (!g || !queue_replica_leads(b->config.queues, q->pub.target->group)) {
         change_answer(c, RC_NOT_LEADER, "this node does not lead the queue");
         return STEP_NOTHING;
@@ -503,6 +451,10 @@ enum step change_step(struct change *c)
     if (b->is_resetting || s.config->index > s.commit) {
         return STEP_SOON;
     }
+    if (queue_plan_of(q).survivor != 0) {
+        change_answer(c, RC_BUSY, "the queue is being recovered");
+        return queue_survives_here(b, q) ? end_recovery(c) : STEP_NOTHING;
+    }
     c->is_waiting = false;
     enum step done = STEP_NOTHING;
     for (uint32_t i = 0; i < q->pub.target->members_count && done == STEP_NOTHING; i++) {
@@ -511,8 +463,8 @@ enum step change_step(struct change *c)
     if (done == STEP_NOTHING && c->request.done) {
         done = c->request.what.is_removal ? request_remove(c, g, &s) : request_add(c, &s);
     }
-    if (done == STEP_NOTHING) {
-        done = fill(c, &s);
+    if (done == STEP_NOTHING && !c->request.done) {
+        done = step_move(c, g, &s);
     }
     if (done == STEP_NOTHING && c->is_waiting) {
         return membership_now(b) - c->seen_at < EAGER_MS * NS_PER_MS ? STEP_SOON : STEP_LATER;

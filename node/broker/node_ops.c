@@ -131,3 +131,20 @@ void broker_node_maintenance(struct broker *b, struct span name, bool is_drainin
     }
     op_submit(op, &c);
 }
+
+void broker_node_set_zone(struct broker *b, struct span name, const char *zone, broker_done_fn *done, void *ctx)
+{
+    Warren__PlacementRecord r = WARREN__PLACEMENT_RECORD__INIT;
+    r.zone = record_text(zone);
+    const struct record_edit edit = {.path = path_placement(name), .fields = &r.base, .mask = RECORD_FIELD(1)};
+    record_edit(b, &edit, done, ctx);
+}
+
+void broker_node_set_leaving(struct broker *b, const struct broker_node *n, bool is_leaving, broker_done_fn *done,
+                             void *ctx)
+{
+    Warren__PlacementRecord r = WARREN__PLACEMENT_RECORD__INIT;
+    r.leaving_id = is_leaving ? n->node_id : 0;
+    const struct record_edit edit = {.path = path_placement(n->name), .fields = &r.base, .mask = RECORD_FIELD(2)};
+    record_edit(b, &edit, done, ctx);
+}

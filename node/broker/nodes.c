@@ -4,9 +4,8 @@
 // A record is made by a joining node's command, which gives it ids that were never given before; it is
 // replaced when the node lost its disk (law 2) and deleted when the node is forgotten. A node in maintenance
 // mode has a record of its own beside it, which goes with it (operator-plane §5.6).
-#include "node/broker/internal.h"
 #include "node/base/mem.h"
-#include "proto/broker.pb-c.h"
+#include "node/broker/record.h"
 #include <stdlib.h>
 
 // ---- projection --------------------------------------------------------------------------------------------------
@@ -25,6 +24,7 @@ static void node_free(struct node *n)
 {
     drop_span(n->pub.store_id);
     drop_span(n->pub.address);
+    drop_span(n->pub.zone);
     free((void *)(uintptr_t)n->pub.former_ids);
     free(n->name);
     free(n);
@@ -35,6 +35,52 @@ static void tell_node(struct broker *b, const struct node *n, bool is_known)
     if (b->config.worker == 0 && b->config.node_changed) {
         b->config.node_changed(b->config.ctx, n->pub.name, n->pub.node_id, n->pub.store_id, n->pub.address, is_known);
     }
+}
+
+// The caller frees the result. A name without a record has an empty one.
+static Warren__PlacementRecord *placement_of(struct broker *b, struct span name)
+{
+    const struct meta_path path = path_placement(name);
+    const struct span bytes = record_find(b, &path);
+    Warren__PlacementRecord *r = warren__placement_record__unpack(NULL, bytes.len, bytes.ptr);
+    return r ? r : warren__placement_record__unpack(NULL, 0, NULL);
+}
+
+// A zone's number is the id of any one of its nodes.
+static void number_zones(struct broker *b)
+{
+    struct map numbers;
+    map_init_borrowed(&numbers);
+    uint32_t pos = 0;
+    for (struct node *n; (n = map_next(&b->nodes, &pos, NULL, NULL));) {
+        if (n->pub.zone.len > 0 && !map_get_bytes(&numbers, n->pub.zone)) {
+            map_put_bytes(&numbers, n->pub.zone, n);
+        }
+        const struct node *first = n->pub.zone.len > 0 ? map_get_bytes(&numbers, n->pub.zone) : NULL;
+        n->zone_number = first ? first->pub.node_id : 0;
+    }
+    map_deinit(&numbers);
+}
+
+void nodes_placement_change(struct broker *b, struct span name)
+{
+    struct node *n = map_get_bytes(&b->nodes, name);
+    if (n) {
+        Warren__PlacementRecord *r = placement_of(b, name);
+        drop_span(n->pub.zone);
+        n->pub.zone = dup_span(span_str(r->zone));
+        n->pub.is_leaving = r->leaving_id == n->pub.node_id;
+        warren__placement_record__free_unpacked(r, NULL);
+        number_zones(b);
+    }
+}
+
+bool broker_node_has_left(struct broker *b, struct span name)
+{
+    Warren__PlacementRecord *r = placement_of(b, name);
+    const bool has_left = r->leaving_id != 0 && !broker_node_find(b, name);
+    warren__placement_record__free_unpacked(r, NULL);
+    return has_left;
 }
 
 void nodes_change(struct broker *b, struct span name, const struct meta_change *c)
@@ -70,6 +116,7 @@ void nodes_change(struct broker *b, struct span name, const struct meta_change *
         n->pub.is_draining = map_get_bytes(&b->draining, name) != NULL;
         n->told = b->generation;
         map_put_bytes(&b->nodes, name, n);
+        nodes_placement_change(b, name);
         tell_node(b, n, true);
         warren__node_record__free_unpacked(r, NULL);
     }

@@ -11,6 +11,8 @@ struct broker_node {
     uint64_t replica_id;  // In the metadata group.
     uint64_t version;     // Of the record.
     bool is_draining;     // In maintenance mode: it leads no queue.
+    bool is_leaving;      // It is being decommissioned, so it gets no new replica.
+    struct span zone;     // Empty if it has none.
     const uint32_t
         *former_ids;  // Node ids this name had before its disk was lost, oldest first: retired for ever.
     uint32_t former_ids_count;
@@ -36,6 +38,14 @@ void broker_node_replace(struct broker *b, const struct broker_node *known, stru
 // Marks a node as in maintenance mode, or not.
 void broker_node_maintenance(struct broker *b, struct span name, bool is_draining, broker_done_fn *done,
                              void *ctx);
+// Records a node's zone, which may be empty. Like the next function, it needs CLUSTER_LEVEL_FOURTH.
+void broker_node_set_zone(struct broker *b, struct span name, const char *zone, broker_done_fn *done,
+                          void *ctx);
+// Begins or cancels the decommissioning of a node.
+void broker_node_set_leaving(struct broker *b, const struct broker_node *n, bool is_leaving,
+                             broker_done_fn *done, void *ctx);
+// Whether a node of this name was decommissioned, and none has joined under it since.
+bool broker_node_has_left(struct broker *b, struct span name);
 // Who leads how many queues, for those that are declared "balanced": what the records name first, and what
 // has moved since, which each node says of itself (beats). Records tell of new queues at once, so that many
 // declared between two beats spread.

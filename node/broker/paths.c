@@ -2,6 +2,7 @@
 // Where things stand in the metadata store (the layout is RabbitMQ's).
 //
 //   nodes/NODE                                   NodeRecord
+//   node_placement/NODE                          PlacementRecord
 //   users/USER                                   UserRecord
 //   runtime_params/NAME                          ParameterRecord
 //   vhosts/V                                     VhostRecord
@@ -34,6 +35,11 @@ struct meta_path path_node(struct span name)
 struct meta_path path_maintenance(struct span name)
 {
     return path2("node_maintenance", name);
+}
+
+struct meta_path path_placement(struct span name)
+{
+    return path2("node_placement", name);
 }
 
 struct meta_path path_user(struct span name)

@@ -102,6 +102,11 @@ static void on_change(void *ctx, const struct meta_change *c)
     } else if (is_named(p, 2, 0, "node_maintenance")) {
         records_note(b, c);
         nodes_maintenance_change(b, p->names[1], c);
+        membership_nodes_changed(b);
+    } else if (is_named(p, 2, 0, "node_placement")) {
+        records_note(b, c);
+        nodes_placement_change(b, p->names[1]);
+        membership_nodes_changed(b);
     }
 }
 

@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/base/slab.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/repair.h"
 #include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
 #include <stdlib.h>
@@ -158,26 +159,30 @@ static void start_replica(struct broker *b, struct queue *q, bool is_new)
     }
 }
 
-static Warren__QueueRecord *unpack_queue(const struct meta_change *c, enum queue_type *type);
-
-// `c` is NULL if only the settings have changed.
-static void tell_driver(struct broker *b, const struct queue *q, const struct meta_change *c, bool is_new)
+static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
 {
     if (!queue_type_traits(q->pub.type)->has_driver) {
         return;
     }
-    enum queue_type type;
-    Warren__QueueRecord *r = c ? unpack_queue(c, &type) : NULL;
-    const struct queue_epoch epoch = r ? queue_epoch_of(r) : (struct queue_epoch){0};
-    warren__queue_record__free_unpacked(r, NULL);
+    struct queue_target target;
+    queue_target_copy(&target, q->pub.target);
+    target.members_count = 0;
+    for (uint32_t i = 0; i < q->pub.target->members_count; i++) {
+        if (!(q->pub.vacant >> i & 1)) {
+            target.members[target.members_count++] = q->pub.target->members[i];
+        }
+    }
+    const struct queue_plan plan = queue_plan_of(q);
     struct queue_settings settings;
     queue_settings_of(q, &settings);
     const struct queue_record record = {.vhost = span_str(q->vhost->name),
                                         .name = q->pub.name,
-                                        .target = q->pub.target,
+                                        .target = &target,
                                         .settings = &settings,
                                         .version = q->version,
-                                        .epoch = epoch,
+                                        .epoch = plan.epoch,
+                                        .move_from = plan.move.from,
+                                        .move_to = plan.move.to,
                                         .is_new = is_new};
     queue_driver_changed(b->config.queues, &record);
 }
@@ -188,9 +193,9 @@ void queue_settings_changed(struct broker *b, struct queue *q)
         struct queue_settings settings;
         queue_settings_of(q, &settings);
         queue_replica_settings(b->config.queues, q->pub.target->group, &settings);
-        membership_check_size(b, q);
     }
-    tell_driver(b, q, NULL, false);
+    tell_driver(b, q, false);
+    repair_queue_changed(b, q, true);
 }
 
 static bool is_in_tail(const struct queue *q)
@@ -233,7 +238,7 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
         const Warren__QueueMember *m = r->members[i];
         t->members[i] = (struct member){.replica_id = m->replica_id ? m->replica_id : r->announced_id,
                                         .node_id = m->node_id,
-                                        .is_voter = !m->is_joining && !m->is_non_voter};
+                                        .is_voter = !m->is_joining && !m->is_non_voter && !m->is_vacant};
         q->pub.joining |= (uint8_t)(m->is_joining << i);
         q->pub.filling |= (uint8_t)(m->is_filling << i);
         q->pub.non_voters |= (uint8_t)(m->is_non_voter << i);
@@ -345,7 +350,8 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
         }
         start_replica(b, q, false);
     }
-    tell_driver(b, q, c, false);
+    tell_driver(b, q, false);
+    repair_queue_changed(b, q, false);
     membership_note(b, q);
 }
 
@@ -408,9 +414,12 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     count_replicas(b, q->pub.target, 1);
     resolve_waiting(v, name, true);
     start_replica(b, q, b->is_loaded);
-    tell_driver(b, q, c, b->is_loaded);
+    tell_driver(b, q, b->is_loaded);
     reaper_queue_added(b, q);
-    membership_check_size(b, q);
+    repair_queue_changed(b, q, true);
+    if (queue_survives_here(b, q)) {
+        membership_note(b, q);
+    }
 }
 
 void broker_queue_settings(const struct broker_queue *q, struct queue_settings *out)

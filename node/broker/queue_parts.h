@@ -2,8 +2,7 @@
 // What the queue files of node/broker share. Thread: the broker's worker.
 #pragma once
 #include "node/broker/op.h"
-#include "node/queue/queue_driver.h"
-#include "proto/broker.pb-c.h"
+#include "node/broker/queue_plan.h"
 
 // How long a queue's leader gets to report its counts.
 enum { QUEUE_COUNT_TIMEOUT_MS = 1000 };
@@ -31,15 +30,12 @@ struct queue_origin queue_origin_of(const struct queue *q);  // Zeros if it is d
 // queue_record.c
 // Remembers the fields of the record that this version does not know, or forgets them if `r` is NULL.
 void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueRecord *r, struct span payload);
-// Appends the payload of the queue's record with the given founders, members and epoch (or NULL). Everything
+// Appends the payload of the queue's record with the given founders, members and plan (or NULL). Everything
 // else stays as it is, including unknown fields. With `is_announcing`, the last 8 bytes are the place of a
 // new replica id.
 void queue_record_encode(const struct queue *q, const struct queue_target *founding,
-                         Warren__QueueMember *members, uint32_t members_count, Warren__QueueEpoch *epoch,
+                         Warren__QueueMember *members, uint32_t members_count, const struct queue_plan *plan,
                          bool is_announcing, struct buf *payload);
-
-// queue_grant.c
-struct queue_epoch queue_epoch_of(const Warren__QueueRecord *r);
 
 // queue_placement.c
 // Chooses the nodes of a new queue, its first leader first. Returns how many; 0 if no node is known yet.

@@ -1,97 +1,84 @@
 // SPDX-License-Identifier: Apache-2.0
 // Chooses the nodes of a new queue (docs/queue-types.md, "Placement").
 //
-// A replicated queue gets the local node and then the running nodes with the fewest replicas. Its first
-// leader is the local node or, with the "balanced" locator, the member that leads the fewest queues. A queue
-// that is not replicated goes where such a leader would go if every node were a member.
+// The planner chooses the members of a replicated queue. Its first leader is the local node or, with the
+// "balanced" locator, the member that leads the fewest queues. A queue that is not replicated goes where such
+// a leader would go if every node were a member.
 #include "node/base/mem.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/repair.h"
 #include <stdlib.h>
 
-struct candidate {
-    uint32_t node_id;
-    bool is_local, is_alive, is_draining;
-    uint32_t replicas;
-    int64_t leads;
-};
-
-static int candidate_order(const void *a, const void *b)
+// Whether `a` leads a new queue in preference to `b`. A node that is down, in maintenance mode or leaving is
+// chosen only if there is no other.
+static bool leads_rather(struct broker *broker, const struct planner_node *a, const struct planner_node *b,
+                         bool is_balanced)
 {
-    const struct candidate *x = a, *y = b;
-    if (x->is_local != y->is_local) {
-        return y->is_local - x->is_local;
+    const int a_use = a->is_up + (a->is_up && !a->is_draining && !a->is_leaving);
+    const int b_use = b->is_up + (b->is_up && !b->is_draining && !b->is_leaving);
+    if (a_use != b_use) {
+        return a_use > b_use;
     }
-    if (x->is_alive != y->is_alive) {
-        return y->is_alive - x->is_alive;
+    const int64_t more = is_balanced ? node_lead_count(broker, a->id) - node_lead_count(broker, b->id) : 0;
+    if (more != 0) {
+        return more < 0;
     }
-    if (x->is_draining != y->is_draining) {
-        return x->is_draining - y->is_draining;
+    const uint32_t own = broker->config.node_id;
+    if (a->id == own || b->id == own) {
+        return a->id == own;
     }
-    if (x->replicas != y->replicas) {
-        return x->replicas < y->replicas ? -1 : 1;
-    }
-    return (x->node_id > y->node_id) - (x->node_id < y->node_id);
+    return a->replicas != b->replicas ? a->replicas < b->replicas : a->id < b->id;
 }
 
-// Fills `all` with every node of the cluster, the best candidate first. Returns how many there are.
-static uint32_t list_candidates(struct broker *b, struct candidate *all)
+static uint32_t place_single(struct broker *b, const struct planner_cluster *c, bool is_balanced)
 {
-    uint32_t count = 0, pos = 0;
-    for (struct node *n; (n = map_next(&b->nodes, &pos, NULL, NULL));) {
-        const uint32_t id = n->pub.node_id;
-        const bool is_local = id == b->config.node_id;
-        all[count++] = (struct candidate){.node_id = id,
-                                          .is_local = is_local,
-                                          .is_alive = is_local || host_node_is_alive(b->config.host, id),
-                                          .is_draining = n->pub.is_draining,
-                                          .replicas = node_replica_count(b, id),
-                                          .leads = node_lead_count(b, id)};
+    const struct planner_node *best = &c->nodes[0];
+    for (const struct planner_node *n = best + 1; n < c->nodes + c->count; n++) {
+        best = leads_rather(b, n, best, is_balanced) ? n : best;
     }
-    qsort(all, count, sizeof(*all), candidate_order);
+    return best->id;
+}
+
+static uint32_t place_members(struct broker *b, const struct planner_cluster *c, uint32_t size,
+                              bool is_balanced, uint32_t nodes[LIMIT_VOTERS])
+{
+    uint32_t chosen[LIMIT_VOTERS], first = 0;
+    const uint32_t count = planner_place(c, b->config.node_id, size, chosen);
+    for (uint32_t i = 1; i < count; i++) {
+        first = leads_rather(b, planner_find(c, chosen[i]), planner_find(c, chosen[first]), is_balanced)
+                    ? i
+                    : first;
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        nodes[i] = chosen[(i + first) % count];
+    }
     return count;
 }
 
-// A node in maintenance mode is chosen only if there is no other.
-static uint32_t choose_leader(const struct candidate *all, uint32_t count, bool is_balanced)
+static uint32_t initial_size(const struct broker *b, const struct planner_cluster *c, enum queue_type type,
+                             const struct queue_settings *settings)
 {
-    uint32_t first = 0;
-    for (uint32_t i = 1; i < count; i++) {
-        const bool is_usable = all[i].is_alive && !all[i].is_draining;
-        if (is_usable && (all[first].is_draining || (is_balanced && all[i].leads < all[first].leads))) {
-            first = i;
-        }
+    if (settings->initial_size > 0) {
+        return settings->initial_size;
     }
-    return first;
-}
-
-static uint32_t wanted_size(const struct broker *b, const struct queue_traits *traits,
-                            const struct queue_settings *settings)
-{
-    uint32_t size = traits->starts_on_all_nodes ? LIMIT_VOTERS : b->config.quorum_initial_size;
-    size = settings->initial_size > 0 ? settings->initial_size : size;
-    return size > LIMIT_VOTERS ? LIMIT_VOTERS : size;
+    return queue_type_traits(type)->starts_on_all_nodes ? planner_spread_size(c)
+                                                        : b->config.quorum_initial_size;
 }
 
 uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_settings *settings,
                      bool is_exclusive, uint32_t nodes[LIMIT_VOTERS])
 {
-    const struct queue_traits *traits = queue_type_traits(type);
     const bool is_balanced = settings->leader_locator == QUEUE_LOCATOR_DEFAULT
                                  ? b->config.is_leader_balanced
                                  : settings->leader_locator == QUEUE_LOCATOR_BALANCED;
-    struct candidate *all = mem_alloc((map_count(&b->nodes) + 1) * sizeof(*all));
-    uint32_t count = list_candidates(b, all);
-    if (count > 0 && !queue_type_is_replicated(type)) {
-        nodes[0] = is_exclusive ? b->config.node_id : all[choose_leader(all, count, is_balanced)].node_id;
-        count = 1;
+    struct planner_cluster c;
+    planner_cluster_of_records(b, &c);
+    uint32_t count = 1;
+    if (c.count > 0 && !queue_type_is_replicated(type)) {
+        nodes[0] = is_exclusive ? b->config.node_id : place_single(b, &c, is_balanced);
     } else {
-        const uint32_t size = wanted_size(b, traits, settings);
-        count = count > size ? size : count;
-        const uint32_t first = choose_leader(all, count, is_balanced);
-        for (uint32_t i = 0; i < count; i++) {
-            nodes[i] = all[(i + first) % count].node_id;
-        }
+        count = place_members(b, &c, initial_size(b, &c, type, settings), is_balanced, nodes);
     }
-    free(all);
+    free(c.nodes);
     return count;
 }

@@ -20,6 +20,7 @@ static bool has_unknown_fields(const Warren__QueueRecord *r)
 
 void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueRecord *r, struct span payload)
 {
+    queue_plan_note(b, group, r);
     struct buf *kept = map_remove(&b->foreign_records, group);
     if (kept) {
         buf_deinit(kept);
@@ -52,7 +53,7 @@ static void borrow_from_record(Warren__QueueRecord *to, const Warren__QueueRecor
 }
 
 void queue_record_encode(const struct queue *q, const struct queue_target *founding,
-                         Warren__QueueMember *members, uint32_t members_count, Warren__QueueEpoch *epoch,
+                         Warren__QueueMember *members, uint32_t members_count, const struct queue_plan *plan,
                          bool is_announcing, struct buf *payload)
 {
     assert(members_count <= LIMIT_VOTERS);
@@ -78,7 +79,9 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
     r.auto_delete = q->pub.is_auto_delete;
     r.incarnation = origin.incarnation;
     r.owner = origin.owner;
-    r.epoch = epoch;
+    const struct queue_plan present = queue_plan_of(q);
+    struct queue_plan_fields fields;
+    queue_plan_encode(q, plan ? plan : &present, &fields, &r);
 
     const struct buf *kept = map_get(&q->vhost->broker->foreign_records, q->pub.target->group);
     Warren__QueueRecord *old = kept ? warren__queue_record__unpack(NULL, kept->len, kept->ptr) : NULL;

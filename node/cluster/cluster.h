@@ -40,6 +40,7 @@ struct force {
     bool is_meta_given_up;  // The metadata group begins a new log.
     bool was_damaged;
     bool is_forgetting;        // A node's record is being deleted.
+    uint32_t recovering;       // Records of streams that are being written.
     uint32_t nodes;            // In the metadata as found.
     struct buf others;         // Of those the others: name, 0, address, 0.
     uint64_t at_ns, until_ns;  // Next look; end of waiting for queues.
@@ -102,6 +103,7 @@ struct cluster {
     bool is_store_suspect;  // The mark of a failed disk was found (node.c).
     struct force force;
     struct level level;
+    bool is_recording_zone;       // The command that records this node's zone is under way.
     bool is_founding;             // The founding command is under way.
     uint32_t admitting;           // Records of nodes that are let in, under way.
     bool is_replacing;            // A member that lost its disk is being given new ids.
@@ -144,6 +146,11 @@ MUST_USE enum rc lost_check(struct cluster *n);
 void lost_ask(struct cluster *n);
 // Worker 0: it was (JOIN_OK). Leaves the note and starts the process anew, which wipes the data.
 void lost_granted(struct cluster *n, const struct join_reply *r);
+
+// voters.c (worker 0). Both return true while something is left to do.
+bool voters_step(struct cluster *n, struct group *metadata,
+                 const struct consensus_status *s);  // On its leader.
+bool zone_record(struct cluster *n);  // Writes this node's zone to the metadata store if that has another.
 
 // stale.c
 bool stale_is_marked(struct cluster *n);                     // At start-up.

@@ -17,6 +17,7 @@
 // Once the node is up the others are forgotten like by forget_cluster_node, which gives each group a configuration without
 // them. Then the file goes. Until then nobody is let in, and each start does all of this again, finding done what was done.
 #include "node/base/log.h"
+#include "node/broker/replicas.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/note.h"
 #include "proto/broker.pb-c.h"
@@ -270,9 +271,27 @@ static bool forget_others(struct cluster *n)
 }
 
 struct unsettled {
+    struct cluster *node;
     struct broker *broker;
     uint32_t own, queues;
 };
+
+static void on_recovered(void *ctx, const struct broker_result *r)
+{
+    (void)r;  // If it was not, it is found again.
+    ((struct cluster *)ctx)->force.recovering--;
+}
+
+// A Raft group starts with this node as its only voter. A stream needs that written into its record.
+static void recover_stream(struct unsettled *u, const struct broker_queue *q)
+{
+    struct broker_replicas replicas;
+    broker_queue_replicas(u->broker, q, &replicas);
+    if (replicas.needs_recovery && broker_is_at_fourth_level(u->broker)) {
+        u->node->force.recovering++;
+        broker_queue_recover(u->broker, q, &(struct broker_recovery){.survivor = u->own}, on_recovered, u->node);
+    }
+}
 
 // Its configuration still has a member that is gone: the queue's leader, which is here, takes it out.
 static void count_queue(void *ctx, const struct broker_queue *q)
@@ -285,6 +304,9 @@ static void count_queue(void *ctx, const struct broker_queue *q)
         has_gone = has_gone || (!(q->vacant >> i & 1) && !broker_node_by_id(u->broker, node_id));
     }
     u->queues += is_here && has_gone;
+    if (is_here && has_gone && !queue_has_raft_members(q->target)) {
+        recover_stream(u, q);
+    }
 }
 
 static void count_vhost(void *ctx, struct broker_vhost *v, struct span name)
@@ -298,14 +320,14 @@ static bool is_settled(struct cluster *n, uint64_t now)
     struct group *g = metastore_group(n->metastore);
     struct consensus_status s;
     group_status(g, &s);
-    if (!forget_others(n) || s.config->count > 1) {
+    if (!forget_others(n) || s.config->count > 1 || n->force.recovering > 0) {
         return false;
     }
     if (s.snapshot == 0) {
         (void)!group_snapshot(g);  // Asked again until it is there.
         return false;
     }
-    struct unsettled u = {.broker = n->broker, .own = n->identity.node_id};
+    struct unsettled u = {.node = n, .broker = n->broker, .own = n->identity.node_id};
     broker_vhost_each(u.broker, count_vhost, &u);
     n->force.until_ns = n->force.until_ns == 0 ? now + SETTLE_MS * NS_PER_MS : n->force.until_ns;
     if (u.queues > 0 && now >= n->force.until_ns) {

@@ -3,8 +3,7 @@
 //
 // A blank node looks at its list through formation_decide whenever a peer's state changes: it founds, asks a
 // member to be let in, or waits and says for whom. A member answers such requests by making a node record;
-// whoever leads the metadata group takes every recorded node in as a learner and promotes it when it has
-// caught up, one change at a time.
+// whoever leads the metadata group then takes the node in (voters.c).
 #include "node/base/crc32c.h"
 #include "node/base/log.h"
 #include "node/cluster/cluster.h"
@@ -335,74 +334,6 @@ void member_node_changed(struct cluster *n, struct span name, uint32_t node_id, 
 
 // ---- the metadata group follows the nodes ------------------------------------------------------------------------
 
-struct reconcile {
-    struct cluster *node;
-    struct group *group;
-    const struct config *config;
-    bool is_changing;  // A change is under way: no other.
-    bool is_waiting;   // Something is left to do that could not be done now.
-};
-
-static void change(struct reconcile *r, enum member_change_kind kind, struct member m, const char *doing,
-                   const char *name, size_t name_len)
-{
-    const struct member_change c = {.kind = kind, .member = m};
-    r->is_waiting = true;
-    r->is_changing = group_change_members(r->group, &c) == RC_OK;
-    if (r->is_changing) {
-        log_notice("metadata group: %s %.*s", doing, (int)name_len, name);
-    }
-}
-
-// A node that cannot be promoted yet stands in nobody's way.
-static void add_or_promote(void *ctx, const struct broker_node *b)
-{
-    struct reconcile *r = ctx;
-    if (r->is_changing) {
-        return;
-    }
-    const struct member *known = config_find(r->config, b->replica_id);
-    const struct member m = {.replica_id = b->replica_id, .node_id = b->node_id};
-    if (!known) {
-        change(r, MEMBER_ADD_LEARNER, m, "adding node", (const char *)b->name.ptr, b->name.len);
-    } else if (!known->is_voter && config_voters(r->config) < LIMIT_VOTERS) {
-        change(r, MEMBER_PROMOTE, m, "promoting node", (const char *)b->name.ptr, b->name.len);
-    }
-}
-
-struct record_of {
-    uint64_t replica_id;
-    bool is_there;
-};
-
-static void look_for_replica(void *ctx, const struct broker_node *b)
-{
-    struct record_of *r = ctx;
-    r->is_there = r->is_there || b->replica_id == r->replica_id;
-}
-
-// Members whose record was deleted or replaced (forgotten nodes, lost disks) leave, before others come: they
-// never answer. A record comes before the member and this leader has seen all that is committed, so absence
-// is proof (law 3).
-static void remove_retired(struct reconcile *r, uint64_t commit)
-{
-    struct cluster *n = r->node;
-    if (metastore_seen(n->metastore, 0) < commit) {
-        r->is_waiting = r->is_changing = true;
-        return;
-    }
-    for (uint32_t i = 0; i < r->config->count && !r->is_changing; i++) {
-        const struct member m = r->config->members[i];
-        struct record_of record = {.replica_id = m.replica_id};
-        broker_node_each(n->broker, look_for_replica, &record);
-        if (!record.is_there && m.replica_id != n->identity.replica_id) {
-            char id[48];
-            const int len = snprintf(id, sizeof(id), "%u, which was forgotten or lost its disk", m.node_id);
-            change(r, MEMBER_REMOVE, m, "removing node", id, (size_t)len);
-        }
-    }
-}
-
 static void on_founded(void *ctx, const struct meta_result *r)
 {
     struct cluster *n = ctx;
@@ -448,7 +379,7 @@ static uint64_t reconcile(struct cluster *n, uint64_t now)
     }
     struct consensus_status s;
     group_status(g, &s);
-    struct reconcile r = {.node = n, .group = g, .config = s.config};
+    bool is_waiting = false;
     if (s.role == ROLE_LEADER && s.is_ready && broker_is_loaded(n->broker)) {
         uint32_t nodes = 0;
         broker_node_each(n->broker, count_node, &nodes);
@@ -457,12 +388,12 @@ static uint64_t reconcile(struct cluster *n, uint64_t now)
         }
         if (nodes > 0) {
             stale_refuse_regressed(n, &s);
-            remove_retired(&r, s.commit);
+            is_waiting = voters_step(n, g, &s);
         }
-        broker_node_each(n->broker, add_or_promote, &r);
     }
+    is_waiting |= zone_record(n);
     bool is_incomplete = !broker_node_find(n->broker, span_str(n->config->node_name));
-    n->reconcile_at_ns = now + (r.is_waiting || is_incomplete ? RECONCILE_MS : RECONCILE_IDLE_MS) * 1000000ull;
+    n->reconcile_at_ns = now + (is_waiting || is_incomplete ? RECONCILE_MS : RECONCILE_IDLE_MS) * 1000000ull;
     return n->reconcile_at_ns;
 }
 

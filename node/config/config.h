@@ -131,6 +131,8 @@ struct node_config {
     uint32_t quorum_initial_size;
     bool is_leader_balanced;
     bool is_redeclare_relaxed;
+    char *zone;  // NULL or empty if the node has none.
+    uint32_t replica_copies_max;
     bool is_reconciling;
     uint32_t reconcile_target;
     uint32_t reconcile_interval_ms;

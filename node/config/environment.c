@@ -7,6 +7,7 @@ static const char *const variable_keys[][2] = {
     {"RABBITMQ_NODENAME", "nodename"},
     {"WARREN_NODENAME", "nodename"},
     {"WARREN_DATA_DIR", "warren.data_dir"},
+    {"WARREN_ZONE", "warren.zone"},
     {"RABBITMQ_ERLANG_COOKIE", "warren.cluster_secret"},
     {"WARREN_CLUSTER_SECRET", "warren.cluster_secret"},
     {"RABBITMQ_DEFAULT_USER", "default_user"},

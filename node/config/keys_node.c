@@ -68,6 +68,10 @@ static bool set_backend(struct node_config *c, const char *rest, const char *val
 const struct config_key config_cluster_keys[] = {
     {"cluster_name", KEY_TEXT(cluster_name), NULL,
      "The name shown to clients. The default is the node name."},
+    {"warren.zone", KEY_TEXT(zone), NULL,
+     "The node's rack or availability zone. Replicas are spread over the zones."},
+    {"warren.replica_copies_max", KEY_U32(replica_copies_max, 1, 1024), "16",
+     "How many new replicas a node is filled with at once during a repair. Set it alike on all nodes."},
     {"warren.cluster_secret", KEY_SECRET(cluster_secret), NULL,
      "The secret that all nodes of a cluster share."},
     {"warren.cluster_secret_file", KEY_FILE(cluster_secret_file), NULL,

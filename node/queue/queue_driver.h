@@ -46,12 +46,15 @@ struct queue_epoch {
 // A queue as the metadata store describes it. Everything is borrowed for the call.
 struct queue_record {
     struct span vhost, name;
-    const struct queue_target *target;      // Type, group id and today's members.
+    const struct queue_target *target;      // Type, group id and today's members, without vacant places.
     const struct queue_settings *settings;  // The effective settings.
     uint64_t version;                       // Of the record.
     struct queue_epoch epoch;               // Set only in the first call for this `version`.
+    uint32_t move_from, move_to;            // Likewise: the nodes of the planner's move, which may be 0.
     bool is_new;                            // It was declared just now, not loaded at start-up.
 };
+
+struct queue_survey;
 
 struct queue_driver {
     // As queue_session_open and queue_info_get.
@@ -69,6 +72,8 @@ struct queue_driver {
     void (*deleted)(void *driver_ctx, uint64_t group);
     // Called when a node joins, is forgotten or is replaced. May be NULL.
     void (*nodes_changed)(void *driver_ctx);
+    // As queue_replica_survey. May be NULL if the type is not replicated.
+    bool (*survey)(void *driver_ctx, uint64_t group, struct queue_survey *out);
 };
 
 // The first member of struct queue_service.

@@ -276,6 +276,7 @@ void node_worker_attach(struct node_worker *w)
         .permits_master_locator = config_list_has(&n->config.permitted_features, span_str("queue_master_locator")),
         .is_redeclare_relaxed = n->config.is_redeclare_relaxed,
         .is_leader_balanced = n->config.is_leader_balanced,
+        .copies_max = n->config.replica_copies_max,
         .is_reconciling = n->config.is_reconciling,
         .reconcile_target = n->config.reconcile_target,
         .reconcile_interval_ms = n->config.reconcile_interval_ms,

@@ -4,6 +4,7 @@
 #include "node/base/log.h"
 #include "node/broker/nodes.h"
 #include "node/broker/queue_grant.h"
+#include "node/broker/replicas.h"
 #include "node/server/node.h"
 #include <stdlib.h>
 
@@ -87,7 +88,8 @@ static struct stream_node describe_node(void *ctx, uint32_t node_id)
         return (struct stream_node){.is_alive = host_node_is_alive(w->host, node_id),
                                     .is_draining = known != NULL && known->is_draining};
     }
-    const struct broker_node *successor = broker_node_successor(w->broker, node_id);
+    const struct broker_node *successor =
+        broker_is_at_fourth_level(w->broker) ? NULL : broker_node_successor(w->broker, node_id);
     return (struct stream_node){.is_retired = true, .successor = successor != NULL ? successor->node_id : 0};
 }
 

@@ -2,6 +2,7 @@
 // Verbs about nodes: waiting, joining, stopping.
 #include "node/mgmt/cluster_view.h"
 #include "node/base/mem.h"
+#include "node/broker/replicas.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -82,7 +83,11 @@ static bool are_online(struct mgmt_request *r)
     cluster_view_get(r->mgmt, &view);
     // A node counts once it votes for metadata: only then does its loss, or that of another, change nothing.
     const unsigned long wanted = strtoul(request_arg(r, 0), NULL, 10);
-    return view.nodes_up >= wanted && view.voters >= (wanted < LIMIT_VOTERS ? wanted : LIMIT_VOTERS);
+    struct planner_cluster cluster;
+    broker_planner_cluster(r->mgmt->broker, &cluster);
+    const uint32_t voters = planner_spread_size(&cluster);
+    free(cluster.nodes);
+    return view.nodes_up >= wanted && view.voters >= (wanted < voters ? wanted : voters);
 }
 
 static void verb_await_online_nodes(struct mgmt_request *r)

@@ -340,6 +340,9 @@ void queue_replica_lead_start(struct queue_replica *r)
     r->leading = l;
     r->service->metrics.leading++;
     queue_clock_start(r);
+    if (r->must_end_sessions) {
+        queue_recovery_end_sessions(r);
+    }
     queue_replica_mark(r);
     queue_link_leader(r->service, r->group, r->service->config.node_id);
     if (r->service->config.led) {

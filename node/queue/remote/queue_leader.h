@@ -60,3 +60,6 @@ uint64_t queue_forward_turn(struct queue_replica *r, uint64_t now);
 void queue_forward_stop(struct queue_replica *r, bool is_deleted);  // Before the replica stops leading.
 // Sends what stopped leaders still owe, and closes their forwarders.
 void queue_forward_finish(struct queue_service *q);
+
+// queue_recovery.c
+void queue_recovery_end_sessions(struct queue_replica *r);

@@ -293,6 +293,7 @@ struct queue_replica {
     bool is_volatile : 1;             // As in struct queue_replica_spec.
     bool is_plain_classic : 1;        // The plain state has the settings of a classic queue without arguments.
     bool is_plain_used : 1;           // The plain state is that of a queue that has had a session.
+    bool must_end_sessions : 1;       // It takes over (queue_recovery.h), and has not ended the old sessions yet.
     bool is_restoring;                // A snapshot is being loaded: service->restores has its struct queue_restore.
 };
 static_assert(sizeof(struct queue_replica) <= 88, "an idle queue costs one small struct (engine-notes 7.9)");

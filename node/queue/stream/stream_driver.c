@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/queue/stream/stream_driver.h"
+#include "node/queue/queue_recovery.h"
+#include "node/queue/stream/stream_replica.h"
 #include <stdlib.h>
 
 static struct stream_settings settings_of(const struct queue_settings *s)
@@ -24,6 +26,8 @@ static void changed(void *ctx, const struct queue_record *record)
                                  .leader_node = epoch->leader_node,
                                  .preferred_node = epoch->preferred_node,
                                  .is_forced = epoch->is_forced,
+                                 .move_from = record->move_from,
+                                 .move_to = record->move_to,
                                  .members_count = target->members_count};
     memcpy(grant.members, target->members, target->members_count * sizeof(grant.members[0]));
     stream_service_record(driver->service, &(struct stream_record){.stream = target->group,
@@ -57,6 +61,20 @@ static void deleted(void *ctx, uint64_t group)
 static void nodes_changed(void *ctx)
 {
     stream_service_nodes_changed(((struct stream_driver *)ctx)->service);
+}
+
+static bool survey(void *ctx, uint64_t group, struct queue_survey *out)
+{
+    const struct stream *st = map_get(&((struct stream_driver *)ctx)->service->streams, group);
+    if (st == NULL || st->replica == NULL || st->replica->engine == NULL) {
+        return false;
+    }
+    const struct chunklog_status *log = chunklog_status(st->replica->log);
+    *out = (struct queue_survey){.is_intact = true,
+                                 .is_leader = st->replica->feeds != NULL,
+                                 .last_term = log->last_epoch,
+                                 .last_index = log->last.index};
+    return true;
 }
 
 static struct queue_session *open_session(void *ctx, const struct queue_target *target,
@@ -96,4 +114,5 @@ const struct queue_driver stream_queue_driver = {.open = open_session,
                                                  .info = info,
                                                  .changed = changed,
                                                  .deleted = deleted,
-                                                 .nodes_changed = nodes_changed};
+                                                 .nodes_changed = nodes_changed,
+                                                 .survey = survey};

@@ -168,7 +168,7 @@ static uint32_t rank_of(const struct stream_replica *r, uint32_t position, const
     return 1 + position + turn + (node->is_draining ? 1u << 24 : 0) + (is_stalled ? 1u << 25 : 0);
 }
 
-// If so many voters are gone for good that the rest is no majority, the leader starts again as the only
+// If half of the voters are gone for good, the rest is no majority, so the leader starts again as the only
 // voter.
 static void claim(struct stream_replica *r, bool has_lost_majority)
 {
@@ -203,6 +203,16 @@ static void warn_of_wait(struct stream_replica *r, const struct follow_report *r
     }
 }
 
+static void warn_of_lost_majority(struct stream_replica *r)
+{
+    if (!r->election->has_warned) {
+        log_warning(STREAM_FORMAT " has lost the majority of its replicas for good, and has no leader until "
+                                  "recover_queue is run",
+                    STREAM_ARGS(r->stream));
+        r->election->has_warned = true;
+    }
+}
+
 static void choose(struct stream_replica *r, struct stream_election *e)
 {
     const struct stream_grant *g = &r->stream->grant;
@@ -228,6 +238,10 @@ static void choose(struct stream_replica *r, struct stream_election *e)
         report->rank = rank_of(r, i, &node);
         gone += node.is_retired;
         voters++;
+    }
+    if (gone > voters / 2) {
+        warn_of_lost_majority(r);  // They may have committed chunks that no other replica has.
+        return;
     }
     const bool is_synced = r->stream->settings.sync == CHUNKLOG_SYNC_COMMIT;
     const enum follow_risk risk = g->is_forced ? FOLLOW_RISK_ANY

@@ -10,6 +10,7 @@
 
 #define PAUSE_NS (1000 * STREAM_MS)  // Publishes wait at most this long for others to catch up.
 #define PROMOTE_RETRY_NS (1000 * STREAM_MS)
+#define MOVE_RETRY_NS (200 * STREAM_MS)
 enum { PAUSE_LAG_CHUNKS = 1024 };  // They do not wait for a replica that is further behind.
 
 static bool can_change(const struct stream_replica *r)
@@ -167,7 +168,8 @@ void members_request(struct stream_replica *r, enum stream_question action, uint
     }
 }
 
-// A node that lost its disk comes back under a new id, and gets a new replica in place of the old one.
+// The record keeps the place of a retired node, and the planner fills it. Until the cluster has a planner, a
+// node that comes back under a new id gets its replica here.
 static bool replace_retired(struct stream_replica *r)
 {
     struct stream_grant g = next_grant(r);
@@ -178,7 +180,7 @@ static bool replace_retired(struct stream_replica *r)
         }
         log_info(STREAM_FORMAT ": %s", STREAM_ARGS(r->stream),
                  node.successor != 0 ? "a node lost its disk, so it gets a new replica"
-                                     : "a node was forgotten, so its replica is removed");
+                                     : "a node is gone for good, so its replica is removed");
         remove_member(&g, i);
         if (node.successor != 0) {
             add_learner(&g, node.successor);
@@ -214,10 +216,32 @@ static bool promote_learners(struct stream_replica *r)
     return has_learner;
 }
 
+// A stream that has as many replicas as it can have must remove before it adds.
+static void follow_move(struct stream_replica *r)
+{
+    const struct stream_grant *g = &r->stream->grant;
+    const uint64_t now = r->service->now_ns;
+    if (now >= r->move_at_ns) {
+        const int to = stream_member_position(g, g->move_to);
+        const bool is_up = g->move_to == 0 || stream_node(r->service, g->move_to).is_alive;
+        if (is_up && g->move_to != 0 && to < 0 && g->members_count < LIMIT_VOTERS) {
+            members_request(r, QUESTION_ADD_REPLICA, g->move_to);
+        } else if (is_up && (to < 0 || g->members[to].is_voter)) {
+            members_request(r, QUESTION_DELETE_REPLICA, g->move_from);
+        }
+        // After a pause that was in vain, publishers get as much time again.
+        r->move_at_ns = now + (r->pause_node != 0 ? 2 * PAUSE_NS : MOVE_RETRY_NS);
+    }
+    replica_wake_at(r, r->move_at_ns);
+}
+
 void members_run(struct stream_replica *r)
 {
     if (r->pause_node != 0) {
         run_pause(r);
+    }
+    if ((r->stream->grant.move_from != 0 || r->stream->grant.move_to != 0) && can_change(r)) {
+        follow_move(r);
     }
     if (!r->must_check_members) {
         return;

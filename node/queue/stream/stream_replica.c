@@ -84,6 +84,7 @@ static void start_leading(struct stream_replica *r)
     r->feeds = mem_zalloc(g->members_count * sizeof(*r->feeds));
     r->service->leading++;
     r->must_check_members = true;
+    r->move_at_ns = 0;
     writer_open_epoch(r);
     for (uint32_t i = 0; i < g->members_count; i++) {
         struct consensus_out out;

@@ -39,6 +39,7 @@ struct stream_replica {
     uint32_t pause_node;
     bool is_pause_for_removal;
     uint64_t pause_until_ns;
+    uint64_t move_at_ns;    // When to take the next step of the planner's move.
     uint64_t grant_at_ns;   // No grant is requested before this.
     uint64_t repair_index;  // The damaged chunk that was last asked for,
     uint64_t repair_at_ns;  // and when it may be asked for again.

@@ -14,6 +14,9 @@ struct stream_grant {
     uint32_t leader_node;         // 0: the replicas are fenced and choose a leader.
     uint32_t preferred_node;      // Wins a tie in that choice.
     bool is_forced;               // The operator does not want the choice to wait for absent replicas.
+    // The planner's move, which is read but never written: the leader adds a replica on `move_to`, and
+    // removes the one on `move_from` once that votes. Either may be 0.
+    uint32_t move_from, move_to;
     uint32_t members_count;
     struct member members[LIMIT_VOTERS];  // In a grant to be written, replica id 0 asks for a new one.
 };
@@ -39,10 +42,11 @@ struct stream_record {
 };
 
 struct stream_node {
-    bool is_alive;       // This node can reach it.
-    bool is_draining;    // It is in maintenance mode.
-    bool is_retired;     // It was forgotten or lost its disk, and this id never returns.
-    uint32_t successor;  // Of a retired id: the id that the same node has now, or 0.
+    bool is_alive;     // This node can reach it.
+    bool is_draining;  // It is in maintenance mode.
+    bool is_retired;   // It was forgotten or lost its disk, and this id never returns.
+    // Of a retired id: the node that is to get its replicas without a move of the planner, or 0.
+    uint32_t successor;
 };
 
 struct stream_service_config {

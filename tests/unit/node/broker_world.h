@@ -4,6 +4,7 @@
 // moved by hand.
 #pragma once
 #include "node/broker/internal.h"
+#include "node/queue/queue_recovery.h"
 #include "proto/broker.pb-c.h"
 #include <check.h>
 #include <stdio.h>
@@ -20,7 +21,7 @@ static struct world {
     uint32_t regressed_at, behind_at;  // Of the leader's peers, by position.
     bool is_amnesiac;       // The replica here.
     uint64_t term;
-    uint32_t transfers, transferred_to, changes;
+    uint32_t transfers, transferred_to, changes, take_overs;
     // Replicas on this node.
     uint32_t started, deleted, left;
     uint64_t started_id;
@@ -33,6 +34,7 @@ static struct world {
     // The store.
     uint32_t level;  // 0: our own.
     bool is_store_lost;
+    bool is_not_planning;  // Another node leads the store.
     struct buf payload;
     uint64_t payload_version, ids_offset, next_id;
     enum meta_if delete_condition;
@@ -125,6 +127,16 @@ uint32_t metastore_level(struct metastore *m, uint32_t worker)
 {
     (void)m, (void)worker;
     return world.level ? world.level : CLUSTER_LEVEL_OWN;
+}
+struct group *metastore_group(struct metastore *m)
+{
+    (void)m;
+    return world.is_not_planning ? NULL : (struct group *)(void *)&world;
+}
+void queue_replica_take_over(struct queue_service *q, uint64_t group)
+{
+    (void)q, (void)group;
+    world.take_overs++;
 }
 void queue_service_nodes_changed(struct queue_service *q)
 {
