@@ -81,3 +81,13 @@ uint32_t alarm_disk_interval_ms(uint64_t free_bytes, uint64_t limit_bytes)
     const uint64_t ms = 2 * ((free_bytes - limit_bytes) / FILL_BYTES_PER_MS);
     return ms < INTERVAL_MIN_MS ? INTERVAL_MIN_MS : ms > INTERVAL_MAX_MS ? INTERVAL_MAX_MS : (uint32_t)ms;
 }
+
+uint32_t alarm_memory_interval_ms(uint64_t used_bytes, uint64_t limit_bytes)
+{
+    enum { BYTES_PER_MS = 500000, LEAST_MS = 50, MOST_MS = 1000 };
+    if (used_bytes > limit_bytes) {
+        return MOST_MS;  // So that an alarm does not come and go many times a second.
+    }
+    const uint64_t ms = (limit_bytes - used_bytes) / BYTES_PER_MS;
+    return ms < LEAST_MS ? LEAST_MS : ms > MOST_MS ? MOST_MS : (uint32_t)ms;
+}

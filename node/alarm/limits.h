@@ -34,3 +34,5 @@ bool share_parse(const char *text, double *out);
 // What raises the disk alarm and when to look again, in ms: the nearer the limit, the sooner, so that writing
 // at 250 MB/s would not get past it unseen (as RabbitMQ); while the alarm is on often enough to end it soon.
 uint32_t alarm_disk_interval_ms(uint64_t free_bytes, uint64_t limit_bytes);
+// When to look at the memory again, in ms: before it could pass the watermark at 500 MB/s, from 50 ms to a second.
+uint32_t alarm_memory_interval_ms(uint64_t used_bytes, uint64_t limit_bytes);

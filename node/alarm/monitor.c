@@ -2,7 +2,7 @@
 // The monitor of memory and disk (monitor.h). A driver, on the admin thread.
 //
 // Problem: workers must not ask the system, and an alarm must neither come late nor be asked for all the
-// time. Idea: one timer; memory is looked at every second, the disk as often as its room could vanish at the
+// time. Idea: one timer; memory and disk are looked at as often as their room could vanish at the
 // fastest speed expected (as RabbitMQ does). What was seen travels to worker 0 by post, so that worker 0
 // reads plain values.
 //
@@ -16,7 +16,6 @@
 #include <stdlib.h>
 
 enum {
-    MEMORY_INTERVAL_MS = 1000,
     FILES_LISTED_PER_MS = 10,  // Spaces the listings of open files, so that they take about 1 % of a core.
 };
 
@@ -184,7 +183,8 @@ static void look(struct monitor *m, bool is_whole)
         m->disk_at_ms = now + alarm_disk_interval_ms(m->now.disk_free, m->now.disk_limit);
     }
     const uint64_t wait = m->disk_at_ms > now ? m->disk_at_ms - now : 0;
-    uv_timer_start(&m->timer, on_timer, wait < MEMORY_INTERVAL_MS ? wait : MEMORY_INTERVAL_MS, 0);
+    const uint64_t memory_wait = alarm_memory_interval_ms(m->now.memory_used, m->now.memory_limit);
+    uv_timer_start(&m->timer, on_timer, wait < memory_wait ? wait : memory_wait, 0);
 }
 
 static void on_timer(uv_timer_t *timer)

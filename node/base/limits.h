@@ -7,8 +7,8 @@
 #define LIMIT_FOR_PUBLISH(bound) ((bound) / 5 * 4)
 
 enum {
-    // A session's commands not yet applied: at either the channel stops being read (decision 1).
-    LIMIT_SESSION_COMMANDS = 1024,
+    // A session's publishes that are not applied yet, or less if the budget is short (budget.h). At this the
+    // channel stops being read (decision 1).
     LIMIT_SESSION_BYTES = 4 << 20,
     // Bytes proposed and not committed in one group: proposals answer RC_FULL.
     LIMIT_GROUP_UNCOMMITTED_BYTES = 16 << 20,
@@ -42,8 +42,6 @@ enum {
     // max_message_size: default and ceiling (decision 4).
     LIMIT_MESSAGE_BYTES_DEFAULT = 16 << 20,
     LIMIT_MESSAGE_BYTES_MAX = 512 << 20,
-    // A body that is still arriving, per connection and per node: the connection's socket is not read meanwhile.
-    LIMIT_PARTIAL_NODE_BYTES = 512 << 20,
     // A frame between nodes; an entry above this travels in fragments (decision 4).
     LIMIT_FRAME_BYTES = 256 << 10,
     // Replicas of one group.

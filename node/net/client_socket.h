@@ -12,6 +12,7 @@ enum { POOL_PROTOCOLS_MAX = 8 };
 struct socket_pool {
     uv_loop_t *loop;
     const struct clock *clock;
+    const struct budget *budget;  // May be NULL.
     struct {
         const struct protocol *protocol;
         void *service;

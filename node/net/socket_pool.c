@@ -15,7 +15,7 @@
 #include <stdlib.h>
 #include <sys/socket.h>
 
-enum { LINGER_MS = 2000 };
+enum { LINGER_MS = 2000, READ_BYTES_MIN = 4 << 10 };
 
 static void on_events(uv_poll_t *poll, int status, int events);
 static void on_timer(uv_timer_t *timer);
@@ -175,10 +175,17 @@ static void hang_up(struct client_socket *s, enum hangup how)
     }
 }
 
+static size_t read_size(const struct socket_pool *pool)
+{
+    const size_t most = LIMIT_CONNECTION_READ_BYTES;
+    const size_t window = pool->budget ? budget_window(pool->budget, BUDGET_INPUT, most) : most;
+    return window > READ_BYTES_MIN ? window : READ_BYTES_MIN;
+}
+
 static void read_input(struct client_socket *s)
 {
     size_t got = 0;
-    const enum rc rc = transport_read(&s->transport, s->pool->input, LIMIT_CONNECTION_READ_BYTES, &got);
+    const enum rc rc = transport_read(&s->transport, s->pool->input, read_size(s->pool), &got);
     if (rc == RC_OK) {
         s->endpoint->protocol->input(s->connection, span_of(s->pool->input, got));
         arm(s);
@@ -340,6 +347,11 @@ struct socket_pool *socket_pool_create(uv_loop_t *loop, const struct clock *cloc
     list_init(&pool->sockets);
     list_init(&pool->to_flush);
     return pool;
+}
+
+void socket_pool_follow_budget(struct socket_pool *pool, const struct budget *budget)
+{
+    pool->budget = budget;
 }
 
 void socket_pool_serve(struct socket_pool *pool, const struct protocol *protocol, void *service)

@@ -3,6 +3,7 @@
 //
 // Thread: the loop's.
 #pragma once
+#include "node/base/budget.h"
 #include "node/base/env.h"
 #include "node/net/endpoint.h"
 #include <uv.h>
@@ -12,6 +13,9 @@ struct socket_pool;
 struct socket_pool *socket_pool_create(uv_loop_t *loop, const struct clock *clock);
 // Drops all sockets. The memory is freed in the loop's next turn.
 void socket_pool_destroy(struct socket_pool *pool);
+// Makes reads smaller while the connections hold much input (BUDGET_INPUT), because one that is paused keeps
+// the rest of its last read.
+void socket_pool_follow_budget(struct socket_pool *pool, const struct budget *budget);
 // Names the service that is passed to the protocol's create() and flushed().
 void socket_pool_serve(struct socket_pool *pool, const struct protocol *protocol, void *service);
 

@@ -8,6 +8,7 @@
 // Thread: the worker of the channel's connection. No call back happens from inside a call.
 #pragma once
 #include "consensus/host/host.h"
+#include "node/base/budget.h"
 #include "node/base/level.h"
 #include "node/message/message.h"
 #include "node/queue/queue_engine.h"
@@ -58,6 +59,8 @@ enum queue_settle {
     QUEUE_REJECT,    // basic.reject without requeue: as QUEUE_DISCARD, and the dead letter shows a failed delivery.
 };
 
+enum { QUEUE_LARGE_DELIVERY_BYTES = 128 << 10 };
+
 struct queue_callbacks {
     // Every publish up to sequence `through` has an outcome; those listed in `rejected` (ascending) were not accepted.
     void (*settled)(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected,
@@ -83,6 +86,10 @@ struct queue_callbacks {
     void (*ended)(void *ctx, struct queue_session *s, bool is_deleted);
     // There is room again after queue_session_is_full said true.
     void (*writable)(void *ctx, struct queue_session *s);
+    // Whether the owner can take a delivery of about this size. Asked only while the session is paused, and for
+    // messages from QUEUE_LARGE_DELIVERY_BYTES on. A refused delivery is offered again when the pause ends, so an owner
+    // that refuses must have paused the session. NULL: it takes everything.
+    bool (*takes)(void *ctx, struct queue_session *s, uint64_t bytes);
 };
 
 struct queue_session *queue_session_open(struct queue_service *q, const struct queue_target *t,
@@ -214,6 +221,7 @@ void queue_info_renew(struct queue_service *q, const struct queue_target *t, uin
 struct queue_service_config {
     struct host *host;
     struct net *net;  // The worker's; used for LANE_SESSION only.
+    struct budget *budget;  // The worker's. NULL: the service has one of its own.
     uint32_t node_id;
     uint64_t incarnation;
     uint32_t worker, workers;

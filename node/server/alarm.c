@@ -59,6 +59,7 @@ void alarm_create(struct node *n)
     alarms_init(&n->alarms, n->config.node_name);
     n->monitor = monitor_create(&c);
     const struct monitor_view *v = monitor_view(n->monitor);
+    atomic_store_explicit(&n->shared_watermark, v->memory_limit, memory_order_relaxed);
     log_notice("memory high watermark %llu MiB of %llu MiB (%s), free disk limit %llu MB",
                (unsigned long long)(v->memory_limit >> 20), (unsigned long long)(total.bytes >> 20),
                total.source, (unsigned long long)(v->disk_limit / 1000000u));
@@ -169,6 +170,10 @@ static uint64_t others_turn(struct node *n, uint64_t now)
 
 uint64_t alarm_turn(struct node *n, uint64_t now)
 {
+    const uint64_t watermark = monitor_view(n->monitor)->memory_limit;
+    if (watermark != atomic_load_explicit(&n->shared_watermark, memory_order_relaxed)) {
+        atomic_store_explicit(&n->shared_watermark, watermark, memory_order_relaxed);
+    }
     const uint64_t room = room_turn(n, now), others = others_turn(n, now);
     return room < others ? room : others;
 }

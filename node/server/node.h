@@ -62,6 +62,7 @@ struct node_worker {
     struct node *node;
     uint32_t number;
     struct worker *worker;
+    struct budget budget;
     struct host *host;              // These are NULL until the node is a member.
     struct queue_service *queues;
     struct stream_service *streams;
@@ -100,6 +101,7 @@ struct node {
     struct mgmt *mgmt;              // Worker 0.
     struct ctl_socket *ctl;
     struct monitor *monitor;        // Admin thread's; asked on worker 0.
+    _Atomic uint64_t shared_watermark;  // In bytes. Worker 0 writes it, and the others size their budgets (relaxed).
     _Atomic uint32_t shared_alarms;  // alarms.all, for the other workers (relaxed; a post follows each change).
     struct node_worker workers[WORKERS_MAX];
     uint32_t workers_count;

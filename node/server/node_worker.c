@@ -166,6 +166,7 @@ static void make_sessions(struct node_worker *w)
     const struct session_service_config c = {
         .broker = w->broker,
         .queues = w->queues,
+        .budget = &w->budget,
         .clock = env_system_clock(),
         .random = env_system_random,
         .cluster = {.node_name = config->node_name,
@@ -219,9 +220,19 @@ static void make_amqp(struct node_worker *w)
     alarm_attach(w);
 }
 
+static void follow_watermark(struct node_worker *w)
+{
+    const uint64_t watermark = atomic_load_explicit(&w->node->shared_watermark, memory_order_relaxed);
+    if (watermark != w->budget.watermark) {
+        budget_resize(&w->budget, watermark, w->node->workers_count);
+    }
+}
+
 void node_worker_attach(struct node_worker *w)
 {
     struct node *n = w->node;
+    budget_init(&w->budget);
+    follow_watermark(w);
     uint64_t seed;
     env_system_random(&seed, sizeof(seed));
     struct host_config h = {
@@ -244,6 +255,7 @@ void node_worker_attach(struct node_worker *w)
     struct queue_service_config q = {
         .host = w->host,
         .net = host_net(w->host),
+        .budget = &w->budget,
         .node_id = n->cluster.identity.node_id,
         .incarnation = n->cluster.identity.incarnation,
         .worker = w->number,
@@ -292,6 +304,7 @@ void node_worker_attach(struct node_worker *w)
     w->broker = broker_create(&b);
     metastore_subscribe(n->cluster.metastore, w->number, broker_subscriber(w->broker));
     w->sockets = socket_pool_create(worker_loop(w->worker), env_system_clock());
+    socket_pool_follow_budget(w->sockets, &w->budget);
     make_sessions(w);
     queue_hooks_attach(w);
     make_amqp(w);
@@ -371,6 +384,7 @@ uint64_t node_worker_turn(void *ctx)
         net_share_begin(n->share);
     }
     if (w->host) {
+        follow_watermark(w);
         amqp09_turn_begin(w->amqp);
         stream_server_turn(w->stream_server);
         for (struct wal_submission *s; (s = wal_thread_poll(n->wal, w->number)) != NULL;) {

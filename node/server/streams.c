@@ -158,6 +158,7 @@ void streams_attach(struct node_worker *w)
         .worker = w->number,
         .workers = n->workers_count,
         .net = host_net(w->host),
+        .budget = &w->budget,
         .store = {.disk = n->cluster.disk,
                   .clock = env_system_clock(),
                   .write = executor_port(n->streams.write, w->number),

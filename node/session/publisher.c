@@ -30,6 +30,7 @@ struct publisher *publisher_create(struct session_service *s, const struct publi
     list_init(&p->queues);
     map_init_u64(&p->queues_by_group);
     confirms_init(&p->confirms);
+    shared_sender_init(&p->sender);
     return p;
 }
 
@@ -48,13 +49,16 @@ void publisher_destroy(struct publisher *p)
         metrics_client(p->config.protocol, METRIC_PUBLISHERS, -1);
     }
     publisher_queues_drop(p);
+    publisher_routes_free(p);
     list_remove(&p->turn_link);
-    list_add_tail(&p->service->destroyed, &p->turn_link);
+    if (p->sender.open == 0) {  // Otherwise this follows its last outcome.
+        list_add_tail(&p->service->destroyed, &p->turn_link);
+    }
 }
 
 static void publisher_free(struct publisher *p)
 {
-    publisher_routes_free(p);
+    shared_sender_deinit(&p->sender);
     confirms_deinit(&p->confirms);
     buf_deinit(&p->outcomes);
     map_deinit(&p->queues_by_group);
@@ -79,12 +83,17 @@ static void count_message(struct publisher *p, const struct queue_publish *m, ui
 uint64_t publisher_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
                         struct block *block)
 {
-    const uint64_t number = p->config.confirmed ? confirms_add(&p->confirms, route->count) : 0;
+    const uint64_t number =
+        p->config.confirmed ? confirms_add(&p->confirms, route->shared ? 1 : route->count) : 0;
     if (p->config.user.len > 0) {
         count_message(p, m, route->count + route->replies);
     }
     if (route->replies > 0) {
         replies_send(p->service, p->config.vhost, m);
+    }
+    if (route->shared) {
+        shared_send(p, route, m, block, number);
+        return number;
     }
     const uint32_t immediate = route->delay_ms > 0 ? route->count - route->delaying : route->count;
     struct queue_publish delayed;
@@ -101,7 +110,7 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
         if (block) {
             block->is_disposable = m->is_body_disposable;
         }
-        publisher_queue_published(pq, queue_session_publish(pq->session, m), number);
+        publisher_queue_published(p, pq, queue_session_publish(pq->session, m), number);
     }
     if (immediate < route->count) {
         buf_deinit(&properties);

@@ -26,7 +26,7 @@ struct publisher_config {
     // If set, one call with is_multiple may stand for all open numbers up to its own. If not, every number is
     // reported by itself.
     bool is_cumulative;
-    // A queue has too much outstanding (true), or none has any more (false). May be NULL.
+    // The publisher has as much outstanding as it may (true), or has room again (false). May be NULL.
     void (*full)(void *ctx, bool is_full);
     void *ctx;
 };

@@ -44,9 +44,15 @@ static void close_queue(void *ctx, struct publisher_queue *pq)
 struct publisher_closing *publisher_close(struct publisher *p, void (*done)(void *ctx), void *ctx)
 {
     struct publisher_closing *c =
-        mem_alloc(sizeof(*c) + map_count(&p->queues_by_group) * sizeof(struct queue_closing));
+        mem_alloc(sizeof(*c) + (map_count(&p->queues_by_group) + 1) * sizeof(struct queue_closing));
     *c = (struct publisher_closing){.done = done, .ctx = ctx};
     publisher_queue_each(p, close_queue, c);
+    if (p->sender.open > 0) {  // All shared sessions count as one queue.
+        struct queue_closing *q = &c->queues[c->count++];
+        *q = (struct queue_closing){
+            .wait.done = queue_closed, .all = c, .has_publishes = !p->config.confirmed};
+        list_add_tail(&p->sender.waits, &q->wait.link);
+    }
     publisher_destroy(p);
     c->left = c->count;
     if (c->count == 0) {

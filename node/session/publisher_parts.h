@@ -14,6 +14,8 @@ struct publisher {
     const struct publisher_extension *extension;
     bool is_destroyed;
     bool has_published;  // Counted in METRIC_PUBLISHERS.
+    bool is_sharing;     // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
+    struct shared_sender sender;
 
     struct confirms confirms;
     struct buf outcomes;  // struct confirm: taken from `confirms` and being reported.
@@ -22,7 +24,7 @@ struct publisher {
     struct list queues;          // publisher_queue.link
     struct map queues_by_group;  // Those that have not ended.
     uint32_t trim_at;            // The number of queues at which idle ones are closed next.
-    uint32_t full_count;         // Queues that are full.
+    uint32_t full_count;         // Queues that are full, and one more while messages wait in `sender`.
 
     struct cached_route
         *routes;  // routes_cap of them and one for uncached results; NULL before the first use.
@@ -38,8 +40,13 @@ MUST_USE bool publisher_find_delay(const struct publication *m, struct publisher
                                    struct session_error *error);
 // Gives the message its delay, and the properties that consumers are to see, which lie in `properties`.
 void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct buf *properties);
-// Records that a publish was handed to the queue's session.
-void publisher_queue_published(struct publisher_queue *pq, uint64_t session_seq, uint64_t number);
+// Records that `from` has handed a publish to the queue's session. `token` is its confirm number or 0; in a
+// shared session it goes to shared_copy_settled.
+void publisher_queue_published(const struct publisher *from, struct publisher_queue *pq, uint64_t session_seq,
+                               uint64_t token);
+// A reason for the publisher to be full has come or gone.
+void publisher_count_full(struct publisher *p, bool is_full);
+void publisher_queue_drop(struct publisher_queue *pq);
 void publisher_queues_drop(struct publisher *p);
 // Closes and frees what was put off.
 void publisher_queues_turn(struct session_service *s);

@@ -8,7 +8,7 @@
 #include "node/session/publisher_parts.h"
 #include <stdlib.h>
 
-enum { NUMBERS_LEAST = 16 };
+enum { NUMBERS_LEAST = 16, NUMBERS_KEPT = 32 };  // A larger ring is freed when it is empty.
 
 static void finish_later(struct publisher_queue *pq)
 {
@@ -17,17 +17,31 @@ static void finish_later(struct publisher_queue *pq)
     }
 }
 
-static void set_full(struct publisher_queue *pq, bool is_full)
+static bool is_shared(const struct publisher_queue *pq)
 {
-    struct publisher *p = pq->publisher;
-    if (pq->is_full == is_full) {
-        return;
-    }
-    pq->is_full = is_full;
+    return pq->publisher == pq->service->shared.owner;
+}
+
+void publisher_count_full(struct publisher *p, bool is_full)
+{
     p->full_count = is_full ? p->full_count + 1 : p->full_count - 1;
     if (p->full_count == (is_full ? 1 : 0) && p->config.full && !p->is_destroyed) {
         p->config.full(p->config.ctx, is_full);
     }
+}
+
+static void set_full(struct publisher_queue *pq, bool is_full)
+{
+    if (pq->is_full != is_full) {
+        pq->is_full = is_full;
+        publisher_count_full(pq->publisher, is_full);
+    }
+}
+
+static void unlist(struct publisher_queue *pq)
+{
+    (void)map_remove(&pq->publisher->queues_by_group, pq->group);  // The value is `pq`.
+    pq->service->own_queues_count -= !is_shared(pq);
 }
 
 static void close_session(struct publisher_queue *pq)
@@ -67,12 +81,12 @@ void publisher_queues_turn(struct session_service *s)
     }
 }
 
-static void drop(struct publisher_queue *pq)
+void publisher_queue_drop(struct publisher_queue *pq)
 {
     struct publisher *p = pq->publisher;
     set_full(pq, false);
     if (!pq->is_ended) {
-        (void)map_remove(&p->queues_by_group, pq->group);  // The value is `pq`.
+        unlist(pq);
     }
     list_remove(&pq->link);
     p->routes_generation++;
@@ -86,7 +100,7 @@ void publisher_queues_drop(struct publisher *p)
 {
     list_each(item, &p->queues)
     {
-        drop(list_entry(item, struct publisher_queue, link));
+        publisher_queue_drop(list_entry(item, struct publisher_queue, link));
     }
 }
 
@@ -99,7 +113,7 @@ void publisher_trim(struct publisher *p)
     {
         struct publisher_queue *pq = list_entry(item, struct publisher_queue, link);
         if (!pq->is_ended && pq->holds == 0 && pq->settled == pq->published) {
-            drop(pq);
+            publisher_queue_drop(pq);
         }
     }
     // Waiting until the number has doubled keeps the cost per queue constant when most of them are in use.
@@ -112,7 +126,12 @@ void publisher_trim(struct publisher *p)
 static void settle_next(struct publisher_queue *pq, bool is_rejected)
 {
     const uint64_t number = pq->numbers[++pq->settled & (pq->numbers_cap - 1)];
-    if (number > 0) {
+    if (number == 0) {
+        return;
+    }
+    if (is_shared(pq)) {
+        shared_copy_settled(number, is_rejected);
+    } else {
         confirms_settle(&pq->publisher->confirms, number, is_rejected);
     }
 }
@@ -133,6 +152,11 @@ void publisher_queue_settled(void *ctx, struct queue_session *s, uint64_t throug
         }
         settle_next(pq, next < rejected_count && rejected[next] == pq->settled + 1);
     }
+    if (pq->settled == pq->published && pq->numbers_cap > NUMBERS_KEPT) {
+        free(pq->numbers);
+        pq->numbers = NULL;
+        pq->numbers_cap = 0;
+    }
     publisher_note_outcomes(pq->publisher);
 }
 
@@ -151,8 +175,9 @@ bool publisher_queue_ended(struct publisher_queue *pq, bool is_deleted)
     if (!p || pq->is_ended) {
         return true;
     }
-    (void)map_remove(&p->queues_by_group, pq->group);  // The value is `pq`.
+    unlist(pq);
     pq->is_ended = true;
+    pq->is_deleted = is_deleted;
     p->routes_generation++;
     finish_later(pq);
     const bool is_known = is_deleted || pq->settled == pq->published;
@@ -182,14 +207,14 @@ void *publisher_queue_owner(const struct publisher_queue *pq)
     return pq->publisher ? pq->publisher->config.ctx : NULL;
 }
 
-struct publisher_queue *publisher_queue_find(struct publisher *p, const struct broker_queue *q)
+struct publisher_queue *publisher_queue_find(struct publisher *p, uint64_t group)
 {
-    return map_get(&p->queues_by_group, q->target->group);
+    return map_get(&p->queues_by_group, group);
 }
 
 struct publisher_queue *publisher_queue_open(struct publisher *p, const struct broker_queue *q)
 {
-    struct publisher_queue *pq = publisher_queue_find(p, q);
+    struct publisher_queue *pq = publisher_queue_find(p, q->target->group);
     if (pq) {
         return pq;
     }
@@ -202,6 +227,7 @@ struct publisher_queue *publisher_queue_open(struct publisher *p, const struct b
     list_init(&pq->dying_link);
     list_add_tail(&p->queues, &pq->link);
     map_put(&p->queues_by_group, pq->group, pq);
+    p->service->own_queues_count += !is_shared(pq);
     pq->session = queue_session_open(p->service->config.queues, q->target, p->extension->callbacks, pq);
     assert(pq->session);
     return pq;
@@ -215,9 +241,16 @@ void publisher_queue_each(struct publisher *p, void (*each)(void *ctx, struct pu
     }
 }
 
+void publisher_queues_rotate(struct publisher *p)
+{
+    if (!list_is_empty(&p->queues)) {
+        list_add_tail(&p->queues, list_pop(&p->queues));
+    }
+}
+
 static void numbers_grow(struct publisher_queue *pq)
 {
-    const uint32_t cap = pq->numbers_cap == 0 ? NUMBERS_LEAST : pq->numbers_cap * 2;
+    const uint32_t cap = pq->numbers_cap == 0 ? NUMBERS_LEAST : pq->numbers_cap * 4;
     uint64_t *numbers = mem_alloc(cap * sizeof(*numbers));
     for (uint64_t seq = pq->settled + 1; seq <= pq->published; seq++) {
         numbers[seq & (cap - 1)] = pq->numbers[seq & (pq->numbers_cap - 1)];
@@ -227,17 +260,19 @@ static void numbers_grow(struct publisher_queue *pq)
     pq->numbers_cap = cap;
 }
 
-void publisher_queue_published(struct publisher_queue *pq, uint64_t session_seq, uint64_t number)
+void publisher_queue_published(const struct publisher *from, struct publisher_queue *pq, uint64_t session_seq,
+                               uint64_t token)
 {
     assert(session_seq == pq->published + 1);
     if (pq->published - pq->settled == pq->numbers_cap) {
         numbers_grow(pq);
     }
     pq->published = session_seq;
-    if (pq->publisher->has_published) {
-        metrics_flow(pq->publisher->config.protocol, pq->type, pq->group, METRIC_PUBLISH, 1);
+    pq->was_used = true;
+    if (from->has_published) {
+        metrics_flow(from->config.protocol, pq->type, pq->group, METRIC_PUBLISH, 1);
     }
-    pq->numbers[session_seq & (pq->numbers_cap - 1)] = number;
+    pq->numbers[session_seq & (pq->numbers_cap - 1)] = token;
     if (!pq->is_full && queue_session_is_full(pq->session)) {
         set_full(pq, true);
     }

@@ -3,13 +3,16 @@
 //
 // A publisher has one queue session with each queue that it uses. A channel consumes over the same session,
 // so that the queue sees its publishes, gets and purges in order. To do so it extends struct publisher_queue
-// and supplies the session's callbacks.
+// and supplies the session's callbacks. A publisher with wide routes or many queues publishes through
+// sessions that the worker's publishers share instead (publisher_shared.h). Its owner then keeps that order
+// with publisher_is_behind and publisher_sync_shared.
 //
 // Thread: the worker's.
 #pragma once
 #include "node/session/publisher.h"
 
 struct block;
+struct shared_route;
 
 // With this many queue sessions a publisher closes the idle ones before it opens another.
 enum { PUBLISHER_QUEUES_MAX = 1024 };
@@ -29,7 +32,9 @@ struct publisher_queue {
     uint32_t holds;               // The owner's references, such as consumers and unacknowledged deliveries.
     uint64_t settled, published;  // Sequence numbers of the session: with an outcome, and handed in.
     bool is_ended;                // The session was ended by the queue's side.
+    bool is_deleted;              // It ended because the queue was deleted.
     bool is_full;
+    bool was_used;  // It has had a publish since this was last cleared.
 };
 
 struct publisher_extension {
@@ -57,13 +62,24 @@ static inline bool publisher_queue_is_open(const struct publisher_queue *pq)
 // or for as long as `holds` is above zero.
 struct publisher_queue *publisher_queue_open(struct publisher *p, const struct broker_queue *q);
 // Returns NULL if there is no open session with that queue.
-struct publisher_queue *publisher_queue_find(struct publisher *p, const struct broker_queue *q);
+struct publisher_queue *publisher_queue_find(struct publisher *p, uint64_t group);
 // Gives up `count` holds, which may free `pq`.
 void publisher_queue_release(struct publisher_queue *pq, uint32_t count);
 void publisher_queue_each(struct publisher *p, void (*each)(void *ctx, struct publisher_queue *pq),
                           void *ctx);
+// Makes the first queue of publisher_queue_each the last.
+void publisher_queues_rotate(struct publisher *p);
 // Closes the sessions that have nothing outstanding, if there are many.
 void publisher_trim(struct publisher *p);
+
+// Makes all later routes lead over the shared sessions, where copies are made only as memory allows.
+void publisher_share(struct publisher *p);
+// Whether a message still waits to be handed to some of its queues. The publisher is full then.
+bool publisher_is_behind(const struct publisher *p);
+bool publisher_has_shared_publishes(const struct publisher *p);  // Without an outcome, for any queue.
+// As queue_session_sync, for what the publisher has handed to the shared session with that queue.
+bool publisher_sync_shared(struct publisher *p, uint64_t group, struct queue_wait *w);
+bool publisher_shared_is_led(struct publisher *p, uint64_t group);
 
 // Waits for the queues of a publisher that has been closed.
 struct publisher_closing;
@@ -83,11 +99,18 @@ void publisher_confirm(struct publisher *p,
 // Valid until the next publisher_route or publisher_trim.
 struct publisher_route {
     struct publisher_queue *const *queues;
+    struct shared_route
+        *shared;  // Set if the queues are those of shared sessions, and there is at least one.
     uint32_t count;
     uint32_t replies;   // Routing keys that are addresses of direct reply-to.
     uint32_t delaying;  // The last so many queues honour the header x-delay.
     int64_t delay_ms;   // What this message asks of them; 0: no delay.
 };
+// A hold keeps a shared route and its queues valid. NULL may be released.
+struct shared_route *shared_route_hold(struct shared_route *r);
+void shared_route_release(struct shared_route *r);
+struct publisher_queue *const *shared_route_queues(const struct shared_route *r);
+bool shared_route_is_open(const struct shared_route *r);  // All its queues are.
 // Checks only that the user may publish to the exchange.
 MUST_USE enum publish_status publisher_check(struct publisher *p, struct span exchange,
                                              struct session_error *error);

@@ -15,6 +15,12 @@ enum {
     ROUTES_LEAST = 8,
     ROUTES_MOST = 256,
     ROUTE_KEY_BYTES = 128,  // Exchange and routing key together; longer ones are not cached.
+    // A publisher switches to the shared sessions for a route with more queues than this,
+    OWN_ROUTE_QUEUES_MAX = 8,
+    // or when it would have more sessions than this,
+    OWN_QUEUES_MAX = 64,
+    // or when the worker's publishers have a session for each so many bytes of their budget.
+    OWN_QUEUE_BYTES = 4096,
     ACCESS_REFUSED = 403,
     NOT_FOUND = 404,
 };
@@ -22,17 +28,41 @@ enum {
 struct cached_route {
     uint64_t hash;
     uint64_t version;              // The broker_version that it was computed at.
-    uint64_t generation;           // The publisher's routes_generation at that time; 0: the slot is empty.
+    uint64_t generation;           // generation_of the publisher at that time; 0: the slot is empty.
     uint8_t key[ROUTE_KEY_BYTES];  // The exchange, then the routing key.
     uint16_t exchange_len, key_len;
     uint32_t queues_count, queues_cap;
     uint32_t delaying;                // As in struct publisher_route.
-    struct publisher_queue **queues;  // The array is owned.
+    struct publisher_queue **queues;  // The array is owned. It is not used if there is `shared`.
+    struct shared_route *shared;      // Held while the slot is not empty.
 };
+
+static uint64_t generation_of(const struct publisher *p)
+{
+    return p->routes_generation + (p->is_sharing ? p->service->shared.owner->routes_generation : 0);
+}
+
+static void forget(struct cached_route *r)
+{
+    if (r->generation != 0) {
+        shared_route_release(r->shared);
+    }
+    r->generation = 0;
+    r->shared = NULL;
+}
+
+void publisher_share(struct publisher *p)
+{
+    if (!p->is_sharing) {
+        p->is_sharing = true;
+        p->routes_generation++;
+    }
+}
 
 void publisher_routes_free(struct publisher *p)
 {
     for (uint32_t i = 0; p->routes && i <= p->routes_cap; i++) {
+        forget(&p->routes[i]);
         free(p->routes[i].queues);
     }
     free(p->routes);
@@ -56,9 +86,15 @@ static bool is_of(const struct cached_route *r, uint64_t hash, struct span excha
 static void remember(const struct publisher *p, struct cached_route *to, uint64_t hash, struct span exchange,
                      struct span key)
 {
+    if (to->shared) {
+        if (to->shared->refs == 1 && budget_is_spent(p->service->budget, BUDGET_ROUTES)) {
+            return;
+        }
+        shared_route_hold(to->shared);
+    }
     to->hash = hash;
     to->version = broker_version(p->service->config.broker);
-    to->generation = p->routes_generation;
+    to->generation = generation_of(p);
     to->exchange_len = (uint16_t)exchange.len;
     to->key_len = (uint16_t)key.len;
     if (exchange.len > 0) {
@@ -139,8 +175,9 @@ static uint32_t count_replies(const struct queue_publish *m)
 
 // Adds the queues that honour a delay, or those that do not. Returns how many, counting the skipped ones too.
 static uint32_t add_queues(struct publisher *p, const struct publication *m, const struct broker_route *found,
-                           bool is_delaying, struct cached_route *to)
+                           bool is_delaying, struct buf *to)
 {
+    struct publisher *owner = p->is_sharing ? p->service->shared.owner : p;
     uint32_t count = 0;
     for (uint32_t i = 0; i < found->count; i++) {
         const struct broker_queue *q = found->queues[i];
@@ -149,10 +186,36 @@ static uint32_t add_queues(struct publisher *p, const struct publication *m, con
         }
         count++;
         if (!m->skip || !m->skip(m->skip_ctx, q)) {
-            to->queues[to->queues_count++] = publisher_queue_open(p, q);
+            struct publisher_queue *pq = publisher_queue_open(owner, q);
+            buf_bytes(to, (const void *)&pq, sizeof(struct publisher_queue *));
         }
     }
     return count;
+}
+
+static bool fits_own_sessions(struct publisher *p, const struct broker_route *found)
+{
+    if (found->count > OWN_ROUTE_QUEUES_MAX) {
+        return false;
+    }
+    const struct session_service *s = p->service;
+    const bool may_open =
+        map_count(&p->queues_by_group) < OWN_QUEUES_MAX &&
+        s->own_queues_count < s->budget->accounts[BUDGET_PUBLISHES].target / OWN_QUEUE_BYTES;
+    for (uint32_t i = 0; !may_open && i < found->count; i++) {
+        if (!publisher_queue_find(p, found->queues[i]->target->group)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+// Own sessions get all their copies at once, so the budget must have room for those beyond the first.
+static bool fits_budget(const struct publisher *p, uint32_t count, const struct queue_publish *m)
+{
+    return count <= 1 || p->is_sharing ||
+           (count - 1) * (m->header.len + m->body.len + m->body_more.len) <
+               budget_window(p->service->budget, BUDGET_PUBLISHES, UINT64_MAX);
 }
 
 // Returns whether the result depends on the exchange and the key alone.
@@ -162,16 +225,27 @@ static bool compute(struct publisher *p, const struct source *source, const stru
     struct broker_route found = {0};
     broker_route(p->service->config.broker, source->vhost, source->exchange, m->message.routing_keys,
                  m->message.routing_keys_count, m->headers, m->message.header, &found);
-    if (found.count > to->queues_cap) {
-        to->queues_cap = found.count;
-        to->queues = mem_realloc(to->queues, found.count * sizeof(struct publisher_queue *));
+    if (!p->is_sharing && !(fits_own_sessions(p, &found) && fits_budget(p, found.count, &m->message))) {
+        publisher_share(p);
     }
-    to->generation = 0;
-    to->queues_count = to->delaying = 0;
-    if (add_queues(p, m, &found, false, to) < found.count) {
-        const uint32_t immediate = to->queues_count;
-        add_queues(p, m, &found, true, to);
-        to->delaying = to->queues_count - immediate;
+    struct buf *queues = &p->service->route_queues;
+    queues->len = 0;
+    const bool has_delaying = add_queues(p, m, &found, false, queues) < found.count;
+    const size_t immediate_bytes = queues->len;
+    if (has_delaying) {
+        add_queues(p, m, &found, true, queues);
+    }
+    forget(to);
+    to->queues_count = (uint32_t)(queues->len / sizeof(struct publisher_queue *));
+    to->delaying = (uint32_t)((queues->len - immediate_bytes) / sizeof(struct publisher_queue *));
+    if (to->queues_count > 0 && p->is_sharing) {
+        to->shared = shared_route_get(p->service, (struct publisher_queue **)queues->ptr, to->queues_count);
+    } else if (to->queues_count > 0) {
+        if (to->queues_count > to->queues_cap) {
+            to->queues_cap = to->queues_count;
+            to->queues = mem_realloc(to->queues, queues->len);
+        }
+        memcpy(to->queues, queues->ptr, queues->len);
     }
     return found.is_cacheable;
 }
@@ -180,8 +254,11 @@ static enum publish_status route_of(const struct cached_route *r, const struct p
                                     uint32_t replies, struct publisher_route *route,
                                     struct session_error *error)
 {
-    *route = (struct publisher_route){
-        .queues = r->queues, .count = r->queues_count, .replies = replies, .delaying = r->delaying};
+    *route = (struct publisher_route){.queues = r->shared ? r->shared->queues : r->queues,
+                                      .shared = r->shared,
+                                      .count = r->queues_count,
+                                      .replies = replies,
+                                      .delaying = r->delaying};
     return r->delaying == 0 || publisher_find_delay(m, route, error) ? PUBLISH_OK : PUBLISH_REFUSED;
 }
 
@@ -200,9 +277,9 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     if (can_cache) {
         hash = hash_bytes(exchange) * 31 + hash_bytes(key);
         slot = &p->routes[hash & (p->routes_cap - 1)];
-        const bool is_live = slot->generation == p->routes_generation &&
+        const bool is_live = slot->generation == generation_of(p) &&
                              slot->version == broker_version(p->service->config.broker);
-        if (is_live && is_of(slot, hash, exchange, key)) {
+        if (is_live && is_of(slot, hash, exchange, key) && fits_budget(p, slot->queues_count, &m->message)) {
             return route_of(slot, m, 0, route, error);
         }
         if (is_live && p->routes_cap < ROUTES_MOST) {

@@ -12,6 +12,8 @@ struct session_service *session_service_create(const struct session_service_conf
 {
     struct session_service *s = mem_zalloc(sizeof(*s));
     s->config = *config;
+    budget_init(&s->own_budget);
+    s->budget = s->config.budget = config->budget ? config->budget : &s->own_budget;
     s->report_at = UINT64_MAX;
     courier_init(&s->courier);
     replies_init(&s->replies);
@@ -19,18 +21,20 @@ struct session_service *session_service_create(const struct session_service_conf
     list_init(&s->dirty);
     list_init(&s->destroyed);
     list_init(&s->dying);
+    shared_sessions_init(s);
     return s;
 }
 
 void session_service_destroy(struct session_service *s)
 {
     assert(list_is_empty(&s->sessions));
-    publishers_turn(s);
+    shared_sessions_deinit(s);
     replies_deinit(&s->replies);
     courier_deinit(&s->courier);
     buf_deinit(&s->stamped);
     buf_deinit(&s->headers);
     buf_deinit(&s->properties);
+    buf_deinit(&s->route_queues);
     free(s->keys);
     free(s->bcc);
     free(s);
@@ -60,6 +64,7 @@ void session_service_turn(struct session_service *s)
         session_each(s, recheck, NULL);
         quotas_changed(s);
     }
+    shared_sessions_turn(s);
     publishers_turn(s);
     if (session_service_next(s) == UINT64_MAX) {
         return;
@@ -79,6 +84,8 @@ uint64_t session_service_next(const struct session_service *s)
     }
     uint64_t next = replies_next(&s->replies);
     next = s->report_at < next ? s->report_at : next;
+    const uint64_t shared_at = shared_sessions_next(s);
+    next = shared_at < next ? shared_at : next;
     const uint64_t retry_at =
         courier_is_idle(&s->courier) ? UINT64_MAX : clock_mono_ns(s->config.clock) + COURIER_RETRY_NS;
     return retry_at < next ? retry_at : next;

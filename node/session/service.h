@@ -2,6 +2,7 @@
 // The session service as the files of node/session see it. Owner thread: the worker's.
 #pragma once
 #include "node/session/courier.h"
+#include "node/session/publisher_shared.h"
 
 struct queue_publish;
 struct reader;
@@ -17,11 +18,16 @@ struct replies {
 
 struct session_service {
     struct session_service_config config;
-    struct list sessions;  // session.link
+    struct budget *budget;     // The same as config.budget, which is never NULL here.
+    struct budget own_budget;  // If none was given.
+    struct list sessions;      // session.link
     uint32_t sessions_count;
     uint64_t ids;             // Sessions numbered so far.
     uint32_t alarms;          // SESSION_ALARM_ bits.
     uint64_t access_version;  // Of the users and vhosts that the sessions were last checked against.
+
+    struct shared_sessions shared;
+    uint32_t own_queues_count;  // Queue sessions that belong to one publisher.
 
     struct courier courier;
     struct replies replies;
@@ -37,6 +43,7 @@ struct session_service {
     struct span *keys;
     bool *bcc;
     uint32_t keys_cap;
+    struct buf route_queues;  // struct publisher_queue *
 };
 
 // Fills in `error` and returns false.

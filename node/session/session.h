@@ -7,6 +7,7 @@
 //
 // Thread: the worker's, for everything. Other threads post to the worker.
 #pragma once
+#include "node/base/budget.h"
 #include "node/base/env.h"
 #include "node/base/level.h"
 #include "node/base/list.h"
@@ -52,6 +53,7 @@ enum session_stamp { STAMP_OFF, STAMP_IF_ABSENT, STAMP_ALWAYS };
 struct session_service_config {
     struct broker *broker;
     struct queue_service *queues;
+    struct budget *budget;  // The worker's. NULL: the service has one of its own.
     const struct clock *clock;
     void (*random)(void *to, uint64_t bytes);  // For reply addresses, which must not be guessable.
     struct session_cluster cluster;

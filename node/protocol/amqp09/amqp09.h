@@ -22,7 +22,7 @@ struct amqp09_config {
     bool has_consumers_max;                       // Whether the next field applies.
     uint32_t consumers_max;                       // Per channel.
     uint64_t partial_bytes_max;                   // Bodies still arriving, all connections of this worker; 0:
-                                                  // LIMIT_PARTIAL_NODE_BYTES.
+                                                  // the limit of BUDGET_PARTIAL.
 };
 struct amqp09 *amqp09_create(const struct amqp09_config *config);
 // All connections must have been destroyed.

@@ -35,7 +35,8 @@ static void waiting_changed(struct channel *ch, int64_t change)
 {
     struct connection *c = ch->connection;
     c->waiting_bytes += (uint64_t)change;
-    const bool is_over = c->waiting_bytes > CONNECTION_WAITING_BYTES;
+    connection_charge_input(c);
+    const bool is_over = c->waiting_bytes > budget_window(c->budget, BUDGET_INPUT, CONNECTION_WAITING_BYTES);
     if (is_over != ((c->pauses & PAUSE_WAITING) != 0)) {
         connection_set_pause(c, PAUSE_WAITING, is_over);
     }
@@ -288,7 +289,8 @@ static void process(struct channel *ch, uint8_t type, struct span payload)
 
 static bool must_wait(const struct channel *ch)
 {
-    return ch->pending || ch->unroutable_until > 0 || !channel_is_open(ch);
+    return ch->pending || ch->unroutable_until > 0 || !channel_is_open(ch) ||
+           (ch->is_publisher_full && publisher_is_behind(ch->publisher));
 }
 
 bool channel_is_idle(const struct channel *ch)
@@ -335,6 +337,9 @@ void channel_go_on(struct channel *ch)
         return;
     }
     while (!must_wait(ch) && ch->waiting_pos < ch->waiting.len) {
+        if (ch->is_publisher_full && connection_is_open(ch->connection)) {
+            break;
+        }
         struct reader r =
             reader_of(span_of(ch->waiting.ptr + ch->waiting_pos, ch->waiting.len - ch->waiting_pos));
         uint8_t type = reader_u8(&r);

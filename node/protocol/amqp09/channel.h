@@ -24,11 +24,13 @@ enum {
     // The same for all channels of a connection, which may have thousands. What waits goes on without the socket:
     // queues and broker answer.
     CONNECTION_WAITING_BYTES = 8 << 20,
-    // Half-arrived bodies of one connection; above it (and above one message of full size) it is closed with
-    // 506.
+    // Half-arrived messages of one connection, or less on a small node; above it (and above one message of full
+    // size) it is closed with 506.
     CONNECTION_PARTIAL_BYTES = 128 << 20,
     // Messages and bytes of one transaction; above it the channel is closed with 406.
     CHANNEL_TX_BYTES = 64 << 20,
+    // During a memory alarm, a channel with this many unacknowledged deliveries gets no more.
+    CHANNEL_ALARM_UNACKED_MAX = 10000,
 };
 
 enum channel_state {
@@ -106,6 +108,8 @@ struct operation {
     void (*then)(struct operation *op, const struct broker_queue *q);  // channel_with_queue
     void (*poll)(struct operation *op, uint64_t waited_ms);  // If set, it takes the place of operation_look.
     void (*synced)(struct operation *op);
+    void (*shared_synced)(struct operation *op);  // operation_sync_shared
+    uint64_t group;                               // Of the queue that it waits for there.
 };
 
 struct transaction;  // channel_tx.c
@@ -154,6 +158,7 @@ struct channel {
     uint32_t consumer_ids;
     uint32_t prefetch;  // For consumers created from now on; 0: unlimited.
     struct unacked unacked;
+    bool has_too_many_unacked;  // Its deliveries are paused for that reason.
     uint64_t tokens;  // gets and purges numbered so far
     char queue[256];  // Last declared queue, for empty names.
     uint8_t queue_len;
@@ -223,6 +228,9 @@ void operation_unask(struct operation *op);
 void operation_abandon(struct operation *op);
 // Calls op->synced, possibly at once, when the queue has applied what this channel has handed it so far.
 void operation_sync(struct operation *op, const struct broker_queue *q);
+// Returns false if the channel has no publishes for the queue in a shared session (publisher_queue.h). Otherwise it
+// calls `then` once they are applied.
+bool operation_sync_shared(struct operation *op, const struct broker_queue *q, void (*then)(struct operation *op));
 // Not answered yet: refuses what waits for a queue without a majority, answers a cancel in the queue's place.
 // Called by amqp09_turn_begin, now and then.
 void operation_look(struct operation *op);
@@ -250,7 +258,12 @@ void channel_queues_create(struct channel *ch);
 void channel_queues_release(struct channel *ch);
 // The session with a queue, opened if need be.
 struct channel_queue *channel_queue_open(struct channel *ch, const struct broker_queue *q);
-void channel_queues_pause(struct channel *ch, bool is_paused);
+// Pause or resume deliveries, as the connection's output and the channel's unacknowledged deliveries require.
+void channel_queue_pause(struct channel_queue *cq);
+void channel_queues_pause(struct channel *ch);
+void channel_queues_rotate(struct channel *ch);  // Another queue is resumed first the next time.
+// The number of unacknowledged deliveries or the alarms have changed.
+void channel_check_unacked(struct channel *ch);
 
 // ---- channel_publish.c --------------------------------------------------------------------------
 

@@ -225,10 +225,7 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
     op->consumer = c.consumer = consumer_create(ch, cq, op)->id;
     operation_ask(op, cq);
     queue_session_consume(cq->base.session, &c);
-    if (ch->connection->is_out_full && !cq->is_paused) {
-        cq->is_paused = true;
-        queue_session_pause(cq->base.session, true);
-    }
+    channel_queue_pause(cq);
 }
 
 void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
@@ -348,7 +345,8 @@ void channel_cancel(struct channel *ch, const struct amqp_basic_cancel *m)
     op->consumer = k->id;
     op->synced = cancel_synced;
     const struct publisher_queue *pq = &k->queue->base;
-    operation_sync(op, pq->settled < pq->published ? channel_find_queue(ch, pq->name) : NULL);
+    const bool has_publishes = pq->settled < pq->published || publisher_has_shared_publishes(ch->publisher);
+    operation_sync(op, has_publishes ? channel_find_queue(ch, pq->name) : NULL);
 }
 
 static void cancelled(struct channel *ch, struct operation *op, struct consumer *k)

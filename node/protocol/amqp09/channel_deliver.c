@@ -97,6 +97,9 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
     connection_content(ch->connection, ch->number, properties, m->body);
     connection_mark_delivery(ch->connection, ch, consumer, m->body.len);
     count_delivery(cq, m, k->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER);
+    if (ch->unacked.count >= CHANNEL_ALARM_UNACKED_MAX) {
+        channel_check_unacked(ch);
+    }
     channel_out_done(ch);
 }
 
@@ -117,6 +120,7 @@ static void get_found(struct operation *op, const struct broker_queue *q)
     op->token = ++ch->tokens;
     operation_ask(op, cq);
     queue_session_get(cq->base.session, op->token, op->is_no_ack);
+    channel_queue_pause(cq);
 }
 
 void channel_get(struct channel *ch, const struct amqp_basic_get *m)
@@ -178,4 +182,7 @@ void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, cons
     }
     channel_out_done(ch);
     operation_end(op);
+    if (ch->has_too_many_unacked) {
+        channel_queues_pause(ch);
+    }
 }

@@ -17,7 +17,7 @@
 #include <stdlib.h>
 
 enum { PUBLISH = AMQP_BASIC_PUBLISH_ID };
-enum { BODY_KEEP_BYTES = 64 << 10 };
+enum { KEEP_BYTES = 2 << 10 };  // Of a channel's buffers between two messages.
 
 // ---- assembling ---------------------------------------------------------------------------------
 
@@ -36,7 +36,7 @@ static void body_release(struct channel *ch)
     }
     ch->body.len = 0;
     ch->body_room = 0;
-    buf_shrink(&ch->body, BODY_KEEP_BYTES);
+    buf_shrink(&ch->body, KEEP_BYTES);
 }
 
 // A large body is gathered where it will stay: the command and the record around it are written in front of
@@ -76,8 +76,12 @@ void channel_content_drop(struct channel *ch)
 {
     body_release(ch);
     ch->content = CONTENT_NONE;
+    if (ch->is_held && ch->properties.len > KEEP_BYTES) {
+        amqp09_partial_changed(channel_service(ch), ch->connection, -(int64_t)ch->properties.len);
+    }
     ch->is_method_held = ch->is_held = false;
     ch->held.len = 0;
+    buf_shrink(&ch->held, KEEP_BYTES);
     list_remove(&ch->held_link);
 }
 
@@ -104,6 +108,9 @@ void channel_hold(struct channel *ch)
     ch->properties = reader_span(&r, properties_len);
     ch->is_method_held = true;
     ch->is_held = ch->content == CONTENT_BODY;
+    if (properties_len > KEEP_BYTES) {
+        amqp09_partial_changed(channel_service(ch), ch->connection, (int64_t)properties_len);
+    }
 }
 
 static void hold_later(struct channel *ch)
@@ -122,6 +129,22 @@ void channel_publish_method(struct channel *ch, const struct amqp_basic_publish 
 }
 
 static void complete(struct channel *ch, struct span body, bool is_last_try);
+
+// The connection with the oldest unfinished message is never paused, so it needs a limit of its own. That always has
+// room for a message of the largest size. False: the connection has failed.
+static bool has_room_for_part(struct channel *ch, size_t bytes)
+{
+    const struct connection *c = ch->connection;
+    const uint64_t least = channel_service(ch)->config.max_message_size + CONNECTION_WAITING_BYTES;
+    const uint64_t share = c->budget->accounts[BUDGET_PARTIAL].limit;
+    uint64_t bound = share < CONNECTION_PARTIAL_BYTES ? share : CONNECTION_PARTIAL_BYTES;
+    bound = bound > least ? bound : least;
+    if (c->partial_bytes + bytes > bound) {
+        channel_fail(ch, REPLY_RESOURCE_ERROR, PUBLISH, "more than %llu octets of unfinished messages on one connection",
+                     (unsigned long long)bound);
+    }
+    return channel_is_open(ch);
+}
 
 void channel_publish_header(struct channel *ch, struct span payload)
 {
@@ -164,7 +187,7 @@ void channel_publish_header(struct channel *ch, struct span payload)
     ch->content = CONTENT_BODY;
     if (h.body_size == 0) {
         complete(ch, span_of(NULL, 0), false);
-    } else {
+    } else if (h.properties.len <= KEEP_BYTES || has_room_for_part(ch, h.properties.len)) {
         hold_later(ch);
     }
 }
@@ -181,17 +204,11 @@ void channel_publish_body(struct channel *ch, struct span payload)
         complete(ch, payload, false);
         return;
     }
-    struct connection *c = ch->connection;
-    uint64_t bound = channel_service(ch)->config.max_message_size;
-    bound = bound > CONNECTION_PARTIAL_BYTES ? bound : CONNECTION_PARTIAL_BYTES;
-    if (c->partial_bytes + payload.len > bound) {
-        channel_fail(ch, REPLY_RESOURCE_ERROR, PUBLISH,
-                     "more than %llu octets of unfinished messages on one connection",
-                     (unsigned long long)bound);
+    if (!has_room_for_part(ch, payload.len)) {
         return;
     }
     body_gather(ch, payload);
-    amqp09_partial_changed(channel_service(ch), c, (int64_t)payload.len);
+    amqp09_partial_changed(channel_service(ch), ch->connection, (int64_t)payload.len);
     if (got + payload.len == ch->body_size) {
         complete(ch, body_span(ch), false);
     }

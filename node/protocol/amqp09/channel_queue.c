@@ -4,22 +4,47 @@
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 
-static void pause_queue(void *ctx, struct publisher_queue *pq)
+void channel_queue_pause(struct channel_queue *cq)
 {
-    struct channel_queue *cq = container_of(pq, struct channel_queue, base);
-    const bool is_paused = *(const bool *)ctx;
+    const struct channel *ch = channel_of(cq);
+    const bool is_getting = ch->pending && ch->pending->queue == cq && ch->pending->method == AMQP_BASIC_GET_ID;
+    // The client cannot acknowledge anything while it waits for basic.get.
+    const bool is_paused = ch->connection->is_out_full || (ch->has_too_many_unacked && !is_getting);
     // A session is resumed even without consumers, or a later consumer or a basic.get would wait for ever.
-    const bool is_wanted = !is_paused || cq->consumers_count > 0;
-    if (publisher_queue_is_open(pq) && is_wanted && cq->is_paused != is_paused) {
+    const bool is_wanted = !is_paused || cq->consumers_count > 0 || is_getting;
+    if (publisher_queue_is_open(&cq->base) && is_wanted && cq->is_paused != is_paused) {
         cq->is_paused = is_paused;
-        queue_session_pause(pq->session, is_paused);
+        queue_session_pause(cq->base.session, is_paused);
     }
 }
 
-void channel_queues_pause(struct channel *ch, bool is_paused)
+static void pause_queue(void *ctx, struct publisher_queue *pq)
+{
+    (void)ctx;
+    channel_queue_pause(container_of(pq, struct channel_queue, base));
+}
+
+void channel_queues_pause(struct channel *ch)
 {
     if (ch->publisher) {
-        publisher_queue_each(ch->publisher, pause_queue, &is_paused);
+        publisher_queue_each(ch->publisher, pause_queue, NULL);
+    }
+}
+
+void channel_queues_rotate(struct channel *ch)
+{
+    if (ch->publisher) {
+        publisher_queues_rotate(ch->publisher);
+    }
+}
+
+void channel_check_unacked(struct channel *ch)
+{
+    const bool is_too_many = ch->unacked.count >= CHANNEL_ALARM_UNACKED_MAX &&
+                             (session_service_alarms(ch->connection->session.service) & SESSION_ALARM_MEMORY);
+    if (is_too_many != ch->has_too_many_unacked) {
+        ch->has_too_many_unacked = is_too_many;
+        channel_queues_pause(ch);
     }
 }
 
@@ -32,6 +57,14 @@ static void deliver(void *ctx, struct queue_session *s, uint32_t consumer, const
     if (channel_of(cq)) {
         channel_deliver(cq, consumer, m);
     }
+}
+
+static bool takes(void *ctx, struct queue_session *s, uint64_t bytes)
+{
+    struct channel_queue *cq = ctx;
+    (void)s;
+    // A session that is not paused would offer the delivery again at once.
+    return !channel_of(cq) || connection_takes(channel_of(cq)->connection, bytes) || !cq->is_paused;
 }
 
 static void consume_done(void *ctx, struct queue_session *s, uint32_t consumer, enum rc rc)
@@ -140,6 +173,7 @@ static void ended(void *ctx, struct queue_session *s, bool is_deleted)
 static const struct queue_callbacks callbacks = {
     .settled = publisher_queue_settled,
     .deliver = deliver,
+    .takes = takes,
     .consume_done = consume_done,
     .cancel_done = cancel_done,
     .get_done = get_done,
@@ -158,6 +192,9 @@ static void set_publisher_full(void *ctx, bool is_full)
     if (ch->is_publisher_full != is_full) {
         ch->is_publisher_full = is_full;
         connection_throttle(ch->connection, is_full ? 1 : -1);
+        if (!is_full && ch->publisher) {
+            channel_go_on_later(ch);
+        }
     }
 }
 

@@ -6,7 +6,8 @@
 #include <stdlib.h>
 
 enum {
-    // There is no queue to hold replies back, so they are dropped while this much output waits.
+    // There is no queue to hold replies back, so they are dropped while this much output waits, or while the
+    // output is full and its budget is spent.
     REPLY_OUTPUT_BYTES = 64 << 20,
     // A cluster that has just been formed takes a moment to raise its level.
     LEVEL_WAIT_MS = 2000,
@@ -18,6 +19,7 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
     struct channel *ch = reply->channel;
     struct connection *c = ch->connection;
     if (connection_output_waiting(c) > REPLY_OUTPUT_BYTES ||
+        (c->is_out_full && budget_is_spent(c->budget, BUDGET_OUTPUT)) ||
         !content_header_fits(m->header.len, c->frame_max)) {
         return false;
     }

@@ -72,6 +72,9 @@ static void settle_tags(struct channel *ch, uint64_t tag, bool is_multiple, enum
         settle(ch, &r, &e);
     }
     run_end(&r);
+    if (ch->has_too_many_unacked) {
+        channel_check_unacked(ch);
+    }
 }
 
 void channel_settle_entries(struct channel *ch, const struct unacked_entry *entries,
@@ -132,6 +135,7 @@ void channel_recover(struct channel *ch, bool is_requeue, uint32_t method)
         run_add(&r, &e);
     }
     run_end(&r);
+    channel_check_unacked(ch);
     if (method == AMQP_BASIC_RECOVER_ID) {
         amqp_send_basic_recover_ok(channel_out(ch), ch->number, &(struct amqp_basic_recover_ok){});
         channel_out_done(ch);

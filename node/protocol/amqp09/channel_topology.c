@@ -71,10 +71,9 @@ static void queue_found(struct operation *op, const struct broker_queue *q)
     }
 }
 
-static void queue_fenced(struct operation *op, const struct broker_result *r)
+static void find_queue_again(struct operation *op)
 {
     struct channel *ch = op->channel;
-    (void)r;  // Whatever it says, the projection is now as fresh as it gets.
     struct broker_vhost *v = vhost_of(ch, op->method);
     if (!v) {
         return;
@@ -89,6 +88,12 @@ static void queue_fenced(struct operation *op, const struct broker_result *r)
                  (int)vhost.len, (const char *)vhost.ptr);
 }
 
+static void queue_fenced(struct operation *op, const struct broker_result *r)
+{
+    (void)r;  // Whatever it says, the projection is now as fresh as it gets.
+    find_queue_again(op);
+}
+
 void channel_with_queue(struct channel *ch, struct operation *op,
                         void (*then)(struct operation *op, const struct broker_queue *q))
 {
@@ -100,7 +105,9 @@ void channel_with_queue(struct channel *ch, struct operation *op,
     const struct broker_queue *q = broker_queue_find(v, name_of(op));
     op->then = then;
     if (q) {
-        queue_found(op, q);
+        if (!operation_sync_shared(op, q, find_queue_again)) {
+            queue_found(op, q);
+        }
         return;
     }
     op->done = queue_fenced;

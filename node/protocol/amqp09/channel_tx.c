@@ -17,8 +17,25 @@ struct transaction {
     uint32_t settles_count, settles_cap;
     struct publisher_queue **queues;  // The routes of all messages, one after the other. Each entry is a hold.
     uint32_t queues_count, queues_cap;
+    struct shared_route **shared;     // The same for shared routes, with one entry for each run of messages.
+    uint32_t shared_count, shared_cap;
+    uint64_t copied_bytes;            // What the commit copies into the channel's own sessions beyond one copy.
+    uint64_t charged;                 // To BUDGET_TRANSACTIONS.
     bool is_rejected;  // A queue has refused a message of the commit under way.
 };
+
+// A transaction may always have this much, however many others there are.
+enum { SMALL_TX_BYTES = 64 << 10 };
+
+static void release_shared(struct channel *ch)
+{
+    struct transaction *tx = ch->tx;
+    for (uint32_t i = 0; i < tx->shared_count; i++) {
+        shared_route_release(tx->shared[i]);
+    }
+    tx->shared_count = 0;
+    budget_set(ch->connection->budget, BUDGET_TRANSACTIONS, &tx->charged, 0);
+}
 
 void channel_tx_free(struct channel *ch)
 {
@@ -26,6 +43,8 @@ void channel_tx_free(struct channel *ch)
     if (!tx) {
         return;
     }
+    release_shared(ch);
+    free(tx->shared);
     buf_deinit(&tx->messages);
     free(tx->settles);
     free(tx->hows);
@@ -67,16 +86,49 @@ static bool is_transactional(struct channel *ch, uint32_t method)
 
 // ---- keeping ------------------------------------------------------------------------------------
 
-void channel_tx_publish(struct channel *ch, const struct client_message *m, const struct publisher_route *route,
-                        bool is_returned)
+// A transaction cannot be held back, because only its commit frees its memory. False: the channel has failed.
+static bool charge(struct channel *ch, size_t more)
 {
     struct transaction *tx = ch->tx;
-    struct buf *b = &tx->messages;
-    const size_t bytes = b->len + tx->queues_count * sizeof(struct publisher_queue *);
-    if (bytes + m->properties.len + m->body.len > CHANNEL_TX_BYTES + channel_service(ch)->config.max_message_size) {
+    struct budget *budget = ch->connection->budget;
+    const struct budget_account *all = &budget->accounts[BUDGET_TRANSACTIONS];
+    const size_t bytes = tx->messages.len + (tx->queues_count + tx->shared_count) * sizeof(void *) + more;
+    if (bytes > CHANNEL_TX_BYTES + channel_service(ch)->config.max_message_size) {
         channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_PUBLISH_ID,
                      "transaction of more than %u octets", CHANNEL_TX_BYTES);
-        return;
+        return false;
+    }
+    if (bytes > SMALL_TX_BYTES && all->used - tx->charged > all->limit) {
+        channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_PUBLISH_ID,
+                     "other open transactions hold more than %llu octets, which is their share of "
+                     "vm_memory_high_watermark",
+                     (unsigned long long)all->limit);
+        return false;
+    }
+    budget_set(budget, BUDGET_TRANSACTIONS, &tx->charged, bytes);
+    return true;
+}
+
+// Returns the route's position in tx->shared, counted from 1.
+static uint32_t keep_shared_route(struct transaction *tx, struct shared_route *route)
+{
+    if (tx->shared_count > 0 && tx->shared[tx->shared_count - 1] == route) {
+        return tx->shared_count;
+    }
+    if (tx->shared_count == tx->shared_cap) {
+        tx->shared_cap = tx->shared_cap == 0 ? 4 : tx->shared_cap * 2;
+        tx->shared = mem_realloc(tx->shared, tx->shared_cap * sizeof(struct shared_route *));
+    }
+    tx->shared[tx->shared_count++] = shared_route_hold(route);
+    return tx->shared_count;
+}
+
+static void keep_own_route(struct channel *ch, const struct publisher_route *route, size_t message_bytes)
+{
+    struct transaction *tx = ch->tx;
+    tx->copied_bytes += route->count > 1 ? (route->count - 1) * (message_bytes + 256) : 0;
+    if (tx->copied_bytes > LIMIT_SESSION_BYTES) {
+        publisher_share(ch->publisher);
     }
     if (tx->queues_count + route->count > tx->queues_cap) {
         tx->queues_cap = (tx->queues_count + route->count) * 2;
@@ -86,7 +138,21 @@ void channel_tx_publish(struct channel *ch, const struct client_message *m, cons
         route->queues[i]->holds++;
         tx->queues[tx->queues_count++] = route->queues[i];
     }
+}
+
+void channel_tx_publish(struct channel *ch, const struct client_message *m, const struct publisher_route *route,
+                        bool is_returned)
+{
+    struct transaction *tx = ch->tx;
+    struct buf *b = &tx->messages;
+    if (!charge(ch, m->properties.len + m->body.len)) {
+        return;
+    }
+    if (!route->shared) {
+        keep_own_route(ch, route, m->properties.len + m->body.len);
+    }
     tx->messages_count++;
+    buf_u32(b, route->shared ? keep_shared_route(tx, route->shared) : 0);
     buf_u32(b, route->count);
     buf_u32(b, route->replies);
     buf_u32(b, route->delaying);
@@ -113,14 +179,21 @@ void channel_tx_settle(struct channel *ch, const struct unacked_entry *e, enum q
 
 // ---- commit -------------------------------------------------------------------------------------
 
-// Publishes or returns the next kept message. `route` moves on to its queues.
-static void publish_next(struct channel *ch, struct reader *r, struct publisher_route *route)
+// Publishes or returns the next kept message. `own_at` is the position of its route in tx->queues, and moves on.
+static void publish_next(struct channel *ch, struct reader *r, uint32_t *own_at)
 {
-    route->queues += route->count;
-    route->count = reader_u32(r);
-    route->replies = reader_u32(r);
-    route->delaying = reader_u32(r);
-    route->delay_ms = (int64_t)reader_u64(r);
+    const uint32_t shared = reader_u32(r);
+    struct publisher_route route = {.shared = shared > 0 ? ch->tx->shared[shared - 1] : NULL};
+    route.count = reader_u32(r);
+    route.replies = reader_u32(r);
+    route.delaying = reader_u32(r);
+    route.delay_ms = (int64_t)reader_u64(r);
+    if (route.shared) {
+        route.queues = shared_route_queues(route.shared);
+    } else if (route.count > 0) {
+        route.queues = ch->tx->queues + *own_at;
+        *own_at += route.count;
+    }
     const bool is_returned = reader_u8(r) != 0;
     struct client_message in = {0};
     in.exchange = reader_str32(r);
@@ -135,7 +208,7 @@ static void publish_next(struct channel *ch, struct reader *r, struct publisher_
     if (is_returned) {
         channel_return(ch, in.exchange, in.routing_key, m.message.header, in.body);
     } else {
-        publisher_send(ch->publisher, route, &m.message, NULL);
+        publisher_send(ch->publisher, &route, &m.message, NULL);
     }
 }
 
@@ -143,22 +216,29 @@ static void publish_next(struct channel *ch, struct reader *r, struct publisher_
 static bool publish_kept(struct channel *ch)
 {
     struct transaction *tx = ch->tx;
-    for (uint32_t i = 0; i < tx->queues_count; i++) {
-        if (!publisher_queue_is_open(tx->queues[i])) {
-            channel_fail(ch, REPLY_RESOURCE_ERROR, AMQP_TX_COMMIT_ID, "a queue of the transaction is gone");
-            return false;
-        }
+    bool is_open = true;
+    for (uint32_t i = 0; is_open && i < tx->queues_count; i++) {
+        is_open = publisher_queue_is_open(tx->queues[i]);
+    }
+    for (uint32_t i = 0; is_open && i < tx->shared_count; i++) {
+        is_open = shared_route_is_open(tx->shared[i]);
+    }
+    if (!is_open) {
+        channel_fail(ch, REPLY_RESOURCE_ERROR, AMQP_TX_COMMIT_ID, "a queue of the transaction is gone");
+        return false;
     }
     struct reader r = reader_of(buf_span(&tx->messages));
-    struct publisher_route route = {.queues = tx->queues};
-    while (reader_left(&r) > 0) {
-        publish_next(ch, &r, &route);
+    for (uint32_t own_at = 0; reader_left(&r) > 0;) {
+        publish_next(ch, &r, &own_at);
     }
     return true;
 }
 
-static void forget(struct transaction *tx)
+static void forget(struct channel *ch)
 {
+    struct transaction *tx = ch->tx;
+    release_shared(ch);
+    tx->copied_bytes = 0;
     for (uint32_t i = 0; i < tx->queues_count; i++) {
         publisher_queue_release(tx->queues[i], 1);
     }
@@ -190,7 +270,7 @@ void channel_tx_commit(struct channel *ch)
         return;
     }
     channel_settle_entries(ch, tx->settles, tx->hows, tx->settles_count);
-    forget(tx);
+    forget(ch);
     struct operation *op = operation_start(ch, AMQP_TX_COMMIT_ID);
     if (publisher_unconfirmed(ch->publisher) == 0) {
         committed(ch, op);
@@ -218,7 +298,7 @@ void channel_tx_rollback(struct channel *ch)
     if (tx->settles_count > 0) {
         unacked_put_back(&ch->unacked, tx->settles, tx->settles_count);
     }
-    forget(tx);
+    forget(ch);
     amqp_send_tx_rollback_ok(channel_out(ch), ch->number, &(struct amqp_tx_rollback_ok){});
     channel_out_done(ch);
 }

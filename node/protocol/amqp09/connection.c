@@ -33,7 +33,12 @@ static void forced(struct session *session, const char *reason)
 
 static void alarms_changed(struct session *session, uint32_t alarms)
 {
-    connection_set_blocked(container_of(session, struct connection, session), alarms);
+    struct connection *c = container_of(session, struct connection, session);
+    connection_set_blocked(c, alarms);
+    list_each(item, &c->channel_list)
+    {
+        channel_check_unacked(list_entry(item, struct channel, link));
+    }
 }
 
 static void access_changed(struct session *session)
@@ -55,6 +60,7 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
 {
     struct connection *c = mem_zalloc(sizeof(*c));
     c->service = s;
+    c->budget = s->shared->budget;
     c->io = *io;
     session_init(&c->session, s->config.sessions, &protocol, peer);
     c->state = CONNECTION_HEADER;
@@ -66,6 +72,7 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
     c->beat_send_at = c->beat_check_at = c->stall_check_at = UINT64_MAX;
     list_init(&c->resume_link);
     list_init(&c->partial_link);
+    list_init(&c->starved_link);
     list_init(&c->held);
     list_init(&c->channel_list);
     map_init_u64(&c->channels);
@@ -85,8 +92,10 @@ void connection_destroy(struct connection *c)
     list_remove(&c->link);
     list_remove(&c->resume_link);
     list_remove(&c->partial_link);
+    list_remove(&c->starved_link);
     map_deinit(&c->channels);
     buf_deinit(&c->rest);
+    budget_set(c->budget, BUDGET_INPUT, &c->input_charged, 0);
     connection_output_drop(c);
     buf_deinit(&c->client_properties);
     free(c->marks);
@@ -475,6 +484,8 @@ static size_t parse_rest(struct connection *c, struct span in)
 // turn in which less is taken than a read brings.
 static void backlog_changed(struct connection *c)
 {
+    budget_trim(c->budget, BUDGET_INPUT, &c->rest);
+    connection_charge_input(c);
     c->has_backlog = c->rest.len > 0 && connection_is_paused(c);
     connection_reading_changed(c);
 }

@@ -73,7 +73,9 @@ struct connection {
     struct list link;          // amqp09.connections
     struct list resume_link;   // amqp09.resumed: unpaused, with input left in `rest`.
     struct list partial_link;  // amqp09.partials: holds half-arrived bodies.
+    struct list starved_link;  // amqp09.starved
     struct amqp09 *service;
+    struct budget *budget;  // The worker's.
     struct connection_io io;
     enum connection_state state;
 
@@ -90,6 +92,7 @@ struct connection {
     struct list held;      // channel.held_link: contents that point into the input being parsed.
     uint64_t partial_bytes;  // Bytes of half-arrived bodies.
     uint64_t waiting_bytes;  // Sum of the channels' channel.waiting.
+    uint64_t input_charged;  // To BUDGET_INPUT, for `rest` and those frames.
 
     // Output
     struct buf out;
@@ -99,6 +102,8 @@ struct connection {
     struct output_piece *pieces;
     uint32_t pieces_head, pieces_count, pieces_cap;
     size_t pieces_bytes;  // Not yet taken by the socket.
+    uint64_t out_charged;  // To BUDGET_OUTPUT.
+    size_t out_window;     // Deliveries are paused when more than this waits.
     bool is_flush_wanted;
     bool is_out_full;          // Deliveries are paused.
     size_t out_deliveries;     // Bytes that waited after the latest delivery; 0 once deliveries are resumed.
@@ -135,6 +140,8 @@ struct connection {
     uint64_t stall_taken_seen;                // send_oct at the last of those checks.
     uint32_t stall_seconds;                   // Such checks in a row at which no output had been taken.
     uint32_t hung_up_seconds;                 // Such checks since the client has hung up.
+    uint64_t stuck_taken_seen;                // send_oct at the last check for the sake of starved connections.
+    uint32_t stuck_seconds;                   // Such checks in a row at which no output had been taken.
     uint32_t beat_missed;                     // Checks in a row without input.
 
     // Counted
@@ -171,6 +178,16 @@ void connection_out_done(struct connection *c);
 // Appends the frames of a content; shares a large body that lies in a block.
 void connection_content(struct connection *c, uint16_t channel, struct span properties, struct span body);
 void connection_output_drop(struct connection *c);  // Frees all of it.
+// As `takes` of struct queue_callbacks. It pauses the deliveries if it refuses.
+bool connection_takes(struct connection *c, uint64_t bytes);
+// Resumes the connections that wait for BUDGET_OUTPUT, or closes those that are stuck with it. Returns when it
+// wants to run again.
+uint64_t connections_feed_starved(struct amqp09 *s);
+// Brings the charge for the input up to date.
+static inline void connection_charge_input(struct connection *c)
+{
+    budget_set(c->budget, BUDGET_INPUT, &c->input_charged, c->rest.cap + c->waiting_bytes);
+}
 // Records that the output appended last carries `bytes` of a consumer's message.
 void connection_mark_delivery(struct connection *c, const struct channel *ch, uint32_t consumer,
                               uint64_t bytes);

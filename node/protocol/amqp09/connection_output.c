@@ -2,22 +2,29 @@
 // A connection's output and its pauses: what goes out, what the socket took, and when input has to stop.
 //
 // Output waits in one buffer, except for large bodies, which are shared with whoever else has them in memory
-// (base/block.h): `pieces` says where in the buffer they belong. Above LIMIT_CONNECTION_OUTPUT_BYTES
-// deliveries of all its channels are paused until half of it has been taken, so a client that does not read
-// holds up only itself. Its input is still read, for it may be stuck in a write, until OUTPUT_REPLY_BYTES of
-// replies wait behind the deliveries.
+// (base/block.h): `pieces` says where in the buffer they belong. Above the connection's window, which
+// follows BUDGET_OUTPUT, deliveries of all its channels are paused until half of it has been taken, so a client
+// that does not read holds up only itself. Its input is still read, for it may be stuck in a write, until two
+// windows of replies wait behind the deliveries.
+//
+// Deliveries that were on their way are still taken while the budget has room, and are otherwise sent again
+// later. When the budget is spent, no connection takes a large message. Those that would have to are "starved",
+// and for their sake the connections that have stopped reading are closed.
 //
 // Marks remember which consumer's bytes end where, so that
 // queues learn what the socket took (decision 9).
 //
 // There may be several reasons not to read at once; the driver is told only of the change from none to some
 // and back.
+#include "node/base/log.h"
 #include "node/protocol/amqp09/service.h"
 #include <stdlib.h>
 
 enum {
     OUTPUT_KEEP_BYTES = 1 << 20,  // While busy; an idle connection gives it back at its next heartbeat.
-    OUTPUT_REPLY_BYTES = 2 << 20,
+    OUTPUT_WINDOW_MIN = 32 << 10,
+    STUCK_CHECK_MS = 1000,
+    STUCK_SECONDS_MAX = 30,
     OUTPUT_COMPACT_BYTES = 256 << 10,
 };
 
@@ -110,6 +117,17 @@ void connection_content(struct connection *c, uint16_t channel, struct span prop
     }
 }
 
+static void charge_output(struct connection *c)
+{
+    budget_set(c->budget, BUDGET_OUTPUT, &c->out_charged, c->out.cap + c->pieces_bytes);
+}
+
+static void size_window(struct connection *c)
+{
+    const uint64_t window = budget_window(c->budget, BUDGET_OUTPUT, LIMIT_CONNECTION_OUTPUT_BYTES);
+    c->out_window = window > OUTPUT_WINDOW_MIN ? window : OUTPUT_WINDOW_MIN;
+}
+
 void connection_output_drop(struct connection *c)
 {
     while (c->pieces_count > 0) {
@@ -122,6 +140,7 @@ void connection_output_drop(struct connection *c)
     c->out_gone += c->out.len;
     buf_deinit(&c->out);
     c->out_pos = 0;
+    charge_output(c);
 }
 
 static void pause_deliveries(struct connection *c, bool is_paused)
@@ -129,24 +148,90 @@ static void pause_deliveries(struct connection *c, bool is_paused)
     c->is_out_full = is_paused;
     list_each(item, &c->channel_list)
     {
-        channel_queues_pause(list_entry(item, struct channel, link), is_paused);
+        channel_queues_pause(list_entry(item, struct channel, link));
     }
+}
+
+static void resume_if_room(struct connection *c)
+{
+    if (connection_output_waiting(c) > c->out_window / 2) {
+        return;
+    }
+    c->out_deliveries = 0;
+    connection_set_pause(c, PAUSE_OUTPUT, false);
+    if (list_is_empty(&c->starved_link)) {
+        // The queues that are resumed first may fill the window, so they take turns at being first.
+        if (budget_is_tight(c->budget, BUDGET_OUTPUT) && !list_is_empty(&c->channel_list)) {
+            struct list *first = list_pop(&c->channel_list);
+            list_add_tail(&c->channel_list, first);
+            channel_queues_rotate(list_entry(first, struct channel, link));
+        }
+        pause_deliveries(c, false);
+    }
+}
+
+bool connection_takes(struct connection *c, uint64_t bytes)
+{
+    const uint64_t left = budget_left(c->budget, BUDGET_OUTPUT);
+    if (bytes < QUEUE_LARGE_DELIVERY_BYTES || left > 0) {
+        return !c->is_out_full || connection_output_waiting(c) < left;
+    }
+    if (list_is_empty(&c->starved_link)) {
+        list_add_tail(&c->service->starved, &c->starved_link);
+    }
+    if (!c->is_out_full) {
+        pause_deliveries(c, true);
+    }
+    return false;
+}
+
+static void close_if_stuck(struct connection *c)
+{
+    const bool is_stuck =
+        connection_output_waiting(c) >= QUEUE_LARGE_DELIVERY_BYTES && c->send_oct == c->stuck_taken_seen;
+    c->stuck_seconds = is_stuck ? c->stuck_seconds + 1 : 0;
+    c->stuck_taken_seen = c->send_oct;
+    if (c->stuck_seconds >= STUCK_SECONDS_MAX && c->state != CONNECTION_CLOSED) {
+        log_warning("connection %s: closing: the client has read nothing for %d s, and other consumers need the "
+                    "memory of the %zu bytes that wait for it",
+                    c->session.name, STUCK_SECONDS_MAX, connection_output_waiting(c));
+        connection_close_socket(c, true);
+    }
+}
+
+// One at a time, because each may spend the budget again.
+uint64_t connections_feed_starved(struct amqp09 *s)
+{
+    if (!budget_is_spent(s->shared->budget, BUDGET_OUTPUT)) {
+        resume_if_room(list_entry(list_pop(&s->starved), struct connection, starved_link));
+        return 0;
+    }
+    if (amqp09_now(s) >= s->stuck_check_at) {
+        s->stuck_check_at = amqp09_later(s, STUCK_CHECK_MS);
+        list_each(item, &s->connections)
+        {
+            close_if_stuck(list_entry(item, struct connection, link));
+        }
+    }
+    return s->stuck_check_at;
 }
 
 void connection_out_done(struct connection *c)
 {
     if (!c->is_flush_wanted && c->state != CONNECTION_CLOSED) {
         c->is_flush_wanted = true;
+        size_window(c);
         c->io.want_flush(c->io.ctx);
     }
+    charge_output(c);
     const size_t waiting = connection_output_waiting(c);
-    if (waiting <= LIMIT_CONNECTION_OUTPUT_BYTES) {
+    if (waiting <= c->out_window) {
         return;
     }
     if (!c->is_out_full) {
         pause_deliveries(c, true);
     }
-    if (waiting > c->out_deliveries + OUTPUT_REPLY_BYTES && !(c->pauses & PAUSE_OUTPUT)) {
+    if (waiting > c->out_deliveries + 2 * c->out_window && !(c->pauses & PAUSE_OUTPUT)) {
         connection_set_pause(c, PAUSE_OUTPUT, true);
     }
 }
@@ -230,6 +315,7 @@ void connection_output_taken(struct connection *c, size_t n)
         c->out_gone += c->out_pos;
         c->out.len = c->out_pos = 0;
         buf_shrink(&c->out, OUTPUT_KEEP_BYTES);
+        budget_trim(c->budget, BUDGET_OUTPUT, &c->out);
     } else if (c->out_pos >= OUTPUT_COMPACT_BYTES && c->out_pos >= c->out.len / 2) {
         buf_consume(&c->out, c->out_pos);
         c->out_gone += c->out_pos;
@@ -239,10 +325,10 @@ void connection_output_taken(struct connection *c, size_t n)
         c->is_flush_wanted = false;
     }
     report_taken(c);
-    if (c->is_out_full && connection_output_waiting(c) <= LIMIT_CONNECTION_OUTPUT_BYTES / 2) {
-        c->out_deliveries = 0;
-        pause_deliveries(c, false);
-        connection_set_pause(c, PAUSE_OUTPUT, false);
+    charge_output(c);
+    size_window(c);
+    if (c->is_out_full) {
+        resume_if_room(c);
     }
 }
 

@@ -33,6 +33,7 @@ static void heartbeat_send(struct connection *c, uint64_t now)
     if (sent == c->beat_sent_seen && (c->state == CONNECTION_RUNNING || c->state == CONNECTION_LEAVING)) {
         buf_shrink(&c->out, 0);
         buf_shrink(&c->rest, 0);
+        connection_charge_input(c);
         send_heartbeat(c);
     }
     c->beat_sent_seen = c->send_oct + connection_output_waiting(c);

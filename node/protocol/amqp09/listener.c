@@ -78,7 +78,8 @@ static void tick(void *connection)
 static uint64_t flushed(void *service)
 {
     const struct amqp09 *s = service;
-    const bool has_work = !list_is_empty(&s->ready) || !list_is_empty(&s->resumed) || !list_is_empty(&s->graves);
+    const bool has_work = !list_is_empty(&s->ready) || !list_is_empty(&s->resumed) || !list_is_empty(&s->graves) ||
+                          (!list_is_empty(&s->starved) && !budget_is_spent(s->shared->budget, BUDGET_OUTPUT));
     return has_work ? 0 : queue_service_next(s->shared->queues);
 }
 

@@ -88,14 +88,66 @@ static void synced(struct queue_wait *w)
     op->synced(op);
 }
 
-void operation_sync(struct operation *op, const struct broker_queue *q)
+static void fail_without_majority(struct operation *op, struct span queue)
 {
-    struct publisher_queue *pq = q ? publisher_queue_find(op->channel->publisher, q) : NULL;
+    channel_fail(
+        op->channel, REPLY_INTERNAL_ERROR, op->method,
+        "queue '%.*s' in vhost '%.*s' has no majority of its replicas: start the missing nodes and try "
+        "again",
+        SPAN_TEXT(queue), SPAN_TEXT(op->channel->connection->session.vhost_name));
+}
+
+static void shared_synced(struct queue_wait *w)
+{
+    struct operation *op = container_of(w, struct operation, sync);
+    op->poll = NULL;
+    operation_unask(op);
+    op->shared_synced(op);
+}
+
+static void look_at_shared(struct operation *op, uint64_t waited_ms)
+{
+    if (publisher_shared_is_led(op->channel->publisher, op->group)) {
+        return;
+    }
+    if (op->synced) {
+        shared_synced(&op->sync);  // A queue without a leader can still be declared and deleted.
+    } else if (waited_ms >= OPERATION_WAIT_MS) {
+        fail_without_majority(op, span_of(op->name, op->name_len));
+    }
+}
+
+bool operation_sync_shared(struct operation *op, const struct broker_queue *q,
+                           void (*then)(struct operation *op))
+{
+    op->group = q->target->group;
+    op->sync.done = shared_synced;
+    if (!publisher_sync_shared(op->channel->publisher, op->group, &op->sync)) {
+        return false;
+    }
+    op->shared_synced = then;
+    op->poll = look_at_shared;
+    list_add_tail(&channel_service(op->channel)->asked, &op->link);
+    return true;
+}
+
+static void sync_own(struct operation *op)
+{
+    struct publisher_queue *pq = publisher_queue_find(op->channel->publisher, op->group);
     op->sync.done = synced;
     if (pq && queue_session_is_led(pq->session) && queue_session_sync(pq->session, &op->sync)) {
         operation_ask(op, container_of(pq, struct channel_queue, base));
     } else {
         op->synced(op);
+    }
+}
+
+void operation_sync(struct operation *op, const struct broker_queue *q)
+{
+    if (!q) {
+        op->synced(op);
+    } else if (!operation_sync_shared(op, q, sync_own)) {
+        sync_own(op);
     }
 }
 
@@ -125,12 +177,7 @@ void operation_look(struct operation *op)
     if (waited_ms < OPERATION_WAIT_MS || queue_session_is_led(cq->base.session)) {
         return;
     }
-    struct span vhost = ch->connection->session.vhost_name;
-    channel_fail(
-        ch, REPLY_INTERNAL_ERROR, op->method,
-        "queue '%.*s' in vhost '%.*s' has no majority of its replicas: start the missing nodes and try "
-        "again",
-        (int)cq->base.name.len, (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
+    fail_without_majority(op, cq->base.name);
 }
 
 struct operation *channel_operation(struct channel *ch, uint32_t method)

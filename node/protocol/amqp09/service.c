@@ -18,9 +18,6 @@ struct amqp09 *amqp09_create(const struct amqp09_config *config)
     if (s->config.handshake_timeout_ms == 0) {
         s->config.handshake_timeout_ms = 10000;
     }
-    if (s->config.partial_bytes_max == 0) {
-        s->config.partial_bytes_max = LIMIT_PARTIAL_NODE_BYTES;
-    }
     rng_seed(&s->rng, config->rng_seed);
     list_init(&s->connections);
     list_init(&s->ready);
@@ -29,6 +26,7 @@ struct amqp09 *amqp09_create(const struct amqp09_config *config)
     list_init(&s->unroutable);
     list_init(&s->asked);
     list_init(&s->partials);
+    list_init(&s->starved);
     return s;
 }
 
@@ -87,7 +85,26 @@ void amqp09_turn_begin(struct amqp09 *s)
     }
 }
 
-uint64_t amqp09_turn_end(struct amqp09 *s)
+static bool has_too_many_partials(const struct amqp09 *s)
+{
+    const struct budget_account *a = &s->shared->budget->accounts[BUDGET_PARTIAL];
+    return a->used > (s->config.partial_bytes_max > 0 ? s->config.partial_bytes_max : a->limit);
+}
+
+// The oldest may always go on: it makes room for the others.
+static void resume_partials(struct amqp09 *s)
+{
+    const bool is_over = has_too_many_partials(s);
+    list_each(item, &s->partials)
+    {
+        connection_set_pause(list_entry(item, struct connection, partial_link), PAUSE_PARTIAL, false);
+        if (is_over) {
+            break;
+        }
+    }
+}
+
+static uint64_t channels_turn_end(struct amqp09 *s)
 {
     struct list now;
     struct list *item;
@@ -107,6 +124,17 @@ uint64_t amqp09_turn_end(struct amqp09 *s)
     return retry_at < look_at ? retry_at : look_at;
 }
 
+uint64_t amqp09_turn_end(struct amqp09 *s)
+{
+    if (s->has_held_partials && !budget_is_spent(s->shared->budget, BUDGET_PUBLISHES)) {
+        s->has_held_partials = false;
+        resume_partials(s);
+    }
+    const uint64_t starved_at = list_is_empty(&s->starved) ? UINT64_MAX : connections_feed_starved(s);
+    const uint64_t channels_at = channels_turn_end(s);
+    return starved_at < channels_at ? starved_at : channels_at;
+}
+
 void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to)
 {
     static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -123,26 +151,21 @@ void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to)
 
 void amqp09_partial_changed(struct amqp09 *s, struct connection *c, int64_t change)
 {
-    c->partial_bytes += (uint64_t)change;
-    s->partial_bytes += (uint64_t)change;
+    budget_set(s->shared->budget, BUDGET_PARTIAL, &c->partial_bytes, c->partial_bytes + (uint64_t)change);
     if (c->partial_bytes == 0) {
         list_remove(&c->partial_link);
         connection_set_pause(c, PAUSE_PARTIAL, false);
     } else if (list_is_empty(&c->partial_link)) {
         list_add_tail(&s->partials, &c->partial_link);
     }
-    bool is_over = s->partial_bytes > s->config.partial_bytes_max;
-    if (is_over && change > 0 && s->partials.next != &c->partial_link) {
-        connection_set_pause(c, PAUSE_PARTIAL, true);
-    } else if (change < 0) {
-        // The oldest may always go on: it makes room for the others.
-        bool is_first = true;
-        list_each(item, &s->partials)
-        {
-            if (is_first || !is_over) {
-                connection_set_pause(list_entry(item, struct connection, partial_link), PAUSE_PARTIAL, false);
-            }
-            is_first = false;
+    if (change < 0) {
+        resume_partials(s);
+    } else {
+        const bool is_held =
+            c->partial_bytes >= BUDGET_WINDOW_MIN && budget_is_spent(s->shared->budget, BUDGET_PUBLISHES);
+        s->has_held_partials |= is_held;
+        if (is_held || (has_too_many_partials(s) && s->partials.next != &c->partial_link)) {
+            connection_set_pause(c, PAUSE_PARTIAL, true);
         }
     }
 }

@@ -36,7 +36,10 @@ struct amqp09 {
     uint64_t look_at;   // When to look for those that do not.
 
     struct list partials;  // connection.partial_link, oldest first.
-    uint64_t partial_bytes;
+    bool has_held_partials;  // They were paused because BUDGET_PUBLISHES was spent.
+
+    struct list starved;  // connection.starved_link: a large delivery waits for BUDGET_OUTPUT, oldest first.
+    uint64_t stuck_check_at;  // When to look for the connections that use that budget up.
 
     struct buf scratch;       // Rewritten header tables.
     struct buf scratch_more;  // Rewritten properties.
@@ -53,5 +56,5 @@ static inline uint64_t amqp09_later(const struct amqp09 *s, uint64_t ms)
 // Prefix and 22 characters of base64url: names made by the server. `to` takes 64 bytes.
 void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to);
 // A connection's half-arrived bodies grew or shrank. Above the worker's bound all but the oldest such
-// connection pause.
+// connection pause, and all of them do while the publishes that are complete have spent their budget.
 void amqp09_partial_changed(struct amqp09 *s, struct connection *c, int64_t change);

@@ -20,6 +20,11 @@ uint64_t client_now(const struct stream_client *c)
     return clock_mono_ns(c->server->config.clock);
 }
 
+struct budget *client_budget(const struct stream_client *c)
+{
+    return session_service_config(c->server->config.sessions)->budget;
+}
+
 // ---- answers ----
 
 void client_send(struct stream_client *c, size_t at)
@@ -181,7 +186,11 @@ static size_t missing_bytes(const struct stream_client *c)
 
 static void update_reading(struct stream_client *c)
 {
-    const bool is_reading = c->wait == CLIENT_WAITS_NOT || c->input.len < INPUT_WAITING_BYTES;
+    struct budget *budget = client_budget(c);
+    budget_trim(budget, BUDGET_INPUT, &c->input);
+    budget_set(budget, BUDGET_INPUT, &c->input_charged, c->input.cap);
+    const bool is_reading = c->wait == CLIENT_WAITS_NOT ||
+                            c->input.len < budget_window(budget, BUDGET_INPUT, INPUT_WAITING_BYTES);
     if (is_reading != c->is_reading) {
         c->is_reading = is_reading;
         c->received_ns = client_now(c);
@@ -355,6 +364,7 @@ static void client_free(struct stream_client *c)
     list_remove(&c->due_link);
     map_deinit(&c->publishers);
     map_deinit(&c->subscriptions);
+    budget_release(client_budget(c), BUDGET_INPUT, c->input_charged);
     buf_deinit(&c->input);
     buf_deinit(&c->subject);
     buf_deinit(&c->properties);

@@ -76,8 +76,9 @@ struct stream_client {
     bool has_input_ended;
     bool has_ignored_offset;  // A StoreOffset was ignored and logged.
 
-    struct buf input;   // Frames that wait, or the beginning of one.
-    size_t skip_bytes;  // What is still to come of a frame that is too large.
+    struct buf input;        // Frames that wait, or the beginning of one.
+    uint64_t input_charged;  // To BUDGET_INPUT.
+    size_t skip_bytes;       // What is still to come of a frame that is too large.
     struct stream_output output;
     uint32_t frame_max;  // Of incoming frames.
     uint32_t heartbeat_s;
@@ -103,6 +104,7 @@ struct stream_client {
 // ---- client.c ----
 
 uint64_t client_now(const struct stream_client *c);
+struct budget *client_budget(const struct stream_client *c);
 // Continues after a wait, and sends chunks.
 void client_run(struct stream_client *c);
 void client_mark_due(struct stream_client *c);

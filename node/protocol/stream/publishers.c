@@ -37,7 +37,8 @@ static bool waits_to_publish(struct client_publisher *p)
     if (session_service_alarms(c->session.service) != 0) {
         c->wait = CLIENT_WAITS_FOR_ALARM;
     } else if (c->unconfirmed >= c->server->config.initial_credits ||
-               stream_publisher_is_full(p->publisher)) {
+               stream_publisher_is_full(p->publisher) ||
+               (c->unconfirmed > 0 && budget_is_spent(client_budget(c), BUDGET_PUBLISHES))) {
         c->wait = CLIENT_WAITS_FOR_CAPACITY;
     }
     return c->wait != CLIENT_WAITS_NOT;

@@ -99,6 +99,7 @@ void queue_session_destroy(struct queue_session *s)
     list_each (l, &s->queries) {
         free(list_entry(l, struct queue_query, link));
     }
+    budget_release(s->service->config.budget, BUDGET_PUBLISHES, s->charged);
     queue_pending_deinit(&s->pending[QUEUE_STREAM_PUBLISH]);
     queue_pending_deinit(&s->pending[QUEUE_STREAM_CONTROL]);
     free(s->settles);
@@ -110,8 +111,7 @@ void queue_session_destroy(struct queue_session *s)
 
 static bool session_is_full(const struct queue_session *s)
 {
-    const struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
-    return p->count >= LIMIT_FOR_PUBLISH(LIMIT_SESSION_COMMANDS) || p->bytes >= LIMIT_FOR_PUBLISH(LIMIT_SESSION_BYTES);
+    return s->is_full;
 }
 
 // A large body that the channel gives away stays where it is: the command is written in front of it. False:
@@ -147,9 +147,8 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
         uint8_t *to = queue_pending_push(pending, (uint32_t)size, QUEUE_COMMAND_ENQUEUE, 0);
         queue_enqueue_write(to, size, s->id, seq, s->applied[QUEUE_STREAM_PUBLISH], p);
     }
-    if (session_is_full(s)) {
-        s->was_full = true;
-    }
+    const uint64_t window = queue_session_charge(s, s->service->config.budget);
+    s->is_full |= s->charged >= window;
     queue_session_mark(s);
     return seq;
 }

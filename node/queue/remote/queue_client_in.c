@@ -47,9 +47,9 @@ void queue_client_publishes_applied(struct queue_session *s, uint64_t through, c
         s->cb.settled(s->head.ctx, s, through, (const uint64_t *)(const void *)list.ptr, n);
     }
     buf_deinit(&list);
-    bool is_roomy = p->count <= LIMIT_SESSION_COMMANDS / 2 && p->bytes <= LIMIT_SESSION_BYTES / 2;
-    if (s->was_full && is_roomy) {
-        s->was_full = false;
+    const uint64_t window = queue_session_charge(s, s->service->config.budget);
+    if (s->is_full && s->charged <= window - window / 4) {
+        s->is_full = false;
         if (!s->is_closing && s->cb.writable) {
             s->cb.writable(s->head.ctx, s);
         }
@@ -401,6 +401,11 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
         return;
     }
     s->asked_at = now;
+    if (!queue_session_takes(s, m->header.len + m->body.len)) {
+        c->wants_resume = true;  // The leader learns of the pause in the same turn.
+        queue_session_mark_consumer(s, c);
+        return;
+    }
     c->resumed_at = 0;
     s->service->metrics.delivered++;
     s->service->metrics.redelivered += m->acquired_count > 0;

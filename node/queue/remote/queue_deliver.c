@@ -9,6 +9,9 @@
 // it will get next, too: else each read would wait until what came before is settled, and a window of one message would be
 // a read a message. Where many have some it is not: they would hold it as long as they work on their messages. Deliveries
 // of a consumer never overtake one another.
+//
+// All reads are charged to BUDGET_QUEUE_READS. When it is spent, consumers wait in line for their next read. When it is
+// tight, a consumer that cannot be sent anything gives up what was read for it, so that stuck ones cannot use it up.
 #include "node/base/log.h"
 #include "node/queue/remote/queue_leader.h"
 #include "proto/record.h"
@@ -19,6 +22,8 @@ enum { COLD_RETRY_NS = 1000000000, DELIVER_ITEM_BYTES = 128 << 10 };
 struct queue_cold {
     struct glog_read read;
     struct queue_server_consumer *owner;  // NULL: nobody waits any more.
+    struct queue_service *service;
+    uint64_t charged;
     uint64_t indexes[QUEUE_COLD_INDEXES];
     uint64_t last;       // Number that the last of them has, or will have if nothing comes between.
     struct block *block;                  // Holds the bytes if they are a large record.
@@ -48,6 +53,8 @@ static void cold_drop(struct queue_server_consumer *c)
     c->cold = c->cold_next;
     c->cold_next = NULL;
     c->server->replica->service->cold_count--;
+    budget_release(cold->service->config.budget, BUDGET_QUEUE_READS, cold->charged);
+    cold->service->wants_turn |= !list_is_empty(&cold->service->cold_waiters);
     if (cold->is_done) {
         cold_free(cold);
     } else {
@@ -57,6 +64,7 @@ static void cold_drop(struct queue_server_consumer *c)
 
 void queue_deliver_forget(struct queue_server_consumer *c)
 {
+    list_remove(&c->cold_wait);
     while (c->cold) {
         cold_drop(c);
     }
@@ -71,6 +79,7 @@ static void cold_done(struct glog_read *read)
         cold_free(cold);
         return;
     }
+    budget_set(cold->service->config.budget, BUDGET_QUEUE_READS, &cold->charged, sizeof(*cold) + read->bytes.len);
     cold->bytes = buf_span(&read->bytes);
     if (cold->bytes.len >= BLOCK_BYTES_MIN) {
         cold->block = block_adopt(&read->bytes);
@@ -111,6 +120,7 @@ static bool plan_add(struct plan *p, queue_ref ref)
         (p->is_ahead && p->bytes + size > p->share)) {
         return false;
     }
+    cold->charged += size;
     cold->indexes[n] = index;
     cold->read.indexes_count = n + 1;
     p->bytes += size;
@@ -150,6 +160,9 @@ static void cold_start(struct queue_server_consumer *c, struct queue_cold *cold,
 {
     struct queue_replica *r = c->server->replica;
     cold->owner = c;
+    cold->service = r->service;
+    cold->charged += sizeof(*cold);
+    budget_charge(r->service->config.budget, BUDGET_QUEUE_READS, cold->charged);
     r->service->metrics.cold_reads++;
     r->service->cold_count++;
     cold->read.group = r->group;
@@ -173,7 +186,7 @@ static void cold_start_next(struct queue_server_consumer *c)
 {
     const struct queue_replica *r = c->server->replica;
     const uint64_t share = cold_share(r->service);
-    if (!c->cold || c->cold_next || share < QUEUE_COLD_BYTES) {
+    if (!c->cold || c->cold_next || share < QUEUE_COLD_BYTES || budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
         return;
     }
     struct queue_cold *cold = plan(c, c->cold->last, share, true);
@@ -183,6 +196,20 @@ static void cold_start_next(struct queue_server_consumer *c)
         cold_start(c, cold, share);
     } else {
         free(cold);
+    }
+}
+
+void queue_deliver_wake(struct queue_service *q)
+{
+    while (!list_is_empty(&q->cold_waiters) && !budget_is_spent(q->config.budget, BUDGET_QUEUE_READS)) {
+        struct queue_server_consumer *c = list_entry(list_pop(&q->cold_waiters), struct queue_server_consumer, cold_wait);
+        struct list others;  // With them out of the way, it is the first in line.
+        list_init(&others);
+        list_splice(&others, &q->cold_waiters);
+        queue_deliver_pump(c);
+        list_splice(&others, &q->cold_waiters);
+        list_splice(&q->cold_waiters, &others);
+        queue_replica_mark(c->server->replica);
     }
 }
 
@@ -238,7 +265,12 @@ static enum rc fetch(struct queue_server_consumer *c, const struct queue_unsettl
     if (queue_service_now(r->service) < c->retry_at) {
         return RC_PENDING;
     }
-    cold_start_first(c, u->number - 1);
+    struct queue_service *q = r->service;
+    if (list_is_empty(&q->cold_waiters) && !budget_is_spent(q->config.budget, BUDGET_QUEUE_READS)) {
+        cold_start_first(c, u->number - 1);
+    } else if (list_is_empty(&c->cold_wait)) {
+        list_add_tail(&q->cold_waiters, &c->cold_wait);
+    }
     return RC_PENDING;
 }
 
@@ -334,6 +366,9 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     struct open_item item = {0};
     const struct queue_unsettled *u;
     while (may_send(c) && (u = queue_fsm_next(c->fsm, c->cursor)) != NULL) {
+        if (v->local && !queue_session_takes(v->local, queue_ref_size(u->ref))) {
+            break;  // Goes on when the pause ends.
+        }
         if (!lane_takes(c, u)) {
             queue_deliver_mark(c);  // Polled, and when the lane is writable.
             break;
@@ -341,7 +376,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         struct span payload;
         enum rc rc = fetch(c, u, &payload);
         if (rc == RC_PENDING) {
-            if (!c->cold) {
+            if (!c->cold && list_is_empty(&c->cold_wait)) {
                 queue_deliver_mark(c);  // A failed read is tried again later.
             }
             break;
@@ -370,6 +405,9 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     }
     if (c->cold && c->cold->is_done && c->cold->at > 0 && c->cold->at == c->cold->bytes.len) {
         cold_drop(c);  // A consumer whose queue is empty keeps nothing of it.
+    }
+    if (c->cold && c->cold->is_done && list_is_empty(&c->dirty) && budget_is_tight(r->service->config.budget, BUDGET_QUEUE_READS)) {
+        queue_deliver_forget(c);
     }
     cold_start_next(c);
     queue_timeout_sent(c);

@@ -156,6 +156,7 @@ static void propose_held(struct queue_replica *r)
             break;
         }
         r->service->metrics.held_bytes -= item->len;
+        budget_release(r->service->config.budget, BUDGET_LEADER_WAITS, item->len);
         queue_pending_pop(&l->held);
     }
     if (l->held.count > 0) {
@@ -384,6 +385,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     }
     if (serving) {
         r->service->metrics.held_bytes -= serving->held.bytes;
+        budget_release(r->service->config.budget, BUDGET_LEADER_WAITS, serving->held.bytes);
         queue_pending_deinit(&serving->held);
         free(serving);
     }

@@ -113,7 +113,7 @@ struct queue_session {
     bool has_given_up;            // `ended` was called because the queue's only node is down (queue_home.c).
     bool has_consumed;            // It has had a consumer or a get, so it may hold messages.
     bool is_traced;               // A log may hold its open, for all we shall ever hear.
-    bool was_full;                // queue_session_is_full said true.
+    bool is_full;                 // From a publish that fills its window until `writable` is called.
     bool is_paused;
     bool is_pause_dirty;          // is_paused was not sent.
     bool needs_query;             // Applied but the answer is missing: attach again.
@@ -126,6 +126,7 @@ struct queue_session {
     struct queue_pending pending[QUEUE_STREAMS];
     uint64_t sent[QUEUE_STREAMS];     // Last seq sent in this attach.
     uint64_t applied[QUEUE_STREAMS];
+    uint64_t charged;             // To BUDGET_PUBLISHES, for the pending publishes.
     struct map consumers;         // id -> struct queue_client_consumer.
     struct queue_client_consumer *recent;
     struct list due_consumers;
@@ -134,6 +135,21 @@ struct queue_session {
     struct list queries;          // First may be handed in.
     struct list waits;            // struct queue_wait, in the order in which they end.
 };
+
+// Charges the pending publishes to the budget, and returns how much the session may have now.
+static inline uint64_t queue_session_charge(struct queue_session *s, struct budget *budget)
+{
+    const struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
+    budget_set(budget, BUDGET_PUBLISHES, &s->charged, p->bytes + (uint64_t)p->count * QUEUE_PENDING_ITEM_BYTES);
+    return budget_window(budget, BUDGET_PUBLISHES, LIMIT_SESSION_BYTES);
+}
+
+// As the callback `takes`, which is asked only where it may refuse.
+static inline bool queue_session_takes(struct queue_session *s, uint64_t bytes)
+{
+    return (!s->is_paused && bytes < QUEUE_LARGE_DELIVERY_BYTES) || s->is_closing || !s->cb.takes ||
+           s->cb.takes(s->head.ctx, s, bytes);
+}
 
 // The driver of quorum and classic queues (queue_driver.h); `service` is the struct queue_service.
 struct queue_session *queue_client_open(void *service, const struct queue_target *t, const struct queue_callbacks *cb, void *ctx);
@@ -220,6 +236,7 @@ struct queue_server_consumer {
     struct queue_fsm_consumer *fsm;
     struct list link;        // server->consumers.
     struct list dirty;       // leading->dirty_consumers.
+    struct list cold_wait;   // service->cold_waiters.
     uint64_t cursor;         // Last number sent or skipped; UINT64_MAX: the client does not want this one.
     uint64_t before;         // Last number sent.
     uint64_t sent, taken;    // Bytes, since attach or resume.
@@ -355,6 +372,7 @@ uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *s
 // queue_deliver.c
 void queue_deliver_pump(struct queue_server_consumer *c);
 void queue_deliver_mark(struct queue_server_consumer *c);
+void queue_deliver_wake(struct queue_service *q);  // Starts the reads that waited for the budget, as far as it allows.
 void queue_deliver_forget(struct queue_server_consumer *c);  // Before it is freed: a cold read under way is orphaned.
 
 // ---- service -----------------------------------------------------------------------------------------------------
@@ -369,7 +387,8 @@ struct queue_node {
 
 struct queue_service {
     struct queue_drivers drivers;  // First.
-    struct queue_service_config config;
+    struct queue_service_config config;  // Its budget is never NULL.
+    struct budget own_budget;            // If none was given.
     struct queue_lanes lanes;
     struct host_watcher watcher;
     struct map sessions;     // counter -> struct queue_session.
@@ -386,6 +405,7 @@ struct queue_service {
     struct buf scratch;
     struct buf ranges;
     uint64_t next_counter, next_token;
+    struct list cold_waiters;  // Consumers that wait for BUDGET_QUEUE_READS (queue_deliver.c).
     uint32_t cold_count;     // Read-aheads of consumers, under way or held (queue_deliver.c).
     uint64_t check_at;       // Waiting sessions and questions are looked at; UINT64_MAX: none wait.
     int64_t wall_base_ms;    // The wall clock minus the monotonic clock, when the service was made.

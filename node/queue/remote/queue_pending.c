@@ -1,12 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // Pending commands (queue_pending.h). A command is whole in one block; one larger than a block gets its own,
-// and a large one a shared block with room for a record's head, which may become the log's. The last
-// block stays for the next command, so a session that works one at a time allocates nothing.
+// and a large one a shared block with room for a record's head, which may become the log's. A worker may have
+// tens of thousands of sessions, so the memory follows what is pending, and an empty list keeps very little.
 #include "node/queue/remote/queue_pending.h"
 #include "node/base/mem.h"
 #include "proto/record.h"
 #include <assert.h>
 #include <stdlib.h>
+
+enum {
+    BLOCK_LEAST = 512,
+    BLOCK_KEPT = 1024,  // A block or a ring up to this size stays for the next command.
+};
 
 struct queue_pending_block {
     struct queue_pending_block *next;
@@ -40,7 +45,9 @@ static uint8_t *block_room(struct queue_pending *p, uint32_t len)
         b->used = 0;
     }
     if (!b || b->cap - b->used < len) {
-        uint32_t cap = len > p->block_bytes ? len : p->block_bytes;
+        const uint64_t wanted = p->bytes > BLOCK_LEAST ? p->bytes : BLOCK_LEAST;
+        uint32_t cap = wanted < p->block_bytes ? (uint32_t)wanted : p->block_bytes;
+        cap = len > cap ? len : cap;
         b = mem_alloc(sizeof(*b) + cap);
         *b = (struct queue_pending_block){.cap = cap};
         if (p->block_last && p->block_last->commands == 0) {
@@ -63,7 +70,7 @@ static uint8_t *block_room(struct queue_pending *p, uint32_t len)
 static struct queue_pending_item *item_add(struct queue_pending *p)
 {
     if (p->count == p->cap) {
-        uint32_t cap = p->cap ? p->cap * 2 : 8;
+        uint32_t cap = p->cap ? p->cap * 4 : 8;
         struct queue_pending_item *items = mem_alloc(cap * sizeof(*items));
         for (uint32_t i = 0; i < p->count; i++) {
             items[i] = p->items[(p->head + i) & (p->cap - 1)];
@@ -129,6 +136,11 @@ void queue_pending_pop(struct queue_pending *p)
     p->head = (p->head + 1) & (p->cap - 1);
     p->count--;
     p->first++;
+    if (p->count == 0 && p->cap * sizeof(*p->items) > BLOCK_KEPT) {
+        free(p->items);
+        p->items = NULL;
+        p->head = p->cap = 0;
+    }
     if (block) {
         block_release(block);
         return;
@@ -136,7 +148,7 @@ void queue_pending_pop(struct queue_pending *p)
     struct queue_pending_block *b = p->block_first;
     assert(b->commands > 0);
     b->commands--;
-    if (b->commands == 0 && (b->next || b->cap > p->block_bytes)) {
+    if (b->commands == 0 && (b->next || b->cap > BLOCK_KEPT)) {
         p->block_first = b->next;
         if (!b->next) {
             p->block_last = NULL;

@@ -8,6 +8,8 @@
 #include "node/base/span.h"
 #include <stdint.h>
 
+enum { QUEUE_PENDING_ITEM_BYTES = 64 };  // What a command costs beside its bytes, the publisher's records included.
+
 struct queue_pending_block;
 struct queue_pending_item {
     uint8_t *ptr;
@@ -23,7 +25,7 @@ struct queue_pending {
     uint64_t first;       // Seq of the front; the seq of an item is first + its place.
     uint64_t bytes;
     struct queue_pending_block *block_first, *block_last;
-    uint32_t block_bytes;
+    uint32_t block_bytes;  // Blocks grow with what is pending, up to this.
 };
 
 void queue_pending_init(struct queue_pending *p, uint32_t block_bytes, uint64_t first);

@@ -231,6 +231,7 @@ static struct queue_server_consumer *consumer_add(struct queue_server *v, struct
     n->fsm = c;
     n->cursor = n->before = cursor;
     list_init(&n->dirty);
+    list_init(&n->cold_wait);
     list_add_tail(&v->consumers, &n->link);
     c->user = n;
     return n;
@@ -327,11 +328,13 @@ void queue_server_detach_local(struct queue_server *v)
 static enum rc hold(struct queue_server *v, struct span payload)
 {
     struct queue_serving *l = v->replica->leading->serving;
-    if (v->local || l->held.bytes + payload.len > QUEUE_HELD_BYTES) {
+    struct budget *budget = v->replica->service->config.budget;
+    if (v->local || l->held.bytes + payload.len > QUEUE_HELD_BYTES || payload.len > budget_left(budget, BUDGET_LEADER_WAITS)) {
         return RC_FULL;
     }
     memcpy(queue_pending_push(&l->held, (uint32_t)payload.len, QUEUE_COMMAND_ENQUEUE, 0), payload.ptr, payload.len);
     v->replica->service->metrics.held_bytes += payload.len;
+    budget_charge(budget, BUDGET_LEADER_WAITS, payload.len);
     queue_replica_mark(v->replica);
     return RC_OK;
 }

@@ -174,6 +174,9 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     assert(config->worker < config->workers && config->workers <= UINT16_MAX);
     struct queue_service *q = mem_zalloc(sizeof(*q));
     q->config = *config;
+    budget_init(&q->own_budget);
+    q->config.budget = config->budget ? config->budget : &q->own_budget;
+    list_init(&q->cold_waiters);
     static const struct queue_driver driver = {.open = queue_client_open, .info = queue_question_ask, .renew = queue_question_renew};
     for (int type = 0; type < QUEUE_TYPES; type++) {
         if (!queue_type_traits((enum queue_type)type)->has_driver) {
@@ -356,6 +359,7 @@ uint64_t queue_service_turn(struct queue_service *q)
         }
         turn_sessions(q);
         turn_replicas(q, now);
+        queue_deliver_wake(q);
         queue_forward_finish(q);
         queue_questions_turn(q, now);
         if (!q->wants_turn) {

@@ -64,7 +64,8 @@ struct stream_client_ops {
 };
 
 struct stream_service {
-    struct stream_service_config config;
+    struct stream_service_config config;  // Its budget is never NULL.
+    struct budget own_budget;             // If none was given.
     struct chunk_store *store;
     struct map streams, clients, links;
     struct map remote_readers;  // By client id: the readers of this worker's replicas.
@@ -76,8 +77,7 @@ struct stream_service {
     struct list timers, watchers;
     uint64_t now_ns, timers_at_ns, store_at_ns;
     uint64_t last_client_id;
-    uint64_t deferred_bytes;  // Of publishes that wait at this worker's leaders.
-    uint32_t feed_reads;      // Reads for followers that are under way.
+    uint32_t feed_reads;  // Reads for followers that are under way.
     uint32_t leading;
     bool is_started, has_output, was_store_full;
 };

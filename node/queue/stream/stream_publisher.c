@@ -11,7 +11,8 @@
 #include <stdlib.h>
 
 enum {
-    WINDOW_BYTES = 4 << 20,  // Unconfirmed bytes at which a publisher is full.
+    WINDOW_BYTES = 4 << 20,  // Unconfirmed bytes at which a publisher is full, unless the budget is short.
+    BATCH_OVERHEAD_BYTES = 512,  // A batch with its packet, and the chunk that it becomes.
     SIMPLE_HEAD_BYTES = 4,
     SUB_BATCH_HEAD_BYTES = 11,
 };
@@ -36,9 +37,10 @@ struct stream_publisher {
     struct list batches;     // Unconfirmed, oldest first.
     struct list *unsent;     // The first one that this attempt has not sent; `&batches` if there is none.
     size_t bytes;            // Unconfirmed.
+    uint64_t charged;        // To BUDGET_PUBLISHES.
     uint64_t last_sequence, confirmed, attempt;
     uint64_t send_at_ns, stall_at_ns, give_up_at_ns;
-    bool is_closed, was_full;
+    bool is_closed, is_full;
     uint8_t kind;  // enum stream_batch_kind
     uint8_t reference_len;
     uint8_t reference[];
@@ -52,6 +54,15 @@ static struct stream_publisher *publisher_of(struct stream_client *c)
 static struct batch *oldest(const struct stream_publisher *p)
 {
     return list_is_empty(&p->batches) ? NULL : list_entry(p->batches.next, struct batch, link);
+}
+
+// Charges what is unconfirmed to the budget. Returns whether the publisher may have more.
+static bool charge(struct stream_publisher *p)
+{
+    struct budget *budget = p->client.service->config.budget;
+    const uint64_t batches = p->last_sequence - p->confirmed + (p->open != NULL);
+    budget_set(budget, BUDGET_PUBLISHES, &p->charged, p->bytes + batches * BATCH_OVERHEAD_BYTES);
+    return p->charged < budget_window(budget, BUDGET_PUBLISHES, WINDOW_BYTES);
 }
 
 static void drop_batch(struct stream_publisher *p, struct batch *b)
@@ -102,7 +113,8 @@ static uint8_t *reserve(struct stream_publisher *p, size_t bytes)
     }
     if (p->open == NULL) {
         const size_t least = bytes + sizeof(struct stream_batch_entry_wire) + p->reference_len;
-        p->open = chunk_buf_create(p->size_hint > least ? p->size_hint : least);
+        const size_t hint = budget_window(p->client.service->config.budget, BUDGET_PUBLISHES, p->size_hint);
+        p->open = chunk_buf_create(hint > least ? hint : least);
         stream_client_wake(&p->client);
     }
     p->bytes += bytes;
@@ -131,7 +143,7 @@ void stream_publish(struct stream_publisher *p, const struct stream_entry *entry
     };
     buf_bytes(&p->open_table, &row, sizeof(row));
     p->bytes += sizeof(row);
-    p->was_full |= stream_publisher_is_full(p);
+    p->is_full |= !charge(p);
 }
 
 void stream_publish_copy(struct stream_publisher *p, struct span encoded)
@@ -147,7 +159,7 @@ void stream_publish_copy(struct stream_publisher *p, struct span encoded)
 
 bool stream_publisher_is_full(const struct stream_publisher *p)
 {
-    return p->bytes >= WINDOW_BYTES;
+    return p->is_full;
 }
 
 // ---- sending ----
@@ -198,6 +210,7 @@ static void destroy(struct stream_client *c)
     {
         drop_batch(p, list_entry(item, struct batch, link));
     }
+    budget_release(c->service->config.budget, BUDGET_PUBLISHES, p->charged);
     chunk_buf_release(p->open);
     buf_deinit(&p->open_table);
     stream_client_deinit(c);
@@ -301,8 +314,8 @@ static void reply(struct stream_client *c, struct stream_packet *packet)
     if (p->kind == STREAM_BATCH_OF_OFFSETS) {
         wake_clients(c->stream);  // Queries for offsets wait for this.
     }
-    if (p->was_full && !stream_publisher_is_full(p) && p->callbacks != NULL) {
-        p->was_full = false;
+    if (charge(p) && p->is_full && p->callbacks != NULL) {
+        p->is_full = false;
         p->callbacks->writable(p->ctx);
     }
 }
@@ -350,7 +363,7 @@ void stream_store_offset(struct stream_service *s, uint64_t stream, struct span 
         st->offsets = stream_publisher_open(s, stream, span_of(NULL, 0), NULL, NULL);
         st->offsets->kind = STREAM_BATCH_OF_OFFSETS;
     }
-    if (!stream_publisher_is_full(st->offsets)) {
+    if (st->offsets->bytes < WINDOW_BYTES) {
         const struct tracking_item item = {.kind = TRACKING_OFFSET, .key = reference, .value = offset};
         const size_t bytes = tracking_item_bytes(&item);
         struct buf to = {.ptr = reserve(st->offsets, bytes), .cap = bytes};

@@ -62,6 +62,7 @@ struct stream_hold *stream_hold(const struct stream_chunk *chunk)
 void stream_hold_release(struct stream_hold *hold)
 {
     if (--hold->refs == 0) {
+        budget_release(hold->service->config.budget, BUDGET_STREAM_READS, hold->packet->bytes);
         packet_free(hold->service, hold->packet);
         free(hold);
     }
@@ -228,7 +229,8 @@ static void run(struct stream_client *c)
         return;
     }
     const bool is_readable = r->is_opened && r->is_starved && find_chunk(r);
-    if (r->is_opened && r->failure == RC_OK && c->asked_node == 0 && r->held_bytes < AHEAD_BYTES) {
+    const uint64_t ahead_bytes = budget_window(c->service->config.budget, BUDGET_STREAM_READS, AHEAD_BYTES);
+    if (r->is_opened && r->failure == RC_OK && c->asked_node == 0 && r->held_bytes < ahead_bytes) {
         if (c->service->now_ns >= r->ask_at_ns) {
             ask(r);
         } else {
@@ -252,6 +254,7 @@ static void take_chunks(struct stream_reader *r, struct stream_packet *p)
         .service = r->client.service, .packet = p, .bytes = cursor.file_skipped, .refs = 1};
     list_add_tail(&r->holds, &hold->link);
     r->held_bytes += hold->bytes;
+    budget_charge(r->client.service->config.budget, BUDGET_STREAM_READS, p->bytes);
     r->avoid = r->damaged = r->damaged_rounds = r->client.failures = 0;
 }
 

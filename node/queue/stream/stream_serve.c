@@ -5,7 +5,7 @@
 #include "node/queue/stream/stream_stats.h"
 #include <stdlib.h>
 
-enum { READ_BYTES = 1 << 20 };
+enum { READ_BYTES = 1 << 20 };  // Less if the budget is short, but always a whole chunk.
 
 struct remote_reader {
     uint64_t client;  // First, as the key of stream_service.remote_readers.
@@ -20,6 +20,7 @@ struct pending_reply {
     struct replica_ref ref;
     struct stream_address to;
     struct stream_head_wire head;
+    uint64_t charged;  // To BUDGET_STREAM_READS.
 };
 
 static enum stream_outcome outcome_of(struct stream_replica *r, const struct chunklog_result *result)
@@ -37,6 +38,7 @@ static void on_chunks_read(void *ctx, const struct chunklog_result *result)
 {
     struct pending_reply *reply = ctx;
     reply->head.outcome = (uint8_t)outcome_of(replica_find(&reply->ref), result);
+    budget_release(reply->ref.service->config.budget, BUDGET_STREAM_READS, reply->charged);
     const bool has_chunks = reply->head.outcome == OUTCOME_OK;
     const struct chunk_slice slice = has_chunks ? chunk_slice_of(result->buf) : (struct chunk_slice){0};
     packet_send(reply->ref.service, reply->to, packet_create(&reply->head, &slice, has_chunks));
@@ -49,7 +51,7 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
     const struct chunklog_read read = {
         .kind = CHUNKLOG_READ_OFFSET,
         .from = reader->offset > log->base.end_offset ? reader->offset : log->base.end_offset,
-        .max_bytes = READ_BYTES,
+        .max_bytes = (uint32_t)budget_window(r->service->config.budget, BUDGET_STREAM_READS, READ_BYTES),
         .may_lend_file = reader->may_lend_file,
     };
     if (read.from >= log->committed.end_offset) {
@@ -59,6 +61,7 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
     const struct pending_reply reply = {
         .ref = replica_ref(r),
         .to = reader->address,
+        .charged = read.max_bytes,
         .head = {.kind = PACKET_DATA,
                  .stream = r->stream->id,
                  .client = reader->client,
@@ -71,6 +74,7 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
     if (count > 0) {
         packet_send(r->service, reply.to, packet_create(&reply.head, slices, count));
     } else {
+        budget_charge(r->service->config.budget, BUDGET_STREAM_READS, reply.charged);
         chunklog_read(r->log, &read, on_chunks_read, &reply, sizeof(reply));
     }
 }
@@ -152,7 +156,8 @@ static void answer_start(struct stream_replica *r, const struct stream_packet *p
 {
     const struct chunklog_status *log = chunklog_status(r->log);
     const uint64_t first = log->base.end_offset, end = log->committed.end_offset;
-    struct pending_reply reply = {replica_ref(r), packet_sender(p), packet_reply_head(&p->head, OUTCOME_OK)};
+    struct pending_reply reply = {
+        .ref = replica_ref(r), .to = packet_sender(p), .head = packet_reply_head(&p->head, OUTCOME_OK)};
     reply.head.flag = true;
     reply.head.value = end;
     if (p->head.last == STREAM_START_TIMESTAMP) {

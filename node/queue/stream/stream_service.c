@@ -14,6 +14,8 @@ struct stream_service *stream_service_create(const struct stream_service_config 
 {
     struct stream_service *s = mem_zalloc(sizeof(*s));
     s->config = *config;
+    budget_init(&s->own_budget);
+    s->config.budget = config->budget ? config->budget : &s->own_budget;
     s->store = chunk_store_create(&config->store);
     map_init_keyed(&s->streams);
     map_init_keyed(&s->clients);

@@ -4,6 +4,7 @@
 #pragma once
 #include "consensus/chunklog/chunklog.h"
 #include "consensus/host/net.h"
+#include "node/base/budget.h"
 #include "node/queue/stream/stream.h"
 
 // The part of a stream's record that changes. The metadata store serializes the changes, so an epoch never
@@ -55,6 +56,7 @@ struct stream_service_config {
     uint32_t worker, workers;
     uint64_t rng_seed;
     struct net *net;
+    struct budget *budget;            // The worker's. NULL: the service has one of its own.
     struct chunk_store_config store;  // Its clock is the service's.
     uint32_t (*worker_of)(void *ctx, uint64_t stream);
     // Runs fn(arg) on another worker, and finds that worker's service (NULL until it has one).

@@ -13,7 +13,6 @@
 enum {
     CHUNK_DATA_BYTES = 512 << 10,      // Half of the largest frame that stream clients expect by default.
     UNCOMMITTED_BYTES_MAX = 16 << 20,  // Per stream; requests wait above it.
-    DEFERRED_BYTES_MAX = 64 << 20,     // Per worker; requests are refused above it, and sent again later.
     SEGMENT_CHUNKS_MAX = 256000,
     SNAPSHOT_CHUNKS = 512,  // Bounds the trailers that a new leader reads.
 };
@@ -402,8 +401,11 @@ void writer_receive(struct stream_replica *r, struct stream_packet *p)
             handle(r, p);
             return;
         }
-        if (s->deferred_bytes < DEFERRED_BYTES_MAX) {
-            s->deferred_bytes += sizeof(*p) + p->bytes;
+        // Beyond the budget, requests are refused and sent again later. A writer that is loading may always
+        // keep one, or a stream that is seldom used could wait for ever.
+        if (!budget_is_spent(s->config.budget, BUDGET_LEADER_WAITS) ||
+            (!w->is_loaded && list_is_empty(&w->deferred))) {
+            budget_charge(s->config.budget, BUDGET_LEADER_WAITS, sizeof(*p) + p->bytes);
             list_add_tail(&w->deferred, &p->link);
             return;
         }
@@ -415,7 +417,7 @@ void writer_receive(struct stream_replica *r, struct stream_packet *p)
 static struct stream_packet *undefer(struct stream_replica *r)
 {
     struct stream_packet *p = list_entry(list_pop(&r->writer->deferred), struct stream_packet, link);
-    r->service->deferred_bytes -= sizeof(*p) + p->bytes;
+    budget_release(r->service->config.budget, BUDGET_LEADER_WAITS, sizeof(*p) + p->bytes);
     return p;
 }
 

@@ -151,7 +151,7 @@ START_TEST(too_much_waiting_stops_the_reading_and_nothing_is_lost)
         publish(t, 1, "", "q", body);
     }
     ck_assert(!t->is_reading);
-    ck_assert_uint_le(t->connection->service->partial_bytes, 0);
+    ck_assert_uint_le(t->connection->service->shared->budget->accounts[BUDGET_PARTIAL].used, 0);
     struct queue_session *s = stub_session("q");
     s->cb->consume_done(s->ctx, s, 1, RC_OK);
     turn(t);

@@ -35,7 +35,7 @@ START_TEST(bodies_of_many_frames_arrive_whole_and_interleaved_with_other_channel
     put_body(1, "def");
     client_flush(t);
     expect_log("publish q x= key=q body=other\npublish q x= key=q body=abcdef\n");
-    ck_assert_uint_eq(t->service->partial_bytes, 0);
+    ck_assert_uint_eq(t->service->shared->budget->accounts[BUDGET_PARTIAL].used, 0);
     end();
 }
 END_TEST
@@ -56,7 +56,7 @@ START_TEST(a_large_body_of_many_frames_is_handed_over_with_room_around_it_and_it
             buf_bytes(&t->in, body + at, len - at < 100000 ? len - at : 100000);
             amqp_frame_end(&t->in, frame);
             client_flush(t);
-            ck_assert_uint_eq(t->service->partial_bytes, at + 100000 < len ? at + 100000 : 0);
+            ck_assert_uint_eq(t->service->shared->budget->accounts[BUDGET_PARTIAL].used, at + 100000 < len ? at + 100000 : 0);
         }
         // The last queue may have its memory.
         ck_assert(stub_large.is_given);
@@ -589,7 +589,7 @@ START_TEST(unfinished_bodies_are_bounded_and_the_oldest_goes_on)
     ck_assert(o->is_reading);
     client_bytes(o, whole.ptr + whole.len - 308, 308);
     turn(t);
-    ck_assert_uint_eq(t->service->partial_bytes, 0);
+    ck_assert_uint_eq(t->service->shared->budget->accounts[BUDGET_PARTIAL].used, 0);
     ck_assert_uint_eq(stub.service.published, 2);
     buf_deinit(&whole);
     connection_destroy(o->connection);

@@ -693,7 +693,7 @@ START_TEST(settles_pass_a_full_group_and_a_full_session_says_so)
         publish(s, "m");
         n++;
     }
-    ck_assert_uint_le(n, LIMIT_SESSION_COMMANDS);
+    ck_assert_uint_le(n, LIMIT_SESSION_BYTES / QUEUE_ENQUEUE_FIXED);
     rounds(w, 20);
     queue_session_settle(s, 1, 1, 1, QUEUE_ACK);
     rounds(w, 20);
