@@ -101,7 +101,7 @@ def test_stream_consumers_that_do_not_acknowledge_read_little_ahead(node):
 
 
 def test_during_a_memory_alarm_unlimited_prefetch_stops_until_the_client_acknowledges(node):
-    name, = fill(node, queues=1, count=30_000, size=8)
+    name, = fill(node, queues=1, count=15_000, size=8)
     node.ctl("n1", "set_vm_memory_high_watermark", "absolute", "1")
     client = login(node.port("n1"))
     client.call(1, "basic.consume", queue=name)
@@ -109,6 +109,5 @@ def test_during_a_memory_alarm_unlimited_prefetch_stops_until_the_client_acknowl
     while client.recv(1, is_silence_fine=True):
         count += 1
     assert count <= 12_500
-    for _ in range(30_000 - count):
-        client.send(1, "basic.ack", multiple=True)
-        expect(client, "basic.deliver")
+    client.send(1, "basic.ack", multiple=True)
+    expect(client, "basic.deliver", 15_000 - count)

@@ -136,6 +136,14 @@ void group_status(const struct group *g, struct consensus_status *out)
 void group_wake(struct group *g)
 {
 }
+uint64_t group_last_term(const struct group *g)
+{
+    return 0;
+}
+enum rc group_change_members(struct group *g, const struct member_change *c)
+{
+    return RC_NOT_LEADER;
+}
 // Proven at once where the node leads and has applied everything; a deposed leader cannot.
 void group_read_barrier(struct group *g, uint64_t timeout_ns, group_read_fn *done, void *ctx)
 {
