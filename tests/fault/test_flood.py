@@ -1,11 +1,11 @@
-"""Publishers whose messages are multiplied by routing are held back, and the node stays within its watermark."""
+"""Publishers whose messages are multiplied by routing are held back, so a node stays within its watermark."""
 import os
 import re
 import time
 
 import pytest
-from flood import (Flooder, PeakMemory, assert_all_in_order, capped_cluster, declare_fanout, expect, flood, login,
-                   message_frames, take)
+from flood import (Flooder, PeakMemory, assert_all_in_order, capped_cluster, declare_fanout, expect, flood,
+                   login, message_frames, take)
 from raw_client import counts, one_write
 from waiting import wait_until
 
@@ -19,12 +19,12 @@ def depths(cluster):
 
 
 def wait_for_depths(cluster, names, count):
-    wait_until(lambda: {count} == {depth for name, depth in depths(cluster).items() if name in set(names)},
+    wait_until(lambda: {count} == set(map(depths(cluster).get, names)),
                f"{count} messages in each queue", limit_s=120, step_s=0.5)
 
 
 def log_of(cluster):
-    return [line for i in range(1, cluster.nodes + 1) for line in cluster.do("logs", f"n{i}").stdout.splitlines()]
+    return [line for node in ("n1", "n2", "n3") for line in cluster.do("logs", node).stdout.splitlines()]
 
 
 def leaders(cluster):
@@ -57,7 +57,7 @@ def flood_three_nodes(queue_type, queues, publishers, count, size, watermark_mb)
 @pytest.mark.parametrize("queue_type", TYPES)
 def test_a_flood_of_a_fanout_stays_within_the_watermark(queue_type):
     """Leaders are not judged here, because other tests may starve the machine."""
-    flood_three_nodes(queue_type, queues=150, publishers=20, count=25, size=1000, watermark_mb=100)
+    flood_three_nodes(queue_type, queues=150, publishers=24, count=50, size=1000, watermark_mb=100)
 
 
 @pytest.mark.long
@@ -133,7 +133,8 @@ def test_a_channel_keeps_its_order_when_it_starts_to_use_a_wide_route(single, qu
     bodies = [b"%d" % i for i in range(1000)]
     with one_write(client):
         for i, body in enumerate(bodies):
-            client.publish(*(("", names[-1]) if i < 500 or i % 2 else (exchange, "")), body, {"delivery_mode": 2})
+            address = ("", names[-1]) if i < 500 or i % 2 else (exchange, "")
+            client.publish(*address, body, {"delivery_mode": 2})
         client.send(1, "queue.declare", queue=names[-1], passive=True)
         client.publish(exchange, "", b"purged")
         client.send(1, "queue.purge", queue=names[-2])

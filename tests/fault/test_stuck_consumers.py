@@ -1,4 +1,4 @@
-"""Consumers that do not read or do not acknowledge cannot make a node pass its watermark, and lose nothing."""
+"""Consumers that do not read or acknowledge cannot make a node pass its watermark, and lose nothing."""
 import pytest
 from flood import Flooder, PeakMemory, capped_cluster, declare_fanout, expect, flood, login, take
 from raw_client import counts, one_write

@@ -1,4 +1,4 @@
-"""Clients that press on a node's memory, and nodes that run under a hard limit so that a failure harms nothing."""
+"""Clients that press on a node's memory, and nodes under a hard limit, so that a failure harms nothing."""
 import os
 import selectors
 import struct
@@ -11,9 +11,9 @@ from raw_client import CAPABILITIES, one_write
 from warren import Cluster
 
 MB = 1000 * 1000
-IS_SANITIZED = "WARREN_SANITIZED" in os.environ  # Shadow memory makes both the limit and the figures meaningless.
+IS_SANITIZED = "WARREN_SANITIZED" in os.environ  # Shadow memory makes the limit and the figures meaningless.
 BASIC_ACK, BASIC_NACK = (60, 80), (60, 120)
-LIMIT_S = 300
+LIMIT_S = 120
 
 
 def capped_cluster(nodes, watermark_mb, data_mib=512, conf=""):
@@ -77,7 +77,7 @@ def expect(connection, name, count=1):
 
 
 def declare_fanout(ports, exchange, count, arguments, **options):
-    """Declares a fanout exchange with `count` queues, through the ports in turn. Returns the queues' names."""
+    """Declares a fanout exchange with `count` queues, through the ports in turn. Returns their names."""
     names = [f"{exchange}-{i}" for i in range(count)]
     for at, port in enumerate(ports):
         channels, mine = min(count, 100), names[at::len(ports)]
@@ -114,8 +114,9 @@ class Flooder:
     def __init__(self, port, number, exchange, count, size, key=""):
         self.connection = login(port)
         self.connection.call(1, "confirm.select")
-        self.messages = (message_frames(self.connection, exchange, key.format(i),
-                                        struct.pack(">II", number, i).ljust(size, b".")[:size]) for i in range(count))
+        bodies = (struct.pack(">II", number, i).ljust(size, b".")[:size] for i in range(count))
+        self.messages = (message_frames(self.connection, exchange, key.format(i), body)
+                         for i, body in enumerate(bodies))
         self.count, self.open = count, set(range(1, count + 1))
         self.output, self.input = memoryview(b""), b""
         self.connection.s.setblocking(False)
@@ -136,7 +137,7 @@ class Flooder:
         data = self.connection.s.recv(1 << 16)
         assert data, "the node closed a publisher's connection"
         self.input += data
-        while len(self.input) >= 7 and len(self.input) >= 8 + (size := struct.unpack_from(">I", self.input, 3)[0]):
+        while len(self.input) >= 8 + (size := int.from_bytes(self.input[3:7], "big")):
             frame, self.input = self.input[7:7 + size], self.input[8 + size:]
             method = struct.unpack_from(">HH", frame) if frame else None
             assert method != BASIC_NACK, "a message was refused"
