@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The real world behind env.h: the only file that asks the system for time and randomness.
+#include "node/base/cpu_clock.h"
 #include "node/base/env.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -20,6 +21,13 @@ static int64_t wall_ms(void *ctx)
     struct timespec t;
     clock_gettime(CLOCK_REALTIME, &t);
     return (int64_t)t.tv_sec * 1000 + t.tv_nsec / 1000000;
+}
+
+uint64_t env_system_cpu_ns(void)
+{
+    struct timespec t;
+    clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t);
+    return (uint64_t)t.tv_sec * 1000000000u + (uint64_t)t.tv_nsec;
 }
 
 const struct clock *env_system_clock(void)

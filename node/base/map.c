@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Insertion-ordered hash maps (map.h): a dense array in order, and an open-addressing index of positions.
 #include "node/base/map.h"
+#include "node/base/map_cursor.h"
 #include "node/base/mem.h"
 #include <assert.h>
 #include <stddef.h>
@@ -15,6 +16,9 @@ struct map_slot {
 
 enum { INDEX_FREE = 0 };
 #define INDEX_DELETED UINT32_MAX
+
+// There are few, and most of the time none, so a map needs no field for its own.
+static _Thread_local struct map_cursor *open_cursors;
 
 uint64_t hash_u64(uint64_t x)
 {
@@ -98,6 +102,12 @@ void map_init_borrowed(struct map *m)
 
 void map_deinit(struct map *m)
 {
+    for (struct map_cursor *c = open_cursors, *next; c; c = next) {
+        next = c->next;
+        if (c->map == m) {
+            map_cursor_close(c);
+        }
+    }
     for (uint32_t i = 0; m->has_bytes && !m->is_borrowing && i < m->entries_len; i++) {
         free(slot_at(m, i)->bytes);
     }
@@ -121,9 +131,25 @@ static uint32_t key_hash(const struct map *m, uint64_t key)
     return (uint32_t)(m->has_bytes ? key >> 32 : hash_u64(key));
 }
 
+static uint32_t live_between(const struct map *m, uint32_t from, uint32_t to)
+{
+    uint32_t live = 0;
+    for (uint32_t i = from; i < to; i++) {
+        live += slot_at(m, i)->value != NULL;
+    }
+    return live;
+}
+
 // Closes the holes and rebuilds the index with room for one more entry.
 static void rebuild(struct map *m)
 {
+    for (struct map_cursor *c = open_cursors; c && m->count < m->entries_len; c = c->next) {
+        if (c->map == m) {
+            const uint32_t left = live_between(m, c->pos, c->end);
+            c->pos = live_between(m, 0, c->pos);
+            c->end = c->pos + left;
+        }
+    }
     uint32_t live = 0;
     for (uint32_t i = 0; i < m->entries_len; i++) {
         if (slot_at(m, i)->value) {
@@ -279,4 +305,35 @@ void *map_next(const struct map *m, uint32_t *pos, uint64_t *key_out, struct spa
         }
     }
     return NULL;
+}
+
+void map_cursor_open(struct map_cursor *c, const struct map *m)
+{
+    map_cursor_close(c);
+    *c = (struct map_cursor){.map = m, .end = m->entries_len, .next = open_cursors};
+    open_cursors = c;
+}
+
+void *map_cursor_next(struct map_cursor *c)
+{
+    while (c->map && c->pos < c->end) {
+        void *value = slot_at(c->map, c->pos++)->value;
+        if (value) {
+            return value;
+        }
+    }
+    map_cursor_close(c);
+    return NULL;
+}
+
+void map_cursor_close(struct map_cursor *c)
+{
+    if (c->map) {
+        struct map_cursor **at = &open_cursors;
+        while (*at != c) {
+            at = &(*at)->next;
+        }
+        *at = c->next;
+        c->map = NULL;
+    }
 }

@@ -58,6 +58,7 @@ struct queue {
 };
 static_assert(sizeof(struct queue) <= 112, "an idle queue costs one small struct (engine-notes 7.9)");
 
+struct broker_policy;
 struct policy_list {
     struct policy **items;
     uint32_t count, cap;
@@ -177,6 +178,8 @@ void users_deinit(struct broker *b);
 void user_record_put(struct meta_command *c, const struct broker_user_info *u);
 // `exchange` is NULL unless it is a topic permission.
 void permission_told(struct broker_vhost *v, struct span user, const struct span *exchange, const struct meta_change *c);
+struct permission;
+struct broker_permission permission_describe(const struct broker_vhost *v, const struct permission *p);
 void permissions_free(struct map *permissions);
 void permission_record_put(struct meta_command *c, const struct broker_permission *p);
 void parameter_told(struct broker *b, struct span name, const struct meta_change *c);
@@ -188,6 +191,8 @@ void policies_deinit(struct broker_vhost *v);
 void policy_told(struct broker_vhost *v, struct span name, bool is_operator, const struct meta_change *c);
 void policy_version_told(struct broker_vhost *v, const struct meta_change *c);
 void exchange_find_alternate(struct exchange *x);
+// The policy that ranks next after one with the name and priority of `previous`; the first if that is NULL.
+const struct broker_policy *policy_after(struct broker_vhost *v, bool is_operator, const struct broker_policy *previous);
 
 // paths.c
 struct meta_path path_node(struct span name);

@@ -75,7 +75,7 @@ void permission_told(struct broker_vhost *v, struct span user, const struct span
     struct topic_key storage;
     const struct span key = exchange ? topic_key(&storage, user, *exchange) : user;
     struct map *all = exchange ? &v->topic_permissions : &v->permissions;
-    permission_free(map_remove_bytes(all, key));
+    permission_free(map_get_bytes(all, key));
     Warren__PermissionRecord *r =
         c->is_deleted ? NULL : warren__permission_record__unpack(NULL, c->payload.len, c->payload.ptr);
     if (r) {
@@ -86,7 +86,10 @@ void permission_told(struct broker_vhost *v, struct span user, const struct span
         init_pattern(v, p, ACCESS_CONFIGURE, r->configure);
         init_pattern(v, p, ACCESS_WRITE, r->write);
         init_pattern(v, p, ACCESS_READ, r->read);
-        map_put_bytes(all, key, p);
+        map_put_bytes(all, key,
+                      p);  // A changed one keeps its place, so that a walk under way still visits it.
+    } else {
+        map_remove_bytes(all, key);
     }
 }
 
@@ -133,18 +136,23 @@ bool broker_has_topic_permission(struct broker_vhost *v, struct span user, struc
     return map_get_bytes(&v->topic_permissions, topic_key(&storage, user, exchange)) != NULL;
 }
 
+struct broker_permission permission_describe(const struct broker_vhost *v, const struct permission *p)
+{
+    const Warren__PermissionRecord *r = p->record;
+    return (struct broker_permission){.user = p->user,
+                                      .vhost = v->name,
+                                      .exchange = p->exchange,
+                                      .patterns = {p->exchange ? NULL : r->configure, r->write, r->read}};
+}
+
 void broker_permission_each(struct broker_vhost *v, bool is_topic,
                             void (*each)(void *ctx, const struct broker_permission *p), void *ctx)
 {
     const struct map *all = is_topic ? &v->topic_permissions : &v->permissions;
     uint32_t pos = 0;
     for (const struct permission *p; (p = map_next(all, &pos, NULL, NULL));) {
-        const Warren__PermissionRecord *r = p->record;
-        each(ctx,
-             &(struct broker_permission){.user = p->user,
-                                         .vhost = v->name,
-                                         .exchange = p->exchange,
-                                         .patterns = {is_topic ? NULL : r->configure, r->write, r->read}});
+        const struct broker_permission described = permission_describe(v, p);
+        each(ctx, &described);
     }
 }
 

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 
 struct user {
-    struct broker_user_info info;  // Its tags point into `record`.
+    struct broker_user_info info;  // First. Its tags point into `record`.
     char *name;
     Warren__UserRecord *record;
     uint64_t serial;

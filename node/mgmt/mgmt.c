@@ -2,6 +2,7 @@
 // The life of a request: parse, forward or check permissions, pass a read barrier, run, and meet the deadline.
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
+#include "node/base/turn.h"
 #include "node/broker/nodes.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
@@ -136,11 +137,13 @@ static void start(struct mgmt_request *r)
         return;
     }
     r->has_started = true;
+    const char *before = turn_doing(r->op->name);
     if (r->op->run) {
         r->op->run(r);
     } else {
         mgmt_listing_run(r);
     }
+    turn_doing(before);
 }
 
 static void on_barrier(void *ctx, const struct meta_result *result)

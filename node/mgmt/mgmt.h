@@ -16,6 +16,7 @@
 #include <jansson.h>
 #include <uv.h>
 
+struct exec;
 struct mgmt;
 struct monitor;
 struct node_config;
@@ -46,6 +47,7 @@ struct mgmt_config {
     uint32_t node_id, workers;
     struct host *host;            // Worker 0's; NULL until the node has an identity: mgmt_attach.
     uv_loop_t *loop;              // Worker 0's.
+    struct exec *thread;          // The management thread, as worker 0 sees it.
     const struct alarms *alarms;  // Worker 0's.
     struct monitor *monitor;
     struct wal_thread *wal;

@@ -5,6 +5,7 @@
 #include "node/alarm/measure.h"
 #include "node/alarm/monitor.h"
 #include "node/base/log.h"
+#include "node/base/turn.h"
 #include "node/base/version.h"
 #include "node/broker/exchanges.h"
 #include "node/broker/parameters.h"
@@ -94,6 +95,16 @@ static void add_wal(struct scrape *s, struct wal_thread *wal)
     rows_label(&s->tables[TABLE_WAL], "module", span_str("ra_log_wal"));
     rows_label(&s->tables[TABLE_WAL], "ra_system", span_str("quorum_queues"));
     rows_add(&s->tables[TABLE_WAL], values);
+}
+
+void collect_worker(struct scrape *s)
+{
+    enum { WINDOW_MS = 60000 };
+    char number[16];
+    snprintf(number, sizeof(number), "%u", s->worker);
+    const struct turn_record longest = turn_longest_since(clock_wall_ms(env_system_clock()) - WINDOW_MS);
+    rows_label(&s->tables[TABLE_WORKERS], "worker", span_str(number));
+    rows_add(&s->tables[TABLE_WORKERS], &(uint64_t){longest.cpu_ns / 1000});
 }
 
 // ---- Topology ----

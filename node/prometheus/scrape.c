@@ -14,6 +14,7 @@ static const struct {
     [TABLE_IDENTITY] = {1},
     [TABLE_BUILD] = {1},
     [TABLE_NODE] = {NODE_COLUMNS},
+    [TABLE_WORKERS] = {1},
     [TABLE_SYNC_BUCKETS] = {1},
     [TABLE_PROTOCOLS] = {PROTOCOL_COLUMNS},
     [TABLE_SIZE_BUCKETS] = {1},
@@ -120,6 +121,7 @@ static void continue_worker(void *arg)
 static void begin_worker(void *arg)
 {
     struct scrape *s = arg;
+    collect_worker(s);
     collect_clients(s);
     collect_queues_begin(s);
     post(s, s->worker, continue_worker);

@@ -60,6 +60,8 @@ static const struct series all[] = {
     GAUGE("warren_has_majority", NODE, NODE_HAS_MAJORITY, "node_metrics",
           "1 if this node reaches a majority of the cluster."),
     GAUGE("warren_maintenance", NODE, NODE_IS_DRAINING, "node_metrics", "1 in maintenance mode."),
+    GAUGE("warren_worker_longest_turn_seconds", WORKERS, 0, "node_metrics",
+          "The CPU time of the worker's longest loop turn in the last minute."),
     COUNTER("warren_log_lines_dropped_total", NODE, NODE_LOG_LINES_DROPPED, "node_metrics",
             "Log lines that were lost because the output was too slow."),
 

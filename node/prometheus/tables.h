@@ -11,6 +11,7 @@ enum table {
     TABLE_IDENTITY,
     TABLE_BUILD,
     TABLE_NODE,             // None.
+    TABLE_WORKERS,          // worker
     TABLE_SYNC_BUCKETS,     // le
     TABLE_PROTOCOLS,        // protocol
     TABLE_SIZE_BUCKETS,     // protocol, le
@@ -166,7 +167,8 @@ void collect_clients_end(struct scrape *s);  // On worker 0, after all workers.
 
 // ---- collect_node.c ----
 
-void collect_node(struct scrape *s);  // On worker 0.
+void collect_node(struct scrape *s);    // On worker 0.
+void collect_worker(struct scrape *s);  // On each worker.
 // Adds the cumulative buckets of a histogram, with a protocol label unless that is NULL. `limits` are in
 // millionths if `is_micro`, and the last one stands for infinity. Returns the number of observations.
 uint64_t add_buckets(struct rows *t, const char *protocol, const uint64_t *counts, const uint64_t *limits,

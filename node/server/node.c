@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // A node's life: opening what is on disk, starting the threads, and ending them in the order in which nothing is lost.
 #include "node/server/node.h"
+#include "node/base/cpu_clock.h"
+#include "node/base/turn.h"
 #include "node/server/http_thread.h"
 #include "node/alarm/volumes.h"
 #include "node/base/log.h"
@@ -219,6 +221,7 @@ static void forget(void *ctx, const char *name, void (*done)(void *arg, enum rc 
 static void on_worker_started(void *ctx)
 {
     struct node_worker *w = ctx;
+    turn_watch(worker_name(w->worker), env_system_clock(), env_system_cpu_ns);
     if (w->number == 0 && !w->node->app.is_stopped) {
         cluster_link_start(w->node);
     }
@@ -460,11 +463,16 @@ enum rc node_start(struct node *n, struct buf *error)
     if (rc == RC_OK && !n->app.is_stopped) {
         rc = start_threads(n);
     }
+    if (rc == RC_OK) {
+        const struct executor_config thread = {.name = "mgmt", .submitters = 1, .give_back = give_back, .ctx = n};
+        rc = executor_start(&thread, &n->mgmt_thread);
+    }
     struct mgmt_config c = {
         .node_name = n->config.node_name,
         .data_dir = n->config.data_dir,
         .workers = n->workers_count,
         .loop = rc == RC_OK ? worker_loop(n->workers[0].worker) : NULL,
+        .thread = rc == RC_OK ? executor_port(n->mgmt_thread, 0) : NULL,
         .post = node_post,
         .amqp = amqp_of,
         .sessions = sessions_of,
@@ -523,6 +531,7 @@ void node_stop(struct node *n)
     }
     http_thread_stop(n->http);
     ctl_socket_stop(n->ctl);
+    executor_stop(n->mgmt_thread);
     mgmt_destroy(n->mgmt);
     boot_definitions_deinit(&n->definitions);
     if (n->app.is_stopped) {

@@ -99,6 +99,7 @@ struct node {
     struct net_share *share;        // All workers' way to `peers`.
     struct http_thread *http;
     struct mgmt *mgmt;              // Worker 0.
+    struct executor *mgmt_thread;   // Parses, encodes and sorts for it.
     struct ctl_socket *ctl;
     struct monitor *monitor;        // Admin thread's; asked on worker 0.
     _Atomic uint64_t shared_watermark;  // In bytes. Worker 0 writes it, and the others size their budgets (relaxed).

@@ -6,6 +6,7 @@
 // one made ready.
 #include "node/base/log.h"
 #include "node/base/metrics.h"
+#include "node/base/turn.h"
 #include "node/server/node.h"
 #include "node/server/queue_hooks.h"
 #include <stdlib.h>
@@ -380,6 +381,7 @@ uint64_t node_worker_turn(void *ctx)
     struct node *n = w->node;
     atomic_fetch_add_explicit(&w->shared_turns, 1, memory_order_relaxed);
     uint64_t next = UINT64_MAX;
+    turn_doing("input that had waited");
     if (w->number == 0 && n->share) {
         net_share_begin(n->share);
     }
@@ -387,9 +389,11 @@ uint64_t node_worker_turn(void *ctx)
         follow_watermark(w);
         amqp09_turn_begin(w->amqp);
         stream_server_turn(w->stream_server);
+        turn_doing("finished log writes");
         for (struct wal_submission *s; (s = wal_thread_poll(n->wal, w->number)) != NULL;) {
             host_wal_done(w->host, s);
         }
+        turn_doing("metadata and membership");
         if (w->number == 0) {
             next = earlier(next, metastore_turn(n->cluster.metastore));
         }
@@ -399,9 +403,12 @@ uint64_t node_worker_turn(void *ctx)
         }
         queue_service_turn(w->queues);
         next = earlier(next, broker_turn(w->broker));
+        turn_doing("streams");
         streams_turn(w);
+        turn_doing("replication and queues");
         next = earlier(next, host_turn(w->host));
         next = earlier(next, queue_service_turn(w->queues));
+        turn_doing("output to clients and other nodes");
         session_service_turn(w->sessions);
         if (w->number == 0) {
             net_share_flush(n->share);
@@ -424,6 +431,7 @@ uint64_t node_worker_turn(void *ctx)
         }
     }
     if (w->number == 0 && !n->app.is_stopped) {
+        turn_doing("cluster upkeep");
         next = earlier(next, cluster_link_turn(n, clock_mono_ns(env_system_clock())));
         next = earlier(next, alarm_turn(n, clock_mono_ns(env_system_clock())));
         if (n->ctl) {

@@ -7,6 +7,8 @@
 #include "node/base/env.h"
 #include "node/base/mem.h"
 #include "node/base/inbox.h"
+#include "node/base/slice.h"
+#include "node/base/turn.h"
 #include <assert.h>
 #include <pthread.h>
 #include <stdlib.h>
@@ -69,19 +71,23 @@ static void close_all(struct worker *w)
 static void on_prepare(uv_prepare_t *p)
 {
     struct worker *w = p->data;
+    turn_doing("work from other threads");
     drain(w);
     if (atomic_load_explicit(&w->shared_stop, memory_order_acquire)) {
         close_all(w);
         return;
     }
+    slice_run(env_system_clock());
     uint64_t deadline = w->config.turn(w->config.ctx);
     // What the turn itself posted to this worker must not wait for a wake-up that has been eaten.
     if (atomic_load_explicit(&w->inbox.shared_head, memory_order_relaxed)) {
         deadline = 0;
     }
-    if (block_sweep(SWEEP_BYTES)) {
+    if (block_sweep(SWEEP_BYTES) || slice_has_tasks()) {
         deadline = 0;
     }
+    turn_end();
+    turn_doing("input from clients and other nodes");
     if (deadline == UINT64_MAX) {
         uv_timer_stop(&w->timer);
         return;
@@ -145,6 +151,11 @@ void worker_destroy(struct worker *w)
 uv_loop_t *worker_loop(struct worker *w)
 {
     return &w->loop;
+}
+
+const char *worker_name(const struct worker *w)
+{
+    return w->config.name;
 }
 
 void worker_wake(struct worker *w)

@@ -31,6 +31,7 @@ void worker_join(struct worker *w);
 void worker_destroy(struct worker *w);
 
 uv_loop_t *worker_loop(struct worker *w);
+const char *worker_name(const struct worker *w);
 // Runs fn(arg) on the worker before its next turn. Any thread; order is kept per calling thread.
 void worker_post(struct worker *w, void (*fn)(void *arg), void *arg);
 // Calls job->done on the worker. Any thread (executors).

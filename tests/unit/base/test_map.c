@@ -4,6 +4,7 @@
 #include "node/base/env.h"
 #include "node/base/list.h"
 #include "node/base/map.h"
+#include "node/base/map_cursor.h"
 #include "node/base/ring.h"
 #include <check.h>
 #include <pthread.h>
@@ -207,6 +208,49 @@ START_TEST(a_full_ring_refuses_and_loses_nothing)
 }
 END_TEST
 
+START_TEST(a_cursor_returns_each_lasting_entry_once_while_the_map_changes)
+{
+    struct map m;
+    map_init_u64(&m);
+    for (uint64_t i = 1; i <= 1000; i++) {
+        map_put(&m, i, number(i));
+    }
+    struct map_cursor c = {0};
+    map_cursor_open(&c, &m);
+    uint64_t added = 1000;
+    for (uint64_t i = 1; i <= 1000; i += 2) {
+        ck_assert_ptr_eq(map_cursor_next(&c), number(i));
+        map_remove(&m, i + 1);
+        if (i % 3 == 0) {
+            map_remove(&m, i);
+        }
+        for (int k = 0; k < 20; k++) {  // Enough to make the map close its holes many times.
+            map_put(&m, ++added, number(1));
+            if (k > 0) {
+                map_remove(&m, added);
+            }
+        }
+    }
+    ck_assert_ptr_null(map_cursor_next(&c));
+    map_deinit(&m);
+}
+END_TEST
+
+START_TEST(a_cursor_ends_with_its_map)
+{
+    struct map *m = malloc(sizeof(*m));
+    map_init_u64(m);
+    map_put(m, 1, number(1));
+    struct map_cursor first = {0}, second = {0};
+    map_cursor_open(&first, m);
+    map_cursor_open(&second, m);
+    map_deinit(m);
+    free(m);
+    ck_assert_ptr_null(map_cursor_next(&first));
+    ck_assert_ptr_null(map_cursor_next(&second));
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("map");
@@ -216,6 +260,8 @@ int main(void)
     tcase_add_test(t, a_map_agrees_with_an_array_under_random_use);
     tcase_add_test(t, a_borrowing_map_has_the_keys_of_its_values);
     tcase_add_test(t, entries_may_be_removed_while_iterating);
+    tcase_add_test(t, a_cursor_returns_each_lasting_entry_once_while_the_map_changes);
+    tcase_add_test(t, a_cursor_ends_with_its_map);
     tcase_add_test(t, a_list_keeps_order_and_survives_removal_while_walking);
     tcase_add_test(t, a_ring_passes_everything_in_order_between_threads);
     tcase_add_test(t, a_full_ring_refuses_and_loses_nothing);

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+// longest_turns: the longest loop turn of each of this node's workers (node/base/turn.h).
+#include "node/base/mem.h"
+#include "node/base/turn.h"
+#include "node/mgmt/operation.h"
+#include <errno.h>
+#include <stdlib.h>
+
+struct turns {
+    struct mgmt_request *request;
+    int64_t since_ms;
+    json_t *rows;
+};
+
+static void add_worker(void *ctx, uint32_t worker)
+{
+    struct turns *t = ctx;
+    const struct turn_record longest = turn_longest_since(t->since_ms);
+    json_array_append_new(t->rows,
+                          json_pack("[i, I, s, I]", (int)worker, (json_int_t)(longest.cpu_ns / 1000000),
+                                    longest.doing, (json_int_t)longest.ended_ms));
+}
+
+static void answer_turns(void *ctx)
+{
+    struct turns *t = ctx;
+    mgmt_list(t->request, "", json_pack("[s, s, s, s]", "worker", "cpu_ms", "doing", "ended_at"), t->rows);
+    free(t);
+}
+
+static void longest_turns(struct mgmt_request *r)
+{
+    const char *since = request_option(r, "since", "0");
+    char *end;
+    errno = 0;
+    const int64_t since_ms = strtoll(since, &end, 10);
+    if (end == since || *end != '\0' || errno != 0) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "--since takes milliseconds since 1970, not '%s'", since);
+        return;
+    }
+    struct turns *t = mem_alloc(sizeof(*t));
+    *t = (struct turns){r, since_ms, json_array()};
+    mgmt_visit_workers(r->mgmt, add_worker, answer_turns, t);
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "longest_turns",
+     .run = longest_turns,
+     .usage = "[--since TIME]",
+     .help = "Shows the longest loop turn of each worker, in CPU time, and what the worker was doing. It "
+             "covers the time "
+             "since the node started, or since TIME. TIME and ended_at are in milliseconds since 1970.",
+     .banner = "Longest loop turns on node {node} ...",
+     .access = MGMT_MONITORING,
+     .flags = MGMT_BEFORE_READY},
+};
+MGMT_SUBJECT(mgmt_loop_turn_ops, "Health checks", ops);
