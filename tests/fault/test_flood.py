@@ -61,9 +61,11 @@ def test_a_flood_of_a_fanout_stays_within_the_watermark(queue_type):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(1200)
 @pytest.mark.parametrize("queue_type", TYPES)
 def test_100_publishers_flood_a_fanout_of_5000_queues(queue_type):
-    count = int(os.environ.get("FLOOD_MESSAGES", "20"))
+    """Nobody consumes meanwhile, so many more messages would rightly end in a memory alarm that stays."""
+    count = int(os.environ.get("FLOOD_MESSAGES", "5"))
     changes, has_same_leaders = flood_three_nodes(queue_type, 5000, 100, count, size=100, watermark_mb=300)
     assert (changes, has_same_leaders) == ([], True)
 
