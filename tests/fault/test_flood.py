@@ -11,7 +11,8 @@ from waiting import wait_until
 
 TYPES = ["classic", "quorum", "stream"]
 CLASSIC = {"x-queue-type": "classic"}
-LEADER_CHANGE = re.compile(r"now leads queue|took over the lead|is suspect|giving up the lead")
+LEADER_CHANGE = re.compile(r"now leads queue|took over the lead|giving up the lead")
+NOTABLE = re.compile(r"\[warning\]|\[error\]|is suspect")
 
 
 def depths(cluster):
@@ -50,7 +51,8 @@ def flood_three_nodes(queue_type, queues, publishers, count, size, watermark_mb)
                 assert_all_in_order(take(port, name, publishers * count, arguments), publishers, count)
         memory.assert_below(1.2 * watermark_mb)
         news = [line for line in log_of(cluster) if line not in log_before]
-        print(*(f"# {line}" for line in news if "[warning]" in line or "[error]" in line), sep="\n")
+        print(*(f"# {line}" for line in news if NOTABLE.search(line)), sep="\n")
+        print(f"# load average: {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
         return [line for line in news if LEADER_CHANGE.search(line)], leaders(cluster) == leaders_before
 
 
