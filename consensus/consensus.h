@@ -4,7 +4,7 @@
 // An engine is a pure step function per replica of a group: it takes one input, changes its own state and fills
 // a `consensus_out`. It does no I/O, never allocates on the data path, never calls out, reads no clock; it never
 // sees payloads, only indexes and terms. The host (consensus/host) executes what `out` says: it writes to the
-// log, sends messages and applies entries. Engines: raft (raft/), solo (solo/), later follow. Traits tell the
+// log, sends messages and applies entries. Engines: raft (raft/), solo (solo/), follow (follow/). Traits tell the
 // conformance suite (tests/unit/consensus/test_conformance.c) what to expect (decision 13).
 //
 // Thread: a group belongs to one worker; everything here is called on that thread.
@@ -193,6 +193,7 @@ struct engine_traits {
     bool commit_is_synced;   // Commit means fsynced on a majority.
     bool unit_is_chunk;      // Else an entry.
     bool is_single;          // A group never has more than one replica.
+    bool takes_over;         // It can be created with a predecessor (struct replica_start).
 };
 
 // State recovered from the log, to start a replica with.
@@ -213,6 +214,10 @@ struct replica_start {
     uint64_t rng_seed;
     uint64_t now_ns;
     bool campaign_at_once;                   // First member of a brand-new group.
+    // The last status of another engine that ran this replica until now, as the ready leader and only member of its
+    // group. The new engine leads at once in the same term, and takes `durable`, `commit`, `applied` and `log_epoch`
+    // from it. NULL at any other start.
+    const struct consensus_status *predecessor;
 };
 
 struct replica;  // Opaque; each engine has its own struct behind it.
@@ -276,6 +281,12 @@ struct consensus_ops {
     // For engines whose leader is chosen outside; else NULL.
     void (*epoch_granted)(struct replica *r, uint64_t epoch, uint64_t leader, const struct config *c, uint64_t now_ns,
                           struct consensus_out *out);
+    // For the same engines, whose driver promotes members and finds leaders; else NULL. On the leader: the last index
+    // that member `i` of the configuration has stored.
+    uint64_t (*stored_by)(const struct replica *r, uint32_t i);
+    // Likewise. True once this replica has stored everything that its leader had when the two first spoke. It then holds
+    // all that it can ever have acknowledged, whatever it had lost before it started.
+    bool (*has_caught_up)(const struct replica *r);
     // Leave the lead if we have it, and do not campaign until asked or timed out (stalled disk, drain).
     void (*step_down)(struct replica *r, uint64_t now_ns, struct consensus_out *out);
 

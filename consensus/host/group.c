@@ -460,6 +460,10 @@ enum rc host_group_add(struct host *h, const struct group_spec *spec, struct gro
     if (start.config.count == 0) {
         return RC_INVALID;
     }
+    if (spec->engine_if_alone && start.config.count == 1 && config_find(&start.config, spec->replica_id)) {
+        ops = consensus_engine(spec->engine_if_alone);
+        assert(ops != NULL);
+    }
     struct group *g = slab_zalloc(sizeof(*g));
     g->id = spec->group;
     g->replica_id = spec->replica_id;

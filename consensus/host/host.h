@@ -44,6 +44,7 @@ void host_destroy(struct host *h);
 struct group_spec {
     uint64_t group;
     const char *engine;          // Name in the registry.
+    const char *engine_if_alone;  // Used instead if the log names no member but this replica. May be NULL.
     uint64_t replica_id;         // Ours.
     struct config initial;       // Of a brand-new group; ignored if the log knows a later one.
     const struct store_group *recovered;  // NULL for a brand-new group. Read during the call only. Without a log, and
@@ -65,6 +66,10 @@ struct group *host_group_find(struct host *h, uint64_t group);
 void host_group_each(struct host *h, void (*each)(void *ctx, struct group *g), void *ctx);
 uint64_t group_id(const struct group *g);
 bool group_can_replicate(const struct group *g);  // False if its engine only ever has one replica.
+// Puts a group that this replica leads alone on another engine, without an election. An ordinary entry must have been
+// applied after the last lazy one. RC_UNSUPPORTED: no such engine can take over. RC_NOT_LEADER. RC_BUSY: the group has
+// other members, or a change of members or a read barrier is under way.
+MUST_USE enum rc group_change_engine(struct group *g, const char *engine);
 void *group_fsm(const struct group *g);
 // The machine has not been restored since the start: its state is not that of any index.
 bool group_is_asleep(const struct group *g);

@@ -101,6 +101,21 @@ static size_t replica_size(uint32_t members)
     return sizeof(struct replica) + raft_config_size(members);
 }
 
+// An entry of this term is applied already, so no no-op is needed.
+static void take_over(struct replica *r, const struct consensus_status *predecessor, uint64_t now_ns)
+{
+    assert(predecessor->is_ready && r->config->count == 1);
+    r->durable = predecessor->durable;
+    r->applied = predecessor->applied;
+    r->log_epoch = predecessor->log_epoch;
+    r->lead = raft_lead_alloc(r, r->config);
+    r->lead->round = 1;
+    r->lead->term_first = r->applied;
+    r->role = ROLE_LEADER;
+    r->leader = r->id;
+    raft_mark(r, now_ns);
+}
+
 static struct replica *raft_create(const struct replica_start *start)
 {
     assert(start->replica_id != 0);
@@ -124,6 +139,9 @@ static struct replica *raft_create(const struct replica_start *start)
     r->fsm_version = start->fsm_version;
     r->random = start->rng_seed ^ (start->replica_id * UINT64_C(0xd6e8feb86659fd93)) ^ start->group;
     r->deadline = RAFT_NEVER;
+    if (start->predecessor) {
+        take_over(r, start->predecessor, start->now_ns);
+    }
     raft_arm(r, start->now_ns);
     if (start->campaign_at_once && raft_may_campaign(r)) {
         r->deadline = start->now_ns;
@@ -548,7 +566,7 @@ static void raft_check(const struct replica *r)
 
 const struct consensus_ops raft_ops = {
     .name = "raft",
-    .traits = {.elects_itself = true, .commit_is_synced = true, .unit_is_chunk = false},
+    .traits = {.elects_itself = true, .commit_is_synced = true, .unit_is_chunk = false, .takes_over = true},
     .create = raft_create,
     .destroy = raft_destroy,
     .propose = raft_propose,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // One replica that leads from its first step: what it proposes is committed when its own disk has it.
 //
-// The log, its records and its recovery are those of every engine, so a group may change engine by its metadata alone.
+// The log, its records and its recovery are those of every engine, so a group may change engine while it runs.
 // Each start takes a new term (hard state first, no-op with it), so that entries of two lives are told apart, and what
 // was recovered is committed at once: the only disk that could say otherwise is this one. Membership is fixed.
 // Damage that makes the replica amnesiac leaves it readable but without a leader: whether to go on is an
@@ -60,6 +60,14 @@ static struct replica *solo_create(const struct replica_start *start)
     }
     r->config = mem_alloc(offsetof(struct config, members) + sizeof(struct member));
     config_copy(r->config, &start->config);
+    if (start->predecessor) {
+        r->durable = start->predecessor->durable;
+        r->commit = start->predecessor->commit;
+        r->term_first = r->applied = start->predecessor->applied;
+        r->log_epoch = start->predecessor->log_epoch;
+        r->is_leader = true;
+        r->deadline = SOLO_NEVER;
+    }
     return r;
 }
 
@@ -322,7 +330,8 @@ static void solo_check(const struct replica *r)
 
 const struct consensus_ops solo_ops = {
     .name = "solo",
-    .traits = {.elects_itself = true, .commit_is_synced = true, .unit_is_chunk = false, .is_single = true},
+    .traits = {.elects_itself = true, .commit_is_synced = true, .unit_is_chunk = false, .is_single = true,
+               .takes_over = true},
     .create = solo_create,
     .destroy = solo_destroy,
     .propose = solo_propose,

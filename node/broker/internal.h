@@ -113,7 +113,8 @@ struct broker {
     struct repair *repair;
     struct map plans;  // group -> struct queue_plan, if the record has any of it
     struct reaper *reaper;
-    struct map foreign_records;  // group -> struct buf: the record of a queue, if it has fields that we do not know
+    struct engine_changes *engine_changes;
+    struct map foreign_records;  // group -> struct buf: the record of a queue, if it names an engine or has unknown fields
     uint64_t route_number;
     const struct broker_queue **route;  // Result of the last broker_route.
     uint32_t route_count, route_cap;

@@ -17,7 +17,7 @@
 // has let in.
 #include "node/broker/membership.h"
 #include "node/base/mem.h"
-#include "node/broker/queue_parts.h"
+#include "node/broker/engine_change.h"
 #include "node/broker/repair.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -257,6 +257,7 @@ static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, u
 void broker_queue_led(struct broker *b, void *owner)
 {
     look(b, owner);
+    engine_change_note(b, owner);
 }
 
 void broker_member_change(struct broker *b, const struct broker_member_change *what, uint32_t timeout_ms,
@@ -288,6 +289,7 @@ uint64_t broker_turn(struct broker *b)
     }
     const uint64_t now = membership_now(b);
     struct list *waiting = &m->lists[PLACE_WAITING], *soon = &m->lists[PLACE_SOON], *later = &m->lists[PLACE_LATER];
+    const uint64_t engines = engine_changes_turn(b, now);  // First, because it asks for changes of members.
     scan_turn(b, now);
     while (!list_is_empty(later) && list_entry(later->next, struct change, link)->due <= now) {
         change_move(list_entry(later->next, struct change, link), PLACE_WAITING, 0);
@@ -308,6 +310,7 @@ uint64_t broker_turn(struct broker *b)
     next = lost < next ? lost : next;
     const uint64_t reaped = reaper_turn(b, now);
     next = reaped < next ? reaped : next;
+    next = engines < next ? engines : next;
     const struct list *due[] = {soon, later};
     for (size_t i = 0; i < 2; i++) {
         if (!list_is_empty(due[i])) {
@@ -330,6 +333,7 @@ void membership_init(struct broker *b)
     queue_plans_init(b);
     lost_init(b);
     reaper_init(b);
+    engine_changes_init(b);
     map_init_u64(&b->foreign_records);
     if (b->config.host) {
         m->watcher = (struct host_watcher){.node_state = on_node_state, .ctx = b};
@@ -349,6 +353,7 @@ void membership_deinit(struct broker *b)
     queue_plans_deinit(b);
     lost_deinit(b);
     reaper_deinit(b);
+    engine_changes_deinit(b);
     map_deinit(&b->foreign_records);
     if (b->config.host) {
         list_remove(&m->watcher.link);

@@ -302,7 +302,8 @@ bool broker_policy_check(const struct broker_policy *p, struct buf *why)
         return false;
     }
     return record_check_name("a policy name", p->name, POLICY_NAME_MAX, why) &&
-           pattern_check(p->pattern, why) && policy_check_definition(p->definition, p->is_operator, why);
+           pattern_check(p->pattern, why) && policy_check_definition(p->definition, p->is_operator, why) &&
+           policy_check_engine_reach(targets_named(p->apply_to), p->definition, why);
 }
 
 static void raise_version(struct meta_command *c, const struct meta_path *policy, bool is_new)
@@ -313,15 +314,19 @@ static void raise_version(struct meta_command *c, const struct meta_path *policy
 }
 
 static void edit_policy(struct broker *b, const char *vhost, const char *name, bool is_operator,
-                        const ProtobufCMessage *fields, broker_done_fn *done, void *ctx)
+                        const Warren__PolicyRecord *r, broker_done_fn *done, void *ctx)
 {
+    const ProtobufCMessage *fields = r ? &r->base : NULL;
+    const bool names_engine = r && policy_engine_in(span_of(r->definition.data, r->definition.len),
+                                                    POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT;
     struct buf leaf = {0};
     buf_printf(&leaf, "%s%s", is_operator ? PATH_OPERATOR_POLICY : PATH_POLICY, name);
     const struct record_edit edit = {.path = path_in_vhost(span_str(vhost), buf_span(&leaf)),
                                      .fields = fields,
                                      .how = fields ? PUT_ANY : PUT_EXISTING,
                                      .needs = {path_vhost(span_str(vhost))},
-                                     .feature = "policies",
+                                     .feature = names_engine ? "policies with " POLICY_ENGINE : "policies",
+                                     .is_of_fourth_level = names_engine,
                                      .extend = raise_version};
     record_edit(b, &edit, done, ctx);
     buf_deinit(&leaf);
@@ -340,7 +345,7 @@ void broker_policy_put(struct broker *b, const char *vhost, const struct broker_
     r.apply_to = record_text(p->apply_to);
     r.priority = p->priority;
     r.definition = record_bytes(p->definition);
-    edit_policy(b, vhost, p->name, p->is_operator, &r.base, done, ctx);
+    edit_policy(b, vhost, p->name, p->is_operator, &r, done, ctx);
 }
 
 void broker_policy_delete(struct broker *b, const char *vhost, const char *name, bool is_operator,

@@ -6,7 +6,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/slab.h"
-#include "node/broker/queue_parts.h"
+#include "node/broker/engine_change.h"
 #include "node/broker/repair.h"
 #include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
@@ -103,7 +103,8 @@ static const uint32_t *founders_of(const struct queue *q)
 
 void queue_founding(const struct queue *q, struct queue_target *out)
 {
-    *out = (struct queue_target){.group = q->pub.target->group, .members_count = q->founders_count, .type = q->pub.type};
+    *out = (struct queue_target){.group = q->pub.target->group, .members_count = q->founders_count, .type = q->pub.type,
+                                 .engine = q->pub.target->engine};
     for (uint32_t i = 0; i < q->founders_count; i++) {
         const uint32_t node = q->has_founders ? founders_of(q)[i] : q->pub.target->members[i].node_id;
         out->members[i] = (struct member){.replica_id = out->group + 1 + i, .node_id = node, .is_voter = true};
@@ -193,6 +194,7 @@ void queue_settings_changed(struct broker *b, struct queue *q)
         struct queue_settings settings;
         queue_settings_of(q, &settings);
         queue_replica_settings(b->config.queues, q->pub.target->group, &settings);
+        engine_change_note(b, q);
     }
     tell_driver(b, q, false);
     repair_queue_changed(b, q, true);
@@ -222,7 +224,11 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
     q->pub.target = t;
     t->group = group;
     t->type = q->pub.type;
-    t->engine = QUEUE_ENGINE_DEFAULT;
+    struct engine_state engine;
+    const bool is_read = engine_record_read(r, t->type, &engine);
+    assert(is_read);
+    t->engine = engine.engine;
+    q->pub.is_changing_engine = engine_state_is_changing(&engine);
     t->is_damaged = false;
     if (r->n_members == 0) {
         t->members_count = q->founders_count;
@@ -252,13 +258,23 @@ static void decode_members(const Warren__QueueRecord *r, uint64_t group, struct 
     }
 }
 
+static bool members_fit_engine(const Warren__QueueRecord *r, enum queue_type type)
+{
+    struct engine_state state;
+    if (!engine_record_read(r, type, &state)) {
+        return false;
+    }
+    const struct queue_target t = {.type = type, .engine = state.engine};
+    return queue_is_replicated(&t) || (r->n_members > 0 ? r->n_members : r->n_member_nodes) == 1;
+}
+
 static Warren__QueueRecord *unpack_queue(const struct meta_change *c, enum queue_type *type)
 {
     Warren__QueueRecord *r = c->payload.len < 8
                                  ? NULL
                                  : warren__queue_record__unpack(NULL, c->payload.len - 8, c->payload.ptr + 8);
     if (r && (!queue_type_parse(span_str(r->type), type) || r->n_member_nodes > LIMIT_VOTERS ||
-              r->n_members > LIMIT_VOTERS || (r->n_member_nodes != 1 && !queue_type_is_replicated(*type)))) {
+              r->n_members > LIMIT_VOTERS || !members_fit_engine(r, *type))) {
         warren__queue_record__free_unpacked(r, NULL);
         r = NULL;
     }
@@ -350,8 +366,10 @@ static void members_told(struct broker *b, struct queue *q, const struct meta_ch
         }
         start_replica(b, q, false);
     }
+    queue_replica_engine(b->config.queues, q->pub.target);
     tell_driver(b, q, false);
     repair_queue_changed(b, q, false);
+    engine_change_note(b, q);
     membership_note(b, q);
 }
 
@@ -366,6 +384,7 @@ void queue_remove(struct broker_vhost *v, struct queue *q)
 {
     struct broker *b = v->broker;
     membership_queue_gone(b, q);
+    engine_change_queue_gone(b, q);
     reaper_queue_removed(b, q);
     metrics_queue_forget(q->pub.target->group);
     // Every worker of every node sees the deletion, whatever caused it. One of them counts it.

@@ -6,7 +6,7 @@
 // clients see which of several faults is reported. What differs between types comes from their traits
 // (queue_type.h) and from the table of arguments (policy.h).
 #include "node/base/metrics.h"
-#include "node/broker/queue_parts.h"
+#include "node/broker/engine_change.h"
 #include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
 
@@ -77,9 +77,13 @@ static bool check_dead_letter_access(struct op *op)
 static bool check_arguments(struct op *op, enum queue_type type)
 {
     struct buf why = {0};
-    const bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why);
+    bool is_valid = policy_check_arguments(type, span_str(op->vhost), op->name, op->arguments, &why);
     if (!is_valid) {
         op_refuse(op, RC_INVALID, 406, "%.*s", (int)why.len, (const char *)why.ptr);
+    } else if (!policy_check_engine_argument(type, op->is_durable, op->arguments, &why)) {
+        is_valid = false;
+        op_refuse(op, RC_INVALID, 406, "invalid arg 'x-" POLICY_ENGINE "' for queue '%.*s' in vhost '%s': %.*s",
+                  SPAN_ARGS(op->name), op->vhost, (int)why.len, (const char *)why.ptr);
     }
     buf_deinit(&why);
     return is_valid;
@@ -154,10 +158,12 @@ static bool check_level(struct op *op, enum queue_type type)
 {
     const struct broker_config *c = &op->broker->config;
     const struct queue_traits *traits = queue_type_traits(type);
-    const char *argument = policy_argument_of_third_level(op->arguments);
+    const bool names_engine = policy_engine_in(op->arguments, "x-" POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT;
+    const char *argument = names_engine ? "x-" POLICY_ENGINE : policy_argument_of_third_level(op->arguments);
+    const uint32_t argument_level = names_engine ? CLUSTER_LEVEL_FOURTH : CLUSTER_LEVEL_THIRD;
     const bool is_type_new = metastore_level(c->metastore, c->worker) < traits->level &&
                              traits->level > CLUSTER_LEVEL_FIRST;
-    if (is_type_new || (argument && metastore_level(c->metastore, c->worker) < CLUSTER_LEVEL_THIRD)) {
+    if (is_type_new || (argument && metastore_level(c->metastore, c->worker) < argument_level)) {
         if (!await_level(op)) {
             op_fail(op, RC_UNSUPPORTED, 540, true,
                     "queue %s '%s' is not available until every node of the cluster runs this version of "
@@ -322,6 +328,11 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     vhost_queue_settings(op_vhost(op), type, op->name, op->arguments, &settings);
     uint32_t nodes[LIMIT_VOTERS];
     Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
+    const struct engine_state state = {.engine = engine_wanted(type, op->is_durable, &settings)};
+    Warren__QueueEngine engine = WARREN__QUEUE_ENGINE__INIT;
+    engine_record_fill(&state, &engine);
+    r.engine = state.engine != queue_type_traits(type)->default_engine ? &engine : NULL;
+    settings.engine = (uint8_t)state.engine;
     r.n_member_nodes = queue_place(b, type, &settings, op->is_exclusive, nodes);
     r.member_nodes = nodes;
     if (r.n_member_nodes == 0) {

@@ -28,8 +28,10 @@ static inline uint64_t queue_owner_id(const struct broker *b, uint64_t connectio
 struct queue_origin queue_origin_of(const struct queue *q);  // Zeros if it is durable.
 
 // queue_record.c
-// Remembers the fields of the record that this version does not know, or forgets them if `r` is NULL.
+// Remembers the record if it names an engine or has fields that this version does not know. NULL forgets it.
 void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueRecord *r, struct span payload);
+Warren__QueueRecord *
+queue_record_kept(const struct queue *q);  // NULL if it is not remembered. The caller frees it.
 // Appends the payload of the queue's record with the given founders, members and plan (or NULL). Everything
 // else stays as it is, including unknown fields. With `is_announcing`, the last 8 bytes are the place of a
 // new replica id.

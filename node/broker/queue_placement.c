@@ -74,7 +74,8 @@ uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_
     struct planner_cluster c;
     planner_cluster_of_records(b, &c);
     uint32_t count = 1;
-    if (c.count > 0 && !queue_type_is_replicated(type)) {
+    if (c.count > 0 &&
+        !queue_is_replicated(&(struct queue_target){.type = type, .engine = settings->engine})) {
         nodes[0] = is_exclusive ? b->config.node_id : place_single(b, &c, is_balanced);
     } else {
         count = place_members(b, &c, initial_size(b, &c, type, settings), is_balanced, nodes);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Rewrites a queue's record without losing the fields that a later version has added.
 //
-// The projection keeps only what it understands. If a record has unknown fields, its bytes are also kept in
-// broker.foreign_records, and a rewrite copies those fields from there.
+// The projection keeps only what it understands. If a record has unknown fields or names an engine, its
+// bytes are also kept in broker.foreign_records, and a rewrite copies those fields from there.
 #include "node/base/mem.h"
 #include "node/broker/queue_parts.h"
 #include <stdlib.h>
@@ -26,11 +26,17 @@ void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueReco
         buf_deinit(kept);
         free(kept);
     }
-    if (r && has_unknown_fields(r)) {
+    if (r && (r->engine || has_unknown_fields(r))) {
         kept = mem_zalloc(sizeof(*kept));
         buf_bytes(kept, payload.ptr + 8, payload.len - 8);
         map_put(&b->foreign_records, group, kept);
     }
+}
+
+Warren__QueueRecord *queue_record_kept(const struct queue *q)
+{
+    const struct buf *kept = map_get(&q->vhost->broker->foreign_records, q->pub.target->group);
+    return kept ? warren__queue_record__unpack(NULL, kept->len, kept->ptr) : NULL;
 }
 
 static void borrow_unknown_fields(ProtobufCMessage *to, const ProtobufCMessage *from)
@@ -42,6 +48,7 @@ static void borrow_unknown_fields(ProtobufCMessage *to, const ProtobufCMessage *
 static void borrow_from_record(Warren__QueueRecord *to, const Warren__QueueRecord *from)
 {
     borrow_unknown_fields(&to->base, &from->base);
+    to->engine = from->engine;
     for (size_t i = 0; i < to->n_members; i++) {
         for (size_t k = 0; k < from->n_members; k++) {
             const Warren__QueueMember *old = from->members[k];
@@ -83,8 +90,7 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
     struct queue_plan_fields fields;
     queue_plan_encode(q, plan ? plan : &present, &fields, &r);
 
-    const struct buf *kept = map_get(&q->vhost->broker->foreign_records, q->pub.target->group);
-    Warren__QueueRecord *old = kept ? warren__queue_record__unpack(NULL, kept->len, kept->ptr) : NULL;
+    Warren__QueueRecord *old = queue_record_kept(q);
     if (old) {
         borrow_from_record(&r, old);
     }

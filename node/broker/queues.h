@@ -9,7 +9,8 @@ struct broker_queue {
     enum queue_type type : 8;
     bool is_durable : 1, is_single_active : 1;
     bool is_exclusive : 1, is_auto_delete : 1;  // An exclusive queue is never durable.
-    bool is_delaying : 1;                       // It has x-delayed-delivery.
+    bool is_changing_engine : 1;  // It is moving or going to solo. Nothing else may change its members.
+    bool is_delaying : 1;         // It has x-delayed-delivery.
     uint8_t joining, non_voters;  // Members by position (bits): announced, not known to be in the group; not
                                   // to be promoted.
     uint8_t filling;              // Likewise: announced or in the group, not known to vote yet.
@@ -90,6 +91,14 @@ struct broker_member_change {
 };
 void broker_member_change(struct broker *b, const struct broker_member_change *c, uint32_t timeout_ms,
                           broker_done_fn *done, void *ctx);
+// Why broker_queue_move_home refuses the queue, or NULL if it does not.
+const char *broker_queue_why_immovable(const struct broker_queue *q);
+// Moves a durable classic queue to a node (docs/consensus-engines.md). Asked like broker_member_change, at
+// CLUSTER_LEVEL_FOURTH. RC_OK: the move is under way and needs no further call. RC_EXISTS: the queue is on
+// that node. RC_BUSY: another change is under way. RC_NOT_LEADER, RC_NOT_CONNECTED, RC_INVALID, RC_TOO_LARGE,
+// RC_NO_QUORUM, RC_NOT_FOUND.
+void broker_queue_move_home(struct broker *b, uint64_t group, uint32_t node_id, broker_done_fn *done,
+                            void *ctx);
 // From queue_service_config.led. `owner` is a queue of this broker.
 void broker_queue_led(struct broker *b, void *owner);
 // From queue_service_config.lost, likewise: the record is to say so, that the leader replaces this node's

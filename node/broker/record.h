@@ -32,7 +32,8 @@ struct record_edit {
     // Users, vhosts or exchanges that must exist; depth 0 ends the list. A record that is written is deleted
     // together with any of them.
     struct meta_path needs[RECORD_NEEDS_MAX];
-    const char *feature;  // Names what must wait for CLUSTER_LEVEL_THIRD; NULL if nothing must.
+    const char *feature;      // Names what must wait for CLUSTER_LEVEL_THIRD; NULL if nothing must.
+    bool is_of_fourth_level;  // The feature must wait for CLUSTER_LEVEL_FOURTH instead.
     // Both may be NULL. `refusal` says why the record, which exists, may not be changed, or returns NULL.
     // `extend` adds operations to the command, unless the edit changes nothing.
     const char *(*refusal)(struct broker *b, const struct meta_path *path);

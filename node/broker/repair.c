@@ -202,7 +202,8 @@ static void task_run(struct task *t, struct planner_cluster *c)
     struct broker *b = t->broker;
     const struct queue *q = t->queue;
     struct moving *m = map_get(&b->repair->moves, t->group);
-    const bool is_plannable = queue_is_replicated(q->pub.target) && queue_plan_of(q).survivor == 0;
+    const bool is_plannable =
+        queue_is_replicated(q->pub.target) && !q->pub.is_changing_engine && queue_plan_of(q).survivor == 0;
     if (m != NULL) {
         if (!queue_is_replicated(q->pub.target)) {
             task_write(t, (struct replica_move){0});

@@ -43,6 +43,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_browse_ops) \
     X(mgmt_upkeep_ops) \
     X(mgmt_member_ops) \
+    X(mgmt_move_queue_ops) \
     X(mgmt_rebalance_ops) \
     X(mgmt_stream_ops) \
     X(mgmt_super_stream_ops) \

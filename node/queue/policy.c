@@ -2,6 +2,7 @@
 // From arguments, a policy and an operator policy to a queue's settings. The two policies are merged first;
 // the result then meets the argument. policy_keys.c has the rule for each key.
 #include "node/queue/policy_keys.h"
+#include "node/queue/queue_engine.h"
 
 static const struct table_value *choose(enum key_rule rule, const struct table_value *first,
                                         const struct table_value *second)
@@ -150,6 +151,11 @@ static void resolve_placement(const struct policy_sources *s, struct queue_setti
     }
     if (locator >= 0) {
         out->leader_locator = locator == 0 ? QUEUE_LOCATOR_CLIENT_LOCAL : QUEUE_LOCATOR_BALANCED;
+    }
+    struct span name;
+    enum queue_engine engine;
+    if (string_of(s, POLICY_ENGINE, &name) && queue_engine_parse(name, &engine)) {
+        out->engine = (uint8_t)engine;
     }
     out->initial_size =
         byte_of(s, s->type == QUEUE_STREAM ? "initial-cluster-size" : "quorum-initial-group-size");

@@ -30,6 +30,17 @@ bool policy_definition_fits(enum queue_type type, struct span definition);
 // Appends the effective definition: the keys of both, merged where both have one. Either may be empty.
 void policy_merge(struct span definition, struct span operator_definition, struct buf *effective);
 
+#define POLICY_ENGINE "consensus-engine"
+// The engine that a definition or an argument table names under `key`, or QUEUE_ENGINE_DEFAULT.
+enum queue_engine policy_engine_in(struct span table, const char *key);
+// After policy_check_arguments: checks that the engine, if one is named, exists and fits the queue. If not,
+// returns false and appends the reason to `why`. An exclusive queue is not durable.
+MUST_USE bool policy_check_engine_argument(enum queue_type type, bool is_durable, struct span arguments,
+                                           struct buf *why);
+// After policy_check_definition: checks that a policy which names an engine applies to at least one of
+// `types`, where bit i stands for the queue type i. If not, returns false and appends the reason to `why`.
+MUST_USE bool policy_check_engine_reach(unsigned types, struct span definition, struct buf *why);
+
 // What decides the behaviour of one queue. The definitions are empty if no policy matches.
 struct policy_sources {
     enum queue_type type;

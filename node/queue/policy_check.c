@@ -2,6 +2,7 @@
 // Checks of queue arguments and policy definitions. The texts are RabbitMQ's, including the Erlang terms in
 // them, because people search for those.
 #include "node/queue/policy_keys.h"
+#include "node/queue/queue_engine.h"
 
 #define TEXT(s) (int)((s).len < 255 ? (s).len : 255), (s).len ? (const char *)(s).ptr : ""
 
@@ -116,7 +117,10 @@ const char *policy_argument_of_third_level(struct span arguments)
 static bool is_valid_in_policy(const struct policy_key *k, const struct table_value *v)
 {
     int64_t n;
+    enum queue_engine engine;
     switch (k->kind) {
+    case KEY_ENGINE:
+        return v->type == TABLE_STRING && queue_engine_parse(v->bytes, &engine);
     case KEY_INTEGER:
         return table_value_integer(v, &n) && n >= k->min && n <= k->max;
     case KEY_NAME:
@@ -198,12 +202,16 @@ bool policy_check_definition(struct span definition, bool is_operator, struct bu
 
 bool policy_definition_fits(enum queue_type type, struct span definition)
 {
+    const enum queue_engine engine = policy_engine_in(definition, POLICY_ENGINE);
+    if (engine != QUEUE_ENGINE_DEFAULT && !queue_engine_fits(type, engine)) {
+        return false;
+    }
     struct table_reader reader = table_reader_of(definition);
     struct span key;
     struct table_value v;
     while (table_next(&reader, &key, &v)) {
         const struct policy_key *k = policy_key_find(key);
-        if (k && (k->excludes & (1 << type))) {
+        if (k && (k->excludes & (1 << type)) && !(k->fits_with_raft && engine == QUEUE_ENGINE_RAFT)) {
             return false;
         }
     }

@@ -85,9 +85,12 @@ const struct policy_key policy_keys[] = {
     {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX,
      .types = CLASSIC | QUORUM, .excludes = STREAM, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
+    // Warren's own. policy_engine.c checks the argument, and whether the engine fits the type.
+    {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE,
+     .types = CLASSIC | QUORUM | STREAM, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND},
     // The last two are no arguments of any queue type.
-    {"x-target-group-size", "qq target count value", 1, INT64_MAX, .types = QUORUM,
-     .excludes = CLASSIC | STREAM, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
+    {"x-target-group-size", "qq target count value", 1, INT64_MAX, .types = QUORUM, .policy_types = CLASSIC,
+     .excludes = CLASSIC | STREAM, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
     {"x-alternate-exchange", "alternate exchange name", .kind = KEY_NAME, .is_policy_only = true},
     {0},
 };
@@ -96,17 +99,18 @@ static const char *const classic_arguments[] = {
     "x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-max-length",
     "x-max-length-bytes", "x-max-priority", "x-overflow", "x-queue-mode", "x-queue-version",
     "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator",
-    "x-delayed-delivery", "x-deduplication-window", "x-deduplication-max-ids", NULL};
+    "x-delayed-delivery", "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine", NULL};
 static const char *const quorum_arguments[] = {
     "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy", "x-expires",
     "x-max-length", "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
     "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-delivery-limit",
     "x-message-ttl", "x-queue-leader-locator", "x-consumer-disconnected-timeout", "x-consumer-timeout",
     "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-delayed-delivery",
-    "x-deduplication-window", "x-deduplication-max-ids", NULL};
+    "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine", NULL};
 static const char *const stream_arguments[] = {
     "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", "x-stream-sync", NULL};
+    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", "x-stream-sync",
+    "x-consensus-engine", NULL};
 // clang-format on
 
 const char *const *policy_arguments_of(enum queue_type type)

@@ -9,6 +9,7 @@ enum key_kind {
     KEY_CHOICE,   // One of `choices`.
     KEY_AGE,      // A number and a unit, such as "7D".
     KEY_FLAG,
+    KEY_ENGINE,  // The name of a consensus engine.
 };
 
 // Which of two values counts. The first is the argument or the policy, the second the policy or the operator
@@ -39,6 +40,7 @@ struct policy_key {
     uint8_t policy_types;                // Further types that act on it, but only as a policy key.
     uint8_t policy_wins;                 // The types where the policy wins, whatever `with_policy` says.
     uint8_t excludes;                    // A policy with this key does not apply to these types.
+    bool fits_with_raft;                 // It excludes no type if the same policy chooses the engine raft.
     bool is_policy_only;                 // There is no such argument.
     bool is_unchecked_argument;          // As in RabbitMQ, any value is accepted as an argument.
     bool is_of_third_level;              // As an argument it needs CLUSTER_LEVEL_THIRD.

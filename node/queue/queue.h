@@ -311,6 +311,8 @@ struct queue_replica_spec {
 };
 MUST_USE enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_spec *spec);
 void queue_replica_settings(struct queue_service *q, uint64_t group, const struct queue_settings *settings);
+// The queue's record may name another engine now. The replica changes to it once it leads alone.
+void queue_replica_engine(struct queue_service *q, const struct queue_target *t);
 void queue_replica_remove(struct queue_service *q, uint64_t group, bool is_deleted);
 // The queue's record names no replica of this node any more: it ends and its data goes. Sessions go on at the others.
 void queue_replica_leave(struct queue_service *q, uint64_t group);

@@ -34,6 +34,13 @@ bool queue_engine_parse(struct span name, enum queue_engine *out)
     return false;
 }
 
+bool queue_engine_fits(enum queue_type type, enum queue_engine engine)
+{
+    const struct queue_traits *traits = queue_type_traits(type);
+    return engine != QUEUE_ENGINE_DEFAULT &&
+           (engine == traits->default_engine || engine == traits->other_engine);
+}
+
 bool queue_is_replicated(const struct queue_target *t)
 {
     return engines[queue_engine_of(t)].is_replicated;

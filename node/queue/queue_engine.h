@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The consensus engine of one queue, and what follows from it.
+// The consensus engine of one queue, and what follows from it (docs/consensus-engines.md).
 //
 // A queue runs on the default engine of its type unless its record names another. Ask these functions, not
 // the type, whether a queue has replicas. They read only the target, so any thread may call them.
@@ -14,6 +14,8 @@ enum queue_engine queue_engine_of(const struct queue_target *t);
 const char *queue_engine_name(enum queue_engine engine);
 // Returns false if no engine has that name.
 bool queue_engine_parse(struct span name, enum queue_engine *out);
+// Whether a durable queue of this type can run on the engine. False for QUEUE_ENGINE_DEFAULT.
+bool queue_engine_fits(enum queue_type type, enum queue_engine engine);
 
 // False: the queue lives on one node and is unavailable while that node is down.
 bool queue_is_replicated(const struct queue_target *t);

@@ -76,6 +76,7 @@ interface ClusterMap {
 
 interface Queue extends Named, Flow {
     type: string;
+    engine: string;
     state: string;
     durable: boolean;
     auto_delete: boolean;

@@ -133,7 +133,8 @@ bool entry_read_queue(json_t *entry, const char *default_type, struct broker_que
     }
     const bool ok = read_queue_arguments(entry, *type, arguments, why);
     d->arguments = buf_span(arguments);
-    return ok && policy_check_arguments(*type, span_str(vhost), d->name, d->arguments, why);
+    return ok && policy_check_arguments(*type, span_str(vhost), d->name, d->arguments, why) &&
+           policy_check_engine_argument(*type, d->is_durable, d->arguments, why);
 }
 
 bool entry_read_binding(json_t *entry, struct broker_bind *d, struct buf *arguments, struct buf *why)

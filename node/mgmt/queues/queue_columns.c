@@ -37,6 +37,12 @@ static json_t *type(const struct queue_row *row, uint64_t stats)
     return json_string(queue_type_name(row->queue->type));
 }
 
+static json_t *engine(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    return json_string(queue_engine_name(queue_engine_of(row->queue->target)));
+}
+
 static json_t *durable(const struct queue_row *row, uint64_t stats)
 {
     (void)stats;
@@ -220,6 +226,7 @@ static json_t *zero(const struct queue_row *row, uint64_t stats)
     X(name, name, 0) \
     X(vhost, vhost, 0) \
     X(type, type, 0) \
+    X(engine, engine, 0) \
     X(durable, durable, 0) \
     X(auto_delete, auto_delete, 0) \
     X(exclusive, exclusive, 0) \

@@ -104,6 +104,9 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         out->remove.is_moved = reader_u8(r) != 0;
         out->remove.indexes = reader_span(r, (size_t)reader_u32(r) * sizeof(uint64_t));
         return reader_end(r);
+    case QUEUE_COMMAND_REPLICATION:
+        out->replication = reader_u8(r);
+        return out->replication <= QUEUE_REPLICATED ? reader_end(r) : RC_MALFORMED;
     case QUEUE_COMMAND_NODE_DOWN:
         out->node_down.node = reader_u32(r);
         out->node_down.incarnation = reader_u64(r);

@@ -32,7 +32,11 @@ enum queue_command_kind {
     QUEUE_COMMAND_TICK = 15,       // Time has passed. i64: the stamp minus the leader's wall clock.
     QUEUE_COMMAND_FORWARDED = 16,  // Dead letters leave. u32 lost, u32 cycles (both only counted), u32 n, n x u64 index.
     QUEUE_COMMAND_REMOVE = 20,     // An operator deletes or moves messages. u8 is_moved, u32 n, n x u64 index, ascending.
+    QUEUE_COMMAND_REPLICATION = 35,  // CLUSTER_LEVEL_FOURTH. u8 enum queue_replication.
 };
+
+// Whether a queue is replicated from some entry of its log on (remote/queue_engine_switch.c). The values are stored.
+enum queue_replication { QUEUE_AS_FOUNDED = 0, QUEUE_SINGLE = 1, QUEUE_REPLICATED = 2 };
 
 struct queue_session_id {
     uint64_t incarnation;  // Of the node.
@@ -128,6 +132,7 @@ struct queue_command {
             struct span ranges;  // Whole queue_settle_wire, not aligned.
             uint32_t count;
         } settle;
+        uint8_t replication;
         struct queue_settings configure;  // Of CONFIGURE and SETTINGS.
         int64_t clock_offset_ms;
         struct {

@@ -263,6 +263,9 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
     case QUEUE_COMMAND_SETTINGS:
         apply_configure(f, &c->configure);
         return;
+    case QUEUE_COMMAND_REPLICATION:
+        f->replication = c->replication;
+        return;
     case QUEUE_COMMAND_NODE_DOWN:
         queue_node_down_apply(f, c->node_down.node, c->node_down.incarnation, fx);
         return;

@@ -147,6 +147,7 @@ struct queue_fsm {
     bool has_more;                      // Checkout stopped at its bound: wants another command.
     bool has_had_consumer;              // Of an auto-delete queue.
     bool is_abandoned;                  // An auto-delete queue has lost its last consumer. It takes no new one.
+    uint8_t replication;                // enum queue_replication.
     bool may_expire;                    // Not state: false only if no message has a deadline.
     bool is_third_level;                // Not state: the command being applied follows the rules of CLUSTER_LEVEL_THIRD.
     bool is_fourth_level;               // The same for CLUSTER_LEVEL_FOURTH.

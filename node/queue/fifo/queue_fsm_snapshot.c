@@ -15,6 +15,7 @@
 #include <stdlib.h>
 
 enum { TAG_PART = 1, TAG_READY = 2, TAG_READY_WORDS = 3, PART_BYTES = LIMIT_SNAPSHOT_CHUNK_BYTES - 64 };
+enum { TAG_REPLICATION = 12 };  // u8 enum queue_replication. It is left out for QUEUE_AS_FOUNDED.
 enum { REST_VERSION = 1, REST_VERSION_EXTRA = 2, DEAD_LETTERS = QUEUE_PRIORITIES_CLASSIC };
 
 struct queue_snapshot {
@@ -25,6 +26,7 @@ struct queue_snapshot {
     struct buf others;    // queue_ref of every message that is not in a run, for the live set.
     struct buf pinned;    // struct live_range: entries that scans still need, which may be live anyway.
     struct queue_lists lists;
+    uint8_t replication;  // Until its chunk is written.
 };
 
 static void encode_settings(const struct queue_fsm *f, struct buf *to)
@@ -189,6 +191,7 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f)
     buf_deinit(&extra);
     collect_refs(f, &s->others);
     queue_lists_freeze(f, &s->lists);
+    s->replication = f->replication;
     return s;
 }
 
@@ -229,6 +232,12 @@ bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to)
         return write_runs(s, to);
     }
     if (queue_lists_chunk(&s->lists, to)) {
+        return true;
+    }
+    if (s->replication != QUEUE_AS_FOUNDED) {
+        buf_u8(to, TAG_REPLICATION);
+        buf_u8(to, s->replication);
+        s->replication = QUEUE_AS_FOUNDED;
         return true;
     }
     size_t n = s->rest.len - s->rest_at;
@@ -335,7 +344,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
 uint64_t queue_fsm_digest(struct queue_fsm *f)
 {
     struct queue_snapshot *s = queue_fsm_freeze(f);
-    uint32_t rest = crc32c(0, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, 0);
+    uint32_t rest = crc32c(f->replication, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, 0);
     struct queue_run run;
     for (size_t at = 0; at < s->runs.len; at += sizeof(run)) {
         memcpy(&run, s->runs.ptr + at, sizeof(run));
@@ -395,6 +404,9 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return queue_lists_restore_scheduled(r->fsm, &in);
     case QUEUE_TAG_IDS:
         return queue_lists_restore_ids(r->fsm, &in);
+    case TAG_REPLICATION:
+        r->fsm->replication = reader_u8(&in);
+        return r->fsm->replication <= QUEUE_REPLICATED ? reader_end(&in) : RC_MALFORMED;
     case TAG_PART:
         buf_span_bytes(&r->rest, reader_span(&in, reader_left(&in)));
         return RC_OK;

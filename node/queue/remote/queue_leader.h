@@ -63,3 +63,7 @@ void queue_forward_finish(struct queue_service *q);
 
 // queue_recovery.c
 void queue_recovery_end_sessions(struct queue_replica *r);
+
+// queue_engine_switch.c: changes of engine.
+bool queue_replica_is_single(const struct queue_replica *r);  // As of the last entry that was applied.
+uint64_t queue_engine_turn(struct queue_replica *r, uint64_t now);

@@ -284,7 +284,7 @@ struct queue_leading {
     int64_t clock_base_ms;          // The queue's time minus this node's monotonic clock.
     uint64_t nodes_at;              // When to look at the nodes again; 0 now.
     uint64_t continue_index;        // A CONTINUE is on its way.
-    uint64_t configure_index;
+    uint64_t configure_index;       // New settings are, or a QUEUE_COMMAND_REPLICATION.
     uint64_t synced_index;          // Of the last enqueue that was not proposed lazily.
     uint64_t down_index;            // A NODE_DOWN is.
     uint32_t timer_place;           // In service->timers, plus 1; 0: it has no timer.
@@ -306,7 +306,9 @@ struct queue_replica {
     uint64_t applied;
     uint32_t plain_version;           // settings.metadata_version of a plain state.
     bool is_leader;                   // By the last role call; maybe not ready.
-    bool is_single : 1;               // The queue is not replicated.
+    bool is_founded_single : 1;       // The queue was not replicated when it was declared.
+    bool wants_single : 1;            // Its record says that it is not replicated now.
+    bool is_switching : 1;            // A QUEUE_COMMAND_REPLICATION is on its way.
     bool is_volatile : 1;             // As in struct queue_replica_spec.
     bool is_plain_classic : 1;        // The plain state has the settings of a classic queue without arguments.
     bool is_plain_used : 1;           // The plain state is that of a queue that has had a session.

@@ -9,7 +9,7 @@
 // it is made when a command comes, and given back when it is plain again.
 #include "node/base/log.h"
 #include "node/base/slab.h"
-#include "node/queue/remote/queue_parts.h"
+#include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
 
 enum { PREFETCH_AHEAD = 4 };  // Entries.
@@ -79,7 +79,7 @@ struct queue_fsm *queue_replica_machine(struct queue_replica *r)
 static bool is_plain(const struct queue_fsm *f)
 {
     const struct queue_settings *s = &f->settings, *first = &plain_states[s->is_classic].settings;
-    if (f->busy || f->has_had_consumer || f->is_abandoned || s->metadata_version > UINT32_MAX) {
+    if (f->busy || f->replication != QUEUE_AS_FOUNDED || f->has_had_consumer || f->is_abandoned || s->metadata_version > UINT32_MAX) {
         return false;  // The replica keeps the version as 32 bits.
     }
     return !f->extra && !queue_settings_have_newer_feature(s) && f->ready_count == 0 && f->unacked_count == 0 && !f->big &&
@@ -187,7 +187,7 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
             }
         }
         // The solo engine writes one no-op at each start of the node.
-        if (e->kind == RECORD_NOOP && r->is_single && r->fsm) {
+        if (e->kind == RECORD_NOOP && r->fsm && queue_replica_is_single(r)) {
             queue_fsm_restart(r->fsm);
         }
         // The first entry of its own term: everything committed before is in the state now.
@@ -330,14 +330,19 @@ enum rc queue_replica_add(struct queue_service *q, const struct queue_replica_sp
     r->service = q;
     r->owner = spec->owner;
     r->group = spec->target.group;
-    r->is_single = !queue_is_replicated(&spec->target);
-    r->is_volatile = r->is_single && spec->is_volatile;
+    const struct queue_traits *traits = queue_type_traits(spec->target.type);
+    const bool may_be_single = !queue_type_is_replicated(spec->target.type);
+    r->is_founded_single = may_be_single && spec->target.members_count == 1;
+    r->wants_single = !queue_is_replicated(&spec->target);
+    r->is_volatile = r->wants_single && spec->is_volatile;
     want(r, &spec->settings);
     map_put(&q->replicas, r->group, r);
     q->metrics.replicas++;
     struct group_spec group = {
         .group = r->group,
-        .engine = queue_engine_name(queue_engine_of(&spec->target)),
+        // The log decides, because the record may be older than it after a crash. The leader then follows the record.
+        .engine = queue_engine_name(may_be_single ? traits->other_engine : traits->default_engine),
+        .engine_if_alone = queue_engine_name(traits->default_engine),
         .replica_id = spec->replica_id,
         .recovered = spec->recovered,
         .fsm = queue_replica_fsm_ops(),

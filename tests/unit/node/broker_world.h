@@ -185,6 +185,26 @@ void host_watch(struct host *h, struct host_watcher *w)
     (void)h;
     list_init(&w->link);
 }
+// No queue changes its engine in this world.
+bool group_can_replicate(const struct group *g)
+{
+    (void)g;
+    return false;
+}
+void queue_replica_engine(struct queue_service *q, const struct queue_target *t)
+{
+    (void)q, (void)t;
+}
+bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_info *info, struct consensus_status *status)
+{
+    (void)q, (void)group, (void)info, (void)status;
+    return false;
+}
+const struct member *config_find_node(const struct config *c, uint32_t node_id)
+{
+    (void)c, (void)node_id;
+    return NULL;
+}
 void group_status(const struct group *g, struct consensus_status *out)
 {
     (void)g;

@@ -122,6 +122,14 @@ void host_group_remove(struct group *g, bool is_deleted)
 {
     g->exists = false;
 }
+bool group_can_replicate(const struct group *g)
+{
+    return true;
+}
+enum rc group_change_engine(struct group *g, const char *engine)
+{
+    return RC_UNSUPPORTED;
+}
 void group_status(const struct group *g, struct consensus_status *out)
 {
     *out = (struct consensus_status){

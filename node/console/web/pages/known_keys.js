@@ -1,6 +1,7 @@
 // The keys that forms suggest, with the types of their values. The server decides what is valid.
 
 const SHARED = {
+    "consensus-engine": "string",
     "dead-letter-exchange": "string",
     "dead-letter-routing-key": "string",
     "dead-letter-strategy": "string",

@@ -76,6 +76,7 @@ function Settings({ queue }) {
             <Facts
                 of={{
                     "Features": <Badges words={features} />,
+                    "Engine": queue.engine,
                     "Arguments": pairs(queue.arguments),
                     "Policy": queue.policy || "none",
                     "Operator policy": queue.operator_policy,

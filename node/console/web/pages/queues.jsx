@@ -9,7 +9,7 @@ import { PagedTable } from "../ui/table.jsx";
 import { QUEUE_ARGUMENTS } from "./known_keys.js";
 
 const FIELDS =
-    "name,vhost,type,state,leader,members,online,replicas_behind,consumers,messages_ready," +
+    "name,vhost,type,engine,state,leader,members,online,replicas_behind,consumers,messages_ready," +
     "messages_unacknowledged,message_stats";
 
 /** @param {{queue: Queue}} props */
@@ -79,6 +79,7 @@ export function QueuesPage() {
         { label: "Name", sort: "name", cell: (q) => <a href={href("queues", q.vhost, q.name)}>{q.name}</a> },
         { label: "Vhost", sort: "vhost", isHidden: vhost !== "" || vhosts.length < 2, cell: (q) => q.vhost },
         { label: "Type", sort: "type", cell: (q) => <Badge>{q.type}</Badge> },
+        { label: "Engine", sort: "engine", cell: (q) => q.engine },
         { label: "State", sort: "state", cell: (q) => <State state={q.state} /> },
         { label: "Replicas", sort: "leader", cell: (q) => <ReplicaBadges queue={q} /> },
         { label: "Ready", sort: "messages_ready", isNumber: true, cell: (q) => count(q.messages_ready) },

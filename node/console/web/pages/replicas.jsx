@@ -57,14 +57,15 @@ function ReplicaTable({ replicas, isStream }) {
 }
 
 /** @param {{queue: Queue}} props */
-export function Replicas({ queue: { vhost, name, type, members } }) {
+export function Replicas({ queue: { vhost, name, type, engine, members } }) {
     const isStream = type === "stream";
+    const kind = isStream ? "stream" : "quorum";
     /** @type {import("../poll.js").Polled<Table[]>} */
-    const status = usePoll(type === "classic" ? null : path`queues/${type}/${vhost}/${name}/status`);
+    const status = usePoll(engine === "solo" ? null : path`queues/${kind}/${vhost}/${name}/status`);
     return (
         <Card title="Replicas">
-            {type === "classic" ? (
-                <p className="empty">A classic queue is not replicated. This one is on {members[0]}.</p>
+            {engine === "solo" ? (
+                <p className="empty">This queue is not replicated. It is on {members[0]}.</p>
             ) : (
                 <Loaded from={status}>
                     {(rows) => (
