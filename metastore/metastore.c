@@ -12,6 +12,7 @@
 // proven by a fence first (law 3, CR-05). A change is told to all workers before any request is answered
 // whose index covers it.
 #include "metastore/metastore_internal.h"
+#include "node/base/turn.h"
 
 #define COMMIT_NS (50ull * MS)  // Decision 12.
 #define PROOF_RETRY_NS (200ull * MS)
@@ -58,10 +59,20 @@ static bool tell_changes(const struct worker *w, struct delivery *d, uint32_t *b
                 s->change(s->ctx, &change);
             }
         }
-        (*budget)--;
+        *budget = turn_has_time() ? *budget - 1 : 0;
     }
     d->at = changes->len - reader_left(&r);
     return d->at == changes->len;
+}
+
+static bool is_any_busy(const struct worker *w)
+{
+    for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
+        if (s->is_busy && s->is_busy(s->ctx)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static void delivery_done(struct worker *w, struct delivery *d)
@@ -106,7 +117,10 @@ static void deliver_more(void *arg)
                 s->reset(s->ctx);
             }
         }
-        if (w->subscribers_count > 0 && !tell_changes(w, d, &budget)) {
+        const char *before = turn_doing("metadata changes");
+        const bool is_told = w->subscribers_count == 0 || (tell_changes(w, d, &budget) && !is_any_busy(w));
+        turn_doing(before);
+        if (!is_told) {
             m->config.post(m->config.post_ctx, worker, deliver_more, d);
             return;
         }

@@ -131,6 +131,9 @@ struct meta_subscriber {
     // Everything of one batch of commands has been told; projections are consistent as of index.
     void (*batch_end)(void *ctx, uint64_t index);
     void *ctx;
+    // Asked after the changes of a batch, and again in each turn while it says that it is still applying them.
+    // Results and later changes wait meanwhile. May be NULL.
+    bool (*is_busy)(void *ctx);
 };
 
 struct metastore_config {

@@ -11,9 +11,10 @@ struct routing {
     const struct span *keys;
     uint32_t keys_count;
     struct span headers, properties;
-    bool is_cacheable;       // A type clears this if its choice depends on more than the keys.
-    bool has_matched;        // The exchange that is being looked at had a binding that fits.
-    struct exchange **todo;  // Exchanges still to be looked at.
+    struct buf sorted_headers;  // Made by the first headers exchange that meets a large table.
+    bool is_cacheable;          // A type clears this if its choice depends on more than the keys.
+    bool has_matched;           // The exchange that is being looked at had a binding that fits.
+    struct exchange **todo;     // Exchanges still to be looked at.
     uint32_t todo_count, todo_cap;
     struct exchange *inline_todo[16];
 };

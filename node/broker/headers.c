@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Headers exchanges (data-plane §2.2): binding arguments against the message's header table.
 #include "node/broker/exchange_type.h"
+#include <stdlib.h>
+
+enum { SEARCHED_BYTES_MAX = 512 };  // A larger header table is sorted once, not searched for each binding.
 
 enum match_kind { MATCH_ALL, MATCH_ANY, MATCH_ALL_X, MATCH_ANY_X };
 
@@ -51,7 +54,54 @@ static bool headers_check(struct span key, struct span arguments, const enum que
     return false;
 }
 
-static bool headers_match(struct span arguments, struct span headers)
+struct header {
+    struct span key;
+    struct table_value value;
+};
+
+// Equal keys stay in the order of the table, because the first one counts.
+static int compare_headers(const void *a, const void *b)
+{
+    const struct header *x = a, *y = b;
+    const int order = span_compare(x->key, y->key);
+    return order != 0 ? order : (x->key.ptr > y->key.ptr) - (x->key.ptr < y->key.ptr);
+}
+
+static void sort_headers(struct span headers, struct buf *sorted)
+{
+    struct table_reader r = table_reader_of(headers);
+    for (struct header h; table_next(&r, &h.key, &h.value);) {
+        buf_bytes(sorted, &h, sizeof(h));
+    }
+    if (sorted->len > 0) {
+        qsort(sorted->ptr, sorted->len / sizeof(struct header), sizeof(struct header), compare_headers);
+    }
+}
+
+static bool find_header(const struct routing *r, struct span key, struct table_value *value)
+{
+    if (r->sorted_headers.len == 0) {
+        return table_find_span(r->headers, key, value);
+    }
+    const struct header *all = (const struct header *)(const void *)r->sorted_headers.ptr;
+    const size_t count = r->sorted_headers.len / sizeof(*all);
+    size_t low = 0;
+    for (size_t high = count; low < high;) {
+        const size_t middle = (low + high) / 2;
+        if (span_compare(all[middle].key, key) < 0) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    if (low == count || !span_equal(all[low].key, key)) {
+        return false;
+    }
+    *value = all[low].value;
+    return true;
+}
+
+static bool headers_match(struct span arguments, const struct routing *message)
 {
     enum match_kind kind;
     struct table_value value, header;
@@ -66,7 +116,7 @@ static bool headers_match(struct span arguments, struct span headers)
         if (span_equal(key, span_str("x-match")) || (!sees_x && span_starts_with(key, "x-"))) {
             continue;
         }
-        bool is_there = table_find_span(headers, key, &header);
+        bool is_there = find_header(message, key, &header);
         bool fits = is_there && (value.type == TABLE_VOID || table_value_matches(&value, &header));
         if (fits && is_any) {
             return true;
@@ -81,9 +131,12 @@ static bool headers_match(struct span arguments, struct span headers)
 static void headers_route(struct exchange *x, struct routing *r)
 {
     r->is_cacheable = false;
+    if (r->headers.len > SEARCHED_BYTES_MAX && r->sorted_headers.len == 0) {
+        sort_headers(r->headers, &r->sorted_headers);
+    }
     list_each(item, &x->bindings) {
         const struct binding *b = list_entry(item, struct binding, in_source);
-        if (headers_match(b->arguments, r->headers)) {
+        if (headers_match(b->arguments, r)) {
             routing_follow(r, b);
         }
     }

@@ -69,6 +69,8 @@ struct policies {
     struct map by_name[2];
     struct policy_list ranked[2];       // In the order in which they are tried.
     struct policy_list added, retired;  // Changes that have not been applied yet. It owns the retired ones.
+    struct policy_pass *running, *waiting;  // Changes that are being applied, and those that follow. Or NULL.
+    struct list in_broker;                  // Of broker.policy_changes while a pass runs.
     uint64_t version;                   // Of the policy_version record; 0 without one.
 };
 
@@ -119,6 +121,9 @@ struct broker {
     const struct broker_queue **route;  // Result of the last broker_route.
     uint32_t route_count, route_cap;
     struct matcher matcher;
+    struct list policy_changes;  // struct policies.in_broker
+    uint32_t policy_holds;       // Turns for which later metadata may still wait for them.
+    bool has_policy_task;
     struct rng rng;  // For the random exchange types.
 };
 
@@ -150,6 +155,7 @@ void queue_founding(const struct queue *q, struct queue_target *out);
 void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name, struct span arguments,
                           struct queue_settings *out);
 void queue_settings_changed(struct broker *b, struct queue *q);  // A policy has changed its effective settings.
+bool queue_needs_settings_here(const struct broker *b, const struct queue *q);  // This worker acts on them.
 void queue_settings_of(const struct queue *q, struct queue_settings *out);
 
 // membership.c
@@ -187,6 +193,7 @@ void parameter_told(struct broker *b, struct span name, const struct meta_change
 void parameters_deinit(struct broker *b);
 
 // policies.c
+bool policies_hold_back(void *broker);  // For meta_subscriber.is_busy.
 void policies_init(struct broker_vhost *v);
 void policies_deinit(struct broker_vhost *v);
 void policy_told(struct broker_vhost *v, struct span name, bool is_operator, const struct meta_change *c);

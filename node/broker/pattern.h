@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The regular expressions of permissions and policies: PCRE2, matched anywhere in a name.
+// The regular expressions of permissions, policies and requests: PCRE2, matched anywhere in a name.
+//
+// The work of a match is counted in steps, over all its starting positions. The count depends only on the
+// pattern and the name, so all nodes agree on what matches.
 #pragma once
 #define PCRE2_CODE_UNIT_WIDTH 8
 #include "node/base/buf.h"
@@ -8,6 +11,8 @@
 struct pattern {
     char *text;        // Owned.
     pcre2_code *code;  // Compiled at the first match, because most workers never need most patterns.
+    uint32_t options;  // Of pcre2_compile.
+    bool is_counted;   // False if the pattern is too large to be compiled with callouts.
 };
 void pattern_init(struct pattern *p, const char *text);
 void pattern_deinit(struct pattern *p);
@@ -21,5 +26,15 @@ struct matcher {
 };
 void matcher_init(struct matcher *m);
 void matcher_deinit(struct matcher *m);
-// The work for one match is bounded. A match that reaches the bound counts as no match.
+
+enum {
+    PATTERN_FREE_STEPS = 2000,    // Every match may take these. Ordinary patterns need a few dozen.
+    PATTERN_STEPS_MAX = 100000,   // About a millisecond.
+    PATTERN_HEAP_MAX_KIB = 4096,  // For the backtracking of one match.
+};
+enum pattern_result { PATTERN_NO_MATCH, PATTERN_MATCH, PATTERN_GAVE_UP };
+MUST_USE bool pattern_compile(struct pattern *p);  // False if the text is no regular expression.
+// Steps beyond the free ones are taken from `reserve`, which several matches can share.
+enum pattern_result pattern_match(struct matcher *m, struct pattern *p, struct span name, uint64_t *reserve);
+// A match with a reserve of its own. One that is given up counts as no match.
 bool pattern_matches(struct matcher *m, struct pattern *p, struct span name);

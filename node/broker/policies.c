@@ -5,7 +5,14 @@
 // changes a policy also rewrites the vhost's policy_version record, last. That record's version is the same
 // on every node and rises even when a policy is deleted, so it orders the settings in the logs of the queues.
 // When it is told, the queues that match an old or a new version of a changed policy get their new settings.
+// That pass runs in slices. Later metadata and the command's result wait for it, but only for about a second,
+// so that a costly pattern cannot hold up declarations.
 #include "node/broker/policies.h"
+#include "node/base/escape.h"
+#include "node/base/log.h"
+#include "node/base/map_cursor.h"
+#include "node/base/slice.h"
+#include "node/base/turn.h"
 #include "node/broker/record.h"
 #include "node/queue/policy.h"
 #include <stdlib.h>
@@ -13,12 +20,31 @@
 // What a policy can apply to, as bits: one for each queue type, and one for exchanges.
 enum { EXCHANGES = 1 << QUEUE_TYPES, ALL_QUEUES = EXCHANGES - 1 };
 
+enum {
+    LOOKUP_RESERVE_STEPS = 5 * PATTERN_STEPS_MAX,  // Shared by the policies that are tried for one name.
+    HOLD_TURNS_MAX = 1000 / TURN_SLICE_MS,
+};
+
+// Changed policies, and how far they have been applied to the exchanges and then the queues of their vhost.
+struct policy_pass {
+    struct policy_list added, retired;  // It owns the retired ones, into which exchanges may still point.
+    bool is_for_queues;
+    struct map_cursor exchanges, queues;
+};
+
+// One name on its way through a list of policies.
+struct lookup {
+    uint32_t at;
+    uint64_t spent;  // Of the reserve.
+};
+
 struct policy {
     struct broker_policy pub;  // Points into `name`, `record` and `pattern`.
     char *name;
     Warren__PolicyRecord *record;
     struct pattern pattern;
     uint32_t targets;
+    bool has_warned;
     uint64_t told;  // The generation of the projection that last told of it.
 };
 
@@ -97,14 +123,27 @@ static uint32_t rank_of(const struct policy_list *ranking, const struct broker_p
     return low;
 }
 
-// The first of the list from `*at` on that matches, or NULL. `target` is one bit of a policy's `targets`.
+// The next of the list that matches, or NULL. `target` is one bit of a policy's `targets`.
 static const struct broker_policy *next_match(struct broker_vhost *v, const struct policy_list *list,
-                                              uint32_t *at, uint32_t target, struct span name)
+                                              struct lookup *l, uint32_t target, struct span name)
 {
-    while (*at < list->count) {
-        struct policy *p = list->items[(*at)++];
-        if ((p->targets & target) && pattern_matches(&v->broker->matcher, &p->pattern, name)) {
+    while (l->at < list->count) {
+        struct policy *p = list->items[l->at++];
+        uint64_t reserve = LOOKUP_RESERVE_STEPS - l->spent;
+        const enum pattern_result result =
+            p->targets & target ? pattern_match(&v->broker->matcher, &p->pattern, name, &reserve)
+                                : PATTERN_NO_MATCH;
+        l->spent = LOOKUP_RESERVE_STEPS - reserve;
+        if (result == PATTERN_MATCH) {
             return &p->pub;
+        }
+        if (result == PATTERN_GAVE_UP && !p->has_warned) {
+            p->has_warned = true;
+            log_warning(
+                "policy '%s' in vhost '%s' does not apply to '%s' and perhaps other names, because its "
+                "pattern takes too long to match; simplify it",
+                escape_name(span_str(p->name)).text, escape_name(span_str(v->name)).text,
+                escape_name(name).text);
         }
     }
     return NULL;
@@ -113,8 +152,7 @@ static const struct broker_policy *next_match(struct broker_vhost *v, const stru
 static const struct broker_policy *first_match(struct broker_vhost *v, const struct policy_list *list,
                                                uint32_t target, struct span name)
 {
-    uint32_t at = 0;
-    return next_match(v, list, &at, target, name);
+    return next_match(v, list, &(struct lookup){0}, target, name);
 }
 
 // ---- lookups ----
@@ -148,7 +186,7 @@ void broker_policy_each_matching(struct broker_vhost *v, const struct broker_que
                                  const struct broker_exchange *x, broker_policy_fn *each, void *ctx)
 {
     const uint32_t target = q ? 1u << q->type : EXCHANGES;
-    uint32_t at = 0;
+    struct lookup at = {0};
     for (const struct broker_policy *p;
          (p = next_match(v, &v->policies.ranked[false], &at, target, q ? q->name : x->name));) {
         each(ctx, p);
@@ -233,54 +271,144 @@ static void retire_untold(struct broker_vhost *v)
     }
 }
 
+// A policy that draws on the reserve can change the result for those behind it, even if it does not match.
 static bool is_touched(struct broker_vhost *v, uint32_t target, struct span name)
 {
-    return first_match(v, &v->policies.added, target, name) ||
-           first_match(v, &v->policies.retired, target, name);
+    struct lookup added = {0}, retired = {0};
+    return next_match(v, &v->policies.running->added, &added, target, name) || added.spent > 0 ||
+           next_match(v, &v->policies.running->retired, &retired, target, name) || retired.spent > 0;
 }
 
-static void forget_changes(struct policies *all)
+static void pass_free(struct policy_pass *pass)
 {
-    for (uint32_t i = 0; i < all->retired.count; i++) {
-        policy_free(all->retired.items[i]);
+    if (pass) {
+        for (uint32_t i = 0; i < pass->retired.count; i++) {
+            policy_free(pass->retired.items[i]);
+        }
+        map_cursor_close(&pass->exchanges);
+        map_cursor_close(&pass->queues);
+        free(pass->retired.items);
+        free(pass->added.items);
+        free(pass);
     }
-    free(all->retired.items);
-    free(all->added.items);
-    all->retired = all->added = (struct policy_list){0};
+}
+
+static void list_move(struct policy_list *to, struct policy_list *from)
+{
+    for (uint32_t i = 0; i < from->count; i++) {
+        list_insert(to, to->count, from->items[i]);
+    }
+    free(from->items);
+    *from = (struct policy_list){0};
+}
+
+// All changes that arrive while a pass runs share the next one.
+static void queue_up_changes(struct policies *all)
+{
+    if (!all->waiting) {
+        all->waiting = mem_zalloc(sizeof(*all->waiting));
+    }
+    list_move(&all->waiting->added, &all->added);
+    list_move(&all->waiting->retired, &all->retired);
+}
+
+static void start_waiting_pass(struct broker_vhost *v)
+{
+    struct policy_pass *pass = v->policies.running = v->policies.waiting;
+    v->policies.waiting = NULL;
+    if (pass) {
+        map_cursor_open(&pass->exchanges, &v->exchanges);
+        if (pass->is_for_queues) {
+            map_cursor_open(&pass->queues, &v->queues);
+        }
+        list_add_tail(&v->broker->policy_changes, &v->policies.in_broker);
+    }
+}
+
+// Returns false if the pass has no object left.
+static bool apply_to_next(struct broker_vhost *v, struct policy_pass *pass)
+{
+    struct exchange *x = map_cursor_next(&pass->exchanges);
+    if (x && is_touched(v, EXCHANGES, x->pub.name)) {
+        exchange_find_alternate(x);
+        v->broker->version++;
+    }
+    struct queue *q = x ? NULL : map_cursor_next(&pass->queues);
+    if (q && queue_needs_settings_here(v->broker, q) && is_touched(v, 1u << q->pub.type, q->pub.name)) {
+        queue_settings_changed(v->broker, q);
+    }
+    return x || q;
+}
+
+// Vhosts take turns, so that a costly pattern in one does not delay the policies of another.
+static bool apply_step(void *broker)
+{
+    struct broker *b = broker;
+    struct list *first = list_pop(&b->policy_changes);
+    if (first) {
+        struct broker_vhost *v = list_entry(first, struct broker_vhost, policies.in_broker);
+        if (apply_to_next(v, v->policies.running)) {
+            list_add_tail(&b->policy_changes, first);
+        } else {
+            pass_free(v->policies.running);
+            start_waiting_pass(v);
+        }
+    }
+    return !list_is_empty(&b->policy_changes);
+}
+
+static void on_applied(void *broker)
+{
+    ((struct broker *)broker)->has_policy_task = false;
+}
+
+bool policies_hold_back(void *broker)
+{
+    struct broker *b = broker;
+    if (list_is_empty(&b->policy_changes) || b->policy_holds == 0) {
+        return false;
+    }
+    b->policy_holds--;
+    return true;
 }
 
 void policy_version_told(struct broker_vhost *v, const struct meta_change *c)
 {
-    if (v->broker->is_resetting) {
+    struct broker *b = v->broker;
+    if (b->is_resetting) {
         retire_untold(v);
     }
+    queue_up_changes(&v->policies);
     // The record goes only with its vhost, whose queues need no new settings.
-    const bool is_news = !c->is_deleted && c->version != v->policies.version;
+    v->policies.waiting->is_for_queues |= !c->is_deleted && c->version != v->policies.version;
     v->policies.version = c->is_deleted ? v->policies.version : c->version;
-    uint32_t pos = 0;
-    for (struct queue *q; is_news && (q = map_next(&v->queues, &pos, NULL, NULL));) {
-        if (is_touched(v, 1u << q->pub.type, q->pub.name)) {
-            queue_settings_changed(v->broker, q);
-        }
+    if (!v->policies.running) {
+        start_waiting_pass(v);
     }
-    pos = 0;
-    for (struct exchange *x; (x = map_next(&v->exchanges, &pos, NULL, NULL));) {
-        if (is_touched(v, EXCHANGES, x->pub.name)) {
-            exchange_find_alternate(x);
-        }
+    b->policy_holds = HOLD_TURNS_MAX;
+    bool has_more = apply_step(b);
+    while (has_more && turn_has_time()) {
+        has_more = apply_step(b);
     }
-    forget_changes(&v->policies);
+    if (has_more && !b->has_policy_task) {
+        b->has_policy_task = true;
+        slice_start("applying policies", apply_step, on_applied, b);
+    }
 }
 
 void policies_init(struct broker_vhost *v)
 {
+    list_init(&v->policies.in_broker);
     map_init_bytes(&v->policies.by_name[false]);
     map_init_bytes(&v->policies.by_name[true]);
 }
 
 void policies_deinit(struct broker_vhost *v)
 {
-    forget_changes(&v->policies);
+    queue_up_changes(&v->policies);
+    pass_free(v->policies.running);
+    pass_free(v->policies.waiting);
+    list_remove(&v->policies.in_broker);
     for (int kind = 0; kind < 2; kind++) {
         for (uint32_t i = 0; i < v->policies.ranked[kind].count; i++) {
             policy_free(v->policies.ranked[kind].items[i]);

@@ -170,6 +170,8 @@ struct broker *broker_create(const struct broker_config *config)
     map_init_u64(&b->moved_by_node);
     map_init_u64(&b->coming_by_node);
     matcher_init(&b->matcher);
+    list_init(&b->policy_changes);
+    b->subscriber.is_busy = policies_hold_back;
     rng_seed(&b->rng, (uint64_t)config->node_id << 32 | config->worker);
     membership_init(b);
     return b;

@@ -188,6 +188,11 @@ static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
     queue_driver_changed(b->config.queues, &record);
 }
 
+bool queue_needs_settings_here(const struct broker *b, const struct queue *q)
+{
+    return queue_type_traits(q->pub.type)->has_driver || b->config.worker == 0 || is_owned_here(b, q);
+}
+
 void queue_settings_changed(struct broker *b, struct queue *q)
 {
     if (own_replica(b, q->pub.target) != 0 && is_owned_here(b, q)) {

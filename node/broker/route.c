@@ -134,6 +134,7 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
         delaying = route_delaying(&w, buf_span(&put_off));
         buf_deinit(&put_off);
     }
+    buf_deinit(&w.sorted_headers);
     if (w.todo != w.inline_todo) {
         free(w.todo);
     }

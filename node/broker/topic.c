@@ -2,8 +2,8 @@
 // Topic exchanges: a trie over the words of binding keys (data-plane §2.1).
 //
 // Keys are split at '.'; an empty key has zero words; '*' matches one word, '#' any number. Matching walks the trie
-// with the words left. A binding may be reached on several ways ('#'), so the caller must take repeats; the number of
-// ways is bounded because at most two '#' are accepted in a binding key.
+// with the words left. A '#' can be reached in many ways, so it remembers which rests of the key it has tried. No node
+// is then visited twice with the same rest, and the bindings of a node are followed once for all keys of a message.
 #include "node/broker/exchange_type.h"
 #include "node/broker/op.h"
 #include "node/base/mem.h"
@@ -12,6 +12,10 @@
 struct topic_node {
     struct map words;  // word -> struct topic_node, '*' and '#' among them
     struct binding_set ends;
+    uint64_t followed_in;  // The number of the route that last followed `ends`.
+    uint64_t tried_in;     // For a '#': the route, and its key, in which it was last entered.
+    uint32_t tried_key;
+    uint32_t tried_sizes;  // It has tried all rests of that key whose rest_size is below this.
 };
 
 static struct topic_node *topic_create(void)
@@ -95,38 +99,52 @@ static void topic_remove(struct exchange *x, struct binding *b)
     }
 }
 
-static void match_from(const struct topic_node *t, struct span rest, bool is_done, struct routing *m)
+static uint32_t rest_size(struct span rest, bool is_done)
 {
+    return is_done ? 0 : (uint32_t)rest.len + 1;
+}
+
+static void match_from(struct topic_node *t, struct span rest, bool is_done, uint32_t key, struct routing *m)
+{
+    const uint64_t route = m->broker->route_number;
     struct topic_node *hash = map_get_bytes(&t->words, span_str("#"));
     if (hash) {
+        const uint32_t tried = hash->tried_in == route && hash->tried_key == key ? hash->tried_sizes : 0;
+        const uint32_t size = rest_size(rest, is_done);
+        hash->tried_in = route;
+        hash->tried_key = key;
+        hash->tried_sizes = size < tried ? tried : size + 1;
         // '#' takes none, one, ... all of the words left.
         struct span left = rest, word;
-        bool left_done = is_done;
-        do {
-            match_from(hash, left, left_done, m);
-        } while (next_word(&left, &left_done, &word));
+        for (bool left_done = is_done, has_more = true; has_more && rest_size(left, left_done) >= tried;) {
+            match_from(hash, left, left_done, key, m);
+            has_more = next_word(&left, &left_done, &word);
+        }
     }
     struct span word;
     if (!next_word(&rest, &is_done, &word)) {
-        binding_set_follow(&t->ends, m);
+        if (t->followed_in != route) {
+            t->followed_in = route;
+            binding_set_follow(&t->ends, m);
+        }
         return;
     }
     struct topic_node *same = map_get_bytes(&t->words, word);
     // A routing key's own "#" or "*" is a word like any other, but never a wildcard's node twice.
     bool is_wild = word.len == 1 && (word.ptr[0] == '#' || word.ptr[0] == '*');
     if (same && !is_wild) {
-        match_from(same, rest, is_done, m);
+        match_from(same, rest, is_done, key, m);
     }
     struct topic_node *star = map_get_bytes(&t->words, span_str("*"));
     if (star) {
-        match_from(star, rest, is_done, m);
+        match_from(star, rest, is_done, key, m);
     }
 }
 
 static void topic_match(struct exchange *x, struct routing *r)
 {
     for (uint32_t i = 0; x->index && i < r->keys_count; i++) {
-        match_from(x->index, r->keys[i], starts_done(r->keys[i]), r);
+        match_from(x->index, r->keys[i], starts_done(r->keys[i]), i, r);
     }
 }
 

@@ -77,11 +77,12 @@ static const char nullable[] =
     "policy operator_policy exclusive_consumer_tag head_message_timestamp ssl_protocol "
     "ssl_key_exchange ssl_cipher ssl_hash peer_cert_subject peer_cert_issuer peer_cert_validity";
 
-static bool is_kept(const struct http_request *r, json_t *object, const char *where)
+// A route's conditions, as an object of columns and the values that they must have.
+static json_t *conditions_of(const struct http_request *r, const char *where)
 {
+    json_t *conditions = json_object();
     while (where && *where != '\0') {
         const size_t len = strcspn(where, " "), column_len = strcspn(where, " =");
-        const char *value = json_string_value(json_field_at(object, span_of(where, column_len)));
         struct span wanted = span_of(where + column_len + 1, len - column_len - (len > column_len));
         if (len == column_len || wanted.ptr[0] == ':') {  // A path parameter.
             const struct span name =
@@ -89,10 +90,21 @@ static bool is_kept(const struct http_request *r, json_t *object, const char *wh
             wanted =
                 span_str(json_string_value(json_object_getn(r->params, (const char *)name.ptr, name.len)));
         }
-        if (!value || !span_equal(span_str(value), wanted)) {
+        json_object_setn_new(conditions, where, column_len, json_span(wanted));
+        where += len + (where[len] == ' ');
+    }
+    return conditions;
+}
+
+static bool is_kept(json_t *object, json_t *conditions)
+{
+    const char *column;
+    json_t *wanted;
+    json_object_foreach(conditions, column, wanted)
+    {
+        if (!json_equal(json_field_at(object, span_str(column)), wanted)) {
             return false;
         }
-        where += len + (where[len] == ' ');
     }
     return true;
 }
@@ -115,7 +127,7 @@ json_t *listing_objects(struct http_request *r, json_t *answer, const char *wher
 {
     listing_note_missing(r, answer);
     json_t *columns = json_object_get(answer, "columns"), *rows = json_object_get(answer, "rows");
-    json_t *objects = json_array();
+    json_t *objects = json_array(), *conditions = conditions_of(r, where);
     for (size_t i = 0; i < json_array_size(rows); i++) {
         json_t *object = json_object(), *row = json_array_get(rows, i);
         for (size_t k = 0; k < json_array_size(columns); k++) {
@@ -125,11 +137,12 @@ json_t *listing_objects(struct http_request *r, json_t *answer, const char *wher
                 json_object_set(object, column, value);
             }
         }
-        if (is_kept(r, object, where)) {
+        if (is_kept(object, conditions)) {
             json_array_append(objects, object);
         }
         json_decref(object);
     }
+    json_decref(conditions);
     return objects;
 }
 
@@ -154,6 +167,9 @@ json_t *listing_operation(struct http_request *r, const char *verb)
     json_t *columns =
         verb == r->route->verb && r->route->columns ? split(r->route->columns) : json_string("*");
     json_object_set_new(operation, "columns", columns);
+    if (verb == r->route->verb && r->route->where) {
+        json_object_set_new(operation, "where", conditions_of(r, r->route->where));
+    }
     return operation;
 }
 

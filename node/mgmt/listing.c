@@ -37,6 +37,13 @@ bool mgmt_rows_wants(const struct mgmt_rows *out, const char *column)
     return position_of(out->columns, column) < json_array_size(out->columns);
 }
 
+bool mgmt_rows_excludes(const struct mgmt_rows *out, const char *column, struct span value)
+{
+    json_t *wanted = json_object_get(json_object_get(out->request->request, "where"), column);
+    return json_is_string(wanted) &&
+           !span_equal(value, span_of(json_string_value(wanted), json_string_length(wanted)));
+}
+
 json_t *mgmt_rows_table(const struct mgmt_rows *out, struct span table)
 {
     return request_is_http(out->request) ? json_table_object(table) : json_table(table);
@@ -56,13 +63,18 @@ void mgmt_rows_add(struct mgmt_rows *out, json_t *object)
 // ---- The node that was asked ----
 
 struct listing_run {
-    struct mgmt_rows out;
+    struct mgmt_rows out;  // First, so that the run is also the context of a listing's visitor.
     const struct mgmt_listing *listing;
     struct mgmt_query query;
     size_t shown;                                // The first columns, which the caller asked for.
     size_t name_at, sort_at, user_at, vhost_at;  // Positions in a row; SIZE_MAX if unused.
     json_t *missing;                             // Names of the nodes that did not answer.
     uint32_t waiting;                            // The fan-out, and each node that is asked a second time.
+    bool sees_all;                               // The caller has the monitoring tag.
+    struct sorted_row *kept;                     // The rows that passed the filters.
+    size_t filtered, kept_count;                 // Rows that were looked at, and rows in `kept`.
+    size_t first, end;                           // The page, as positions in `kept`.
+    json_t *page;
 };
 
 static size_t need_column(struct listing_run *l, const char *name)
@@ -121,48 +133,76 @@ static json_t *cut_to(json_t *array, size_t size)
     return json_incref(array);
 }
 
-static void answer_rows(struct listing_run *l, struct sorted_row *kept, size_t count)
+// Any thread. Most rows may not be on the page, so freeing them is part of the work.
+static void make_page(void *ctx)
 {
-    size_t first, end;
-    if (!mgmt_query_range(&l->query, l->out.request, &first, &end)) {
-        return;
-    }
+    struct listing_run *l = ctx;
     if (l->sort_at != SIZE_MAX) {
-        qsort(kept, count, sizeof(*kept), compare_rows);
+        qsort(l->kept, l->kept_count, sizeof(*l->kept), compare_rows);
     }
-    json_t *rows = json_array();
-    for (size_t i = first; i < end; i++) {
-        json_array_append_new(rows, cut_to(kept[l->query.is_reversed ? count - 1 - i : i].row, l->shown));
+    l->page = json_array();
+    for (size_t i = l->first; i < l->end; i++) {
+        json_t *row = l->kept[l->query.is_reversed ? l->kept_count - 1 - i : i].row;
+        json_array_append_new(l->page, cut_to(row, l->shown));
     }
-    json_t *answer = mgmt_query_answer(&l->query, cut_to(l->out.columns, l->shown), rows);
+    json_decref(l->out.rows);
+}
+
+static void run_free(struct listing_run *l)
+{
+    free(l->kept);
+    mgmt_query_deinit(&l->query);
+    json_decref(l->out.columns);
+    json_decref(l->missing);
+    free(l);
+}
+
+static void answer_page(void *ctx)
+{
+    struct listing_run *l = ctx;
+    struct mgmt_request *r = l->out.request;
+    json_t *answer = mgmt_query_answer(&l->query, cut_to(l->out.columns, l->shown), l->page);
     mgmt_note_missing(answer, json_incref(l->missing));
-    mgmt_answer(l->out.request, answer);
+    run_free(l);
+    mgmt_answer(r, answer);
+}
+
+static void on_filtered(void *ctx)
+{
+    struct listing_run *l = ctx;
+    struct mgmt_request *r = l->out.request;
+    struct mgmt *c = r->mgmt;
+    if (!mgmt_query_range(&l->query, r, &l->first, &l->end)) {
+        mgmt_release(c, l->out.rows);
+        run_free(l);
+    } else if (json_is_large(l->out.rows)) {
+        mgmt_offload(c, r->op->name, make_page, answer_page, l);
+    } else {
+        make_page(l);
+        answer_page(l);
+    }
+}
+
+static bool filter_row(void *ctx)
+{
+    struct listing_run *l = ctx;
+    json_t *row = json_array_get(l->out.rows, l->filtered++);
+    if (row && (!l->listing->worker_rows || is_visible(l, row, l->sees_all)) &&
+        mgmt_query_admits(&l->query, text_at(row, l->name_at))) {
+        l->kept[l->kept_count++] =
+            (struct sorted_row){row, mgmt_query_key(&l->query, json_array_get(row, l->sort_at)), l->filtered};
+    }
+    return row != NULL;
 }
 
 static void finish(void *ctx)
 {
     struct listing_run *l = ctx;
-    if (--l->waiting > 0) {
-        return;
+    if (--l->waiting == 0) {
+        l->sees_all = request_has_access(l->out.request, MGMT_MONITORING);
+        l->kept = mem_alloc((json_array_size(l->out.rows) + 1) * sizeof(*l->kept));
+        slice_start(l->out.request->op->name, filter_row, on_filtered, l);
     }
-    const bool sees_all = request_has_access(l->out.request, MGMT_MONITORING);
-    struct sorted_row *kept = mem_alloc((json_array_size(l->out.rows) + 1) * sizeof(*kept));
-    size_t count = 0;
-    for (size_t i = 0; i < json_array_size(l->out.rows); i++) {
-        json_t *row = json_array_get(l->out.rows, i);
-        if ((!l->listing->worker_rows || is_visible(l, row, sees_all)) &&
-            mgmt_query_admits(&l->query, text_at(row, l->name_at))) {
-            kept[count++] =
-                (struct sorted_row){row, mgmt_query_key(&l->query, json_array_get(row, l->sort_at)), i};
-        }
-    }
-    answer_rows(l, kept, count);
-    free(kept);
-    mgmt_query_deinit(&l->query);
-    json_decref(l->out.columns);
-    json_decref(l->out.rows);
-    json_decref(l->missing);
-    free(l);
 }
 
 struct released_call {
@@ -230,13 +270,18 @@ static void ask_nodes(struct listing_run *l)
     mgmt_ask_all(r->mgmt, request, request_node_timeout_ms(r), on_node_rows, finish, l);
 }
 
-static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
+static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
     struct listing_run *l = ctx;
-    struct mgmt_request *r = l->out.request;
-    if (request_covers_vhost(r, v, name)) {
+    if (!request_covers_vhost(l->out.request, v, name)) {
+        return false;
+    }
+    l->out.vhost = v;
+    l->out.vhost_name = name;
+    if (l->listing->vhost_rows) {
         l->listing->vhost_rows(&l->out, v, name);
     }
+    return !l->listing->vhost_rows;
 }
 
 bool request_covers_vhost(struct mgmt_request *r, struct broker_vhost *v, struct span name)
@@ -267,12 +312,14 @@ void mgmt_listing_run(struct mgmt_request *r)
         ask_nodes(l);
         return;
     }
-    if (l->listing->vhost_rows) {
-        broker_vhost_each(r->mgmt->broker, add_vhost, l);
-    } else {
+    if (l->listing->rows) {
         l->listing->rows(&l->out);
+        finish(l);
+        return;
     }
-    finish(l);
+    struct broker_visitor visitor = l->listing->objects;
+    visitor.vhost = enter_vhost;
+    mgmt_walk(r->mgmt, r->op->name, &visitor, finish, l);
 }
 
 // ---- A node that contributes its workers' rows ----
@@ -310,7 +357,8 @@ static void answer_local_rows(void *ctx)
     if (l->is_for_released_node) {
         mgmt_object(l->out.request, json_pack("{s:o}", "items", rows_as_objects(&l->out)));
     } else {
-        mgmt_answer(l->out.request, json_pack("{s:i, s:O}", "exit", EXIT_OK, "rows", l->out.rows));
+        mgmt_answer(l->out.request, json_pack("{s:i, s:o}", "exit", EXIT_OK, "rows", l->out.rows));
+        l->out.rows = NULL;
     }
     json_decref(l->out.columns);
     json_decref(l->out.rows);

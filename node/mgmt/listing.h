@@ -3,20 +3,25 @@
 // checks the requested columns, visits vhosts or the workers of all nodes, hides rows that the caller may not
 // see, filters, sorts and pages, and names the nodes that did not answer.
 #pragma once
-#include "node/mgmt/operation.h"
+#include "node/mgmt/walk.h"
 
 // Collects rows. It belongs to the thread on which a listing's function is called.
 struct mgmt_rows {
     struct mgmt_request *request;
-    json_t *columns;  // The keys that are kept of each object.
-    json_t *rows;     // Arrays of values in that order.
-    uint32_t worker;  // The worker that is being visited.
+    json_t *columns;             // The keys that are kept of each object.
+    json_t *rows;                // Arrays of values in that order.
+    uint32_t worker;             // The worker that is being visited.
+    struct broker_vhost *vhost;  // The vhost that is being visited, and its name.
+    struct span vhost_name;
 };
 
-// Exactly one of the three functions is set.
+// Exactly one of `objects` and the three functions is set.
 struct mgmt_listing {
     const char *columns;   // All columns, separated by spaces. A name filter reads "name", or else the first.
     const char *defaults;  // The columns shown when none is named; NULL means all.
+    // Visits objects in slices, with the struct mgmt_rows as its context. It covers the same vhosts as
+    // `vhost_rows`, and has no `vhost` function of its own.
+    struct broker_visitor objects;
     // Is called once, on worker 0.
     void (*rows)(struct mgmt_rows *out);
     // Is called on worker 0 for each vhost that the caller may see. An MGMT_IN_VHOST operation covers only
@@ -34,6 +39,8 @@ struct mgmt_listing {
 void mgmt_rows_add(struct mgmt_rows *out, json_t *object);  // Takes the object.
 // Whether a column is needed, so that a costly one can be left out.
 bool mgmt_rows_wants(const struct mgmt_rows *out, const char *column);
+// Whether the caller wants only rows with another value in this column, so that this one need not be made.
+bool mgmt_rows_excludes(const struct mgmt_rows *out, const char *column, struct span value);
 // An AMQP field table in the form that the caller asked for.
 json_t *mgmt_rows_table(const struct mgmt_rows *out, struct span table);
 

@@ -1,39 +1,35 @@
 // SPDX-License-Identifier: Apache-2.0
 // Regular expressions from requests, and the quorum queues that a verb is about: those whose names match one, in one
 // virtual host or in those that match another. Matching runs on worker 0, so its cost is bounded.
-#define PCRE2_CODE_UNIT_WIDTH 8
 #include "node/base/mem.h"
+#include "node/broker/pattern.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/operation.h"
-#include <pcre2.h>
 #include <stdlib.h>
 
-// A match that needs more than CHEAP_STEPS is tried again with STEPS_MAX, at most COSTLY_MAX times a request.
-enum { CHEAP_STEPS = 1000, STEPS_MAX = 200000, COSTLY_MAX = 100 };
+enum { REQUEST_RESERVE_STEPS = 10 * PATTERN_STEPS_MAX };  // Shared by all names of a request.
 
 struct mgmt_pattern {
-    pcre2_code *code;
-    pcre2_match_data *data;
-    pcre2_match_context *limits;
-    const char *text;
-    uint32_t costly;
+    struct pattern pattern;
+    struct matcher matcher;
+    uint64_t reserve;
     bool has_given_up;
 };
 
 struct mgmt_pattern *mgmt_pattern_create(const char *text, enum mgmt_match how)
 {
-    const uint32_t options = how == MGMT_MATCH_REGEX       ? 0
-                             : how == MGMT_MATCH_SUBSTRING ? PCRE2_CASELESS | PCRE2_LITERAL
-                                                           : PCRE2_CASELESS;
-    int error;
-    PCRE2_SIZE at;
-    pcre2_code *code = pcre2_compile((PCRE2_SPTR)text, PCRE2_ZERO_TERMINATED, options, &error, &at, NULL);
-    if (!code) {
+    struct mgmt_pattern *p = mem_alloc(sizeof(*p));
+    *p = (struct mgmt_pattern){.reserve = REQUEST_RESERVE_STEPS};
+    matcher_init(&p->matcher);
+    pattern_init(&p->pattern, text);
+    p->pattern.options = how == MGMT_MATCH_REGEX       ? 0
+                         : how == MGMT_MATCH_SUBSTRING ? PCRE2_CASELESS | PCRE2_LITERAL
+                                                       : PCRE2_CASELESS;
+    if (!pattern_compile(&p->pattern)) {
+        mgmt_pattern_destroy(p);
         return NULL;
     }
-    struct mgmt_pattern *p = mem_alloc(sizeof(*p));
-    *p = (struct mgmt_pattern){code, pcre2_match_data_create(1, NULL), pcre2_match_context_create(NULL), text, 0, false};
     return p;
 }
 
@@ -54,36 +50,25 @@ bool mgmt_pattern_has_given_up(const struct mgmt_pattern *p)
 void mgmt_pattern_destroy(struct mgmt_pattern *p)
 {
     if (p) {
-        pcre2_code_free(p->code);
-        pcre2_match_data_free(p->data);
-        pcre2_match_context_free(p->limits);
+        pattern_deinit(&p->pattern);
+        matcher_deinit(&p->matcher);
         free(p);
     }
 }
 
-static int match_within(struct mgmt_pattern *p, struct span s, uint32_t steps)
-{
-    pcre2_set_match_limit(p->limits, steps);
-    return pcre2_match(p->code, s.ptr ? s.ptr : (PCRE2_SPTR) "", s.len, 0, 0, p->data, p->limits);
-}
-
 bool mgmt_pattern_matches(struct mgmt_pattern *p, struct span s)
 {
-    if (p->has_given_up) {
-        return false;
-    }
-    int n = match_within(p, s, CHEAP_STEPS);
-    if (n == PCRE2_ERROR_MATCHLIMIT && p->costly++ < COSTLY_MAX) {
-        n = match_within(p, s, STEPS_MAX);
-    }
-    p->has_given_up = n == PCRE2_ERROR_MATCHLIMIT;
-    return n >= 0;
+    const enum pattern_result result =
+        p->has_given_up ? PATTERN_GAVE_UP : pattern_match(&p->matcher, &p->pattern, s, &p->reserve);
+    p->has_given_up = result == PATTERN_GAVE_UP;
+    return result == PATTERN_MATCH;
 }
 
 bool request_pattern_finished(struct mgmt_request *r, const struct mgmt_pattern *p)
 {
     if (p->has_given_up) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the pattern '%s' takes too long to match; simplify it", p->text);
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the pattern '%s' takes too long to match; simplify it",
+                  p->pattern.text);
     }
     return !p->has_given_up;
 }

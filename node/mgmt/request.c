@@ -3,6 +3,7 @@
 #include "node/broker/vhosts.h"
 #include "node/mgmt/document.h"
 #include "node/mgmt/internal.h"
+#include "node/mgmt/walk.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -168,7 +169,7 @@ void request_reply(struct mgmt_request *r, json_t *answer)
 {
     access_audit(r, answer);
     if (!r->done) {
-        json_decref(answer);
+        mgmt_release(r->mgmt, answer);
         return;
     }
     if (r->banner) {
@@ -191,7 +192,7 @@ void mgmt_answer(struct mgmt_request *r, json_t *answer)
         answer = error_answer(RC_OK, EXIT_SOFTWARE, "the answer holds text that is not UTF-8");
     }
     request_reply(r, answer);
-    json_decref(r->request);
+    mgmt_release(r->mgmt, r->request);
     json_decref(r->banner);
     uv_close((uv_handle_t *)&r->timer, on_timer_closed);
 }

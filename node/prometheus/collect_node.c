@@ -109,14 +109,8 @@ void collect_worker(struct scrape *s)
 
 // ---- Topology ----
 
-struct topology {
-    struct rows *table;
-    struct broker_vhost *vhost;
-    struct span vhost_name;
-};
-
 // RabbitMQ leaves out the default exchange and its own.
-static void count(const struct topology *t, const struct broker_exchange *x, uint32_t column)
+static void count(struct scrape *s, const struct broker_exchange *x, uint32_t column)
 {
     static const char own[] = "amq.rabbitmq.";
     if (!x || x->name.len == 0 ||
@@ -125,33 +119,31 @@ static void count(const struct topology *t, const struct broker_exchange *x, uin
     }
     uint64_t values[BINDINGS_COLUMNS] = {0};
     values[column] = 1;
-    rows_label(t->table, "vhost", t->vhost_name);
-    rows_label(t->table, "exchange", x->name);
-    rows_label(t->table, "type", span_str(exchange_type_name(x->type)));
-    rows_merge(t->table, values);
+    struct rows *t = &s->tables[TABLE_BINDINGS];
+    rows_label(t, "vhost", span_str(broker_vhost_info(s->vhost)->name));
+    rows_label(t, "exchange", x->name);
+    rows_label(t, "type", span_str(exchange_type_name(x->type)));
+    rows_merge(t, values);
 }
 
-static void count_exchange(void *ctx, const struct broker_exchange *x)
+void collect_exchange(void *scrape, const struct broker_exchange *x)
 {
-    count(ctx, x, BINDINGS_EXCHANGE);
+    count(scrape, x, BINDINGS_EXCHANGE);
 }
 
-static void count_binding(void *ctx, const struct broker_binding *b)
+void collect_binding(void *scrape, const struct broker_binding *b)
 {
-    const struct topology *t = ctx;
-    count(t, broker_exchange_find(t->vhost, b->source), BINDINGS_COUNT);
+    struct scrape *s = scrape;
+    count(s, broker_exchange_find(s->vhost, b->source), BINDINGS_COUNT);
 }
 
-static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
+bool collect_vhost(void *scrape, struct broker_vhost *v, struct span name)
 {
-    struct scrape *s = ctx;
+    struct scrape *s = scrape;
+    s->vhost = v;
     rows_label(&s->tables[TABLE_VHOSTS], "vhost", name);
     rows_add(&s->tables[TABLE_VHOSTS], &(uint64_t){1});
-    struct topology t = {&s->tables[TABLE_BINDINGS], v, name};
-    if (t.table->is_wanted) {
-        broker_exchange_each(v, count_exchange, &t);
-        broker_binding_each(v, count_binding, &t);
-    }
+    return true;
 }
 
 void collect_node(struct scrape *s)
@@ -159,7 +151,4 @@ void collect_node(struct scrape *s)
     add_identity(s);
     add_resources(s);
     add_wal(s, s->mgmt->config.wal);
-    if (s->mgmt->broker && s->endpoint == SCRAPE_DETAILED) {
-        broker_vhost_each(s->mgmt->broker, add_vhost, s);
-    }
 }

@@ -6,8 +6,6 @@
 #include "node/prometheus/tables.h"
 #include "node/queue/stream/stream_report.h"
 
-enum { SLICE_GROUPS = 500 };  // Replicas that are read in one turn of a worker's loop.
-
 bool scrape_shows_queue(struct scrape *s, struct span vhost, struct span name)
 {
     if (s->endpoint != SCRAPE_DETAILED) {
@@ -232,12 +230,12 @@ void collect_queues_begin(struct scrape *s)
     host_group_each(host, note_group, &s->groups);
 }
 
-bool collect_queues_slice(struct scrape *s)
+bool collect_queues_step(struct scrape *s)
 {
     struct queue_service *queues = s->mgmt->config.queues(s->mgmt->config.ctx, s->worker);
     const uint64_t *groups = (const uint64_t *)s->groups.ptr;
     const size_t count = s->groups.len / sizeof(*groups);
-    for (size_t i = 0; i < SLICE_GROUPS && s->groups_done < count; i++) {
+    if (s->groups_done < count) {
         add_replica(s, queues, groups[s->groups_done++]);
     }
     return s->groups_done < count;
@@ -247,7 +245,7 @@ bool collect_queues_slice(struct scrape *s)
 
 // This node's clients may use queues that have no replica here, so the names come from the list of all
 // queues.
-static void name_flow(void *ctx, const struct broker_queue *q)
+void collect_queue_flow(void *ctx, const struct broker_queue *q)
 {
     struct scrape *s = ctx;
     const struct metrics_queue *sum = map_get(&s->flows, q->target->group);
@@ -265,12 +263,6 @@ static void name_flow(void *ctx, const struct broker_queue *q)
     }
 }
 
-static void name_flows(void *ctx, struct broker_vhost *v, struct span name)
-{
-    (void)name;
-    broker_queue_each(v, name_flow, ctx);
-}
-
 void collect_queues_end(struct scrape *s)
 {
     struct mgmt *c = s->mgmt;
@@ -284,7 +276,4 @@ void collect_queues_end(struct scrape *s)
     rows_label(&s->tables[TABLE_RAFT], "module", span_str("rabbit_khepri"));
     rows_label(&s->tables[TABLE_RAFT], "ra_system", span_str("coordination"));
     add_raft(s, metastore_group(c->metastore), &status);
-    if (map_count(&s->flows) > 0) {
-        broker_vhost_each(c->broker, name_flows, s);
-    }
 }

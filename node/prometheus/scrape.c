@@ -89,12 +89,6 @@ void scrape_destroy(struct scrape *s)
     free(s);
 }
 
-static void post(struct scrape *s, uint32_t worker, void (*step)(void *arg))
-{
-    s->worker = worker;
-    s->mgmt->config.post(s->mgmt->config.ctx, worker, step, s);
-}
-
 static void finish(void *arg)
 {
     struct scrape *s = arg;
@@ -104,27 +98,34 @@ static void finish(void *arg)
     s->done(s->ctx);
 }
 
-static void begin_worker(void *arg);
-
-static void continue_worker(void *arg)
+static void walk_broker(void *arg)
 {
     struct scrape *s = arg;
-    if (collect_queues_slice(s)) {
-        post(s, s->worker, continue_worker);
-    } else if (s->worker + 1 < s->mgmt->config.workers) {
-        post(s, s->worker + 1, begin_worker);
+    const bool is_detailed = s->endpoint == SCRAPE_DETAILED;
+    const bool has_bindings = is_detailed && s->tables[TABLE_BINDINGS].is_wanted;
+    const struct broker_visitor visitor = {.vhost = is_detailed ? collect_vhost : NULL,
+                                           .exchange = has_bindings ? collect_exchange : NULL,
+                                           .queue = map_count(&s->flows) > 0 ? collect_queue_flow : NULL,
+                                           .binding = has_bindings ? collect_binding : NULL};
+    if (s->mgmt->broker && (visitor.vhost || visitor.queue)) {
+        mgmt_walk(s->mgmt, "a scrape", &visitor, finish, s);
     } else {
-        post(s, 0, finish);
+        finish(s);
     }
 }
 
-static void begin_worker(void *arg)
+static void begin_worker(void *arg, uint32_t worker)
 {
     struct scrape *s = arg;
+    s->worker = worker;
     collect_worker(s);
     collect_clients(s);
     collect_queues_begin(s);
-    post(s, s->worker, continue_worker);
+}
+
+static bool continue_worker(void *arg)
+{
+    return collect_queues_step(arg);
 }
 
 void scrape_collect(struct scrape *s, struct mgmt *mgmt, void (*done)(void *ctx), void *ctx)
@@ -132,5 +133,5 @@ void scrape_collect(struct scrape *s, struct mgmt *mgmt, void (*done)(void *ctx)
     s->mgmt = mgmt;
     s->done = done;
     s->ctx = ctx;
-    post(s, 0, begin_worker);
+    mgmt_walk_workers(mgmt, "a scrape", begin_worker, continue_worker, walk_broker, s);
 }

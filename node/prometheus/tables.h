@@ -2,7 +2,7 @@
 // The tables that a scrape collects, and their columns. Private to this folder.
 #pragma once
 #include "node/base/metrics.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/walk.h"
 #include "node/prometheus/rows.h"
 #include "node/prometheus/scrape.h"
 
@@ -130,8 +130,9 @@ struct scrape {
     uint32_t worker;
     struct buf groups;  // uint64_t: the ids of the worker's replicas.
     size_t groups_done;
-    struct metrics counters;  // The sum of the workers' counters.
-    struct map flows;         // Group id -> struct metrics_queue, added up over the workers.
+    struct broker_vhost *vhost;  // The one being walked on worker 0, after the workers.
+    struct metrics counters;     // The sum of the workers' counters.
+    struct map flows;            // Group id -> struct metrics_queue, added up over the workers.
     uint64_t commit_latency_us;
     void (*done)(void *ctx);
     void *ctx;
@@ -153,9 +154,10 @@ const struct series *series_next(const struct scrape *s, size_t *position);
 
 // ---- collect_queues.c ----
 
-void collect_queues_begin(struct scrape *s);  // On each worker.
-bool collect_queues_slice(struct scrape *s);  // Then, until it returns false.
-void collect_queues_end(struct scrape *s);    // On worker 0, after all workers.
+void collect_queues_begin(struct scrape *s);                          // On each worker.
+bool collect_queues_step(struct scrape *s);                           // Then, until it returns false.
+void collect_queue_flow(void *scrape, const struct broker_queue *q);  // On worker 0, for every queue.
+void collect_queues_end(struct scrape *s);                            // On worker 0, after all workers.
 // Whether the filters of a detailed scrape let the queue through.
 bool scrape_shows_queue(struct scrape *s, struct span vhost, struct span name);
 void label_queue(struct rows *t, struct span vhost, struct span name);
@@ -167,7 +169,11 @@ void collect_clients_end(struct scrape *s);  // On worker 0, after all workers.
 
 // ---- collect_node.c ----
 
-void collect_node(struct scrape *s);    // On worker 0.
+void collect_node(struct scrape *s);  // On worker 0.
+// These visit the topology for a detailed scrape, on worker 0.
+bool collect_vhost(void *scrape, struct broker_vhost *v, struct span name);
+void collect_exchange(void *scrape, const struct broker_exchange *x);
+void collect_binding(void *scrape, const struct broker_binding *b);
 void collect_worker(struct scrape *s);  // On each worker.
 // Adds the cumulative buckets of a histogram, with a protocol label unless that is NULL. `limits` are in
 // millionths if `is_micro`, and the last one stands for infinity. Returns the number of observations.

@@ -1,7 +1,83 @@
 """No request keeps a worker busy for long. Stalls are judged by the worker's CPU time."""
-from metrics import Scrape
-from turns import now_ms
+from urllib.parse import quote
+
+import pika
+import pytest
+
+from http_api import Api
+from metrics import Scrape, fetch
+from turns import no_stall, now_ms
 from warren import WORKERS
+
+QUEUES = [f"{'orders' * 8}{i:03}" for i in range(200)]
+LONG_QUEUES = [f"{'a' * 240}{i:03}" for i in range(20)]
+BINDINGS = 20000
+
+
+@pytest.fixture(scope="module")
+def api(single):
+    queues = [{"name": name, "durable": True, "arguments": {"x-queue-type": "classic"}}
+              for name in QUEUES + LONG_QUEUES]
+    bindings = [{"source": "amq.direct", "destination": QUEUES[i % len(QUEUES)], "destination_type": "queue",
+                 "routing_key": str(i)} for i in range(BINDINGS)]
+    Api(single).expect(204, "POST", "definitions/%2F", {"queues": queues, "bindings": bindings})
+    return Api(single)
+
+
+def test_a_pattern_that_is_costly_at_every_position_is_refused(single, api):
+    pattern = quote("(?:.?){14}[!#]")
+    with no_stall(single):
+        target = f"/metrics/detailed?family=queue_coarse_metrics&queue={pattern}"
+        status, _, body = fetch(single.port("n1", "prometheus"), target)
+        assert status == 400 and b"takes too long" in body
+        assert api.request("GET", f"queues?page=1&use_regex=true&name={pattern}").status == 400
+
+
+def test_a_costly_policy_is_applied_in_slices(single, api):
+    api.put("queues/%2F/orders.dlq", {"durable": True, "arguments": {"x-queue-type": "classic"}})
+    policy = {"pattern": "([a-z0-9]+[.-]?)+(dlq|dead)$", "definition": {"max-length": 1}}
+    with no_stall(single):
+        api.put("policies/%2F/costly", policy)
+        matched = [q["name"] for q in api.get("queues?columns=name,policy") if q["policy"]]
+        for text in ("old", "new"):
+            api.publish("orders.dlq", text)
+        kept = [message["payload"] for message in api.take("orders.dlq")]
+        api.expect(204, "DELETE", "policies/%2F/costly")
+    assert (matched, kept) == (["orders.dlq"], ["new"])
+
+
+def test_a_pattern_with_many_groups_takes_little_memory(single, api):
+    before = single.memory("n1")
+    api.put("policies/%2F/groups", {"pattern": f"^(?:{'(x?)' * 500}a)*[!#]", "definition": {"max-length": 1}})
+    grown = single.memory("n1") - before
+    api.expect(204, "DELETE", "policies/%2F/groups")
+    assert grown < 32 << 20
+
+
+def test_bindings_are_filtered_first_and_listed_in_slices(single, api):
+    with no_stall(single):
+        keys = [b["routing_key"] for b in api.get(f"queues/%2F/{QUEUES[7]}/bindings")]
+        listed = api.get("bindings?columns=source")
+    assert sorted(keys) == sorted([QUEUES[7], *map(str, range(7, BINDINGS, len(QUEUES)))])
+    assert sum(b["source"] == "amq.direct" for b in listed) == BINDINGS
+
+
+def test_wildcards_and_many_headers_do_not_multiply_the_work_of_routing(single):
+    with single.connect("n1") as connection:
+        channel = connection.channel()
+        queue = channel.queue_declare("", exclusive=True).method.queue
+        for i in range(40):
+            channel.queue_bind(queue, "amq.topic", "#." + "*." * i + "#")
+            wanted = {f"absent{k}": i for k in range(30)} | {"h4999": i, "x-match": "any"}
+            channel.queue_bind(queue, "amq.headers", arguments=wanted)
+        channel.confirm_delivery()
+        keys = [f"{i}{'.a' * 100}" for i in range(5)]
+        with no_stall(single):
+            channel.basic_publish("amq.topic", keys[0], b"", pika.BasicProperties(headers={"CC": keys[1:]}))
+            for last in (39, 40):
+                headers = {f"h{k}": last for k in range(5000)}
+                channel.basic_publish("amq.headers", "", b"", pika.BasicProperties(headers=headers))
+        assert channel.queue_declare(queue, passive=True).method.message_count == 2
 
 
 def test_the_longest_turn_of_each_worker_is_exported(single):

@@ -108,18 +108,6 @@ static void add_row(void *ctx, const struct broker_permission *p)
     }
 }
 
-static void permission_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
-{
-    (void)name;
-    broker_permission_each(v, false, add_row, out);
-}
-
-static void topic_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
-{
-    (void)name;
-    broker_permission_each(v, true, add_row, out);
-}
-
 static void list_of_user(struct mgmt_request *r)
 {
     if (request_named_user(r, request_arg(r, 0))) {
@@ -130,13 +118,15 @@ static void list_of_user(struct mgmt_request *r)
 #define COLUMNS "user vhost configure write read"
 #define TOPIC_COLUMNS "user vhost exchange write read"
 static const struct mgmt_listing of_vhost = {
-    .columns = COLUMNS, .defaults = "user configure write read", .vhost_rows = permission_rows};
+    .columns = COLUMNS, .defaults = "user configure write read", .objects = {.permission = add_row}};
 static const struct mgmt_listing of_user = {
-    .columns = COLUMNS, .defaults = "vhost configure write read", .vhost_rows = permission_rows};
-static const struct mgmt_listing topics_of_vhost = {
-    .columns = TOPIC_COLUMNS, .defaults = "user exchange write read", .vhost_rows = topic_rows};
-static const struct mgmt_listing topics_of_user = {
-    .columns = TOPIC_COLUMNS, .defaults = "vhost exchange write read", .vhost_rows = topic_rows};
+    .columns = COLUMNS, .defaults = "vhost configure write read", .objects = {.permission = add_row}};
+static const struct mgmt_listing topics_of_vhost = {.columns = TOPIC_COLUMNS,
+                                                    .defaults = "user exchange write read",
+                                                    .objects = {.topic_permission = add_row}};
+static const struct mgmt_listing topics_of_user = {.columns = TOPIC_COLUMNS,
+                                                   .defaults = "vhost exchange write read",
+                                                   .objects = {.topic_permission = add_row}};
 
 static const struct mgmt_op ops[] = {
     {.name = "set_permissions",

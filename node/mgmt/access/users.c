@@ -78,11 +78,6 @@ static void add_user_row(void *ctx, const struct broker_user_info *u)
     mgmt_rows_add(ctx, row);
 }
 
-static void user_rows(struct mgmt_rows *out)
-{
-    broker_user_each(out->request->mgmt->broker, add_user_row, out);
-}
-
 static json_t *limits_of(const struct broker_user_info *u)
 {
     json_t *entry = entry_of_user(u), *limits = json_incref(json_object_get(entry, "limits"));
@@ -103,11 +98,6 @@ static void add_limits_row(void *ctx, const struct broker_user_info *u)
     json_decref(limits);
 }
 
-static void limits_rows(struct mgmt_rows *out)
-{
-    broker_user_each(out->request->mgmt->broker, add_limits_row, out);
-}
-
 static void list_user_limits(struct mgmt_request *r)
 {
     const char *name = request_option(r, "user", request_flag(r, "global") ? NULL : "guest");
@@ -124,9 +114,9 @@ static void list_user_limits(struct mgmt_request *r)
 
 static const struct mgmt_listing users = {.columns = "user tags name password_hash hashing_algorithm limits",
                                           .defaults = "user tags",
-                                          .rows = user_rows};
+                                          .objects = {.user = add_user_row}};
 static const struct mgmt_listing limits = {
-    .columns = "user limits value", .defaults = "user limits", .rows = limits_rows};
+    .columns = "user limits value", .defaults = "user limits", .objects = {.user = add_limits_row}};
 
 static const struct mgmt_op ops[] = {
     {.name = "add_user",

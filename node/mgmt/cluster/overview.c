@@ -69,15 +69,18 @@ static json_t *flows_of(const uint64_t *sums)
     return stats;
 }
 
+static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)name;
+    struct overview *o = ctx;
+    memset(o->sums, 0, sizeof(o->sums));
+    return request_may_see(o->request, v);
+}
+
 static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
+    (void)v;
     struct overview *o = ctx;
-    if (!request_may_see(o->request, v)) {
-        return;
-    }
-    memset(o->sums, 0, sizeof(o->sums));
-    broker_queue_each(v, add_queue, o);
-    broker_exchange_each(v, add_exchange, o);
     o->consumers += (json_int_t)o->sums[STAT_CONSUMERS];
     const json_int_t ready = (json_int_t)o->sums[STAT_READY], unacked = (json_int_t)o->sums[STAT_UNACKED];
     json_t *totals = json_pack("{s:I, s:I, s:I}", "messages", ready + unacked, "messages_ready", ready,
@@ -91,17 +94,24 @@ static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
                          totals);
 }
 
-static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
+static void on_walked(void *ctx)
 {
     struct overview *o = ctx;
-    o->stats = stats;
-    broker_vhost_each(o->request->mgmt->broker, add_vhost, o);
-    json_array_extend(o->missing, queue_stats_missing_nodes(stats));
-    queue_stats_destroy(stats);
+    json_array_extend(o->missing, queue_stats_missing_nodes(o->stats));
+    queue_stats_destroy(o->stats);
     json_object_update_new(json_object_get(o->object, "object_totals"),
                            json_pack("{s:I, s:I, s:I}", "queues", o->queues, "exchanges", o->exchanges,
                                      "consumers", o->consumers));
     finish(o);
+}
+
+static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
+{
+    struct overview *o = ctx;
+    o->stats = stats;
+    const struct broker_visitor visitor = {
+        .vhost = enter_vhost, .exchange = add_exchange, .queue = add_queue, .vhost_end = add_vhost};
+    mgmt_walk(o->request->mgmt, "overview", &visitor, on_walked, o);
 }
 
 // ---- Nodes, for a monitoring user ----

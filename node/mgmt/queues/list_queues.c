@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // list_queues, for any number of queues. The statistics that the columns need are collected first. Then one
-// pass filters the queues and sorts them by a single value each. Full rows are made only for the page, a few
-// hundred in each loop turn, so that clients are served in between.
+// pass filters the queues and sorts them by a single value each. Full rows are made only for the page, and
+// all of this runs in slices or on the management thread.
 #include "node/base/mem.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
@@ -11,7 +11,7 @@
 #include "node/mgmt/queues/queue_columns.h"
 #include <stdlib.h>
 
-enum { VALUES_PER_TURN = 1000 };
+enum { SORTED_HERE_MAX = 1000 };  // More queues are sorted on the management thread.
 
 // A queue that passed the filters. It is looked up again by name, since it may be deleted between turns.
 struct item {
@@ -30,7 +30,6 @@ struct queue_list {
     struct span vhost;                // The one being walked.
     struct buf names, items;
     size_t next, end;  // The part of the page that has no rows yet.
-    struct mgmt_timer timer;
 };
 
 static size_t items_count(const struct queue_list *l)
@@ -48,11 +47,18 @@ static struct span name_of(const struct queue_list *l, const struct item *item)
     return span_of(l->names.ptr + item->name_at, item->name_len);
 }
 
+static void free_keys(struct queue_list *l)
+{
+    struct item *items = (struct item *)l->items.ptr;
+    for (size_t i = 0; l->sort && i < items_count(l); i++) {
+        json_decref(items[i].key);
+        items[i].key = NULL;
+    }
+}
+
 static void list_free(struct queue_list *l)
 {
-    for (size_t i = 0; l->sort && i < items_count(l); i++) {
-        json_decref(((struct item *)l->items.ptr)[i].key);
-    }
+    free_keys(l);
     if (l->stats) {
         queue_stats_destroy(l->stats);
     }
@@ -92,18 +98,21 @@ static void add_row(struct queue_list *l, const struct item *item)
     json_array_append_new(l->rows, values);
 }
 
-static void add_rows(void *arg)
+static bool add_next_row(void *ctx)
 {
-    struct queue_list *l = arg;
+    struct queue_list *l = ctx;
+    if (l->next == l->end || !l->request->done) {
+        return false;
+    }
     const struct item *items = (const struct item *)l->items.ptr;
-    for (size_t n = 0; n < VALUES_PER_TURN && l->next < l->end;
-         n += json_array_size(l->column_names), l->next++) {
-        add_row(l, &items[l->query.is_reversed ? items_count(l) - 1 - l->next : l->next]);
-    }
-    if (l->next < l->end && l->request->done) {
-        mgmt_after(l->request->mgmt, 0, add_rows, l, &l->timer);
-        return;
-    }
+    add_row(l, &items[l->query.is_reversed ? items_count(l) - 1 - l->next : l->next]);
+    l->next++;
+    return true;
+}
+
+static void answer_rows(void *ctx)
+{
+    struct queue_list *l = ctx;
     json_t *columns = l->column_names, *rows = l->rows;
     l->column_names = l->rows = NULL;
     json_t *answer = mgmt_query_answer(&l->query, columns, rows);
@@ -140,18 +149,17 @@ static void consider_queue(void *ctx, const struct broker_queue *q)
     }
 }
 
-static void consider_vhost(void *ctx, struct broker_vhost *v, struct span name)
+static bool consider_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
     struct queue_list *l = ctx;
     if (!request_covers_vhost(l->request, v, name)) {
-        return;
+        return false;
     }
     l->vhost = name;
-    if (!l->query.is_exact) {
-        broker_queue_each(v, consider_queue, l);
-    } else if (broker_queue_find(v, span_str(l->query.name))) {
+    if (l->query.is_exact && broker_queue_find(v, span_str(l->query.name))) {
         consider_queue(l, broker_queue_find(v, span_str(l->query.name)));
     }
+    return !l->query.is_exact;
 }
 
 static int compare_items(const void *a, const void *b, void *ctx)
@@ -162,19 +170,39 @@ static int compare_items(const void *a, const void *b, void *ctx)
     return order != 0 ? order : span_compare(vhost_of(ctx, x), vhost_of(ctx, y));
 }
 
+static void sort_items(void *ctx)
+{
+    struct queue_list *l = ctx;
+    if ((l->query.sort || l->query.page > 0) && items_count(l) > 1) {
+        qsort_r(l->items.ptr, items_count(l), sizeof(struct item), compare_items, l);
+    }
+    free_keys(l);
+}
+
+static void add_rows(void *ctx)
+{
+    slice_start("list_queues", add_next_row, answer_rows, ctx);
+}
+
+static void on_considered(void *ctx)
+{
+    struct queue_list *l = ctx;
+    if (!mgmt_query_range(&l->query, l->request, &l->next, &l->end)) {
+        list_free(l);
+    } else if (items_count(l) > SORTED_HERE_MAX) {
+        mgmt_offload(l->request->mgmt, "list_queues", sort_items, add_rows, l);
+    } else {
+        sort_items(l);
+        add_rows(l);
+    }
+}
+
 static void choose_page(void *ctx, struct queue_stats_table *stats)
 {
     struct queue_list *l = ctx;
     l->stats = stats;
-    broker_vhost_each(l->request->mgmt->broker, consider_vhost, l);
-    if (!mgmt_query_range(&l->query, l->request, &l->next, &l->end)) {
-        list_free(l);
-        return;
-    }
-    if ((l->query.sort || l->query.page > 0) && items_count(l) > 1) {
-        qsort_r(l->items.ptr, items_count(l), sizeof(struct item), compare_items, l);
-    }
-    add_rows(l);
+    const struct broker_visitor visitor = {.vhost = consider_vhost, .queue = consider_queue};
+    mgmt_walk(l->request->mgmt, "list_queues", &visitor, on_considered, l);
 }
 
 // The group of the one queue that the request is about, or 0.

@@ -91,6 +91,8 @@ struct local_stats {
     struct queue_service *queues;  // Of the worker that is being visited.
     uint64_t mask, group;
     struct buf records;
+    struct buf led,
+        used;  // uint64_t: the groups that the worker leads, and has counters for, and are still to do.
 };
 
 static void add_led(void *ctx, void *owner)
@@ -127,26 +129,56 @@ static void add_flow(void *ctx, const struct metrics_queue *q)
     put_record(&l->records, q->group, false, values, l->mask);
 }
 
-static void visit_worker(void *ctx, uint32_t worker)
+static void note_led(void *ctx, void *owner)
+{
+    buf_u64(ctx, ((const struct broker_queue *)owner)->target->group);
+}
+
+static void note_used(void *ctx, const struct metrics_queue *q)
+{
+    buf_u64(ctx, q->group);
+}
+
+static void begin_worker(void *ctx, uint32_t worker)
 {
     struct local_stats *l = ctx;
     const struct mgmt_config *c = &l->request->mgmt->config;
     l->queues = c->queues(c->ctx, worker);
     const bool wants_flow = l->mask >> STAT_FLOW != 0;
     metrics_sample(host_now(c->host_of(c->ctx, worker)));
-    if (l->group == 0) {
-        queue_leading_each(l->queues, UINT32_MAX, add_led, l);
-        if (wants_flow) {
-            metrics_queue_each(add_flow, l);
-        }
-        return;
+    if (l->group != 0) {
+        buf_u64(&l->led, l->group);
+    } else {
+        queue_leading_each(l->queues, UINT32_MAX, note_led, &l->led);
     }
-    if (queue_replica_leads(l->queues, l->group)) {
-        add_led(l, queue_replica_owner(l->queues, l->group));
+    if (wants_flow && l->group != 0) {
+        buf_u64(&l->used, l->group);
+    } else if (wants_flow) {
+        metrics_queue_each(note_used, &l->used);
     }
-    if (wants_flow && metrics_queue_find(l->group)) {
-        add_flow(l, metrics_queue_find(l->group));
+}
+
+static bool take_group(struct buf *groups, uint64_t *group)
+{
+    if (groups->len == 0) {
+        return false;
     }
+    groups->len -= sizeof(*group);
+    memcpy(group, groups->ptr + groups->len, sizeof(*group));
+    return true;
+}
+
+static bool add_next(void *ctx)
+{
+    struct local_stats *l = ctx;
+    uint64_t group;
+    if (take_group(&l->led, &group) && queue_replica_leads(l->queues, group)) {
+        add_led(l, queue_replica_owner(l->queues, group));
+    }
+    if (take_group(&l->used, &group) && metrics_queue_find(group)) {
+        add_flow(l, metrics_queue_find(group));
+    }
+    return l->led.len > 0 || l->used.len > 0;
 }
 
 static void answer_local_stats(void *ctx)
@@ -159,6 +191,8 @@ static void answer_local_stats(void *ctx)
                           "bytes", (json_int_t)l->records.len));
     free(text);
     buf_deinit(&l->records);
+    buf_deinit(&l->led);
+    buf_deinit(&l->used);
     free(l);
 }
 
@@ -168,7 +202,7 @@ static void local_queue_stats(struct mgmt_request *r)
     *l = (struct local_stats){.request = r,
                               .mask = strtoull(request_arg(r, 0), NULL, 10),
                               .group = strtoull(request_arg(r, 1), NULL, 10)};
-    mgmt_visit_workers(r->mgmt, visit_worker, answer_local_stats, l);
+    mgmt_walk_workers(r->mgmt, "queue statistics", begin_worker, add_next, answer_local_stats, l);
 }
 
 static const struct mgmt_op ops[] = {
@@ -334,19 +368,25 @@ static void note_unanswered(void *ctx, const struct broker_queue *q)
     }
 }
 
-static void note_vhost(void *ctx, struct broker_vhost *v, struct span name)
+static bool is_covered(void *ctx, struct broker_vhost *v, struct span name)
 {
-    struct queue_stats_table *t = ctx;
-    if (request_covers_vhost(t->request, v, name)) {
-        broker_queue_each(v, note_unanswered, t);
-    }
+    return request_covers_vhost(((struct queue_stats_table *)ctx)->request, v, name);
+}
+
+static void ask_unanswered(void *ctx)
+{
+    ask_next(ctx);
 }
 
 static void on_all_nodes(void *ctx)
 {
     struct queue_stats_table *t = ctx;
-    broker_vhost_each(t->request->mgmt->broker, note_vhost, t);
-    ask_next(t);
+    if (t->wanted.group != 0 && has_leader(t, t->wanted.group)) {
+        ask_next(t);
+        return;
+    }
+    const struct broker_visitor visitor = {.vhost = is_covered, .queue = note_unanswered};
+    mgmt_walk(t->request->mgmt, "queue statistics", &visitor, ask_unanswered, t);
 }
 
 static void on_node(void *ctx, uint32_t node_id, json_t *answer)

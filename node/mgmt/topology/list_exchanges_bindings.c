@@ -106,14 +106,9 @@ static void list_exchanges(struct mgmt_request *r)
 
 // ---- rows ----------------------------------------------------------------------------------------------------------
 
-struct vhost_rows {
-    struct mgmt_rows *out;
-    struct span vhost;
-};
-
-static json_t *message_stats(const struct vhost_rows *t, struct span name)
+static json_t *message_stats(const struct mgmt_rows *out, struct span name)
 {
-    json_t *sums = member_of(member_of(json_object_get(t->out->request->request, "context"), t->vhost), name);
+    json_t *sums = member_of(member_of(json_object_get(out->request->request, "context"), out->vhost_name), name);
     json_t *stats = json_object();
     message_stats_add(stats, "publish_in", (uint64_t)json_number_value(json_array_get(sums, SUM_IN)),
                       json_number_value(json_array_get(sums, SUM_IN_RATE)));
@@ -124,50 +119,48 @@ static json_t *message_stats(const struct vhost_rows *t, struct span name)
 
 static void add_exchange(void *ctx, const struct broker_exchange *x)
 {
-    struct vhost_rows *t = ctx;
+    struct mgmt_rows *out = ctx;
     const struct broker_policy *policy = broker_exchange_policy(x);
-    mgmt_rows_add(t->out, json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o, s:s*, s:o}", "name", json_span(x->name), "vhost",
-                                    json_span(t->vhost), "type", broker_exchange_type_name(x), "durable", x->is_durable,
+    mgmt_rows_add(out, json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o, s:s*, s:o}", "name", json_span(x->name), "vhost",
+                                    json_span(out->vhost_name), "type", broker_exchange_type_name(x), "durable", x->is_durable,
                                     "auto_delete", x->is_auto_delete, "internal", x->is_internal, "arguments",
-                                    mgmt_rows_table(t->out, x->arguments), "policy", policy ? policy->name : NULL,
-                                    "message_stats", message_stats(t, x->name)));
+                                    mgmt_rows_table(out, x->arguments), "policy", policy ? policy->name : NULL,
+                                    "message_stats", message_stats(out, x->name)));
 }
 
-static void exchange_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
+static bool is_wanted_source(void *ctx, const struct broker_exchange *x)
 {
-    broker_exchange_each(v, add_exchange, &(struct vhost_rows){out, name});
+    return !mgmt_rows_excludes(ctx, "source", x->name);
 }
 
 // The HTTP API and rabbitmqctl have different names for the same columns.
 static void add_binding(void *ctx, const struct broker_binding *b)
 {
-    struct vhost_rows *t = ctx;
+    struct mgmt_rows *out = ctx;
+    if (mgmt_rows_excludes(out, "destination", b->destination)) {
+        return;
+    }
     json_t *source = json_span(b->source), *destination = json_span(b->destination);
     const char *kind = b->to_queue ? "queue" : "exchange";
     struct buf key = {0};
     binding_key_put(&key, b->key, b->arguments);
-    mgmt_rows_add(t->out, json_pack("{s:O, s:o, s:s, s:O, s:o, s:s, s:s, s:o, s:o, s:o, s:o}", "source",
+    mgmt_rows_add(out, json_pack("{s:O, s:o, s:s, s:O, s:o, s:s, s:s, s:o, s:o, s:o, s:o}", "source",
                                     source, "source_name", source, "source_kind", "exchange", "destination",
                                     destination, "destination_name", destination, "destination_kind", kind,
                                     "destination_type", kind, "routing_key", json_span(b->key), "arguments",
-                                    mgmt_rows_table(t->out, b->arguments), "vhost", json_span(t->vhost),
+                                    mgmt_rows_table(out, b->arguments), "vhost", json_span(out->vhost_name),
                                     "properties_key", json_span(buf_span(&key))));
     buf_deinit(&key);
-}
-
-static void binding_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
-{
-    broker_binding_each(v, add_binding, &(struct vhost_rows){out, name});
 }
 
 #define BINDING_COLUMNS "source_name source_kind destination_name destination_kind routing_key arguments"
 static const struct mgmt_listing exchanges = {.columns = "name type durable auto_delete internal arguments policy vhost message_stats",
                                               .defaults = "name type",
-                                              .vhost_rows = exchange_rows};
+                                              .objects = {.exchange = add_exchange}};
 static const struct mgmt_listing bindings = {.columns = BINDING_COLUMNS
                                              " vhost source destination destination_type properties_key",
                                              .defaults = BINDING_COLUMNS,
-                                             .vhost_rows = binding_rows};
+                                             .objects = {.source = is_wanted_source, .binding = add_binding}};
 
 static const struct mgmt_op ops[] = {
     {.name = "list_exchanges",

@@ -51,28 +51,10 @@ static void clear_operator_policy(struct mgmt_request *r)
     broker_policy_delete(r->mgmt->broker, request_vhost_name(r), request_arg(r, 0), true, on_cleared, r);
 }
 
-struct policy_rows {
-    struct mgmt_rows *out;
-    struct broker_vhost *vhost;
-};
-
 static void add_policy_row(void *ctx, const struct broker_policy *p)
 {
-    const struct policy_rows *rows = ctx;
-    mgmt_rows_add_with_json(rows->out, entry_of_policy(broker_vhost_info(rows->vhost)->name, p),
-                            "definition");
-}
-
-static void policy_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
-{
-    (void)name;
-    broker_policy_each(v, false, add_policy_row, &(struct policy_rows){out, v});
-}
-
-static void operator_policy_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
-{
-    (void)name;
-    broker_policy_each(v, true, add_policy_row, &(struct policy_rows){out, v});
+    struct mgmt_rows *out = ctx;
+    mgmt_rows_add_with_json(out, entry_of_policy(broker_vhost_info(out->vhost)->name, p), "definition");
 }
 
 // Finds the queue or the exchange that the request names.
@@ -92,7 +74,7 @@ static void matching_rows(struct mgmt_rows *out, struct broker_vhost *v, struct 
     const struct broker_queue *q;
     const struct broker_exchange *x;
     if (find_object(out->request, v, &q, &x)) {
-        broker_policy_each_matching(v, q, x, add_policy_row, &(struct policy_rows){out, v});
+        broker_policy_each_matching(v, q, x, add_policy_row, out);
     }
 }
 
@@ -181,9 +163,10 @@ static void global_parameter_rows(struct mgmt_rows *out)
 
 #define POLICY_COLUMNS "vhost name pattern apply-to definition priority"
 #define POLICY_USAGE "NAME PATTERN JSON [--priority N] [--apply-to KIND]"
-static const struct mgmt_listing policies = {.columns = POLICY_COLUMNS, .vhost_rows = policy_rows};
+static const struct mgmt_listing policies = {.columns = POLICY_COLUMNS,
+                                             .objects = {.policy = add_policy_row}};
 static const struct mgmt_listing operator_policies = {.columns = POLICY_COLUMNS,
-                                                      .vhost_rows = operator_policy_rows};
+                                                      .objects = {.operator_policy = add_policy_row}};
 static const struct mgmt_listing matching = {.columns = POLICY_COLUMNS, .vhost_rows = matching_rows};
 static const struct mgmt_listing parameters = {.columns = "vhost component name value",
                                                .defaults = "component name value",
