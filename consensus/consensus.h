@@ -346,4 +346,7 @@ struct fsm_ops {
     // How many entries the state refers to now: the size of the live set, or an upper bound. NULL: not known;
     // then only the log's growth decides when a snapshot is worth it.
     uint64_t (*live_count)(void *ctx);
+    // If set, a group with one voter outlives an entry that fails its checksum: readers get it with RECORD_FLAG_DAMAGED.
+    // One that is still to be applied is shown here first, and false stops the replica.
+    bool (*takes_damaged)(void *ctx, const struct entry *e);
 };

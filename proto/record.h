@@ -37,6 +37,9 @@ struct record_disk {
 static_assert(sizeof(struct record_disk) == 40, "record header is 40 bytes");
 static_assert(offsetof(struct record_disk, kind) == 32, "record header layout");
 
+// Of an entry whose only copy failed its checksum. The payload is what was found of it, and may be empty.
+enum { RECORD_FLAG_DAMAGED = 0x8000 };
+
 enum { RECORD_HEADER_BYTES = 40, RECORD_ALIGN = 8, RECORD_PAYLOAD_MAX = (512 << 20) + (1 << 20) };
 
 static inline uint64_t record_size(uint32_t payload_len)

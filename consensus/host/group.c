@@ -365,6 +365,16 @@ void group_lost(struct group *g)
     group_ready(g, GROUP_ROLE);
 }
 
+bool group_outlives_damage(const struct fsm_ops *fsm, const struct config *config, uint64_t replica_id)
+{
+    for (uint32_t i = 0; i < config->count; i++) {
+        if (config->members[i].is_voter != (config->members[i].replica_id == replica_id)) {
+            return false;
+        }
+    }
+    return fsm->takes_damaged != NULL;
+}
+
 // ---- adding and removing -------------------------------------------------------------------------------------------
 
 // The others cannot come back: their votes are not waited for, until a configuration without them is committed.
@@ -406,6 +416,10 @@ static struct replica_start start_of(struct host *h, const struct group_spec *sp
     if (r && r->is_alone) {
         set_only_voter(&s.config, spec->replica_id);
         set_only_voter(&s.config_before, spec->replica_id);
+    }
+    if (r && r->has_damaged_entry && !group_outlives_damage(spec->fsm, &s.config, spec->replica_id)) {
+        glog_damaged(r->log, RC_CORRUPT, "an entry in the write-ahead log");
+        s.is_amnesiac = true;
     }
     return s;
 }
@@ -613,6 +627,7 @@ enum rc group_entry(struct group *g, uint64_t index, struct entry *out)
 void group_entry_read(struct group *g, struct glog_read *r)
 {
     g->host->metrics.cold_reads++;
+    r->takes_damaged = true;
     glog_read_start(g->log, r);
 }
 

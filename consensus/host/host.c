@@ -630,6 +630,18 @@ static void hook_damaged(void *ctx, uint64_t group, enum rc rc)
     }
 }
 
+// A group that has not been added yet only has its entries copied, which hides no damage.
+static bool hook_outlives_damage(void *ctx, uint64_t group)
+{
+    struct group *g = host_group_find(ctx, group);
+    if (g == NULL || group_is_gone(g)) {
+        return g == NULL;
+    }
+    struct consensus_status st;
+    g->ops->status(g->replica, &st);
+    return group_outlives_damage(g->fsm, st.config, g->replica_id);
+}
+
 static void hook_wal_retired(void *ctx, uint64_t seq)
 {
     struct host *h = ctx;
@@ -668,6 +680,7 @@ struct host *host_create(const struct host_config *config)
         .live_count = hook_live_count,
         .wal_retired = hook_wal_retired,
         .damaged = hook_damaged,
+        .outlives_damage = hook_outlives_damage,
         .removal = config->removal,
         .ctx = h,
     };

@@ -108,7 +108,8 @@ void group_tell_at_once(struct group *g);
 // For machines on another thread: applied up to `index` (see fsm_ops.apply).
 void group_applied(struct group *g, uint64_t index);
 
-// Entry payloads for the state machine's effects. As glog_get / glog_read_start.
+// Entry payloads for the state machine's effects. As glog_get / glog_read_start. With fsm_ops.takes_damaged, an entry
+// may have RECORD_FLAG_DAMAGED.
 MUST_USE enum rc group_entry(struct group *g, uint64_t index, struct entry *out);
 void group_entry_read(struct group *g, struct glog_read *r);
 

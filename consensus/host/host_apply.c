@@ -174,6 +174,23 @@ struct cold_read {
     uint64_t indexes[HOST_COLD_ENTRIES];
 };
 
+// Gives the machine the entries before the last one of the batch, which is damaged, and then that one if it can take it.
+static bool give_damaged(struct group *g, const struct entry *batch, uint32_t n)
+{
+    if (n > 1) {
+        give(g, batch, n - 1);
+    }
+    if (group_is_gone(g)) {
+        return false;
+    }
+    if (!g->fsm->takes_damaged(g->fsm_ctx, &batch[n - 1])) {
+        glog_damaged(g->log, RC_CORRUPT, "a command that is still to be applied");
+        return false;
+    }
+    give(g, &batch[n - 1], 1);
+    return true;
+}
+
 // Applies what was read, as far as it still fits.
 static void apply_read(struct group *g, struct glog_read *r)
 {
@@ -209,6 +226,12 @@ static void apply_read(struct group *g, struct glog_read *r)
             };
         }
         left = span_of(left.ptr + size, left.len - (size_t)size);
+        if (n > 0 && (batch[n - 1].flags & RECORD_FLAG_DAMAGED)) {
+            if (!give_damaged(g, batch, n)) {
+                return;
+            }
+            n = 0;
+        }
         if (n == HOST_APPLY_BATCH || (n > 0 && i + 1 == r->read_count)) {
             give(g, batch, n);
             n = 0;
@@ -264,6 +287,7 @@ void host_cold_start(struct group *g, uint32_t node, uint64_t replica, uint64_t 
                                  .indexes = c->indexes,
                                  .indexes_count = n,
                                  .bytes_max = bytes_max,
+                                 .takes_damaged = node == g->host->config.node_id,
                                  .done = cold_done,
                                  .owner = c};
     buf_init(&c->read.bytes);

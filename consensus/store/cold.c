@@ -133,6 +133,19 @@ enum rc cold_record(struct cold *c, struct cold_file f, uint64_t position, uint6
     return rc;
 }
 
+enum rc cold_damaged_entry(struct cold *c, struct cold_file f, uint64_t position, uint64_t group, uint64_t index,
+                           struct record_disk *r, struct span *out)
+{
+    *out = (struct span){0};
+    c->buf_len = 0;
+    const enum rc rc = check(c, f, position, group, index, r, out);
+    c->buf_len = 0;
+    if (rc != RC_OK && rc != RC_CORRUPT) {
+        return rc;
+    }
+    return out->len > 0 && r->kind == RECORD_ENTRY && r->group == group && r->index == index ? RC_OK : RC_CORRUPT;
+}
+
 // Size of the record at `position`, which is in the buffer, if it is a large one; else 0.
 static uint64_t large_size(const struct cold *c, uint64_t position)
 {

@@ -48,6 +48,9 @@ void cold_end(struct cold *c);
 // until the next call. RC_CORRUPT, RC_IO, RC_NO_FILE.
 MUST_USE enum rc cold_record(struct cold *c, struct cold_file f, uint64_t position, uint64_t group,
                              uint64_t index, struct record_disk *r, struct span *out);
+// After cold_record has given RC_CORRUPT: the entry as it is, if its header still names it. Otherwise RC_CORRUPT.
+MUST_USE enum rc cold_damaged_entry(struct cold *c, struct cold_file f, uint64_t position, uint64_t group,
+                                    uint64_t index, struct record_disk *r, struct span *out);
 // The size of the record at `position` if it is so large that it should not be read as a whole, else 0.
 MUST_USE enum rc cold_large_size(struct cold *c, struct cold_file f, uint64_t position, uint64_t *size);
 // A record piece by piece, checked at the end: RC_CORRUPT comes after the pieces. `piece` returning an error ends it.

@@ -398,7 +398,8 @@ static void publish(struct compaction *c)
         struct compact_item *item = &items[i];
         if (item->damage != RC_OK) {
             c->victims[item->victim].is_damaged = true;
-            if (is_there(map_get(&w->groups, item->group), c, item)) {
+            const bool is_outlived = item->damage == RC_CORRUPT && !item->is_snapshot && store_outlives_damage(w, item->group);
+            if (!is_outlived && is_there(map_get(&w->groups, item->group), c, item)) {
                 store_read_failed(w, item->group, item->damage,
                                   item->is_snapshot ? "its snapshot, read to be copied" : "an entry, read to be copied");
             }

@@ -143,11 +143,8 @@ uint32_t glog_runs_find(const struct glog *g, uint64_t index);  // First run who
 void glog_replace_run(struct glog *g, uint32_t at, const struct run *runs, uint32_t count);
 // Entries of a run that still count: the live ones at or below the snapshot, and all above it.
 uint64_t glog_live_in(const struct glog *g, const struct run *r);
-// A record that the group needs does not check (`rc`): from now on its replica has lost its memory (law 2),
-// over restarts too.
-// Tells hooks.damaged, once.
-void glog_damaged(struct glog *g, enum rc rc, const char *what);
-// The same for a result of a read: RC_CORRUPT, RC_IO and RC_NO_FILE are damage. The group may be gone.
+bool store_outlives_damage(const struct store_worker *w, uint64_t group);  // Asks the hook.
+// glog_damaged for the result of a read: RC_CORRUPT, RC_IO and RC_NO_FILE are damage. The group may be gone.
 void store_read_failed(struct store_worker *w, uint64_t group, enum rc rc, const char *what);
 // The one way in which anything leaves the log's end (P12): drops all indexes >= from, also live ones, from
 // every structure. The caller sets `last`.

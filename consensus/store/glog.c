@@ -218,6 +218,11 @@ void glog_damaged(struct glog *g, enum rc rc, const char *what)
     }
 }
 
+bool store_outlives_damage(const struct store_worker *w, uint64_t group)
+{
+    return w->hooks.outlives_damage != NULL && w->hooks.outlives_damage(w->hooks.ctx, group);
+}
+
 void store_read_failed(struct store_worker *w, uint64_t group, enum rc rc, const char *what)
 {
     struct glog *g = rc_is_damage(rc) ? map_get(&w->groups, group) : NULL;

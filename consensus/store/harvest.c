@@ -39,6 +39,7 @@ struct harvest_group {
     uint32_t items_at;
     uint32_t items_count;
     bool has_snapshot;
+    bool keeps_damaged;  // As store_hooks.outlives_damage.
     bool is_asked;  // It was: if nothing comes of this harvest it is taken by the next.
     struct store_snapshot_source source;
     struct buf live;    // struct live_range; of the snapshot.
@@ -270,6 +271,7 @@ static void plan_group(struct store_worker *w, struct harvest *h, struct glog *g
     }
     hg.committed = hg.has_snapshot ? hg.source.index : glog_snapshot_index(g);
     if (is_in_file) {
+        hg.keeps_damaged = store_outlives_damage(w, g->group);
         plan_entries(h, &hg, g);
         note_extent(h, &hg);
     }
@@ -445,6 +447,13 @@ static enum rc write_entry(struct harvest *h, struct harvest_group *hg, const st
     const uint64_t index = hg->base + item->delta;
     enum rc rc = copy_entry(&h->writer, &h->worker->cold, f, (uint64_t)item->offset * 8, hg->group, index,
                             index <= hg->committed, &hg->damage);
+    if (rc == RC_OK && hg->damage == RC_CORRUPT && hg->keeps_damaged) {
+        // It keeps its wrong checksum, so that every later read finds the damage too.
+        struct record_disk r;
+        struct span record;
+        hg->damage = cold_damaged_entry(&h->worker->cold, f, (uint64_t)item->offset * 8, hg->group, index, &r, &record);
+        rc = hg->damage == RC_OK ? segment_write_entry(&h->writer, &r, record, index <= hg->committed) : RC_OK;
+    }
     return rc == RC_OK ? hg->damage : rc;
 }
 

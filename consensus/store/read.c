@@ -115,6 +115,29 @@ static enum rc item_record(struct read_plan *p, const struct read_item *item, ui
     return RC_BUG;
 }
 
+// Appends a sound record that stands for a damaged entry. In a segment even one without a header can be replaced,
+// because its run knows its term.
+static enum rc put_damaged(struct read_plan *p, const struct read_item *item, struct buf *to)
+{
+    if (item->kind != READ_WAL && item->kind != READ_RUN) {
+        return RC_CORRUPT;
+    }
+    struct cold *cold = &p->worker->cold;
+    const struct run *run = item->kind == READ_RUN ? (const struct run *)(const void *)p->runs.ptr + item->at : NULL;
+    const struct cold_file f = {.seq = run ? run->segment->seq : item->seq, .is_segment = run != NULL};
+    uint64_t position = item->at;
+    struct record_disk r = {0};
+    struct span found = {0};
+    enum rc rc = run ? cold_run_position(cold, run, item->index, &position) : RC_OK;
+    rc = rc == RC_OK ? cold_damaged_entry(cold, f, position, p->group, item->index, &r, &found) : rc;
+    if (rc != RC_OK && (rc != RC_CORRUPT || !run)) {
+        return RC_CORRUPT;
+    }
+    record_put(to, p->group, item->index, run ? run->term : r.term, RECORD_ENTRY, RECORD_FLAG_DAMAGED, 0,
+               rc == RC_OK ? span_of(found.ptr + RECORD_HEADER_BYTES, r.len) : span_str(""));
+    return RC_OK;
+}
+
 enum rc read_plan_execute(struct read_plan *p, size_t bytes_max, struct buf *to)
 {
     enum rc rc = RC_OK;
@@ -125,6 +148,12 @@ enum rc read_plan_execute(struct read_plan *p, size_t bytes_max, struct buf *to)
         }
         // What has no room is not read for nothing if it is large (cold.h): it may be 128 MiB.
         rc = item_record(p, &p->items[p->read_count], to->len > 0 ? bytes_max - to->len : UINT64_MAX, &record);
+        if (rc == RC_CORRUPT && p->takes_damaged) {
+            rc = put_damaged(p, &p->items[p->read_count], to);
+            if (rc == RC_OK) {
+                continue;
+            }
+        }
         if (rc != RC_OK || (to->len > 0 && to->len + record.len > bytes_max)) {
             rc = rc == RC_MORE ? RC_OK : rc;
             break;
@@ -153,6 +182,12 @@ static void job_free(struct store_worker *w, struct plan *p)
     free(j);
 }
 
+static void plan_request(struct glog_read_job *j, struct glog *g)
+{
+    read_plan_begin(&j->read, g, j->request->indexes, j->request->indexes_count);
+    j->read.takes_damaged = j->request->takes_damaged && store_outlives_damage(g->worker, g->group);
+}
+
 static void read_run(struct job *job)
 {
     struct glog_read *r = container_of(job, struct glog_read, job);
@@ -170,7 +205,7 @@ static void read_done(struct job *job)
     uint32_t epoch = j->read.epoch;
     if (g != NULL && g->epoch != epoch) {
         read_plan_end(&j->read);
-        read_plan_begin(&j->read, g, r->indexes, r->indexes_count);
+        plan_request(j, g);
         r->bytes.len = 0;
         exec_submit(w->exec, &r->job);
         return;
@@ -191,7 +226,7 @@ void glog_read_start(struct glog *g, struct glog_read *r)
     assert(r->indexes_count > 0);
     struct glog_read_job *j = mem_zalloc(sizeof(*j));
     j->request = r;
-    read_plan_begin(&j->read, g, r->indexes, r->indexes_count);
+    plan_request(j, g);
     plan_begin(g->worker, &j->plan, job_free);
     r->plan = j;
     r->group = g->group;

@@ -15,6 +15,7 @@ struct read_plan {
     struct store_worker *worker;
     uint64_t group;
     uint32_t epoch;  // The log's when it was planned.
+    bool takes_damaged;  // Set after planning: damaged entries are read with RECORD_FLAG_DAMAGED.
     uint32_t items_count;
     struct read_item *items;
     struct buf runs;      // struct run, copies; each holds its segment.

@@ -94,6 +94,7 @@ static enum rc open_wal(struct recovery *r, struct wal_report *report_out)
         .on_file_closed = c->on_wal_file_closed,
         .on_done = c->on_wal_done,
         .ctx = c->wal_ctx,
+        .keeps_damaged = recover_keeps_damaged,
         .more_room = reserve_for_wal,
         .more_room_ctx = s,
     };

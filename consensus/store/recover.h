@@ -16,6 +16,7 @@ struct finding {
     struct glog *log;
     bool exists;  // In the checkpoint, or records after it and no tombstone behind them.
     bool is_amnesiac;
+    bool has_damaged_entry;  // As in struct store_group.
     bool is_hiding;          // A damaged record may be a later replica's.
     bool is_cut;             // In salvage: there was more than can be read without a gap.
     bool is_guessed;         // In salvage: no checkpoint knows of it, segments do.
@@ -69,6 +70,7 @@ MUST_USE enum rc recover_segments(struct recovery *r);
 // For wal_open: one record of the WAL (wal_replay_fn), a group with a damaged record; then once, after the
 // last.
 enum rc recover_record(void *ctx, const struct wal_recovered *e);
+bool recover_keeps_damaged(void *ctx, const struct wal_recovered *e);  // For wal_config.
 void recover_corrupt_group(void *ctx, uint64_t group);
 void recover_replay_end(struct recovery *r);
 // After recover_segments, in salvage: which groups there were, where no checkpoint says so.

@@ -445,6 +445,7 @@ static void report(struct recovery *r, struct finding *f, const struct found_run
         keep_files(runs, count);
     }
     out.is_amnesiac = g->is_amnesiac;
+    out.has_damaged_entry = f->has_damaged_entry;
     out.is_hiding = f->is_hiding || r->is_corrupt;
     out.replica_id = g->replica_id;
     g->bytes_since = g->last > out.snapshot_index ? f->window_bytes : 0;

@@ -408,13 +408,30 @@ enum rc recover_record(void *ctx, const struct wal_recovered *e)
         f->log->replica_id = 0;
         raise_floor(r, f->log, e->record.index);
         f->line_snapshot = f->installed = 0;
-        f->is_amnesiac = f->is_hiding = f->is_cut = false;
+        f->is_amnesiac = f->is_hiding = f->is_cut = f->has_damaged_entry = false;
         break;
     default:
         log_warning("store: record of unknown kind %u in WAL file %" PRIu64, e->record.kind, e->file_seq);
         break;
     }
     return RC_OK;
+}
+
+// The batch's checksum vouches for the length and the group. The rest of the header must continue the log.
+bool recover_keeps_damaged(void *ctx, const struct wal_recovered *e)
+{
+    struct recovery *r = ctx;
+    const struct store_config *c = &r->store->config;
+    struct finding *f = map_get(&r->groups, e->record.group);
+    if (f == NULL || c->is_salvage || c->keeps_damaged == NULL || !c->keeps_damaged(e->record.group)) {
+        return false;
+    }
+    const struct glog *g = f->log;
+    const uint64_t before = f->dense_last > f->line_snapshot ? f->dense_last : f->line_snapshot;
+    const bool is_next = g->window_count > 0 ? e->record.index == g->last + 1 : e->record.index == before + 1;
+    const bool is_kept = is_next && e->record.kind == RECORD_ENTRY && e->record.term == g->hard_state.term;
+    f->has_damaged_entry |= is_kept;
+    return is_kept;
 }
 
 void recover_corrupt_group(void *ctx, uint64_t group)

@@ -194,6 +194,7 @@ static bool plan_live(struct sending *s, struct glog *g, uint64_t from)
     if (n > 0) {
         s->has_entries = true;
         read_plan_begin(&s->entries, g, indexes, n);
+        s->entries.takes_damaged = store_outlives_damage(g->worker, g->group);
     }
     return n > 0;
 }

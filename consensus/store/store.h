@@ -35,6 +35,8 @@ struct store_config {
     uint8_t cluster_id[16];    // For the WAL (wal_config); zeros until known.
     bool must_exist;           // There has been a store here before: see wal_config.
     bool is_salvage;           // For store_salvage.
+    // Whether a damaged entry of this group in the WAL is left for its host to judge (has_damaged_entry). NULL: of none.
+    bool (*keeps_damaged)(uint64_t group);
     uint64_t removal_piece;    // For tests and the simulator: what is cut of a file at once; 0: the default.
     uint32_t harvest_groups;   // For tests and the simulator: groups of one harvest; 0: the default.
     uint64_t segment_reach;    // For tests and the simulator: SEGMENT_REACH, made small; 0: as it is.
@@ -58,6 +60,7 @@ struct store_group {
     struct config config, config_before;  // As replica_start wants them; count = 0 if no config entry was met.
     uint64_t replica_id;  // Whose log it is; 0: nothing says so (no hard state yet, or written by an older version).
     bool is_amnesiac;
+    bool has_damaged_entry;  // It is amnesiac unless it can outlive that (store_hooks.outlives_damage).
     bool is_hiding;       // Amnesiac, and what is damaged may be what a later replica of the group wrote here.
     bool is_cut;          // Only of store_salvage: there was, or may have been, more than this.
     bool is_alone;        // Set by who hands it to the host: all other members are gone for good, by an operator's word, and
@@ -118,6 +121,9 @@ struct store_hooks {
     // neither vote nor acknowledge from now on (law 2). Told once; recorded: the next start finds it
     // amnesiac. NULL: nobody asks.
     void (*damaged)(void *ctx, uint64_t group, enum rc rc);
+    // Whether the group goes on despite an entry that fails its checksum, because there is no other copy to rebuild it
+    // from. Such an entry is copied as it is, and read with RECORD_FLAG_DAMAGED. NULL: no group does.
+    bool (*outlives_damage)(void *ctx, uint64_t group);
     // Everything of WAL file `seq` that counts lives in sealed segments now. Called once by the last worker.
     void (*wal_retired)(void *ctx, uint64_t seq);
     // Segments nobody refers to any more are removed there: to remove a large file can take a disk a tenth of a second, for
@@ -228,6 +234,7 @@ struct glog_read {
     const uint64_t *indexes;  // Ascending; owned by the caller until done.
     uint32_t indexes_count;
     size_t bytes_max;         // Stops after this many (at least one).
+    bool takes_damaged;       // The reader heeds RECORD_FLAG_DAMAGED. Otherwise any damage is RC_CORRUPT.
     // Result:
     enum rc rc;               // RC_OK (read_count may be short because of bytes_max); else RC_CORRUPT, RC_IO or
                               // RC_NOT_FOUND for indexes[read_count]; the records before it are in `bytes`.
@@ -255,6 +262,9 @@ uint64_t glog_bytes_in_segments(const struct glog *g, uint64_t *entries_out);
 uint64_t glog_snapshot_live(const struct glog *g);
 // Damage was found here, at the start or later: the replica has lost its memory.
 bool glog_is_lost(const struct glog *g);
+// A record that the group needs does not check (`rc`): from now on its replica has lost its memory (law 2),
+// over restarts too. Tells hooks.damaged, once.
+void glog_damaged(struct glog *g, enum rc rc, const char *what);
 
 // Sending the current snapshot (with its live entries) to a member that is behind: frames' worth of bytes at a time,
 // made on the cold thread. `position` is opaque and starts at 0; `is_last` ends it. Pieces are self-contained: live

@@ -140,12 +140,16 @@ static enum rc records_replay(struct recovery *r, const struct scan_batch *b, co
         struct wal_recovered rec = {.file_seq = seq, .file_offset = at};
         memcpy(&rec.record, ptr, sizeof(rec.record));
         uint64_t size = record_size(rec.record.len);
-        if (b->has_bad_body && record_check(span_of(ptr, len), &rec.record, &size) != RC_OK) {
+        bool is_lost = b->has_bad_body && record_check(span_of(ptr, len), &rec.record, &size) != RC_OK;
+        if (is_lost) {
             // Length and group stand under the batch's checksum.
             memcpy(&rec.record, ptr, sizeof(rec.record));
             size = record_size(rec.record.len);
             log_error("wal: damaged record of group %" PRIu64 " in synced batch %" PRIu64, rec.record.group,
                       b->head.batch);
+            is_lost = r->config->keeps_damaged == NULL || !r->config->keeps_damaged(r->replay_ctx, &rec);
+        }
+        if (is_lost) {
             if (r->on_corrupt_group != NULL) {
                 r->on_corrupt_group(r->replay_ctx, rec.record.group);
             }

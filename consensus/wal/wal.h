@@ -39,7 +39,10 @@ struct wal_submission {
     void *owner;               // For the submitter.
 };
 
+struct wal_recovered;
 struct wal_config {
+    // Asked, with replay_ctx, about a synced record that fails its checksum. True: it is replayed as it is. May be NULL.
+    bool (*keeps_damaged)(void *replay_ctx, const struct wal_recovered *r);
     struct disk *disk;
     const char *dir;         // "wal"
     uint8_t cluster_id[16];  // Zeros until known; checked only if both sides are not zero.

@@ -118,6 +118,15 @@ void *queue_session_ctx(struct queue_session *s);
 // handed in waits for one. True says nothing of how soon an answer comes.
 bool queue_session_is_led(const struct queue_session *s);
 
+// How a message from a backup enters its queue. No length limit refuses or drops it. The values are stored in logs.
+enum queue_restored {
+    QUEUE_NOT_RESTORED,
+    QUEUE_RESTORED,              // It is ready, or scheduled if it has a delay.
+    QUEUE_RESTORED_RETRY,        // Its delay is that of a delayed retry.
+    QUEUE_RESTORED_IDS,          // It is no message. Its body has ids for deduplication, as queue_scan_ids gives them.
+    QUEUE_RESTORED_DEAD_LETTER,  // Plus its enum message_death_reason.
+};
+
 struct queue_publish {
     struct span exchange;
     const struct span *routing_keys;  // First is the published one; bcc[i] marks those hidden from consumers.
@@ -130,6 +139,7 @@ struct queue_publish {
     int64_t expiry_ms;                // Per-message TTL, -1 none.
     int64_t delay_ms;                 // It becomes ready after this long; 0: at once. Needs CLUSTER_LEVEL_THIRD.
     uint8_t priority;                 // 0..255; has_priority false: absent.
+    uint8_t restored;                 // enum queue_restored. Needs CLUSTER_LEVEL_FOURTH.
     bool has_priority;
     bool is_persistent;
     bool skips_deduplication;         // Its message-id is neither checked nor remembered.
@@ -186,8 +196,9 @@ enum queue_drop {
     QUEUE_DROP_TRANSIENT,           // Not persistent, and the node of its classic queue restarted.
     QUEUE_DROP_DUPLICATE,           // Its message-id was taken within the deduplication window; the publisher got an ack.
     QUEUE_DROP_DEDUPLICATION_FULL,  // No further id could be remembered; the publisher got a nack.
+    QUEUE_DROP_DAMAGED,             // Its only copy on disk failed its checksum.
 };
-enum { QUEUE_DROPS = QUEUE_DROP_DEDUPLICATION_FULL + 1 };
+enum { QUEUE_DROPS = QUEUE_DROP_DAMAGED + 1 };
 const char *queue_drop_name(enum queue_drop reason);  // Such as "delivery_limit".
 
 // Since the queue was declared. They are part of the replicated state.

@@ -124,7 +124,8 @@ const char *queue_drop_name(enum queue_drop reason)
                                                    "dead_letter_cycle",
                                                    "transient",
                                                    "duplicate",
-                                                   "deduplication_full"};
+                                                   "deduplication_full",
+                                                   "damaged"};
     assert((unsigned)reason < QUEUE_DROPS);
     return names[reason];
 }

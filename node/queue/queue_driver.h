@@ -51,6 +51,7 @@ struct queue_record {
     uint64_t version;                       // Of the record.
     struct queue_epoch epoch;               // Set only in the first call for this `version`.
     uint32_t move_from, move_to;            // Likewise: the nodes of the planner's move, which may be 0.
+    int64_t restored_at_ms;                 // When a restore declared it, by the wall clock; or 0.
     bool is_new;                            // It was declared just now, not loaded at start-up.
 };
 

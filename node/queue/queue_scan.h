@@ -13,11 +13,12 @@
 
 // The values are stored in backups.
 enum queue_message_state { QUEUE_IS_READY, QUEUE_IS_UNACKED, QUEUE_IS_DELAYED, QUEUE_IS_DEAD_LETTER };
-enum { QUEUE_MESSAGE_STATES = QUEUE_IS_DEAD_LETTER + 1, QUEUE_SCAN_BATCH = 4096 };
+enum { QUEUE_MESSAGE_STATES = QUEUE_IS_DEAD_LETTER + 1, QUEUE_SCAN_BATCH = 4096, QUEUE_SCAN_ID_BYTES = 24 };
 
 struct queue_scanned {
     uint64_t id;
     enum queue_message_state state;
+    enum message_death_reason reason;         // Of a dead letter.
     uint32_t acquired_count, delivery_count;  // As in struct queue_message.
     int64_t ttl_ms;                           // Left to live once it is ready; -1 for no limit.
     int64_t due_ms;                 // When a delayed message becomes ready, by the wall clock; or 0.
@@ -30,6 +31,7 @@ struct queue_scan_options {
     unsigned states;       // Bit n is set to get the messages in state n.
     // Otherwise the scan may end early, so that it needs little memory: see queue_scan_end.
     bool is_whole;
+    bool has_ids;      // For queue_scan_ids.
     bool will_remove;  // A queue has only one such scan at a time.
     // Returns false for a message that need not be read. May be NULL.
     bool (*wants)(void *ctx, uint64_t id);
@@ -48,6 +50,10 @@ struct queue_scan *queue_scan_open(struct queue_service *q, uint64_t group,
 // Gives the next messages: at most QUEUE_SCAN_BATCH and about a megabyte. Ends with RC_MORE if others may
 // follow, with RC_OK at the end, or with the error that reading the log met.
 void queue_scan_read(struct queue_scan *s);
+// Appends the next ids that the queue remembered for deduplication, oldest first, until `to` holds
+// `bytes_max`. docs/formats.md has their encoding. No callback follows. RC_MORE, RC_OK at the end, or
+// RC_NOT_LEADER.
+MUST_USE enum rc queue_scan_ids(struct queue_scan *s, struct buf *to, size_t bytes_max);
 // Commits the removal of those of the messages that are still ready or delayed. `ids` ascend. Unless they
 // were moved, they count as purged. RC_FULL: try again. RC_UNSUPPORTED: the cluster's level is too low.
 void queue_scan_remove(struct queue_scan *s, const uint64_t *ids, uint32_t count, bool is_moved);
@@ -59,3 +65,4 @@ uint64_t queue_scan_end(const struct queue_scan *s);
 uint64_t queue_scan_last(const struct queue_scan *s);      // No message that was asked for has a higher id.
 uint64_t queue_scan_position(const struct queue_scan *s);  // A new scan continues after this id.
 uint64_t queue_scan_removed(const struct queue_scan *s);   // By all calls of queue_scan_remove.
+uint64_t queue_scan_damaged(const struct queue_scan *s);   // Messages that were left out as unreadable.

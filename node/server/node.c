@@ -40,6 +40,11 @@ static const char *why_not(enum rc rc)
     return rc == RC_UNSUPPORTED ? "it was written by a later version of this program" : rc_text(rc);
 }
 
+static bool is_queue_group(uint64_t group)
+{
+    return group != META_GROUP_ID;
+}
+
 static void store_config_of(struct node *n, struct store_config *out)
 {
     uint64_t seed;
@@ -53,6 +58,7 @@ static void store_config_of(struct node *n, struct store_config *out)
         .wal_file_bytes = n->config.wal_file_bytes,
         .wal_align = n->config.wal_align,
         .wal_reserve_files = 1,
+        .keeps_damaged = is_queue_group,
         // What one file's retirement may write, and the file that the log may have to begin meanwhile: the file goes
         // once what is known of it is in the log.
         .reserve_bytes = 2 * n->config.wal_file_bytes + n->config.wal_file_bytes / 8,

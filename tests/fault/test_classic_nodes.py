@@ -214,8 +214,8 @@ def test_a_queue_with_a_damaged_log_is_refused_and_can_be_deleted():
         for path in Path(single.root, "n1", "wal").glob("wal-*"):
             with path.open("r+b") as file:
                 if (at := file.read().find(b"a body in damaged")) >= 0:
-                    file.seek(at)
-                    file.write(b"A")
+                    file.seek(at - len(b"damaged") - 20)  # Into the lengths of the publish, not its body.
+                    file.write(b"\xff" * 4)
         start(single, "n1")
         crashed = (404, "NOT_FOUND - queue 'damaged' in vhost '/' has crashed and failed to restart")
         assert until(lambda: refusal(single, "n1", lambda c: c.queue_declare("damaged", True)) == crashed, 30)

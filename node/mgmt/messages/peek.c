@@ -152,6 +152,7 @@ static void on_read(struct glog_read *read)
     struct buf owned = read->bytes;  // `l` goes with its end.
     const struct span bytes = buf_span(&owned);
     enum rc rc = read->read_count == 0 ? read->rc == RC_OK ? RC_NOT_FOUND : read->rc : record_peek(bytes, &head, &size);
+    rc = rc == RC_OK && (head.flags & RECORD_FLAG_DAMAGED) ? RC_CORRUPT : rc;
     look_end(l, rc, rc == RC_OK ? span_of(bytes.ptr + RECORD_HEADER_BYTES, head.len) : bytes);
     buf_deinit(&owned);
 }

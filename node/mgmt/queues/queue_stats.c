@@ -42,18 +42,37 @@ static uint64_t read_varint(struct reader *r)
     return n;
 }
 
-static void put_record(struct buf *out, uint64_t group, bool is_leader, const uint64_t *values,
-                       uint64_t wanted)
+// The bit of a statistic in a mask between nodes. Version 0.2 does not count damaged messages, so they come
+// last.
+static unsigned wire_bit(unsigned stat)
+{
+    enum { STAT_DAMAGED = STAT_DROPPED + QUEUE_DROP_DAMAGED };
+    return stat < STAT_DAMAGED ? stat : stat == STAT_DAMAGED ? QUEUE_STATS - 1 : stat - 1;
+}
+
+static uint64_t wire_mask(uint64_t stats)
 {
     uint64_t mask = 0;
     for (unsigned i = 0; i < QUEUE_STATS; i++) {
-        mask |= (uint64_t)(values[i] != 0) << i;
+        mask |= (stats >> i & 1) << wire_bit(i);
+    }
+    return mask;
+}
+
+// `wanted` is a wire_mask.
+static void put_record(struct buf *out, uint64_t group, bool is_leader, const uint64_t *values,
+                       uint64_t wanted)
+{
+    uint64_t mask = 0, by_bit[QUEUE_STATS];
+    for (unsigned i = 0; i < QUEUE_STATS; i++) {
+        by_bit[wire_bit(i)] = values[i];
+        mask |= (uint64_t)(values[i] != 0) << wire_bit(i);
     }
     mask &= wanted;
     put_varint(out, group);
     put_varint(out, mask << 1 | is_leader);
     for (; mask != 0; mask &= mask - 1) {
-        put_varint(out, values[__builtin_ctzll(mask)]);
+        put_varint(out, by_bit[__builtin_ctzll(mask)]);
     }
 }
 
@@ -62,11 +81,12 @@ static bool read_record(struct reader *r, uint64_t *group, uint64_t *values)
 {
     *group = read_varint(r);
     const uint64_t head = read_varint(r);
+    uint64_t by_bit[64] = {0};
     for (uint64_t mask = head >> 1; mask != 0; mask &= mask - 1) {
-        const uint64_t value = read_varint(r);
-        if (values && __builtin_ctzll(mask) < QUEUE_STATS) {
-            values[__builtin_ctzll(mask)] += value;
-        }
+        by_bit[__builtin_ctzll(mask)] = read_varint(r);
+    }
+    for (unsigned i = 0; values && i < QUEUE_STATS; i++) {
+        values[i] += by_bit[wire_bit(i)];
     }
     return head & 1;
 }
@@ -144,7 +164,7 @@ static void begin_worker(void *ctx, uint32_t worker)
     struct local_stats *l = ctx;
     const struct mgmt_config *c = &l->request->mgmt->config;
     l->queues = c->queues(c->ctx, worker);
-    const bool wants_flow = l->mask >> STAT_FLOW != 0;
+    const bool wants_flow = (l->mask & wire_mask(STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW))) != 0;
     metrics_sample(host_now(c->host_of(c->ctx, worker)));
     if (l->group != 0) {
         buf_u64(&l->led, l->group);
@@ -317,7 +337,7 @@ static void on_info(void *ctx, enum rc rc, const struct queue_info *info)
         uint64_t values[QUEUE_STATS] = {0};
         values_of_info(info, values);
         const size_t from = t->records.len;
-        put_record(&t->records, q->group, true, values, t->wanted.mask);
+        put_record(&t->records, q->group, true, values, wire_mask(t->wanted.mask));
         index_records(t, from, info->leader_node);
     }
     t->failures = rc == RC_OK ? 0 : t->failures + 1;
@@ -427,7 +447,7 @@ void queue_stats_collect(struct mgmt_request *r, const struct queue_stats_wanted
     t->wanted.mask |= STAT_BITS(STAT_TERM, 1);
     map_init_u64(&t->last_entry);
     json_t *request = json_pack("{s:s, s:[o, o]}", "verb", "local_queue_stats", "args",
-                                json_sprintf("%llu", (unsigned long long)t->wanted.mask),
+                                json_sprintf("%llu", (unsigned long long)wire_mask(t->wanted.mask)),
                                 json_sprintf("%llu", (unsigned long long)wanted->group));
     if (wanted->is_local) {
         mgmt_ask(r->mgmt, r->mgmt->config.node_id, request, 0, on_own_node, t);

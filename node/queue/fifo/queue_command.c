@@ -29,6 +29,10 @@ static enum rc decode_enqueue(struct reader *r, struct queue_command *out)
     }
     out->enqueue.size = size > 0 ? (uint32_t)size : 1;
     out->enqueue.header = span_of(p + sizeof(*e) + e->exchange_len + e->keys_len, e->header_len);
+    out->enqueue.body = span_of(p + sizeof(*e) + (rest - e->body_len), e->body_len);
+    if (!(out->fixed.flags & QUEUE_FLAG_FOURTH_LEVEL)) {
+        e->restored = QUEUE_NOT_RESTORED;
+    }
     return RC_OK;
 }
 
@@ -107,6 +111,9 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
     case QUEUE_COMMAND_REPLICATION:
         out->replication = reader_u8(r);
         return out->replication <= QUEUE_REPLICATED ? reader_end(r) : RC_MALFORMED;
+    case QUEUE_COMMAND_DAMAGED:
+        out->damaged_index = reader_u64(r);
+        return reader_end(r);
     case QUEUE_COMMAND_NODE_DOWN:
         out->node_down.node = reader_u32(r);
         out->node_down.incarnation = reader_u64(r);
@@ -267,6 +274,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
                             (p->has_priority ? QUEUE_FLAG_HAS_PRIORITY : 0) |
                             (p->skips_deduplication ? QUEUE_FLAG_SKIPS_DEDUPLICATION : 0) |
                             // The leader's node may not have heard of the level yet.
+                            (p->restored ? QUEUE_FLAG_THIRD_LEVEL | QUEUE_FLAG_FOURTH_LEVEL : 0) |
                             (p->delay_ms > 0 ? QUEUE_FLAG_THIRD_LEVEL : 0)),
         .node = id.node,
         .incarnation = id.incarnation,
@@ -278,6 +286,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
         .expiry_ms = p->expiry_ms,
         .delay_ms = p->delay_ms,
         .priority = p->priority,
+        .restored = p->restored,
         .exchange_len = (uint16_t)p->exchange.len,
         .keys_count = (uint16_t)p->routing_keys_count,
         .keys_len = (uint32_t)keys_size(p),
@@ -346,4 +355,21 @@ void queue_command_configure(struct buf *to, const struct queue_settings *s)
     buf_u64(to, s->metadata_version);
     buf_u8(to, s->overflow != QUEUE_OVERFLOW_DROP_HEAD);
     buf_u8(to, s->is_single_active);
+}
+
+void queue_counters_write(struct buf *to, const struct queue_counters *c)
+{
+    static_assert(QUEUE_DROP_DAMAGED + MESSAGE_DEATH_REASONS == 15, "a new counter needs a place of its own");
+    buf_bytes(to, c->dropped, QUEUE_DROP_DAMAGED * sizeof(c->dropped[0]));
+    buf_bytes(to, c->dead_lettered, sizeof(c->dead_lettered));
+}
+
+void queue_counters_read(struct reader *r, struct queue_counters *out)
+{
+    for (size_t i = 0; i < QUEUE_DROP_DAMAGED; i++) {
+        out->dropped[i] = reader_u64(r);
+    }
+    for (size_t i = 0; i < MESSAGE_DEATH_REASONS; i++) {
+        out->dead_lettered[i] = reader_u64(r);
+    }
 }

@@ -33,6 +33,7 @@ enum queue_command_kind {
     QUEUE_COMMAND_FORWARDED = 16,  // Dead letters leave. u32 lost, u32 cycles (both only counted), u32 n, n x u64 index.
     QUEUE_COMMAND_REMOVE = 20,     // An operator deletes or moves messages. u8 is_moved, u32 n, n x u64 index, ascending.
     QUEUE_COMMAND_REPLICATION = 35,  // CLUSTER_LEVEL_FOURTH. u8 enum queue_replication.
+    QUEUE_COMMAND_DAMAGED = 30,    // CLUSTER_LEVEL_FOURTH. A message cannot be read and is dropped. u64 index.
 };
 
 // Whether a queue is replicated from some entry of its log on (remote/queue_engine_switch.c). The values are stored.
@@ -89,7 +90,7 @@ struct queue_enqueue_wire {
     int64_t expiry_ms;  // Per-message TTL, -1 none.
     int64_t delay_ms;   // From the stamp until the message is ready; 0: at once.
     uint8_t priority;
-    uint8_t reserved;
+    uint8_t restored;   // enum queue_restored; only with QUEUE_FLAG_FOURTH_LEVEL.
     uint16_t exchange_len;
     uint16_t keys_count;
     uint16_t reserved2;
@@ -117,7 +118,7 @@ struct queue_command {
         struct {
             struct queue_enqueue_wire fixed;
             uint32_t size;  // header + body, at least 1: what limits count.
-            struct span header;
+            struct span header, body;
         } enqueue;
         struct {
             uint32_t consumer, prefetch;
@@ -135,6 +136,7 @@ struct queue_command {
         uint8_t replication;
         struct queue_settings configure;  // Of CONFIGURE and SETTINGS.
         int64_t clock_offset_ms;
+        uint64_t damaged_index;
         struct {
             uint32_t lost, cycles;
             struct span indexes;  // Whole u64, not aligned, in the order of the dead letters.
@@ -185,3 +187,6 @@ MUST_USE enum rc queue_settings_read(struct reader *r, struct queue_settings *ou
 // Copies the settings with the bytes of their spans; queue_settings_release frees those.
 void queue_settings_copy(struct queue_settings *to, const struct queue_settings *from);
 void queue_settings_release(struct queue_settings *s);
+// The counters that version 0.2 has, as snapshots and answers between nodes hold them. Both have the later ones elsewhere.
+void queue_counters_write(struct buf *to, const struct queue_counters *c);
+void queue_counters_read(struct reader *r, struct queue_counters *out);

@@ -237,6 +237,7 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
     if (s->has_message_ttl && (!f->settings.has_message_ttl || s->message_ttl_ms < f->settings.message_ttl_ms)) {
         queue_fsm_shorten_ttl(f, s->message_ttl_ms);
     }
+    queue_restored_configure(f, s);
     queue_settings_release(&f->settings);
     queue_settings_copy(&f->settings, s);
     queue_dedup_forget(f);
@@ -281,6 +282,9 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
     case QUEUE_COMMAND_FORWARDED:
         queue_dead_forwarded(f, c);
         return;
+    case QUEUE_COMMAND_DAMAGED:
+        queue_fsm_drop_damaged(f, c->damaged_index, fx);
+        return;
     case QUEUE_COMMAND_REMOVE:
         queue_fsm_remove(f, c, fx);
         return;
@@ -301,6 +305,8 @@ void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, s
     }
     f->is_third_level = (c.fixed.flags & QUEUE_FLAG_THIRD_LEVEL) != 0 || queue_settings_need_third_level(&f->settings);
     f->is_fourth_level = (c.fixed.flags & QUEUE_FLAG_FOURTH_LEVEL) != 0;
+    const bool has_allowance = f->extra && f->extra->allowance.count > 0;
+    const struct queue_load before = has_allowance ? queue_restored_load(f) : (struct queue_load){0};
     if (queue_command_has_session(c.fixed.kind)) {
         apply_session_command(f, index, &c, fx);
     } else {
@@ -309,6 +315,9 @@ void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, s
     queue_fsm_checkout(f, index, fx);
     if (f->may_expire && !f->has_more) {
         queue_fsm_expire_head(f, 0);
+    }
+    if (has_allowance) {
+        queue_restored_shrink(f, before);
     }
     queue_fsm_enforce_limits(f);
     if (f->has_had_consumer && !queue_fsm_has_consumers(f)) {

@@ -115,6 +115,10 @@ static_assert(sizeof(struct queue_death) == 8, "the word beside a reference");
 // hold up the next.
 enum { QUEUE_DEAD_WINDOW = 1024 };
 
+struct queue_load {
+    uint64_t count, bytes;
+};
+
 // What only some queues need. It is made on first use.
 struct queue_extra {
     struct queue_heap requeued;  // Ready messages that are back at their original position; the key is the priority.
@@ -126,6 +130,7 @@ struct queue_extra {
     uint32_t window_count, window_cap;
     struct queue_bucket dead;          // The other dead letters. It is empty unless the window is full.
     uint64_t dead_bytes;
+    struct queue_load allowance;       // What a restore lets the queue hold despite its limits (queue_fsm_restored.c).
     int64_t clock_offset_ms;           // From the last tick.
     struct queue_counters counters;
 };
@@ -194,6 +199,9 @@ void queue_fsm_deinit(struct queue_fsm *f);
 void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, struct queue_effects *fx);
 // Tells a queue that deduplicates of a command that comes soon, so that it can load the memory for it. No state changes.
 void queue_fsm_prefetch(const struct queue_fsm *f, struct span payload);
+// Whether a command that failed its checksum can be applied all the same: it is the next publish of a session, and its
+// stamp is not above `latest_ms`. The damage is then taken to be in its message.
+bool queue_fsm_takes_damaged(const struct queue_fsm *f, struct span payload, int64_t latest_ms);
 // The single active consumer is held back for one that has left: it wants QUEUE_COMMAND_RESUME_ACTIVE.
 bool queue_fsm_wants_resume(const struct queue_fsm *f);
 

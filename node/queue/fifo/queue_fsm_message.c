@@ -100,7 +100,10 @@ void queue_fsm_enforce_limits(struct queue_fsm *f)
     } else if (s->overflow == QUEUE_OVERFLOW_DROP_HEAD) {
         f->is_rejecting = false;
         struct queue_returned m;
-        while (!f->has_more && is_over(f, s->max_length, s->max_length_bytes) && queue_fsm_pop_head(f, &m)) {
+        const struct queue_load allowed = queue_fsm_extra(f)->allowance;
+        const int64_t max_length = queue_restored_limit(s->max_length, allowed.count);
+        const int64_t max_bytes = queue_restored_limit(s->max_length_bytes, allowed.bytes);
+        while (!f->has_more && is_over(f, max_length, max_bytes) && queue_fsm_pop_head(f, &m)) {
             queue_fsm_die(f, m.ref, (struct queue_death){.reason = MESSAGE_MAXLEN});
         }
     } else if (f->is_rejecting) {
@@ -184,6 +187,11 @@ void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority,
 bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_command *c,
                        struct queue_effects *fx)
 {
+    const uint8_t restored = c->enqueue.fixed.restored;
+    if (restored == QUEUE_RESTORED_IDS) {
+        queue_dedup_restore(f, c->enqueue.body);
+        return true;
+    }
     struct queue_id id;
     const enum queue_dedup_verdict verdict =
         f->settings.deduplication_window_ms > 0 ? queue_dedup_check(f, c, &id) : QUEUE_DEDUP_EXEMPT;
@@ -193,7 +201,7 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
         return is_duplicate;
     }
     const uint32_t size = f->settings.is_classic ? c->enqueue.fixed.body_len : c->enqueue.size;
-    if (refuses(f, size)) {
+    if (!restored && refuses(f, size)) {
         if (f->settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX &&
             f->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE) {
             queue_fsm_die(f, admit(f, index, c, size), (struct queue_death){.reason = MESSAGE_MAXLEN});
@@ -211,7 +219,9 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
     const queue_ref ref = admit(f, index, c, size);
     const uint32_t priority = priority_of(&f->settings, c);
     const int64_t ttl_ms = f->is_third_level ? c->enqueue.fixed.expiry_ms : -1;
-    if (f->is_third_level && c->enqueue.fixed.delay_ms > 0) {
+    if (restored) {
+        queue_restored_place(f, ref, priority, &c->enqueue.fixed, fx);
+    } else if (f->is_third_level && c->enqueue.fixed.delay_ms > 0) {
         queue_fsm_schedule(f, ref, priority, ttl_ms, c->enqueue.fixed.delay_ms);
     } else {
         queue_fsm_make_ready(f, ref, priority, ttl_ms, fx);

@@ -36,6 +36,17 @@ bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_faile
 // queue_fsm_remove.c
 void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx);
 
+// queue_fsm_damaged.c
+void queue_fsm_drop_damaged(struct queue_fsm *f, uint64_t index, struct queue_effects *fx);
+
+// queue_fsm_restored.c
+void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority, const struct queue_enqueue_wire *e,
+                          struct queue_effects *fx);
+struct queue_load queue_restored_load(const struct queue_fsm *f);  // What the allowance is measured against.
+void queue_restored_shrink(struct queue_fsm *f, struct queue_load before);  // After a command. `before` is the load then.
+void queue_restored_configure(struct queue_fsm *f, const struct queue_settings *next);
+int64_t queue_restored_limit(int64_t limit, uint64_t allowed);  // The limit that drop-head enforces.
+
 // queue_fsm_schedule.c
 void queue_fsm_schedule(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms, int64_t delay_ms);
 int64_t queue_fsm_schedule_due(const struct queue_fsm *f);                  // Of the first; INT64_MAX if there is none.
@@ -49,6 +60,7 @@ enum queue_dedup_verdict { QUEUE_DEDUP_EXEMPT, QUEUE_DEDUP_NEW, QUEUE_DEDUP_DUPL
 enum queue_dedup_verdict queue_dedup_check(struct queue_fsm *f, const struct queue_command *c, struct queue_id *id);
 void queue_dedup_forget(struct queue_fsm *f);        // Removes ids that the window no longer covers.
 int64_t queue_dedup_due(const struct queue_fsm *f);  // When that holds for all of them; INT64_MAX if there are none.
+void queue_dedup_restore(struct queue_fsm *f, struct span ids);  // The body of QUEUE_RESTORED_IDS.
 void queue_dedup_drop_transient(struct queue_fsm *f);
 
 // queue_fsm_dead.c
@@ -64,18 +76,21 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to);
 MUST_USE enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in);  // After the version 1 part.
 
 // queue_fsm_snapshot_lists.c
-enum { QUEUE_TAG_SCHEDULED = 4, QUEUE_TAG_IDS = 5 };  // The other tags are in queue_fsm_snapshot.c.
+enum { QUEUE_TAG_SCHEDULED = 4, QUEUE_TAG_IDS = 5, QUEUE_TAG_EXCEPTIONS = 10 };  // The other tags are in queue_fsm_snapshot.c.
 struct queue_lists {
     struct queue_scheduled *scheduled;
     size_t scheduled_count, scheduled_at;
     struct queue_ids ids;
     uint32_t ids_at;
+    uint64_t exceptions[3];  // The allowance, and the number of damaged messages.
+    bool has_exceptions;     // One of them is not 0, and they are still to be written.
 };
 void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to);
 bool queue_lists_chunk(struct queue_lists *l, struct buf *to);  // False: nothing was left to write.
 uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc);
 void queue_lists_free(struct queue_lists *l);
 MUST_USE enum rc queue_lists_restore_scheduled(struct queue_fsm *f, struct reader *in);  // Behind the tag.
+MUST_USE enum rc queue_lists_restore_exceptions(struct queue_fsm *f, struct reader *in);
 MUST_USE enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in);
 
 // queue_fsm_consumer.c

@@ -57,8 +57,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
     buf_u8(to, f->has_had_consumer);
     buf_u8(to, f->is_abandoned);
     buf_u64(to, (uint64_t)extra->clock_offset_ms);
-    static_assert(sizeof(extra->counters) == 15 * sizeof(uint64_t), "a new counter needs a new version");
-    buf_bytes(to, &extra->counters, sizeof(extra->counters));
+    queue_counters_write(to, &extra->counters);
     put_heap(to, &extra->requeued);
     put_heap(to, &extra->delayed);
     buf_u32(to, extra->window_count);
@@ -69,8 +68,10 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
     if (f->busy) {
         put_busy(to, f->busy);
     }
+    const bool has_chunks = extra->schedule.count > 0 || extra->allowance.count > 0 ||
+                            extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
     for (size_t at = start; at < to->len; at++) {
-        if (to->ptr[at] != 0 || extra->schedule.count > 0) {
+        if (to->ptr[at] != 0 || has_chunks) {
             return true;
         }
     }
@@ -165,11 +166,7 @@ enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in)
     f->is_abandoned = reader_u8(in) != 0;
     struct queue_extra *extra = queue_fsm_make_extra(f);
     extra->clock_offset_ms = (int64_t)reader_u64(in);
-    const uint8_t *counters = reader_take(in, sizeof(extra->counters));
-    if (!counters) {
-        return RC_MALFORMED;
-    }
-    memcpy(&extra->counters, counters, sizeof(extra->counters));
+    queue_counters_read(in, &extra->counters);
     TRY(restore_heap(f, in, false));
     TRY(restore_heap(f, in, true));
     TRY(restore_window(f, in));

@@ -2,7 +2,7 @@
 // The delayed messages and the remembered ids in a snapshot (queue_fsm_snapshot.c).
 //
 // Both lists can be long, so they have chunks of their own: a tag, and then whole items as they lie in
-// memory.
+// memory. A further chunk has what a restore or damage has left in the state, if anything.
 #include "node/base/crc32c.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
@@ -13,7 +13,10 @@ static_assert(sizeof(struct queue_scheduled) <= sizeof(struct queue_id), "both k
 void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to)
 {
     const struct queue_extra *extra = queue_fsm_extra(f);
-    *to = (struct queue_lists){.scheduled_count = extra->schedule.count};
+    *to = (struct queue_lists){.scheduled_count = extra->schedule.count,
+                               .exceptions = {extra->allowance.count, extra->allowance.bytes,
+                                              extra->counters.dropped[QUEUE_DROP_DAMAGED]}};
+    to->has_exceptions = (to->exceptions[0] | to->exceptions[2]) != 0;
     if (to->scheduled_count > 0) {
         const size_t bytes = to->scheduled_count * sizeof(*to->scheduled);
         to->scheduled = memcpy(mem_alloc(bytes), extra->schedule.items, bytes);
@@ -29,6 +32,12 @@ void queue_lists_free(struct queue_lists *l)
 
 bool queue_lists_chunk(struct queue_lists *l, struct buf *to)
 {
+    if (l->has_exceptions) {
+        l->has_exceptions = false;
+        buf_u8(to, QUEUE_TAG_EXCEPTIONS);
+        buf_bytes(to, l->exceptions, sizeof(l->exceptions));
+        return true;
+    }
     if (l->scheduled_at < l->scheduled_count) {
         const size_t left = l->scheduled_count - l->scheduled_at;
         const size_t count = left < ITEMS_PER_CHUNK ? left : ITEMS_PER_CHUNK;
@@ -49,6 +58,9 @@ bool queue_lists_chunk(struct queue_lists *l, struct buf *to)
 
 uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc)
 {
+    if (l->has_exceptions) {
+        crc = crc32c(crc, l->exceptions, sizeof(l->exceptions));
+    }
     if (l->scheduled_count > 0) {
         crc = crc32c(crc, l->scheduled, l->scheduled_count * sizeof(*l->scheduled));
     }
@@ -81,5 +93,14 @@ enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in)
         }
         queue_ids_push(&queue_fsm_make_extra(f)->ids, id);
     }
+    return reader_end(in);
+}
+
+enum rc queue_lists_restore_exceptions(struct queue_fsm *f, struct reader *in)
+{
+    struct queue_extra *extra = queue_fsm_make_extra(f);
+    extra->allowance.count = reader_u64(in);
+    extra->allowance.bytes = reader_u64(in);
+    extra->counters.dropped[QUEUE_DROP_DAMAGED] = reader_u64(in);
     return reader_end(in);
 }

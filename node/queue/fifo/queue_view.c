@@ -72,7 +72,7 @@ static void add_returned(const struct builder *b, struct queue_returned m, enum 
                                  .failed = m.failed,
                                  .expires_at = m.terms.expires_at,
                                  .due_at = due_at & QUEUE_TIME_MAX,
-                                 .state = state & 0xff});
+                                 .state = state & 0xf});
 }
 
 static void add_scheduled(const struct builder *b, struct queue_scheduled m)
@@ -84,12 +84,21 @@ static void add_scheduled(const struct builder *b, struct queue_scheduled m)
                                  .state = QUEUE_IS_DELAYED});
 }
 
+static struct queue_viewed viewed_dead(struct queue_dead_letter letter)
+{
+    const unsigned reason = letter.death.reason;
+    return (struct queue_viewed){.ref = letter.ref, .state = QUEUE_IS_DEAD_LETTER, .reason = reason & 0xf};
+}
+
 static struct queue_viewed viewed_at(const struct queue_chunk *c, uint32_t at, enum queue_message_state state)
 {
-    // The word of a dead letter is its death, not a deadline.
-    return (struct queue_viewed){.ref = c->items[at],
-                                 .expires_at = state == QUEUE_IS_READY ? queue_chunk_word(c, at) : 0,
-                                 .state = state & 0xff};
+    const uint64_t word = queue_chunk_word(c, at);
+    if (state == QUEUE_IS_READY) {
+        return (struct queue_viewed){.ref = c->items[at], .expires_at = word, .state = QUEUE_IS_READY};
+    }
+    struct queue_dead_letter letter = {.ref = c->items[at]};
+    memcpy(&letter.death, &word, sizeof(word));
+    return viewed_dead(letter);
 }
 
 static void add_bucket(const struct builder *b, const struct queue_bucket *bucket,
@@ -154,7 +163,7 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
         add_scheduled(&b, extra->schedule.items[i]);
     }
     for (uint32_t i = 0; i < extra->window_count; i++) {
-        add(&b, (struct queue_viewed){.ref = extra->window[i].ref, .state = QUEUE_IS_DEAD_LETTER});
+        add(&b, viewed_dead(extra->window[i]));
     }
     if (f->busy) {
         add_unsettled(&b, f->busy);

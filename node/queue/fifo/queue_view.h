@@ -12,7 +12,8 @@ struct queue_viewed {
     uint32_t acquired, failed;
     uint64_t expires_at;  // In the queue's time; 0: never.
     uint64_t due_at : 56;
-    uint64_t state : 8;  // enum queue_message_state
+    uint64_t state : 4;   // enum queue_message_state
+    uint64_t reason : 4;  // Of a dead letter: enum message_death_reason.
 };
 
 struct queue_view {

@@ -344,6 +344,10 @@ void queue_client_query(struct queue_session *s, uint32_t attach, const struct q
     s->needs_query = false;
     if (y->kind == QUEUE_COMMAND_PURGE || y->number == 0) {
         query_done(s, y, RC_OK, NULL);
+    } else if (w->is_unreadable == QUEUE_GET_DAMAGED) {
+        y->seq = 0;
+        y->is_answered = false;
+        queue_session_mark(s);
     } else if (w->is_unreadable) {
         query_done(s, y, RC_CORRUPT, NULL);  // Not settled: it goes back with the channel.
     }

@@ -230,14 +230,14 @@ static enum rc cold_get(struct queue_server_consumer *c, uint64_t index, struct 
         cold->at += size;
         if (head.index == index) {
             *payload = span_of(left.ptr + RECORD_HEADER_BYTES, head.len);
-            return RC_OK;
+            return head.flags & RECORD_FLAG_DAMAGED ? RC_CORRUPT : RC_OK;
         }
         // Settled since it was asked for.
     }
     return RC_MORE;
 }
 
-// RC_OK and the entry's payload, RC_PENDING, or RC_NOT_FOUND.
+// RC_OK and the entry's payload, RC_PENDING, RC_NOT_FOUND, or RC_CORRUPT if it is damaged.
 static enum rc fetch(struct queue_server_consumer *c, const struct queue_unsettled *u, struct span *payload)
 {
     struct queue_replica *r = c->server->replica;
@@ -246,7 +246,7 @@ static enum rc fetch(struct queue_server_consumer *c, const struct queue_unsettl
     enum rc rc = group_entry(r->handle, index, &e);
     if (rc == RC_OK) {
         *payload = e.payload;
-        return RC_OK;
+        return e.flags & RECORD_FLAG_DAMAGED ? RC_CORRUPT : RC_OK;
     }
     if (rc != RC_COLD) {
         return RC_NOT_FOUND;
@@ -381,16 +381,23 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             }
             break;
         }
+        if (rc == RC_CORRUPT && !queue_damaged_drop(r, queue_ref_index(u->ref))) {
+            queue_deliver_forget(c);  // It is read again.
+            queue_deliver_mark(c);
+            break;
+        }
         struct queue_message m;
         if (rc != RC_OK || queue_message_decode(payload, &m) != RC_OK) {
-            log_error("queue group %llu: message %llu cannot be read and is not delivered", (unsigned long long)r->group,
-                      (unsigned long long)queue_ref_index(u->ref));
+            if (rc != RC_CORRUPT) {
+                log_error("queue group %llu: message %llu cannot be read and is not delivered", (unsigned long long)r->group,
+                          (unsigned long long)queue_ref_index(u->ref));
+            }
             c->cursor = u->number;
             if (c->fsm->id == 0) {
                 if (!v->local) {
                     close_item(v->lane, &item);
                 }
-                queue_server_unreadable(v, u->number);
+                queue_server_unreadable(v, u->number, rc == RC_CORRUPT ? QUEUE_GET_DAMAGED : QUEUE_GET_UNREADABLE);
             }
             continue;
         }

@@ -51,6 +51,12 @@ void queue_unused_renew(struct queue_replica *r);
 bool queue_unused_is_ending(const struct queue_replica *r);  // Its deletion is certain.
 uint64_t queue_unused_turn(struct queue_replica *r, uint64_t now);
 
+// queue_damaged.c: messages that the log gives with RECORD_FLAG_DAMAGED.
+bool queue_damaged_is_taken(void *replica, const struct entry *e);  // For fsm_ops.takes_damaged.
+// Logs the loss and proposes to drop the message. Returns false if the group takes no command now. Below
+// CLUSTER_LEVEL_FOURTH the message stays in the queue, and is only passed over.
+bool queue_damaged_drop(struct queue_replica *r, uint64_t index);
+
 // queue_timeout.c: consumer timeouts.
 void queue_timeout_sent(struct queue_server_consumer *c);  // After deliveries were sent.
 uint64_t queue_timeout_turn(struct queue_replica *r, uint64_t now);

@@ -331,7 +331,7 @@ void queue_replica_attach(struct queue_replica *r, struct queue_session *local, 
 MUST_USE enum rc queue_server_command(struct queue_server *v, struct span payload);
 void queue_server_taken(struct queue_server *v, uint32_t consumer, uint64_t taken);
 // The message with this number, which a get took, can never be read.
-void queue_server_unreadable(struct queue_server *v, uint64_t number);
+void queue_server_unreadable(struct queue_server *v, uint64_t number, enum queue_get_fault fault);
 void queue_server_resume(struct queue_server *v, const struct queue_cursor_wire *w);
 void queue_server_pause(struct queue_server *v, bool is_paused);
 void queue_server_detach_local(struct queue_server *v);  // The session goes elsewhere or is freed.

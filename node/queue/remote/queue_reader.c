@@ -74,7 +74,8 @@ static bool find(struct queue_reading *reading, uint64_t index, struct span *pay
         }
         reading->at += size;
         if (head.index == index) {
-            *payload = span_of(left.ptr + RECORD_HEADER_BYTES, head.len);
+            *payload =
+                span_of(left.ptr + RECORD_HEADER_BYTES, head.flags & RECORD_FLAG_DAMAGED ? 0 : head.len);
             return true;
         }
     }
@@ -89,7 +90,7 @@ enum rc queue_reader_get(struct queue_reader *reader, struct queue_replica *r,
     struct entry entry;
     enum rc rc = group_entry(r->handle, index, &entry);
     if (rc == RC_OK) {
-        *payload = entry.payload;
+        *payload = span_of(entry.payload.ptr, entry.flags & RECORD_FLAG_DAMAGED ? 0 : entry.payload.len);
     }
     if (rc != RC_COLD) {
         return rc;

@@ -10,6 +10,7 @@ struct queue_reader {
 };
 
 // Gets the payload of letters[0]; the others may be read ahead. The payload is borrowed until the next call.
+// It is empty if the entry is damaged.
 // RC_PENDING: the replica gets a turn when it has been read. RC_NOT_FOUND: the log does not have it. Any
 // other error: the read failed, and the next call tries again.
 MUST_USE enum rc queue_reader_get(struct queue_reader *reader, struct queue_replica *r,

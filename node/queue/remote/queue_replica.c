@@ -73,11 +73,11 @@ static void send_state(struct queue_server *v, enum queue_item_type type)
     queue_lane_end(lane, at);
 }
 
-static void answer_query(struct queue_server *v, bool is_unreadable)
+static void answer_query(struct queue_server *v, uint32_t fault)
 {
     v->send_query = false;
     struct queue_query_wire w = query_wire(v->fsm);
-    w.is_unreadable = is_unreadable;
+    w.is_unreadable = fault;
     if (v->local) {
         queue_client_query(v->local, v->attach, &w);
         return;
@@ -87,10 +87,10 @@ static void answer_query(struct queue_server *v, bool is_unreadable)
     queue_lane_end(v->lane, at);
 }
 
-void queue_server_unreadable(struct queue_server *v, uint64_t number)
+void queue_server_unreadable(struct queue_server *v, uint64_t number, enum queue_get_fault fault)
 {
     if (v->fsm->query_kind == QUEUE_COMMAND_GET && v->fsm->query_number == number) {
-        answer_query(v, true);
+        answer_query(v, fault);
     }
 }
 
@@ -709,7 +709,7 @@ void queue_replica_flush(struct queue_replica *r)
     while ((item = list_pop(&round)) != NULL) {
         struct queue_server *v = list_entry(item, struct queue_server, dirty);
         if (v->fsm && v->send_query) {
-            answer_query(v, false);
+            answer_query(v, 0);
         }
         if (v->fsm && v->send_applied) {
             answer_applied(v);

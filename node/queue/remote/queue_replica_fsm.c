@@ -297,6 +297,7 @@ const struct fsm_ops *queue_replica_fsm_ops(void)
         .restore_end = restore_end,
         .size_estimate = size_estimate,
         .live_count = live_count,
+        .takes_damaged = queue_damaged_is_taken,
     };
     return &ops;
 }

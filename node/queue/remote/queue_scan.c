@@ -17,7 +17,9 @@ struct queue_scan {
     struct queue_replica *replica;  // NULL once it has stopped leading.
     struct queue_scan_options options;
     struct queue_view view;
-    uint64_t end, position, removed;
+    struct queue_ids ids;
+    uint32_t ids_at;
+    uint64_t end, position, removed, damaged;
     uint64_t removal_index;   // Of the removal that is not applied yet; 0: none.
     int64_t now_ms, wall_ms;  // The queue's time and the wall clock when the view was made.
     bool is_waiting;          // For the barrier or the cold thread, which then frees a closed scan.
@@ -33,6 +35,7 @@ static void detach(struct queue_scan *s)
 {
     list_remove(&s->link);
     queue_view_deinit(&s->view);
+    queue_ids_clear(&s->ids);
     s->replica = NULL;
 }
 
@@ -73,6 +76,9 @@ static void on_barrier(void *ctx, enum rc rc)
         struct queue_replica *r = s->replica;
         s->options.last = s->options.last < r->applied ? s->options.last : r->applied;
         queue_view_init(&s->view, queue_replica_state(r), &s->options);
+        if (s->options.has_ids) {
+            queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->ids, &s->ids);
+        }
         s->end = s->view.last;
         s->now_ms = queue_clock_now(r);
         s->wall_ms = host_wall_ms(r->service->config.host);
@@ -137,6 +143,7 @@ static enum rc give(struct queue_scan *s, struct span payload)
         (int64_t)v->expires_at - ((int64_t)v->due_at > s->now_ms ? (int64_t)v->due_at : s->now_ms);
     struct queue_scanned m = {.id = queue_ref_index(v->ref),
                               .state = (enum queue_message_state)v->state,
+                              .reason = (enum message_death_reason)v->reason,
                               .acquired_count = v->acquired,
                               .delivery_count = v->failed,
                               .ttl_ms = v->expires_at == 0 ? -1
@@ -150,6 +157,15 @@ static enum rc give(struct queue_scan *s, struct span payload)
     s->at++;
     s->position = m.id;
     return s->options.each(s->options.ctx, &m) ? RC_MORE : RC_OK;
+}
+
+// Passes over pending[at]. If the drop cannot be proposed now, the next reader of the message does it.
+static enum rc skip_damaged(struct queue_scan *s)
+{
+    s->position = s->indexes[s->at++];
+    s->damaged++;
+    (void)queue_damaged_drop(s->replica, s->position);
+    return RC_MORE;
 }
 
 static void end_batch(struct queue_scan *s, enum rc rc)
@@ -172,7 +188,9 @@ static void on_read(struct glog_read *read)
             struct record_disk head;
             const enum rc peeked = record_peek(span_of(bytes.ptr + at, bytes.len - at), &head, &size);
             rc = peeked != RC_OK ? RC_CORRUPT
-                                 : give(s, span_of(bytes.ptr + at + RECORD_HEADER_BYTES, head.len));
+                 : head.flags & RECORD_FLAG_DAMAGED
+                     ? skip_damaged(s)
+                     : give(s, span_of(bytes.ptr + at + RECORD_HEADER_BYTES, head.len));
         }
         end_batch(s, rc);
     }
@@ -214,10 +232,28 @@ void queue_scan_read(struct queue_scan *s)
             read_cold(s);
             return;
         }
-        rc = rc == RC_COLD ? RC_OK : rc == RC_OK ? give(s, e.payload) : rc;
+        rc = rc == RC_COLD                   ? RC_OK
+             : rc != RC_OK                   ? rc
+             : e.flags & RECORD_FLAG_DAMAGED ? skip_damaged(s)
+                                             : give(s, e.payload);
         bytes += e.payload.len;
     }
     end_batch(s, rc);
+}
+
+enum rc queue_scan_ids(struct queue_scan *s, struct buf *to, size_t bytes_max)
+{
+    static_assert(sizeof(struct queue_id) == QUEUE_SCAN_ID_BYTES, "an id is saved as it lies in memory");
+    if (!s->replica) {
+        return RC_NOT_LEADER;
+    }
+    while (s->ids_at < s->ids.count && to->len < bytes_max) {
+        struct queue_id id = *queue_ids_at(&s->ids, s->ids_at++);
+        const int64_t age_ms = s->now_ms - (int64_t)id.taken_at;
+        id.taken_at = (uint64_t)(age_ms > 0 ? age_ms : 0) & QUEUE_TIME_MAX;
+        buf_bytes(to, &id, sizeof(id));
+    }
+    return s->ids_at < s->ids.count ? RC_MORE : RC_OK;
 }
 
 // ---- removing ----
@@ -311,4 +347,9 @@ uint64_t queue_scan_position(const struct queue_scan *s)
 uint64_t queue_scan_removed(const struct queue_scan *s)
 {
     return s->removed;
+}
+
+uint64_t queue_scan_damaged(const struct queue_scan *s)
+{
+    return s->damaged;
 }

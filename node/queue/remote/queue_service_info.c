@@ -55,7 +55,8 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
     buf_u64(&lane->out, info.active_consumers);
     buf_u64(&lane->out, info.delayed);
     buf_u64(&lane->out, info.dead_letters);
-    buf_bytes(&lane->out, &info.counters, sizeof(info.counters));
+    queue_counters_write(&lane->out, &info.counters);
+    buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_DAMAGED]);
     queue_lane_end(lane, at);
 }
 
@@ -69,9 +70,9 @@ static void read_newer_counts(struct reader *r, struct queue_info *info)
     info->active_consumers = reader_u64(r);
     info->delayed = reader_u64(r);
     info->dead_letters = reader_u64(r);
-    const uint8_t *counters = reader_take(r, sizeof(info->counters));
-    if (counters) {
-        memcpy(&info->counters, counters, sizeof(info->counters));
+    queue_counters_read(r, &info->counters);
+    if (reader_left(r) > 0) {
+        info->counters.dropped[QUEUE_DROP_DAMAGED] = reader_u64(r);
     }
 }
 

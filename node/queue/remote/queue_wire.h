@@ -57,10 +57,14 @@ struct queue_applied_wire {
     // program, and else.
     uint32_t publish_ahead;
 };
+enum queue_get_fault {
+    QUEUE_GET_UNREADABLE = 1,
+    QUEUE_GET_DAMAGED = 2,  // The queue drops the message, and the session asks for the next.
+};
 struct queue_query_wire {
     uint64_t seq, number, ready;
     uint32_t kind;
-    uint32_t is_unreadable;  // GET: `number` exists and cannot be read. 0 from an older program.
+    uint32_t is_unreadable;  // GET: an enum queue_get_fault if `number` exists and cannot be read. 0 from an older program.
 };
 struct queue_timeout_wire {
     uint64_t through;  // The deliveries up to this number are overdue.

@@ -4,9 +4,11 @@
 #include "node/queue/stream/stream_replica.h"
 #include <stdlib.h>
 
-static struct stream_settings settings_of(const struct queue_settings *s)
+static struct stream_settings settings_of(const struct queue_record *record)
 {
+    const struct queue_settings *s = record->settings;
     return (struct stream_settings){
+        .restored_at_ms = record->restored_at_ms,
         .max_bytes = s->max_length_bytes < 0 ? UINT64_MAX : (uint64_t)s->max_length_bytes,
         .max_age_ms = s->max_age_ms,
         .segment_bytes = s->segment_bytes != 0 ? s->segment_bytes : STREAM_SEGMENT_BYTES_DEFAULT,
@@ -35,7 +37,7 @@ static void changed(void *ctx, const struct queue_record *record)
                                                                    .vhost = record->vhost,
                                                                    .name = record->name,
                                                                    .grant = &grant,
-                                                                   .settings = settings_of(record->settings),
+                                                                   .settings = settings_of(record),
                                                                    .is_new = record->is_new});
 }
 

@@ -242,6 +242,16 @@ static void reconcile(struct stream_replica *r)
     }
 }
 
+// A restore may cut the same messages into other segments, so the limit on size waits for a new message. It
+// waits at most a day, so that a policy can still free the space of a stream that nobody writes.
+static bool is_as_restored(const struct stream_replica *r)
+{
+    enum { DAY_MS = 24 * 3600 * 1000 };
+    const int64_t at_ms = r->stream->settings.restored_at_ms;
+    return at_ms != 0 && chunklog_status(r->log)->last_timestamp_ms < at_ms &&
+           clock_wall_ms(r->service->config.store.clock) - at_ms < DAY_MS;
+}
+
 // Retention never removes the newest segment. When all its messages are too old, the leader starts another.
 static void retain(struct stream_replica *r)
 {
@@ -256,7 +266,9 @@ static void retain(struct stream_replica *r)
         check_ms = check_ms > AGE_CHECK_MS_MAX ? AGE_CHECK_MS_MAX : check_ms;
         replica_wake_at(r, r->service->now_ns + (uint64_t)check_ms * STREAM_MS);
     }
-    chunklog_retain(r->log, settings->max_bytes, oldest_ms);
+    // Restored messages keep their timestamps, but their age counts from the restore.
+    oldest_ms = oldest_ms < settings->restored_at_ms ? INT64_MIN : oldest_ms;
+    chunklog_retain(r->log, is_as_restored(r) ? UINT64_MAX : settings->max_bytes, oldest_ms);
     if (r->feeds != NULL && has_messages && log->last_timestamp_ms < oldest_ms) {
         writer_start_segment(r);
     }

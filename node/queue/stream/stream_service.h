@@ -23,8 +23,9 @@ struct stream_grant {
 };
 
 struct stream_settings {
-    uint64_t max_bytes;  // UINT64_MAX: no limit.
-    int64_t max_age_ms;  // 0: no limit.
+    uint64_t max_bytes;      // UINT64_MAX: no limit.
+    int64_t max_age_ms;      // 0: no limit.
+    int64_t restored_at_ms;  // When it was restored from a backup, by the wall clock; or 0.
     uint32_t segment_bytes;
     uint8_t filter_bytes;
     enum chunklog_sync sync;

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// Messages whose only copy on disk is damaged (docs/storage.md).
+//
+// A damaged publish is applied like a sound one, because later commands name messages by their place in the
+// queue. The leader finds the damage when it reads the message, and then proposes QUEUE_COMMAND_DAMAGED.
+#include "node/queue/fifo/queue_fsm_parts.h"
+
+bool queue_fsm_takes_damaged(const struct queue_fsm *f, struct span payload, int64_t latest_ms)
+{
+    struct queue_command c;
+    if (queue_command_decode(payload, &c) != RC_OK || c.fixed.kind != QUEUE_COMMAND_ENQUEUE ||
+        c.enqueue.fixed.restored == QUEUE_RESTORED_IDS) {
+        return false;
+    }
+    const struct queue_fsm_session *s = queue_fsm_session_find(f, c.session);
+    return s && c.fixed.seq == s->seq[QUEUE_STREAM_PUBLISH] + 1 && c.fixed.known < c.fixed.seq &&
+           c.fixed.stamp_ms >= f->stamp_ms && c.fixed.stamp_ms <= latest_ms;
+}
+
+// Returns false if the consumer does not hold the message. Otherwise it may have been freed.
+static bool take_from(struct queue_fsm *f, struct queue_fsm_consumer *c, uint64_t index,
+                      struct queue_effects *fx)
+{
+    for (uint32_t i = c->start; i < c->len; i++) {
+        const struct queue_unsettled *u = &c->unsettled[i];
+        if (u->ref != 0 && queue_ref_index(u->ref) == index) {
+            const struct queue_settle_wire w = {.first = u->number, .last = u->number, .how = QUEUE_ACK};
+            // The session gives credit back only for what it has received.
+            c->credit += c->id != 0 && c->prefetch == 0 && c->credit < UINT32_MAX;
+            queue_consumer_settle(f, c, &w, fx);
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool take_unsettled(struct queue_fsm *f, uint64_t index, struct queue_effects *fx)
+{
+    if (!f->busy) {
+        return false;
+    }
+    list_each(item, &f->busy->consumers)
+    {
+        if (take_from(f, list_entry(item, struct queue_fsm_consumer, in_queue), index, fx)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void queue_fsm_drop_damaged(struct queue_fsm *f, uint64_t index, struct queue_effects *fx)
+{
+    const uint64_t before = queue_fsm_live_count(f);
+    if (!take_unsettled(f, index, fx)) {
+        const struct queue_command removal = {
+            .remove = {.is_moved = true, .indexes = span_of(&index, sizeof(index))}};
+        queue_fsm_remove(f, &removal, NULL);
+    }
+    queue_fsm_count_drops(f, QUEUE_DROP_DAMAGED, before - queue_fsm_live_count(f));
+}

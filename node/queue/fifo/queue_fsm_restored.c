@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+// Messages that come back from a backup (docs/backup.md).
+//
+// Unacknowledged messages do not count towards a length limit, but they are ready after a restore. So that
+// drop-head does not take them, the queue gets an allowance: what it holds at the end of the restore stands
+// in for its limits. A new message then pushes out only as much as it needs. The allowance shrinks with each
+// message that leaves in another way, and ends when a limit is lowered.
+#include "node/queue/fifo/queue_fsm_parts.h"
+
+struct queue_load queue_restored_load(const struct queue_fsm *f)
+{
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    return (struct queue_load){.count = f->ready_count + f->unacked_count + extra->delayed.count,
+                               .bytes = f->ready_bytes + f->unacked_bytes + extra->delayed_bytes};
+}
+
+static void await_retry(struct queue_fsm *f, queue_ref ref, uint32_t priority,
+                        const struct queue_enqueue_wire *e)
+{
+    const uint64_t at = queue_fsm_deadline(f, e->delay_ms), due = at != 0 ? at : QUEUE_TIME_MAX;
+    const bool expires = e->expiry_ms >= 0 && (uint64_t)e->expiry_ms < QUEUE_TIME_MAX - due;
+    const struct queue_terms terms = {.expires_at =
+                                          (expires ? due + (uint64_t)e->expiry_ms : 0) & QUEUE_TIME_MAX,
+                                      .level = (priority + 1) & 0x1ff};
+    struct queue_extra *extra = queue_fsm_make_extra(f);
+    f->may_expire |= expires;
+    queue_heap_push(&extra->delayed, due, (struct queue_returned){.ref = ref, .terms = terms});
+    extra->delayed_bytes += queue_fsm_size(f, ref);
+}
+
+void queue_restored_place(struct queue_fsm *f, queue_ref ref, uint32_t priority,
+                          const struct queue_enqueue_wire *e, struct queue_effects *fx)
+{
+    const struct queue_settings *s = &f->settings;
+    const int reason = e->restored - QUEUE_RESTORED_DEAD_LETTER;
+    if (reason >= 0 && reason < MESSAGE_DEATH_REASONS && s->dead_lettering != QUEUE_DEAD_LETTER_NONE) {
+        queue_fsm_die(f, ref, (struct queue_death){.reason = (uint8_t)reason});
+        return;
+    }
+    if (e->delay_ms <= 0) {
+        queue_fsm_make_ready(f, ref, priority, e->expiry_ms, fx);
+    } else if (e->restored == QUEUE_RESTORED_RETRY && !s->is_classic) {
+        await_retry(f, ref, priority, e);
+    } else {
+        queue_fsm_schedule(f, ref, priority, e->expiry_ms, e->delay_ms);
+    }
+    if (s->overflow == QUEUE_OVERFLOW_DROP_HEAD && (s->max_length >= 0 || s->max_length_bytes >= 0)) {
+        const struct queue_load load = queue_restored_load(f);
+        queue_fsm_make_extra(f)->allowance = load;
+    }
+}
+
+static uint64_t shrunk(uint64_t allowed, uint64_t before, uint64_t now)
+{
+    const uint64_t gone = before > now ? before - now : 0;
+    return allowed > gone ? allowed - gone : 0;
+}
+
+void queue_restored_shrink(struct queue_fsm *f, struct queue_load before)
+{
+    const struct queue_load now = queue_restored_load(f);
+    struct queue_load *allowed = &f->extra->allowance;
+    allowed->count = shrunk(allowed->count, before.count, now.count);
+    allowed->bytes = allowed->count > 0 ? shrunk(allowed->bytes, before.bytes, now.bytes) : 0;
+}
+
+void queue_restored_configure(struct queue_fsm *f, const struct queue_settings *next)
+{
+    // As an unsigned number, "no limit" is the highest one.
+    if (f->extra && ((uint64_t)next->max_length < (uint64_t)f->settings.max_length ||
+                     (uint64_t)next->max_length_bytes < (uint64_t)f->settings.max_length_bytes)) {
+        f->extra->allowance = (struct queue_load){0};
+    }
+}
+
+int64_t queue_restored_limit(int64_t limit, uint64_t allowed)
+{
+    return limit >= 0 && allowed > (uint64_t)limit ? (int64_t)allowed : limit;
+}

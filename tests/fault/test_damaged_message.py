@@ -1,0 +1,118 @@
+"""A queue with one replica loses only the message that is damaged on its disk."""
+
+from pathlib import Path
+
+import pytest
+
+from generated_vhost import ask, drain, log_in
+from waiting import wait_until
+from warren import Cluster, Consumer, Publisher
+
+COUNT, DAMAGED = 3000, 1000
+SMALL_FILES = "warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 4MiB\n"
+CLASSIC, QUORUM = {"x-queue-type": "classic"}, {"x-queue-type": "quorum"}
+
+
+def fill(cluster, queue, arguments, count=COUNT, size=100):
+    cluster.declare("n1", queue, arguments)
+    publisher = Publisher(cluster, "n1", queue, limit=count, size=size, name=queue)
+    publisher.start()
+    wait_until(lambda: len(publisher.confirmed) == count, "the confirms")
+    publisher.stop()
+
+
+def damage(cluster, pattern, number=DAMAGED, change=lambda old: bytes([old[0] ^ 1]), offset=20):
+    """Changes every copy of a body in the files that match, and returns how many it has found."""
+    found = 0
+    for path in Path(cluster.root, "n1").glob(pattern):
+        with path.open("r+b") as file:
+            content = file.read()
+            if (at := content.find(b"q:%d:" % number)) >= 0:
+                file.seek(at + offset)
+                file.write(change(content[at + offset:]))
+                found += 1
+    return found
+
+
+def is_in_a_segment(cluster):
+    segments = Path(cluster.root, "n1").glob("seg/seg-*[0-9a-f]")
+    return any(b"q:%d:" % DAMAGED in path.read_bytes() for path in segments)
+
+
+def start(cluster):
+    cluster.do("start", "n1")
+    cluster.do("await", "n1")
+
+
+def dropped(cluster):
+    rows = cluster.json("n1", "list_queues", "name", "messages", "dropped")
+    [row] = (row for row in rows if row["name"] == "q")
+    return row["messages"], (row["dropped"] or {}).get("damaged")
+
+
+def consume_the_rest(cluster, count=COUNT, prefetch=100):
+    wanted = [n for n in range(count) if n != DAMAGED]
+    consumer = Consumer(cluster, "n1", "q", prefetch=prefetch)
+    consumer.start()
+    assert consumer.wait_for(wanted, name="q"), consumer.error
+    wait_until(lambda: dropped(cluster) == (0, 1), "the loss to be counted")
+    consumer.stop()
+    assert [number for _, number, _ in consumer.got] == wanted
+    assert "queue 'q' in vhost '/' lost message" in cluster.do("logs", "n1").stdout
+
+
+@pytest.mark.parametrize("arguments", [CLASSIC, QUORUM], ids=["classic", "quorum"])
+def test_a_bit_flips_in_the_write_ahead_log_of_a_stopped_node(arguments):
+    with Cluster(1) as cluster:
+        fill(cluster, "q", arguments)
+        cluster.do("kill", "n1")
+        assert damage(cluster, "wal/wal-*")
+        start(cluster)
+        consume_the_rest(cluster, prefetch=1 if arguments is CLASSIC else 0)
+        cluster.ctl("n1", "force_checkpoint")
+        cluster.do("kill", "n1")
+        start(cluster)
+        wait_until(lambda: dropped(cluster) == (0, 1), "the count after a restart")
+
+
+def test_a_damaged_message_is_moved_from_the_log_to_a_segment():
+    with Cluster(1, SMALL_FILES) as cluster:
+        fill(cluster, "q", CLASSIC, DAMAGED + 100)
+        assert damage(cluster, "wal/wal-*") and not is_in_a_segment(cluster)
+        fill(cluster, "other", CLASSIC, 600, size=10000)
+        wait_until(lambda: is_in_a_segment(cluster), "the log file to be flushed")
+        cluster.do("stop", "n1")
+        start(cluster)
+        consume_the_rest(cluster, DAMAGED + 100)
+
+
+@pytest.mark.parametrize("reader", ["get", "backup"])
+def test_a_block_of_a_segment_is_zeroed(reader, tmp_path):
+    """That takes the headers of some records too."""
+    with Cluster(1, SMALL_FILES) as cluster:
+        fill(cluster, "q", CLASSIC, DAMAGED + 100, size=1000)
+        fill(cluster, "other", CLASSIC, 600, size=10000)
+        wait_until(lambda: is_in_a_segment(cluster), "the log file to be flushed")
+        cluster.do("stop", "n1")
+        assert damage(cluster, "seg/seg-*", change=lambda old: bytes(2500))
+        start(cluster)
+        if reader == "backup":
+            assert "damaged on disk were left out: 3" in cluster.ctl("n1", "backup", tmp_path / "file").stderr
+        connection = log_in(cluster, "/")
+        numbers = [int(body.split(b":")[1]) for body, _ in drain(connection, "q")]
+        assert numbers == [n for n in range(DAMAGED + 100) if not DAMAGED <= n < DAMAGED + 3]
+        assert ask(connection, "queue.declare", queue="q", passive=True).message_count == 0
+        wait_until(lambda: dropped(cluster) == (0, 3), "the loss to be counted")
+
+
+def test_a_replicated_queue_loses_nothing():
+    with Cluster(3) as cluster:
+        fill(cluster, "q", QUORUM)
+        cluster.do("stop", "n1")
+        assert damage(cluster, "wal/wal-*")
+        start(cluster)
+        assert "has lost its memory" in cluster.do("logs", "n1").stdout
+        consumer = Consumer(cluster, "n1", "q")
+        consumer.start()
+        assert consumer.wait_for(range(COUNT), name="q")
+        consumer.stop()
