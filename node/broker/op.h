@@ -16,6 +16,8 @@ struct op {
     // Strings asked with, copied behind the struct's life: freed by op_end.
     struct span user, name, type, source, destination, key, arguments;
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
+    bool is_above_limit;
+    int64_t restored_at_ms;
     bool is_server_named, wants_counts, if_unused, if_empty, is_operator;  // As in queues.h.
     uint64_t connection;
     uint64_t group;     // Of the queue that is being counted.

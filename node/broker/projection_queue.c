@@ -184,6 +184,7 @@ static void tell_driver(struct broker *b, const struct queue *q, bool is_new)
                                         .epoch = plan.epoch,
                                         .move_from = plan.move.from,
                                         .move_to = plan.move.to,
+                                        .restored_at_ms = queue_record_restored_at(b, q->pub.target->group),
                                         .is_new = is_new};
     queue_driver_changed(b->config.queues, &record);
 }

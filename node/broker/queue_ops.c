@@ -347,6 +347,9 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     r.arguments.len = op->arguments.len;
     r.incarnation = op->is_durable ? 0 : queue_node_incarnation(b->config.queues, nodes[0]);
     r.owner = op->is_exclusive ? queue_owner_id(b, op->connection) : 0;
+    if (queue_type_traits(type)->is_log && metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH) {
+        r.restored_at_ms = op->restored_at_ms;
+    }
     submit_record(op, &r, ended);
 }
 
@@ -358,8 +361,8 @@ static void declare_new(struct op *op, const struct queue *ended)
     }
     const struct queue_traits *traits = queue_type_traits(type);
     if (check_server_name(op, traits) && check_dead_letter_access(op) && check_arguments(op, type) &&
-        check_properties(op, traits) && check_deprecated(op) && check_level(op, type) &&
-        (ended || op_queue_fits(op))) {
+        check_properties(op, traits) && (op->restored_at_ms != 0 || check_deprecated(op)) && check_level(op, type) &&
+        (ended || op->is_above_limit || op_queue_fits(op))) {
         create(op, type, ended);
     }
 }
@@ -397,6 +400,8 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span 
     op->is_exclusive = d->is_exclusive;
     op->is_auto_delete = d->is_auto_delete;
     op->is_server_named = d->is_server_named;
+    op->is_above_limit = d->is_above_limit;
+    op->restored_at_ms = d->restored_at_ms;
     op->wants_counts = d->wants_counts;
     op->connection = d->connection;
     op->again = declare_again;

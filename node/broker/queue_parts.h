@@ -32,6 +32,8 @@ struct queue_origin queue_origin_of(const struct queue *q);  // Zeros if it is d
 void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueRecord *r, struct span payload);
 Warren__QueueRecord *
 queue_record_kept(const struct queue *q);  // NULL if it is not remembered. The caller frees it.
+// The record's restored_at_ms. Few have one, so it is kept as an unknown field is.
+int64_t queue_record_restored_at(const struct broker *b, uint64_t group);
 // Appends the payload of the queue's record with the given founders, members and plan (or NULL). Everything
 // else stays as it is, including unknown fields. With `is_announcing`, the last 8 bytes are the place of a
 // new replica id.

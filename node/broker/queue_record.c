@@ -3,6 +3,7 @@
 //
 // The projection keeps only what it understands. If a record has unknown fields or names an engine, its
 // bytes are also kept in broker.foreign_records, and a rewrite copies those fields from there.
+// The same goes for a record with a restored_at_ms.
 #include "node/base/mem.h"
 #include "node/broker/queue_parts.h"
 #include <stdlib.h>
@@ -26,7 +27,7 @@ void queue_record_note(struct broker *b, uint64_t group, const Warren__QueueReco
         buf_deinit(kept);
         free(kept);
     }
-    if (r && (r->engine || has_unknown_fields(r))) {
+    if (r && (r->engine || r->restored_at_ms != 0 || has_unknown_fields(r))) {
         kept = mem_zalloc(sizeof(*kept));
         buf_bytes(kept, payload.ptr + 8, payload.len - 8);
         map_put(&b->foreign_records, group, kept);
@@ -49,6 +50,7 @@ static void borrow_from_record(Warren__QueueRecord *to, const Warren__QueueRecor
 {
     borrow_unknown_fields(&to->base, &from->base);
     to->engine = from->engine;
+    to->restored_at_ms = from->restored_at_ms;
     for (size_t i = 0; i < to->n_members; i++) {
         for (size_t k = 0; k < from->n_members; k++) {
             const Warren__QueueMember *old = from->members[k];
@@ -104,4 +106,13 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
         buf_u8(payload, ANNOUNCED_ID_TAG);
         buf_u64(payload, UINT64_MAX);
     }
+}
+
+int64_t queue_record_restored_at(const struct broker *b, uint64_t group)
+{
+    const struct buf *kept = map_get(&b->foreign_records, group);
+    Warren__QueueRecord *r = kept ? warren__queue_record__unpack(NULL, kept->len, kept->ptr) : NULL;
+    const int64_t at_ms = r ? r->restored_at_ms : 0;
+    warren__queue_record__free_unpacked(r, NULL);
+    return at_ms;
 }

@@ -34,6 +34,9 @@ struct broker_queue_declare {
     struct span name;
     bool is_passive, is_durable, is_exclusive, is_auto_delete;
     bool is_server_named;  // The caller generated `name` because the client sent an empty one.
+    bool is_above_limit;   // The vhost's max-queues does not apply.
+    // Unless 0, it comes from a backup at this time of the wall clock, and may use deprecated features.
+    int64_t restored_at_ms;
     // If the queue exists, ask it for the result's `messages` and `consumers`. This also renews x-expires.
     bool wants_counts;
     struct span arguments;

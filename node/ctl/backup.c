@@ -1,96 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // `warrenctl backup`: the definitions, and then one queue after another.
 #include "node/ctl/backup.h"
-#include "node/base/escape.h"
 #include "node/mgmt/json.h"
-#include <stdio.h>
 
 enum { ATTEMPTS_MAX = 5, RETRY_MS = 200 };
-
-json_t *backup_request(const struct target *t, const char *verb, json_t *queue)
-{
-    return json_pack("{s:s, s:[], s:{s:o, s:O*}, s:O*, s:O*}", "verb", verb, "args", "options", "timeout",
-                     json_sprintf("%.3f", (double)command_timeout_ms(t->command) / 1000), "vhost",
-                     json_object_get(queue, "vhost"), "queue", json_object_get(queue, "name"), "caller",
-                     json_object_get(t->command->request, "caller"));
-}
-
-json_t *backup_ask(struct target *t, json_t *request)
-{
-    json_t *answer = target_ask(t, request, command_timeout_ms(t->command));
-    json_decref(request);
-    return answer;
-}
-
-bool backup_is_ok(json_t *answer)
-{
-    return json_integer_value(json_object_get(answer, "exit")) == EXIT_OK;
-}
-
-bool backup_is_not_found(json_t *answer)
-{
-    const char *cause = json_string_value(json_object_get(answer, "cause"));
-    return cause && strcmp(cause, "not_found") == 0;
-}
-
-void backup_describe(struct buf *to, json_t *entry)
-{
-    json_t *name = json_object_get(entry, json_object_get(entry, "name") ? "name" : "user");
-    buf_printf(to, "'%s'", escape_name(span_of(json_string_value(name), json_string_length(name))).text);
-    const char *vhost = json_string_value(json_object_get(entry, "vhost"));
-    if (vhost) {
-        buf_printf(to, " in vhost '%s'", escape_name(span_str(vhost)).text);
-    }
-}
-
-json_t *backup_queue_error(const char *prefix, json_t *queue, json_t *answer)
-{
-    struct buf name = {0};
-    backup_describe(&name, queue);
-    json_t *error =
-        cli_error((int)json_integer_value(json_object_get(answer, "exit")), "%s: %.*s: %s", prefix,
-                  SPAN_TEXT(buf_span(&name)), json_string_value(json_object_get(answer, "error")));
-    buf_deinit(&name);
-    json_decref(answer);
-    return error;
-}
-
-json_t *backup_file_error(const struct backup_file *f, const char *prefix)
-{
-    return cli_error(EXIT_DATAERR, "%s: %.*s", prefix, (int)f->error.len, (const char *)f->error.ptr);
-}
-
-json_t *backup_refuse_vhost(const struct target *t)
-{
-    return command_option(t->command, "vhost")
-               ? cli_error(EXIT_USAGE, "Error (argument validation): a backup is of the whole cluster, so -p "
-                                       "does not apply")
-               : NULL;
-}
-
-json_t *backup_answer(const char *done, const struct backup_totals *totals, uint64_t bytes,
-                      struct span warning)
-{
-    return json_pack(
-        "{s:i, s:o, s:o*, s:{s:s, s:I, s:I, s:I}}", "exit", EXIT_OK, "message",
-        json_sprintf("%s the definitions and %llu messages of %llu queues and streams (%.1f MB).", done,
-                     (unsigned long long)totals->messages, (unsigned long long)totals->queues,
-                     (double)bytes / 1e6),
-        "warning", warning.len > 0 ? json_span(warning) : NULL, "object", "result", "ok", "queues",
-        (json_int_t)totals->queues, "messages", (json_int_t)totals->messages, "bytes", (json_int_t)bytes);
-}
-
-void backup_progress(struct target *t, const struct backup_totals *totals, uint64_t bytes)
-{
-    char text[100];
-    snprintf(text, sizeof(text), "%llu messages, %.0f MB", (unsigned long long)totals->messages,
-             (double)bytes / 1e6);
-    if (!t->command->is_quiet) {
-        target_progress(t, text);
-    }
-}
-
-// ---- saving ----
 
 static const char failed[] = "no backup was written";
 
@@ -98,6 +11,7 @@ struct backup {
     struct target *target;
     struct backup_file file;
     struct backup_totals totals;
+    uint64_t damaged;  // Messages that their queues could not read.
 };
 
 static bool write_json(struct backup *b, enum backup_record kind, json_t *value)
@@ -112,13 +26,13 @@ static bool write_json(struct backup *b, enum backup_record kind, json_t *value)
 static bool write_batch(struct backup *b, json_t *queue, json_t *answer, bool is_first)
 {
     const bool is_stream = strcmp(json_string_value(json_object_get(queue, "type")), "stream") == 0;
-    json_t *name = json_pack("{s:O, s:O}", "vhost", json_object_get(queue, "vhost"), "name",
-                             json_object_get(queue, "name"));
-    const bool is_written =
-        (!is_first || write_json(b, BACKUP_QUEUE, name)) &&
-        backup_file_write(&b->file, is_stream ? BACKUP_CHUNKS : BACKUP_MESSAGES, json_attachment(answer));
+    const bool is_ids = json_is_true(json_object_get(answer, "is_ids"));
+    const enum backup_record kind = is_stream ? BACKUP_CHUNKS : is_ids ? BACKUP_IDS : BACKUP_MESSAGES;
+    json_t *name = backup_name(queue, NULL);
+    const bool is_written = (!is_first || write_json(b, BACKUP_QUEUE, name)) &&
+                            backup_file_write(&b->file, kind, json_attachment(answer));
     json_decref(name);
-    b->totals.queues += is_first;
+    b->totals.queues += is_first && !is_ids;
     b->totals.messages += (uint64_t)json_integer_value(json_object_get(answer, "messages"));
     backup_progress(b->target, &b->totals, b->file.at.position);
     return is_written;
@@ -141,9 +55,22 @@ static json_t *copy_queue(struct backup *b, json_t *queue)
         const bool is_written =
             json_attachment(answer).len == 0 || write_batch(b, queue, answer, b->file.at.position == start);
         cursor = is_written ? json_incref(json_object_get(answer, "cursor")) : NULL;
+        b->damaged += cursor ? 0 : (uint64_t)json_integer_value(json_object_get(answer, "damaged"));
         json_decref(answer);
     } while (cursor);
     return NULL;
+}
+
+// Takes `error`. Returns an error answer, or NULL if the backup goes on without the queue's content.
+static json_t *give_up_queue(struct backup *b, json_t *queue, json_t *error)
+{
+    if (!command_has_flag(b->target->command, "skip-unavailable") || !backup_is_about_queue(error)) {
+        return backup_queue_error(failed, queue, error);
+    }
+    json_t *missing = backup_name(queue, json_string_value(json_object_get(error, "error")));
+    json_decref(error);
+    json_array_append_new(b->totals.missing, missing);
+    return write_json(b, BACKUP_MISSING, missing) ? NULL : backup_file_error(&b->file, failed);
 }
 
 // A queue whose leader changes is started again, because its parts would be of different moments. One that
@@ -155,18 +82,40 @@ static json_t *save_queue(struct backup *b, json_t *queue)
     for (int attempt = 1;; attempt++) {
         json_t *error = copy_queue(b, queue);
         const bool had_begun = b->file.at.position > mark.position;
-        if (error && !backup_is_not_found(error) && (!had_begun || attempt == ATTEMPTS_MAX)) {
-            return backup_queue_error(failed, queue, error);
-        }
-        const bool is_over = !error || backup_is_not_found(error);
         b->totals = error ? totals : b->totals;
         const bool is_intact = error ? backup_file_cut(&b->file, mark) : b->file.error.len == 0;
-        json_decref(error);
-        if (!is_intact || is_over) {
+        if (!is_intact || !error || backup_is_not_found(error)) {
+            json_decref(error);
             return is_intact ? NULL : backup_file_error(&b->file, failed);
         }
+        if (!had_begun || attempt == ATTEMPTS_MAX) {
+            return give_up_queue(b, queue, error);
+        }
+        json_decref(error);
         client_pause_ms(RETRY_MS);
     }
+}
+
+// `left_out` comes from a node of version 0.2.
+static json_t *answer_saved(const struct backup *b, json_int_t left_out)
+{
+    struct buf warning = {0};
+    if (left_out > 0) {
+        buf_printf(&warning,
+                   "%lld queues were left out: the server named them, or their names are not UTF-8\n",
+                   left_out);
+    }
+    if (b->damaged > 0) {
+        buf_printf(&warning, "messages that are damaged on disk were left out: %llu\n",
+                   (unsigned long long)b->damaged);
+    }
+    if (json_array_size(b->totals.missing) > 0) {
+        buf_printf(&warning, "the messages of these queues are missing from the backup:");
+        backup_list(&warning, b->totals.missing);
+    }
+    json_t *answer = backup_answer("Saved", &b->totals, b->file.at.position, buf_span(&warning));
+    buf_deinit(&warning);
+    return answer;
 }
 
 static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
@@ -184,30 +133,25 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
     if (!backup_file_write(&b->file, BACKUP_END, span_str("")) || !backup_file_commit(&b->file)) {
         return backup_file_error(&b->file, failed);
     }
-    char warning[200] = "";
-    if (left_out > 0) {
-        snprintf(warning, sizeof(warning),
-                 "%lld queues were left out: the server named them, or their names "
-                 "are not UTF-8",
-                 left_out);
-    }
-    return backup_answer("Saved", &b->totals, b->file.at.position, span_str(warning));
+    return answer_saved(b, left_out);
 }
 
 json_t *backup_run(struct target *t)
 {
-    json_t *answer = backup_refuse_vhost(t);
-    answer = answer ? answer : backup_ask(t, backup_request(t, "backup_definitions", NULL));
+    json_t *answer = backup_ask(t, backup_request(t, "backup_definitions", NULL));
     if (!backup_is_ok(answer)) {
         return answer;
     }
-    struct backup b = {.target = t};
-    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0))
-                         ? save(&b, json_object_get(answer, "object"),
-                                json_integer_value(json_object_get(answer, "left_out")))
-                         : backup_file_error(&b.file, failed);
-    target_progress_end(t);
-    backup_file_close(&b.file);
+    json_t *definitions = json_object_get(answer, "object"), *result = backup_select_vhost(t, definitions);
+    if (!result) {
+        struct backup b = {.target = t, .totals.missing = json_array()};
+        result = backup_file_create(&b.file, command_arg(t->command, 0))
+                     ? save(&b, definitions, json_integer_value(json_object_get(answer, "left_out")))
+                     : backup_file_error(&b.file, failed);
+        target_progress_end(t);
+        backup_file_close(&b.file);
+        json_decref(b.totals.missing);
+    }
     json_decref(answer);
     return result;
 }

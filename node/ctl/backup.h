@@ -8,10 +8,11 @@
 json_t *backup_run(struct target *t);
 json_t *restore_run(struct target *t);
 
-// ---- what the two share ----
+// ---- what the two share (backup_common.c) ----
 
 struct backup_totals {
     uint64_t queues, messages;  // Queues and streams that have content.
+    json_t *missing;            // The queues whose content is not in the backup, each with its "error".
 };
 
 // A request for `verb` with the command's caller and timeout. `queue`, which may be NULL, is an object with
@@ -20,22 +21,28 @@ json_t *backup_request(const struct target *t, const char *verb, json_t *queue);
 json_t *backup_ask(struct target *t, json_t *request);  // Takes the request.
 bool backup_is_ok(json_t *answer);
 bool backup_is_not_found(json_t *answer);
-// Appends "'NAME' in vhost 'VHOST'", or what else identifies an entry of the definitions.
-void backup_describe(struct buf *to, json_t *entry);
+bool backup_is_about_queue(json_t *answer);  // The node has answered, so the error need not hit other queues.
+// What identifies a queue or an exchange, with "error" unless that is NULL.
+json_t *backup_name(json_t *entry, const char *error);
 // Each gives an error answer. The first takes `answer`, and puts `prefix` and the queue before its text.
 json_t *backup_queue_error(const char *prefix, json_t *queue, json_t *answer);
 json_t *backup_file_error(const struct backup_file *f, const char *prefix);
-json_t *backup_refuse_vhost(const struct target *t);  // NULL unless -p was given.
+// With -p, leaves only that vhost and its users in the definitions. Gives an error if they have no such
+// vhost.
+json_t *backup_select_vhost(const struct target *t, json_t *definitions);
+bool backup_is_selected(const struct target *t, json_t *entry);  // By -p.
+// Appends a line for each entry of the array, with its "error". Of many, it shows only the first.
+void backup_list(struct buf *to, json_t *entries);
 json_t *backup_answer(const char *done, const struct backup_totals *totals, uint64_t bytes,
                       struct span warning);
 void backup_progress(struct target *t, const struct backup_totals *totals, uint64_t bytes);
 
 // restore_plan.c
 struct restore_plan {
-    json_t *differences;  // Lines for a person.
-    json_t *replaced;     // [verb, entry] for what must be deleted before it can be restored.
-    json_t *kept;         // The definitions without the entries that differ.
-    json_t *blocked;      // By restore_key: the queues that differ or are not empty.
+    json_t *differences;  // For backup_list.
+    json_t *replaced;  // ["queue" or "exchange", entry] for what must be deleted before it can be restored.
+    json_t *kept;      // The definitions without the entries that differ.
+    json_t *blocked;   // By restore_key: the queues that differ or are not empty.
 };
 // Compares a backup's definitions with the cluster. `filled` has the keys of the queues that have content in
 // the backup. Returns an error answer, or NULL. The plan must be deinitialized in either case.

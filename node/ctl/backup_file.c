@@ -155,8 +155,8 @@ bool backup_file_open(struct backup_file *f, const char *path)
     }
     if (memcmp(found.magic, header.magic, sizeof(header.magic)) != 0) {
         buf_printf(&f->error, "%s is not a backup of Warren", path);
-    } else if (found.version != BACKUP_VERSION) {
-        buf_printf(&f->error, "%s has format version %u, and this program reads version %d", path,
+    } else if (found.version < 1 || found.version > BACKUP_VERSION) {
+        buf_printf(&f->error, "%s has format version %u, and this program reads versions 1 to %d", path,
                    found.version, BACKUP_VERSION);
     }
     f->at.crc = crc32c(0, &found, sizeof(found));
@@ -179,7 +179,7 @@ bool backup_file_read(struct backup_file *f, enum backup_record *kind)
         return false;
     }
     f->at.crc = sum(f->at.crc, &head, f->payload.ptr);
-    if (f->at.crc != head.crc || head.kind < BACKUP_DEFINITIONS || head.kind > BACKUP_END) {
+    if (f->at.crc != head.crc || head.kind < BACKUP_DEFINITIONS || head.kind > BACKUP_MISSING) {
         return refuse(f, "damaged in the record", start);
     }
     *kind = (enum backup_record)head.kind;

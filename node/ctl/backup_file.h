@@ -2,9 +2,7 @@
 // A backup file: a header and records with chained checksums (docs/formats.md). The calls block.
 // Each that returns false has appended the reason to f->error.
 #pragma once
-#include "node/base/buf.h"
-
-enum { BACKUP_VERSION = 1 };
+#include "node/mgmt/backup/backup_batch.h"
 
 // The values are stored.
 enum backup_record {
@@ -13,6 +11,8 @@ enum backup_record {
     BACKUP_MESSAGES = 3,
     BACKUP_CHUNKS = 4,
     BACKUP_END = 5,
+    BACKUP_IDS = 6,
+    BACKUP_MISSING = 7,  // Names a queue or stream whose content could not be saved.
 };
 
 // A place between two records.

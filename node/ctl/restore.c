@@ -1,44 +1,101 @@
 // SPDX-License-Identifier: Apache-2.0
 // `warrenctl restore`: verifies the whole file, compares it with the cluster, imports the definitions, and
-// then reads the file again to load the messages.
+// then reads the file again to load the messages. An object that fails is noted, and the others go on.
+//
+// Streams are loaded first, because a message that expires into one would take an offset that the backup
+// needs. Dead letters come last, so that they arrive behind what their targets held.
 #include "node/ctl/backup.h"
-#include "node/mgmt/backup/backup_batch.h"
-#include "node/mgmt/json.h"
+#include "node/mgmt/definitions/definitions.h"
 #include <stdlib.h>
 
-enum { DIFFERENCES_SHOWN = 20, ALARM_POLL_MS = 500 };
+enum { ALARM_POLL_MS = 500 };
+enum {
+    PIECE_BYTES = 512 << 10
+};  // Of the definitions in one request, so that no limit on a request applies.
 
 static const char refused[] = "nothing was restored";
 static const char stopped[] = "the restore stopped part of the way, and --overwrite starts it again";
+
+// The batches of one queue or stream.
+struct content {
+    json_t *queue;
+    struct backup_mark start;
+    uint64_t end;
+    struct backup_counts counts;
+    bool is_stream;
+    bool is_counted;  // Among the totals' queues.
+};
+
+enum pass { PASS_STREAMS, PASS_QUEUES, PASS_DEAD_LETTERS, PASSES };
 
 struct restore {
     struct target *target;
     struct backup_file file;
     json_t *definitions;
-    json_t *filled;  // By restore_key: the queues that have content in the backup.
+    struct buf contents;  // struct content.
+    json_t *failures;     // For backup_list.
     struct restore_plan plan;
     struct backup_totals totals;
     struct buf warning;
 };
+
+static struct content *contents_of(const struct restore *r, size_t *count)
+{
+    *count = r->contents.len / sizeof(struct content);
+    return (struct content *)(void *)r->contents.ptr;
+}
+
+static bool has_key(json_t *set, json_t *entry)
+{
+    char *key = restore_key(entry);
+    const bool has = json_object_get(set, key) != NULL;
+    free(key);
+    return has;
+}
+
+static void add_key(json_t *set, json_t *entry)
+{
+    char *key = restore_key(entry);
+    json_object_set_new(set, key, json_true());
+    free(key);
+}
+
+// ---- verifying ----
 
 static json_t *parse_record(const struct backup_file *f)
 {
     return json_loadb((const char *)f->payload.ptr, f->payload.len, JSON_ALLOW_NUL, NULL);
 }
 
-// ---- verifying ----
-
-static bool note_queue(struct restore *r)
+static bool note_queue(struct restore *r, enum backup_record kind)
 {
     json_t *queue = parse_record(&r->file);
     const bool is_valid =
         json_is_string(json_object_get(queue, "vhost")) && json_is_string(json_object_get(queue, "name"));
-    char *key = restore_key(queue);
-    json_object_set_new(r->filled, key, json_true());
-    free(key);
+    if (is_valid && kind == BACKUP_QUEUE) {
+        const struct content c = {.queue = json_incref(queue), .start = r->file.at};
+        buf_bytes(&r->contents, &c, sizeof(c));
+    } else if (is_valid && backup_is_selected(r->target, queue)) {
+        json_array_append(r->totals.missing, queue);
+    }
     json_decref(queue);
-    r->totals.queues++;
     return is_valid;
+}
+
+static bool note_batch(struct restore *r, enum backup_record kind)
+{
+    size_t count;
+    struct content *all = contents_of(r, &count);
+    if (count == 0 || r->file.payload.len == 0) {
+        return false;
+    }
+    struct content *c = &all[count - 1];
+    c->end = r->file.at.position;
+    c->is_stream = kind == BACKUP_CHUNKS;
+    const enum backup_content content = c->is_stream         ? BACKUP_OF_CHUNKS
+                                        : kind == BACKUP_IDS ? BACKUP_OF_IDS
+                                                             : BACKUP_OF_MESSAGES;
+    return backup_batch_check(buf_span(&r->file.payload), content, &c->counts);
 }
 
 static bool verify_record(struct restore *r, enum backup_record kind)
@@ -51,18 +108,17 @@ static bool verify_record(struct restore *r, enum backup_record kind)
         r->definitions = parse_record(&r->file);
         return json_is_object(r->definitions);
     case BACKUP_QUEUE:
-        return note_queue(r);
+    case BACKUP_MISSING:
+        return note_queue(r, kind);
     case BACKUP_END:
         return true;
     default:
-        return r->totals.queues > 0 && r->file.payload.len > 0 &&
-               backup_batch_check(buf_span(&r->file.payload), kind == BACKUP_CHUNKS, &r->totals.messages);
+        return note_batch(r, kind);
     }
 }
 
 static bool verify(struct restore *r)
 {
-    const struct backup_mark start = r->file.at;
     for (enum backup_record kind = BACKUP_DEFINITIONS; kind != BACKUP_END;) {
         const uint64_t position = r->file.at.position;
         if (!backup_file_read(&r->file, &kind)) {
@@ -74,79 +130,150 @@ static bool verify(struct restore *r)
             return false;
         }
     }
-    r->file.at = start;
     return true;
 }
 
-// ---- definitions; each function returns an error answer, or NULL ----
-
-static void list_differences(const struct restore *r, struct buf *to)
+// Remembered ids alone do not make a queue one with content: they can be added to those that it has.
+static bool has_content(const struct restore *r, const struct content *c)
 {
-    const size_t count = json_array_size(r->plan.differences);
-    for (size_t i = 0; i < count && i < DIFFERENCES_SHOWN; i++) {
-        buf_printf(to, "\n * %s", json_string_value(json_array_get(r->plan.differences, i)));
-    }
-    if (count > DIFFERENCES_SHOWN) {
-        buf_printf(to, "\n * and %zu more", count - DIFFERENCES_SHOWN);
-    }
+    return (c->is_stream || c->counts.messages > 0) && backup_is_selected(r->target, c->queue);
 }
+
+static json_t *answer_check(struct restore *r)
+{
+    size_t count;
+    const struct content *all = contents_of(r, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (has_content(r, &all[i])) {
+            r->totals.queues++;
+            r->totals.messages += all[i].counts.messages;
+        }
+    }
+    return backup_answer("The backup is intact. It holds", &r->totals, r->file.size, buf_span(&r->warning));
+}
+
+// ---- definitions; each function returns an error answer, or NULL ----
 
 static json_t *refuse_differences(const struct restore *r)
 {
     struct buf text = {0};
     buf_printf(&text, "%s, because these exist already:", refused);
-    list_differences(r, &text);
+    backup_list(&text, r->plan.differences);
     buf_printf(&text, "\nUse --overwrite to replace them, or --keep-existing to restore only the rest.");
     json_t *answer = json_pack("{s:i, s:o}", "exit", EXIT_DATAERR, "error", json_span(buf_span(&text)));
     buf_deinit(&text);
     return answer;
 }
 
-static json_t *import(struct restore *r, json_t *definitions, bool is_last)
+// Adds the entries that the node refuses to `failures`.
+static json_t *import_piece(struct restore *r, struct span text, json_t *failures)
 {
-    struct buf text = {0};
-    json_append(&text, definitions);
-    json_t *request = backup_request(r->target, "import_definitions", NULL);
-    json_object_set_new(request, "body", json_span(buf_span(&text)));
-    buf_deinit(&text);
+    json_t *request = backup_request(r->target, "restore_definitions", NULL);
+    json_object_set_new(request, "body", json_span(text));
     json_t *answer = backup_ask(r->target, request);
     if (!backup_is_ok(answer)) {
         return answer;
     }
     const char *warning = json_string_value(json_object_get(answer, "warning"));
-    if (warning && is_last) {
+    if (warning && failures == r->failures) {
         buf_printf(&r->warning, "%s\n", warning);
+    }
+    json_array_extend(failures, json_object_get(answer, "failures"));
+    json_decref(answer);
+    return NULL;
+}
+
+static json_t *import(struct restore *r, json_t *definitions, json_t *failures)
+{
+    json_t *error = NULL;
+    struct buf text = {0};
+    for (int s = 0; s < SECTIONS; s++) {
+        json_t *entries = json_object_get(definitions, definitions_sections[s].key);
+        for (size_t i = 0; i < json_array_size(entries) && !error;) {
+            text.len = 0;
+            buf_printf(&text, "{\"%s\":[", definitions_sections[s].key);
+            while (i < json_array_size(entries) && text.len < PIECE_BYTES) {
+                json_append(&text, json_array_get(entries, i++));
+                buf_u8(&text, ',');
+            }
+            text.len--;
+            buf_printf(&text, "]}");
+            error = import_piece(r, buf_span(&text), failures);
+        }
+    }
+    buf_deinit(&text);
+    return error;
+}
+
+// Takes `answer`. Returns an error answer if the other objects would fail too.
+static json_t *note_failure(struct restore *r, json_t *entry, json_t *answer)
+{
+    if (!backup_is_about_queue(answer)) {
+        return backup_queue_error(stopped, entry, answer);
+    }
+    json_array_append_new(r->failures,
+                          backup_name(entry, json_string_value(json_object_get(answer, "error"))));
+    add_key(r->plan.blocked, entry);
+    json_decref(answer);
+    return NULL;
+}
+
+static json_t *delete_replaced(struct restore *r, json_t *kind, json_t *entry)
+{
+    json_t *request = backup_request(r->target, "restore_delete", entry);
+    json_array_append(json_object_get(request, "args"), kind);
+    json_t *answer = backup_ask(r->target, request);
+    if (!backup_is_ok(answer)) {
+        return note_failure(r, entry, answer);
     }
     json_decref(answer);
     return NULL;
 }
 
-// The first import checks the definitions, so that nothing is deleted for a restore that cannot succeed.
+// The first import checks the definitions, so that nothing is deleted that cannot be declared again.
 static json_t *overwrite(struct restore *r)
 {
     const size_t count = json_array_size(r->plan.replaced);
-    json_t *error = import(r, r->definitions, count == 0);
-    for (size_t i = 0; i < count && !error; i++) {
-        json_t *pair = json_array_get(r->plan.replaced, i), *entry = json_array_get(pair, 1);
-        json_t *request = backup_request(r->target, json_string_value(json_array_get(pair, 0)), entry);
-        json_array_append(json_object_get(request, "args"), json_object_get(entry, "name"));
-        json_t *answer = backup_ask(r->target, request);
-        if (backup_is_ok(answer) || backup_is_not_found(answer)) {
-            json_decref(answer);
-        } else {
-            error = backup_queue_error(stopped, entry, answer);
-        }
+    json_t *failures = json_array(), *failed = json_object();
+    json_t *error = count > 0 ? import(r, r->definitions, failures) : NULL;
+    for (size_t i = 0; i < json_array_size(failures); i++) {
+        add_key(failed, json_array_get(failures, i));
     }
     json_object_clear(r->plan.blocked);
-    return error || count == 0 ? error : import(r, r->definitions, true);
+    for (size_t i = 0; i < count && !error; i++) {
+        json_t *pair = json_array_get(r->plan.replaced, i), *entry = json_array_get(pair, 1);
+        if (has_key(failed, entry)) {
+            add_key(r->plan.blocked, entry);
+        } else {
+            error = delete_replaced(r, json_array_get(pair, 0), entry);
+        }
+    }
+    json_decref(failures);
+    json_decref(failed);
+    return error ? error : import(r, r->definitions, r->failures);
+}
+
+static json_t *make_plan(struct restore *r)
+{
+    size_t count;
+    const struct content *all = contents_of(r, &count);
+    json_t *filled = json_object();
+    for (size_t i = 0; i < count; i++) {
+        if (has_content(r, &all[i])) {
+            add_key(filled, all[i].queue);
+        }
+    }
+    json_t *error = restore_plan_make(&r->plan, r->target, r->definitions, filled);
+    json_decref(filled);
+    return error;
 }
 
 static json_t *restore_definitions(struct restore *r)
 {
     const struct command *c = r->target->command;
-    json_t *error = restore_plan_make(&r->plan, r->target, r->definitions, r->filled);
+    json_t *error = make_plan(r);
     if (error || json_array_size(r->plan.differences) == 0) {
-        return error ? error : import(r, r->plan.kept, true);
+        return error ? error : import(r, r->plan.kept, r->failures);
     }
     if (command_has_flag(c, "overwrite")) {
         return overwrite(r);
@@ -155,29 +282,35 @@ static json_t *restore_definitions(struct restore *r)
         return refuse_differences(r);
     }
     buf_printf(&r->warning, "these were left as they are:");
-    list_differences(r, &r->warning);
+    backup_list(&r->warning, r->plan.differences);
     buf_u8(&r->warning, '\n');
-    return import(r, r->plan.kept, true);
+    return import(r, r->plan.kept, r->failures);
 }
 
 // ---- messages ----
 
 // A batch that an alarm has refused was not written, so it can be sent again.
-static json_t *load_batch(struct restore *r, json_t *queue)
+static json_t *load_batch(struct restore *r, struct content *c, const char *part)
 {
     const uint64_t deadline_ms = client_now_ms() + command_timeout_ms(r->target->command);
     for (;;) {
-        json_t *request = backup_request(r->target, "restore_write", queue);
+        json_t *request = backup_request(r->target, "restore_write", c->queue);
+        json_object_set_new(json_object_get(request, "options"), "part", json_string(part));
         json_attach(request, buf_span(&r->file.payload));
         json_t *answer = backup_ask(r->target, request);
+        const uint64_t confirmed = (uint64_t)json_integer_value(json_object_get(answer, "messages"));
+        r->totals.messages += confirmed;
+        if (!c->is_counted && (confirmed > 0 || (c->is_stream && backup_is_ok(answer)))) {
+            c->is_counted = true;
+            r->totals.queues++;
+        }
         if (backup_is_ok(answer)) {
-            r->totals.messages += (uint64_t)json_integer_value(json_object_get(answer, "messages"));
             json_decref(answer);
             backup_progress(r->target, &r->totals, r->file.at.position);
             return NULL;
         }
         if (!json_object_get(answer, "again") || client_now_ms() >= deadline_ms) {
-            return backup_queue_error(stopped, queue, answer);
+            return note_failure(r, c->queue, answer);
         }
         target_progress(r->target, json_string_value(json_object_get(answer, "error")));
         json_decref(answer);
@@ -185,27 +318,55 @@ static json_t *load_batch(struct restore *r, json_t *queue)
     }
 }
 
-static json_t *load_messages(struct restore *r)
+static json_t *load_content(struct restore *r, struct content *c, enum pass pass)
 {
-    json_t *queue = NULL, *error = NULL;
-    bool is_wanted = false;
-    r->totals = (struct backup_totals){0};
-    for (enum backup_record kind = BACKUP_DEFINITIONS; kind != BACKUP_END && !error;) {
+    json_t *error = NULL;
+    r->file.at = c->start;
+    while (!error && r->file.at.position < c->end && !has_key(r->plan.blocked, c->queue)) {
+        enum backup_record kind;
         if (!backup_file_read(&r->file, &kind)) {
             error = backup_file_error(&r->file, stopped);
-        } else if (kind == BACKUP_QUEUE) {
-            json_decref(queue);
-            queue = parse_record(&r->file);
-            char *key = restore_key(queue);
-            is_wanted = !json_object_get(r->plan.blocked, key);
-            r->totals.queues += is_wanted;
-            free(key);
-        } else if (is_wanted && (kind == BACKUP_MESSAGES || kind == BACKUP_CHUNKS)) {
-            error = load_batch(r, queue);
+        } else if (pass != PASS_DEAD_LETTERS) {
+            error = load_batch(r, c, kind == BACKUP_IDS ? "ids" : "living");
+        } else if (kind == BACKUP_MESSAGES) {
+            error = load_batch(r, c, "dead_letters");
         }
     }
-    json_decref(queue);
     return error;
+}
+
+static json_t *load_contents(struct restore *r)
+{
+    size_t count;
+    struct content *all = contents_of(r, &count);
+    json_t *error = NULL;
+    for (enum pass pass = 0; pass < PASSES; pass++) {
+        for (size_t i = 0; i < count && !error; i++) {
+            struct content *c = &all[i];
+            const bool is_due = pass == PASS_DEAD_LETTERS ? c->counts.dead_letters > 0
+                                                          : c->is_stream == (pass == PASS_STREAMS);
+            if (is_due && backup_is_selected(r->target, c->queue)) {
+                error = load_content(r, c, pass);
+            }
+        }
+    }
+    return error;
+}
+
+static json_t *answer_restored(const struct restore *r)
+{
+    json_t *answer = backup_answer("Restored", &r->totals, r->file.size, buf_span(&r->warning));
+    if (json_array_size(r->failures) == 0) {
+        return answer;
+    }
+    struct buf text = {0};
+    buf_printf(&text, "these could not be restored, or only in part:");
+    backup_list(&text, r->failures);
+    buf_printf(&text, "\n%s", json_string_value(json_object_get(answer, "message")));
+    json_decref(answer);
+    answer = json_pack("{s:i, s:o}", "exit", EXIT_TEMPFAIL, "error", json_span(buf_span(&text)));
+    buf_deinit(&text);
+    return answer;
 }
 
 static json_t *run(struct restore *r)
@@ -213,15 +374,25 @@ static json_t *run(struct restore *r)
     if (!backup_file_open(&r->file, command_arg(r->target->command, 0)) || !verify(r)) {
         return backup_file_error(&r->file, refused);
     }
+    json_t *answer = backup_select_vhost(r->target, r->definitions);
+    if (answer) {
+        return answer;
+    }
+    if (json_array_size(r->totals.missing) > 0) {
+        buf_printf(&r->warning, "the backup was taken without the messages of these queues:");
+        backup_list(&r->warning, r->totals.missing);
+        buf_u8(&r->warning, '\n');
+    }
     if (command_has_flag(r->target->command, "check")) {
-        return backup_answer("The backup is intact. It holds", &r->totals, r->file.size, span_str(""));
+        return answer_check(r);
     }
-    json_t *error = restore_definitions(r);
-    error = error ? error : load_messages(r);
-    if (error && r->warning.len > 0) {  // It may say why a queue is missing.
-        json_object_set_new(error, "warning", json_span(buf_span(&r->warning)));
+    answer = restore_definitions(r);
+    answer = answer ? answer : load_contents(r);
+    answer = answer ? answer : answer_restored(r);
+    if (r->warning.len > 0) {  // Beside an error, it may say why a queue is missing.
+        json_object_set_new(answer, "warning", json_span(buf_span(&r->warning)));
     }
-    return error ? error : backup_answer("Restored", &r->totals, r->file.size, buf_span(&r->warning));
+    return answer;
 }
 
 json_t *restore_run(struct target *t)
@@ -230,17 +401,20 @@ json_t *restore_run(struct target *t)
         return cli_error(EXIT_USAGE,
                          "Error (argument validation): --overwrite and --keep-existing exclude each other");
     }
-    json_t *answer = backup_refuse_vhost(t);
-    if (answer) {
-        return answer;
-    }
-    struct restore r = {.target = t, .filled = json_object()};
-    answer = run(&r);
+    struct restore r = {.target = t, .failures = json_array(), .totals.missing = json_array()};
+    json_t *answer = run(&r);
     target_progress_end(t);
     backup_file_close(&r.file);
     restore_plan_deinit(&r.plan);
+    size_t count;
+    const struct content *all = contents_of(&r, &count);
+    for (size_t i = 0; i < count; i++) {
+        json_decref(all[i].queue);
+    }
+    buf_deinit(&r.contents);
     json_decref(r.definitions);
-    json_decref(r.filled);
+    json_decref(r.failures);
+    json_decref(r.totals.missing);
     buf_deinit(&r.warning);
     return answer;
 }

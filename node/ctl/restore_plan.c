@@ -9,24 +9,25 @@
 static const struct section {
     enum definitions_section section;
     const char *noun;
-    const char *delete_verb;  // NULL if an import replaces it.
+    bool must_delete;  // An import does not replace it.
 } sections[] = {
-    {SECTION_USERS, "user", NULL},
-    {SECTION_VHOSTS, "vhost", NULL},
-    {SECTION_PERMISSIONS, "permissions of", NULL},
-    {SECTION_TOPIC_PERMISSIONS, "topic permissions of", NULL},
-    {SECTION_GLOBAL_PARAMETERS, "global parameter", NULL},
-    {SECTION_POLICIES, "policy", NULL},
-    {SECTION_PARAMETERS, "parameter", NULL},
-    {SECTION_EXCHANGES, "exchange", "delete_exchange"},
-    {SECTION_QUEUES, "queue", "delete_queue"},
+    {SECTION_USERS, "user", false},
+    {SECTION_VHOSTS, "vhost", false},
+    {SECTION_PERMISSIONS, "permissions of", false},
+    {SECTION_TOPIC_PERMISSIONS, "topic permissions of", false},
+    {SECTION_GLOBAL_PARAMETERS, "global parameter", false},
+    {SECTION_POLICIES, "policy", false},
+    {SECTION_PARAMETERS, "parameter", false},
+    {SECTION_EXCHANGES, "exchange", true},
+    {SECTION_QUEUES, "queue", true},
 };
 
 char *restore_key(json_t *entry)
 {
-    json_t *fields = json_pack("[O?, O?, O?, O?, O?]", json_object_get(entry, "vhost"),
-                               json_object_get(entry, "name"), json_object_get(entry, "user"),
-                               json_object_get(entry, "component"), json_object_get(entry, "exchange"));
+    json_t *fields = json_pack("[O?, O?, O?, O?, O?, O?]", json_object_get(entry, "vhost"),
+                               json_object_get(entry, "name_is_base64"), json_object_get(entry, "name"),
+                               json_object_get(entry, "user"), json_object_get(entry, "component"),
+                               json_object_get(entry, "exchange"));
     char *key = json_dumps(fields, JSON_COMPACT);
     json_decref(fields);
     return key;
@@ -35,14 +36,12 @@ char *restore_key(json_t *entry)
 static void add_difference(struct restore_plan *p, const struct section *s, json_t *entry, const char *key,
                            const char *how)
 {
-    struct buf line = {0};
-    buf_printf(&line, "%s ", s->noun);
-    backup_describe(&line, entry);
-    buf_printf(&line, ": %s", how);
-    json_array_append_new(p->differences, json_span(buf_span(&line)));
-    buf_deinit(&line);
-    if (s->delete_verb) {
-        json_array_append_new(p->replaced, json_pack("[s, O]", s->delete_verb, entry));
+    json_t *difference = backup_name(entry, how);
+    json_object_set_new(difference, "section", json_string(s->noun));
+    json_object_set(difference, "user", json_object_get(entry, "user"));
+    json_array_append_new(p->differences, difference);
+    if (s->must_delete) {
+        json_array_append_new(p->replaced, json_pack("[s, O]", s->noun, entry));
     }
     if (s->section == SECTION_QUEUES) {
         json_object_set_new(p->blocked, key, json_true());
@@ -64,10 +63,12 @@ static json_t *check_empty(struct restore_plan *p, struct target *t, const struc
                            const char *key)
 {
     json_t *answer = backup_ask(t, backup_request(t, "restore_probe", queue));
-    if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
+    if (!backup_is_ok(answer) && !backup_is_about_queue(answer)) {
         return backup_queue_error("nothing was restored", queue, answer);
     }
-    if (json_is_false(json_object_get(answer, "is_empty"))) {
+    if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
+        add_difference(p, s, queue, key, "it is down, and may not be empty");
+    } else if (json_is_false(json_object_get(answer, "is_empty"))) {
         add_difference(p, s, queue, key, "not empty");
     }
     json_decref(answer);

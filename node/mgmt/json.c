@@ -1,10 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/json.h"
 #include "node/base/mem.h"
+#include "node/mgmt/base64.h"
 #include "proto/amqp09/table.h"
 #include <math.h>
-#include <openssl/evp.h>
+#include <stdio.h>
 #include <stdlib.h>
+
+json_t *json_base64(struct span s)
+{
+    struct buf base64 = {0};
+    base64_encode(s, &base64);
+    json_t *text = json_stringn_nocheck((const char *)base64.ptr, base64.len);
+    buf_deinit(&base64);
+    return text;
+}
 
 json_t *json_span(struct span s)
 {
@@ -12,11 +22,7 @@ json_t *json_span(struct span s)
     if (text) {
         return text;
     }
-    char *base64 = mem_alloc(s.len * 4 / 3 + 8);
-    int n = EVP_EncodeBlock((unsigned char *)base64, s.ptr, (int)s.len);
-    text = json_stringn(base64, (size_t)n);
-    free(base64);
-    return text;
+    return json_base64(s);
 }
 
 json_t *json_text(const char *text)
@@ -38,7 +44,19 @@ json_t *json_text(const char *text)
     return t;
 }
 
-static json_t *json_value(const struct table_value *v)
+// JSON has no number for these, so they get the names that JavaScript gives them.
+static json_t *json_double(double d)
+{
+    return isfinite(d) ? json_real(d) : json_string(isnan(d) ? "NaN" : d > 0 ? "Infinity" : "-Infinity");
+}
+
+json_t *json_unsigned(uint64_t n)
+{
+    return n <= INT64_MAX ? json_integer((json_int_t)n) : json_sprintf("%llu", (unsigned long long)n);
+}
+
+// The value of any type but a table, an array and void.
+static json_t *scalar_value(const struct table_value *v)
 {
     int64_t n;
     if (table_value_integer(v, &n)) {
@@ -47,33 +65,45 @@ static json_t *json_value(const struct table_value *v)
     switch (v->type) {
     case TABLE_BOOL:
         return json_boolean(v->b);
-    case TABLE_STRING:
-    case TABLE_BINARY:
-        return json_span(v->bytes);
+    case TABLE_F32:
+        return json_double(v->f32);
     case TABLE_F64:
-        return isfinite(v->f64) ? json_real(v->f64) : json_null();
-    case TABLE_TABLE:
-        return json_table(v->bytes);
-    case TABLE_ARRAY: {  // An object of type and value: of several of one type RabbitMQ's, too, keeps the
-                         // last.
-        json_t *o = json_object();
-        struct table_reader items = array_reader_of(v->bytes);
-        struct table_value item;
-        while (table_next(&items, NULL, &item)) {
-            json_object_set_new(o, table_type_name(item.type), json_value(&item));
-        }
-        return o;
-    }
+        return json_double(v->f64);
     case TABLE_TIMESTAMP:
-        return json_integer((json_int_t)v->u);
-    default: {
-        struct buf b = {0};
-        table_value_print(v, &b);
-        json_t *text = json_span(buf_span(&b));
-        buf_deinit(&b);
-        return text;
+        return json_unsigned(v->u);
+    case TABLE_DECIMAL: {  // It has at most ten digits, which a double keeps.
+        char text[32];
+        snprintf(text, sizeof(text), "%de-%u", (int32_t)v->decimal.digits, v->decimal.scale);
+        return json_real(strtod(text, NULL));
     }
+    default:
+        return json_span(v->bytes);
     }
+}
+
+static json_t *typed_value(const struct table_value *v);
+
+// An object of types and values, as in rabbitmqctl. If that would lose an item, an array of [type, value].
+static json_t *typed_array(struct span array)
+{
+    json_t *object = json_object(), *pairs = json_array();
+    struct table_reader items = array_reader_of(array);
+    for (struct table_value item; table_next(&items, NULL, &item);) {
+        json_t *value = typed_value(&item);
+        json_object_set(object, table_type_name(item.type), value);
+        json_array_append_new(pairs, json_pack("[s, o]", table_type_name(item.type), value));
+    }
+    const bool is_whole = json_object_size(object) == json_array_size(pairs);
+    json_decref(is_whole ? pairs : object);
+    return is_whole ? object : pairs;
+}
+
+static json_t *typed_value(const struct table_value *v)
+{
+    return v->type == TABLE_TABLE   ? json_table(v->bytes)
+           : v->type == TABLE_ARRAY ? typed_array(v->bytes)
+           : v->type == TABLE_VOID  ? json_string("undefined")
+                                    : scalar_value(v);
 }
 
 json_t *json_table(struct span table)
@@ -84,21 +114,21 @@ json_t *json_table(struct span table)
     struct table_value v;
     while (table_next(&t, &key, &v)) {
         json_array_append_new(
-            entries, json_pack("[o, s, o]", json_span(key), table_type_name(v.type), json_value(&v)));
+            entries, json_pack("[o, s, o]", json_span(key), table_type_name(v.type), typed_value(&v)));
     }
     return entries;
 }
 
 static json_t *plain_value(const struct table_value *v)
 {
-    if (v->type == TABLE_VOID || v->type == TABLE_F32) {
-        return v->type == TABLE_F32 && isfinite(v->f32) ? json_real(v->f32) : json_null();
+    if (v->type == TABLE_VOID) {
+        return json_null();
     }
     if (v->type == TABLE_TABLE) {
         return json_table_object(v->bytes);
     }
     if (v->type != TABLE_ARRAY) {
-        return json_value(v);
+        return scalar_value(v);
     }
     json_t *items = json_array();
     struct table_reader reader = array_reader_of(v->bytes);
@@ -114,22 +144,54 @@ json_t *json_table_object(struct span table)
     struct table_reader reader = table_reader_of(table);
     struct span key;
     for (struct table_value v; table_next(&reader, &key, &v);) {
-        json_t *name = json_span(key);
-        json_object_set_new(object, json_string_value(name), plain_value(&v));
+        // Parsers refuse a key with NUL. Of equal keys the first one counts, as it does for the broker.
+        json_t *name = key.len > 0 && memchr(key.ptr, 0, key.len) ? json_base64(key) : json_span(key);
+        if (!json_object_get(object, json_string_value(name))) {
+            json_object_set_new(object, json_string_value(name), plain_value(&v));
+        }
         json_decref(name);
     }
     return object;
 }
 
+struct dump {
+    struct buf *out;
+    bool is_in_string;
+};
+
+// jansson prints a real with 17 digits, which gives 0.10000000000000001. This takes fewer where they name the
+// same double.
+static void put_real(struct buf *out, const char *text, size_t len)
+{
+    char exact[40], shorter[40];
+    snprintf(exact, sizeof(exact), "%.*s", (int)len, text);
+    const double value = strtod(exact, NULL);
+    for (int digits = 15; digits < 17; digits++) {
+        snprintf(shorter, sizeof(shorter), "%.*g", digits, value);
+        if (strtod(shorter, NULL) == value && strpbrk(shorter, ".e")) {
+            buf_span_bytes(out, span_str(shorter));
+            return;
+        }
+    }
+    buf_bytes(out, text, len);
+}
+
+// jansson hands over each number, and each quotation mark around a string, as a chunk of its own.
 static int append_chunk(const char *text, size_t len, void *ctx)
 {
-    buf_bytes(ctx, text, len);
+    struct dump *d = ctx;
+    d->is_in_string ^= len == 1 && text[0] == '"';
+    if (!d->is_in_string && len > 16 && memchr(text, '.', len)) {
+        put_real(d->out, text, len);
+    } else {
+        buf_bytes(d->out, text, len);
+    }
     return 0;
 }
 
 void json_append(struct buf *out, const json_t *value)
 {
-    json_dump_callback(value, append_chunk, out, JSON_COMPACT | JSON_ENCODE_ANY | JSON_REAL_PRECISION(15));
+    json_dump_callback(value, append_chunk, &(struct dump){.out = out}, JSON_COMPACT | JSON_ENCODE_ANY);
 }
 
 void json_attach(json_t *object, struct span bytes)

@@ -6,6 +6,8 @@
 
 // Bytes that are not UTF-8 become base64, as in RabbitMQ's output.
 json_t *json_span(struct span s);
+json_t *json_base64(struct span s);
+json_t *json_unsigned(uint64_t n);  // A string of digits above the largest signed integer.
 // For messages. A character that was cut off at the end is dropped; other invalid bytes become '?'.
 json_t *json_text(const char *text);
 // An AMQP field table as an array of [key, type, value], as rabbitmqctl's JSON has it.
@@ -13,7 +15,7 @@ json_t *json_table(struct span table);
 // An AMQP field table as an object, as the HTTP API has it.
 json_t *json_table_object(struct span table);
 
-// Appends a value of any type as compact JSON.
+// Appends a value of any type as compact JSON. A real reads back as the same double.
 void json_append(struct buf *out, const json_t *value);
 // A request or an answer can carry raw bytes, its attachment. In transit they follow its line of JSON, which
 // has their number in "attachment_bytes".

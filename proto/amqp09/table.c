@@ -244,10 +244,15 @@ const char *table_type_name(enum table_type type)
 }
 
 // The shortest way to write it, but never as an integer.
-static void print_float(double value, struct buf *to)
+static void print_float(double value, bool is_single, struct buf *to)
 {
     char text[40];
-    snprintf(text, sizeof(text), "%g", value);
+    for (int digits = 6; digits <= 17; digits++) {
+        snprintf(text, sizeof(text), "%.*g", digits, value);
+        if ((is_single ? (double)strtof(text, NULL) : strtod(text, NULL)) == value) {
+            break;
+        }
+    }
     buf_printf(to, strpbrk(text, ".eni") ? "'%s'" : "'%s.0'", text);
 }
 
@@ -272,10 +277,10 @@ void table_value_print(const struct table_value *v, struct buf *to)
         buf_printf(to, "'%llu'", (unsigned long long)v->u);
         break;
     case TABLE_F32:
-        print_float((double)v->f32, to);
+        print_float((double)v->f32, true, to);
         break;
     case TABLE_F64:
-        print_float(v->f64, to);
+        print_float(v->f64, false, to);
         break;
     case TABLE_DECIMAL:
         buf_printf(to, "'{%u,%u}'", v->decimal.scale, v->decimal.digits);

@@ -211,7 +211,6 @@ WRONG = [
     ({"queues": [{**V, "name": "q", "durable": "yes"}]}, "'durable' must be true or false"),
     ({"queues": [{**V, "name": "q" * 256}]}, "at most 255 bytes"),
     ({"queues": [{**V, "name": "q", "arguments": {"deep": json.loads("[" * 80 + "]" * 80)}}]}, "nested"),
-    ({"queues": [{**V, "name": "a"}, {**V, "name": "b"}]}, "queues[1] 'b' in vhost 'new': it would exceed"),
     (
         {
             "queues": [{**V, "name": "q"}],
@@ -242,7 +241,7 @@ def test_one_mistake_keeps_the_whole_file_out(single, mistake, text):
     if isinstance(mistake, dict):
         good = {
             "users": [{"name": "new", "password": "p"}],
-            "vhosts": [{"name": "new", "limits": {"max-queues": 1}}],
+            "vhosts": [{"name": "new"}],
         }
         document = {key: good.get(key, []) + mistake.get(key, []) for key in good | mistake}
     before = export(single)

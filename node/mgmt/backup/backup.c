@@ -13,15 +13,22 @@ enum { IDLE_MS = 60000 };  // A scan that nobody continues is then closed, and s
 
 const struct broker_queue *request_backup_queue(struct mgmt_request *r)
 {
-    json_t *name = json_object_get(r->request, "queue");
+    struct span name;
+    struct buf why = {0};
     const struct broker_queue *q =
-        broker_queue_find(request_vhost(r), span_of(json_string_value(name), json_string_length(name)));
+        entry_name(r->request, "queue", &name, &why) ? broker_queue_find(request_vhost(r), name) : NULL;
+    buf_deinit(&why);
     const char *type = json_string_value(json_object_get(r->request, "type"));
     if (!q || (type && strcmp(type, queue_type_name(q->type)) != 0)) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "the queue does not exist");
         return NULL;
     }
     return q;
+}
+
+static int request_format(struct mgmt_request *r)
+{
+    return json_integer_value(json_object_get(r->request, "format")) >= BACKUP_VERSION ? BACKUP_VERSION : 1;
 }
 
 json_t *backup_batch_answer(struct span batch, uint64_t messages, json_t *cursor)
@@ -42,10 +49,14 @@ struct export
     struct mgmt_timer idle;
     uint64_t token, group;
     uint32_t worker;
+    int format;
     bool is_filling;  // What follows belongs to the queue's worker meanwhile.
     struct queue_scan *scan;
     bool is_open;
-    enum rc rc;  // RC_MORE until the scan has ended.
+    enum rc rc;      // RC_MORE until the scan has ended.
+    bool is_at_ids;  // The messages have been read, and the ids for deduplication follow.
+    bool has_ids;    // The batch is one of ids.
+    uint64_t damaged;
     struct buf batch;
     uint64_t messages;
 };
@@ -60,7 +71,7 @@ static void on_filled(void *arg);
 static bool on_message(void *ctx, const struct queue_scanned *m)
 {
     struct export *e = ctx;
-    backup_message_put(&e->batch, m);
+    backup_message_put(&e->batch, m, e->format);
     e->messages++;
     return e->batch.len < BACKUP_BATCH_BYTES;
 }
@@ -70,7 +81,8 @@ static void fill(void *arg);
 static void on_scan_done(void *ctx, enum rc rc)
 {
     struct export *e = ctx;
-    e->rc = !e->is_open && rc == RC_OK ? RC_MORE : rc;
+    e->is_at_ids = e->is_open && rc == RC_OK;
+    e->rc = rc == RC_OK ? RC_MORE : rc;
     e->is_open = true;
     post(e, e->worker, fill);
 }
@@ -84,9 +96,16 @@ static void fill(void *arg)
                                   &(struct queue_scan_options){.last = UINT64_MAX,
                                                                .states = MESSAGE_STATES_ALL,
                                                                .is_whole = true,
+                                                               .has_ids = e->format > 1,
                                                                .each = on_message,
                                                                .done = on_scan_done,
                                                                .ctx = e});
+    } else if (e->is_at_ids) {
+        // With messages in the batch, a limit of 0 only asks whether there are ids.
+        e->has_ids = e->batch.len == 0;
+        e->rc = queue_scan_ids(e->scan, &e->batch, e->has_ids ? BACKUP_BATCH_BYTES : 0);
+        e->damaged = queue_scan_damaged(e->scan);
+        post(e, 0, on_filled);
     } else if (e->rc == RC_MORE && e->batch.len < BACKUP_BATCH_BYTES) {
         queue_scan_read(e->scan);
     } else {
@@ -125,9 +144,12 @@ static void give_batch(struct export *e)
     json_t *cursor = e->rc == RC_MORE
                          ? json_sprintf("%u:%llu", e->mgmt->config.node_id, (unsigned long long)e->token)
                          : NULL;
-    mgmt_answer(e->request, e->rc == RC_OK || e->rc == RC_MORE
-                                ? backup_batch_answer(buf_span(&e->batch), e->messages, cursor)
-                                : scan_error_answer(e->rc));
+    json_t *answer = e->rc == RC_OK || e->rc == RC_MORE
+                         ? backup_batch_answer(buf_span(&e->batch), e->messages, cursor)
+                         : scan_error_answer(e->rc);
+    json_object_update_new(answer,
+                           json_pack("{s:b, s:I}", "is_ids", e->has_ids, "damaged", (json_int_t)e->damaged));
+    mgmt_answer(e->request, answer);
     e->request = NULL;
     if (e->rc == RC_MORE) {
         start_filling(e);
@@ -153,6 +175,7 @@ static void local_backup_open(struct mgmt_request *r)
     struct export *e = mem_zalloc(sizeof(*e));
     e->mgmt = c;
     e->request = r;
+    e->format = request_format(r);
     e->token = c->started_ns + ++c->exports_count;  // A token of the previous process must not match.
     e->group = strtoull(request_arg(r, 0), NULL, 10);
     e->worker = c->config.worker_of(c->config.ctx, e->group);
@@ -180,8 +203,12 @@ static void local_backup_next(struct mgmt_request *r)
 
 // ---- the asking side ----
 
+// An error without a cause would be taken for one of the asked node, and not of this queue.
 static void pass_answer(void *ctx, json_t *answer)
 {
+    if (json_object_get(answer, "error") && !json_object_get(answer, "cause")) {
+        json_object_set_new(answer, "cause", json_string("unavailable"));
+    }
     mgmt_answer(ctx, answer);
 }
 
@@ -197,7 +224,8 @@ static void backup_read(struct mgmt_request *r)
                  pass_answer, r);
     } else if (q) {
         mgmt_ask_leader(r->mgmt, q->target,
-                        json_pack("{s:s, s:[o]}", "verb", "local_backup_open", "args",
+                        json_pack("{s:s, s:i, s:[o]}", "verb", "local_backup_open", "format",
+                                  request_format(r), "args",
                                   json_sprintf("%llu", (unsigned long long)q->target->group)),
                         pass_answer, r);
     }
@@ -217,7 +245,8 @@ static void count_queues(void *ctx, struct broker_vhost *v, struct span name)
 // Unlike export_definitions it passes a read barrier, so no queue that has confirmed a message is missing.
 static void backup_definitions(struct mgmt_request *r)
 {
-    json_t *document = definitions_export(r->mgmt->broker, NULL);
+    json_t *document = request_format(r) > 1 ? definitions_export_backup(r->mgmt->broker)
+                                             : definitions_export(r->mgmt->broker, NULL);
     json_int_t left_out = -(json_int_t)json_array_size(json_object_get(document, "queues"));
     broker_vhost_each(r->mgmt->broker, count_queues, &left_out);
     mgmt_answer(r, json_pack("{s:i, s:o, s:I}", "exit", EXIT_OK, "object", document, "left_out", left_out));
@@ -225,9 +254,11 @@ static void backup_definitions(struct mgmt_request *r)
 
 static const struct mgmt_op ops[] = {
     {.name = "backup",
-     .usage = "FILE",
+     .usage = "FILE [--skip-unavailable]",
      .help = "Saves the definitions, the messages of all queues, the streams and their stored offsets to a "
-             "file, while the cluster runs. The file holds password hashes.",
+             "file, while the cluster runs. With -p it saves one vhost. A queue that is down fails the "
+             "backup, unless "
+             "--skip-unavailable leaves its messages out. The file holds password hashes.",
      .flags = MGMT_IN_CLI,
      .timeout_s = 120},
     {.name = "restore",
@@ -235,7 +266,7 @@ static const struct mgmt_op ops[] = {
      .help =
          "Loads a backup into the cluster. It changes nothing if the file is damaged, or if an object "
          "differs or a queue has messages already; --overwrite replaces those, and --keep-existing leaves "
-         "them. With --check it only verifies the file.",
+         "them. With -p it loads one vhost. With --check it only verifies the file.",
      .flags = MGMT_IN_CLI,
      .timeout_s = 600},
     {.name = "backup_definitions", .run = backup_definitions, .flags = MGMT_INTERNAL | MGMT_NEEDS_MAJORITY},

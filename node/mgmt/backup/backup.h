@@ -5,7 +5,7 @@
 #include "node/mgmt/backup/backup_batch.h"
 #include "node/mgmt/operation.h"
 
-// The queue that the request names in "queue", which unlike an argument may hold NUL. NULL: answered.
+// The queue that the request names in "queue", which unlike an argument may hold any bytes. NULL: answered.
 const struct broker_queue *request_backup_queue(struct mgmt_request *r);
 // The answer that carries a batch. `cursor`, which it takes, is NULL for the last one.
 json_t *backup_batch_answer(struct span batch, uint64_t messages, json_t *cursor);

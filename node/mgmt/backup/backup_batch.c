@@ -6,10 +6,20 @@
 
 enum { KEY_HIDDEN = 0x8000, KEY_MAX = 0x7fff };
 
-void backup_message_put(struct buf *to, const struct queue_scanned *m)
+// The first byte of a message. Version 1 has only the state.
+enum { STATE_MASK = 0x03, REASON_SHIFT = 2, REASON_MASK = 0x07, FLAG_ON_DISK = 0x80, UNUSED_BITS = 0x60 };
+
+static uint8_t first_byte(const struct queue_scanned *m)
+{
+    const unsigned reason = m->state == QUEUE_IS_DEAD_LETTER ? m->reason + 1 : 0;
+    const bool is_on_disk_anyway = !m->is_transient && !queue_publish_of(&m->message).is_persistent;
+    return (uint8_t)(m->state | reason << REASON_SHIFT | (is_on_disk_anyway ? FLAG_ON_DISK : 0));
+}
+
+void backup_message_put(struct buf *to, const struct queue_scanned *m, int version)
 {
     const struct stored_message *stored = &m->message;
-    buf_u8(to, (uint8_t)m->state);
+    buf_u8(to, version > 1 ? first_byte(m) : (uint8_t)m->state);
     buf_u32(to, m->acquired_count);
     buf_u32(to, m->delivery_count);
     buf_u64(to, (uint64_t)m->ttl_ms);
@@ -43,8 +53,13 @@ static void read_keys(struct reader *r, struct buf *keys, struct stored_message 
 
 bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanned *out)
 {
-    const uint8_t state = reader_u8(r);
-    *out = (struct queue_scanned){.state = (enum queue_message_state)state, .acquired_count = reader_u32(r)};
+    const uint8_t first = reader_u8(r);
+    const unsigned state = first & STATE_MASK, reason = first >> REASON_SHIFT & REASON_MASK;
+    *out =
+        (struct queue_scanned){.state = state == QUEUE_IS_DEAD_LETTER && reason == 0 ? QUEUE_IS_READY : state,
+                               .reason = reason > 0 ? reason - 1 : 0,
+                               .is_transient = !(first & FLAG_ON_DISK),
+                               .acquired_count = reader_u32(r)};
     out->delivery_count = reader_u32(r);
     out->ttl_ms = (int64_t)reader_u64(r);
     out->due_ms = (int64_t)reader_u64(r);
@@ -54,9 +69,9 @@ bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanne
     m->header = reader_str32(r);
     m->annotations = reader_str32(r);
     m->body = reader_str32(r);
-    return !r->is_bad && state < QUEUE_MESSAGE_STATES && out->ttl_ms >= -1 && out->due_ms >= 0 &&
-           m->routing_keys_count > 0 && m->routing_keys[0].len <= UINT8_MAX && m->exchange.len <= UINT8_MAX &&
-           m->body.len <= LIMIT_MESSAGE_BYTES_MAX;
+    return !r->is_bad && !(first & UNUSED_BITS) && reason <= MESSAGE_DEATH_REASONS && out->ttl_ms >= -1 &&
+           out->due_ms >= 0 && m->routing_keys_count > 0 && m->routing_keys[0].len <= UINT8_MAX &&
+           m->exchange.len <= UINT8_MAX && m->body.len <= LIMIT_MESSAGE_BYTES_MAX;
 }
 
 static bool check_copies(struct span batch, uint64_t *count)
@@ -72,19 +87,21 @@ static bool check_copies(struct span batch, uint64_t *count)
     return true;
 }
 
-bool backup_batch_check(struct span batch, bool is_stream, uint64_t *count)
+bool backup_batch_check(struct span batch, enum backup_content content, struct backup_counts *counts)
 {
-    if (is_stream) {
-        return check_copies(batch, count);
+    if (content != BACKUP_OF_MESSAGES) {
+        return content == BACKUP_OF_CHUNKS ? check_copies(batch, &counts->messages)
+                                           : batch.len % QUEUE_SCAN_ID_BYTES == 0;
     }
     struct buf keys = {0};
     bool is_valid = true;
-    for (struct reader r = reader_of(batch); is_valid && reader_left(&r) > 0; ++*count) {
+    for (struct reader r = reader_of(batch); is_valid && reader_left(&r) > 0; counts->messages++) {
         struct queue_scanned m;
         struct content_properties properties;
         is_valid = backup_message_read(&r, &keys, &m) &&
                    content_properties_read(m.message.header, &properties) == RC_OK &&
                    table_check(m.message.annotations) == RC_OK;
+        counts->dead_letters += m.state == QUEUE_IS_DEAD_LETTER;
     }
     buf_deinit(&keys);
     return is_valid;

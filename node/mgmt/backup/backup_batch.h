@@ -9,9 +9,21 @@
 // which the allocator reuses; a larger one is mapped afresh, and its page faults cost more than the copying.
 enum { BACKUP_BATCH_BYTES = 896 << 10 };
 
-void backup_message_put(struct buf *to, const struct queue_scanned *m);
+// The version of the format. Requests between warrenctl and nodes name it in "format", and mean 1 without.
+enum { BACKUP_VERSION = 2 };
+
+enum backup_content { BACKUP_OF_MESSAGES, BACKUP_OF_CHUNKS, BACKUP_OF_IDS };
+
+void backup_message_put(struct buf *to, const struct queue_scanned *m, int version);
 // Reads the next message, without an id. Its routing keys are kept in `keys`, which is overwritten. Returns
-// false if it is malformed.
+// false if it is malformed. Version 1 does not say why a dead letter died, so such a one is read as ready.
+// is_transient is false only if the message was on disk although its properties did not ask for that.
 MUST_USE bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanned *out);
-// Checks a whole batch, and adds the number of its messages to *count.
-MUST_USE bool backup_batch_check(struct span batch, bool is_stream, uint64_t *count);
+
+struct backup_counts {
+    uint64_t messages;
+    uint64_t dead_letters;  // They are among `messages` too.
+};
+// Checks a whole batch, and adds what it holds to the counts.
+MUST_USE bool backup_batch_check(struct span batch, enum backup_content content,
+                                 struct backup_counts *counts);

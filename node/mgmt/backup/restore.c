@@ -1,8 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// The node's side of `warrenctl restore`: whether a queue is empty, and appending one batch to it.
+// The node's side of `warrenctl restore`: whether a queue is empty, deleting what is to be replaced, and
+// appending one batch to a queue.
 #include "node/mgmt/backup/backup.h"
+#include "node/mgmt/definitions/entry.h"
+#include "node/mgmt/messages/appender.h"
 #include "node/mgmt/queues/stream_request.h"
 #include "node/queue/stream/stream_copy.h"
+#include "proto/amqp09/content.h"
+#include <stdio.h>
 #include <stdlib.h>
 
 enum { PROBE_MS = 10000 };
@@ -39,103 +44,141 @@ static void restore_probe(struct mgmt_request *r)
     }
 }
 
+// ---- restore_delete ----
+
+static void restore_delete(struct mgmt_request *r)
+{
+    struct broker *b = r->mgmt->broker;
+    struct broker_queue_delete what = {.is_operator = true};
+    struct buf why = {0};
+    if (!entry_name(r->request, "queue", &what.name, &why)) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&why)));
+    } else if (strcmp(request_arg(r, 0), "exchange") == 0) {
+        broker_exchange_delete(b, request_vhost(r), request_user(r), what.name, false, mgmt_broker_done, r);
+    } else {
+        broker_queue_delete(b, request_vhost(r), request_user(r), &what, mgmt_broker_done, r);
+    }
+    buf_deinit(&why);
+}
+
 // ---- restore_write ----
 
-struct writing {
-    struct mgmt_request *request;
-    struct queue_session *session;  // One of these two is set.
-    struct stream_publisher *publisher;
-    struct mgmt_timer timer;
-    uint64_t messages, sent, confirmed;
-};
-
-static void finish(struct writing *w, const char *failure)
+static bool has_part(struct mgmt_request *r, const char *part)
 {
-    list_remove(&w->timer.link);
-    if (w->session) {
-        queue_session_close(w->session);
-    } else {
-        stream_publisher_close(w->publisher);
+    return strcmp(request_option(r, "part", ""), part) == 0;
+}
+
+// The messages in the first `count` chunks of a batch.
+static uint64_t count_records(struct span batch, uint64_t count)
+{
+    uint64_t records = 0;
+    for (size_t at = 0; count > 0; count--) {
+        struct stream_copy copy;
+        at += stream_copy_decode(span_of(batch.ptr + at, batch.len - at), &copy);
+        records += copy.records;
     }
-    if (failure) {
-        mgmt_fail(w->request, RC_NOT_CONNECTED, EXIT_TEMPFAIL, "%s", failure);
-    } else {
-        mgmt_answer(w->request,
-                    json_pack("{s:i, s:I}", "exit", EXIT_OK, "messages", (json_int_t)w->messages));
+    return records;
+}
+
+static void answer_write(struct mgmt_request *r, enum append_end end, uint64_t messages)
+{
+    static const char *const failures[] = {[APPEND_REFUSED] = "it refused messages; its node may be down",
+                                           [APPEND_DELETED] = "it was deleted",
+                                           [APPEND_UNREACHABLE] = "it cannot be reached",
+                                           [APPEND_TIMED_OUT] = "the messages were not confirmed in time"};
+    json_t *answer = json_pack("{s:i, s:I}", "exit", end == APPEND_CONFIRMED ? EXIT_OK : EXIT_TEMPFAIL,
+                               "messages", (json_int_t)messages);
+    if (end != APPEND_CONFIRMED) {
+        json_object_update_new(answer,
+                               json_pack("{s:s, s:s}", "error", failures[end], "cause", "unavailable"));
     }
-    free(w);
+    mgmt_answer(r, answer);
 }
 
-static void on_timeout(void *ctx)
+static void on_messages_written(void *ctx, const struct append_result *result)
 {
-    finish(ctx, "the messages were not confirmed in time");
+    answer_write(ctx, result->end, has_part(ctx, "ids") ? 0 : result->confirmed_count);
 }
 
-static void on_settled(void *ctx, struct queue_session *session, uint64_t through, const uint64_t *rejected,
-                       uint32_t rejected_count)
+static void on_copies_written(void *ctx, const struct append_result *result)
 {
-    (void)session;
-    (void)rejected;
-    struct writing *w = ctx;
-    if (rejected_count > 0 || through == w->sent) {
-        finish(w, rejected_count > 0 ? "it refused messages; it may be at its length limit" : NULL);
+    struct mgmt_request *r = ctx;
+    answer_write(r, result->end, count_records(json_attachment(r->request), result->confirmed_count));
+}
+
+static uint8_t restored_as(const struct queue_scanned *m)
+{
+    if (m->state == QUEUE_IS_DEAD_LETTER) {
+        return (uint8_t)(QUEUE_RESTORED_DEAD_LETTER + m->reason);
     }
+    return m->state == QUEUE_IS_DELAYED && m->acquired_count > 0 ? QUEUE_RESTORED_RETRY : QUEUE_RESTORED;
 }
 
-static void on_session_ended(void *ctx, struct queue_session *session, bool is_deleted)
+// A message does not expire while a consumer holds it. One that has been held beyond its time starts again.
+static int64_t restored_ttl_ms(const struct queue_scanned *m)
 {
-    (void)session;
-    finish(ctx, is_deleted ? "it was deleted" : "it cannot be reached");
+    if (m->state != QUEUE_IS_UNACKED || m->ttl_ms != 0) {
+        return m->ttl_ms;
+    }
+    struct span expiration;
+    char text[32] = "-1";
+    if (content_find_expiration(m->message.header, &expiration)) {
+        snprintf(text, sizeof(text), "%.*s", SPAN_TEXT(expiration));
+    }
+    const int64_t own_ms = strtoll(text, NULL, 10);
+    return own_ms >= 0 ? own_ms : -1;
 }
 
-static void write_messages(struct writing *w, const struct broker_queue *q, struct span batch)
+static void write_messages(struct mgmt_request *r, struct appender *a, struct span batch,
+                           bool is_fourth_level)
 {
-    static const struct queue_callbacks callbacks = {.settled = on_settled, .ended = on_session_ended};
-    struct mgmt *c = w->request->mgmt;
-    w->session = queue_session_open(c->queues, q->target, &callbacks, w);
-    struct reader r = reader_of(batch);
+    const bool skips_living = has_part(r, "dead_letters"), skips_dead = has_part(r, "living");
+    const int64_t now_ms = host_wall_ms(r->mgmt->config.host);
+    struct reader reader = reader_of(batch);
     struct buf keys = {0};
-    const int64_t now_ms = host_wall_ms(c->config.host);
-    for (struct queue_scanned m; reader_left(&r) > 0 && backup_message_read(&r, &keys, &m);) {
+    for (struct queue_scanned m; reader_left(&reader) > 0 && backup_message_read(&reader, &keys, &m);) {
+        if (m.state == QUEUE_IS_DEAD_LETTER ? skips_dead : skips_living) {
+            continue;
+        }
         struct queue_publish p = queue_publish_of(&m.message);
-        p.expiry_ms = m.ttl_ms;
+        p.expiry_ms = restored_ttl_ms(&m);
         p.delay_ms = m.due_ms > now_ms ? m.due_ms - now_ms : 0;
-        w->sent = queue_session_publish(w->session, &p);
+        p.is_persistent |= !m.is_transient;
+        p.restored = is_fourth_level ? restored_as(&m) : QUEUE_NOT_RESTORED;
+        appender_message(a, &p);
     }
     buf_deinit(&keys);
 }
 
-static void on_copy_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
+static void write_ids(struct appender *a, struct span batch)
 {
-    (void)ids;
-    struct writing *w = ctx;
-    w->confirmed += count;
-    if (w->confirmed == w->sent) {
-        finish(w, NULL);
-    }
+    const struct span key = span_str("");
+    appender_message(a, &(struct queue_publish){.routing_keys = &key,
+                                                .routing_keys_count = 1,
+                                                .body = batch,
+                                                .expiry_ms = -1,
+                                                .is_persistent = true,
+                                                .restored = QUEUE_RESTORED_IDS});
 }
 
-static void on_writable(void *ctx)
+static void write_copies(struct appender *a, struct span batch)
 {
-    (void)ctx;  // The whole batch is handed in at once.
-}
-
-static void on_stream_ended(void *ctx)
-{
-    finish(ctx, "it was deleted");
-}
-
-static void write_copies(struct writing *w, const struct broker_queue *q, struct span batch)
-{
-    static const struct stream_publisher_callbacks callbacks = {on_copy_confirmed, on_writable,
-                                                                on_stream_ended};
-    w->publisher =
-        stream_publisher_open(request_streams(w->request), q->target->group, span_str(""), &callbacks, w);
-    for (size_t at = 0, size; at < batch.len; at += size, w->sent++) {
+    for (size_t at = 0, size; at < batch.len; at += size) {
         struct stream_copy copy;
         size = stream_copy_decode(span_of(batch.ptr + at, batch.len - at), &copy);
-        stream_publish_copy(w->publisher, span_of(batch.ptr + at, size));
+        appender_copy(a, span_of(batch.ptr + at, size));
     }
+}
+
+// Whether something would be lost if the batch were published like new messages.
+static bool needs_fourth_level(const struct broker_queue *q, enum backup_content content,
+                               const struct backup_counts *counts)
+{
+    struct queue_settings s;
+    broker_queue_settings(q, &s);
+    return content == BACKUP_OF_IDS ||
+           (content == BACKUP_OF_MESSAGES &&
+            (counts->dead_letters > 0 || s.max_length >= 0 || s.max_length_bytes >= 0));
 }
 
 static void restore_write(struct mgmt_request *r)
@@ -144,24 +187,46 @@ static void restore_write(struct mgmt_request *r)
     if (!q) {
         return;
     }
-    const bool is_stream = queue_type_traits(q->type)->is_log;
+    const enum backup_content content = queue_type_traits(q->type)->is_log ? BACKUP_OF_CHUNKS
+                                        : has_part(r, "ids")               ? BACKUP_OF_IDS
+                                                                           : BACKUP_OF_MESSAGES;
+    const bool is_fourth_level = metastore_level(r->mgmt->metastore, 0) >= CLUSTER_LEVEL_FOURTH;
     const struct span batch = json_attachment(r->request);
-    uint64_t count = 0;
+    struct backup_counts counts = {0};
     if (r->mgmt->config.alarms->all != 0) {
         mgmt_answer(r, json_pack("{s:i, s:s, s:b}", "exit", EXIT_TEMPFAIL, "error",
                                  "publishing is blocked by a memory or disk alarm", "again", true));
-    } else if (batch.len == 0 || !backup_batch_check(batch, is_stream, &count)) {
+    } else if (batch.len == 0 || !backup_batch_check(batch, content, &counts)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another type of queue");
+    } else if (!is_fourth_level && needs_fourth_level(q, content, &counts)) {
+        mgmt_fail(
+            r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
+            "a queue with a length limit, dead letters or remembered ids cannot be restored until every "
+            "node of the cluster runs this version of Warren");
+    } else if (content == BACKUP_OF_CHUNKS) {
+        struct appender *a = appender_to_stream(r, q->target->group, span_str(""));
+        write_copies(a, batch);
+        appender_finish(a, on_copies_written, r);
     } else {
-        struct writing *w = mem_alloc(sizeof(*w));
-        *w = (struct writing){.request = r, .messages = count};
-        mgmt_after(r->mgmt, request_left_ms(r), on_timeout, w, &w->timer);
-        (is_stream ? write_copies : write_messages)(w, q, batch);
+        struct appender *a = appender_to_queue(r, q);
+        if (content == BACKUP_OF_IDS) {
+            write_ids(a, batch);
+        } else {
+            write_messages(r, a, batch, is_fourth_level);
+        }
+        appender_finish(a, on_messages_written, r);
     }
 }
 
 static const struct mgmt_op ops[] = {
     {.name = "restore_probe", .run = restore_probe, .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
-    {.name = "restore_write", .run = restore_write, .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES},
+    {.name = "restore_delete",
+     .run = restore_delete,
+     .usage = "KIND",
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+    {.name = "restore_write",
+     .run = restore_write,
+     .usage = "[--part PART]",
+     .flags = MGMT_INTERNAL | MGMT_IN_VHOST | MGMT_CHANGES},
 };
 MGMT_SUBJECT(mgmt_restore_ops, NULL, ops);

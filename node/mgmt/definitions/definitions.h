@@ -38,6 +38,8 @@ MUST_USE bool definitions_merge(json_t *all, json_t *more, struct buf *why);
 // With a `vhost`, all entries are moved there. Every change that matters adds a line to the array `warnings`.
 // An entry that is removed becomes null, so that the others keep their positions.
 MUST_USE bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, struct buf *why);
+// The same for the definitions of a backup, whose queues stay as they are.
+MUST_USE bool definitions_prepare_backup(json_t *document, json_t *warnings, struct buf *why);
 // Appends where an entry stands and what it names, such as "queues[3] 'orders' in vhost '/': ".
 void definitions_describe(enum definitions_section section, size_t index, json_t *entry, struct buf *to);
 void definitions_warn(json_t *warnings, enum definitions_section section, size_t index, json_t *entry,
@@ -50,7 +52,10 @@ MUST_USE bool definitions_check(struct broker *b, json_t *document, struct buf *
 // The same check, but each entry that fails it is reported and becomes null.
 typedef void definitions_refused_fn(void *ctx, enum definitions_section section, json_t *entry,
                                     struct span why);
-void definitions_remove_refused(struct broker *b, json_t *document, definitions_refused_fn *refused,
-                                void *ctx);
+// No max-queues applies to the queues of a backup.
+void definitions_remove_refused(struct broker *b, json_t *document, bool is_backup,
+                                definitions_refused_fn *refused, void *ctx);
 // definitions_export.c: everything, or what is in one vhost. Returns a new reference.
 json_t *definitions_export(struct broker *b, struct broker_vhost *only);
+// Everything, with what only Warren can load again: server-named queues, and names that are not UTF-8.
+json_t *definitions_export_backup(struct broker *b);

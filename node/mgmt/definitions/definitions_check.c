@@ -2,7 +2,8 @@
 // Checks a whole document before any of it is imported (definitions.h).
 //
 // It goes through the entries in the order of the import and notes what each would add, so that a later entry
-// is checked against the cluster as it will be by then.
+// is checked against the cluster as it will be by then. A max-queues that the document itself sets applies
+// only to queues that are declared later, because a limit can be set below what a vhost already has.
 #include "node/base/map.h"
 #include "node/mgmt/definitions/definitions.h"
 #include <stdlib.h>
@@ -17,6 +18,7 @@ struct planned_vhost {
 
 struct plan {
     struct broker *broker;
+    bool is_backup;
     struct map users;   // The names in the document.
     struct map vhosts;  // name -> struct planned_vhost, made on first use.
     struct buf arguments, why;
@@ -33,10 +35,10 @@ static struct planned_vhost *plan_vhost(struct plan *p, const char *name, bool m
     struct broker_vhost *now = broker_vhost_find(p->broker, span_str(name));
     if (!v && (now || may_be_new)) {
         v = mem_alloc(sizeof(*v));
-        *v = (struct planned_vhost){.now = now,
-                                    .queue_type =
-                                        now ? broker_vhost_queue_type(now) : broker_queue_type(p->broker),
-                                    .max_queues = now ? broker_vhost_info(now)->max_queues : BROKER_NO_LIMIT};
+        *v = (struct planned_vhost){
+            .now = now,
+            .queue_type = now ? broker_vhost_queue_type(now) : broker_queue_type(p->broker),
+            .max_queues = now && !p->is_backup ? broker_vhost_info(now)->max_queues : BROKER_NO_LIMIT};
         map_init_bytes(&v->exchanges);
         map_init_bytes(&v->queues);
         map_put_bytes(&p->vhosts, span_str(name), v);
@@ -77,12 +79,6 @@ static bool find_queue(const struct planned_vhost *v, struct span name, enum que
     return now || planned;
 }
 
-static int64_t max_queues_in(json_t *limits)
-{
-    json_t *value = entry_field(limits, "max-queues");
-    return value ? json_integer_value(value) : BROKER_NO_LIMIT;
-}
-
 // ---- one function per section ----
 
 static void note_vhost(struct plan *p, json_t *entry)
@@ -95,7 +91,7 @@ static void note_vhost(struct plan *p, json_t *entry)
         v->queue_type = queue_type_parse(span_str(type), &parsed) ? type : broker_queue_type(p->broker);
     }
     if (json_object_get(entry_field(entry, "limits"), "max-queues")) {
-        v->max_queues = max_queues_in(entry_field(entry, "limits"));
+        v->max_queues = BROKER_NO_LIMIT;
     }
 }
 
@@ -196,7 +192,7 @@ static bool check_in_vhost(struct plan *p, enum definitions_section s, json_t *e
             return false;
         }
         if (s == SECTION_PARAMETERS && strcmp(text_of(entry, "component"), "vhost-limits") == 0) {
-            v->max_queues = max_queues_in(entry_field(entry, "value"));
+            v->max_queues = BROKER_NO_LIMIT;
         }
         return true;
     }
@@ -233,10 +229,10 @@ static void plan_deinit(struct plan *p)
 }
 
 // Without `refused` it stops at the first mistake, and explains it in `why`.
-static bool check_all(struct broker *b, json_t *document, definitions_refused_fn *refused, void *ctx,
-                      struct buf *why)
+static bool check_all(struct broker *b, json_t *document, bool is_backup, definitions_refused_fn *refused,
+                      void *ctx, struct buf *why)
 {
-    struct plan p = {.broker = b};
+    struct plan p = {.broker = b, .is_backup = is_backup};
     map_init_bytes(&p.users);
     map_init_bytes(&p.vhosts);
     bool ok = true;
@@ -262,11 +258,11 @@ static bool check_all(struct broker *b, json_t *document, definitions_refused_fn
 
 bool definitions_check(struct broker *b, json_t *document, struct buf *why)
 {
-    return check_all(b, document, NULL, NULL, why);
+    return check_all(b, document, false, NULL, NULL, why);
 }
 
-void definitions_remove_refused(struct broker *b, json_t *document, definitions_refused_fn *refused,
-                                void *ctx)
+void definitions_remove_refused(struct broker *b, json_t *document, bool is_backup,
+                                definitions_refused_fn *refused, void *ctx)
 {
-    check_all(b, document, refused, ctx, NULL);
+    check_all(b, document, is_backup, refused, ctx, NULL);
 }

@@ -11,11 +11,15 @@ struct export
     json_t *sections[SECTIONS];
     struct broker_vhost *vhost;  // The one that is being visited.
     const char *vhost_name;
+    bool is_backup;
 };
 
-// JSON cannot hold a name that is not UTF-8, and under any other name the object would be a different one.
+// JSON cannot hold a name that is not UTF-8, and RabbitMQ would take its base64 for the name.
 static bool can_export(const struct export *e, const char *what, struct span name)
 {
+    if (e->is_backup) {
+        return true;
+    }
     json_t *text = json_stringn(name.len > 0 ? (const char *)name.ptr : "", name.len);
     json_decref(text);
     if (!text) {
@@ -45,28 +49,30 @@ static void add_exchange(void *ctx, const struct broker_exchange *x)
 {
     struct export *e = ctx;
     if (x->name.len > 0 && !span_starts_with(x->name, "amq.") && can_export(e, "name", x->name)) {
-        json_array_append_new(e->sections[SECTION_EXCHANGES], entry_of_exchange(e->vhost_name, x));
+        json_array_append_new(e->sections[SECTION_EXCHANGES],
+                              entry_of_exchange(e->vhost_name, x, e->is_backup));
     }
 }
 
-// Nobody could declare an exclusive or a server-named queue from a file.
-static bool is_declarable(const struct broker_queue *q)
+// An exclusive queue needs its connection, and only a restore can declare a server-named one.
+static bool is_declarable(const struct export *e, const struct broker_queue *q)
 {
-    return q && !q->is_exclusive && !span_starts_with(q->name, "amq.");
+    return q && !q->is_exclusive && (e->is_backup || !span_starts_with(q->name, "amq."));
 }
 
 static void add_queue(void *ctx, const struct broker_queue *q)
 {
     struct export *e = ctx;
-    if (is_declarable(q) && can_export(e, "name", q->name)) {
-        json_array_append_new(e->sections[SECTION_QUEUES], entry_of_queue(e->vhost_name, q));
+    if (is_declarable(e, q) && can_export(e, "name", q->name)) {
+        json_array_append_new(e->sections[SECTION_QUEUES], entry_of_queue(e->vhost_name, q, e->is_backup));
     }
 }
 
 static void add_binding(void *ctx, const struct broker_binding *b)
 {
     struct export *e = ctx;
-    if (b->source.len > 0 && (!b->to_queue || is_declarable(broker_queue_find(e->vhost, b->destination))) &&
+    if (b->source.len > 0 &&
+        (!b->to_queue || is_declarable(e, broker_queue_find(e->vhost, b->destination))) &&
         can_export(e, "source", b->source) && can_export(e, "destination", b->destination) &&
         can_export(e, "binding key", b->key)) {
         json_array_append_new(e->sections[SECTION_BINDINGS], entry_of_binding(e->vhost_name, b));
@@ -120,9 +126,9 @@ static json_t *heading(struct broker *b, json_t *only_vhost)
     return document;
 }
 
-json_t *definitions_export(struct broker *b, struct broker_vhost *only)
+static json_t *export_all(struct broker *b, struct broker_vhost *only, bool is_backup)
 {
-    struct export e = {0};
+    struct export e = {.is_backup = is_backup};
     for (int s = 0; s < SECTIONS; s++) {
         e.sections[s] = json_array();
     }
@@ -144,4 +150,14 @@ json_t *definitions_export(struct broker *b, struct broker_vhost *only)
         json_decref(e.sections[s]);
     }
     return document;
+}
+
+json_t *definitions_export(struct broker *b, struct broker_vhost *only)
+{
+    return export_all(b, only, false);
+}
+
+json_t *definitions_export_backup(struct broker *b)
+{
+    return export_all(b, NULL, true);
 }

@@ -142,6 +142,9 @@ static const char *upgrade_queue(json_t *queue, bool *is_skipped)
         json_object_del(arguments, "x-queue-version");
     }
     const bool has_old_locator = rename_key(arguments, "x-queue-master-locator", "x-queue-leader-locator");
+    if (has_old_locator || has_old_version) {
+        json_object_del(queue, ENTRY_EXACT_ARGUMENTS);
+    }
     return has_old_locator   ? "x-queue-master-locator was renamed to x-queue-leader-locator"
            : has_old_version ? "x-queue-version 1 was removed"
                              : NULL;
@@ -200,8 +203,8 @@ static void warn_of_unknown_keys(json_t *document, json_t *warnings)
     }
 }
 
-static bool prepare_section(enum definitions_section s, json_t *section, const char *vhost, json_t *warnings,
-                            struct buf *why)
+static bool prepare_section(enum definitions_section s, json_t *section, const char *vhost, bool is_backup,
+                            json_t *warnings, struct buf *why)
 {
     if (vhost && !definitions_sections[s].is_in_vhost_file && json_array_size(section) > 0) {
         buf_printf(why, "these definitions have %s, so they cannot be imported into a single vhost",
@@ -219,7 +222,7 @@ static bool prepare_section(enum definitions_section s, json_t *section, const c
             json_object_set_new(entry, "vhost", json_string(vhost));
         }
         bool is_skipped = false;
-        const char *warning = upgrade(s, entry, &is_skipped);
+        const char *warning = is_backup && s == SECTION_QUEUES ? NULL : upgrade(s, entry, &is_skipped);
         if (warning) {
             definitions_warn(warnings, s, i, entry, warning);
         }
@@ -230,7 +233,7 @@ static bool prepare_section(enum definitions_section s, json_t *section, const c
     return true;
 }
 
-bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, struct buf *why)
+static bool prepare(json_t *document, const char *vhost, bool is_backup, json_t *warnings, struct buf *why)
 {
     if (!vhost && strcmp(text_of(document, "rabbitmq_definition_format"), "single_virtual_host") == 0) {
         buf_printf(why, "these are the definitions of a single vhost; name the vhost to import them into");
@@ -240,9 +243,20 @@ bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, 
     for (int s = 0; s < SECTIONS; s++) {
         const char *key = definitions_sections[s].key;
         json_t *section = entry_field(document, key);
-        if (!check_is_array(key, section, why) || !prepare_section(s, section, vhost, warnings, why)) {
+        if (!check_is_array(key, section, why) ||
+            !prepare_section(s, section, vhost, is_backup, warnings, why)) {
             return false;
         }
     }
     return true;
+}
+
+bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, struct buf *why)
+{
+    return prepare(document, vhost, false, warnings, why);
+}
+
+bool definitions_prepare_backup(json_t *document, json_t *warnings, struct buf *why)
+{
+    return prepare(document, NULL, true, warnings, why);
 }

@@ -11,6 +11,8 @@
 #include "node/broker/vhosts.h"
 #include "node/mgmt/json.h"
 
+enum { ENTRY_TABLE_BYTES_MAX = META_PAYLOAD_MAX / 2 };  // It must fit into a record of the metadata store.
+
 // ---- from the broker (entry_get.c); all return new references ----
 
 json_t *entry_of_user(const struct broker_user_info *u);
@@ -27,10 +29,11 @@ json_t *entry_global_parameters(struct broker *b);
 // What to do with an entry.
 struct entry_put {
     struct broker *broker;
-    enum broker_put how;   // For users and vhosts.
-    struct span user;      // Whose permissions apply to exchanges, queues and bindings. Empty: nobody's.
-    bool is_import;        // The entry is part of a document, and does not count as a use of its queue.
-    broker_done_fn *done;  // NULL: only check the entry.
+    enum broker_put how;     // For users and vhosts.
+    struct span user;        // Whose permissions apply to exchanges, queues and bindings. Empty: nobody's.
+    bool is_import;          // The entry is part of a document, and does not count as a use of its queue.
+    int64_t restored_at_ms;  // The wall clock if the document is that of a backup; otherwise 0.
+    broker_done_fn *done;    // NULL: only check the entry.
     void *ctx;
     struct buf why;  // The caller frees it.
 };
@@ -49,8 +52,9 @@ MUST_USE bool entry_delete_parameter(struct broker *b, const char *vhost, const 
 
 // ---- exchanges, queues and bindings (entry_topology.c) ----
 
-json_t *entry_of_exchange(const char *vhost, const struct broker_exchange *x);
-json_t *entry_of_queue(const char *vhost, const struct broker_queue *q);
+// The arguments are also given as they are stored if JSON would change their meaning, or with `is_exact`.
+json_t *entry_of_exchange(const char *vhost, const struct broker_exchange *x, bool is_exact);
+json_t *entry_of_queue(const char *vhost, const struct broker_queue *q, bool is_exact);
 json_t *entry_of_binding(const char *vhost, const struct broker_binding *b);
 // These need a `done`, and their vhost must exist.
 entry_put_fn entry_put_exchange, entry_put_queue, entry_put_binding;
@@ -61,6 +65,25 @@ MUST_USE bool entry_read_queue(json_t *entry, const char *default_type, struct b
                                enum queue_type *type, struct buf *arguments, struct buf *why);
 MUST_USE bool entry_read_binding(json_t *entry, struct broker_bind *d, struct buf *arguments,
                                  struct buf *why);
+
+// ---- names and arguments that JSON cannot hold (entry_bytes.c) ----
+
+// The field that has an entry's arguments as an AMQP field table in base64.
+#define ENTRY_EXACT_ARGUMENTS "arguments_base64"
+
+// Sets a name or a routing key. One that is not UTF-8 is in base64, and the field KEY_is_base64 says so.
+void entry_set_name(json_t *entry, const char *key, struct span name);
+MUST_USE bool entry_name(json_t *entry, const char *key, struct span *out,
+                         struct buf *why);  // Points into the entry.
+enum entry_exactness {
+    ENTRY_EQUIVALENT,  // Numbers may come back with another width.
+    ENTRY_IDENTICAL,
+    ENTRY_VERBATIM,  // ENTRY_EXACT_ARGUMENTS is always set.
+};
+// Sets "arguments", and ENTRY_EXACT_ARGUMENTS if reading them back would not give what is asked for.
+void entry_set_arguments(json_t *entry, struct span table, enum entry_exactness exactness);
+// Appends the arguments as a field table, from ENTRY_EXACT_ARGUMENTS if that is there.
+MUST_USE bool entry_arguments(json_t *entry, struct buf *out, struct buf *why);
 
 // ---- reading fields (entry_field.c) ----
 // Each returns false, with the reason in `why`, if the field has the wrong type. A field that is absent or

@@ -110,13 +110,12 @@ static bool put_members(struct buf *to, json_t *container, int depth, struct buf
 
 bool entry_table(json_t *entry, const char *key, struct buf *out, struct buf *why)
 {
-    enum { TABLE_BYTES_MAX = META_PAYLOAD_MAX / 2 };  // It must fit into a record of the metadata store.
     json_t *value = entry_field(entry, key);
     if (value && !json_is_object(value) && !entry_is_empty_list(value)) {
         return wrong_type(key, "an object", why);
     }
     return put_members(out, value, 0, why) &&
-           (out->len <= TABLE_BYTES_MAX || wrong_type(key, "smaller than 512 KiB", why));
+           (out->len <= ENTRY_TABLE_BYTES_MAX || wrong_type(key, "smaller than 512 KiB", why));
 }
 
 // ---- tags ----

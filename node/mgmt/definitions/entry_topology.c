@@ -7,45 +7,41 @@
 
 // ---- from the broker ----
 
-json_t *entry_of_exchange(const char *vhost, const struct broker_exchange *x)
+json_t *entry_of_exchange(const char *vhost, const struct broker_exchange *x, bool is_exact)
 {
-    return json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o}", "vhost", json_text(vhost), "name",
-                     json_span(x->name), "type", broker_exchange_type_name(x), "durable", x->is_durable,
-                     "auto_delete", x->is_auto_delete, "internal", x->is_internal, "arguments",
-                     json_table_object(x->arguments));
+    json_t *entry = json_pack("{s:o, s:n, s:s, s:b, s:b, s:b}", "vhost", json_text(vhost), "name", "type",
+                              broker_exchange_type_name(x), "durable", x->is_durable, "auto_delete",
+                              x->is_auto_delete, "internal", x->is_internal);
+    entry_set_name(entry, "name", x->name);
+    entry_set_arguments(entry, x->arguments, is_exact ? ENTRY_IDENTICAL : ENTRY_EQUIVALENT);
+    return entry;
 }
 
-json_t *entry_of_queue(const char *vhost, const struct broker_queue *q)
+json_t *entry_of_queue(const char *vhost, const struct broker_queue *q, bool is_exact)
 {
-    json_t *arguments = json_table_object(q->arguments);
-    json_object_set_new(arguments, "x-queue-type", json_string(queue_type_name(q->type)));
-    return json_pack("{s:o, s:o, s:s, s:b, s:b, s:o}", "vhost", json_text(vhost), "name", json_span(q->name),
-                     "type", queue_type_name(q->type), "durable", q->is_durable, "auto_delete",
-                     q->is_auto_delete, "arguments", arguments);
+    json_t *entry =
+        json_pack("{s:o, s:n, s:s, s:b, s:b}", "vhost", json_text(vhost), "name", "type",
+                  queue_type_name(q->type), "durable", q->is_durable, "auto_delete", q->is_auto_delete);
+    entry_set_name(entry, "name", q->name);
+    entry_set_arguments(entry, q->arguments, is_exact ? ENTRY_VERBATIM : ENTRY_EQUIVALENT);
+    json_object_set_new(json_object_get(entry, "arguments"), "x-queue-type",
+                        json_string(queue_type_name(q->type)));
+    return entry;
 }
 
+// The types of its arguments are part of a binding's identity.
 json_t *entry_of_binding(const char *vhost, const struct broker_binding *b)
 {
-    return json_pack("{s:o, s:o, s:o, s:s, s:o, s:o}", "vhost", json_text(vhost), "source",
-                     json_span(b->source), "destination", json_span(b->destination), "destination_type",
-                     b->to_queue ? "queue" : "exchange", "routing_key", json_span(b->key), "arguments",
-                     json_table_object(b->arguments));
+    json_t *entry = json_pack("{s:o}", "vhost", json_text(vhost));
+    entry_set_name(entry, "source", b->source);
+    entry_set_name(entry, "destination", b->destination);
+    json_object_set_new(entry, "destination_type", json_string(b->to_queue ? "queue" : "exchange"));
+    entry_set_name(entry, "routing_key", b->key);
+    entry_set_arguments(entry, b->arguments, ENTRY_IDENTICAL);
+    return entry;
 }
 
 // ---- reading ----
-
-// A name or a routing key, which unlike other texts may hold NUL.
-static bool read_name(json_t *entry, const char *key, struct span *out, struct buf *why)
-{
-    json_t *value = entry_field(entry, key);
-    *out = span_of(json_string_value(value), json_string_length(value));
-    if (!value) {
-        buf_printf(why, "'%s' is missing", key);
-    } else if (!json_is_string(value) || out->len > META_NAME_MAX) {
-        buf_printf(why, "'%s' must be a string of at most %d bytes", key, META_NAME_MAX);
-    }
-    return json_is_string(value) && out->len <= META_NAME_MAX;
-}
 
 static bool check_string_argument(struct span arguments, const char *key, struct buf *why)
 {
@@ -61,11 +57,10 @@ bool entry_read_exchange(json_t *entry, struct broker_exchange_declare *d, enum 
                          struct buf *arguments, struct buf *why)
 {
     *d = (struct broker_exchange_declare){.is_durable = true};
-    if (!read_name(entry, "name", &d->name, why) || !read_name(entry, "type", &d->type, why) ||
+    if (!entry_name(entry, "name", &d->name, why) || !entry_name(entry, "type", &d->type, why) ||
         !entry_flag(entry, "durable", &d->is_durable, why) ||
         !entry_flag(entry, "auto_delete", &d->is_auto_delete, why) ||
-        !entry_flag(entry, "internal", &d->is_internal, why) ||
-        !entry_table(entry, "arguments", arguments, why)) {
+        !entry_flag(entry, "internal", &d->is_internal, why) || !entry_arguments(entry, arguments, why)) {
         return false;
     }
     d->arguments = buf_span(arguments);
@@ -91,13 +86,25 @@ static bool read_queue_type(json_t *entry, const char **type, struct buf *why)
     return true;
 }
 
-// The arguments, with x-queue-type set to the type.
-static bool read_queue_arguments(json_t *entry, enum queue_type type, struct buf *arguments, struct buf *why)
+static bool declares_type(struct span arguments, const char *default_type, enum queue_type type)
+{
+    struct table_value v = {.type = TABLE_STRING, .bytes = span_str(default_type)}, given;
+    v = table_find(arguments, "x-queue-type", &given) ? given : v;
+    enum queue_type declared;
+    return v.type == TABLE_STRING && queue_type_parse(v.bytes, &declared) && declared == type;
+}
+
+// The arguments, with x-queue-type set to the type. Exact ones stay as they are if they give that type.
+static bool read_queue_arguments(json_t *entry, const char *default_type, enum queue_type type,
+                                 struct buf *arguments, struct buf *why)
 {
     static const char *const without[] = {"x-queue-type"};
     struct buf given = {0};
-    const bool ok = entry_table(entry, "arguments", &given, why);
-    if (ok) {
+    const bool ok = entry_arguments(entry, &given, why);
+    if (ok && entry_field(entry, ENTRY_EXACT_ARGUMENTS) &&
+        declares_type(buf_span(&given), default_type, type)) {
+        buf_span_bytes(arguments, buf_span(&given));
+    } else if (ok) {
         table_put_sorted(arguments, buf_span(&given), without, 1);
         table_put_text(arguments, "x-queue-type", queue_type_name(type));
     }
@@ -110,7 +117,7 @@ bool entry_read_queue(json_t *entry, const char *default_type, struct broker_que
 {
     *d = (struct broker_queue_declare){.is_durable = true};
     const char *vhost = NULL, *name = "";
-    if (!entry_text(entry, "vhost", &vhost, why) || !read_name(entry, "name", &d->name, why) ||
+    if (!entry_text(entry, "vhost", &vhost, why) || !entry_name(entry, "name", &d->name, why) ||
         !entry_flag(entry, "durable", &d->is_durable, why) ||
         !entry_flag(entry, "auto_delete", &d->is_auto_delete, why) || !read_queue_type(entry, &name, why)) {
         return false;
@@ -131,7 +138,7 @@ bool entry_read_queue(json_t *entry, const char *default_type, struct broker_que
         }
         *type = queue_type_fallback();
     }
-    const bool ok = read_queue_arguments(entry, *type, arguments, why);
+    const bool ok = read_queue_arguments(entry, default_type, *type, arguments, why);
     d->arguments = buf_span(arguments);
     return ok && policy_check_arguments(*type, span_str(vhost), d->name, d->arguments, why) &&
            policy_check_engine_argument(*type, d->is_durable, d->arguments, why);
@@ -141,11 +148,11 @@ bool entry_read_binding(json_t *entry, struct broker_bind *d, struct buf *argume
 {
     *d = (struct broker_bind){.key = span_str("")};
     const char *kind = NULL;
-    if (!read_name(entry, "source", &d->source, why) ||
-        !read_name(entry, "destination", &d->destination, why) ||
+    if (!entry_name(entry, "source", &d->source, why) ||
+        !entry_name(entry, "destination", &d->destination, why) ||
         !entry_text(entry, "destination_type", &kind, why) ||
-        (entry_field(entry, "routing_key") && !read_name(entry, "routing_key", &d->key, why)) ||
-        !entry_table(entry, "arguments", arguments, why)) {
+        (entry_field(entry, "routing_key") && !entry_name(entry, "routing_key", &d->key, why)) ||
+        !entry_arguments(entry, arguments, why)) {
         return false;
     }
     d->arguments = buf_span(arguments);
@@ -196,7 +203,10 @@ bool entry_put_queue(struct entry_put *put, json_t *entry)
     const bool ok =
         v && entry_read_queue(entry, broker_vhost_queue_type(v), &d, &type, &arguments, &put->why);
     if (ok) {
-        d.wants_counts = !put->is_import;  // Asking the queue renews its x-expires.
+        d.wants_counts = !put->is_import;   // Asking the queue renews its x-expires.
+        d.is_above_limit = put->is_import;  // The check of the whole document has seen to it.
+        d.restored_at_ms = put->restored_at_ms;
+        d.is_server_named = put->restored_at_ms != 0 && span_starts_with(d.name, "amq.");
         broker_queue_declare(put->broker, v, put->user, &d, put->done, put->ctx);
     }
     buf_deinit(&arguments);

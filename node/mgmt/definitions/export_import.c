@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// export_definitions and import_definitions.
+// export_definitions, import_definitions and restore_definitions.
 //
 // An import checks the whole document first. It then writes one section after another, with many entries in
 // flight at once so that they share the syncs of the metadata log. It is not atomic: if the majority is lost
-// half way, importing the same file again completes it.
+// half way, importing the same file again completes it. A restore differs in that it goes on without an entry
+// that is refused, and lists it among the "failures" of its answer.
 #include "node/base/log.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
@@ -17,7 +18,8 @@ enum { IN_FLIGHT_MAX = 256, WARNINGS_SHOWN_MAX = 50 };
 struct import {
     struct mgmt_request *request;
     json_t *document, *warnings;
-    json_t *digest;  // To be stored at the end; NULL if it is not, or has been.
+    json_t *failures;  // Of a restore; NULL in an import.
+    json_t *digest;    // To be stored at the end; NULL if it is not, or has been.
     enum definitions_section section;
     size_t next;  // In the section.
     uint32_t in_flight;
@@ -40,6 +42,7 @@ static void import_free(struct import *im)
 {
     json_decref(im->document);
     json_decref(im->warnings);
+    json_decref(im->failures);
     json_decref(im->digest);
     buf_deinit(&im->why);
     free(im);
@@ -60,10 +63,10 @@ static void answer_ok(struct import *im)
     if (count > WARNINGS_SHOWN_MAX) {
         buf_printf(&text, "\nThe node's log has %zu more warnings.", count - WARNINGS_SHOWN_MAX);
     }
-    mgmt_answer(im->request,
-                json_pack("{s:i, s:s, s:s, s:o*, s:O}", "exit", EXIT_OK, "result", "ok", "message",
-                          "The definitions were imported.", "warning",
-                          count > 0 ? json_span(buf_span(&text)) : NULL, "warnings", im->warnings));
+    mgmt_answer(im->request, json_pack("{s:i, s:s, s:s, s:o*, s:O, s:O*}", "exit", EXIT_OK, "result", "ok",
+                                       "message", "The definitions were imported.", "warning",
+                                       count > 0 ? json_span(buf_span(&text)) : NULL, "warnings",
+                                       im->warnings, "failures", im->failures));
     buf_deinit(&text);
 }
 
@@ -80,9 +83,24 @@ static void finish(struct import *im)
     import_free(im);
 }
 
+static void note_failure(void *ctx, enum definitions_section section, json_t *entry, struct span why)
+{
+    static const char *const identity[] = {"vhost", "name",   "name_is_base64",
+                                           "user",  "source", "destination"};
+    const struct import *im = ctx;
+    json_t *failure =
+        json_pack("{s:s, s:o}", "section", definitions_sections[section].key, "error", json_span(why));
+    for (size_t i = 0; i < sizeof(identity) / sizeof(identity[0]); i++) {
+        json_object_set(failure, identity[i], json_object_get(entry, identity[i]));
+    }
+    json_array_append_new(im->failures, failure);
+}
+
 static void fail(struct import *im, size_t index, enum rc rc, struct span text)
 {
-    if (im->rc == RC_OK) {
+    if (im->failures && rc != RC_TIMEOUT && rc != RC_NO_QUORUM) {
+        note_failure(im, im->section, json_array_get(entries_of(im), index), text);
+    } else if (im->rc == RC_OK) {
         im->rc = rc;
         definitions_describe(im->section, index, json_array_get(entries_of(im), index), &im->why);
         buf_span_bytes(&im->why, text);
@@ -137,6 +155,7 @@ static void write_next(struct import *im)
     *w = (struct write){im, index};
     struct entry_put put = {
         .broker = im->request->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
+    put.restored_at_ms = im->failures ? host_wall_ms(im->request->mgmt->config.host) : 0;
     if (definitions_sections[im->section].put(&put, entry)) {
         im->in_flight++;
     } else {
@@ -200,16 +219,39 @@ static bool check_options(struct mgmt_request *r)
     return !request_option(r, "vhost", NULL) || request_vhost(r);
 }
 
-static void import_definitions(struct mgmt_request *r)
+// Returns false if it has answered.
+static bool check_level(struct mgmt_request *r)
 {
-    struct broker *b = r->mgmt->broker;
-    if (!check_options(r)) {
-        return;
-    }
-    if (!broker_is_at_third_level(b)) {
+    if (!broker_is_at_third_level(r->mgmt->broker)) {
         mgmt_fail(
             r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
             "definitions cannot be imported until every node of the cluster runs this version of Warren");
+        return false;
+    }
+    return true;
+}
+
+static void restore_definitions(struct mgmt_request *r)
+{
+    if (!check_level(r)) {
+        return;
+    }
+    struct import *im = mem_alloc(sizeof(*im));
+    *im = (struct import){.request = r, .warnings = json_array(), .failures = json_array()};
+    im->document = request_document(r, &im->why);
+    if (im->document && definitions_prepare_backup(im->document, im->warnings, &im->why)) {
+        definitions_remove_refused(r->mgmt->broker, im->document, true, note_failure, im);
+        advance(im);
+        return;
+    }
+    mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "nothing was restored: %.*s", SPAN_TEXT(buf_span(&im->why)));
+    import_free(im);
+}
+
+static void import_definitions(struct mgmt_request *r)
+{
+    struct broker *b = r->mgmt->broker;
+    if (!check_options(r) || !check_level(r)) {
         return;
     }
     const char *vhost = request_option(r, "vhost", NULL);
@@ -260,5 +302,8 @@ static const struct mgmt_op ops[] = {
          "one vhost into that vhost.",
      .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | MGMT_READS_DEFINITIONS,
      .timeout_s = 600},
+    {.name = "restore_definitions",
+     .run = restore_definitions,
+     .flags = MGMT_INTERNAL | MGMT_WRITES_METADATA | MGMT_READS_DEFINITIONS},
 };
 MGMT_SUBJECT(mgmt_definitions_ops, "Definitions", ops);

@@ -55,7 +55,7 @@ static void plan_import(struct mgmt_request *r)
                              span_str("transient_nonexcl_queues"))) {
             remove_transient_queues(json_object_get(document, "queues"), &p);
         }
-        definitions_remove_refused(r->mgmt->broker, document, on_unsupported, &p);
+        definitions_remove_refused(r->mgmt->broker, document, false, on_unsupported, &p);
         definitions_compact(document);
         mgmt_object(r, json_pack("{s:O, s:O, s:o}", "document", document, "warnings", warnings, "findings",
                                  p.findings));

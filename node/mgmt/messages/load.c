@@ -8,6 +8,7 @@
 #include "node/config/config.h"
 #include "node/message/convert.h"
 #include "node/mgmt/base64.h"
+#include "node/mgmt/messages/appender.h"
 #include "node/mgmt/messages/load_record.h"
 #include "node/mgmt/queues/stream_request.h"
 #include "node/session/publisher.h"
@@ -16,11 +17,8 @@
 
 struct load {
     struct mgmt_request *request;
-    struct queue_session *session;       // For a load without a reference.
-    struct stream_publisher *publisher;  // For one with a reference.
-    struct mgmt_timer timer;
-    size_t sent;
-    json_t *confirmed;
+    struct appender *appender;
+    bool has_reference;
     json_t *failure;  // The first one, or NULL.
 };
 
@@ -29,74 +27,23 @@ static void note_failure(struct load *l, const char *text)
     l->failure = l->failure ? l->failure : json_text(text);
 }
 
-static void finish(void *ctx)
+static void on_appended(void *ctx, const struct append_result *result)
 {
+    static const char *const failures[] = {[APPEND_REFUSED] =
+                                               "Warren refused a message; the queue may be full or down",
+                                           [APPEND_DELETED] = "the queue was deleted in Warren",
+                                           [APPEND_UNREACHABLE] = "Warren cannot reach the queue",
+                                           [APPEND_TIMED_OUT] = "Warren did not confirm in time"};
     struct load *l = ctx;
-    if (json_array_size(l->confirmed) < l->sent) {
-        note_failure(l, "Warren did not confirm in time");
+    if (result->end != APPEND_CONFIRMED) {
+        note_failure(l, failures[result->end]);
     }
-    if (l->session) {
-        queue_session_close(l->session);
-    } else {
-        stream_publisher_close(l->publisher);
+    json_t *confirmed = json_array();
+    for (size_t i = 0; i < result->confirmed.len; i++) {
+        json_array_append_new(confirmed, json_boolean(result->confirmed.ptr[i]));
     }
-    mgmt_object(l->request, json_pack("{s:o, s:o*}", "confirmed", l->confirmed, "failure", l->failure));
+    mgmt_object(l->request, json_pack("{s:o, s:o*}", "confirmed", confirmed, "failure", l->failure));
     free(l);
-}
-
-static void finish_soon(struct load *l)
-{
-    list_remove(&l->timer.link);
-    mgmt_after(l->request->mgmt, 0, finish, l, &l->timer);
-}
-
-static void note_outcome(struct load *l, bool is_confirmed)
-{
-    json_array_append_new(l->confirmed, json_boolean(is_confirmed));
-    if (!is_confirmed) {
-        note_failure(l, "Warren refused a message; the queue may be full or down");
-    }
-    if (json_array_size(l->confirmed) == l->sent) {
-        finish_soon(l);
-    }
-}
-
-static void on_settled(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected,
-                       uint32_t rejected_count)
-{
-    (void)s;
-    struct load *l = ctx;
-    uint32_t next = 0;
-    for (uint64_t number = json_array_size(l->confirmed) + 1; number <= through; number++) {
-        const bool is_rejected = next < rejected_count && rejected[next] == number;
-        next += is_rejected;
-        note_outcome(l, !is_rejected);
-    }
-}
-
-static void on_session_ended(void *ctx, struct queue_session *s, bool is_deleted)
-{
-    (void)s;
-    note_failure(ctx, is_deleted ? "the queue was deleted in Warren" : "Warren cannot reach the queue");
-    finish_soon(ctx);
-}
-
-static void on_stream_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
-{
-    (void)ids;
-    for (uint32_t i = 0; i < count; i++) {
-        note_outcome(ctx, true);
-    }
-}
-
-static void on_stream_writable(void *ctx)
-{
-    (void)ctx;  // The whole batch is handed in at once.
-}
-
-static void on_stream_ended(void *ctx)
-{
-    on_session_ended(ctx, NULL, true);
 }
 
 static void append_to_stream(struct load *l, uint64_t sequence, const struct queue_publish *p,
@@ -108,7 +55,7 @@ static void append_to_stream(struct load *l, uint64_t sequence, const struct que
     head->len = 0;
     entry.has_filter = convert_to_amqp10(&message, head, &entry.filter);
     entry.body = buf_span(head);
-    stream_publish(l->publisher, &entry);
+    appender_entry(l->appender, &entry);
 }
 
 static void send_record(struct load *l, const struct load_record *m, struct buf *scratch)
@@ -132,12 +79,11 @@ static void send_record(struct load *l, const struct load_record *m, struct buf 
     }
     // The sender gives up its own copy after the confirm, so even a transient message goes to disk.
     p.message.is_persistent = true;
-    if (l->session) {
-        queue_session_publish(l->session, &p.message);
-    } else {
+    if (l->has_reference) {
         append_to_stream(l, m->sequence, &p.message, scratch);
+    } else {
+        appender_message(l->appender, &p.message);
     }
-    l->sent++;
 }
 
 static void send_batch(struct load *l)
@@ -171,9 +117,6 @@ static uint64_t referenced_stream(struct mgmt_request *r, struct span reference)
 
 static void load_messages(struct mgmt_request *r)
 {
-    static const struct queue_callbacks for_queue = {.settled = on_settled, .ended = on_session_ended};
-    static const struct stream_publisher_callbacks for_stream = {on_stream_confirmed, on_stream_writable,
-                                                                 on_stream_ended};
     if (r->mgmt->config.alarms->all != 0) {
         mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "Warren has a memory or disk alarm");
         return;
@@ -185,14 +128,12 @@ static void load_messages(struct mgmt_request *r)
         return;
     }
     struct load *l = mem_alloc(sizeof(*l));
-    *l = (struct load){.request = r, .confirmed = json_array()};
-    if (q) {
-        l->session = queue_session_open(r->mgmt->queues, q->target, &for_queue, l);
-    } else {
-        l->publisher = stream_publisher_open(request_streams(r), stream, span_str(reference), &for_stream, l);
-    }
+    *l = (struct load){.request = r,
+                       .appender =
+                           q ? appender_to_queue(r, q) : appender_to_stream(r, stream, span_str(reference)),
+                       .has_reference = !q};
     send_batch(l);
-    mgmt_after(r->mgmt, l->sent > 0 ? request_left_ms(r) : 0, finish, l, &l->timer);
+    appender_finish(l->appender, on_appended, l);
 }
 
 static void on_position(void *ctx, enum rc rc, bool is_known, uint64_t sequence)

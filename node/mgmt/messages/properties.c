@@ -43,7 +43,7 @@ static json_t *value_of(const struct property *p, const void *field)
     case KIND_OCTET:
         return json_integer(*(const uint8_t *)field);
     case KIND_TIMESTAMP:
-        return json_integer((json_int_t)(*(const uint64_t *)field));
+        return json_unsigned(*(const uint64_t *)field);
     default:
         return json_table_object(*(const struct span *)field);
     }
