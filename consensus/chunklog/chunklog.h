@@ -85,12 +85,20 @@ struct chunklog_status {
     bool is_complete;  // False if it may have lost chunks that it once reported as stored.
 };
 
+struct chunklog_repaired {
+    uint64_t index, first_offset;
+    bool is_lost;  // A filler without messages has taken the chunk's place.
+    uint32_t lost_messages;
+};
+
 struct chunklog_callbacks {
     // The log was opened, cut or reset, and accepts calls again. `runs` are the epochs of its chunks. After
     // an error it can only be closed.
     void (*opened)(void *ctx, enum rc rc, const struct term_run *runs, uint32_t runs_count);
     // `written`, `stored` or `base` has advanced.
     void (*advanced)(void *ctx);
+    // A damaged chunk verifies again, after chunklog_repair or chunklog_give_up.
+    void (*repaired)(void *ctx, const struct chunklog_repaired *result);
 };
 
 struct chunklog_options {
@@ -146,6 +154,7 @@ struct chunklog_result {
     uint64_t offset;        // The answer to CHUNKLOG_READ_TIMESTAMP.
     uint64_t chunks;        // For CHUNKLOG_READ_TRACKING: how many there are from the snapshot on.
     uint64_t damaged_index;
+    uint64_t segment_last;  // The last chunk that the read could have reached in its segment.
 };
 
 // Serves a read by index or offset from memory: fills up to `max` borrowed slices and returns their number,
@@ -160,3 +169,6 @@ void chunklog_read(struct chunklog *log, const struct chunklog_read *read, chunk
 // Overwrites a damaged chunk with a verified copy from another replica. Anything else than a copy of what
 // the index describes is ignored.
 void chunklog_repair(struct chunklog *log, const struct chunk *c, struct chunk_slice slice);
+// Replaces a chunk by a filler that takes up the same offsets, unless the chunk verifies after all. One that
+// cannot be read is replaced only if `may_be_unreadable`.
+void chunklog_give_up(struct chunklog *log, uint64_t index, bool may_be_unreadable);

@@ -62,7 +62,8 @@ struct read_job {
     struct chunk_job head;
     struct chunklog_read read;
     struct segment_header segment;
-    uint64_t last_index;  // The last chunk of the segment that may be read.
+    uint64_t previous_first;  // The first index of the segment before it; 0 if there is none.
+    uint64_t last_index;      // The last chunk of the segment that may be read.
     uint32_t life;
     struct chunklog_result result;
     chunklog_read_fn *done;
@@ -154,16 +155,14 @@ static enum rc find_timestamp(struct read_job *j, struct open_segment *s)
     return RC_OK;
 }
 
-static enum rc read_tracking(struct read_job *j, struct open_segment *s)
+// Appends the tracking items of the chunks from `index` on, or of all chunks if it is 0.
+static enum rc read_trailers(struct read_job *j, struct open_segment *s, uint64_t index)
 {
-    uint64_t index, file_bytes;
-    TRY(segment_find_last(s, INDEX_HAS_SNAPSHOT, &index));
+    uint64_t file_bytes;
     TRY(s->disk->size(s->data, &file_bytes));
-    j->result.buf = chunk_buf_create(0);
     struct buf scratch = {0};
     enum rc rc = RC_OK;
     index = index == 0 ? s->first_index : index;
-    j->result.chunks = s->last_index + 1 - index;
     for (; rc == RC_OK && index <= s->last_index; index++) {
         struct index_record record;
         struct chunk c;
@@ -180,6 +179,34 @@ static enum rc read_tracking(struct read_job *j, struct open_segment *s)
     }
     buf_deinit(&scratch);
     return rc;
+}
+
+static enum rc read_previous_tracking(struct read_job *j)
+{
+    struct open_segment s;
+    uint64_t index;
+    enum rc rc = segment_open_files(j->head.disk, j->head.id, j->previous_first, DISK_WRITE, &s);
+    if (rc != RC_OK) {
+        return rc == RC_NO_FILE ? RC_OK : rc;
+    }
+    s.last_index = j->segment.first_index - 1;
+    rc = segment_find_last(&s, INDEX_HAS_SNAPSHOT, &index);
+    rc = rc == RC_OK ? read_trailers(j, &s, index) : rc;
+    segment_close_files(&s);
+    return rc;
+}
+
+// A segment lacks a snapshot only if its first chunk was lost. The state then comes from the segment before.
+static enum rc read_tracking(struct read_job *j, struct open_segment *s)
+{
+    uint64_t index;
+    TRY(segment_find_last(s, INDEX_HAS_SNAPSHOT, &index));
+    j->result.buf = chunk_buf_create(0);
+    j->result.chunks = index == 0 ? UINT32_MAX : s->last_index + 1 - index;
+    if (index == 0 && j->previous_first != 0) {
+        TRY(read_previous_tracking(j));
+    }
+    return read_trailers(j, s, index);
 }
 
 static enum rc read_files(struct chunk_job *job)
@@ -207,6 +234,7 @@ static void read_finish(struct chunk_job *job)
     if (j->result.rc == RC_NO_FILE) {
         j->result.rc = RC_CORRUPT;
     }
+    j->result.segment_last = j->last_index;
     j->done(j->ctx, &j->result);
     chunk_store_release(job->store, j->result.buf);
     j->result.buf = NULL;
@@ -254,6 +282,7 @@ void chunklog_read(struct chunklog *log, const struct chunklog_read *read, chunk
     memcpy(j->ctx, ctx, ctx_bytes);
     const uint32_t segment = segment_for(log, read);
     j->segment = log->segments[segment].header;
+    j->previous_first = segment > 0 ? log->segments[segment - 1].header.first_index : 0;
     j->last_index =
         segment + 1 < s->segments ? log->segments[segment + 1].header.first_index - 1 : UINT64_MAX;
     j->last_index = s->written < j->last_index ? s->written : j->last_index;

@@ -83,7 +83,10 @@ static enum rc find_anchor(struct recover_job *j, struct open_segment *s, bool i
             !index_record_decode(bytes, index, &record)) {
             continue;
         }
-        if (!is_newest ||
+        // Nobody could refill a replica that is alone, and dropping a damaged chunk would give its offsets
+        // twice.
+        const bool is_kept = j->options.is_alone && record.position + record.size <= data_bytes;
+        if (!is_newest || is_kept ||
             segment_read_chunk(s, record.position, data_bytes, index, true, &scratch, &c) == RC_OK) {
             *end_out = record.position + record.size;
             break;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Writes appended chunks to their segment and index, and overwrites damaged ones.
+// Writes appended chunks to their segment and index.
 //
 // One job writes everything that was appended while the previous one ran, with one call per file. The chunks
 // go first, so a valid index record never points at bytes that the kernel has not seen. A write that fails
@@ -161,63 +161,5 @@ void chunklog_write(struct chunklog *log)
     log->is_writing = true;
     log->appended_at_ns = 0;
     chunklog_set_timer(log, &log->appended_at_ns, 0);
-    exec_submit(log->store->config.write, &j->head.job);
-}
-
-// ---- repairing ----
-
-struct repair_job {
-    struct chunk_job head;
-    uint64_t segment_first;
-    struct chunk chunk;
-    struct chunk_slice slice;
-};
-
-static enum rc overwrite(struct repair_job *j, struct open_segment *files)
-{
-    struct index_record record;
-    files->last_index = j->chunk.index;
-    TRY(segment_records(files, j->chunk.index, 1, &record));
-    if (record.epoch != j->chunk.epoch || record.size != j->chunk.size) {
-        return RC_STALE;
-    }
-    return chunk_file_write(files->disk, files->data, record.position, j->slice.bytes);
-}
-
-// The copy is not synced: if a power loss brings the damage back, it is found and repaired again.
-static enum rc repair_chunk(struct chunk_job *job)
-{
-    struct repair_job *j = (struct repair_job *)job;
-    struct open_segment files;
-    TRY(segment_open_files(job->disk, job->id, j->segment_first, DISK_WRITE, &files));
-    const enum rc rc = overwrite(j, &files);
-    segment_close_files(&files);
-    return rc;
-}
-
-static void repair_finish(struct chunk_job *job)
-{
-    const struct repair_job *j = (const struct repair_job *)job;
-    if (job->rc == RC_OK) {
-        log_notice("stream %" PRIu64 ": the chunk at offset %" PRIu64 " was repaired from another replica",
-                   job->id.stream, j->chunk.first_offset);
-    }
-}
-
-static void repair_dispose(struct chunk_job *job)
-{
-    chunk_buf_release(((struct repair_job *)job)->slice.buf);
-}
-
-void chunklog_repair(struct chunklog *log, const struct chunk *c, struct chunk_slice slice)
-{
-    if (c->index <= log->status.base.index || c->index > log->status.written) {
-        return;
-    }
-    struct repair_job *j = chunk_job_create(log->store, log, sizeof(*j), repair_chunk, repair_finish);
-    j->head.dispose = repair_dispose;
-    j->segment_first = log->segments[chunklog_segment_of(log, c->index)].header.first_index;
-    j->chunk = *c;
-    j->slice = (struct chunk_slice){.buf = chunk_buf_hold(slice.buf), .bytes = slice.bytes};
     exec_submit(log->store->config.write, &j->head.job);
 }

@@ -202,7 +202,8 @@ static bool is_same_flag(struct op *op, const char *what, bool received, bool cu
 static bool is_same_argument(struct op *op, const struct queue *q, const char *name)
 {
     struct buf text = {0};
-    const bool differs = argument_differs(op->arguments, q->pub.arguments, name, &text);
+    const bool differs = !policy_is_same_age(op->arguments, q->pub.arguments, name) &&
+                         argument_differs(op->arguments, q->pub.arguments, name, &text);
     if (differs) {
         op_refuse(op, RC_CONFLICT, 406, "inequivalent arg '%s' for queue '%.*s' in vhost '%s': %.*s", name,
                   SPAN_ARGS(op->name), op->vhost, (int)text.len, (const char *)text.ptr);

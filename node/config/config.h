@@ -144,6 +144,7 @@ struct node_config {
     bool has_absolute_memory;
     uint64_t total_memory;  // 0: as measured.
     uint64_t memtable_bytes;
+    uint64_t stream_scrub_rate;
     uint64_t wal_file_bytes;
     uint32_t wal_align;
 

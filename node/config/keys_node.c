@@ -172,6 +172,8 @@ const struct config_key config_resource_keys[] = {
      "The same as a multiple of the available memory. The absolute limit overrides it."},
     {"warren.memtable_bytes", KEY_U64(memtable_bytes, 4 << 20, 1ULL << 36), "32MiB",
      "The memory for message bodies. Beyond it they are read from disk."},
+    {"warren.stream_scrub_rate", KEY_U64(stream_scrub_rate, 0, 1ULL << 32), "4MiB",
+     "The bytes of streams that a node verifies each second in the background. 0 turns that off."},
     {"warren.wal_file_bytes", KEY_U64(wal_file_bytes, 1 << 20, 1ULL << 31), "64MiB",
      "The size of one file of the write-ahead log."},
     {"warren.wal_align", KEY_U32(wal_align, 8, 4096), "4096",

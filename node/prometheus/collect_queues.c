@@ -216,6 +216,12 @@ void collect_queues_begin(struct scrape *s)
     struct host *host = c->host_of(c->ctx, s->worker);
     struct host_metrics engine;
     host_metrics(host, &engine);
+    const struct stream_counters *counters = stream_counters(streams);
+    s->node[NODE_STREAM_DAMAGED_CHUNKS] += counters->damaged_chunks;
+    s->node[NODE_STREAM_LOST_CHUNKS] += counters->lost_chunks;
+    s->node[NODE_STREAM_LOST_MESSAGES] += counters->lost_messages;
+    s->node[NODE_STREAM_SCRUBBED_BYTES] += counters->scrubbed_bytes;
+    s->node[NODE_STREAM_DROPPED_REFERENCES] += counters->dropped_references;
     s->node[NODE_ELECTIONS] += engine.elections;
     s->node[NODE_CACHE_BYTES] += engine.memtable_bytes;
     s->node[NODE_COLD_READS] += engine.cold_reads;

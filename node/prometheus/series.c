@@ -106,6 +106,16 @@ static const struct series all[] = {
           "Committed entries that a quorum queue's slowest replica has not acknowledged."),
     GAUGE("warren_stream_replica_lag_chunks", STREAM_LAG, 0, "ra_metrics",
           "Committed chunks that a stream's slowest replica has not stored."),
+    COUNTER("warren_stream_damaged_chunks_total", NODE, NODE_STREAM_DAMAGED_CHUNKS, "ra_metrics",
+            "Damaged chunks that this node's stream replicas have found."),
+    COUNTER("warren_stream_lost_chunks_total", NODE, NODE_STREAM_LOST_CHUNKS, "ra_metrics",
+            "Damaged chunks of which no replica had a good copy."),
+    COUNTER("warren_stream_lost_messages_total", NODE, NODE_STREAM_LOST_MESSAGES, "ra_metrics",
+            "Messages in the stream chunks that were lost."),
+    COUNTER("warren_stream_scrubbed_bytes_total", NODE, NODE_STREAM_SCRUBBED_BYTES, "ra_metrics",
+            "Bytes of streams that were verified in the background."),
+    COUNTER("warren_stream_dropped_references_total", NODE, NODE_STREAM_DROPPED_REFERENCES, "ra_metrics",
+            "Offsets refused and sequences forgotten because a stream had too many references."),
     GAUGE("warren_stream_epoch", STREAM_EPOCHS, 0, "ra_metrics", "Rises when a stream's leader or members change."),
 
     // Totals and churn

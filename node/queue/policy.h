@@ -17,6 +17,8 @@ MUST_USE bool policy_check_arguments(enum queue_type type, struct span vhost, st
 // The arguments that a type knows, in the order in which a second declaration is compared with the first.
 // x-queue-type is among them. The list ends with NULL.
 const char *const *policy_arguments_of(enum queue_type type);
+// True if the argument is an age and both tables give the same duration, such as 24h and 1D.
+bool policy_is_same_age(struct span arguments, struct span others, const char *name);
 // Returns an argument that must be refused until the cluster is at CLUSTER_LEVEL_THIRD, or NULL.
 const char *policy_argument_of_third_level(struct span arguments);
 

@@ -148,6 +148,13 @@ int policy_choice(const char *const *choices, const struct table_value *value)
     return -1;
 }
 
+bool policy_is_same_age(struct span arguments, struct span others, const char *name)
+{
+    struct table_value a, b;
+    return strcmp(name, "x-max-age") == 0 && table_find(arguments, name, &a) &&
+           table_find(others, name, &b) && policy_age_ms(&a) > 0 && policy_age_ms(&a) == policy_age_ms(&b);
+}
+
 int64_t policy_age_ms(const struct table_value *value)
 {
     static const char units[] = {'s', 'm', 'h', 'D', 'M', 'Y'};

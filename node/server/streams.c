@@ -93,6 +93,11 @@ static struct stream_node describe_node(void *ctx, uint32_t node_id)
     return (struct stream_node){.is_retired = true, .successor = successor != NULL ? successor->node_id : 0};
 }
 
+static bool is_fourth_level(void *ctx)
+{
+    return broker_is_at_fourth_level(((const struct node_worker *)ctx)->broker);
+}
+
 struct grant_request {
     void (*done)(void *arg, enum rc rc);
     void *arg;
@@ -173,6 +178,8 @@ void streams_attach(struct node_worker *w)
         .post = post,
         .peer = peer,
         .node = describe_node,
+        .is_fourth_level = is_fourth_level,
+        .scrub_rate = (n->config.stream_scrub_rate + n->workers_count - 1) / n->workers_count,
         .write_grant = write_grant,
         .ctx = w,
     };

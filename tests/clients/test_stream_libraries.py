@@ -196,3 +196,19 @@ def test_a_super_stream_is_shared_by_its_consumers_and_survives_a_node(cluster, 
         stored = [body.decode() for key, count in zip(keys, counts, strict=True)
                   for _, body in amqp_read(cluster, survivor, f"orders-{key}", count)]
     assert sorted(stored) == expected
+
+
+def test_the_js_client_survives_a_rolling_restart(cluster, application):
+    create(cluster, "rolling")
+    reader, js = application("consume", "rolling"), application("publish", "rolling")
+    for node in NODES:
+        wait_for_progress(js)
+        cluster.do("stop", node)
+        cluster.do("start", node)
+        cluster.do("await", node)
+        assert (js.process.poll(), reader.process.poll()) == (None, None), "an application has died"
+    wait_for_progress(js)
+    js.stop()
+    wait_for(lambda: len(reader.bodies()) >= js.confirmed())
+    assert js.having("lost") and reader.having("lost")
+    assert reader.bodies() == [f"js:{n}" for n in range(1, js.confirmed() + 1)]

@@ -331,7 +331,8 @@ def test_deleting_a_user_closes_its_connection(cluster):
     cluster.ctl("n1", "set_permissions", "short-lived", ".*", ".*", ".*")
     with connect(cluster, user="short-lived", password="secret") as doomed:
         cluster.ctl("n2", "delete_user", "short-lived")
-        assert "short-lived" in doomed.wait(Close).reason
+        with pytest.raises(ConnectionError):
+            doomed.wait(Close)
 
 
 def test_a_message_that_is_dead_lettered_into_a_stream_keeps_its_history(cluster, client):

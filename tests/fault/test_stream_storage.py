@@ -107,6 +107,7 @@ def test_a_damaged_chunk_without_another_copy_ends_the_subscription_and_can_be_s
         assert [offset for offset, _ in client.read(5)] == [0, 1, 2, 3, 4]
         assert client.wait(Chunk, MetadataUpdate) == (Code.NOT_AVAILABLE, stream)
     assert "a chunk is damaged" in single.do("logs", "n1").stdout
+    assert [offset for offset, _ in read_from(single, "n1", stream, 9)] == [0, 1, 2, 3, 4, 6, 7, 8, 9]
     assert read_from(single, "n1", stream, 4, offset=6) == [(n, body(stream, n)) for n in range(6, 10)]
 
 

@@ -358,11 +358,34 @@ static bool has_read_everything(struct books *b, const struct sim_reader *r)
     return true;
 }
 
+// Only the first segment is ever damaged.
+static bool is_undamaged(struct books *b, const struct member *m)
+{
+    struct disk *disk = sim_disk_base(b->world->nodes[m->node_id].disk);
+    const struct chunk_path path =
+        chunk_file_path((struct chunklog_id){b->stream->id, m->replica_id}, 1, CHUNK_FILE_SEGMENT);
+    uint8_t *bytes;
+    size_t len, at = SEGMENT_HEADER_BYTES;
+    if (disk_read_all(disk, path.text, 1 << 24, &bytes, &len) != RC_OK) {
+        return false;
+    }
+    for (struct chunk c;
+         at < len && chunk_decode(span_of(bytes + at, len - at), &c) == RC_OK && chunk_data_is_intact(&c);) {
+        at += c.size;
+    }
+    free(bytes);
+    return at == len;
+}
+
 static bool is_settled(struct books *b)
 {
     bool is_quiet = are_replicas_equal(b);
     for (const struct publisher *p = b->publishers; p < b->publishers + PUBLISHERS; p++) {
         is_quiet &= p->worker == NULL || (p->sent <= b->confirmed[p->author] && p->query == NULL);
+    }
+    for (uint32_t i = 0; is_quiet && b->world->has_flips && i < b->stream->grant.members_count; i++) {
+        is_quiet =
+            is_undamaged(b, &b->stream->grant.members[i]);  // No reader looks, so scrubbing must repair it.
     }
     if (is_quiet && !b->has_final_readers) {
         b->has_final_readers = true;

@@ -293,6 +293,12 @@ static struct stream_node describe_node(void *ctx, uint32_t id)
     return (struct stream_node){.is_alive = id == worker->node->id || worker->node->sees[id]};
 }
 
+static bool is_fourth_level(void *ctx)
+{
+    (void)ctx;
+    return true;
+}
+
 // ---- life ----
 
 // A restarted node first sees an older copy of the metadata, as LMDB may give it after a crash.
@@ -324,6 +330,8 @@ static void worker_start(struct world_node *n, uint32_t number)
         .post = post,
         .peer = peer,
         .node = describe_node,
+        .is_fourth_level = is_fourth_level,
+        .scrub_rate = w->has_flips ? 8 << 20 : 0,
         .write_grant = write_grant,
         .ctx = worker,
     });

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 #define STORM_NS (8 * SIM_S)
-#define CALM_NS (60 * SIM_S)
+#define CALM_NS (150 * SIM_S)  // Enough for a whole pass of scrubbing.
 
 uint64_t world_range(struct world *w, uint64_t low, uint64_t high)
 {
@@ -216,7 +216,7 @@ static void run(struct world *w)
     while (w->violation[0] == '\0' && !world_clients_are_settled(w)) {
         run_until(w, w->now + 200 * SIM_MS);
         if (w->now > deadline) {
-            world_fail(w, "the streams have not settled a minute after the last fault");
+            world_fail(w, "the streams have not settled long after the last fault");
         }
     }
 }

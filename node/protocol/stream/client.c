@@ -304,10 +304,10 @@ static void on_describe(const struct session *session, struct session_details *o
     table_find_string(out->client_properties, "connection_name", &out->client_name);
 }
 
-// The protocol has no code for this, so the reason alone tells the client what happened.
+// Like RabbitMQ, we send no Close command here. Some client libraries cannot decode one.
 static void on_forced_close(struct session *session, const char *reason)
 {
-    client_fail(client_of(session), STREAM_CODE_OK, reason);
+    client_disconnect(client_of(session), reason);
 }
 
 static void on_access_changed(struct session *session)

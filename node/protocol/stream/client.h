@@ -127,7 +127,7 @@ void client_respond(struct stream_client *c, enum stream_code code);
 void client_enter(struct stream_client *c, enum client_state state);
 // Closes the socket once the output has been written. `problem` is logged unless it is NULL.
 void client_disconnect(struct stream_client *c, const char *problem);
-// Tells the client why the connection ends, if the handshake is over, and then closes it.
+// Answers a bad frame with a Close command, if the handshake is over, and then closes the connection.
 void client_fail(struct stream_client *c, enum stream_code code, const char *reason);
 // Answers the current request after a delay, and then closes.
 void client_refuse(struct stream_client *c, enum stream_code code);

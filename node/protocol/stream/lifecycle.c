@@ -131,7 +131,7 @@ void client_tick(void *connection)
     } else if (now >= silence_until_ns(c)) {
         client_disconnect(c, "the client missed two heartbeats");
     } else if (now >= c->update_until_ns) {
-        client_fail(c, STREAM_CODE_PRECONDITION_FAILED, "a consumer update was not answered in time");
+        client_disconnect(c, "a consumer update was not answered in time");
     } else if (now >= c->wait_until_ns && c->wait == CLIENT_WAITS_FOR_OUTPUT) {
         client_disconnect(c, "the client sends commands but does not read their answers");
     } else if (now >= c->wait_until_ns) {

@@ -16,6 +16,7 @@ struct client_publisher {
     uint64_t stream;
     uint64_t published, confirmed, errored;  // Entries. Those that errored are not among the published.
     struct span name, reference;             // They point into `texts`.
+    bool shares_stream;  // With another publisher of the connection, so the order of their frames matters.
     uint8_t id;
     uint8_t texts[];
 };
@@ -104,6 +105,12 @@ static void publisher_create(struct stream_client *c, uint64_t stream, const str
     p->name = span_of(memcpy(p->texts, name.ptr, name.len), name.len);
     p->reference = span_of(memcpy(p->texts + name.len, reference.ptr, reference.len), reference.len);
     p->publisher = stream_publisher_open(c->server->config.streams, stream, reference, &CALLBACKS, p);
+    uint32_t at = 0;
+    for (struct client_publisher *other; (other = map_next(&c->publishers, &at, NULL, NULL));) {
+        if (other->stream == stream) {
+            other->shares_stream = p->shares_stream = true;
+        }
+    }
     map_put(&c->publishers, p->id, p);
     metrics_client(METRICS_STREAM, METRIC_PUBLISHERS, 1);
 }
@@ -261,6 +268,9 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
         return;
     }
     const uint32_t count = publish_valid(p, command, &r);
+    if (p->shares_stream) {
+        stream_publisher_flush(p->publisher);
+    }
     p->published += count;
     c->unconfirmed += count;
     // The messages behind an invalid one are refused too. With deduplication, storing them would make the

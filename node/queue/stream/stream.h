@@ -79,6 +79,9 @@ struct stream_publisher *stream_publisher_open(struct stream_service *s, uint64_
 void stream_publisher_close(struct stream_publisher *p);
 // Copies the entry. It never refuses: check stream_publisher_is_full before reading more from the client.
 void stream_publish(struct stream_publisher *p, const struct stream_entry *entry);
+// Sends what was handed in now, not at the end of the turn. It is then stored before later entries of this
+// worker's other publishers, unless it has to be sent again.
+void stream_publisher_flush(struct stream_publisher *p);
 bool stream_publisher_is_full(const struct stream_publisher *p);
 
 // ---- reading ----

@@ -9,8 +9,10 @@
 #include <stdint.h>
 
 enum {
-    STREAM_BATCH_BYTES = 256 << 10,  // A batch is closed before it would exceed this, or
-    STREAM_BATCH_ENTRIES = 8192,     // this. One entry may be larger.
+    STREAM_BATCH_BYTES =
+        256 << 10,                // A batch is closed before it would exceed this. One entry may be larger.
+    STREAM_CHUNK_ENTRIES = 2048,  // Of a batch and of a chunk, since readers start and give credit by chunk.
+    STREAM_BATCH_ENTRIES = 8192,  // A batch from version 0.2 may have this many.
 };
 
 // The values of head.flag.

@@ -31,7 +31,7 @@ void stream_client_deinit(struct stream_client *c)
     map_remove(&c->service->clients, c->id);
     list_remove(&c->in_stream);
     list_remove(&c->in_ready);
-    list_remove(&c->timer.link);
+    stream_timer_cancel(c->service, &c->timer);
 }
 
 void stream_client_wake(struct stream_client *c)

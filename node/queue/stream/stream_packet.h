@@ -22,7 +22,7 @@ enum stream_packet_kind {
     PACKET_COMPLAINT = 4,  // epoch: its leader cannot be reached.
     PACKET_REPORT = 5,     // epoch, last, index_epoch, value: its log is complete, flag: this is a reply.
     PACKET_FETCH = 6,      // index: a chunk that is damaged at the sender.
-    PACKET_FETCHED = 7,    // Payload: that chunk.
+    PACKET_FETCHED = 7,    // Payload: that chunk. Or OUTCOME_DAMAGED and index: the sender has no good copy.
     PACKET_READERS = 8,    // value: the number of readers at the sender.
 
     // From a client to a replica.

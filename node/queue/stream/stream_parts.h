@@ -3,13 +3,14 @@
 #pragma once
 #include "node/base/map.h"
 #include "node/queue/stream/stream_packet.h"
+#include "node/queue/stream/stream_report.h"
 #include "node/queue/stream/stream_service.h"
 
 #define STREAM_MS UINT64_C(1000000)
 #define STREAM_QUERY_TIMEOUT_MS 10000
 
 struct stream_timer {
-    struct list link;  // Empty while the timer is not set.
+    uint32_t slot;  // In the heap; 0 while the timer is not set.
     uint64_t at_ns;
     void (*fire)(struct stream_timer *timer);
 };
@@ -74,7 +75,15 @@ struct stream_service {
     struct list changed;        // Streams.
     struct list ready_clients, ready_replicas;
     struct list blocked_replicas;  // They wait for a link, for the disk or for a turn to read from it.
-    struct list timers, watchers;
+    struct list watchers;
+    struct buf timers;  // A heap of pointers.
+    struct stream_counters counters;
+    struct {
+        struct list due, done;  // Replicas, in the current pass.
+        struct stream_timer timer;
+        uint64_t began_ns;  // 0 between passes.
+        bool is_active;     // The timer is set, or a read is under way.
+    } scrub;
     uint64_t now_ns, timers_at_ns, store_at_ns;
     uint64_t last_client_id;
     uint32_t feed_reads;  // Reads for followers that are under way.
@@ -82,10 +91,14 @@ struct stream_service {
     bool is_started, has_output, was_store_full;
 };
 
-// stream_service.c
+// stream_timer.c
 void stream_timer_init(struct stream_timer *t, void (*fire)(struct stream_timer *timer));
 // Sets the timer, unless it is already set to an earlier time.
 void stream_timer_set(struct stream_service *s, struct stream_timer *t, uint64_t at_ns);
+void stream_timer_cancel(struct stream_service *s, struct stream_timer *t);
+void stream_timers_fire(struct stream_service *s);
+
+// stream_service.c
 struct stream_node stream_node(const struct stream_service *s, uint32_t node);
 // Returns the position of the node's member, or -1.
 int stream_member_position(const struct stream_grant *g, uint32_t node);

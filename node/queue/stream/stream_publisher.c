@@ -108,7 +108,7 @@ static uint8_t *reserve(struct stream_publisher *p, size_t bytes)
 {
     if (p->open != NULL &&
         (p->open->len + bytes > STREAM_BATCH_BYTES ||
-         p->open_table.len == STREAM_BATCH_ENTRIES * sizeof(struct stream_batch_entry_wire))) {
+         p->open_table.len == STREAM_CHUNK_ENTRIES * sizeof(struct stream_batch_entry_wire))) {
         close_batch(p);
     }
     if (p->open == NULL) {
@@ -198,6 +198,17 @@ static void send_batches(struct stream_publisher *p, uint32_t leader)
         p->stall_at_ns = c->service->now_ns + STALL_NS;
     }
     stream_timer_set(c->service, &c->timer, p->stall_at_ns);
+}
+
+void stream_publisher_flush(struct stream_publisher *p)
+{
+    struct stream_client *c = &p->client;
+    const uint32_t leader = c->stream != NULL ? stream_reachable_leader(c->stream) : 0;
+    close_batch(p);
+    c->service->now_ns = clock_mono_ns(c->service->config.store.clock);
+    if (leader != 0 && oldest(p) != NULL && c->service->now_ns >= p->send_at_ns) {
+        send_batches(p, leader);
+    }
 }
 
 static void destroy(struct stream_client *c)

@@ -180,7 +180,8 @@ static void ask(struct stream_reader *r)
     const uint32_t node = stream_reachable_member(c->stream, r->avoid);
     if (node == 0) {
         const bool is_damaged_everywhere = r->damaged + 1 == 1u << c->stream->grant.members_count;
-        if (is_damaged_everywhere && ++r->damaged_rounds == DAMAGED_ROUNDS) {
+        if (is_damaged_everywhere &&
+            (c->stream->grant.members_count == 1 || ++r->damaged_rounds == DAMAGED_ROUNDS)) {
             r->failure = RC_CORRUPT;
         }
         r->avoid = r->damaged = 0;

@@ -209,8 +209,14 @@ static void on_advanced(void *ctx)
     replica_wake(ctx);
 }
 
+static void on_repaired(void *ctx, const struct chunklog_repaired *result)
+{
+    repair_done(ctx, result);
+}
+
 void replica_suspend(struct stream_replica *r)
 {
+    repair_destroy(r);
     stop_leading(r);
     if (r->engine != NULL) {
         follow_ops.destroy(r->engine);
@@ -314,6 +320,9 @@ void replica_run(struct stream_replica *r)
     if (r->feeds != NULL) {
         run_leader(r);
     }
+    if (r->repair != NULL) {
+        repair_run(r);
+    }
     election_run(r);
     serve_waiting(r);
     if (r->must_tell_readers) {
@@ -338,6 +347,8 @@ static void receive_from_member(struct stream_replica *r, const struct stream_pa
     }
     if (p->head.kind == PACKET_COMPLAINT || p->head.kind == PACKET_REPORT) {
         election_receive(r, p, (uint32_t)position);
+    } else if (p->head.kind == PACKET_FETCH || p->head.kind == PACKET_FETCHED) {
+        repair_receive(r, p, (uint32_t)position);
     } else if (p->head.kind != PACKET_READERS) {
         replication_receive(r, p);
     } else if (r->feeds != NULL) {
@@ -383,7 +394,8 @@ static void on_timer(struct stream_timer *timer)
 
 void replica_create(struct stream *st, uint64_t id, bool is_new)
 {
-    static const struct chunklog_callbacks callbacks = {.opened = on_opened, .advanced = on_advanced};
+    static const struct chunklog_callbacks callbacks = {
+        .opened = on_opened, .advanced = on_advanced, .repaired = on_repaired};
     struct stream_replica *r = st->replica = mem_zalloc(sizeof(*r));
     r->stream = st;
     r->service = st->service;
@@ -393,6 +405,7 @@ void replica_create(struct stream *st, uint64_t id, bool is_new)
     list_init(&r->waiting_readers);
     list_init(&r->in_ready);
     stream_timer_init(&r->timer, on_timer);
+    scrub_add(r);
     const struct chunklog_options options = {.id = {.stream = st->id, .replica = id},
                                              .sync = st->settings.sync,
                                              .is_new = is_new,
@@ -406,7 +419,8 @@ void replica_destroy(struct stream_replica *r)
     election_destroy(r);
     serve_drop_readers(r, 0);
     list_remove(&r->in_ready);
-    list_remove(&r->timer.link);
+    list_remove(&r->in_scrub);
+    stream_timer_cancel(r->service, &r->timer);
     r->stream->replica = NULL;
     free(r);
 }

@@ -39,10 +39,13 @@ struct stream_replica {
     uint32_t pause_node;
     bool is_pause_for_removal;
     uint64_t pause_until_ns;
-    uint64_t move_at_ns;    // When to take the next step of the planner's move.
-    uint64_t grant_at_ns;   // No grant is requested before this.
-    uint64_t repair_index;  // The damaged chunk that was last asked for,
-    uint64_t repair_at_ns;  // and when it may be asked for again.
+    uint64_t move_at_ns;                  // When to take the next step of the planner's move.
+    uint64_t grant_at_ns;                 // No grant is requested before this.
+    struct stream_repair *repair;         // While chunks are known to be damaged.
+    uint64_t broken_through;              // The end of the newest segment that was found missing or unusable.
+    uint64_t lost_chunks, lost_messages;  // Given up since the replica started.
+    uint64_t scrubbed, scrub_until;       // Chunk indexes of the current pass.
+    struct list in_scrub;
     struct list in_ready;
     struct stream_timer timer;
     uint8_t feeds_count;
@@ -84,8 +87,18 @@ struct stream_replica *replica_find(const struct replica_ref *ref);
 void replication_receive(struct stream_replica *r, const struct stream_packet *p);
 void replication_reply(struct stream_replica *r, const struct consensus_msg *m);
 void replication_feed(struct stream_replica *r);  // On the leader.
-// Logs the damage and asks the other replicas for the chunk.
-void replication_repair(struct stream_replica *r, const struct chunklog_result *damage);
+
+// stream_repair.c
+void repair_note(struct stream_replica *r,
+                 const struct chunklog_result *result);  // Acts if it reports damage.
+void repair_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position);
+void repair_done(struct stream_replica *r, const struct chunklog_repaired *result);
+void repair_run(struct stream_replica *r);
+void repair_destroy(struct stream_replica *r);
+
+// stream_scrub.c
+void scrub_init(struct stream_service *s);
+void scrub_add(struct stream_replica *r);
 
 // stream_writer.c: on the leader.
 void writer_receive(struct stream_replica *r, struct stream_packet *p);  // Takes the packet.
@@ -105,6 +118,7 @@ void serve_drop_readers(struct stream_replica *r, uint32_t node);  // 0: of all 
 // stream_election.c
 void election_receive(struct stream_replica *r, const struct stream_packet *p, uint32_t position);
 void election_run(struct stream_replica *r);
+bool election_waits_for_absent(const struct stream_replica *r);
 void election_destroy(struct stream_replica *r);
 
 // stream_members.c: on the leader.

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Chunks between replicas: the leader feeds its followers, from memory or from disk and each at its own pace,
-// and any replica fetches a copy of a chunk that it finds damaged.
+// Chunks between replicas: the leader feeds its followers, from memory or from disk and each at its own pace.
 #include "node/base/log.h"
 #include "node/queue/stream/stream_replica.h"
 #include <inttypes.h>
@@ -10,7 +9,7 @@ enum {
     WINDOW_BYTES = 8 << 20,  // Sent to one follower and not acknowledged.
     FEED_READS_MAX = 4,      // Per worker, so that filling many replicas leaves the disk to readers too.
 };
-#define REPAIR_RETRY_NS (500 * STREAM_MS)
+#define READ_RETRY_NS (100 * STREAM_MS)
 
 // ---- the leader ----
 
@@ -36,8 +35,8 @@ static void on_feed_read(void *ctx, const struct chunklog_result *result)
         feed->chunks_first = read->first;
         feed->chunks_last = result->last_index;
     } else {
-        replication_repair(r, result);
-        feed->read_at_ns = clock_mono_ns(r->service->config.store.clock) + REPAIR_RETRY_NS / 5;
+        repair_note(r, result);
+        feed->read_at_ns = clock_mono_ns(r->service->config.store.clock) + READ_RETRY_NS;
     }
     replica_wake(r);
 }
@@ -246,83 +245,6 @@ static void on_reset(struct stream_replica *r, const struct stream_packet *p)
     chunklog_reset(r->log, &(struct chunklog_base){head->index, head->index_epoch, head->value});
 }
 
-// ---- repairs ----
-
-void replication_repair(struct stream_replica *r, const struct chunklog_result *damage)
-{
-    const uint64_t now = clock_mono_ns(r->service->config.store.clock);
-    if (damage->rc != RC_CORRUPT || (now < r->repair_at_ns && damage->damaged_index == r->repair_index)) {
-        return;
-    }
-    if (damage->damaged_index != r->repair_index || r->repair_at_ns == 0) {
-        log_error(STREAM_FORMAT ": %s in %s; %s", STREAM_ARGS(r->stream),
-                  damage->damaged_index != 0 ? "a chunk is damaged" : "a segment is missing or damaged",
-                  chunk_bucket_path(r->stream->id).text,
-                  r->stream->grant.members_count == 1 ? "there is no other replica"
-                  : damage->damaged_index != 0        ? "it is fetched from another replica"
-                                                      : "delete this replica and add it again");
-    }
-    r->repair_at_ns = now + REPAIR_RETRY_NS;
-    r->repair_index = damage->damaged_index;
-    for (uint32_t i = 0; damage->damaged_index != 0 && i < r->stream->grant.members_count; i++) {
-        if (r->stream->grant.members[i].replica_id != r->id) {
-            replica_send(r, i,
-                         (struct stream_head_wire){.kind = PACKET_FETCH, .index = damage->damaged_index},
-                         NULL, 0);
-        }
-    }
-}
-
-struct fetch_read {
-    struct replica_ref ref;
-    uint32_t node;
-};
-
-static void send_copy(struct stream_replica *r, uint32_t node, struct chunk_slice slice)
-{
-    const int position = stream_member_position(&r->stream->grant, node);
-    if (position >= 0) {
-        replica_send(r, (uint32_t)position, (struct stream_head_wire){.kind = PACKET_FETCHED}, &slice, 1);
-    }
-}
-
-static void on_fetch_read(void *ctx, const struct chunklog_result *result)
-{
-    const struct fetch_read *read = ctx;
-    struct stream_replica *r = replica_find(&read->ref);
-    if (r != NULL && result->rc == RC_OK) {
-        send_copy(r, read->node, chunk_slice_of(result->buf));
-    } else if (r != NULL) {
-        replication_repair(r, result);
-    }
-}
-
-// The copy need not be committed here: the asker takes it only if index and epoch are those of its own.
-static void on_fetch(struct stream_replica *r, const struct stream_packet *p)
-{
-    const struct chunklog_status *log = chunklog_status(r->log);
-    const struct chunklog_read read = {.kind = CHUNKLOG_READ_INDEX, .from = p->head.index};
-    struct chunk_slice slice;
-    uint64_t last;
-    if (read.from <= log->base.index || read.from > log->last.index) {
-        return;
-    }
-    if (chunklog_peek(r->log, &read, &slice, 1, &last) == 1) {
-        send_copy(r, p->node, slice);
-    } else {
-        const struct fetch_read ctx = {.ref = replica_ref(r), .node = p->node};
-        chunklog_read(r->log, &read, on_fetch_read, &ctx, sizeof(ctx));
-    }
-}
-
-static void on_fetched(struct stream_replica *r, const struct stream_packet *p)
-{
-    struct chunk c;
-    if (chunk_decode(packet_payload(p), &c) == RC_OK && c.size == p->bytes && chunk_data_is_intact(&c)) {
-        chunklog_repair(r->log, &c, p->slices[0]);
-    }
-}
-
 void replication_receive(struct stream_replica *r, const struct stream_packet *p)
 {
     const bool is_from_leader = p->head.epoch == r->epoch && p->node == r->leader_node;
@@ -332,9 +254,5 @@ void replication_receive(struct stream_replica *r, const struct stream_packet *p
         on_reset(r, p);
     } else if (p->head.kind == PACKET_APPEND_REPLY) {
         on_reply(r, &p->head);
-    } else if (p->head.kind == PACKET_FETCH) {
-        on_fetch(r, p);
-    } else if (p->head.kind == PACKET_FETCHED) {
-        on_fetched(r, p);
     }
 }

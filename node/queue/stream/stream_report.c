@@ -7,6 +7,13 @@ static void add_log(const struct stream_replica *r, struct stream_report *out)
     const struct chunklog_status *log = chunklog_status(r->log);
     const uint64_t first = log->base.end_offset, end = log->committed.end_offset;
     out->messages = end > first ? end - first : 0;
+    const int position = stream_member_position(&r->stream->grant, r->service->config.node_id);
+    out->is_open = true;
+    out->cannot_vote = !log->is_complete || position < 0 || !r->stream->grant.members[position].is_voter;
+    out->waits_for_absent = election_waits_for_absent(r);
+    out->is_damaged = r->repair != NULL || r->broken_through > log->base.index;
+    out->lost_chunks = r->lost_chunks;
+    out->lost_messages = r->lost_messages;
     out->bytes = log->bytes;
     out->segments = log->segments;
     for (uint32_t i = 0; out->is_leader && i < r->feeds_count; i++) {
@@ -41,4 +48,9 @@ void stream_report_each(struct stream_service *s, void (*each)(void *ctx, const 
         }
         each(ctx, &report);
     }
+}
+
+const struct stream_counters *stream_counters(const struct stream_service *s)
+{
+    return &s->counters;
 }

@@ -6,14 +6,26 @@
 struct stream_report {
     struct span vhost, name;  // Borrowed for the call.
     bool is_leader;
-    bool has_leader;   // One was chosen, and this node can reach it.
-    bool is_degraded;  // A member is on a node that this one cannot reach.
+    bool has_leader;        // One was chosen, and this node can reach it.
+    bool is_degraded;       // A member is on a node that this one cannot reach.
+    bool is_open;           // Its files have been opened.
+    bool cannot_vote;       // It is new or may have lost chunks, and has not caught up yet.
+    bool waits_for_absent;  // The running replicas are too few, or not complete enough, to choose a leader.
+    bool is_damaged;        // Damage has been found and is not repaired yet.
+    uint64_t lost_chunks, lost_messages;  // Given up as damaged since the replica started.
     uint64_t epoch;
     uint64_t messages, bytes;  // Committed messages, and the size of this replica's files.
     uint32_t segments;
     uint32_t readers;     // On the leader, those of all replicas.
     uint64_t lag_chunks;  // On the leader, the committed chunks that the slowest member has not stored.
 };
+
+// Totals since the worker started.
+struct stream_counters {
+    uint64_t damaged_chunks, lost_chunks, lost_messages, scrubbed_bytes;
+    uint64_t dropped_references;  // Offsets refused and sequences forgotten at the limit.
+};
+const struct stream_counters *stream_counters(const struct stream_service *s);
 
 void stream_report_each(struct stream_service *s, void (*each)(void *ctx, const struct stream_report *report),
                         void *ctx);

@@ -28,7 +28,7 @@ static enum stream_outcome outcome_of(struct stream_replica *r, const struct chu
     if (r == NULL || r->engine == NULL) {
         return OUTCOME_RETRY;
     }
-    replication_repair(r, result);
+    repair_note(r, result);
     return result->rc == RC_OK ? OUTCOME_OK : result->rc == RC_CORRUPT ? OUTCOME_DAMAGED : OUTCOME_RETRY;
 }
 

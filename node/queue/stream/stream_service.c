@@ -8,7 +8,6 @@
 #include <stdlib.h>
 
 enum { ROUNDS_MAX = 3 };
-#define TIMER_GRAIN_NS (5 * STREAM_MS)  // The list of timers is not scanned more often.
 
 struct stream_service *stream_service_create(const struct stream_service_config *config)
 {
@@ -22,11 +21,12 @@ struct stream_service *stream_service_create(const struct stream_service_config 
     map_init_keyed(&s->remote_readers);
     map_init_u64(&s->links);
     map_init_u64(&s->stalled_nodes);
-    struct list *lists[] = {&s->inbox,          &s->sent,   &s->changed,  &s->ready_clients,
-                            &s->ready_replicas, &s->timers, &s->watchers, &s->blocked_replicas};
+    struct list *lists[] = {&s->inbox,          &s->sent,     &s->changed,         &s->ready_clients,
+                            &s->ready_replicas, &s->watchers, &s->blocked_replicas};
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         list_init(lists[i]);
     }
+    scrub_init(s);
     s->timers_at_ns = s->store_at_ns = UINT64_MAX;
     s->now_ns = clock_mono_ns(config->store.clock);
     s->last_client_id = hash_u64(config->rng_seed) >> 1;
@@ -49,6 +49,7 @@ void stream_service_destroy(struct stream_service *s)
     packet_free_all(s, &s->inbox);
     stream_links_destroy(s);
     chunk_store_destroy(s->store);
+    buf_deinit(&s->timers);
     map_deinit(&s->streams);
     map_deinit(&s->clients);
     map_deinit(&s->remote_readers);
@@ -316,43 +317,6 @@ void stream_unblock_replicas(struct stream_service *s)
     list_splice(&s->ready_replicas, &s->blocked_replicas);
 }
 
-// ---- timers ----
-
-void stream_timer_init(struct stream_timer *t, void (*fire)(struct stream_timer *timer))
-{
-    list_init(&t->link);
-    t->fire = fire;
-}
-
-void stream_timer_set(struct stream_service *s, struct stream_timer *t, uint64_t at_ns)
-{
-    if (at_ns == UINT64_MAX || (!list_is_empty(&t->link) && t->at_ns <= at_ns)) {
-        return;
-    }
-    if (list_is_empty(&t->link)) {
-        list_add_tail(&s->timers, &t->link);
-    }
-    t->at_ns = at_ns;
-    s->timers_at_ns = at_ns < s->timers_at_ns ? at_ns : s->timers_at_ns;
-}
-
-// A timer only wakes its owner, so firing never changes the list.
-static void fire_timers(struct stream_service *s)
-{
-    uint64_t next = UINT64_MAX;
-    list_each(item, &s->timers)
-    {
-        struct stream_timer *t = list_entry(item, struct stream_timer, link);
-        if (t->at_ns <= s->now_ns) {
-            list_remove(item);
-            t->fire(t);
-        } else if (t->at_ns < next) {
-            next = t->at_ns;
-        }
-    }
-    s->timers_at_ns = next < s->now_ns + TIMER_GRAIN_NS ? s->now_ns + TIMER_GRAIN_NS : next;
-}
-
 // ---- the turn ----
 
 static void dispatch(struct stream_service *s, struct stream_packet *p)
@@ -416,7 +380,7 @@ void stream_service_turn(struct stream_service *s)
         s->now_ns = clock_mono_ns(s->config.store.clock);
     }
     if (s->now_ns >= s->timers_at_ns) {
-        fire_timers(s);
+        stream_timers_fire(s);
     }
     for (struct list *item; (item = list_pop(&s->changed)) != NULL;) {
         apply_change(s, list_entry(item, struct stream, in_changed));

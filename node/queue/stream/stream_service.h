@@ -56,6 +56,7 @@ struct stream_service_config {
     uint64_t incarnation;
     uint32_t worker, workers;
     uint64_t rng_seed;
+    uint64_t scrub_rate;  // Bytes a second that this worker verifies in the background; 0: none.
     struct net *net;
     struct budget *budget;            // The worker's. NULL: the service has one of its own.
     struct chunk_store_config store;  // Its clock is the service's.
@@ -64,6 +65,7 @@ struct stream_service_config {
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     struct stream_service *(*peer)(void *ctx, uint32_t worker);
     struct stream_node (*node)(void *ctx, uint32_t node_id);
+    bool (*is_fourth_level)(void *ctx);
     // Replaces the grant in the stream's record if that still has `record->version`. Calls `done` once,
     // later, after a successful change has been reported through stream_service_record.
     void (*write_grant)(void *ctx, const struct stream_record *record, void (*done)(void *arg, enum rc rc),

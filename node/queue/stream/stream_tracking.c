@@ -3,7 +3,6 @@
 #include <stdlib.h>
 
 enum {
-    REFERENCES_MAX = 16384,  // Of each kind. Beyond it, a snapshot forgets the least recently used ones.
     // A publisher that resends a batch after being cut off for longer than this may have it stored twice.
     BATCH_MEMORY_MS = 60 * 60 * 1000,
 };
@@ -46,7 +45,7 @@ void tracking_init(struct tracking *t)
         list_init(&t->by_age[kind]);
     }
     list_init(&t->changed);
-    t->bytes = 0;
+    t->bytes = t->expired_before = 0;
 }
 
 static void forget(struct tracking *t, struct tracking_entry *e)
@@ -136,16 +135,41 @@ void tracking_write(struct tracking *t, bool is_snapshot, int64_t now_ms, struct
     if (!is_snapshot) {
         return;
     }
-    for (int kind = 0; kind < TRACKING_KINDS; kind++) {
-        list_each(item, &t->by_age[kind])
-        {
-            struct tracking_entry *e = list_entry(item, struct tracking_entry, by_age);
-            if (kind == TRACKING_BATCH ? e->item.used_ms + BATCH_MEMORY_MS >= now_ms
-                                       : map_count(&t->entries[kind]) <= REFERENCES_MAX) {
-                break;
-            }
-            forget(t, e);
+    list_each(item, &t->by_age[TRACKING_BATCH])
+    {
+        struct tracking_entry *e = list_entry(item, struct tracking_entry, by_age);
+        if (e->item.used_ms + BATCH_MEMORY_MS >= now_ms) {
+            break;
         }
+        forget(t, e);
     }
     tracking_encode_all(t, to);
+}
+
+bool tracking_has_room(struct tracking *t, struct span key, uint64_t first_offset)
+{
+    const struct map *offsets = &t->entries[TRACKING_OFFSET];
+    if (map_count(offsets) < TRACKING_REFERENCES_MAX || map_get_bytes(offsets, key) != NULL) {
+        return true;
+    }
+    if (first_offset > t->expired_before) {
+        t->expired_before = first_offset;
+        list_each(item, &t->by_age[TRACKING_OFFSET])
+        {
+            struct tracking_entry *e = list_entry(item, struct tracking_entry, by_age);
+            if (e->item.value + 1 < first_offset) {
+                forget(t, e);
+            }
+        }
+    }
+    return map_count(offsets) < TRACKING_REFERENCES_MAX;
+}
+
+bool tracking_trim_sequences(struct tracking *t)
+{
+    const bool has_too_many = map_count(&t->entries[TRACKING_SEQUENCE]) > TRACKING_REFERENCES_MAX;
+    while (map_count(&t->entries[TRACKING_SEQUENCE]) > TRACKING_REFERENCES_MAX) {
+        forget(t, list_entry(t->by_age[TRACKING_SEQUENCE].next, struct tracking_entry, by_age));
+    }
+    return has_too_many;
 }

@@ -9,6 +9,8 @@
 #include "node/base/map.h"
 #include "node/base/reader.h"
 
+enum { TRACKING_REFERENCES_MAX = 65536 };  // Stored offsets of one stream, and as many sequences.
+
 // The values are stored in chunks.
 enum tracking_kind {
     TRACKING_SEQUENCE = 0,  // The last publishing id stored under a reference.
@@ -35,6 +37,7 @@ struct tracking {
     struct list by_age[TRACKING_KINDS];  // Least recently set first.
     struct list changed;                 // Since the last call of tracking_write.
     size_t bytes;                        // Of a snapshot.
+    uint64_t expired_before;             // Stored offsets before this one have been removed to make room.
 };
 
 void tracking_init(struct tracking *t);
@@ -43,6 +46,11 @@ void tracking_deinit(struct tracking *t);
 void tracking_load(struct tracking *t, struct span items);
 bool tracking_get(const struct tracking *t, enum tracking_kind kind, struct span key, uint64_t *value_out);
 void tracking_set(struct tracking *t, const struct tracking_item *item);
-// Appends the changes, or else a snapshot. A snapshot first forgets what is too old or too much.
+// Appends the changes, or else a snapshot. A snapshot first forgets publishers that have long been silent.
 void tracking_write(struct tracking *t, bool is_snapshot, int64_t now_ms, struct buf *to);
 void tracking_encode_all(const struct tracking *t, struct buf *to);
+// Whether an offset may be stored under `key`. At the limit, it first forgets the offsets whose next message
+// has expired, given that the stream begins at `first_offset`.
+bool tracking_has_room(struct tracking *t, struct span key, uint64_t first_offset);
+// Forgets the least recently used sequences beyond the limit. Returns true if there were any.
+bool tracking_trim_sequences(struct tracking *t);

@@ -4,6 +4,7 @@
 //
 // A writer exists only while the stream is in use. It begins by loading the tracking state from the log, and
 // requests wait in order until it has, or while the replicas are too far behind.
+#include "node/base/log.h"
 #include "node/queue/stream/stream_batch.h"
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_replica.h"
@@ -32,8 +33,9 @@ struct waiter {
 struct stream_writer {
     struct tracking tracking;
     bool is_loading, is_loaded, wants_segment;
-    struct list deferred;           // Packets.
-    struct list confirms, answers;  // Waiters, in the order of their indexes.
+    bool has_warned[TRACKING_KINDS];  // Of the limit on references.
+    struct list deferred;             // Packets.
+    struct list confirms, answers;    // Waiters, in the order of their indexes.
     size_t uncommitted_bytes;
     uint64_t barrier_wanted, barrier_started, barrier_passed;
     uint64_t load_at_ns, idle_at_ns;
@@ -161,12 +163,25 @@ static void add_bytes(struct stream_writer *w, const uint8_t *from, const uint8_
     }
 }
 
+static void note_dropped_reference(struct stream_replica *r, enum tracking_kind kind)
+{
+    r->service->counters.dropped_references++;
+    if (!r->writer->has_warned[kind]) {
+        r->writer->has_warned[kind] = true;
+        log_warning(STREAM_FORMAT " has reached the limit of %d references: %s", STREAM_ARGS(r->stream),
+                    TRACKING_REFERENCES_MAX,
+                    kind == TRACKING_OFFSET
+                        ? "offsets under new ones are not stored"
+                        : "the sequence of the least recently used publisher is forgotten");
+    }
+}
+
 static void add_entries(struct stream_replica *r, const struct batch_view *batch)
 {
     struct stream_writer *w = r->writer;
     if (w->entries > 0 &&
         (w->open->len + batch->data.len > CHUNK_DATA_BYTES + CHUNK_HEAD_MAX ||
-         w->entries + batch->count > CHUNK_ENTRIES_MAX || w->records + batch->records > INT32_MAX)) {
+         w->entries + batch->count > STREAM_CHUNK_ENTRIES || w->records + batch->records > INT32_MAX)) {
         seal(r);
     }
     if (w->open == NULL) {
@@ -196,15 +211,23 @@ static void add_entries(struct stream_replica *r, const struct batch_view *batch
     add_bytes(w, run, at);
     if (is_deduplicated && w->entries > entries_before) {
         tracking_set(&w->tracking, &last);
+        if (tracking_trim_sequences(&w->tracking)) {
+            note_dropped_reference(r, TRACKING_SEQUENCE);
+        }
     }
 }
 
-static void add_offsets(struct stream_writer *w, struct span items)
+static void add_offsets(struct stream_replica *r, struct span items)
 {
-    struct reader r = reader_of(items);
-    for (struct tracking_item item; tracking_item_next(&r, &item) && item.kind == TRACKING_OFFSET;) {
-        tracking_set(&w->tracking, &item);
-        w->has_offsets = true;
+    struct stream_writer *w = r->writer;
+    struct reader reader = reader_of(items);
+    for (struct tracking_item item; tracking_item_next(&reader, &item) && item.kind == TRACKING_OFFSET;) {
+        if (tracking_has_room(&w->tracking, item.key, chunklog_status(r->log)->base.end_offset)) {
+            tracking_set(&w->tracking, &item);
+            w->has_offsets = true;
+        } else {
+            note_dropped_reference(r, TRACKING_OFFSET);
+        }
     }
 }
 
@@ -275,7 +298,7 @@ static void on_publish(struct stream_replica *r, const struct stream_packet *p)
         add_copy(r, &batch.copy, &item);
     } else if (p->head.sequence == known + 1) {
         if (p->head.flag == STREAM_BATCH_OF_OFFSETS) {
-            add_offsets(w, batch.data);
+            add_offsets(r, batch.data);
         } else {
             add_entries(r, &batch);
         }
@@ -346,7 +369,7 @@ static void on_loaded(void *ctx, const struct chunklog_result *result)
         tracking_load(&w->tracking, chunk_slice_of(result->buf).bytes);
         w->chunks_since_snapshot = result->chunks;
     } else {
-        replication_repair(r, result);
+        repair_note(r, result);
         w->load_at_ns = clock_mono_ns(r->service->config.store.clock) + LOAD_RETRY_NS;
     }
     replica_wake(r);

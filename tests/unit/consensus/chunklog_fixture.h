@@ -75,11 +75,15 @@ static void fx_advanced(void *ctx)
 {
 }
 
+static void fx_repaired(void *ctx, const struct chunklog_repaired *result)
+{
+}
+
 static inline void start(bool is_new)
 {
     static struct exec exec = {fx_submit};
     static const struct clock clock = {.mono_ns = fx_now};
-    static const struct chunklog_callbacks callbacks = {fx_opened, fx_advanced};
+    static const struct chunklog_callbacks callbacks = {fx_opened, fx_advanced, fx_repaired};
     struct disk *disk = sim_disk_base(fx.disk);
     list_init(&fx.jobs);
     fx.store = chunk_store_create(&(struct chunk_store_config){

@@ -52,21 +52,34 @@ START_TEST(a_snapshot_and_the_changes_after_it_give_the_state_back)
 }
 END_TEST
 
-START_TEST(a_snapshot_forgets_silent_publishers_and_the_oldest_of_too_many_references)
+START_TEST(a_snapshot_forgets_silent_publishers)
 {
     set(TRACKING_BATCH, "silent", 1, 0);
     set(TRACKING_BATCH, "recent", 1, 1);
-    for (uint32_t key = 0; key <= 16384; key++) {
-        tracking_set(&written, &(struct tracking_item){TRACKING_OFFSET, span_of(&key, sizeof(key)), 7, 0});
-    }
-    tracking_set(&written, &(struct tracking_item){TRACKING_OFFSET, span_of(&(uint32_t){0}, 4), 8, 0});
     tracking_write(&written, true, HOUR_MS + 1, &log_bytes);
     tracking_load(&loaded, buf_span(&log_bytes));
     ck_assert_int_eq(get(TRACKING_BATCH, span_str("silent")), -1);
     ck_assert_int_eq(get(TRACKING_BATCH, span_str("recent")), 1);
-    ck_assert_int_eq(get(TRACKING_OFFSET, span_of(&(uint32_t){0}, 4)), 8);
-    ck_assert_int_eq(get(TRACKING_OFFSET, span_of(&(uint32_t){1}, 4)), -1);
-    ck_assert_int_eq(get(TRACKING_OFFSET, span_of(&(uint32_t){2}, 4)), 7);
+}
+END_TEST
+
+START_TEST(at_the_limit_only_expired_offsets_and_the_oldest_sequence_make_room)
+{
+    for (uint32_t key = 0; key < TRACKING_REFERENCES_MAX; key++) {
+        tracking_set(&loaded,
+                     &(struct tracking_item){TRACKING_OFFSET, span_of(&key, sizeof(key)), 10 + key, 0});
+        tracking_set(&loaded, &(struct tracking_item){TRACKING_SEQUENCE, span_of(&key, sizeof(key)), 7, 0});
+    }
+    const struct span first = span_of(&(uint32_t){0}, 4), second = span_of(&(uint32_t){1}, 4);
+    ck_assert(tracking_has_room(&loaded, first, 0));
+    ck_assert(!tracking_has_room(&loaded, span_str("new"), 11));
+    ck_assert(tracking_has_room(&loaded, span_str("new"), 12));
+    ck_assert_int_eq(get(TRACKING_OFFSET, second), 11);
+    ck_assert(!tracking_trim_sequences(&loaded));
+    tracking_set(&loaded, &(struct tracking_item){TRACKING_SEQUENCE, span_str("new"), 7, 0});
+    ck_assert(tracking_trim_sequences(&loaded));
+    ck_assert_int_eq(get(TRACKING_SEQUENCE, first), -1);
+    ck_assert_int_eq(get(TRACKING_SEQUENCE, second), 7);
 }
 END_TEST
 
@@ -86,7 +99,8 @@ int main(void)
     TCase *tc = tcase_create("stream tracking");
     tcase_add_checked_fixture(tc, set_up, tear_down);
     tcase_add_test(tc, a_snapshot_and_the_changes_after_it_give_the_state_back);
-    tcase_add_test(tc, a_snapshot_forgets_silent_publishers_and_the_oldest_of_too_many_references);
+    tcase_add_test(tc, a_snapshot_forgets_silent_publishers);
+    tcase_add_test(tc, at_the_limit_only_expired_offsets_and_the_oldest_sequence_make_room);
     tcase_add_test(tc, a_truncated_item_is_not_loaded);
     return suite_run("stream tracking", tc);
 }
