@@ -95,6 +95,7 @@ void chunk_store_destroy(struct chunk_store *store)
     for (uint32_t i = 0; i < store->writer.slots_count; i++) {
         segment_close_files(&store->writer.slots[i].files);
     }
+    chunk_inventory_close(&store->inventory);
     free(store->writer.slots);
     free(store);
 }
@@ -140,6 +141,23 @@ bool chunk_store_has_failed(const struct chunk_store *store)
 uint64_t chunk_store_no_space_at(const struct chunk_store *store)
 {
     return store->no_space_at_ns;
+}
+
+uint32_t chunk_store_opening(const struct chunk_store *store)
+{
+    return store->opening;
+}
+
+static enum rc close_inventory(struct chunk_job *job)
+{
+    chunk_inventory_close(&job->store->inventory);
+    return RC_OK;
+}
+
+void chunk_store_end_start(struct chunk_store *store)
+{
+    struct chunk_job *j = chunk_job_create(store, NULL, sizeof(*j), close_inventory, NULL);
+    exec_submit(store->config.write, &j->job);
 }
 
 // ---- closing a lent descriptor ----

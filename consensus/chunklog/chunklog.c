@@ -17,6 +17,8 @@ struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_
     log->options = *options;
     log->callbacks = callbacks;
     log->ctx = ctx;
+    log->is_first_open = true;
+    store->opening++;
     list_init(&log->in_ready);
     list_init(&log->in_timed);
     list_init(&log->in_waiting);
@@ -258,6 +260,7 @@ void chunklog_close(struct chunklog *log, bool must_delete)
 
 void chunklog_free(struct chunklog *log)
 {
+    log->store->opening -= log->is_first_open;
     cache_clear(log);
     list_remove(&log->in_store);
     list_remove(&log->in_ready);

@@ -46,6 +46,10 @@ void chunk_store_release(struct chunk_store *store, struct chunk_buf *buf);
 // Declares that no earlier run of the node had a replica with a higher id. It matters only if the node has no
 // record of its own (chunk_used.h). Call it before the first log is opened.
 void chunk_store_assume_used(struct chunk_store *store, uint64_t replica);
+// The number of logs that are being opened for the first time.
+uint32_t chunk_store_opening(const struct chunk_store *store);
+// Frees the directory listings that the logs share while the node starts.
+void chunk_store_end_start(struct chunk_store *store);
 // Lists the logs on disk and deletes those for which `is_stale` returns true.
 void chunk_store_sweep(struct chunk_store *store, bool (*is_stale)(void *ctx, struct chunklog_id id),
                        void *ctx);

@@ -50,6 +50,7 @@ struct chunklog {
     uint64_t expire_before;       // Retention wants the segments before this index removed.
     uint64_t appended_at_ns, sync_at_ns, checkpoint_at_ns, retry_at_ns;  // 0: not set.
     bool is_writing, is_syncing, is_checkpointing, must_delete;
+    bool is_first_open;  // It counts in store->opening.
 
     struct list in_store;
     struct list in_ready;       // It has work for the next turn.
@@ -86,9 +87,18 @@ struct chunk_writer {
     bool has_bucket[CHUNK_BUCKETS];
 };
 
+// The segments that each directory held at start. Only the write executor touches it.
+struct chunk_inventory {
+    struct buf buckets[CHUNK_BUCKETS];
+    bool is_listed[CHUNK_BUCKETS];
+    bool is_closed;
+};
+
 struct chunk_store {
     struct chunk_store_config config;
     struct chunk_writer writer;
+    struct chunk_inventory inventory;
+    uint32_t opening;  // Logs whose first attempt to open has not ended.
     struct list logs, ready, timed, waiting, unrecorded, jobs;
     uint64_t now_ns, tick_at_ns;
     uint64_t cached_bytes, unwritten_bytes;
@@ -103,6 +113,12 @@ struct chunk_store {
 void *chunk_job_create(struct chunk_store *store, struct chunklog *log, size_t bytes,
                        enum rc (*work)(struct chunk_job *job), void (*finish)(struct chunk_job *job));
 void chunk_store_delete_files(struct chunk_store *store, struct chunklog_id id);
+
+// chunk_inventory.c
+// As chunklog_list_segments, for a log that has not been opened in this run.
+MUST_USE enum rc chunk_inventory_segments(struct chunk_inventory *inventory, struct disk *disk,
+                                          struct chunklog_id id, struct buf *out);
+void chunk_inventory_close(struct chunk_inventory *inventory);
 
 // chunk_used.c
 // Returns true if the log may write. Otherwise the log is woken when it should ask again.

@@ -15,7 +15,8 @@ struct recover_job {
     struct chunklog_reopen reopen;
     uint64_t generation;
     bool was_complete;  // The log is open already and knows more than its state file.
-    bool is_unused;     // No earlier run of the node has written a chunk for this replica.
+    bool is_first_open;
+    bool is_unused;  // No earlier run of the node has written a chunk for this replica.
 
     struct chunklog_state state;
     uint64_t trusted;  // Chunks up to here were written whole.
@@ -309,7 +310,9 @@ static enum rc recover(struct chunk_job *job)
     }
     j->trusted = has_cache ? UINT64_MAX - 1 : j->state.synced;
     struct buf firsts = {0};
-    enum rc rc = chunklog_list_segments(job->disk, job->id, &firsts);
+    enum rc rc = j->is_first_open
+                     ? chunk_inventory_segments(&job->store->inventory, job->disk, job->id, &firsts)
+                     : chunklog_list_segments(job->disk, job->id, &firsts);
     if (rc == RC_OK) {
         rc = recover_segments(j, (const uint64_t *)firsts.ptr, firsts.len / sizeof(uint64_t));
     }
@@ -345,6 +348,8 @@ static void recover_finish(struct chunk_job *job)
 {
     struct recover_job *j = (struct recover_job *)job;
     struct chunklog *log = job->log;
+    log->store->opening -= log->is_first_open;
+    log->is_first_open = false;
     if (log->phase == CHUNKLOG_CLOSED) {
         return;
     }
@@ -379,6 +384,7 @@ void chunklog_recover(struct chunklog *log)
     j->reopen = log->reopen;
     j->generation = log->store->config.generation;
     j->was_complete = log->status.is_complete || log->options.is_new;
+    j->is_first_open = log->is_first_open;
     j->is_unused = log->life == 0 && log->options.id.replica > log->store->config.used;
     log->phase = CHUNKLOG_OPENING;
     exec_submit(log->store->config.write, &j->head.job);

@@ -40,7 +40,7 @@ void streams_stop(struct node *n)
     const uint64_t deadline_ns = clock_mono_ns(env_system_clock()) + STOP_SYNC_MS * UINT64_C(1000000);
     for (uint32_t i = 0; i < n->workers_count; i++) {
         const struct node_worker *w = &n->workers[i];
-        if (!atomic_load(&w->shared_is_fenced) ||
+        if (!atomic_load(&w->shared_is_fenced) || !stream_service_has_started_all(w->streams) ||
             !chunk_store_sync_all(stream_service_store(w->streams), deadline_ns)) {
             return;
         }

@@ -31,7 +31,7 @@ struct stream {
     struct stream_replica *replica;    // Only on the worker that owns the stream, on a member's node.
     struct stream_publisher *offsets;  // Carries this worker's stored offsets while any are under way.
     struct list clients;
-    struct list in_changed;
+    struct list in_changed, in_unstarted;
     bool is_new;  // It was declared while the service was running, and no replica has started since.
     bool has_new_grant, is_deleted, is_writing_grant;
     uint8_t vhost_len, name_len;
@@ -76,6 +76,8 @@ struct stream_service {
     struct list ready_clients, ready_replicas;
     struct list blocked_replicas;  // They wait for a link, for the disk or for a turn to read from it.
     struct list watchers;
+    struct list unstarted;  // Streams whose replica has yet to be opened.
+    bool is_starting, may_sweep;
     struct buf timers;  // A heap of pointers.
     struct stream_counters counters;
     struct {
@@ -109,6 +111,13 @@ void stream_fence(struct stream *st, uint32_t preferred_node, bool is_forced);
 void stream_unblock_replicas(struct stream_service *s);
 // Makes replicas and clients look at the node again, in order with the packets that have arrived.
 void stream_note_link_event(struct stream_service *s, uint32_t node);
+uint64_t stream_own_replica_id(const struct stream *st);  // 0 unless this worker should run a replica.
+void stream_apply_to_replica(struct stream *st);          // Starts, updates or deletes it.
+
+// stream_start.c
+bool stream_start_is_due(const struct stream_service *s);
+void stream_start_some(struct stream_service *s);
+void stream_start_soon(struct stream *st);  // A client wants it.
 
 // stream_stall.c
 bool stream_node_is_stalled(const struct stream_service *s, uint32_t node);

@@ -7,7 +7,7 @@
 #include "node/queue/stream/stream_replica.h"
 #include <stdlib.h>
 
-enum { ROUNDS_MAX = 3 };
+enum { ROUNDS_MAX = 3, ROUND_REPLICAS_MAX = 512 };
 
 struct stream_service *stream_service_create(const struct stream_service_config *config)
 {
@@ -26,6 +26,7 @@ struct stream_service *stream_service_create(const struct stream_service_config 
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         list_init(lists[i]);
     }
+    list_init(&s->unstarted);
     scrub_init(s);
     s->timers_at_ns = s->store_at_ns = UINT64_MAX;
     s->now_ns = clock_mono_ns(config->store.clock);
@@ -113,6 +114,7 @@ void stream_service_record(struct stream_service *s, const struct stream_record 
         st->is_new = record->is_new && s->is_started && record->grant->epoch == 1;
         list_init(&st->clients);
         list_init(&st->in_changed);
+        list_init(&st->in_unstarted);
         map_put(&s->streams, st->id, st);
     }
     if (is_first || record->version != st->version) {
@@ -133,8 +135,7 @@ void stream_service_deleted(struct stream_service *s, uint64_t stream)
     }
 }
 
-// Returns 0 unless this worker should run a replica of the stream.
-static uint64_t own_replica_id(const struct stream *st)
+uint64_t stream_own_replica_id(const struct stream *st)
 {
     const struct stream_service_config *c = &st->service->config;
     const int position = stream_member_position(&st->grant, c->node_id);
@@ -142,9 +143,9 @@ static uint64_t own_replica_id(const struct stream *st)
     return position >= 0 && is_owner && !st->is_deleted ? st->grant.members[position].replica_id : 0;
 }
 
-static void apply_to_replica(struct stream *st)
+void stream_apply_to_replica(struct stream *st)
 {
-    const uint64_t replica_id = st->service->is_started ? own_replica_id(st) : 0;
+    const uint64_t replica_id = st->service->is_started ? stream_own_replica_id(st) : 0;
     if (st->replica != NULL && st->replica->id != replica_id) {
         replica_delete(st->replica);
     }
@@ -161,7 +162,10 @@ static void apply_change(struct stream_service *s, struct stream *st)
 {
     const bool is_news = st->has_new_grant || st->is_deleted;
     st->has_new_grant = false;
-    apply_to_replica(st);
+    if (is_news || list_is_empty(&st->in_unstarted)) {
+        list_remove(&st->in_unstarted);
+        stream_apply_to_replica(st);
+    }
     if (!is_news) {
         return;
     }
@@ -179,32 +183,6 @@ static void apply_change(struct stream_service *s, struct stream *st)
     }
     if (st->is_deleted) {
         free(st);
-    }
-}
-
-static bool is_stale_log(void *ctx, struct chunklog_id id)
-{
-    const struct stream_service *s = ctx;
-    const struct stream *st = map_get(&s->streams, id.stream);
-    return s->config.worker_of(s->config.ctx, id.stream) == s->config.worker &&
-           (st == NULL || own_replica_id(st) != id.replica);
-}
-
-void stream_service_start(struct stream_service *s, bool may_sweep)
-{
-    s->is_started = true;
-    uint32_t pos = 0;
-    uint64_t newest_replica = 0;
-    for (struct stream *st; (st = map_next(&s->streams, &pos, NULL, NULL)) != NULL;) {
-        const int position = stream_member_position(&st->grant, s->config.node_id);
-        if (position >= 0 && st->grant.members[position].replica_id > newest_replica) {
-            newest_replica = st->grant.members[position].replica_id;
-        }
-        note_change(st);
-    }
-    if (may_sweep) {
-        chunk_store_assume_used(s->store, newest_replica);
-        chunk_store_sweep(s->store, is_stale_log, s);
     }
 }
 
@@ -337,7 +315,10 @@ static void dispatch(struct stream_service *s, struct stream_packet *p)
             packet_send_head(s, packet_sender(p), &p->head);
         }
     } else {
-        const struct stream *st = map_get(&s->streams, p->head.stream);
+        struct stream *st = map_get(&s->streams, p->head.stream);
+        if (st != NULL && kind >= PACKET_PUBLISH) {
+            stream_start_soon(st);
+        }
         if (st != NULL && st->replica != NULL) {
             replica_receive(st->replica, p);
             return;
@@ -368,15 +349,17 @@ static void run_round(struct stream_service *s)
         dispatch(s, list_entry(item, struct stream_packet, link));
     }
     list_splice(&batch, &s->ready_replicas);
-    for (struct list *item; (item = list_pop(&batch)) != NULL;) {
-        replica_run(list_entry(item, struct stream_replica, in_ready));
+    for (int i = 0; i < ROUND_REPLICAS_MAX && !list_is_empty(&batch); i++) {
+        replica_run(list_entry(list_pop(&batch), struct stream_replica, in_ready));
     }
+    list_splice(&batch, &s->ready_replicas);
+    list_splice(&s->ready_replicas, &batch);
 }
 
 void stream_service_turn(struct stream_service *s)
 {
     packet_free_all(s, &s->sent);
-    if (has_work(s) || s->timers_at_ns != UINT64_MAX) {
+    if (has_work(s) || s->is_starting || s->timers_at_ns != UINT64_MAX) {
         s->now_ns = clock_mono_ns(s->config.store.clock);
     }
     if (s->now_ns >= s->timers_at_ns) {
@@ -385,6 +368,7 @@ void stream_service_turn(struct stream_service *s)
     for (struct list *item; (item = list_pop(&s->changed)) != NULL;) {
         apply_change(s, list_entry(item, struct stream, in_changed));
     }
+    stream_start_some(s);
     if (s->was_store_full && !chunk_store_is_full(s->store)) {
         stream_unblock_replicas(s);
     }
@@ -398,7 +382,7 @@ void stream_service_turn(struct stream_service *s)
 
 uint64_t stream_service_next(const struct stream_service *s)
 {
-    if (has_work(s) || s->has_output) {
+    if (has_work(s) || s->has_output || stream_start_is_due(s)) {
         return 0;
     }
     return s->timers_at_ns < s->store_at_ns ? s->timers_at_ns : s->store_at_ns;

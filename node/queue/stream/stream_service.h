@@ -85,6 +85,7 @@ void stream_service_deleted(struct stream_service *s, uint64_t stream);
 // restarted replica learns of every fence that it had obeyed. `may_sweep` allows removing files that no
 // record names.
 void stream_service_start(struct stream_service *s, bool may_sweep);
+bool stream_service_has_started_all(const struct stream_service *s);  // They start a few at a time.
 
 // What the network and the failure detector report. Streams use FRAME_STREAM on LANE_BULK.
 void stream_service_frame(struct stream_service *s, uint32_t node, const struct frame *f);
