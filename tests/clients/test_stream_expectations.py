@@ -48,7 +48,8 @@ def test_a_large_frame_becomes_several_chunks(single):
         assert max(sizes) <= 4096
 
 
-@pytest.mark.parametrize("first, same, other", [("24h", "1D", "2D"), ("1M", "30D", "31D"), ("60s", "01m", "1h")])
+@pytest.mark.parametrize("first, same, other",
+                         [("24h", "1D", "2D"), ("1M", "30D", "31D"), ("60s", "01m", "1h")])
 def test_ages_are_compared_by_value(single, first, same, other):
     for age in (first, same):
         single.declare("n1", first, {"x-queue-type": "stream", "x-max-age": age})
