@@ -330,6 +330,9 @@ struct fsm_ops {
     uint32_t (*apply)(void *ctx, const struct entry *entries, uint32_t n);
     // Role, term or leader of the own group changed. Not part of the replicated state: only for effects.
     void (*role)(void *ctx, const struct consensus_status *status);
+    // The lead is to be transferred. True: the machine has work to finish first, and calls group_transfer again within a
+    // bounded time. May be NULL.
+    bool (*defers_transfer)(void *ctx, uint32_t node_id);
     // Freezes the state as of the last applied entry. Cheap (worker thread). NULL: not possible now, ask again later.
     struct fsm_snapshot *(*snapshot_begin)(void *ctx);
     // Encodes the next chunk (<= LIMIT_SNAPSHOT_CHUNK_BYTES) behind `to`; true while there is more. Cold thread.

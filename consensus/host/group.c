@@ -731,6 +731,9 @@ enum rc group_transfer(struct group *g, uint32_t node_id)
     if (!host_node_is_alive(g->host, node_id)) {
         return RC_NOT_CONNECTED;
     }
+    if (m->is_voter && node_id != st.leader_node && g->fsm->defers_transfer && g->fsm->defers_transfer(g->fsm_ctx, node_id)) {
+        return RC_OK;
+    }
     struct consensus_out out;
     consensus_out_reset(&out);
     const enum rc rc = g->ops->transfer(g->replica, m->replica_id, host_now(g->host), &out);

@@ -2,10 +2,12 @@
 // queue.delete: checks who may delete the queue, asks its leader for counts if they are needed, and deletes
 // its record. The record's deletion ends the replicas and removes the bindings.
 //
+// The counts wait for the queue's dead letters, which are safest while the queue exists.
 // if-unused and if-empty are judged by counts taken just before the deletion, not atomically with it.
 #include "node/broker/queue_parts.h"
 
-// Without counts a conditional deletion fails, so it waits longer for them.
+// Without counts a conditional deletion fails, and without a leader dead letters are lost. So these wait
+// longer.
 enum { CONDITIONS_TIMEOUT_MS = 5000 };
 
 static void delete_again(struct op *op);
@@ -102,22 +104,35 @@ static void delete_unknown(struct op *op)
     op_submit(op, &c);
 }
 
+static void count_and_delete(struct op *op, const struct queue *q)
+{
+    struct queue_settings settings;
+    queue_settings_of(q, &settings);
+    const bool dead_letters = settings.dead_lettering != QUEUE_DEAD_LETTER_NONE;
+    // A policy that has been cleared may have left dead letters too.
+    const bool may_have_letters =
+        dead_letters || (q->vhost->policies.version != 0 && !queue_type_traits(q->pub.type)->is_log);
+    struct broker_result why;
+    if ((op->wants_counts || has_conditions(op, q) || may_have_letters) &&
+        !queue_is_down(op->broker, q, &why)) {
+        op->group = q->pub.target->group;
+        const uint32_t timeout_ms =
+            has_conditions(op, q) || dead_letters ? CONDITIONS_TIMEOUT_MS : QUEUE_COUNT_TIMEOUT_MS;
+        queue_info_forwarded(op->broker->config.queues, q->pub.target, timeout_ms, counted, op);
+    } else {
+        op_submit_queue_delete(op, q);
+    }
+}
+
 static void delete_again(struct op *op)
 {
     const struct queue *q = queue_of(op);
-    struct broker_result why;
     if (!q) {
         delete_unknown(op);
     } else if (queue_has_ended(op->broker, q)) {
         op_submit_queue_delete(op, q);
-    } else if (!may_delete(op, q)) {
-        return;
-    } else if ((op->wants_counts || has_conditions(op, q)) && !queue_is_down(op->broker, q, &why)) {
-        op->group = q->pub.target->group;
-        const uint32_t timeout_ms = has_conditions(op, q) ? CONDITIONS_TIMEOUT_MS : QUEUE_COUNT_TIMEOUT_MS;
-        queue_info_get(op->broker->config.queues, q->pub.target, timeout_ms, counted, op);
-    } else {
-        op_submit_queue_delete(op, q);
+    } else if (may_delete(op, q)) {
+        count_and_delete(op, q);
     }
 }
 

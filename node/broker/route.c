@@ -141,3 +141,8 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     *out = (struct broker_route){
         .count = b->route_count, .delaying = delaying, .is_cacheable = w.is_cacheable, .queues = b->route};
 }
+
+struct rng *broker_route_rng(struct broker *b)
+{
+    return &b->rng;
+}

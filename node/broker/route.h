@@ -18,3 +18,5 @@ struct broker_route {
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
                   const struct span *keys, uint32_t keys_count, struct span headers, struct span properties,
                   struct broker_route *out);
+// The generator that the random exchange types draw from. From the same state they pick the same bindings.
+struct rng *broker_route_rng(struct broker *b);

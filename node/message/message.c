@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The headers that the broker adds to a message (message.h).
 //
-// The annotations of a dead-lettered message are exactly the headers that describe its deaths. Each death
-// rewrites them and copies them into the header table, so a delivery has nothing left to do.
+// The annotations of a dead-lettered message are the headers that describe its deaths and count its failed
+// deliveries. Each death rewrites them and copies them into the header table, so a delivery has nothing left
+// to do. One annotation is no header: after an operator has moved the message, SINCE_MOVE says how many of
+// the first entries of x-death have been written since.
 #include "node/message/message.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
@@ -17,6 +19,7 @@ static const char *const death_headers[] = {
     "x-last-death-reason",
 };
 static const char *const count_headers[] = {"x-acquired-count", "x-delivery-count"};
+static const char *const SINCE_MOVE = "moved";
 enum { DEATHS_AT = 0, FIRST_DEATH_AT = 1, LAST_DEATH_AT = 4, DEATH_HEADERS = 7 };
 
 const char *message_death_reason_name(enum message_death_reason reason)
@@ -33,6 +36,18 @@ static struct table_reader deaths_of(struct span annotations)
     struct table_value deaths;
     const bool has_deaths = table_find(annotations, "x-death", &deaths) && deaths.type == TABLE_ARRAY;
     return array_reader_of(has_deaths ? deaths.bytes : (struct span){0});
+}
+
+static int64_t number_of(struct span annotations, const char *key, int64_t absent)
+{
+    struct table_value value;
+    return table_find(annotations, key, &value) && value.type == TABLE_I64 ? value.i : absent;
+}
+
+uint32_t message_earlier_failures(struct span annotations)
+{
+    const int64_t count = number_of(annotations, count_headers[1], 0);
+    return count > 0 && count <= INT32_MAX ? (uint32_t)count : 0;
 }
 
 static bool entry_has(const struct table_value *entry, const char *key, struct span expected)
@@ -132,11 +147,31 @@ static void put_counts(struct buf *to, uint32_t acquired_count, uint32_t deliver
     }
 }
 
+static void put_since_move(struct buf *to, const struct stored_message *m, const struct message_death *death)
+{
+    const int64_t since = number_of(m->annotations, SINCE_MOVE, -1);
+    if (since < 0) {
+        return;
+    }
+    struct table_reader earlier = deaths_of(m->annotations);
+    struct table_value entry;
+    bool is_counted = false;
+    for (int64_t i = 0; i < since && !is_counted && table_next(&earlier, NULL, &entry); i++) {
+        is_counted = is_same_death(&entry, death);
+    }
+    table_put_i64(to, SINCE_MOVE, is_counted ? since : since + 1);
+}
+
 void message_record_death(const struct stored_message *m, const struct message_death *death,
                           struct buf *header, struct buf *annotations)
 {
     const size_t annotations_at = annotations->len, header_at = header->len;
+    // As in RabbitMQ, only failed deliveries are carried to the next queue, and they stand for both counts.
+    const uint32_t failures = message_earlier_failures(m->annotations) + death->delivery_count;
     put_annotations(annotations, m, death);
+    put_counts(annotations, failures, failures);
+    const size_t shown_len = annotations->len - annotations_at;
+    put_since_move(annotations, m, death);
     struct content_properties properties;
     if (content_properties_read_checked(m->header, &properties) != RC_OK) {
         buf_span_bytes(header, m->header);
@@ -145,11 +180,11 @@ void message_record_death(const struct stored_message *m, const struct message_d
     const struct span old_headers =
         properties.flags & PROPERTY_HEADERS ? properties.headers : (struct span){0};
     struct buf joined = {0}, sorted = {0};
-    put_counts(&joined, death->acquired_count, death->delivery_count);  // Of equal keys, the first is kept.
+    put_counts(&joined, failures, failures);  // Of equal keys, the first is kept.
     const size_t own_at = joined.len;
     table_put_sorted(&joined, old_headers, death_headers, DEATH_HEADERS);
     const size_t own_len = joined.len - own_at;
-    buf_bytes(&joined, annotations->ptr + annotations_at, annotations->len - annotations_at);
+    buf_bytes(&joined, annotations->ptr + annotations_at, shown_len);
     table_put_sorted(&sorted, buf_span(&joined), NULL, 0);
     properties.flags = (uint16_t)((properties.flags | PROPERTY_HEADERS) & ~PROPERTY_EXPIRATION);
     properties.headers = buf_span(&sorted);
@@ -163,11 +198,25 @@ void message_record_death(const struct stored_message *m, const struct message_d
     buf_deinit(&sorted);
 }
 
+void message_record_move(const struct stored_message *m, struct buf *header, struct buf *annotations)
+{
+    const char *const dropped[] = {count_headers[0], count_headers[1], SINCE_MOVE};
+    table_put_sorted(annotations, m->annotations, dropped, 3);
+    table_put_i64(annotations, SINCE_MOVE, 0);
+    struct span headers = {0};
+    (void)content_find_headers(m->header, &headers);  // Without the property the table stays empty.
+    struct buf table = {0};
+    table_put_sorted(&table, headers, count_headers, 2);
+    content_put_with_headers(header, m->header, buf_span(&table));
+    buf_deinit(&table);
+}
+
 bool message_is_cycle(struct span annotations, struct span queue)
 {
     struct table_reader deaths = deaths_of(annotations);
     struct table_value entry;
-    while (table_next(&deaths, NULL, &entry)) {
+    int64_t left = number_of(annotations, SINCE_MOVE, INT64_MAX);
+    while (left-- > 0 && table_next(&deaths, NULL, &entry)) {
         if (entry_has(&entry, "reason", span_str(message_death_reason_name(MESSAGE_REJECTED)))) {
             return false;
         }
@@ -188,7 +237,7 @@ bool message_was_delivered(struct span annotations)
             return true;
         }
     }
-    return false;
+    return message_earlier_failures(annotations) > 0;
 }
 
 struct span message_with_counts(struct span header, uint32_t acquired_count, uint32_t delivery_count,

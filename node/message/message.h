@@ -37,8 +37,8 @@ struct stored_message {
 struct message_death {
     enum message_death_reason reason;
     struct span queue;
-    uint64_t time_s;                          // Seconds since 1970.
-    uint32_t acquired_count, delivery_count;  // Each is written into the headers unless it is zero.
+    uint64_t time_s;          // Seconds since 1970.
+    uint32_t delivery_count;  // Its failed deliveries in this queue. They are added to those in earlier ones.
     // The new properties must fit into this many bytes; 0: no limit. If they would not, the death is recorded
     // in the annotations only, so that the message can still be delivered.
     size_t header_bytes_max;
@@ -48,8 +48,13 @@ struct message_death {
 // The properties lose `expiration` and gain x-death, x-first-death-* and x-last-death-*.
 void message_record_death(const struct stored_message *m, const struct message_death *death,
                           struct buf *header, struct buf *annotations);
-// True if the message has died in `queue` before and no consumer has rejected it since. Dead-lettering it to
-// that queue would repeat for ever.
+// Records that an operator moves a message that has died, or may have. Appends as message_record_death does.
+// Its delivery counts start again, and its deaths so far no longer make a cycle.
+void message_record_move(const struct stored_message *m, struct buf *header, struct buf *annotations);
+// The failed deliveries in the queues that have dead-lettered the message.
+uint32_t message_earlier_failures(struct span annotations);
+// True if the message has died in `queue` before, and since then no consumer has rejected it and no operator
+// has moved it. Dead-lettering it to that queue would repeat for ever.
 bool message_is_cycle(struct span annotations, struct span queue);
 // True if a consumer has had the message in a queue that then dead-lettered it.
 bool message_was_delivered(struct span annotations);

@@ -65,7 +65,7 @@ static void add_led(struct scrape *s, const struct replica_name *n, const struct
     const uint64_t values[QUEUE_COLUMNS] = {
         [COLUMN_READY] = info->ready,
         [COLUMN_UNACKED] = info->unacked,
-        [COLUMN_MESSAGES] = info->ready + info->unacked + info->delayed,
+        [COLUMN_MESSAGES] = info->ready + info->unacked + info->delayed + info->dead_letters,
         [COLUMN_CONSUMERS] = info->consumers,
         [COLUMN_READY_BYTES] = info->ready_bytes,
         [COLUMN_UNACKED_BYTES] = info->unacked_bytes,

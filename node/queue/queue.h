@@ -143,6 +143,7 @@ struct queue_publish {
     bool has_priority;
     bool is_persistent;
     bool skips_deduplication;         // Its message-id is neither checked nor remembered.
+    bool is_retried;                  // The sender keeps it if it is refused, so reject-publish-dlx makes no dead letter.
     bool is_body_disposable;          // The bytes of `body` may be destroyed: they are not read after this call.
 };
 // A stored message as a publish, with the priority and delivery mode of its properties, and without a TTL.
@@ -155,6 +156,8 @@ size_t queue_publish_room(size_t exchange_len, size_t key_len, size_t properties
 // refuses: look at is_full before reading more from the client.
 uint64_t queue_session_publish(struct queue_session *s, const struct queue_publish *p);
 bool queue_session_is_full(const struct queue_session *s);
+// Inside the `settled` callback: the publish was rejected because the queue's node is down, and has certainly not arrived.
+bool queue_session_was_unsent(const struct queue_session *s, uint64_t seq);
 
 struct queue_consume {
     uint32_t consumer;      // Chosen by the channel, and used only once in the session.
@@ -191,7 +194,7 @@ enum queue_drop {
     QUEUE_DROP_DELIVERY_LIMIT,
     QUEUE_DROP_PURGED,
     QUEUE_DROP_PUBLISH_REFUSED,     // By reject-publish; the publisher got a nack.
-    QUEUE_DROP_DEAD_LETTER_LOST,    // Dead-lettered, but it had no route, a target refused it or dead-lettering was turned off.
+    QUEUE_DROP_DEAD_LETTER_LOST,    // Dead-lettered, but it had no route, or a target refused it or stayed down.
     QUEUE_DROP_DEAD_LETTER_CYCLE,   // Dead-lettered, but a target was left out to break a cycle.
     QUEUE_DROP_TRANSIENT,           // Not persistent, and the node of its classic queue restarted.
     QUEUE_DROP_DUPLICATE,           // Its message-id was taken within the deduplication window; the publisher got an ack.
@@ -227,6 +230,19 @@ void queue_info_get(struct queue_service *q, const struct queue_target *t, uint3
 void queue_info_renew(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
                       queue_info_fn *done, void *ctx);
 
+// The same before the queue is deleted. The answer comes when the dead letters that wait have been forwarded. It comes
+// anyway after 5 s, or when none has left for a second.
+void queue_info_forwarded(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,
+                          queue_info_fn *done, void *ctx);
+
+// Whether a queue can take a dead letter now, as far as the state of its nodes tells.
+enum queue_reach {
+    QUEUE_REACHABLE,    // Or it is replicated, so that a session waits for its next leader.
+    QUEUE_AWAITED,      // It lacks a node that has been down for less than a minute.
+    QUEUE_UNREACHABLE,  // It is not replicated, and is damaged or has been down for longer.
+};
+enum queue_reach queue_reach_of(struct queue_service *q, const struct queue_target *t);
+
 // ---- service -----------------------------------------------------------------------------------------------------
 
 struct queue_service_config {
@@ -261,6 +277,13 @@ enum queue_forwarded {
     QUEUE_FORWARDED,        // Every target has confirmed it.
     QUEUE_FORWARD_CYCLE,    // The same, but at least one target was left out to break a cycle.
     QUEUE_FORWARD_FAILED,   // It had no route, or a target refused it.
+    QUEUE_FORWARD_AWAITED,  // A target is QUEUE_AWAITED and has not got it. The token is to be forwarded again.
+};
+// Where a dead-lettered message would go.
+struct queue_routed {
+    uint32_t targets;  // Without those that are left out to break a cycle.
+    uint32_t awaited;  // Those of them that are QUEUE_AWAITED.
+    bool has_cycle;
 };
 typedef void queue_forwarded_fn(void *ctx, uint64_t token, enum queue_forwarded outcome);
 
@@ -272,16 +295,32 @@ struct queue_hooks {
     // for as long as that holds.
     void (*unused)(void *ctx, void *owner);
     // A forwarder publishes the dead-lettered messages of one queue. It reports each by one call of `done`, possibly
-    // inside `forward`. A token that is forwarded again goes only to the targets that have not confirmed it, if
-    // `is_retried` was set. No call of `done` follows forwarder_close; what was forwarded is still sent.
+    // inside `forward`. A token that is forwarded again goes only to the targets that have not confirmed it, and
+    // without `is_retried` only to those that were awaited. No call of `done` follows forwarder_close; what was forwarded is still sent.
     void *(*forwarder_open)(void *ctx, void *owner, queue_forwarded_fn *done, void *done_ctx);
     void (*forward)(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried);
     void (*forwarder_close)(void *forwarder);
+    // Publishes nothing. NULL: every message has one target, which is reachable.
+    struct queue_routed (*route)(void *forwarder, const struct stored_message *m);
+    // Starts a read barrier of the metadata store, which ends with a later call of queue_service_barrier_done. NULL: this
+    // node's policies and bindings are always current.
+    void (*read_barrier)(void *ctx);
     size_t header_bytes_max;  // As in struct message_death.
     void *ctx;
 };
 // Copies the hooks. Without them, dead-lettered messages and deletions wait. NULL takes them away and closes the forwarders.
 void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hooks);
+void queue_service_barrier_done(struct queue_service *q, bool has_passed);
+void queue_service_metadata_is_current(struct queue_service *q);  // A barrier that somebody else started has passed.
+// The steps of an orderly stop. Every worker is to be done with one before any begins the next.
+enum queue_stop_step {
+    QUEUE_RUNNING,
+    QUEUE_STOP_FORWARD,  // Only the dead letters that a restart would lose are still forwarded.
+    QUEUE_STOP_FINISH,   // None is started, and those that are under way get their outcomes.
+    QUEUE_STOP_CLOSE,    // Queues that are not replicated answer what they have taken, and take no more.
+};
+// Begins the step or goes on with it. Returns true once it is done.
+bool queue_service_stop_step(struct queue_service *q, enum queue_stop_step step);
 void queue_service_destroy(struct queue_service *q);
 // `is_retired` or `level` may answer otherwise than before: they are asked again in the next turn. The service's worker.
 void queue_service_nodes_changed(struct queue_service *q);

@@ -5,8 +5,9 @@
 // The worker closes its listening sockets and hands the lead of its groups to followers that are alive and
 // not in maintenance mode themselves, so many at a time, while everything else goes on: who publishes through
 // this node is served by the new leaders. When all is handed over, or after a bound, connections are closed
-// with 320 and have a second to answer. At a stop, what is left then ends like in a crash, which loses
-// nothing that was confirmed. Law 4: each step has an end.
+// with 320 and have a second to answer. At a stop, the dead letters that are under way are then brought to their
+// targets (enum queue_stop_step). What is left ends like in a crash, which loses nothing that was confirmed.
+// Law 4: each step has an end.
 #include "node/server/node.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
@@ -18,6 +19,7 @@ enum {
     MAINTENANCE_LEADERS_MS = 10000,
     KEPT_AGAIN_MS = 1000,  // Leads that came back in maintenance mode.
     CONNECTIONS_MS = 1000,
+    QUEUES_STEP_MS = 2000,
     AGAIN_MS = 5,
     TRANSFERS_PER_ROUND = 256,  // So that followers elect while we go on; a transfer takes a few round trips.
 };
@@ -158,6 +160,8 @@ uint64_t drain_turn(struct node_worker *w, uint64_t now)
         turn_leaders(w, now);
     } else if (d->phase == DRAIN_CONNECTIONS && (session_count(w->sessions) == 0 || now >= d->until)) {
         finish(w);
+    } else if (d->phase == DRAIN_QUEUES && (queue_service_stop_step(w->queues, d->queues_step) || now >= d->until)) {
+        finish(w);
     } else if (d->phase == DRAIN_KEPT) {
         d->next_at = now + (hand_over_all(w) > TRANSFERS_PER_ROUND ? AGAIN_MS : KEPT_AGAIN_MS) * NS_PER_MS;
     }
@@ -192,17 +196,42 @@ static void begin(void *arg)
         finish(w);
         return;
     }
+    (void)queue_service_stop_step(w->queues, QUEUE_STOP_FORWARD);  // It is waited for after the connections.
     drain_begin(w, false);
+}
+
+static void begin_queues_step(void *arg)
+{
+    struct node_worker *w = arg;
+    if (!w->host) {
+        finish(w);
+        return;
+    }
+    w->drain = (struct drain){.phase = DRAIN_QUEUES,
+                              .queues_step = w->drain.queues_step + 1,
+                              .until = clock_mono_ns(env_system_clock()) + QUEUES_STEP_MS * NS_PER_MS};
+}
+
+// Returns false if the workers were not done in time, or the stop is hurried.
+static bool run_on_workers(struct node *n, void (*step)(void *arg), uint64_t limit_ms, bool (*is_hurried)(void))
+{
+    atomic_store_explicit(&n->shared_draining, n->workers_count, memory_order_release);
+    for (uint32_t i = 0; i < n->workers_count; i++) {
+        worker_post(n->workers[i].worker, step, &n->workers[i]);
+    }
+    const uint64_t until = clock_mono_ns(env_system_clock()) + (limit_ms + 500) * NS_PER_MS;
+    while (atomic_load_explicit(&n->shared_draining, memory_order_acquire) > 0) {
+        if (clock_mono_ns(env_system_clock()) >= until || is_hurried()) {
+            return false;
+        }
+    }
+    return true;
 }
 
 void node_drain(struct node *n, bool (*is_hurried)(void))
 {
-    atomic_store_explicit(&n->shared_draining, n->workers_count, memory_order_release);
-    for (uint32_t i = 0; i < n->workers_count; i++) {
-        worker_post(n->workers[i].worker, begin, &n->workers[i]);
-    }
-    const uint64_t until = clock_mono_ns(env_system_clock()) + (LEADERS_MS + CONNECTIONS_MS + 500) * NS_PER_MS;
-    while (atomic_load_explicit(&n->shared_draining, memory_order_acquire) > 0 &&
-           clock_mono_ns(env_system_clock()) < until && !is_hurried()) {
+    bool is_in_time = run_on_workers(n, begin, LEADERS_MS + CONNECTIONS_MS, is_hurried);
+    for (int step = QUEUE_STOP_FORWARD; is_in_time && step <= QUEUE_STOP_CLOSE; step++) {
+        is_in_time = run_on_workers(n, begin_queues_step, QUEUES_STEP_MS, is_hurried);
     }
 }

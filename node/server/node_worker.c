@@ -349,6 +349,7 @@ static void on_fenced(void *ctx, const struct meta_result *r)
     if (r->rc != RC_OK || w->drain.phase != DRAIN_NONE) {
         return;  // The turn tries again, unless the node is stopping.
     }
+    queue_service_metadata_is_current(w->queues);
     drop_deleted_groups(w);
     stream_service_start(w->streams, !broker_has_unread(w->broker));
     listeners_open(w);

@@ -4,7 +4,7 @@
 #include "node/session/dead_letter.h"
 #include "proto/amqp09/content.h"
 
-enum { QUORUM_CONSUMER_TIMEOUT_MS = 30 * 60 * 1000, FRAME_OVERHEAD_BYTES = 8 };
+enum { QUORUM_CONSUMER_TIMEOUT_MS = 30 * 60 * 1000, FRAME_OVERHEAD_BYTES = 8, BARRIER_TIMEOUT_MS = 2000 };
 
 // RabbitMQ 4.3 has no timeout for consumers of classic queues, so they get one only if the operator sets it.
 void queue_hooks_configure(const struct node_config *config, struct queue_service_config *out)
@@ -35,6 +35,21 @@ static void *open_forwarder(void *ctx, void *owner, queue_forwarded_fn *done, vo
     return dead_letter_open(w->sessions, vhost, done, done_ctx);
 }
 
+static void on_barrier(void *ctx, const struct meta_result *r)
+{
+    struct node_worker *w = ctx;
+    if (r->rc != RC_SHUTDOWN) {
+        queue_service_barrier_done(w->queues, r->rc == RC_OK);
+    }
+}
+
+static void read_barrier(void *ctx)
+{
+    struct node_worker *w = ctx;
+    metastore_fence(w->node->cluster.metastore, w->number, BARRIER_TIMEOUT_MS, on_barrier, w);
+    worker_wake(w->worker);
+}
+
 void queue_hooks_attach(struct node_worker *w)
 {
     const uint32_t frame_max = w->node->config.frame_max;
@@ -45,6 +60,8 @@ void queue_hooks_attach(struct node_worker *w)
         .forwarder_open = open_forwarder,
         .forward = dead_letter_forward,
         .forwarder_close = dead_letter_close,
+        .route = dead_letter_route,
+        .read_barrier = read_barrier,
         .header_bytes_max = frame_max > reserved ? frame_max - reserved : 0,
         .ctx = w,
     };

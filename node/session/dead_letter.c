@@ -1,49 +1,56 @@
 // SPDX-License-Identifier: Apache-2.0
-// Dead-lettering through a publisher (dead_letter.h).
+// Dead-lettering: routing a letter, and a queue session for each of its targets (dead_letter.h).
 //
-// A publisher gives one answer for all queues of a message. A message that may be retried is therefore
-// published to each target by itself, so that a full target does not cause duplicates in the others.
+// It does not use a publisher, which gives one answer for all queues of a message. A letter remembers which
+// targets have it, so that one that is full or down does not cause duplicates in the others. It is routed
+// anew for each attempt, with the same random numbers, so that an exchange that picks at random picks the
+// same.
 #include "node/session/dead_letter.h"
+#include "node/broker/route.h"
+#include "node/broker/vhosts.h"
+#include "node/session/publisher_parts.h"
+#include "node/session/reply.h"
 #include "proto/amqp09/content.h"
 #include <stdlib.h>
 
 enum {
-    // Each publish routes the message anew. The last one takes all targets that are left.
-    PUBLISHES_MAX = 8,
     // A purge leaves failed letters here that are never retried. Beyond this many, the oldest is forgotten.
     LETTERS_MAX = 4096,
-};
-
-struct target {
-    uint64_t group;
-    uint64_t number;  // Of the publish that is under way; 0: confirmed.
+    TARGETS_KEPT = 1024,  // With this many sessions, the idle ones are closed before another is opened.
 };
 
 struct letter {
     uint64_t token;  // First: the key.
+    uint64_t seed;   // For the random exchange types.
     uint32_t open;   // Publishes without an answer.
-    bool is_retried, has_failed, has_cycle;
-    struct buf targets;  // struct target. A target that has refused the letter is taken out.
+    bool is_retried, has_failed, has_cycle, is_awaited, has_replied;
+    struct buf done;  // The groups (uint64_t) of the targets that are not to get it again.
+};
+
+struct target {
+    uint64_t group;  // First: the key.
+    struct forwarder *forwarder;
+    struct queue_session *session;
+    uint64_t settled;    // The last publish that has an outcome.
+    struct buf letters;  // struct letter *, of the publishes behind it.
 };
 
 struct forwarder {
-    struct publisher *publisher;
+    struct session_service *service;
+    struct buf vhost;
     queue_forwarded_fn *done;
     void *ctx;
-    struct map letters;    // By token.
-    struct map by_number;  // The number of a publish -> struct letter.
+    struct map letters;  // By token.
+    struct map targets;  // By group.
+    uint32_t trim_at;
 };
 
-static struct target *targets_of(const struct letter *l, size_t *count)
-{
-    *count = l->targets.len / sizeof(struct target);
-    return (struct target *)(void *)l->targets.ptr;
-}
+// ---- outcomes ----
 
 static void letter_free(struct forwarder *f, struct letter *l)
 {
     map_remove(&f->letters, l->token);
-    buf_deinit(&l->targets);
+    buf_deinit(&l->done);
     free(l);
 }
 
@@ -51,131 +58,273 @@ static void report(struct forwarder *f, struct letter *l)
 {
     const uint64_t token = l->token;
     enum queue_forwarded outcome = l->has_cycle ? QUEUE_FORWARD_CYCLE : QUEUE_FORWARDED;
-    outcome = l->has_failed ? QUEUE_FORWARD_FAILED : outcome;
-    if (!l->has_failed || !l->is_retried || l->targets.len == 0) {
+    outcome = l->is_awaited ? QUEUE_FORWARD_AWAITED : l->has_failed ? QUEUE_FORWARD_FAILED : outcome;
+    const bool comes_again = l->is_awaited || (l->has_failed && l->is_retried);
+    if (!comes_again || (l->done.len == 0 && !l->has_replied)) {
         letter_free(f, l);
     }
     f->done(f->ctx, token, outcome);
 }
 
-static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
+static void note_failure(struct letter *l, uint64_t group)
 {
-    struct forwarder *f = ctx;
-    assert(!is_multiple);
-    struct letter *l = map_remove(&f->by_number, number);
-    if (!l) {
-        return;  // It went to no queue.
-    }
-    size_t count, kept = 0;
-    struct target *targets = targets_of(l, &count);
-    for (size_t i = 0; i < count; i++) {
-        if (targets[i].number != number) {
-            targets[kept++] = targets[i];
-        } else if (!is_rejected) {
-            targets[kept++] = (struct target){.group = targets[i].group};
-        }
-    }
-    l->targets.len = kept * sizeof(*targets);
-    l->has_failed |= is_rejected;
-    if (--l->open == 0) {
-        report(f, l);
+    l->has_failed = true;
+    if (!l->is_retried) {
+        buf_u64(&l->done, group);
     }
 }
 
-// The targets of one publish.
-struct choice {
-    struct letter *letter;
-    struct span annotations;
-    size_t first;  // The place in letter->targets of the first one.
-    bool takes_all;
-    bool has_left_out;  // There are targets for a further publish.
-    bool has_route;     // There is a target that is no cycle, in this publish or not.
-};
+enum answer { CONFIRMED, REFUSED, UNSENT };
 
-static bool skip(void *ctx, const struct broker_queue *q)
+// `at` counts from the first publish that has no outcome.
+static void note_answer(struct target *t, size_t at, enum answer answer)
 {
-    struct choice *c = ctx;
-    if (message_is_cycle(c->annotations, q->name)) {
-        c->letter->has_cycle = true;
-        return true;
+    struct letter *l;
+    memcpy(&l, t->letters.ptr + at * sizeof(struct letter *), sizeof(struct letter *));
+    if (answer == CONFIRMED) {
+        buf_u64(&l->done, t->group);
+    } else if (answer == REFUSED) {
+        note_failure(l, t->group);
+    } else {
+        l->is_awaited = true;
     }
-    c->has_route = true;
-    if (!c->letter->is_retried) {
-        return false;
+    if (--l->open == 0) {
+        report(t->forwarder, l);
     }
-    size_t count;
-    const struct target *targets = targets_of(c->letter, &count);
-    for (size_t i = 0; i < c->first; i++) {
-        if (targets[i].group == q->target->group) {
+}
+
+static void on_settled(void *ctx, struct queue_session *session, uint64_t through, const uint64_t *rejected,
+                       uint32_t rejected_count)
+{
+    struct target *t = ctx;
+    const size_t count = through - t->settled;
+    for (size_t at = 0, next = 0; at < count; at++) {
+        const uint64_t seq = t->settled + 1 + at;
+        const bool is_rejected = next < rejected_count && rejected[next] == seq;
+        next += is_rejected;
+        note_answer(t, at,
+                    !is_rejected                             ? CONFIRMED
+                    : queue_session_was_unsent(session, seq) ? UNSENT
+                                                             : REFUSED);
+    }
+    t->settled = through;
+    buf_consume(&t->letters, count * sizeof(struct letter *));
+}
+
+static void target_free(struct target *t)
+{
+    queue_session_close(t->session);
+    map_remove(&t->forwarder->targets, t->group);
+    buf_deinit(&t->letters);
+    free(t);
+}
+
+// A queue that was deleted counts as reached, as it does for a client's message.
+static void on_ended(void *ctx, struct queue_session *session, bool is_deleted)
+{
+    struct target *t = ctx;
+    for (size_t at = 0; at < t->letters.len / sizeof(struct letter *); at++) {
+        const bool is_unsent = queue_session_was_unsent(session, t->settled + 1 + at);
+        note_answer(t, at, is_deleted ? CONFIRMED : is_unsent ? UNSENT : REFUSED);
+    }
+    target_free(t);
+}
+
+// ---- routing ----
+
+static struct broker_route route(const struct forwarder *f, const struct stored_message *m,
+                                 struct span *headers)
+{
+    struct broker *b = f->service->config.broker;
+    struct broker_vhost *v = broker_vhost_find(b, buf_span(&f->vhost));
+    const struct broker_exchange *x = v ? broker_exchange_find(v, m->exchange) : NULL;
+    struct broker_route found = {0};
+    *headers = (struct span){0};
+    (void)content_find_headers(m->header, headers);  // Without the property the table stays empty.
+    if (x) {
+        broker_route(b, v, x, m->routing_keys, m->routing_keys_count, *headers, m->header, &found);
+    }
+    return found;
+}
+
+static struct broker_route route_with_seed(const struct forwarder *f, const struct stored_message *m,
+                                           uint64_t seed, struct span *headers)
+{
+    struct rng *rng = broker_route_rng(f->service->config.broker);
+    const struct rng before = *rng;
+    rng_seed(rng, seed);
+    const struct broker_route found = route(f, m, headers);
+    *rng = before;
+    return found;
+}
+
+static bool has_reply_address(const struct stored_message *m)
+{
+    for (uint32_t i = 0; m->exchange.len == 0 && i < m->routing_keys_count; i++) {
+        if (reply_is_address(m->routing_keys[i])) {
             return true;
         }
     }
-    if (count > c->first && !c->takes_all) {
-        c->has_left_out = true;
-        return true;
-    }
-    const struct target target = {.group = q->target->group};
-    buf_bytes(&c->letter->targets, &target, sizeof(target));
     return false;
 }
 
-// Returns whether another publish is needed.
-static bool publish(struct forwarder *f, struct letter *l, struct publication *p, bool takes_all)
+// A queue that is not durable has ended with its node.
+static enum queue_reach reach_of(const struct forwarder *f, const struct broker_queue *q)
 {
-    struct choice choice = {.letter = l, .annotations = p->message.annotations, .takes_all = takes_all};
-    targets_of(l, &choice.first);
-    p->skip = skip;
-    p->skip_ctx = &choice;
-    struct publish_result result;
-    struct session_error error;
-    const enum publish_status status = publisher_publish(f->publisher, p, &result, &error);
-    // At least once, a letter that would only cycle stays in its queue, as one without a route does.
-    l->has_failed |= status != PUBLISH_OK || (!choice.has_route && (l->is_retried || !l->has_cycle));
-    if (result.routed > 0) {
-        map_put(&f->by_number, result.number, l);
-        l->open++;
-    }
-    size_t count;
-    struct target *targets = targets_of(l, &count);
-    for (size_t i = choice.first; i < count; i++) {
-        targets[i].number = result.number;
-    }
-    return choice.has_left_out;
+    const enum queue_reach reach = queue_reach_of(f->service->config.queues, q->target);
+    return reach == QUEUE_AWAITED && !q->is_durable ? QUEUE_UNREACHABLE : reach;
 }
 
-static void forget_oldest(struct forwarder *f)
+struct queue_routed dead_letter_route(void *forwarder, const struct stored_message *m)
 {
-    uint32_t pos = 0;
-    for (struct letter *l; (l = map_next(&f->letters, &pos, NULL, NULL)) != NULL;) {
-        if (l->open == 0) {
-            letter_free(f, l);
-            return;
+    const struct forwarder *f = forwarder;
+    struct span headers;
+    const struct broker_route found = route(f, m, &headers);
+    struct queue_routed routed = {.targets = has_reply_address(m)};
+    for (uint32_t i = 0; i < found.count; i++) {
+        if (message_is_cycle(m->annotations, found.queues[i]->name)) {
+            routed.has_cycle = true;
+        } else {
+            routed.targets++;
+            routed.awaited += reach_of(f, found.queues[i]) == QUEUE_AWAITED;
         }
     }
+    return routed;
+}
+
+// ---- sending ----
+
+static void close_idle_targets(struct forwarder *f)
+{
+    uint32_t pos = 0;
+    for (struct target *t; (t = map_next(&f->targets, &pos, NULL, NULL)) != NULL;) {
+        if (t->letters.len == 0) {
+            target_free(t);
+        }
+    }
+    f->trim_at = TARGETS_KEPT + 2 * map_count(&f->targets);
+}
+
+static struct target *target_of(struct forwarder *f, const struct broker_queue *q)
+{
+    static const struct queue_callbacks callbacks = {.settled = on_settled, .ended = on_ended};
+    struct target *t = map_get(&f->targets, q->target->group);
+    if (t) {
+        return t;
+    }
+    if (map_count(&f->targets) >= f->trim_at) {
+        close_idle_targets(f);
+    }
+    t = mem_alloc(sizeof(*t));
+    *t = (struct target){.group = q->target->group, .forwarder = f};
+    t->session = queue_session_open(f->service->config.queues, q->target, &callbacks, t);
+    map_put(&f->targets, t->group, t);
+    return t;
+}
+
+static int by_value(const void *a, const void *b)
+{
+    const uint64_t x = *(const uint64_t *)a, y = *(const uint64_t *)b;
+    return (x > y) - (x < y);
+}
+
+// A letter as it goes to its targets in one attempt.
+struct attempt {
+    struct letter *letter;
+    size_t done_count;  // The targets that earlier attempts have dealt with. They are sorted.
+    struct publication plain;
+    struct queue_publish delayed;  // For the targets that honour x-delay; made when the first is met.
+    bool has_delayed;
+    struct buf properties;  // Of `delayed`.
+};
+
+static const struct queue_publish *delayed_of(struct attempt *a)
+{
+    if (!a->has_delayed) {
+        a->has_delayed = true;
+        a->delayed = a->plain.message;
+        struct publisher_route route = {0};
+        struct session_error error;
+        if (publisher_find_delay(&a->plain, &route, &error) && route.delay_ms > 0) {
+            publisher_mark_delayed(&a->delayed, route.delay_ms, &a->properties);
+        }
+    }
+    return &a->delayed;
+}
+
+static void send_to(struct forwarder *f, struct attempt *a, const struct broker_queue *q, bool is_delaying)
+{
+    struct letter *l = a->letter;
+    const uint64_t group = q->target->group;
+    if (a->done_count > 0 && bsearch(&group, l->done.ptr, a->done_count, sizeof(group), by_value)) {
+        return;
+    }
+    const enum queue_reach reach = reach_of(f, q);
+    if (reach == QUEUE_AWAITED) {
+        l->is_awaited = true;
+    } else if (reach == QUEUE_UNREACHABLE) {
+        note_failure(l, group);
+    } else {
+        struct target *t = target_of(f, q);
+        queue_session_publish(t->session, is_delaying ? delayed_of(a) : &a->plain.message);
+        buf_bytes(&t->letters, &l, sizeof(struct letter *));
+        l->open++;
+    }
+}
+
+static struct letter *letter_of(struct forwarder *f, uint64_t token)
+{
+    struct letter *l = map_get(&f->letters, token);
+    if (l) {
+        return l;
+    }
+    uint32_t pos = 0;
+    while (map_count(&f->letters) >= LETTERS_MAX && (l = map_next(&f->letters, &pos, NULL, NULL)) != NULL) {
+        if (l->open == 0) {
+            letter_free(f, l);
+        }
+    }
+    l = mem_alloc(sizeof(*l));
+    *l = (struct letter){.token = token, .seed = rng_next(broker_route_rng(f->service->config.broker))};
+    map_put(&f->letters, token, l);
+    return l;
 }
 
 void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64_t token, bool is_retried)
 {
     struct forwarder *f = forwarder;
-    struct letter *l = map_get(&f->letters, token);
-    if (!l) {
-        if (map_count(&f->letters) >= LETTERS_MAX) {
-            forget_oldest(f);
-        }
-        l = mem_zalloc(sizeof(*l));
-        l->token = token;
-        map_put(&f->letters, token, l);
-    }
+    struct letter *l = letter_of(f, token);
     assert(l->open == 0);
+    l->has_failed = l->has_failed && !l->is_retried;  // At most once, a refusal is final.
     l->is_retried = is_retried;
-    l->has_failed = l->has_cycle = false;
-    struct publication p = {.message = queue_publish_of(m)};
+    l->has_cycle = l->is_awaited = false;
+    struct attempt a = {
+        .letter = l, .done_count = l->done.len / sizeof(uint64_t), .plain.message = queue_publish_of(m)};
+    if (a.done_count > 0) {
+        qsort(l->done.ptr, a.done_count, sizeof(uint64_t), by_value);
+    }
     // The source has promised to keep the message, so a classic target must have it on disk before it
     // confirms.
-    p.message.is_persistent |= is_retried;
-    (void)content_find_headers(m->header, &p.headers);  // Without the property the table stays empty.
-    for (int n = 1; publish(f, l, &p, n == PUBLISHES_MAX); n++) {
+    a.plain.message.is_persistent |= is_retried;
+    a.plain.message.is_retried = is_retried;
+    if (!l->has_replied && has_reply_address(m)) {
+        l->has_replied = true;  // A direct reply has no confirm, and is sent once.
+        replies_send(f->service, buf_span(&f->vhost), &a.plain.message);
     }
+    const struct broker_route found = route_with_seed(f, m, l->seed, &a.plain.headers);
+    bool has_route = l->has_replied;
+    for (uint32_t i = 0; i < found.count; i++) {
+        const struct broker_queue *q = found.queues[i];
+        if (message_is_cycle(m->annotations, q->name)) {
+            l->has_cycle = true;
+        } else {
+            has_route = true;
+            send_to(f, &a, q, q->is_delaying || i >= found.count - found.delaying);
+        }
+    }
+    buf_deinit(&a.properties);
+    // At least once, a letter that would only cycle stays in its queue, as one without a route does.
+    l->has_failed |= !has_route && (is_retried || !l->has_cycle);
     if (l->open == 0) {
         report(f, l);
     }
@@ -183,25 +332,27 @@ void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64
 
 void *dead_letter_open(struct session_service *s, struct span vhost, queue_forwarded_fn *done, void *ctx)
 {
-    struct forwarder *f = mem_zalloc(sizeof(*f));
-    f->publisher =
-        publisher_create(s, &(struct publisher_config){.vhost = vhost, .confirmed = on_confirmed, .ctx = f});
-    f->done = done;
-    f->ctx = ctx;
+    struct forwarder *f = mem_alloc(sizeof(*f));
+    *f = (struct forwarder){.service = s, .done = done, .ctx = ctx, .trim_at = TARGETS_KEPT};
+    buf_span_bytes(&f->vhost, vhost);
     map_init_keyed(&f->letters);
-    map_init_u64(&f->by_number);
+    map_init_keyed(&f->targets);
     return f;
 }
 
 void dead_letter_close(void *forwarder)
 {
     struct forwarder *f = forwarder;
-    publisher_destroy(f->publisher);
     uint32_t pos = 0;
+    for (struct target *t; (t = map_next(&f->targets, &pos, NULL, NULL)) != NULL;) {
+        target_free(t);
+    }
+    pos = 0;
     for (struct letter *l; (l = map_next(&f->letters, &pos, NULL, NULL)) != NULL;) {
         letter_free(f, l);
     }
     map_deinit(&f->letters);
-    map_deinit(&f->by_number);
+    map_deinit(&f->targets);
+    buf_deinit(&f->vhost);
     free(f);
 }

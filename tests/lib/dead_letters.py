@@ -1,6 +1,11 @@
 """What the tests of expiry and dead-lettering share."""
 
+import struct
+
 import pika
+from amqp_raw import Coder
+from http_api import Api, path
+from raw_client import login
 from waiting import wait_until
 
 
@@ -38,3 +43,35 @@ def take_all(channel, name):
     while (got := channel.basic_get(name, auto_ack=True))[0]:
         bodies.append(got[2])
     return bodies
+
+
+def fill(cluster, node, name, count):
+    """Publishes `count` persistent messages whose bodies are their numbers, much faster than pika does."""
+    raw, coder = login(cluster, node), Coder("")
+    header = struct.pack(">HHQ", 60, 0, 8) + coder.properties({"delivery_mode": 2})
+    start = raw.frame(1, 1, coder.method("basic.publish", {"routing_key": name})) + raw.frame(2, 1, header)
+    raw.s.sendall(b"".join(start + raw.frame(3, 1, b"%08d" % number) for number in range(count)))
+    raw.call(1, "channel.close", reply_code=200)
+    raw.close()
+
+
+def route_to(name):
+    """The policy keys that dead-letter to a queue."""
+    return {"dead-letter-exchange": "", "dead-letter-routing-key": name}
+
+
+def put_policy(cluster, node, name, definition):
+    """Sets the policy of one queue, or clears it if `definition` is empty."""
+    api, target = Api(cluster, node), path("policies", "/", name)
+    if definition:
+        policy = {"pattern": f"^{name}$", "definition": definition, "apply-to": "queues"}
+        answer = api.request("PUT", target, policy)
+    else:
+        answer = api.request("DELETE", target)
+    assert answer.status in (201, 204), answer
+
+
+def counters(cluster, node, name, column="dropped"):
+    """The reasons in a column of counters that are not zero."""
+    row = next(row for row in cluster.json(node, "list_queues", "name", column) if row["name"] == name)
+    return {reason: count for reason, count in (row[column] or {}).items() if count}

@@ -83,8 +83,9 @@ static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
     struct overview *o = ctx;
     o->consumers += (json_int_t)o->sums[STAT_CONSUMERS];
     const json_int_t ready = (json_int_t)o->sums[STAT_READY], unacked = (json_int_t)o->sums[STAT_UNACKED];
-    json_t *totals = json_pack("{s:I, s:I, s:I}", "messages", ready + unacked, "messages_ready", ready,
-                               "messages_unacknowledged", unacked);
+    const json_int_t waiting = (json_int_t)(o->sums[STAT_DELAYED] + o->sums[STAT_DEAD_LETTERS]);
+    json_t *totals = json_pack("{s:I, s:I, s:I}", "messages", ready + unacked + waiting, "messages_ready",
+                               ready, "messages_unacknowledged", unacked);
     totals_add(json_object_get(o->object, "queue_totals"), totals);
     json_object_set_new(totals, "message_stats", flows_of(o->sums));
     if (!request_has_access(o->request, MGMT_MONITORING)) {
@@ -230,7 +231,7 @@ static void overview(struct mgmt_request *r)
         count_own(o, "list_connections", on_own_connections);
         count_own(o, "list_channels", on_own_channels);
     }
-    const struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 3) |
+    const struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 3) | STAT_BITS(STAT_DELAYED, 2) |
                                                       STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW)};
     queue_stats_collect(r, &wanted, on_queue_stats, o);
 }

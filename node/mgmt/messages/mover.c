@@ -23,7 +23,7 @@ struct mover {
     struct map destinations;
     uint64_t waiting;  // Copies without an outcome.
     struct buf confirmed;
-    struct buf header, table;  // Scratch.
+    struct buf header, annotations;  // Scratch.
     char skip_reason[TEXT_BYTES], failure[TEXT_BYTES];
 };
 
@@ -108,12 +108,10 @@ static bool find_death(struct span table, struct span *death)
     return true;
 }
 
-// Gives the message the exchange and the routing key that it had when it died, and takes away the counts
-// that its death wrote into the headers. `key` must live as long as `p`.
-static void revive(struct mover *m, struct span death, struct span headers, struct queue_publish *p,
-                   struct span *key)
+// Gives the message the exchange and the routing key that it had when it died. `key` must live as long as
+// `p`.
+static void revive(struct span death, struct queue_publish *p, struct span *key)
 {
-    static const char *const counts[] = {"x-acquired-count", "x-delivery-count"};
     struct span exchange;
     struct table_value keys, first;
     if (table_find_string(death, "exchange", &exchange) && exchange.len <= UINT8_MAX) {
@@ -129,10 +127,6 @@ static void revive(struct mover *m, struct span death, struct span headers, stru
             p->bcc = NULL;
         }
     }
-    m->table.len = m->header.len = 0;
-    table_put_sorted(&m->table, headers, counts, 2);
-    content_put_with_headers(&m->header, p->header, buf_span(&m->table));
-    p->header = buf_span(&m->header);
 }
 
 bool mover_send(struct mover *m, const struct queue_scanned *message)
@@ -156,8 +150,15 @@ bool mover_send(struct mover *m, const struct queue_scanned *message)
             }
             return false;
         }
-        revive(m, death, headers, &p, &key);
+        revive(death, &p, &key);
     }
+    if (!m->config.target || p.annotations.len > 0) {
+        m->header.len = m->annotations.len = 0;
+        message_record_move(&message->message, &m->header, &m->annotations);
+        p.header = buf_span(&m->header);
+        p.annotations = p.annotations.len > 0 ? buf_span(&m->annotations) : p.annotations;
+    }
+    p.is_retried = true;  // A message that the target refuses stays in the source.
     struct destination *d = destination_of(m, name);
     if (d) {
         queue_session_publish(d->session, &p);
@@ -215,6 +216,6 @@ void mover_destroy(struct mover *m)
     map_deinit(&m->destinations);
     buf_deinit(&m->confirmed);
     buf_deinit(&m->header);
-    buf_deinit(&m->table);
+    buf_deinit(&m->annotations);
     free(m);
 }

@@ -241,7 +241,7 @@ static json_t *zero(const struct queue_row *row, uint64_t stats)
     X(node, node, LEADER) \
     X(members, members, 0) \
     X(online, online, 0) \
-    X(messages, count, BIT(STAT_READY) | BIT(STAT_UNACKED) | BIT(STAT_DELAYED)) \
+    X(messages, count, BIT(STAT_READY) | BIT(STAT_UNACKED) | BIT(STAT_DELAYED) | BIT(STAT_DEAD_LETTERS)) \
     X(messages_ready, count, BIT(STAT_READY)) \
     X(messages_unacknowledged, count, BIT(STAT_UNACKED)) \
     X(messages_delayed, count, BIT(STAT_DELAYED)) \

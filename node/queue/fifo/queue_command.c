@@ -77,6 +77,14 @@ static enum rc decode_forwarded(struct reader *r, struct queue_command *out)
     return reader_end(r);
 }
 
+static enum rc decode_purge(struct reader *r, struct queue_command *out)
+{
+    const bool has_letters = reader_left(r) > 0;
+    out->purge.indexes = has_letters ? reader_span(r, (size_t)reader_u32(r) * sizeof(uint64_t)) : (struct span){0};
+    out->purge.behind = has_letters ? reader_u64(r) : 0;
+    return reader_end(r);
+}
+
 static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
 {
     switch (out->fixed.kind) {
@@ -104,6 +112,8 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         return reader_end(r);
     case QUEUE_COMMAND_FORWARDED:
         return decode_forwarded(r, out);
+    case QUEUE_COMMAND_PURGE:
+        return decode_purge(r, out);
     case QUEUE_COMMAND_REMOVE:
         out->remove.is_moved = reader_u8(r) != 0;
         out->remove.indexes = reader_span(r, (size_t)reader_u32(r) * sizeof(uint64_t));
@@ -123,7 +133,6 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
         return reader_left(r) > 0 ? decode_settle(r, out) : RC_OK;
     case QUEUE_COMMAND_OPEN:
     case QUEUE_COMMAND_GET:
-    case QUEUE_COMMAND_PURGE:
     case QUEUE_COMMAND_CONTINUE:
     case QUEUE_COMMAND_RESUME_ACTIVE:
         return reader_end(r);
@@ -168,6 +177,7 @@ enum rc queue_message_decode(struct span payload, struct queue_message *out)
     out->header = reader_span(&r, e->header_len);
     const struct span annotations = reader_span(&r, e->annotations_len);
     out->was_delivered = annotations.len > 0 && message_was_delivered(annotations);
+    out->delivery_count = annotations.len > 0 ? message_earlier_failures(annotations) : 0;
     out->body = reader_span(&r, e->body_len);
     return keys.is_bad ? RC_MALFORMED : reader_end(&r);
 }
@@ -273,6 +283,7 @@ void queue_enqueue_write(uint8_t *to, size_t size, struct queue_session_id id, u
         .flags = (uint16_t)((p->is_persistent ? QUEUE_FLAG_PERSISTENT : 0) |
                             (p->has_priority ? QUEUE_FLAG_HAS_PRIORITY : 0) |
                             (p->skips_deduplication ? QUEUE_FLAG_SKIPS_DEDUPLICATION : 0) |
+                            (p->is_retried ? QUEUE_FLAG_IS_RETRIED : 0) |
                             // The leader's node may not have heard of the level yet.
                             (p->restored ? QUEUE_FLAG_THIRD_LEVEL | QUEUE_FLAG_FOURTH_LEVEL : 0) |
                             (p->delay_ms > 0 ? QUEUE_FLAG_THIRD_LEVEL : 0)),

@@ -21,7 +21,8 @@ enum queue_command_kind {
     QUEUE_COMMAND_CANCEL = 7,    // u32 consumer. From CLUSTER_LEVEL_FOURTH on the body of a SETTLE may follow, which is
                                  // applied before any other consumer gets a message.
     QUEUE_COMMAND_GET = 8,
-    QUEUE_COMMAND_PURGE = 9,
+    QUEUE_COMMAND_PURGE = 9,  // From CLUSTER_LEVEL_FOURTH on the leader may append the dead letters that have no route:
+                              // u32 n, n x u64 index, and u64 how many of those behind the window go with them.
     // By the leader, without session.
     QUEUE_COMMAND_CONFIGURE = 10,
     QUEUE_COMMAND_NODE_DOWN = 11,
@@ -82,6 +83,7 @@ enum queue_command_flag {
     QUEUE_FLAG_SKIPS_DEDUPLICATION = 64,  // ENQUEUE.
     // Set by the leader from CLUSTER_LEVEL_FOURTH on. A command without it does exactly what version 0.2 made of it.
     QUEUE_FLAG_FOURTH_LEVEL = 128,
+    QUEUE_FLAG_IS_RETRIED = 256,  // ENQUEUE: see queue_publish.is_retried. Ignored without QUEUE_FLAG_FOURTH_LEVEL.
 };
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.
@@ -142,6 +144,10 @@ struct queue_command {
             struct span indexes;  // Whole u64, not aligned, in the order of the dead letters.
         } forwarded;
         struct {
+            struct span indexes;  // As in `forwarded`.
+            uint64_t behind;
+        } purge;
+        struct {
             bool is_moved;
             struct span indexes;  // Whole u64, not aligned.
         } remove;
@@ -160,7 +166,7 @@ static inline bool queue_command_has_session(uint8_t kind)
 // RC_MALFORMED if the bytes are not exactly one command of a known kind and version. Of an enqueue only fixed parts and
 // lengths are looked at.
 MUST_USE enum rc queue_command_decode(struct span payload, struct queue_command *out);
-// The parts of an enqueue a consumer sees. RC_MALFORMED.
+// The parts of an enqueue a consumer sees. `delivery_count` is set to its failures in earlier queues. RC_MALFORMED.
 MUST_USE enum rc queue_message_decode(struct span payload, struct queue_message *out);
 // All of an enqueue, for dead-lettering. The routing keys and their BCC marks are kept in `keys`, which is overwritten.
 // RC_MALFORMED.

@@ -91,6 +91,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
         queue_schedule_clear(&f->extra->schedule);
         queue_ids_clear(&f->extra->ids);
         queue_bucket_clear(&f->extra->dead);
+        queue_dead_clear_formers(f->extra);
         free(f->extra->window);
         free(f->extra);
     }
@@ -184,7 +185,7 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
         if (c->fixed.kind == QUEUE_COMMAND_GET) {
             apply_get(f, s, fx);
         } else {
-            s->query_number = queue_fsm_purge(f);
+            s->query_number = queue_fsm_purge(f, c);
             s->query_ready = 0;
         }
         answer_query(s, c->fixed.seq, fx);
@@ -238,12 +239,10 @@ static void apply_configure(struct queue_fsm *f, const struct queue_settings *s)
         queue_fsm_shorten_ttl(f, s->message_ttl_ms);
     }
     queue_restored_configure(f, s);
+    queue_dead_configure(f, s);
     queue_settings_release(&f->settings);
     queue_settings_copy(&f->settings, s);
     queue_dedup_forget(f);
-    if (s->dead_lettering == QUEUE_DEAD_LETTER_NONE) {
-        queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, queue_dead_drop_all(f));
-    }
     if (!f->busy || is_same_rule) {
         return;  // Who is active, or is to take over, stays.
     }
@@ -359,7 +358,7 @@ void queue_fsm_check(const struct queue_fsm *f)
     assert(extra->schedule.count > 0 || extra->schedule.bytes == 0);
     assert(extra->window_count > 0 || extra->dead_bytes == 0);
     assert(extra->dead.count == 0 || extra->window_count == QUEUE_DEAD_WINDOW);
-    assert(extra->window_count == 0 || f->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE);
+    assert(queue_dead_is_consistent(f));
     assert(f->transient_count <= queue_fsm_live_count(f));
     assert(count == f->ready_count);
     assert(f->ready_count > 0 || f->ready_bytes == 0);

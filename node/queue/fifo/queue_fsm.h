@@ -119,6 +119,12 @@ struct queue_load {
     uint64_t count, bytes;
 };
 
+// The settings under which some of the dead letters have died. A policy has replaced them since.
+struct queue_former {
+    uint64_t count;  // Of the letters; at least 1.
+    struct queue_settings settings;
+};
+
 // What only some queues need. It is made on first use.
 struct queue_extra {
     struct queue_heap requeued;  // Ready messages that are back at their original position; the key is the priority.
@@ -131,6 +137,8 @@ struct queue_extra {
     struct queue_bucket dead;          // The other dead letters. It is empty unless the window is full.
     uint64_t dead_bytes;
     struct queue_load allowance;       // What a restore lets the queue hold despite its limits (queue_fsm_restored.c).
+    struct queue_former *formers;      // For the oldest dead letters, in their order. The rest have today's settings.
+    uint32_t formers_count;
     int64_t clock_offset_ms;           // From the last tick.
     struct queue_counters counters;
 };
@@ -210,6 +218,11 @@ void queue_fsm_restart(struct queue_fsm *f);
 
 const struct queue_extra *queue_fsm_extra(const struct queue_fsm *f);  // Never NULL.
 uint64_t queue_fsm_dead_count(const struct queue_fsm *f);
+// The settings under which the dead letter at `position` (0: the oldest) has died. Borrowed until the next change.
+const struct queue_settings *queue_fsm_dead_settings(const struct queue_fsm *f, uint64_t position);
+// Removes the letters of the window that have these indexes (u64, in the window's order). Returns how many it found.
+// Apart from apply, only the leader of a queue that has been deleted calls this.
+uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes);
 uint64_t queue_fsm_live_count(const struct queue_fsm *f);  // The messages whose log entries are still needed.
 uint64_t queue_fsm_persistent_count(const struct queue_fsm *f);  // Those of them that are not transient.
 bool queue_fsm_has_consumers(const struct queue_fsm *f);  // That are not cancelled.

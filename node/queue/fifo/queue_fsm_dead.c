@@ -3,6 +3,10 @@
 //
 // Both strategies keep a dead letter here, because its log entry must stay until the leader has read it. They
 // differ in when the leader proposes QUEUE_COMMAND_FORWARDED (node/queue/remote/queue_forward.c).
+//
+// From CLUSTER_LEVEL_FOURTH on a letter belongs to the exchange that was set when it died. Neither a purge
+// nor a policy takes it away. The letters are in the order of their deaths, so a count for each of the former
+// settings tells which letter has which.
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
 
@@ -45,6 +49,90 @@ void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death)
     f->extra->counters.dead_lettered[death.reason]++;
 }
 
+void queue_fsm_die_counted(struct queue_fsm *f, struct queue_returned m, enum message_death_reason reason)
+{
+    const bool is_settled = reason == MESSAGE_REJECTED || reason == MESSAGE_DELIVERY_LIMIT;
+    struct queue_death death = {.reason = reason & 0xff};
+    if (!f->settings.is_classic && (is_settled || f->is_fourth_level)) {
+        death.acquired = m.acquired & 0xfffffff;
+        death.failed = m.failed & 0xfffffff;
+    }
+    queue_fsm_die(f, m.ref, death);
+}
+
+// ---- former settings ----
+
+static struct queue_former *former_at(const struct queue_extra *extra, uint64_t position)
+{
+    for (uint32_t i = 0; i < extra->formers_count; i++) {
+        if (position < extra->formers[i].count) {
+            return &extra->formers[i];
+        }
+        position -= extra->formers[i].count;
+    }
+    return NULL;
+}
+
+const struct queue_settings *queue_fsm_dead_settings(const struct queue_fsm *f, uint64_t position)
+{
+    const struct queue_former *former = former_at(queue_fsm_extra(f), position);
+    return former ? &former->settings : &f->settings;
+}
+
+void queue_dead_push_former(struct queue_fsm *f, uint64_t count, const struct queue_settings *settings)
+{
+    struct queue_extra *extra = queue_fsm_make_extra(f);
+    extra->formers = mem_realloc(extra->formers, (extra->formers_count + 1ull) * sizeof(*extra->formers));
+    struct queue_former *former = &extra->formers[extra->formers_count++];
+    former->count = count;
+    queue_settings_copy(&former->settings, settings);
+}
+
+void queue_dead_clear_formers(struct queue_extra *extra)
+{
+    for (uint32_t i = 0; i < extra->formers_count; i++) {
+        queue_settings_release(&extra->formers[i].settings);
+    }
+    free(extra->formers);
+    extra->formers = NULL;
+    extra->formers_count = 0;
+}
+
+// The letter at `position` goes. Letters that have gone before it do not count towards the position.
+static void leave_former(struct queue_extra *extra, uint64_t position)
+{
+    struct queue_former *former = former_at(extra, position);
+    if (former && --former->count == 0) {
+        queue_settings_release(&former->settings);
+        const struct queue_former *last = &extra->formers[--extra->formers_count];
+        memmove(former, former + 1, (size_t)(last - former) * sizeof(*former));
+    }
+}
+
+// Sets `*current` to the number of letters that have died under today's settings. False: the counts are
+// wrong.
+static bool count_current(const struct queue_fsm *f, uint64_t *current)
+{
+    const struct queue_extra *extra = queue_fsm_extra(f);
+    *current = queue_fsm_dead_count(f);
+    for (uint32_t i = 0; i < extra->formers_count; i++) {
+        if (extra->formers[i].count > *current) {
+            return false;
+        }
+        *current -= extra->formers[i].count;
+    }
+    return true;
+}
+
+bool queue_dead_is_consistent(const struct queue_fsm *f)
+{
+    uint64_t current;
+    return count_current(f, &current) &&
+           (current == 0 || f->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE);
+}
+
+// ---- leaving ----
+
 static struct queue_dead_letter bucket_pop(struct queue_bucket *b)
 {
     uint64_t word;
@@ -80,20 +168,19 @@ static void refill_window(struct queue_extra *extra)
     }
 }
 
-void queue_dead_forwarded(struct queue_fsm *f, const struct queue_command *c)
+uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes)
 {
-    queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, c->forwarded.lost);
-    queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_CYCLE, c->forwarded.cycles);
     struct queue_extra *extra = f->extra;
     if (!extra) {
-        return;
+        return 0;
     }
-    uint32_t next = 0;
-    for (struct reader indexes = reader_of(c->forwarded.indexes); reader_left(&indexes) > 0;) {
-        const uint64_t index = reader_u64(&indexes);
+    uint32_t next = 0, removed = 0;
+    for (struct reader r = reader_of(indexes); reader_left(&r) > 0;) {
+        const uint64_t index = reader_u64(&r);
         // It is missing if a purge came first.
         for (uint32_t i = next; i < extra->window_count; i++) {
             if (queue_ref_index(extra->window[i].ref) == index) {
+                leave_former(extra, i - removed++);
                 drop_letter(f, &extra->window[i]);
                 next = i + 1;
                 break;
@@ -101,18 +188,56 @@ void queue_dead_forwarded(struct queue_fsm *f, const struct queue_command *c)
         }
     }
     refill_window(extra);
+    return removed;
 }
 
-uint64_t queue_dead_drop_all(struct queue_fsm *f)
+void queue_dead_forwarded(struct queue_fsm *f, const struct queue_command *c)
 {
-    const uint64_t count = queue_fsm_dead_count(f);
-    while (queue_fsm_dead_count(f) > 0) {
-        for (uint32_t i = 0; i < f->extra->window_count; i++) {
+    queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, c->forwarded.lost);
+    queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_CYCLE, c->forwarded.cycles);
+    queue_fsm_remove_dead(f, c->forwarded.indexes);
+}
+
+// Returns how many it has dropped.
+static uint64_t drop_oldest(struct queue_fsm *f, uint64_t most)
+{
+    uint64_t dropped = 0;
+    while (dropped < most && queue_fsm_dead_count(f) > 0) {
+        for (uint32_t i = 0; i < f->extra->window_count && dropped < most; i++, dropped++) {
+            leave_former(f->extra, 0);
             drop_letter(f, &f->extra->window[i]);
         }
         refill_window(f->extra);
     }
-    return count;
+    return dropped;
+}
+
+uint64_t queue_dead_purge(struct queue_fsm *f, const struct queue_command *c)
+{
+    if (!f->is_fourth_level) {
+        return drop_oldest(f, UINT64_MAX);
+    }
+    // If another purge came first, the letters behind the window are not those that the leader counted.
+    const uint32_t removed = queue_fsm_remove_dead(f, c->purge.indexes);
+    return removed + (removed == QUEUE_DEAD_WINDOW ? drop_oldest(f, c->purge.behind) : 0);
+}
+
+static bool has_same_route(const struct queue_settings *a, const struct queue_settings *b)
+{
+    return a->dead_lettering == b->dead_lettering && a->has_dead_letter_key == b->has_dead_letter_key &&
+           span_equal(a->dead_letter_exchange, b->dead_letter_exchange) &&
+           span_equal(a->dead_letter_key, b->dead_letter_key);
+}
+
+void queue_dead_configure(struct queue_fsm *f, const struct queue_settings *next)
+{
+    uint64_t current;
+    if (!f->is_fourth_level) {
+        const uint64_t most = next->dead_lettering == QUEUE_DEAD_LETTER_NONE ? UINT64_MAX : 0;
+        queue_fsm_count_drops(f, QUEUE_DROP_DEAD_LETTER_LOST, drop_oldest(f, most));
+    } else if (count_current(f, &current) && current > 0 && !has_same_route(&f->settings, next)) {
+        queue_dead_push_former(f, current, &f->settings);
+    }
 }
 
 void queue_dead_drop_transient(struct queue_fsm *f)
@@ -123,9 +248,12 @@ void queue_dead_drop_transient(struct queue_fsm *f)
     }
     struct queue_bucket behind = extra->dead;
     extra->dead = (struct queue_bucket){0};
-    for (uint32_t i = 0; i < extra->window_count; i++) {
+    for (uint32_t i = 0, kept = 0; i < extra->window_count; i++) {
         if (extra->window[i].ref & QUEUE_REF_TRANSIENT) {
+            leave_former(extra, kept);
             drop_letter(f, &extra->window[i]);
+        } else {
+            kept++;
         }
     }
     refill_window(extra);
@@ -133,6 +261,7 @@ void queue_dead_drop_transient(struct queue_fsm *f)
         const struct queue_dead_letter letter = bucket_pop(&behind);
         extra->dead_bytes -= queue_fsm_size(f, letter.ref);
         if (letter.ref & QUEUE_REF_TRANSIENT) {
+            leave_former(extra, queue_fsm_dead_count(f));
             queue_fsm_drop(f, letter.ref);
         } else {
             queue_dead_push(f, letter);

@@ -104,7 +104,7 @@ void queue_fsm_enforce_limits(struct queue_fsm *f)
         const int64_t max_length = queue_restored_limit(s->max_length, allowed.count);
         const int64_t max_bytes = queue_restored_limit(s->max_length_bytes, allowed.bytes);
         while (!f->has_more && is_over(f, max_length, max_bytes) && queue_fsm_pop_head(f, &m)) {
-            queue_fsm_die(f, m.ref, (struct queue_death){.reason = MESSAGE_MAXLEN});
+            queue_fsm_die_counted(f, m, MESSAGE_MAXLEN);
         }
     } else if (f->is_rejecting) {
         f->is_rejecting = is_over(f, four_fifths(s->max_length), four_fifths(s->max_length_bytes));
@@ -147,6 +147,19 @@ static uint64_t deadline_of(const struct queue_fsm *f, int64_t ttl)
         ttl = f->settings.message_ttl_ms;
     }
     return ttl < 0 ? 0 : queue_fsm_deadline(f, ttl);
+}
+
+// What length limits count. The headers that record a message's deaths are left out, as in RabbitMQ. The
+// annotations hold the same entries, so their length is that of those headers.
+static uint32_t size_of(const struct queue_fsm *f, const struct queue_command *c)
+{
+    const struct queue_enqueue_wire *e = &c->enqueue.fixed;
+    if (f->settings.is_classic) {
+        return e->body_len;
+    }
+    const uint64_t added = sizeof(uint32_t) + e->annotations_len;  // With the length of the header table.
+    const bool has_died = f->is_fourth_level && e->annotations_len > 0 && added < e->header_len;
+    return c->enqueue.size - (has_died ? (uint32_t)added : 0);
 }
 
 static queue_ref admit(struct queue_fsm *f, uint64_t index, const struct queue_command *c, uint32_t size)
@@ -200,9 +213,10 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
         queue_fsm_count_drops(f, is_duplicate ? QUEUE_DROP_DUPLICATE : QUEUE_DROP_DEDUPLICATION_FULL, 1);
         return is_duplicate;
     }
-    const uint32_t size = f->settings.is_classic ? c->enqueue.fixed.body_len : c->enqueue.size;
+    const uint32_t size = size_of(f, c);
     if (!restored && refuses(f, size)) {
-        if (f->settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX &&
+        const bool is_retried = f->is_fourth_level && (c->fixed.flags & QUEUE_FLAG_IS_RETRIED);
+        if (f->settings.overflow == QUEUE_OVERFLOW_REJECT_PUBLISH_DLX && !is_retried &&
             f->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE) {
             queue_fsm_die(f, admit(f, index, c, size), (struct queue_death){.reason = MESSAGE_MAXLEN});
         } else {
@@ -318,16 +332,6 @@ void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m)
     f->ready_bytes += queue_fsm_size(f, m.ref);
 }
 
-static void die_delivered(struct queue_fsm *f, struct queue_returned m, enum message_death_reason reason)
-{
-    struct queue_death death = {.reason = reason & 0xff};
-    if (!f->settings.is_classic) {
-        death.acquired = m.acquired & 0xfffffff;
-        death.failed = m.failed & 0xfffffff;
-    }
-    queue_fsm_die(f, m.ref, death);
-}
-
 void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how,
                       struct queue_effects *fx)
 {
@@ -338,9 +342,9 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
     m.acquired += is_seen;
     m.failed += is_failed;
     if (how == QUEUE_DISCARD || how == QUEUE_REJECT) {
-        die_delivered(f, m, MESSAGE_REJECTED);
+        queue_fsm_die_counted(f, m, MESSAGE_REJECTED);
     } else if (is_failed && exceeds(s->delivery_limit, m.failed)) {
-        die_delivered(f, m, MESSAGE_DELIVERY_LIMIT);
+        queue_fsm_die_counted(f, m, MESSAGE_DELIVERY_LIMIT);
         if (fx && s->dead_lettering == QUEUE_DEAD_LETTER_NONE) {
             fx->poisoned++;
         }
@@ -353,9 +357,9 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
 
 // ---- purge and restart ----
 
-uint64_t queue_fsm_purge(struct queue_fsm *f)
+uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
 {
-    uint64_t count = f->ready_count + queue_dead_drop_all(f) + queue_fsm_unschedule(f, NULL, NULL);
+    uint64_t count = f->ready_count + queue_dead_purge(f, c) + queue_fsm_unschedule(f, NULL, NULL);
     if (f->extra) {
         count += f->extra->delayed.count;
         while (f->extra->delayed.count > 0) {

@@ -23,7 +23,7 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
 void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m);   // Behind the other returned ones.
 void queue_fsm_push_requeued(struct queue_fsm *f, struct queue_returned m);   // To its original position.
 void queue_fsm_enforce_limits(struct queue_fsm *f);
-uint64_t queue_fsm_purge(struct queue_fsm *f);  // Returns how many messages went.
+uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c);  // Returns how many messages went.
 
 // queue_fsm_time.c
 // Expires messages until the next one to be delivered is alive. The one at `spared_index` counts as alive.
@@ -65,10 +65,16 @@ void queue_dedup_drop_transient(struct queue_fsm *f);
 
 // queue_fsm_dead.c
 void queue_fsm_die(struct queue_fsm *f, queue_ref ref, struct queue_death death);  // Dead-letters it or drops it.
+// The same for a message that a consumer may have had, so that its counts go with it.
+void queue_fsm_die_counted(struct queue_fsm *f, struct queue_returned m, enum message_death_reason reason);
 void queue_dead_push(struct queue_fsm *f, struct queue_dead_letter letter);
 void queue_dead_forwarded(struct queue_fsm *f, const struct queue_command *c);
-uint64_t queue_dead_drop_all(struct queue_fsm *f);  // Returns how many there were.
+uint64_t queue_dead_purge(struct queue_fsm *f, const struct queue_command *c);  // Returns how many letters went.
 void queue_dead_drop_transient(struct queue_fsm *f);
+void queue_dead_configure(struct queue_fsm *f, const struct queue_settings *next);  // Before the settings change.
+void queue_dead_push_former(struct queue_fsm *f, uint64_t count, const struct queue_settings *settings);
+void queue_dead_clear_formers(struct queue_extra *extra);
+bool queue_dead_is_consistent(const struct queue_fsm *f);  // Every letter has settings that say where it goes.
 
 // queue_fsm_snapshot_extra.c: the state that a version 1 snapshot has no room for.
 // Returns false, and writes nothing, if there is no such state.
@@ -76,7 +82,8 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to);
 MUST_USE enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in);  // After the version 1 part.
 
 // queue_fsm_snapshot_lists.c
-enum { QUEUE_TAG_SCHEDULED = 4, QUEUE_TAG_IDS = 5, QUEUE_TAG_EXCEPTIONS = 10 };  // The other tags are in queue_fsm_snapshot.c.
+// The other tags are in queue_fsm_snapshot.c.
+enum { QUEUE_TAG_SCHEDULED = 4, QUEUE_TAG_IDS = 5, QUEUE_TAG_FORMER = 6, QUEUE_TAG_EXCEPTIONS = 10 };
 struct queue_lists {
     struct queue_scheduled *scheduled;
     size_t scheduled_count, scheduled_at;
@@ -84,6 +91,8 @@ struct queue_lists {
     uint32_t ids_at;
     uint64_t exceptions[3];  // The allowance, and the number of damaged messages.
     bool has_exceptions;     // One of them is not 0, and they are still to be written.
+    struct buf formers;  // One chunk for each, as a string.
+    size_t formers_at;
 };
 void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to);
 bool queue_lists_chunk(struct queue_lists *l, struct buf *to);  // False: nothing was left to write.
@@ -92,6 +101,7 @@ void queue_lists_free(struct queue_lists *l);
 MUST_USE enum rc queue_lists_restore_scheduled(struct queue_fsm *f, struct reader *in);  // Behind the tag.
 MUST_USE enum rc queue_lists_restore_exceptions(struct queue_fsm *f, struct reader *in);
 MUST_USE enum rc queue_lists_restore_ids(struct queue_fsm *f, struct reader *in);
+MUST_USE enum rc queue_lists_restore_former(struct queue_fsm *f, struct reader *in);
 
 // queue_fsm_consumer.c
 struct queue_fsm_consumer *queue_consumer_add(struct queue_fsm *f, struct queue_fsm_session *s, uint32_t id,

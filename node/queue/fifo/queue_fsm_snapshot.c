@@ -409,6 +409,8 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return r->fsm->replication <= QUEUE_REPLICATED ? reader_end(&in) : RC_MALFORMED;
     case QUEUE_TAG_EXCEPTIONS:
         return queue_lists_restore_exceptions(r->fsm, &in);
+    case QUEUE_TAG_FORMER:
+        return queue_lists_restore_former(r->fsm, &in);
     case TAG_PART:
         buf_span_bytes(&r->rest, reader_span(&in, reader_left(&in)));
         return RC_OK;

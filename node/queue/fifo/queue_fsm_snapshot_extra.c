@@ -115,8 +115,7 @@ static enum rc restore_heap(struct queue_fsm *f, struct reader *in, bool is_dela
 static enum rc restore_window(struct queue_fsm *f, struct reader *in)
 {
     const uint32_t count = reader_u32(in);
-    if (count > QUEUE_DEAD_WINDOW || (count < QUEUE_DEAD_WINDOW && f->extra->dead.count > 0) ||
-        (count > 0 && f->settings.dead_lettering == QUEUE_DEAD_LETTER_NONE)) {
+    if (count > QUEUE_DEAD_WINDOW || (count < QUEUE_DEAD_WINDOW && f->extra->dead.count > 0)) {
         return RC_MALFORMED;
     }
     for (uint32_t i = 0; i < count; i++) {
@@ -176,5 +175,5 @@ enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in)
     if (f->busy) {
         restore_busy(f, in);
     }
-    return reader_end(in);
+    return queue_dead_is_consistent(f) ? reader_end(in) : RC_MALFORMED;
 }

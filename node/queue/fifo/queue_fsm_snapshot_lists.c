@@ -2,7 +2,8 @@
 // The delayed messages and the remembered ids in a snapshot (queue_fsm_snapshot.c).
 //
 // Both lists can be long, so they have chunks of their own: a tag, and then whole items as they lie in
-// memory. A further chunk has what a restore or damage has left in the state, if anything.
+// memory. Version 3 adds one chunk for each of the former settings of dead letters: the tag, u64 count, and
+// the settings. A further chunk has what a restore or damage has left in the state, if anything.
 #include "node/base/crc32c.h"
 #include "node/queue/fifo/queue_fsm_parts.h"
 #include <stdlib.h>
@@ -22,12 +23,21 @@ void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to)
         to->scheduled = memcpy(mem_alloc(bytes), extra->schedule.items, bytes);
     }
     queue_ids_freeze(&extra->ids, &to->ids);
+    for (uint32_t i = 0; i < extra->formers_count; i++) {
+        struct buf chunk = {0};
+        buf_u8(&chunk, QUEUE_TAG_FORMER);
+        buf_u64(&chunk, extra->formers[i].count);
+        queue_settings_write(&chunk, &extra->formers[i].settings);
+        buf_str32(&to->formers, buf_span(&chunk));
+        buf_deinit(&chunk);
+    }
 }
 
 void queue_lists_free(struct queue_lists *l)
 {
     free(l->scheduled);
     queue_ids_clear(&l->ids);
+    buf_deinit(&l->formers);
 }
 
 bool queue_lists_chunk(struct queue_lists *l, struct buf *to)
@@ -36,6 +46,12 @@ bool queue_lists_chunk(struct queue_lists *l, struct buf *to)
         l->has_exceptions = false;
         buf_u8(to, QUEUE_TAG_EXCEPTIONS);
         buf_bytes(to, l->exceptions, sizeof(l->exceptions));
+        return true;
+    }
+    if (l->formers_at < l->formers.len) {
+        struct reader r = reader_of(span_of(l->formers.ptr + l->formers_at, l->formers.len - l->formers_at));
+        buf_span_bytes(to, reader_str32(&r));
+        l->formers_at = l->formers.len - reader_left(&r);
         return true;
     }
     if (l->scheduled_at < l->scheduled_count) {
@@ -67,7 +83,7 @@ uint32_t queue_lists_digest(const struct queue_lists *l, uint32_t crc)
     for (uint32_t i = 0; i < l->ids.count; i++) {
         crc = crc32c(crc, queue_ids_at(&l->ids, i), sizeof(struct queue_id));
     }
-    return crc;
+    return l->formers.len > 0 ? crc32c(crc, l->formers.ptr, l->formers.len) : crc;
 }
 
 enum rc queue_lists_restore_scheduled(struct queue_fsm *f, struct reader *in)
@@ -102,5 +118,17 @@ enum rc queue_lists_restore_exceptions(struct queue_fsm *f, struct reader *in)
     extra->allowance.count = reader_u64(in);
     extra->allowance.bytes = reader_u64(in);
     extra->counters.dropped[QUEUE_DROP_DAMAGED] = reader_u64(in);
+    return reader_end(in);
+}
+
+enum rc queue_lists_restore_former(struct queue_fsm *f, struct reader *in)
+{
+    const uint64_t count = reader_u64(in);
+    struct queue_settings settings;
+    TRY(queue_settings_read(in, &settings));
+    if (count == 0 || settings.dead_lettering == QUEUE_DEAD_LETTER_NONE) {
+        return RC_MALFORMED;
+    }
+    queue_dead_push_former(f, count, &settings);
     return reader_end(in);
 }

@@ -74,16 +74,11 @@ void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms)
     }
 }
 
-static void expire(struct queue_fsm *f, queue_ref ref)
-{
-    queue_fsm_die(f, ref, (struct queue_death){.reason = MESSAGE_EXPIRED});
-}
-
-static void expire_ready(struct queue_fsm *f, queue_ref ref)
+static void expire_ready(struct queue_fsm *f, struct queue_returned m)
 {
     f->ready_count--;
-    f->ready_bytes -= queue_fsm_size(f, ref);
-    expire(f, ref);
+    f->ready_bytes -= queue_fsm_size(f, m.ref);
+    queue_fsm_die_counted(f, m, MESSAGE_EXPIRED);
 }
 
 static bool is_head_expired(const struct queue_fsm *f, uint64_t spared_index)
@@ -102,7 +97,7 @@ static bool is_head_expired(const struct queue_fsm *f, uint64_t spared_index)
 void queue_fsm_expire_head(struct queue_fsm *f, uint64_t spared_index)
 {
     for (struct queue_returned m; is_head_expired(f, spared_index) && queue_fsm_pop_head(f, &m);) {
-        expire(f, m.ref);
+        queue_fsm_die_counted(f, m, MESSAGE_EXPIRED);
     }
 }
 
@@ -111,7 +106,7 @@ static void expire_bucket(struct queue_fsm *f, const struct queue_bucket *b, uin
     // The bucket may be freed with its last message.
     for (uint64_t left = b->count; left > 0 && has_passed(f, queue_bucket_word(b)); left--) {
         uint64_t deadline;
-        expire_ready(f, queue_ready_pop(&f->ready, priority, &deadline));
+        expire_ready(f, (struct queue_returned){.ref = queue_ready_pop(&f->ready, priority, &deadline)});
     }
 }
 
@@ -134,7 +129,7 @@ void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_e
     queue_fsm_expire_head(f, 0);
     while (extra && extra->requeued.count > 0 &&
            has_passed(f, extra->requeued.items[0].message.terms.expires_at)) {
-        expire_ready(f, queue_heap_pop(&extra->requeued).ref);
+        expire_ready(f, queue_heap_pop(&extra->requeued));
     }
     uint32_t priority = QUEUE_PRIORITIES_CLASSIC;
     for (const struct queue_bucket *b; (b = queue_ready_below(&f->ready, &priority)) != NULL;) {

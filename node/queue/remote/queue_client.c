@@ -406,6 +406,11 @@ static bool session_close_then(struct queue_session *s, struct queue_wait *w)
     return true;
 }
 
+bool queue_session_was_unsent(const struct queue_session *s, uint64_t seq)
+{
+    return s->head.ops == &session_ops && s->state != SESSION_ATTACHED && seq > s->in_doubt;
+}
+
 uint64_t queue_session_number(const struct queue_session *s)
 {
     return s->head.ops == &session_ops ? s->id.counter : 0;
@@ -689,6 +694,7 @@ void queue_session_seek(struct queue_session *s)
     }
     if (s->state == SESSION_ATTACHED) {
         s->led_at = queue_service_now(s->service);
+        s->in_doubt = s->sent[QUEUE_STREAM_PUBLISH] > s->in_doubt ? s->sent[QUEUE_STREAM_PUBLISH] : s->in_doubt;
     }
     queue_session_move(s, SESSION_SEEKING);
     s->place = (struct queue_place){0};

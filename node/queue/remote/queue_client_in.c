@@ -218,8 +218,10 @@ void queue_client_not_leader(struct queue_session *s, uint32_t attach, uint32_t 
         s->traces &= ~(1ull << attach % QUEUE_TRACES);
     }
     if (is_current(s, attach)) {
+        const bool is_orderly = has_no_trace && s->state == SESSION_ATTACHED;
         queue_link_failed(s->link, from_node, hint);
         queue_session_seek(s);
+        s->in_doubt = is_orderly ? s->applied[QUEUE_STREAM_PUBLISH] : s->in_doubt;
     }
     if (queue_session_is_untouched(s)) {
         queue_session_mark(s);  // Clients that try again and again would leave one each time while there is no majority.

@@ -403,8 +403,10 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         }
         m.number = u->number;
         m.was_delivered = m.was_delivered || u->terms.was_unseen;
-        m.acquired_count = u->acquired;
-        m.delivery_count = u->failed;
+        // Until it comes back here, the counts from earlier queues stand in its headers.
+        const uint32_t earlier = u->acquired > 0 ? m.delivery_count : 0;
+        m.acquired_count = earlier + u->acquired;
+        m.delivery_count = earlier + u->failed;
         send(c, &m, &item);
     }
     if (!v->local) {

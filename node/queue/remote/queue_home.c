@@ -9,6 +9,8 @@
 // A node that is silent for this long counts as down. A node whose process is known to be gone counts at
 // once.
 #define SILENCE_NS 10000000000ull
+// Dead letters wait this long for the node of their target.
+#define AWAITED_NS 60000000000ull
 
 bool queue_node_is_down(struct queue_service *q, uint32_t node)
 {
@@ -33,6 +35,31 @@ bool queue_home_is_down(const struct queue_link *l)
 {
     return !queue_is_replicated(&l->target) &&
            (l->target.is_damaged || queue_node_is_down(l->service, l->target.members[0].node_id));
+}
+
+enum queue_reach queue_reach_of(struct queue_service *q, const struct queue_target *t)
+{
+    uint32_t voters = 0, up = 0;
+    bool is_awaited = false;
+    for (uint32_t i = 0; i < t->members_count; i++) {
+        const uint32_t node = t->members[i].node_id;
+        if (!t->members[i].is_voter) {
+            continue;
+        }
+        voters++;
+        if (!queue_node_is_down(q, node)) {
+            up++;
+        } else if (queue_service_node(q, node)->since + AWAITED_NS > queue_service_now(q)) {
+            is_awaited = true;
+        }
+    }
+    if (t->is_damaged) {
+        return QUEUE_UNREACHABLE;
+    }
+    if (2 * up > voters) {
+        return QUEUE_REACHABLE;
+    }
+    return is_awaited ? QUEUE_AWAITED : queue_is_replicated(t) ? QUEUE_REACHABLE : QUEUE_UNREACHABLE;
 }
 
 // A rejected publish may still have reached the queue. That is what basic.nack means to a client.

@@ -72,12 +72,38 @@ static bool is_lazy(const struct queue_replica *r, const struct queue_command_wi
     return r->leading->synced_index <= r->applied && queue_fsm_persistent_count(queue_replica_state(r)) == 0;
 }
 
+static bool can_configure(struct queue_replica *r)
+{
+    return r->wanted && r->leading->configure_index <= r->applied &&
+           (!queue_settings_need_third_level(r->wanted) || queue_service_is_third_level(r->service));
+}
+
+// Any command can expire or drop messages, so none may overtake settings that are known or may be on their way.
+static bool must_wait(struct queue_replica *r, uint8_t kind)
+{
+    if (r->is_single && r->service->stop_step == QUEUE_STOP_CLOSE) {
+        return true;
+    }
+    if (!queue_barrier_allows(r, queue_command_has_session(kind))) {
+        return true;
+    }
+    if (!can_configure(r) || kind == QUEUE_COMMAND_CONFIGURE || kind == QUEUE_COMMAND_SETTINGS ||
+        (kind == QUEUE_COMMAND_OPEN && !queue_replica_state(r)->may_expire)) {
+        return false;
+    }
+    queue_replica_mark(r);
+    return true;
+}
+
 enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool is_reserved, uint64_t *index)
 {
     struct queue_command_wire fixed;
     assert(payload.len >= sizeof(fixed));
     memcpy(&fixed, payload.ptr, sizeof(fixed));
     assert(r->leading);
+    if (must_wait(r, fixed.kind)) {
+        return RC_BUSY;
+    }
     fixed.stamp_ms = queue_clock_now(r);
     fixed.flags |= queue_service_is_third_level(r->service) ? QUEUE_FLAG_THIRD_LEVEL : 0;
     fixed.flags |= queue_service_is_fourth_level(r->service) ? QUEUE_FLAG_FOURTH_LEVEL : 0;
@@ -115,13 +141,10 @@ enum rc queue_lead_propose(struct queue_replica *r, enum queue_command_kind kind
 static void configure(struct queue_replica *r)
 {
     struct queue_leading *l = r->leading;
-    if (l->configure_index > r->applied || !r->wanted) {
-        return;
+    if (!can_configure(r)) {
+        return;  // If it waits for the cluster's level, queue_service_nodes_changed brings us back.
     }
     const bool is_new_kind = queue_settings_need_third_level(r->wanted);
-    if (is_new_kind && !queue_service_is_third_level(r->service)) {
-        return;  // queue_service_nodes_changed brings us back.
-    }
     struct buf body = {0};
     (is_new_kind ? queue_settings_write : queue_command_configure)(&body, r->wanted);
     if (queue_lead_propose(r, is_new_kind ? QUEUE_COMMAND_SETTINGS : QUEUE_COMMAND_CONFIGURE, buf_span(&body), &l->configure_index) != RC_OK) {
@@ -314,6 +337,11 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
 {
     assert(r->leading);
     list_remove(&r->leading->dirty);
+    if (!queue_barrier_allows(r, false)) {
+        queue_replica_flush(r);
+        queue_timer_set(r->leading, now + QUEUE_BARRIER_POLL_NS);
+        return;
+    }
     configure(r);
     look_at_nodes(r, now);
     propose_held(r);
@@ -359,12 +387,13 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     if (!l) {
         return;
     }
-    queue_forward_stop(r, is_deleted);
+    queue_forward_stop(r);
     queue_timer_set(l, UINT64_MAX);
     free(l->duties);
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.
     queue_doubts_lead_stop(r);
     queue_scans_lead_stop(r);
+    const bool has_answered_all = r->is_single && r->service->stop_step == QUEUE_STOP_CLOSE && !r->is_leader;
     struct queue_serving *serving = l->serving;
     while (serving && !list_is_empty(&serving->servers)) {
         struct list *item = serving->servers.next;
@@ -381,7 +410,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
         } else if (is_deleted) {
             queue_send_ended(lane, r->group, id, attach, true);
         } else {
-            queue_send_not_leader(lane, r->group, id, attach, hint, false);
+            queue_send_not_leader(lane, r->group, id, attach, hint, has_answered_all);
         }
     }
     if (serving) {

@@ -24,6 +24,9 @@ struct queue_duties {
     uint64_t poisoned_log_at;
 
     struct queue_forwarding *forwarding;
+    uint32_t transfer_to;   // The node that is to lead once no dead letter is under way; 0: none.
+    uint64_t transfer_by;   // The transfer starts at this time at the latest.
+    uint64_t paused_until;  // No dead letter is started before this time, because of a transfer.
 };
 struct queue_duties *queue_lead_duties(struct queue_replica *r);
 // Proposes a command that has no session. On failure the replica gets another turn.
@@ -61,11 +64,30 @@ bool queue_damaged_drop(struct queue_replica *r, uint64_t index);
 void queue_timeout_sent(struct queue_server_consumer *c);  // After deliveries were sent.
 uint64_t queue_timeout_turn(struct queue_replica *r, uint64_t now);
 
+// queue_barrier.c: knowing the current settings before anything is dropped.
+// Whether the leader may propose a command now. If not, it gets a turn when a barrier has passed.
+bool queue_barrier_allows(struct queue_replica *r, bool is_for_session);
+uint64_t
+queue_barrier_start(struct queue_replica *r);  // Returns the number of a barrier that starts after this call.
+bool queue_barrier_has_ended(struct queue_replica *r, uint64_t number);  // If not, likewise.
+enum { QUEUE_BARRIER_POLL_NS = 250 * QUEUE_NS_PER_MS };  // A barrier that fails gives nobody a turn.
+
 // queue_forward.c: dead-lettering.
 uint64_t queue_forward_turn(struct queue_replica *r, uint64_t now);
-void queue_forward_stop(struct queue_replica *r, bool is_deleted);  // Before the replica stops leading.
-// Sends what stopped leaders still owe, and closes their forwarders.
-void queue_forward_finish(struct queue_service *q);
+// Appends the dead letters that have no route to a QUEUE_COMMAND_PURGE, if there are any.
+void queue_forward_extend_purge(const struct queue_replica *r, struct buf *command);
+
+// queue_forward_end.c: dead letters when the lead, the queue or the node ends.
+bool queue_forward_defers_transfer(struct queue_replica *r, uint32_t node);  // As fsm_ops.defers_transfer.
+void queue_forward_stop(struct queue_replica *r);  // Before the replica stops leading.
+// For a replica that `has_retired`: it applies the entry. With NULL it will not apply the next one.
+void queue_forward_applied(struct queue_replica *r, const struct entry *e);
+// The queue is deleted. Returns true if dead letters wait; queue_replica_discard is then called later.
+bool queue_forward_adopt(struct queue_replica *r);
+void queue_forward_disown(
+    struct queue_replica *r);  // The state of a replica that `is_deleted` is about to go.
+void queue_forward_retired_turn(struct queue_service *q, uint64_t now);
+void queue_forward_close_retired(struct queue_service *q);  // At once, whatever they still owe.
 
 // queue_recovery.c
 void queue_recovery_end_sessions(struct queue_replica *r);

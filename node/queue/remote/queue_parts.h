@@ -127,6 +127,7 @@ struct queue_session {
     uint64_t sent[QUEUE_STREAMS];     // Last seq sent in this attach.
     uint64_t applied[QUEUE_STREAMS];
     uint64_t charged;             // To BUDGET_PUBLISHES, for the pending publishes.
+    uint64_t in_doubt;                // No publish above this seq can have arrived through an earlier attach.
     struct map consumers;         // id -> struct queue_client_consumer.
     struct queue_client_consumer *recent;
     struct list due_consumers;
@@ -172,6 +173,12 @@ struct queue_question {  // queue_info_get.
     uint64_t ask_at;
     uint32_t asked_node;
     bool is_renewal;  // queue_info_renew.
+    struct {          // queue_info_forwarded.
+        bool is_awaited;
+        int64_t goal, gone;  // How many dead letters are to have left the queue, and how many had at the last answer.
+        uint64_t until;      // 0 before the first answer.
+        uint64_t stalled_at;
+    } letters;
     queue_info_fn *done;
     void *ctx;
 };
@@ -180,7 +187,7 @@ struct queue_question {  // queue_info_get.
 // `ahead`: so many publishes behind seq[QUEUE_STREAM_PUBLISH] the leader has.
 void queue_client_attached(struct queue_session *s, uint32_t attach, const uint64_t seq[QUEUE_STREAMS], uint32_t ahead,
                            const struct queue_seq_range *rejected, uint32_t rejected_count);
-// `has_no_trace`: it never led since the attach came.
+// `has_no_trace`: it never led since the attach came. To a session that is attached: it has answered all that it took.
 void queue_client_not_leader(struct queue_session *s, uint32_t attach, uint32_t from_node, uint32_t hint, bool has_no_trace);
 void queue_client_refused(struct queue_session *s, uint32_t attach);
 void queue_client_ended(struct queue_session *s, bool is_deleted);
@@ -288,6 +295,7 @@ struct queue_leading {
     uint64_t synced_index;          // Of the last enqueue that was not proposed lazily.
     uint64_t down_index;            // A NODE_DOWN is.
     uint32_t timer_place;           // In service->timers, plus 1; 0: it has no timer.
+    bool awaits_barrier;            // It gets a turn when the next read barrier has passed (queue_barrier.c).
 };
 
 struct queue_replica {
@@ -313,6 +321,8 @@ struct queue_replica {
     bool is_plain_classic : 1;        // The plain state has the settings of a classic queue without arguments.
     bool is_plain_used : 1;           // The plain state is that of a queue that has had a session.
     bool must_end_sessions : 1;       // It takes over (queue_recovery.h), and has not ended the old sessions yet.
+    bool has_retired : 1;             // It has stopped leading, and does not know yet if some dead letters have left.
+    bool is_deleted : 1;              // The queue is gone. The replica stays until its dead letters are forwarded.
     bool is_restoring;                // A snapshot is being loaded: service->restores has its struct queue_restore.
 };
 static_assert(sizeof(struct queue_replica) <= 88, "an idle queue costs one small struct (engine-notes 7.9)");
@@ -339,6 +349,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now);  // Proposals.
 void queue_replica_mark(struct queue_replica *r);  // Wants a turn. While leading.
 void queue_replica_role(struct queue_replica *r, const struct consensus_status *status);
 void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_deleted);
+void queue_replica_discard(struct queue_replica *r);  // Frees one that `is_deleted`, with its log.
 void queue_replica_lane_reset(struct queue_replica *r, uint32_t node);  // While leading.
 
 // queue_doubt.c: a session that was open and is not in the state. True: proven, it has ended. False: not proven (yet), it is
@@ -387,6 +398,14 @@ struct queue_node {
     uint64_t since;
 };
 
+// The read barriers of the metadata store that a worker's leaders share (queue_barrier.c).
+struct queue_barriers {
+    uint64_t started, ended;  // How many. One runs at a time.
+    uint64_t passed_at;       // When the last one passed; valid if has_passed.
+    uint64_t wanted_since;    // Since when one has been wanted and none has passed; 0: none is.
+    bool has_passed, wants_another, has_waiters;
+};
+
 struct queue_service {
     struct queue_drivers drivers;  // First.
     struct queue_service_config config;  // Its budget is never NULL.
@@ -412,7 +431,11 @@ struct queue_service {
     uint64_t check_at;       // Waiting sessions and questions are looked at; UINT64_MAX: none wait.
     int64_t wall_base_ms;    // The wall clock minus the monotonic clock, when the service was made.
     struct buf timers;       // queue_timer.c
-    struct list stopped_forwardings;  // queue_forward.c
+    struct list retired_forwardings;  // queue_forward_end.c
+    uint64_t retired_at;              // When one of them wants a turn.
+    struct queue_barriers barriers;
+    enum queue_stop_step stop_step;
+    uint32_t nodes_changes;           // Counts the calls of queue_service_nodes_changed.
     uint64_t poisoned_log_at;  // No queue logs drops at its delivery limit before this.
     bool wants_turn;         // Something came up since the last turn.
     bool is_held_first;      // Fairness between local sessions and held publishes of others, turn about.

@@ -6,7 +6,7 @@
 
 struct queue_reading {
     struct glog_read read;
-    struct queue_replica *replica;  // NULL: nobody waits any more.
+    struct queue_reader *reader;  // NULL: nobody waits any more.
     uint64_t indexes[QUEUE_COLD_INDEXES];
     size_t at;  // The next record in read.bytes.
     bool is_done;
@@ -23,7 +23,7 @@ void queue_reader_clear(struct queue_reader *reader)
     if (reader->reading && reader->reading->is_done) {
         reading_free(reader->reading);
     } else if (reader->reading) {
-        reader->reading->replica = NULL;
+        reader->reading->reader = NULL;
     }
     reader->reading = NULL;
 }
@@ -32,8 +32,8 @@ static void on_read(struct glog_read *read)
 {
     struct queue_reading *reading = read->owner;
     reading->is_done = true;
-    if (reading->replica) {
-        queue_replica_mark(reading->replica);
+    if (reading->reader) {
+        reading->reader->wake(reading->reader);
     } else {
         reading_free(reading);
     }
@@ -50,7 +50,7 @@ static void start(struct queue_reader *reader, struct queue_replica *r,
             break;
         }
     }
-    reading->replica = r;
+    reading->reader = reader;
     reading->read = (struct glog_read){.group = r->group,
                                        .indexes = reading->indexes,
                                        .indexes_count = n,

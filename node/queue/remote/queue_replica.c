@@ -372,8 +372,17 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
     if (c.fixed.seq != v->accepted[stream] + 1) {
         return RC_GAP;
     }
+    struct buf purge = {0};
+    if (c.fixed.kind == QUEUE_COMMAND_PURGE && queue_service_is_fourth_level(r->service)) {
+        buf_bytes(&purge, &c.fixed, sizeof(c.fixed));
+        queue_forward_extend_purge(r, &purge);
+        payload = buf_span(&purge);
+    }
     uint64_t index = 0;
     enum rc rc = stream == QUEUE_STREAM_PUBLISH ? offer_publish(v, payload, &index) : queue_replica_propose(r, payload, true, &index);
+    if (purge.len > 0) {
+        buf_deinit(&purge);
+    }
     if (rc == RC_OK) {
         v->accepted[stream]++;
         v->proposed_index = index;

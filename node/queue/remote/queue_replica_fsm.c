@@ -161,11 +161,17 @@ static void count_since(struct queue_replica *r, const struct queue_counters *be
 static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
 {
     struct queue_replica *r = ctx;
+    if (r->is_deleted) {
+        return n;
+    }
     struct queue_effects *fx = &r->service->effects;
     struct queue_counters before = queue_fsm_extra(queue_replica_state(r))->counters;
     for (uint32_t i = 0; i < n; i++) {
         const struct entry *e = &entries[i];
         r->applied = e->index;
+        if (r->has_retired) {
+            queue_forward_applied(r, e);
+        }
         if (r->is_leader && !r->leading) {  // Earlier terms were counted by their own leaders.
             before = queue_fsm_extra(queue_replica_state(r))->counters;
         }
@@ -206,10 +212,18 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
 static void role(void *ctx, const struct consensus_status *status)
 {
     struct queue_replica *r = ctx;
+    if (r->is_deleted) {
+        return;
+    }
     queue_replica_role(r, status);
     if (status->is_amnesiac && r->service->config.lost) {
         r->service->config.lost(r->service->config.led_ctx, r->owner);
     }
+}
+
+static bool defers_transfer(void *ctx, uint32_t node_id)
+{
+    return queue_forward_defers_transfer(ctx, node_id);
 }
 
 static struct fsm_snapshot *snapshot_begin(void *ctx)
@@ -240,6 +254,8 @@ static void restore_begin(void *ctx)
 {
     struct queue_replica *r = ctx;
     queue_replica_lead_stop(r, 0, false);
+    queue_forward_applied(r, NULL);
+    queue_forward_disown(r);
     struct queue_restore *restore = map_get(&r->service->restores, r->group);
     if (!restore) {
         restore = mem_zalloc(sizeof(*restore));
@@ -288,6 +304,7 @@ const struct fsm_ops *queue_replica_fsm_ops(void)
         .version = QUEUE_FSM_VERSION,
         .apply = apply,
         .role = role,
+        .defers_transfer = defers_transfer,
         .snapshot_begin = snapshot_begin,
         .snapshot_chunk = snapshot_chunk,
         .snapshot_live = snapshot_live,
@@ -391,14 +408,33 @@ static void remember_deleted(struct queue_service *q, uint64_t group)
     map_put(&q->deleted, group, q);
 }
 
-static void end(struct queue_replica *r, bool is_queue_deleted, bool is_data_deleted)
+static void remove_group(struct queue_replica *r, bool is_data_deleted)
 {
-    queue_replica_lead_stop(r, 0, is_queue_deleted);
-    r->is_leader = false;
     struct group *handle = r->handle;
     r->handle = NULL;
     host_group_remove(handle, is_data_deleted);
     replica_free(r);
+}
+
+void queue_replica_discard(struct queue_replica *r)
+{
+    assert(r->is_deleted);
+    remove_group(r, true);
+}
+
+static void end(struct queue_replica *r, bool is_queue_deleted, bool is_data_deleted)
+{
+    const bool is_kept = is_queue_deleted && queue_forward_adopt(r);
+    queue_replica_lead_stop(r, 0, is_queue_deleted);
+    queue_forward_applied(r, NULL);
+    r->is_leader = false;
+    if (is_kept) {
+        r->is_deleted = true;
+        r->owner = NULL;
+        map_remove(&r->service->replicas, r->group);
+    } else {
+        remove_group(r, is_data_deleted);
+    }
 }
 
 void queue_replica_remove(struct queue_service *q, uint64_t group, bool is_deleted)

@@ -100,6 +100,7 @@ static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct 
 
 void queue_service_nodes_changed(struct queue_service *q)
 {
+    q->nodes_changes++;
     queue_drivers_nodes_changed(q);
     list_each (l, &q->leading) {
         struct queue_leading *leading = list_entry(l, struct queue_leading, in_service);
@@ -207,7 +208,8 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     list_init(&q->leading);
     list_init(&q->doubts);
     list_init(&q->scans);
-    list_init(&q->stopped_forwardings);
+    list_init(&q->retired_forwardings);
+    q->retired_at = UINT64_MAX;
     queue_effects_init(&q->effects);
     q->next_counter = q->next_token = 1;
     q->check_at = UINT64_MAX;
@@ -223,10 +225,10 @@ void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hook
 {
     list_each (l, &q->leading) {
         struct queue_replica *r = list_entry(l, struct queue_leading, in_service)->replica;
-        queue_forward_stop(r, false);
+        queue_forward_stop(r);
         queue_replica_mark(r);
     }
-    queue_forward_finish(q);
+    queue_forward_close_retired(q);
     q->hooks = hooks ? *hooks : (struct queue_hooks){0};
 }
 
@@ -360,7 +362,7 @@ uint64_t queue_service_turn(struct queue_service *q)
         turn_sessions(q);
         turn_replicas(q, now);
         queue_deliver_wake(q);
-        queue_forward_finish(q);
+        queue_forward_retired_turn(q, now);
         queue_questions_turn(q, now);
         if (!q->wants_turn) {
             break;
@@ -393,6 +395,7 @@ uint64_t queue_service_next(const struct queue_service *q)
         sooner(&at, retry_at > now ? retry_at : now + QUEUE_POLL_NS);
     }
     sooner(&at, q->check_at);
+    sooner(&at, q->retired_at);
     sooner(&at, queue_timers_next(q));
     sooner(&at, queue_questions_next(q));
     return at;

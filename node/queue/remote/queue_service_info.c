@@ -5,6 +5,9 @@
 #include <stdlib.h>
 
 enum { ASK_AGAIN_NS = 50000000 };
+// How queue_info_forwarded waits for dead letters.
+enum { LETTERS_ASK_AGAIN_NS = 5 * QUEUE_NS_PER_MS, LETTERS_STALL_NS = 1000 * QUEUE_NS_PER_MS };
+#define LETTERS_WAIT_NS 5000000000ull
 
 void queue_question_ask(void *service, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
 {
@@ -24,6 +27,16 @@ void queue_question_renew(void *service, const struct queue_target *t, uint32_t 
     struct queue_service *q = service;
     queue_question_ask(q, t, timeout_ms, done, ctx);
     list_entry(q->questions.prev, struct queue_question, link)->is_renewal = true;
+}
+
+void queue_info_forwarded(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms, queue_info_fn *done, void *ctx)
+{
+    if (queue_type_traits(t->type)->has_driver) {
+        queue_info_get(q, t, timeout_ms, done, ctx);
+        return;
+    }
+    queue_question_ask(q, t, timeout_ms, done, ctx);
+    list_entry(q->questions.prev, struct queue_question, link)->letters.is_awaited = true;
 }
 
 // RC_BUSY: the queue is about to be deleted. A declaration asks again until it is gone, and can then make a new one.
@@ -86,6 +99,35 @@ static void answer(struct queue_question *y, enum rc rc, const struct queue_info
     done(ctx, rc, info);
 }
 
+// Whether to ask again, because dead letters that waited at the first answer are still on their way.
+static bool awaits_letters(struct queue_question *y, const struct queue_info *info, uint64_t now)
+{
+    int64_t died = 0;
+    for (size_t i = 0; i < MESSAGE_DEATH_REASONS; i++) {
+        died += (int64_t)info->counters.dead_lettered[i];
+    }
+    const int64_t gone = died - (int64_t)info->dead_letters;
+    if (y->letters.until == 0 || gone > y->letters.gone) {
+        y->letters.gone = gone;
+        y->letters.stalled_at = now + LETTERS_STALL_NS;
+    }
+    if (y->letters.until == 0) {
+        y->letters.goal = died;
+        y->letters.until = now + LETTERS_WAIT_NS;
+        y->deadline += LETTERS_WAIT_NS;
+    }
+    return gone < y->letters.goal && now < y->letters.stalled_at && now < y->letters.until;
+}
+
+static void counted(struct queue_question *y, const struct queue_info *info, uint64_t now)
+{
+    if (y->letters.is_awaited && awaits_letters(y, info, now)) {
+        y->ask_at = now + LETTERS_ASK_AGAIN_NS;
+    } else {
+        answer(y, RC_OK, info);
+    }
+}
+
 static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
 {
     struct queue_info info = {0};
@@ -107,7 +149,7 @@ static void ask(struct queue_service *q, struct queue_question *y, uint64_t now)
             return;
         }
         info.leader_node = q->config.node_id;
-        answer(y, RC_OK, &info);
+        counted(y, &info, now);
     } else {
         struct queue_session_id id = {.incarnation = q->config.incarnation,
                                       .counter = y->token,
@@ -164,7 +206,7 @@ void queue_question_item(struct queue_service *q, const struct queue_item *item)
             q->metrics.bad_items++;
         } else if (rc == RC_OK) {
             info.leader_node = y->asked_node;  // Asked of one at a time; a late answer of another is as good.
-            answer(y, RC_OK, &info);
+            counted(y, &info, queue_service_now(q));
         } else {
             y->target->leader_node = hint;
             y->ask_at = queue_service_now(q) + QUEUE_RETRY_MIN_NS;

@@ -141,6 +141,10 @@ void group_status(const struct group *g, struct consensus_status *out)
         .is_ready = g->is_leader && g->term == g->w->term && g->applied >= g->w->noop,
     };
 }
+enum rc group_transfer(struct group *g, uint32_t node_id)
+{
+    return RC_UNSUPPORTED;
+}
 void group_wake(struct group *g)
 {
 }
