@@ -4,6 +4,9 @@ The clients pipeline, use nowait, hold many consumers, stop reading, and close o
 rule: a message that the broker has promised to keep is acknowledged, still queued, or dead-lettered for a
 reason that the model allows. A seed fixes what the clients choose; the timing is the machine's.
 WARREN_MODEL_SEED=N repeats one seed.
+
+The conservation tests use one well-behaved client and every feature that can drop a message. Their model
+(tests/lib/model_queues.py) predicts where each message is and what each counter shows.
 """
 import os
 import random
@@ -15,6 +18,7 @@ from collections import Counter
 import pytest
 
 from model_client import CLIENTS, Client, Model
+from model_steps import Conservation
 from raw_client import counts, login, properties_text, reset
 from warren import until
 
@@ -274,4 +278,23 @@ def test_every_promised_message_is_accounted_for_over_many_seeds(cluster):
     seed = 1000
     while time.monotonic() < end:
         run_seed(cluster, seed, steps=120)
+        seed += 1
+
+
+@pytest.mark.parametrize("seed", [int(CHOSEN_SEED or 1)])
+def test_messages_are_conserved_when_features_meet(cluster, seed):
+    run = Conservation(cluster, seed)
+    if not run.run(rounds=1):
+        pytest.skip("the machine was too slow to stop a node within a TTL")
+    assert any(step.startswith("outage") for step in run.log)
+    assert "acknowledged" in run.model.ends.values()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_messages_are_conserved_over_many_seeds(cluster):
+    end = time.monotonic() + 180
+    seed = 1000
+    while time.monotonic() < end:
+        Conservation(cluster, seed).run(rounds=2)
         seed += 1
