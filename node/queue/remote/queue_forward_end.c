@@ -303,7 +303,7 @@ static bool close_single(struct queue_replica *r)
 static bool is_leader_done(struct queue_replica *r, enum queue_stop_step step, bool is_new_step)
 {
     if (step == QUEUE_STOP_CLOSE) {
-        return !r->is_single || !r->leading->serving || close_single(r);
+        return group_can_replicate(r->handle) || !r->leading->serving || close_single(r);
     }
     const struct queue_forwarding *w = queue_forwarding_of(r);
     if (!w) {

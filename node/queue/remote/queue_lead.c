@@ -81,7 +81,7 @@ static bool can_configure(struct queue_replica *r)
 // Any command can expire or drop messages, so none may overtake settings that are known or may be on their way.
 static bool must_wait(struct queue_replica *r, uint8_t kind)
 {
-    if (r->is_single && r->service->stop_step == QUEUE_STOP_CLOSE) {
+    if (!group_can_replicate(r->handle) && r->service->stop_step == QUEUE_STOP_CLOSE) {
         return true;
     }
     if (!queue_barrier_allows(r, queue_command_has_session(kind))) {
@@ -393,7 +393,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.
     queue_doubts_lead_stop(r);
     queue_scans_lead_stop(r);
-    const bool has_answered_all = r->is_single && r->service->stop_step == QUEUE_STOP_CLOSE && !r->is_leader;
+    const bool has_answered_all = r->service->stop_step == QUEUE_STOP_CLOSE && !r->is_leader && r->handle && !group_can_replicate(r->handle);
     struct queue_serving *serving = l->serving;
     while (serving && !list_is_empty(&serving->servers)) {
         struct list *item = serving->servers.next;
