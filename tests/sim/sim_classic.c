@@ -18,6 +18,11 @@ struct queue_target classic_target(const struct classic_queue *q)
         .members = {{.replica_id = q->group + 1, .node_id = q->home->id, .is_voter = true}}};
 }
 
+uint64_t classic_life(const struct classic_queue *q)
+{
+    return q->changes ? classic_changes_solo_crashes(q) : q->home->incarnation;
+}
+
 static uint32_t worker_of(void *ctx, uint64_t group)
 {
     (void)ctx, (void)group;
@@ -40,6 +45,10 @@ static void init(struct sim *s)
                                               .is_durable = !sim_chance(s, 4),
                                               .group = GROUP_FIRST + i,
                                               .is_consumed = true};
+        w->queues[i].leader = w->queues[i].home;
+        if (w->queues[i].is_durable && s->seed / 7 % 2 == 1) {
+            classic_changes_init(s, &w->queues[i]);
+        }
     }
 }
 
@@ -105,6 +114,25 @@ static void replace_queue(struct sim *s, struct classic_queue *q)
     q->group += GROUPS_PER_START;
 }
 
+void classic_add_replica(struct classic_queue *q, struct sim_node *n, uint64_t replica_id,
+                         enum queue_engine engine)
+{
+    struct queue_replica_spec spec = {.target = classic_target(q),
+                                      .replica_id = replica_id,
+                                      .recovered = q->is_recovered ? &q->recovered : NULL,
+                                      .is_volatile = !q->is_durable,
+                                      .settings = {.max_length = -1,
+                                                   .max_length_bytes = -1,
+                                                   .delivery_limit = -1,
+                                                   .metadata_version = 1,
+                                                   .is_classic = true}};
+    spec.target.engine = engine;
+    const enum rc rc = queue_replica_add(n->app, &spec);
+    if (rc != RC_OK) {
+        sim_violation(n->sim, "classic queue %llu: not added: %s", (unsigned long long)q->group, rc_text(rc));
+    }
+}
+
 static void node_up(struct sim *s, struct sim_node *n)
 {
     struct classic_world *w = classic_world(s);
@@ -113,32 +141,29 @@ static void node_up(struct sim *s, struct sim_node *n)
     }
     w->leftovers_count = 0;
     for (struct classic_queue *q = w->queues; q < w->queues + w->queues_count; q++) {
-        if (q->home != n) {
+        if (q->changes) {
+            classic_changes_node_up(q, n);
+            forget_recovered(q);
+        }
+        if (q->changes || q->home != n) {
             continue;
         }
         if (!q->is_durable && n->incarnation > 1) {
             replace_queue(s, q);
         }
-        const struct queue_replica_spec spec = {.target = classic_target(q),
-                                                .replica_id = q->group + 1,
-                                                .recovered = q->is_recovered ? &q->recovered : NULL,
-                                                .is_volatile = !q->is_durable,
-                                                .settings = {.max_length = -1,
-                                                             .max_length_bytes = -1,
-                                                             .delivery_limit = -1,
-                                                             .metadata_version = 1,
-                                                             .is_classic = true}};
-        const enum rc rc = queue_replica_add(n->app, &spec);
-        if (rc != RC_OK) {
-            sim_violation(s, "classic queue %llu: not added: %s", (unsigned long long)q->group, rc_text(rc));
-        }
+        classic_add_replica(q, n, q->group + 1, QUEUE_ENGINE_SOLO);
         forget_recovered(q);
     }
 }
 
 static void node_down(struct sim *s, struct sim_node *n)
 {
-    (void)s;
+    struct classic_world *w = classic_world(s);
+    for (struct classic_queue *q = w->queues; q < w->queues + w->queues_count; q++) {
+        if (q->changes) {
+            classic_changes_node_down(q, n);
+        }
+    }
     classic_channels_node_down(n);
     queue_service_destroy(n->app);
     n->app = NULL;
@@ -168,6 +193,9 @@ static void start(struct sim *s)
     sim_list_app.start(s);
     for (uint32_t i = 0; i < w->queues_count; i++) {
         change_mood(s, &w->queues[i], 0);
+        if (w->queues[i].changes) {
+            classic_changes_start(s, &w->queues[i]);
+        }
     }
     classic_channels_start(s);
 }
@@ -175,8 +203,9 @@ static void start(struct sim *s)
 static bool is_empty(const struct classic_queue *q)
 {
     struct queue_info info;
-    return q->home->is_up && queue_replica_leads(q->home->app, q->group) &&
-           queue_replica_info(q->home->app, q->group, &info, NULL) && info.ready + info.unacked == 0;
+    return (!q->changes || classic_changes_are_done(q)) && q->leader->is_up &&
+           queue_replica_leads(q->leader->app, q->group) &&
+           queue_replica_info(q->leader->app, q->group, &info, NULL) && info.ready + info.unacked == 0;
 }
 
 static bool is_settled(struct sim *s)
@@ -196,7 +225,7 @@ static void finish(struct sim *s)
     for (const struct classic_queue *q = w->queues; q < w->queues + w->queues_count; q++) {
         for (uint32_t id = 0; id < q->count; id++) {
             const struct classic_message *m = &q->messages[id];
-            const bool must_arrive = m->is_persistent || m->published_in == q->home->incarnation;
+            const bool must_arrive = m->is_persistent || m->published_in == classic_life(q);
             if (m->confirmed_in != 0 && must_arrive && !m->is_acked) {
                 sim_violation(s, "classic queue %llu: %s message %u was confirmed and is lost",
                               (unsigned long long)q->group, m->is_persistent ? "persistent" : "transient",
@@ -213,6 +242,7 @@ static void deinit(struct sim *s)
     for (uint32_t i = 0; i < w->queues_count; i++) {
         forget_recovered(&w->queues[i]);
         free(w->queues[i].messages);
+        free(w->queues[i].changes);
     }
     free(w);
 }

@@ -14,7 +14,7 @@ extern const struct sim_app sim_classic_app;
 
 struct classic_message {
     uint32_t size;
-    uint64_t published_in;  // The incarnation of the queue's node at the publish, or the last one before it.
+    uint64_t published_in;  // The queue's classic_life at the publish.
     uint64_t confirmed_in;  // Likewise at the confirm; 0 if it was not confirmed.
     bool is_persistent;     // And its queue is durable.
     bool was_delivered;
@@ -23,7 +23,9 @@ struct classic_message {
 };
 
 struct classic_queue {
-    struct sim_node *home;
+    struct sim_node *home;            // Where it was declared.
+    struct sim_node *leader;          // The same, unless it changes its engine.
+    struct classic_changes *changes;  // NULL unless it changes its engine (sim_classic_engine.c).
     bool is_durable;
     uint64_t group;  // A queue that is not durable gets a new one at every start of its node.
     struct classic_message *messages;  // By id, from 0.
@@ -39,7 +41,7 @@ struct classic_channel {
     struct sim_node *node;
     struct classic_queue *queue;
     struct queue_session *session;  // NULL while the channel is closed.
-    uint64_t opened_in;             // The incarnation of the queue's node when the session was opened.
+    uint64_t opened_in;             // The queue's classic_life when the session was opened.
     struct buf published;           // uint32_t message ids, in the order of the session's publishes.
     uint64_t settled;
     struct buf held;   // struct classic_held: delivered and not acknowledged.
@@ -62,7 +64,20 @@ static inline struct classic_world *classic_world(const struct sim *s)
     return s->classic_state;
 }
 
-struct queue_target classic_target(const struct classic_queue *q);
+struct queue_target classic_target(const struct classic_queue *q);  // As it was declared.
+// Rises whenever the queue may have lost its transient messages. Never 0.
+uint64_t classic_life(const struct classic_queue *q);
+void classic_add_replica(struct classic_queue *q, struct sim_node *n, uint64_t replica_id,
+                         enum queue_engine engine);
+
+// sim_classic_engine.c
+void classic_changes_init(struct sim *s, struct classic_queue *q);
+void classic_changes_start(struct sim *s, struct classic_queue *q);
+void classic_changes_node_up(struct classic_queue *q, struct sim_node *n);
+void classic_changes_node_down(struct classic_queue *q, struct sim_node *n);
+bool classic_changes_are_done(const struct classic_queue *q);
+const struct queue_target *classic_changes_target(const struct classic_queue *q, const struct sim_node *n);
+uint64_t classic_changes_solo_crashes(const struct classic_queue *q);  // Counted from 1.
 
 void classic_channels_start(struct sim *s);
 void classic_channels_node_down(struct sim_node *n);

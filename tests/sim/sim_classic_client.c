@@ -51,7 +51,7 @@ static void settled(void *ctx, struct queue_session *session, uint64_t through, 
         if (next < rejected_count && rejected[next] == c->settled + 1) {
             next++;
         } else {
-            c->queue->messages[id].confirmed_in = c->queue->home->incarnation;
+            c->queue->messages[id].confirmed_in = classic_life(c->queue);
         }
     }
 }
@@ -74,7 +74,8 @@ static const char *fault_of(const struct classic_channel *c, uint32_t id,
     if (m->was_delivered && delivery->acquired_count == 0) {
         return "came twice without the redelivered flag";
     }
-    if (!m->is_persistent && m->confirmed_in != 0 && m->confirmed_in < c->opened_in) {
+    // In the middle of a change of engine, a queue on solo may keep them already, or still.
+    if (!c->queue->changes && !m->is_persistent && m->confirmed_in != 0 && m->confirmed_in < c->opened_in) {
         return "is transient and has survived a restart";
     }
     return NULL;
@@ -121,9 +122,10 @@ static void acks_applied(struct queue_wait *wait)
 static void channel_open(struct sim *s, struct classic_channel *c)
 {
     static const struct queue_callbacks callbacks = {.settled = settled, .deliver = deliver, .ended = ended};
-    const struct queue_target target = classic_target(c->queue);
+    const struct queue_target target =
+        c->queue->changes ? *classic_changes_target(c->queue, c->node) : classic_target(c->queue);
     c->session = queue_session_open(c->node->app, &target, &callbacks, c);
-    c->opened_in = c->queue->home->incarnation;
+    c->opened_in = classic_life(c->queue);
     const struct queue_consume consume = {.consumer = CONSUMER, .prefetch = (uint32_t)sim_range(s, 4, 40)};
     queue_session_consume(c->session, &consume);
 }
@@ -143,7 +145,7 @@ static void publish(struct sim *s, struct classic_channel *c)
     const bool is_persistent = rng_below(&s->rng, 100) < q->persistent_percent;
     const uint32_t size = (uint32_t)sim_range(s, sizeof(id), sim_chance(s, 200) ? BODY_MAX / 2 + 4000 : 1500);
     q->messages[id] = (struct classic_message){
-        .size = size, .published_in = q->home->incarnation, .is_persistent = is_persistent && q->is_durable};
+        .size = size, .published_in = classic_life(q), .is_persistent = is_persistent && q->is_durable};
     fill_body(body, id, size);
     const struct span key = span_str("k");
     const struct queue_publish p = {.routing_keys = &key,
