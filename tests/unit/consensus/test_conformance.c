@@ -1,282 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: consensus consensus/raft consensus/solo node/base
-// One script of proposals, crashes and restarts for every engine (decision 13). It branches on traits only: who elects
-// the leader, and whether commit means synced. Beside raft and follow (one and three replicas) and solo it runs an
-// engine of this file whose epochs are granted from outside.
-#include "tests/unit/consensus/raft_cluster.h"
-
-// ---- an engine whose leader is chosen outside --------------------------------------------------------------------
-//
-// The one granted an epoch appends a no-op and sends its log; the others take what fits and cut what conflicts.
-// Commit is a majority that has the entry, synced or not: the weaker contract (streams).
-
-struct replica {
-    uint64_t id, epoch, leader, last, durable, commit, applied, snapshot, snapshot_term, log_epoch, term_first;
-    uint64_t terms[4096];  // By index; the script is short.
-    uint64_t match[LIMIT_MEMBERS], next[LIMIT_MEMBERS];
-    struct config config;
-};
-
-static struct replica *granted_create(const struct replica_start *start)
-{
-    struct replica *r = mem_zalloc(sizeof(*r));
-    r->id = start->replica_id;
-    r->epoch = start->hard_state.term;
-    r->last = r->durable = start->last;
-    r->commit = r->applied = r->snapshot = start->snapshot_index;
-    r->snapshot_term = start->snapshot_term;
-    r->log_epoch = 1;
-    config_copy(&r->config, &start->config);
-    for (uint32_t i = 0; i < start->runs_count; i++) {
-        for (uint64_t at = start->runs[i].first; at <= start->last; at++) {
-            r->terms[at] = start->runs[i].term;
-        }
-    }
-    r->terms[r->snapshot] = r->snapshot_term;
-    return r;
-}
-static void granted_destroy(struct replica *r)
-{
-    free(r);
-}
-static bool granted_leads(const struct replica *r)
-{
-    return r->leader == r->id;
-}
-static void granted_commit(struct replica *r, struct consensus_out *out)
-{
-    uint32_t have[4096] = {0};
-    for (uint64_t at = r->commit + 1; at <= r->last; at++) {
-        for (uint32_t i = 0; i < r->config.count; i++) {
-            have[at] += r->config.members[i].replica_id == r->id || r->match[i] >= at;
-        }
-        if (have[at] > r->config.count / 2 && at >= r->term_first) {
-            r->commit = at;
-            out->commit_changed = true;
-        }
-    }
-}
-static enum rc granted_propose(struct replica *r, uint32_t count, uint64_t *first, uint64_t *term,
-                               struct consensus_out *out)
-{
-    consensus_out_reset(out);
-    if (!granted_leads(r)) {
-        return RC_NOT_LEADER;
-    }
-    *first = r->last + 1;
-    *term = r->epoch;
-    for (uint32_t k = 0; k < count; k++) {
-        r->terms[++r->last] = r->epoch;
-    }
-    granted_commit(r, out);
-    out->wants_send = true;
-    return RC_OK;
-}
-static void granted_epoch(struct replica *r, uint64_t epoch, uint64_t leader, const struct config *c, uint64_t now_ns,
-                          struct consensus_out *out)
-{
-    consensus_out_reset(out);
-    if (epoch <= r->epoch) {
-        return;
-    }
-    r->epoch = epoch;
-    r->leader = leader;
-    config_copy(&r->config, c);
-    out->has_hard_state = out->role_changed = true;
-    out->hard_state = (struct hard_state){.term = epoch, .vote = leader};
-    if (granted_leads(r)) {
-        for (uint32_t i = 0; i < LIMIT_MEMBERS; i++) {
-            r->match[i] = 0;
-            r->next[i] = r->last + 1;
-        }
-        out->has_noop = out->wants_send = true;
-        out->append_index = r->term_first = ++r->last;
-        out->append_term = r->terms[r->last] = epoch;
-        granted_commit(r, out);
-    }
-}
-static void granted_append(struct replica *r, const struct consensus_msg *m, struct consensus_out *out)
-{
-    bool fits = m->index <= r->last && (m->index <= r->commit || r->terms[m->index] == m->index_term);
-    struct consensus_msg *reply = &out->msgs[out->msgs_count].msg;
-    out->msgs[out->msgs_count++].gate = GATE_AFTER_WAL;
-    *reply = (struct consensus_msg){.type = MSG_APPEND_REPLY,
-                                    .group = 1,
-                                    .from = r->id,
-                                    .to = m->from,
-                                    .term = r->epoch};
-    reply->is_rejected = !fits;
-    reply->hint_index = m->index == 0 ? 0 : m->index - 1 < r->last ? m->index - 1 : r->last;
-    if (!fits) {
-        return;
-    }
-    uint64_t end = m->index + m->count;
-    for (uint64_t at = m->index + 1; at <= end; at++) {
-        uint64_t term = 0;
-        for (uint32_t k = 0; k < m->runs_count && m->runs[k].first <= at; k++) {
-            term = m->runs[k].term;
-        }
-        if (at <= r->last && r->terms[at] == term) {
-            continue;
-        }
-        if (at <= r->last) {
-            out->truncate_from = at;
-            r->durable = r->durable < at ? r->durable : at - 1;
-            r->log_epoch++;
-        }
-        out->accept_from = at;
-        out->accept_to = r->last = end;
-        for (uint64_t i = at, run = 0; i <= end; i++) {
-            run += run + 1 < m->runs_count && m->runs[run + 1].first <= i;
-            r->terms[i] = m->runs[run].term;
-        }
-        break;
-    }
-    reply->index = reply->acked = end;
-    uint64_t commit = m->commit < end ? m->commit : end;
-    out->commit_changed = commit > r->commit;
-    r->commit = commit > r->commit ? commit : r->commit;
-}
-static void granted_step(struct replica *r, const struct consensus_msg *m, uint64_t now_ns, struct consensus_out *out)
-{
-    consensus_out_reset(out);
-    if (m->term != r->epoch) {
-        return;
-    }
-    if (m->type == MSG_APPEND) {
-        granted_append(r, m, out);
-    }
-    for (uint32_t i = 0; m->type == MSG_APPEND_REPLY && i < r->config.count; i++) {
-        if (r->config.members[i].replica_id == m->from) {
-            r->match[i] = m->is_rejected || m->acked < r->match[i] ? r->match[i] : m->acked;
-            r->next[i] = m->is_rejected ? m->hint_index + 1 : r->next[i] > m->acked ? r->next[i] : m->acked + 1;
-        }
-    }
-    if (granted_leads(r)) {
-        granted_commit(r, out);
-        out->wants_send = true;
-    }
-}
-static void granted_config_appended(struct replica *r, const struct config *c)
-{
-}
-static void granted_durable(struct replica *r, uint64_t epoch, uint64_t index, uint64_t now_ns,
-                            struct consensus_out *out)
-{
-    consensus_out_reset(out);
-    if (epoch == r->log_epoch && index > r->durable) {
-        r->durable = index < r->last ? index : r->last;
-    }
-}
-static void granted_hard_state_durable(struct replica *r, struct hard_state hs, uint64_t now_ns,
-                                       struct consensus_out *out)
-{
-    consensus_out_reset(out);
-}
-static void granted_applied(struct replica *r, uint64_t index, uint64_t now_ns, struct consensus_out *out)
-{
-    consensus_out_reset(out);
-    r->applied = index;
-}
-static uint64_t granted_deadline(const struct replica *r)
-{
-    return UINT64_MAX;
-}
-static void granted_next_send(struct replica *r, uint32_t i, struct consensus_send *out)
-{
-    out->kind = SEND_NOTHING;
-    if (!granted_leads(r) || r->config.members[i].replica_id == r->id ||
-        (r->next[i] > r->last && r->match[i] == UINT64_MAX)) {
-        return;
-    }
-    static uint64_t told[LIMIT_MEMBERS][2];  // Commit and next last announced, so that an idle group is silent.
-    if (r->next[i] > r->last && told[i][0] == r->commit && told[i][1] == r->next[i]) {
-        return;
-    }
-    told[i][0] = r->commit;
-    told[i][1] = r->last + 1;
-    out->kind = SEND_APPEND;
-    out->to = &r->config.members[i];
-    out->last = r->last;
-    uint64_t prev = r->next[i] - 1;
-    out->msg = (struct consensus_msg){.type = MSG_APPEND,
-                                      .group = 1,
-                                      .from = r->id,
-                                      .to = out->to->replica_id,
-                                      .term = r->epoch,
-                                      .index = prev,
-                                      .index_term = r->terms[prev],
-                                      .commit = r->commit};
-}
-static void granted_sent(struct replica *r, uint32_t i, uint64_t last_index_sent, uint64_t now_ns)
-{
-    r->next[i] = last_index_sent + 1;
-}
-static enum rc granted_read_barrier(struct replica *r, uint64_t id, uint64_t now_ns, struct consensus_out *out)
-{
-    consensus_out_reset(out);
-    if (!granted_leads(r)) {
-        return RC_NOT_LEADER;
-    }
-    out->reads[out->reads_count].id = id;
-    out->reads[out->reads_count++].index = r->commit;
-    return RC_OK;
-}
-static enum rc granted_transfer(struct replica *r, uint64_t replica_id, uint64_t now_ns, struct consensus_out *out)
-{
-    consensus_out_reset(out);
-    return granted_leads(r) ? RC_UNSUPPORTED : RC_NOT_LEADER;
-}
-static enum rc granted_change(struct replica *r, const struct member_change *c, uint64_t now_ns,
-                              struct consensus_out *out)
-{
-    consensus_out_reset(out);
-    return granted_leads(r) ? RC_UNSUPPORTED : RC_NOT_LEADER;
-}
-static void granted_snapshot_taken(struct replica *r, uint64_t index, uint64_t term)
-{
-    r->snapshot = index;
-    r->snapshot_term = term;
-}
-static void granted_step_down(struct replica *r, uint64_t now_ns, struct consensus_out *out)
-{
-    consensus_out_reset(out);
-}
-static void granted_status(const struct replica *r, struct consensus_status *out)
-{
-    *out = (struct consensus_status){.role = granted_leads(r) ? ROLE_LEADER : ROLE_FOLLOWER,
-                                     .term = r->epoch,
-                                     .leader = r->leader,
-                                     .first = r->snapshot + 1,
-                                     .last = r->last,
-                                     .durable = r->durable,
-                                     .commit = r->commit,
-                                     .applied = r->applied,
-                                     .snapshot = r->snapshot,
-                                     .log_epoch = r->log_epoch,
-                                     .config = &r->config,
-                                     .is_ready = granted_leads(r) && r->applied >= r->term_first};
-}
-static uint64_t granted_term_at(const struct replica *r, uint64_t index)
-{
-    return index < r->snapshot || index > r->last ? 0 : r->terms[index];
-}
-static void granted_check(const struct replica *r)
-{
-    ck_assert_uint_le(r->commit, r->last);
-    ck_assert_uint_le(r->durable, r->last);
-}
-static const struct consensus_ops granted_ops = {
-    .name = "granted",
-    .traits = {.elects_itself = false, .commit_is_synced = false, .unit_is_chunk = false},
-    .create = granted_create, .destroy = granted_destroy, .propose = granted_propose, .step = granted_step,
-    .config_appended = granted_config_appended, .durable = granted_durable,
-    .hard_state_durable = granted_hard_state_durable, .applied = granted_applied, .deadline = granted_deadline,
-    .next_send = granted_next_send, .sent = granted_sent, .read_barrier = granted_read_barrier,
-    .transfer = granted_transfer, .change_members = granted_change, .snapshot_taken = granted_snapshot_taken,
-    .epoch_granted = granted_epoch, .step_down = granted_step_down, .status = granted_status,
-    .term_at = granted_term_at, .check = granted_check,
-};
+// One script for every engine (decision 13): proposals, crashes, partitions, lost messages, read barriers, transfers and
+// changes of members. It branches on traits only. It runs raft, follow, solo and the small engine of granted_engine.h.
+#include "tests/unit/consensus/granted_engine.h"
 
 // ---- fixture -----------------------------------------------------------------------------------------------------
 
@@ -284,16 +10,33 @@ static const struct run {
     const char *engine;
     const struct consensus_ops *ops;  // NULL: from the registry.
     uint32_t replicas;
-} runs[] = {{"raft", NULL, 1},
-            {"raft", NULL, 3},
-            {"solo", NULL, 1},
-            {"follow", NULL, 1},
-            {"follow", NULL, 3},
-            {"granted", &granted_ops, 3},
-            {"granted", &granted_ops, 1}};
-enum { RUNS = sizeof(runs) / sizeof(runs[0]) };
+} runs[] = {{"raft", NULL, 3}, {"follow", NULL, 3}, {"granted", &granted_ops, 3},
+            {"raft", NULL, 1}, {"follow", NULL, 1}, {"granted", &granted_ops, 1}, {"solo", NULL, 1}};
+enum { REPLICATED_RUNS = 3, RUNS = sizeof(runs) / sizeof(runs[0]) };  // Those with three replicas come first.
 
 static struct cluster c;
+static struct config members;  // What is granted to an engine that does not elect itself.
+static uint32_t cut_off;       // Bit i: nothing reaches or leaves node i.
+static uint32_t loss_percent;
+static uint64_t dice;
+
+static bool is_cut_off(uint32_t node)
+{
+    return cut_off >> node & 1;
+}
+
+static uint32_t roll(uint32_t below)
+{
+    dice = dice * 6364136223846793005u + 1442695040888963407u;
+    return (uint32_t)(dice >> 33) % below;
+}
+
+static void lose_packets(struct cluster *cluster, struct cl_packet *p)
+{
+    if (is_cut_off(p->from_node) || is_cut_off(p->to_node) || roll(100) < loss_percent) {
+        p->due = UINT64_MAX;
+    }
+}
 
 static void open_cluster(int number)
 {
@@ -301,6 +44,9 @@ static void open_cluster(int number)
     cl_init(&c, run->replicas, run->replicas, 7);
     c.ops = run->ops != NULL ? run->ops : consensus_engine(run->engine);
     ck_assert_ptr_nonnull(c.ops);
+    c.on_packet = lose_packets;
+    members = c.initial;
+    cut_off = loss_percent = 0;
     for (uint32_t i = 1; i <= c.count; i++) {
         c.nodes[i].is_sync = true;
         cl_start(&c, i, false);
@@ -325,6 +71,18 @@ static uint32_t leader_of(uint64_t *term)
     return leader;
 }
 
+static void grant_to(uint32_t node, uint64_t epoch, uint32_t leader)
+{
+    struct consensus_out out;
+    c.ops->epoch_granted(c.nodes[node].r, epoch, c.nodes[leader].replica_id, &members, c.now, &out);
+    cl_out(&c, node, &out, NULL);
+}
+
+static bool can_be_granted(uint32_t node)
+{
+    return c.nodes[node].r != NULL && !is_cut_off(node) && config_find_node(&members, node) != NULL;
+}
+
 // What stands outside such an engine: the longest log of the newest epoch leads next.
 static void grant(void)
 {
@@ -333,7 +91,7 @@ static void grant(void)
     uint64_t top_term = 0;
     uint64_t epoch = 0;
     for (uint32_t i = 1; i <= c.count; i++) {
-        if (c.nodes[i].r == NULL) {
+        if (!can_be_granted(i)) {
             continue;
         }
         struct consensus_status st;
@@ -347,10 +105,8 @@ static void grant(void)
         epoch = st.term > epoch ? st.term : epoch;
     }
     for (uint32_t i = 1; i <= c.count; i++) {
-        struct consensus_out out;
-        if (c.nodes[i].r != NULL) {
-            c.ops->epoch_granted(c.nodes[i].r, epoch + 1, c.nodes[best].replica_id, &c.initial, c.now, &out);
-            cl_out(&c, i, &out, NULL);
+        if (can_be_granted(i)) {
+            grant_to(i, epoch + 1, best);
         }
     }
 }
@@ -404,6 +160,92 @@ static void everybody_has(uint64_t index)
         ck_assert_uint_eq(c.ops->term_at(c.nodes[i].r, index + 1), 0);
     }
     cl_check_matching(&c);
+}
+
+// The others take the node for dead. The node itself is not told, so it goes on as if it led.
+static uint32_t depose(uint32_t leader)
+{
+    cut_off = 1u << leader;
+    for (uint32_t i = 1; i <= c.count; i++) {
+        cl_alive(&c, i, leader, false);
+    }
+    return lead(status_of(leader).term);
+}
+
+// All links come back, and time passes until nobody waits for anything.
+static void heal(uint32_t leader)
+{
+    const uint32_t was_cut_off = cut_off;
+    cut_off = loss_percent = 0;
+    for (uint32_t i = 1; i <= c.count; i++) {
+        if (!c.ops->traits.elects_itself && (was_cut_off >> i & 1) && can_be_granted(i)) {
+            grant_to(i, status_of(leader).term, leader);
+        }
+    }
+    for (uint32_t i = 1; i <= c.count; i++) {
+        for (uint32_t other = 1; other <= c.count; other++) {
+            if (was_cut_off >> other & 1) {
+                cl_alive(&c, i, other, true);
+            }
+            cl_link_reset(&c, i, other);
+        }
+    }
+    ck_assert(cl_settle(&c));
+    for (int guard = 0; cl_tick(&c); guard++) {
+        ck_assert_int_lt(guard, 100);
+        ck_assert(cl_settle(&c));
+    }
+}
+
+// Returns whether the entries were committed.
+static bool commits(uint32_t leader, uint32_t count)
+{
+    ck_assert_int_eq(cl_propose(&c, leader, count), RC_OK);
+    ck_assert(cl_settle(&c));
+    return status_of(leader).commit == status_of(leader).last;
+}
+
+static enum rc ask_barrier(uint32_t node, uint64_t id)
+{
+    struct consensus_out out;
+    const enum rc rc = c.ops->read_barrier(c.nodes[node].r, id, c.now, &out);
+    cl_out(&c, node, &out, NULL);
+    return rc;
+}
+
+static enum rc change_member(uint32_t leader, enum member_change_kind kind, uint32_t node)
+{
+    struct consensus_out out;
+    const struct member_change change = {.kind = kind, .member = {.replica_id = node, .node_id = node}};
+    const enum rc rc = c.ops->change_members(c.nodes[leader].r, &change, c.now, &out);
+    cl_out(&c, leader, &out, NULL);
+    ck_assert(cl_settle(&c));
+    return rc;
+}
+
+// A leader has been replaced without knowing it. Then it is asked for a barrier, and gets answers from before that.
+static bool deposed_leader_answers_a_barrier(void)
+{
+    const uint32_t old = lead(0);
+    struct cl_packet *late[64];
+    uint32_t late_count = 0;
+    ck_assert_int_eq(ask_barrier(old, 1), RC_OK);
+    for (cl_send(&c, old, 64); c.packets_count > 0;) {
+        struct cl_packet *p = cl_packet_take(&c, 0);
+        if (p->to_node == old && late_count < 64) {
+            late[late_count++] = cl_packet_dup(p);
+        }
+        cl_deliver(&c, p);
+    }
+    ck_assert_uint_gt(c.nodes[old].reads_done, 0);
+    c.nodes[old].reads_done = 0;
+    ck_assert(commits(depose(old), 3));
+    (void)ask_barrier(old, 2);
+    ck_assert(cl_settle(&c));
+    for (uint32_t i = 0; i < late_count; i++) {
+        cl_deliver(&c, late[i]);
+    }
+    return c.nodes[old].reads_done > 0;
 }
 
 // ---- tests -------------------------------------------------------------------------------------------------------
@@ -575,6 +417,192 @@ START_TEST(who_grants_epochs_is_as_the_traits_say)
 }
 END_TEST
 
+START_TEST(a_leader_in_a_minority_commits_nothing_and_gives_up_its_entries)
+{
+    open_cluster(_i);
+    const uint32_t old = lead(0);
+    ck_assert(commits(old, 4));
+    const uint32_t leader = depose(old);
+    ck_assert(!commits(old, 7));
+    ck_assert(commits(leader, 2));
+    const uint64_t last = status_of(leader).last;
+    heal(leader);
+    ck_assert_int_eq(status_of(old).role, ROLE_FOLLOWER);
+    ck_assert_uint_gt(c.truncations, 0);
+    everybody_has(last);
+    cl_deinit(&c);
+}
+END_TEST
+
+START_TEST(a_follower_that_was_cut_off_catches_up)
+{
+    open_cluster(_i);
+    const uint32_t leader = lead(0), follower = leader % c.count + 1;
+    cut_off = 1u << follower;
+    ck_assert(commits(leader, 200));
+    ck_assert_uint_lt(status_of(follower).last, status_of(leader).last);
+    heal(leader);
+    everybody_has(status_of(leader).last);
+    cl_deinit(&c);
+}
+END_TEST
+
+START_TEST(messages_may_be_lost_repeated_and_overtaken)
+{
+    for (uint64_t seed = 1; seed <= 20; seed++) {
+        open_cluster(_i);
+        const uint32_t leader = lead(0);
+        dice = seed;
+        loss_percent = 25;
+        for (int step = 0; step < 300; step++) {
+            if (roll(4) == 0) {
+                ck_assert_int_eq(cl_propose(&c, leader, 1 + roll(3)), RC_OK);
+            } else if (roll(10) == 0) {
+                cl_link_reset(&c, leader, 1 + roll(c.count));
+            }
+            cl_send(&c, leader, 1 + roll(4));
+            if (c.packets_count > 0) {
+                const uint32_t at = roll(c.packets_count);
+                cl_deliver(&c, roll(5) == 0 ? cl_packet_dup(c.packets[at]) : cl_packet_take(&c, at));
+            }
+        }
+        const uint64_t last = status_of(leader).last;
+        heal(leader);
+        everybody_has(last);
+        cl_deinit(&c);
+    }
+}
+END_TEST
+
+START_TEST(a_deposed_leader_answers_no_read_barrier)
+{
+    open_cluster(_i);
+    ck_assert(!deposed_leader_answers_a_barrier());
+    cl_deinit(&c);
+}
+END_TEST
+
+static enum rc read_barrier_alone(struct replica *r, uint64_t id, uint64_t now_ns, struct consensus_out *out)
+{
+    consensus_out_reset(out);
+    out->reads[0].id = id;
+    out->reads[0].index = r->commit;
+    out->reads_count = 1;
+    return RC_OK;
+}
+
+START_TEST(an_engine_that_answers_read_barriers_alone_is_found_out)
+{
+    struct consensus_ops faulty = granted_ops;
+    faulty.read_barrier = read_barrier_alone;
+    open_cluster(REPLICATED_RUNS - 1);
+    ck_assert_ptr_eq(c.ops, &granted_ops);
+    c.ops = &faulty;
+    ck_assert(deposed_leader_answers_a_barrier());
+    cl_deinit(&c);
+}
+END_TEST
+
+START_TEST(leadership_is_handed_over_with_all_entries)
+{
+    open_cluster(_i);
+    const uint32_t old = lead(0), heir = old % c.count + 1;
+    const uint64_t term = status_of(old).term;
+    ck_assert_int_eq(cl_propose(&c, old, 5), RC_OK);
+    const uint64_t last = status_of(old).last;
+    struct consensus_out out;
+    const enum rc rc = c.ops->transfer(c.nodes[old].r, c.nodes[heir].replica_id, c.now, &out);
+    cl_out(&c, old, &out, NULL);
+    ck_assert(cl_settle(&c));
+    ck_assert_int_eq(rc == RC_OK, c.ops->traits.elects_itself && heir != old);
+    for (uint32_t i = 1; !c.ops->traits.elects_itself && i <= c.count; i++) {
+        grant_to(i, term + 1, heir);
+    }
+    ck_assert(cl_settle(&c));
+    ck_assert_int_eq(cl_propose(&c, old, 1), heir == old ? RC_OK : RC_NOT_LEADER);
+    ck_assert(commits(heir, 1));
+    ck_assert_uint_eq(c.committed.at[last].term, term);
+    everybody_has(status_of(heir).last);
+    cl_deinit(&c);
+}
+END_TEST
+
+START_TEST(a_new_member_counts_and_a_removed_one_does_not)
+{
+    open_cluster(_i);
+    uint32_t leader = lead(0);
+    ck_assert(commits(leader, 10));
+    const uint32_t removed = leader % c.count + 1, kept = removed % c.count + 1, added = ++c.count;
+    c.nodes[added] = (struct cl_node){.replica_id = added, .is_member = true, .is_sync = true};
+    cl_start(&c, added, false);
+    if (c.ops->traits.elects_itself) {
+        ck_assert_int_eq(change_member(leader, MEMBER_ADD_LEARNER, added), RC_OK);
+        ck_assert_int_eq(change_member(leader, MEMBER_PROMOTE, added), RC_OK);
+        ck_assert_int_eq(change_member(leader, MEMBER_REMOVE, removed), RC_OK);
+    } else {
+        members.members[removed - 1] = (struct member){.replica_id = added, .node_id = added, .is_voter = true};
+        ck_assert_uint_eq(lead(status_of(leader).term), leader);
+    }
+    cut_off = 1u << kept | 1u << removed;
+    ck_assert(commits(leader, 2));
+    ck_assert_uint_eq(status_of(added).last, status_of(leader).last);
+    cut_off = 1u << kept | 1u << added;
+    cl_link_reset(&c, leader, removed);
+    ck_assert(!commits(leader, 2));
+    cl_deinit(&c);
+}
+END_TEST
+
+START_TEST(a_single_engine_admits_no_member_and_no_engine_removes_the_last)
+{
+    open_cluster(_i);
+    const uint32_t leader = lead(0);
+    ck_assert_int_ne(change_member(leader, MEMBER_REMOVE, leader), RC_OK);
+    if (c.ops->traits.is_single) {
+        ck_assert_int_eq(change_member(leader, MEMBER_ADD_LEARNER, 2), RC_UNSUPPORTED);
+    }
+    ck_assert_uint_eq(status_of(leader).config->count, 1);
+    ck_assert(commits(leader, 1));
+    cl_deinit(&c);
+}
+END_TEST
+
+// Puts the only replica on another engine, as the host does.
+static void take_over(const struct consensus_ops *ops)
+{
+    const struct consensus_status st = status_of(1);
+    const struct term_run run = {.first = 1, .term = st.term};
+    const struct replica_start start = {.group = 1, .replica_id = 1, .node_id = 1, .hard_state = c.nodes[1].hard,
+                                        .last = st.last, .commit = st.commit, .runs = &run, .runs_count = 1,
+                                        .config = c.initial, .now_ns = c.now, .predecessor = &st};
+    struct replica *successor = ops->create(&start);
+    c.ops->destroy(c.nodes[1].r);
+    c.nodes[1].r = successor;
+    c.ops = ops;
+    cl_check_node(&c, 1);
+}
+
+START_TEST(an_engine_that_takes_over_keeps_the_term_and_what_is_on_its_way_to_the_disk)
+{
+    for (int from = REPLICATED_RUNS; from < RUNS; from++) {
+        const struct consensus_ops *successor = consensus_engine(runs[_i].engine);
+        open_cluster(from);
+        if (successor != NULL && successor->traits.takes_over && c.ops->traits.takes_over) {
+            const struct consensus_status before = status_of(lead(0));
+            disks(false);
+            ck_assert(!commits(1, 3));
+            take_over(successor);
+            ck_assert(status_of(1).is_ready && status_of(1).term == before.term);
+            ck_assert(!commits(1, 2));
+            ck_assert_uint_eq(status_of(1).commit, before.commit);
+            disks(true);
+            everybody_has(before.last + 5);
+        }
+        cl_deinit(&c);
+    }
+}
+END_TEST
+
 int main(void)
 {
     Suite *suite = suite_create("engine conformance");
@@ -588,6 +616,16 @@ int main(void)
     tcase_add_loop_test(tc, a_read_barrier_sees_what_was_committed_before_it, 0, RUNS);
     tcase_add_loop_test(tc, an_idle_group_wants_no_timer, 0, RUNS);
     tcase_add_loop_test(tc, who_grants_epochs_is_as_the_traits_say, 0, RUNS);
+    tcase_add_loop_test(tc, a_leader_in_a_minority_commits_nothing_and_gives_up_its_entries, 0, REPLICATED_RUNS);
+    tcase_add_loop_test(tc, a_follower_that_was_cut_off_catches_up, 0, REPLICATED_RUNS);
+    tcase_add_loop_test(tc, messages_may_be_lost_repeated_and_overtaken, 0, REPLICATED_RUNS);
+    tcase_add_loop_test(tc, a_deposed_leader_answers_no_read_barrier, 0, REPLICATED_RUNS);
+    tcase_add_test(tc, an_engine_that_answers_read_barriers_alone_is_found_out);
+    tcase_add_loop_test(tc, leadership_is_handed_over_with_all_entries, 0, RUNS);
+    tcase_add_loop_test(tc, a_new_member_counts_and_a_removed_one_does_not, 0, REPLICATED_RUNS);
+    tcase_add_loop_test(tc, a_single_engine_admits_no_member_and_no_engine_removes_the_last, REPLICATED_RUNS, RUNS);
+    tcase_add_loop_test(tc, an_engine_that_takes_over_keeps_the_term_and_what_is_on_its_way_to_the_disk,
+                        REPLICATED_RUNS, RUNS);
     suite_add_tcase(suite, tc);
     SRunner *runner = srunner_create(suite);
     srunner_run_all(runner, CK_NORMAL);
