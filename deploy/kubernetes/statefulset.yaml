@@ -27,6 +27,12 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: warren
+        - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
@@ -43,6 +49,9 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: WARREN_NODENAME
               value: warren@$(POD_NAME).warren-nodes.$(POD_NAMESPACE)
+            # It is empty, which means no zone, unless the pod has this label. See docs/containers.md.
+            - name: WARREN_ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: WARREN_CLUSTER_SECRET
               valueFrom: {secretKeyRef: {name: warren, key: cluster-secret}}
             - name: RABBITMQ_DEFAULT_USER

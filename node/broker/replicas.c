@@ -24,11 +24,6 @@ bool broker_queue_is_on(const struct broker_queue *q, uint32_t node_id)
     return queue_place_of_node(queue_of(q), node_id) >= 0;
 }
 
-uint32_t broker_node_replicas(struct broker *b, uint32_t node_id)
-{
-    return node_replica_count(b, node_id);
-}
-
 uint64_t broker_queue_version(const struct broker_queue *q)
 {
     return queue_of(q)->version;
@@ -57,6 +52,11 @@ static uint32_t declared_size(const struct broker *b, const struct queue *q)
         queue_type_traits(q->pub.type)->starts_on_all_nodes ? SAFE_SIZE : b->config.quorum_initial_size;
     size = settings.initial_size > 0 ? settings.initial_size : size;
     return size < LIMIT_VOTERS ? size : LIMIT_VOTERS;
+}
+
+static uint32_t least_size(uint32_t declared)
+{
+    return declared > SAFE_SIZE ? declared : SAFE_SIZE;
 }
 
 static uint32_t configured_target(const struct broker *b, const struct queue *q)
@@ -132,8 +132,7 @@ void broker_planner_queue(struct broker *b, const struct broker_queue *q, struct
             .node = id, .heir = heir ? heir->node_id : 0, .state = state_of(q, i, node == NULL)};
         // Finding a queue's settings means matching its policies, so that is done only if they matter.
         if (node != NULL && node->is_leaving && out->least == 0) {
-            const uint32_t declared = declared_size(b, queue_of(q));
-            out->least = declared > SAFE_SIZE ? declared : SAFE_SIZE;
+            out->least = least_size(declared_size(b, queue_of(q)));
         }
     }
 }
@@ -153,6 +152,7 @@ void broker_queue_replicas(struct broker *b, const struct broker_queue *q, struc
         .is_moving = move.from != 0 || move.to != 0 || broker_queue_recovering_on(b, q) != 0,
         .needs_recovery = queue_needs_recovery(b, queue_of(q)),
     };
+    out->least = least_size(out->declared);
     uint32_t pos = 0;
     for (const struct node *n; (n = map_next(&b->nodes, &pos, NULL, NULL));) {
         const int at = queue_place_of_node(queue_of(q), n->pub.node_id);

@@ -12,6 +12,7 @@ struct broker_replicas {
     uint32_t possible;  // The same, but no more than the cluster has nodes that are not leaving.
     uint32_t present;   // On nodes that are members of the cluster, including those that are being filled.
     uint32_t declared;  // What its arguments or the configuration ask for; 3 for a stream that names no size.
+    uint32_t least;     // As in struct planner_queue.
     bool is_moving;     // A move or a recovery is under way.
     // So many voters are gone for good, or lost their data, that it has no leader until it is recovered.
     bool needs_recovery;
@@ -21,8 +22,6 @@ void broker_queue_replicas(struct broker *b, const struct broker_queue *q, struc
 // Whether a majority of its voters is running outside that zone.
 bool broker_queue_survives_zone(struct broker *b, const struct broker_queue *q, struct span zone);
 bool broker_queue_is_on(const struct broker_queue *q, uint32_t node_id);
-// The queues of every type that have a replica on the node.
-uint32_t broker_node_replicas(struct broker *b, uint32_t node_id);
 
 // ---- planning ----
 

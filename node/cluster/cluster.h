@@ -189,6 +189,7 @@ void member_join(struct cluster *n, const char *target, void (*done)(void *arg, 
                  void *arg);
 void member_join_end(struct cluster *n, enum rc rc, const char *text);
 // forget_cluster_node. RC_OK, RC_NOT_FOUND, RC_CONFLICT, RC_BUSY, RC_NO_QUORUM, RC_TIMEOUT.
-void member_forget(struct cluster *n, const char *name, void (*done)(void *arg, enum rc rc, const char *text),
-                   void *arg);
+// With `is_forced` the node is forgotten even if queues lose their majority.
+void member_forget(struct cluster *n, const char *name, bool is_forced,
+                   void (*done)(void *arg, enum rc rc, const char *text), void *arg);
 uint64_t forget_turn(struct cluster *n, uint64_t now_ns);

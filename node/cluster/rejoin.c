@@ -409,6 +409,7 @@ struct forgetting {
     uint64_t look_at;      // Next. UINT64_MAX: under way.
     struct queue_check check;
     uint32_t worker;       // Whose groups are looked at.
+    bool is_forced;        // Queues may lose their majority.
     struct waiter *waiters;
 };
 
@@ -513,7 +514,7 @@ static void look_again(struct forgetting *f, uint64_t now)
     } else {
         snprintf(text, sizeof(text),
                  "%u queues have no majority of voters without node %s now: wait until their new replicas "
-                 "are filled, or bring it back",
+                 "are filled, or bring it back. If the other missing nodes are gone for good too, use --force",
                  f->check.groups, f->name);
     }
     forget_end(f->node, RC_CONFLICT, text);
@@ -556,11 +557,16 @@ static void look(struct forgetting *f, uint64_t now)
     }
     f->check = (struct queue_check){.broker = b, .leaving = known->node_id, .self = n->identity.node_id};
     f->version = known->version;
+    if (f->is_forced) {
+        f->look_at = UINT64_MAX;
+        checked(f);
+        return;
+    }
     broker_vhost_each(b, check_vhost, &f->check);
     if (f->check.count > 0) {
         snprintf(text, sizeof(text),
-                 "%u queues would be left without a majority of their members, the first is '%s'. Delete "
-                 "them first, or bring node %s back",
+                 "%u queues would be left without a majority of their members, the first is '%s'. Bring "
+                 "node %s back, or delete them, or forget it with --force and then run recover_queue on each",
                  f->check.count, f->check.first, f->name);
         forget_end(n, RC_CONFLICT, text);
         return;
@@ -574,7 +580,8 @@ static void look(struct forgetting *f, uint64_t now)
     n->hooks.post(n->hooks.ctx, 0, check_worker, f);
 }
 
-void member_forget(struct cluster *n, const char *name, void (*done)(void *arg, enum rc rc, const char *text), void *arg)
+void member_forget(struct cluster *n, const char *name, bool is_forced,
+                   void (*done)(void *arg, enum rc rc, const char *text), void *arg)
 {
     struct broker *b = n->broker;
     const struct broker_node *known = b ? broker_node_find(b, span_str(name)) : NULL;
@@ -597,6 +604,7 @@ void member_forget(struct cluster *n, const char *name, void (*done)(void *arg, 
     }
     struct forgetting *f = mem_zalloc(sizeof(*f));
     *f = (struct forgetting){.node = n, .replica_id = known->replica_id, .give_up_at = now_ns() + SOON_MS * NS_PER_MS};
+    f->is_forced = is_forced;
     snprintf(f->name, sizeof(f->name), "%s", name);
     wait_for_it(f, done, arg);
     n->forgetting = f;
@@ -622,7 +630,9 @@ static uint64_t wait_for_queues(struct forgetting *f, uint64_t now)
 {
     char text[200];
     f->check.count = 0;
-    broker_vhost_each(f->check.broker, count_vhost, &f->check);
+    if (!f->is_forced) {
+        broker_vhost_each(f->check.broker, count_vhost, &f->check);
+    }
     if (f->check.count > 0 && now < f->until) {
         return now + CHECK_AGAIN_MS * NS_PER_MS;
     }

@@ -71,7 +71,7 @@ struct mgmt_config {
     // process starts itself again, which is to be asked again.
     void (*join)(void *ctx, const char *node, void (*done)(void *arg, enum rc rc, const char *text), void *arg);
     // Removes a node that is down from the cluster. `done` once.
-    void (*forget)(void *ctx, const char *node, void (*done)(void *arg, enum rc rc, const char *text), void *arg);
+    void (*forget)(void *ctx, const char *node, bool is_forced, mgmt_result_fn *done, void *arg);
     // Maintenance mode on or off. `done` once; RC_OK may come with a text that says what could not be done.
     void (*maintenance)(void *ctx, bool is_on, void (*done)(void *arg, enum rc rc, const char *text), void *arg);
     bool (*is_draining)(void *ctx);

@@ -12,6 +12,8 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_node_list_ops) \
     X(mgmt_cluster_map_ops) \
     X(mgmt_node_ops) \
+    X(mgmt_decommission_ops) \
+    X(mgmt_forget_ops) \
     X(mgmt_feature_ops) \
     X(mgmt_cli_node_ops) \
     X(mgmt_alarm_ops) \
@@ -45,6 +47,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_member_ops) \
     X(mgmt_move_queue_ops) \
     X(mgmt_rebalance_ops) \
+    X(mgmt_recover_ops) \
     X(mgmt_stream_ops) \
     X(mgmt_super_stream_ops) \
     X(mgmt_stream_client_ops) \

@@ -217,9 +217,9 @@ static void join(void *ctx, const char *target, void (*done)(void *arg, enum rc 
     member_join(&((struct node *)ctx)->cluster, target, done, arg);
 }
 
-static void forget(void *ctx, const char *name, void (*done)(void *arg, enum rc rc, const char *text), void *arg)
+static void forget(void *ctx, const char *name, bool is_forced, mgmt_result_fn *done, void *arg)
 {
-    member_forget(&((struct node *)ctx)->cluster, name, done, arg);
+    member_forget(&((struct node *)ctx)->cluster, name, is_forced, done, arg);
 }
 
 // ---- worker threads ----------------------------------------------------------------------------------------------

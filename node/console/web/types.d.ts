@@ -60,7 +60,14 @@ interface QueueSet {
     count: number;
     queues: (Named & { type: string })[];
 }
+interface MapZone {
+    name: string;
+    nodes: string[];
+    loss_stops_metadata: boolean;
+    loss_stops: QueueSet;
+}
 interface MapNode extends ClusterNode {
+    zone: string | null;
     leads_metadata: boolean;
     leads: Counts;
     replicas: Counts;
@@ -70,6 +77,7 @@ interface MapNode extends ClusterNode {
 }
 interface ClusterMap {
     nodes: MapNode[];
+    zones: MapZone[];
     unavailable: QueueSet;
     metadata: { voters: number; voters_up: number; has_majority: boolean };
 }

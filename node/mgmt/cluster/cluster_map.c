@@ -5,11 +5,10 @@
 #include "node/broker/nodes.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/cluster/zones.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include <stdlib.h>
-
-enum { NAMED_MAX = 20 };
 
 struct map_node {
     uint32_t id;
@@ -25,7 +24,7 @@ struct cluster_map {
     struct map_node *nodes;
     uint32_t nodes_count;
     struct span vhost;  // The one being walked.
-    json_t *objects, *unavailable;
+    json_t *objects, *unavailable, *zones;
 };
 
 static void increment(json_t *object, const char *key)
@@ -35,22 +34,6 @@ static void increment(json_t *object, const char *key)
         json_integer_set(count, json_integer_value(count) + 1);
     } else {
         json_object_set_new(object, key, json_integer(1));
-    }
-}
-
-// A set of queues: their number, and the names of the first few.
-static json_t *set_create(void)
-{
-    return json_pack("{s:i, s:[]}", "count", 0, "queues");
-}
-
-static void set_add(json_t *set, struct span vhost, const struct broker_queue *q)
-{
-    increment(set, "count");
-    json_t *named = json_object_get(set, "queues");
-    if (json_array_size(named) < NAMED_MAX) {
-        json_array_append_new(named, json_pack("{s:o, s:o, s:s}", "vhost", json_span(vhost), "name",
-                                               json_span(q->name), "type", queue_type_name(q->type)));
     }
 }
 
@@ -71,7 +54,9 @@ static void add_node(void *ctx, const struct broker_node *n)
                              "running", node->is_up, "being_drained", n->is_draining, "leads_metadata",
                              m->view.leader_node == n->node_id, "leads", "replicas", "loss_stops_metadata",
                              node->stops_metadata && cluster_has_majority(&m->view), "loss_moves", 0,
-                             "loss_stops", set_create());
+                             "loss_stops", queue_set_create());
+    json_object_set_new(node->object, "zone", n->zone.len > 0 ? json_span(n->zone) : json_null());
+    json_object_set_new(node->object, "leaving", json_boolean(n->is_leaving));
     json_array_append_new(m->objects, node->object);
 }
 
@@ -92,8 +77,9 @@ static void add_queue(void *ctx, const struct broker_queue *q)
     queue_stats_get(m->stats, q->target->group, &stats);
     const bool is_available = stats.leader_node != 0 && queue_has_majority_up(m->mgmt, q);
     if (!is_available) {
-        set_add(m->unavailable, m->vhost, q);
+        queue_set_add(m->unavailable, m->vhost, q);
     }
+    zones_add_queue(m->mgmt, m->zones, m->vhost, q);
     for (const struct map_node *n = m->nodes; n < m->nodes + m->nodes_count; n++) {
         if (!has_replica_on(q, n->id)) {
             continue;
@@ -109,7 +95,7 @@ static void add_queue(void *ctx, const struct broker_queue *q)
         // Only a Raft group elects its own leader. The metadata store chooses that of a stream.
         const bool can_elect = queue_has_raft_members(q->target) || !n->stops_metadata;
         if (!queue_has_majority_without(m->mgmt, q, n->id) || (is_leader && !can_elect)) {
-            set_add(json_object_get(n->object, "loss_stops"), m->vhost, q);
+            queue_set_add(json_object_get(n->object, "loss_stops"), m->vhost, q);
         } else if (is_leader) {
             increment(n->object, "loss_moves");
         }
@@ -127,14 +113,16 @@ static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
 {
     struct mgmt_request *r = ctx;
     struct cluster_map m = {
-        .mgmt = r->mgmt, .stats = stats, .objects = json_array(), .unavailable = set_create()};
+        .mgmt = r->mgmt, .stats = stats, .objects = json_array(), .unavailable = queue_set_create()};
+    m.zones = zones_create(r->mgmt);
     cluster_view_get(r->mgmt, &m.view);
     if (m.view.nodes > 0) {
         m.nodes = mem_alloc(m.view.nodes * sizeof(m.nodes[0]));
         broker_node_each(r->mgmt->broker, add_node, &m);
     }
     broker_vhost_each(r->mgmt->broker, add_vhost, &m);
-    mgmt_object(r, json_pack("{s:o, s:o, s:{s:i, s:i, s:b}, s:o}", "nodes", m.objects, "unavailable",
+    mgmt_object(r, json_pack("{s:o, s:o, s:o, s:{s:i, s:i, s:b}, s:o}", "nodes", m.objects, "zones", m.zones,
+                             "unavailable",
                              m.unavailable, "metadata", "voters", (int)m.view.voters, "voters_up",
                              (int)m.view.voters_up, "has_majority", cluster_has_majority(&m.view),
                              "missing_nodes", json_deep_copy(queue_stats_missing_nodes(stats))));
@@ -150,7 +138,7 @@ static void cluster_map(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "cluster_map",
      .run = cluster_map,
-     .help = "Shows how many queues and streams each node leads, and which would stop without that node.",
+     .help = "Shows how many queues and streams each node leads, and which would stop without that node or zone.",
      .access = MGMT_MONITORING},
 };
 MGMT_SUBJECT(mgmt_cluster_map_ops, "Nodes", ops);

@@ -158,12 +158,6 @@ static void verb_reset(struct mgmt_request *r)
     r->mgmt->config.app(r->mgmt->config.ctx, is_forced ? MGMT_APP_FORCE_RESET : MGMT_APP_RESET, changed, r);
 }
 
-static void verb_forget_cluster_node(struct mgmt_request *r)
-{
-    struct mgmt *c = r->mgmt;
-    c->config.forget(c->config.ctx, request_arg(r, 0), changed, r);
-}
-
 static void maintenance_set(struct mgmt_request *r, bool is_on)
 {
     struct mgmt *c = r->mgmt;
@@ -210,13 +204,6 @@ static const struct mgmt_op ops[] = {
              "the default one. The node restarts and sets its own queues, users and messages aside.",
      .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
      .timeout_s = 120},
-    {.name = "forget_cluster_node",
-     .banner = "Removing node {0} from the cluster",
-     .run = verb_forget_cluster_node,
-     .usage = "NODE",
-     .help = "Removes a node that is down from the cluster and from all its queues.",
-     .flags = MGMT_CHANGES,
-     .timeout_s = 600},
     {.name = "drain",
      .banner = "Will put node {node} into maintenance mode ...",
      .run = verb_drain,

@@ -158,10 +158,14 @@ static void list_unfinished(void *ctx, struct span vhost, const struct broker_qu
 {
     struct voters *v = ctx;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
+        // A replica of this node's former disk may still wait for its turn to be copied.
+        const struct mgmt *c = v->request->mgmt;
+        const struct broker_node *heir = broker_node_successor(c->broker, q->target->members[i].node_id);
+        const uint32_t node_id = heir ? heir->node_id : q->target->members[i].node_id;
         const bool is_to_vote = !(q->non_voters >> i & 1);
-        if (q->target->members[i].node_id == v->request->mgmt->config.node_id && is_to_vote &&
-            !map_get(&v->groups, q->target->group)) {
+        if (node_id == c->config.node_id && is_to_vote && !map_get(&v->groups, q->target->group)) {
             add_failed(&v->failed, vhost, q);
+            return;
         }
     }
 }

@@ -2,6 +2,7 @@
 // Verbs that change who is a member of queues: add_member, delete_member, grow, grow_to_count, shrink (operator-plane §1.5).
 // Texts and exit codes as RabbitMQ 4.3.6 has them where it has them.
 #include "node/base/mem.h"
+#include "node/mgmt/queues/replica_plan.h"
 #include "node/mgmt/queues/stream_request.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -132,22 +133,13 @@ struct sweep {
     json_t **rows;  // By item.
     uint32_t count, next, in_flight, done;
     bool is_pumping;
+    struct queue_names short_queues;  // Those that a removal has left with fewer replicas than were declared.
 };
 
 struct sweep_call {
     struct sweep *sweep;
     uint32_t at;
 };
-
-static bool has_member(const struct broker_queue *q, uint32_t node_id)
-{
-    for (uint32_t i = 0; i < q->target->members_count; i++) {
-        if (q->target->members[i].node_id == node_id) {
-            return true;
-        }
-    }
-    return false;
-}
 
 static void sweep_put(struct sweep *s, struct span vhost, const struct broker_queue *q, uint32_t size, uint32_t node_id)
 {
@@ -166,7 +158,7 @@ static void sweep_fill(struct sweep *s, struct span vhost, const struct broker_q
         struct sweep_node *best = NULL;
         for (uint32_t i = 0; i < s->nodes_count; i++) {
             struct sweep_node *n = &s->nodes[i];
-            if (!(taken >> i & 1) && !has_member(q, n->node_id) && (!best || n->added < best->added)) {
+            if (!(taken >> i & 1) && !broker_queue_is_on(q, n->node_id) && (!best || n->added < best->added)) {
                 best = n;
             }
         }
@@ -191,7 +183,7 @@ static void sweep_add(void *ctx, struct span vhost, const struct broker_queue *q
     }
     if (s->size_wanted > 0) {
         sweep_fill(s, vhost, q, size);
-    } else if (has_member(q, s->what.node_id) == s->what.is_removal) {
+    } else if (broker_queue_is_on(q, s->what.node_id) == s->what.is_removal) {
         sweep_put(s, vhost, q, size, s->what.node_id);
     }
 }
@@ -214,7 +206,16 @@ static void sweep_end(struct sweep *s)
                  s->size_wanted > 0 ? "Growing %s quorum queues on %s nodes..." : "Growing %s queues on %s...",
                  request_arg(s->request, 1), request_arg(s->request, 0));
     }
-    mgmt_list(s->request, banner, json_pack("[s, s, s, s]", "vhost", "name", "size", "result"), rows);
+    struct buf warning = {0};
+    if (s->short_queues.count > 0) {
+        buf_printf(&warning, "these queues now have fewer replicas than they were declared with, and shrink adds none. "
+                             "Add replicas with grow or grow_to_count, and use decommission to move them instead:");
+        queue_names_put(&s->short_queues, &warning);
+    }
+    mgmt_answer(s->request, json_pack("{s:i, s:o, s:[s, s, s, s], s:o, s:o*}", "exit", EXIT_OK, "banner", json_text(banner),
+                                      "columns", "vhost", "name", "size", "result", "rows", rows, "warning",
+                                      warning.len > 0 ? json_span(buf_span(&warning)) : NULL));
+    buf_deinit(&warning);
     free(s->items);
     free(s->nodes);
     free(s->rows);
@@ -222,6 +223,20 @@ static void sweep_end(struct sweep *s)
 }
 
 static void sweep_pump(struct sweep *s);
+
+static void note_if_short(struct sweep *s, const struct sweep_item *item)
+{
+    struct broker *b = s->request->mgmt->broker;
+    struct broker_vhost *v = broker_vhost_find(b, span_str(item->vhost));
+    const struct broker_queue *q = v ? broker_queue_find(v, span_str(item->name)) : NULL;
+    struct broker_replicas replicas = {0};
+    if (q) {
+        broker_queue_replicas(b, q, &replicas);
+    }
+    if (item->size - 1 < replicas.declared) {
+        queue_names_add(&s->short_queues, span_str(item->vhost), q);
+    }
+}
 
 static void on_swept(void *ctx, enum rc rc, const char *text)
 {
@@ -237,6 +252,9 @@ static void on_swept(void *ctx, enum rc rc, const char *text)
     if (!ok || !s->only_errors) {
         s->rows[c->at] = json_pack("[o, o, o, o]", json_span(span_str(item->vhost)), json_span(span_str(item->name)),
                                    is_unknown ? json_string("?") : json_integer((int)item->size + by), json_text(result));
+    }
+    if (ok && s->what.is_removal) {
+        note_if_short(s, item);
     }
     free(c);
     s->in_flight--;
@@ -282,9 +300,9 @@ static void sweep_start(struct sweep *s)
 {
     struct mgmt_request *r = s->request;
     s->only_errors = strcmp(request_option(r, "errors-only", "false"), "true") == 0;
-    // Streams have no replicas that never vote, and grow_to_count is a verb of quorum queues only.
-    const bool is_for_quorum = s->size_wanted > 0 || s->what.how == MEMBER_NON_VOTER;
-    if (!request_queues_of_type(r, is_for_quorum ? "quorum" : request_option(r, "type", "all"), sweep_add, s)) {
+    // Streams have no replicas that never vote, and RabbitMQ's grow_to_count is a verb of quorum queues only.
+    const char *type = request_option(r, "type", s->size_wanted > 0 ? "quorum" : "all");
+    if (!request_queues_of_type(r, s->what.how == MEMBER_NON_VOTER ? "quorum" : type, sweep_add, s)) {
         free(s->nodes);
         free(s);
         return;
@@ -323,7 +341,7 @@ static void verb_grow(struct mgmt_request *r)
 static void sweep_node_add(void *ctx, const struct broker_node *n)
 {
     struct sweep *s = ctx;
-    if (host_node_is_alive(s->request->mgmt->config.host, n->node_id) && s->nodes_count < 64) {
+    if (host_node_is_alive(s->request->mgmt->config.host, n->node_id) && !n->is_leaving && s->nodes_count < 64) {
         s->nodes = mem_realloc(s->nodes, (s->nodes_count + 1) * sizeof(*s->nodes));
         s->nodes[s->nodes_count++] = (struct sweep_node){.node_id = n->node_id};
     }
@@ -384,15 +402,16 @@ static const struct mgmt_op ops[] = {
      .timeout_s = 3600},
     {.name = "grow_to_count",
      .run = verb_grow_to_count,
-     .usage = "COUNT all|even [--vhost-pattern REGEX] [--queue-pattern REGEX]"
+     .usage = "COUNT all|even [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type quorum|stream|all]"
               " [--membership promotable|voter|non_voter] [--errors-only]",
-     .help = "Adds replicas to matching quorum queues until each has COUNT.",
+     .help = "Adds replicas to matching quorum queues until each has COUNT. --type takes in streams.",
      .flags = MGMT_CHANGES,
      .timeout_s = 3600},
     {.name = "shrink",
      .run = verb_shrink,
      .usage = "NODE [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream] [--errors-only]",
-     .help = "Removes the replicas of all matching quorum queues and streams from NODE.",
+     .help = "Removes the replicas of all matching quorum queues and streams from NODE. It adds none, and warns of "
+             "queues that it leaves short; decommission moves replicas instead.",
      .flags = MGMT_CHANGES,
      .timeout_s = 3600},
 };

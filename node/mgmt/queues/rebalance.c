@@ -8,6 +8,7 @@
 // group's leader runs it, so there is one run at a time. Streams are spread in the same way, and counted apart.
 #include "node/base/mem.h"
 #include "node/mgmt/operation.h"
+#include "node/mgmt/queues/rebalance_replicas.h"
 #include "node/queue/stream/stream_admin.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -42,6 +43,11 @@ struct rebalance {
 static void ask_leaders(struct rebalance *b);
 static void pump(struct rebalance *b);
 
+static const char *type_of(struct mgmt_request *r)
+{
+    return request_arg(r, 0) ? request_arg(r, 0) : "all";
+}
+
 static struct node_count *node_of(struct rebalance *b, uint32_t node_id)
 {
     for (uint32_t i = 0; i < b->nodes_count; i++) {
@@ -71,7 +77,7 @@ static void end(struct rebalance *b)
     }
     b->mgmt->is_rebalancing = false;
     char banner[100];
-    snprintf(banner, sizeof(banner), "Re-balancing leaders of %s queues...", request_arg(b->request, 0));
+    snprintf(banner, sizeof(banner), "Re-balancing leaders of %s queues...", type_of(b->request));
     json_t *columns = json_pack("[s, s]", "Node name", "Number of quorum queues");
     if (b->has_streams) {
         json_array_append_new(columns, json_string("Number of streams"));
@@ -271,7 +277,7 @@ static void start(struct mgmt_request *r)
     b->request = r;
     b->mgmt = c;
     map_init_u64(&b->by_group);
-    if (!request_queues_of_type(r, request_arg(r, 0), add_item, b)) {
+    if (!request_queues_of_type(r, type_of(r), add_item, b)) {
         map_deinit(&b->by_group);
         free(b->items);
         free(b);
@@ -290,9 +296,17 @@ static void on_forwarded(void *ctx, json_t *answer)
 static void verb_rebalance(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
-    const char *type = request_arg(r, 0);
+    const char *type = type_of(r);
     if (strcmp(type, "all") != 0 && strcmp(type, "quorum") != 0 && strcmp(type, "stream") != 0) {
         mgmt_error(r, EXIT_UNAVAILABLE, "type %s is not supported. Try one of all, quorum, stream.", type);
+        return;
+    }
+    if (request_flag(r, "replicas")) {
+        rebalance_replicas(r, type);
+        return;
+    }
+    if (request_flag(r, "dry-run")) {
+        mgmt_ok(r, "Dry run: no leader was moved.");
         return;
     }
     struct consensus_status s;
@@ -313,9 +327,10 @@ static void verb_rebalance(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "rebalance",
      .run = verb_rebalance,
-     .usage = "all|quorum|stream [--vhost-pattern REGEX] [--queue-pattern REGEX]",
-     .help = "Spreads the leaders of matching queues evenly over the nodes.",
+     .usage = "[all|quorum|stream] [--replicas] [--dry-run] [--vhost-pattern REGEX] [--queue-pattern REGEX]",
+     .help = "Spreads the leaders of matching queues evenly over the nodes. With --replicas it first moves "
+             "replicas from full nodes to emptier ones, which fills a new node; --dry-run then prints the plan.",
      .flags = MGMT_CHANGES,
-     .timeout_s = 120},
+     .timeout_s = 86400},
 };
 MGMT_SUBJECT(mgmt_rebalance_ops, "Replicas", ops);

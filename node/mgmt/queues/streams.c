@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The verbs of rabbitmq-streams that concern one stream: its replicas and what it tracks for clients.
 #include "node/base/mem.h"
+#include "node/broker/replicas.h"
 #include "node/mgmt/queues/stream_request.h"
 #include <stdlib.h>
 
@@ -38,6 +39,13 @@ static void verb_restart_stream(struct mgmt_request *r)
 {
     const uint64_t stream = request_stream(r, request_arg(r, 0));
     if (stream == 0) {
+        return;
+    }
+    struct broker_replicas replicas;
+    broker_queue_replicas(r->mgmt->broker, request_queue(r), &replicas);
+    if (replicas.needs_recovery) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
+                  "the stream has lost the majority of its replicas for good; bring it back with recover_queue");
         return;
     }
     const char *preferred = request_option(r, "preferred-leader-node", NULL);

@@ -60,9 +60,14 @@ function Loss({ node }) {
             </div>
         );
     }
+    return <Outcome what="node" stops={stops} stopsMetadata={stopsMetadata} moves={moves} />;
+}
+
+/** @param {{what: string, stops: QueueSet, stopsMetadata: boolean, moves?: number}} props */
+function Outcome({ what, stops, stopsMetadata, moves = 0 }) {
     return (
         <div className={`loss ${stopsMetadata ? "bad" : stops.count > 0 ? "warn" : "good"}`}>
-            <h3>If this node is lost</h3>
+            <h3>If this {what} is lost</h3>
             {stopsMetadata && (
                 <p>
                     <b>The cluster loses its majority:</b> nothing can be declared or changed.
@@ -81,6 +86,16 @@ function Loss({ node }) {
             )}
             {moves > 0 && <p>{plural(moves, "queue")} would move to a new leader.</p>}
         </div>
+    );
+}
+
+/** @param {{zone: MapZone}} props */
+function ZoneCard({ zone }) {
+    return (
+        <Card title={`Zone ${zone.name}`}>
+            <p className="zone-nodes muted">{zone.nodes.join(", ")}</p>
+            <Outcome what="zone" stops={zone.loss_stops} stopsMetadata={zone.loss_stops_metadata} />
+        </Card>
     );
 }
 
@@ -124,7 +139,7 @@ function NodeCard({ node, scale }) {
 }
 
 /** @param {{map: ClusterMap}} props */
-function MapView({ map: { nodes, unavailable, metadata } }) {
+function MapView({ map: { nodes, zones, unavailable, metadata } }) {
     const most = Math.max(1, ...nodes.map((node) => sum(node.replicas)));
     const scale = Math.ceil(most / SQUARES_MAX);
     const sorted = [...nodes].sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
@@ -141,6 +156,13 @@ function MapView({ map: { nodes, unavailable, metadata } }) {
                     <b>{plural(unavailable.count, "queue")} unavailable now:</b>
                     <QueueLinks set={unavailable} />
                 </Notice>
+            )}
+            {zones.length > 0 && (
+                <div className="node-cards">
+                    {zones.map((zone) => (
+                        <ZoneCard key={zone.name} zone={zone} />
+                    ))}
+                </div>
             )}
             <div className="node-cards map">
                 {sorted.map((node) => (

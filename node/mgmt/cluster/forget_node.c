@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: Apache-2.0
+// forget_cluster_node. The cluster code removes the node (node/cluster/rejoin.c). This file tells the
+// operator which queues were deleted with it, and which are left without a majority.
+#include "node/base/mem.h"
+#include "node/mgmt/queues/replica_plan.h"
+#include <stdlib.h>
+
+struct forgetting {
+    struct mgmt_request *request;
+    uint32_t node_id;
+    struct queue_names deleted, stranded;
+    json_t *deleted_objects;
+    struct buf message;
+};
+
+static void forgetting_free(struct forgetting *f)
+{
+    buf_deinit(&f->deleted.lines);
+    buf_deinit(&f->message);
+    json_decref(f->deleted_objects);
+    free(f);
+}
+
+static void note_deleted(void *ctx, struct span vhost, const struct broker_queue *q)
+{
+    struct forgetting *f = ctx;
+    if (!queue_is_replicated(q->target) && broker_queue_is_on(q, f->node_id)) {
+        queue_names_add(&f->deleted, vhost, q);
+        json_array_append_new(f->deleted_objects,
+                              json_pack("{s:o, s:o}", "vhost", json_span(vhost), "name", json_span(q->name)));
+    }
+}
+
+static void note_stranded(void *ctx, struct span vhost, const struct broker_queue *q)
+{
+    struct forgetting *f = ctx;
+    struct broker_replicas replicas = {0};
+    if (request_flag(f->request, "force") && broker_queue_is_on(q, f->node_id)) {
+        broker_queue_replicas(f->request->mgmt->broker, q, &replicas);
+    }
+    if (replicas.needs_recovery) {
+        queue_names_add(&f->stranded, vhost, q);
+    }
+}
+
+static void answer(void *ctx)
+{
+    struct forgetting *f = ctx;
+    struct buf warning = {0};
+    if (f->deleted.count > 0) {
+        buf_printf(
+            &warning,
+            "these queues lived only on that node, and were deleted with their messages and bindings:");
+        queue_names_put(&f->deleted, &warning);
+    }
+    if (f->stranded.count > 0) {
+        buf_printf(&warning,
+                   "%sthese queues have lost their majority, and are down until recover_queue is run:",
+                   warning.len > 0 ? "\n" : "");
+        queue_names_put(&f->stranded, &warning);
+    }
+    mgmt_answer(f->request,
+                json_pack("{s:i, s:s, s:s, s:o*, s:o*, s:O*}", "exit", EXIT_OK, "result", "ok", "node",
+                          f->request->mgmt->config.node_name, "message",
+                          f->message.len > 0 ? json_span(buf_span(&f->message)) : NULL, "warning",
+                          warning.len > 0 ? json_span(buf_span(&warning)) : NULL, "deleted_queues",
+                          json_array_size(f->deleted_objects) > 0 ? f->deleted_objects : NULL));
+    buf_deinit(&warning);
+    forgetting_free(f);
+}
+
+static void on_forgotten(void *arg, enum rc rc, const char *text)
+{
+    struct forgetting *f = arg;
+    if (rc == RC_OK) {
+        buf_span_bytes(&f->message, span_str(text ? text : ""));
+        request_each_queue(f->request, note_stranded, answer, f);
+        return;
+    }
+    mgmt_fail(f->request, rc, rc == RC_TIMEOUT || rc == RC_NO_QUORUM ? EXIT_TEMPFAIL : EXIT_UNAVAILABLE, "%s",
+              text);
+    forgetting_free(f);
+}
+
+static void forget(void *ctx)
+{
+    struct forgetting *f = ctx;
+    const struct mgmt_config *c = &f->request->mgmt->config;
+    c->forget(c->ctx, request_arg(f->request, 0), request_flag(f->request, "force"), on_forgotten, f);
+}
+
+static void verb_forget_cluster_node(struct mgmt_request *r)
+{
+    const struct broker_node *node = broker_node_find(r->mgmt->broker, span_str(request_arg(r, 0)));
+    struct forgetting *f = mem_alloc(sizeof(*f));
+    *f = (struct forgetting){
+        .request = r, .node_id = node ? node->node_id : 0, .deleted_objects = json_array()};
+    request_each_queue(r, note_deleted, forget, f);
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "forget_cluster_node",
+     .banner = "Removing node {0} from the cluster",
+     .run = verb_forget_cluster_node,
+     .usage = "NODE [--force]",
+     .help =
+         "Removes a node that is down from the cluster and from all its queues. Queues that lived only on it "
+         "are deleted, and the command names them. It refuses if a replicated queue would lose its majority, "
+         "unless --force is given; such a queue then needs recover_queue.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 600},
+};
+MGMT_SUBJECT(mgmt_forget_ops, "Nodes", ops);

@@ -1,0 +1,255 @@
+// SPDX-License-Identifier: Apache-2.0
+// Plans the moves that even out the replicas of the matching queues, each type by itself, and starts them
+// under the same limit on copies as a repair. A move that has started ends without this command.
+#include "node/mgmt/queues/rebalance_replicas.h"
+#include "node/base/mem.h"
+#include "node/mgmt/queues/replica_plan.h"
+#include <stdlib.h>
+
+enum { ROUND_MS = 50, PASSES_MAX = 16, PLANNED_PER_TURN = 512, WINDOW = 1024 };
+
+struct item {
+    struct span vhost, name;
+    uint64_t group;
+    enum queue_type type;
+    struct planner_queue described;
+};
+
+enum progress { MOVE_PLANNED, MOVE_WRITING, MOVE_STARTED, MOVE_ENDED };
+
+struct planned_move {
+    struct rebalancing *owner;
+    const struct item *item;
+    struct replica_move move;
+    json_t *row;  // Borrowed from the rows.
+    enum progress progress;
+};
+
+struct rebalancing {
+    struct mgmt_request *request;
+    const char *type;
+    struct planner_cluster clusters[QUEUE_TYPES];  // Each counts the replicas of one type.
+    struct buf items, moves;
+    json_t *rows;
+    size_t next;  // The item to plan next, and later the first move that has not ended.
+    uint32_t passes, writing, ended, failed;
+    bool has_moved;  // In this pass.
+    struct mgmt_timer timer;
+};
+
+static size_t items_count(const struct rebalancing *b)
+{
+    return b->items.len / sizeof(struct item);
+}
+
+static size_t moves_count(const struct rebalancing *b)
+{
+    return b->moves.len / sizeof(struct planned_move);
+}
+
+static void rebalancing_free(struct rebalancing *b)
+{
+    for (size_t i = 0; i < items_count(b); i++) {
+        free((void *)(uintptr_t)((struct item *)b->items.ptr)[i].vhost.ptr);
+        free((void *)(uintptr_t)((struct item *)b->items.ptr)[i].name.ptr);
+    }
+    for (size_t i = 0; i < QUEUE_TYPES; i++) {
+        free(b->clusters[i].nodes);
+    }
+    buf_deinit(&b->items);
+    buf_deinit(&b->moves);
+    json_decref(b->rows);
+    free(b);
+}
+
+static const struct broker_queue *queue_of(const struct rebalancing *b, const struct item *item)
+{
+    struct broker_vhost *v = broker_vhost_find(b->request->mgmt->broker, item->vhost);
+    const struct broker_queue *q = v ? broker_queue_find(v, item->name) : NULL;
+    return q && q->target->group == item->group && queue_is_replicated(q->target) ? q : NULL;
+}
+
+static void answer(struct rebalancing *b)
+{
+    json_t *warning =
+        b->failed > 0 ? json_sprintf("%u moves were not made; run the command again", b->failed) : NULL;
+    mgmt_answer(b->request,
+                json_pack("{s:i, s:o, s:O, s:o*}", "exit", b->failed > 0 ? EXIT_TEMPFAIL : EXIT_OK, "columns",
+                          plan_columns(), "rows", b->rows, "warning", warning));
+    rebalancing_free(b);
+}
+
+// ---- moving ----
+
+static void on_leaders_spread(void *ctx, json_t *reply)
+{
+    json_decref(reply);  // Leaders that stay where they are do no harm.
+    answer(ctx);
+}
+
+static void spread_leaders(struct rebalancing *b)
+{
+    struct mgmt_request *r = b->request;
+    json_t *request = json_pack("{s:s, s:[s], s:{s:s, s:s}}", "verb", "rebalance", "args", b->type, "options",
+                                "vhost-pattern", request_option(r, "vhost-pattern", ".*"), "queue-pattern",
+                                request_option(r, "queue-pattern", ".*"));
+    mgmt_run(r->mgmt, request, on_leaders_spread, b);
+    json_decref(request);
+}
+
+static void on_written(void *ctx, const struct broker_result *result)
+{
+    struct planned_move *m = ctx;
+    m->owner->writing--;
+    m->progress = result->rc == RC_OK ? MOVE_STARTED : MOVE_PLANNED;
+}
+
+static void end_move(struct planned_move *m, const char *failure)
+{
+    m->progress = MOVE_ENDED;
+    m->owner->ended++;
+    m->owner->failed += failure != NULL;
+    plan_row_set_result(m->row, failure ? failure : "moved");
+}
+
+static void advance(struct planned_move *m, struct planner_cluster *cluster)
+{
+    const struct broker_queue *q = queue_of(m->owner, m->item);
+    if (q == NULL) {
+        end_move(m, NULL);
+        plan_row_set_result(m->row, "the queue is gone");
+        return;
+    }
+    const struct replica_move running = broker_replica_move_of(q);
+    struct planner_node *to = planner_find(cluster, m->move.to);
+    if (running.from != 0 || running.to != 0) {
+        return;
+    }
+    if (broker_queue_is_on(q, m->move.to) && !broker_queue_is_on(q, m->move.from)) {
+        end_move(m, NULL);
+    } else if (to == NULL || !to->is_up || to->is_leaving) {
+        end_move(m, "the node is down or leaving");
+    } else if (m->progress == MOVE_STARTED || broker_queue_is_on(q, m->move.to) ||
+               !broker_queue_is_on(q, m->move.from)) {
+        end_move(m, "the queue's members have changed");
+    } else if (to->copies < cluster->copies_max) {
+        to->copies++;
+        m->progress = MOVE_WRITING;
+        m->owner->writing++;
+        broker_replica_move(m->owner->request->mgmt->broker, q, m->move, on_written, m);
+    }
+}
+
+// A round waits for its writes, so that the next one counts them among the copies.
+static void run_round(void *ctx)
+{
+    struct rebalancing *b = ctx;
+    struct mgmt *c = b->request->mgmt;
+    struct planned_move *moves = (struct planned_move *)b->moves.ptr;
+    if (b->writing == 0 && request_left_ms(b->request) <= ROUND_MS) {
+        b->failed += (uint32_t)moves_count(b) - b->ended;
+        answer(b);
+        return;
+    }
+    if (b->writing == 0) {
+        struct planner_cluster cluster;
+        struct map busy;  // A queue's moves are made in their order.
+        broker_planner_cluster(c->broker, &cluster);
+        map_init_u64(&busy);
+        for (size_t i = b->next; i < moves_count(b) && i < b->next + WINDOW; i++) {
+            if (moves[i].progress != MOVE_ENDED && !map_get(&busy, moves[i].item->group)) {
+                map_put(&busy, moves[i].item->group, b);
+                advance(&moves[i], &cluster);
+            }
+        }
+        map_deinit(&busy);
+        free(cluster.nodes);
+    }
+    while (b->next < moves_count(b) && moves[b->next].progress == MOVE_ENDED) {
+        b->next++;
+    }
+    if (b->next == moves_count(b)) {
+        spread_leaders(b);
+        return;
+    }
+    request_progress(b->request, "Moved %u of %zu replicas", b->ended, moves_count(b));
+    mgmt_after(c, ROUND_MS, run_round, b, &b->timer);
+}
+
+// ---- planning ----
+
+static void plan_item(struct rebalancing *b, struct item *item)
+{
+    const struct broker_queue *q = queue_of(b, item);
+    struct replica_move move;
+    if (q == NULL || planner_balance(&b->clusters[item->type], &item->described, &move) != PLANNER_MOVE ||
+        move.from == 0 || move.to == 0) {
+        return;
+    }
+    planner_apply(&b->clusters[item->type], &item->described, move);
+    const struct planned_move planned = {.owner = b,
+                                         .item = item,
+                                         .move = move,
+                                         .row = plan_row(b->request->mgmt, item->vhost, q, move, "moves")};
+    json_array_append_new(b->rows, planned.row);
+    buf_bytes(&b->moves, &planned, sizeof(planned));
+    b->has_moved = true;
+}
+
+static void plan_slice(void *ctx)
+{
+    struct rebalancing *b = ctx;
+    for (uint32_t i = 0; i < PLANNED_PER_TURN && b->next < items_count(b); i++) {
+        plan_item(b, (struct item *)b->items.ptr + b->next++);
+    }
+    if (b->next == items_count(b) && b->has_moved && ++b->passes < PASSES_MAX) {
+        b->next = 0;
+        b->has_moved = false;
+    }
+    if (b->next < items_count(b)) {
+        mgmt_after(b->request->mgmt, 0, plan_slice, b, &b->timer);
+    } else if (request_flag(b->request, "dry-run")) {
+        answer(b);
+    } else {
+        b->next = 0;
+        run_round(b);
+    }
+}
+
+static void add_item(void *ctx, struct span vhost, const struct broker_queue *q)
+{
+    struct rebalancing *b = ctx;
+    struct item item = {.vhost = span_of(mem_strndup(vhost.ptr, vhost.len), vhost.len),
+                        .name = span_of(mem_strndup(q->name.ptr, q->name.len), q->name.len),
+                        .group = q->target->group,
+                        .type = q->type};
+    broker_planner_queue(b->request->mgmt->broker, q, &item.described);
+    for (uint32_t i = 0; i < item.described.count; i++) {
+        struct planner_node *n = planner_find(&b->clusters[q->type], item.described.places[i].node);
+        if (n != NULL) {
+            n->replicas++;
+        }
+    }
+    buf_bytes(&b->items, &item, sizeof(item));
+}
+
+void rebalance_replicas(struct mgmt_request *r, const char *type)
+{
+    if (!request_may_move_replicas(r)) {
+        return;
+    }
+    struct rebalancing *b = mem_alloc(sizeof(*b));
+    *b = (struct rebalancing){.request = r, .type = type, .rows = json_array()};
+    for (struct planner_cluster *c = b->clusters; c < b->clusters + QUEUE_TYPES; c++) {
+        broker_planner_cluster(r->mgmt->broker, c);
+        c->copies_max = UINT32_MAX;
+        for (uint32_t i = 0; i < c->count; i++) {
+            c->nodes[i].replicas = 0;
+        }
+    }
+    if (request_queues_of_type(r, type, add_item, b)) {
+        plan_slice(b);
+    } else {
+        rebalancing_free(b);
+    }
+}

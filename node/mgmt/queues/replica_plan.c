@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/queues/replica_plan.h"
+#include "node/base/escape.h"
+#include "node/base/mem.h"
+#include "node/mgmt/walk.h"
+#include <stdlib.h>
+
+enum { NAMED_MAX = 1000, RESULT_COLUMN = 5 };
+
+bool request_may_move_replicas(struct mgmt_request *r)
+{
+    const bool may = broker_is_at_fourth_level(r->mgmt->broker);
+    if (!may) {
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
+                  "%s is not available until every node of the cluster runs this version of Warren",
+                  r->op->name);
+    }
+    return may;
+}
+
+json_t *plan_columns(void)
+{
+    return json_pack("[s, s, s, s, s, s]", "vhost", "name", "type", "from", "to", "result");
+}
+
+static json_t *node_cell(struct mgmt *c, uint32_t node_id)
+{
+    const struct broker_node *n = broker_node_by_id(c->broker, node_id);
+    return n ? json_span(n->name) : json_string("");
+}
+
+json_t *plan_row(struct mgmt *c, struct span vhost, const struct broker_queue *q, struct replica_move move,
+                 const char *result)
+{
+    return json_pack("[o, o, s, o, o, s]", json_span(vhost), json_span(q->name), queue_type_name(q->type),
+                     node_cell(c, move.from), node_cell(c, move.to), result);
+}
+
+void plan_row_set_result(json_t *row, const char *result)
+{
+    json_array_set_new(row, RESULT_COLUMN, json_string(result));
+}
+
+void queue_names_add(struct queue_names *names, struct span vhost, const struct broker_queue *q)
+{
+    if (names->count++ < NAMED_MAX) {
+        buf_printf(&names->lines, "\n  '%s' in vhost '%s'", escape_name(q->name).text,
+                   escape_name(vhost).text);
+    }
+}
+
+void queue_names_put(struct queue_names *names, struct buf *out)
+{
+    buf_span_bytes(out, buf_span(&names->lines));
+    if (names->count > NAMED_MAX) {
+        buf_printf(out, "\n  and %u more", names->count - NAMED_MAX);
+    }
+    buf_deinit(&names->lines);
+    *names = (struct queue_names){0};
+}
+
+void mgmt_fail_with_text(struct mgmt_request *r, int exit_code, struct buf *text)
+{
+    mgmt_answer(r, json_pack("{s:i, s:o, s:s}", "exit", exit_code, "error", json_span(buf_span(text)),
+                             "cause", "conflict"));
+    buf_deinit(text);
+}
+
+struct queue_walk {
+    request_queue_fn *each;
+    void (*done)(void *ctx);
+    void *ctx;
+    struct span vhost;
+};
+
+static void visit_queue(void *ctx, const struct broker_queue *q)
+{
+    const struct queue_walk *w = ctx;
+    w->each(w->ctx, w->vhost, q);
+}
+
+static bool visit_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)v;
+    ((struct queue_walk *)ctx)->vhost = name;
+    return true;
+}
+
+static void on_walked(void *ctx)
+{
+    const struct queue_walk w = *(struct queue_walk *)ctx;
+    free(ctx);
+    w.done(w.ctx);
+}
+
+void request_each_queue(struct mgmt_request *r, request_queue_fn *each, void (*done)(void *ctx), void *ctx)
+{
+    struct queue_walk *w = mem_alloc(sizeof(*w));
+    *w = (struct queue_walk){.each = each, .done = done, .ctx = ctx};
+    const struct broker_visitor visitor = {.vhost = visit_vhost, .queue = visit_queue};
+    mgmt_walk(r->mgmt, r->op->name, &visitor, on_walked, w);
+}

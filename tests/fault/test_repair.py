@@ -1,0 +1,123 @@
+"""The cluster keeps queues and streams at their size as nodes come and go, and says what it cannot keep."""
+
+import collections
+
+from reshaping import (
+    CLASSIC,
+    QUORUM,
+    STREAM,
+    STREAM_OF_THREE,
+    at,
+    await_members,
+    declare_on,
+    forget,
+    members,
+    publish,
+    read,
+)
+from waiting import wait_until
+from warren import Cluster
+
+
+def declare_pairs(c, count):
+    with c.connect("n1") as connection:
+        channel = connection.channel()
+        for i in range(count):
+            channel.queue_declare(f"quorum-{i}", durable=True, arguments=QUORUM)
+            channel.queue_declare(f"stream-{i}", durable=True, arguments=STREAM_OF_THREE)
+
+
+def test_removing_two_of_five_nodes_moves_their_replicas():
+    with Cluster(5) as c:
+        declare_pairs(c, 4)
+        c.declare("n1", "everywhere", STREAM)
+        publish(c, "n1", "everywhere", range(10))
+        before = members(c)
+        plan = c.json("n1", "decommission", at("n5"), "--dry-run")
+        assert {row["name"] for row in plan} == {name for name, nodes in before.items() if "n5" in nodes}
+        assert members(c) == before
+
+        c.ctl("n1", "decommission", at("n5"))
+        c.ctl("n4", "decommission", at("n4"))
+        wait_until(lambda: c.do("pid", "n4", check=False).returncode, "n4 to stop")
+        assert members(c) == {name: {"n1", "n2", "n3"} for name in before}
+        nodes = c.json("n1", "cluster_map")["nodes"]
+        assert {node["name"] for node in nodes} == {at("n1"), at("n2"), at("n3")}
+        assert "already" in c.ctl("n2", "decommission", at("n5")).stdout
+        assert read(c, "n2", "everywhere", 9, is_stream=True) == [str(n) for n in range(10)]
+
+
+def test_a_plan_with_nowhere_to_go_is_refused_and_shrink_warns():
+    with Cluster(3) as c:
+        declare_pairs(c, 1)
+        refused = c.ctl("n1", "decommission", at("n3"), check=False)
+        assert refused.returncode == 69
+        assert "'quorum-0' in vhost '/'" in refused.stderr
+        assert "'stream-0' in vhost '/'" in refused.stderr
+        assert not any(node["leaving"] for node in c.json("n1", "cluster_map")["nodes"])
+        assert "not a member" in c.ctl("n1", "decommission", at("n9"), check=False).stderr
+
+        shrunk = c.ctl("n1", "shrink", at("n3"))
+        assert "fewer replicas" in shrunk.stderr
+        assert "'quorum-0'" in shrunk.stderr
+        assert "'stream-0'" in shrunk.stderr
+        c.ctl("n1", "decommission", at("n3"))
+        c.ctl("n1", "shrink", at("n1"))
+        c.ctl("n2", "decommission", at("n1"))
+        assert members(c, "n2") == {"quorum-0": {"n2"}, "stream-0": {"n2"}}
+        assert "last node" in c.ctl("n2", "decommission", at("n2"), check=False).stderr
+        c.declare("n2", "declared-alone")
+
+
+def test_a_forgotten_nodes_streams_are_refilled():
+    with Cluster(4) as c:
+        declare_on(c, "s", STREAM, ["n1", "n2", "n3"])
+        publish(c, "n1", "s", range(10))
+        c.do("kill", "n3")
+        assert forget(c, "n1", "n3").returncode == 0
+        await_members(c, "s", {"n1", "n2", "n4"})
+        c.do("kill", "n1")
+        c.do("start", "n1")
+        assert read(c, "n4", "s", 9, is_stream=True) == [str(n) for n in range(10)]
+
+
+def test_streams_are_refilled_after_force_boot():
+    with Cluster(3) as c:
+        declare_pairs(c, 1)
+        publish(c, "n1", "stream-0", range(10))
+        c.do("stop", "n1")
+        c.do("wipe", "n2")
+        c.do("wipe", "n3")
+        c.ctl("n1", "force_boot", "--config", f"{c.root}/n1.conf")
+        for node in ("n1", "n2", "n3"):
+            c.do("start", node)
+            c.do("await", node)
+        await_members(c, "quorum-0", {"n1", "n2", "n3"})
+        await_members(c, "stream-0", {"n1", "n2", "n3"})
+        assert read(c, "n3", "stream-0", 9, is_stream=True) == [str(n) for n in range(10)]
+
+
+def test_forgetting_a_node_names_the_queues_that_it_deletes():
+    with Cluster(3) as c:
+        c.declare("n3", "orders", CLASSIC)
+        c.declare("n2", "elsewhere", CLASSIC)
+        publish(c, "n3", "orders", range(3))
+        c.do("kill", "n3")
+        said = forget(c, "n1", "n3", "-q")
+        assert said.returncode == 0
+        assert "deleted" in said.stderr
+        assert "'orders' in vhost '/'" in said.stderr
+        assert "elsewhere" not in said.stderr
+
+
+def test_rebalance_fills_a_new_node_a_few_copies_at_a_time():
+    with Cluster(3, conf="warren.replica_copies_max = 2\n") as c:
+        declare_pairs(c, 8)
+        c.do("add", "n4")
+        plan = c.json("n2", "rebalance", "--replicas", "--dry-run")
+        assert [row["to"] for row in plan] == [at("n4")] * 12
+        assert not any("n4" in nodes for nodes in members(c).values())
+        assert [row["result"] for row in c.json("n2", "rebalance", "--replicas")] == ["moved"] * 12
+        counts = collections.Counter(node for nodes in members(c, "n2").values() for node in nodes)
+        assert counts == {"n1": 12, "n2": 12, "n3": 12, "n4": 12}
+        assert c.json("n2", "rebalance", "--replicas") == []
