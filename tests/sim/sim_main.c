@@ -3,10 +3,12 @@
 //   sim [--seeds N] [--first S] [--jobs J] [--terse]   seeds S .. S + N - 1; terse: no events of those that fail
 //   sim --seed S [--verbose]                           one seed, with the hash of its trace
 // With --streams, every seed runs the stream world (sim_stream.h).
+// With --repair, every seed repairs and recovers queues (sim_repair.h).
 // The last line of output is JSON. Exit status 1 if anything was violated.
 #include "node/base/log.h"
 #include "tests/sim/sim_apps.h"
 #include "tests/sim/sim_classic.h"
+#include "tests/sim/sim_repair.h"
 #include "tests/sim/sim_story.h"
 #include "tests/sim/sim_stream.h"
 #include <malloc.h>
@@ -24,6 +26,7 @@ struct report {
 };
 
 static bool is_streams_only;     // Otherwise one seed in seven runs streams.
+static bool is_repair_only;      // Otherwise one seed in fourteen runs repairs.
 static bool is_telling = true;  // The events that led to a violation.
 
 enum {
@@ -105,7 +108,8 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
     r->seeds++;
     const uint64_t start = cpu_ns();
     const struct sim_app *app = seed % 7 == 6 ? &sim_classic_app : &sim_full_app;
-    const bool is_ok = seed % 7 == 5 || is_streams_only
+    app = seed % 14 == 11 || is_repair_only ? &sim_repair_app : app;
+    const bool is_ok = (seed % 7 == 5 && !is_repair_only) || is_streams_only
                            ? sim_stream_run(seed, is_verbose, &r->counters, trace, violation, sizeof(violation))
                            : sim_run(seed, app, is_verbose, watched, &r->counters, trace, violation, sizeof(violation));
     r->cost_ns = cpu_ns() - start;
@@ -257,6 +261,10 @@ int main(int argc, char **argv)
             is_streams_only = true;
             continue;
         }
+        if (strcmp(argv[i], "--repair") == 0) {
+            is_repair_only = true;
+            continue;
+        }
         if (strcmp(argv[i], "--terse") == 0) {
             is_telling = false;
             continue;
@@ -271,7 +279,7 @@ int main(int argc, char **argv)
         } else if (strcmp(argv[i], "--jobs") == 0) {
             jobs = strtoull(value, NULL, 10);
         } else {
-            fprintf(stderr, "usage: sim [--streams] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
+            fprintf(stderr, "usage: sim [--streams|--repair] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
             return 2;
         }
         i++;
