@@ -186,7 +186,8 @@ static void look_at_queue(void *ctx, struct span vhost, const struct broker_queu
     struct planner_queue described;
     struct replica_move move;
     broker_planner_queue(d->mgmt->broker, q, &described);
-    if (map_get(&d->moving, q->target->group) || broker_replica_move_of(q).from != 0) {
+    if (map_get(&d->moving, q->target->group) || q->is_changing_engine ||
+        broker_replica_move_of(q).from != 0) {
         return;
     }
     if (planner_next(&d->cluster, &described, &move) != PLANNER_MOVE) {
@@ -290,7 +291,7 @@ static void plan_queue(void *ctx, struct span vhost, const struct broker_queue *
     }
     d->total++;
     const struct replica_move running = broker_replica_move_of(q);
-    if (running.from == d->node_id || (!queue_type_is_replicated(q->type) && q->target->members_count == 2)) {
+    if (running.from == d->node_id || q->is_changing_engine) {
         move.to = running.to;
         json_array_append_new(d->rows, plan_row(d->mgmt, vhost, q, move, "is moving"));
         return;
