@@ -121,11 +121,11 @@ static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
         broker_node_each(r->mgmt->broker, add_node, &m);
     }
     broker_vhost_each(r->mgmt->broker, add_vhost, &m);
-    mgmt_object(r, json_pack("{s:o, s:o, s:o, s:{s:i, s:i, s:b}, s:o}", "nodes", m.objects, "zones", m.zones,
-                             "unavailable",
-                             m.unavailable, "metadata", "voters", (int)m.view.voters, "voters_up",
-                             (int)m.view.voters_up, "has_majority", cluster_has_majority(&m.view),
-                             "missing_nodes", json_deep_copy(queue_stats_missing_nodes(stats))));
+    mgmt_object(r,
+                json_pack("{s:o, s:o, s:o, s:{s:i, s:i, s:b}, s:o}", "nodes", m.objects, "zones", m.zones,
+                          "unavailable", m.unavailable, "metadata", "voters", (int)m.view.voters, "voters_up",
+                          (int)m.view.voters_up, "has_majority", cluster_has_majority(&m.view),
+                          "missing_nodes", json_deep_copy(queue_stats_missing_nodes(stats))));
     queue_stats_destroy(stats);
     free(m.nodes);
 }
@@ -138,7 +138,8 @@ static void cluster_map(struct mgmt_request *r)
 static const struct mgmt_op ops[] = {
     {.name = "cluster_map",
      .run = cluster_map,
-     .help = "Shows how many queues and streams each node leads, and which would stop without that node or zone.",
+     .help =
+         "Shows how many queues and streams each node leads, and which would stop without that node or zone.",
      .access = MGMT_MONITORING},
 };
 MGMT_SUBJECT(mgmt_cluster_map_ops, "Nodes", ops);

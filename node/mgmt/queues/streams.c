@@ -44,8 +44,9 @@ static void verb_restart_stream(struct mgmt_request *r)
     struct broker_replicas replicas;
     broker_queue_replicas(r->mgmt->broker, request_queue(r), &replicas);
     if (replicas.needs_recovery) {
-        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
-                  "the stream has lost the majority of its replicas for good; bring it back with recover_queue");
+        mgmt_fail(
+            r, RC_CONFLICT, EXIT_UNAVAILABLE,
+            "the stream has lost the majority of its replicas for good; bring it back with recover_queue");
         return;
     }
     const char *preferred = request_option(r, "preferred-leader-node", NULL);
