@@ -63,9 +63,8 @@ def publish_and_interrupt(cluster, name, interrupt):
     return started + TTL_S > time.monotonic(), time.monotonic() + TTL_S
 
 
-@pytest.mark.parametrize("how", ["stop", "pause"])
-def test_a_queue_learns_a_policy_that_it_has_missed_before_it_expires_messages(cluster, how):
-    name = f"missed-{how}"
+def miss_policy(cluster, name, how):
+    """Returns False if the machine was too slow to interrupt the node within the TTL."""
     declare_on(cluster, "n1", name, "classic")
     declare_on(cluster, "n2", f"{name}-dead", "quorum")
     pid = cluster.pid("n1")
@@ -79,8 +78,13 @@ def test_a_queue_learns_a_policy_that_it_has_missed_before_it_expires_messages(c
             start(cluster, "n1")
         else:
             os.kill(pid, signal.SIGCONT)
-    if not is_in_time:
-        pytest.skip("the machine was too slow to interrupt the node within the TTL")
+    return is_in_time
+
+
+@pytest.mark.parametrize("how", ["stop", "pause"])
+def test_a_queue_learns_a_policy_that_it_has_missed_before_it_expires_messages(cluster, how):
+    name = next((n for n in (f"missed-{how}-{i}" for i in range(5)) if miss_policy(cluster, n, how)), None)
+    assert name, "no attempt could interrupt the node within the TTL"
     expect(cluster, "n2", name, 0)
     assert counters(cluster, "n2", name) == {}
     expect(cluster, "n2", f"{name}-dead", 10)

@@ -283,9 +283,10 @@ def test_every_promised_message_is_accounted_for_over_many_seeds(cluster):
 
 @pytest.mark.parametrize("seed", [int(CHOSEN_SEED or 1)])
 def test_messages_are_conserved_when_features_meet(cluster, seed):
-    run = Conservation(cluster, seed)
-    if not run.run(rounds=1):
-        pytest.skip("the machine was too slow to stop a node within a TTL")
+    # A run ends early if the machine is too slow to stop a node within a TTL.
+    runs = (Conservation(cluster, seed) for _ in range(5))
+    run = next((r for r in runs if r.run(rounds=1)), None)
+    assert run, "no run could stop a node within the TTL"
     assert any(step.startswith("outage") for step in run.log)
     assert "acknowledged" in run.model.ends.values()
 
