@@ -126,6 +126,27 @@ START_TEST(a_node_is_forgotten_only_as_it_was_when_it_was_looked_at)
 }
 END_TEST
 
+// After a crash a node may see the record that asked for the take-over again.
+START_TEST(a_survivor_takes_over_only_until_its_configuration_is_a_later_one)
+{
+    begin(3);
+    world.is_leader = false;
+    forget_node(B);
+    forget_node(C);
+    pass(1000);
+    ck_assert_uint_eq(world.take_overs, 0);
+    const struct broker_recovery how = {.survivor = A, .config_index = world.config.index};
+    broker_queue_recover(b, queue(), &how, on_done, NULL);
+    pass(100);
+    ck_assert_uint_gt(world.take_overs, 0);
+    world.config.index++;
+    world.take_overs = 0;
+    pass(1000);
+    ck_assert_uint_eq(broker_queue_recovering_on(b, queue()), A);
+    ck_assert_uint_eq(world.take_overs, 0);
+}
+END_TEST
+
 // ---- replicas that lost their memory (law 2) --------------------------------------------------------------
 
 // As if member `i` had written it.
@@ -669,6 +690,7 @@ int main(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_add_test(t, a_learner_that_the_record_has_let_go_of_is_not_in_the_way_of_the_next_on_its_node);
     tcase_add_test(t, a_member_whose_node_lost_its_disk_is_made_anew_on_the_node_that_took_its_place);
+    tcase_add_test(t, a_survivor_takes_over_only_until_its_configuration_is_a_later_one);
     tcase_add_test(t, it_waits_for_that_node_and_takes_no_other);
     tcase_add_test(t, a_forgotten_nodes_place_goes_to_another_node);
     tcase_add_test(t, without_another_node_the_place_waits_for_one_that_joins);
