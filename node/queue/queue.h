@@ -327,6 +327,8 @@ void queue_service_nodes_changed(struct queue_service *q);
 // What this worker knows of a node, for the queues that live only there. Down: its process is gone, or it has been silent
 // for 10 s.
 bool queue_node_is_down(struct queue_service *q, uint32_t node_id);
+// While a node's disk is stalled, publishes that wait for a queue that lives only there are rejected.
+void queue_node_set_stalled(struct queue_service *q, uint32_t node_id, bool is_stalled);
 uint64_t queue_node_incarnation(struct queue_service *q, uint32_t node_id);  // The latest; 0 if it was never heard of.
 // From when on that run of the node counts as over (decision 8): 0 if that is certain, UINT64_MAX if it is running.
 uint64_t queue_node_ends_at(struct queue_service *q, uint32_t node_id, uint64_t incarnation);

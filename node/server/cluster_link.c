@@ -295,6 +295,7 @@ uint64_t cluster_link_turn(struct node *n, uint64_t now)
     if (is_up) {
         stream_stalls_turn(n, now);
     }
+    stalled_nodes_turn(n, now);
     const uint64_t maintenance = maintenance_turn(n, now), stall = stall_turn(n, now);
     const uint64_t own = maintenance < stall ? maintenance : stall;
     return own < next ? own : next;

@@ -29,6 +29,7 @@
 #include "node/server/executor.h"
 #include "node/server/leader_log.h"
 #include "node/server/listeners.h"
+#include "node/server/stalled_nodes.h"
 #include "node/server/stream_clients.h"
 #include "node/server/streams.h"
 #include "node/server/worker.h"
@@ -116,6 +117,7 @@ struct node {
     uint64_t room_at_ns;            // What waits for room is tried again.
     uint64_t alarms_at_ns;          // Other nodes' are looked at again; 0: at once.
     uint64_t stepped_down_at_ns;    // Last time this node gave up leading for a stall of its own; 0: never.
+    struct stalled_nodes stalled;
     struct app app;
     struct boot_definitions definitions;
     struct maintenance maintenance;

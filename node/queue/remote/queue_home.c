@@ -11,6 +11,8 @@
 #define SILENCE_NS 10000000000ull
 // Dead letters wait this long for the node of their target.
 #define AWAITED_NS 60000000000ull
+// How long a publish may wait for a node whose disk is already known to be stalled.
+#define STALL_GRACE_NS 1000000000ull
 
 bool queue_node_is_down(struct queue_service *q, uint32_t node)
 {
@@ -74,19 +76,48 @@ void queue_home_reject_publishes(struct queue_session *s)
     queue_client_publishes_applied(s, last, &all, 1);
 }
 
+static void give_up(struct queue_session *s)
+{
+    queue_home_reject_publishes(s);
+    if (!s->has_given_up) {
+        s->has_given_up = true;
+        queue_client_tell_ended(s, false);
+    }
+    queue_session_end_waits(s);
+}
+
 void queue_home_give_up(struct queue_link *l)
 {
     list_each(item, &l->sessions)
     {
         struct queue_session *s = list_entry(item, struct queue_session, in_link);
-        if (s->state != SESSION_SEEKING) {
-            continue;
+        if (s->state == SESSION_SEEKING) {
+            give_up(s);
         }
-        queue_home_reject_publishes(s);
-        if (!s->has_given_up) {
-            s->has_given_up = true;
-            queue_client_tell_ended(s, false);
-        }
-        queue_session_end_waits(s);
+    }
+}
+
+void queue_node_set_stalled(struct queue_service *q, uint32_t node, bool is_stalled)
+{
+    queue_service_node(q, node)->is_stalled = is_stalled;
+}
+
+// Transient messages need no disk and go on, so only a session whose oldest publish does not move gives up.
+void queue_home_check_stall(struct queue_session *s, uint64_t now)
+{
+    const struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
+    if (p->count == 0 || s->state == SESSION_ENDED || queue_is_replicated(&s->link->target)) {
+        return;
+    }
+    const struct queue_node *home = map_get(&s->service->nodes, s->link->target.members[0].node_id);
+    if (home == NULL || !home->is_stalled) {
+        s->stalled_seq = 0;
+    } else if (s->stalled_seq != p->first) {
+        s->stalled_seq = p->first;
+        s->stalled_at = now;
+    } else if (now - s->stalled_at >= STALL_GRACE_NS) {
+        queue_session_seek(s);
+        queue_link_seek(s->link, 0);
+        give_up(s);
     }
 }

@@ -123,6 +123,7 @@ struct queue_session {
     struct queue_server *server;  // At a leader on this worker, while attached there.
     uint64_t led_at;              // While not ATTACHED: when it last was, or was opened.
     uint64_t asked_at;            // When the attach was sent, the last answer came, or sending began.
+    uint64_t stalled_seq, stalled_at;  // The oldest publish that was seen waiting for a stalled disk, and since when.
     struct queue_pending pending[QUEUE_STREAMS];
     uint64_t sent[QUEUE_STREAMS];     // Last seq sent in this attach.
     uint64_t applied[QUEUE_STREAMS];
@@ -212,6 +213,7 @@ void queue_client_tell_ended(struct queue_session *s, bool is_deleted);  // Call
 bool queue_home_is_down(const struct queue_link *l);        // Always false for a replicated queue.
 void queue_home_reject_publishes(struct queue_session *s);  // Does nothing for a replicated queue.
 void queue_home_give_up(struct queue_link *l);
+void queue_home_check_stall(struct queue_session *s, uint64_t now);  // Gives up a session whose publishes wait for a stalled disk.
 
 void queue_session_mark_consumer(struct queue_session *s, struct queue_client_consumer *c);  // Its flow control wants a turn.
 void queue_session_mark(struct queue_session *s);      // Wants a turn.
@@ -394,6 +396,7 @@ struct queue_node {
     uint32_t node;
     enum node_verdict verdict;
     bool is_known;           // A verdict was heard.
+    bool is_stalled;         // See queue_node_set_stalled.
     uint64_t incarnation;    // Of the verdict.
     uint64_t since;
 };

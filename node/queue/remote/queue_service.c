@@ -325,6 +325,7 @@ static void check_clocks(struct queue_service *q, uint64_t now)
     uint32_t pos = 0;
     struct queue_session *s;
     while ((s = map_next(&q->sessions, &pos, NULL, NULL)) != NULL) {
+        queue_home_check_stall(s, now);
         queue_session_check(s, now);
         is_any = is_any || queue_session_waits(s);
     }
