@@ -5,6 +5,7 @@
 // Both begin with what should be, from the records, and strike out what the nodes or workers say is so. Who has no leader
 // is looked at again a little later: a lead that just changes hands is told by nobody.
 #include "node/base/mem.h"
+#include "node/broker/nodes.h"
 #include "node/mgmt/operation.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -158,12 +159,13 @@ static void list_unfinished(void *ctx, struct span vhost, const struct broker_qu
 {
     struct voters *v = ctx;
     for (uint32_t i = 0; i < q->target->members_count; i++) {
-        // A replica of this node's former disk may still wait for its turn to be copied.
-        const struct mgmt *c = v->request->mgmt;
-        const struct broker_node *heir = broker_node_successor(c->broker, q->target->members[i].node_id);
-        const uint32_t node_id = heir ? heir->node_id : q->target->members[i].node_id;
-        const bool is_to_vote = !(q->non_voters >> i & 1);
-        if (node_id == c->config.node_id && is_to_vote && !map_get(&v->groups, q->target->group)) {
+        const struct member *m = &q->target->members[i];
+        const uint32_t own = v->request->mgmt->config.node_id;
+        // A stream's record says who votes. A place of this node's former identity is yet to be given to it.
+        const bool votes = queue_has_raft_members(q->target) ? map_get(&v->groups, q->target->group) != NULL : m->is_voter;
+        const struct broker_node *successor = broker_node_successor(v->request->mgmt->broker, m->node_id);
+        const bool is_expected = m->node_id == own ? !votes : successor && successor->node_id == own;
+        if (is_expected && !(q->non_voters >> i & 1)) {
             add_failed(&v->failed, vhost, q);
             return;
         }
@@ -181,7 +183,7 @@ static void answer_voters(void *arg)
                                 .rows = json_array(),
                                 .format = "%.*s is not fully synchronised on %s yet",
                                 .node = node};
-    const bool is_known = request_queues_named(r, NULL, "", list_unfinished, v);
+    const bool is_known = request_queues_of_type(r, "all", list_unfinished, v);
     assert(is_known);
     if (json_array_size(v->failed.rows) > 0) {
         snprintf(message, sizeof(message), "Node %s reported local queues with promotable replicas", node);
@@ -220,7 +222,7 @@ static const struct mgmt_op ops[] = {
      .access = MGMT_MONITORING},
     {.name = "check_if_new_quorum_queue_replicas_have_finished_initial_sync",
      .run = verb_check_replicas,
-     .help = "Fails while a replica that was added to this node is still catching up.",
+     .help = "Fails while a new replica of a quorum queue or stream on this node does not vote yet.",
      .access = MGMT_MONITORING},
 };
 MGMT_SUBJECT(mgmt_health_ops, "Health checks", ops);

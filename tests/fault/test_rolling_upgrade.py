@@ -1,0 +1,103 @@
+"""A cluster of 0.2.0 is upgraded node by node, as docs/upgrading.md says, while every queue type is in use.
+
+test_versions.py has the same for the first release, which had only quorum queues.
+"""
+import itertools
+
+from probe import CONFIRMED, publish_to_stream, read_until
+from raw_client import login
+from waiting import wait_until
+from warren import Cluster, Consumer, Publisher, build, check_deliveries, release_build
+
+NODES = ("n1", "n2", "n3")
+REPLY_TO = "amq.rabbitmq.reply-to"
+
+
+class Load:
+    """A publisher and a consumer of one queue. The queue's leader, or its only node, is `home`."""
+
+    def __init__(self, cluster, name, kind, home, clients):
+        self.cluster, self.name, self.kind = cluster, name, kind
+        cluster.declare(home, name, {"x-queue-type": kind})
+        self.consumer = Consumer(cluster, clients[0], name)
+        self.publisher = Publisher(cluster, clients[1], name, rate=100, size=1000)
+        for session in (self.consumer, self.publisher):
+            session.start()
+            assert session.ready.wait(30)
+
+    def await_confirms(self):
+        goal = len(self.publisher.confirmed) + 20
+        wait_until(lambda: len(self.publisher.confirmed) >= goal, f"confirms of {self.name}")
+
+    def finish(self, may_refuse):
+        publisher, consumer = self.publisher, self.consumer
+        assert publisher.drain(60) and not publisher.error
+        publisher.stop()
+        assert may_refuse or not (publisher.nacked or consumer.cancelled)
+        got = []
+        if consumer.cancelled:
+            consumer.stop()
+            got, consumer = consumer.got, Consumer(self.cluster, consumer.node, self.name)
+            consumer.start()
+        assert consumer.wait_for(set(publisher.confirmed) - {number for _, number, _ in got})
+        consumer.stop()
+        assert check_deliveries(got + consumer.got, publisher.confirmed, publisher.next) == []
+
+
+def check_direct_replies(cluster, nodes):
+    """Small and large replies, between every pair of these nodes."""
+    for asking, answering in itertools.permutations(nodes, 2):
+        client, server = login(cluster, asking), login(cluster, answering)
+        queue = client.call(1, "queue.declare", exclusive=True).queue
+        client.call(1, "basic.consume", queue=REPLY_TO, no_ack=True)
+        client.publish("", queue, b"request", {"reply_to": REPLY_TO})
+        address = client.call(1, "basic.get", queue=queue, no_ack=True).props[3:]
+        assert server.call(1, "queue.declare", queue=address, passive=True).consumer_count == 1
+        for body in (b"reply", bytes(1 << 20)):
+            server.publish("", address, body)
+            assert client.recv().body == body, f"from {answering} to {asking}"
+        client.close()
+        server.close()
+
+
+def check_streams(cluster, stream):
+    """Every node, old or new, publishes by the stream protocol and reads what the others wrote."""
+    sent = [f"{node}:0:".encode() for node in NODES]
+    for node, body in zip(NODES, sent):
+        assert publish_to_stream(cluster, node, stream, body, 60) == CONFIRMED
+    for node in NODES:
+        assert read_until(cluster, node, stream, "stream", sent)[-3:] == sent
+
+
+def upgrade(cluster, node):
+    cluster.ctl(node, "await_online_quorum_plus_one")
+    cluster.ctl(node, "drain")
+    cluster.do("stop", node)
+    cluster.do("start", node, env={"WARREN_BUILD": build})
+    cluster.do("await", node)
+
+
+def level(cluster, node):
+    return cluster.json(node, "cluster_status")["cluster_level"]
+
+
+def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
+    with Cluster(3, "warren.wal_file_bytes = 1MiB\n", env={"WARREN_BUILD": release_build("98634b1")}) as cluster:
+        wait_until(lambda: all(level(cluster, node) == 3 for node in NODES), "the level of 0.2.0")
+        for node in NODES:
+            assert level(cluster, node) == 3
+            others = [other for other in NODES if other != node]
+            loads = {(kind, home): Load(cluster, f"{kind}-{home}-{node}", kind, home, others)
+                     for kind in ("quorum", "classic", "stream") for home in (node, others[0])}
+            for load in loads.values():
+                load.await_confirms()
+            upgrade(cluster, node)
+            if node == NODES[-1]:
+                wait_until(lambda: all(level(cluster, node) > 3 for node in NODES), "the new level")
+            check_direct_replies(cluster, NODES)
+            for kind in ("quorum", "stream"):
+                cluster.lead(loads[kind, others[0]].name, node, 60)
+            for (kind, home), load in loads.items():
+                load.await_confirms()
+                load.finish(may_refuse=(kind, home) == ("classic", node))
+            check_streams(cluster, loads["stream", node].name)
