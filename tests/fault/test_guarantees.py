@@ -49,7 +49,8 @@ def is_quiet(connection):
 
 # ---- What a confirm means ----
 
-@pytest.mark.parametrize("kind, needed", [("quorum", ["n2", "n3"]), ("classic", ["n1"]), ("stream", ["n2", "n3"])])
+@pytest.mark.parametrize("kind, needed",
+                         [("quorum", ["n2", "n3"]), ("classic", ["n1"]), ("stream", ["n2", "n3"])])
 def test_a_confirm_waits_for_the_disks_of_every_queue_that_the_message_is_routed_to(cluster, kind, needed):
     queues = Queues(cluster)
     other = "n1" if kind != "classic" else "n2"
@@ -83,8 +84,8 @@ def test_a_transient_message_in_a_classic_queue_needs_no_disk_and_ends_with_a_re
 
 def test_confirmed_messages_and_declarations_survive_a_power_cut_on_all_nodes(tmp_path):
     shim = tmp_path / "powercut.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", shim, f"{top}/tests/fault/powercut.c", "-ldl", "-lpthread"],
-                   check=True)
+    source = f"{top}/tests/fault/powercut.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", shim, source, "-ldl", "-lpthread"], check=True)
     cluster = Cluster(3, SMALL_WAL, env={"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "")
                                          + ":verify_asan_link_order=0"})
     cluster.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {cluster.root}"
@@ -215,7 +216,7 @@ def test_a_publish_through_the_node_that_declared_and_bound_finds_its_route(clus
 
 def test_changes_fail_while_no_majority_can_write_them(cluster):
     queues = Queues(cluster)
-    requests = [("queue.declare", {"queue": f"new-{kind}", "durable": True, "arguments": {"x-queue-type": kind}})
+    requests = [("queue.declare", {"queue": kind, "durable": True, "arguments": {"x-queue-type": kind}})
                 for kind in TYPES]
     requests += [("queue.bind", {"queue": queues[kind], "exchange": "amq.fanout"}) for kind in TYPES]
     requests += [("queue.delete", {"queue": queues[kind]}) for kind in TYPES]

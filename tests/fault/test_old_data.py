@@ -1,6 +1,6 @@
 """The data of each release opens whole: every queue type and every state of a message that the release has.
 
-Each state is made twice. The first copy is pushed into snapshots and segments, and the second stays in the WAL.
+Each state is made twice. The first copy goes into snapshots and segments; the second stays in the WAL.
 """
 import json
 import time
@@ -58,7 +58,7 @@ def column(cluster, queue, name):
 
 
 class Basics:
-    """What every release has: acknowledged, held, returned and ready messages, priorities and large bodies."""
+    """Acknowledged, held, returned and ready messages, priorities and large bodies."""
 
     @staticmethod
     def make(cluster, channel, name, kind):
@@ -177,7 +177,8 @@ class Streams:
                 client.write(0, number + 1, [body], ["odd" if number % 2 else "even"])
             client.store_offset("reader", name, 7)
             assert client.query_offset("reader", name) == (Code.OK, 7)
-            assert client.create_super_stream(f"{name}-all", [f"{name}-0", f"{name}-1"], ["0", "1"]) == Code.OK
+            partitions = [f"{name}-0", f"{name}-1"]
+            assert client.create_super_stream(f"{name}-all", partitions, ["0", "1"]) == Code.OK
         put(channel, name, b"over AMQP", message_id="id")
 
     @staticmethod

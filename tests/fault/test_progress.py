@@ -2,8 +2,8 @@
 
 Each round breaks a node. If that takes the majority, the node that broke first is mended. Queues of every
 type are then declared, and every queue gets a publish through a healthy node. A replicated queue must confirm
-it. A classic queue may refuse it while a node is broken, and the publisher may be told that it is blocked while
-a disk is full. In the end everything is mended, and every confirmed message must be there.
+it. A classic queue may refuse it while a node is broken, and the publisher may be told that it is blocked
+while a disk is full. In the end everything is mended, and every confirmed message must be there.
 
 WARREN_PROGRESS_SEED=N repeats a run.
 """

@@ -82,7 +82,8 @@ def level(cluster, node):
 
 
 def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
-    with Cluster(3, "warren.wal_file_bytes = 1MiB\n", env={"WARREN_BUILD": release_build("98634b1")}) as cluster:
+    old = {"WARREN_BUILD": release_build("98634b1")}
+    with Cluster(3, "warren.wal_file_bytes = 1MiB\n", env=old) as cluster:
         wait_until(lambda: all(level(cluster, node) == 3 for node in NODES), "the level of 0.2.0")
         for node in NODES:
             assert level(cluster, node) == 3

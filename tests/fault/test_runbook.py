@@ -1,7 +1,8 @@
 """The promises of docs/runbook.md, in the page's order, for every queue type that each one covers.
 
-Other files cover these: freeing a full disk (test_full_volumes.py, test_split_disks.py), a damaged log on a single
-node (test_force_boot.py), a disk that fails twice (test_bad_disk.py) and doctor (../operator/test_doctor.py).
+Other files cover these: freeing a full disk (test_full_volumes.py, test_split_disks.py), a damaged log on a
+single node (test_force_boot.py), a disk that fails twice (test_bad_disk.py), a stalled disk
+(test_guarantees.py) and doctor (../operator/test_doctor.py).
 """
 import shutil
 import struct
@@ -81,8 +82,10 @@ def test_messages_that_a_lost_nodes_consumers_held_return(cluster, fault):
     began = time.monotonic()
     cluster.do(fault, "n3")
     for kind in ("quorum", "classic"):
-        got = wait_until(lambda: (m := other.call(1, "basic.get", queue=queues[kind])).name == "basic.get-ok" and m,
-                         f"the message of the {kind} queue")
+        def take():
+            answer = other.call(1, "basic.get", queue=queues[kind])
+            return answer.name == "basic.get-ok" and answer
+        got = wait_until(take, f"the message of the {kind} queue")
         assert got.redelivered and got.body == queues.sent[kind][0]
         assert fault == "kill" or time.monotonic() - began >= SILENCE_S
 
@@ -155,7 +158,7 @@ def test_empty_nodes_cannot_stand_in_but_one_survivor_can_be_forced_to_go_on(clu
 
 def await_blocked(queues, node):
     for kind in TYPES:
-        wait_until(lambda: queues.attempt(node, [kind]) == {kind: BLOCKED}, f"a blocked publish to the {kind}")
+        wait_until(lambda: queues.attempt(node, [kind]) == {kind: BLOCKED}, f"a blocked {kind} publisher")
 
 
 def test_a_full_disk_blocks_publishers_everywhere_and_consumers_go_on(cluster):
@@ -216,8 +219,10 @@ def test_a_node_stops_at_a_failed_write_and_is_then_replaced(cluster, thread, ki
     with subprocess.Popen(["strace", "-qq", "-o", "/dev/null", "-e", f"trace={calls}", "-e",
                            f"inject={calls}:error=EIO", "-p", task]) as tracer:
         try:
-            wait_until(lambda: queues.attempt("n2", [kind]) and cluster.do("pid", "n1", check=False).returncode,
-                       "the end of n1")
+            def has_ended():
+                queues.attempt("n2", [kind])
+                return cluster.do("pid", "n1", check=False).returncode != 0
+            wait_until(has_ended, "the end of n1")
         finally:
             tracer.terminate()
     cluster.do("kill", "n1")
