@@ -75,6 +75,20 @@ static void check_leaders(struct http_request *r)
     http_ask(r, operation, on_checked);
 }
 
+// Findings are an answer, also when one of them is critical.
+static void on_findings(struct http_request *r, json_t *answer)
+{
+    json_t *object = json_object_get(answer, "object");
+    if (json_object_get(object, "findings") || !http_fail_with(r, answer)) {
+        http_respond_json(r, 200, json_incref(object));
+    }
+}
+
+static void findings(struct http_request *r)
+{
+    route_ask(r, on_findings);
+}
+
 #define CHECKS "health/checks/"
 #define LEADERLESS CHECKS "quorum-queues-without-elected-leaders/"
 #define LEADERS check_leaders, .verb = "check_for_quorum_queues_without_an_elected_leader"
@@ -102,6 +116,7 @@ const struct http_route http_health_routes[] = {
     {"GET", CHECKS "ready-to-serve-clients", check, "check_ready", .is_public = true},
     {"GET", CHECKS "reached-target-cluster-size", check, "has_reached_target_cluster_size",
      .is_public = true},
+    {"GET", "health/findings", findings, .verb = "doctor"},
     {"GET", "aliveness-test/:vhost", check, .verb = "check_running"},
     {"GET", "healthchecks/node", check, .verb = "check_running"},
     {0},

@@ -22,6 +22,7 @@ struct monitor;
 struct node_config;
 struct session_service;
 struct quota;
+struct cluster;
 struct tls_set;
 struct wal_thread;
 
@@ -51,6 +52,8 @@ struct mgmt_config {
     const struct alarms *alarms;  // Worker 0's.
     struct monitor *monitor;
     struct wal_thread *wal;
+    uint64_t (*stream_stall_ns)(void *ctx);  // How long the disk has held up this node's streams.
+    const struct cluster *cluster;
     const uint8_t *cluster_id;  // CLUSTER_ID_BYTES; zeros until the node is a member.
     // Runs fn on a worker.
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);

@@ -19,6 +19,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_alarm_ops) \
     X(mgmt_doctor_ops) \
     X(mgmt_loop_turn_ops) \
+    X(mgmt_local_health_ops) \
     X(mgmt_check_ops) \
     X(mgmt_critical_ops) \
     X(mgmt_health_ops) \

@@ -196,6 +196,11 @@ static struct broker *broker_of(void *ctx, uint32_t worker)
     return ((struct node *)ctx)->workers[worker].broker;
 }
 
+static uint64_t stream_stall_ns(void *ctx)
+{
+    return streams_stall_age_ns(ctx);
+}
+
 static void request_stop(void *ctx)
 {
     ((struct node *)ctx)->cluster.stop_requested();
@@ -500,6 +505,8 @@ enum rc node_start(struct node *n, struct buf *error)
         .alarms = &n->alarms,
         .monitor = n->monitor,
         .wal = n->wal,
+        .stream_stall_ns = stream_stall_ns,
+        .cluster = &n->cluster,
         .cluster_id = n->cluster.identity.cluster_id,
         .listeners = listeners_json,
         .settings = &n->config,

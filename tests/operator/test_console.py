@@ -278,6 +278,7 @@ def test_the_map_predicts_and_shows_the_loss_of_nodes(page, api, cluster):
 
     cluster.do("kill", "n3")
     page.see("No answer from n3@localhost")
+    assert "No answer from" in page.text(".notice.warn")
     page.find(f'{card("n3@")}//*[.="This node is down"]')
     page.see("1 queue unavailable now:\nonly-on-n3")
     page.find(f'{card("n2@")}//*[.="2 queues would stop:"]')
@@ -285,6 +286,10 @@ def test_the_map_predicts_and_shows_the_loss_of_nodes(page, api, cluster):
 
     cluster.do("kill", "n2")
     page.see("The cluster has no majority")
+    page.open("")
+    page.see("This node has no majority", ".notice.bad")
+    page.see("n2@localhost is not running.\nFix: start it")
+    page.wait(lambda: re.search(r"Messages\s+–|–\s+Messages", page.text()), "a dash for the messages")
     page.open("vhosts")
     page.act("Add virtual host", name="refused", refusal="majority")
 

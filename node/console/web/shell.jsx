@@ -40,7 +40,11 @@ function Frame({ chooser }) {
     const listed = usePoll("vhosts?columns=name");
     const history = useHistory(
         useMemo(
-            () => overview && { ...overview.queue_totals, message_stats: overview.message_stats },
+            () =>
+                overview && {
+                    ...(overview.uncounted_queues === 0 && overview.queue_totals),
+                    message_stats: overview.message_stats,
+                },
             [overview],
         ),
     );
@@ -83,9 +87,17 @@ function Frame({ chooser }) {
                 </header>
                 <Content>
                     {error && <Notice>{error.message} What you see may be out of date.</Notice>}
-                    {!error && missing.length > 0 && (
-                        <Notice tone="warn">
-                            No answer from <b>{missing.join(", ")}</b>. Lists and totals may be partial.{" "}
+                    {!error && (missing.length > 0 || !overview.has_majority) && (
+                        <Notice tone={overview.has_majority ? "warn" : "bad"}>
+                            {!overview.has_majority && (
+                                <b>This node has no majority: nothing can be declared or changed. </b>
+                            )}
+                            {missing.length > 0 && (
+                                <>
+                                    No answer from <b>{missing.join(", ")}</b>.{" "}
+                                </>
+                            )}
+                            Lists and totals may be partial.{" "}
                             {may("monitoring") && <a href={href("map")}>See what it affects</a>}
                         </Notice>
                     )}

@@ -25,7 +25,15 @@ interface Flow extends QueueTotals {
     message_stats?: MessageStats;
 }
 
+interface Finding {
+    severity: "critical" | "warning" | "note";
+    problem: string;
+    fix: string;
+}
+
 interface Overview {
+    has_majority: boolean;
+    uncounted_queues: number;
     cluster_name: string;
     node: string;
     warren_version: string;

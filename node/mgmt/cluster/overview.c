@@ -10,6 +10,7 @@
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/mgmt/cluster/node_totals.h"
+#include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include <stdlib.h>
@@ -20,6 +21,7 @@ struct overview {
     struct queue_stats_table *stats;
     uint64_t sums[QUEUE_STATS];  // Of the vhost that is being walked.
     json_int_t queues, exchanges, consumers;
+    json_int_t uncounted;  // Queues without a leader, whose messages and consumers are in no total.
     uint32_t waiting;
 };
 
@@ -30,6 +32,10 @@ static void finish(void *ctx)
         return;
     }
     json_t *answer = json_pack("{s:i, s:o}", "exit", EXIT_OK, "object", o->object);
+    struct cluster_view view;
+    cluster_view_get(o->request->mgmt, &view);
+    json_object_set_new(o->object, "has_majority", json_boolean(cluster_has_majority(&view)));
+    json_object_set_new(o->object, "uncounted_queues", json_integer(o->uncounted));
     json_object_set(o->object, "missing_nodes", o->missing);
     mgmt_note_missing(answer, o->missing);
     mgmt_answer(o->request, answer);
@@ -47,6 +53,7 @@ static void add_queue(void *ctx, const struct broker_queue *q)
         o->sums[i] += stats.values[i];
     }
     o->queues++;
+    o->uncounted += stats.leader_node == 0;
 }
 
 static void add_exchange(void *ctx, const struct broker_exchange *x)

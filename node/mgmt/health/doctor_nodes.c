@@ -1,0 +1,386 @@
+// SPDX-License-Identifier: Apache-2.0
+// doctor's rules for nodes: their membership, memory, disks and certificates.
+#include "node/alarm/alarms.h"
+#include "node/base/version.h"
+#include "node/broker/users.h"
+#include "node/cluster/cluster.h"
+#include "node/mgmt/health/doctor.h"
+
+enum {
+    MEMORY_WARNING_PERCENT = 80,
+    DISK_WARNING_FACTOR = 2,  // Times the limit of free space.
+    STALL_MS = 1000,          // As for the hand-over of leadership.
+    DAY_S = 86400,
+    CERTIFICATE_WARNING_S = 28 * DAY_S,
+};
+
+static double number_at(json_t *object, const char *key)
+{
+    return json_number_value(json_object_get(object, key));
+}
+
+static const char *text_at(json_t *object, const char *key)
+{
+    const char *text = json_string_value(json_object_get(object, key));
+    return text ? text : "";
+}
+
+// ---- Links ----
+
+struct peer_search {
+    const char *name;  // NULL finds a peer that refuses or is refused.
+    struct peer_info found;
+};
+
+static void match_peer(void *ctx, const struct peer_info *p)
+{
+    struct peer_search *s = ctx;
+    if (s->name ? strcmp(p->name, s->name) == 0 : p->refusal && p->refusal_kind != REFUSED_SELF) {
+        s->found = *p;
+    }
+}
+
+// Its strings are valid for this loop turn. All zeros if there is none.
+static struct peer_info find_peer(struct doctor *d, const char *name)
+{
+    struct peer_search search = {.name = name};
+    struct peer_net *peers = d->request->mgmt->config.cluster->peers;
+    if (peers) {
+        peer_net_each(peers, match_peer, &search);
+    }
+    return search.found;
+}
+
+static bool is_blank(const struct peer_info *p)
+{
+    return p->hello && p->hello->is_blank && p->verdict == NODE_ALIVE;
+}
+
+bool doctor_awaits_replacement(struct doctor *d, uint32_t node_id)
+{
+    const struct peer_info peer = find_peer(d, node_name_of(d->request->mgmt, node_id));
+    return is_blank(&peer);
+}
+
+static const char *refusal_advice(enum peer_refusal kind)
+{
+    switch (kind) {
+    case REFUSED_SECRET:
+        return "give both nodes the same warren.cluster_secret, and restart the one that you changed";
+    case REFUSED_VERSION:
+        return "install the same version of Warren on both nodes";
+    case REFUSED_CLUSTER:
+        return "stop the node that belongs to another cluster, move its data directory away, and start it";
+    case REFUSED_NAME:
+    case REFUSED_IN_USE:
+        return "check that each node has a name of its own, and that the name leads to its host";
+    default:
+        return "check the cluster and TLS settings of both nodes";
+    }
+}
+
+// ---- Resources ----
+
+static void check_certificates(struct doctor *d, const char *node, json_t *certificates)
+{
+    json_t *seen = json_object();  // Several listeners may use one file.
+    for (size_t i = 0; i < json_array_size(certificates); i++) {
+        json_t *c = json_array_get(certificates, i);
+        const char *file = text_at(c, "file");
+        const double left_s = number_at(c, "ends_in_s");
+        const bool is_early = number_at(c, "begins_in_s") > 0;
+        if ((left_s >= CERTIFICATE_WARNING_S && !is_early) || json_object_get(seen, file)) {
+            continue;
+        }
+        json_object_set_new(seen, file, json_true());
+        char state[64];
+        snprintf(state, sizeof(state), "expires in less than %d days", (int)(left_s / DAY_S) + 1);
+        doctor_report(
+            d,
+            (struct finding){.severity = left_s <= 0 || is_early ? SEVERITY_CRITICAL : SEVERITY_WARNING,
+                             .check = "certificate",
+                             .node = node,
+                             .advice = "put a valid certificate into that file, and then run",
+                             .command = json_sprintf("warrenctl -n %s reload_certificates", node)},
+            "The certificate '%s' in %s on %s %s.", text_at(c, "subject"), file, node,
+            is_early      ? "is not valid yet"
+            : left_s <= 0 ? "has expired"
+                          : state);
+    }
+    json_decref(seen);
+}
+
+static void check_memory(struct doctor *d, const char *node, json_t *status, bool has_alarm)
+{
+    const double rss = number_at(json_object_get(json_object_get(status, "memory"), "total"), "rss");
+    const double used = json_object_get(status, "memory_used") ? number_at(status, "memory_used") : rss;
+    const double limit = number_at(status, "vm_memory_high_watermark_limit");
+    if (has_alarm || used * 100 > limit * MEMORY_WARNING_PERCENT) {
+        doctor_report(
+            d,
+            (struct finding){.severity = has_alarm || used >= limit ? SEVERITY_CRITICAL : SEVERITY_WARNING,
+                             .check = "memory",
+                             .node = node,
+                             .advice = "consume backlogs, or raise the limit",
+                             .command =
+                                 json_sprintf("warrenctl -n %s set_vm_memory_high_watermark absolute %.0fMiB",
+                                              node, 2 * rss / (1 << 20))},
+            "%s uses %.0f MiB of memory. At %.0f MiB all publishers of the cluster are blocked.", node,
+            used / (1 << 20), limit / (1 << 20));
+    }
+}
+
+// Returns true if the disk is full.
+static bool check_space(struct doctor *d, const char *node, json_t *status, bool has_alarm)
+{
+    const double free_bytes = number_at(status, "disk_free"), limit = number_at(status, "disk_free_limit");
+    const bool is_known = json_is_number(json_object_get(status, "disk_free"));
+    const bool is_below = is_known && free_bytes < limit;
+    if (!has_alarm && !(is_known && free_bytes < limit * DISK_WARNING_FACTOR)) {
+        return false;
+    }
+    char effect[128] = "A write found no space, so all publishers of the cluster are blocked.";
+    if (is_below || !has_alarm) {
+        snprintf(effect, sizeof(effect), "Below %.0f MB all publishers of the cluster are blocked.",
+                 limit / 1e6);
+    }
+    doctor_report(
+        d,
+        (struct finding){.severity = has_alarm || is_below ? SEVERITY_CRITICAL : SEVERITY_WARNING,
+                         .check = "disk",
+                         .node = node,
+                         .advice = "enlarge that file system, or find the queues to consume, purge or delete",
+                         .inspect = json_string("warrenctl list_queues --global vhost name message_bytes "
+                                                "--sort message_bytes --reverse --page-size 10")},
+        "%s has %.0f MB of free disk space in %s. %s", node, free_bytes / 1e6,
+        text_at(status, json_object_get(status, "disk_free_path") ? "disk_free_path" : "data_directory"),
+        effect);
+    return has_alarm || is_below;
+}
+
+static void check_stall(struct doctor *d, const char *node, json_t *status, json_t *facts)
+{
+    const double wal_ms = number_at(facts, "wal_stall_ms"), stream_ms = number_at(facts, "stream_stall_ms");
+    if (wal_ms >= STALL_MS || stream_ms >= STALL_MS) {
+        doctor_report(
+            d,
+            (struct finding){.severity = SEVERITY_CRITICAL,
+                             .check = "disk_stalled",
+                             .node = node,
+                             .advice = "check that disk and its file system (frozen, detached or "
+                                       "throttled), and see the kernel's log on its host",
+                             .inspect = json_string("dmesg")},
+            "The disk of %s has not finished a write in %s/%s for %.0f s. Queues that need it cannot "
+            "confirm publishes.",
+            node, text_at(status, "data_directory"), wal_ms >= STALL_MS ? "wal" : "streams",
+            (wal_ms >= STALL_MS ? wal_ms : stream_ms) / 1000);
+    }
+}
+
+// ---- This node, while it does not serve ----
+
+static struct finding waiting_finding(struct doctor *d, const char *why, const struct peer_info *refuser)
+{
+    const struct mgmt_config *c = &d->request->mgmt->config;
+    struct finding f = {.severity = SEVERITY_CRITICAL, .check = "node_waiting", .node = c->node_name};
+    if (c->is_app_stopped) {
+        f.command = json_string("warrenctl start_app");
+    } else if (refuser->refusal && strstr(refuser->refusal, "was forgotten")) {
+        f.check = "node_forgotten";
+        f.advice = "stop this node for good, or give up its data and let it join as a new node";
+        f.command = json_string("warrenctl stop_app && warrenctl force_reset && warrenctl start_app");
+    } else if (refuser->refusal) {
+        f.check = "cannot_join";
+        f.advice = refusal_advice(refuser->refusal_kind);
+    } else if (strstr(why, "waiting for room")) {
+        f.check = "disk";
+        f.advice = "free some space on the file system of its data directory";
+    } else if (c->cluster->is_lost) {
+        f.check = "node_damaged";
+        f.advice = "check its disk, and run doctor on another node to see what holds up its replacement";
+        f.when = "if no other node can return, stop this one and run";
+        f.last_resort = json_string("warrenctl force_boot");
+    } else if (c->cluster->membership != MEMBERSHIP_MEMBER) {
+        f.check = "cannot_join";
+        f.advice =
+            "check that the nodes named run, that their cluster port can be reached, and that all have "
+            "the same list of nodes; then";
+        f.inspect = json_string("warrenctl await_startup");
+    } else {
+        f.advice = "start the nodes that it waits for, then";
+        f.inspect = json_string("warrenctl await_startup");
+        f.when = "only if they are lost for good, stop this node and run";
+        f.last_resort = json_string("warrenctl force_boot");
+    }
+    return f;
+}
+
+void doctor_check_waiting(struct doctor *d, const char *why)
+{
+    struct mgmt *c = d->request->mgmt;
+    const struct peer_info refuser = find_peer(d, NULL);
+    doctor_report(d, waiting_finding(d, why, &refuser), "%s serves no clients: %s.", c->config.node_name,
+                  refuser.refusal ? refuser.refusal : why);
+    if (request_has_access(d->request, MGMT_MONITORING)) {
+        json_t *certificates = local_certificates(c);
+        check_certificates(d, c->config.node_name, certificates);
+        json_decref(certificates);
+    }
+}
+
+// ---- Members ----
+
+static void report_absent(struct doctor *d, const char *node)
+{
+    const struct peer_info peer = find_peer(d, node);
+    struct finding f = {.severity = SEVERITY_CRITICAL, .check = "node_down", .node = node};
+    if (is_blank(&peer)) {
+        f.check = "node_replacing";
+        f.advice = "it joins by itself once the other findings are mended; for its own view, on its host";
+        f.inspect = json_string("warrenctl doctor");
+        doctor_report(d, f, "%s runs, but its data is lost or damaged, and it waits to be replaced.", node);
+        return;
+    }
+    f.when = "if it is gone for good";
+    f.last_resort = json_sprintf("warrenctl forget_cluster_node --force %s", node);
+    if (peer.refusal && peer.verdict != NODE_DEAD) {
+        f.advice = refusal_advice(peer.refusal_kind);
+        doctor_report(d, f, "%s is refused: %s.", node, peer.refusal);
+    } else if (peer.verdict == NODE_DEAD) {
+        f.advice = "start it";
+        doctor_report(d, f, "%s is not running.", node);
+    } else {
+        f.advice = "check its host, its log and the network";
+        doctor_report(d, f, "%s does not answer.", node);
+    }
+}
+
+static void check_state(struct doctor *d, const struct broker_node *n, const char *node, json_t *status)
+{
+    struct finding f = {.node = node};
+    if (*text_at(status, "waiting_for")) {
+        f.check = "node_waiting";
+        f.inspect = json_sprintf("warrenctl -n %s await_startup", node);
+        doctor_report(d, f, "%s serves no clients: %s.", node, text_at(status, "waiting_for"));
+    }
+    f = (struct finding){.severity = SEVERITY_WARNING, .node = node};
+    if (n->is_leaving) {
+        f.check = "node_leaving";
+        f.advice = "finish that, or add --cancel to keep the node";
+        f.command = json_sprintf("warrenctl decommission %s", node);
+        doctor_report(d, f, "%s is being decommissioned and gets no new replicas.", node);
+    } else if (n->is_draining) {
+        f.check = "maintenance";
+        f.command = json_sprintf("warrenctl -n %s revive", node);
+        doctor_report(d, f, "%s is in maintenance mode and serves no clients.", node);
+    }
+    const char *version = text_at(status, "warren_version");
+    if (strcmp(version, WARREN_VERSION) != 0) {
+        doctor_report(
+            d,
+            (struct finding){.severity = SEVERITY_WARNING,
+                             .check = "mixed_versions",
+                             .node = node,
+                             .advice = "upgrade the older nodes one at a time, each after",
+                             .inspect = json_string("warrenctl -n NODE await_online_quorum_plus_one")},
+            "%s runs Warren %s, but %s runs " WARREN_VERSION ".", node, *version ? version : "0.1",
+            d->request->mgmt->config.node_name);
+    }
+    if (number_at(json_object_get(status, "warren"), "log_lines_dropped") > 0) {
+        doctor_report(
+            d,
+            (struct finding){.severity = SEVERITY_NOTE,
+                             .check = "log_dropped",
+                             .node = node,
+                             .advice = "check the program that reads its standard error, and the log's disk"},
+            "%s has dropped log lines.", node);
+    }
+}
+
+static uint32_t alarms_of(struct mgmt *c, uint32_t node_id)
+{
+    return node_id == c->config.node_id ? c->config.alarms->own : alarms_of_node(c->config.alarms, node_id);
+}
+
+static void check_node(void *ctx, const struct broker_node *n)
+{
+    struct doctor *d = ctx;
+    const char *node = node_name_of(d->request->mgmt, n->node_id);
+    json_t *status = json_object_get(d->statuses, node), *facts = json_object_get(d->facts, node);
+    if (!status) {
+        report_absent(d, node);
+        return;
+    }
+    const uint32_t alarms = alarms_of(d->request->mgmt, n->node_id);
+    check_state(d, n, node, status);
+    check_memory(d, node, status, alarms & ALARM_MEMORY);
+    if (!check_space(d, node, status, alarms & ALARM_DISK)) {
+        check_stall(d, node, status, facts);
+    }
+    if (json_is_true(json_object_get(facts, "has_failed_disk"))) {
+        doctor_report(d,
+                      (struct finding){
+                          .severity = SEVERITY_CRITICAL,
+                          .check = "node_damaged",
+                          .node = node,
+                          .advice = "stop it, replace the disk, and start it with an empty data directory"},
+                      "The disk of %s has failed again, so its replicas neither vote nor acknowledge.", node);
+    }
+    check_certificates(d, node, json_object_get(facts, "certificates"));
+}
+
+void doctor_check_majority(struct doctor *d)
+{
+    if (!cluster_has_majority(&d->view)) {
+        doctor_report(
+            d,
+            (struct finding){.severity = SEVERITY_CRITICAL,
+                             .check = "no_majority",
+                             .advice = "bring the missing nodes back",
+                             .when = "only if they are lost for good, stop this node and run",
+                             .last_resort = json_string("warrenctl force_boot")},
+            "Only %u of the %u nodes that vote are reachable, so nothing can be declared or changed.",
+            d->view.voters_up, d->view.voters);
+    }
+}
+
+static void check_cluster(struct doctor *d)
+{
+    struct mgmt *c = d->request->mgmt;
+    if (d->view.nodes == 2 && cluster_has_majority(&d->view)) {
+        doctor_report(
+            d,
+            (struct finding){.severity = SEVERITY_WARNING,
+                             .check = "two_nodes",
+                             .advice = "on a third node",
+                             .inspect = json_sprintf("warrenctl join_cluster %s", c->config.node_name)},
+            "A cluster of two nodes loses its majority when either of them stops.");
+    }
+    struct broker_user user;
+    if (request_has_access(d->request, MGMT_ADMINISTRATOR) &&
+        broker_authenticate(c->broker, span_str("guest"), span_str("guest"), &user) &&
+        !config_list_has(&c->config.settings->loopback_users, span_str("guest"))) {
+        doctor_report(d,
+                      (struct finding){.severity = SEVERITY_NOTE,
+                                       .check = "default_password",
+                                       .inspect = json_string("warrenctl change_password guest")},
+                      "The user guest has its default password and is not restricted to loopback addresses.");
+    }
+}
+
+// Users without the monitoring tag see no details of nodes, but must learn why they cannot publish.
+void doctor_check_nodes(struct doctor *d)
+{
+    struct mgmt *c = d->request->mgmt;
+    if (request_has_access(d->request, MGMT_MONITORING)) {
+        check_cluster(d);
+        broker_node_each(c->broker, check_node, d);
+    } else if (c->config.alarms->all != 0) {
+        doctor_report(d,
+                      (struct finding){.severity = SEVERITY_CRITICAL,
+                                       .check = "alarm",
+                                       .advice = "ask an operator to run",
+                                       .inspect = json_string("warrenctl doctor")},
+                      "A node is short of memory or disk space, so all publishers are blocked.");
+    }
+}

@@ -1,0 +1,330 @@
+// SPDX-License-Identifier: Apache-2.0
+// doctor's rules for queues and streams. Queues with the same problem make one finding, which names the first
+// of them.
+#include "node/base/mem.h"
+#include "node/broker/nodes.h"
+#include "node/broker/replicas.h"
+#include "node/broker/vhosts.h"
+#include "node/mgmt/health/doctor.h"
+#include "node/mgmt/walk.h"
+#include <stdlib.h>
+
+enum {
+    BACKLOG_MESSAGES = 10000,
+    IMBALANCE_LEADERS = 10,  // Smaller differences are not worth a rebalance.
+    SAFE_REPLICAS = 3,
+    STALL_MS = 1000,
+};
+
+enum problem {
+    NEEDS_RECOVERY,
+    LOST,
+    BLOCKS_REPLACEMENT,
+    DOWN,
+    STALLED,
+    WAITS_FOR_ABSENT,
+    NO_LEADER,
+    NO_SPARE,
+    NOT_VOTING,
+    SHORT,
+    FEW_REPLICAS,
+    UNCONSUMED,
+    DROPPING,
+    PROBLEMS
+};
+
+// A verb is run on the finding's first queue.
+static const struct rule {
+    enum severity severity;
+    const char *check, *problem, *advice;
+    const char *command, *verb, *inspect;
+    const char *when, *last_verb;
+} rules[PROBLEMS] = {
+    [NEEDS_RECOVERY] = {SEVERITY_CRITICAL, "queue_needs_recovery",
+                        "Unavailable, because most of the replicas are gone for good",
+                        "go on from the best replica that is left, giving up what only the others had",
+                        .verb = "recover_queue"},
+    [LOST] = {SEVERITY_CRITICAL, "queue_lost",
+              "Unavailable, because every replica is damaged or gone for good",
+              "delete it, and then declare it again or restore it from a backup", .verb = "delete_queue"},
+    [BLOCKS_REPLACEMENT] = {SEVERITY_CRITICAL, "queue_blocks_replacement",
+                            "Unavailable, because the only replica is on a node that waits to be replaced",
+                            .when = "give up its messages, so that the node can join",
+                            .last_verb = "delete_queue"},
+    [DOWN] = {SEVERITY_CRITICAL, "queue_down", "Unavailable, because too few of the replicas' nodes are up",
+              "bring the members' nodes back",
+              .inspect = "warrenctl list_queues --global --offline vhost name members online"},
+    [STALLED] = {SEVERITY_CRITICAL, "queue_stalled", "Unable to confirm, because of a stalled disk",
+                 "repair the disks of the members' nodes",
+                 .inspect = "warrenctl list_queues --global vhost name members"},
+    [WAITS_FOR_ABSENT] = {SEVERITY_CRITICAL, "stream_waits",
+                          "Without a leader, because a running replica may have lost confirmed messages",
+                          "start the node that is down", .when = "or give up what only that node has",
+                          .last_verb = "restart_stream"},
+    [NO_LEADER] =
+        {SEVERITY_CRITICAL, "queue_down", "Without a leader, although most of the replicas' nodes are up",
+         "an election takes seconds; if this lasts, the members' logs say which replicas are damaged",
+         .when = "if all are", .last_verb = "delete_queue"},
+    [NO_SPARE] = {SEVERITY_WARNING, "queue_at_risk", "One more node failure away from losing the majority",
+                  "bring the members' nodes back",
+                  .inspect = "warrenctl list_queues --global vhost name members online"},
+    [NOT_VOTING] = {SEVERITY_WARNING, "replica_catching_up",
+                    "A new replica is being filled and cannot vote yet",
+                    "stop no node until this succeeds on each",
+                    .inspect = "warrenctl check_if_new_quorum_queue_replicas_have_finished_initial_sync"},
+    [SHORT] = {SEVERITY_WARNING, "missing_replicas", "Fewer replicas than wanted",
+               "they are refilled on nodes that are up and have no replica, so add or start such a node",
+               .inspect = "warrenctl list_queues --global vhost name members online"},
+    [FEW_REPLICAS] = {SEVERITY_WARNING, "few_replicas",
+                      "Fewer than three replicas, so one node failure can stop them",
+                      .command = "warrenctl grow_to_count 3 all --type all"},
+    [UNCONSUMED] = {SEVERITY_WARNING, "unconsumed", "A large backlog and no consumer", "start a consumer",
+                    .when = "or discard the messages", .last_verb = "purge_queue"},
+    [DROPPING] = {SEVERITY_WARNING, "dropped_messages",
+                  "Messages were dropped at the delivery limit or while being dead-lettered",
+                  "set a dead-letter exchange that routes to a queue; for the counts",
+                  .inspect = "warrenctl list_queues --global vhost name dropped"},
+};
+
+struct affected {
+    uint32_t count;
+    json_t *name, *vhost;  // Of the first queue.
+};
+
+struct examination {
+    struct doctor *doctor;
+    void (*done)(struct doctor *d);
+    struct queue_stats_table *stats;
+    struct span vhost;  // The one being walked.
+    struct affected affected[PROBLEMS];
+    struct map leaders;  // Node id -> how many replicated queues it leads.
+};
+
+// ---- One queue ----
+
+struct members {
+    uint32_t voters, up, writing;  // The voters, those whose node is up, and those whose disk works too.
+    bool has_learner;              // On a node that is up, and meant to vote.
+};
+
+static bool is_stalled(struct doctor *d, const struct broker_queue *q, uint32_t node_id)
+{
+    json_t *facts = json_object_get(d->facts, node_name_of(d->request->mgmt, node_id));
+    const char *key = queue_type_traits(q->type)->is_log ? "stream_stall_ms" : "wal_stall_ms";
+    return json_integer_value(json_object_get(facts, key)) >= STALL_MS;
+}
+
+static struct members count_members(struct doctor *d, const struct broker_queue *q)
+{
+    struct members found = {0};
+    const bool record_says_who_votes = queue_type_traits(q->type)->is_log;
+    for (uint32_t i = 0; i < q->target->members_count; i++) {
+        const struct member *m = &q->target->members[i];
+        const bool is_up = node_is_up(d->request->mgmt, m->node_id);
+        if ((q->vacant | q->non_voters) >> i & 1) {
+            continue;
+        }
+        if ((q->joining | q->filling) >> i & 1 || (record_says_who_votes && !m->is_voter)) {
+            found.has_learner |= is_up;
+            continue;
+        }
+        const bool is_intact = !(q->lost >> i & 1);
+        found.has_learner |= is_up && !is_intact;
+        found.voters++;
+        found.up += is_up && is_intact;
+        found.writing += is_up && is_intact && !is_stalled(d, q, m->node_id);
+    }
+    return found;
+}
+
+// The reason why the queue cannot take a publish, or PROBLEMS if it can.
+static enum problem why_unavailable(struct doctor *d, const struct broker_queue *q, const struct members *m,
+                                    const struct broker_replicas *replicas, bool has_leader)
+{
+    if (q->target->is_damaged) {
+        return LOST;
+    }
+    if (queue_is_replicated(q->target) && replicas->needs_recovery && !replicas->is_moving) {
+        return replicas->has_survivor ? NEEDS_RECOVERY : LOST;
+    }
+    if (m->up <= m->voters / 2) {
+        const bool is_alone = q->target->members_count == 1;
+        return is_alone && doctor_awaits_replacement(d, q->target->members[0].node_id) ? BLOCKS_REPLACEMENT
+                                                                                       : DOWN;
+    }
+    if (m->writing <= m->voters / 2) {
+        return STALLED;
+    }
+    if (has_leader) {
+        return PROBLEMS;
+    }
+    if (!queue_type_traits(q->type)->is_log) {
+        return NO_LEADER;
+    }
+    // Only the metadata store can give a stream a leader.
+    return !cluster_has_majority(&d->view) ? DOWN : m->up < m->voters ? WAITS_FOR_ABSENT : NO_LEADER;
+}
+
+static void note_if(struct examination *e, enum problem problem, const struct broker_queue *q, bool applies)
+{
+    if (applies && e->affected[problem].count++ == 0) {
+        e->affected[problem].name = json_span(q->name);
+        e->affected[problem].vhost = json_span(e->vhost);
+    }
+}
+
+static void check_queue(void *ctx, const struct broker_queue *q)
+{
+    struct examination *e = ctx;
+    struct doctor *d = e->doctor;
+    struct queue_stats s;
+    struct broker_replicas replicas;
+    queue_stats_get(e->stats, q->target->group, &s);
+    broker_queue_replicas(d->request->mgmt->broker, q, &replicas);
+    const struct members m = count_members(d, q);
+    const enum problem unavailable = why_unavailable(d, q, &m, &replicas, s.leader_node != 0);
+    if (unavailable != PROBLEMS) {
+        note_if(e, unavailable, q, true);
+        return;
+    }
+    const bool is_replicated = queue_is_replicated(q->target);
+    const uint64_t *dropped = s.values + STAT_DROPPED;
+    note_if(e, NO_SPARE, q, m.up < m.voters && m.up == m.voters / 2 + 1);
+    note_if(e, NOT_VOTING, q, m.has_learner);
+    note_if(e, SHORT, q, is_replicated && replicas.present < replicas.possible);
+    note_if(e, FEW_REPLICAS, q,
+            is_replicated && replicas.wanted < SAFE_REPLICAS && d->view.nodes >= SAFE_REPLICAS);
+    note_if(e, UNCONSUMED, q,
+            !queue_type_traits(q->type)->is_log && s.values[STAT_READY] >= BACKLOG_MESSAGES &&
+                s.values[STAT_CONSUMERS] == 0);
+    note_if(e, DROPPING, q, dropped[QUEUE_DROP_DELIVERY_LIMIT] + dropped[QUEUE_DROP_DEAD_LETTER_LOST] > 0);
+    if (is_replicated && m.voters > 1) {
+        map_put(&e->leaders, s.leader_node, (void *)((uintptr_t)map_get(&e->leaders, s.leader_node) + 1));
+    }
+}
+
+// ---- Findings ----
+
+// Quotes a name for a shell. One with control characters needs the $'...' form of bash and POSIX.1-2024.
+static json_t *quoted(json_t *name)
+{
+    const struct span text = span_of(json_string_value(name), json_string_length(name));
+    bool has_control = false;
+    for (size_t i = 0; i < text.len; i++) {
+        has_control |= text.ptr[i] < ' ' || text.ptr[i] == 0x7f ||
+                       (text.ptr[i] == 0xc2 && i + 1 < text.len && text.ptr[i + 1] < 0xa0);
+    }
+    struct buf out = {0};
+    buf_printf(&out, has_control ? "$'" : "'");
+    for (size_t i = 0; i < text.len; i++) {
+        const uint8_t c = text.ptr[i];
+        if (has_control && (c < ' ' || c >= 0x7f || c == '\'' || c == '\\')) {
+            buf_printf(&out, "\\x%02x", c);
+        } else {
+            buf_printf(&out, c == '\'' ? "'\\'%c" : "%c", c);
+        }
+    }
+    buf_u8(&out, '\'');
+    json_t *result = json_span(buf_span(&out));
+    buf_deinit(&out);
+    return result;
+}
+
+static json_t *command_on(const char *verb, json_t *vhost, json_t *name)
+{
+    return verb ? json_sprintf("warrenctl %s -p %s -- %s", verb, json_string_value(vhost),
+                               json_string_value(name))
+                : NULL;
+}
+
+static void report(struct doctor *d, const struct rule *rule, const struct affected *a)
+{
+    json_t *name = quoted(a->name), *vhost = quoted(a->vhost);
+    char others[40];
+    snprintf(others, sizeof(others), " and %u more", a->count - 1);
+    const struct finding f = {
+        .severity = rule->severity,
+        .check = rule->check,
+        .advice = rule->advice,
+        .command = rule->command ? json_string(rule->command) : command_on(rule->verb, vhost, name),
+        .inspect = rule->inspect ? json_string(rule->inspect) : NULL,
+        .when = rule->when,
+        .last_resort = command_on(rule->last_verb, vhost, name),
+    };
+    json_t *finding =
+        doctor_report(d, f, "%s: queue %s in vhost %s%s.", rule->problem, json_string_value(name),
+                      json_string_value(vhost), a->count > 1 ? others : "");
+    json_object_update_new(finding, json_pack("{s:O, s:O, s:I}", "vhost", a->vhost, "queue", a->name, "count",
+                                              (json_int_t)a->count));
+    json_decref(name);
+    json_decref(vhost);
+}
+
+static void check_balance(struct examination *e)
+{
+    struct doctor *d = e->doctor;
+    uint64_t total = 0, most = 0, busiest = 0, node_id;
+    uint32_t pos = 0;
+    for (uintptr_t count; (count = (uintptr_t)map_next(&e->leaders, &pos, &node_id, NULL));) {
+        total += count;
+        busiest = count > most ? node_id : busiest;
+        most = count > most ? count : most;
+    }
+    const uint64_t share = total / (d->view.nodes_up > 0 ? d->view.nodes_up : 1);
+    if (most > share + share / 2 + IMBALANCE_LEADERS) {
+        doctor_report(d,
+                      (struct finding){.severity = SEVERITY_NOTE,
+                                       .check = "unbalanced",
+                                       .command = json_string("warrenctl rebalance all")},
+                      "%s leads %llu of %llu replicated queues.",
+                      node_name_of(d->request->mgmt, (uint32_t)busiest), (unsigned long long)most,
+                      (unsigned long long)total);
+    }
+}
+
+// ---- The walk ----
+
+static void on_walked(void *ctx)
+{
+    struct examination *e = ctx;
+    for (size_t i = 0; i < PROBLEMS; i++) {
+        if (e->affected[i].count > 0) {
+            report(e->doctor, &rules[i], &e->affected[i]);
+        }
+        json_decref(e->affected[i].name);
+        json_decref(e->affected[i].vhost);
+    }
+    if (request_has_access(e->doctor->request, MGMT_MONITORING)) {
+        check_balance(e);
+    }
+    map_deinit(&e->leaders);
+    queue_stats_destroy(e->stats);
+    e->done(e->doctor);
+    free(e);
+}
+
+static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    struct examination *e = ctx;
+    e->vhost = name;
+    return request_may_see(e->doctor->request, v);
+}
+
+static void on_stats(void *ctx, struct queue_stats_table *stats)
+{
+    struct examination *e = ctx;
+    e->stats = stats;
+    mgmt_walk(e->doctor->request->mgmt, "doctor",
+              &(struct broker_visitor){.vhost = enter_vhost, .queue = check_queue}, on_walked, e);
+}
+
+void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d))
+{
+    struct examination *e = mem_alloc(sizeof(*e));
+    *e = (struct examination){.doctor = d, .done = done};
+    map_init_u64(&e->leaders);
+    const struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 1) |
+                                                      STAT_BITS(STAT_CONSUMERS, 1) |
+                                                      STAT_BITS(STAT_DROPPED, QUEUE_DROPS)};
+    queue_stats_collect(d->request, &wanted, on_stats, e);
+}

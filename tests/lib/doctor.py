@@ -1,0 +1,34 @@
+"""Asks doctor for its findings, and runs the commands that it prints."""
+import json
+import os
+import subprocess
+
+from waiting import wait_until
+
+
+def findings(cluster, node="n1"):
+    done = cluster.ctl(node, "doctor", "--formatter", "json", check=False)
+    return json.loads(done.stdout)["findings"] if done.stdout.startswith("{") else [{"check": "no answer"}]
+
+
+def await_finding(cluster, check, node="n1", limit_s=30):
+    return wait_until(lambda: next((f for f in findings(cluster, node) if f["check"] == check), None),
+                      f"the finding {check}", limit_s, 0.2)
+
+
+def await_no_problems(cluster, node="n1"):
+    wait_until(lambda: not problems(cluster, node), "a cluster without problems", step_s=0.2)
+
+
+def problems(cluster, node="n1"):
+    return [finding for finding in findings(cluster, node) if finding.get("severity") != "note"]
+
+
+def run_line(cluster, node, line):
+    """Runs a line in a shell, as an operator on that node's host would."""
+    prelude = 'warrenctl() { "$WARREN_BUILD/warrenctl" --socket "$SOCKET" "$@"; }; '
+    env = {**cluster.env, "SOCKET": os.path.join(cluster.root, node, "control.sock")}
+    done = subprocess.run(["bash", "-c", prelude + line], env=env, capture_output=True, text=True,
+                          timeout=120, stdin=subprocess.DEVNULL)
+    print(f"{node}$ {line}\n{done.stdout}{done.stderr}", end="", flush=True)
+    return done.returncode == 0

@@ -1,0 +1,139 @@
+"""doctor names the real cause of each problem, and its commands mend it."""
+from pathlib import Path
+
+import pytest
+
+from certificates import Identity
+from doctor import await_finding, await_no_problems, findings, problems, run_line
+from every_type import Queues, start
+from http_api import Api
+from probe import CONFIRMED, publish_to_each
+from volumes import SMALL_WAL, on_volumes
+from waiting import wait_until
+from warren import Cluster
+
+CONF = SMALL_WAL + "disk_free_limit.absolute = 0\n"
+
+
+@pytest.fixture
+def cluster():
+    with Cluster(3, CONF) as running:
+        yield running
+
+
+def checks(cluster, node="n1"):
+    return {finding["check"] for finding in problems(cluster, node)}
+
+
+@pytest.mark.parametrize("days, severity", [(-1, "critical"), (3, "warning")])
+def test_a_certificate_that_has_expired_or_soon_will(tmp_path, box, days, severity):
+    authority = Identity(tmp_path, "authority")
+    server = authority.issue("server", valid_days=days)
+    conf = f"listeners.ssl.default = 127.0.0.1:{box.spare_port()}\n" + server.options("ssl_options")
+    with Cluster(1, conf) as cluster:
+        finding = await_finding(cluster, "certificate", limit_s=5)
+        assert finding["severity"] == severity and "server" in finding["problem"]
+        authority.issue("server")
+        assert run_line(cluster, "n1", finding["command"])
+        assert problems(cluster) == []
+
+
+@pytest.mark.parametrize("absence", ["pause", "stop"])
+def test_a_forgotten_node_is_told_how_to_join_again(cluster, absence):
+    cluster.do(absence, "n3")
+    wait_until(lambda: cluster.ctl("n1", "forget_cluster_node", "n3@localhost", check=False).returncode == 0,
+               "n3 to be forgotten")
+    cluster.do("resume" if absence == "pause" else "start", "n3")
+    finding = await_finding(cluster, "node_forgotten", "n3", 15)
+    assert run_line(cluster, "n3", finding["command"])
+    cluster.ctl("n1", "await_online_nodes", 3)
+    await_no_problems(cluster, "n3")
+
+
+def test_a_node_with_another_secret_cannot_join(cluster):
+    cluster.do("wipe", "n3")
+    conf = Path(cluster.root, "n3.conf")
+    conf.write_text(conf.read_text().replace("= local-cluster", "= another"))
+    cluster.do("start", "n3")
+    wait_until(lambda: any(f["check"] == "cannot_join" and "warren.cluster_secret" in f["fix"]
+                           for f in findings(cluster, "n3")), "the cause on n3", 15)
+    wait_until(lambda: any(f.get("node") == "n3@localhost" and "warren.cluster_secret" in f["fix"]
+                           for f in findings(cluster)), "the cause on n1", 15)
+
+
+def test_a_damaged_node_waits_for_its_classic_queue_whatever_that_is_called(cluster):
+    name = "it's $(odd)\n\\ ü"
+    cluster.declare("n3", name, {"x-queue-type": "classic"})
+    cluster.do("stop", "n3")
+    Path(cluster.root, "n3", "store.failed").write_text("fdatasync: Input/output error\n")
+    cluster.do("start", "n3")
+    await_finding(cluster, "node_damaged", "n3", 15)
+    finding = await_finding(cluster, "queue_blocks_replacement")
+    assert checks(cluster) == {"node_replacing", "queue_blocks_replacement"}
+    assert finding["queue"] == name and run_line(cluster, "n1", finding["last_resort"])
+    await_no_problems(cluster)
+
+
+@pytest.mark.parametrize("subdirectory", ["wal", "streams"])
+def test_a_stalled_disk_and_a_full_one_are_named(cluster, subdirectory):
+    with on_volumes(cluster, ["n2"], 64, subdirectory) as volumes:
+        queues = Queues(cluster)
+        volumes["n2"].freeze()
+        queues.publish("n1")
+        finding = await_finding(cluster, "disk_stalled", limit_s=15)
+        assert finding["node"] == "n2@localhost" and str(volumes["n2"].path) in finding["problem"]
+        volumes["n2"].thaw()
+        await_no_problems(cluster)
+        cluster.ctl("n2", "set_disk_free_limit", "1MB")
+        volumes["n2"].fill()
+        finding = await_finding(cluster, "disk")
+        assert finding["severity"] == "critical" and str(volumes["n2"].path) in finding["problem"]
+
+
+def test_a_stream_that_waits_for_an_absent_replica(cluster):
+    queues = Queues(cluster, "n3")
+    for node in ("n2", "n3"):
+        cluster.do("kill", node)
+    Path(cluster.root, "n2", "streams", "boot").unlink()  # As after a power loss.
+    start(cluster, "n2")
+    finding = await_finding(cluster, "stream_waits", limit_s=20)
+    assert finding["queue"] == queues["stream"] and run_line(cluster, "n1", finding["last_resort"])
+    queues.publish("n1", ["stream"])
+
+
+@pytest.mark.parametrize("kind", ["quorum", "stream"])
+def test_too_few_replicas_and_one_that_cannot_vote_yet(cluster, kind):
+    size = "x-quorum-initial-group-size" if kind == "quorum" else "x-initial-cluster-size"
+    cluster.declare("n1", "lonely", {"x-queue-type": kind, size: 1})
+    assert publish_to_each(cluster, "n1", ["lonely"], b"m", 60) == {"lonely": CONFIRMED}
+    finding = await_finding(cluster, "few_replicas", limit_s=5)
+    subdirectory = "wal" if kind == "quorum" else "streams"
+    with on_volumes(cluster, ["n3"], 64, subdirectory) as volumes:
+        volumes["n3"].freeze()
+        cluster.ctl("n1", "add_member" if kind == "quorum" else "add_replica", "lonely", "n3@localhost",
+                    "--timeout", 2, check=False)
+        assert await_finding(cluster, "replica_catching_up", limit_s=15)["queue"] == "lonely"
+        volumes["n3"].thaw()
+        wait_until(lambda: run_line(cluster, "n1", finding["command"]) and not problems(cluster),
+                   "three replicas")
+
+
+def test_findings_over_http_keep_to_the_users_vhosts(cluster):
+    for vhost in ("own", "foreign"):
+        cluster.ctl("n1", "add_vhost", vhost)
+        cluster.ctl("n1", "set_permissions", "-p", vhost, "guest", ".*", ".*", ".*")
+        Api(cluster, "n1").put(f"queues/{vhost}/in-{vhost}",
+                               {"durable": True, "arguments": {"x-quorum-initial-group-size": 1}})
+    cluster.ctl("n1", "add_user", "tenant", "secret")
+    cluster.ctl("n1", "set_user_tags", "tenant", "management")
+    cluster.ctl("n1", "set_permissions", "-p", "own", "tenant", ".*", ".*", ".*")
+    cluster.do("kill", "n3")
+
+    def seen(login):
+        return {f["check"]: f for f in Api(cluster, "n1", login).get("health/findings")["findings"]}
+    wait_until(lambda: "node_down" in seen("guest:guest"), "the stopped node")
+    assert seen("guest:guest")["few_replicas"]["count"] == 2
+    tenant = seen("tenant:secret")
+    assert set(tenant) == {"few_replicas"} and tenant["few_replicas"]["count"] == 1
+    assert "foreign" not in str(tenant)
+    assert Api(cluster, "n1", "tenant:wrong").request("GET", "health/findings").status == 401
