@@ -25,14 +25,16 @@ def checks(cluster, node="n1"):
     return {finding["check"] for finding in problems(cluster, node)}
 
 
-@pytest.mark.parametrize("days, severity", [(-1, "critical"), (3, "warning")])
-def test_a_certificate_that_has_expired_or_soon_will(tmp_path, box, days, severity):
+def test_a_certificate_that_will_soon_expire_and_then_has(tmp_path, box):
     authority = Identity(tmp_path, "authority")
-    server = authority.issue("server", valid_days=days)
+    server = authority.issue("server", valid_days=3)
     conf = f"listeners.ssl.default = 127.0.0.1:{box.spare_port()}\n" + server.options("ssl_options")
     with Cluster(1, conf) as cluster:
         finding = await_finding(cluster, "certificate", limit_s=5)
-        assert finding["severity"] == severity and "server" in finding["problem"]
+        assert finding["severity"] == "warning" and server.cert in finding["problem"]
+        wait_until(lambda: authority.issue("server", valid_days=3 / 86400)
+                   and run_line(cluster, "n1", finding["command"]), "a certificate that lasts three seconds")
+        wait_until(lambda: await_finding(cluster, "certificate")["severity"] == "critical", "its expiry")
         authority.issue("server")
         assert run_line(cluster, "n1", finding["command"])
         assert problems(cluster) == []
