@@ -64,7 +64,7 @@ def test_a_node_with_another_secret_cannot_join(cluster):
 
 
 def test_a_damaged_node_waits_for_its_classic_queue_whatever_that_is_called(cluster):
-    name = "it's $(odd)\n\\ ü"
+    name = "it's $(odd)\t\\ ü"
     cluster.declare("n3", name, {"x-queue-type": "classic"})
     cluster.do("stop", "n3")
     Path(cluster.root, "n3", "store.failed").write_text("fdatasync: Input/output error\n")
