@@ -139,3 +139,15 @@ def test_findings_over_http_keep_to_the_users_vhosts(cluster):
     assert set(tenant) == {"few_replicas"} and tenant["few_replicas"]["count"] == 1
     assert "foreign" not in str(tenant)
     assert Api(cluster, "n1", "tenant:wrong").request("GET", "health/findings").status == 401
+
+
+def test_what_the_loss_of_a_zone_would_stop(cluster):
+    for node, zone in (("n1", "east"), ("n2", "east"), ("n3", "west")):
+        cluster.do("stop", node)
+        with open(Path(cluster.root, f"{node}.conf"), "a") as conf:
+            conf.write(f"warren.zone = {zone}\n")
+        start(cluster, node)
+    Queues(cluster)
+    expected = ["The loss of zone 'east' would stop the metadata store, 2 replicated queues and 1 that live "
+                "on one node."]
+    wait_until(lambda: [finding["problem"] for finding in problems(cluster)] == expected, "the finding", 15)

@@ -245,7 +245,8 @@ static void report_absent(struct doctor *d, const char *node)
     f.last_resort = json_sprintf("warrenctl forget_cluster_node --force %s", node);
     if (peer.refusal) {
         f.advice = refusal_advice(peer.refusal_kind);
-        doctor_report(d, f, "%s is %srefused: %s.", node, peer.verdict == NODE_DEAD ? "stopped or " : "", peer.refusal);
+        doctor_report(d, f, "%s is %srefused: %s.", node, peer.verdict == NODE_DEAD ? "stopped or " : "",
+                      peer.refusal);
     } else if (peer.verdict == NODE_DEAD) {
         f.advice = "start it";
         doctor_report(d, f, "%s is not running.", node);

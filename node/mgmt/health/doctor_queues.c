@@ -5,6 +5,7 @@
 #include "node/broker/nodes.h"
 #include "node/broker/replicas.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/cluster/zones.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -97,6 +98,7 @@ struct examination {
     struct queue_stats_table *stats;
     struct span vhost;  // The one being walked.
     struct affected affected[PROBLEMS];
+    json_t *zones;
     struct map leaders;  // Node id -> how many replicated queues it leads.
 };
 
@@ -187,6 +189,7 @@ static void check_queue(void *ctx, const struct broker_queue *q)
         note_if(e, unavailable, q, true);
         return;
     }
+    zones_add_queue(d->request->mgmt, e->zones, e->vhost, q);
     const bool is_replicated = queue_is_replicated(q->target);
     const uint64_t *dropped = s.values + STAT_DROPPED;
     note_if(e, NO_SPARE, q, m.up < m.voters && m.up == m.voters / 2 + 1);
@@ -282,6 +285,34 @@ static void check_balance(struct examination *e)
     }
 }
 
+// With fewer than three zones, one of them must hold a majority.
+static void check_zone(struct doctor *d, json_t *zone, size_t zones)
+{
+    const bool stops_metadata = json_is_true(json_object_get(zone, "loss_stops_metadata"));
+    const json_int_t all = json_integer_value(json_object_get(json_object_get(zone, "loss_stops"), "count"));
+    const json_int_t replicated =
+        json_integer_value(json_object_get(json_object_get(zone, "loss_stops_replicated"), "count"));
+    if (zones < 2 || (all == 0 && !stops_metadata)) {
+        return;
+    }
+    struct finding f = {.severity = SEVERITY_WARNING, .check = "zone_loss"};
+    if (d->view.nodes_up < d->view.nodes) {
+        f.advice = "bring the missing nodes back";
+    } else if (zones < SAFE_REPLICAS || stops_metadata) {
+        f.advice = "add nodes until there are three zones and none has half of the nodes, and then run";
+        f.inspect = json_string("warrenctl rebalance --replicas");
+    } else if (replicated > 0) {
+        f.command = json_string("warrenctl rebalance --replicas");
+    } else {
+        f.severity = SEVERITY_NOTE;
+        f.advice = "use replicated queues for what must outlast a zone";
+    }
+    doctor_report(
+        d, f, "The loss of zone '%s' would stop %s%lld replicated queues and %lld that live on one node.",
+        json_string_value(json_object_get(zone, "name")), stops_metadata ? "the metadata store, " : "",
+        (long long)replicated, (long long)(all - replicated));
+}
+
 // ---- The walk ----
 
 static void on_walked(void *ctx)
@@ -296,7 +327,11 @@ static void on_walked(void *ctx)
     }
     if (request_has_access(e->doctor->request, MGMT_MONITORING)) {
         check_balance(e);
+        for (size_t i = 0; i < json_array_size(e->zones); i++) {
+            check_zone(e->doctor, json_array_get(e->zones, i), json_array_size(e->zones));
+        }
     }
+    json_decref(e->zones);
     map_deinit(&e->leaders);
     queue_stats_destroy(e->stats);
     e->done(e->doctor);
@@ -321,7 +356,7 @@ static void on_stats(void *ctx, struct queue_stats_table *stats)
 void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d))
 {
     struct examination *e = mem_alloc(sizeof(*e));
-    *e = (struct examination){.doctor = d, .done = done};
+    *e = (struct examination){.doctor = d, .done = done, .zones = zones_create(d->request->mgmt)};
     map_init_u64(&e->leaders);
     const struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 1) |
                                                       STAT_BITS(STAT_CONSUMERS, 1) |
