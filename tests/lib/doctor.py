@@ -8,7 +8,8 @@ from waiting import wait_until
 
 def findings(cluster, node="n1"):
     done = cluster.ctl(node, "doctor", "--formatter", "json", check=False)
-    return json.loads(done.stdout)["findings"] if done.stdout.startswith("{") else [{"check": "no answer"}]
+    answer = json.loads(done.stdout) if done.stdout.startswith("{") else {}
+    return answer.get("findings", [{"check": "no answer", "fix": ""}])
 
 
 def await_finding(cluster, check, node="n1", limit_s=30):
