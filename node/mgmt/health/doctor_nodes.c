@@ -241,8 +241,10 @@ static void report_absent(struct doctor *d, const char *node)
         doctor_report(d, f, "%s runs, but its data is lost or damaged, and it waits to be replaced.", node);
         return;
     }
-    f.when = "if it is gone for good";
-    f.last_resort = json_sprintf("warrenctl forget_cluster_node --force %s", node);
+    if (cluster_has_majority(&d->view)) {
+        f.when = "if it is gone for good";
+        f.last_resort = json_sprintf("warrenctl forget_cluster_node --force %s", node);
+    }
     if (peer.refusal) {
         f.advice = refusal_advice(peer.refusal_kind);
         doctor_report(d, f, "%s is %srefused: %s.", node, peer.verdict == NODE_DEAD ? "stopped or " : "",
