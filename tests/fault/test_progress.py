@@ -93,7 +93,7 @@ class Run:
     def wipe(self, node):
         """A disk is lost only while all others have everything, so that no loss is legitimate."""
         self.faults.mend_all()
-        self.faults.await_replicas(self.queues)
+        self.faults.await_replicas()
         for queue in self.cluster.json(node, "list_queues", "name", "type", "leader"):
             if queue["type"] == "classic" and queue["leader"] == f"{node}@localhost":
                 self.confirmed[queue["name"]].clear()
@@ -101,7 +101,7 @@ class Run:
         self.check_progress()
         self.declare_each_type()
         self.faults.mend_all()
-        self.faults.await_replicas(self.queues)
+        self.faults.await_replicas()
 
     def round(self, kinds):
         faults = self.faults

@@ -13,6 +13,7 @@ from warren import Cluster
 CONF = SMALL_WAL + "disk_free_limit.absolute = 2MB\n"
 VOLUME_MIB = 128
 KINDS = ("stop", "kill", "pause", "stall", "fill", "fill and restart", "wipe")
+INITIAL_SYNC = "check_if_new_quorum_queue_replicas_have_finished_initial_sync"
 QUEUE_TYPES = ("quorum", "classic", "stream")
 
 
@@ -91,16 +92,16 @@ class Faults:
         for node in self.healthy():
             self.cluster.do("await", node)
 
-    def await_replicas(self, queues):
-        """Waits until the metadata store and these replicated queues have a voter on every node."""
-        def is_whole(*command):
-            done = self.cluster.ctl(self.nodes[0], *command, "--formatter", "json", check=False)
-            return done.returncode == 0 and done.stdout.count('"voter"') == len(self.nodes)
+    def await_replicas(self):
+        """Waits until the replicas on every node vote, those of the metadata store included."""
+        def has_all_voters():
+            rows = self.cluster.json(self.nodes[0], "coordinator_status")
+            return sum("voter" in row.values() for row in rows) == len(self.nodes)
 
-        wait_until(lambda: is_whole("coordinator_status"), "the voters of the metadata store", step_s=0.2)
-        for name, kind in queues.items():
-            if kind != "classic":
-                wait_until(lambda: is_whole(f"{kind}_status", name), f"the voters of {name}", step_s=0.2)
+        wait_until(has_all_voters, "the voters of the metadata store", step_s=0.2)
+        for node in self.nodes:
+            wait_until(lambda: self.cluster.ctl(node, INITIAL_SYNC, check=False).returncode == 0,
+                       f"the replicas on {node}", step_s=0.2)
 
 
 @contextlib.contextmanager
