@@ -7,7 +7,7 @@ from certificates import Identity
 from doctor import await_finding, await_no_problems, findings, problems, run_line
 from every_type import Queues, start
 from http_api import Api
-from probe import CONFIRMED, publish_to_each
+from probe import CONFIRMED, publish_to_each, read_until
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
@@ -151,3 +151,26 @@ def test_what_the_loss_of_a_zone_would_stop(cluster):
     expected = ["The loss of zone 'east' would stop the metadata store, 2 replicated queues and 1 that live "
                 "on one node."]
     wait_until(lambda: [finding["problem"] for finding in problems(cluster)] == expected, "the finding", 15)
+
+
+@pytest.mark.parametrize("kind", ["classic", "stream"])
+def test_a_message_that_was_lost_to_damage(kind):
+    with Cluster(1, CONF) as cluster:
+        cluster.declare("n1", "hit", {"x-queue-type": kind})
+        for body in (b"the first", b"the damaged one", b"the last"):
+            assert publish_to_each(cluster, "n1", ["hit"], body, 60) == {"hit": CONFIRMED}
+        cluster.declare("n1", "filler", {"x-queue-type": "classic"})
+        pattern = "streams/*/*.segment" if kind == "stream" else "seg/seg-*"
+
+        def holders():
+            publish_to_each(cluster, "n1", ["filler"], bytes(900_000), 60)
+            return [p for p in Path(cluster.root, "n1").glob(pattern) if b"the damaged one" in p.read_bytes()]
+        wait_until(holders, "the message in a segment")
+        for _ in range(10):
+            holders()
+        cluster.do("stop", "n1")
+        for path in Path(cluster.root, "n1").glob(pattern):
+            path.write_bytes(path.read_bytes().replace(b"the damaged one", b"the DAMAGED one"))
+        start(cluster, "n1")
+        assert read_until(cluster, "n1", "hit", kind, [b"the last"], 5) == [b"the first", b"the last"]
+        assert await_finding(cluster, "damaged_messages", limit_s=5)["queue"] == "hit"

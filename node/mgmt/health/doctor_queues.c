@@ -25,6 +25,8 @@ enum problem {
     STALLED,
     WAITS_FOR_ABSENT,
     NO_LEADER,
+    LOST_MESSAGES,
+    DAMAGED_REPLICA,
     NO_SPARE,
     NOT_VOTING,
     SHORT,
@@ -66,6 +68,12 @@ static const struct rule {
         {SEVERITY_CRITICAL, "queue_down", "Without a leader, although most of the replicas' nodes are up",
          "an election takes seconds; if this lasts, the members' logs say which replicas are damaged",
          .when = "if all are", .last_verb = "delete_queue"},
+    [LOST_MESSAGES] = {SEVERITY_WARNING, "damaged_messages",
+                       "Messages were lost, because their only copy on disk was damaged",
+                       "check the disk, restore them from a backup if you need them, and keep more replicas; "
+                       "the node's log names them"},
+    [DAMAGED_REPLICA] = {SEVERITY_WARNING, "damaged_replica", "A replica is damaged and not repaired yet",
+                         "check the disk; the repair needs the nodes of the other replicas to be up"},
     [NO_SPARE] = {SEVERITY_WARNING, "queue_at_risk", "One more node failure away from losing the majority",
                   "bring the members' nodes back",
                   .inspect = "warrenctl list_queues --global vhost name members online"},
@@ -175,6 +183,20 @@ static void note_if(struct examination *e, enum problem problem, const struct br
     }
 }
 
+// Whether a member's node names the stream in that part of its answer to local_health.
+static bool stream_has(struct examination *e, const struct broker_queue *q, const char *trouble)
+{
+    for (uint32_t i = 0; queue_type_traits(q->type)->is_log && i < q->target->members_count; i++) {
+        const char *node = node_name_of(e->doctor->request->mgmt, q->target->members[i].node_id);
+        json_t *vhosts = json_object_get(json_object_get(e->doctor->facts, node), trouble);
+        json_t *names = json_object_getn(vhosts, (const char *)e->vhost.ptr, e->vhost.len);
+        if (json_object_getn(names, (const char *)q->name.ptr, q->name.len)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void check_queue(void *ctx, const struct broker_queue *q)
 {
     struct examination *e = ctx;
@@ -193,7 +215,10 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     const bool is_replicated = queue_is_replicated(q->target);
     const uint64_t *dropped = s.values + STAT_DROPPED;
     note_if(e, NO_SPARE, q, m.up < m.voters && m.up == m.voters / 2 + 1);
-    note_if(e, NOT_VOTING, q, m.has_learner);
+    note_if(e, LOST_MESSAGES, q, dropped[QUEUE_DROP_DAMAGED] > 0);
+    note_if(e, LOST_MESSAGES, q, stream_has(e, q, "streams_with_losses"));
+    note_if(e, DAMAGED_REPLICA, q, stream_has(e, q, "damaged_streams"));
+    note_if(e, NOT_VOTING, q, m.has_learner || stream_has(e, q, "streams_not_voting"));
     note_if(e, SHORT, q, is_replicated && replicas.present < replicas.possible);
     note_if(e, FEW_REPLICAS, q,
             is_replicated && replicas.wanted < SAFE_REPLICAS && d->view.nodes >= SAFE_REPLICAS);

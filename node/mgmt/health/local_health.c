@@ -6,7 +6,10 @@
 #include "node/cluster/cluster.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/net/tls_set.h"
+#include "node/queue/stream/stream_report.h"
 #include <stdlib.h>
+
+enum { STREAMS_NAMED_MAX = 100 };  // Of each kind of trouble.
 
 struct certificates {
     json_t *rows;
@@ -33,13 +36,64 @@ json_t *local_certificates(struct mgmt *c)
     return all.rows;
 }
 
-static void local_health(struct mgmt_request *r)
+// Streams by vhost and name.
+struct named {
+    json_t *vhosts;
+    uint32_t count;
+};
+
+struct health {
+    struct mgmt_request *request;
+    struct named damaged, lost, not_voting;
+};
+
+static void name_if(struct named *set, const struct stream_report *s, bool applies)
 {
+    if (!applies || set->count++ >= STREAMS_NAMED_MAX || memchr(s->name.ptr, 0, s->name.len) ||
+        memchr(s->vhost.ptr, 0, s->vhost.len)) {
+        return;
+    }
+    json_t *names = json_object_getn(set->vhosts, (const char *)s->vhost.ptr, s->vhost.len);
+    if (!names) {
+        json_object_setn_new(set->vhosts, (const char *)s->vhost.ptr, s->vhost.len, json_object());
+        names = json_object_getn(set->vhosts, (const char *)s->vhost.ptr, s->vhost.len);
+    }
+    json_object_setn_new(names, (const char *)s->name.ptr, s->name.len, json_true());
+}
+
+static void add_stream(void *ctx, const struct stream_report *s)
+{
+    struct health *h = ctx;
+    name_if(&h->damaged, s, s->is_damaged);
+    name_if(&h->lost, s, s->lost_chunks > 0);
+    name_if(&h->not_voting, s, !s->is_open || s->cannot_vote);
+}
+
+static void add_worker(void *ctx, uint32_t worker)
+{
+    const struct mgmt_config *c = &((struct health *)ctx)->request->mgmt->config;
+    stream_report_each(c->streams_of(c->ctx, worker), add_stream, ctx);
+}
+
+static void answer(void *ctx)
+{
+    struct health *h = ctx;
+    struct mgmt_request *r = h->request;
     const struct mgmt_config *c = &r->mgmt->config;
-    mgmt_object(r, json_pack("{s:I, s:I, s:b, s:o}", "wal_stall_ms",
+    mgmt_object(r, json_pack("{s:I, s:I, s:b, s:o, s:o, s:o, s:o}", "wal_stall_ms",
                              (json_int_t)(wal_thread_age_ns(c->wal) / 1000000), "stream_stall_ms",
                              (json_int_t)(c->stream_stall_ns(c->ctx) / 1000000), "has_failed_disk",
-                             c->cluster->is_store_suspect, "certificates", local_certificates(r->mgmt)));
+                             c->cluster->is_store_suspect, "certificates", local_certificates(r->mgmt),
+                             "damaged_streams", h->damaged.vhosts, "streams_with_losses", h->lost.vhosts,
+                             "streams_not_voting", h->not_voting.vhosts));
+    free(h);
+}
+
+static void local_health(struct mgmt_request *r)
+{
+    struct health *h = mem_alloc(sizeof(*h));
+    *h = (struct health){r, {.vhosts = json_object()}, {.vhosts = json_object()}, {.vhosts = json_object()}};
+    mgmt_visit_workers(r->mgmt, add_worker, answer, h);
 }
 
 static const struct mgmt_op ops[] = {
