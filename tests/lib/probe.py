@@ -56,7 +56,7 @@ def read_until(cluster, node, queue, kind, wanted, limit_s=30):
         arguments = {"x-stream-offset": "first"} if kind == "stream" else None
         deliveries = channel.consume(queue, arguments=arguments, inactivity_timeout=limit_s)
         while missing:
-            method, _, body = next(deliveries)
+            method, _, body = next(deliveries, (None, None, None))  # It ends if the broker cancels.
             if method is None:
                 break
             channel.basic_ack(method.delivery_tag)

@@ -172,5 +172,7 @@ def test_a_message_that_was_lost_to_damage(kind):
         for path in Path(cluster.root, "n1").glob(pattern):
             path.write_bytes(path.read_bytes().replace(b"the damaged one", b"the DAMAGED one"))
         start(cluster, "n1")
-        assert read_until(cluster, "n1", "hit", kind, [b"the last"], 5) == [b"the first", b"the last"]
+        # A stream's subscription may end at the damage, and the next one passes over it.
+        wait_until(lambda: read_until(cluster, "n1", "hit", kind, [b"the last"])
+                   == [b"the first", b"the last"], "the other messages")
         assert await_finding(cluster, "damaged_messages", limit_s=5)["queue"] == "hit"

@@ -90,7 +90,7 @@ static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
     struct overview *o = ctx;
     o->consumers += (json_int_t)o->sums[STAT_CONSUMERS];
     const json_int_t ready = (json_int_t)o->sums[STAT_READY], unacked = (json_int_t)o->sums[STAT_UNACKED];
-    const json_int_t waiting = (json_int_t)(o->sums[STAT_DELAYED] + o->sums[STAT_DEAD_LETTERS]);
+    const json_int_t waiting = (json_int_t)o->sums[STAT_DELAYED] + (json_int_t)o->sums[STAT_DEAD_LETTERS];
     json_t *totals = json_pack("{s:I, s:I, s:I}", "messages", ready + unacked + waiting, "messages_ready",
                                ready, "messages_unacknowledged", unacked);
     totals_add(json_object_get(o->object, "queue_totals"), totals);
