@@ -2,7 +2,7 @@
 import { usePoll } from "../poll.js";
 import { Card, Loaded, Notice } from "../ui/layout.jsx";
 
-const TONES = { critical: "bad", warning: "warn", note: "note" };
+const TONES = /** @type {const} */ ({ critical: "bad", warning: "warn", note: "note" });
 
 export function Findings() {
     /** @type {import("../poll.js").Polled<{findings: Finding[]}>} */

@@ -47,7 +47,7 @@ export function Card({ title, action, children }) {
     );
 }
 
-/** @param {Parent & {tone?: "bad" | "warn" | "good"}} props */
+/** @param {Parent & {tone?: "bad" | "warn" | "good" | "note"}} props */
 export function Notice({ tone = "bad", children }) {
     return (
         <div className={`notice ${tone}`} role={tone === "bad" ? "alert" : "status"}>
