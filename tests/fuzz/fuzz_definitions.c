@@ -101,7 +101,7 @@ static bool read_file(struct span text, const char *vhost)
         is_accepted = definitions_check(broker, document, &why);
         assert(is_accepted || why.len > 0);
         json_t *copy = json_deep_copy(document);
-        definitions_remove_refused(broker, document, on_refused, NULL);
+        definitions_remove_refused(broker, document, false, on_refused, NULL);
         definitions_compact(document);
         definitions_diff(copy, document, on_differs, NULL);
         json_decref(copy);
