@@ -274,3 +274,18 @@ def test_failed_deliveries_go_with_a_message_that_expires_and_a_forged_count_doe
     put_policy(cluster, "n2", "ages", {"message-ttl": 0})
     method, properties, _ = get(channel, "ages-dead")
     assert (method.redelivered, properties.headers["x-delivery-count"]) == (True, 1)
+
+
+@pytest.mark.parametrize("how", ["reject", "move"])
+def test_a_message_that_fills_the_window_of_a_stream_reaches_it(cluster, channel, how):
+    source, stream = f"large-{how}", f"large-{how}-stream"
+    channel.queue_declare(stream, durable=True, arguments={"x-queue-type": "stream"})
+    route = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": stream}
+    channel.queue_declare(source, durable=True, arguments=route)
+    channel.basic_publish("", source, b"x" * 5_000_000)
+    if how == "move":
+        cluster.ctl("n1", "move_messages", source, stream, "--all")
+    else:
+        reject(channel, source)
+    wait_until(lambda: listed(cluster, stream).get("messages") == 1, "the message in the stream")
+    cluster.ctl("n1", "await_online_nodes", "3", "--timeout", "10")

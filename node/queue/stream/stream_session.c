@@ -28,7 +28,7 @@ static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
 static void on_writable(void *ctx)
 {
     struct stream_session *s = ctx;
-    if (!s->is_closed && !s->is_ended) {
+    if (!s->is_closed && !s->is_ended && s->callbacks->writable) {
         s->callbacks->writable(s->head.ctx, stream_session_handle(s));
     }
 }
