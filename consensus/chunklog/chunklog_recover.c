@@ -24,6 +24,7 @@ struct recover_job {
     struct buf segments, runs;
     struct chunklog_status status;
     bool has_lost_chunks;  // Something that had been written whole is gone.
+    bool lacks_file;       // The segment that is being recovered had lost one of its two files.
 };
 
 struct listing {
@@ -61,6 +62,28 @@ static uint64_t min_u64(uint64_t a, uint64_t b)
 static bool is_doubtful(const struct recover_job *j, uint64_t index)
 {
     return index > j->trusted;
+}
+
+// Notes whether dropping the bytes from `position` on, where chunk `index` should begin, is a loss. All that
+// a crash of the process can leave there is the beginning of one chunk, for which the index has no record.
+static enum rc note_dropped(struct recover_job *j, struct open_segment *s, uint64_t index, uint64_t position)
+{
+    uint64_t index_bytes, data_bytes;
+    TRY(s->disk->size(s->index, &index_bytes));
+    TRY(s->disk->size(s->data, &data_bytes));
+    if (data_bytes <= position || index > j->limit) {
+        return RC_OK;
+    }
+    uint8_t head[CHUNK_HEAD_MAX];
+    struct chunk c;
+    const size_t len = min_u64(data_bytes - position, sizeof(head));
+    const bool is_cut_short =
+        chunk_file_read(s->disk, s->data, position, head, len) == RC_OK &&
+        (chunk_decode_head(span_of(head, len), &c) == RC_OK ? position + c.size > data_bytes
+                                                            : len < sizeof(head));
+    const bool has_record = index_bytes > index_position(s->first_index, index);
+    j->has_lost_chunks |= !is_cut_short || has_record || j->lacks_file || is_doubtful(j, index);
+    return RC_OK;
 }
 
 // Steps back from the last trusted index record to one that verifies, together with its chunk if this is the
@@ -173,9 +196,7 @@ static enum rc recover_segment(struct recover_job *j, struct open_segment *s, bo
     status->last = (struct chunklog_point){last, record.end_offset, chunk_id};
     status->last_epoch = record.epoch;
     status->last_timestamp_ms = record.timestamp_ms;
-    uint64_t file_bytes;
-    TRY(s->disk->size(s->data, &file_bytes));
-    j->has_lost_chunks |= file_bytes > segment.bytes && last < j->limit && is_doubtful(j, last + 1);
+    TRY(note_dropped(j, s, last + 1, segment.bytes));
     TRY(shorten(j, s->index, index_position(s->first_index, last + 1)));
     return shorten(j, s->data, segment.bytes);
 }
@@ -210,6 +231,14 @@ static bool can_continue(struct recover_job *j, uint64_t first)
     return true;
 }
 
+static enum rc open_or_create(struct recover_job *j, uint64_t first, struct open_segment *out)
+{
+    const enum rc rc = segment_open_files(j->head.disk, j->head.id, first, DISK_WRITE, out);
+    j->lacks_file = rc == RC_NO_FILE;
+    return j->lacks_file ? segment_open_files(j->head.disk, j->head.id, first, DISK_WRITE | DISK_CREATE, out)
+                         : rc;
+}
+
 static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, size_t count)
 {
     struct chunk_job *job = &j->head;
@@ -224,10 +253,12 @@ static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, s
             break;
         }
         struct open_segment s;
-        TRY(segment_open_files(job->disk, job->id, firsts[i], DISK_WRITE | DISK_CREATE, &s));
+        TRY(open_or_create(j, firsts[i], &s));
         s.last_index = min_u64(j->limit, i + 1 < count ? firsts[i + 1] - 1 : UINT64_MAX - 1);
         const enum rc rc = recover_segment(j, &s, i + 1 == count);
+        const enum rc noted = rc == RC_CORRUPT ? note_dropped(j, &s, firsts[i], SEGMENT_HEADER_BYTES) : RC_OK;
         segment_close_files(&s);
+        TRY(noted);
         if (rc == RC_OK) {
             kept = i + 1;
         } else if (rc != RC_CORRUPT) {

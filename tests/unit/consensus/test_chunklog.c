@@ -60,6 +60,40 @@ START_TEST(a_killed_process_finds_everything_and_its_epochs)
 }
 END_TEST
 
+// Chunks 5 to 7 are the first write to their segment, so the index is still empty when the process dies.
+START_TEST(a_write_that_a_kill_tore_leaves_the_log_complete)
+{
+    const uint64_t written[] = {0, 20, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 20, 3 * CHUNK_BYTES - 1};
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(7, 1);
+    struct open_segment s;
+    ck_assert_int_eq(segment_open_files(sim_disk_base(fx.disk), ID, 5, DISK_WRITE, &s), RC_OK);
+    ck_assert_int_eq(s.disk->truncate(s.index, 0), RC_OK);
+    ck_assert_int_eq(s.disk->truncate(s.data, SEGMENT_HEADER_BYTES + written[_i]), RC_OK);
+    segment_close_files(&s);
+    restart(false);
+    ck_assert(fx.status->is_complete);
+    ck_assert_uint_eq(fx.status->last.index, 4 + written[_i] / CHUNK_BYTES);
+    tear_down();
+}
+END_TEST
+
+// The damage hits the magic, the length or the trailer of each chunk of the newest segment in turn.
+START_TEST(a_damaged_chunk_without_an_index_makes_the_log_incomplete)
+{
+    const uint64_t places[] = {0, 37, CHUNK_BYTES - 1}, before = (uint64_t)_i / 3;
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(7, 1);
+    flip(5, CHUNK_FILE_SEGMENT, SEGMENT_HEADER_BYTES + before * CHUNK_BYTES + places[_i % 3]);
+    struct disk *disk = sim_disk_base(fx.disk);
+    ck_assert_int_eq(disk->unlink(disk, chunk_file_path(ID, 5, CHUNK_FILE_INDEX).text), RC_OK);
+    restart(false);
+    ck_assert(!fx.status->is_complete);
+    ck_assert_uint_eq(fx.status->last.index, 4 + before);
+    tear_down();
+}
+END_TEST
+
 // The power fails after a different number of jobs for each seed.
 START_TEST(a_power_loss_leaves_a_valid_prefix_with_all_that_was_synced)
 {
@@ -322,6 +356,8 @@ int main(void)
     tcase_add_test(tc, chunks_are_found_by_offset_and_by_time);
     tcase_add_test(tc, a_read_by_offset_stops_at_the_commit_index);
     tcase_add_test(tc, a_killed_process_finds_everything_and_its_epochs);
+    tcase_add_loop_test(tc, a_write_that_a_kill_tore_leaves_the_log_complete, 0, 6);
+    tcase_add_loop_test(tc, a_damaged_chunk_without_an_index_makes_the_log_incomplete, 0, 9);
     tcase_add_loop_test(tc, a_power_loss_leaves_a_valid_prefix_with_all_that_was_synced, 0, 96);
     tcase_add_test(tc, a_log_stays_incomplete_across_restarts_until_it_has_caught_up);
     tcase_add_loop_test(tc, a_log_that_never_wrote_a_chunk_is_complete_even_after_a_power_loss, 0, 8);
