@@ -115,7 +115,7 @@ static const struct series all[] = {
     COUNTER("warren_stream_scrubbed_bytes_total", NODE, NODE_STREAM_SCRUBBED_BYTES, "ra_metrics",
             "Bytes of streams that were verified in the background."),
     COUNTER("warren_stream_dropped_references_total", NODE, NODE_STREAM_DROPPED_REFERENCES, "ra_metrics",
-            "Offsets refused and sequences forgotten because a stream had too many references."),
+            "Offsets refused and sequences forgotten at the limits of a stream."),
     GAUGE("warren_stream_epoch", STREAM_EPOCHS, 0, "ra_metrics", "Rises when a stream's leader or members change."),
 
     // Totals and churn

@@ -4,6 +4,7 @@
 // After a new epoch, a broken link or a refusal it starts a new attempt and sends all unconfirmed batches
 // again. The leader remembers the last batch of each publisher in the log itself, so a repeat is never stored
 // twice.
+#include "node/base/log.h"
 #include "node/queue/stream/stream_batch.h"
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_parts.h"
@@ -41,6 +42,7 @@ struct stream_publisher {
     uint64_t last_sequence, confirmed, attempt;
     uint64_t send_at_ns, stall_at_ns, give_up_at_ns;
     bool is_closed, is_full;
+    bool has_dropped;  // An offset was dropped and logged.
     uint8_t kind;  // enum stream_batch_kind
     uint8_t reference_len;
     uint8_t reference[];
@@ -363,7 +365,7 @@ void stream_publisher_close(struct stream_publisher *p)
 // ---- stored offsets ----
 
 // They travel through a publisher that is closed from the start, so it goes away when it has no more to do.
-// Without a leader for a long time, offsets beyond the publisher's window are dropped.
+// Offsets beyond the publisher's window are dropped, after a large burst or a long time without a leader.
 void stream_store_offset(struct stream_service *s, uint64_t stream, struct span reference, uint64_t offset)
 {
     struct stream *st = map_get(&s->streams, stream);
@@ -380,6 +382,13 @@ void stream_store_offset(struct stream_service *s, uint64_t stream, struct span 
         struct buf to = {.ptr = reserve(st->offsets, bytes), .cap = bytes};
         tracking_item_encode(&item, &to);
         stream_publisher_close(st->offsets);
+        return;
+    }
+    s->counters.dropped_references++;
+    if (!st->offsets->has_dropped) {
+        st->offsets->has_dropped = true;
+        log_warning(STREAM_FORMAT ": too many offsets wait to be stored, so further ones are dropped",
+                    STREAM_ARGS(st));
     }
 }
 
