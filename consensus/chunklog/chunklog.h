@@ -153,7 +153,7 @@ struct chunklog_result {
     // RC_CORRUPT: chunk `damaged_index` does not verify (0: its place is not known). RC_STALE: the log was
     // closed, cut or shortened meanwhile. RC_IO: a file could not be opened.
     enum rc rc;
-    struct chunk_buf *buf;  // Borrowed. Verified chunks, or tracking items.
+    struct chunk_buf *buf;  // Borrowed. Verified chunks, or tracking items. NULL if none could be read.
     uint64_t last_index;    // Of the chunks in `buf`.
     uint64_t offset;        // The answer to CHUNKLOG_READ_TIMESTAMP.
     uint64_t chunks;        // For CHUNKLOG_READ_TRACKING: how many there are from the snapshot on.

@@ -129,7 +129,10 @@ static enum rc read_chunks(struct read_job *j, struct open_segment *s)
     }
     struct chunk_buf *buf = j->result.buf = chunk_buf_create(bytes);
     if (s->disk->read(s->data, records[0].position, buf->bytes, bytes, &buf->len) != RC_OK) {
-        buf->len = 0;
+        chunk_buf_release(buf);
+        j->result.buf = NULL;
+        j->result.damaged_index = first;
+        return RC_CORRUPT;
     }
     count = verify(buf, first, records, count);
     if (count == 0) {

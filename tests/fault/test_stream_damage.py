@@ -1,4 +1,10 @@
 """Damaged chunks of streams are repaired if a replica has a good copy, and otherwise lost and counted."""
+import os
+import re
+import signal
+import time
+from contextlib import contextmanager
+
 import pytest
 
 from metrics import Scrape
@@ -8,6 +14,7 @@ from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
 from warren import Cluster
 
+INDEX_RECORD_BYTES = 44
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": 5000, "queue-leader-locator": "client-local"}
 
 
@@ -83,3 +90,111 @@ def test_scrubbing_repairs_or_counts_damage_that_nobody_reads():
         wait_until(lambda: body(stream, 2) in path.read_bytes(), "the repair", 100)
         wait_until(lambda: total(cluster, "n1", "lost_messages") == 2, "the loss to be counted", 100)
         assert (total(cluster, "n2", "damaged_chunks"), total(cluster, "n2", "lost_chunks")) == (1, 0)
+
+
+def logs(cluster, node):
+    return cluster.do("logs", node).stdout
+
+
+@contextmanager
+def frozen(cluster, *nodes):
+    pids = [cluster.pid(node) for node in nodes]
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
+def test_a_replica_that_drops_chunks_while_it_rebuilds_an_index_does_not_outvote_an_intact_one():
+    damaged = {"bad-record": 2, "no-index": 2, "no-index-first": 0}
+    with Cluster(3) as cluster:
+        with connect(cluster) as client:
+            for publisher, stream in enumerate(damaged):
+                assert client.create(stream, {"queue-leader-locator": "client-local"}) == Code.OK
+                assert client.declare_publisher(publisher, stream) == Code.OK
+                client.write(publisher, 0, [body(stream, 0)])
+                read_from(cluster, "n2", stream, 1)
+            cluster.do("stop", "n2")
+            for publisher, stream in enumerate(damaged):
+                for number in range(1, 12):
+                    client.write(publisher, number, [body(stream, number)])
+        for node in ("n3", "n1"):
+            cluster.do("kill", node)
+        for stream, number in damaged.items():
+            index = file_with(cluster, "n3", body(stream, number)).with_suffix(".index")
+            damage_trailer(cluster, "n3", body(stream, number))
+            if stream == "bad-record":
+                damage(index, index.read_bytes()[-3 * INDEX_RECORD_BYTES:])
+            else:
+                index.unlink()
+        start(cluster, "n2", "n3")
+        wait_until(lambda: logs(cluster, "n3").count("were dropped") == len(damaged), "the warnings", 20)
+        time.sleep(2)  # Long enough for an election, which must not succeed.
+        start(cluster, "n1")
+        for stream in damaged:
+            with connect(cluster) as client:
+                assert client.declare_publisher(0, stream) == Code.OK
+                client.write(0, 0, [b"after"])
+            assert read_from(cluster, "n1", stream, 1, 12) == [(12, b"after")]
+            assert read_from(cluster, "n1", stream, 12)[:12] == [(n, body(stream, n)) for n in range(12)]
+
+
+def hide_the_only_good_copy(cluster, number):
+    """Returns once n3 has been asked for the chunk. Its segment then has the suffix .hidden."""
+    stream = fill(cluster)
+    for node in NODES:
+        read_from(cluster, node, stream, 10)
+    for node in NODES:
+        cluster.do("kill", node)
+    start(cluster, *NODES)
+    read_from(cluster, "n3", stream, 1, 9)
+    path = file_with(cluster, "n3", body(stream, number))
+    path.rename(path.with_suffix(".hidden"))
+    for node in ("n1", "n2"):
+        damage(file_with(cluster, node, body(stream, number)), body(stream, number))
+    for node in ("n1", "n2"):
+        with connect(cluster, node) as client:
+            assert client.subscribe(0, stream, number) == Code.OK
+            wait_until(lambda node=node: total(cluster, node, "damaged_chunks") > 0, "the damage to be found")
+    wait_until(lambda: "a segment is missing" in logs(cluster, "n3"), "n3 to miss its segment")
+    return stream, path
+
+
+def test_a_chunk_is_not_given_up_while_its_good_copy_is_unreadable_for_a_moment():
+    with Cluster(3) as cluster:
+        stream, path = hide_the_only_good_copy(cluster, 2)
+        time.sleep(1)
+        path.with_suffix(".hidden").rename(path)
+        for node in ("n1", "n2"):
+            wait_until(lambda node=node: re.search("was repaired|is lost", logs(cluster, node)), "the outcome")
+            assert total(cluster, node, "lost_chunks") == 0
+            assert read_from(cluster, node, stream, 10) == [(n, body(stream, n)) for n in range(10)]
+
+
+def test_a_filler_from_another_replica_does_not_replace_a_chunk_that_verifies_again():
+    with Cluster(3) as cluster:
+        stream, path = hide_the_only_good_copy(cluster, 2)
+        wait_until(lambda: all(total(cluster, node, "lost_chunks") for node in ("n1", "n2")), "the loss", 60)
+        path.with_suffix(".hidden").rename(path)
+        intact = path.read_bytes()
+        with connect(cluster, "n3") as client, frozen(cluster, "n1", "n2"):
+            damage(path, body(stream, 2))
+            assert client.subscribe(0, stream, 2) == Code.OK
+            wait_until(lambda: "a chunk is damaged" in logs(cluster, "n3"), "the damage to be found")
+            path.write_bytes(intact)
+        wait_until(lambda: re.search("was repaired|is lost", logs(cluster, "n3")), "the outcome")
+        assert path.read_bytes() == intact
+
+
+def test_stored_offsets_that_are_dropped_are_logged_and_counted():
+    with Cluster(3) as cluster, connect(cluster) as client:
+        stream = new_stream(client, SMALL_SEGMENTS)
+        client.write(0, 0, [b"first"])
+        with frozen(cluster, "n2", "n3"):
+            for offset in range(17000):
+                client.store_offset("r" * 250, stream, offset)
+            wait_until(lambda: "further ones are dropped" in logs(cluster, "n1"), "the warning", 20)
+        wait_until(lambda: total(cluster, "n1", "dropped_references") > 0, "them to be counted", 20)

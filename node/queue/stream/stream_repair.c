@@ -109,6 +109,12 @@ static bool peek(struct stream_replica *r, uint64_t index, struct chunk_slice *s
                          1, &last) == 1;
 }
 
+// The chunk is read once more, and kept if it verifies.
+static void give_up(struct stream_replica *r, const struct damage *d)
+{
+    chunklog_give_up(r->log, d->index, r->service->now_ns >= d->found_ns + UNREADABLE_NS);
+}
+
 static void give_up_if_lost(struct stream_replica *r, const struct damage *d)
 {
     const struct stream_grant *g = &r->stream->grant;
@@ -117,7 +123,7 @@ static void give_up_if_lost(struct stream_replica *r, const struct damage *d)
         is_lost &= g->members[i].replica_id == r->id || (d->lacking >> i & 1);
     }
     if (is_lost) {
-        chunklog_give_up(r->log, d->index, r->service->now_ns >= d->found_ns + UNREADABLE_NS);
+        give_up(r, d);
     }
 }
 
@@ -169,11 +175,17 @@ static void on_fetched(struct stream_replica *r, const struct stream_packet *p, 
         return;
     }
     struct damage *d = find(r, c.index);
-    if (d != NULL && is_copy && c.epoch == follow_ops.term_at(r->engine, c.index)) {
-        chunklog_repair(r->log, &c, p->slices[0]);
-    } else if (d != NULL) {
+    if (d == NULL) {
+        return;
+    }
+    const bool is_filler = c.entries == 0 && c.data.len > 0;
+    if (!is_copy || c.epoch != follow_ops.term_at(r->engine, c.index)) {
         d->lacking |= 1u << position;
         give_up_if_lost(r, d);
+    } else if (is_filler) {
+        give_up(r, d);
+    } else {
+        chunklog_repair(r->log, &c, p->slices[0]);
     }
 }
 
@@ -181,7 +193,7 @@ static void on_fetched(struct stream_replica *r, const struct stream_packet *p, 
 
 struct fetch_read {
     struct replica_ref ref;
-    uint64_t index;
+    uint64_t index, asked_ns;
     uint32_t node;
 };
 
@@ -198,6 +210,17 @@ static void answer(struct stream_replica *r, const struct fetch_read *read, cons
     }
 }
 
+// Notes a failed read, and returns whether reads have been failing for UNREADABLE_NS. A member keeps asking
+// until it has its answer, so a longer pause between its questions ends the series.
+static bool stays_unreadable(struct stream_replica *r, const struct fetch_read *read)
+{
+    if (r->failed_ns == 0 || read->asked_ns > r->failed_ns + 4 * ASK_AGAIN_NS) {
+        r->failing_ns = read->asked_ns;
+    }
+    r->failed_ns = clock_mono_ns(r->service->config.store.clock);
+    return r->failed_ns >= r->failing_ns + UNREADABLE_NS;
+}
+
 static void on_fetch_read(void *ctx, const struct chunklog_result *result)
 {
     const struct fetch_read *read = ctx;
@@ -207,7 +230,9 @@ static void on_fetch_read(void *ctx, const struct chunklog_result *result)
         answer(r, read, &slice);
     } else if (r != NULL && result->rc == RC_CORRUPT) {
         repair_note(r, result);
-        answer(r, read, NULL);
+        if (result->buf != NULL || stays_unreadable(r, read)) {
+            answer(r, read, NULL);
+        }
     }
 }
 
@@ -215,7 +240,10 @@ static void on_fetch_read(void *ctx, const struct chunklog_result *result)
 static void on_fetch(struct stream_replica *r, const struct stream_packet *p)
 {
     const struct chunklog_status *log = chunklog_status(r->log);
-    const struct fetch_read read = {.ref = replica_ref(r), .index = p->head.index, .node = p->node};
+    const struct fetch_read read = {.ref = replica_ref(r),
+                                    .index = p->head.index,
+                                    .asked_ns = clock_mono_ns(r->service->config.store.clock),
+                                    .node = p->node};
     struct chunk_slice slice;
     if (read.index <= log->base.index || read.index > log->last.index) {
         answer(r, &read, NULL);

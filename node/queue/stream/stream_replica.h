@@ -43,6 +43,7 @@ struct stream_replica {
     uint64_t grant_at_ns;                 // No grant is requested before this.
     struct stream_repair *repair;         // While chunks are known to be damaged.
     uint64_t broken_through;              // The end of the newest segment that was found missing or unusable.
+    uint64_t failing_ns, failed_ns;       // The first and last of a series of failed reads for other members.
     uint64_t lost_chunks, lost_messages;  // Given up since the replica started.
     uint64_t scrubbed, scrub_until;       // Chunk indexes of the current pass.
     struct list in_scrub;
