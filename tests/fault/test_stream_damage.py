@@ -169,7 +169,7 @@ def test_a_chunk_is_not_given_up_while_its_good_copy_is_unreadable_for_a_moment(
         time.sleep(1)
         path.with_suffix(".hidden").rename(path)
         for node in ("n1", "n2"):
-            wait_until(lambda node=node: re.search("was repaired|is lost", logs(cluster, node)), "the outcome")
+            wait_until(lambda node=node: re.search("was repaired|is lost", logs(cluster, node)), "a result")
             assert total(cluster, node, "lost_chunks") == 0
             assert read_from(cluster, node, stream, 10) == [(n, body(stream, n)) for n in range(10)]
 

@@ -43,7 +43,7 @@ struct stream_publisher {
     uint64_t send_at_ns, stall_at_ns, give_up_at_ns;
     bool is_closed, is_full;
     bool has_dropped;  // An offset was dropped and logged.
-    uint8_t kind;  // enum stream_batch_kind
+    uint8_t kind;      // enum stream_batch_kind
     uint8_t reference_len;
     uint8_t reference[];
 };
