@@ -741,10 +741,24 @@ enum rc group_transfer(struct group *g, uint32_t node_id)
     return rc;
 }
 
+// Only a sole voter outlives a damaged entry, so it promotes no learner before it has sent it the older log.
+static bool is_promotion_early(const struct group *g, uint64_t learner)
+{
+    struct consensus_status st;
+    group_status(g, &st);
+    const uint32_t i = host_position_of(st.config, learner);
+    return st.role == ROLE_LEADER && i != UINT32_MAX && !st.config->members[i].is_voter &&
+           group_outlives_damage(g->fsm, st.config, g->replica_id) && !(st.level_at & 1u << i) &&
+           st.commit < st.config->index + st.lag;
+}
+
 enum rc group_change_members(struct group *g, const struct member_change *c)
 {
     if (group_is_gone(g)) {
         return RC_SHUTDOWN;
+    }
+    if (c->kind == MEMBER_PROMOTE && is_promotion_early(g, c->member.replica_id)) {
+        return RC_BUSY;
     }
     struct consensus_out out;
     consensus_out_reset(&out);

@@ -287,7 +287,7 @@ void host_cold_start(struct group *g, uint32_t node, uint64_t replica, uint64_t 
                                  .indexes = c->indexes,
                                  .indexes_count = n,
                                  .bytes_max = bytes_max,
-                                 .takes_damaged = node == g->host->config.node_id,
+                                 .takes_damaged = true,
                                  .done = cold_done,
                                  .owner = c};
     buf_init(&c->read.bytes);

@@ -180,14 +180,28 @@ static size_t measure(struct consensus_msg *m, struct span left, uint32_t count_
     return bytes;
 }
 
+static bool has_damaged(struct span records)
+{
+    struct record_disk d;
+    uint64_t size;
+    while (records.len > 0 && record_peek(records, &d, &size) == RC_OK) {
+        if (d.flags & RECORD_FLAG_DAMAGED) {
+            return true;
+        }
+        records = span_of(records.ptr + size, records.len - (size_t)size);
+    }
+    return false;
+}
+
 // A cold read for `replica` on `p` has come back.
 void host_send_fed(struct group *g, struct peer *p, uint64_t replica, struct glog_read *r)
 {
     struct host *h = g->host;
     struct fragment_send *f = &p->fragment;
+    const bool is_damaged = has_damaged(buf_span(&r->bytes));
     if (f->group == g && f->is_reading) {
         f->is_reading = false;
-        if (r->rc != RC_OK || r->bytes.len < f->total) {
+        if (r->rc != RC_OK || is_damaged || r->bytes.len < f->total) {
             host_fragment_end(p);
             host_liveness_reset(h, p);
         } else {
@@ -196,6 +210,14 @@ void host_send_fed(struct group *g, struct peer *p, uint64_t replica, struct glo
             f->ptr = f->block->ptr;
         }
         group_ready(g, GROUP_SEND);
+        return;
+    }
+    if (is_damaged) {
+        // A damaged entry is never sent. Once a snapshot covers it, the learner is sent that instead.
+        if (!glog_snapshot_is_coming(g->log)) {
+            glog_snapshot_request(g->log);  // If none can be taken now, the retry asks again.
+        }
+        host_retry_add(g, p->node, replica, false);
         return;
     }
     group_ready(g, GROUP_SEND);

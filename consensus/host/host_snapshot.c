@@ -20,6 +20,8 @@
 #include <assert.h>
 #include <stdlib.h>
 
+#define DAMAGE_RETRY_NS (5000 * 1000000ull)  // After the machine could not drop a damaged entry.
+
 struct snap_send {
     struct list link;     // host.snap_sends.
     struct group *group;  // Holds a reference.
@@ -40,6 +42,8 @@ struct snap_send {
     uint64_t began;
     uint64_t hold_bytes;  // No snapshot is taken meanwhile, until the log has grown by this.
     uint64_t held_until;  // Not 0: all has arrived, the member catches up with the log (is_over).
+    uint64_t needs_index;  // Not 0: a live entry is damaged. Nothing is sent, and it ends with a snapshot of this index,
+    uint64_t needs_until;  // or at this time.
 };
 
 struct snap_receive {
@@ -74,7 +78,7 @@ bool host_snapshot_is_held(const struct group *g)
     const uint64_t grown = glog_bytes_since_snapshot(g->log);
     list_each(l, &g->host->snap_sends) {
         const struct snap_send *s = list_entry(l, struct snap_send, link);
-        if (s->group == g && (!s->is_over || s->held_until != 0) && grown < s->hold_bytes) {
+        if (s->group == g && s->needs_index == 0 && (!s->is_over || s->held_until != 0) && grown < s->hold_bytes) {
             return true;
         }
     }
@@ -182,6 +186,54 @@ static void send_frames(struct snap_send *s)
     }
 }
 
+// A damaged entry is never sent. Each one in `records` is shown to fsm_ops.takes_damaged, which for an entry that is
+// applied already proposes to drop it. Returns true if there was one: then the transfer waits for a snapshot without it.
+static bool send_drop_damaged(struct snap_send *s, struct span records)
+{
+    struct group *g = s->group;
+    bool is_found = false, is_dropped = true;
+    struct record_disk d;
+    uint64_t size;
+    while (is_dropped && records.len > 0 && record_peek(records, &d, &size) == RC_OK) {
+        if (record_has_index(d.kind) && (d.flags & RECORD_FLAG_DAMAGED)) {
+            const struct entry e = {.group = d.group, .index = d.index, .term = d.term, .kind = d.kind, .flags = d.flags};
+            is_found = true;
+            is_dropped = !group_is_gone(g) && g->fsm->takes_damaged != NULL && g->fsm->takes_damaged(g->fsm_ctx, &e);
+        }
+        records = span_of(records.ptr + size, records.len - (size_t)size);
+    }
+    if (!is_found) {
+        return false;
+    }
+    s->needs_index = UINT64_MAX;
+    s->needs_until = host_now(g->host) + DAMAGE_RETRY_NS;
+    if (is_dropped) {
+        struct consensus_status st;
+        group_status(g, &st);
+        s->needs_index = st.last;
+        s->needs_until = host_now(g->host) + HOST_TRANSFER_NS;
+    } else {
+        host_wake(g, false);
+        log_warning("group %llu: node %u cannot be sent a snapshot, because message %llu is damaged and cannot be dropped "
+                    "now; if this repeats, consume the queue and run force_checkpoint",
+                    (unsigned long long)g->id, s->node, (unsigned long long)d.index);
+    }
+    return true;
+}
+
+// Asks for the snapshot that the transfer waits for, once the drops are applied. Returns when to look again.
+static uint64_t damaged_turn(struct snap_send *s, const struct consensus_status *st)
+{
+    struct group *g = s->group;
+    const uint64_t now = g->host->now;
+    if (st->snapshot >= s->needs_index || now >= s->needs_until) {
+        send_end(s, false);
+    } else if (st->applied >= s->needs_index && !glog_snapshot_is_coming(g->log)) {
+        glog_snapshot_request(g->log);  // If none can be taken now, a later turn asks again.
+    }
+    return now + HOST_RETRY_NS;
+}
+
 static void send_read_done(struct glog_snapshot_read *r)
 {
     struct snap_send *s = container_of(r, struct snap_send, read);
@@ -193,6 +245,9 @@ static void send_read_done(struct glog_snapshot_read *r)
     }
     if (r->rc != RC_OK) {
         send_end(s, false);  // Superseded: the next attempt sends the newer one.
+        return;
+    }
+    if (send_drop_damaged(s, buf_span(&r->bytes))) {
         return;
     }
     s->piece = r->bytes;
@@ -646,6 +701,11 @@ uint64_t host_snapshot_turn(struct host *h)
             if (!s->is_reading) {
                 send_free(s);
             }
+            continue;
+        }
+        if (s->needs_index != 0) {
+            const uint64_t at = damaged_turn(s, &st);
+            due = at < due ? at : due;
             continue;
         }
         if (h->now >= s->progress + HOST_TRANSFER_NS) {

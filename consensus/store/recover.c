@@ -129,6 +129,7 @@ static void recovery_deinit(struct recovery *r)
     while ((f = map_next(&r->groups, &pos, NULL, NULL)) != NULL) {
         buf_deinit(&f->line_config);
         free(f->terms);
+        buf_deinit(&f->damaged);
         free(f->configs);
         free(f);
     }

@@ -16,7 +16,7 @@ struct finding {
     struct glog *log;
     bool exists;  // In the checkpoint, or records after it and no tombstone behind them.
     bool is_amnesiac;
-    bool has_damaged_entry;  // As in struct store_group.
+    struct buf damaged;      // The uint64_t indexes of damaged entries that were kept.
     bool is_hiding;          // A damaged record may be a later replica's.
     bool is_cut;             // In salvage: there was more than can be read without a gap.
     bool is_guessed;         // In salvage: no checkpoint knows of it, segments do.

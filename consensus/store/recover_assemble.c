@@ -415,6 +415,19 @@ static void settle(struct finding *f, struct store_group *out)
     out->is_cut = f->is_cut;
 }
 
+// A damaged entry that the snapshot covers and does not refer to is never read again, so it does no harm.
+static bool needs_damaged_entry(const struct finding *f)
+{
+    const uint64_t *indexes = (const uint64_t *)(const void *)f->damaged.ptr;
+    for (size_t i = 0; i < f->damaged.len / sizeof(*indexes); i++) {
+        if (indexes[i] > glog_snapshot_index(f->log) ||
+            snapshot_live_between(f->log->snapshot, indexes[i], indexes[i]) > 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static void report(struct recovery *r, struct finding *f, const struct found_run *runs, uint32_t count,
                    store_group_fn *each, void *each_ctx)
 {
@@ -445,7 +458,7 @@ static void report(struct recovery *r, struct finding *f, const struct found_run
         keep_files(runs, count);
     }
     out.is_amnesiac = g->is_amnesiac;
-    out.has_damaged_entry = f->has_damaged_entry;
+    out.has_damaged_entry = needs_damaged_entry(f);
     out.is_hiding = f->is_hiding || r->is_corrupt;
     out.replica_id = g->replica_id;
     g->bytes_since = g->last > out.snapshot_index ? f->window_bytes : 0;

@@ -408,7 +408,8 @@ enum rc recover_record(void *ctx, const struct wal_recovered *e)
         f->log->replica_id = 0;
         raise_floor(r, f->log, e->record.index);
         f->line_snapshot = f->installed = 0;
-        f->is_amnesiac = f->is_hiding = f->is_cut = f->has_damaged_entry = false;
+        f->is_amnesiac = f->is_hiding = f->is_cut = false;
+        f->damaged.len = 0;
         break;
     default:
         log_warning("store: record of unknown kind %u in WAL file %" PRIu64, e->record.kind, e->file_seq);
@@ -430,7 +431,10 @@ bool recover_keeps_damaged(void *ctx, const struct wal_recovered *e)
     const uint64_t before = f->dense_last > f->line_snapshot ? f->dense_last : f->line_snapshot;
     const bool is_next = g->window_count > 0 ? e->record.index == g->last + 1 : e->record.index == before + 1;
     const bool is_kept = is_next && e->record.kind == RECORD_ENTRY && e->record.term == g->hard_state.term;
-    f->has_damaged_entry |= is_kept;
+    if (is_kept) {
+        const uint64_t index = e->record.index;
+        buf_bytes(&f->damaged, &index, sizeof(index));
+    }
     return is_kept;
 }
 

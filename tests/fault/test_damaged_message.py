@@ -116,3 +116,45 @@ def test_a_replicated_queue_loses_nothing():
         consumer.start()
         assert consumer.wait_for(range(COUNT), name="q")
         consumer.stop()
+
+
+def voters(cluster):
+    [row] = (row for row in cluster.json("n1", "list_queues", "name", "members") if row["name"] == "q")
+    return sorted(member.split("@")[0] for member in row["members"])
+
+
+@pytest.mark.parametrize("change, is_in_snapshot",
+                         [("move", False), ("policy", False), ("add", False), ("add", True)])
+def test_a_queue_with_a_damaged_message_gets_another_replica(change, is_in_snapshot):
+    count = DAMAGED + 100
+    with Cluster(3 if change == "policy" else 2, "warren.workers = 1\n") as cluster:
+        arguments = {**QUORUM, "x-quorum-initial-group-size": 1} if change == "add" else CLASSIC
+        fill(cluster, "q", arguments, count)
+        if is_in_snapshot:
+            cluster.ctl("n1", "force_checkpoint")
+        cluster.do("stop", "n1")
+        for number in DAMAGED, DAMAGED + 50:
+            assert damage(cluster, "wal/wal-*", number) + damage(cluster, "seg/seg-*", number)
+        start(cluster)
+        if change == "move":
+            cluster.ctl("n1", "move_queue", "q", "n2@localhost", "--timeout", "30")
+        elif change == "add":
+            cluster.ctl("n1", "add_member", "q", "n2@localhost", "--membership", "voter", "--timeout", "30")
+        else:
+            cluster.ctl("n1", "set_policy", "raft", "^q$", '{"consensus-engine":"raft"}',
+                        "--apply-to", "classic_queues")
+        wanted = {"move": ["n2"], "add": ["n1", "n2"], "policy": ["n1", "n2", "n3"]}[change]
+        wait_until(lambda: voters(cluster) == wanted, "the new replicas")
+        wait_until(lambda: dropped(cluster) == (count - 2, 2), "the loss to be counted")
+        assert cluster.do("logs", "n1").stdout.count("queue 'q' in vhost '/' lost message") == 2
+
+        # The damaged records are still in the WAL, and the first replica is no longer the only voter.
+        cluster.do("stop", "n1")
+        start(cluster)
+        numbers = [n for n in range(count) if n not in (DAMAGED, DAMAGED + 50)]
+        consumer = Consumer(cluster, "n2", "q")
+        consumer.start()
+        assert consumer.wait_for(numbers, name="q"), consumer.error
+        consumer.stop()
+        assert [number for _, number, _ in consumer.got] == numbers
+        assert "has lost its memory" not in cluster.do("logs", "n1").stdout
