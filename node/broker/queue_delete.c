@@ -173,5 +173,5 @@ void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue
     op->name = op_copy(op, q->name);
     op->group = q->target->group;
     op->again = op_ok;
-    queue_info_get(b->config.queues, q->target, QUEUE_COUNT_TIMEOUT_MS, consumers_counted, op);
+    queue_info_renew(b->config.queues, q->target, QUEUE_COUNT_TIMEOUT_MS, consumers_counted, op);
 }
