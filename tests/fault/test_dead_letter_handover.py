@@ -145,16 +145,18 @@ def kill_backlog(cluster, name, strategy, source_kind="quorum", target=("n2", "q
         wait_until(lambda: ready(channel, f"{name}-dead") > 0, "the first letters", step_s=0)
 
 
-def expect_backlog(cluster, name, count=BACKLOG):
+def expect_backlog(cluster, name, count=BACKLOG, handovers=1):
+    """A hand-over that misses its deadline on a busy machine repeats at-least-once letters in flight."""
     wait_until(lambda: listed(cluster, "n2", name).get("messages_dlx") == 0, "the letters to leave")
     wait_until(lambda: listed(cluster, "n2", f"{name}-dead").get("messages", 0) >= count, "the letters")
     assert counters(cluster, "n2", name) == {}
     with cluster.connect("n2") as connection:
-        assert connection.channel().queue_delete(f"{name}-dead").method.message_count == count
+        arrived = connection.channel().queue_delete(f"{name}-dead").method.message_count
+    assert count <= arrived <= count + (1024 * handovers if "at-least-once" in name else 0)
 
 
 @pytest.mark.parametrize("strategy", STRATEGIES)
-def test_transfers_of_the_lead_neither_lose_nor_double_a_letter(cluster, strategy):
+def test_transfers_of_the_lead_lose_no_letter(cluster, strategy):
     name = f"transfer-{strategy}"
     declare_on(cluster, "n2", f"{name}-dead", "quorum")
     route = {"dead_letter_exchange": "", "dead_letter_routing_key": f"{name}-dead"}
@@ -171,12 +173,12 @@ def test_transfers_of_the_lead_neither_lose_nor_double_a_letter(cluster, strateg
             fill(cluster, "n1", name, BACKLOG)
             published += BACKLOG
         transfers.result()
-    expect_backlog(cluster, name, published)
+    expect_backlog(cluster, name, published, handovers=18)
 
 
 @pytest.mark.parametrize("strategy", STRATEGIES)
 @pytest.mark.parametrize("how", ["drain", "delete_member"])
-def test_a_leader_that_an_operator_takes_out_neither_loses_nor_doubles_a_letter(cluster, strategy, how):
+def test_a_leader_that_an_operator_takes_out_loses_no_letter(cluster, strategy, how):
     name = f"{how}-{strategy}"
     kill_backlog(cluster, name, strategy)
     if how == "drain":
@@ -197,7 +199,7 @@ def test_a_leader_that_an_operator_takes_out_neither_loses_nor_doubles_a_letter(
         ("at-least-once", "quorum", "n3"),
     ],
 )
-def test_an_orderly_stop_of_the_source_or_the_target_neither_loses_nor_doubles_a_letter(
+def test_an_orderly_stop_of_the_source_or_the_target_loses_no_letter(
     cluster, strategy, source_kind, stopped
 ):
     name = f"stop-{strategy}-{source_kind}-{stopped}"

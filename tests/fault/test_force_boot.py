@@ -25,14 +25,15 @@ def records(path):
     return found
 
 
-def damage(node, choose):
+def damage(node, choose, offset=None):
     """One wrong bit in the middle of the entries of a group in the newest log file."""
     path = sorted(glob.glob(f"{root}/{node}/wal/wal-*"))[-1]
     found = records(path)
     mine = [(at, length) for at, length, kind in found[choose(found)] if kind == 1]
     at, length = mine[len(mine) // 2]
+    at += length - 1 if offset is None else offset
     with open(path, "r+b") as f:
-        f.seek(at + length - 1); b = f.read(1); f.seek(at + length - 1); f.write(bytes([b[0] ^ 4]))
+        f.seek(at); b = f.read(1); f.seek(at); f.write(bytes([b[0] ^ 4]))
 
 
 def fill(c, queue, count=200):
@@ -98,7 +99,7 @@ def metadata_log(c):
 def one_queue(c):
     fill(c, "beside"); fill(c, "hit")
     c.do("kill", "n1")
-    damage("n1", max)
+    damage("n1", max, 40 + 24)  # In the sequence number of a publish. Damage to its body would cost only that message.
     c.do("start", "n1"); c.do("await", "n1")
     p = Publisher(c, "n1", "hit", limit=1); p.start()
     time.sleep(2)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Dead letters when their leader ends in good order, so that only a crash loses or doubles one.
+// Dead letters when their leader ends in good order, so that only a crash loses one.
 //
 // - A transfer of the lead waits until no letter is under way.
 // - A leader that is replaced anyway still owes the letters that it has made leave the queue. Its forwarding

@@ -258,10 +258,10 @@ static void assert_one_unknown_field(const ProtobufCMessage *m, uint32_t tag, ui
 
 START_TEST(changing_the_members_keeps_unknown_fields)
 {
-    // Field 5 is a member with replica id 101 on node 1 and an unknown field 15. Field 15 of the record
+    // Field 5 is a member with replica id 101 on node 1 and an unknown field 15. Field 14 of the record
     // follows.
     static const uint8_t later[] = {0x2a, 13, 0x09, GROUP + 1, 0,    0,  0,    0, 0,
-                                    0,    0,  0x10, A,         0x78, 41, 0x78, 42};
+                                    0,    0,  0x10, A,         0x78, 41, 0x70, 42};
     uint32_t node = A;
     Warren__QueueRecord r = WARREN__QUEUE_RECORD__INIT;
     r.type = "quorum";
@@ -278,7 +278,7 @@ START_TEST(changing_the_members_keeps_unknown_fields)
 
     Warren__QueueRecord *now =
         warren__queue_record__unpack(NULL, world.payload.len - 8, world.payload.ptr + 8);
-    assert_one_unknown_field(&now->base, 15, 42);
+    assert_one_unknown_field(&now->base, 14, 42);
     assert_one_unknown_field(&now->members[0]->base, 15, 41);
     ck_assert_uint_eq(now->members[1]->base.n_unknown_fields, 0);
     warren__queue_record__free_unpacked(now, NULL);
