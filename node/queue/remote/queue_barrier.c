@@ -86,6 +86,10 @@ bool queue_barrier_allows(struct queue_replica *r, bool is_for_session)
     }
     b->wanted_since = b->wanted_since != 0 ? b->wanted_since : now;
     await(r);
+    // A replica that never had settings began without a log. Its queue may have moved away or been deleted.
+    if (!b->has_passed && (r->fsm ? r->fsm->settings.metadata_version : r->plain_version) == 0) {
+        return false;
+    }
     const bool dead_letters = queue_replica_state(r)->settings.dead_lettering != QUEUE_DEAD_LETTER_NONE;
     return now >= b->wanted_since + (b->has_passed ? PATIENCE_NS : FIRST_PATIENCE_NS) &&
            (is_for_session || r->leading->serving || (b->has_passed && dead_letters));

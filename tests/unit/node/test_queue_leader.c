@@ -511,6 +511,32 @@ START_TEST(a_delay_does_not_start_before_its_message_has_arrived)
 }
 END_TEST
 
+static void count_barrier(void *ctx)
+{
+    ++*(uint32_t *)ctx;
+}
+
+// The queue may have moved to another node, and this node's record of it may be out of date.
+START_TEST(a_replica_without_a_log_takes_no_message_before_the_metadata_is_current)
+{
+    struct client c;
+    uint32_t barriers = 0;
+    w = world_create(1, settings_plain());
+    queue_service_hooks(
+        w->hosts[w->leader].q,
+        &(struct queue_hooks){.describe = describe, .read_barrier = count_barrier, .ctx = &barriers});
+    open_on(1, &c);
+    publish(&c, 1, -1);
+    rounds(w, 12000);
+    ck_assert_uint_eq(barriers, 1);
+    ck_assert_uint_eq(state()->ready_count, 0);
+    queue_service_barrier_done(w->hosts[w->leader].q, true);
+    rounds(w, 500);
+    ck_assert_uint_eq(state()->ready_count, 1);
+    world_destroy(w);
+}
+END_TEST
+
 int main(void)
 {
     TCase *t = tcase_create("queue_leader");
@@ -532,5 +558,6 @@ int main(void)
     tcase_add_test(t, drops_at_the_delivery_limit_are_logged_at_a_bounded_rate);
     tcase_add_loop_test(t, nothing_new_enters_the_log_before_every_node_knows_it, 0, 2);
     tcase_add_loop_test(t, a_delay_does_not_start_before_its_message_has_arrived, 0, 2);
+    tcase_add_test(t, a_replica_without_a_log_takes_no_message_before_the_metadata_is_current);
     return suite_run("queue_leader", t);
 }
