@@ -176,6 +176,7 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
         assert until(lambda: not queue_names(cluster, "n2"), 30)
 
 
+@pytest.mark.skipif("WARREN_SANITIZED" in os.environ, reason="a preloaded library and a sanitizer do not mix")
 def test_no_confirmed_message_is_lost_in_a_power_cut(tmp_path):
     shim = str(tmp_path / "powercut.so")
     source = os.path.join(top, "tests/fault/powercut.c")

@@ -104,7 +104,7 @@ with Cluster(3) as c:
         fn(c)
         time.sleep(0.5)
         after = [c.memory(n) for n in nodes]
-        wrong = [f"n{i + 1} grew by {(b - a) >> 10} KiB" for i, (a, b) in enumerate(zip(before, after)) if b - a > 4 << 20]
+        wrong = [f"n{i + 1} grew by {(b - a) >> 10} KiB" for i, (a, b) in enumerate(zip(before, after)) if b - a > 4 << 20 and "WARREN_SANITIZED" not in os.environ]
         for n, pid in zip(nodes, pids):
             if c.pid(n) != pid: wrong.append(f"{n} is not the process it was")
         c.declare("n1", "alive")

@@ -17,6 +17,7 @@ LIMIT_S = 120
 
 
 def capped_cluster(nodes, watermark_mb, data_mib=512, conf=""):
+    watermark_mb = 8000 if IS_SANITIZED else watermark_mb  # Otherwise shadow memory raises the alarm.
     wrap = {} if IS_SANITIZED else {"WARREN_WRAP": f"prlimit --data={data_mib << 20}"}
     return Cluster(nodes, f"vm_memory_high_watermark.absolute = {watermark_mb}MB\n{conf}", wrap)
 

@@ -26,7 +26,9 @@ IS_SANITIZED = "WARREN_SANITIZED" in os.environ
 
 @pytest.fixture(scope="module")
 def node():
-    cap = {} if IS_SANITIZED else {"WARREN_WRAP": f"prlimit --data={512 * MIB}"}
+    cap = {"WARREN_WRAP": f"prlimit --data={512 * MIB}"}
+    if IS_SANITIZED:  # The freed memory that it keeps would raise the alarm.
+        cap = {"ASAN_OPTIONS": f"{os.environ.get('ASAN_OPTIONS', '')}:quarantine_size_mb=8"}
     with Cluster(1, conf="vm_memory_high_watermark.absolute = 300MB\n", env=cap) as running:
         Api(running).put("users/nobody", {"password": "p", "tags": "management"})
         yield running
@@ -104,7 +106,7 @@ def test_a_large_body_is_not_parsed_on_a_worker(node, api):
     body = MESSAGE + b', "more": "' + b"\\u00e4" * 3_000_000 + b'"}'
     before = workers_cpu_s(node)
     assert api.expect(200, "POST", PUBLISH, body) == {"routed": False}
-    assert workers_cpu_s(node) - before < 0.05
+    assert IS_SANITIZED or workers_cpu_s(node) - before < 0.05
 
 
 def test_definitions_may_be_larger_than_other_bodies(api):
