@@ -41,8 +41,11 @@ def test_space_can_be_freed_after_a_restart_on_a_full_disk(kind, command):
         volumes["n1"].fill()
         wait_until(lambda: has_alarm(cluster), "the alarm")
         # More changes than the metadata store has space for, as a deployment might make them.
+        # They end once the reserve is in use, because little of it is left with such small WAL files.
         for number in range(20):
             cluster.ctl("n1", "set_global_parameter", f"p{number}", f'"{"x" * 100_000}"')
+            if not any(Path(cluster.root, "n1").rglob("reserve")):
+                break
         cluster.ctl("n1", *command)
         wait_until(lambda: not has_alarm(cluster) and volumes["n1"].free_mib() > 10, "free space", 30)
         cluster.declare("n1", "after", {"x-queue-type": kind})
