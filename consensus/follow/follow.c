@@ -280,7 +280,7 @@ uint64_t follow_stored_by(const struct replica *r, uint32_t position)
     return r->config->members[position].replica_id == r->id ? r->durable : r->peers[position].stored;
 }
 
-bool follow_has_caught_up(const struct replica *r)
+static bool has_caught_up(const struct replica *r)
 {
     if (r->peers != NULL) {
         return follow_min(r->commit, r->durable) >= r->epoch_first;
@@ -326,7 +326,7 @@ const struct consensus_ops follow_ops = {
     .snapshot_installed = snapshot_installed,
     .epoch_granted = epoch_granted,
     .stored_by = follow_stored_by,
-    .has_caught_up = follow_has_caught_up,
+    .has_caught_up = has_caught_up,
     .step_down = step_down,
     .status = status,
     .term_at = follow_epoch_at,

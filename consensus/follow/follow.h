@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The engine of streams: replicas follow the log of a leader that is chosen outside (follow_election.h).
+// The engine of streams: replicas follow the log of a leader that is chosen outside
+// (consensus/leader_choice.h).
 //
 // It differs from the general contract of consensus.h in these points:
 // - epoch_granted with leader 0 fences the replica, which then accepts nothing until the same epoch is
@@ -14,9 +15,3 @@
 #include "consensus/consensus.h"
 
 extern const struct consensus_ops follow_ops;
-
-// On the leader: the last index that the member at `position` of the configuration has stored.
-uint64_t follow_stored_by(const struct replica *r, uint32_t position);
-// True once this replica has stored everything that its leader had when the two first spoke. It then holds
-// all that it can ever have acknowledged, whatever it had lost before it started.
-bool follow_has_caught_up(const struct replica *r);

@@ -68,3 +68,5 @@ enum rc follow_read_barrier(struct replica *r, uint64_t id, uint64_t now_ns, str
 void follow_greet(struct replica *r, struct consensus_out *out);
 void follow_acknowledge(struct replica *r, bool is_forced, struct consensus_out *out);
 void follow_on_append(struct replica *r, const struct consensus_msg *m, struct consensus_out *out);
+
+uint64_t follow_stored_by(const struct replica *r, uint32_t position);

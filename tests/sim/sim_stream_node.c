@@ -26,7 +26,7 @@ static void on_turn(struct world *w, void *arg, uint64_t at, bool is_dropped)
     for (uint32_t i = 0; i < w->streams_count; i++) {
         const struct stream *st = map_get(&worker->service->streams, w->streams[i].id);
         if (st != NULL && st->replica != NULL && st->replica->engine != NULL) {
-            follow_ops.check(st->replica->engine);
+            st->replica->ops->check(st->replica->engine);
         }
     }
     schedule_turn(worker, stream_service_next(worker->service));

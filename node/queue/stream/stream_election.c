@@ -5,8 +5,8 @@
 //    grant for the next epoch without a leader. A single voter with a bad link therefore deposes nobody.
 //    Voters with a working disk also complain about a leader whose disk has stalled.
 // 2. That grant fences every replica that sees it. The voters report their logs to each other, and the one
-//    that follow_judge picks writes itself into the grant.
-#include "consensus/follow/follow_election.h"
+//    that leader_choice_judge picks writes itself into the grant.
+#include "consensus/leader_choice.h"
 #include "node/base/log.h"
 #include "node/queue/stream/stream_replica.h"
 #include <stdlib.h>
@@ -24,7 +24,7 @@ struct voice {
     uint32_t node;
     uint64_t complaint_epoch, complaint_at_ns;
     uint64_t report_epoch;
-    struct follow_report report;
+    struct voter_report report;
 };
 
 struct stream_election {
@@ -87,24 +87,24 @@ static bool accepts_leader(const struct stream_replica *r)
            (!stream_node_is_stalled(r->service, leader) || is_stalled_here(r));
 }
 
-static struct follow_report own_report(const struct stream_replica *r)
+static struct voter_report own_report(const struct stream_replica *r)
 {
     const struct chunklog_status *log = chunklog_status(r->log);
-    return (struct follow_report){.standing = log->is_complete ? FOLLOW_COMPLETE : FOLLOW_INCOMPLETE,
-                                  .last_epoch = log->last_epoch,
-                                  .last_index = log->last.index};
+    return (struct voter_report){.standing = log->is_complete ? VOTER_COMPLETE : VOTER_INCOMPLETE,
+                                 .last_epoch = log->last_epoch,
+                                 .last_index = log->last.index};
 }
 
 static void speak(struct stream_replica *r, uint32_t position, bool is_reply)
 {
-    const struct follow_report report = own_report(r);
+    const struct voter_report report = own_report(r);
     const struct stream_head_wire head = {
         .kind = r->stream->grant.leader_node == 0 ? PACKET_REPORT : PACKET_COMPLAINT,
         .flag = is_reply,
         .epoch = r->epoch,
         .index_epoch = report.last_epoch,
         .last = report.last_index,
-        .value = report.standing == FOLLOW_COMPLETE,
+        .value = report.standing == VOTER_COMPLETE,
     };
     replica_send(r, position, head, NULL, 0);
 }
@@ -124,9 +124,9 @@ void election_receive(struct stream_replica *r, const struct stream_packet *p, u
     }
     const bool is_news = voice->report_epoch != p->head.epoch;
     voice->report_epoch = p->head.epoch;
-    voice->report = (struct follow_report){.standing = p->head.value ? FOLLOW_COMPLETE : FOLLOW_INCOMPLETE,
-                                           .last_epoch = p->head.index_epoch,
-                                           .last_index = p->head.last};
+    voice->report = (struct voter_report){.standing = p->head.value ? VOTER_COMPLETE : VOTER_INCOMPLETE,
+                                          .last_epoch = p->head.index_epoch,
+                                          .last_index = p->head.last};
     // The sender may have opened its log only after this replica's report had come.
     if (is_news && !p->head.flag && e->is_fenced && e->epoch == p->head.epoch &&
         r->stream->grant.leader_node == 0 && r->epoch == e->epoch) {
@@ -192,12 +192,12 @@ static void claim(struct stream_replica *r, bool has_lost_majority)
     stream_write_grant(r->stream, &g);
 }
 
-static void warn_of_wait(struct stream_replica *r, const struct follow_report *reports, uint32_t voters)
+static void warn_of_wait(struct stream_replica *r, const struct voter_report *reports, uint32_t voters)
 {
     uint32_t reported = 0, complete = 0;
     for (uint32_t i = 0; i < voters; i++) {
-        reported += reports[i].standing == FOLLOW_COMPLETE || reports[i].standing == FOLLOW_INCOMPLETE;
-        complete += reports[i].standing == FOLLOW_COMPLETE;
+        reported += reports[i].standing == VOTER_COMPLETE || reports[i].standing == VOTER_INCOMPLETE;
+        complete += reports[i].standing == VOTER_COMPLETE;
     }
     if (reported > voters / 2 && complete <= voters / 2) {
         log_warning(STREAM_FORMAT
@@ -221,7 +221,7 @@ static void warn_of_lost_majority(struct stream_replica *r)
 static void choose(struct stream_replica *r, struct stream_election *e)
 {
     const struct stream_grant *g = &r->stream->grant;
-    struct follow_report reports[LIMIT_VOTERS];
+    struct voter_report reports[LIMIT_VOTERS];
     uint32_t voters = 0, gone = 0, own = 0;
     bool expects_more = false;
     for (uint32_t i = 0; i < g->members_count; i++) {
@@ -230,14 +230,14 @@ static void choose(struct stream_replica *r, struct stream_election *e)
         }
         const struct stream_node node = stream_node(r->service, g->members[i].node_id);
         const struct voice *voice = voice_of(e, g->members[i].node_id);
-        struct follow_report *report = &reports[voters];
+        struct voter_report *report = &reports[voters];
         if (g->members[i].replica_id == r->id) {
             own = voters;
             *report = own_report(r);
         } else if (voice->report_epoch == g->epoch && !node.is_retired) {
             *report = voice->report;
         } else {
-            *report = (struct follow_report){.standing = node.is_retired ? FOLLOW_GONE : FOLLOW_SILENT};
+            *report = (struct voter_report){.standing = node.is_retired ? VOTER_GONE : VOTER_SILENT};
             expects_more |= node.is_alive;
         }
         report->rank = rank_of(r, i, &node);
@@ -249,14 +249,14 @@ static void choose(struct stream_replica *r, struct stream_election *e)
         return;
     }
     const bool is_synced = r->stream->settings.sync == CHUNKLOG_SYNC_COMMIT;
-    const enum follow_risk risk = g->is_forced ? FOLLOW_RISK_ANY
-                                  : is_synced  ? FOLLOW_RISK_NONE
-                                               : FOLLOW_RISK_POWER_LOSS;
-    const enum follow_verdict verdict = follow_judge(reports, voters, own, risk);
-    const uint64_t due_ns = e->began_ns + (is_stalled_here(r)           ? STALLED_CHOICE_NS
-                                           : verdict == FOLLOW_MAY_LEAD ? FIRST_CHOICE_NS
-                                                                        : expects_more * GRACE_NS);
-    if (verdict == FOLLOW_WAIT) {
+    const enum choice_risk risk = g->is_forced ? CHOICE_RISK_ANY
+                                  : is_synced  ? CHOICE_RISK_NONE
+                                               : CHOICE_RISK_POWER_LOSS;
+    const enum voter_verdict verdict = leader_choice_judge(reports, voters, own, risk);
+    const uint64_t due_ns = e->began_ns + (is_stalled_here(r)          ? STALLED_CHOICE_NS
+                                           : verdict == VOTER_MAY_LEAD ? FIRST_CHOICE_NS
+                                                                       : expects_more * GRACE_NS);
+    if (verdict == VOTER_WAIT) {
         if (!e->has_warned && r->service->now_ns >= e->began_ns + WARN_NS) {
             warn_of_wait(r, reports, voters);
         }

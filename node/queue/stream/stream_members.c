@@ -52,7 +52,7 @@ static bool can_succeed(const struct stream_replica *r, uint32_t position)
 
 static bool is_near(const struct stream_replica *r, uint32_t position, uint64_t lag)
 {
-    const uint64_t stored = follow_stored_by(r->engine, position);
+    const uint64_t stored = r->ops->stored_by(r->engine, position);
     return stored > 0 && stored + lag >= chunklog_status(r->log)->last.index;
 }
 
@@ -113,7 +113,7 @@ static int choose_successor(const struct stream_replica *r, bool may_be_draining
     for (uint32_t i = 0; i < g->members_count; i++) {
         const uint32_t position = (uint32_t)((hash_u64(r->stream->id) + i) % g->members_count);
         const bool is_draining = stream_node(r->service, g->members[position].node_id).is_draining;
-        const uint64_t score = 1 + follow_stored_by(r->engine, position) + ((uint64_t)!is_draining << 62);
+        const uint64_t score = 1 + r->ops->stored_by(r->engine, position) + ((uint64_t)!is_draining << 62);
         if (can_succeed(r, position) && (may_be_draining || !is_draining) && score > best_score) {
             best = (int)position;
             best_score = score;
@@ -206,7 +206,7 @@ static bool promote_learners(struct stream_replica *r)
             feed->promote_index = chunklog_status(r->log)->committed.index;
             feed->promote_until_ns = r->service->now_ns + PROMOTE_RETRY_NS;
         }
-        if (follow_stored_by(r->engine, i) >= feed->promote_index &&
+        if (r->ops->stored_by(r->engine, i) >= feed->promote_index &&
             stream_node(r->service, g.members[i].node_id).is_alive) {
             g.members[i].is_voter = true;
             stream_write_grant(r->stream, &g);

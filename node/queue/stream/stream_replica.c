@@ -6,6 +6,7 @@
 // chunks that it had sent, never continues its epoch.
 #include "node/queue/stream/stream_replica.h"
 #include "node/base/log.h"
+#include "node/queue/queue_engine.h"
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -55,7 +56,7 @@ bool replica_is_ready_leader(const struct stream_replica *r)
 {
     struct consensus_status status = {0};
     if (r->feeds != NULL) {
-        follow_ops.status(r->engine, &status);
+        r->ops->status(r->engine, &status);
     }
     return status.is_ready;
 }
@@ -89,8 +90,7 @@ static void start_leading(struct stream_replica *r)
     for (uint32_t i = 0; i < g->members_count; i++) {
         struct consensus_out out;
         const uint32_t node = g->members[i].node_id;
-        follow_ops.node_alive(r->engine, node, stream_node(r->service, node).is_alive, r->service->now_ns,
-                              &out);
+        r->ops->node_alive(r->engine, node, stream_node(r->service, node).is_alive, r->service->now_ns, &out);
     }
     log_debug(STREAM_FORMAT ": this node leads epoch %" PRIu64, STREAM_ARGS(r->stream), g->epoch);
 }
@@ -136,8 +136,8 @@ static void follow_grant(struct stream_replica *r)
     struct config config;
     struct consensus_out out;
     config_of(g, &config);
-    follow_ops.epoch_granted(r->engine, g->epoch, leader >= 0 ? g->members[leader].replica_id : 0, &config,
-                             r->service->now_ns, &out);
+    r->ops->epoch_granted(r->engine, g->epoch, leader >= 0 ? g->members[leader].replica_id : 0, &config,
+                          r->service->now_ns, &out);
     if (out.has_noop) {
         start_leading(r);
     }
@@ -171,7 +171,7 @@ void replica_link_changed(struct stream_replica *r, uint32_t node, bool is_alive
         return;
     }
     struct consensus_out out;
-    follow_ops.node_alive(r->engine, node, is_alive, r->service->now_ns, &out);
+    r->ops->node_alive(r->engine, node, is_alive, r->service->now_ns, &out);
     if (r->feeds != NULL && !is_alive) {
         r->feeds[position].readers = 0;
     }
@@ -199,7 +199,9 @@ static void on_opened(void *ctx, enum rc rc, const struct term_run *runs, uint32
                                   .runs = runs,
                                   .runs_count = runs_count};
     config_of(&r->stream->grant, &start.config);
-    r->engine = follow_ops.create(&start);
+    r->ops = consensus_engine(queue_engine_name(queue_type_traits(QUEUE_STREAM)->default_engine));
+    assert(r->ops != NULL && !r->ops->traits.elects_itself && r->ops->traits.unit_is_chunk);
+    r->engine = r->ops->create(&start);
     r->epoch = 0;
     replica_wake(r);
 }
@@ -219,7 +221,7 @@ void replica_suspend(struct stream_replica *r)
     repair_destroy(r);
     stop_leading(r);
     if (r->engine != NULL) {
-        follow_ops.destroy(r->engine);
+        r->ops->destroy(r->engine);
         r->engine = NULL;
     }
 }
@@ -230,20 +232,20 @@ static void reconcile(struct stream_replica *r)
     const struct chunklog_status *log = chunklog_status(r->log);
     struct consensus_status status;
     struct consensus_out out;
-    follow_ops.status(r->engine, &status);
+    r->ops->status(r->engine, &status);
     if (log->base.index > status.snapshot) {
-        follow_ops.snapshot_taken(r->engine, log->base.index, log->base.epoch);
+        r->ops->snapshot_taken(r->engine, log->base.index, log->base.epoch);
     }
     if (log->stored > status.durable) {
-        follow_ops.durable(r->engine, status.log_epoch, log->stored, r->service->now_ns, &out);
+        r->ops->durable(r->engine, status.log_epoch, log->stored, r->service->now_ns, &out);
         replica_output(r, &out);
-        follow_ops.status(r->engine, &status);
+        r->ops->status(r->engine, &status);
     }
     if (status.commit > status.applied) {
         chunklog_commit(r->log, status.commit);
-        follow_ops.applied(r->engine, status.commit, r->service->now_ns, &out);
+        r->ops->applied(r->engine, status.commit, r->service->now_ns, &out);
     }
-    if (!log->is_complete && follow_has_caught_up(r->engine)) {
+    if (!log->is_complete && r->ops->has_caught_up(r->engine)) {
         chunklog_set_complete(r->log);
     }
 }
@@ -294,14 +296,14 @@ static void tell_readers(struct stream_replica *r)
 
 static void run_leader(struct stream_replica *r)
 {
-    if (r->service->now_ns >= follow_ops.deadline(r->engine)) {
+    if (r->service->now_ns >= r->ops->deadline(r->engine)) {
         struct consensus_out out;
-        follow_ops.timeout(r->engine, r->service->now_ns, &out);
+        r->ops->timeout(r->engine, r->service->now_ns, &out);
     }
     members_run(r);
     writer_run(r);
     replication_feed(r);
-    replica_wake_at(r, follow_ops.deadline(r->engine));
+    replica_wake_at(r, r->ops->deadline(r->engine));
 }
 
 void replica_run(struct stream_replica *r)

@@ -4,7 +4,7 @@
 //
 // Whatever happens to a replica only changes its state and wakes it. replica_run then does all that is due.
 #pragma once
-#include "consensus/follow/follow.h"
+#include "consensus/consensus.h"
 #include "node/queue/stream/stream_parts.h"
 
 // What a leader keeps for each member, besides what the engine does.
@@ -25,6 +25,7 @@ struct stream_replica {
     struct stream_service *service;
     uint64_t id;
     struct chunklog *log;
+    const struct consensus_ops *ops;   // Set when `engine` is first created.
     struct replica *engine;            // NULL while the log is being opened, cut or reset.
     uint64_t epoch;                    // The grant that the engine has: its epoch
     uint32_t leader_node;              // and its leader.

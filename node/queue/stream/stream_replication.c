@@ -59,7 +59,7 @@ static void read_for(struct stream_replica *r, uint32_t position, const struct c
 static bool has_window(struct stream_replica *r, uint32_t position, uint64_t last_sent)
 {
     struct stream_feed *feed = &r->feeds[position];
-    const uint64_t stored = follow_stored_by(r->engine, position);
+    const uint64_t stored = r->ops->stored_by(r->engine, position);
     if (stored >= last_sent) {
         feed->old_bytes = feed->new_bytes = feed->mark_index = 0;
     } else if (stored >= feed->mark_index) {
@@ -102,7 +102,7 @@ static bool feed_once(struct stream_replica *r, uint32_t position)
 {
     struct stream_feed *feed = &r->feeds[position];
     struct consensus_send send;
-    follow_ops.next_send(r->engine, position, &send);
+    r->ops->next_send(r->engine, position, &send);
     if (send.kind == SEND_NOTHING) {
         return false;
     }
@@ -122,7 +122,7 @@ static bool feed_once(struct stream_replica *r, uint32_t position)
                                           .round = send.msg.read_round,
                                           .value = chunklog_status(r->log)->base.end_offset};
     replica_send(r, position, head, slices, count);
-    follow_ops.sent(r->engine, position, last, r->service->now_ns);
+    r->ops->sent(r->engine, position, last, r->service->now_ns);
     for (uint32_t i = 0; i < count; i++) {
         feed->new_bytes += slices[i].bytes.len;
     }
@@ -152,7 +152,7 @@ static void on_reply(struct stream_replica *r, const struct stream_head_wire *he
                                     .read_round = head->round,
                                     .is_rejected = head->flag};
     struct consensus_out out;
-    follow_ops.step(r->engine, &m, r->service->now_ns, &out);
+    r->ops->step(r->engine, &m, r->service->now_ns, &out);
     replica_output(r, &out);
 }
 
@@ -180,7 +180,7 @@ static bool offer(struct stream_replica *r, struct consensus_msg *m, const struc
     m->count = m->runs_count = c != NULL;
     m->runs[0] = (struct term_run){.first = m->index + 1, .term = c != NULL ? c->epoch : 0};
     struct consensus_out out;
-    follow_ops.step(r->engine, m, r->service->now_ns, &out);
+    r->ops->step(r->engine, m, r->service->now_ns, &out);
     if (out.truncate_from != 0) {
         log_notice(STREAM_FORMAT ": this replica's chunks from index %" PRIu64 " on are not the leader's and "
                                  "are dropped",
@@ -235,7 +235,7 @@ static void on_reset(struct stream_replica *r, const struct stream_packet *p)
     const struct stream_head_wire *head = &p->head;
     const struct chunklog_status *log = chunklog_status(r->log);
     if (head->index < log->base.index ||
-        (head->index <= log->last.index && follow_ops.term_at(r->engine, head->index) == head->index_epoch)) {
+        (head->index <= log->last.index && r->ops->term_at(r->engine, head->index) == head->index_epoch)) {
         on_append(r, p);
         return;
     }

@@ -17,7 +17,7 @@ static void add_log(const struct stream_replica *r, struct stream_report *out)
     out->bytes = log->bytes;
     out->segments = log->segments;
     for (uint32_t i = 0; out->is_leader && i < r->feeds_count; i++) {
-        const uint64_t stored = follow_stored_by(r->engine, i);
+        const uint64_t stored = r->ops->stored_by(r->engine, i);
         if (stored + out->lag_chunks < log->committed.index) {
             out->lag_chunks = log->committed.index - stored;
         }

@@ -113,7 +113,7 @@ static void seal(struct stream_replica *r)
     c.tracking = buf_span(&items);
     uint64_t index, epoch;
     struct consensus_out out;
-    const enum rc rc = follow_ops.propose(r->engine, 1, &index, &epoch, &out);
+    const enum rc rc = r->ops->propose(r->engine, 1, &index, &epoch, &out);
     assert(rc == RC_OK);
     append_chunk(r, w->open != NULL ? w->open : chunk_begin(0), &c);
     assert(c.index == index);
@@ -465,7 +465,7 @@ static void start_barrier(struct stream_replica *r)
     struct stream_writer *w = r->writer;
     if (w->barrier_wanted > w->barrier_started && w->barrier_passed == w->barrier_started) {
         struct consensus_out out;
-        const enum rc rc = follow_ops.read_barrier(r->engine, ++w->barrier_started, r->service->now_ns, &out);
+        const enum rc rc = r->ops->read_barrier(r->engine, ++w->barrier_started, r->service->now_ns, &out);
         assert(rc == RC_OK);
         replica_output(r, &out);
     }

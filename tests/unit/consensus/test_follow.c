@@ -2,7 +2,7 @@
 // links: consensus consensus/raft consensus/solo node/base
 // What the conformance suite does not cover of the follow engine, and the rule that chooses its leaders.
 #include "consensus/follow/follow.h"
-#include "consensus/follow/follow_election.h"
+#include "consensus/leader_choice.h"
 #include "tests/unit/suite.h"
 
 static const struct config THREE = {.count = 3, .members = {{1, 1, true}, {2, 2, true}, {3, 3, true}}};
@@ -58,10 +58,10 @@ START_TEST(a_diverged_tail_is_cut_and_acknowledged_only_once_it_is_stored_again)
     ck_assert_uint_eq(out.msgs[0].msg.acked, 5);
     ck_assert_uint_eq(status_of(r).commit, 6);
     append(r, 4, 6, 3, 4);
-    ck_assert(!follow_has_caught_up(r));
+    ck_assert(!follow_ops.has_caught_up(r));
     follow_ops.durable(r, status_of(r).log_epoch, 7, 0, &out);
     ck_assert_uint_eq(out.msgs[0].msg.acked, 7);
-    ck_assert(follow_has_caught_up(r));
+    ck_assert(follow_ops.has_caught_up(r));
     follow_ops.destroy(r);
 }
 END_TEST
@@ -124,45 +124,46 @@ END_TEST
 
 #define WHOLE(epoch, index)                                                                                  \
     {                                                                                                        \
-        FOLLOW_COMPLETE, epoch, index, 1                                                                     \
+        VOTER_COMPLETE, epoch, index, 1                                                                      \
     }
 #define TORN(epoch, index)                                                                                   \
     {                                                                                                        \
-        FOLLOW_INCOMPLETE, epoch, index, 1                                                                   \
+        VOTER_INCOMPLETE, epoch, index, 1                                                                    \
     }
 #define SILENT                                                                                               \
     {                                                                                                        \
-        FOLLOW_SILENT, 0, 0, 1                                                                               \
+        VOTER_SILENT, 0, 0, 1                                                                                \
     }
 #define GONE                                                                                                 \
     {                                                                                                        \
-        FOLLOW_GONE, 0, 0, 1                                                                                 \
+        VOTER_GONE, 0, 0, 1                                                                                  \
     }
 
 // The first voter is the one that is judged.
 static const struct {
-    struct follow_report voters[3];
-    enum follow_risk risk;
-    enum follow_verdict verdict;
+    struct voter_report voters[3];
+    enum choice_risk risk;
+    enum voter_verdict verdict;
 } elections[] = {
-    {{WHOLE(1, 9), SILENT, SILENT}, FOLLOW_RISK_ANY, FOLLOW_WAIT},
-    {{WHOLE(1, 9), WHOLE(1, 8), SILENT}, FOLLOW_RISK_NONE, FOLLOW_SHOULD_LEAD},
-    {{WHOLE(1, 9), WHOLE(2, 3), SILENT}, FOLLOW_RISK_ANY, FOLLOW_WAIT},
-    {{WHOLE(1, 9), WHOLE(1, 8), WHOLE(1, 10)}, FOLLOW_RISK_NONE, FOLLOW_MAY_LEAD},
-    {{WHOLE(1, 9), {FOLLOW_COMPLETE, 1, 9, 0}, SILENT}, FOLLOW_RISK_NONE, FOLLOW_MAY_LEAD},
-    {{WHOLE(1, 9), TORN(1, 8), SILENT}, FOLLOW_RISK_POWER_LOSS, FOLLOW_WAIT},
-    {{WHOLE(1, 9), TORN(1, 8), SILENT}, FOLLOW_RISK_ANY, FOLLOW_SHOULD_LEAD},
-    {{WHOLE(1, 9), TORN(1, 8), TORN(1, 2)}, FOLLOW_RISK_NONE, FOLLOW_SHOULD_LEAD},
-    {{TORN(1, 9), TORN(1, 8), SILENT}, FOLLOW_RISK_POWER_LOSS, FOLLOW_SHOULD_LEAD},
-    {{TORN(1, 9), TORN(1, 8), SILENT}, FOLLOW_RISK_NONE, FOLLOW_WAIT},
-    {{TORN(0, 0), TORN(0, 0), SILENT}, FOLLOW_RISK_POWER_LOSS, FOLLOW_WAIT},
-    {{WHOLE(1, 9), GONE, SILENT}, FOLLOW_RISK_POWER_LOSS, FOLLOW_WAIT},
-    {{WHOLE(1, 9), GONE, GONE}, FOLLOW_RISK_NONE, FOLLOW_SHOULD_LEAD},
+    {{WHOLE(1, 9), SILENT, SILENT}, CHOICE_RISK_ANY, VOTER_WAIT},
+    {{WHOLE(1, 9), WHOLE(1, 8), SILENT}, CHOICE_RISK_NONE, VOTER_SHOULD_LEAD},
+    {{WHOLE(1, 9), WHOLE(2, 3), SILENT}, CHOICE_RISK_ANY, VOTER_WAIT},
+    {{WHOLE(1, 9), WHOLE(1, 8), WHOLE(1, 10)}, CHOICE_RISK_NONE, VOTER_MAY_LEAD},
+    {{WHOLE(1, 9), {VOTER_COMPLETE, 1, 9, 0}, SILENT}, CHOICE_RISK_NONE, VOTER_MAY_LEAD},
+    {{WHOLE(1, 9), TORN(1, 8), SILENT}, CHOICE_RISK_POWER_LOSS, VOTER_WAIT},
+    {{WHOLE(1, 9), TORN(1, 8), SILENT}, CHOICE_RISK_ANY, VOTER_SHOULD_LEAD},
+    {{WHOLE(1, 9), TORN(1, 8), TORN(1, 2)}, CHOICE_RISK_NONE, VOTER_SHOULD_LEAD},
+    {{TORN(1, 9), TORN(1, 8), SILENT}, CHOICE_RISK_POWER_LOSS, VOTER_SHOULD_LEAD},
+    {{TORN(1, 9), TORN(1, 8), SILENT}, CHOICE_RISK_NONE, VOTER_WAIT},
+    {{TORN(0, 0), TORN(0, 0), SILENT}, CHOICE_RISK_POWER_LOSS, VOTER_WAIT},
+    {{WHOLE(1, 9), GONE, SILENT}, CHOICE_RISK_POWER_LOSS, VOTER_WAIT},
+    {{WHOLE(1, 9), GONE, GONE}, CHOICE_RISK_NONE, VOTER_SHOULD_LEAD},
 };
 
 START_TEST(a_voter_leads_only_with_proof_or_when_nobody_is_left_to_wait_for)
 {
-    ck_assert_int_eq(follow_judge(elections[_i].voters, 3, 0, elections[_i].risk), elections[_i].verdict);
+    ck_assert_int_eq(leader_choice_judge(elections[_i].voters, 3, 0, elections[_i].risk),
+                     elections[_i].verdict);
 }
 END_TEST
 
