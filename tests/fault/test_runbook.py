@@ -4,6 +4,7 @@ Other files cover these: freeing a full disk (test_full_volumes.py, test_split_d
 single node (test_force_boot.py), a disk that fails twice (test_bad_disk.py), a stalled disk
 (test_guarantees.py) and doctor (../operator/test_doctor.py).
 """
+import json
 import shutil
 import struct
 import subprocess
@@ -35,7 +36,9 @@ def succeeds(cluster, node, *command):
 
 
 def waiting_for(cluster, node):
-    return cluster.json(node, "status")["waiting_for"] if succeeds(cluster, node, "status") else ""
+    """Asks only once, because a node that finds its data outdated restarts at any moment."""
+    status = cluster.ctl(node, "status", "--formatter", "json", check=False)
+    return json.loads(status.stdout)["waiting_for"] if status.returncode == 0 else ""
 
 
 def node_id(cluster, node):
