@@ -37,6 +37,22 @@ $(B)/warren-ledger: $(B)/lib/tests-ledger.a $(LEDGER_LIBS)
 	$(CC) $(LDFLAGS_ALL) -o $@ -Wl,--whole-archive $(B)/lib/tests-ledger.a -Wl,--no-whole-archive $(LEDGER_LIBS) $(LIBS_ALL)
 test-programs: $(B)/warren-ledger
 
+# ---- a server with the samples of the manual (tests/samples) -----------------------------------------------------
+# These files are compiled again with the samples in their lists, and take the place of the archives' members.
+SAMPLE_REGISTRIES += node/queue/queue_type.c
+SAMPLE_O := $(patsubst %.c,$(B)/obj/%.o,$(shell find tests/samples -name '*.c')) $(SAMPLE_REGISTRIES:%.c=$(B)/obj/samples/%.o)
+$(B)/obj/samples/%.o: %.c | $(PB_H)
+	@mkdir -p $(@D)
+	$(CC) $(CFLAGS_ALL) -include tests/samples/samples.h -MMD -MP -c -o $@ $<
+$(B)/samples/warren: $(B)/obj/node/server/main.o $(TSAN_O)
+$(B)/samples/warrenctl: $(B)/obj/node/ctl/warrenctl.o
+$(B)/samples/warren $(B)/samples/warrenctl: $(SAMPLE_O) $(ARCHIVES) $(B)/lib/gen.a
+	@mkdir -p $(@D)
+	$(CC) $(LDFLAGS_ALL) -o $@ $(filter %.o,$^) -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)
+.PHONY: samples
+samples: $(B)/samples/warren $(B)/samples/warrenctl
+test-programs: samples
+
 # make chaos [CHAOS_S=1800] [CHAOS_SEED=n]: faults on real processes at full length. make soak [SOAK_S=1200].
 CHAOS_S ?= 1800
 SOAK_S ?= 1200

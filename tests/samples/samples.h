@@ -1,0 +1,4 @@
+// SPDX-License-Identifier: Apache-2.0
+// The samples' lines in the node's registries. This header is put in front of each file that
+// SAMPLE_REGISTRIES in tests/tests.mk names, and defines the macros that continue their lists.
+#pragma once
