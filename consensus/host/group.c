@@ -487,7 +487,6 @@ enum rc host_group_add(struct host *h, const struct group_spec *spec, struct gro
     g->fsm_ctx = spec->fsm_ctx;
     g->refs = 1;
     g->deadline = UINT64_MAX;
-    g->heap_pos = HOST_TIMER_NONE;
     g->handed = start.snapshot_index;
     list_init(&g->ready);
     list_init(&g->by_leader);

@@ -422,7 +422,7 @@ static uint64_t next_due(struct host *h, bool is_more, uint64_t snapshots_due)
     uint64_t due = snapshots_due;
     const uint64_t idle_at = h->rest_until > h->now ? h->rest_until : h->wrote_at + HOST_IDLE_NS;
     due = idle_at > h->now && idle_at < due ? idle_at : due;
-    const uint64_t timer = host_timer_next(h);
+    const uint64_t timer = timer_heap_next(&h->timers);
     due = timer < due ? timer : due;
     if (!list_is_empty(&h->news)) {
         const uint64_t t = list_entry(h->news.next, struct group_work, news)->news_due;
@@ -731,7 +731,7 @@ void host_destroy(struct host *h)
     map_deinit(&h->map);
     map_deinit(&h->peer_map);
     map_deinit(&h->retry_map);
-    free(h->heap);
+    timer_heap_deinit(&h->timers);
     free(h);
 }
 

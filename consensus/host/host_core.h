@@ -7,6 +7,7 @@
 #include "node/base/list.h"
 #include "node/base/log.h"
 #include "node/base/map.h"
+#include "node/base/timer_heap.h"
 #include "proto/cluster_log.pb-c.h"
 #include "proto/pb_arena.h"
 
@@ -144,7 +145,7 @@ struct group {
     struct group_work *work;  // NULL while it rests.
     uint64_t handed;          // Entries up to here were given to the state machine.
     uint64_t deadline;        // UINT64_MAX: none. Its entry in the timer heap may be earlier, or still there.
-    uint32_t heap_pos;        // HOST_TIMER_NONE: not in the timer heap.
+    struct timer timer;       // In host.timers.
     uint32_t leader_node;     // Whose by_leader list it is on.
     uint32_t refs;            // Notes and jobs that point here.
     uint16_t flags;
@@ -256,12 +257,6 @@ struct handler {
     void *ctx;
 };
 
-struct host_timer {
-    uint64_t at;
-    struct group *group;
-};
-#define HOST_TIMER_NONE UINT32_MAX
-
 struct host {
     struct host_config config;
     struct store_worker *store;
@@ -293,8 +288,7 @@ struct host {
     struct map peer_map;
     bool is_walking;  // Some peer has a walk to do.
 
-    struct host_timer *heap;  // host_timer.c
-    uint32_t heap_len, heap_cap;
+    struct timer_heap timers;  // host_timer.c
     uint32_t campaigns;       // Groups with GROUP_CAMPAIGNS.
     uint64_t wrote_at;        // When anything was last handed to the WAL.
     uint64_t rest_until;      // host_rest.
@@ -354,7 +348,6 @@ void host_timer_set(struct group *g, uint64_t deadline);
 void host_timer_remove(struct group *g);                       // Before it is freed.
 // One whose deadline has come; stays until it is set anew.
 struct group *host_timer_due(struct host *h, uint64_t now);
-uint64_t host_timer_next(const struct host *h);                // Never later than the earliest deadline.
 
 // host_frame.c: what is gathered for a peer.
 bool host_frame_room(struct host *h, struct peer *p);  // May an append frame be started?

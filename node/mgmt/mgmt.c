@@ -226,30 +226,27 @@ void mgmt_run(struct mgmt *c, json_t *request, mgmt_done_fn *done, void *ctx)
 
 void mgmt_after(struct mgmt *c, uint32_t ms, void (*fn)(void *arg), void *arg, struct mgmt_timer *t)
 {
-    *t = (struct mgmt_timer){.due = host_now(c->config.host) + ms * UINT64_C(1000000), .fn = fn, .arg = arg};
-    list_add_tail(&c->timers, &t->link);
+    *t = (struct mgmt_timer){.heap = &c->timers, .fn = fn, .arg = arg};
+    timer_set(t->heap, &t->timer, host_now(c->config.host) + ms * NS_PER_MS);
 }
 
+void mgmt_timer_cancel(struct mgmt_timer *t)
+{
+    timer_cancel(t->heap, &t->timer);
+}
+
+static void on_timer(struct timer *timer)
+{
+    const struct mgmt_timer *t = container_of(timer, struct mgmt_timer, timer);
+    t->fn(t->arg);
+}
+
+// What a timer has started may need another turn at once.
 static uint64_t turn_timers(struct mgmt *c, uint64_t now)
 {
-    struct list due;
-    list_init(&due);
-    uint64_t next = UINT64_MAX;
-    list_each (l, &c->timers) {
-        struct mgmt_timer *t = list_entry(l, struct mgmt_timer, link);
-        if (t->due <= now) {
-            list_remove(l);
-            list_add_tail(&due, l);
-        } else {
-            next = t->due < next ? t->due : next;
-        }
-    }
-    const bool is_any = !list_is_empty(&due);
-    for (struct list *l; (l = list_pop(&due));) {
-        struct mgmt_timer *t = list_entry(l, struct mgmt_timer, link);
-        t->fn(t->arg);
-    }
-    return is_any ? now : next;
+    const uint64_t next = timer_heap_next(&c->timers);
+    timer_heap_fire(&c->timers, now, on_timer);
+    return next > now ? next : now;
 }
 
 uint64_t mgmt_turn(struct mgmt *c)
@@ -291,7 +288,6 @@ struct mgmt *mgmt_create(const struct mgmt_config *config)
     struct mgmt *c = mem_zalloc(sizeof(*c));
     c->config = *config;
     c->started_ns = clock_mono_ns(env_system_clock());
-    list_init(&c->timers);
     list_init(&c->exports);
     remote_init(c);
     return c;
@@ -313,5 +309,6 @@ void mgmt_destroy(struct mgmt *c)
 {
     node_totals_stop(c);
     remote_deinit(c);
+    timer_heap_deinit(&c->timers);
     free(c);
 }

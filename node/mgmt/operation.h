@@ -9,6 +9,7 @@
 //
 // Thread: worker 0. Other workers may read a request that is passed to them with config.post.
 #pragma once
+#include "node/base/timer_heap.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/mgmt.h"
 #include "node/mgmt/table.h"
@@ -22,7 +23,7 @@ struct mgmt {
     struct node_totals *totals;
     struct remote *remote;  // Calls to and from other nodes.
     uint64_t started_ns;
-    struct list timers;     // struct mgmt_timer.
+    struct timer_heap timers;  // Of struct mgmt_timer.
     struct list exports;    // backup/backup.c: the queues that backups are reading here.
     uint64_t exports_count;
     bool is_rebalancing;
@@ -35,12 +36,13 @@ struct mgmt {
 
 // Runs fn once on worker 0, after `ms` and never from inside the call. The timer is the caller's until then.
 struct mgmt_timer {
-    struct list link;
-    uint64_t due;
+    struct timer timer;
+    struct timer_heap *heap;
     void (*fn)(void *arg);
     void *arg;
 };
 void mgmt_after(struct mgmt *c, uint32_t ms, void (*fn)(void *arg), void *arg, struct mgmt_timer *t);
+void mgmt_timer_cancel(struct mgmt_timer *t);  // Accepts one that has fired, or is zeroed.
 
 // One running request. Freed by mgmt_answer.
 struct mgmt_request {

@@ -192,7 +192,7 @@ static void local_backup_next(struct mgmt_request *r)
         if (e->token == token && !e->request) {
             e->request = r;
             if (!e->is_filling) {
-                list_remove(&e->idle.link);
+                mgmt_timer_cancel(&e->idle);
                 give_batch(e);
             }
             return;

@@ -23,7 +23,7 @@ struct reading {
 static void finish(struct reading *g, enum rc rc)
 {
     if (g->reader) {
-        list_remove(&g->timer.link);
+        mgmt_timer_cancel(&g->timer);
         stream_reader_close(g->reader);
     }
     if (rc == RC_OK) {  // The offsets behind the last message stay used.

@@ -40,7 +40,7 @@ static void report(void *ctx)
 
 static void report_soon(struct appender *a)
 {
-    list_remove(&a->timer.link);
+    mgmt_timer_cancel(&a->timer);
     mgmt_after(a->request->mgmt, 0, report, a, &a->timer);
 }
 

@@ -47,7 +47,7 @@ static uint64_t now_ns(const struct step *s)
 static void send_answer(void *arg)
 {
     struct step *s = arg;
-    list_remove(&s->watchdog.link);
+    mgmt_timer_cancel(&s->watchdog);
     mgmt_answer(s->request, s->answer);
     post(s, s->worker, free);
 }

@@ -47,7 +47,7 @@ static void answer_messages(struct get *g)
 
 static void fail(struct get *g, enum rc cause, const char *text)
 {
-    list_remove(&g->timer.link);
+    mgmt_timer_cancel(&g->timer);
     if (g->first != 0) {
         queue_session_settle(g->session, 0, g->first, g->last, QUEUE_UNSEEN);
     }
@@ -60,7 +60,7 @@ static void fail(struct get *g, enum rc cause, const char *text)
 static void on_settled(struct queue_wait *wait)
 {
     struct get *g = container_of(wait, struct get, wait);
-    list_remove(&g->timer.link);
+    mgmt_timer_cancel(&g->timer);
     answer_messages(g);
 }
 
@@ -80,7 +80,6 @@ static void finish(struct get *g)
 static void on_timeout(void *ctx)
 {
     struct get *g = ctx;
-    list_init(&g->timer.link);
     if (g->session) {
         fail(g, RC_TIMEOUT, "the queue did not answer in time: it may lack a majority");
     } else {  // The messages may be gone from the queue, so the caller must have them.

@@ -28,7 +28,7 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
     struct publish *p = ctx;
     (void)number;
     (void)is_multiple;
-    list_remove(&p->timer.link);
+    mgmt_timer_cancel(&p->timer);
     if (is_rejected) {
         mgmt_fail(p->request, RC_INVALID, EXIT_DATAERR, "Unable to publish message. Check queue limits.");
     } else {

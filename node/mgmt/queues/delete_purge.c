@@ -74,7 +74,7 @@ struct purge {
 
 static void end_purge(struct purge *p)
 {
-    list_remove(&p->timer.link);
+    mgmt_timer_cancel(&p->timer);
     queue_session_close(p->session);
     free(p);
 }

@@ -29,7 +29,6 @@ struct consumer_group *consumer_group_find(struct consumer_groups *all, uint64_t
     *g = (struct consumer_group){
         .all = all, .stream = stream, .name = span_of(g->key + sizeof(stream), name.len)};
     memcpy(g->key, key, key_len);
-    list_init(&g->due_link);
     list_init(&g->records);
     list_init(&g->members);
     map_put_bytes(&all->groups, group_key(g), g);
@@ -45,7 +44,7 @@ static void member_free(struct group_member *m)
 
 static void group_free(struct consumer_group *g)
 {
-    list_remove(&g->due_link);
+    timer_cancel(&g->all->timers, &g->timer);
     map_remove_bytes(&g->all->groups, group_key(g));
     free(g);
 }
@@ -54,16 +53,12 @@ void consumer_group_mark_due(struct consumer_group *g, uint64_t delay_ns)
 {
     struct consumer_groups *all = g->all;
     const uint64_t due_ns = delay_ns == 0 ? 0 : clock_mono_ns(all->config.clock) + delay_ns;
-    if (list_is_empty(&g->due_link)) {
-        list_add_tail(&all->due, &g->due_link);
-        g->due_ns = UINT64_MAX;
-    }
-    g->due_ns = due_ns < g->due_ns ? due_ns : g->due_ns;
-    all->next_ns = g->due_ns < all->next_ns ? g->due_ns : all->next_ns;
+    timer_set_if_earlier(&all->timers, &g->timer, due_ns);
 }
 
-static void group_run(struct consumer_group *g)
+static void group_run(struct timer *timer)
 {
+    struct consumer_group *g = container_of(timer, struct consumer_group, timer);
     list_each(l, &g->members)
     {
         struct group_member *m = list_entry(l, struct group_member, link);
@@ -80,29 +75,13 @@ static void group_run(struct consumer_group *g)
 
 uint64_t consumer_groups_next(const struct consumer_groups *all)
 {
-    return all->is_loaded ? all->next_ns : UINT64_MAX;
+    return all->is_loaded ? timer_heap_next(&all->timers) : UINT64_MAX;
 }
 
 void consumer_groups_turn(struct consumer_groups *all)
 {
-    if (consumer_groups_next(all) == UINT64_MAX) {
-        return;
-    }
-    const uint64_t now = clock_mono_ns(all->config.clock);
-    if (now < all->next_ns) {
-        return;
-    }
-    struct list due;
-    list_init(&due);
-    list_splice(&due, &all->due);
-    all->next_ns = UINT64_MAX;
-    for (struct list *l; (l = list_pop(&due)) != NULL;) {
-        struct consumer_group *g = list_entry(l, struct consumer_group, due_link);
-        if (g->due_ns <= now) {
-            group_run(g);
-        } else {
-            consumer_group_mark_due(g, g->due_ns - now);
-        }
+    if (consumer_groups_next(all) != UINT64_MAX) {
+        timer_heap_fire(&all->timers, clock_mono_ns(all->config.clock), group_run);
     }
 }
 
@@ -210,12 +189,10 @@ struct consumer_groups *consumer_groups_create(const struct consumer_groups_conf
 {
     struct consumer_groups *all = mem_alloc(sizeof(*all));
     *all = (struct consumer_groups){.config = *config,
-                                    .next_ns = UINT64_MAX,
                                     .stream_watcher = {.changed = on_stream_changed, .ctx = all},
                                     .host_watcher = {.node_state = on_node_state, .ctx = all}};
     map_init_borrowed(&all->groups);
     map_init_u64(&all->peers);
-    list_init(&all->due);
     stream_watch(config->streams, &all->stream_watcher);
     if (config->worker == 0) {
         host_watch(config->host, &all->host_watcher);

@@ -7,6 +7,7 @@
 // where the ids are the bytes of a uint64_t and of a struct member_id.
 #pragma once
 #include "node/base/map.h"
+#include "node/base/timer_heap.h"
 #include "node/protocol/stream/consumer_groups.h"
 
 enum { GROUP_COMMAND_TIMEOUT_MS = 10000 };
@@ -47,8 +48,7 @@ struct group_member {
 
 struct consumer_group {
     struct consumer_groups *all;
-    struct list due_link;
-    uint64_t due_ns;
+    struct timer timer;
     struct list records;  // Oldest first.
     struct list members;
     struct member_id holder;
@@ -70,10 +70,9 @@ struct peer_state {
 
 struct consumer_groups {
     struct consumer_groups_config config;
-    struct map groups;  // By key.
-    struct map peers;   // Node id -> struct peer_state.
-    struct list due;    // consumer_group.due_link
-    uint64_t next_ns;   // The earliest due_ns.
+    struct map groups;         // By key.
+    struct map peers;          // Node id -> struct peer_state.
+    struct timer_heap timers;  // Of the groups that are due.
     uint64_t last_counter;
     uint64_t generation;  // Raised when the store tells everything again. What it does not tell is gone.
     bool is_loaded;

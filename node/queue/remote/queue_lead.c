@@ -339,7 +339,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     list_remove(&r->leading->dirty);
     if (!queue_barrier_allows(r, false)) {
         queue_replica_flush(r);
-        queue_timer_set(r->leading, now + QUEUE_BARRIER_POLL_NS);
+        timer_set(&r->service->timers, &r->leading->timer, now + QUEUE_BARRIER_POLL_NS);
         return;
     }
     configure(r);
@@ -355,7 +355,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
         const uint64_t at = duties[i](r, now);
         wake_at = at < wake_at ? at : wake_at;
     }
-    queue_timer_set(r->leading, wake_at);
+    timer_set(&r->service->timers, &r->leading->timer, wake_at);
 }
 
 // ---- the lead ------------------------------------------------------------------------------------------------------
@@ -388,7 +388,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
         return;
     }
     queue_forward_stop(r);
-    queue_timer_set(l, UINT64_MAX);
+    timer_cancel(&r->service->timers, &l->timer);
     free(l->duties);
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.
     queue_doubts_lead_stop(r);

@@ -38,11 +38,6 @@ struct queue_title {
 };
 struct queue_title queue_lead_title(const struct queue_replica *r);
 
-// queue_timer.c: one timer for each leader that waits for something.
-void queue_timer_set(struct queue_leading *l, uint64_t at);     // UINT64_MAX removes it.
-void queue_timers_fire(struct queue_service *q, uint64_t now);  // Gives those that are due a turn.
-uint64_t queue_timers_next(const struct queue_service *q);
-
 // queue_clock.c: the queue's time, and ticks.
 void queue_clock_start(struct queue_replica *r);  // When the replica begins to lead.
 int64_t queue_clock_now(const struct queue_replica *r);

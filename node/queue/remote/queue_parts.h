@@ -3,6 +3,7 @@
 //
 // Thread: all of it belongs to the service's worker.
 #pragma once
+#include "node/base/timer_heap.h"
 #include "node/queue/fifo/queue_fsm.h"
 #include "node/queue/queue_driver.h"
 #include "node/queue/remote/queue_lane.h"
@@ -296,7 +297,7 @@ struct queue_leading {
     uint64_t configure_index;       // New settings are, or a QUEUE_COMMAND_REPLICATION.
     uint64_t synced_index;          // Of the last enqueue that was not proposed lazily.
     uint64_t down_index;            // A NODE_DOWN is.
-    uint32_t timer_place;           // In service->timers, plus 1; 0: it has no timer.
+    struct timer timer;             // In service->timers, while it waits for something.
     bool awaits_barrier;            // It gets a turn when the next read barrier has passed (queue_barrier.c).
 };
 
@@ -433,7 +434,7 @@ struct queue_service {
     uint32_t cold_count;     // Read-aheads of consumers, under way or held (queue_deliver.c).
     uint64_t check_at;       // Waiting sessions and questions are looked at; UINT64_MAX: none wait.
     int64_t wall_base_ms;    // The wall clock minus the monotonic clock, when the service was made.
-    struct buf timers;       // queue_timer.c
+    struct timer_heap timers;  // Of struct queue_leading.
     struct list retired_forwardings;  // queue_forward_end.c
     uint64_t retired_at;              // When one of them wants a turn.
     struct queue_barriers barriers;

@@ -91,6 +91,11 @@ static void receive(struct queue_service *q, struct span items)
     q->wants_turn = true;
 }
 
+static void on_leader_timer(struct timer *t)
+{
+    queue_replica_mark(container_of(t, struct queue_leading, timer)->replica);
+}
+
 static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct frame *f)
 {
     (void)lane;
@@ -262,7 +267,7 @@ void queue_service_destroy(struct queue_service *q)
     queue_effects_deinit(&q->effects);
     buf_deinit(&q->scratch);
     buf_deinit(&q->ranges);
-    buf_deinit(&q->timers);
+    timer_heap_deinit(&q->timers);
     queue_lanes_deinit(&q->lanes);
     free(q);
 }
@@ -352,7 +357,7 @@ uint64_t queue_service_turn(struct queue_service *q)
     queue_lanes_recycle(&q->lanes);
     check_lanes(q, now);
     check_clocks(q, now);
-    queue_timers_fire(q, now);
+    timer_heap_fire(&q->timers, now, on_leader_timer);
     q->is_held_first = !q->is_held_first;
     for (int i = 0; i < TURN_ROUNDS; i++) {
         q->wants_turn = false;
@@ -397,7 +402,7 @@ uint64_t queue_service_next(const struct queue_service *q)
     }
     sooner(&at, q->check_at);
     sooner(&at, q->retired_at);
-    sooner(&at, queue_timers_next(q));
+    sooner(&at, timer_heap_next(&q->timers));
     sooner(&at, queue_questions_next(q));
     return at;
 }

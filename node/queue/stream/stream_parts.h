@@ -2,6 +2,7 @@
 // The service and its view of a stream, shared by the files of this folder. Owner thread: the worker.
 #pragma once
 #include "node/base/map.h"
+#include "node/base/timer_heap.h"
 #include "node/queue/stream/stream_packet.h"
 #include "node/queue/stream/stream_report.h"
 #include "node/queue/stream/stream_service.h"
@@ -10,8 +11,7 @@
 #define STREAM_QUERY_TIMEOUT_MS 10000
 
 struct stream_timer {
-    uint32_t slot;  // In the heap; 0 while the timer is not set.
-    uint64_t at_ns;
+    struct timer timer;
     void (*fire)(struct stream_timer *timer);
 };
 
@@ -78,7 +78,7 @@ struct stream_service {
     struct list watchers;
     struct list unstarted;  // Streams whose replica has yet to be opened.
     bool is_starting, may_sweep;
-    struct buf timers;  // A heap of pointers.
+    struct timer_heap timers;
     struct stream_counters counters;
     struct {
         struct list due, done;  // Replicas, in the current pass.

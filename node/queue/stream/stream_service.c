@@ -50,7 +50,7 @@ void stream_service_destroy(struct stream_service *s)
     packet_free_all(s, &s->inbox);
     stream_links_destroy(s);
     chunk_store_destroy(s->store);
-    buf_deinit(&s->timers);
+    timer_heap_deinit(&s->timers);
     map_deinit(&s->streams);
     map_deinit(&s->clients);
     map_deinit(&s->remote_readers);
