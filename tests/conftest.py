@@ -4,7 +4,7 @@ import pytest
 import sandbox
 from warren import Cluster
 
-pytest_plugins = ["programs", "schedule", "tally"]
+pytest_plugins = ["programs", "schedule", "sizes", "tally"]
 
 
 @pytest.fixture(scope="module")
@@ -22,8 +22,25 @@ def cluster():
 
 
 @pytest.fixture
+def own_cluster():
+    """Three nodes for one test alone."""
+    with Cluster(3) as running:
+        yield running
+
+
+@pytest.fixture
 def box():
     """Ports and a directory for a test that starts processes by itself."""
     taken = sandbox.take()
     yield taken
     taken.release()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item):
+    """Adds the end of the nodes' logs to the report of a failed test."""
+    report = (yield).get_result()
+    if report.when == "call" and report.failed:
+        for name, value in getattr(item, "funcargs", {}).items():
+            if isinstance(value, Cluster):
+                report.sections.append((f"logs of {name}", value.log_ends()))

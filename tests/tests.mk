@@ -57,12 +57,12 @@ test-programs: samples
 CHAOS_S ?= 1800
 SOAK_S ?= 1200
 .PHONY: chaos soak
-chaos: deps
+chaos: test-deps
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) programs test-programs
-	@WARREN_BUILD=$(abspath $(B)) CHAOS_S=$(CHAOS_S) $(if $(CHAOS_SEED),CHAOS_SEED=$(CHAOS_SEED)) tests/fault/test_chaos.py
-soak: deps
+	@CHAOS_S=$(CHAOS_S) $(if $(CHAOS_SEED),CHAOS_SEED=$(CHAOS_SEED)) $(PYTEST) -s tests/fault/test_chaos.py
+soak: test-deps
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) programs test-programs
-	@WARREN_BUILD=$(abspath $(B)) SOAK_S=$(SOAK_S) tests/fault/soak.py
+	@SOAK_S=$(SOAK_S) $(PYTEST) -s -m long tests/fault/soak.py
 
 # ---- fuzzers and benchmarks ------------------------------------------------------------------------------------
 FUZZ_S ?= 20
@@ -96,7 +96,7 @@ bench-programs: $(BENCHES:%=$(B)/tests/bench/%)
 .PHONY: bench-faults
 bench-faults: test-deps
 	@$(SUBMAKE) programs test-programs
-	@WARREN_BENCH=1 $(PYTEST) -rP $$(grep -lE 'too_slow|IS_BENCH' tests/fault/test_*.py)
+	@WARREN_BENCH=1 $(PYTEST) -rP $$(grep -lE 'report_time|IS_BENCH' tests/*/test_*.py)
 # Parts by themselves, then a local cluster under load. Figures drift on a shared machine.
 bench: all
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) bench-programs test-programs

@@ -9,6 +9,7 @@ tests/clients/expected/, which test_protocol.py compares Warren with. It is not 
 """
 import argparse, difflib, os, shlex, subprocess, sys
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "scenarios"))
 from protocol import EXPECTED, run_all
 
 a = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)

@@ -8,7 +8,8 @@ import kombu.pools
 import pytest
 
 import celery_app
-from warren import Cluster, until
+from waiting import wait_until
+from warren import Cluster
 
 
 @pytest.fixture(autouse=True)
@@ -33,7 +34,7 @@ def worker(cluster, log, *nodes):
     with open(log, "w") as output:
         process = subprocess.Popen([*command, "-l", "info"], env=env, stdout=output, stderr=output)
     try:
-        assert until(lambda: "w@test ready" in log.read_text() or process.poll() is not None, 90, 0.1)
+        wait_until(lambda: "w@test ready" in log.read_text() or process.poll() is not None, limit_s=90)
         assert process.poll() is None
         yield process
     finally:
@@ -43,7 +44,8 @@ def worker(cluster, log, *nodes):
 
 
 def answers_ping(app):
-    return until(lambda: app.control.ping(timeout=2, limit=1) == [{"w@test": {"ok": "pong"}}], 90, 0.1)
+    pong = [{"w@test": {"ok": "pong"}}]
+    return wait_until(lambda: app.control.ping(timeout=2, limit=1) == pong, "a pong", limit_s=90)
 
 
 def check_tasks(app, count=20):

@@ -8,7 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pika
 import pytest
 from load import Backlog, Load, wrong_with
-from warren import Cluster, build, until
+from waiting import wait_until
+from warren import Cluster, build
 
 CLASSIC = {"x-queue-type": "classic"}
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
@@ -174,7 +175,7 @@ def test_a_transient_backlog_moves_to_disk_and_comes_back_whole(node):
     try:
         backlog.filled()
         if "WARREN_SANITIZED" not in os.environ:
-            assert until(lambda: node.memory("n1") < 100 * MIB, 30)
+            wait_until(lambda: node.memory("n1") < 100 * MIB)
         result = backlog.drain()
     finally:
         backlog.kill()
@@ -198,5 +199,5 @@ def come_and_go(cluster, number):
 def test_temporary_queues_come_and_go_without_leftovers(cluster):
     with ThreadPoolExecutor(6) as pool:
         list(pool.map(lambda number: come_and_go(cluster, number), range(6)))
-    assert until(lambda: "churn" not in cluster.ctl("n1", "list_queues").stdout, 30)
+    wait_until(lambda: "churn" not in cluster.ctl("n1", "list_queues").stdout)
     assert "churn" not in cluster.ctl("n1", "list_bindings").stdout

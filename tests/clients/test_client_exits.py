@@ -5,7 +5,8 @@ import socket
 import pytest
 
 from raw_client import PERSISTENT, counts, login, one_write, properties_text, reset
-from warren import QUORUM, until
+from waiting import wait_until
+from warren import QUORUM
 
 MEGABYTE = 1 << 20
 
@@ -22,8 +23,8 @@ def observer(cluster):
     connection.close()
 
 
-def ready_in_time(observer, queue, wanted):
-    return until(lambda: counts(observer, queue) == (wanted, 0), timeout=30, step=0.05)
+def await_ready(observer, queue, wanted):
+    wait_until(lambda: counts(observer, queue) == (wanted, 0), details=lambda: counts(observer, queue))
 
 
 def fill(connection, queue, count, size):
@@ -48,7 +49,7 @@ def stall(cluster, client, queue, prefetch=3):
         seen.append(next((row["send_oct"] for row in rows if row["send_pend"] > MEGABYTE), 0))
         return seen[-1] > 0 and seen[-1] == seen[-2]
 
-    assert until(has_stalled, timeout=30, step=0.1)
+    wait_until(has_stalled, step_s=0.1)
     return seen[-1]
 
 
@@ -81,7 +82,7 @@ def test_a_message_is_counted_once_when_thirty_consumers_go(cluster, observer, q
         client.close()
     else:
         assert client.call(1, "channel.flow", active=False).name == "connection.close"
-    assert ready_in_time(observer, queue, 1)
+    await_ready(observer, queue, 1)
     message = observer.call(1, "basic.get", queue=queue, no_ack=True)
     assert "x-delivery-count=l:1}" in properties_text(observer, message)
 
@@ -92,7 +93,7 @@ def test_deliveries_that_never_left_the_broker_are_not_counted(cluster, observer
     client = login(cluster)
     written = stall(cluster, client, queue, prefetch=30) // 100_000 + 1
     reset(client)
-    assert ready_in_time(observer, queue, 200)
+    await_ready(observer, queue, 200)
     messages = (observer.call(1, "basic.get", queue=queue, no_ack=True) for _ in range(200))
     counted = sum("x-delivery-count" in properties_text(observer, message) for message in messages)
     assert 0 < counted <= written
@@ -126,7 +127,7 @@ def test_what_a_client_sent_before_it_hung_up_takes_effect(cluster, queue):
     def depth():
         return {row["name"]: row["messages"] for row in cluster.json("n1", "list_queues")}.get(queue)
 
-    assert until(lambda: depth() == 20, timeout=20, step=0.1)
+    wait_until(lambda: depth() == 20, step_s=0.1)
 
 
 def test_a_transaction_and_acks_behind_a_nowait_method_survive_the_close(cluster, observer, queue):
@@ -193,12 +194,12 @@ def test_a_blocked_client_that_closes_its_socket_is_noticed(cluster, observer, q
     fill(observer, queue, 1, 10)
     client.call(1, "basic.get", queue=queue)
     with memory_alarm(cluster):
-        until(lambda: client.publish("", "nowhere") or client.recv(0.2, is_silence_fine=True), timeout=30)
+        wait_until(lambda: client.publish("", "nowhere") or client.recv(0.2, is_silence_fine=True))
         if has_unsent_data:
             client.s.settimeout(0.3)
             client.publish("", "nowhere", bytes(15 * MEGABYTE))  # Most of it stays in the client's kernel.
         client.drop()
-        assert ready_in_time(observer, queue, 1)
+        await_ready(observer, queue, 1)
 
 
 def test_a_stopped_consumer_with_output_waiting_times_out(cluster, observer, queue):
@@ -206,7 +207,7 @@ def test_a_stopped_consumer_with_output_waiting_times_out(cluster, observer, que
     fill(observer, queue, 20, MEGABYTE)
     client = login(cluster, heartbeat=2)
     stall(cluster, client, queue)
-    assert ready_in_time(observer, queue, 20)
+    await_ready(observer, queue, 20)
     client.drop()
 
 
@@ -220,7 +221,7 @@ def test_a_client_with_output_waiting_can_publish_with_blocking_writes(cluster, 
     with one_write(client):
         for _ in range(20):
             client.publish("", queue + " out", bytes(MEGABYTE), PERSISTENT)
-    assert ready_in_time(observer, queue + " out", 20)
+    await_ready(observer, queue + " out", 20)
     client.drop()
 
 
@@ -268,4 +269,4 @@ def test_clients_with_small_frames_do_not_use_up_a_message(cluster, observer, qu
         client.send(1, method, queue=queue, no_ack=no_ack)
         assert client.until("channel.close", "basic.get-empty").values.get("reply_code") == 311
         client.close()
-    assert ready_in_time(observer, queue, 1)
+    await_ready(observer, queue, 1)

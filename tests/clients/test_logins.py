@@ -7,7 +7,6 @@ from amqp_raw import Broker
 from lone_node import Node
 from raw_client import CAPABILITIES, counts, login
 from waiting import wait_until
-from warren import until
 
 ADMIN = "default_user = admin\ndefault_pass = secret\n"
 ANONYMOUS = {"mechanism": "ANONYMOUS", "response": b""}
@@ -43,7 +42,7 @@ def test_anonymous_is_guest_and_not_the_default_user(box):
         assert try_login(node, **ANONYMOUS) == "connection.close"
         wait_until(lambda: "user 'guest' - invalid credentials" in node.log(), "the reason")
         node.ctl("change_password", "guest", "guest")
-        assert until(lambda: try_login(node, **ANONYMOUS) == "connection.tune")
+        wait_until(lambda: try_login(node, **ANONYMOUS) == "connection.tune")
 
 
 def test_anonymous_can_stand_for_another_user(box):
@@ -92,7 +91,7 @@ def test_deleting_a_user_closes_its_connections_on_every_node(cluster):
     for client in clients:
         close = client.recv()
         assert (close.reply_code, close.reply_text) == (320, b"CONNECTION_FORCED - user 'leaver' is deleted")
-    assert until(lambda: counts(bystander, "leaver") == (0, 0), timeout=30)
+    wait_until(lambda: counts(bystander, "leaver") == (0, 0))
 
 
 @pytest.mark.parametrize(("user", "notice"), [("notified", "basic.cancel"), ("plain", "channel.close")])
@@ -101,4 +100,4 @@ def test_consumers_end_when_their_user_may_no_longer_read(cluster, user, notice)
     cluster.ctl("n2", "set_permissions", user, ".*", ".*", "^other$")
     assert [client.recv().name for client in clients] == [notice] * 3
     bystander = login(cluster)
-    assert until(lambda: counts(bystander, user) == (0, 0), timeout=30)
+    wait_until(lambda: counts(bystander, user) == (0, 0))

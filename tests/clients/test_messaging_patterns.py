@@ -6,7 +6,8 @@ import uuid
 import pika
 import pytest
 
-from warren import Cluster, until
+from waiting import wait_until
+from warren import Cluster
 
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
 
@@ -153,7 +154,8 @@ class RpcClient:
         return name
 
     def result(self, name):
-        until(lambda: name in self.replies or self.connection.process_data_events(0.1), timeout=90, step=0)
+        wait_until(lambda: name in self.replies or self.connection.process_data_events(0.1),
+                   "the reply", limit_s=90, step_s=0)
         return self.replies[name]
 
 
@@ -186,4 +188,4 @@ def test_rpc_while_the_node_of_a_server_and_of_the_queue_is_killed(is_direct):
             connection.process_data_events(0.1)
             return answered.items() - client.replies.items()
 
-        assert until(lambda: len(missing()) <= allowed, timeout=90), missing()
+        wait_until(lambda: len(missing()) <= allowed, limit_s=90, details=lambda: missing())

@@ -1,25 +1,28 @@
-#!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
 """Every protocol scenario against a three-node cluster, frame by frame as RabbitMQ 4.3 answered them.
 
 The transcripts in expected/ were written by `diff_rabbitmq.py --store` from the real broker. Scenarios leave out what
 Warren does otherwise on purpose (node/protocol/amqp09/README.md).
 """
-import difflib, os, sys
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from warren import *
-from protocol import EXPECTED, run_all
+import difflib, os
 
-t = Tap()
+import pytest
+
+from protocol import EXPECTED, SCENARIOS, run_all
 
 
-def compare(name, lines):
+@pytest.fixture(scope="module")
+def transcripts(cluster):
+    return run_all(cluster.port("n1"), lambda *words: cluster.ctl("n1", "-q", *words), stream_port=cluster.port("n1", "stream"))
+
+
+@pytest.mark.parametrize("name", [scenario.__name__ for scenario in SCENARIOS])
+def test_warren_answers_as_rabbitmq_did(transcripts, name):
     with open(os.path.join(EXPECTED, name + ".txt")) as f:
         wanted = f.read().splitlines()
-    return list(difflib.unified_diff(wanted, lines, "RabbitMQ", "Warren", n=4, lineterm=""))
+    if difference := list(difflib.unified_diff(wanted, transcripts[name], "RabbitMQ", "Warren", n=4, lineterm="")):
+        pytest.fail("\n".join(difference), pytrace=False)
 
 
-with Cluster(3) as c:
-    for name, lines in run_all(c.port("n1"), lambda *words: c.ctl("n1", "-q", *words), stream_port=c.port("n1", "stream")).items():
-        t.run(f"answers of RabbitMQ: {name.replace('_', ' ')}", compare, name, lines)
-t.end()
+def test_every_recorded_transcript_has_its_scenario():
+    assert sorted(os.listdir(EXPECTED)) == sorted(scenario.__name__ + ".txt" for scenario in SCENARIOS)

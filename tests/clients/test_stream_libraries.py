@@ -11,7 +11,8 @@ import pika
 import pytest
 
 from stream_client import Code
-from stream_testing import NODES, PATIENCE_S, amqp_read, connect, leader_of, node_at, wait_for
+from stream_testing import NODES, PATIENCE_S, amqp_read, connect, leader_of, node_at
+from waiting import wait_until
 from warren import top
 
 
@@ -100,7 +101,7 @@ def killed(cluster, node):
 
 def wait_for_progress(*publishers):
     goals = [publisher.confirmed() + 100 for publisher in publishers]
-    wait_for(lambda: all(p.confirmed() >= goal for p, goal in zip(publishers, goals, strict=True)))
+    wait_until(lambda: all(p.confirmed() >= goal for p, goal in zip(publishers, goals, strict=True)))
 
 
 def written(js, amqp):
@@ -140,7 +141,7 @@ def test_each_library_reads_what_the_other_wrote_while_the_leader_is_killed(clus
             while len(got) < total:
                 channel.basic_ack(got[-1][0].delivery_tag)
                 got.append(next(deliveries))
-            wait_for(lambda: len(js_reader.bodies()) >= total)
+            wait_until(lambda: len(js_reader.bodies()) >= total)
     assert js.having("lost"), "the publisher was not connected to the leader"
     assert by_writer([body.decode() for _, _, body in got]) == written(js, amqp)
     assert by_writer(js_reader.bodies()) == written(js, amqp)
@@ -154,12 +155,12 @@ def test_each_library_reads_what_the_other_wrote_while_the_leader_is_killed(clus
 def test_another_consumer_takes_over_when_the_active_one_and_its_node_die(cluster, application):
     create(cluster, "single")
     first = application("consumeSingleActive", "single")
-    victim = node_at(cluster, wait_for(lambda: first.having("connectedTo"))[0]["connectedTo"])
+    victim = node_at(cluster, wait_until(lambda: first.having("connectedTo"))[0]["connectedTo"])
     second = application("consumeSingleActive", "single")
-    wait_for(lambda: second.having("ready"))
+    wait_until(lambda: second.having("ready"))
     survivor = next(node for node in NODES if node != victim)
     amqp = PikaPublisher(cluster, survivor, "", ["single"])
-    wait_for(lambda: len(first.bodies()) > 100)
+    wait_until(lambda: len(first.bodies()) > 100)
     assert second.bodies() == []
     # The stopped process keeps its socket open, so only the node's death can end its membership.
     first.process.send_signal(signal.SIGSTOP)
@@ -167,7 +168,7 @@ def test_another_consumer_takes_over_when_the_active_one_and_its_node_die(cluste
         wait_for_progress(amqp)
         amqp.stop()
         expected = {f"pika:{n}" for n in range(1, amqp.confirmed() + 1)}
-        wait_for(lambda: {*first.bodies(), *second.bodies()} == expected)
+        wait_until(lambda: {*first.bodies(), *second.bodies()} == expected)
     assert second.having("body")[0]["offset"] > 0, "the stored offset was not used"
 
 
@@ -177,11 +178,11 @@ def test_a_super_stream_is_shared_by_its_consumers_and_survives_a_node(cluster, 
     readers = []
     for _ in range(2):
         readers.append(application("consumeSuper", "orders"))
-        wait_for(lambda: readers[-1].having("ready"))
+        wait_until(lambda: readers[-1].having("ready"))
     victim = leader_of(cluster, "orders-0")
     survivor = next(node for node in NODES if node != victim)
     js, amqp = application("publishSuper", "orders"), PikaPublisher(cluster, survivor, "orders", keys)
-    wait_for(lambda: all(reader.bodies() for reader in readers))
+    wait_until(lambda: all(reader.bodies() for reader in readers))
     wait_for_progress(js, amqp)
     with killed(cluster, victim):
         for running in (js, *readers):
@@ -190,7 +191,7 @@ def test_a_super_stream_is_shared_by_its_consumers_and_survives_a_node(cluster, 
         js.stop()
         amqp.stop()
         expected = sorted(itertools.chain(*written(js, amqp)))
-        wait_for(lambda: {body for reader in readers for body in reader.bodies()} == set(expected))
+        wait_until(lambda: {body for reader in readers for body in reader.bodies()} == set(expected))
         with connect(cluster, survivor) as client:
             counts = [client.stats(f"orders-{key}")[1]["committed_offset"] + 1 for key in keys]
         stored = [body.decode() for key, count in zip(keys, counts, strict=True)
@@ -209,6 +210,6 @@ def test_the_js_client_survives_a_rolling_restart(cluster, application):
         assert (js.process.poll(), reader.process.poll()) == (None, None), "an application has died"
     wait_for_progress(js)
     js.stop()
-    wait_for(lambda: len(reader.bodies()) >= js.confirmed())
+    wait_until(lambda: len(reader.bodies()) >= js.confirmed())
     assert js.having("lost") and reader.having("lost")
     assert reader.bodies() == [f"js:{n}" for n in range(1, js.confirmed() + 1)]

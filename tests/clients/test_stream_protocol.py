@@ -23,7 +23,8 @@ from stream_client import (
     string,
     sub_batch,
 )
-from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new_stream, wait_for
+from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new_stream
+from waiting import wait_until
 
 
 @pytest.fixture
@@ -40,7 +41,7 @@ def test_a_timestamp_is_milliseconds_here_and_seconds_over_amqp(cluster, client)
     stream = new_stream(client)
     client.write(0, 0, [b"early"])
     boundary_s = int(time.time()) + 1
-    wait_for(lambda: time.time() > boundary_s + 0.01)
+    wait_until(lambda: time.time() > boundary_s + 0.01)
     client.write(0, 1, [b"late"])
     for subscription, (timestamp, first) in enumerate(((boundary_s * 1000, b"late"), (boundary_s, b"early"))):
         client.subscribe(subscription, stream, ("timestamp", timestamp), credit=1)
@@ -128,9 +129,9 @@ def test_deleting_a_stream_tells_both_kinds_of_consumer_and_closes_its_files(clu
         assert client.delete(stream) == Code.OK
         assert reader.wait(MetadataUpdate) == (Code.NOT_AVAILABLE, stream)
         assert [reader.unsubscribe(0), reader.unsubscribe(1)] == [Code.NO_SUBSCRIPTION] * 2
-        wait_for(lambda: connection.process_data_events(0.05) or cancels)
-        wait_for(lambda: stream_descriptors(cluster) == 0)
-        wait_for(lambda: cluster.json("n1", "list_stream_consumer_groups") == [])
+        wait_until(lambda: connection.process_data_events(0.05) or cancels)
+        wait_until(lambda: stream_descriptors(cluster) == 0)
+        wait_until(lambda: cluster.json("n1", "list_stream_consumer_groups") == [])
 
 
 def test_empty_and_large_bodies_are_equal_over_both_protocols(cluster, client):
@@ -312,11 +313,11 @@ def test_an_alarm_holds_back_publishers_but_not_readers(cluster, client):
     with connect(cluster) as reader:
         cluster.ctl("n3", "set_disk_free_limit", "100000GB")
         try:
-            wait_for(lambda: reader.declare_publisher(1, "missing") == Code.PRECONDITION_FAILED)
-            wait_for(lambda: client.declare_publisher(1, "missing") == Code.PRECONDITION_FAILED)
+            wait_until(lambda: reader.declare_publisher(1, "missing") == Code.PRECONDITION_FAILED)
+            wait_until(lambda: client.declare_publisher(1, "missing") == Code.PRECONDITION_FAILED)
             client.publish(0, 1, [b"held"])
-            wait_for(lambda: {"connection_state": "blocked"}
-                     in cluster.json("n1", "list_stream_connections", "connection_state"))
+            wait_until(lambda: {"connection_state": "blocked"}
+                       in cluster.json("n1", "list_stream_connections", "connection_state"))
             reader.subscribe(0, stream)
             assert reader.read(1) == [(0, b"before")]
             assert client.poll(Confirm) is None

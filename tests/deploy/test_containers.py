@@ -1,6 +1,6 @@
 """The image's files, run in a chroot, and the compose and Kubernetes files, checked against the programs.
 
-No container engine is used here; the script `compose` beside this file runs one.
+No container engine is used here; compose.py beside this file runs one.
 """
 import os
 import re

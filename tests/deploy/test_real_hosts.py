@@ -3,7 +3,6 @@
 A host is a chroot with a network namespace and a host name of its own. These tests need root.
 """
 import contextlib
-import ctypes
 import glob
 import json
 import os
@@ -18,12 +17,12 @@ import pika
 import pytest
 
 from commands import debian_mirror, make_built, run
+from netns import inside
 from waiting import wait_until
 from warren import QUORUM, Consumer, Publisher, build, check_deliveries, top
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(3600)]
 HOSTS = ("host1", "host2", "host3")
-CLONE_NEWNET = 0x40000000
 PATH = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 
 
@@ -86,7 +85,6 @@ def network():
     """Joins the hosts by a bridge, and moves this thread and its children next to them."""
     prefix = f"warren{os.getpid()}"
     switch = f"{prefix}switch"
-    libc = ctypes.CDLL(None)
     with contextlib.ExitStack() as stack:
         for name in ("switch", *HOSTS):
             run("ip", "netns", "add", prefix + name)
@@ -100,10 +98,7 @@ def network():
             run(*ip, "address", "add", f"10.78.0.{host[-1]}/24", "dev", "eth0")
             run(*ip, "link", "set", "eth0", "up")
             run("ip", "-n", switch, "link", "set", host, "master", "br0", "up")
-        home = stack.enter_context(open("/proc/thread-self/ns/net"))
-        with open(f"/run/netns/{switch}") as inside:
-            assert libc.setns(inside.fileno(), CLONE_NEWNET) == 0
-        stack.callback(libc.setns, home.fileno(), CLONE_NEWNET)
+        stack.enter_context(inside(switch))
         yield prefix
 
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a stop must not wait for: an LD_PRELOAD library under which host names that end in ".slow" are looked
-// up for 8 s and then not found, and under which no sync of a file returns while the file STALL_FILE is there.
+// up for an hour, and under which no sync of a file returns while the file STALL_FILE is there. A sync that
+// stalls says so by making that file one byte long.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <netdb.h>
@@ -15,7 +16,7 @@ int getaddrinfo(const char *restrict name, const char *restrict service, const s
         (int (*)(const char *, const char *, const struct addrinfo *, struct addrinfo **))dlsym(RTLD_NEXT, "getaddrinfo");
     const char *end = name ? strrchr(name, '.') : NULL;
     if (end && strcmp(end, ".slow") == 0) {
-        sleep(8);
+        sleep(3600);
         return EAI_AGAIN;
     }
     return real(name, service, hints, out);
@@ -24,7 +25,7 @@ int getaddrinfo(const char *restrict name, const char *restrict service, const s
 static int stalled(const char *function, int fd)
 {
     const char *path = getenv("STALL_FILE");
-    while (path && access(path, F_OK) == 0) {
+    while (path && truncate(path, 1) == 0) {
         usleep(10000);
     }
     return ((int (*)(int))dlsym(RTLD_NEXT, function))(fd);

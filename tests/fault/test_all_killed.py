@@ -1,36 +1,39 @@
-#!/usr/bin/python3
 """All nodes at once: killed with -9, or their power cut (unsynced writes dropped or torn), under load; and one node paused.
 
 RUNS=n power cuts (3; the acceptance of the first cluster asks for 50), PAUSE_S=n (5; 30 there).
 """
-import os, signal, subprocess, sys, time
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from warren import *
+import os, signal, time
 
-RUNS = int(os.environ.get("RUNS", "3"))
-PAUSE_S = float(os.environ.get("PAUSE_S", "5"))
-t = Tap()
+import pytest
+
+from injection import needs_preload
+from sizes import size
+from waiting import wait_until
+from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector, top
+
+pytestmark = pytest.mark.has_long_form
+RUNS = size("RUNS", 3, long=20)
+PAUSE_S = size("PAUSE_S", 5.0, long=30)
 NODES = ("n1", "n2", "n3")
 
 
 def drain_all(c, queue, confirmed, published, name="p"):
     consumer = Consumer(c, "n2", queue)
     consumer.start()
-    arrived = consumer.wait_for(confirmed, timeout=30, name=name)
+    consumer.wait_for(confirmed, name=name)
     time.sleep(0.2)
-    wrong = check_deliveries(consumer.got, confirmed, published, name)
-    if not arrived: wrong.append(f"{len(set(confirmed) - {n for _, n, _ in consumer.got})} of {len(confirmed)} confirmed did not arrive in 30 s")
+    assert not check_deliveries(consumer.got, confirmed, published, name)
     consumer.stop()
-    return wrong
 
 
-def load(c, queue, seconds=1.0, consume=True):
-    """Publishes through n1 while something consumes (without acks on n3), until the caller breaks everything."""
+def load(c, queue):
+    """Publishes through n1 until the caller breaks everything."""
     c.declare("n1", queue)
     p = Publisher(c, "n1", queue, window=2000, size=500)
     p.start()
-    assert p.ready.wait(10)
-    time.sleep(seconds)
+    p.await_ready()
+    wait_until(lambda: len(p.confirmed) >= 500)
+    time.sleep(0.5)
     return p
 
 
@@ -39,99 +42,73 @@ def restart(c):
     for n in NODES: c.do("await", n)
 
 
-def killed(c):
-    p = load(c, "all-killed")
-    pids = [c.pid(n) for n in NODES]
+@pytest.fixture(scope="module")
+def on_power(tmp_path_factory):
+    """Nodes that lose or tear their unsynced writes on SIGUSR2. Each node's data directory is its own disk."""
+    c = Cluster(3)
+    shim = compile_injector("powercut", tmp_path_factory.mktemp("powercut"))
+    c.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {c.root}"
+    with c:
+        yield c
+
+
+def test_all_nodes_killed_at_once_under_load_lose_nothing_confirmed(cluster):
+    p = load(cluster, "all-killed")
+    pids = [cluster.pid(n) for n in NODES]
     for pid in pids: os.kill(pid, signal.SIGKILL)
-    p.ended.wait(10)
-    for n in NODES: c.do("kill", n)
+    wait_until(p.ended.is_set, "the connection to end")
+    for n in NODES: cluster.do("kill", n)
     confirmed, published = list(p.confirmed), p.next
-    restart(c)
-    wrong = drain_all(c, "all-killed", confirmed, published)
-    if len(confirmed) < 500: wrong.append(f"only {len(confirmed)} were confirmed before the kill")
-    return wrong
+    restart(cluster)
+    drain_all(cluster, "all-killed", confirmed, published)
 
 
-def paused(c):
+def test_a_paused_node_loses_nothing_and_the_others_memory_stays_bounded(cluster):
     queue = "paused"
-    c.declare("n1", queue)
-    c.lead(queue, "n2")
-    idle = {n: c.memory(n) for n in NODES}
-    consumer = Consumer(c, "n3", queue)
+    cluster.declare("n1", queue)
+    cluster.lead(queue, "n2")
+    idle = {n: cluster.memory(n) for n in NODES}
+    consumer = Consumer(cluster, "n3", queue)
     consumer.start()
-    p = Publisher(c, "n2", queue, window=2000, size=1000)
+    p = Publisher(cluster, "n2", queue, window=2000, size=1000)
     p.start()
-    assert p.ready.wait(10) and consumer.ready.wait(10)
+    p.await_ready(); consumer.await_ready()
     time.sleep(0.5)
-    c.do("pause", "n1")
+    cluster.do("pause", "n1")
     before = len(p.confirmed)
     most = {"n2": 0, "n3": 0}
     end = time.monotonic() + PAUSE_S
     while time.monotonic() < end:
-        for n in most: most[n] = max(most[n], c.memory(n) - idle[n])
+        for n in most: most[n] = max(most[n], cluster.memory(n) - idle[n])
         time.sleep(0.2)
+    wait_until(lambda: len(p.confirmed) - before >= 100, "confirms while one node of three is paused")
     during = len(p.confirmed) - before
-    c.do("resume", "n1")
+    cluster.do("resume", "n1")
     time.sleep(1.5)
-    wrong = []
-    if not p.drain(): wrong.append(f"{len(p.by_tag)} publishes were not confirmed after the node was resumed")
-    if not consumer.wait_for(p.confirmed): wrong.append("not everything confirmed arrived")
-    wrong += check_deliveries(consumer.got, p.confirmed, p.next)
-    if during < 100: wrong.append(f"only {during} confirms while one node of three was paused")
+    assert p.drain(), f"{len(p.by_tag)} publishes were not confirmed after the node was resumed"
+    consumer.wait_for(p.confirmed)
+    assert not check_deliveries(consumer.got, p.confirmed, p.next)
     for n, m in most.items():
-        if m > 128 << 20 and "WARREN_SANITIZED" not in os.environ: wrong.append(f"{n} grew by {m >> 20} MiB while a follower was paused")
-    if p.error or consumer.error: wrong.append(f"a client was disturbed: {p.error} {consumer.error}")
+        assert m <= 128 << 20 or "WARREN_SANITIZED" in os.environ, f"{n} grew by {m >> 20} MiB while a follower was paused"
+    assert not p.error and not consumer.error, f"a client was disturbed: {p.error} {consumer.error}"
     p.stop(); consumer.stop()
     print(f"# {during} confirms in {PAUSE_S:.0f} s with one node paused; memory above idle at most " + ", ".join(f"{n} {m >> 20} MiB" for n, m in most.items()))
-    return wrong
 
 
-with Cluster(3) as c:
-    t.run("all three nodes killed with -9 at one moment under load: nothing confirmed is missing", killed, c)
-    t.run("one node paused and resumed: nothing confirmed is missing, the others' memory stays bounded", paused, c)
-
-if "WARREN_SANITIZED" in os.environ:
-    t.skip("power cuts", "a preloaded library and a sanitizer's do not mix")
-    t.end()
-
-# ---- power cuts --------------------------------------------------------------------------------------------------
-
-shim = scratch("powercut.so")
-subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", shim, os.path.join(top, "tests/fault/powercut.c"), "-ldl", "-lpthread"], check=True)
-root = cluster_root()
-
-
-class CutCluster(Cluster):
-    def do(self, *args, **more):
-        if args[0] in ("up", "start"):
-            # Each node's data directory is its own disk.
-            env = dict(more.pop("env", None) or {}, WARREN_WRAP=os.path.join(top, "tests/fault/with-powercut") + " " + shim + " " + root)
-            return super().do(*args, env=env, **more)
-        return super().do(*args, **more)
-
-
-state = {"confirmed": [], "published": 0}
-
-
-def cut(c, run):
+@needs_preload
+@pytest.mark.parametrize("run", range(RUNS))
+def test_a_power_cut_of_all_nodes_loses_nothing_confirmed(on_power, run):
     queue, name = "cut", f"r{run}"
-    c.declare("n1", queue)
-    p = Publisher(c, "n1", queue, window=1000, size=[100, 3000, 100][run % 3], name=name)
+    on_power.declare("n1", queue)
+    p = Publisher(on_power, "n1", queue, window=1000, size=[100, 3000, 100][run % 3], name=name)
     p.start()
-    assert p.ready.wait(10)
+    p.await_ready()
+    wait_until(lambda: p.confirmed)
     time.sleep(0.3 + 0.1 * (run % 5))
-    pids = [c.pid(n) for n in NODES]
+    pids = [on_power.pid(n) for n in NODES]
     for pid in pids: os.kill(pid, signal.SIGUSR2)
-    p.ended.wait(20)
-    for n in NODES: c.do("kill", n)
+    wait_until(p.ended.is_set, "the connection to end")
+    for n in NODES: on_power.do("kill", n)
     confirmed, published = list(p.confirmed), p.next
-    restart(c)
-    wrong = drain_all(c, queue, confirmed, published, name)
-    if not confirmed: wrong.append("nothing was confirmed before the cut")
-    return wrong
-
-
-with CutCluster(3) as c:
-    for run in range(RUNS):
-        t.run(f"power cut {run + 1}: with unsynced writes dropped or torn on all nodes nothing confirmed is missing", cut, c, run)
-t.end()
+    restart(on_power)
+    drain_all(on_power, queue, confirmed, published, name)

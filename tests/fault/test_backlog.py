@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """A backlog far larger than the memory for bodies: it costs memory for its order only, and when all its queues are consumed at
 once it comes without stalls, whole, in order and not twice.
 
@@ -10,14 +9,19 @@ that cannot hold it three times one node has to do.
 A stall is a pause of more than a second between two deliveries while messages are left, or of one queue while the others had
 a thousand messages each; to the second the time is added in which the machine's own disk stood still.
 """
-import os, shutil, sys, time
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from chaos import Machine
-from load import *
-from warren import *
+import os, shutil
 
-GB = float(os.environ.get("BACKLOG_GB", "0.15"))
-QUEUES = [int(q) for q in os.environ.get("BACKLOG_QUEUES", "1,600").split(",")]
+import pytest
+
+from chaos import Machine
+from load import Backlog, MB, Watch, idle_of, memory_of, wrong_with
+from sizes import size
+from waiting import wait_until
+from warren import Cluster, build, report_time
+
+pytestmark = pytest.mark.has_long_form
+GB = size("BACKLOG_GB", 0.15, long=2)
+QUEUES = [int(q) for q in size("BACKLOG_QUEUES", "1,600", long="1,100,1000").split(",")]
 IS_FULL = GB >= 1
 MESSAGES = int(GB * 1000000)
 MEMORY = 64 * MB      # Above idle, for up to a million messages that wait in one queue.
@@ -29,7 +33,6 @@ WINDOW = 200          # or, if that is more, a window of this many messages for 
 STALL_S = 1.0
 CONF = None if IS_FULL else f"warren.memtable_bytes = {4 << 20}\nwarren.wal_file_bytes = {8 << 20}\n"
 MANY = 3  # Producers of more queues than one: each declares its share at a node of its own.
-t = Tap()
 
 
 def room_for(nodes):
@@ -55,48 +58,51 @@ def left(c):
     return {q["name"]: q["messages"] for q in c.json("n1", "list_queues", "name", "messages") if q["messages"]}
 
 
-def drains(c, machine, queues):
-    names = [f"n{i + 1}" for i in range(c.nodes)]
-    ports = ",".join(str(c.port(n)) for n in names)
-    idle = idle_of(c)
-    if queues == 1: c.declare(names[0], "backlog"); c.lead("backlog", names[c.nodes // 2])  # Led, published to and consumed at different nodes.
+@pytest.fixture
+def roomy():
+    """Three nodes, or one where the disk has no room for three."""
+    if not room_for(1): pytest.skip(f"{GB:.0f} GB have no room on this disk")
+    with Cluster(3 if room_for(3) else 1, conf=CONF) as c:
+        yield c
+
+
+@pytest.fixture
+def machine(roomy):
+    with Machine(os.path.join(roomy.root, "machine")) as running:
+        yield running
+
+
+@pytest.mark.parametrize("queues", QUEUES)
+def test_a_backlog_costs_little_memory_and_drains_whole_and_in_order(roomy, machine, queues):
+    names = [f"n{i + 1}" for i in range(roomy.nodes)]
+    ports = ",".join(str(roomy.port(n)) for n in names)
+    idle = idle_of(roomy)
+    if queues == 1: roomy.declare(names[0], "backlog"); roomy.lead("backlog", names[roomy.nodes // 2])  # Led, published to and consumed at different nodes.
     producers = 1 if queues == 1 else MANY
     # More consumers than nodes: some are at the leader's, some are not.
-    load = Backlog(queue="backlog", queues=queues, no_declare=queues == 1, producers=producers, consumers=1 if queues == 1 else min(queues, c.nodes + 1),
+    load = Backlog(queue="backlog", queues=queues, no_declare=queues == 1, producers=producers, consumers=1 if queues == 1 else min(queues, roomy.nodes + 1),
                    count=MESSAGES // producers, window=2000, size=1000, prefetch=1000 if queues == 1 else WINDOW, publish_port=ports,
-                   consume_port=c.port(names[-1]) if queues == 1 else ports, drain=30)
+                   consume_port=roomy.port(names[-1]) if queues == 1 else ports, drain=60)
     try:
-        with Watch(c, idle) as filling: filled = load.filled()
-        above = {n: memory_of(c.pid(n)) - idle[n] for n in names}
+        with Watch(roomy, idle) as filling: filled = load.filled()
+        above = {n: memory_of(roomy.pid(n)) - idle[n] for n in names}
         is_dropped = drop_page_cache()
         print(f"# {filled['confirmed']} messages in {filled['seconds']:.1f} s; they cost {megabytes(above)}; page cache {'dropped' if is_dropped else 'kept'}", flush=True)
-        with Watch(c, idle) as draining: r = load.drain()
+        with Watch(roomy, idle) as draining: r = load.drain()
         print(f"# drained in {r['seconds']:.1f} s, {r['consume_per_s']:.0f}/s; each second: {' '.join(map(str, load.seconds))}; "
               f"slowest {min(load.seconds, default=r['consumed'])}", flush=True)
     finally:
         load.kill()
     budget = (MEMORY if queues == 1 else SPREAD) + A_MESSAGE * max(0, MESSAGES - 1000000)
-    ahead = max(DRAIN, queues // c.nodes * WINDOW * 1000)
-    wrong = wrong_with(r) + filling.wrong(max(AT_WORST, budget)) + draining.wrong(max(above.values()) + ahead)
-    wrong += [f"{n}: {b / MB:.0f} MB above idle for {MESSAGES} messages, {budget / MB:.0f} allowed" for n, b in above.items()
+    ahead = max(DRAIN, queues // roomy.nodes * WINDOW * 1000)
+    assert not wrong_with(r)
+    filling.check(max(AT_WORST, budget))
+    draining.check(max(above.values()) + ahead)
+    assert not [f"{n}: {b / MB:.0f} MB above idle for {MESSAGES} messages, {budget / MB:.0f} allowed" for n, b in above.items()
               if b > budget and "WARREN_SANITIZED" not in os.environ]
-    if r["consumed"] != filled["confirmed"]: wrong.append(f"{r['consumed']} of {filled['confirmed']} came")
+    assert r["consumed"] == filled["confirmed"], f"{r['consumed']} of {filled['confirmed']} came"
     for what, spans in (("nothing came", load.pauses), ("nothing of one queue came, but much of the others", load.waits)):
         stalls = [(s, stood) for s, stood in ((s, machine.stalled(begun, begun + s)) for begun, s in spans) if s > STALL_S + stood]
         if spans: print(f"# {len(spans)} times for more than a second {what}, {len(stalls)} times beyond what the machine's disk stood still", flush=True)
-        wrong += [w for s, stood in stalls[:5] for w in too_slow(what, s, STALL_S + stood)]
-    if not until(lambda: not left(c), 10, 0.1): wrong.append(f"left: {left(c)}")
-    return wrong
-
-
-nodes = 3 if room_for(3) else 1
-if nodes == 1 and not room_for(1):
-    t.skip("a backlog drains without stalls", f"{GB:.0f} GB have no room on this disk")
-    t.end()
-machine = Machine(scratch("machine"))
-machine.start()
-for queues in QUEUES:
-    with Cluster(nodes, conf=CONF) as c:
-        t.run(f"{MESSAGES} messages of 1 kB in {queues} queue{'s' * (queues > 1)} of {nodes} nodes cost little memory and drain without stalls, whole, in order, none twice",
-              drains, c, machine, queues)
-t.end()
+        for s, stood in stalls[:5]: report_time(what, s, STALL_S + stood)
+    wait_until(lambda: not left(roomy), step_s=0.1, details=lambda: f"left: {left(roomy)}")

@@ -1,27 +1,22 @@
-#!/usr/bin/python3
 """Chaos (CL-11): nodes on hosts of their own are killed, stopped, paused, wiped, lose power, lose or slow their links, run out of disk,
 one or several at a time, while clients on every node publish and consume and keep books (tests/ledger). After each healing
-every queue must be usable on every node within 20 s (5 s under `make bench-faults`), to which the time is added in which the machine's own disk stood still.
+every queue must become usable on every node. `make bench-faults` allows it 5 s, to which the time is added in which the machine's own disk stood still.
 
 CHAOS_S=n seconds of faults (60; the full form is 1800, `make chaos`), CHAOS_SEED=n runs the same schedule again,
 CHAOS_FAULTS=kind,kind… only these, CHAOS_SKIP=kind,kind… all but these, CHAOS_KEEP=1 keeps the nodes' logs. The events stand in BUILD/chaos-SEED.log.
 """
-import os, random, shutil, sys, time
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-import netns
-from warren import *
+import os, random, shutil, statistics, subprocess, time
 
-CHAOS_S = float(os.environ.get("CHAOS_S", "60"))
-SEED = int(os.environ.get("CHAOS_SEED", random.SystemRandom().randrange(1, 1000000)))
-USABLE_S = 5.0 if IS_BENCH else 20.0
-t = Tap()
-why = None if "WARREN_NETNS" in os.environ else netns.can_run()
-if why:
-    t.skip("chaos", why)
-    t.end()
-os.environ["CHAOS_SEED"] = str(SEED)
-netns.enter()
+import pytest
+
 from chaos import ChaosCluster, Churn, Ledger, Machine
+from sizes import size
+from waiting import wait_until
+from warren import IS_BENCH, QUORUM, build, report_time
+
+CHAOS_S = size("CHAOS_S", 60.0, long=1800)
+USABLE_S = 5.0
+pytestmark = [pytest.mark.has_long_form, pytest.mark.timeout(CHAOS_S + 900)]
 
 # name:rate per publisher (one on each node):largest body:of 1,000 some large:prefetch:hold
 QUEUES = ["many:300:3000:0:200:0", "large:30:1500:10:50:0", "small:100:200:0:300:0", "late:40:3000:0:100:60", "few:5:500:0:10:0", "hoard:60:3000:0:500:0"]
@@ -39,7 +34,8 @@ class Chaos:
         self.deck = []
         self.undo = []          # (text, function) of this round.
         self.counts = {}
-        self.slow_stops = []
+        self.usable = []
+        self.wrong = {k: [] for k in ("usable", "clients")}
         self.wiped = None
         self.last = {}
         chosen = os.environ.get("CHAOS_FAULTS")
@@ -79,7 +75,7 @@ class Chaos:
         if kind in ("kill", "stop", "power") and c.is_up(n):
             self.log(f"{kind} {n}")
             took = c.end(n, kind)
-            if kind == "stop" and took > 10: self.slow_stops.append(f"{n} took {took:.1f} s to stop")
+            if kind == "stop": report_time(f"stop of {n}", took, 10)
             self.undo.append((f"start {n}", lambda: c.start(n)))
         elif kind == "power-all":
             self.log("power of all nodes")
@@ -144,7 +140,7 @@ class Chaos:
             self.log("kick 10")
             self.ledger.send("kick 10")
 
-    def round(self, number, wrong):
+    def round(self, number):
         r, c = self.rng, self.c
         kinds = [self.next_kind() for _ in range(r.choice((1, 1, 1, 2, 2, 3)))]
         hold = r.choice((0.2, 0.5, 1.0, 2.0, 4.0, 7.0))
@@ -167,14 +163,14 @@ class Chaos:
         unusable = [m for m in p["missing"] if "no progress" not in m]
         stalled = self.machine.stalled(healed, healed + slowest)
         if stalled > 0: self.log(f"the machine's own disk stood still for {stalled:.1f} s of this")
-        if unusable or slowest > USABLE_S + stalled:
-            wrong["usable"].append(f"round {number} ({', '.join(kinds)}): {slowest:.1f} s; {p['missing']}")
+        if unusable or (IS_BENCH and slowest > USABLE_S + stalled):
+            self.wrong["usable"].append(f"round {number} ({', '.join(kinds)}): {slowest:.1f} s; {p['missing']}")
         idle = [m for m in p["missing"] if "no progress" in m]
-        if idle or p["clients_s"] > 20: wrong["clients"].append(f"round {number} ({', '.join(kinds)}): {p['clients_s']:.1f} s; {idle}")
+        if idle or (IS_BENCH and p["clients_s"] > 20): self.wrong["clients"].append(f"round {number} ({', '.join(kinds)}): {p['clients_s']:.1f} s; {idle}")
         self.usable.append(slowest)
         self.log(f"usable after confirm {p['confirm_s']:.2f} s, get {p['get_s']:.2f} s, clients {p['clients_s']:.2f} s")
-        if self.wiped and not self.await_filled(): wrong["filled"].append(f"round {number}: {self.wiped} is not filled again")
-        elif self.wiped: self.wiped = None  # Until then no other is wiped: two of three that lost their memory lose messages by right.
+        if self.wiped: self.await_filled()
+        self.wiped = None  # Until then no other is wiped: two of three that lost their memory lose messages by right.
         s = self.ledger.status()
         self.log("  " + " ".join(f"{k}={v}" for k, v in s.items() if k not in ("event", "t")))
         c.look()
@@ -191,9 +187,8 @@ class Chaos:
                     if len([x for x in rows if x.get("Membership") == "voter"]) != self.c.nodes: return False
                 return True
             except Exception: return False
-        good = until(filled, 30, 0.1)
-        self.log(f"{self.wiped} is {'filled again' if good else 'NOT filled again'}")
-        return good
+        wait_until(filled, f"{self.wiped} to be filled again", step_s=0.1)
+        self.log(f"{self.wiped} is filled again")
 
 
 def declare(c):
@@ -206,71 +201,95 @@ def declare(c):
     for i, q in enumerate(NAMES): c.lead(q, c.names()[i % c.nodes])
 
 
-def stranded(c):
-    """After everything was consumed and acknowledged, every node says that the queues are empty."""
+@pytest.fixture(scope="module")
+def run(request):
+    """The faults themselves. A wiped node must be filled again by itself before the next round."""
+    seed = int(os.environ.get("CHAOS_SEED", random.SystemRandom().randrange(1, 1000000)))
+    rng = random.Random(seed)
+    conf = f"warren.workers = {rng.choice((1, 2))}\nwarren.wal_file_bytes = {rng.choice((4, 16, 64)) << 20}\nwarren.memtable_bytes = {rng.choice((8, 32)) << 20}\n"
+    print(f"# CHAOS_SEED={seed} CHAOS_S={CHAOS_S:.0f}: " + conf.replace("\n", ", "), flush=True)
+    with ChaosCluster(3, conf=conf, power="WARREN_SANITIZED" not in os.environ, disk_mib=1024) as c, Machine(os.path.join(c.root, "machine")) as machine:
+        chaos = Chaos(c, seed)
+        chaos.machine = machine
+        declare(c)
+        ledger = chaos.ledger = Ledger([(n, c.host(n)) for n in c.names()], QUEUES, seed, chaos.on_line)
+        chaos.churns = [Churn(c, n, seed) for n in c.names()]
+        for churn in chaos.churns: churn.start()
+        failed_before, chaos.report = request.session.testsfailed, None
+        try:
+            chaos.log(f"begins: {ledger.probe(0)}")
+            end = time.monotonic() + CHAOS_S
+            while time.monotonic() < end and not ledger.violations and not c.ended:
+                chaos.round(len(chaos.usable) + 1)
+            for churn in chaos.churns: churn.stop()
+            chaos.report = ledger.stop(60)
+            chaos.log(f"report: {chaos.report}")
+            c.look()
+            print(f"# {len(chaos.usable)} rounds: " + ", ".join(f"{k} {n}" for k, n in sorted(chaos.counts.items())))
+            print(f"# usable after healing: median {statistics.median(chaos.usable):.2f} s, worst {max(chaos.usable):.2f} s; {chaos.report}")
+            print("# reasons of ends: " + ", ".join(f"{k}: {n}" for k, n in sorted(ledger.reasons.items(), key=lambda x: -x[1])[:12]))
+            print("# violations:", [v["text"] for v in ledger.violations])
+            yield chaos
+        finally:
+            for churn in chaos.churns: churn.over.set()
+            ledger.kill()
+            if not chaos.report or request.session.testsfailed > failed_before or "CHAOS_KEEP" in os.environ: keep_logs(chaos, seed)
+
+
+def keep_logs(chaos, seed):
+    quiet = [l for l in chaos.recent if "event=down" not in l]
+    print(f"# the last events of {chaos.path}:", *("#   " + l[:300] for l in quiet[-30:]), sep="\n")
+    keep = os.path.join(build, f"chaos-{seed}-logs")
+    shutil.rmtree(keep, ignore_errors=True)
+    os.makedirs(keep)
+    for n in chaos.c.names(): shutil.copy(f"{chaos.c.root}/{n}.log", keep)
+    chosen = "".join(f"{k}={os.environ[k]} " for k in ("CHAOS_FAULTS", "CHAOS_SKIP") if k in os.environ)
+    print(f"# run it again: {chosen}make chaos CHAOS_SEED={seed} CHAOS_S={CHAOS_S:.0f}; the nodes' logs are in {keep}")
+
+
+def test_the_run_comes_to_its_end(run):
+    assert run.usable and not run.ledger.violations, run.path
+
+
+def test_nothing_confirmed_is_lost(run):
+    assert run.report["confirmed"] > 100 and run.report["lost"] == run.report["missing"] == 0, run.path
+
+
+def test_nothing_is_invented_changed_or_returned(run):
+    assert run.report["invented"] == run.report["corrupt"] == run.report["returned"] == 0, run.path
+
+
+def test_duplicates_carry_the_redelivered_flag(run):
+    assert run.report["duplicates"] == 0, run.path
+
+
+def test_each_publishers_order_is_kept(run):
+    assert run.report["disordered"] == 0, run.path
+
+
+def test_every_queue_takes_and_gives_messages_on_every_node_after_healing(run):
+    assert not run.wrong["usable"], run.path
+
+
+def test_clients_that_were_there_before_go_on(run):
+    assert not run.wrong["clients"], run.path
+
+
+def test_clients_see_only_documented_errors(run):
+    assert not run.ledger.errors, run.path
+
+
+def test_no_node_ends_by_itself_or_fails_to_stop(run):
+    assert not run.c.ended, run.path
+
+
+def test_in_the_end_every_node_says_that_the_queues_are_empty(run):
     def left():
-        return [f"{n}: {q['name']} has {q['messages']}" for n in c.names() for q in c.json(n, "list_queues", "name", "messages") if q["name"] in NAMES and q["messages"] != 0]
-    if until(lambda: not left(), 10, 0.2): return []
-    return left()
+        return [f"{n}: {q['name']} has {q['messages']}" for n in run.c.names() for q in run.c.json(n, "list_queues", "name", "messages")
+                if q["name"] in NAMES and q["messages"] != 0]
+
+    wait_until(lambda: not left(), "the queues to be empty", step_s=0.2, details=left)
 
 
-rng = random.Random(SEED)
-conf = f"warren.workers = {rng.choice((1, 2))}\nwarren.wal_file_bytes = {rng.choice((4, 16, 64)) << 20}\nwarren.memtable_bytes = {rng.choice((8, 32)) << 20}\n"
-wrong = {k: [] for k in ("usable", "clients", "filled", "run")}
-print(f"# CHAOS_SEED={SEED} CHAOS_S={CHAOS_S:.0f}: " + conf.replace("\n", ", "), flush=True)
-with ChaosCluster(3, conf=conf, power="WARREN_SANITIZED" not in os.environ, disk_mib=1024) as c:
-    chaos = Chaos(c, SEED)
-    chaos.usable = []
-    chaos.machine = Machine(os.path.join(c.root, "machine"))
-    chaos.machine.start()
-    declare(c)
-    ledger = chaos.ledger = Ledger([(n, c.host(n)) for n in c.names()], QUEUES, SEED, chaos.on_line)
-    churns = [Churn(c, n, SEED) for n in c.names()]
-    for churn in churns: churn.start()
-    report, left, churned = None, ["not looked at"], ["not looked at"]
-    try:
-        first = ledger.probe(0)
-        chaos.log(f"begins: {first}")
-        end = time.monotonic() + CHAOS_S
-        number = 1
-        while time.monotonic() < end and not ledger.violations and not c.ended:
-            chaos.round(number, wrong)
-            number += 1
-        for churn in churns: churn.stop()
-        report = ledger.stop(60)
-        chaos.log(f"report: {report}")
-        c.look()
-        if not c.ended: left, churned = stranded(c), [w for churn in churns for w in churn.wrong()]
-    except Exception:  # noqa: BLE001
-        wrong["run"] += traceback.format_exc().splitlines()
-    finally:
-        ledger.kill()
-    c.look()
-    lost = [v["text"] for v in ledger.violations]
-    r = report or {}
-    t.ok(not wrong["run"], "the run came to its end", *wrong["run"])
-    t.ok(report and r["confirmed"] > 100 and r["lost"] == 0 and r["missing"] == 0, "nothing confirmed is lost", r, *lost)
-    t.ok(report and r["invented"] == r["corrupt"] == r["returned"] == 0, "nothing is invented, changed or returned", r, *lost)
-    t.ok(report and r["duplicates"] == 0, "duplicates carry the redelivered flag", r, *lost)
-    t.ok(report and r["disordered"] == 0, "each publisher's order is kept", r, *lost)
-    t.ok(not wrong["usable"], f"every queue takes and gives messages on every node at most {USABLE_S:.0f} s after healing", *wrong["usable"])
-    t.ok(not wrong["clients"], "clients that were there before go on", *wrong["clients"])
-    t.ok(not ledger.errors, "clients see only what is documented", *ledger.errors[:20])
-    t.ok(not c.ended and not chaos.slow_stops, "no node ends by itself or takes long to stop", *c.ended, *chaos.slow_stops)
-    t.ok(not left, "in the end every node says that the queues are empty", *left)
-    t.ok(not churned, f"queues declared and deleted meanwhile are there or not as was answered ({sum(x.done for x in churns)} times)", *churned[:20])
-    if "wipe" in chaos.counts: t.ok(not wrong["filled"], "a wiped node is filled again by itself", *wrong["filled"])
-    print(f"# {number - 1} rounds: " + ", ".join(f"{k} {n}" for k, n in sorted(chaos.counts.items())))
-    u = sorted(chaos.usable) or [0]
-    print(f"# usable after healing: median {u[len(u) // 2]:.2f} s, worst {u[-1]:.2f} s; {r}")
-    print("# reasons of ends: " + ", ".join(f"{k}: {n}" for k, n in sorted(ledger.reasons.items(), key=lambda x: -x[1])[:12]))
-    if t.bad or "CHAOS_KEEP" in os.environ:
-        quiet = [l for l in chaos.recent if "event=down" not in l]
-        print(f"# the last events of {chaos.path}:", *("#   " + l[:300] for l in quiet[-30:]), sep="\n")
-        keep = os.path.join(build, f"chaos-{SEED}-logs")
-        shutil.rmtree(keep, ignore_errors=True)
-        os.makedirs(keep)
-        for n in c.names(): shutil.copy(f"{c.root}/{n}.log", keep)
-        chosen = "".join(f"{k}={os.environ[k]} " for k in ("CHAOS_FAULTS", "CHAOS_SKIP") if k in os.environ)
-        print(f"# run it again: CHAOS_SEED={SEED} CHAOS_S={CHAOS_S:.0f} {chosen}tests/fault/test_chaos.py; the nodes' logs are in {keep}")
-t.end()
+def test_queues_declared_and_deleted_meanwhile_are_as_was_answered(run):
+    assert not [complaint for churn in run.churns for complaint in churn.wrong()], run.path

@@ -9,7 +9,8 @@ import pika
 import pytest
 from chaos import Ledger
 from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker, NackError
-from warren import Cluster, build, release_build, top, until
+from waiting import wait_until
+from warren import Cluster, build, release_build, top
 
 CLASSIC = {"x-queue-type": "classic"}
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
@@ -63,7 +64,7 @@ def test_clients_get_rabbitmqs_answers_while_the_node_is_down(cluster):
         consumer.basic_consume("away", lambda *_: None)
         cluster.do("kill", "n3")
         try:
-            assert until(lambda: connection.process_data_events(0.05) or cancelled, 30)
+            wait_until(lambda: connection.process_data_events(0.05) or cancelled)
             for _ in range(3):
                 with pytest.raises(NackError):
                     publisher.basic_publish("", "away", b"meanwhile", PERSISTENT)
@@ -83,7 +84,7 @@ def test_clients_get_rabbitmqs_answers_while_the_node_is_down(cluster):
             assert "away" in queue_names(cluster, "n2")
         finally:
             start(cluster, "n3")
-        assert until(lambda: is_usable(cluster, "n1", "away"), 30)
+        wait_until(lambda: is_usable(cluster, "n1", "away"))
         publisher.basic_publish("", "away", b"after", PERSISTENT)
         assert take_all(consumer, "away") == [(b"before", True), (b"after", False)]
 
@@ -112,10 +113,8 @@ def test_exclusive_and_transient_queues_end_with_their_node(cluster):
     cluster.do("kill", "n3")
     try:
         # This is what a client does that reconnects to another node.
-        assert until(
-            lambda: not refusal(cluster, "n1", lambda c: c.queue_declare("owned", exclusive=True)), 30
-        )
-        assert until(lambda: not {"owned", "transient"} & queue_names(cluster, "n2"), 30)
+        wait_until(lambda: not refusal(cluster, "n1", lambda c: c.queue_declare("owned", exclusive=True)))
+        wait_until(lambda: not {"owned", "transient"} & queue_names(cluster, "n2"))
         assert "ends" not in cluster.ctl("n2", "list_bindings").stdout
     finally:
         start(cluster, "n3")
@@ -132,7 +131,7 @@ def test_they_also_end_if_no_other_node_saw_the_restart():
         channel.basic_consume("kept", print)
         single.do("kill", "n1")
         start(single, "n1")
-        assert until(lambda: queue_names(single, "n1") == {"kept"}, 30)
+        wait_until(lambda: queue_names(single, "n1") == {"kept"})
         with single.connect("n1") as connection:
             assert connection.channel().queue_declare("transient").method.message_count == 0
 
@@ -162,7 +161,7 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
             channel.basic_publish("amq.direct", "key", b"lost with the disk", PERSISTENT)
         cluster.do("wipe", "n3")
         start(cluster, "n3")
-        assert until(lambda: is_usable(cluster, "n1", "lives-on-n3"), 60)
+        wait_until(lambda: is_usable(cluster, "n1", "lives-on-n3"))
         with cluster.connect("n1") as connection:
             channel = confirming(connection)
             channel.basic_publish("amq.direct", "key", b"new", PERSISTENT, mandatory=True)
@@ -173,7 +172,7 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
         cluster.ctl("n1", "delete_queue", "deleted-by-an-operator")
         assert queue_names(cluster, "n1") == {"lives-on-n3"}
         cluster.ctl("n1", "forget_cluster_node", "n3@localhost")
-        assert until(lambda: not queue_names(cluster, "n2"), 30)
+        wait_until(lambda: not queue_names(cluster, "n2"))
 
 
 @pytest.mark.skipif("WARREN_SANITIZED" in os.environ, reason="a preloaded library and a sanitizer do not mix")
@@ -193,10 +192,10 @@ def test_no_confirmed_message_is_lost_in_a_power_cut(tmp_path):
         try:
             for _ in range(4):
                 goal = ledger.status()["confirmed"] + 1500
-                assert until(lambda goal=goal: ledger.status()["confirmed"] >= goal, 60, step=0.05)
+                wait_until(lambda goal=goal: ledger.status()["confirmed"] >= goal)
                 pid = node.pid("n1")
                 os.kill(pid, signal.SIGUSR2)
-                assert until(lambda: node.do("pid", "n1", check=False).returncode != 0, 30, step=0.05)
+                wait_until(lambda: node.do("pid", "n1", check=False).returncode != 0)
                 start(node, "n1")
             report = ledger.stop(60)
         finally:
@@ -219,7 +218,7 @@ def test_a_queue_with_a_damaged_log_is_refused_and_can_be_deleted():
                     file.write(b"\xff" * 4)
         start(single, "n1")
         crashed = (404, "NOT_FOUND - queue 'damaged' in vhost '/' has crashed and failed to restart")
-        assert until(lambda: refusal(single, "n1", lambda c: c.queue_declare("damaged", True)) == crashed, 30)
+        wait_until(lambda: refusal(single, "n1", lambda c: c.queue_declare("damaged", True)) == crashed)
         with single.connect("n1") as connection:
             channel = confirming(connection)
             with pytest.raises(NackError):
@@ -249,7 +248,7 @@ def test_classic_queues_wait_for_the_last_node_of_an_upgrade():
         upgrade("n2")
         assert not is_declared()
         upgrade("n3")
-        assert until(is_declared, 30, step=0.1)
+        wait_until(is_declared, step_s=0.1)
 
 
 @pytest.mark.long
@@ -265,9 +264,9 @@ def test_a_silent_node_counts_as_down_and_its_queue_works_again_afterwards(clust
         try:
             with pytest.raises(NackError):
                 channel.basic_publish("", "silent", b"in doubt", PERSISTENT)
-            assert until(lambda: connection.process_data_events(0.05) or cancelled, 30)
+            wait_until(lambda: connection.process_data_events(0.05) or cancelled)
         finally:
             cluster.do("resume", "n3")
-        assert until(lambda: is_usable(cluster, "n1", "silent"), 30)
+        wait_until(lambda: is_usable(cluster, "n1", "silent"))
         found = []
-        assert until(lambda: found.extend(take_all(channel, "silent")) or (b"held", True) in found, 30)
+        wait_until(lambda: found.extend(take_all(channel, "silent")) or (b"held", True) in found)

@@ -1,18 +1,20 @@
-#!/usr/bin/python3
 """Bytes thrown at every port: random, truncated, oversized, wrong headers. No crash, no growth, service goes on."""
-import json, os, random, socket, struct, sys, time
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from warren import *
+import json, os, random, socket, struct, time
 
-t = Tap()
+import pytest
+
+from waiting import LIMIT_S, wait_until
+from warren import publish_one
+
 rng = random.Random(11)
 COUNT = int(os.environ.get("COUNT", "400"))
 
 
 def throw(port, data, read=False):
-    s = socket.create_connection(("127.0.0.1", port), timeout=5)
+    s = socket.create_connection(("127.0.0.1", port), timeout=LIMIT_S)
     try:
         s.sendall(data)
+        s.settimeout(5)
         if read: s.recv(65536)
     except OSError:
         pass
@@ -52,21 +54,21 @@ def cluster_port(c):
         elif kind == 1: data = struct.pack("<IHHII", rng.choice([0, 15, 16, 4000, 2 << 20, 0xFFFFFFFF]), rng.randrange(100), 0, rng.randrange(1 << 20), 0) + rng.randbytes(100)
         elif kind == 2: data = struct.pack("<IHHII", 16 + 50, rng.randrange(100), 0, 50, rng.getrandbits(32)) + rng.randbytes(50)
         else: data = b"GET / HTTP/1.1\r\n\r\n"
-        throw(node_port(rng.choice(["n1", "n2", "n3"]), "cluster"), data)
+        throw(c.port(rng.choice(["n1", "n2", "n3"]), "cluster"), data)
 
 
 VERBS = [("list_queues", 0), ("delete_queue", 1), ("quorum_status", 1), ("transfer_leadership", 2), ("add_member", 2), ("grow", 2), ("shrink", 1), ("rebalance", 1),
          ("join_cluster", 1), ("forget_cluster_node", 1), ("await_online_nodes", 1), ("set_disk_free_limit", 1), ("add_user", 2), ("set_permissions", 4),
          ("list_user_permissions", 1), ("local_member", 1), ("local_change", 5), ("local_leaders", 1), ("nothing", 1)]
-WRONG = [1, None, [], {}, True, "", "x" + "\u00e9" * 3000, "xy" + "\u00e9" * 3000, "x" * 5000]  # Texts that are cut off behind and inside of a character.
+MALFORMED = [1, None, [], {}, True, "", "x" + "\u00e9" * 3000, "xy" + "\u00e9" * 3000, "x" * 5000]  # Texts that are cut off behind and inside of a character.
 
 
 def command_socket(c):
     """Every verb with arguments of the wrong kind, and too long ones; lines that are no request. Whatever is asked is answered."""
     def ask(line, answered=True):
         s = socket.socket(socket.AF_UNIX)
-        s.settimeout(20)
-        s.connect(f"{cluster_root()}/{rng.choice(['n1', 'n2', 'n3'])}/control.sock")
+        s.settimeout(LIMIT_S)
+        s.connect(f"{c.root}/{rng.choice(['n1', 'n2', 'n3'])}/control.sock")
         s.sendall(line + b"\n")
         got = b""
         while answered and not got.endswith(b"\n"):
@@ -76,42 +78,35 @@ def command_socket(c):
         s.close()
     for line in (b"", b"{", b"[]", b"7", rng.randbytes(3000).replace(b"\n", b"")): ask(line, answered=False)
     for verb, count in VERBS:
-        for wrong in WRONG:
-            request = {"verb": verb, "args": [wrong] * count, "options": {"timeout": "0.1"}}
-            if isinstance(wrong, str): request["options"]["vhost"] = rng.choice(["/", wrong])
+        for bad in MALFORMED:
+            request = {"verb": verb, "args": [bad] * count, "options": {"timeout": "0.1"}}
+            if isinstance(bad, str): request["options"]["vhost"] = rng.choice(["/", bad])
             ask(json.dumps(request, ensure_ascii=False).encode())
-    for wrong in WRONG:
-        for name in ("verb", "args", "options", "node"): ask(json.dumps({"verb": "status", name: wrong}, ensure_ascii=False).encode())
+    for bad in MALFORMED:
+        for name in ("verb", "args", "options", "node"): ask(json.dumps({"verb": "status", name: bad}, ensure_ascii=False).encode())
 
 
 def half_open(c):
     """Many connections that say nothing, or half of something."""
     kept = []
     for i in range(300):
-        s = socket.create_connection(("127.0.0.1", node_port(rng.choice(["n1", "n2", "n3"]), rng.choice(["amqp", "cluster"]))), timeout=5)
+        s = socket.create_connection(("127.0.0.1", c.port(rng.choice(["n1", "n2", "n3"]), rng.choice(["amqp", "cluster"]))), timeout=LIMIT_S)
         s.sendall([b"", b"AM", LOGIN[:60], rng.randbytes(10)][i % 4])
         kept.append(s)
     time.sleep(0.5)
     for s in kept: s.close()
 
 
-with Cluster(3) as c:
+@pytest.mark.parametrize("send", [amqp, cluster_port, command_socket, half_open])
+def test_garbage_ends_no_node_and_costs_nothing_lasting(cluster, send):
     nodes = ("n1", "n2", "n3")
-    pids = [c.pid(n) for n in nodes]
-    def check(fn):
-        fn(c)
-        before = [c.memory(n) for n in nodes]
-        fn(c)
-        time.sleep(0.5)
-        after = [c.memory(n) for n in nodes]
-        wrong = [f"n{i + 1} grew by {(b - a) >> 10} KiB" for i, (a, b) in enumerate(zip(before, after)) if b - a > 4 << 20 and "WARREN_SANITIZED" not in os.environ]
-        for n, pid in zip(nodes, pids):
-            if c.pid(n) != pid: wrong.append(f"{n} is not the process it was")
-        c.declare("n1", "alive")
-        k = c.connect("n2"); ch = k.channel(); ch.confirm_delivery(); ch.basic_publish("", "alive", b"m"); k.close()
-        return wrong
-    t.run("the AMQP port survives whatever is thrown at it", check, amqp)
-    t.run("the cluster port survives whatever is thrown at it", check, cluster_port)
-    t.run("the command socket survives whatever is asked of it", check, command_socket)
-    t.run("connections that say nothing cost nothing lasting", check, half_open)
-t.end()
+    pids = [cluster.pid(n) for n in nodes]
+    send(cluster)
+    before = {n: cluster.memory(n) for n in nodes}
+    send(cluster)
+
+    def growth(): return {n: cluster.memory(n) - before[n] for n in nodes}
+    if "WARREN_SANITIZED" not in os.environ: wait_until(lambda: max(growth().values()) <= 4 << 20, "the memory to be given back", details=growth)
+    assert [cluster.pid(n) for n in nodes] == pids
+    cluster.declare("n1", "alive")
+    publish_one(cluster, "n2", "alive")

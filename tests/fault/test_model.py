@@ -20,7 +20,7 @@ import pytest
 from model_client import CLIENTS, Client, Model
 from model_steps import Conservation
 from raw_client import counts, login, properties_text, reset
-from warren import until
+from waiting import wait_until
 
 NODES = ("n1", "n2", "n3")
 DELIVERY_LIMIT = 20
@@ -214,7 +214,7 @@ class Run:
     def check(self):
         for client in self.clients:
             self.leave(client, "close")
-        assert until(self.is_quiet, timeout=60, step=0.1), "messages are held by clients that are gone"
+        wait_until(self.is_quiet, step_s=0.1, details="messages are held by clients that are gone")
         found = self.found
         for queue in self.queues:
             for number, properties in self.take_all(queue):
@@ -227,8 +227,8 @@ class Run:
             messages = enumerate(self.model.messages)
             return [n for n, m in messages if m.is_promised and not m.may_be_done and not found[n]]
 
-        until(lambda: not missing(), timeout=10, step=0.1)
-        self.model.violations += [f"message {n} is lost: {self.model.messages[n]}" for n in missing()]
+        wait_until(lambda: not missing(), "every promised message", step_s=0.1,
+                   details=lambda: {n: self.model.messages[n] for n in missing()})
         self.model.violations += [f"message {n} exists {k} times" for n, k in found.items() if k > 1]
         return self.model.violations
 

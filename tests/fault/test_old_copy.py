@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from warren import Cluster, Consumer, Publisher, check_deliveries, until
+from waiting import wait_until
+from warren import Cluster, Consumer, Publisher, check_deliveries
 
 
 def node_id(cluster, node):
@@ -18,7 +19,7 @@ def node_id(cluster, node):
 def publish(cluster, start, end):
     publisher = Publisher(cluster, "n1", "orders", start=start, limit=end)
     publisher.start()
-    assert until(lambda: len(publisher.confirmed) == end - start, 60)
+    wait_until(lambda: len(publisher.confirmed) == end - start)
     publisher.stop()
 
 
@@ -37,7 +38,7 @@ def roll_back(cluster, restarts):
     data, copy = Path(cluster.root, "n3"), Path(cluster.root, "copy")
     cluster.declare("n1", "orders")
     publish(cluster, 0, 100)
-    assert until(lambda: is_replicated(cluster), 60, 0.1)
+    wait_until(lambda: is_replicated(cluster), step_s=0.1)
     cluster.do("stop" if restarts else "pause", "n3")
     shutil.copytree(data, copy, ignore=shutil.ignore_patterns("control.sock", "reserve*", "free-*"))
     if not restarts:
@@ -48,7 +49,7 @@ def roll_back(cluster, restarts):
     cluster.declare("n3", "later")
     cluster.declare("n3", "latest")
     publish(cluster, 100, 200)
-    assert until(lambda: is_replicated(cluster), 60, 0.1)
+    wait_until(lambda: is_replicated(cluster), step_s=0.1)
     cluster.do("stop", "n3")
     shutil.rmtree(data)
     copy.rename(data)
@@ -66,9 +67,9 @@ def test_the_node_comes_back_under_a_new_identity(small, restarts):
     before = node_id(small, "n3")
     roll_back(small, restarts)
     small.do("start", "n3")
-    assert until(lambda: node_id(small, "n3") > before, 30, 0.1)
+    wait_until(lambda: node_id(small, "n3") > before, step_s=0.1)
     small.do("await", "n3")
-    assert until(lambda: is_replicated(small), 60, 0.1)
+    wait_until(lambda: is_replicated(small), step_s=0.1)
     small.do("kill", "n1")
     consumer = Consumer(small, "n3", "orders")
     consumer.start()
@@ -81,10 +82,10 @@ def test_the_node_does_not_count_while_it_cannot_be_replaced(small):
     roll_back(small, 1)
     small.do("kill", "n2")
     small.do("start", "n3")
-    assert until(lambda: "old copy" in small.do("logs", "n3").stdout, 30, 0.1)
+    wait_until(lambda: "old copy" in small.do("logs", "n3").stdout, step_s=0.1)
     assert "n3@localhost" not in small.json("n1", "cluster_status")["running_nodes"]
     assert small.ctl("n1", "check_if_node_is_quorum_critical", check=False).returncode != 0
     assert list(Path(small.root, "n3", "wal").glob("wal-*")), "the data stays until the node is replaced"
     start(small, "n2")
     small.do("await", "n3")
-    assert until(lambda: is_replicated(small), 60, 0.1)
+    wait_until(lambda: is_replicated(small), step_s=0.1)

@@ -1,73 +1,48 @@
-#!/usr/bin/python3
-"""fdatasync takes 150 ms longer on two nodes of three (strace injection): no confirm comes in less (law 1); elections go on."""
-import os, shutil, subprocess, sys, time
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from warren import *
+"""Slow syncs, injected with strace: a confirm waits for a majority of the disks and for no more, and elections go on."""
+import statistics, time
 
-t = Tap()
-if not shutil.which("strace"):
-    t.skip("no confirm comes before a majority has synced", "strace is not installed")
-    t.end()
+from injection import needs_strace, slow_syncs
+from waiting import wait_until
+from warren import Publisher, publish_one, report_time
+
+pytestmark = needs_strace
 
 
-def slow(c):
-    c.declare("n1", "slow"); c.lead("slow", "n1")
-    tracers = [subprocess.Popen(["strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:delay_enter=150000", "-p", str(c.pid(n))],
-                                stdin=subprocess.DEVNULL, stderr=subprocess.PIPE) for n in ("n2", "n3")]
-    time.sleep(1.0)
-    assert all(p.poll() is None for p in tracers), [p.stderr.read() for p in tracers]
-    k = c.connect("n1"); ch = k.channel(); ch.confirm_delivery()
+def confirm_times(cluster, queue, count):
+    """Publishes one message at a time through n1. Returns how long each confirm took."""
     took = []
-    for i in range(20):
-        start = time.monotonic()
-        ch.basic_publish("", "slow", b"m")
-        took.append(time.monotonic() - start)
-    k.close()
-    for p in tracers: p.terminate()
-    for p in tracers: p.wait()
-    print(f"# confirms took {min(took) * 1000:.0f} to {max(took) * 1000:.0f} ms with two slow disks of three")
-    return [] if min(took) >= 0.150 else [f"a confirm after {min(took) * 1000:.0f} ms"]
+    with cluster.connect("n1") as k:
+        ch = k.channel(); ch.confirm_delivery()
+        for i in range(count):
+            start = time.monotonic()
+            ch.basic_publish("", queue, b"m")
+            took.append(time.monotonic() - start)
+    return took
 
 
-def one_slow(c):
-    """One slow disk of three slows nobody down."""
-    tracer = subprocess.Popen(["strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:delay_enter=150000", "-p", str(c.pid("n3"))],
-                              stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    time.sleep(1.0)
-    k = c.connect("n1"); ch = k.channel(); ch.confirm_delivery()
-    took = []
-    for i in range(50):
-        start = time.monotonic()
-        ch.basic_publish("", "slow", b"m")
-        took.append(time.monotonic() - start)
-    k.close(); tracer.terminate(); tracer.wait()
-    took.sort()
-    print(f"# median confirm with one slow disk of three: {took[25] * 1000:.1f} ms")
-    # A confirm that waits for the slow disk cannot come in less than its delay.
-    return too_slow("median confirm", took[25], 0.1) if took[0] < 0.150 else ["every confirm waited for the slow disk"]
+def test_with_two_slow_disks_of_three_no_confirm_comes_in_less_than_their_delay(cluster):
+    cluster.declare("n1", "slow"); cluster.lead("slow", "n1")
+    with slow_syncs(cluster, ("n2", "n3"), 0.15):
+        assert min(confirm_times(cluster, "slow", 20)) >= 0.15
 
 
-def elects(c):
+def test_one_slow_disk_of_three_holds_up_no_confirm(cluster):
+    """No sync of n3 ends while the test runs, so a single confirm that waited for one would never come."""
+    cluster.declare("n1", "one-slow"); cluster.lead("one-slow", "n1")
+    with slow_syncs(cluster, ["n3"], 3600):
+        p = Publisher(cluster, "n1", "one-slow", window=1, limit=50)
+        p.start()
+        wait_until(lambda: len(p.confirmed) == 50, "every confirm", details=lambda: f"{len(p.confirmed)} came")
+        p.stop()
+    report_time("median confirm", statistics.median(b - a for a, b in zip(p.times, p.times[1:])), 0.1)
+
+
+def test_disks_slower_than_a_retry_of_an_election_still_elect(cluster):
     """A vote passes through two disks; one that takes longer than a retry of the election still counts."""
     queues = [f"elect-{i}" for i in range(4)]
-    for q in queues: c.declare("n1", q); c.lead(q, "n1")
-    tracers = [subprocess.Popen(["strace", "-f", "-qq", "-o", "/dev/null", "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:delay_enter=250000", "-p", str(c.pid(n))],
-                                stdin=subprocess.DEVNULL, stderr=subprocess.DEVNULL) for n in ("n2", "n3")]
-    time.sleep(1.0)
-    c.do("kill", "n1")
-    start = time.monotonic()
-    publishers = [Publisher(c, "n2", q, limit=1) for q in queues]
-    for p in publishers: p.start()
-    good = until(lambda: all(p.confirmed == [0] for p in publishers), 15)
-    print(f"# confirms {time.monotonic() - start:.1f} s after the leaders' node was killed, with disks that take 250 ms")
-    for p in publishers: p.stop()
-    for p in tracers: p.terminate(); p.wait()
-    c.do("start", "n1"); c.do("await", "n1")
-    return [] if good else ["no leader after 15 s"]
-
-
-with Cluster(3) as c:
-    t.run("with two slow disks of three no confirm comes in less than their delay", slow, c)
-    t.run("one slow disk of three slows no confirm", one_slow, c)
-    t.run("disks slower than a retry of an election elect", elects, c)
-t.end()
+    for q in queues: cluster.declare("n1", q); cluster.lead(q, "n1")
+    with slow_syncs(cluster, ("n2", "n3"), 0.25):
+        cluster.do("kill", "n1")
+        start = time.monotonic()
+        for q in queues: publish_one(cluster, "n2", q)
+        report_time("confirms after the leaders' node was killed", time.monotonic() - start, 15)

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from warren import Cluster, Consumer, Publisher, until
+from waiting import wait_until
+from warren import Cluster, Consumer, Publisher
 
 CONF = """
 warren.wal_file_bytes = 4MiB
@@ -48,7 +49,7 @@ def free_mib(node):
 def fill(node, queue):
     publisher = Publisher(node, "n1", queue, size=10000, window=400, rate=2000)
     publisher.start()
-    assert until(lambda: has_alarm(node), 60, 0.05)
+    wait_until(lambda: has_alarm(node))
     publisher.paused = True
     return publisher
 
@@ -70,7 +71,8 @@ def test_emptying_a_queue_frees_the_disk(node, how):
         assert consumer.wait_for(list(publisher.confirmed))
     else:
         node.ctl("n1", f"{how}_queue", "full")
-    assert until(lambda: not has_alarm(node) and free_mib(node) > 10, 40, 0.2), f"{free_mib(node)} MiB free"
+    wait_until(lambda: not has_alarm(node) and free_mib(node) > 10, step_s=0.2,
+               details=lambda: f"{free_mib(node)} MiB free")
     assert publisher.drain()
     publisher.stop()
     if how == "consume":

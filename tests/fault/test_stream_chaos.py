@@ -16,7 +16,8 @@ import pytest
 
 from stream_client import Chunk, Code, Confirm, StreamClient
 from stream_files import cut_power, files, read_from, start
-from stream_testing import NODES, connect, leader_of, wait_for
+from stream_testing import NODES, connect, leader_of
+from waiting import wait_until
 from warren import Cluster, top
 
 STREAM = "chaos"
@@ -165,13 +166,13 @@ def test_nothing_confirmed_is_missing_or_doubled(shim, sync, seconds):
         deadline = time.monotonic() + seconds
         while True:
             goal = progress() + 2 * WINDOW
-            wait_for(lambda: progress() > goal and has_healed(cluster, goal))  # noqa: B023
+            wait_until(lambda: progress() > goal and has_healed(cluster, goal))  # noqa: B023
             if time.monotonic() > deadline:
                 break
             strike(cluster, chance, sync)
         publisher.stop()
-        wait_for(lambda: all(follower.count >= progress() for follower in clients[1:]))
-        wait_for(lambda: len({segments_of(cluster, node) for node in NODES}) == 1)
+        wait_until(lambda: all(follower.count >= progress() for follower in clients[1:]))
+        wait_until(lambda: len({segments_of(cluster, node) for node in NODES}) == 1)
         stored = read_from(cluster, "n1", STREAM, publisher.confirmed)
         assert stored == [(offset, body(offset + 1)) for offset in range(len(stored))]
         assert not any("Assertion" in cluster.do("logs", node).stdout for node in NODES)

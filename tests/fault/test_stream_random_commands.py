@@ -5,7 +5,8 @@ import struct
 
 import amqp10
 from stream_client import Key, frame, mapping, offset_spec, simple_entry, string, strings, sub_batch
-from stream_testing import NODES, connect, new_stream, wait_for
+from stream_testing import NODES, connect, new_stream
+from waiting import wait_until
 
 STREAMS = ("a", "b", "super-0", "super-1")
 CORRELATION = struct.pack(">I", 1)
@@ -58,7 +59,7 @@ def test_nodes_survive_and_forget_the_clients(cluster):
     for client in clients:
         client.drop()
     for verb in ("list_stream_connections", "list_stream_consumer_groups"):
-        wait_for(lambda verb=verb: cluster.json("n1", verb) == [])
+        wait_until(lambda verb=verb: cluster.json("n1", verb) == [])
     assert [cluster.pid(node) for node in NODES] == pids
     with connect(cluster) as client:
         stream = new_stream(client)

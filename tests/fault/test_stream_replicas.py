@@ -10,8 +10,9 @@ import pytest
 
 from stream_client import Code, Confirm
 from stream_files import damage, file_with, files, read_from, reboot, start
-from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new_stream, wait_for
-from warren import Cluster, build, release_build, too_slow
+from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new_stream
+from waiting import wait_until
+from warren import Cluster, build, release_build, report_time
 
 
 def others(node):
@@ -54,7 +55,7 @@ def test_a_publisher_that_resends_after_each_killed_leader_stores_every_id_once(
         start(cluster, leader)
     for node in NODES:
         assert bodies_on(cluster, node, stream, confirmed) == [b"%d" % n for n in range(1, confirmed + 1)]
-    assert not too_slow("confirms resume after a killed leader, median", statistics.median(pauses), 0.2)
+    report_time("confirms resume after a killed leader, median", statistics.median(pauses), 0.2)
 
 
 def test_a_damaged_chunk_is_read_from_another_replica_and_repaired(cluster):
@@ -63,7 +64,7 @@ def test_a_damaged_chunk_is_read_from_another_replica_and_repaired(cluster):
         stream = new_stream(client)
         for number, data in enumerate(expected):
             client.write(0, number, [data])
-    wait_for(lambda: has_caught_up(cluster, stream, 9))
+    wait_until(lambda: has_caught_up(cluster, stream, 9))
     for node in NODES:
         cluster.do("kill", node)
     damaged = dict(zip(NODES, (expected[2], expected[2], expected[6]), strict=True))
@@ -72,20 +73,20 @@ def test_a_damaged_chunk_is_read_from_another_replica_and_repaired(cluster):
     start(cluster, *NODES)
     for node, data in damaged.items():
         assert bodies_on(cluster, node, stream, 10) == expected
-        wait_for(lambda: holds(cluster, node, data))  # noqa: B023
+        wait_until(lambda: holds(cluster, node, data))  # noqa: B023
 
 
 def test_a_replica_that_missed_expired_segments_continues_at_the_leaders_first_offset(cluster):
     with connect(cluster) as client:
         stream = new_stream(client, {"stream-max-segment-size-bytes": 5000, "max-length-bytes": 20000})
         client.write(0, 0, [b"missed-first"])
-        wait_for(lambda: holds(cluster, "n3", b"missed-first"))
+        wait_until(lambda: holds(cluster, "n3", b"missed-first"))
         cluster.do("kill", "n3")
         for number in range(1, 100):
             client.write(0, number, [bytes(1000)])
-        wait_for(lambda: client.stats(stream)[1]["first_chunk_id"] > 70)
+        wait_until(lambda: client.stats(stream)[1]["first_chunk_id"] > 70)
     start(cluster, "n3")
-    wait_for(lambda: has_caught_up(cluster, stream, 99))
+    wait_until(lambda: has_caught_up(cluster, stream, 99))
     assert not holds(cluster, "n3", b"missed-first")
     assert read_from(cluster, "n3", stream, 1, "last") == [(99, bytes(1000))]
 
@@ -102,25 +103,25 @@ def test_a_stream_that_was_deleted_while_a_node_was_away_leaves_no_files_there(c
     with connect(cluster) as client:
         stream = new_stream(client)
         client.write(0, 0, [b"deleted-meanwhile"])
-        wait_for(lambda: holds(cluster, "n3", b"deleted-meanwhile"))
+        wait_until(lambda: holds(cluster, "n3", b"deleted-meanwhile"))
         path = file_with(cluster, "n3", b"deleted-meanwhile")
         cluster.do("stop", "n3")
         assert client.delete(stream) == Code.OK
     start(cluster, "n3")
-    wait_for(lambda: not path.exists())
+    wait_until(lambda: not path.exists())
 
 
 def test_after_a_power_loss_the_election_waits_for_the_absent_replica_unless_it_is_forced(cluster):
     with connect(cluster) as client:
         stream = new_stream(client)
         client.write(0, 0, [b"before"])
-    wait_for(lambda: has_caught_up(cluster, stream, 0))
+    wait_until(lambda: has_caught_up(cluster, stream, 0))
     for node in ("n2", "n1"):
         cluster.do("kill", node)
     reboot(cluster, "n2")
     start(cluster, "n2")
     warning = f"'{stream}' in vhost '/' waits for an absent replica"
-    wait_for(lambda: warning in cluster.do("logs", "n3").stdout)
+    wait_until(lambda: warning in cluster.do("logs", "n3").stdout)
     with connect(cluster, "n3") as client:
         assert client.metadata(stream)[stream].leader is None
         cluster.ctl("n3", "restart_stream", stream)
@@ -151,7 +152,7 @@ def test_a_wiped_node_is_refilled_and_then_carries_the_stream(cluster):
             client.write(0, first, expected[first:first + 500])
     cluster.do("wipe", "n1")
     start(cluster, "n1")
-    wait_for(lambda: holds(cluster, "n1", expected[-1]))
+    wait_until(lambda: holds(cluster, "n1", expected[-1]))
     cluster.ctl("n2", "await_online_quorum_plus_one")
     cluster.do("kill", "n2")
     with connect(cluster, "n1") as client:
@@ -200,10 +201,10 @@ def test_drain_rebalance_the_quorum_check_and_forget_cover_streams():
 
         assert leaders() == ["n1"] * 6
         cluster.ctl("n1", "drain")
-        wait_for(lambda: "n1" not in leaders())
+        wait_until(lambda: "n1" not in leaders())
         cluster.ctl("n1", "revive")
         cluster.ctl("n2", "rebalance", "stream")
-        wait_for(lambda: leaders() == ["n1", "n1", "n2", "n2", "n3", "n3"])
+        wait_until(lambda: leaders() == ["n1", "n1", "n2", "n2", "n3", "n3"])
 
         cluster.ctl("n1", "check_if_node_is_quorum_critical")
         cluster.do("stop", "n3")
@@ -222,14 +223,14 @@ def test_a_stream_goes_on_after_a_forced_boot_of_one_node():
     with Cluster(3) as cluster:
         cluster.declare("n1", "forced", {"x-queue-type": "stream"})
         amqp_write(cluster, "n1", "forced", [b"forced-before"])
-        wait_for(lambda: holds(cluster, "n2", b"forced-before"))
+        wait_until(lambda: holds(cluster, "n2", b"forced-before"))
         for node in NODES:
             cluster.do("kill", node)
         cluster.ctl("n2", "force_boot")
         start(cluster, "n2")
         amqp_write(cluster, "n2", "forced", [b"after"])
         assert bodies_on(cluster, "n2", "forced", 2) == [b"forced-before", b"after"]
-        wait_for(lambda: len(cluster.json("n2", "stream_status", "forced")) == 1)
+        wait_until(lambda: len(cluster.json("n2", "stream_status", "forced")) == 1)
 
 
 def test_a_stream_is_refused_while_a_node_runs_the_first_release():

@@ -4,7 +4,8 @@ import random
 import pytest
 
 from stream_client import Chunk, Code, ConsumerUpdate
-from stream_testing import NODES, connect, new_stream, wait_for
+from stream_testing import NODES, connect, new_stream
+from waiting import wait_until
 from warren import Cluster
 
 GROUP = {"single-active-consumer": "true", "name": "app"}
@@ -51,7 +52,7 @@ def test_the_next_oldest_consumer_takes_over_from_a_killed_node(cluster, stream,
         finally:
             cluster.do("start", victim)
             cluster.do("await", victim)
-        wait_for(lambda: states(cluster, victim, stream) == ["active (connected)", "waiting (connected)"])
+        wait_until(lambda: states(cluster, victim, stream) == ["active (connected)", "waiting (connected)"])
 
 
 def test_the_active_consumer_is_not_disturbed_when_another_node_dies(cluster, stream):
@@ -63,7 +64,7 @@ def test_the_active_consumer_is_not_disturbed_when_another_node_dies(cluster, st
             active.declare_publisher(0, stream)
             active.write(0, 0, [b"after"])
             assert active.wait(Chunk).bodies() == [b"after"]
-            wait_for(lambda: states(cluster, "n3", stream) == ["active (connected)"])
+            wait_until(lambda: states(cluster, "n3", stream) == ["active (connected)"])
             assert active.poll(ConsumerUpdate) is None
         finally:
             cluster.do("start", "n1")
@@ -110,7 +111,7 @@ def test_two_consumers_are_never_active_at_once_while_members_come_and_go(cluste
             answer(member)
         return active == {members[2 % len(members)]}
 
-    wait_for(has_settled)
+    wait_until(has_settled)
     for member in members:
         member.drop()
 
@@ -125,14 +126,14 @@ def replace_silent_consumer(cluster, stream, while_silent):
         finally:
             cluster.do("resume", "n3")
         expect_update(silent, False)
-        wait_for(lambda: states(cluster, "n3", stream) == ["active (connected)", "waiting (connected)"])
+        wait_until(lambda: states(cluster, "n3", stream) == ["active (connected)", "waiting (connected)"])
         waiting.unsubscribe(0)
         expect_update(silent, True)
 
 
 def test_an_operator_can_replace_a_consumer_on_a_silent_node(cluster, stream):
     def activate(waiting):
-        wait_for(lambda: states(cluster, "n2", stream) == ["active (disconnected)", "waiting (connected)"])
+        wait_until(lambda: states(cluster, "n2", stream) == ["active (disconnected)", "waiting (connected)"])
         assert waiting.poll() is None
         cluster.ctl("n2", "activate_stream_consumer", "--stream", stream, "--reference", "app")
 

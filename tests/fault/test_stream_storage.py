@@ -5,7 +5,8 @@ import pytest
 
 from stream_client import Chunk, Code, MetadataUpdate
 from stream_files import damage, file_with, files, open_stream_files, read_from, reboot, start
-from stream_testing import connect, new_stream, wait_for
+from stream_testing import connect, new_stream
+from waiting import wait_until
 from warren import Cluster
 
 SMALL_SEGMENTS = {"stream-max-segment-size-bytes": 5000}
@@ -35,7 +36,7 @@ def test_readers_of_expired_offsets_start_at_the_oldest_kept_one_also_after_a_re
     with connect(single) as client:
         stream = new_stream(client, {**SMALL_SEGMENTS, "max-length-bytes": 20000})
         fill(client, stream, 100)
-        wait_for(lambda: first_offset(client, stream) == 85)  # Three segments of five messages fit.
+        wait_until(lambda: first_offset(client, stream) == 85)  # Three segments of five messages fit.
     kept = [(n, body(stream, n)) for n in range(85, 100)]
     for how in ("kill", "stop"):
         for offset in ("first", 0, 40):
@@ -50,7 +51,7 @@ def test_an_idle_stream_expires_all_its_messages_and_keeps_its_offsets_and_seque
         stream = new_stream(client, {"max-age": "2s"})
         assert client.declare_publisher(1, stream, "writer") == Code.OK
         client.write(1, 1, [body(stream, n) for n in range(100)])
-        wait_for(lambda: first_offset(client, stream) == -1)
+        wait_until(lambda: first_offset(client, stream) == -1)
     assert not any(body(stream, 0) in path.read_bytes() for path in files(single, "n1"))
     restart(single)
     with connect(single) as client:
@@ -69,7 +70,7 @@ def test_a_policy_shortens_a_stream_that_gets_no_writes(single):
         assert client.query_offset("reader", stream) == (Code.OK, 3)
         fill(client, stream, 30, first=30)
         single.ctl("n1", "set_policy", "short", f"^{stream}$", '{"max-length-bytes": 1}')
-        wait_for(lambda: first_offset(client, stream) > 50)
+        wait_until(lambda: first_offset(client, stream) > 50)
     restart(single)
     with connect(single) as client:
         assert client.query_offset("reader", stream) == (Code.OK, 3)
@@ -124,7 +125,7 @@ def test_large_chunks_are_read_from_disk_again_and_again_without_changing_it(sin
     for _ in range(3):
         assert [data for _, data in read_from(single, "n1", stream, len(bodies))] == bodies
     assert file_with(single, "n1", bodies[-1]).stat().st_size == size
-    wait_for(lambda: not open_stream_files(single, "n1"))
+    wait_until(lambda: not open_stream_files(single, "n1"))
 
 
 def test_deleting_a_stream_removes_its_files(single):
@@ -134,7 +135,7 @@ def test_deleting_a_stream_removes_its_files(single):
         fill(client, stream, 20)
         assert len(files(single, "n1", "*")) > len(before)
         assert client.delete(stream) == Code.OK
-    wait_for(lambda: set(files(single, "n1", "*")) <= set(before))
+    wait_until(lambda: set(files(single, "n1", "*")) <= set(before))
 
 
 @pytest.mark.parametrize("count", [200, TEN_THOUSAND])
@@ -147,7 +148,7 @@ def test_many_streams_share_few_descriptors_and_idle_ones_hold_none(count):
             assert client.delete_publisher(0) == Code.OK
             if number % 100 == 99:
                 assert len(open_stream_files(node, "n1")) <= 140
-        wait_for(lambda: not open_stream_files(node, "n1"))
+        wait_until(lambda: not open_stream_files(node, "n1"))
         if count >= 10000 and "WARREN_SANITIZED" not in os.environ:
-            wait_for(lambda: node.memory("n1") - before <= 4096 * count)
+            wait_until(lambda: node.memory("n1") - before <= 4096 * count)
             print(f"# {(node.memory('n1') - before) // count} bytes for each idle stream")

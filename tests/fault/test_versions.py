@@ -1,19 +1,21 @@
-#!/usr/bin/python3
 """Versions side by side (CL-32): what a node says to one that speaks others, what it does with files that a later version has
 written, and the level that the cluster raises together.
 
 It also rolls a cluster of the first release to this build node by node under load, and one node back half-way. OLD_BUILD=DIR
 rolls from the build in DIR instead.
 """
-import glob, hashlib, hmac, os, shutil, socket, struct, sys, time
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from warren import *
+import glob, hashlib, hmac, os, socket, struct
 
-t = Tap()
+import pytest
+
+from waiting import LIMIT_S, wait_until
+from warren import Cluster, Consumer, Publisher, build, check_deliveries, release_build
+
 SECRET = b"local-cluster"
 LEVEL = 4  # node/base/level.h
 HELLO, CHALLENGE, PROOF, BEAT = 1, 2, 3, 4
-ROOT = cluster_root()
+CONF = "warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB\n"
+state = {"next": 0, "queues": 0}
 
 
 def crc32c(data):
@@ -72,8 +74,8 @@ def fields(data):
 class Identity:
     """What a node's directory says of it."""
 
-    def __init__(self, node):
-        with open(f"{ROOT}/{node}/identity", "rb") as f: data = f.read()
+    def __init__(self, c, node):
+        with open(f"{c.root}/{node}/identity", "rb") as f: data = f.read()
         self.level = struct.unpack_from("<H", data, 4)[0]
         self.store_id, self.cluster_id, (self.node_id, _, self.incarnation) = data[8:24], data[24:40], struct.unpack_from("<IQQ", data, 40)
 
@@ -136,63 +138,21 @@ class Stranger:
         return envelope
 
 
-def dialled(node, *hello): return Stranger(socket.create_connection(("127.0.0.1", port_of(node)), 10), *hello).dial()
-def port_of(node): return node_port(node, "cluster")
+def dialled(c, node, *hello): return Stranger(socket.create_connection(("127.0.0.1", c.port(node, "cluster")), LIMIT_S), *hello).dial()
 
 
 class Nobody:
     store_id, cluster_id, node_id, incarnation = b"a later version.", bytes(16), 0, 1
 
 
-def levels(): return [Identity(n).level for n in ("n1", "n2", "n3")]
+def levels(c): return [Identity(c, n).level for n in ("n1", "n2", "n3")]
 
 
-def raised():
-    return [] if until(lambda: levels() == [LEVEL] * 3) else [f"the nodes are at levels {levels()}"]
-
-
-def refused(c, node, low, high):
-    """Cannot be understood: refused with a proof, and both are told which versions there are."""
-    wrong = []
-    s = dialled(node, f"v{low}@localhost", low, high, Nobody, field(10, 1))
-    if (s.hello[2], s.hello[3]) != (LEVEL, LEVEL): wrong.append(f"{node} speaks {s.hello[2]} to {s.hello[3]}")
-    text = f"v{low}@localhost speaks versions {low} to {high} of the protocol between nodes, {node}@localhost {LEVEL} to {LEVEL}"
-    if (s.refusal, s.text, s.is_proven) != (2, text, True): wrong.append(f"refusal {s.refusal}, {s.text!r}, proven {s.is_proven}")
-    if not until(lambda: text in c.do("logs", node).stdout, 5): wrong.append(f"{node}'s log does not say so")
-    s.socket.close()
-    return wrong
-
-
-def heard(c):
-    """Speaks our version too, and says things that nobody here knows: it is taken for what it is in what is common."""
-    wrong = []
-    c.do("stop", "n3")
-    me = Identity("n3")
-    machine = field(13, field(1, b"quorum_queue") + field(2, 900)) + field(13, field(1, b"a_new_machine") + field(2, 1))
-    hello = "n3@localhost", 1, 9, me, field(12, 77) + machine + field(99, b"unheard of") + field(100, 5)
-    s = dialled("n1", *hello)
-    if s.refusal or not s.is_proven: wrong.append(f"refused when dialling: {s.refusal} {s.text}")
-    with socket.create_server(("127.0.0.1", port_of("n3"))) as server:
-        server.settimeout(10)
-        back = None
-        while back is None:
-            candidate = Stranger(server.accept()[0], *hello)
-            candidate.socket.settimeout(5)
-            if candidate.listen("n1"): back = candidate
-            else: candidate.socket.close()
-        if back.refusal or not back.is_proven: wrong.append(f"refused when dialled: {back.refusal} {back.text}")
-        kinds = [back.receive()[0] for _ in range(3)]
-        if BEAT not in kinds: wrong.append(f"no beat came, but frames {kinds}")
-    back.socket.close()
-    s.socket.close()
-    c.do("start", "n3")
-    c.do("await", "n3")
-    c.ctl("n1", "-q", "await_online_nodes", "3")
-    return wrong + goes_on(c)
+def await_level(c):
+    wait_until(lambda: levels(c) == [LEVEL] * 3, f"level {LEVEL}", details=lambda: levels(c))
 
 
 # ---- files of another version ----------------------------------------------------------------------------------------
-
 
 
 def with_sum(data, at, begin=0, end=None):
@@ -208,20 +168,20 @@ def of_checkpoint(data): return with_sum(data[:16] + struct.pack("<I", 999) + da
 FILES = [("identity", "identity", of_identity), ("a file of the log", "wal/wal-*", of_wal), ("a segment", "seg/seg-*", of_segment), ("a checkpoint", "seg/groups-*", of_checkpoint)]
 
 
-def sums(node):
+def sums(c, node):
     """Of every file but what each start writes: the identity's incarnation, the lock, the socket."""
     out = {}
-    for directory, _, names in os.walk(f"{ROOT}/{node}"):
+    for directory, _, names in os.walk(f"{c.root}/{node}"):
         for name in names:
             path = os.path.join(directory, name)
             if name in ("identity", "pid", "control.sock", "lock", "data.mdb", "lock.mdb") or not os.path.isfile(path): continue
-            with open(path, "rb") as f: out[os.path.relpath(path, f"{ROOT}/{node}")] = hashlib.md5(f.read()).hexdigest()
+            with open(path, "rb") as f: out[os.path.relpath(path, f"{c.root}/{node}")] = hashlib.md5(f.read()).hexdigest()
     return out
 
 
-def files(pattern):
+def files(c, pattern):
     """n3's, the newest last. A name with .tmp is no file yet: a start removes it unread, and writes what belongs there anew."""
-    return [p for p in sorted(glob.glob(f"{ROOT}/n3/{pattern}")) if not p.endswith(".tmp")]
+    return [p for p in sorted(glob.glob(f"{c.root}/n3/{pattern}")) if not p.endswith(".tmp")]
 
 
 def stopped_in_order(c, node):
@@ -237,30 +197,6 @@ def stopped_in_order(c, node):
     raise AssertionError(f"{node} does not stop in good order")
 
 
-def untouched(c, what, pattern, change):
-    """A program that does not know a file's version leaves all as it is and says so: the way back to the program that wrote it is open."""
-    wrong = []
-    stopped_in_order(c, "n3")
-    path = files(pattern)[-1]
-    with open(path, "rb") as f: before = f.read()
-    with open(path, "wb") as f: f.write(change(before))
-    there, log = sums("n3"), len(c.do("logs", "n3").stdout)
-    c.do("start", "n3")
-    p = c.do("await", "n3", 20, check=False)
-    said = c.do("logs", "n3").stdout[log:]
-    if p.returncode == 0 or "is not running" not in p.stderr: wrong.append(f"n3 came up, or waits: {p.returncode} {p.stderr.strip()[-300:]}")
-    if "by a later version" not in said: wrong.append("it does not say why: " + said.strip()[-300:])
-    now = sums("n3")
-    there = {k: v for k, v in there.items() if k in now or not k.endswith(".tmp")}
-    if now != there: wrong.append(f"changed: {sorted(k for k in set(there) | set(now) if there.get(k) != now.get(k))}")
-    c.do("stop", "n3", check=False)
-    with open(path, "wb") as f: f.write(before)
-    c.do("start", "n3")
-    c.do("await", "n3")
-    c.ctl("n1", "-q", "await_online_nodes", "3")
-    return wrong + goes_on(c)
-
-
 # ---- the cluster beside it -------------------------------------------------------------------------------------------
 
 def goes_on(c):
@@ -268,25 +204,24 @@ def goes_on(c):
     c.do("kill", "n2")
     p = Publisher(c, "n1", "versions", limit=state["next"] + 20, start=state["next"], size=1000)
     p.start()
-    good = until(lambda: len(p.confirmed) == 20, 20)
+    wait_until(lambda: len(p.confirmed) == 20)
     p.stop()
     state["next"] += 20
     c.do("start", "n2")
     c.do("await", "n2")
     c.ctl("n1", "-q", "await_online_nodes", "3")
-    there = until(lambda: [q["messages"] for q in c.json("n3", "list_queues", "name", "messages") if q["name"] == "versions"] == [state["next"]], 10)
-    return ([] if good else [f"{len(p.confirmed)} of 20 confirmed"]) + ([] if there else [f"{c.json('n3', 'list_queues', 'name', 'messages')}, not {state['next']}"])
+    wait_until(lambda: {"name": "versions", "messages": state["next"]} in c.json("n3", "list_queues", "name", "messages"))
 
 
 # ---- from an older build to this one ---------------------------------------------------------------------------------
 
-def other_build(c, node, directory, limit_s=60):
+def other_build(c, node, directory):
     """Restarts the node with the programs of a build. Returns what it said, None if it came up."""
     log = len(c.do("logs", node).stdout)
     c.do("stop", node, check=False)
     c.do("start", node, env={"WARREN_BUILD": directory})
-    if c.do("await", node, limit_s, check=False).returncode: return c.do("logs", node).stdout[log:]
-    c.ctl(node, "-q", "await_online_nodes", "3", "--timeout", "30")
+    if c.do("await", node, check=False).returncode: return c.do("logs", node).stdout[log:]
+    c.ctl(node, "-q", "await_online_nodes", "3")
     return None
 
 
@@ -302,62 +237,129 @@ def changed_under_load(c, node, what):
     state["queues"] += 1
     c.declare(others[0], queue)
     p, k = Publisher(c, others[0], queue, rate=500, size=1000), Consumer(c, others[1], queue)
-    for s in (p, k): s.start(); s.ready.wait(10)
-    wrong = what() or []
-    if not until(lambda: is_whole(c, others[0]), 30, 0.2): wrong.append(f"{node}: not every queue is whole again")
+    for s in (p, k): s.start(); s.await_ready()
+    what()
+    wait_until(lambda: is_whole(c, others[0]), step_s=0.2, details=lambda: f"{node}: not every queue is whole again")
     for verb in ("delete_member", "add_member"):  # Writes on condition, and a new id: every program must make the same of them.
         c.ctl(others[0], verb, queue, f"{others[1]}@localhost")
     for n in (node, *others):
-        if not until(lambda: is_whole(c, n), 30, 0.2): wrong.append(f"{node}: {n} does not agree on the members")
-    c.lead(queue, node, 20)  # It leads, and gives it back, in the mix.
+        wait_until(lambda: is_whole(c, n), step_s=0.2, details=lambda: f"{node}: {n} does not agree on the members")
+    c.lead(queue, node)  # It leads, and gives it back, in the mix.
     before = len(p.confirmed)
-    until(lambda: len(p.confirmed) > before + 300 or p.error, 20)
-    c.lead(queue, others[0], 20)
-    if not p.drain(30) or p.error or k.error: wrong.append(f"{node}: {len(p.by_tag)} not confirmed, publisher {p.error}, consumer {k.error}")
-    if not k.wait_for(p.confirmed): wrong.append(f"{node}: not everything arrived")
-    wrong += [f"{node}: {w}" for w in check_deliveries(k.got, p.confirmed, p.next)]
+    wait_until(lambda: len(p.confirmed) > before + 300 or p.error)
+    c.lead(queue, others[0])
+    assert p.drain() and not p.error and not k.error, f"{node}: {len(p.by_tag)} not confirmed, publisher {p.error}, consumer {k.error}"
+    k.wait_for(p.confirmed)
+    assert not [f"{node}: {w}" for w in check_deliveries(k.got, p.confirmed, p.next)]
     print(f"# {node}: {len(p.confirmed)} confirmed, longest time without a confirm {p.longest_gap() * 1000:.0f} ms", flush=True)
     for s in (p, k): s.stop()
-    return wrong
 
 
-def rolled(c, old):
-    first = levels()
-    wrong = changed_under_load(c, "n3", lambda: (lambda said: [f"n3 does not come up: {said[-300:]}"] if said else [])(other_build(c, "n3", build)))
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, conf=CONF) as c:
+        c.declare("n1", "versions")
+        p = Publisher(c, "n1", "versions", size=5000, limit=1500)
+        p.start()
+        wait_until(lambda: len(p.confirmed) == 1500)
+        p.stop()
+        state["next"] = 1500
+        wait_until(lambda: all(files(c, pattern) for _, pattern, _ in FILES), "a file of each kind")
+        yield c
+
+
+@pytest.fixture
+def older():
+    with Cluster(3, conf=CONF, env={"WARREN_BUILD": os.environ.get("OLD_BUILD") or release_build()}) as c:
+        yield c
+
+
+def test_a_cluster_whose_nodes_all_know_a_level_goes_there(cluster):
+    await_level(cluster)
+
+
+@pytest.mark.parametrize("node, low, high", [("n2", 1, LEVEL - 1), ("n1", LEVEL + 1, LEVEL + 2)], ids=["earlier", "later"])
+def test_a_node_without_a_common_version_is_refused_and_told_the_versions(cluster, node, low, high):
+    """Cannot be understood: refused with a proof, and both are told which versions there are."""
+    s = dialled(cluster, node, f"v{low}@localhost", low, high, Nobody, field(10, 1))
+    assert (s.hello[2], s.hello[3]) == (LEVEL, LEVEL), f"{node} speaks {s.hello[2]} to {s.hello[3]}"
+    text = f"v{low}@localhost speaks versions {low} to {high} of the protocol between nodes, {node}@localhost {LEVEL} to {LEVEL}"
+    assert (s.refusal, s.text, s.is_proven) == (2, text, True), f"refusal {s.refusal}, {s.text!r}, proven {s.is_proven}"
+    wait_until(lambda: text in cluster.do("logs", node).stdout, details=lambda: f"{node}'s log does not say so")
+    s.socket.close()
+
+
+def test_a_later_node_that_speaks_our_version_too_is_heard(cluster):
+    """Speaks our version too, and says things that nobody here knows: it is taken for what it is in what is common."""
+    cluster.do("stop", "n3")
+    me = Identity(cluster, "n3")
+    machine = field(13, field(1, b"quorum_queue") + field(2, 900)) + field(13, field(1, b"a_new_machine") + field(2, 1))
+    hello = "n3@localhost", 1, 9, me, field(12, 77) + machine + field(99, b"unheard of") + field(100, 5)
+    s = dialled(cluster, "n1", *hello)
+    assert not s.refusal and s.is_proven, f"refused when dialling: {s.refusal} {s.text}"
+    with socket.create_server(("127.0.0.1", cluster.port("n3", "cluster"))) as server:
+        server.settimeout(LIMIT_S)
+        back = None
+        while back is None:
+            candidate = Stranger(server.accept()[0], *hello)
+            candidate.socket.settimeout(LIMIT_S)
+            if candidate.listen("n1"): back = candidate
+            else: candidate.socket.close()
+        assert not back.refusal and back.is_proven, f"refused when dialled: {back.refusal} {back.text}"
+        kinds = [back.receive()[0] for _ in range(3)]
+        assert BEAT in kinds, f"no beat came, but frames {kinds}"
+    back.socket.close()
+    s.socket.close()
+    cluster.do("start", "n3")
+    cluster.do("await", "n3")
+    cluster.ctl("n1", "-q", "await_online_nodes", "3")
+    goes_on(cluster)
+
+
+@pytest.mark.parametrize("what, pattern, change", FILES, ids=[what for what, _, _ in FILES])
+def test_a_file_of_a_later_version_stops_the_start_and_changes_nothing(cluster, what, pattern, change):
+    """A program that does not know a file's version leaves all as it is and says so: the way back to the program that wrote it is open."""
+    stopped_in_order(cluster, "n3")
+    path = files(cluster, pattern)[-1]
+    with open(path, "rb") as f: before = f.read()
+    with open(path, "wb") as f: f.write(change(before))
+    there, log = sums(cluster, "n3"), len(cluster.do("logs", "n3").stdout)
+    cluster.do("start", "n3")
+    p = cluster.do("await", "n3", check=False)
+    said = cluster.do("logs", "n3").stdout[log:]
+    assert p.returncode != 0 and "is not running" in p.stderr, f"n3 came up, or waits: {p.returncode} {p.stderr.strip()[-300:]}"
+    assert "by a later version" in said, "it does not say why: " + said.strip()[-300:]
+    now = sums(cluster, "n3")
+    there = {k: v for k, v in there.items() if k in now or not k.endswith(".tmp")}
+    assert now == there, f"changed: {sorted(k for k in set(there) | set(now) if there.get(k) != now.get(k))}"
+    cluster.do("stop", "n3", check=False)
+    with open(path, "wb") as f: f.write(before)
+    cluster.do("start", "n3")
+    cluster.do("await", "n3")
+    cluster.ctl("n1", "-q", "await_online_nodes", "3")
+    goes_on(cluster)
+
+
+def test_a_cluster_rolls_from_an_older_build_and_half_way_back_under_load(older):
+    old = older.env["WARREN_BUILD"]
+
+    def upgrade(node):
+        assert other_build(older, node, build) is None
+
+    first = levels(older)
+    changed_under_load(older, "n3", lambda: upgrade("n3"))
 
     def back():
-        said = other_build(c, "n3", old, 10)
-        if said is None: return []
+        said = other_build(older, "n3", old)
+        if said is None: return
         print("# the older build says: " + said.strip().splitlines()[-1][-200:], flush=True)
-        c.do("wipe", "n3")  # What it cannot read it can do without: the others have it.
-        said = other_build(c, "n3", old)
-        return [f"n3 does not come back: {said[-300:]}"] if said else []
+        older.do("wipe", "n3")  # What it cannot read it can do without: the others have it.
+        said = other_build(older, "n3", old)
+        assert said is None, "n3 does not come back"
 
-    wrong += changed_under_load(c, "n3", back)
+    changed_under_load(older, "n3", back)
     for n in ("n2", "n3", "n1"):
-        if first != [LEVEL] * 3 and LEVEL in levels(): wrong.append(f"levels {levels()} while {n} has the older build")
-        wrong += changed_under_load(c, n, lambda: (lambda said: [f"{n} does not come up: {said[-300:]}"] if said else [])(other_build(c, n, build)))
-    wrong += raised()
-    if first != [LEVEL] * 3 and "by a later version" not in (other_build(c, "n3", old, 10) or ""): wrong.append("the older build still starts")
-    return wrong
-
-
-state = {"next": 0, "queues": 0}
-with Cluster(3, conf="warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB\n") as c:
-    c.declare("n1", "versions")
-    p = Publisher(c, "n1", "versions", size=5000, limit=1500)
-    p.start()
-    assert until(lambda: len(p.confirmed) == 1500, 60), len(p.confirmed)
-    p.stop()
-    state["next"] = 1500
-    assert until(lambda: all(files(pattern) for _, pattern, _ in FILES), 20), os.listdir(f"{ROOT}/n3/seg")
-    t.run("CL-32: a cluster whose nodes all know a level goes there by itself", raised)
-    t.run("CL-32: then a node that does not know it is refused", refused, c, "n2", 1, LEVEL - 1)
-    t.run("CL-32: a node that speaks only later versions of the protocol is refused, and both are told which", refused, c, "n1", LEVEL + 1, LEVEL + 2)
-    t.run("CL-32: one that speaks ours too, and says what nobody here knows, is heard in ours", heard, c)
-    for what, pattern, change in FILES:
-        t.run(f"CL-32: {what} of a later version stops the start, changes nothing, and the way back is open", untouched, c, what, pattern, change)
-OLD = os.environ.get("OLD_BUILD") or release_build()
-with Cluster(3, conf="warren.wal_file_bytes = 1MiB\nwarren.memtable_bytes = 8MiB\n", env={"WARREN_BUILD": OLD, "WARREN_CLUSTER_DIR": ROOT}) as c:
-    t.run("CL-32: a cluster is rolled from an older build node by node, half-way back, and on, under load and without loss", rolled, c, OLD)
-t.end()
+        assert first == [LEVEL] * 3 or LEVEL not in levels(older), f"levels {levels(older)} while {n} has the older build"
+        changed_under_load(older, n, lambda: upgrade(n))
+    await_level(older)
+    assert first == [LEVEL] * 3 or "by a later version" in (other_build(older, "n3", old) or ""), "the older build still starts"

@@ -2,9 +2,9 @@
 warren-ledger, the clients that keep books."""
 import json, os, queue, random, re, shutil, signal, subprocess, threading, time
 
-import netns
 from netns import NetCluster, PREFIX, sh
-from warren import QUORUM, build, pika, scratch, top, until
+from waiting import wait_until
+from warren import QUORUM, build, compile_injector, pika, top
 
 # What a client may be told or see when nodes, disks and links break (reason of a connection's end).
 ALLOWED = re.compile(r"connect: |end of stream|Connection reset|Broken pipe|silence for two heartbeats|no handshake within"
@@ -45,8 +45,8 @@ class Ledger:
         self.send(text)
         return self.answers[event].get(timeout=timeout)
 
-    def status(self): return self.ask("status", "status", 30)
-    def probe(self, number): return self.ask(f"probe {number}", "probe", 60)
+    def status(self): return self.ask("status", "status", 120)
+    def probe(self, number): return self.ask(f"probe {number}", "probe", 180)
 
     def stop(self, drain_s):
         report = self.ask(f"stop {drain_s}", "report", drain_s + 60)
@@ -62,38 +62,24 @@ class Ledger:
 class ChaosCluster(NetCluster):
     """Nodes that can be killed, stopped, paused, wiped, cut off power, slowed, starved of disk. Every fault has its undoing."""
 
-    def __init__(self, nodes=3, conf="", power=True, disk_mib=0, name="chaos"):
+    def __init__(self, nodes=3, conf="", power=True, disk_mib=0):
         super().__init__(nodes, conf)
-        self.root = scratch(f"{name}-cluster")
         self.power, self.disk_mib = power, disk_mib
         self.slow_links = {}
         self.ended = []  # Nodes that ended though nobody ended them.
 
-    def __enter__(self):
-        self.shim, self.slow_program = scratch("powercut.so"), scratch("slowlink")
-        source = os.path.join(top, "tests/fault/")
-        subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", self.shim, source + "powercut.c", "-ldl", "-lpthread"], check=True)
-        subprocess.run(["cc", "-O1", "-o", self.slow_program, source + "slowlink.c"], check=True)
-        shutil.rmtree(self.root, ignore_errors=True)
-        os.makedirs(self.root)
+    def prepare(self, stack):
+        self.shim, self.slow_program = compile_injector("powercut", self.root), f"{self.root}/slowlink"
+        subprocess.run(["cc", "-O1", "-o", self.slow_program, os.path.join(top, "tests/fault/slowlink.c")], check=True)
         for n in self.names():
             os.makedirs(f"{self.root}/{n}")
             if self.disk_mib:
-                # Mounted in the mount namespace that "ip netns exec" gave this process: gone with it in any case.
                 sh(f"truncate -s {self.disk_mib}M {self.root}/{n}.img && mkfs.ext4 -q -m 0 {self.root}/{n}.img && mount -o loop {self.root}/{n}.img {self.root}/{n}")
-            self.configure(n)
-            self.start(n)
-        for n in self.names():
-            self.wait_up(n)
-            self.ctl(n, "-q", "await_online_nodes", str(self.nodes), "--timeout", "30")
-        return self
+                stack.callback(sh, f"umount --lazy {self.root}/{n}")
 
-    def __exit__(self, kind, value, tb):
+    def kill_all(self):
         for p in self.slow_links.values(): p.kill(); p.wait()
-        for p in self.processes.values(): p.kill(); p.wait()
-        for n in self.names():
-            if self.disk_mib: sh(f"umount {self.root}/{n}", check=False)
-        shutil.rmtree(self.root, ignore_errors=True)
+        super().kill_all()
 
     def start(self, node):
         if self.is_up(node): return  # Two faults of a round may have ended it.
@@ -188,9 +174,19 @@ class Machine(threading.Thread):
         self.fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self.begun = time.monotonic()  # Of the write that is under way.
         self.stalls = []               # (begun, seconds)
+        self.over = threading.Event()
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *_):
+        self.over.set()
+        self.join()
+        os.close(self.fd)
 
     def run(self):
-        while True:
+        while not self.over.is_set():
             self.begun = time.monotonic()
             os.pwrite(self.fd, b"x" * 4096, 0)
             os.fdatasync(self.fd)
@@ -222,7 +218,7 @@ class Churn(threading.Thread):
     def run(self):
         while not self.over.is_set():
             try:
-                k = self.cluster.connect(self.node, heartbeat=4, socket_timeout=2, blocked_connection_timeout=30)
+                k = self.cluster.connect(self.node, heartbeat=4, socket_timeout=2, stack_timeout=15, blocked_connection_timeout=30)
                 while not self.over.is_set():
                     self.step(k)
                     self.over.wait(self.rng.random() * 0.3)
@@ -275,5 +271,5 @@ class Churn(threading.Thread):
                 bad += [f"{n}: {name} has {there[name]} messages, {low} were confirmed, {high} published" for name, (low, high) in self.alive.items()
                         if name in there and not low <= there[name] <= high]
             return bad
-        until(lambda: not look(), 10, 0.3)
-        return self.errors + look() + (["it did not stop"] if self.is_alive() else [])
+        wait_until(lambda: not look(), "the nodes to agree with the books", step_s=0.3, details=look)
+        return self.errors + (["it did not stop"] if self.is_alive() else [])

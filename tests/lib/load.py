@@ -1,18 +1,19 @@
 """warren-load (tests/tools) from Python, and what it does to a cluster: memory, WAL files, size of the data directories."""
 import json, os, subprocess, threading, time
 
-from warren import build, cluster_root, node_port
+from warren import build
 
 MB = 1000 * 1000
 MIB = 1 << 20
 
 
 class Load:
-    """A run of warren-load in the background; `result()` waits for it. Options by name: Load(size=1000, consume_port=node_port("n2"))."""
+    """A run of warren-load in the background; `result()` waits for it. Options by name: Load(size=1000, publish_port=cluster.port("n1"))."""
 
     def __init__(self, stdin=subprocess.DEVNULL, **options):
         args = [os.path.join(build, "warren-load")]
-        options = {"publish_port": node_port("n1"), "consume_port": node_port("n1"), **options}
+        port = options.get("publish_port") or options["consume_port"]  # One of them serves for both.
+        options = {"publish_port": port, "consume_port": port, **options}
         for name, value in options.items():
             if value is not False: args += [f"--{name.replace('_', '-')}"] + ([] if value is True else [str(value)])
         self.process = subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, stdin=stdin)
@@ -94,13 +95,13 @@ class Watch(threading.Thread):
             for n in self.names:
                 try:
                     self.above[n] = max(self.above[n], memory_of(self.pids[n]) - self.idle[n])
-                    files, size = data_of(n)
+                    files, size = data_of(self.cluster, n)
                     self.wal_files[n] = max(self.wal_files[n], files)
                     self.data[n] = max(self.data[n], size)
                 except (FileNotFoundError, ProcessLookupError):
                     pass  # A file that went away meanwhile.
 
-    def wrong(self, memory, wal_files=None, data=None):
+    def check(self, memory, wal_files=None, data=None):
         text = ", ".join(f"{n}: memory +{self.above[n] / MB:.0f} MB, WAL files {self.wal_files[n]}, data {self.data[n] / MB:.0f} MB" for n in self.names)
         print(f"# {text}", flush=True)
         if "WARREN_SANITIZED" in os.environ:
@@ -108,7 +109,7 @@ class Watch(threading.Thread):
         wrong = [f"{n}: {self.above[n] / MB:.0f} MB above idle, {memory / MB:.0f} allowed" for n in self.names if self.above[n] > memory]
         wrong += [f"{n}: {self.wal_files[n]} WAL files" for n in self.names if wal_files and self.wal_files[n] > wal_files]
         wrong += [f"{n}: {self.data[n] / MB:.0f} MB of data" for n in self.names if data and self.data[n] > data]
-        return wrong
+        assert not wrong, wrong
 
 
 def memory_of(pid):
@@ -117,9 +118,9 @@ def memory_of(pid):
         return sum(int(l.split()[1]) * 1024 for l in f if l.startswith(("RssAnon:", "RssShmem:")))
 
 
-def data_of(node):
+def data_of(cluster, node):
     """WAL files, and bytes of all files of a node."""
-    top = os.path.join(cluster_root(), node)
+    top = os.path.join(cluster.root, node)
     wal, size = 0, 0
     for directory, _, files in os.walk(top):
         for name in files:

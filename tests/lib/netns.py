@@ -1,13 +1,17 @@
 """Warren nodes on hosts of their own: network namespaces joined by a bridge, so that links can be cut, also one way.
 
-Needs root, iproute2 and iptables. The test runs inside the namespace of the clients (NetCluster.enter re-executes it
-there). Host i is 10.77.0.i; all names start with the cluster's own prefix and are removed at the end.
+Needs root, iproute2 and iptables. While a NetCluster is up, the test's thread and all that it starts are in
+the namespace of the clients. Host i is 10.77.0.i; all names start with the process's own prefix and are removed at the end.
 """
-import os, shutil, signal, subprocess, sys, time
+import contextlib, ctypes, os, shutil, signal, subprocess
 
-from warren import Cluster, build, pika, scratch, with_workers
+import pytest
 
-PREFIX = f"wrn{os.getpid() }" if "WARREN_NETNS" not in os.environ else os.environ["WARREN_NETNS"]
+from waiting import wait_until
+from warren import CONNECTION_LIMITS, Cluster, build, pika, with_workers
+
+PREFIX = f"wrn{os.getpid()}"
+CLONE_NEWNET = 0x40000000
 
 
 def sh(command, check=True):
@@ -29,11 +33,22 @@ def can_run():
     return q.stderr.strip() if q.returncode else None
 
 
-def enter(nodes=3):
-    """Builds the hosts and runs this program again in the clients' namespace; the outer process cleans up after it."""
-    if "WARREN_NETNS" in os.environ:
-        return
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # Cleans up too.
+@contextlib.contextmanager
+def inside(namespace):
+    """Moves this thread, and the threads and processes that it starts meanwhile, into a network namespace."""
+    libc = ctypes.CDLL(None)
+    with open("/proc/thread-self/ns/net") as home, open(f"/run/netns/{namespace}") as away:
+        assert libc.setns(away.fileno(), CLONE_NEWNET) == 0
+        try:
+            yield
+        finally:
+            assert libc.setns(home.fileno(), CLONE_NEWNET) == 0
+
+
+@contextlib.contextmanager
+def hosts(nodes):
+    """Builds the hosts, and runs the block in the clients' namespace."""
+    if why := can_run(): pytest.skip(f"no network namespaces: {why}")
     sw = f"{PREFIX}sw"
     names = [f"{PREFIX}n{i}" for i in range(1, nodes + 1)] + [f"{PREFIX}c"]
     try:
@@ -44,15 +59,15 @@ def enter(nodes=3):
             sh(f"ip -n {ns} link add eth0 type veth peer name p{i} netns {sw}")
             sh(f"ip -n {sw} link set p{i} master br0 up")
             sh(f"ip -n {ns} addr add {address}/24 dev eth0; ip -n {ns} link set eth0 up; ip -n {ns} link set lo up")
-        p = subprocess.run(["ip", "netns", "exec", names[-1], *([sys.executable] + sys.argv)], env=dict(os.environ, WARREN_NETNS=PREFIX))
-        code = p.returncode
+        with inside(names[-1]):
+            yield
     finally:
         for ns in names + [sw]:
             for pid in sh(f"ip netns pids {ns}", check=False).split():
+                if int(pid) == os.getpid(): continue
                 try: os.kill(int(pid), signal.SIGKILL)
                 except OSError: pass
             sh(f"ip netns del {ns}", check=False)
-    sys.exit(code)
 
 
 class NetCluster(Cluster):
@@ -61,7 +76,7 @@ class NetCluster(Cluster):
     def __init__(self, nodes=3, conf=""):
         super().__init__(nodes)
         self.conf = with_workers(conf)
-        self.root = scratch("net-cluster")
+        self.root = os.path.join(self.sandbox.directory, "net-cluster")
         self.processes = {}
 
     def host(self, node):
@@ -83,7 +98,7 @@ class NetCluster(Cluster):
         self.processes[node] = subprocess.Popen(["ip", "netns", "exec", f"{PREFIX}{node}", f"{build}/warren", "--config", f"{self.root}/{node}.conf"],
                                                 stdout=log, stderr=log, stdin=subprocess.DEVNULL)
 
-    def do(self, what, *args, check=True, timeout=60, env=None):
+    def do(self, what, *args, check=True, timeout=180, env=None):
         node = args[0] if args else None
         if what == "start": return self.start(node)
         if what == "kill":
@@ -100,25 +115,35 @@ class NetCluster(Cluster):
         if what == "down": return None
         raise ValueError(what)
 
-    def wait_up(self, node, timeout=30):
-        end = time.monotonic() + timeout
-        while subprocess.run([f"{build}/warrenctl", "--socket", f"{self.root}/{node}/control.sock", "-q", "await_startup", "--timeout", "5"], capture_output=True).returncode:
-            if time.monotonic() > end: raise RuntimeError(f"{node} did not come up: " + self.do("logs", node).stdout[-500:])
-            time.sleep(0.05)
+    def wait_up(self, node):
+        wait_until(lambda: self.ctl(node, "-q", "await_startup", "--timeout", "5", check=False).returncode == 0, f"{node} to come up",
+                   details=lambda: self.do("logs", node).stdout[-500:])
+
+    def prepare(self, stack):
+        """What a subclass needs before the nodes start. `stack` undoes it when they have ended."""
+
+    def kill_all(self):
+        for p in self.processes.values(): p.kill(); p.wait()
 
     def __enter__(self):
-        shutil.rmtree(self.root, ignore_errors=True)
-        os.makedirs(self.root)
-        for n in self.names(): self.configure(n); self.start(n)
-        for n in self.names():
-            self.wait_up(n)
-            self.ctl(n, "-q", "await_online_nodes", str(self.nodes), "--timeout", "30")
+        with contextlib.ExitStack() as stack:
+            stack.callback(self.sandbox.release)
+            stack.enter_context(hosts(self.nodes))
+            shutil.rmtree(self.root, ignore_errors=True)
+            os.makedirs(self.root)
+            stack.callback(shutil.rmtree, self.root, ignore_errors=True)
+            self.prepare(stack)
+            stack.callback(self.kill_all)
+            for n in self.names(): self.configure(n); self.start(n)
+            for n in self.names():
+                self.wait_up(n)
+                self.ctl(n, "-q", "await_online_nodes", str(self.nodes), "--timeout", "60")
+            self.stack = stack.pop_all()
         return self
 
     def __exit__(self, kind, value, tb):
-        super().__exit__(kind, value, tb)
-        for p in self.processes.values(): p.kill(); p.wait()
-        shutil.rmtree(self.root, ignore_errors=True)
+        with self.stack:
+            if kind: print(self.log_ends())
 
     def pid(self, node):
         # "ip netns exec" replaces itself by the server.
@@ -126,7 +151,7 @@ class NetCluster(Cluster):
 
     def parameters(self, node, **more):
         return pika.ConnectionParameters(self.host(node), 5672, credentials=pika.PlainCredentials("guest", "guest"),
-                                         **dict(dict(heartbeat=60, blocked_connection_timeout=60), **more))
+                                         **dict(CONNECTION_LIMITS, **more))
 
     def rule(self, action, at, source):
         sh(f"ip netns exec {PREFIX}{at} iptables -w {action} INPUT -s {self.host(source)} -j DROP")

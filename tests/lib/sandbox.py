@@ -64,13 +64,6 @@ class Sandbox:
 sandboxes = []
 
 
-def first():
-    """Returns the sandbox of a process that runs one cluster at a time."""
-    if not sandboxes:
-        sandboxes.append(Sandbox())
-    return sandboxes[0]
-
-
 def take():
     """Returns the first sandbox of this process that is not taken, or a new one."""
     box = next((b for b in sandboxes if not b.is_taken), None)

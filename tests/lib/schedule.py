@@ -6,7 +6,7 @@ import pytest
 
 # These fill the processors and the disk, so they take turns on one worker.
 HEAVY = ("test_memory.py", "test_backlog.py", "test_compaction.py", "test_large.py", "test_many_queues.py",
-         "test_unacked.py", "test_flood.py", "test_stuck_consumers.py", "test_sim")
+         "test_unacked.py", "test_flood.py", "test_stuck_consumers.py", "test_sim.py")
 # These mostly wait for deadlines to pass. They start first, so that the run does not end with one of them.
 SLOW = ("test_chaos.py", "test_disk_full.py", "test_partition.py", "test_force_boot.py", "test_join.py",
         "test_restarts.py", "test_minority.py", "test_damage.py", "test_versions.py", "test_membership.py")

@@ -5,7 +5,8 @@ import signal
 from pathlib import Path
 
 from stream_client import Code
-from stream_testing import connect, wait_for
+from stream_testing import connect
+from waiting import wait_until
 
 
 def files(cluster, node, kind="segment"):
@@ -47,7 +48,7 @@ def cut_power(cluster, *nodes):
     pids = [cluster.pid(node) for node in nodes]
     for pid in pids:
         os.kill(pid, signal.SIGUSR2)
-    wait_for(lambda: all(map(has_ended, pids)))
+    wait_until(lambda: all(map(has_ended, pids)))
     for node in nodes:
         cluster.do("kill", node)
         reboot(cluster, node)

@@ -4,7 +4,7 @@ import itertools
 import pika
 
 from stream_client import Code, StreamClient
-from warren import until
+from waiting import wait_until
 
 NODES = ("n1", "n2", "n3")
 PATIENCE_S = 60
@@ -29,14 +29,8 @@ def node_at(cluster, port):
 
 def leader_of(cluster, stream, via="n1"):
     with connect(cluster, via) as client:
-        leader = until(lambda: client.metadata(stream)[stream].leader, PATIENCE_S)
+        leader = wait_until(lambda: client.metadata(stream)[stream].leader)
     return node_at(cluster, leader[1])
-
-
-def wait_for(condition):
-    result = until(condition, PATIENCE_S, step=0.05)
-    assert result, "the condition did not come true in time"
-    return result
 
 
 def amqp_read(cluster, node, stream, count, offset="first", **arguments):

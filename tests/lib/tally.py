@@ -42,7 +42,6 @@ class Tally:
 
     def pytest_runtest_logreport(self, report):
         inside = dict(report.user_properties) if report.when == "call" else {}
-        self.skips += [f"{report.nodeid}: {line}" for line in inside.get("skips", [])]
         self.passed += inside.get("passed", report.passed and report.when == "call")
         if report.failed:
             self.failed += max(1, inside.get("failed", 0))

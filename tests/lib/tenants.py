@@ -6,7 +6,8 @@ import pika
 import pytest
 from pika.adapters.blocking_connection import BlockingChannel
 
-from warren import Cluster, until
+from waiting import wait_until
+from warren import Cluster
 
 numbers = itertools.count()
 
@@ -16,10 +17,6 @@ def connect(cluster: Cluster, node: str, vhost: str, user: str, password: str) -
     return pika.BlockingConnection(
         pika.ConnectionParameters("127.0.0.1", cluster.port(node), vhost, credentials)
     )
-
-
-def eventually(condition: Callable[[], object]) -> None:
-    assert until(condition, timeout=30, step=0.05)
 
 
 def refusal(action: Callable[[], object]) -> tuple[int, str]:
@@ -60,9 +57,7 @@ class Tenant:
 
     def connect(self, node: str = "n1") -> pika.BlockingConnection:
         """Waits until the node has heard of the user's permissions."""
-        connection = until(lambda: self.try_connect(node), timeout=30, step=0.05)
-        assert connection
-        return connection
+        return wait_until(lambda: self.try_connect(node), f"a login on {node}")
 
     def channel(self, node: str = "n1") -> BlockingChannel:
         channel = self.connect(node).channel()

@@ -1,11 +1,22 @@
 """How a test waits for a condition."""
 import time
 
+# A limit costs time only when the test fails, so it allows for a very busy machine.
+LIMIT_S = 60
 
-def wait_until(condition, what, limit_s=60, step_s=0.05):
-    """Returns the first true value of `condition`. Fails the test, naming `what`, if none comes in time."""
+
+def wait_until(condition, what="a condition", limit_s=LIMIT_S, step_s=0.05, details=None):
+    """Returns the first true value of `condition`. Fails the test, naming `what`, if none comes in time.
+
+    `details` is added to the failure message. It is text, or a function that describes the state at the end.
+    """
+    __tracebackhide__ = True  # pytest shows the caller's line, and so the condition.
     deadline = time.monotonic() + limit_s
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"waited {limit_s} s for {what}"
+    while True:
+        is_last_try = time.monotonic() > deadline  # A slow call of `condition` does not use up the limit.
+        if result := condition():
+            return result
+        if is_last_try:
+            suffix = f": {details() if callable(details) else details}" if details else ""
+            raise AssertionError(f"waited {limit_s} s for {what}{suffix}")
         time.sleep(step_s)
-    return result

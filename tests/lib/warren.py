@@ -1,37 +1,31 @@
-"""What Warren's client and fault tests share: a local cluster, a checking publisher and consumer on pika, TAP output."""
+"""What Warren's client and fault tests share: a local cluster, a checking publisher and consumer on pika."""
 import json, os, subprocess, sys, threading, time, traceback
 
 import pika
 
 import sandbox
+from waiting import LIMIT_S, wait_until
 
 top = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 build = sandbox.BUILD
 QUORUM = {"x-queue-type": "quorum"}
 IS_BENCH = "WARREN_BENCH" in os.environ
+CONNECTION_LIMITS = dict(heartbeat=60, blocked_connection_timeout=LIMIT_S, socket_timeout=LIMIT_S, stack_timeout=LIMIT_S)
 WORKERS = int(os.environ.get("WARREN_TEST_WORKERS", "3"))
 
 
-def cluster_root():
-    """The data directory of the cluster of a program that runs one at a time."""
-    return sandbox.first().root
-
-
-def node_port(node, kind="amqp"):
-    """A port of that cluster."""
-    return sandbox.first().port(node, kind)
-
-
-def scratch(name):
-    """A path that no other test process uses. It is removed when this process ends."""
-    return os.path.join(sandbox.first().directory, name)
-
-
-def own_listeners(host="127.0.0.1"):
-    """Configuration lines that move the stream, HTTP and Prometheus listeners of a node to ports of this process."""
-    stream, http, prometheus = (sandbox.first().spare_port() for _ in range(3))
+def own_listeners(box, host="127.0.0.1"):
+    """Configuration lines that move the stream, HTTP and Prometheus listeners of a node to ports of this sandbox."""
+    stream, http, prometheus = (box.spare_port() for _ in range(3))
     return (f"stream.listeners.tcp.1 = {host}:{stream}\nmanagement.tcp.ip = {host}\nmanagement.tcp.port = {http}\n"
             f"prometheus.tcp.ip = {host}\nprometheus.tcp.port = {prometheus}\n")
+
+
+def compile_injector(name, directory):
+    """Compiles tests/fault/NAME.c into a library for LD_PRELOAD, and returns its path."""
+    path = os.path.join(directory, f"{name}.so")
+    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", path, os.path.join(top, f"tests/fault/{name}.c"), "-ldl", "-lpthread"], check=True)
+    return path
 
 
 def log_phrase(text):
@@ -41,10 +35,10 @@ def log_phrase(text):
     return text
 
 
-def too_slow(what, seconds, target_s):
-    """Prints a time. Returns a complaint if it misses its target under `make bench-faults`; tests never judge speed."""
+def report_time(what, seconds, target_s):
+    """Prints a time. Only `make bench-faults` holds it against its target: tests never judge speed."""
     print(f"# {what}: {seconds:.3f} s (target: {target_s:g} s)", flush=True)
-    return [f"{what}: {seconds:.3f} s, {target_s:g} s wanted"] if IS_BENCH and seconds > target_s else []
+    assert not IS_BENCH or seconds <= target_s, f"{what}: {seconds:.3f} s, {target_s:g} s wanted"
 
 
 def release_build(commit="1a3e3d4"):
@@ -72,7 +66,7 @@ class Cluster:
             f.write(with_workers(conf or ""))
         self.env.setdefault("WARREN_CONF", path)
 
-    def do(self, *args, check=True, timeout=120, env=None):
+    def do(self, *args, check=True, timeout=300, env=None):
         p = subprocess.run([os.path.join(top, "deploy/local-cluster"), *map(str, args)], capture_output=True, text=True,
                            env=dict(self.env, **(env or {})), timeout=timeout, stdin=subprocess.DEVNULL)
         if check and p.returncode:
@@ -89,13 +83,30 @@ class Cluster:
 
     def __exit__(self, kind, value, tb):
         if kind:
-            for i in range(1, self.nodes + 1):
-                log = self.do("logs", f"n{i}", check=False).stdout.splitlines()
-                print(f"# the end of n{i}'s log:", *("#   " + l for l in log[-12:]), sep="\n")
+            print(self.log_ends())
         self.do("down", check=False)
         self.sandbox.release()
 
-    def ctl(self, node, *args, check=True, timeout=60):
+    def log_ends(self):
+        """The last lines of each node's log, for the report of a failure."""
+        lines = []
+        for i in range(1, self.nodes + 1):
+            lines += [f"the end of n{i}'s log:", *self.do("logs", f"n{i}", check=False).stdout.splitlines()[-12:]]
+        return "\n".join(lines)
+
+    def takes_clients(self, node):
+        try:
+            self.connect(node).close()
+            return True
+        except pika.exceptions.AMQPConnectionError:
+            return False
+
+    def waiting_for(self, node):
+        """What a starting node says that it waits for. Empty if it is up, or does not answer yet."""
+        p = self.ctl(node, "status", "--formatter", "json", check=False)
+        return json.loads(p.stdout).get("waiting_for", "") if p.returncode == 0 else ""
+
+    def ctl(self, node, *args, check=True, timeout=180):
         return self.do("ctl", node, *args, check=check, timeout=timeout)
 
     def json(self, node, *args):
@@ -117,7 +128,7 @@ class Cluster:
 
     def parameters(self, node, **more):
         return pika.ConnectionParameters("127.0.0.1", self.port(node), credentials=pika.PlainCredentials("guest", "guest"),
-                                         **dict(dict(heartbeat=60, blocked_connection_timeout=60), **more))
+                                         **dict(CONNECTION_LIMITS, **more))
 
     def declare(self, node, queue, arguments=None):
         c = self.connect(node)
@@ -130,14 +141,14 @@ class Cluster:
                 return q["leader"].split("@")[0]
         return None
 
-    def lead(self, queue, node, limit_s=10):
+    def lead(self, queue, node, limit_s=LIMIT_S):
         """Makes `node` lead the queue."""
-        until = time.monotonic() + limit_s
-        while self.leader(node, queue) != node:
+        def leads():
+            if self.leader(node, queue) == node:
+                return True
             self.ctl(node, "-q", "transfer_leadership", queue, f"{node}@localhost", check=False)
-            if time.monotonic() > until:
-                raise RuntimeError(f"{node} does not lead {queue} after {limit_s} s")
-            time.sleep(0.05)
+
+        wait_until(leads, f"{node} to lead {queue}", max(limit_s, LIMIT_S))
 
 
 class Session(threading.Thread):
@@ -172,6 +183,10 @@ class Session(threading.Thread):
         self.channel = channel
         channel.add_on_close_callback(lambda ch, e: None if self.stopping else setattr(self, "error", self.error or e))
         self.begin()
+
+    def await_ready(self):
+        wait_until(self.ready.is_set, f"a client to connect to {self.node}", step_s=0.01)
+        assert not self.error, f"a client of {self.node} has failed: {self.error!r}"
 
     def call(self, fn):
         self.connection.ioloop.add_callback_threadsafe(fn)
@@ -233,12 +248,15 @@ class Publisher(Session):
         t = [x for x in self.times if since is None or x >= since]
         return max((b - a for a, b in zip(t, t[1:])), default=0.0)
 
-    def drain(self, timeout=30):
-        """Stops publishing and waits for what is open."""
+    def drain(self, timeout=LIMIT_S):
+        """Stops publishing and waits for the open confirms. Returns False if the connection ends first."""
         self.paused = True
-        until = time.monotonic() + timeout
-        while self.by_tag and not self.ended.is_set() and time.monotonic() < until:
-            time.sleep(0.01)
+        # A round of publishes may be under way. The callback runs behind it, in the connection's thread.
+        has_paused = threading.Event()
+        if self.connection and not self.ended.is_set():
+            self.call(has_paused.set)
+        wait_until(lambda: self.ended.is_set() or (has_paused.is_set() or not self.ready.is_set()) and not self.by_tag, "the open confirms",
+                   max(timeout, LIMIT_S), step_s=0.01, details=lambda: f"{len(self.by_tag)} are missing")
         return not self.by_tag
 
 
@@ -265,21 +283,40 @@ class Consumer(Session):
         else:
             self.tags.append(method.delivery_tag)
 
-    def wait_for(self, numbers, timeout=30, name="p"):
-        """Waits until every number has been seen; up to `timeout` without one of them, since a backlog takes its time."""
+    def wait_for(self, numbers, timeout=LIMIT_S, name="p"):
+        """Waits until every number has been seen. The limit starts again with each one, since a backlog takes its time."""
         missing, at = set(numbers), 0
-        until = time.monotonic() + timeout
-        while missing:
-            new = self.got[at:]
+
+        def take_some():
+            nonlocal at
+            has_ended, new = self.ended.is_set(), self.got[at:]
             at += len(new)
             found = missing.intersection(n for p, n, _ in new if p == name)
-            if found:
-                missing -= found
-                until = time.monotonic() + timeout
-            elif self.ended.is_set() or time.monotonic() >= until:
-                return False
-            time.sleep(0.02)
+            missing.difference_update(found)
+            assert found or not has_ended, f"the consumer has ended with {len(missing)} messages missing: {self.error!r}"
+            return found
+
+        while missing:
+            wait_until(take_some, f"messages of {self.queue}", max(timeout, LIMIT_S), step_s=0.02,
+                       details=lambda: f"{len(missing)} are missing: {sorted(missing)[:10]}")
         return True
+
+
+def publish_one(cluster, node, queue):
+    """Publishes one message and waits for its confirm."""
+    p = Publisher(cluster, node, queue, limit=1)
+    p.start()
+    wait_until(lambda: p.confirmed == [0], f"a confirm of {queue} through {node}", details=lambda: repr(p.error))
+    p.stop()
+
+
+def assert_no_confirm(cluster, node, queue, seconds):
+    """Publishes one message, which must stay unconfirmed for so long."""
+    p = Publisher(cluster, node, queue, limit=1)
+    p.start()
+    time.sleep(seconds)
+    assert not p.confirmed, f"{queue} has confirmed a message through {node}"
+    p.stop()
 
 
 def check_deliveries(got, confirmed, published, name="p"):
@@ -303,43 +340,3 @@ def check_deliveries(got, confirmed, published, name="p"):
     if invented:
         bad.append(f"never published: {sorted(invented)[:10]}")
     return bad
-
-
-class Tap:
-    def __init__(self):
-        self.count = self.bad = 0
-
-    def ok(self, condition, text, *why):
-        self.count += 1
-        if not condition:
-            self.bad += 1
-        print(f"{'ok' if condition else 'not ok'} {self.count} - {text}", flush=True)
-        if not condition:
-            for w in why:
-                print(f"#   {w}", flush=True)
-        return condition
-
-    def skip(self, text, why):
-        self.count += 1
-        print(f"ok {self.count} - {text} # SKIP {why}", flush=True)
-
-    def run(self, text, fn, *args):
-        """A test is a function that returns None or a list of what is wrong."""
-        try:
-            wrong = fn(*args)
-        except Exception:  # noqa: BLE001
-            wrong = traceback.format_exc().splitlines()
-        return self.ok(not wrong, text, *(wrong or []))
-
-    def end(self):
-        print(f"1..{self.count}")
-        sys.exit(1 if self.bad else 0)
-
-
-def until(condition, timeout=10.0, step=0.01):
-    end = time.monotonic() + timeout
-    while True:
-        value = condition()
-        if value or time.monotonic() > end:
-            return value
-        time.sleep(step)

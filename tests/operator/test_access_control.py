@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pika
 import pytest
 
-from tenants import Tenant, connect, depth, eventually, refusal
+from tenants import Tenant, connect, depth, refusal
+from waiting import wait_until
 from warren import Cluster
 
 NODES = ("n1", "n2", "n3")
@@ -69,7 +70,7 @@ def test_vhost_metadata_is_changed_one_field_at_a_time(cluster):
     with ThreadPoolExecutor(3) as pool:
         list(pool.map(lambda node, words: cluster.ctl(node, *words), NODES, changes))
     wanted = dict(zip(columns, ("a/b é", "second", ["z"], "classic", True)))
-    eventually(lambda: row(cluster, "list_vhosts", "name", "a/b é", *columns) == wanted)
+    wait_until(lambda: row(cluster, "list_vhosts", "name", "a/b é", *columns) == wanted)
     refused = cluster.ctl("n1", "delete_vhost", "a/b é", check=False)
     assert refused.returncode == 65 and "protected from deletion" in refused.stderr
     cluster.ctl("n2", "disable_vhost_deletion_protection", "a/b é")
@@ -259,10 +260,10 @@ def test_max_connections_counts_the_whole_cluster(cluster, tenant, scope):
         return extra is None
 
     for node in NODES:
-        eventually(lambda node=node: is_refused(node))
+        wait_until(lambda node=node: is_refused(node))
     first.close()
     tenant.connect("n3")
-    eventually(lambda: is_refused("n1"))
+    wait_until(lambda: is_refused("n1"))
     tenant.ctl(f"clear_{scope}_limits", *target, *(("all",) if target else ()))
     tenant.connect("n1")
 

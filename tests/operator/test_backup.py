@@ -11,7 +11,8 @@ import pika
 import pytest
 
 from stream_client import StreamClient
-from warren import Cluster, Consumer, Publisher, build, until
+from waiting import wait_until
+from warren import Cluster, Consumer, Publisher, build
 
 QUORUM, CLASSIC = {"x-queue-type": "quorum"}, {"x-queue-type": "classic"}
 # Written by the first version of the format, from the cluster that `populate` makes. Never replace it.
@@ -95,7 +96,7 @@ def test_a_backup_under_load_from_three_nodes_restores_into_one(tmp_path):
         holder = Consumer(source, "n3", "busy", prefetch=50, ack=False)
         for session in (holder, publisher, consumer):
             session.start()
-        assert until(lambda: len(publisher.confirmed) > len(consumer.got) + 20000 and holder.got, 120)
+        wait_until(lambda: len(publisher.confirmed) > len(consumer.got) + 20000 and holder.got, limit_s=120)
         confirmed = set(publisher.confirmed)
         source.ctl("n1", "backup", tmp_path / "file")
         consumed = {number for _, number, _ in consumer.got}
@@ -138,7 +139,7 @@ def test_delays_and_times_to_live_go_on_after_a_restore(single, tmp_path):
     single.ctl("n1", "restore", tmp_path / "file", "--overwrite")
     [after] = single.json("n1", "browse", "later")["messages"]
     assert after["state"] == "delayed" and -100 < after["due"] - before["due"] < 60000
-    assert until(lambda: single.json("n1", "browse", "brief")["messages"] == [], 60, 0.2)
+    wait_until(lambda: single.json("n1", "browse", "brief")["messages"] == [], step_s=0.2)
 
 
 def warrenctl(*words):
@@ -230,7 +231,7 @@ def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
     cluster.lead("big", "n2")
     publisher = Publisher(cluster, "n2", "big", size=16000, limit=total)
     publisher.start()
-    assert until(lambda: len(publisher.confirmed) == total, 120)
+    wait_until(lambda: len(publisher.confirmed) == total, limit_s=120)
     publisher.stop()
     reads, disturbed = [], []
 
@@ -240,7 +241,7 @@ def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
             before = snapshot_index()
             cluster.ctl("n2", "purge_queue", "big")
             cluster.ctl("n2", "force_checkpoint")
-            disturbed.append(until(lambda: snapshot_index() > max(before, total), 60, 0.1))
+            disturbed.append(wait_until(lambda: snapshot_index() > max(before, total), step_s=0.1))
         elif sum(reads) == 2:
             cluster.lead("big", "n3")
             disturbed.append(True)

@@ -5,7 +5,8 @@ import pika
 import pytest
 
 from http_api import Api
-from warren import Cluster, Publisher, until
+from waiting import wait_until
+from warren import Cluster, Publisher
 
 QUORUM, CLASSIC = {"x-queue-type": "quorum"}, {"x-queue-type": "classic"}
 
@@ -135,7 +136,7 @@ def test_redrive_returns_each_letter_to_its_queue(cluster, channel):
         fill(channel, queue, 2, arguments | dying)
         for _ in range(2):
             channel.basic_reject(channel.basic_get(queue)[0].delivery_tag, requeue=False)
-    assert until(lambda: count(cluster, "n1", "letters") == 6)
+    wait_until(lambda: count(cluster, "n1", "letters") == 6)
     channel.queue_delete("gone")
     forged = pika.BasicProperties(headers={"x-death": [{"queue": "first"}]})
     channel.basic_publish("", "letters", b"9", forged)
@@ -159,7 +160,7 @@ def test_a_redrive_that_is_killed_half_way_loses_nothing():
         own.ctl("n2", "set_policy", "dying", "^work$", policy)
         publisher = Publisher(own, "n2", "work", limit=total, size=1000)
         publisher.start()
-        assert until(lambda: count(own, "n2", "letters") == total, 120, 0.3)
+        wait_until(lambda: count(own, "n2", "letters") == total, limit_s=120, step_s=0.3)
         publisher.stop()
         own.ctl("n2", "clear_policy", "dying")
         own.lead("letters", "n1")
@@ -167,7 +168,7 @@ def test_a_redrive_that_is_killed_half_way_loses_nothing():
             work = connection.channel()
             first = threading.Thread(target=lambda: own.ctl("n1", "redrive", "letters", check=False))
             first.start()
-            assert until(lambda: work.queue_declare("work", passive=True).method.message_count > 0, 60, 0.001)
+            wait_until(lambda: work.queue_declare("work", passive=True).method.message_count, step_s=0.001)
             own.do("kill", "n1")
             first.join()
         own.ctl("n2", "redrive", "letters")

@@ -11,7 +11,8 @@ import subprocess
 import pika
 import pytest
 
-from warren import build, top, until
+from waiting import wait_until
+from warren import build, top
 
 CTL = os.path.join(build, "warrenctl")
 NASTY = ["tab\there", "line\nbreak", "esc\x1b[31m", "nul\0after", "=1+1", 'quo"te,comma']
@@ -250,7 +251,7 @@ def test_rates_follow_the_traffic(single):
             channel.basic_publish("", "busy", b"x")
             (row,) = single.json("n1", "list_queues", "message_stats", "--filter", "^busy$")
             return row["message_stats"].get("publish_details", {}).get("rate")
-        assert until(rate, 60, 0.1)
+        wait_until(rate, step_s=0.1)
 
 
 def test_delete_queue_honours_its_conditions(single):

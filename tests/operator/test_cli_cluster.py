@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from warren import Cluster, build, release_build, too_slow, until
+from waiting import wait_until
+from warren import Cluster, build, release_build, report_time
 
 NODES = ("n1", "n2", "n3")
 
@@ -40,7 +41,7 @@ def queues(c, *args, node="n1"):
 def lose_majority(c, how="kill"):
     for node in ("n2", "n3"):
         c.do(how, node)
-    assert until(lambda: c.json("n1", "cluster_status")["running_nodes"] == ["n1@localhost"], 30)
+    wait_until(lambda: c.json("n1", "cluster_status")["running_nodes"] == ["n1@localhost"])
 
 
 def log_of(c, node):
@@ -76,7 +77,7 @@ def test_a_listing_names_a_node_that_does_not_answer(healthy, verb):
 
 def test_a_stopped_node_leaves_no_gap_in_a_listing(healthy):
     healthy.do("kill", "n3")
-    assert until(lambda: healthy.ctl("n1", "list_connections", check=False).returncode == 0, 30)
+    wait_until(lambda: healthy.ctl("n1", "list_connections", check=False).returncode == 0)
 
 
 def test_a_listing_larger_than_a_frame_is_complete(healthy):
@@ -97,7 +98,7 @@ def test_a_queue_without_a_leader_is_down_and_has_no_count(healthy):
     fill(healthy, "n2", "there", 1, {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1})
     assert "here" in queues(healthy, "--local") and "there" not in queues(healthy, "--local")
     lose_majority(healthy)
-    assert until(lambda: queues(healthy)["replicated"] == {"state": "down", "messages": ""}, 30)
+    wait_until(lambda: queues(healthy)["replicated"] == {"state": "down", "messages": ""})
     assert queues(healthy, "--online") == {"here": {"state": "running", "messages": 1}}
     offline = set(queues(healthy, "--offline"))
     assert {"replicated", "there"} <= offline and "here" not in offline
@@ -108,16 +109,16 @@ def test_the_log_and_the_checks_tell_of_a_lost_majority(healthy):
         healthy.declare("n2", f"moving-{i}")
     before = {node: len(log_of(healthy, node)) for node in NODES}
 
-    def logged(text, nodes=("n1",)):
-        return until(lambda: any(text in log_of(healthy, n)[before[n]:] for n in nodes), 30, 0.1)
+    def await_log(text, nodes=("n1",)):
+        wait_until(lambda: any(text in log_of(healthy, n)[before[n]:] for n in nodes), step_s=0.1)
     healthy.do("kill", "n2")
-    assert logged("now leads queue 'moving-", ("n1", "n3"))
+    await_log("now leads queue 'moving-", ("n1", "n3"))
     healthy.do("kill", "n3")
-    assert logged("majority lost: only 1 of 3 voting nodes are reachable; missing: n2@localhost, n3@")
-    assert logged("queues are unavailable")
+    await_log("majority lost: only 1 of 3 voting nodes are reachable; missing: n2@localhost, n3@")
+    await_log("queues are unavailable")
     assert healthy.ctl("n1", "check_ready", check=False).returncode == 69
     healthy.do("start", "n2")
-    assert logged("majority regained")
+    await_log("majority regained")
     healthy.ctl("n1", "check_ready")
 
 
@@ -127,13 +128,13 @@ def test_doctor_names_the_command_that_mends_a_finding(healthy):
         return done.returncode, {f["check"]: f["fix"] for f in json.loads(done.stdout)["findings"]}
     healthy.declare("n1", "lonely", {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1})
     healthy.ctl("n2", "drain")
-    assert until(lambda: {"maintenance", "few_replicas"} <= set(findings()[1]), 30)
+    wait_until(lambda: {"maintenance", "few_replicas"} <= set(findings()[1]))
     for check in ("maintenance", "few_replicas"):
         healthy.ctl("n1", *findings()[1][check].split()[1:])
-    assert until(lambda: not {"maintenance", "few_replicas"} & set(findings()[1]), 30)
+    wait_until(lambda: not {"maintenance", "few_replicas"} & set(findings()[1]))
     assert findings()[0] == 0
     healthy.do("kill", "n3")
-    assert until(lambda: {"node_down", "queue_at_risk"} <= set(findings()[1]), 30)
+    wait_until(lambda: {"node_down", "queue_at_risk"} <= set(findings()[1]))
     assert findings()[0] == 69
 
 
@@ -171,7 +172,7 @@ def test_nodes_of_the_first_release_ask_and_answer():
                 return sorted(c.do("ctl", node, "-s", *args, env=env).stdout.splitlines())
             assert rows("list_queues") == ["led-by-n1\t2", "led-by-n2\t2"]
             assert rows("list_consumers", "queue_name") == ["led-by-n1", "led-by-n2"]
-            assert until(lambda: rows("list_connections", "node") == ["n1@localhost", "n2@localhost"], 30)
+            wait_until(lambda: rows("list_connections", "node") == ["n1@localhost", "n2@localhost"])
             assert rows("list_channels", "consumer_count") == ["1", "1"]
         status = c.do("ctl", "n1", "cluster_status", env=new).stdout
         assert "n2@localhost: RabbitMQ 4.3.6 (Warren 0.1)" in status and status.count("(Warren 0.1)") == 2
@@ -194,7 +195,7 @@ def test_a_page_of_fifty_thousand_queues():
         began = time.monotonic()
         page = c.json("n1", "list_queues", "name", "messages", "leader", "--sort", "messages", "--reverse",
                       "--page", 1)
-        assert not too_slow("a sorted page", time.monotonic() - began, 0.2)
+        report_time("a sorted page", time.monotonic() - began, 0.2)
         assert len(page) == 100 and (page[0]["name"], page[0]["messages"]) == ("q-31337", 2)
         everything = queues(c, node="n3")
         assert len(everything) == count and {q["state"] for q in everything.values()} == {"running"}

@@ -11,7 +11,7 @@ import pytest
 
 from lone_node import Node, round_trip
 from waiting import wait_until
-from warren import Cluster, build, until
+from warren import Cluster, build
 
 SECRET = "warren.cluster_secret = lifecycle\n"
 
@@ -136,5 +136,5 @@ def test_a_waiting_command_does_not_keep_the_node_from_stopping():
         waiting = pool.submit(node.ctl, "n1", "await_online_nodes", "2", "--timeout", "25", check=False)
         time.sleep(1)  # Nothing shows that the command has arrived.
         os.kill(node.pid("n1"), signal.SIGTERM)
-        assert until(lambda: node.do("pid", "n1", check=False).returncode != 0, 20, 0.1)
+        wait_until(lambda: node.do("pid", "n1", check=False).returncode != 0, step_s=0.1)
         assert waiting.result().returncode != 0

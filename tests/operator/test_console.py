@@ -9,7 +9,8 @@ from selenium.webdriver.common.keys import Keys
 
 from browser import Browser
 from http_api import Api, path
-from warren import Cluster, until
+from waiting import wait_until
+from warren import Cluster
 
 MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "connections", "channels", "consumers",
@@ -272,7 +273,7 @@ def test_the_map_predicts_and_shows_the_loss_of_nodes(page, api, cluster):
                                    node["loss_moves"], node["loss_stops_metadata"])
                 for node in api.get("cluster-map")["nodes"]}
     healthy = {"n1": ([], 0, False), "n2": ([], 0, False), "n3": (["only-on-n3"], 2, False)}
-    assert until(lambda: losses() == healthy, 30, 0.2), losses()
+    wait_until(lambda: losses() == healthy, step_s=0.2, details=lambda: losses())
     page.open("map")
     page.find(f'{card("n3@")}//a[.="only-on-n3"]')
 

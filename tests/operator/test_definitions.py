@@ -9,7 +9,8 @@ import subprocess
 
 import pytest
 
-from tenants import Tenant, connect, depth, eventually
+from tenants import Tenant, connect, depth
+from waiting import wait_until
 from warren import Cluster, top
 
 SAMPLES = pathlib.Path(__file__).parent / "definitions"
@@ -300,8 +301,8 @@ def test_a_new_cluster_loads_a_directory_before_it_lets_clients_in(tmp_path):
         ):
             (tmp_path / "3-more.json").write_text(text)
             c.do("start", "n2", check=False)
-            eventually(lambda reason=reason: reason in c.do("logs", "n2").stdout)
-            eventually(lambda: c.ctl("n2", "ping", check=False).returncode != 0)
+            wait_until(lambda reason=reason: reason in c.do("logs", "n2").stdout)
+            wait_until(lambda: c.ctl("n2", "ping", check=False).returncode != 0)
 
 
 @pytest.mark.long
@@ -319,5 +320,5 @@ def test_a_large_import(tmp_path):
     ]
     with Cluster(3) as c:
         assert run_import(c, {"queues": queues, "bindings": bindings})[0] == 0
-        eventually(lambda: len(export(c, node="n3")["bindings"]) == 50000)
+        wait_until(lambda: len(export(c, node="n3")["bindings"]) == 50000)
         assert len(export(c, node="n3")["queues"]) == 10000

@@ -7,7 +7,8 @@ import pika
 import pytest
 
 from http_api import Api, path
-from warren import Cluster, until
+from waiting import wait_until
+from warren import Cluster
 
 DURABLE = {"durable": True}
 
@@ -72,7 +73,7 @@ def test_a_binding_is_found_and_deleted_at_its_location(api, vhost):
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
 def test_messages_are_published_and_taken(cluster, api, vhost, kind):
     api.put(f"queues/{vhost}/q", {**DURABLE, "arguments": {"x-queue-type": kind}, "node": "n2@localhost"})
-    assert until(lambda: api.request("GET", f"queues/{vhost}/q").status == 200)
+    wait_until(lambda: api.request("GET", f"queues/{vhost}/q").status == 200)
     assert api.get(f"queues/{vhost}/q")["node"] == "n2@localhost"
     properties = {"delivery_mode": 2, "headers": {"a": [1, "x"]}, "timestamp": 5, "content_type": "t"}
     every_byte = base64.b64encode(bytes(range(256))).decode()
@@ -144,7 +145,7 @@ def test_rates_follow_the_traffic(api, vhost):
         owners = ("overview", f"queues/{vhost}/q", f"vhosts/{vhost}")
         return all(api.get(owner)["message_stats"]["publish_details"]["rate"] > 0 for owner in owners)
 
-    assert until(has_rates, 30, 0.2)
+    wait_until(has_rates, step_s=0.2)
 
 
 def test_definitions_have_a_tag_and_can_be_uploaded_as_a_form(api, vhost):
@@ -219,14 +220,14 @@ def test_health_checks_and_listings_tell_of_failures():
         assert nobody.get("health/checks/ready-to-serve-clients") == {"status": "ok"}
         assert api.expect(503, "GET", "health/checks/protocol-listener/amqp,mqtt")["missing"] == ["mqtt"]
         cluster.ctl("n2", "set_vm_memory_high_watermark", "absolute", "1")
-        assert until(lambda: api.request("GET", "health/checks/alarms").status == 503)
+        wait_until(lambda: api.request("GET", "health/checks/alarms").status == 503)
         alarms = api.request("GET", "health/checks/alarms").body["alarms"]
         assert alarms == [{"node": "n2@localhost", "resource": "memory"}]
         api.get("health/checks/local-alarms")
         Api(cluster, "n2").expect(503, "GET", "health/checks/local-alarms")
 
         cluster.do("kill", "n2")
-        assert until(lambda: api.request("GET", "health/checks/node-is-quorum-critical").status == 503)
+        wait_until(lambda: api.request("GET", "health/checks/node-is-quorum-critical").status == 503)
         cluster.do("kill", "n3")
         assert "Nothing was changed" in api.expect(503, "PUT", "vhosts/v")["reason"]
         for target in ("queues", "overview"):

@@ -15,7 +15,8 @@ import pytest
 
 from certificates import Identity
 from http_api import Api, path
-from warren import Cluster, Publisher, build, until
+from waiting import wait_until
+from warren import Cluster, Publisher, build
 
 TYPES = ["classic", "quorum", "stream"]
 PASSWORD = "s3cret/#@word"
@@ -59,7 +60,7 @@ class Migration:
                                                arguments={"x-queue-type": kind, **(arguments or {})})
         publisher = Publisher(self, "n1", queue, start=start, limit=start + count, size=20)
         publisher.start()
-        assert until(lambda: len(publisher.confirmed) == count, 120)
+        wait_until(lambda: len(publisher.confirmed) == count, limit_s=120)
         publisher.stop()
 
     def command(self, *options, url=None):
@@ -167,11 +168,11 @@ def test_a_run_that_is_killed_loses_nothing(migration, kind):
             env={**os.environ, "WARREN_MIGRATE_PASSWORD": PASSWORD}) as running:
         try:
             with relay_until(listener, migration.source.port("n1"), 150_000):
-                assert until(lambda: migration.ready(migration.target, "q"), 60)
+                wait_until(lambda: migration.ready(migration.target, "q"))
                 running.kill()
         finally:
             running.kill()
-    assert until(lambda: migration.counts(migration.source, "q").consumer_count == 0, 60)
+    wait_until(lambda: migration.counts(migration.source, "q").consumer_count == 0)
 
     row = migration.run()["messages", "q"]
     assert 0 < row["messages"] < count
@@ -208,7 +209,7 @@ def test_messages_that_a_consumer_holds_make_the_run_incomplete(migration):
         next(channel.consume("q"))
         row = migration.run(code=75)["messages", "q"]
     assert row["messages"] == 3 and "1 consumers" in row["detail"]
-    assert until(lambda: migration.ready(migration.source, "q") == 2)
+    wait_until(lambda: migration.ready(migration.source, "q") == 2)
     assert migration.run()["messages", "q"]["messages"] == 2
 
 

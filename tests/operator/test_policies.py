@@ -4,7 +4,8 @@ import json
 import pika
 import pytest
 
-from tenants import Tenant, depth, eventually
+from tenants import Tenant, depth
+from waiting import wait_until
 from warren import Cluster, Consumer, Publisher
 
 TYPES = ["classic", "quorum"]
@@ -46,16 +47,16 @@ def test_a_policy_acts_on_the_messages_that_are_there(tenant, kind):
     set_policy(
         tenant, "p", "^q$", {"max-length": 10, "dead-letter-exchange": "", "dead-letter-routing-key": "first"}
     )
-    eventually(lambda: (depth(channel, "q"), depth(channel, "first")) == (10, 20))
+    wait_until(lambda: (depth(channel, "q"), depth(channel, "first")) == (10, 20))
     set_policy(
         tenant,
         "p",
         "^q$",
         {"message-ttl": 1, "dead-letter-exchange": "", "dead-letter-routing-key": "second"},
     )
-    eventually(lambda: (depth(channel, "q"), depth(channel, "second")) == (0, 10))
+    wait_until(lambda: (depth(channel, "q"), depth(channel, "second")) == (0, 10))
     tenant.ctl("clear_policy", "p")
-    eventually(lambda: publish(channel, "q", 12) or depth(channel, "q") > 11)
+    wait_until(lambda: publish(channel, "q", 12) or depth(channel, "q") > 11)
 
 
 @pytest.mark.parametrize("kind", TYPES)
@@ -65,10 +66,10 @@ def test_the_strictest_of_argument_policy_and_operator_policy_counts(tenant, kin
     declare(channel, "q", kind, max_length=6)
     assert is_bounded_at(channel, "q", 4)
     set_policy(tenant, "cap", "", {"max-length": 2}, verb="set_operator_policy")
-    eventually(lambda: is_bounded_at(channel, "q", 2))
+    wait_until(lambda: is_bounded_at(channel, "q", 2))
     tenant.ctl("clear_policy", "p")
     tenant.ctl("clear_operator_policy", "cap")
-    eventually(lambda: is_bounded_at(channel, "q", 6))
+    wait_until(lambda: is_bounded_at(channel, "q", 6))
 
 
 def test_a_policy_shortens_a_stream(tenant):
@@ -76,9 +77,9 @@ def test_a_policy_shortens_a_stream(tenant):
     declare(channel, "s", "stream", stream_max_segment_size_bytes=1000)
     for _ in range(40):
         channel.basic_publish("", "s", b"m" * 500)
-    eventually(lambda: depth(channel, "s") == 40)
+    wait_until(lambda: depth(channel, "s") == 40)
     set_policy(tenant, "p", "", {"max-length-bytes": 3000}, "--apply-to", "streams")
-    eventually(lambda: 0 < depth(channel, "s") < 20)
+    wait_until(lambda: 0 < depth(channel, "s") < 20)
 
 
 def test_one_policy_applies_chosen_by_priority_name_and_type(tenant):
@@ -91,7 +92,7 @@ def test_one_policy_applies_chosen_by_priority_name_and_type(tenant):
     set_policy(tenant, "streams", "", {"max-length-bytes": 1}, "--priority", "2", "--apply-to", "streams")
     assert [p["name"] for p in tenant.json("list_policies")] == ["streams", "quorum only", "a", "b"]
     assert [p["name"] for p in tenant.json("list_policies_that_match", "classic")] == ["a", "b"]
-    eventually(lambda: is_bounded_at(channel, "classic", 2) and is_bounded_at(channel, "quorum", 3))
+    wait_until(lambda: is_bounded_at(channel, "classic", 2) and is_bounded_at(channel, "quorum", 3))
 
 
 def test_a_policy_makes_an_unused_queue_expire(tenant):
@@ -99,7 +100,7 @@ def test_a_policy_makes_an_unused_queue_expire(tenant):
     for kind in TYPES:
         declare(channel, kind, kind)
     set_policy(tenant, "p", "", {"expires": 1})
-    eventually(lambda: tenant.json("list_queues", "name") == [])
+    wait_until(lambda: tenant.json("list_queues", "name") == [])
 
 
 def test_an_alternate_exchange_by_policy_yields_to_the_argument(tenant):
@@ -133,7 +134,7 @@ def test_no_message_is_lost_while_policies_come_and_go(cluster, kind):
         definition = {"max-length": 10**6 + i, "message-ttl": 10**6, "overflow": "reject-publish"}
         cluster.ctl(f"n{i % 3 + 1}", f"set_{verb}", "churn", f"^{queue}$", json.dumps(definition))
         seen = len(publisher.confirmed)
-        eventually(lambda seen=seen: len(publisher.confirmed) > seen)
+        wait_until(lambda seen=seen: len(publisher.confirmed) > seen)
         cluster.ctl(f"n{(i + 1) % 3 + 1}", f"clear_{verb}", "churn")
     publisher.drain()
     consumer.wait_for(publisher.confirmed)
@@ -149,7 +150,7 @@ def test_policies_that_changed_while_a_node_was_down_apply_when_it_is_back():
         for name in ("gains", "loses"):
             declare(channel, name, "classic", max_length=5)
         set_policy(tenant, "old", "loses", {"max-length": 1})
-        eventually(lambda: is_bounded_at(channel, "loses", 1))
+        wait_until(lambda: is_bounded_at(channel, "loses", 1))
         tenant.close()
         c.do("kill", "n3")
         tenant.ctl("clear_policy", "old")
@@ -157,7 +158,7 @@ def test_policies_that_changed_while_a_node_was_down_apply_when_it_is_back():
         for _ in range(2):  # The second start finds all of it in its own store.
             c.do("start", "n3"), c.do("await", "n3")
             channel = tenant.channel("n3")
-            eventually(lambda ch=channel: is_bounded_at(ch, "gains", 2) and is_bounded_at(ch, "loses", 5))
+            wait_until(lambda ch=channel: is_bounded_at(ch, "gains", 2) and is_bounded_at(ch, "loses", 5))
             tenant.close()
             c.do("stop", "n3")
 
@@ -226,7 +227,7 @@ def test_global_parameters_and_the_cluster_name_reach_every_node(cluster):
     cluster.ctl("n1", "set_global_parameter", "g", '{"a": [1, 2]}')
     cluster.ctl("n2", "set_cluster_name", "héllo")
     wanted = [{"name": "g", "value": '{"a":[1,2]}'}, {"name": "cluster_name", "value": '"héllo"'}]
-    eventually(lambda: cluster.json("n3", "list_global_parameters") == wanted)
+    wait_until(lambda: cluster.json("n3", "list_global_parameters") == wanted)
     assert cluster.json("n3", "cluster_status")["cluster_name"] == "héllo"
     with cluster.connect("n3") as connection:
         assert connection._impl.server_properties["cluster_name"] == "héllo"

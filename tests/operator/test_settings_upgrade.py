@@ -1,7 +1,8 @@
 """Vhosts, policies and the like in a cluster that is being upgraded from the first release."""
 import json
 
-from tenants import connect, depth, eventually, refusal
+from tenants import connect, depth, refusal
+from waiting import wait_until
 from warren import Cluster, build, release_build
 
 NEW_CHANGES = (
@@ -44,7 +45,7 @@ def test_new_records_wait_for_the_last_node(tmp_path):
         connect(c, "n3", "/", "old", "second").close()
 
         upgrade(c, "n3")
-        eventually(lambda: c.ctl("n1", *changes[0], check=False).returncode == 0)
+        wait_until(lambda: c.ctl("n1", *changes[0], check=False).returncode == 0)
         for words in changes:
             c.ctl("n1", *words)
         with connect(c, "n3", "/", "old", "second") as connection:
@@ -52,4 +53,4 @@ def test_new_records_wait_for_the_last_node(tmp_path):
             channel.confirm_delivery()
             for _ in range(5):
                 channel.basic_publish("", "q", b"m")
-            eventually(lambda: depth(channel, "q") == 2)
+            wait_until(lambda: depth(channel, "q") == 2)

@@ -2,7 +2,8 @@
 import pytest
 
 from stream_client import Chunk, Code, ConsumerUpdate
-from stream_testing import connect, leader_of, new_stream, wait_for
+from stream_testing import connect, leader_of, new_stream
+from waiting import wait_until
 
 
 @pytest.fixture
@@ -25,8 +26,8 @@ def test_stream_status_shows_every_replica(cluster, client):
     client.write(0, 0, [b"a"])
     client.write(0, 1, [b"b"])
     figures = {"offset": 1, "committed_offset": 1, "committed_chunk_id": 1, "first_offset": 0, "segments": 1}
-    wait_for(lambda: all(figures.items() <= row.items()
-                         for row in cluster.json("n3", "stream_status", stream)))
+    wait_until(lambda: all(figures.items() <= row.items()
+                           for row in cluster.json("n3", "stream_status", stream)))
     assert roles(cluster, stream) == {"n1": "replica", "n2": "writer", "n3": "replica"}
 
 
@@ -34,7 +35,7 @@ def test_coordinator_status_shows_one_leader_among_the_nodes(cluster):
     def states():
         return sorted(row["Raft State"] for row in cluster.json("n1", "coordinator_status"))
 
-    wait_for(lambda: states() == ["follower", "follower", "leader"])
+    wait_until(lambda: states() == ["follower", "follower", "leader"])
 
 
 def test_stream_verbs_refuse_what_is_no_stream(cluster):
@@ -51,9 +52,9 @@ def test_replicas_can_be_added_and_deleted_but_not_the_last(cluster, client):
     assert refusal(cluster, "delete_replica", stream, "n2@localhost")[0] == 69
     assert refusal(cluster, "add_replica", stream, "n9@localhost")[0] == 64
     cluster.ctl("n1", "add_replica", stream, "n3@localhost")
-    wait_for(lambda: client.metadata(stream)[stream].replicas)
+    wait_until(lambda: client.metadata(stream)[stream].replicas)
     cluster.ctl("n1", "delete_replica", stream, "n2@localhost")
-    wait_for(lambda: roles(cluster, stream) == {"n3": "writer"})
+    wait_until(lambda: roles(cluster, stream) == {"n3": "writer"})
     client.write(0, 1, [b"moved"])
     client.subscribe(0, stream)
     assert [body for _, body in client.read(2)] == [b"kept", b"moved"]
@@ -65,9 +66,9 @@ def test_grow_and_shrink_cover_streams(cluster, client):
     assert cluster.json("n1", "grow", "n1@localhost", "all", *only, "--type", "quorum") == []
     row = {"vhost": "/", "name": stream, "result": "ok"}
     assert cluster.json("n1", "grow", "n1@localhost", "all", *only) == [row | {"size": 2}]
-    wait_for(lambda: client.metadata(stream)[stream].replicas)
+    wait_until(lambda: client.metadata(stream)[stream].replicas)
     assert cluster.json("n1", "shrink", "n1@localhost", *only, "--type", "stream") == [row | {"size": 1}]
-    wait_for(lambda: roles(cluster, stream) == {"n2": "writer"})
+    wait_until(lambda: roles(cluster, stream) == {"n2": "writer"})
 
 
 def test_the_leader_moves_without_disturbing_clients(cluster, client):
@@ -76,7 +77,7 @@ def test_the_leader_moves_without_disturbing_clients(cluster, client):
     moves = (("n3", ("transfer_leadership", stream, "n3@localhost")),
              ("n1", ("restart_stream", stream, "--preferred-leader-node", "n1@localhost")))
     for number, (node, words) in enumerate(moves):
-        wait_for(lambda: len({row["offset"] for row in cluster.json("n1", "stream_status", stream)}) == 1)
+        wait_until(lambda: len({row["offset"] for row in cluster.json("n1", "stream_status", stream)}) == 1)
         cluster.ctl("n1", *words)
         assert leader_of(cluster, stream) == node
         client.write(0, number, [node.encode()])
@@ -138,7 +139,7 @@ def test_a_super_stream_is_added_with_its_options_and_deleted(cluster, client):
     assert code == 70 and "already an exchange named sales" in text
     cluster.ctl("n3", "delete_super_stream", "sales")
     assert client.partitions("sales") == (Code.NO_STREAM, [])
-    wait_for(lambda: client.metadata("sales-east")["sales-east"].code == Code.NO_STREAM)
+    wait_until(lambda: client.metadata("sales-east")["sales-east"].code == Code.NO_STREAM)
 
 
 @pytest.mark.parametrize("options", [

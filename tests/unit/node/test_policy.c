@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which value counts when arguments, a policy and an operator policy meet, and which definitions are refused.
-// The errors for arguments are compared with RabbitMQ's in tests/lib/scenarios_arguments.py.
+// The errors for arguments are compared with RabbitMQ's in tests/clients/scenarios/scenarios_arguments.py.
 // links: node/queue proto/amqp09 node/base
 #include "node/queue/policy_keys.h"
 #include "tests/unit/suite.h"

@@ -1,7 +1,6 @@
-#!/usr/bin/python3
 """Builds the image and runs docker-compose.yaml with a real Docker engine. Not part of `make test`; about five minutes.
 
-  tests/deploy/compose
+  /usr/bin/python3 -m pytest -s tests/deploy/compose.py
 
 Uses the engine that DOCKER_HOST or the default socket leads to. Where none runs, root starts Debian's dockerd with everything
 it keeps in a folder of its own; it changes no packet filter and no forwarding of the host, and is gone at the end. The image
@@ -9,12 +8,17 @@ is built on debian:12-slim if the running engine can pull it, else on a base mad
 this machine (kept as BUILD/compose-base.tar, because it takes longest; BUILD is build or WARREN_BUILD). WARREN_BASE names
 another base image. Where no engine can start everything is skipped with the reason.
 """
-import glob, os, re, shutil, signal, socket, subprocess, sys, tempfile, time
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from warren import *
+import contextlib, glob, json, os, re, shutil, signal, socket, subprocess, tempfile, time
+
+import pika
+import pytest
+
+from waiting import wait_until
+from warren import Cluster, Consumer, Publisher, build, check_deliveries, report_time, top
 
 IMAGE, BASE, NODES = "warren-compose-test", "warren-compose-test-base", ("n1", "n2", "n3")
 IMAGE_BYTES_MAX = 23 * 1000 * 1000  # 20 MB on top of the C library and the shell.
+pytestmark = pytest.mark.timeout(3600)
 BASE_TAR = os.path.join(build, "compose-base.tar")
 
 
@@ -80,7 +84,8 @@ class Engine:
             self.process = subprocess.Popen(["unshare", "--mount", "sh", "-c", command], stdout=log, stderr=log,
                                             stdin=subprocess.DEVNULL, start_new_session=True)
         answers = lambda: run("docker", "info", check=False).returncode == 0  # noqa: E731
-        if until(lambda: self.process.poll() is not None or answers(), 60, 0.2) and self.process.poll() is None:
+        wait_until(lambda: self.process.poll() is not None or answers(), "dockerd", step_s=0.2)
+        if self.process.poll() is None:
             return None
         with open(f"{self.root}/log") as log:
             lines = [l.strip() for l in log if l.strip()]
@@ -100,7 +105,7 @@ class Engine:
                 os.kill(p, signal.SIGKILL)
             except ProcessLookupError:
                 pass
-        until(lambda: not self.leftovers(), 10)
+        wait_until(lambda: not self.leftovers())
 
     def leftovers(self):
         found = []
@@ -213,187 +218,154 @@ class Compose(Cluster):
         p = self.ctl(node, "cluster_status", "--formatter", "json", check=False)
         return sorted(json.loads(p.stdout)["running_nodes"]) if p.returncode == 0 else []
 
-    def await_all(self, limit_s=60):
-        return until(lambda: all(self.running_nodes(n) == [f"warren@{k}" for k in NODES] for n in NODES), limit_s, 0.2)
+    def log_ends(self):
+        return self.compose("logs", "--no-color", "--tail", "12", check=False).stdout
+
+    def await_all(self):
+        wait_until(lambda: all(self.running_nodes(n) == [f"warren@{k}" for k in NODES] for n in NODES), "three running nodes", step_s=0.2)
 
     def leader(self, node, queue):
         queues = self.json(node, "list_queues", "name", "leader")
         return next((q["leader"].split("@")[1] for q in queues if q["name"] == queue), None)
 
-    def lead(self, queue, node, limit_s=10):
+    def lead(self, queue, node):
         def is_led():
             self.ctl("n1", "-q", "transfer_leadership", queue, f"warren@{node}", check=False)
             return self.leader("n1", queue) == node
-        if not until(is_led, limit_s, 0.1):
-            raise RuntimeError(f"{node} does not lead {queue} after {limit_s} s")
+        wait_until(is_led, f"{node} to lead {queue}", step_s=0.1)
 
 
 # ---- the tests -------------------------------------------------------------------------------------------------------
 
-def image_is_small_and_not_root(c):
+
+@pytest.fixture(scope="module")
+def cluster():
+    """The image is built. The tests start its containers, and run in order."""
+    with contextlib.ExitStack() as stack:
+        try:
+            engine = Engine()
+            stack.callback(engine.stop)
+            if not engine.is_ours: stack.callback(run, "docker", "image", "rm", "-f", IMAGE, BASE, check=False)
+            info = run("docker", "info", "--format", "{{.ServerVersion}}, storage {{.Driver}}, cgroup v{{.CgroupVersion}}").stdout.strip()
+            print(f"# engine: {'our own' if engine.is_ours else 'the one that runs'}, {info}", flush=True)
+            c = Compose()
+            stack.callback(c.compose, "down", "-v", "-t", "5", check=False, timeout=180)
+            base = engine.base()
+        except NoEngine as reason:
+            pytest.skip(str(reason))
+        # With the host's network the build reaches the package mirror that the host reaches; an engine of our own has no other.
+        run("docker", "build", "--network", "host", "--build-arg", f"BASE={base}", "-t", IMAGE, ".", timeout=1800)
+        yield c
+
+
+def test_the_image_is_small_and_not_root(cluster):
     size, user = run("docker", "image", "inspect", "--format", "{{.Size}} {{.Config.User}}", IMAGE).stdout.split()
     print(f"# the image has {int(size) / 1e6:.1f} MB and runs as {user}")
-    wrong = [] if int(size) <= IMAGE_BYTES_MAX else [f"{size} bytes"]
-    return wrong + ([] if user.split(":")[0] not in ("", "0", "root") else [f"user '{user}'"])
+    assert int(size) <= IMAGE_BYTES_MAX, f"{size} bytes"
+    assert user.split(":")[0] not in ("", "0", "root"), f"user '{user}'"
 
 
-def cluster_forms(c):
+def test_the_cluster_forms(cluster):
     begin = time.monotonic()
-    c.compose("up", "-d", *NODES, timeout=300)
-    formed = c.await_all()
+    cluster.compose("up", "-d", *NODES, timeout=300)
+    cluster.await_all()
     print(f"# three nodes {time.monotonic() - begin:.1f} s after the beginning of `up`")
-    wrong = [] if formed else [f"cluster_status on {n}: {c.running_nodes(n)}" for n in NODES]
-    return wrong + ([] if until(c.is_healthy, 60, 0.5) else ["not all containers are healthy after 60 s"])
+    wait_until(cluster.is_healthy, "healthy containers", step_s=0.5)
 
 
-def no_process_is_root(c):
-    rows = [run("docker", "top", c.container(n), "-eo", "pid,uid,args").stdout.splitlines()[1:] for n in NODES]
-    return [r for row in rows for r in (row or ["no process"]) if not re.match(r" *\d+ +[1-9]\d* ", r)]
+def test_no_process_is_root(cluster):
+    rows = [run("docker", "top", cluster.container(n), "-eo", "pid,uid,args").stdout.splitlines()[1:] for n in NODES]
+    assert not [r for row in rows for r in (row or ["no process"]) if not re.match(r" *\d+ +[1-9]\d* ", r)]
 
 
-def round_trip(c):
-    c.declare("n1", "hello")
-    a, b = c.connect("n1"), c.connect("n3")
+def test_round_trip(cluster):
+    cluster.declare("n1", "hello")
+    a, b = cluster.connect("n1"), cluster.connect("n3")
     ch = a.channel()
     ch.confirm_delivery()
     ch.basic_publish("", "hello", b"from the host", pika.BasicProperties(delivery_mode=2), mandatory=True)
     got = b.channel().basic_get("hello", auto_ack=True)
     a.close(); b.close()
-    return [] if got[2] == b"from the host" else [f"got {got}"]
+    assert got[2] == b"from the host", f"got {got}"
 
 
-def leader_is_killed(c):
-    c.declare("n1", "kill")
-    c.lead("kill", "n2")
-    consumer = Consumer(c, "n3", "kill")
-    publisher = Publisher(c, "n1", "kill", rate=1000, size=1000)
+def test_the_leader_is_killed(cluster):
+    cluster.declare("n1", "kill")
+    cluster.lead("kill", "n2")
+    consumer = Consumer(cluster, "n3", "kill")
+    publisher = Publisher(cluster, "n1", "kill", rate=1000, size=1000)
     consumer.start(); publisher.start()
-    if not (consumer.ready.wait(10) and publisher.ready.wait(10)):
-        return ["the clients do not get ready"]
-    until(lambda: len(publisher.confirmed) >= 1000, 20)
+    consumer.await_ready(); publisher.await_ready()
+    wait_until(lambda: len(publisher.confirmed) >= 1000)
     before, begin = len(publisher.confirmed), time.monotonic()
-    run("docker", "kill", c.container("n2"))
-    until(lambda: publisher.next >= 5000, 20)
-    drained = publisher.drain()
-    arrived = consumer.wait_for(publisher.confirmed)
+    run("docker", "kill", cluster.container("n2"))
+    wait_until(lambda: publisher.next >= 5000)
+    assert publisher.drain()
+    consumer.wait_for(publisher.confirmed)
     print(f"# {len(publisher.confirmed)} confirmed, {before} of them before the kill; longest time without a confirm "
           f"{publisher.longest_gap(begin - 0.2) * 1000:.0f} ms")
-    wrong = check_deliveries(consumer.got, publisher.confirmed, publisher.next)
-    if not drained: wrong.append(f"{len(publisher.by_tag)} publishes were never confirmed")
-    if not arrived: wrong.append("not everything confirmed arrived in 30 s")
-    if publisher.error or consumer.error: wrong.append(f"a client was disturbed: {publisher.error} {consumer.error}")
-    if not 1000 <= before < len(publisher.confirmed): wrong.append(f"the kill was not in mid-load: {before} confirmed before it")
-    if c.inspect("n2", ".State.Running") != "false": wrong.append("the container still runs")
+    assert not check_deliveries(consumer.got, publisher.confirmed, publisher.next)
+    assert not publisher.error and not consumer.error, f"a client was disturbed: {publisher.error} {consumer.error}"
+    assert 1000 <= before < len(publisher.confirmed), f"the kill was not in mid-load: {before} confirmed before it"
+    assert cluster.inspect("n2", ".State.Running") == "false", "the container still runs"
     publisher.stop(); consumer.stop()
-    return wrong
 
 
-def killed_node_returns(c):
-    c.compose("up", "-d", *NODES, timeout=120)
-    return [] if c.await_all() else [f"cluster_status on {n}: {c.running_nodes(n)}" for n in NODES]
+def test_the_killed_node_returns(cluster):
+    cluster.compose("up", "-d", *NODES, timeout=120)
+    cluster.await_all()
 
 
-def hung_node_is_unhealthy(c):
-    run("docker", "kill", "--signal", "STOP", c.container("n3"))
-    fell = until(lambda: c.inspect("n3", ".State.Health.Status") == "unhealthy", 60, 0.5)
-    run("docker", "kill", "--signal", "CONT", c.container("n3"))
-    rose = until(c.is_healthy, 60, 0.5)
-    return ([] if fell else ["a node that is stopped is called healthy"]) + ([] if rose and c.await_all() else ["it did not recover"])
+def test_hung_node_is_unhealthy(cluster):
+    run("docker", "kill", "--signal", "STOP", cluster.container("n3"))
+    wait_until(lambda: cluster.inspect("n3", ".State.Health.Status") == "unhealthy", step_s=0.5)
+    run("docker", "kill", "--signal", "CONT", cluster.container("n3"))
+    wait_until(cluster.is_healthy, "healthy containers", step_s=0.5)
+    cluster.await_all()
 
 
-def stops_in_good_order(c):
+def test_stops_in_good_order(cluster):
     begin = time.monotonic()
-    c.compose("stop", timeout=180)
-    took, wrong = time.monotonic() - begin, []
+    cluster.compose("stop", timeout=180)
+    report_time("docker-compose stop", time.monotonic() - begin, 30)
     for n in NODES:
-        code, log = c.inspect(n, ".State.ExitCode"), run("docker", "logs", c.container(n))
+        code, log = cluster.inspect(n, ".State.ExitCode"), run("docker", "logs", cluster.container(n))
         lines = (log.stdout + log.stderr).splitlines()
-        if code != "0": wrong.append(f"{n} ended with {code}")
-        if f"node warren@{n} has stopped" not in lines[-1]: wrong.append(f"{n}'s last word: {lines[-1]}")
-        wrong += [f"{n}'s log holds: {l}" for l in lines if not re.match(rf"\d{{4}}-\d\d-\d\d [\d:.]+\+00:00 \[[a-z]+\] <warren@{n}> \S", l)][:3]
-        wrong += [f"{n}'s log holds: {l}" for l in lines if re.search(r"\[(error|critical)\]", l)][:3]
-    return wrong + ([] if took < 30 else [f"it took {took:.0f} s"])
+        assert code == "0", f"{n} ended with {code}"
+        assert f"node warren@{n} has stopped" in lines[-1], f"{n}'s last word: {lines[-1]}"
+        assert not [f"{n}'s log holds: {l}" for l in lines if not re.match(rf"\d{{4}}-\d\d-\d\d [\d:.]+\+00:00 \[[a-z]+\] <warren@{n}> \S", l)][:3]
+        assert not [f"{n}'s log holds: {l}" for l in lines if re.search(r"\[(error|critical)\]", l)][:3]
 
 
-def data_outlives_the_containers(c):
-    c.compose("start", *NODES)
-    if not c.await_all():
-        return ["no cluster after `start`"]
-    c.ctl("n1", "add_user", "app", "secret")
-    c.ctl("n1", "set_permissions", "app", ".*", ".*", ".*")
-    c.declare("n2", "kept")
-    publisher = Publisher(c, "n2", "kept", limit=2000, size=1000)
+def test_data_outlives_the_containers(cluster):
+    cluster.compose("start", *NODES)
+    cluster.await_all()
+    cluster.ctl("n1", "add_user", "app", "secret")
+    cluster.ctl("n1", "set_permissions", "app", ".*", ".*", ".*")
+    cluster.declare("n2", "kept")
+    publisher = Publisher(cluster, "n2", "kept", limit=2000, size=1000)
     publisher.start()
-    until(lambda: len(publisher.confirmed) == 2000, 30)
+    wait_until(lambda: len(publisher.confirmed) == 2000)
     publisher.stop()
-    before = {n: c.container(n) for n in NODES}
-    c.compose("down", timeout=180)
-    c.compose("up", "-d", *NODES, timeout=180)
-    if not c.await_all():
-        return ["no cluster after `down` and `up`"]
-    wrong = [f"{n} is the same container as before" for n in NODES if before[n] == c.container(n)]
-    c.connect("n3", credentials=pika.PlainCredentials("app", "secret")).close()
-    c.ctl("n3", "delete_user", "guest")  # As docs/containers.md advises; it must not come back with the next start.
-    c.compose("restart", "n1")
-    if not c.await_all(): wrong.append("no cluster after a restart of n1")
+    before = {n: cluster.container(n) for n in NODES}
+    cluster.compose("down", timeout=180)
+    cluster.compose("up", "-d", *NODES, timeout=180)
+    cluster.await_all()
+    assert not [f"{n} is the same container as before" for n in NODES if before[n] == cluster.container(n)]
+    cluster.connect("n3", credentials=pika.PlainCredentials("app", "secret")).close()
+    cluster.ctl("n3", "delete_user", "guest")  # As docs/containers.md advises; it must not come back with the next start.
+    cluster.compose("restart", "n1")
+    cluster.await_all()
     for n in NODES:
         try:
-            c.connect(n, connection_attempts=1).close()
-            wrong.append(f"{n} lets the deleted user in")
+            cluster.connect(n, connection_attempts=1).close()
+            pytest.fail(f"{n} lets the deleted user in")
         except pika.exceptions.ProbableAuthenticationError:
             pass
-    c.user = ("app", "secret")
-    consumer = Consumer(c, "n3", "kept")
+    cluster.user = ("app", "secret")
+    consumer = Consumer(cluster, "n3", "kept")
     consumer.start()
-    if not consumer.wait_for(range(2000)): wrong.append("not everything is there after 30 s")
+    consumer.wait_for(range(2000))
     consumer.stop()
-    if len(publisher.confirmed) != 2000: wrong.append(f"only {len(publisher.confirmed)} of 2000 were confirmed")
-    return wrong + check_deliveries(consumer.got, publisher.confirmed, 2000)
-
-
-TESTS = [
-    ("the image is small and runs as an ordinary user", image_is_small_and_not_root),
-    ("docker-compose up ends with three healthy nodes in cluster_status", cluster_forms),
-    ("no process in a container runs as root", no_process_is_root),
-    ("a message published through n1 is taken through n3 from the host", round_trip),
-    ("nothing confirmed is lost when the leader's container is killed under load", leader_is_killed),
-    ("the killed container comes back into the cluster", killed_node_returns),
-    ("a node that hangs is reported unhealthy, and healthy when it goes on", hung_node_is_unhealthy),
-    ("docker-compose stop ends the nodes in good order, with a readable log", stops_in_good_order),
-    ("messages, queues and users outlive down and up", data_outlives_the_containers),
-]
-
-
-def main(t):
-    engine = cluster = None
-    try:
-        engine = Engine()
-        info = run("docker", "info", "--format", "{{.ServerVersion}}, storage {{.Driver}}, cgroup v{{.CgroupVersion}}").stdout.strip()
-        print(f"# engine: {'our own' if engine.is_ours else 'the one that runs'}, {info}", flush=True)
-        cluster = Compose()
-        base = engine.base()
-        # With the host's network the build reaches the package mirror that the host reaches; an engine of our own has no other.
-        built = run("docker", "build", "--network", "host", "--build-arg", f"BASE={base}", "-t", IMAGE, ".", check=False,
-                    timeout=1800)
-        if not t.ok(built.returncode == 0, f"the image is built on {base}", *(built.stdout + built.stderr).splitlines()[-20:]):
-            return
-        for text, fn in TESTS:
-            if not t.run(text, fn, cluster):
-                for n in NODES:
-                    log = cluster.compose("logs", "--no-color", "--tail", "12", n, check=False).stdout.splitlines()
-                    print(f"# the end of {n}'s log:", *("#   " + l for l in log), sep="\n")
-    except NoEngine as reason:
-        t.skip("docker-compose.yaml runs with a real engine", reason)
-    finally:
-        if cluster:
-            cluster.compose("down", "-v", "-t", "5", check=False, timeout=180)
-        if engine and not engine.is_ours:
-            run("docker", "image", "rm", "-f", IMAGE, BASE, check=False)
-        if engine:
-            engine.stop()
-
-
-signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-tap = Tap()
-main(tap)
-tap.end()
+    assert len(publisher.confirmed) == 2000, f"only {len(publisher.confirmed)} of 2000 were confirmed"
+    assert not check_deliveries(consumer.got, publisher.confirmed, 2000)

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from amqp_raw import Broker
 from protocol_scenarios import SCENARIOS
 
-EXPECTED = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "clients", "expected")
+EXPECTED = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "expected")
 AT_ONCE = 8
 
 # Each scenarios_*.py beside this file adds its own to SCENARIOS.

@@ -8,6 +8,7 @@ import re
 import time
 
 from protocol_scenarios import scenario
+from waiting import wait_until
 
 LONG_MS = 600_000
 
@@ -34,9 +35,7 @@ class Queues:
         def ready():
             return self.c.call(3, "queue.declare", queue=name, passive=True).message_count
 
-        deadline = time.monotonic() + 20
-        while self.c.hush(ready) != count and time.monotonic() < deadline:
-            time.sleep(0.05)
+        wait_until(lambda: self.c.hush(ready) == count, f"{count} messages in {name}")
 
     def get(self, name, **options):
         return self.c.call(1, "basic.get", queue=name, **options)
@@ -54,9 +53,7 @@ class Queues:
         return answer.name == "queue.bind-ok"
 
     def wait_until_gone(self, name):
-        deadline = time.monotonic() + 20
-        while self.exists(name) and time.monotonic() < deadline:
-            time.sleep(0.2)
+        wait_until(lambda: not self.exists(name), f"{name} to go", step_s=0.2)
         self.b.note(f"{name} exists: {self.exists(name)}")
 
 

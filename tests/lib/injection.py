@@ -1,0 +1,48 @@
+"""Makes a running node's system calls slow or fail, with strace."""
+import contextlib
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from waiting import wait_until
+
+needs_strace = pytest.mark.skipif(not shutil.which("strace"), reason="strace is not installed")
+needs_preload = pytest.mark.skipif("WARREN_SANITIZED" in os.environ,
+                                   reason="a preloaded library and a sanitizer's do not mix")
+
+
+def threads_of(pid):
+    return [int(name) for name in os.listdir(f"/proc/{pid}/task")]
+
+
+def is_untraced(thread):
+    try:
+        return "\nTracerPid:\t0\n" in Path(f"/proc/{thread}/status").read_text()
+    except (FileNotFoundError, ProcessLookupError):
+        return False  # It has ended.
+
+
+@contextlib.contextmanager
+def injected(threads, calls, fault):
+    """Applies strace's `fault` to these calls of these threads. The block begins when strace has attached."""
+    command = ["strace", "-qq", "-o", os.devnull, "-e", f"trace={calls}", "-e", f"inject={calls}:{fault}"]
+    tracer = subprocess.Popen(command + [f"-p{thread}" for thread in threads], stdin=subprocess.DEVNULL)
+    try:
+        wait_until(lambda: not any(map(is_untraced, threads)), "strace to attach", step_s=0.01)
+        yield
+    finally:
+        tracer.terminate()
+        tracer.wait()
+
+
+@contextlib.contextmanager
+def slow_syncs(cluster, nodes, delay_s):
+    """Every sync of these nodes takes so much longer."""
+    with contextlib.ExitStack() as stack:
+        for node in nodes:  # Each has its own strace, so that they do not wait for each other.
+            fault = f"delay_enter={round(delay_s * 1e6)}"
+            stack.enter_context(injected(threads_of(cluster.pid(node)), "fdatasync,fsync", fault))
+        yield
