@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// A replica under the host: adding and removing it, proposing, and executing what its engine puts out.
+// A replica under the host: adding and removing it, and executing what its engine puts out.
 //
 // group_execute is the one place where an engine's output takes effect, in the order consensus.h demands: hard state,
 // truncation, entries, then messages (held back where gated), then news of role, commit, reads and sending.
 //
 // Invariants: an engine is never stepped while its output is being executed, except that config_appended is told in
-// between; a gated message waits in the group until the next submission takes it along; bounds are checked before the
-// engine gives out an index, so that an index given out is always filled.
+// between; a gated message waits in the group until the next submission takes it along.
 #include "consensus/host/host_core.h"
 #include "node/base/slab.h"
 #include <assert.h>
@@ -194,8 +193,7 @@ static void execute_accept(struct group *g, uint64_t first, uint64_t last, struc
         }
         records = span_of(records.ptr + size, records.len - (size_t)size);
     }
-    g->flags |= GROUP_WROTE;
-    group_mark_dirty(g);
+    group_mark_written(g, g->host->current_is_unhurried);
 }
 
 static void execute_writes(struct group *g, struct consensus_out *out, struct span records, uint64_t first)
@@ -248,6 +246,7 @@ static void execute_role(struct group *g)
         g->work->uncommitted = 0;
         g->work->proposed_first = UINT64_MAX;
         g->work->timed_index = 0;
+        g->work->unhurried_from = 0;
         list_remove(&g->work->news);
     }
     g->latency = st.role == ROLE_LEADER ? g->latency : 0;
@@ -630,91 +629,7 @@ void group_entry_read(struct group *g, struct glog_read *r)
     glog_read_start(g->log, r);
 }
 
-// ---- proposing -----------------------------------------------------------------------------------------------------
-
-// For a record of `bytes`; 0: an ordinary one.
-static bool is_over(struct group *g, uint64_t bytes, bool is_reserved)
-{
-    struct host *h = g->host;
-    const uint64_t uncommitted_max =
-        is_reserved ? LIMIT_GROUP_UNCOMMITTED_BYTES : LIMIT_FOR_PUBLISH(LIMIT_GROUP_UNCOMMITTED_BYTES);
-    const uint64_t pending_max = is_reserved ? LIMIT_WAL_PENDING_BYTES : LIMIT_FOR_PUBLISH(LIMIT_WAL_PENDING_BYTES);
-    const uint64_t uncommitted = g->work ? g->work->uncommitted : 0;
-    if (uncommitted >= uncommitted_max || store_worker_unsynced_bytes(h->store) >= pending_max) {
-        return true;
-    }
-    return !is_reserved && glog_is_over_budget(g->log, bytes);
-}
-
-bool group_is_full(const struct group *g)
-{
-    return is_over((struct group *)g, 0, false);
-}
-
-static enum rc propose(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved, bool is_lazy,
-                       uint64_t *index_out, uint64_t *term_out)
-{
-    if (group_is_gone(g) || g->host->is_failed) {
-        return RC_SHUTDOWN;
-    }
-    if (g->flags & GROUP_INSTALLING) {
-        return RC_NOT_LEADER;
-    }
-    size_t len = 0;
-    for (uint32_t i = 0; i < parts_count; i++) {
-        len += parts[i].len;
-    }
-    if (is_over(g, record_size((uint32_t)len), is_reserved)) {
-        return RC_FULL;
-    }
-    if (g->ops->traits.is_single && !(is_lazy ? glog_admits_lazy(g->log, len) : glog_write_lazy(g->log))) {
-        return RC_FULL;
-    }
-    struct consensus_out out;
-    consensus_out_reset(&out);
-    TRY(g->ops->propose(g->replica, 1, index_out, term_out, &out));
-    host_wake(g, true);
-    // Room was checked above: from here on nothing can refuse (an index given out is always filled).
-    if (is_lazy) {
-        glog_append_lazy(g->log, *index_out, *term_out, RECORD_ENTRY, parts, parts_count);
-    } else {
-        const enum rc rc = glog_append(g->log, *index_out, *term_out, RECORD_ENTRY, 0, parts, parts_count, true);
-        assert(rc == RC_OK);
-    }
-    struct group_work *w = group_work(g);
-    w->uncommitted += record_size((uint32_t)len);
-    if (w->proposed_first == UINT64_MAX) {
-        w->proposed_first = *index_out;
-    }
-    if (w->timed_index == 0) {
-        w->timed_index = *index_out;
-        w->timed_at = host_now(g->host);
-    }
-    g->host->metrics.proposals++;
-    if (is_lazy) {
-        g->host->wrote_at = host_now(g->host);
-        host_lazy_commit(g);
-        return RC_OK;
-    }
-    g->flags |= GROUP_WROTE;
-    group_mark_dirty(g);
-    group_execute(g, &out, span_of(NULL, 0), 0);
-    group_ready(g, GROUP_SEND);
-    return RC_OK;
-}
-
-enum rc group_propose(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
-                      uint64_t *index_out, uint64_t *term_out)
-{
-    return propose(g, parts, parts_count, is_reserved, false, index_out, term_out);
-}
-
-enum rc group_propose_lazy(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
-                           uint64_t *index_out, uint64_t *term_out)
-{
-    assert(g->ops->traits.is_single);
-    return propose(g, parts, parts_count, is_reserved, true, index_out, term_out);
-}
+// ---- leading -------------------------------------------------------------------------------------------------------
 
 enum rc group_transfer(struct group *g, uint32_t node_id)
 {

@@ -125,12 +125,26 @@ void group_ready(struct group *g, uint16_t flags)
     }
 }
 
-void group_mark_dirty(struct group *g)
+static void list_as_dirty(struct group *g)
 {
     struct group_work *w = group_work(g);
     if (list_is_empty(&w->dirty)) {
         list_add_tail(&g->host->dirty, &w->dirty);
     }
+}
+
+void group_mark_dirty(struct group *g)
+{
+    g->host->hurry.has_ordinary = true;
+    list_as_dirty(g);
+}
+
+void group_mark_written(struct group *g, bool is_unhurried)
+{
+    struct hurry *u = &g->host->hurry;
+    *(is_unhurried ? &u->has_unhurried : &u->has_ordinary) = true;
+    g->flags |= GROUP_WROTE;
+    list_as_dirty(g);
 }
 
 // ---- notes -------------------------------------------------------------------------------------------------------
@@ -178,18 +192,37 @@ static void notes_collect(struct host *h, struct list *notes, struct list *large
         n->base.group = g->id;
         list_add_tail(!group_is_gone(g) && glog_is_large(g->log) ? large : notes, &n->base.link);
     }
+    if (host_hurry_due(h) <= h->now) {
+        struct note *n = note_take(h);
+        n->kind = NOTE_SYNC;
+        list_add_tail(notes, &n->base.link);
+        h->hurry.is_asked = true;
+    }
+}
+
+// What peers have sent is echoed once it is durable, which is now if nothing is on its way to the disk.
+static void receipts_collect(struct host *h, struct list *notes)
+{
+    const bool is_durable = list_is_empty(&h->dirty) && store_worker_is_durable(h->store);
     list_each(i, &h->peers) {
         struct peer *p = list_entry(i, struct peer, link);
         for (uint32_t k = 0; k < p->inflow_count; k++) {
             struct inflow *in = &p->inflow[k];
-            if (in->received != in->received_noted) {
-                struct note *n = note_take(h);
-                n->kind = NOTE_RECEIPT;
-                n->peer = p;
-                n->worker = k;
-                n->received = in->received_noted = in->received;
-                list_add_tail(notes, &n->base.link);
+            if (in->received == in->received_noted) {
+                continue;
             }
+            in->received_noted = in->received;
+            if (is_durable) {
+                in->receipt = in->received;
+                in->owes_receipt = true;
+                continue;
+            }
+            struct note *n = note_take(h);
+            n->kind = NOTE_RECEIPT;
+            n->peer = p;
+            n->worker = k;
+            n->received = in->received;
+            list_add_tail(notes, &n->base.link);
         }
     }
 }
@@ -230,6 +263,7 @@ void host_wal_done(struct host *h, struct wal_submission *s)
 {
     struct list notes;
     list_init(&notes);
+    host_hurry_done(h, s);
     const enum rc rc = store_worker_wal_done(h->store, s, &notes);
     if (rc != RC_OK && !h->is_failed) {
         // P6: nothing may be acknowledged any more; the driver ends the process.
@@ -244,11 +278,11 @@ void host_wal_done(struct host *h, struct wal_submission *s)
                 n->peer->inflow[n->worker].receipt = n->received;
                 n->peer->inflow[n->worker].owes_receipt = true;
             }
-        } else if (h->is_failed) {
+        } else if (n->kind == NOTE_GROUP && h->is_failed) {
             gated_free(h, n->gated);
             n->group->work->notes--;
             group_unref(n->group);
-        } else {
+        } else if (n->kind == NOTE_GROUP) {
             note_group_done(h, n);
         }
         list_add_tail(&h->note_pool, &n->base.link);
@@ -424,6 +458,8 @@ static uint64_t next_due(struct host *h, bool is_more, uint64_t snapshots_due)
     due = idle_at > h->now && idle_at < due ? idle_at : due;
     const uint64_t timer = timer_heap_next(&h->timers);
     due = timer < due ? timer : due;
+    const uint64_t hurry = host_hurry_due(h);
+    due = hurry < due ? hurry : due;
     if (!list_is_empty(&h->news)) {
         const uint64_t t = list_entry(h->news.next, struct group_work, news)->news_due;
         due = t < due ? t : due;
@@ -476,12 +512,13 @@ uint64_t host_turn(struct host *h)
     host_wakes_run(h);
     host_read_answer(h);
 
-    list_each(i, &h->peers) {
-        host_frame_flush(h, list_entry(i, struct peer, link));
-    }
     struct list notes, large_notes;
     list_init(&notes);
     list_init(&large_notes);
+    receipts_collect(h, &notes);
+    list_each(i, &h->peers) {
+        host_frame_flush(h, list_entry(i, struct peer, link));
+    }
     notes_collect(h, &notes, &large_notes);
     h->wrote_at = list_is_empty(&notes) && list_is_empty(&large_notes) ? h->wrote_at : h->now;
     const bool is_idle = h->now >= h->wrote_at + HOST_IDLE_NS || h->now < h->rest_until;
@@ -491,6 +528,7 @@ uint64_t host_turn(struct host *h)
     store_worker_idle(h->store, is_idle);
     store_worker_flush(h->store, &notes, &large_notes);
     assert(list_is_empty(&notes) && list_is_empty(&large_notes));
+    h->hurry.has_ordinary = h->hurry.has_unhurried = h->hurry.is_asked = false;
     h->config.net->flush(h->config.net);
     garbage_free(h);
 
@@ -592,6 +630,7 @@ bool host_is_failed(const struct host *h)
 static void hook_submit(void *ctx, struct wal_submission *s)
 {
     struct host *h = ctx;
+    host_hurry_submit(h, s);
     h->config.wal_submit(h->config.wal_submit_ctx, s);
 }
 

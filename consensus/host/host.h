@@ -89,7 +89,13 @@ struct host *group_host(const struct group *g);
 // RC_NOT_LEADER, RC_BUSY (transfer), RC_FULL (bounds; is_reserved commands have a fifth of them for themselves).
 MUST_USE enum rc group_propose(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
                                uint64_t *index_out, uint64_t *term_out);
-// The same for a command that a crash may take back, in a group with a single replica. It is committed as soon as all
+// The same for a command whose commit nobody waits for. It is appended and replicated as usual, but starts no sync on
+// any replica. It is synced with the next ordinary entry of any group, after group_hurry, or after about 5 ms.
+MUST_USE enum rc group_propose_unhurried(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
+                                         uint64_t *index_out, uint64_t *term_out);
+// Has every replica sync the group's unhurried entries now. It does nothing if there are none.
+void group_hurry(struct group *g);
+// As group_propose, for a command that a crash may take back, in a group with a single replica. It is committed as soon as all
 // before it are, and is written only before a later ordinary command or to free memory.
 MUST_USE enum rc group_propose_lazy(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
                                     uint64_t *index_out, uint64_t *term_out);

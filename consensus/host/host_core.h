@@ -46,6 +46,7 @@ enum {
 };
 #define HOST_CAMPAIGN_NS 20000ull              // this long for each that waits already.
 #define HOST_NEWS_NS (5 * 1000000ull)          // A commit that no append carried is announced after this.
+#define HOST_UNHURRIED_NS (5 * 1000000ull)     // Unhurried entries are synced once no other sync has run for this long.
 #define HOST_ROOM_NS (1000000ull)              // Between two looks at a lane that others have filled.
 #define HOST_RETRY_NS (250 * 1000000ull)       // After "unknown group", and for snapshots that could not start.
 #define HOST_RETRY_STEP_NS 20000ull            // Between two of them.
@@ -61,7 +62,7 @@ struct gated {
     struct consensus_msg msg;
 };
 
-enum note_kind { NOTE_GROUP, NOTE_RECEIPT };
+enum note_kind { NOTE_GROUP, NOTE_RECEIPT, NOTE_SYNC };  // NOTE_SYNC only causes a submission.
 
 // What a WAL submission stands for; comes back with it.
 struct note {
@@ -118,6 +119,7 @@ struct group_work {
     uint64_t proposed_first;  // from this index on. UINT64_MAX: none.
     uint64_t timed_index;     // The one proposal whose commit latency is being measured (0: none),
     uint64_t timed_at;        // and when it was made.
+    uint64_t unhurried_from;  // On the leader, all entries from this one on are unhurried. 0: the last one is not.
     uint64_t news_due;
     uint64_t feeding;         // Peers (by slot) for which a cold read is under way.
     struct config *config_applied;  // Only while the newest config entry is not applied: the one before it.
@@ -200,6 +202,7 @@ struct peer {
     struct iovec iov[HOST_FRAME_IOV];
     int iov_count;
     size_t raw_bytes;
+    bool asks_for_sync;    // AppendBatch.asks_for_sync.
     // The window: bytes sent, and echoed by the peer.
     uint64_t sent, echoed;
     bool is_woken;         // There is room again.
@@ -257,6 +260,16 @@ struct handler {
     void *ctx;
 };
 
+// Decides which submissions start a sync (host_hurry.c).
+struct hurry {
+    bool has_ordinary;                  // This turn wrote something that somebody waits for.
+    bool has_unhurried;                 // This turn wrote unhurried entries.
+    bool is_asked;                      // This turn must start a sync, even if it wrote nothing.
+    uint32_t syncing;                   // Submissions in the WAL that are not unhurried.
+    const struct wal_submission *held;  // The newest submission, if it is unhurried and has not come back.
+    uint64_t due;                       // When `held` is to be synced, provided that `syncing` is 0.
+};
+
 struct host {
     struct host_config config;
     struct store_worker *store;
@@ -307,6 +320,8 @@ struct host {
     uint64_t read_id;
     uint32_t current_node;  // Node of the message being stepped: where answers go whatever the configuration says.
     uint64_t current_from;
+    bool current_is_unhurried;
+    struct hurry hurry;
     struct host_metrics metrics;
 };
 
@@ -317,6 +332,7 @@ void host_free_later(struct host *h, void *ptr);        // Frees memory the net 
 void host_release_later(struct host *h, struct block *b);  // The same for a block.
 void group_ready(struct group *g, uint16_t flags);
 void group_mark_dirty(struct group *g);
+void group_mark_written(struct group *g, bool is_unhurried);  // Entries were appended to its log.
 void group_ref(struct group *g);
 void group_unref(struct group *g);  // May free it.
 struct group_work *group_work(struct group *g);  // Made if there is none.
@@ -440,6 +456,12 @@ void host_liveness_reset(struct host *h, struct peer *p);
 bool host_liveness_turn(struct host *h);  // True while there is more to do.
 void host_liveness_list(struct group *g, uint32_t leader_node);
 void host_liveness_unlist(struct group *g);
+
+// host_hurry.c
+void host_hurry_submit(struct host *h, struct wal_submission *s);  // Sets s->is_unhurried.
+void host_hurry_done(struct host *h, const struct wal_submission *s);
+uint64_t host_hurry_due(const struct host *h);  // When a sync is to be asked for; UINT64_MAX: never.
+bool host_is_unhurried(const struct host *h, const struct consensus_msg *append);
 
 // host_lazy.c
 void host_lazy_start(struct group *g);   // Makes the log of a volatile group, which then leads.

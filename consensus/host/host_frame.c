@@ -74,10 +74,15 @@ bool host_frame_room(struct host *h, struct peer *p)
 
 void host_frame_append_flush(struct host *h, struct peer *p)
 {
-    if (p->append.len == 0) {
+    if (p->append.len == 0 && !p->asks_for_sync) {
         return;
     }
     pack_total(&p->append, p->sent);
+    if (p->asks_for_sync) {
+        buf_u8(&p->append, 3 << 3 | 0);  // Field 3.
+        put_varint(&p->append, true);
+        p->asks_for_sync = false;
+    }
     struct net *net = h->config.net;
     const enum rc rc =
         net->send(net, p->node, LANE_LOG, FRAME_APPEND, buf_span(&p->append), p->iov, p->iov_count, false);
@@ -224,7 +229,8 @@ static void add_vote(struct host *h, struct peer *p, const struct consensus_msg 
 void host_frame_append(struct host *h, struct peer *p, const struct consensus_msg *m, uint64_t bytes)
 {
     uint64_t runs[CONSENSUS_TERM_RUNS * 2];
-    const Cluster__AppendHeader a = host_frame_header(m, runs, bytes);
+    Cluster__AppendHeader a = host_frame_header(m, runs, bytes);
+    a.is_unhurried = host_is_unhurried(h, m);
     host_pack_item(&p->append, &a.base);
     p->sent += bytes + HOST_APPEND_COST;
     p->raw_bytes += bytes;

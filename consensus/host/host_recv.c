@@ -145,7 +145,9 @@ static void on_append_item(struct host *h, uint32_t node, const Cluster__AppendH
         log_warning("group %llu: append from node %u dropped: %s", (unsigned long long)a->group, node, rc_text(rc));
         return;
     }
+    h->current_is_unhurried = a->is_unhurried != 0;
     step(h, g, node, &m, records);
+    h->current_is_unhurried = false;
 }
 
 // The sending worker has said in all this much; echoed when this turn's submission is durable.
@@ -191,6 +193,7 @@ static void on_append(struct host *h, uint32_t node, const struct frame *f)
         }
     }
     inflow_received(h, node, f, b->sent);
+    h->hurry.is_asked = h->hurry.is_asked || b->asks_for_sync;
 }
 
 static void assembly_drop(struct inflow *in)

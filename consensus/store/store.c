@@ -169,6 +169,7 @@ static struct submission *submission_begin(struct store_worker *w, uint64_t grou
     s->base.result = RC_PENDING;
     s->base.owner = w;
     s->base.group = group;
+    s->base.is_unhurried = false;
     s->base.ranges_count = 0;
     s->number = w->submitted;
     list_add_tail(&w->out[group == 0 ? LANE_ORDINARY : LANE_LARGE], &s->out);
@@ -352,6 +353,11 @@ void store_worker_file_closed(struct store_worker *w, uint64_t file_seq)
 uint64_t store_worker_submission(const struct store_worker *w)
 {
     return w->submitted + 1;
+}
+
+bool store_worker_is_durable(const struct store_worker *w)
+{
+    return w->completed == w->submitted && !arena_has_pending(&w->arena);
 }
 
 void store_worker_idle(struct store_worker *w, bool is_idle)

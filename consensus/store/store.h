@@ -159,6 +159,7 @@ uint64_t store_worker_tidy(struct store_worker *w, uint64_t now_ns);
 void store_worker_room(struct store_worker *w);
 // Number of the next submission: what is laid down now will be durable when submission `n` has come back.
 uint64_t store_worker_submission(const struct store_worker *w);
+bool store_worker_is_durable(const struct store_worker *w);  // Everything meant for the WAL has come back from it.
 
 // Whether the worker writes nothing for the time being: then entries on disk leave memory even below the
 // budget, and 100,000 idle queues do not share 32 MiB of what was said at their declaration.

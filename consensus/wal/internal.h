@@ -74,6 +74,7 @@ struct wal {
     struct list named;        // Submissions that name a group and are not composed, in order.
     uint64_t submitted;       // Ordinary ones so far, and those of them composed.
     uint64_t taken;
+    uint64_t hurried;         // A batch is due until `taken` has reached this.
     struct wal_region region;
     struct wal_batch batch;
     // Files.

@@ -86,7 +86,15 @@ void wal_submit(struct wal *w, struct wal_submission *s)
         list_add_tail(&w->waiting, &s->link);
         w->submitted++;
     }
+    if (!s->is_unhurried) {
+        wal_hurry(w);
+    }
     w->pending_bytes += s->bytes;
+}
+
+void wal_hurry(struct wal *w)
+{
+    w->hurried = w->submitted;
 }
 
 void wal_submission_done(struct wal *w, struct list *item, enum rc rc)
@@ -271,7 +279,8 @@ bool wal_compose(struct wal *w)
     const struct wal_submission *named = wal_named_next(w, UINT64_MAX, false);
     struct wal_submission *large = w->region.of == NULL ? wal_named_take(w, 0, true) : NULL;
     const bool has_ordinary = !list_is_empty(&w->waiting);
-    if (!has_ordinary && named == NULL && large == NULL && w->region.of == NULL) {
+    const bool is_due = has_ordinary && (w->taken < w->hurried || w->cursor > 0);
+    if (!is_due && named == NULL && large == NULL && w->region.of == NULL) {
         return false;
     }
     uint64_t need = named != NULL ? named->bytes : 0;

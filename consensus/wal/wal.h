@@ -32,6 +32,7 @@ struct wal_submission {
     struct wal_range *ranges;  // Owned by the submitter. May be empty: completes in order all the same.
     uint32_t ranges_count;
     uint16_t worker;           // For the thread: whose it is.
+    bool is_unhurried;         // An ordinary one that starts no batch: it waits for one that does, or for wal_hurry.
     uint64_t group;
     uint64_t after;            // For the WAL, with a group: so many ordinary ones come before it.
     uint64_t bytes;            // Sum of the ranges.
@@ -98,6 +99,7 @@ MUST_USE enum rc wal_open(const struct wal_config *config, uint64_t first_seq, w
 void wal_close(struct wal *w);
 
 void wal_submit(struct wal *w, struct wal_submission *s);
+void wal_hurry(struct wal *w);  // The unhurried submissions so far wait no longer.
 // Gathers waiting submissions into one batch (<= LIMIT_WAL_BATCH_BYTES unless it is one record) and the next slice of a
 // large one, rolling to a new file where needed. False: nothing to write.
 MUST_USE bool wal_compose(struct wal *w);

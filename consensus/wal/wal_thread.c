@@ -119,9 +119,12 @@ void wal_thread_submit(struct wal_thread *t, uint32_t worker, struct wal_submiss
     assert(worker < t->config.workers);
     struct wal_worker *k = &t->workers[worker];
     s->worker = (uint16_t)worker;
+    const bool is_unhurried = s->is_unhurried;  // After the push, `s` belongs to the other side.
     list_add_tail(&k->in_waiting, &s->link);
     push_waiting(k);
-    wake(t);
+    if (!is_unhurried || !list_is_empty(&k->in_waiting)) {
+        wake(t);
+    }
 }
 
 struct wal_submission *wal_thread_poll(struct wal_thread *t, uint32_t worker)
@@ -245,6 +248,9 @@ static bool take(struct wal_thread *t, bool must_stop)
             wal_submit(t->wal, list_entry(list_pop(&t->workers[i].in_waiting), struct wal_submission, link));
             any = true;
         }
+    }
+    if (must_stop) {
+        wal_hurry(t->wal);
     }
     struct retirement *r = atomic_exchange_explicit(&t->shared_retired, NULL, memory_order_acquire);
     const bool has_room = r != NULL;

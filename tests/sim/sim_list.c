@@ -290,7 +290,10 @@ static bool propose(struct sim *s, uint32_t slot, uint32_t size, struct proposal
     const struct glog_part parts[2] = {{&id, sizeof(id)}, {filler, size}};
     memset(filler, (int)(id & 0xff), size < 64 ? size : 64);
     struct proposal p = {.group = s->groups[slot].id, .node = n->id, .incarnation = n->incarnation};
-    const enum rc rc = group_propose(g, parts, 2, false, &p.index, &p.term);
+    const enum rc rc = (id % 3 == 0 ? group_propose_unhurried : group_propose)(g, parts, 2, false, &p.index, &p.term);
+    if (id % 15 == 0) {
+        group_hurry(g);
+    }
     sim_node_wake(n, sim_range(s, 0, 50 * SIM_US));
     if (rc != RC_OK) {
         return false;
