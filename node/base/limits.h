@@ -37,6 +37,10 @@ enum {
     LIMIT_REMOTE_CONSUMER_WINDOW = 1 << 20,
     // Messages one checkout moves in one apply (decision 9).
     LIMIT_CHECKOUT_MESSAGES = 512,
+    // A leader sends at most this many messages whose assignment is not committed, and for at most this long
+    // after its last commit (decision 24). Beyond either, consumers wait for the log.
+    LIMIT_EARLY_DELIVERIES = 4096,
+    LIMIT_EARLY_DELIVERY_MS = 1000,
     // Prefetch 0 in the state machine (decision 9).
     LIMIT_PREFETCH_UNLIMITED = 2000,
     // max_message_size: default and ceiling (decision 4).

@@ -172,6 +172,9 @@ struct queue_consume {
     struct span arguments;  // The whole table of basic.consume, for queue types that have arguments of their own.
     struct span queue_name;
 };
+// From now on the session gets only deliveries that an election cannot take back, so that queue_session_sync after a
+// settle proves that the message is gone. It then waits for the log after each acknowledgement.
+void queue_session_set_transactional(struct queue_session *s);
 void queue_session_consume(struct queue_session *s, const struct queue_consume *c);
 void queue_session_cancel(struct queue_session *s, uint32_t consumer);
 void queue_session_get(struct queue_session *s, uint64_t token, bool is_no_ack);  // Unsettled gets are consumer 0.

@@ -74,6 +74,11 @@ bool queue_session_is_full(const struct queue_session *s)
     return head_of(s)->ops->is_full(s);
 }
 
+void queue_session_set_transactional(struct queue_session *s)
+{
+    ((struct queue_session_head *)(void *)s)->is_transactional = true;
+}
+
 void queue_session_consume(struct queue_session *s, const struct queue_consume *c)
 {
     head_of(s)->ops->consume(s, c);

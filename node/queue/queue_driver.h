@@ -32,7 +32,8 @@ struct queue_session_ops {
 // The first member of every type's session struct. A driver casts that struct to `struct queue_session *`.
 struct queue_session_head {
     const struct queue_session_ops *ops;
-    void *ctx;  // Passed to the session's callbacks.
+    void *ctx;              // Passed to the session's callbacks.
+    bool is_transactional;  // See queue_session_set_transactional.
 };
 
 // The leader of a queue whose epochs the metadata store grants. The broker only stores these fields.

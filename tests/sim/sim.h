@@ -293,6 +293,8 @@ struct sim_node *sim_any_node(struct sim *s);  // That is not gone.
 void sim_restart_soon(struct sim_node *n);
 void sim_wipe_soon(struct sim_node *n);
 struct group *sim_leader(struct sim *s, uint32_t slot, struct sim_node **on);  // Of the highest term.
+// An event that crashes the leader of the group in `slot` or cuts it off, if the seed has such faults.
+void sim_fault_leader(struct sim *s, void *arg, uint64_t slot);
 
 // sim_member.c: what the metadata store would have done: groups get their members back, and others.
 void sim_members_start(struct sim *s);

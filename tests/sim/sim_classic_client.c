@@ -71,7 +71,7 @@ static const char *fault_of(const struct classic_channel *c, uint32_t id,
     if (m->is_ack_known) {
         return "came back after its acknowledgement was applied";
     }
-    if (m->was_delivered && delivery->acquired_count == 0) {
+    if (m->was_delivered && delivery->acquired_count == 0 && !delivery->was_delivered) {
         return "came twice without the redelivered flag";
     }
     // In the middle of a change of engine, a queue on solo may keep them already, or still.
@@ -119,6 +119,13 @@ static void acks_applied(struct queue_wait *wait)
 
 // ---- steps ----------------------------------------------------------------------------------------------
 
+// An election can take back an early delivery, and its acknowledgement with it. Only queues that change their
+// engine have elections, and there every second channel asks not to get early deliveries.
+static bool has_final_acks(const struct classic_channel *c)
+{
+    return !c->queue->changes || (c - classic_world(c->node->sim)->channels + c->node->id) % 2 == 0;
+}
+
 static void channel_open(struct sim *s, struct classic_channel *c)
 {
     static const struct queue_callbacks callbacks = {.settled = settled, .deliver = deliver, .ended = ended};
@@ -126,6 +133,9 @@ static void channel_open(struct sim *s, struct classic_channel *c)
         c->queue->changes ? *classic_changes_target(c->queue, c->node) : classic_target(c->queue);
     c->session = queue_session_open(c->node->app, &target, &callbacks, c);
     c->opened_in = classic_life(c->queue);
+    if (has_final_acks(c) && c->queue->changes) {
+        queue_session_set_transactional(c->session);
+    }
     const struct queue_consume consume = {.consumer = CONSUMER, .prefetch = (uint32_t)sim_range(s, 4, 40)};
     queue_session_consume(c->session, &consume);
 }
@@ -164,7 +174,7 @@ static void acknowledge(struct sim *s, struct classic_channel *c)
     const size_t kept = !s->is_calm && c->held.len > 0 && s->seed % 3 == 0 && !sim_chance(s, 100)
                             ? sizeof(struct classic_held)
                             : 0;
-    const bool may_wait = list_is_empty(&c->wait.link);
+    const bool may_wait = has_final_acks(c) && list_is_empty(&c->wait.link);
     for (size_t at = kept; at < c->held.len; at += sizeof(struct classic_held)) {
         struct classic_held held;
         memcpy(&held, c->held.ptr + at, sizeof(held));

@@ -151,6 +151,27 @@ struct group *sim_leader(struct sim *s, uint32_t slot, struct sim_node **on)
     return found;
 }
 
+void sim_fault_leader(struct sim *s, void *arg, uint64_t slot)
+{
+    (void)arg;
+    struct sim_node *n = NULL;
+    if (s->is_calm || !sim_leader(s, (uint32_t)slot, &n)) {
+        return;
+    }
+    if (s->faults.crash_every > 0 && sim_chance(s, 2)) {
+        sim_node_crash(n, sim_chance(s, 2));
+    } else if (s->faults.partition_every > 0) {
+        s->counters.partitions++;
+        for (uint32_t other = 1; other <= s->nodes_count; other++) {
+            if (other != n->id) {
+                sim_net_cut(s, n->id, other, true);
+                sim_net_cut(s, other, n->id, true);
+            }
+        }
+        sim_at(s, sim_range(s, SIM_S, 2 * SIM_S), partition_end, NULL, 0);
+    }
+}
+
 static void fault_transfer(struct sim *s, void *arg, uint64_t number)
 {
     (void)arg;

@@ -8,6 +8,13 @@ enum { SIM_CONSUMERS = 4 };  // 0 is for gets.
 
 struct channel;
 
+struct sim_delivery {
+    struct queue_session_id session;
+    uint32_t consumer;
+    uint64_t number;
+    bool is_transactional;
+};
+
 // What is known of one message. Ids count from 1 per queue.
 struct message {
     uint64_t index, term;     // Its entry, once committed.
@@ -16,6 +23,8 @@ struct message {
     bool is_confirmed, is_rejected;
     bool is_purged;           // A purge was committed behind it: it may be gone.
     uint32_t deliveries;
+    struct sim_delivery last;  // Of those that were not void when they arrived.
+    bool was_unflagged;       // It has had a delivery without the redelivered flag.
     uint32_t acquired;        // As of the last delivery.
     struct channel *owner;    // Holds it unsettled.
     struct channel *settler;  // Has acknowledged or discarded it.
@@ -36,6 +45,9 @@ struct book {
     struct queue_settings settings;
     bool has_delays;
     struct channel *drainer;
+    struct queue_fsm state;  // What is committed (sim_queue_early.c).
+    bool has_state;
+    struct buf void_ranges;
 };
 
 struct held {
@@ -47,6 +59,7 @@ struct held {
 struct sim_consumer {
     uint32_t id;            // 0: unused (but for the first: gets).
     bool is_no_ack, is_ready, is_cancelled;
+    uint32_t prefetch, held;
     uint64_t last;          // Delivery number.
     uint64_t untaken;       // Bytes not yet said to be taken.
     struct map fifo;        // Publisher -> number of its latest first delivery.
@@ -58,12 +71,14 @@ struct channel {
     struct book *book;
     uint32_t number;
     struct queue_session *session;  // NULL: closed or dead.
-    bool is_publisher, is_consumer, is_getter;
+    bool is_publisher, is_consumer, is_getter, is_transactional;
     bool is_broken;         // Its node died, or was declared down: what it held has gone back, what it said
                             // may be lost.
     bool is_open;           // Its session's open was committed.
     bool is_closed, is_ended;
     bool is_paused;
+    uint32_t rush_left;     // It acknowledges at once, and after this many more deliveries its leader fails.
+    bool is_rushing;
     uint64_t interval;
     struct buf published;   // u32 message ids, by sequence from 1.
     uint64_t settled;       // Sequence up to which there are outcomes.
@@ -103,6 +118,11 @@ void sim_channels_node_down(struct sim_node *n);
 bool sim_channel_is_level(const struct channel *c);  // Everything it published has an outcome.
 void sim_channels_free(struct sim *s);
 void sim_queue_committed(struct sim *s, uint32_t slot, const struct entry *e);
+
+// sim_queue_early.c
+void sim_early_committed(struct sim *s, struct book *b, const struct entry *e);
+bool sim_early_is_void(const struct book *b, const struct sim_delivery *d);
+void sim_early_free(struct book *b);
 
 // sim_queue_expiry.c
 void sim_expiry_draw(struct sim *s, struct queue_settings *q);

@@ -5,7 +5,8 @@
 // published, or was rejected; content arrives as it was sent; a delivery is a repeat only with a higher
 // acquired count, never while another channel holds the message, never after an acknowledgement that counts;
 // first deliveries to one consumer keep each publisher's order; delivery numbers have no holes; a session
-// ends only if its node died or was declared down.
+// ends only if its node died or was declared down. A delivery that an election has taken back is an exception
+// (sim_queue_early.c), but no message ever comes twice without the redelivered flag or exceeds a prefetch limit.
 #include "tests/sim/sim_queue.h"
 #include <assert.h>
 #include <stdlib.h>
@@ -136,16 +137,25 @@ static bool check_content(const struct channel *c, const struct queue_message *m
            memcmp(m->body.ptr + BODY_HEAD, filler + *id % 256, m->body.len - BODY_HEAD) == 0;
 }
 
+static struct sim_delivery delivery_of(const struct channel *c, uint32_t consumer, uint64_t number)
+{
+    return (struct sim_delivery){
+        .session = c->session->id, .consumer = consumer, .number = number, .is_transactional = c->is_transactional};
+}
+
 static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t id, const struct queue_message *m)
 {
     struct sim *s = c->node->sim;
     struct message *x = message_of(c->book, id);
     const char *wrong = NULL;
+    const struct sim_delivery before_this = delivery_of(c, k->id, m->number - 1);
+    const bool is_flagged = m->acquired_count > 0 || m->was_delivered;
     if (x->index == 0) {
         wrong = "was never committed";
     } else if (x->is_rejected) {
         wrong = "was rejected";
-    } else if (x->deliveries > 0 && m->acquired_count <= x->acquired) {
+    } else if (x->deliveries > 0 && m->acquired_count <= x->acquired &&
+               !(is_flagged && sim_early_is_void(c->book, &x->last))) {
         wrong = "comes again and does not say so";
     } else if (x->owner && !x->owner->is_broken && !x->owner->is_closed) {
         wrong = "is held by another channel";
@@ -153,9 +163,10 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
         wrong = "comes again after it was acknowledged";
     } else if (m->delivery_count > m->acquired_count) {
         wrong = "failed more often than it was taken";
-    } else if (m->number != k->last + 1 || !k->is_ready) {
+    } else if (m->number <= k->last || !k->is_ready ||
+               (m->number != k->last + 1 && !sim_early_is_void(c->book, &before_this))) {
         wrong = "has a delivery number out of order";
-    } else if (m->acquired_count == 0 && !m->was_delivered && x->due_at == 0) {
+    } else if (!is_flagged && x->due_at == 0) {
         const uintptr_t before = (uintptr_t)map_get(&k->fifo, x->publisher);
         if (before >= x->number) {
             wrong = "overtook an earlier one of its publisher";
@@ -173,10 +184,23 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
                       x->settler ? x->settler->number : 0);
     }
     x->deliveries++;
+    x->last = delivery_of(c, k->id, m->number);
     x->acquired = m->acquired_count;
     x->owner = NULL;
     x->settler = NULL;
     x->is_discarded = false;
+}
+
+static void settle_at_once(struct sim *s, void *arg, uint64_t number);
+
+// Only a consumer that is faster than the disks gets many early deliveries.
+static void rush(struct channel *c)
+{
+    struct sim *s = c->node->sim;
+    sim_node_at(c->node, sim_range(s, 1, 100 * SIM_US), settle_at_once, c, 0, NULL);
+    if (c->rush_left > 0 && --c->rush_left == 0) {
+        sim_at(s, 1, sim_fault_leader, NULL, c->book->slot);
+    }
 }
 
 static void take(struct channel *c, struct sim_consumer *k, const struct queue_message *m)
@@ -192,21 +216,35 @@ static void take(struct channel *c, struct sim_consumer *k, const struct queue_m
                       (unsigned long long)s->groups[c->book->slot].id, (unsigned long long)m->number);
         return;
     }
-    if (!c->is_broken) {
+    struct message *x = message_of(c->book, id);
+    if (m->acquired_count == 0 && !m->was_delivered) {
+        if (x->was_unflagged) {
+            sim_violation(s, "channel %u: message %u came twice without the redelivered flag", c->number, id);
+        }
+        x->was_unflagged = true;
+    }
+    const struct sim_delivery delivery = delivery_of(c, k->id, m->number);
+    const bool is_void = sim_early_is_void(c->book, &delivery);  // From a leader that has been replaced.
+    if (!c->is_broken && !is_void) {
         check_delivery(c, k, id, m);
     }
     k->last = m->number;
-    struct message *x = message_of(c->book, id);
     if (c->is_broken) {
         // On its way when its node was declared down: the message has gone back, what this channel says of it is void.
     } else if (k->is_no_ack) {
-        x->settler = c;
+        x->settler = is_void ? x->settler : c;
     } else {
-        x->owner = c;
+        x->owner = is_void ? x->owner : c;
+        if (++k->held > k->prefetch && k->prefetch > 0) {
+            sim_violation(s, "channel %u: consumer %u holds more than its prefetch of %u", c->number, k->id, k->prefetch);
+        }
         const struct held h = {.consumer = k->id, .number = m->number, .message = id};
         buf_bytes(&c->held, &h, sizeof(h));
     }
     s->counters.reads++;
+    if (c->is_rushing && !s->is_calm) {
+        rush(c);
+    }
 }
 
 static struct sim_consumer *consumer_of(struct channel *c, uint32_t id)
@@ -344,6 +382,7 @@ void sim_queue_committed(struct sim *s, uint32_t slot, const struct entry *e)
 {
     struct book *b = queue_state(s)->books[slot];
     struct queue_command c;
+    sim_early_committed(s, b, e);
     if (e->kind != RECORD_ENTRY) {
         return;
     }
@@ -389,16 +428,20 @@ static void settle_some(struct channel *c)
     size_t count = c->held.len / sizeof(*held), kept = 0;
     for (size_t i = 0; i < count; i++) {
         const struct held h = held[i];
-        if (!s->is_calm && sim_chance(s, 3)) {
+        if (!s->is_calm && sim_chance(s, c->is_rushing ? 50 : 3)) {
             held[kept++] = h;
             continue;
         }
         enum queue_settle how = QUEUE_ACK;
-        if (!s->is_calm && sim_chance(s, 5)) {
+        if (!s->is_calm && sim_chance(s, c->is_rushing ? 20 : 5)) {
             how = (enum queue_settle)rng_below(&s->rng, 4);
         }
         struct message *m = message_of(c->book, h.message);
-        if (m->owner == c && !c->is_broken) {
+        struct sim_consumer *k = consumer_of(c, h.consumer);
+        if (k) {
+            k->held--;
+        }
+        if (m->owner == c && !c->is_broken && m->last.consumer == h.consumer && m->last.number == h.number) {
             m->owner = NULL;
             m->settler = how == QUEUE_ACK || how == QUEUE_DISCARD ? c : NULL;
             m->is_discarded = how == QUEUE_DISCARD;
@@ -406,6 +449,21 @@ static void settle_some(struct channel *c)
         queue_session_settle(c->session, h.consumer, h.number, h.number, how);
     }
     c->held.len = kept * sizeof(*held);
+}
+
+static void settle_at_once(struct sim *s, void *arg, uint64_t number)
+{
+    struct channel *c = arg;
+    (void)number;
+    if (!c->session || c->is_ended) {
+        return;
+    }
+    settle_some(c);
+    if (c->is_getter && c->tokens == c->tokens_answered && !s->is_calm) {
+        c->tokens++;
+        queue_session_get(c->session, c->tokens, c->tokens % 4 == 0);
+    }
+    sim_node_wake(c->node, 0);
 }
 
 static void say_taken(struct channel *c, bool is_all)
@@ -424,7 +482,7 @@ static void consume(struct channel *c, uint32_t prefetch, bool is_no_ack)
     for (uint32_t i = 1; i < SIM_CONSUMERS; i++) {
         struct sim_consumer *k = &c->consumers[i];
         if (k->id == UINT32_MAX) {
-            *k = (struct sim_consumer){.id = ++c->next_consumer, .is_no_ack = is_no_ack};
+            *k = (struct sim_consumer){.id = ++c->next_consumer, .is_no_ack = is_no_ack, .prefetch = prefetch};
             map_init_u64(&k->fifo);
             const struct queue_consume q = {.consumer = k->id,
                                             .prefetch = prefetch,
@@ -489,7 +547,7 @@ static void act(struct channel *c)
         c->infos++;
         queue_info_get(sim_queue_service(c->node), &t, 1000, on_info, c);
     }
-    if (sim_chance(s, 4)) {
+    if (sim_chance(s, c->number % 2 == 0 ? 4 : 1)) {
         settle_some(c);
     }
     say_taken(c, false);
@@ -613,6 +671,22 @@ void sim_channels_node_down(struct sim_node *n)
     }
 }
 
+// The channel builds a backlog and works it off with a small prefetch or with gets.
+static void start_rush(struct channel *c)
+{
+    struct sim *s = c->node->sim;
+    c->is_rushing = true;
+    c->is_publisher = c->is_consumer = false;
+    c->rush_left = (uint32_t)sim_range(s, 5, 60);
+    for (uint32_t i = 0; i < 100 && c->book->count < MESSAGES_MAX; i++) {
+        publish(c);
+    }
+    if (!c->is_getter) {
+        consume(c, (uint32_t)sim_range(s, 1, 4), false);
+    }
+    sim_node_wake(c->node, 0);
+}
+
 static void spawn(struct sim *s, void *arg, uint64_t number)
 {
     struct queue_state *x = queue_state(s);
@@ -633,6 +707,13 @@ static void spawn(struct sim *s, void *arg, uint64_t number)
         c->is_publisher = kind <= 2;
         c->is_consumer = kind >= 2;
         c->is_getter = sim_chance(s, 4);
+        c->is_transactional = sim_chance(s, 6);
+        if (c->is_transactional) {
+            queue_session_set_transactional(c->session);
+        }
+        if (sim_chance(s, 5)) {
+            start_rush(c);
+        }
     }
     sim_at(s, sim_range(s, 1, live < x->channels_target ? 20 * SIM_MS : 200 * SIM_MS), spawn, NULL, 0);
 }
@@ -664,6 +745,7 @@ void sim_channels_free(struct sim *s)
     sim_expiry_free(s);
     for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
         if (x->books[i]) {
+            sim_early_free(x->books[i]);
             free(x->books[i]->messages);
             free(x->books[i]);
         }

@@ -221,5 +221,8 @@ struct channel_queue *channel_queue_open(struct channel *ch, const struct broker
 {
     struct channel_queue *cq = container_of(publisher_queue_open(ch->publisher, q), struct channel_queue, base);
     cq->is_auto_delete = q->is_auto_delete;
+    if (ch->tx && publisher_queue_is_open(&cq->base)) {
+        queue_session_set_transactional(cq->base.session);
+    }
     return cq;
 }

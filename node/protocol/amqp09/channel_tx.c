@@ -61,6 +61,14 @@ void channel_tx_counts(const struct channel *ch, uint64_t *publishes, uint64_t *
 
 static void confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected);
 
+static void make_transactional(void *ctx, struct publisher_queue *pq)
+{
+    (void)ctx;
+    if (publisher_queue_is_open(pq)) {
+        queue_session_set_transactional(pq->session);
+    }
+}
+
 void channel_tx_select(struct channel *ch)
 {
     if (ch->is_confirming) {
@@ -71,6 +79,7 @@ void channel_tx_select(struct channel *ch)
     if (!ch->tx) {
         ch->tx = mem_zalloc(sizeof(*ch->tx));
         publisher_confirm(ch->publisher, confirmed);
+        publisher_queue_each(ch->publisher, make_transactional, NULL);
     }
     amqp_send_tx_select_ok(channel_out(ch), ch->number, &(struct amqp_tx_select_ok){});
     channel_out_done(ch);

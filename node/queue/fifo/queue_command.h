@@ -34,6 +34,7 @@ enum queue_command_kind {
     QUEUE_COMMAND_FORWARDED = 16,  // Dead letters leave. u32 lost, u32 cycles (both only counted), u32 n, n x u64 index.
     QUEUE_COMMAND_REMOVE = 20,     // An operator deletes or moves messages. u8 is_moved, u32 n, n x u64 index, ascending.
     QUEUE_COMMAND_REPLICATION = 35,  // CLUSTER_LEVEL_FOURTH. u8 enum queue_replication.
+    QUEUE_COMMAND_AHEAD = 40,      // CLUSTER_LEVEL_FOURTH. u32: how many messages the leader may deliver early.
     QUEUE_COMMAND_DAMAGED = 30,    // CLUSTER_LEVEL_FOURTH. A message cannot be read and is dropped. u64 index.
 };
 
@@ -84,6 +85,9 @@ enum queue_command_flag {
     // Set by the leader from CLUSTER_LEVEL_FOURTH on. A command without it does exactly what version 0.2 made of it.
     QUEUE_FLAG_FOURTH_LEVEL = 128,
     QUEUE_FLAG_IS_RETRIED = 256,  // ENQUEUE: see queue_publish.is_retried. Ignored without QUEUE_FLAG_FOURTH_LEVEL.
+    // GET: it was answered early and is being sent again, so it takes nothing. Ignored without QUEUE_FLAG_FOURTH_LEVEL.
+    QUEUE_FLAG_IS_ANSWERED = 2048,
+    QUEUE_FLAG_TRANSACTIONAL = 4096,  // Control commands: the leader delivers nothing early to this session.
 };
 
 // Behind the fixed part of ENQUEUE; then exchange, keys, header, annotations, body.
@@ -136,6 +140,7 @@ struct queue_command {
             uint32_t count;
         } settle;
         uint8_t replication;
+        uint32_t ahead_max;
         struct queue_settings configure;  // Of CONFIGURE and SETTINGS.
         int64_t clock_offset_ms;
         uint64_t damaged_index;

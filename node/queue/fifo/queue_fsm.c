@@ -182,7 +182,9 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
     case QUEUE_COMMAND_PURGE:
         s->query_kind = c->fixed.kind;
         s->query_seq = c->fixed.seq;
-        if (c->fixed.kind == QUEUE_COMMAND_GET) {
+        if (f->is_fourth_level && (c->fixed.flags & QUEUE_FLAG_IS_ANSWERED)) {
+            s->query_number = s->query_ready = 0;
+        } else if (c->fixed.kind == QUEUE_COMMAND_GET) {
             apply_get(f, s, fx);
         } else {
             s->query_number = queue_fsm_purge(f, c);
@@ -266,6 +268,9 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
     case QUEUE_COMMAND_REPLICATION:
         f->replication = c->replication;
         return;
+    case QUEUE_COMMAND_AHEAD:
+        queue_fsm_set_ahead_max(f, c->ahead_max);
+        return;
     case QUEUE_COMMAND_NODE_DOWN:
         queue_node_down_apply(f, c->node_down.node, c->node_down.incarnation, fx);
         return;
@@ -292,24 +297,19 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
     }
 }
 
-void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, struct queue_effects *fx)
+void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx)
 {
-    struct queue_command c;
-    if (queue_command_decode(payload, &c) != RC_OK) {
-        f->ignored++;
-        return;
+    if (c->fixed.stamp_ms > f->stamp_ms) {
+        f->stamp_ms = c->fixed.stamp_ms;
     }
-    if (c.fixed.stamp_ms > f->stamp_ms) {
-        f->stamp_ms = c.fixed.stamp_ms;
-    }
-    f->is_third_level = (c.fixed.flags & QUEUE_FLAG_THIRD_LEVEL) != 0 || queue_settings_need_third_level(&f->settings);
-    f->is_fourth_level = (c.fixed.flags & QUEUE_FLAG_FOURTH_LEVEL) != 0;
+    f->is_third_level = (c->fixed.flags & QUEUE_FLAG_THIRD_LEVEL) != 0 || queue_settings_need_third_level(&f->settings);
+    f->is_fourth_level = (c->fixed.flags & QUEUE_FLAG_FOURTH_LEVEL) != 0;
     const bool has_allowance = f->extra && f->extra->allowance.count > 0;
     const struct queue_load before = has_allowance ? queue_restored_load(f) : (struct queue_load){0};
-    if (queue_command_has_session(c.fixed.kind)) {
-        apply_session_command(f, index, &c, fx);
+    if (queue_command_has_session(c->fixed.kind)) {
+        apply_session_command(f, index, c, fx);
     } else {
-        apply_leader_command(f, &c, fx);
+        apply_leader_command(f, c, fx);
     }
     queue_fsm_checkout(f, index, fx);
     if (f->may_expire && !f->has_more) {
@@ -322,6 +322,16 @@ void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, s
     if (f->has_had_consumer && !queue_fsm_has_consumers(f)) {
         f->is_abandoned = true;
     }
+}
+
+void queue_fsm_apply(struct queue_fsm *f, uint64_t index, struct span payload, struct queue_effects *fx)
+{
+    struct queue_command c;
+    if (queue_command_decode(payload, &c) != RC_OK) {
+        f->ignored++;
+        return;
+    }
+    queue_fsm_apply_command(f, index, &c, fx);
 }
 
 // ---- invariant -----------------------------------------------------------------------------------------------------
@@ -376,6 +386,7 @@ void queue_fsm_check(const struct queue_fsm *f)
         assert(sessions == f->busy->sessions_count && sessions > 0);
         assert(consumers == f->busy->consumers_count);
         assert(attached == f->busy->attached_count);
+        assert(consumers > 0 || f->busy->ahead_max == 0);
     }
     assert(held == f->unacked_count);
     assert(bytes == f->unacked_bytes);

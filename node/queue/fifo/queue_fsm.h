@@ -98,6 +98,8 @@ struct queue_busy {  // Only while there are sessions.
     bool is_quiescing;                  // The active one gets nothing more; the next takes over when it holds nothing.
     uint32_t sessions_count, consumers_count;
     uint32_t attached_count;            // The consumers that are not cancelled, without those of basic.get.
+    uint32_t ahead_max;                 // How many messages the leader may deliver early; 0 without consumers.
+    uint32_t departed;                  // Not state: messages taken from the head of the ready list. It wraps.
     struct queue_fsm_session *recent;   // Not state.
 };
 
@@ -137,6 +139,7 @@ struct queue_extra {
     struct queue_bucket dead;          // The other dead letters. It is empty unless the window is full.
     uint64_t dead_bytes;
     struct queue_load allowance;       // What a restore lets the queue hold despite its limits (queue_fsm_restored.c).
+    struct queue_load omitted;         // Not state: what a preview lacks of the load that limits count.
     struct queue_former *formers;      // For the oldest dead letters, in their order. The rest have today's settings.
     uint32_t formers_count;
     int64_t clock_offset_ms;           // From the last tick.
@@ -213,6 +216,9 @@ bool queue_fsm_takes_damaged(const struct queue_fsm *f, struct span payload, int
 // The single active consumer is held back for one that has left: it wants QUEUE_COMMAND_RESUME_ACTIVE.
 bool queue_fsm_wants_resume(const struct queue_fsm *f);
 
+uint32_t queue_fsm_ahead_max(const struct queue_fsm *f);
+// A term begins. Whatever its predecessor may have delivered early is marked as redelivered.
+void queue_fsm_new_term(struct queue_fsm *f);
 // The node of a classic queue has started. All sessions end, their messages return, and transient messages are dropped.
 void queue_fsm_restart(struct queue_fsm *f);
 
@@ -250,6 +256,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f);
 struct queue_restore {
     struct queue_fsm *fsm;  // Emptied at begin.
     struct buf rest;
+    uint32_t ahead_max;
 };
 void queue_restore_begin(struct queue_restore *r, struct queue_fsm *f);
 MUST_USE enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk);

@@ -112,7 +112,9 @@ static void consumer_free(struct queue_fsm *f, struct queue_fsm_consumer *c, str
     map_remove(&c->session->by_id, c->id);
     list_remove(&c->in_session);
     list_remove(&c->in_queue);
-    f->busy->consumers_count--;
+    if (--f->busy->consumers_count == 0) {
+        f->busy->ahead_max = 0;
+    }
     free(c->unsettled);
     free(c);
 }

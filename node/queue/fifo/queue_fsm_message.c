@@ -82,6 +82,8 @@ static bool is_over(const struct queue_fsm *f, int64_t max_length, int64_t max_b
     uint64_t count = f->ready_count, bytes = f->ready_bytes;
     if (f->extra) {
         const bool keeps_dead = f->settings.dead_lettering == QUEUE_DEAD_LETTER_AT_LEAST_ONCE;
+        count += f->extra->omitted.count;
+        bytes += f->extra->omitted.bytes;
         count += f->extra->delayed.count + (keeps_dead ? queue_fsm_dead_count(f) : 0);
         bytes += f->extra->delayed_bytes + (keeps_dead ? f->extra->dead_bytes : 0);
         if (f->settings.overflow != QUEUE_OVERFLOW_DROP_HEAD) {
@@ -122,9 +124,10 @@ static bool refuses(const struct queue_fsm *f, uint64_t size)
         return f->is_rejecting;
     }
     const struct queue_schedule *later = &queue_fsm_extra(f)->schedule;
+    const struct queue_load omitted = queue_fsm_extra(f)->omitted;
     return s->overflow != QUEUE_OVERFLOW_DROP_HEAD &&
-           (exceeds(s->max_length, f->ready_count + later->count + 1) ||
-            exceeds(s->max_length_bytes, f->ready_bytes + later->bytes + size));
+           (exceeds(s->max_length, f->ready_count + omitted.count + later->count + 1) ||
+            exceeds(s->max_length_bytes, f->ready_bytes + omitted.bytes + later->bytes + size));
 }
 
 // ---- in ----
@@ -265,6 +268,9 @@ bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out)
         uint64_t deadline;
         *out = (struct queue_returned){.ref = queue_ready_pop(&f->ready, priority, &deadline)};
         out->terms = terms_of(f, priority, deadline);
+    }
+    if (f->busy) {
+        f->busy->departed++;
     }
     f->ready_count--;
     f->ready_bytes -= queue_fsm_size(f, out->ref);

@@ -9,6 +9,10 @@ enum { QUEUE_CLOCK_MARGIN_MS = 3 };
 
 struct queue_effect *queue_effect_push(struct queue_effects *fx, enum queue_effect_kind kind);  // NULL if fx is.
 void queue_effect_applied(struct queue_effects *fx, struct queue_fsm_session *s);
+void queue_fsm_apply_command(struct queue_fsm *f, uint64_t index, const struct queue_command *c, struct queue_effects *fx);
+
+// queue_fsm_ahead.c
+void queue_fsm_set_ahead_max(struct queue_fsm *f, uint32_t count);
 
 // queue_fsm_message.c: where messages go.
 struct queue_extra *queue_fsm_make_extra(struct queue_fsm *f);

@@ -16,6 +16,7 @@
 
 enum { TAG_PART = 1, TAG_READY = 2, TAG_READY_WORDS = 3, PART_BYTES = LIMIT_SNAPSHOT_CHUNK_BYTES - 64 };
 enum { TAG_REPLICATION = 12 };  // u8 enum queue_replication. It is left out for QUEUE_AS_FOUNDED.
+enum { TAG_AHEAD = 14 };        // u32 queue_busy.ahead_max. It is left out for 0.
 enum { REST_VERSION = 1, REST_VERSION_EXTRA = 2, DEAD_LETTERS = QUEUE_PRIORITIES_CLASSIC };
 
 struct queue_snapshot {
@@ -27,6 +28,7 @@ struct queue_snapshot {
     struct buf pinned;    // struct live_range: entries that scans still need, which may be live anyway.
     struct queue_lists lists;
     uint8_t replication;  // Until its chunk is written.
+    uint32_t ahead_max;   // Likewise.
 };
 
 static void encode_settings(const struct queue_fsm *f, struct buf *to)
@@ -192,6 +194,7 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f)
     collect_refs(f, &s->others);
     queue_lists_freeze(f, &s->lists);
     s->replication = f->replication;
+    s->ahead_max = queue_fsm_ahead_max(f);
     return s;
 }
 
@@ -238,6 +241,12 @@ bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to)
         buf_u8(to, TAG_REPLICATION);
         buf_u8(to, s->replication);
         s->replication = QUEUE_AS_FOUNDED;
+        return true;
+    }
+    if (s->ahead_max > 0) {
+        buf_u8(to, TAG_AHEAD);
+        buf_u32(to, s->ahead_max);
+        s->ahead_max = 0;
         return true;
     }
     size_t n = s->rest.len - s->rest_at;
@@ -344,7 +353,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
 uint64_t queue_fsm_digest(struct queue_fsm *f)
 {
     struct queue_snapshot *s = queue_fsm_freeze(f);
-    uint32_t rest = crc32c(f->replication, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, 0);
+    uint32_t rest = crc32c(f->replication | s->ahead_max << 8, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, 0);
     struct queue_run run;
     for (size_t at = 0; at < s->runs.len; at += sizeof(run)) {
         memcpy(&run, s->runs.ptr + at, sizeof(run));
@@ -407,6 +416,9 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
     case TAG_REPLICATION:
         r->fsm->replication = reader_u8(&in);
         return r->fsm->replication <= QUEUE_REPLICATED ? reader_end(&in) : RC_MALFORMED;
+    case TAG_AHEAD:
+        r->ahead_max = reader_u32(&in);
+        return r->ahead_max <= LIMIT_EARLY_DELIVERIES ? reader_end(&in) : RC_MALFORMED;
     case QUEUE_TAG_EXCEPTIONS:
         return queue_lists_restore_exceptions(r->fsm, &in);
     case QUEUE_TAG_FORMER:
@@ -619,6 +631,9 @@ enum rc queue_restore_end(struct queue_restore *r)
 {
     const enum rc rc = restore_rest(r->fsm, buf_span(&r->rest));
     count_messages(r->fsm);
+    if (rc == RC_OK && r->ahead_max <= LIMIT_EARLY_DELIVERIES) {
+        queue_fsm_set_ahead_max(r->fsm, r->ahead_max);
+    }
     buf_deinit(&r->rest);
     return rc;
 }

@@ -153,6 +153,11 @@ static uint64_t session_publish(struct queue_session *s, const struct queue_publ
     return seq;
 }
 
+static uint16_t control_flags(const struct queue_session *s)
+{
+    return s->head.is_transactional ? QUEUE_FLAG_TRANSACTIONAL : 0;
+}
+
 // Encodes a control command at the end of its sequence. `body` follows the fixed part.
 static uint64_t push_control(struct queue_session *s, enum queue_command_kind kind, uint16_t flags,
                              uint32_t aux, struct span body)
@@ -161,7 +166,7 @@ static uint64_t push_control(struct queue_session *s, enum queue_command_kind ki
     uint64_t seq = queue_pending_last(pending) + 1;
     struct buf *scratch = &s->service->scratch;
     scratch->len = 0;
-    queue_command_head(scratch, kind, flags, s->id, seq, s->applied[QUEUE_STREAM_PUBLISH]);
+    queue_command_head(scratch, kind, flags | control_flags(s), s->id, seq, s->applied[QUEUE_STREAM_PUBLISH]);
     uint8_t *to = queue_pending_push(pending, (uint32_t)(scratch->len + body.len), (uint8_t)kind, aux);
     memcpy(to, scratch->ptr, scratch->len);
     if (body.len > 0) {
@@ -194,6 +199,7 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     struct queue_client_consumer *consumer = consumer_add(s, c->consumer);
     consumer->is_no_ack = c->is_no_ack;
     consumer->is_single_active = c->is_single_active;
+    consumer->prefetch = c->is_no_ack ? 0 : c->prefetch;
     consumer->has_credit = c->is_no_ack || c->prefetch == 0;
     struct queue_consume known = *c;
     known.has_timeout = c->has_timeout && queue_service_is_third_level(s->service);  // An older leader would refuse it.
@@ -260,6 +266,20 @@ static void session_purge(struct queue_session *s, uint64_t token)
     query_add(s, QUEUE_COMMAND_PURGE, token, false);
 }
 
+static void release_prefetch(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last)
+{
+    struct queue_client_consumer *c = s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
+    if (!c || c->held == 0) {
+        return;
+    }
+    c->held -= last - first < c->held ? (uint32_t)(last - first) + 1 : c->held;
+    if (c->awaits_room) {
+        c->awaits_room = false;
+        c->wants_resume = true;
+        queue_session_mark_consumer(s, c);
+    }
+}
+
 static void session_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last, enum queue_settle how)
 {
     assert(first <= last);
@@ -267,6 +287,7 @@ static void session_settle(struct queue_session *s, uint32_t consumer, uint64_t 
         return;
     }
     s->service->metrics.settled++;
+    release_prefetch(s, consumer, first, last);
     if (how > QUEUE_DISCARD && !queue_service_is_third_level(s->service)) {
         how = how == QUEUE_UNSEEN ? QUEUE_RELEASE : QUEUE_DISCARD;  // The nearest that an older replica knows.
     }
@@ -359,6 +380,12 @@ static void session_close(struct queue_session *s)
     s->is_closing = true;
     s->needs_query = false;
     give_up_questions(s);
+    if (s->state == SESSION_ATTACHED && (s->settles_count > 0 || s->pending[QUEUE_STREAM_CONTROL].count > 0)) {
+        // The end waits for the acknowledgements, and the leader does not hurry those by itself.
+        const uint32_t ranges = 0;
+        push_settles(s);
+        push_control(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
+    }
     queue_session_mark(s);
 }
 
@@ -442,7 +469,7 @@ static void push_settles(struct queue_session *s)
         struct queue_pending *pending = &s->pending[QUEUE_STREAM_CONTROL];
         struct buf *scratch = &s->service->scratch;
         scratch->len = 0;
-        queue_command_head(scratch, QUEUE_COMMAND_SETTLE, 0, s->id, queue_pending_last(pending) + 1,
+        queue_command_head(scratch, QUEUE_COMMAND_SETTLE, control_flags(s), s->id, queue_pending_last(pending) + 1,
                            s->applied[QUEUE_STREAM_PUBLISH]);
         buf_u32(scratch, n);
         buf_bytes(scratch, s->settles + at, n * sizeof(*s->settles));
@@ -712,6 +739,10 @@ void queue_session_attach(struct queue_session *s, const struct queue_place *pla
     s->place = *place;
     s->asked_at = queue_service_now(q);
     s->needs_query = false;
+    if (!list_is_empty(&s->queries)) {
+        // An early answer may be lost with its leader. One that is committed is given again.
+        list_entry(s->queries.next, struct queue_query, link)->is_answered = false;
+    }
     q->metrics.attaches++;
     struct buf *scratch = &q->scratch;
     scratch->len = 0;

@@ -372,11 +372,24 @@ static void size_push(struct queue_client_consumer *c, uint32_t size)
     c->waiting += size;
 }
 
+// If a new leader lacks the get and it is sent again, it must not take a message for which nobody waits.
+static void mark_answered(struct queue_session *s, uint64_t seq)
+{
+    const struct queue_pending_item *item = queue_pending_at(&s->pending[QUEUE_STREAM_CONTROL], seq);
+    if (item && item->kind == QUEUE_COMMAND_GET) {
+        struct queue_command_wire fixed;
+        memcpy(&fixed, item->ptr, sizeof(fixed));
+        fixed.flags |= QUEUE_FLAG_IS_ANSWERED;
+        memcpy(item->ptr, &fixed, sizeof(fixed));
+    }
+}
+
 static void got(struct queue_session *s, struct queue_client_consumer *c, const struct queue_message *m)
 {
     struct queue_query *y = list_is_empty(&s->queries) ? NULL : list_entry(s->queries.next, struct queue_query, link);
     if (y && y->is_answered && y->number == m->number) {
         c->last = m->number;
+        mark_answered(s, y->seq);
         query_done(s, y, RC_OK, m);
     }
 }
@@ -395,6 +408,10 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
     s->recent = c;
     if (m->number <= c->last) {
         s->service->metrics.deliveries_repeated++;
+        return;
+    }
+    if (c->prefetch > 0 && c->held >= c->prefetch) {
+        c->awaits_room = true;  // The client holds early deliveries of a former leader, which the queue does not know.
         return;
     }
     uint64_t now = queue_service_now(s->service);
@@ -420,6 +437,7 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
         return;
     }
     c->last = m->number;
+    c->held += c->prefetch > 0;
     bool is_no_ack = c->is_no_ack;
     size_push(c, (uint32_t)m->body.len);
     s->cb.deliver(s->head.ctx, s, consumer, m);

@@ -103,6 +103,13 @@ static uint64_t cold_share(const struct queue_service *q)
     return share > QUEUE_COLD_BYTES ? QUEUE_COLD_BYTES : share < QUEUE_COLD_BYTES_MIN ? QUEUE_COLD_BYTES_MIN : share;
 }
 
+// The consumer's first delivery with a number above `after`, committed or early; NULL if it has none.
+static const struct queue_unsettled *delivery_after(const struct queue_server_consumer *c, uint64_t after)
+{
+    const struct queue_unsettled *u = queue_fsm_next(c->fsm, after);
+    return u ? u : queue_early_next(c, after);
+}
+
 struct plan {
     struct queue_cold *cold;
     const struct queue_fsm *fsm;
@@ -134,8 +141,8 @@ static struct queue_cold *plan(const struct queue_server_consumer *c, uint64_t a
     struct queue_cold *cold = mem_zalloc(sizeof(*cold));
     struct plan p = {.cold = cold, .fsm = f, .share = share, .is_ahead = is_ahead};
     cold->last = after;
-    for (const struct queue_unsettled *u = queue_fsm_next(c->fsm, after); u; u = queue_fsm_next(c->fsm, u->number)) {
-        if (!plan_add(&p, u->ref)) {
+    for (const struct queue_unsettled *u = delivery_after(c, after); u; u = delivery_after(c, u->number)) {
+        if (queue_ref_index(u->ref) > c->server->replica->applied || !plan_add(&p, u->ref)) {
             return cold;
         }
         cold->last = u->number;
@@ -146,7 +153,7 @@ static struct queue_cold *plan(const struct queue_server_consumer *c, uint64_t a
     }
     queue_ref refs[QUEUE_COLD_INDEXES];
     const uint64_t newest = c->fsm->next_number - 1;
-    const uint64_t skip = after > newest ? after - newest : 0;
+    const uint64_t skip = cold->last > newest ? cold->last - newest : 0;
     const uint32_t count = queue_ready_look(&f->ready, skip, refs, QUEUE_COLD_INDEXES);
     cold->last = newest + skip;
     p.is_ahead = true;
@@ -359,13 +366,31 @@ static bool lane_takes(const struct queue_server_consumer *c, const struct queue
     return queue_lane_takes(v->lane, size, QUEUE_ITEM_DELIVER, v->replica->group, v->id);
 }
 
+static bool may_send_early(struct queue_server_consumer *c, const struct queue_unsettled *u)
+{
+    struct queue_replica *r = c->server->replica;
+    const uint64_t index = queue_ref_index(u->ref);
+    struct entry e;
+    if (index > r->applied && (!queue_ahead_sends_unsynced(r) || group_entry(r->handle, index, &e) != RC_OK)) {
+        if (list_is_empty(&c->commit_wait)) {
+            list_add_tail(&r->leading->serving->commit_waiters, &c->commit_wait);
+        }
+        return false;
+    }
+    return queue_ahead_is_in_time(r);
+}
+
 void queue_deliver_pump(struct queue_server_consumer *c)
 {
     struct queue_server *v = c->server;
     struct queue_replica *r = v->replica;
     struct open_item item = {0};
     const struct queue_unsettled *u;
-    while (may_send(c) && (u = queue_fsm_next(c->fsm, c->cursor)) != NULL) {
+    while (may_send(c) && (u = delivery_after(c, c->cursor)) != NULL) {
+        const bool is_early = u->number >= c->fsm->next_number;
+        if (is_early && !may_send_early(c, u)) {
+            break;
+        }
         if (v->local && !queue_session_takes(v->local, queue_ref_size(u->ref))) {
             break;  // Goes on when the pause ends.
         }
@@ -381,13 +406,18 @@ void queue_deliver_pump(struct queue_server_consumer *c)
             }
             break;
         }
+        struct queue_message m;
+        const bool is_readable = rc == RC_OK && queue_message_decode(payload, &m) == RC_OK;
+        if (is_early && !is_readable) {
+            queue_deliver_forget(c);  // It is read again, and dealt with, once its assignment is committed.
+            break;
+        }
         if (rc == RC_CORRUPT && !queue_damaged_drop(r, queue_ref_index(u->ref))) {
             queue_deliver_forget(c);  // It is read again.
             queue_deliver_mark(c);
             break;
         }
-        struct queue_message m;
-        if (rc != RC_OK || queue_message_decode(payload, &m) != RC_OK) {
+        if (!is_readable) {
             if (rc != RC_CORRUPT) {
                 log_error("queue group %llu: message %llu cannot be read and is not delivered", (unsigned long long)r->group,
                           (unsigned long long)queue_ref_index(u->ref));

@@ -305,6 +305,9 @@ static bool is_leader_done(struct queue_replica *r, enum queue_stop_step step, b
     if (step == QUEUE_STOP_CLOSE) {
         return group_can_replicate(r->handle) || !r->leading->serving || close_single(r);
     }
+    if (!queue_ahead_has_stopped(r)) {
+        return false;
+    }
     const struct queue_forwarding *w = queue_forwarding_of(r);
     if (!w) {
         return step == QUEUE_STOP_FINISH || !would_restart_lose_letters(r);

@@ -111,11 +111,14 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
                                  {.ptr = payload.ptr + sizeof(fixed), .len = payload.len - sizeof(fixed)}};
     uint64_t term;
     const bool lazy = is_lazy(r, &fixed);
-    enum rc rc = (lazy ? group_propose_lazy : group_propose)(r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
+    const bool can_wait = !lazy && fixed.kind == QUEUE_COMMAND_SETTLE && queue_ahead_can_wait(r, payload);
+    enum rc rc = (lazy ? group_propose_lazy : can_wait ? group_propose_unhurried : group_propose)(
+        r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
     if (rc == RC_OK && !lazy && fixed.kind == QUEUE_COMMAND_ENQUEUE) {
         r->leading->synced_index = *index;
     }
     if (rc == RC_OK) {
+        r->leading->awaits_sync = !lazy;
         r->service->metrics.commands_proposed++;
     } else {
         r->service->metrics.commands_refused++;
@@ -295,6 +298,7 @@ struct queue_serving *queue_replica_serving(struct queue_replica *r)
         list_init(&l->serving->dirty_servers);
         list_init(&l->serving->dirty_consumers);
         list_init(&l->serving->stopped);
+        list_init(&l->serving->commit_waiters);
         queue_pending_init(&l->serving->held, HELD_BLOCK, 1);
         l->serving->timeouts_at = UINT64_MAX;
     }
@@ -349,7 +353,8 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     queue_replica_flush(r);
     give_back_serving(r);
     static uint64_t (*const duties[])(struct queue_replica *, uint64_t) = {
-        queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned, queue_unused_turn};
+        queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned, queue_unused_turn,
+        queue_ahead_turn};
     uint64_t wake_at = r->leading->nodes_at > now ? r->leading->nodes_at : UINT64_MAX;
     for (size_t i = 0; i < sizeof(duties) / sizeof(duties[0]); i++) {
         const uint64_t at = duties[i](r, now);
@@ -389,6 +394,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     }
     queue_forward_stop(r);
     timer_cancel(&r->service->timers, &l->timer);
+    queue_ahead_free(r);
     free(l->duties);
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.
     queue_doubts_lead_stop(r);

@@ -23,6 +23,9 @@ struct queue_duties {
     uint64_t poisoned;  // Messages dropped at the delivery limit and not logged yet.
     uint64_t poisoned_log_at;
 
+    struct queue_ahead *ahead;    // While it delivers early.
+    uint64_t ahead_paused_until;  // It does not before this time, because of a transfer.
+
     struct queue_forwarding *forwarding;
     uint32_t transfer_to;   // The node that is to lead once no dead letter is under way; 0: none.
     uint64_t transfer_by;   // The transfer starts at this time at the latest.
@@ -54,6 +57,31 @@ bool queue_damaged_is_taken(void *replica, const struct entry *e);  // For fsm_o
 // Logs the loss and proposes to drop the message. Returns false if the group takes no command now. Below
 // CLUSTER_LEVEL_FOURTH the message stays in the queue, and is only passed over.
 bool queue_damaged_drop(struct queue_replica *r, uint64_t index);
+
+// queue_ahead.c: running ahead of the commit.
+void queue_ahead_proposed(struct queue_server *v,
+                          const struct queue_command *c);  // A command of its session.
+// Whether nobody waits for the commit of this QUEUE_COMMAND_SETTLE, so that it need not start a sync.
+bool queue_ahead_can_wait(const struct queue_replica *r, struct span settle);
+void queue_ahead_advance(struct queue_replica *r);  // Before deliveries are sent.
+uint64_t queue_ahead_turn(struct queue_replica *r, uint64_t now);
+bool queue_ahead_is_in_time(const struct queue_replica *r);  // Whether anything may be sent early now.
+bool queue_ahead_sends_unsynced(
+    const struct queue_replica *r);                         // Whether also a publish that is not committed.
+uint64_t queue_ahead_count(const struct queue_replica *r);  // Ready messages that are assigned early.
+void queue_ahead_before_transfer(struct queue_replica *r);
+bool queue_ahead_has_stopped(
+    struct queue_replica *r);                    // At an orderly stop. If not, it is to be called again.
+void queue_ahead_free(struct queue_replica *r);  // Before the replica stops leading.
+
+// queue_early.c: a consumer's early deliveries.
+// Adds what the consumer holds in the preview with a number above `after`, unless it is known. Returns how
+// many.
+uint32_t queue_early_add(struct queue_server_consumer *c, const struct queue_fsm_consumer *preview,
+                         uint64_t after);
+const struct queue_unsettled *queue_early_next(const struct queue_server_consumer *c, uint64_t number);
+void queue_early_committed(struct queue_server_consumer *c);  // The state has assigned messages to it.
+void queue_early_clear(struct queue_server_consumer *c);
 
 // queue_timeout.c: consumer timeouts.
 void queue_timeout_sent(struct queue_server_consumer *c);  // After deliveries were sent.

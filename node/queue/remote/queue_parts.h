@@ -74,6 +74,9 @@ struct queue_client_consumer {
     bool is_single_active; // As in struct queue_consume.
     bool is_muted;         // Its cancel gives back all deliveries behind `last`, so none of them may be passed on.
     bool is_withdrawn;     // The session has cancelled it by itself, so the channel hears no more of it.
+    bool awaits_room;      // A delivery was dropped because the client holds `prefetch` messages.
+    uint32_t prefetch;     // 0: no limit.
+    uint32_t held;         // Deliveries that the client has not settled.
     enum rc refusal;       // Why the queue has not attached it; RC_OK if it has.
     struct list due;       // In the session's due_consumers while the leader is to be told something of it.
     bool wants_resume;     // A gap was seen; to be reported in the next turn.
@@ -253,6 +256,9 @@ struct queue_server_consumer {
     uint64_t retry_at;       // Cold read failed: not before.
     struct queue_cold *cold, *cold_next;  // The second only beside the first; it holds what comes after.
     struct buf steps;        // When its unsettled deliveries were sent (queue_timeout.c).
+    struct buf early;        // struct queue_unsettled (queue_early.c),
+    uint32_t early_start;    // of which this many at the front are committed.
+    struct list commit_wait; // serving->commit_waiters.
 };
 
 // One attached session at the leader.
@@ -270,6 +276,7 @@ struct queue_server {
     bool is_stopped[QUEUE_STREAMS];
     bool is_expecting[QUEUE_STREAMS];  // EXPECT was sent and nothing came yet.
     bool is_paused;
+    bool is_transactional;
     bool send_applied, send_query;
     uint64_t accepted[QUEUE_STREAMS];  // Proposed, or held.
     uint64_t proposed_index;           // Of the last one accepted; 0 if it is held.
@@ -280,6 +287,8 @@ struct queue_serving {  // What a leader needs for sessions.
     struct list servers;
     struct list opening;            // Those of servers whose session is not in the state yet.
     struct list dirty_servers, dirty_consumers, stopped;
+    struct list commit_waiters;     // Consumers whose next early delivery is of a publish that is not committed.
+    uint64_t woken_index;           // What was applied when they were last woken.
     struct queue_pending held;      // Publishes that found the group full.
     uint64_t timeouts_at;           // When to look for consumers that have timed out.
     uint64_t timeouts_version;      // Of the settings, at the last look.
@@ -298,6 +307,7 @@ struct queue_leading {
     uint64_t synced_index;          // Of the last enqueue that was not proposed lazily.
     uint64_t down_index;            // A NODE_DOWN is.
     struct timer timer;             // In service->timers, while it waits for something.
+    bool awaits_sync;               // The last command was not proposed lazily.
     bool awaits_barrier;            // It gets a turn when the next read barrier has passed (queue_barrier.c).
 };
 
@@ -368,6 +378,9 @@ void queue_replica_lead_start(struct queue_replica *r);
 const struct fsm_ops *queue_replica_fsm_ops(void);
 void queue_replica_flush(struct queue_replica *r);  // Answers and deliveries out.
 struct queue_server_consumer *queue_server_consumer_find(struct queue_server *v, uint32_t consumer);
+// The same, but it is made if only the state has the consumer so far.
+struct queue_server_consumer *queue_server_consumer_get(struct queue_server *v, uint32_t consumer);
+void queue_server_answer(struct queue_server *v, const struct queue_query_wire *w);
 
 struct queue_serving *queue_replica_serving(struct queue_replica *r);  // Made if there is none. While leading.
 void queue_server_free(struct queue_server *v);

@@ -73,18 +73,23 @@ static void send_state(struct queue_server *v, enum queue_item_type type)
     queue_lane_end(lane, at);
 }
 
+void queue_server_answer(struct queue_server *v, const struct queue_query_wire *w)
+{
+    if (v->local) {
+        queue_client_query(v->local, v->attach, w);
+        return;
+    }
+    size_t at = queue_lane_begin(v->lane, QUEUE_ITEM_QUERY, v->replica->group, v->id, v->attach);
+    buf_bytes(&v->lane->out, w, sizeof(*w));
+    queue_lane_end(v->lane, at);
+}
+
 static void answer_query(struct queue_server *v, uint32_t fault)
 {
     v->send_query = false;
     struct queue_query_wire w = query_wire(v->fsm);
     w.is_unreadable = fault;
-    if (v->local) {
-        queue_client_query(v->local, v->attach, &w);
-        return;
-    }
-    size_t at = queue_lane_begin(v->lane, QUEUE_ITEM_QUERY, v->replica->group, v->id, v->attach);
-    buf_bytes(&v->lane->out, &w, sizeof(w));
-    queue_lane_end(v->lane, at);
+    queue_server_answer(v, &w);
 }
 
 void queue_server_unreadable(struct queue_server *v, uint64_t number, enum queue_get_fault fault)
@@ -147,6 +152,7 @@ static void server_mark(struct queue_server *v)
 static void consumer_free(struct queue_server_consumer *c)
 {
     queue_deliver_forget(c);
+    queue_early_clear(c);
     buf_deinit(&c->steps);
     list_remove(&c->link);
     list_remove(&c->dirty);
@@ -232,14 +238,22 @@ static struct queue_server_consumer *consumer_add(struct queue_server *v, struct
     n->cursor = n->before = cursor;
     list_init(&n->dirty);
     list_init(&n->cold_wait);
+    list_init(&n->commit_wait);
     list_add_tail(&v->consumers, &n->link);
     c->user = n;
     return n;
 }
 
+struct queue_server_consumer *queue_server_consumer_get(struct queue_server *v, uint32_t consumer)
+{
+    struct queue_fsm_consumer *c = v->fsm ? queue_fsm_consumer_find(v->fsm, consumer) : NULL;
+    return !c ? NULL : c->user ? c->user : consumer_add(v, c, 0);
+}
+
 static void set_cursor(struct queue_server_consumer *c, const struct queue_cursor_wire *w)
 {
     queue_deliver_forget(c);
+    queue_early_clear(c);  // The session may lack the answer to a get, which must come before its message.
     c->cursor = c->before = w->last;
     c->sent = w->waiting;
     c->taken = 0;
@@ -387,6 +401,8 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
         v->accepted[stream]++;
         v->proposed_index = index;
         v->is_expecting[stream] = false;
+        v->is_transactional |= (c.fixed.flags & QUEUE_FLAG_TRANSACTIONAL) != 0;
+        queue_ahead_proposed(v, &c);
     }
     if (c.fixed.kind == QUEUE_COMMAND_GET || c.fixed.kind == QUEUE_COMMAND_CHECKOUT) {
         queue_unused_renew(r);
@@ -629,6 +645,7 @@ static void effect_deliver(const struct queue_effect *e)
     if (!c) {
         c = consumer_add(v, e->consumer, 0);  // New in this attach.
     }
+    queue_early_committed(c);
     queue_deliver_mark(c);
 }
 
@@ -724,6 +741,7 @@ void queue_replica_flush(struct queue_replica *r)
             answer_applied(v);
         }
     }
+    queue_ahead_advance(r);
     list_splice(&round, &l->dirty_consumers);
     while ((item = list_pop(&round)) != NULL) {
         queue_deliver_pump(list_entry(item, struct queue_server_consumer, dirty));

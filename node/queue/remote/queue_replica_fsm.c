@@ -192,6 +192,9 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
                 queue_replica_effects(r, fx);
             }
         }
+        if (e->kind == RECORD_NOOP && r->fsm) {
+            queue_fsm_new_term(r->fsm);
+        }
         // The solo engine writes one no-op at each start of the node.
         if (e->kind == RECORD_NOOP && r->fsm && queue_replica_is_single(r)) {
             queue_fsm_restart(r->fsm);
@@ -223,6 +226,7 @@ static void role(void *ctx, const struct consensus_status *status)
 
 static bool defers_transfer(void *ctx, uint32_t node_id)
 {
+    queue_ahead_before_transfer(ctx);
     return queue_forward_defers_transfer(ctx, node_id);
 }
 
@@ -506,9 +510,10 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
     }
     const struct queue_fsm *f = queue_replica_state(r);
     const uint64_t consumers = f->busy ? f->busy->attached_count : 0;
+    const uint64_t early = queue_ahead_count(r);
     *info = (struct queue_info){
-        .ready = f->ready_count,
-        .unacked = f->unacked_count,
+        .ready = f->ready_count - early,
+        .unacked = f->unacked_count + early,
         .consumers = consumers,
         .active_consumers = f->settings.is_single_active && !f->settings.is_classic && consumers > 0 ? 1 : consumers,
         .delayed = queue_fsm_extra(f)->delayed.count + queue_fsm_extra(f)->schedule.count,

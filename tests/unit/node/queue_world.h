@@ -254,10 +254,19 @@ enum rc group_propose_lazy(struct group *g, const struct glog_part *parts, uint3
 {
     return group_propose(g, parts, count, is_reserved, index, term);
 }
+enum rc group_propose_unhurried(struct group *g, const struct glog_part *parts, uint32_t count, bool is_reserved, uint64_t *index, uint64_t *term)
+{
+    return group_propose(g, parts, count, is_reserved, index, term);
+}
+void group_hurry(struct group *g)
+{
+}
 enum rc group_entry(struct group *g, uint64_t index, struct entry *out)
 {
     struct world *w = g->w;
-    ck_assert(index <= g->applied || (g->is_leader && index == w->last));
+    if (index > g->applied && (g->term != w->term || index > w->last)) {
+        return RC_NOT_FOUND;
+    }
     if (index <= g->applied && w->cold_percent > 0 && rng_below(&w->rng, 100) < w->cold_percent) {
         return RC_COLD;
     }
@@ -267,7 +276,7 @@ enum rc group_entry(struct group *g, uint64_t index, struct entry *out)
     *out = (struct entry){.group = GROUP,
                           .index = index,
                           .term = w->log[index - 1].term,
-                          .kind = RECORD_ENTRY,
+                          .kind = w->log[index - 1].kind,
                           .payload = w->log[index - 1].payload};
     return RC_OK;
 }

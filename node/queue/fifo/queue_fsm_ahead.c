@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+// The state machine's part in early deliveries (docs/queue-sessions.md).
+//
+// A leader may send messages whose assignment is not committed, but only as many as the committed state
+// allows with `ahead_max`. Those are always among the next `ahead_max` ready messages. A new term cannot
+// know which of them were sent, so it marks them all as redelivered, without counting a delivery.
+#include "node/queue/fifo/queue_fsm_parts.h"
+
+uint32_t queue_fsm_ahead_max(const struct queue_fsm *f)
+{
+    return f->busy ? f->busy->ahead_max : 0;
+}
+
+void queue_fsm_set_ahead_max(struct queue_fsm *f, uint32_t count)
+{
+    assert(count <= LIMIT_EARLY_DELIVERIES);
+    if (f->busy && f->busy->consumers_count > 0) {
+        f->busy->ahead_max = count;
+    }
+}
+
+// Messages outside the buckets have come back before, so they carry the flag already.
+static void mark_as_sent(struct queue_fsm *f, uint32_t count)
+{
+    for (; count > 0 && f->ready.top > 0; count--) {
+        const uint32_t level = f->ready.top;
+        uint64_t deadline;
+        struct queue_returned m = {.ref = queue_ready_pop(&f->ready, level - 1, &deadline)};
+        m.terms = (struct queue_terms){
+            .expires_at = deadline & QUEUE_TIME_MAX, .was_unseen = true, .level = level & 0x1ff};
+        f->ready_count--;
+        f->ready_bytes -= queue_fsm_size(f, m.ref);
+        queue_fsm_push_requeued(f, m);
+    }
+}
+
+void queue_fsm_new_term(struct queue_fsm *f)
+{
+    const uint32_t count = queue_fsm_ahead_max(f);
+    if (count == 0) {
+        return;
+    }
+    f->busy->ahead_max = 0;
+    mark_as_sent(f, count);
+    // The numbers of lost assignments are not used again, so that their acknowledgements match nothing.
+    list_each(l, &f->busy->consumers)
+    {
+        list_entry(l, struct queue_fsm_consumer, in_queue)->next_number += count;
+    }
+}
