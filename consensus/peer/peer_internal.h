@@ -33,7 +33,8 @@ enum {
     LINK_ACCEPTS_PER_TURN = 64,
     NET_LOG_TLS_LINES = 10,     // Different TLS failures that are logged within NET_LOG_NS.
     PEER_LANES = LANE_COUNT + 2 * (FRAME_WORKERS_MAX - 1),  // Worker 0's lanes, then two for each other worker.
-    PEER_BEAT_OUTPUT_MAX = 64 << 10,  // Beats are skipped while this much is unsent on the control lane.
+    // Beats are skipped while this much is unsent on the control lane. One part of a management answer is less.
+    PEER_BEAT_OUTPUT_MAX = 256 << 10,
 };
 
 enum link_state { LINK_CONNECTING, LINK_GREETING, LINK_OPEN, LINK_CLOSED };

@@ -28,6 +28,11 @@ void slice_start(const char *what, slice_step_fn *step, void (*done)(void *ctx),
     list_add_tail(&tasks, &t->link);
 }
 
+void slice_defer(const char *what, void (*fn)(void *ctx), void *ctx)
+{
+    slice_start(what, NULL, fn, ctx);
+}
+
 bool slice_has_tasks(void)
 {
     return tasks.next && !list_is_empty(&tasks);
@@ -37,7 +42,7 @@ static void run_task(struct task *t, const struct clock *clock)
 {
     turn_doing(t->what);
     const uint64_t end_ns = clock_mono_ns(clock) + TASK_NS;
-    while (t->step(t->ctx)) {
+    while (t->step && t->step(t->ctx)) {
         if (clock_mono_ns(clock) >= end_ns) {
             list_add_tail(&tasks, &t->link);
             return;

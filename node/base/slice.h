@@ -13,6 +13,8 @@ typedef bool slice_step_fn(void *ctx);
 // Calls `step` until it returns false, and then `done`. Neither is called from inside the call. `what` is
 // static text for the log of long turns.
 void slice_start(const char *what, slice_step_fn *step, void (*done)(void *ctx), void *ctx);
+// A task of one step. Such tasks run in the order in which they were deferred.
+void slice_defer(const char *what, void (*fn)(void *ctx), void *ctx);
 // The worker calls this once in each turn, and does not sleep while there are tasks.
 void slice_run(const struct clock *clock);
 bool slice_has_tasks(void);

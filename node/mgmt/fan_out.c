@@ -3,6 +3,7 @@
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/walk.h"
 #include <stdlib.h>
 
 enum { NODE_TIMEOUT_MS = 5000 };
@@ -35,7 +36,7 @@ static void on_answer(void *ctx, json_t *answer)
 {
     struct question *q = ctx;
     q->all->each(q->all->ctx, q->node_id, answer);
-    json_decref(answer);
+    mgmt_release(q->all->mgmt, answer);
     count_down(q->all);
     free(q);
 }

@@ -60,6 +60,12 @@ void mgmt_rows_add(struct mgmt_rows *out, json_t *object)
     json_decref(object);
 }
 
+void mgmt_rows_visit_clients(struct mgmt_rows *out, const struct client_visitor *visitor)
+{
+    const struct mgmt_config *c = &out->request->mgmt->config;
+    client_walk_begin(&out->clients, c->sessions(c->ctx, out->worker), visitor, out);
+}
+
 // ---- The node that was asked ----
 
 struct listing_run {
@@ -337,6 +343,11 @@ static void visit_worker(void *ctx, uint32_t worker)
     l->listing->worker_rows(&l->out);
 }
 
+static bool visit_client(void *ctx)
+{
+    return client_walk_step(&((struct local_rows *)ctx)->out.clients);
+}
+
 static json_t *rows_as_objects(const struct mgmt_rows *out)
 {
     json_t *items = json_array();
@@ -371,7 +382,7 @@ static void collect(struct mgmt_request *r, const struct mgmt_op *op, json_t *co
     struct local_rows *l = mem_alloc(sizeof(*l));
     *l = (struct local_rows){
         {.request = r, .columns = columns, .rows = json_array()}, op->listing, is_for_released_node};
-    mgmt_visit_workers(r->mgmt, visit_worker, answer_local_rows, l);
+    mgmt_walk_workers(r->mgmt, op->name, visit_worker, visit_client, answer_local_rows, l);
 }
 
 static void local_rows(struct mgmt_request *r)

@@ -3,6 +3,7 @@
 // checks the requested columns, visits vhosts or the workers of all nodes, hides rows that the caller may not
 // see, filters, sorts and pages, and names the nodes that did not answer.
 #pragma once
+#include "node/mgmt/client_walk.h"
 #include "node/mgmt/walk.h"
 
 // Collects rows. It belongs to the thread on which a listing's function is called.
@@ -13,6 +14,7 @@ struct mgmt_rows {
     uint32_t worker;             // The worker that is being visited.
     struct broker_vhost *vhost;  // The vhost that is being visited, and its name.
     struct span vhost_name;
+    struct client_walk clients;
 };
 
 // Exactly one of `objects` and the three functions is set.
@@ -37,6 +39,9 @@ struct mgmt_listing {
 };
 
 void mgmt_rows_add(struct mgmt_rows *out, json_t *object);  // Takes the object.
+// For `worker_rows`: once that has returned, visits the worker's clients in slices, with `out` as the
+// context.
+void mgmt_rows_visit_clients(struct mgmt_rows *out, const struct client_visitor *visitor);
 // Whether a column is needed, so that a costly one can be left out.
 bool mgmt_rows_wants(const struct mgmt_rows *out, const char *column);
 // Whether the caller wants only rows with another value in this column, so that this one need not be made.

@@ -108,7 +108,7 @@ static void forward(struct mgmt_request *r, const struct mgmt_op *op, const char
         r->op = NULL;
     }
     const uint64_t ms = timeout_ms_of(r, op) + 2 * GRACE_MS;
-    json_t *copy = json_deep_copy(r->request), *document = json_object_get(copy, "document");
+    json_t *copy = json_copy(r->request), *document = json_object_get(copy, "document");
     if (json_is_object(document)) {  // Older nodes read only the body.
         struct buf text = {0};
         json_append(&text, document);
@@ -146,11 +146,21 @@ static void start(struct mgmt_request *r)
     turn_doing(before);
 }
 
+static void start_after_barrier(void *ctx)
+{
+    struct mgmt_request *r = ctx;
+    if (r->done) {
+        start(r);
+    } else {
+        mgmt_refuse(r, "the time is up");
+    }
+}
+
 static void on_barrier(void *ctx, const struct meta_result *result)
 {
     struct mgmt_request *r = ctx;
     if (result->rc == RC_OK && r->done) {
-        start(r);
+        slice_defer(r->op->name, start_after_barrier, r);  // One barrier may end for many requests.
         return;
     }
     char why[400];

@@ -55,11 +55,10 @@ struct mgmt_config {
     uint64_t (*stream_stall_ns)(void *ctx);  // How long the disk has held up this node's streams.
     const struct cluster *cluster;
     const uint8_t *cluster_id;  // CLUSTER_ID_BYTES; zeros until the node is a member.
-    // Runs fn on a worker.
+    // Runs fn on a worker, within the time that management work has of each turn (node/base/slice.h).
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
-    // A worker's AMQP connections (NULL: not yet), to be called on that worker.
-    struct amqp09 *(*amqp)(void *ctx, uint32_t worker);
-    struct session_service *(*sessions)(void *ctx, uint32_t worker);  // Likewise, of all protocols.
+    // A worker's client connections (NULL: not yet), to be used on that worker.
+    struct session_service *(*sessions)(void *ctx, uint32_t worker);
     // Which worker owns a group; what a worker has (to be used on that worker).
     uint32_t (*worker_of)(void *ctx, uint64_t group);
     struct queue_service *(*queues)(void *ctx, uint32_t worker);

@@ -3,15 +3,18 @@
 //
 // They share the control lane with heartbeats and votes, so a long answer is not sent at once. The answering
 // node keeps it, and the asking node fetches one part after another. Nodes of the first release do not ask
-// for parts and cannot receive more than one frame.
+// for parts and cannot receive more than one frame. A long answer is encoded and parsed on the management
+// thread.
 #include "node/base/mem.h"
 #include "node/mgmt/internal.h"
+#include "node/mgmt/walk.h"
 #include "proto/cluster_admin.pb-c.h"
 #include <stdlib.h>
 
 enum {
     FRAME_JSON_MAX = 1 << 20,
     PART_BYTES = 128 << 10,
+    LONG_FRAME_BYTES = 16 << 10,  // Such a frame waits while the lane has this much unsent.
     ANSWER_MAX_BYTES = 1 << 30,
     PART_TIMEOUT_MS = 5000,  // Each part that arrives buys the next one this much time.
     KEEP_MS = 15000,  // An answer that nobody fetches, or a frame that cannot be sent, is then dropped.
@@ -35,6 +38,7 @@ struct call {
     uint64_t deadline_ns;
     const char *failure;  // Why the request was not sent; NULL if it was.
     struct buf parts;
+    json_t *answer;
 };
 
 struct kept {
@@ -65,6 +69,9 @@ static enum rc try_send(struct mgmt *c, uint32_t node_id, enum frame_type type, 
     const size_t n = warren__admin_header__pack(h, envelope);
     const struct iovec raw = {.iov_base = (void *)text.ptr, .iov_len = text.len};
     struct net *net = host_net(c->config.host);
+    if (text.len > LONG_FRAME_BYTES && net->queued(net, node_id, LANE_CONTROL) > LONG_FRAME_BYTES) {
+        return RC_FULL;
+    }
     const enum rc rc = net->send(net, node_id, LANE_CONTROL, type, span_of(envelope, n), &raw, 1, true);
     net->flush(net);  // `text` is borrowed until then.
     return rc;
@@ -108,12 +115,15 @@ void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeou
     *call = (struct call){.id = ++c->remote->next_id, .node_id = node_id, .done = done, .ctx = ctx};
     map_put(&c->remote->calls, call->id, call);
     struct buf text = {0};
-    json_append_line(&text, request);
-    json_decref(request);
+    const bool has_long_body = json_string_length(json_object_get(request, "body")) > FRAME_JSON_MAX;
+    if (!has_long_body) {
+        json_append_line(&text, request);
+    }
+    mgmt_release(c, request);
     // A failure is reported in the next turn, because the deadline stays 0.
     if (!host_node_is_alive(c->config.host, node_id)) {
         call->failure = "the node did not answer: it is down or unreachable";
-    } else if (text.len > FRAME_JSON_MAX) {
+    } else if (has_long_body || text.len > FRAME_JSON_MAX) {
         call->failure = "the request is too large to pass to another node: send it to that node directly";
     } else {
         Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
@@ -125,12 +135,28 @@ void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeou
     buf_deinit(&text);
 }
 
-static void finish(struct mgmt *c, struct call *call, json_t *answer)
+static void finish(void *ctx)
 {
-    map_remove(&c->remote->calls, call->id);
-    call->done(call->ctx, answer);
+    struct call *call = ctx;
+    call->done(call->ctx, call->answer);
     buf_deinit(&call->parts);
     free(call);
+}
+
+// Any thread.
+static void parse_answer(void *ctx)
+{
+    struct call *call = ctx;
+    json_t *answer = parse(buf_span(&call->parts));
+    call->answer = answer ? answer : error_answer(RC_OK, EXIT_SOFTWARE, "the node's answer is not JSON");
+    buf_deinit(&call->parts);
+    call->parts = (struct buf){0};
+}
+
+static void parse_and_finish(void *call)
+{
+    parse_answer(call);
+    finish(call);
 }
 
 static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader *h, struct span text)
@@ -149,8 +175,12 @@ static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader
         send_frame(c, node_id, FRAME_ADMIN, &next, span_str("{}"));
         return;
     }
-    json_t *answer = parse(buf_span(&call->parts));
-    finish(c, call, answer ? answer : error_answer(RC_OK, EXIT_SOFTWARE, "the node's answer is not JSON"));
+    map_remove(&c->remote->calls, call->id);
+    if (call->parts.len > PART_BYTES) {
+        mgmt_offload(c, "another node's answer", parse_answer, finish, call);
+    } else {
+        slice_defer("another node's answer", parse_and_finish, call);
+    }
 }
 
 // ---- The answering side ----
@@ -160,6 +190,8 @@ struct asker {
     uint32_t node_id;
     uint64_t id;
     bool accepts_parts;
+    json_t *answer;
+    struct buf text;  // The request, and later the answer.
 };
 
 static void send_part(struct mgmt *c, struct kept *k, uint64_t offset)
@@ -173,15 +205,21 @@ static void send_part(struct mgmt *c, struct kept *k, uint64_t offset)
     }
 }
 
-static void answer_asker(void *ctx, json_t *answer)
+// Any thread.
+static void encode_answer(void *ctx)
+{
+    struct asker *to = ctx;
+    json_append_line(&to->text, to->answer);
+    json_decref(to->answer);
+}
+
+static void send_answer(void *ctx)
 {
     struct asker *to = ctx;
     struct mgmt *c = to->mgmt;
     Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
     h.request = to->id;
-    struct buf text = {0};
-    json_append_line(&text, answer);
-    json_decref(answer);
+    struct buf text = to->text;
     if (text.len > (to->accepts_parts ? ANSWER_MAX_BYTES : FRAME_JSON_MAX)) {
         text.len = 0;
         buf_printf(&text, "{\"exit\":70,\"error\":\"the answer is too large to be sent between nodes\"}");
@@ -199,6 +237,32 @@ static void answer_asker(void *ctx, json_t *answer)
     free(to);
 }
 
+static void answer_asker(void *ctx, json_t *answer)
+{
+    struct asker *to = ctx;
+    to->answer = answer;
+    if (json_is_large(answer)) {
+        mgmt_offload(to->mgmt, "an answer to another node", encode_answer, send_answer, to);
+    } else {
+        encode_answer(to);
+        send_answer(to);
+    }
+}
+
+static void run_request(void *ctx)
+{
+    struct asker *to = ctx;
+    struct mgmt *c = to->mgmt;
+    json_t *request = parse(buf_span(&to->text));
+    to->text.len = 0;
+    json_object_del(request, "node");
+    if (!json_object_get(request, "address")) {
+        json_object_set_new(request, "address", json_sprintf("node %s", node_name_of(c, to->node_id)));
+    }
+    mgmt_run(c, request, answer_asker, to);
+    json_decref(request);
+}
+
 static void on_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader *h, struct span text)
 {
     if (h->offset > 0) {
@@ -212,15 +276,10 @@ static void on_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHead
         }
         return;
     }
-    json_t *request = parse(text);
     struct asker *to = mem_alloc(sizeof(*to));
-    *to = (struct asker){c, node_id, h->request, h->accepts_parts};
-    json_object_del(request, "node");
-    if (!json_object_get(request, "address")) {
-        json_object_set_new(request, "address", json_sprintf("node %s", node_name_of(c, node_id)));
-    }
-    mgmt_run(c, request, answer_asker, to);
-    json_decref(request);
+    *to = (struct asker){.mgmt = c, .node_id = node_id, .id = h->request, .accepts_parts = h->accepts_parts};
+    buf_span_bytes(&to->text, text);
+    slice_defer("another node's request", run_request, to);
 }
 
 static void on_frame(void *ctx, uint32_t node_id, enum net_lane lane, const struct frame *f)
@@ -255,7 +314,9 @@ static uint64_t expire_call(struct mgmt *c, uint64_t now_ns)
             if (node_view(c, call->node_id).is_stopped) {
                 json_object_set_new(answer, "stopped", json_true());
             }
-            finish(c, call, answer);
+            map_remove(&c->remote->calls, call->id);
+            call->answer = answer;
+            finish(call);
             return now_ns;
         }
         next = earlier(next, call->deadline_ns);

@@ -93,6 +93,60 @@ void mgmt_walk_workers(struct mgmt *c, const char *what, void (*begin)(void *ctx
     enter_worker(w);
 }
 
+// ---- Groups ----
+
+struct group_walk {
+    const struct mgmt_config *config;
+    struct host *host;  // Of the worker that is being visited.
+    struct buf ids;     // uint64_t: its groups.
+    size_t next;
+    void (*each)(void *ctx, struct group *g);
+    void (*done)(void *ctx);
+    void *ctx;
+};
+
+static void note_group(void *ids, struct group *g)
+{
+    buf_u64(ids, group_id(g));
+}
+
+static void begin_groups(void *arg, uint32_t worker)
+{
+    struct group_walk *w = arg;
+    w->host = w->config->host_of(w->config->ctx, worker);
+    w->ids.len = w->next = 0;
+    host_group_each(w->host, note_group, &w->ids);
+}
+
+static bool visit_group(void *arg)
+{
+    struct group_walk *w = arg;
+    if (w->next == w->ids.len / sizeof(uint64_t)) {
+        return false;
+    }
+    struct group *g = host_group_find(w->host, ((const uint64_t *)w->ids.ptr)[w->next++]);
+    if (g) {
+        w->each(w->ctx, g);
+    }
+    return true;
+}
+
+static void end_group_walk(void *arg)
+{
+    struct group_walk *w = arg;
+    w->done(w->ctx);
+    buf_deinit(&w->ids);
+    free(w);
+}
+
+void mgmt_walk_groups(struct mgmt *c, const char *what, void (*each)(void *ctx, struct group *g),
+                      void (*done)(void *ctx), void *ctx)
+{
+    struct group_walk *w = mem_alloc(sizeof(*w));
+    *w = (struct group_walk){.config = &c->config, .each = each, .done = done, .ctx = ctx};
+    mgmt_walk_workers(c, what, begin_groups, visit_group, end_group_walk, w);
+}
+
 // ---- The management thread ----
 
 struct offload {
@@ -112,9 +166,7 @@ static void end_offloaded(struct job *job)
 {
     struct offload *o = container_of(job, struct offload, job);
     if (o->done) {
-        const char *before = turn_doing(o->what);
-        o->done(o->ctx);
-        turn_doing(before);
+        slice_defer(o->what, o->done, o->ctx);
     }
     free(o);
 }

@@ -17,6 +17,10 @@ void mgmt_walk(struct mgmt *c, const char *what, const struct broker_visitor *vi
 void mgmt_walk_workers(struct mgmt *c, const char *what, void (*begin)(void *ctx, uint32_t worker),
                        slice_step_fn *step, void (*done)(void *ctx), void *ctx);
 
+// Calls `each` for every group that has a replica on this node, on the worker that owns it.
+void mgmt_walk_groups(struct mgmt *c, const char *what, void (*each)(void *ctx, struct group *g),
+                      void (*done)(void *ctx), void *ctx);
+
 // Calls `run` on the management thread, for parsing, encoding or sorting. It may use only what `ctx` owns.
 void mgmt_offload(struct mgmt *c, const char *what, void (*run)(void *ctx), void (*done)(void *ctx),
                   void *ctx);

@@ -81,23 +81,17 @@ static void add_stream_server(struct scrape *s, struct stream_server *server)
     }
     rows_label(&s->tables[TABLE_STREAM_ERRORS], "protocol", span_str(metrics_protocol_names[METRICS_STREAM]));
     rows_merge(&s->tables[TABLE_STREAM_ERRORS], counts);
-    stream_server_visit(server, &(struct stream_server_visitor){.subscription = add_subscription}, s);
 }
 
 void collect_clients(struct scrape *s)
 {
     const struct mgmt_config *c = &s->mgmt->config;
-    struct session_service *sessions = c->sessions(c->ctx, s->worker);
-    struct amqp09 *amqp = c->amqp(c->ctx, s->worker);
     struct stream_server *streams = c->stream_server_of(c->ctx, s->worker);
     metrics_add_own(&s->counters);
     metrics_exchange_each(add_exchange, &s->tables[TABLE_EXCHANGES]);
-    if (sessions) {
-        session_each(sessions, add_connection, s);
-    }
-    if (amqp) {
-        amqp09_channels_each(amqp, add_channel, s);
-    }
+    const struct client_visitor visitor = {
+        .session = add_connection, .channel = add_channel, .stream.subscription = add_subscription};
+    client_walk_begin(&s->clients, c->sessions(c->ctx, s->worker), &visitor, s);
     if (streams) {
         add_stream_server(s, streams);
     }

@@ -2,6 +2,7 @@
 // The tables that a scrape collects, and their columns. Private to this folder.
 #pragma once
 #include "node/base/metrics.h"
+#include "node/mgmt/client_walk.h"
 #include "node/mgmt/walk.h"
 #include "node/prometheus/rows.h"
 #include "node/prometheus/scrape.h"
@@ -133,6 +134,7 @@ struct scrape {
     // While the workers are being visited.
     struct mgmt *mgmt;
     uint32_t worker;
+    struct client_walk clients;
     struct buf groups;  // uint64_t: the ids of the worker's replicas.
     size_t groups_done;
     struct broker_vhost *vhost;  // The one being walked on worker 0, after the workers.

@@ -14,7 +14,7 @@ struct http_thread {
 
 static void post_to_mgmt(void *ctx, void (*fn)(void *arg), void *arg)
 {
-    node_post(((struct http_thread *)ctx)->node, 0, fn, arg);
+    node_post_management(((struct http_thread *)ctx)->node, 0, fn, arg);
 }
 
 static void post_to_http(void *ctx, void (*fn)(void *arg), void *arg)

@@ -24,6 +24,9 @@ static void configure_memory(void)
 #ifdef __GLIBC__
     mallopt(M_MMAP_THRESHOLD, 2 << 20);
     mallopt(M_TRIM_THRESHOLD, 8 << 20);
+    // Small chunks are merged as they are freed. Otherwise a worker's next large allocation merges the millions
+    // that another thread has freed with a listing.
+    mallopt(M_MXFAST, 0);
     mallopt(M_ARENA_MAX, 2);  // Threads allocate little: not a heap for each.
 #else
     // musl gives a thread 128 KiB of stack, where glibc gives 8 MiB.

@@ -148,11 +148,6 @@ static void give_back(void *ctx, uint32_t submitter, struct job *job)
     worker_give_back(n->workers[submitter].worker, job);
 }
 
-static struct amqp09 *amqp_of(void *ctx, uint32_t worker)
-{
-    return ((struct node *)ctx)->workers[worker].amqp;
-}
-
 static struct session_service *sessions_of(void *ctx, uint32_t worker)
 {
     return ((struct node *)ctx)->workers[worker].sessions;
@@ -484,8 +479,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .workers = n->workers_count,
         .loop = rc == RC_OK ? worker_loop(n->workers[0].worker) : NULL,
         .thread = rc == RC_OK ? executor_port(n->mgmt_thread, 0) : NULL,
-        .post = node_post,
-        .amqp = amqp_of,
+        .post = node_post_management,
         .sessions = sessions_of,
         .peer = peer_of,
         .worker_of = node_worker_of,
@@ -517,7 +511,7 @@ enum rc node_start(struct node *n, struct buf *error)
     node_wait_for(&n->cluster, n->app.is_stopped ? "the application is stopped; start it with 'warrenctl start_app'" : "starting");
     if (rc == RC_OK) {
         n->mgmt = mgmt_create(&c);
-        const struct ctl_socket_config socket = {n->config.control_socket, n->mgmt, node_post, on_admin_started, n};
+        const struct ctl_socket_config socket = {n->config.control_socket, n->mgmt, node_post_management, on_admin_started, n};
         rc = ctl_socket_start(&socket, &n->ctl);
     }
     for (uint32_t i = 0; rc == RC_OK && i < n->workers_count; i++) {

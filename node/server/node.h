@@ -145,6 +145,8 @@ uint64_t node_worker_turn(void *ctx);
 void node_worker_attach(struct node_worker *w);  // The node is a member: makes its parts. That worker.
 uint32_t node_worker_of(void *ctx, uint64_t group);
 void node_post(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
+// The same, but `fn` waits its turn among the worker's slices, so that no number of requests holds up heartbeats.
+void node_post_management(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
 
 // drain.c: hands leadership over and says good-bye to clients. Main thread; bounded to a few seconds, sooner if
 // `is_hurried` says so.

@@ -25,6 +25,12 @@ void node_post(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg)
     worker_post(n->workers[worker].worker, fn, arg);
 }
 
+void node_post_management(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg)
+{
+    struct node *n = ctx;
+    worker_post_sliced(n->workers[worker].worker, "management requests", fn, arg);
+}
+
 // What a replica that a queue's record names has here. In a store that is damaged as a whole, nothing may
 // mean that all is lost: what was recorded before the projection was proven fresh may have promised something
 // (law 2). Queues that are made later begin like everywhere.

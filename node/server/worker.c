@@ -19,6 +19,7 @@ struct post {
     struct job job;  // First; done runs fn.
     void (*fn)(void *arg);
     void *arg;
+    const char *sliced_as;  // NULL if fn runs at once.
 };
 
 struct worker {
@@ -166,7 +167,11 @@ void worker_wake(struct worker *w)
 static void run_post(struct job *j)
 {
     struct post *p = container_of(j, struct post, job);
-    p->fn(p->arg);
+    if (p->sliced_as) {
+        slice_defer(p->sliced_as, p->fn, p->arg);
+    } else {
+        p->fn(p->arg);
+    }
     free(p);
 }
 
@@ -177,11 +182,14 @@ void worker_give_back(struct worker *w, struct job *job)
     }
 }
 
+void worker_post_sliced(struct worker *w, const char *what, void (*fn)(void *arg), void *arg)
+{
+    struct post *p = mem_alloc(sizeof(*p));
+    *p = (struct post){.job.done = run_post, .fn = fn, .arg = arg, .sliced_as = what};
+    worker_give_back(w, &p->job);
+}
+
 void worker_post(struct worker *w, void (*fn)(void *arg), void *arg)
 {
-    struct post *p = mem_zalloc(sizeof(*p));
-    p->job.done = run_post;
-    p->fn = fn;
-    p->arg = arg;
-    worker_give_back(w, &p->job);
+    worker_post_sliced(w, NULL, fn, arg);
 }

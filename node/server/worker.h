@@ -34,6 +34,8 @@ uv_loop_t *worker_loop(struct worker *w);
 const char *worker_name(const struct worker *w);
 // Runs fn(arg) on the worker before its next turn. Any thread; order is kept per calling thread.
 void worker_post(struct worker *w, void (*fn)(void *arg), void *arg);
+// Like worker_post, but the worker passes `fn` to slice_defer.
+void worker_post_sliced(struct worker *w, const char *what, void (*fn)(void *arg), void *arg);
 // Calls job->done on the worker. Any thread (executors).
 void worker_give_back(struct worker *w, struct job *job);
 // Makes the worker run a turn soon. Any thread.

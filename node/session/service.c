@@ -4,6 +4,7 @@
 // Every worker of every node watches its own projection for deleted users and vhosts. No message has to
 // reach it, so a node that was cut off closes the affected connections as soon as it catches up.
 #include "node/session/service.h"
+#include "node/base/map_cursor.h"
 #include <stdlib.h>
 
 static const uint64_t COURIER_RETRY_NS = 5000000;  // For packets that a link did not take.
@@ -18,6 +19,7 @@ struct session_service *session_service_create(const struct session_service_conf
     courier_init(&s->courier);
     replies_init(&s->replies);
     list_init(&s->sessions);
+    map_init_u64(&s->by_id);
     list_init(&s->dirty);
     list_init(&s->destroyed);
     list_init(&s->dying);
@@ -28,6 +30,7 @@ struct session_service *session_service_create(const struct session_service_conf
 void session_service_destroy(struct session_service *s)
 {
     assert(list_is_empty(&s->sessions));
+    map_deinit(&s->by_id);
     shared_sessions_deinit(s);
     replies_deinit(&s->replies);
     courier_deinit(&s->courier);
@@ -126,9 +129,14 @@ void session_each(struct session_service *s, void (*each)(void *ctx, struct sess
     }
 }
 
+void session_cursor_open(struct session_service *s, struct map_cursor *cursor)
+{
+    map_cursor_open(cursor, &s->by_id);
+}
+
 uint32_t session_count(const struct session_service *s)
 {
-    return s->sessions_count;
+    return map_count(&s->by_id);
 }
 
 static bool matches(const struct session *session, const struct session_filter *f)

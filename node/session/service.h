@@ -21,10 +21,10 @@ struct session_service {
     struct budget *budget;     // The same as config.budget, which is never NULL here.
     struct budget own_budget;  // If none was given.
     struct list sessions;      // session.link
-    uint32_t sessions_count;
-    uint64_t ids;             // Sessions numbered so far.
-    uint32_t alarms;          // SESSION_ALARM_ bits.
-    uint64_t access_version;  // Of the users and vhosts that the sessions were last checked against.
+    struct map by_id;          // The same sessions.
+    uint64_t ids;              // Sessions numbered so far.
+    uint32_t alarms;           // SESSION_ALARM_ bits.
+    uint64_t access_version;   // Of the users and vhosts that the sessions were last checked against.
 
     struct shared_sessions shared;
     uint32_t own_queues_count;  // Queue sessions that belong to one publisher.

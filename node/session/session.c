@@ -34,7 +34,7 @@ void session_init(struct session *session, struct session_service *s, const stru
     snprintf(session->name, sizeof(session->name), "%s:%u -> %s:%u", peer->peer_host, peer->peer_port,
              peer->host, peer->port);
     list_add_tail(&s->sessions, &session->link);
-    s->sessions_count++;
+    map_put(&s->by_id, session->id, session);
     metrics_churn(METRIC_CONNECTION_CREATED);
 }
 
@@ -52,7 +52,7 @@ void session_end(struct session *session)
                    session->user.max_connections);
     }
     list_remove(&session->link);
-    session->service->sessions_count--;
+    map_remove(&session->service->by_id, session->id);
     metrics_churn(METRIC_CONNECTION_CLOSED);
 }
 

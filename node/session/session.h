@@ -98,6 +98,9 @@ struct session_details {
 void session_describe(const struct session *session, struct session_details *out);
 // `each` may close the session that it is given.
 void session_each(struct session_service *s, void (*each)(void *ctx, struct session *session), void *ctx);
+// For an iteration that pauses: map_cursor_next then gives each struct session.
+struct map_cursor;
+void session_cursor_open(struct session_service *s, struct map_cursor *cursor);
 uint32_t session_count(const struct session_service *s);
 
 // Selects the sessions that match every field that is not NULL.

@@ -1,8 +1,9 @@
 """Reads how long the workers' loop turns were. CPU time keeps a busy machine from counting as a stall."""
 import contextlib
+import os
 import time
 
-TURN_MAX_MS = 50
+TURN_MAX_MS = 500 if "WARREN_SANITIZED" in os.environ else 50
 
 
 def now_ms():

@@ -80,8 +80,7 @@ static void add_connection(void *ctx, struct session *s)
 
 static void connection_rows(struct mgmt_rows *out)
 {
-    const struct mgmt_config *c = &out->request->mgmt->config;
-    session_each(c->sessions(c->ctx, out->worker), add_connection, out);
+    mgmt_rows_visit_clients(out, &(struct client_visitor){.session = add_connection});
 }
 
 json_t *channel_identity(const struct mgmt_rows *out, const struct amqp09_channel_info *i)
@@ -138,19 +137,19 @@ static void add_channel(void *ctx, const struct amqp09_channel_info *i)
 
 static void channel_rows(struct mgmt_rows *out)
 {
-    const struct mgmt_config *c = &out->request->mgmt->config;
-    struct amqp09 *amqp = c->amqp(c->ctx, out->worker);
-    if (amqp) {
-        amqp09_channels_each(amqp, add_channel, out);
-    }
+    mgmt_rows_visit_clients(out, &(struct client_visitor){.channel = add_channel});
 }
 
 // ---- Closing, on each node ----
+
+// The queues of a closed connection have work to do later in the turn, so each turn closes only a few.
+enum { CLOSED_PER_STEP = 4 };
 
 struct local_close {
     struct mgmt_request *request;
     uint32_t worker;
     uint64_t closed, limit;
+    uint32_t left;  // Bounds the work on one worker, since clients connect again meanwhile.
     char name[sizeof(((struct session *)NULL)->name)];  // Of the connection that the option "id" names.
 };
 
@@ -165,25 +164,40 @@ static void match_id(void *ctx, struct session *s)
     json_decref(pid);
 }
 
-static void close_on_worker(void *ctx, uint32_t worker)
+static struct session_service *sessions_of(const struct local_close *l)
+{
+    const struct mgmt_config *c = &l->request->mgmt->config;
+    return c->sessions(c->ctx, l->worker);
+}
+
+static void begin_closing(void *ctx, uint32_t worker)
+{
+    struct local_close *l = ctx;
+    l->worker = worker;
+    l->left = session_count(sessions_of(l));
+    if (request_option(l->request, "id", NULL)) {
+        session_each(sessions_of(l), match_id, l);
+    }
+}
+
+static bool close_some(void *ctx)
 {
     struct local_close *l = ctx;
     struct mgmt_request *r = l->request;
-    struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, worker);
     const char *id = request_option(r, "id", NULL), *user = request_option(r, "user", NULL);
     const char *vhost = request_option(r, "vhost", NULL);
-    l->worker = worker;
-    if (id) {
-        session_each(sessions, match_id, l);
-    }
+    const uint64_t wanted = l->limit - l->closed < l->left ? l->limit - l->closed : l->left;
     const struct span texts[] = {span_str(l->name), span_str(user ? user : ""), span_str(vhost ? vhost : "")};
-    const struct session_filter filter = {.name = id ? &texts[0] : NULL,
-                                          .user = user ? &texts[1] : NULL,
-                                          .vhost = vhost ? &texts[2] : NULL,
-                                          .limit = (uint32_t)(l->limit - l->closed)};
-    if (filter.limit > 0) {
-        l->closed += session_close_matching(sessions, &filter, request_arg(r, 0));
-    }
+    const struct session_filter filter = {
+        .name = id ? &texts[0] : NULL,
+        .user = user ? &texts[1] : NULL,
+        .vhost = vhost ? &texts[2] : NULL,
+        .limit = (uint32_t)(wanted < CLOSED_PER_STEP ? wanted : CLOSED_PER_STEP)};
+    const uint32_t closed =
+        wanted > 0 ? session_close_matching(sessions_of(l), &filter, request_arg(r, 0)) : 0;
+    l->closed += closed;
+    l->left -= closed;
+    return closed == CLOSED_PER_STEP;
 }
 
 static void answer_closed(void *ctx)
@@ -197,7 +211,7 @@ static void local_close(struct mgmt_request *r)
 {
     struct local_close *l = mem_alloc(sizeof(*l));
     *l = (struct local_close){.request = r, .limit = strtoull(request_option(r, "limit", "0"), NULL, 10)};
-    mgmt_visit_workers(r->mgmt, close_on_worker, answer_closed, l);
+    mgmt_walk_workers(r->mgmt, "closing connections", begin_closing, close_some, answer_closed, l);
 }
 
 // ---- Closing, on the node that was asked ----

@@ -112,8 +112,8 @@ static void consumer_rows(struct mgmt_rows *out)
     if (!json_object_get(out->request->request, "context")) {
         struct led_queue q = {.out = out, .queues = c->queues(c->ctx, out->worker)};
         queue_leading_each(q.queues, UINT32_MAX, add_led_queue, &q);
-    } else if (c->amqp(c->ctx, out->worker)) {
-        amqp09_consumers_each(c->amqp(c->ctx, out->worker), add_channel_consumer, out);
+    } else {
+        mgmt_rows_visit_clients(out, &(struct client_visitor){.consumer = add_channel_consumer});
     }
 }
 

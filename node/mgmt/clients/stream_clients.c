@@ -6,15 +6,6 @@
 
 // ---- connections, publishers and consumers ----
 
-static void visit(struct mgmt_rows *out, const struct stream_server_visitor *visitor)
-{
-    const struct mgmt_config *config = &out->request->mgmt->config;
-    struct stream_server *server = config->stream_server_of(config->ctx, out->worker);
-    if (server) {
-        stream_server_visit(server, visitor, out);
-    }
-}
-
 // Adds a row, which it takes, with the columns of its connection under the names that these verbs use.
 static void add_row(struct mgmt_rows *out, const struct session *session, json_t *row)
 {
@@ -65,17 +56,17 @@ static void add_consumer(void *ctx, const struct stream_subscription_row *s)
 
 static void connection_rows(struct mgmt_rows *out)
 {
-    visit(out, &(struct stream_server_visitor){.connection = add_connection});
+    mgmt_rows_visit_clients(out, &(struct client_visitor){.stream.connection = add_connection});
 }
 
 static void publisher_rows(struct mgmt_rows *out)
 {
-    visit(out, &(struct stream_server_visitor){.publisher = add_publisher});
+    mgmt_rows_visit_clients(out, &(struct client_visitor){.stream.publisher = add_publisher});
 }
 
 static void consumer_rows(struct mgmt_rows *out)
 {
-    visit(out, &(struct stream_server_visitor){.subscription = add_consumer});
+    mgmt_rows_visit_clients(out, &(struct client_visitor){.stream.subscription = add_consumer});
 }
 
 // ---- consumer groups ----

@@ -3,6 +3,7 @@
 //
 // Thread: the worker's, for everything. Other threads post to the worker.
 #pragma once
+#include "node/base/map_cursor.h"
 #include "node/base/metrics.h"
 #include "node/session/session.h"
 
@@ -57,7 +58,6 @@ struct amqp09_channel_info {
     const char *state;  // running, flow, closing
 };
 typedef void amqp09_channel_fn(void *ctx, const struct amqp09_channel_info *info);
-void amqp09_channels_each(struct amqp09 *s, amqp09_channel_fn *each, void *ctx);
 
 struct amqp09_consumer_info {
     const struct amqp09_channel_info *channel;
@@ -69,4 +69,15 @@ struct amqp09_consumer_info {
     struct span arguments;  // Field table, content.
 };
 typedef void amqp09_consumer_fn(void *ctx, const struct amqp09_consumer_info *info);
-void amqp09_consumers_each(struct amqp09 *s, amqp09_consumer_fn *each, void *ctx);
+
+// A place among the channels and consumers of one connection, which may change or end between two steps. It
+// starts zeroed, must not move, and must be stepped to its end.
+struct amqp09_cursor {
+    struct map_cursor channels, consumers;
+    uint16_t channel;  // The one that `consumers` is in.
+};
+// Does nothing for a session of another protocol.
+void amqp09_cursor_open(struct amqp09_cursor *at, const struct session *session);
+// Visits at most one channel or consumer, and returns false at the end. Either function may be NULL.
+bool amqp09_cursor_step(struct amqp09_cursor *at, amqp09_channel_fn *on_channel, amqp09_consumer_fn *on_consumer,
+                        void *ctx);

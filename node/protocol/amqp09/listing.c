@@ -46,50 +46,53 @@ static void channel_describe(const struct channel *ch, struct amqp09_channel_inf
     channel_tx_counts(ch, &i->messages_uncommitted, &i->acks_uncommitted);
 }
 
-void amqp09_channels_each(struct amqp09 *s, amqp09_channel_fn *each, void *ctx)
+void amqp09_cursor_open(struct amqp09_cursor *at, const struct session *session)
 {
-    list_each(item, &s->connections)
-    {
-        struct connection *c = list_entry(item, struct connection, link);
-        list_each(child, &c->channel_list)
-        {
-            struct amqp09_channel_info info;
-            channel_describe(list_entry(child, struct channel, link), &info);
-            each(ctx, &info);
-        }
+    if (session->protocol->describe == connection_describe) {
+        map_cursor_open(&at->channels, &container_of(session, struct connection, session)->channels);
     }
 }
 
-static void consumers_of(const struct channel *ch, amqp09_consumer_fn *each, void *ctx)
+// Returns false if the cursor's channel has no further consumer, or has been closed.
+static bool visit_consumer(struct amqp09_cursor *at, amqp09_consumer_fn *visit, void *ctx)
 {
-    struct amqp09_channel_info channel;
-    channel_describe(ch, &channel);
-    uint32_t pos = 0;
-    const struct consumer *k;
-    while ((k = map_next(&ch->consumers, &pos, NULL, NULL))) {
-        struct amqp09_consumer_info info = {
-            .channel = &channel,
-            .queue_name = k->queue->base.name,
-            .consumer_tag = k->tag,
-            .group = k->queue->base.group,
-            .session = k->queue->base.session,
-            .is_ack_required = !k->is_no_ack,
-            .is_exclusive = k->is_exclusive,
-            .prefetch_count = k->prefetch,
-            .arguments = k->arguments,
-        };
-        each(ctx, &info);
+    const struct channel *ch = at->channels.map ? map_get(at->channels.map, at->channel) : NULL;
+    if (!ch || at->consumers.map != &ch->consumers) {
+        map_cursor_close(&at->consumers);
+        return false;
     }
+    const struct consumer *k = map_cursor_next(&at->consumers);
+    if (k) {
+        struct amqp09_channel_info channel;
+        channel_describe(ch, &channel);
+        visit(ctx, &(struct amqp09_consumer_info){.channel = &channel,
+                                                  .queue_name = k->queue->base.name,
+                                                  .consumer_tag = k->tag,
+                                                  .group = k->queue->base.group,
+                                                  .session = k->queue->base.session,
+                                                  .is_ack_required = !k->is_no_ack,
+                                                  .is_exclusive = k->is_exclusive,
+                                                  .prefetch_count = k->prefetch,
+                                                  .arguments = k->arguments});
+    }
+    return k != NULL;
 }
 
-void amqp09_consumers_each(struct amqp09 *s, amqp09_consumer_fn *each, void *ctx)
+bool amqp09_cursor_step(struct amqp09_cursor *at, amqp09_channel_fn *on_channel, amqp09_consumer_fn *on_consumer,
+                        void *ctx)
 {
-    list_each(item, &s->connections)
-    {
-        struct connection *c = list_entry(item, struct connection, link);
-        list_each(child, &c->channel_list)
-        {
-            consumers_of(list_entry(child, struct channel, link), each, ctx);
-        }
+    if (on_consumer && visit_consumer(at, on_consumer, ctx)) {
+        return true;
     }
+    const struct channel *ch = map_cursor_next(&at->channels);
+    if (ch && on_channel) {
+        struct amqp09_channel_info info;
+        channel_describe(ch, &info);
+        on_channel(ctx, &info);
+    }
+    if (ch && on_consumer) {
+        at->channel = ch->number;
+        map_cursor_open(&at->consumers, &ch->consumers);
+    }
+    return ch != NULL;
 }

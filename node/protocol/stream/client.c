@@ -332,6 +332,24 @@ static const struct session_protocol SESSION_PROTOCOL = {
     .alarms_changed = on_alarms_changed,
 };
 
+void stream_session_visit(struct session *session, const struct stream_server_visitor *visitor, void *ctx)
+{
+    struct stream_client *c =
+        session->protocol == &SESSION_PROTOCOL ? container_of(session, struct stream_client, session) : NULL;
+    if (!c || c->state != CLIENT_OPEN) {
+        return;
+    }
+    if (visitor->connection) {
+        visitor->connection(ctx, &c->session, map_count(&c->subscriptions));
+    }
+    if (visitor->publisher) {
+        publishers_visit(c, visitor, ctx);
+    }
+    if (visitor->subscription) {
+        subscriptions_visit(c, visitor, ctx);
+    }
+}
+
 // ---- as the network layer's protocol ----
 
 static void *on_create(void *service, struct client_socket *socket, const struct client_peer *peer)
@@ -345,7 +363,6 @@ static void *on_create(void *service, struct client_socket *socket, const struct
                                 .wait_until_ns = UINT64_MAX,
                                 .update_until_ns = UINT64_MAX};
     session_init(&c->session, server->config.sessions, &SESSION_PROTOCOL, peer);
-    list_add_tail(&server->clients, &c->link);
     list_init(&c->due_link);
     list_init(&c->deliverable);
     map_init_u64(&c->publishers);
@@ -360,7 +377,6 @@ static void client_free(struct stream_client *c)
 {
     assert(!c->socket);
     session_deinit(&c->session);
-    list_remove(&c->link);
     list_remove(&c->due_link);
     map_deinit(&c->publishers);
     map_deinit(&c->subscriptions);

@@ -23,8 +23,7 @@ enum {
 
 struct stream_server {
     struct stream_server_config config;
-    struct list clients;  // stream_client.link
-    struct list due;      // stream_client.due_link
+    struct list due;  // stream_client.due_link
     struct stream_endpoints *endpoints;
     struct consumer_groups *groups;
     uint64_t code_counts[STREAM_CODE_NO_PUBLISHER + 1];
@@ -67,7 +66,7 @@ struct stream_client {
     struct session session;
     struct stream_server *server;
     struct client_socket *socket;  // NULL once it is gone.
-    struct list link, due_link;
+    struct list due_link;
     enum client_state state;
     enum client_wait wait;
     struct client_request request;

@@ -5,7 +5,6 @@ struct stream_server *stream_server_create(const struct stream_server_config *co
 {
     struct stream_server *s = mem_zalloc(sizeof(*s));
     s->config = *config;
-    list_init(&s->clients);
     list_init(&s->due);
     s->endpoints = stream_endpoints_create(config->metastore, config->worker, config->clock,
                                            span_str(config->node_name), config->advertised);
@@ -40,25 +39,6 @@ uint64_t stream_server_next(const struct stream_server *s)
     const uint64_t groups = consumer_groups_next(s->groups);
     const uint64_t endpoints = stream_endpoints_next(s->endpoints);
     return !list_is_empty(&s->due) ? 0 : groups < endpoints ? groups : endpoints;
-}
-
-void stream_server_visit(struct stream_server *s, const struct stream_server_visitor *visitor, void *ctx)
-{
-    for (struct list *l = s->clients.next; l != &s->clients; l = l->next) {
-        struct stream_client *c = list_entry(l, struct stream_client, link);
-        if (c->state != CLIENT_OPEN) {
-            continue;
-        }
-        if (visitor->connection) {
-            visitor->connection(ctx, &c->session, map_count(&c->subscriptions));
-        }
-        if (visitor->publisher) {
-            publishers_visit(c, visitor, ctx);
-        }
-        if (visitor->subscription) {
-            subscriptions_visit(c, visitor, ctx);
-        }
-    }
 }
 
 struct consumer_groups *stream_server_groups(struct stream_server *s)

@@ -67,7 +67,8 @@ struct stream_server_visitor {
     void (*publisher)(void *ctx, const struct stream_publisher_row *row);
     void (*subscription)(void *ctx, const struct stream_subscription_row *row);
 };
-void stream_server_visit(struct stream_server *s, const struct stream_server_visitor *visitor, void *ctx);
+// Does nothing for a session of another protocol.
+void stream_session_visit(struct session *session, const struct stream_server_visitor *visitor, void *ctx);
 
 struct consumer_groups *stream_server_groups(struct stream_server *s);
 uint32_t stream_server_partitions_max(const struct stream_server *s);

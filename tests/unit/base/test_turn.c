@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Measuring loop turns, and running tasks in slices, on clocks that the test moves.
 // links: node/base
+#include "node/base/log.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
 #include <check.h>
+#include <stdio.h>
 
 enum { MS = 1000000 };
 
@@ -95,6 +97,32 @@ START_TEST(short_turns_read_the_cpu_clock_once_a_millisecond)
 }
 END_TEST
 
+static char logged[512];
+
+static void keep_line(void *ctx, enum log_level level, const char *line)
+{
+    (void)ctx;
+    ck_assert_int_eq(level, LOG_WARNING);
+    snprintf(logged, sizeof(logged), "%s", line);
+}
+
+START_TEST(a_turn_of_over_250_ms_is_logged_with_what_it_was_doing)
+{
+    log_set_sink(keep_line, NULL);
+    whole_turn(250);
+    turn_doing("waiting");
+    now_ns += 5000ull * MS;
+    turn_end();
+    ck_assert_str_eq(logged, "");
+    work("list_queues", 200ull * MS);
+    work("streams", 51ull * MS);
+    turn_end();
+    ck_assert_ptr_nonnull(
+        strstr(logged, "one loop turn of worker-0 took 251 ms of CPU time, 200 ms of it for list_queues"));
+    log_set_sink(NULL, NULL);
+}
+END_TEST
+
 static bool count_down(void *ctx)
 {
     now_ns += MS / 10;
@@ -126,6 +154,29 @@ START_TEST(tasks_share_one_slice_and_a_short_one_overtakes_long_ones)
 }
 END_TEST
 
+static int finished;
+
+static void finish_in_order(void *ctx)
+{
+    now_ns += MS;
+    ck_assert_int_eq(*(int *)ctx, finished++);
+}
+
+START_TEST(deferred_calls_keep_their_order_and_share_the_slice)
+{
+    int numbers[100];
+    for (int i = 0; i < 100; i++) {
+        numbers[i] = i;
+        slice_defer("a request", finish_in_order, &numbers[i]);
+    }
+    for (int turns = 1; slice_has_tasks(); turns++) {
+        slice_run(&test_clock);
+        ck_assert_int_eq(finished, turns * TURN_SLICE_MS);
+    }
+    ck_assert_int_eq(finished, 100);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("turn");
@@ -136,6 +187,8 @@ int main(void)
     tcase_add_test(t, a_turn_is_not_forgotten_when_too_many_are_kept);
     tcase_add_test(t, short_turns_read_the_cpu_clock_once_a_millisecond);
     tcase_add_test(t, tasks_share_one_slice_and_a_short_one_overtakes_long_ones);
+    tcase_add_test(t, a_turn_of_over_250_ms_is_logged_with_what_it_was_doing);
+    tcase_add_test(t, deferred_calls_keep_their_order_and_share_the_slice);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);

@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/client_walk.h"
+#include "node/session/session.h"
+
+void client_walk_begin(struct client_walk *w, struct session_service *sessions,
+                       const struct client_visitor *visitor, void *ctx)
+{
+    *w = (struct client_walk){.visitor = *visitor, .ctx = ctx};
+    if (sessions) {
+        session_cursor_open(sessions, &w->sessions);
+    }
+}
+
+bool client_walk_step(struct client_walk *w)
+{
+    const struct client_visitor *f = &w->visitor;
+    if (amqp09_cursor_step(&w->amqp, f->channel, f->consumer, w->ctx)) {
+        return true;
+    }
+    struct session *session = map_cursor_next(&w->sessions);
+    if (!session) {
+        return false;
+    }
+    if (f->session) {
+        f->session(w->ctx, session);
+    }
+    if (f->channel || f->consumer) {
+        amqp09_cursor_open(&w->amqp, session);
+    }
+    stream_session_visit(session, &f->stream, w->ctx);
+    return true;
+}

@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// A walk over the clients of one worker that can pause after each connection, channel or consumer.
+//
+// What exists during the whole walk is visited once. Thread: that worker. The walk must not move in memory,
+// and must be stepped to its end.
+#pragma once
+#include "node/protocol/amqp09/amqp09.h"
+#include "node/protocol/stream/server.h"
+
+// Any function may be NULL.
+struct client_visitor {
+    void (*session)(void *ctx, struct session *session);
+    amqp09_channel_fn *channel;
+    amqp09_consumer_fn *consumer;
+    struct stream_server_visitor stream;
+};
+
+// A zeroed walk is at its end.
+struct client_walk {
+    struct client_visitor visitor;
+    void *ctx;
+    struct map_cursor sessions;
+    struct amqp09_cursor amqp;
+};
+
+// `sessions` may be NULL. The visitor is copied.
+void client_walk_begin(struct client_walk *w, struct session_service *sessions,
+                       const struct client_visitor *visitor, void *ctx);
+bool client_walk_step(struct client_walk *w);  // Returns false when the walk is over.
