@@ -6,6 +6,7 @@
 // members when it is declared. During a rolling upgrade it waits for the last node, and clients do not.
 #include "node/base/log.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/walk.h"
 #include "node/server/node.h"
 #include <dirent.h>
 #include <errno.h>
@@ -127,7 +128,8 @@ static void on_imported(void *ctx, json_t *answer)
         const bool was_skipped = !json_object_get(answer, "warnings");
         log_info("the definitions in %s %s", n->config.load_definitions,
                  was_skipped ? "have not changed since they were imported" : "were imported");
-        boot_definitions_deinit(d);
+        mgmt_release(n->mgmt, d->request);
+        d->request = NULL;
         let_clients_in(n);
     } else if (exit_code == EXIT_DATAERR) {
         log_critical("cannot load the definitions in %s: %s", n->config.load_definitions, error);
@@ -138,7 +140,7 @@ static void on_imported(void *ctx, json_t *answer)
         d->retry_at_ns = clock_mono_ns(env_system_clock()) + RETRY_NS;
         worker_wake(n->workers[0].worker);
     }
-    json_decref(answer);
+    mgmt_release(n->mgmt, answer);
 }
 
 static void count_node(void *ctx, const struct broker_node *node)

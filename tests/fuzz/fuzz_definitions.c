@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A definitions file, through everything that an import does before it writes.
 // links: all
+#include "node/base/slice.h"
 #include "node/broker/broker.h"
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "tests/fuzz/fuzz_main.h"
@@ -83,6 +84,20 @@ static bool on_differs(void *ctx, enum definitions_section section, json_t *entr
     return true;
 }
 
+static void on_checked(void *ctx)
+{
+    (void)ctx;
+}
+
+static void run_check(struct definitions_check check)
+{
+    check.done = on_checked;
+    definitions_check(&check);
+    while (slice_has_tasks()) {
+        slice_run(env_system_clock());
+    }
+}
+
 // Returns true if the file would be imported.
 static bool read_file(struct span text, const char *vhost)
 {
@@ -98,10 +113,10 @@ static bool read_file(struct span text, const char *vhost)
                : json_string_length(document) > 0);
     bool is_accepted = false;
     if (json_is_object(document) && definitions_prepare(document, vhost, warnings, &why)) {
-        is_accepted = definitions_check(broker, document, &why);
-        assert(is_accepted || why.len > 0);
+        run_check((struct definitions_check){.broker = broker, .document = document, .why = &why});
+        is_accepted = why.len == 0;
         json_t *copy = json_deep_copy(document);
-        definitions_remove_refused(broker, document, false, on_refused, NULL);
+        run_check((struct definitions_check){.broker = broker, .document = document, .refused = on_refused});
         definitions_compact(document);
         definitions_diff(copy, document, on_differs, NULL);
         json_decref(copy);

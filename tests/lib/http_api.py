@@ -13,8 +13,8 @@ def path(*names):
 
 
 class Api:
-    def __init__(self, cluster, node="n1", login="guest:guest"):
-        self.port, self.login = cluster.port(node, "http"), login
+    def __init__(self, cluster, node="n1", login="guest:guest", timeout_s=60):
+        self.port, self.login, self.timeout_s = cluster.port(node, "http"), login, timeout_s
 
     def request(self, method, target, body=None, headers=None):
         """A body that is not bytes is sent as JSON. A target that starts with "/" is not below /api."""
@@ -22,7 +22,7 @@ class Api:
         if self.login:
             sent["Authorization"] = "Basic " + base64.b64encode(self.login.encode()).decode()
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=self.timeout_s)
         try:
             connection.request(method, target if target.startswith("/") else f"/api/{target}", data, sent)
             answer = connection.getresponse()

@@ -231,25 +231,20 @@ static void backup_read(struct mgmt_request *r)
     }
 }
 
-static void count_queue(void *ctx, const struct broker_queue *q)
+static void on_exported(void *ctx, json_t *document, size_t left_out)
 {
-    *(json_int_t *)ctx += !q->is_exclusive;
-}
-
-static void count_queues(void *ctx, struct broker_vhost *v, struct span name)
-{
-    (void)name;
-    broker_queue_each(v, count_queue, ctx);
+    mgmt_answer(ctx, json_pack("{s:i, s:o, s:I}", "exit", EXIT_OK, "object", document, "left_out",
+                               (json_int_t)left_out));
 }
 
 // Unlike export_definitions it passes a read barrier, so no queue that has confirmed a message is missing.
 static void backup_definitions(struct mgmt_request *r)
 {
-    json_t *document = request_format(r) > 1 ? definitions_export_backup(r->mgmt->broker)
-                                             : definitions_export(r->mgmt->broker, NULL);
-    json_int_t left_out = -(json_int_t)json_array_size(json_object_get(document, "queues"));
-    broker_vhost_each(r->mgmt->broker, count_queues, &left_out);
-    mgmt_answer(r, json_pack("{s:i, s:o, s:I}", "exit", EXIT_OK, "object", document, "left_out", left_out));
+    if (request_format(r) > 1) {
+        definitions_export_backup(r->mgmt, on_exported, r);
+    } else {
+        definitions_export(r->mgmt, NULL, on_exported, r);
+    }
 }
 
 static const struct mgmt_op ops[] = {

@@ -46,16 +46,45 @@ void definitions_warn(json_t *warnings, enum definitions_section section, size_t
                       const char *text);
 
 // ---- worker 0 ----
+// These run in slices or on the management thread, and never call `done` from inside the call.
 
-// definitions_check.c: checks a prepared document, also against what exists, and changes nothing.
-MUST_USE bool definitions_check(struct broker *b, json_t *document, struct buf *why);
-// The same check, but each entry that fails it is reported and becomes null.
+struct mgmt;
+struct mgmt_request;
+
+// definitions_input.c: the definitions that come with a request, parsed and prepared.
+struct definitions_input {
+    const char *vhost;  // As for definitions_prepare.
+    bool is_backup, wants_digest;
+    json_t *document;  // NULL if the definitions are refused, for the reason in `why`.
+    json_t *warnings;
+    json_t *digest;  // Of the document as it came, if that is wanted and it could be parsed.
+    struct buf why;
+};
+// Reads the first three fields of `in` and sets the others.
+void definitions_input_read(struct mgmt_request *r, struct definitions_input *in, void (*done)(void *ctx),
+                            void *ctx);
+void definitions_input_deinit(struct mgmt *c, struct definitions_input *in);
+
+// definitions_check.c: checks a prepared document, also against what exists, and changes nothing there.
 typedef void definitions_refused_fn(void *ctx, enum definitions_section section, json_t *entry,
                                     struct span why);
-// No max-queues applies to the queues of a backup.
-void definitions_remove_refused(struct broker *b, json_t *document, bool is_backup,
-                                definitions_refused_fn *refused, void *ctx);
-// definitions_export.c: everything, or what is in one vhost. Returns a new reference.
-json_t *definitions_export(struct broker *b, struct broker_vhost *only);
+struct definitions_check {
+    struct broker *broker;
+    json_t *document;
+    bool is_backup;  // No max-queues applies to the queues of a backup.
+    // Each entry that fails is reported to `refused` and becomes null. Without that function the check stops
+    // at the first one, and explains it in `why`.
+    definitions_refused_fn *refused;
+    struct buf *why;
+    void (*done)(void *ctx);
+    void *ctx;
+};
+void definitions_check(const struct definitions_check *check);  // Copies.
+
+// definitions_export.c: `done` takes the document. `left_out` counts the queues that it lacks, other than
+// exclusive ones.
+typedef void definitions_exported_fn(void *ctx, json_t *document, size_t left_out);
+// Everything, or what is in one vhost.
+void definitions_export(struct mgmt *c, struct broker_vhost *only, definitions_exported_fn *done, void *ctx);
 // Everything, with what only Warren can load again: server-named queues, and names that are not UTF-8.
-json_t *definitions_export_backup(struct broker *b);
+void definitions_export_backup(struct mgmt *c, definitions_exported_fn *done, void *ctx);

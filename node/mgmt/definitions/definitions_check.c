@@ -5,20 +5,22 @@
 // is checked against the cluster as it will be by then. A max-queues that the document itself sets applies
 // only to queues that are declared later, because a limit can be set below what a vhost already has.
 #include "node/base/map.h"
+#include "node/base/slice.h"
 #include "node/mgmt/definitions/definitions.h"
 #include <stdlib.h>
 
 // A vhost as it will be.
 struct planned_vhost {
-    struct broker_vhost *now;  // NULL if it is new.
-    const char *queue_type;
+    struct broker_vhost *now;  // NULL if it is new. It is looked up again for each entry.
+    char *queue_type;
     int64_t max_queues;
     struct map exchanges, queues;  // The new ones: name -> 1 + type.
 };
 
 struct plan {
-    struct broker *broker;
-    bool is_backup;
+    struct definitions_check check;
+    enum definitions_section section;
+    size_t next;        // In the section.
     struct map users;   // The names in the document.
     struct map vhosts;  // name -> struct planned_vhost, made on first use.
     struct buf arguments, why;
@@ -29,19 +31,27 @@ static const char *text_of(json_t *entry, const char *key)
     return json_string_value(json_object_get(entry, key));
 }
 
+static void set_queue_type(struct planned_vhost *v, const char *type)
+{
+    free(v->queue_type);
+    v->queue_type = mem_strndup(type, strlen(type));
+}
+
 static struct planned_vhost *plan_vhost(struct plan *p, const char *name, bool may_be_new)
 {
     struct planned_vhost *v = map_get_bytes(&p->vhosts, span_str(name));
-    struct broker_vhost *now = broker_vhost_find(p->broker, span_str(name));
+    struct broker_vhost *now = broker_vhost_find(p->check.broker, span_str(name));
     if (!v && (now || may_be_new)) {
         v = mem_alloc(sizeof(*v));
         *v = (struct planned_vhost){
-            .now = now,
-            .queue_type = now ? broker_vhost_queue_type(now) : broker_queue_type(p->broker),
-            .max_queues = now && !p->is_backup ? broker_vhost_info(now)->max_queues : BROKER_NO_LIMIT};
+            .max_queues = now && !p->check.is_backup ? broker_vhost_info(now)->max_queues : BROKER_NO_LIMIT};
+        set_queue_type(v, now ? broker_vhost_queue_type(now) : broker_queue_type(p->check.broker));
         map_init_bytes(&v->exchanges);
         map_init_bytes(&v->queues);
         map_put_bytes(&p->vhosts, span_str(name), v);
+    }
+    if (v) {
+        v->now = now;
     }
     return v;
 }
@@ -88,7 +98,8 @@ static void note_vhost(struct plan *p, json_t *entry)
     type = type ? type : text_of(entry, "default_queue_type");
     enum queue_type parsed;
     if (type) {
-        v->queue_type = queue_type_parse(span_str(type), &parsed) ? type : broker_queue_type(p->broker);
+        set_queue_type(v,
+                       queue_type_parse(span_str(type), &parsed) ? type : broker_queue_type(p->check.broker));
     }
     if (json_object_get(entry_field(entry, "limits"), "max-queues")) {
         v->max_queues = BROKER_NO_LIMIT;
@@ -99,7 +110,7 @@ static bool check_permission(struct plan *p, struct planned_vhost *v, json_t *en
 {
     const struct span user = span_str(text_of(entry, "user"));
     enum exchange_type type;
-    if (!map_get_bytes(&p->users, user) && !broker_user_exists(p->broker, user)) {
+    if (!map_get_bytes(&p->users, user) && !broker_user_exists(p->check.broker, user)) {
         buf_printf(&p->why, "the user is neither in the definitions nor in the cluster");
     } else if (is_topic && (text_of(entry, "exchange")[0] == '\0' ||
                             !find_exchange(v, span_str(text_of(entry, "exchange")), &type))) {
@@ -164,7 +175,7 @@ static bool check_binding(struct plan *p, struct planned_vhost *v, json_t *entry
 // For the sections whose entry_put function can check without writing.
 static bool check_alone(struct plan *p, enum definitions_section s, json_t *entry)
 {
-    struct entry_put put = {.broker = p->broker, .why = p->why};
+    struct entry_put put = {.broker = p->check.broker, .why = p->why};
     const bool ok = definitions_sections[s].put(&put, entry);
     p->why = put.why;
     return ok;
@@ -214,55 +225,53 @@ static bool check_entry(struct plan *p, enum definitions_section s, json_t *entr
     return true;
 }
 
-static void plan_deinit(struct plan *p)
+static void end_check(void *ctx)
 {
+    struct plan *p = ctx;
     uint32_t pos = 0;
     for (struct planned_vhost *v; (v = map_next(&p->vhosts, &pos, NULL, NULL));) {
         map_deinit(&v->exchanges);
         map_deinit(&v->queues);
+        free(v->queue_type);
         free(v);
     }
     map_deinit(&p->vhosts);
     map_deinit(&p->users);
     buf_deinit(&p->arguments);
     buf_deinit(&p->why);
+    p->check.done(p->check.ctx);
+    free(p);
 }
 
-// Without `refused` it stops at the first mistake, and explains it in `why`.
-static bool check_all(struct broker *b, json_t *document, bool is_backup, definitions_refused_fn *refused,
-                      void *ctx, struct buf *why)
+static bool check_next(void *ctx)
 {
-    struct plan p = {.broker = b, .is_backup = is_backup};
-    map_init_bytes(&p.users);
-    map_init_bytes(&p.vhosts);
-    bool ok = true;
-    for (int s = 0; ok && s < SECTIONS; s++) {
-        json_t *section = json_object_get(document, definitions_sections[s].key);
-        for (size_t i = 0; ok && i < json_array_size(section); i++) {
-            json_t *entry = json_array_get(section, i);
-            ok = json_is_null(entry) || check_entry(&p, s, entry);
-            if (!ok && refused) {
-                refused(ctx, s, entry, buf_span(&p.why));
-                json_array_set_new(section, i, json_null());
-                p.why.len = 0;
-                ok = true;
-            } else if (!ok) {
-                definitions_describe(s, i, entry, why);
-                buf_span_bytes(why, buf_span(&p.why));
-            }
-        }
+    struct plan *p = ctx;
+    json_t *section = json_object_get(p->check.document, definitions_sections[p->section].key);
+    const size_t index = p->next++;
+    json_t *entry = json_array_get(section, index);
+    if (!entry) {
+        p->next = 0;
+        return ++p->section < SECTIONS;
     }
-    plan_deinit(&p);
-    return ok;
+    if (json_is_null(entry) || check_entry(p, p->section, entry)) {
+        return true;
+    }
+    if (!p->check.refused) {
+        definitions_describe(p->section, index, entry, p->check.why);
+        buf_span_bytes(p->check.why, buf_span(&p->why));
+        return false;
+    }
+    p->check.refused(p->check.ctx, p->section, entry, buf_span(&p->why));
+    json_array_set_new(section, index, json_null());
+    p->why.len = 0;
+    return true;
 }
 
-bool definitions_check(struct broker *b, json_t *document, struct buf *why)
+void definitions_check(const struct definitions_check *check)
 {
-    return check_all(b, document, false, NULL, NULL, why);
-}
-
-void definitions_remove_refused(struct broker *b, json_t *document, bool is_backup,
-                                definitions_refused_fn *refused, void *ctx)
-{
-    check_all(b, document, is_backup, refused, ctx, NULL);
+    struct plan *p = mem_alloc(sizeof(*p));
+    *p = (struct plan){.check = *check};
+    map_init_bytes(&p->users);
+    map_init_bytes(&p->vhosts);
+    slice_start("checking definitions", check_next, end_check, p);
 }

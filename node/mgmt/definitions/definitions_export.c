@@ -1,18 +1,48 @@
 // SPDX-License-Identifier: Apache-2.0
 // What exists, as a definitions document (definitions.h).
+//
+// The broker changes while it is walked. So that the document can always be imported, an entry brings along
+// the user, exchange or queue that it names, unless the document has that already.
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/walk.h"
+#include <stdlib.h>
 
 struct export
 {
-    json_t *sections[SECTIONS];
+    struct broker *broker;
+    json_t *document, *sections[SECTIONS];
+    char *only;                  // The name of the one vhost that is exported, or NULL.
     struct broker_vhost *vhost;  // The one that is being visited.
     const char *vhost_name;
+    struct map users;              // The names that were seen.
+    struct map exchanges, queues;  // Likewise, in the vhost that is being visited.
+    size_t left_out;
     bool is_backup;
+    definitions_exported_fn *done;
+    void *ctx;
 };
+
+static bool is_first_sight(struct map *seen, struct span name)
+{
+    const bool is_first = !map_get_bytes(seen, name);
+    if (is_first) {
+        map_put_bytes(seen, name, seen);
+    }
+    return is_first;
+}
+
+// Takes the entry.
+static void add(struct export *e, enum definitions_section section, json_t *entry)
+{
+    if (e->only) {
+        json_object_del(entry, "vhost");
+    }
+    json_array_append_new(e->sections[section], entry);
+}
 
 // JSON cannot hold a name that is not UTF-8, and RabbitMQ would take its base64 for the name.
 static bool can_export(const struct export *e, const char *what, struct span name)
@@ -31,27 +61,35 @@ static bool can_export(const struct export *e, const char *what, struct span nam
 
 static void add_user(void *ctx, const struct broker_user_info *u)
 {
-    json_array_append_new(ctx, entry_of_user(u));
-}
-
-static void add_permission(void *ctx, const struct broker_permission *p)
-{
-    json_array_append_new(ctx, entry_of_permission(p));
+    struct export *e = ctx;
+    if (u && is_first_sight(&e->users, span_str(u->name))) {
+        add(e, SECTION_USERS, entry_of_user(u));
+    }
 }
 
 static void add_policy(void *ctx, const struct broker_policy *p)
 {
     struct export *e = ctx;
-    json_array_append_new(e->sections[SECTION_POLICIES], entry_of_policy(e->vhost_name, p));
+    add(e, SECTION_POLICIES, entry_of_policy(e->vhost_name, p));
 }
 
 static void add_exchange(void *ctx, const struct broker_exchange *x)
 {
     struct export *e = ctx;
-    if (x->name.len > 0 && !span_starts_with(x->name, "amq.") && can_export(e, "name", x->name)) {
-        json_array_append_new(e->sections[SECTION_EXCHANGES],
-                              entry_of_exchange(e->vhost_name, x, e->is_backup));
+    if (x && x->name.len > 0 && !span_starts_with(x->name, "amq.") &&
+        is_first_sight(&e->exchanges, x->name) && can_export(e, "name", x->name)) {
+        add(e, SECTION_EXCHANGES, entry_of_exchange(e->vhost_name, x, e->is_backup));
     }
+}
+
+static void add_permission(void *ctx, const struct broker_permission *p)
+{
+    struct export *e = ctx;
+    add_user(e, broker_user_info(e->broker, span_str(p->user)));
+    if (p->exchange) {
+        add_exchange(e, broker_exchange_find(e->vhost, span_str(p->exchange)));
+    }
+    add(e, p->exchange ? SECTION_TOPIC_PERMISSIONS : SECTION_PERMISSIONS, entry_of_permission(p));
 }
 
 // An exclusive queue needs its connection, and only a restore can declare a server-named one.
@@ -63,36 +101,58 @@ static bool is_declarable(const struct export *e, const struct broker_queue *q)
 static void add_queue(void *ctx, const struct broker_queue *q)
 {
     struct export *e = ctx;
-    if (is_declarable(e, q) && can_export(e, "name", q->name)) {
-        json_array_append_new(e->sections[SECTION_QUEUES], entry_of_queue(e->vhost_name, q, e->is_backup));
+    if (q->is_exclusive || !is_first_sight(&e->queues, q->name)) {
+        return;
     }
+    if (is_declarable(e, q) && can_export(e, "name", q->name)) {
+        add(e, SECTION_QUEUES, entry_of_queue(e->vhost_name, q, e->is_backup));
+    } else {
+        e->left_out++;
+    }
+}
+
+static bool enter_source(void *ctx, const struct broker_exchange *x)
+{
+    add_exchange(ctx, x);
+    return x->name.len > 0;
 }
 
 static void add_binding(void *ctx, const struct broker_binding *b)
 {
     struct export *e = ctx;
-    if (b->source.len > 0 &&
-        (!b->to_queue || is_declarable(e, broker_queue_find(e->vhost, b->destination))) &&
-        can_export(e, "source", b->source) && can_export(e, "destination", b->destination) &&
-        can_export(e, "binding key", b->key)) {
-        json_array_append_new(e->sections[SECTION_BINDINGS], entry_of_binding(e->vhost_name, b));
+    const struct broker_queue *q = b->to_queue ? broker_queue_find(e->vhost, b->destination) : NULL;
+    if ((b->to_queue && !is_declarable(e, q)) || !can_export(e, "source", b->source) ||
+        !can_export(e, "destination", b->destination) || !can_export(e, "binding key", b->key)) {
+        return;
     }
+    if (q) {
+        add_queue(e, q);
+    } else {
+        add_exchange(e, broker_exchange_find(e->vhost, b->destination));
+    }
+    add(e, SECTION_BINDINGS, entry_of_binding(e->vhost_name, b));
 }
 
-static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
+static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
-    (void)name;
     struct export *e = ctx;
+    if (e->only && !span_equal(name, span_str(e->only))) {
+        return false;
+    }
     e->vhost = v;
     e->vhost_name = broker_vhost_info(v)->name;
-    json_array_append_new(e->sections[SECTION_VHOSTS], entry_of_vhost(v));
-    broker_permission_each(v, false, add_permission, e->sections[SECTION_PERMISSIONS]);
-    broker_permission_each(v, true, add_permission, e->sections[SECTION_TOPIC_PERMISSIONS]);
-    broker_policy_each(v, false, add_policy, e);
-    entry_add_parameters(e->sections[SECTION_PARAMETERS], v);
-    broker_exchange_each(v, add_exchange, e);
-    broker_queue_each(v, add_queue, e);
-    broker_binding_each(v, add_binding, e);
+    map_deinit(&e->exchanges);
+    map_deinit(&e->queues);
+    map_init_bytes(&e->exchanges);
+    map_init_bytes(&e->queues);
+    add(e, SECTION_VHOSTS, entry_of_vhost(v));
+    json_t *parameters = json_array();
+    entry_add_parameters(parameters, v);
+    for (size_t i = 0; i < json_array_size(parameters); i++) {
+        add(e, SECTION_PARAMETERS, json_incref(json_array_get(parameters, i)));
+    }
+    json_decref(parameters);
+    return true;
 }
 
 static void add_global_parameters(struct broker *b, json_t *section)
@@ -126,38 +186,65 @@ static json_t *heading(struct broker *b, json_t *only_vhost)
     return document;
 }
 
-static json_t *export_all(struct broker *b, struct broker_vhost *only, bool is_backup)
+static void end_export(void *ctx)
 {
-    struct export e = {.is_backup = is_backup};
-    for (int s = 0; s < SECTIONS; s++) {
-        e.sections[s] = json_array();
+    struct export *e = ctx;
+    if (!e->only) {
+        add_global_parameters(e->broker, e->sections[SECTION_GLOBAL_PARAMETERS]);
     }
+    for (int s = 0; s < SECTIONS; s++) {
+        if (!e->only || definitions_sections[s].is_in_vhost_file) {
+            json_object_set(e->document, definitions_sections[s].key, e->sections[s]);
+        }
+        json_decref(e->sections[s]);
+    }
+    e->done(e->ctx, e->document, e->left_out);
+    map_deinit(&e->users);
+    map_deinit(&e->exchanges);
+    map_deinit(&e->queues);
+    free(e->only);
+    free(e);
+}
+
+static void start_export(struct mgmt *c, struct broker_vhost *only, bool is_backup,
+                         definitions_exported_fn *done, void *ctx)
+{
+    struct export *e = mem_alloc(sizeof(*e));
+    json_t *vhost = only ? entry_of_vhost(only) : NULL;
+    *e = (struct export){.broker = c->broker,
+                         .document = heading(c->broker, vhost),
+                         .is_backup = is_backup,
+                         .done = done,
+                         .ctx = ctx};
+    json_decref(vhost);
+    for (int s = 0; s < SECTIONS; s++) {
+        e->sections[s] = json_array();
+    }
+    map_init_bytes(&e->users);
+    map_init_bytes(&e->exchanges);
+    map_init_bytes(&e->queues);
+    struct broker_visitor visitor = {.vhost = enter_vhost,
+                                     .policy = add_policy,
+                                     .exchange = add_exchange,
+                                     .queue = add_queue,
+                                     .source = enter_source,
+                                     .binding = add_binding};
     if (only) {
-        add_vhost(&e, only, span_str(""));
+        const char *name = broker_vhost_info(only)->name;
+        e->only = mem_strndup(name, strlen(name));
     } else {
-        broker_user_each(b, add_user, e.sections[SECTION_USERS]);
-        broker_vhost_each(b, add_vhost, &e);
-        add_global_parameters(b, e.sections[SECTION_GLOBAL_PARAMETERS]);
+        visitor.user = add_user;
+        visitor.permission = visitor.topic_permission = add_permission;
     }
-    json_t *document = heading(b, only ? json_array_get(e.sections[SECTION_VHOSTS], 0) : NULL);
-    for (int s = 0; s < SECTIONS; s++) {
-        for (size_t i = 0; only && i < json_array_size(e.sections[s]); i++) {
-            json_object_del(json_array_get(e.sections[s], i), "vhost");
-        }
-        if (!only || definitions_sections[s].is_in_vhost_file) {
-            json_object_set(document, definitions_sections[s].key, e.sections[s]);
-        }
-        json_decref(e.sections[s]);
-    }
-    return document;
+    mgmt_walk(c, "exporting definitions", &visitor, end_export, e);
 }
 
-json_t *definitions_export(struct broker *b, struct broker_vhost *only)
+void definitions_export(struct mgmt *c, struct broker_vhost *only, definitions_exported_fn *done, void *ctx)
 {
-    return export_all(b, only, false);
+    start_export(c, only, false, done, ctx);
 }
 
-json_t *definitions_export_backup(struct broker *b)
+void definitions_export_backup(struct mgmt *c, definitions_exported_fn *done, void *ctx)
 {
-    return export_all(b, NULL, true);
+    start_export(c, NULL, true, done, ctx);
 }

@@ -9,17 +9,17 @@
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
-#include <openssl/sha.h>
+#include "node/mgmt/walk.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 enum { IN_FLIGHT_MAX = 256, WARNINGS_SHOWN_MAX = 50 };
 
 struct import {
+    struct mgmt *mgmt;
     struct mgmt_request *request;
-    json_t *document, *warnings;
-    json_t *failures;  // Of a restore; NULL in an import.
-    json_t *digest;    // To be stored at the end; NULL if it is not, or has been.
+    struct definitions_input input;  // Its digest is stored at the end.
+    json_t *failures;                // Of a restore; NULL in an import.
     enum definitions_section section;
     size_t next;  // In the section.
     uint32_t in_flight;
@@ -35,30 +35,35 @@ struct write {
 
 static json_t *entries_of(const struct import *im)
 {
-    return json_object_get(im->document, definitions_sections[im->section].key);
+    return json_object_get(im->input.document, definitions_sections[im->section].key);
 }
 
 static void import_free(struct import *im)
 {
-    json_decref(im->document);
-    json_decref(im->warnings);
-    json_decref(im->failures);
-    json_decref(im->digest);
+    definitions_input_deinit(im->mgmt, &im->input);
+    mgmt_release(im->mgmt, im->failures);
     buf_deinit(&im->why);
     free(im);
 }
 
-// "warning" is the text for a person, and "warnings" has every line.
-static void answer_ok(struct import *im)
+// Runs on the management thread, since every entry may have a warning.
+static void log_warnings(void *ctx)
 {
+    const struct import *im = ctx;
+    for (size_t i = 0; i < json_array_size(im->input.warnings); i++) {
+        log_warning("importing definitions: %s", json_string_value(json_array_get(im->input.warnings, i)));
+    }
+}
+
+// "warning" is the text for a person, and "warnings" has every line.
+static void answer_ok(void *ctx)
+{
+    struct import *im = ctx;
     struct buf text = {0};
-    const size_t count = json_array_size(im->warnings);
-    for (size_t i = 0; i < count; i++) {
-        const char *line = json_string_value(json_array_get(im->warnings, i));
-        log_warning("importing definitions: %s", line);
-        if (i < WARNINGS_SHOWN_MAX) {
-            buf_printf(&text, "%s%s", i > 0 ? "\nWarning: " : "", line);
-        }
+    const size_t count = json_array_size(im->input.warnings);
+    for (size_t i = 0; i < count && i < WARNINGS_SHOWN_MAX; i++) {
+        buf_printf(&text, "%s%s", i > 0 ? "\nWarning: " : "",
+                   json_string_value(json_array_get(im->input.warnings, i)));
     }
     if (count > WARNINGS_SHOWN_MAX) {
         buf_printf(&text, "\nThe node's log has %zu more warnings.", count - WARNINGS_SHOWN_MAX);
@@ -66,20 +71,21 @@ static void answer_ok(struct import *im)
     mgmt_answer(im->request, json_pack("{s:i, s:s, s:s, s:o*, s:O, s:O*}", "exit", EXIT_OK, "result", "ok",
                                        "message", "The definitions were imported.", "warning",
                                        count > 0 ? json_span(buf_span(&text)) : NULL, "warnings",
-                                       im->warnings, "failures", im->failures));
+                                       im->input.warnings, "failures", im->failures));
     buf_deinit(&text);
+    import_free(im);
 }
 
 static void finish(struct import *im)
 {
     if (im->rc == RC_OK) {
-        answer_ok(im);
-    } else {
-        const bool is_temporary = im->rc == RC_TIMEOUT || im->rc == RC_NO_QUORUM;
-        mgmt_fail(im->request, im->rc, is_temporary ? EXIT_TEMPFAIL : EXIT_UNAVAILABLE,
-                  "the import stopped part of the way, and importing again completes it: %.*s",
-                  (int)im->why.len, (const char *)im->why.ptr);
+        mgmt_offload(im->mgmt, im->request->op->name, log_warnings, answer_ok, im);
+        return;
     }
+    const bool is_temporary = im->rc == RC_TIMEOUT || im->rc == RC_NO_QUORUM;
+    mgmt_fail(im->request, im->rc, is_temporary ? EXIT_TEMPFAIL : EXIT_UNAVAILABLE,
+              "the import stopped part of the way, and importing again completes it: %.*s", (int)im->why.len,
+              (const char *)im->why.ptr);
     import_free(im);
 }
 
@@ -131,7 +137,8 @@ static void on_written(void *ctx, const struct broker_result *r)
         for (char *line_end; (line_end = strchr(text, '\n'));) {
             *line_end = ' ';
         }
-        definitions_warn(im->warnings, im->section, w->index, json_array_get(entries_of(im), w->index), text);
+        definitions_warn(im->input.warnings, im->section, w->index, json_array_get(entries_of(im), w->index),
+                         text);
     } else if (r->rc != RC_OK) {
         fail(im, w->index, r->rc, span_str(r->text));
     }
@@ -153,9 +160,8 @@ static void write_next(struct import *im)
     }
     struct write *w = mem_alloc(sizeof(*w));
     *w = (struct write){im, index};
-    struct entry_put put = {
-        .broker = im->request->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
-    put.restored_at_ms = im->failures ? host_wall_ms(im->request->mgmt->config.host) : 0;
+    struct entry_put put = {.broker = im->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
+    put.restored_at_ms = im->failures ? host_wall_ms(im->mgmt->config.host) : 0;
     if (definitions_sections[im->section].put(&put, entry)) {
         im->in_flight++;
     } else {
@@ -184,27 +190,11 @@ static void advance(struct import *im)
             return;
         }
     }
-    if (im->rc == RC_OK && im->digest) {
-        broker_parameter_put(im->request->mgmt->broker, DEFINITIONS_DIGEST, im->digest, on_digest_stored, im);
+    if (im->rc == RC_OK && im->input.digest) {
+        broker_parameter_put(im->mgmt->broker, DEFINITIONS_DIGEST, im->input.digest, on_digest_stored, im);
     } else {
         finish(im);
     }
-}
-
-// The digest is of the parsed document, so line ends and the order of keys do not count.
-static json_t *digest_of(json_t *document, const char *vhost)
-{
-    json_t *both = json_pack("[O, s?]", document, vhost);
-    char *text = json_dumps(both, JSON_COMPACT | JSON_SORT_KEYS);
-    unsigned char sum[SHA256_DIGEST_LENGTH];
-    SHA256((const unsigned char *)text, strlen(text), sum);
-    char hex[2 * sizeof(sum) + 1];
-    for (size_t i = 0; i < sizeof(sum); i++) {
-        snprintf(hex + 2 * i, 3, "%02x", sum[i]);
-    }
-    free(text);
-    json_decref(both);
-    return json_string(hex);
 }
 
 // Returns false if it has answered.
@@ -231,56 +221,75 @@ static bool check_level(struct mgmt_request *r)
     return true;
 }
 
-static void restore_definitions(struct mgmt_request *r)
+static void on_checked(void *ctx)
 {
-    if (!check_level(r)) {
-        return;
-    }
-    struct import *im = mem_alloc(sizeof(*im));
-    *im = (struct import){.request = r, .warnings = json_array(), .failures = json_array()};
-    im->document = request_document(r, &im->why);
-    if (im->document && definitions_prepare_backup(im->document, im->warnings, &im->why)) {
-        definitions_remove_refused(r->mgmt->broker, im->document, true, note_failure, im);
+    struct import *im = ctx;
+    if (im->input.why.len == 0) {
         advance(im);
         return;
     }
-    mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "nothing was restored: %.*s", SPAN_TEXT(buf_span(&im->why)));
+    mgmt_fail(im->request, RC_INVALID, EXIT_DATAERR, "nothing was %s: %.*s",
+              im->failures ? "restored" : "imported", SPAN_TEXT(buf_span(&im->input.why)));
     import_free(im);
+}
+
+static void on_read(void *ctx)
+{
+    struct import *im = ctx;
+    struct definitions_input *in = &im->input;
+    struct mgmt_request *r = im->request;
+    if (in->digest && json_equal(in->digest, broker_parameter_find(im->mgmt->broker, DEFINITIONS_DIGEST))) {
+        mgmt_ok(r, "The definitions have not changed since the last import; nothing was done.");
+        import_free(im);
+    } else if (!in->document ||
+               (!in->is_backup &&
+                !request_skip_protected_users(r, json_object_get(in->document, "users"), &in->why))) {
+        on_checked(im);
+    } else {
+        definitions_check(&(struct definitions_check){.broker = im->mgmt->broker,
+                                                      .document = in->document,
+                                                      .is_backup = in->is_backup,
+                                                      .refused = in->is_backup ? note_failure : NULL,
+                                                      .why = &in->why,
+                                                      .done = on_checked,
+                                                      .ctx = im});
+    }
+}
+
+static void import_start(struct mgmt_request *r, struct definitions_input input)
+{
+    struct import *im = mem_alloc(sizeof(*im));
+    *im = (struct import){
+        .mgmt = r->mgmt, .request = r, .input = input, .failures = input.is_backup ? json_array() : NULL};
+    definitions_input_read(r, &im->input, on_read, im);
+}
+
+static void restore_definitions(struct mgmt_request *r)
+{
+    if (check_level(r)) {
+        import_start(r, (struct definitions_input){.is_backup = true});
+    }
 }
 
 static void import_definitions(struct mgmt_request *r)
 {
-    struct broker *b = r->mgmt->broker;
-    if (!check_options(r) || !check_level(r)) {
-        return;
+    if (check_options(r) && check_level(r)) {
+        import_start(r, (struct definitions_input){.vhost = request_option(r, "vhost", NULL),
+                                                   .wants_digest = request_flag(r, "skip-if-unchanged")});
     }
-    const char *vhost = request_option(r, "vhost", NULL);
-    struct import *im = mem_alloc(sizeof(*im));
-    *im = (struct import){.request = r, .warnings = json_array()};
-    im->document = request_document(r, &im->why);
-    if (im->document && request_flag(r, "skip-if-unchanged")) {
-        im->digest = digest_of(im->document, vhost);
-    }
-    if (im->digest && json_equal(im->digest, broker_parameter_find(b, DEFINITIONS_DIGEST))) {
-        mgmt_ok(r, "The definitions have not changed since the last import; nothing was done.");
-    } else if (im->document && definitions_prepare(im->document, vhost, im->warnings, &im->why) &&
-               request_skip_protected_users(r, json_object_get(im->document, "users"), &im->why) &&
-               definitions_check(b, im->document, &im->why)) {
-        advance(im);
-        return;
-    } else {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "nothing was imported: %.*s", (int)im->why.len,
-                  (const char *)im->why.ptr);
-    }
-    import_free(im);
+}
+
+static void on_exported(void *ctx, json_t *document, size_t left_out)
+{
+    (void)left_out;
+    mgmt_object(ctx, document);
 }
 
 static void export_definitions(struct mgmt_request *r)
 {
     if (check_options(r)) {
-        const char *vhost = request_option(r, "vhost", NULL);
-        struct broker *b = r->mgmt->broker;
-        mgmt_object(r, definitions_export(b, vhost ? broker_vhost_find(b, span_str(vhost)) : NULL));
+        definitions_export(r->mgmt, request_option(r, "vhost", NULL) ? request_vhost(r) : NULL, on_exported,
+                           r);
     }
 }
 

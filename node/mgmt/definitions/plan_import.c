@@ -6,11 +6,14 @@
 // field) with "is_replaced". Only with --overwrite does the document keep entries that differ.
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions_diff.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/walk.h"
+#include <stdlib.h>
 
 struct planning {
-    json_t *findings;
-    bool overwrites;
+    struct mgmt_request *request;
+    struct definitions_input input;
+    json_t *existing, *findings;
+    bool overwrites, permits_transient;
 };
 
 static void on_unsupported(void *ctx, enum definitions_section s, json_t *entry, struct span why)
@@ -42,30 +45,82 @@ static void remove_transient_queues(json_t *queues, struct planning *p)
     }
 }
 
+static void end_planning(void *ctx)
+{
+    struct planning *p = ctx;
+    struct definitions_input *in = &p->input;
+    struct mgmt *c = p->request->mgmt;
+    if (in->document) {
+        mgmt_object(p->request, json_pack("{s:O, s:O, s:o}", "document", in->document, "warnings",
+                                          in->warnings, "findings", p->findings));
+    } else {
+        mgmt_fail(p->request, RC_INVALID, EXIT_DATAERR, "the definitions cannot be read: %.*s",
+                  SPAN_TEXT(buf_span(&in->why)));
+    }
+    definitions_input_deinit(c, in);
+    free(p);
+}
+
+// Runs on the management thread.
+static void compact(void *ctx)
+{
+    definitions_compact(((struct planning *)ctx)->input.document);
+}
+
+static void on_checked(void *ctx)
+{
+    struct planning *p = ctx;
+    mgmt_offload(p->request->mgmt, "plan_import", compact, end_planning, p);
+}
+
+static void on_compared(void *ctx)
+{
+    struct planning *p = ctx;
+    definitions_check(&(struct definitions_check){.broker = p->request->mgmt->broker,
+                                                  .document = p->input.document,
+                                                  .refused = on_unsupported,
+                                                  .done = on_checked,
+                                                  .ctx = p});
+}
+
+// Runs on the management thread.
+static void compare(void *ctx)
+{
+    struct planning *p = ctx;
+    p->findings = json_array();
+    definitions_diff(p->input.document, p->existing, on_differs, p);
+    json_decref(p->existing);
+    if (!p->permits_transient) {
+        remove_transient_queues(json_object_get(p->input.document, "queues"), p);
+    }
+}
+
+static void on_exported(void *ctx, json_t *document, size_t left_out)
+{
+    (void)left_out;
+    struct planning *p = ctx;
+    p->existing = document;
+    mgmt_offload(p->request->mgmt, "plan_import", compare, on_compared, p);
+}
+
+static void on_read(void *ctx)
+{
+    struct planning *p = ctx;
+    if (p->input.document) {
+        definitions_export(p->request->mgmt, NULL, on_exported, p);
+    } else {
+        end_planning(p);
+    }
+}
+
 static void plan_import(struct mgmt_request *r)
 {
-    struct buf why = {0};
-    json_t *document = request_document(r, &why), *warnings = json_array();
-    if (document && definitions_prepare(document, NULL, warnings, &why)) {
-        struct planning p = {.findings = json_array(), .overwrites = request_flag(r, "overwrite")};
-        json_t *existing = definitions_export(r->mgmt->broker, NULL);
-        definitions_diff(document, existing, on_differs, &p);
-        json_decref(existing);
-        if (!config_list_has(&r->mgmt->config.settings->permitted_features,
-                             span_str("transient_nonexcl_queues"))) {
-            remove_transient_queues(json_object_get(document, "queues"), &p);
-        }
-        definitions_remove_refused(r->mgmt->broker, document, false, on_unsupported, &p);
-        definitions_compact(document);
-        mgmt_object(r, json_pack("{s:O, s:O, s:o}", "document", document, "warnings", warnings, "findings",
-                                 p.findings));
-    } else {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the definitions cannot be read: %.*s", (int)why.len,
-                  (const char *)why.ptr);
-    }
-    json_decref(document);
-    json_decref(warnings);
-    buf_deinit(&why);
+    struct planning *p = mem_alloc(sizeof(*p));
+    *p = (struct planning){.request = r,
+                           .overwrites = request_flag(r, "overwrite"),
+                           .permits_transient = config_list_has(&r->mgmt->config.settings->permitted_features,
+                                                                span_str("transient_nonexcl_queues"))};
+    definitions_input_read(r, &p->input, on_read, p);
 }
 
 static const struct mgmt_op ops[] = {

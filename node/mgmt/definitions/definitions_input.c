@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+// Parses and prepares the definitions of a request on the management thread (definitions.h).
+#include "node/mgmt/definitions/definitions.h"
+#include "node/mgmt/walk.h"
+#include <openssl/sha.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+struct reading {
+    struct definitions_input *in;
+    struct span body;  // In the request, which is not answered before the reading has ended.
+    uint64_t watermark_bytes;
+    void (*done)(void *ctx);
+    void *ctx;
+};
+
+// The digest is of the parsed document, so line ends and the order of keys do not count.
+static json_t *digest_of(json_t *document, const char *vhost)
+{
+    json_t *both = json_pack("[O, s?]", document, vhost);
+    char *text = json_dumps(both, JSON_COMPACT | JSON_SORT_KEYS);
+    unsigned char sum[SHA256_DIGEST_LENGTH];
+    SHA256((const unsigned char *)text, strlen(text), sum);
+    char hex[2 * sizeof(sum) + 1];
+    for (size_t i = 0; i < sizeof(sum); i++) {
+        snprintf(hex + 2 * i, 3, "%02x", sum[i]);
+    }
+    free(text);
+    json_decref(both);
+    return json_string(hex);
+}
+
+static bool prepare(struct definitions_input *in)
+{
+    if (!json_is_object(in->document)) {
+        buf_bytes(&in->why, json_string_value(in->document), json_string_length(in->document));
+        return false;
+    }
+    in->digest = in->wants_digest ? digest_of(in->document, in->vhost) : NULL;
+    return in->is_backup ? definitions_prepare_backup(in->document, in->warnings, &in->why)
+                         : definitions_prepare(in->document, in->vhost, in->warnings, &in->why);
+}
+
+static void read_input(void *ctx)
+{
+    const struct reading *reading = ctx;
+    struct definitions_input *in = reading->in;
+    if (!in->document) {
+        in->document = document_read(reading->body, true, reading->watermark_bytes);
+    }
+    if (!prepare(in)) {
+        json_decref(in->document);
+        in->document = NULL;
+    }
+}
+
+static void end_reading(void *ctx)
+{
+    struct reading *reading = ctx;
+    reading->done(reading->ctx);
+    free(reading);
+}
+
+void definitions_input_read(struct mgmt_request *r, struct definitions_input *in, void (*done)(void *ctx),
+                            void *ctx)
+{
+    in->warnings = json_array();
+    in->document = json_incref(json_object_get(r->request, "document"));
+    json_object_del(r->request, "document");
+    struct reading *reading = mem_alloc(sizeof(*reading));
+    *reading = (struct reading){in, request_body(r), mgmt_watermark_bytes(r->mgmt), done, ctx};
+    mgmt_offload(r->mgmt, r->op->name, read_input, end_reading, reading);
+}
+
+void definitions_input_deinit(struct mgmt *c, struct definitions_input *in)
+{
+    mgmt_release(c, in->document);
+    mgmt_release(c, in->warnings);
+    json_decref(in->digest);
+    buf_deinit(&in->why);
+}
