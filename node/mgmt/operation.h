@@ -154,14 +154,16 @@ bool mgmt_pattern_matches(struct mgmt_pattern *p, struct span s);
 // Call this after the last match. False: matching cost too much and was given up (answered).
 MUST_USE bool request_pattern_finished(struct mgmt_request *r, const struct mgmt_pattern *p);
 void mgmt_pattern_destroy(struct mgmt_pattern *p);  // Accepts NULL.
-// The quorum queues that --vhost-pattern and --queue-pattern name; false: one does not
-// compile (answered).
+// Calls `each`, in slices, for the queues that --vhost-pattern and --queue-pattern name, and then `done`. The
+// `type` is "quorum", "stream" or "all", which is both. If `ok` is false the request has been answered, perhaps
+// from inside the call, and what `each` was given is incomplete.
 typedef void request_queue_fn(void *ctx, struct span vhost, const struct broker_queue *q);
-bool request_queues(struct mgmt_request *r, request_queue_fn *each, void *ctx);
-// The same for a `type` of "quorum", "stream" or "all", which is both. Any other is refused.
-bool request_queues_of_type(struct mgmt_request *r, const char *type, request_queue_fn *each, void *ctx);
-// Those of one virtual host (NULL: of all) whose names match. Likewise.
-bool request_queues_named(struct mgmt_request *r, const char *vhost, const char *pattern, request_queue_fn *each, void *ctx);
+typedef void request_queues_done_fn(void *ctx, bool ok);
+void request_queues(struct mgmt_request *r, const char *type, request_queue_fn *each, request_queues_done_fn *done,
+                    void *ctx);
+// The same for the quorum queues of one virtual host (NULL: of all) whose names match.
+void request_queues_named(struct mgmt_request *r, const char *vhost, const char *pattern, request_queue_fn *each,
+                          request_queues_done_fn *done, void *ctx);
 
 // replica.c: looks at the replica of a group on this node, whichever worker owns it, and with `transfer_to`
 // asks it to hand leadership to that node. `done` is called on worker 0, later.

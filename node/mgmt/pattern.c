@@ -5,7 +5,7 @@
 #include "node/broker/pattern.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/walk.h"
 #include <stdlib.h>
 
 enum { REQUEST_RESERVE_STEPS = 10 * PATTERN_STEPS_MAX };  // Shared by all names of a request.
@@ -73,16 +73,15 @@ bool request_pattern_finished(struct mgmt_request *r, const struct mgmt_pattern 
     return !p->has_given_up;
 }
 
-struct picked {
-    struct span vhost;
-    const struct broker_queue *queue;
-};
-
 struct pick {
-    struct mgmt_pattern *vhost, *queue;  // vhost NULL: whatever is walked.
-    struct span vhost_name;
-    struct buf picked;  // struct picked
+    struct mgmt_request *request;
+    struct mgmt_pattern *vhost, *queue;  // Without `vhost`, all vhosts match.
+    const char *only_vhost;              // NULL if there is no such restriction.
+    struct span vhost_name;              // Of the one that is being walked.
     bool skips_quorum, takes_streams;
+    request_queue_fn *each;
+    request_queues_done_fn *done;
+    void *ctx;
 };
 
 static void pick_queue(void *ctx, const struct broker_queue *q)
@@ -90,61 +89,66 @@ static void pick_queue(void *ctx, const struct broker_queue *q)
     struct pick *p = ctx;
     const bool is_wanted = queue_has_raft_members(q->target) ? !p->skips_quorum : q->type == QUEUE_STREAM && p->takes_streams;
     if (is_wanted && mgmt_pattern_matches(p->queue, q->name)) {
-        buf_bytes(&p->picked, &(struct picked){p->vhost_name, q}, sizeof(struct picked));
+        p->each(p->ctx, p->vhost_name, q);
     }
 }
 
-static void pick_vhost(void *ctx, struct broker_vhost *v, struct span name)
+static bool pick_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)v;
+    struct pick *p = ctx;
+    p->vhost_name = name;
+    return p->only_vhost ? span_equal(name, span_str(p->only_vhost)) : !p->vhost || mgmt_pattern_matches(p->vhost, name);
+}
+
+static void pick_end(void *ctx)
 {
     struct pick *p = ctx;
-    if (!p->vhost || mgmt_pattern_matches(p->vhost, name)) {
-        p->vhost_name = name;
-        broker_queue_each(v, pick_queue, p);
-    }
-}
-
-// Queues are passed on only once it is known that the patterns could be matched to the end.
-static bool pick_end(struct mgmt_request *r, struct pick *p, request_queue_fn *each, void *ctx)
-{
-    const bool ok = p->queue && request_pattern_finished(r, p->queue) && (!p->vhost || request_pattern_finished(r, p->vhost));
-    const struct picked *all = (const struct picked *)p->picked.ptr;
-    for (size_t i = 0; ok && i < p->picked.len / sizeof(*all); i++) {
-        each(ctx, all[i].vhost, all[i].queue);
-    }
-    buf_deinit(&p->picked);
+    struct mgmt_request *r = p->request;
+    p->done(p->ctx, p->queue && request_pattern_finished(r, p->queue) && (!p->vhost || request_pattern_finished(r, p->vhost)));
     mgmt_pattern_destroy(p->vhost);
     mgmt_pattern_destroy(p->queue);
-    return ok;
+    free(p);
 }
 
-bool request_queues(struct mgmt_request *r, request_queue_fn *each, void *ctx)
+// A pick without a `queue` pattern has been answered.
+static void pick_start(struct pick pick)
 {
-    return request_queues_of_type(r, "quorum", each, ctx);
+    struct pick *p = mem_alloc(sizeof(*p));
+    *p = pick;
+    if (p->queue) {
+        const struct broker_visitor visitor = {.vhost = pick_vhost, .queue = pick_queue};
+        mgmt_walk(p->request->mgmt, p->request->op->name, &visitor, pick_end, p);
+    } else {
+        pick_end(p);
+    }
 }
 
-bool request_queues_of_type(struct mgmt_request *r, const char *type, request_queue_fn *each, void *ctx)
+void request_queues(struct mgmt_request *r, const char *type, request_queue_fn *each, request_queues_done_fn *done,
+                    void *ctx)
 {
-    struct pick p = {.skips_quorum = strcmp(type, "stream") == 0, .takes_streams = strcmp(type, "quorum") != 0};
+    struct pick p = {.request = r,
+                     .skips_quorum = strcmp(type, "stream") == 0,
+                     .takes_streams = strcmp(type, "quorum") != 0,
+                     .each = each,
+                     .done = done,
+                     .ctx = ctx};
     if (p.takes_streams && !p.skips_quorum && strcmp(type, "all") != 0) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "type %s is not supported. Try one of all, quorum, stream.", type);
-        return false;
+    } else {
+        p.vhost = request_pattern(r, request_option(r, "vhost-pattern", ".*"), MGMT_MATCH_REGEX);
+        p.queue = p.vhost ? request_pattern(r, request_option(r, "queue-pattern", ".*"), MGMT_MATCH_REGEX) : NULL;
     }
-    p.vhost = request_pattern(r, request_option(r, "vhost-pattern", ".*"), MGMT_MATCH_REGEX);
-    p.queue = p.vhost ? request_pattern(r, request_option(r, "queue-pattern", ".*"), MGMT_MATCH_REGEX) : NULL;
-    if (p.queue) {
-        broker_vhost_each(r->mgmt->broker, pick_vhost, &p);
-    }
-    return pick_end(r, &p, each, ctx);
+    pick_start(p);
 }
 
-bool request_queues_named(struct mgmt_request *r, const char *vhost, const char *pattern, request_queue_fn *each, void *ctx)
+void request_queues_named(struct mgmt_request *r, const char *vhost, const char *pattern, request_queue_fn *each,
+                          request_queues_done_fn *done, void *ctx)
 {
-    struct pick p = {.queue = request_pattern(r, pattern, MGMT_MATCH_REGEX)};
-    struct broker_vhost *v = vhost ? broker_vhost_find(r->mgmt->broker, span_str(vhost)) : NULL;
-    if (p.queue && v) {
-        pick_vhost(&p, v, span_str(vhost));
-    } else if (p.queue && !vhost) {
-        broker_vhost_each(r->mgmt->broker, pick_vhost, &p);
-    }
-    return pick_end(r, &p, each, ctx);
+    pick_start((struct pick){.request = r,
+                             .queue = request_pattern(r, pattern, MGMT_MATCH_REGEX),
+                             .only_vhost = vhost,
+                             .each = each,
+                             .done = done,
+                             .ctx = ctx});
 }

@@ -8,6 +8,7 @@
 #include "node/mgmt/cluster/zones.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/queues/queue_stats.h"
+#include "node/mgmt/walk.h"
 #include <stdlib.h>
 
 struct map_node {
@@ -18,6 +19,7 @@ struct map_node {
 };
 
 struct cluster_map {
+    struct mgmt_request *request;
     struct mgmt *mgmt;
     struct cluster_view view;
     struct queue_stats_table *stats;
@@ -102,32 +104,43 @@ static void add_queue(void *ctx, const struct broker_queue *q)
     }
 }
 
-static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
+static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)v;
+    ((struct cluster_map *)ctx)->vhost = name;
+    return true;
+}
+
+static void answer_map(void *ctx)
 {
     struct cluster_map *m = ctx;
-    m->vhost = name;
-    broker_queue_each(v, add_queue, m);
+    mgmt_object(m->request,
+                json_pack("{s:o, s:o, s:o, s:{s:i, s:i, s:b}, s:o}", "nodes", m->objects, "zones", m->zones,
+                          "unavailable", m->unavailable, "metadata", "voters", (int)m->view.voters,
+                          "voters_up", (int)m->view.voters_up, "has_majority", cluster_has_majority(&m->view),
+                          "missing_nodes", json_deep_copy(queue_stats_missing_nodes(m->stats))));
+    queue_stats_destroy(m->stats);
+    free(m->nodes);
+    free(m);
 }
 
 static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
 {
     struct mgmt_request *r = ctx;
-    struct cluster_map m = {
-        .mgmt = r->mgmt, .stats = stats, .objects = json_array(), .unavailable = queue_set_create()};
-    m.zones = zones_create(r->mgmt);
-    cluster_view_get(r->mgmt, &m.view);
-    if (m.view.nodes > 0) {
-        m.nodes = mem_alloc(m.view.nodes * sizeof(m.nodes[0]));
-        broker_node_each(r->mgmt->broker, add_node, &m);
+    struct cluster_map *m = mem_alloc(sizeof(*m));
+    *m = (struct cluster_map){.request = r,
+                              .mgmt = r->mgmt,
+                              .stats = stats,
+                              .objects = json_array(),
+                              .unavailable = queue_set_create()};
+    m->zones = zones_create(r->mgmt);
+    cluster_view_get(r->mgmt, &m->view);
+    if (m->view.nodes > 0) {
+        m->nodes = mem_alloc(m->view.nodes * sizeof(m->nodes[0]));
+        broker_node_each(r->mgmt->broker, add_node, m);
     }
-    broker_vhost_each(r->mgmt->broker, add_vhost, &m);
-    mgmt_object(r,
-                json_pack("{s:o, s:o, s:o, s:{s:i, s:i, s:b}, s:o}", "nodes", m.objects, "zones", m.zones,
-                          "unavailable", m.unavailable, "metadata", "voters", (int)m.view.voters, "voters_up",
-                          (int)m.view.voters_up, "has_majority", cluster_has_majority(&m.view),
-                          "missing_nodes", json_deep_copy(queue_stats_missing_nodes(stats))));
-    queue_stats_destroy(stats);
-    free(m.nodes);
+    mgmt_walk(r->mgmt, "cluster_map", &(struct broker_visitor){.vhost = enter_vhost, .queue = add_queue},
+              answer_map, m);
 }
 
 static void cluster_map(struct mgmt_request *r)

@@ -6,7 +6,7 @@
 // is looked at again a little later: a lead that just changes hands is told by nobody.
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/walk.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -85,6 +85,36 @@ static void list_leaderless(void *ctx, struct span vhost, const struct broker_qu
 
 static void look_for_leaders(void *arg);
 
+static void leaderless_free(struct leaderless *l)
+{
+    map_deinit(&l->groups);
+    free(l);
+}
+
+static void answer_leaderless(void *ctx, bool ok)
+{
+    struct leaderless *l = ctx;
+    struct mgmt_request *r = l->request;
+    if (!ok) {
+        json_decref(l->failed.queues);
+        json_decref(l->failed.rows);
+        leaderless_free(l);
+        return;
+    }
+    const char *node = r->mgmt->config.node_name;
+    char banner[700], message[400];
+    snprintf(banner, sizeof(banner), "Checking leader replicas of quorum queues matching '%s' in %s%s ...", request_arg(r, 0),
+             l->vhost ? "vhost " : "all vhosts", l->vhost ? l->vhost : "");
+    if (json_array_size(l->failed.rows) > 0) {
+        snprintf(message, sizeof(message), "Node %s reported quorum queues without a responsive leader replica", node);
+        answer_failed(r, banner, &l->failed, message);
+    } else {
+        snprintf(message, sizeof(message), "Node %s reported that all quorum queues have responsive leader replicas", node);
+        answer_passed(r, banner, &l->failed, message, json_pack("{s:s, s:s}", "result", "ok", "message", message));
+    }
+    leaderless_free(l);
+}
+
 static void on_leaders(void *ctx)
 {
     struct leaderless *l = ctx;
@@ -93,26 +123,11 @@ static void on_leaders(void *ctx)
         mgmt_after(r->mgmt, AGAIN_MS, look_for_leaders, l, &l->timer);
         return;
     }
-    const char *node = r->mgmt->config.node_name, *pattern = request_arg(r, 0);
-    char banner[700], message[400];
-    snprintf(banner, sizeof(banner), "Checking leader replicas of quorum queues matching '%s' in %s%s ...", pattern,
-             l->vhost ? "vhost " : "all vhosts", l->vhost ? l->vhost : "");
     l->failed = (struct failed){.queues = json_array(),
                                 .rows = json_array(),
                                 .format = "%.*s has no elected leader, or it does not answer",
-                                .node = node};
-    if (!request_queues_named(r, l->vhost, pattern, list_leaderless, l)) {  // Deleted ones need none.
-        json_decref(l->failed.queues);
-        json_decref(l->failed.rows);
-    } else if (json_array_size(l->failed.rows) > 0) {
-        snprintf(message, sizeof(message), "Node %s reported quorum queues without a responsive leader replica", node);
-        answer_failed(r, banner, &l->failed, message);
-    } else {
-        snprintf(message, sizeof(message), "Node %s reported that all quorum queues have responsive leader replicas", node);
-        answer_passed(r, banner, &l->failed, message, json_pack("{s:s, s:s}", "result", "ok", "message", message));
-    }
-    map_deinit(&l->groups);
-    free(l);
+                                .node = r->mgmt->config.node_name};
+    request_queues_named(r, l->vhost, request_arg(r, 0), list_leaderless, answer_leaderless, l);  // Deleted ones need none.
 }
 
 static void look_for_leaders(void *arg)
@@ -121,25 +136,28 @@ static void look_for_leaders(void *arg)
     mgmt_leaders(l->request->mgmt, LEADERS_TIMEOUT_MS, has_leader, on_leaders, l);
 }
 
+static void on_expected(void *ctx, bool ok)
+{
+    if (ok) {
+        look_for_leaders(ctx);
+    } else {
+        leaderless_free(ctx);
+    }
+}
+
 static void verb_check_leaders(struct mgmt_request *r)
 {
     struct leaderless *l = mem_zalloc(sizeof(*l));
     l->request = r;
     l->vhost = strcmp(request_option(r, "across-all-vhosts", "false"), "true") == 0 ? NULL : request_option(r, "vhost", "/");
     map_init_u64(&l->groups);
-    if (!request_queues_named(r, l->vhost, request_arg(r, 0), expect_leader, l)) {
-        map_deinit(&l->groups);
-        free(l);
-        return;
-    }
-    look_for_leaders(l);
+    request_queues_named(r, l->vhost, request_arg(r, 0), expect_leader, on_expected, l);
 }
 
 // ---- check_if_new_quorum_queue_replicas_have_finished_initial_sync -----------------------------------------------
 
 struct voters {
     struct mgmt_request *request;
-    uint32_t worker;    // Whose groups are looked at.
     struct map groups;  // Those in which this node votes.
     struct failed failed;
 };
@@ -172,20 +190,17 @@ static void list_unfinished(void *ctx, struct span vhost, const struct broker_qu
     }
 }
 
-static void answer_voters(void *arg)
+static void answer_voters(void *arg, bool ok)
 {
     struct voters *v = arg;
     struct mgmt_request *r = v->request;
-    const char *node = r->mgmt->config.node_name;
+    const char *node = v->failed.node;
     char banner[400], message[400];
     snprintf(banner, sizeof(banner), "Checking if node %s runs promotable replicas of any queues ...", node);
-    v->failed = (struct failed){.queues = json_array(),
-                                .rows = json_array(),
-                                .format = "%.*s is not fully synchronised on %s yet",
-                                .node = node};
-    const bool is_known = request_queues_of_type(r, "all", list_unfinished, v);
-    assert(is_known);
-    if (json_array_size(v->failed.rows) > 0) {
+    if (!ok) {
+        json_decref(v->failed.queues);
+        json_decref(v->failed.rows);
+    } else if (json_array_size(v->failed.rows) > 0) {
         snprintf(message, sizeof(message), "Node %s reported local queues with promotable replicas", node);
         answer_failed(r, banner, &v->failed, message);
     } else {
@@ -196,14 +211,14 @@ static void answer_voters(void *arg)
     free(v);
 }
 
-// From worker to worker.
-static void gather_voters(void *arg)
+static void on_voters(void *arg)
 {
     struct voters *v = arg;
-    const struct mgmt_config *c = &v->request->mgmt->config;
-    host_group_each(c->host_of(c->ctx, v->worker), add_voter, v);
-    const bool is_last = ++v->worker == c->workers;
-    c->post(c->ctx, is_last ? 0 : v->worker, is_last ? answer_voters : gather_voters, v);
+    v->failed = (struct failed){.queues = json_array(),
+                                .rows = json_array(),
+                                .format = "%.*s is not fully synchronised on %s yet",
+                                .node = v->request->mgmt->config.node_name};
+    request_queues(v->request, "all", list_unfinished, answer_voters, v);
 }
 
 static void verb_check_replicas(struct mgmt_request *r)
@@ -211,7 +226,7 @@ static void verb_check_replicas(struct mgmt_request *r)
     struct voters *v = mem_zalloc(sizeof(*v));
     v->request = r;
     map_init_u64(&v->groups);
-    r->mgmt->config.post(r->mgmt->config.ctx, 0, gather_voters, v);
+    mgmt_walk_groups(r->mgmt, r->op->name, add_voter, on_voters, v);
 }
 
 static const struct mgmt_op ops[] = {

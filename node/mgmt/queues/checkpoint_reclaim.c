@@ -4,7 +4,7 @@
 //
 // Each node does it for its own replicas, on the workers that own them, and answers when it is done.
 #include "node/base/mem.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/walk.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -18,7 +18,7 @@ struct snapshots {
     struct mgmt *mgmt;
     uint64_t *groups;  // 0: done.
     uint32_t count, left;
-    uint32_t worker;   // Whose groups are asked.
+    uint32_t worker, next;  // Whose groups are asked, and the position in `groups`.
     uint64_t deadline_ns;
     struct mgmt_timer timer;
 };
@@ -57,28 +57,46 @@ static void on_workers_asked(void *arg)
     free(s);
 }
 
-// From worker to worker.
-static void ask_worker(void *arg)
+static void begin_worker(void *arg, uint32_t worker)
+{
+    struct snapshots *s = arg;
+    s->worker = worker;
+    s->next = 0;
+}
+
+static bool ask_group(void *arg)
 {
     struct snapshots *s = arg;
     const struct mgmt_config *c = &s->mgmt->config;
-    for (uint32_t i = 0; i < s->count; i++) {
-        if (s->groups[i] != 0 && c->worker_of(c->ctx, s->groups[i]) == s->worker) {
-            struct group *g = host_group_find(c->host_of(c->ctx, s->worker), s->groups[i]);
-            const bool is_done = !g || group_snapshot(g) == RC_OK;
-            s->groups[i] = is_done ? 0 : s->groups[i];
-            s->left += !is_done;
-        }
+    if (s->next == s->count) {
+        return false;
     }
-    const bool is_last = ++s->worker == c->workers;
-    c->post(c->ctx, is_last ? 0 : s->worker, is_last ? on_workers_asked : ask_worker, s);
+    uint64_t *group = &s->groups[s->next++];
+    if (*group != 0 && c->worker_of(c->ctx, *group) == s->worker) {
+        struct group *g = host_group_find(c->host_of(c->ctx, s->worker), *group);
+        const bool is_done = !g || group_snapshot(g) == RC_OK;
+        *group = is_done ? 0 : *group;
+        s->left += !is_done;
+    }
+    return true;
 }
 
 static void ask_workers(void *arg)
 {
     struct snapshots *s = arg;
-    s->worker = s->left = 0;
-    s->mgmt->config.post(s->mgmt->config.ctx, 0, ask_worker, s);
+    s->left = 0;
+    mgmt_walk_workers(s->mgmt, "force_checkpoint", begin_worker, ask_group, on_workers_asked, s);
+}
+
+static void on_own_chosen(void *ctx, bool ok)
+{
+    struct snapshots *s = ctx;
+    if (ok) {
+        ask_workers(s);
+    } else {
+        free(s->groups);
+        free(s);
+    }
 }
 
 static void verb_local_checkpoint(struct mgmt_request *r)
@@ -86,11 +104,7 @@ static void verb_local_checkpoint(struct mgmt_request *r)
     struct snapshots *s = mem_zalloc(sizeof(*s));
     *s = (struct snapshots){.request = r, .mgmt = r->mgmt};
     s->deadline_ns = host_now(r->mgmt->config.host) + SNAPSHOTS_MS * NS_PER_MS;
-    if (!request_queues(r, add_own, s)) {
-        free(s);
-        return;
-    }
-    ask_workers(s);
+    request_queues(r, "quorum", add_own, on_own_chosen, s);
 }
 
 // ---- force_checkpoint: the cluster -------------------------------------------------------------------------------
@@ -129,18 +143,27 @@ static void add_result(void *ctx, struct span vhost, const struct broker_queue *
                                                 ok ? json_pack("[s]", "ok") : json_pack("[s, s]", "error", "timeout")));
 }
 
+static void answer_results(void *ctx, bool ok)
+{
+    struct checkpoint *c = ctx;
+    if (ok) {
+        mgmt_answer(c->request, json_pack("{s:i, s:s, s:[s, s, s], s:o, s:o}", "exit", EXIT_OK, "banner",
+                                          "Forcing a checkpoint of all matching quorum queues...", "columns", "vhost", "name",
+                                          "result", "rows", c->rows, "object", c->objects));
+    } else {
+        json_decref(c->rows);
+        json_decref(c->objects);
+    }
+    map_deinit(&c->busy);
+    free(c->nodes);
+    free(c);
+}
+
 static void checkpoint_end(struct checkpoint *c)
 {
     c->rows = json_array();
     c->objects = json_array();
-    const bool is_known = request_queues(c->request, add_result, c);  // The patterns were good before.
-    assert(is_known);
-    mgmt_answer(c->request, json_pack("{s:i, s:s, s:[s, s, s], s:o, s:o}", "exit", EXIT_OK, "banner",
-                                     "Forcing a checkpoint of all matching quorum queues...", "columns", "vhost", "name", "result",
-                                     "rows", c->rows, "object", c->objects));
-    map_deinit(&c->busy);
-    free(c->nodes);
-    free(c);
+    request_queues(c->request, "quorum", add_result, answer_results, c);
 }
 
 static void on_node_done(void *ctx, json_t *answer)
@@ -191,9 +214,10 @@ static void nothing(void *ctx, struct span vhost, const struct broker_queue *q)
     (void)q;
 }
 
-static void verb_force_checkpoint(struct mgmt_request *r)
+static void on_patterns_tried(void *ctx, bool ok)
 {
-    if (!request_queues(r, nothing, NULL)) {  // So that a wrong pattern is answered here, once.
+    struct mgmt_request *r = ctx;
+    if (!ok) {
         return;
     }
     struct checkpoint *c = mem_zalloc(sizeof(*c));
@@ -204,6 +228,11 @@ static void verb_force_checkpoint(struct mgmt_request *r)
     if (--c->waiting == 0) {
         checkpoint_end(c);
     }
+}
+
+static void verb_force_checkpoint(struct mgmt_request *r)
+{
+    request_queues(r, "quorum", nothing, on_patterns_tried, r);  // So that a wrong pattern is answered here, once.
 }
 
 // ---- reclaim_quorum_memory ---------------------------------------------------------------------------------------

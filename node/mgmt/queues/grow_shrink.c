@@ -143,7 +143,9 @@ struct sweep_call {
 
 static void sweep_put(struct sweep *s, struct span vhost, const struct broker_queue *q, uint32_t size, uint32_t node_id)
 {
-    s->items = mem_realloc(s->items, (s->count + 1) * sizeof(*s->items));
+    if ((s->count & (s->count - 1)) == 0) {
+        s->items = mem_realloc(s->items, (s->count ? s->count * 2 : 1) * sizeof(*s->items));
+    }
     s->items[s->count++] = (struct sweep_item){.vhost = mem_strndup(vhost.ptr, vhost.len),
                                                .name = mem_strndup(q->name.ptr, q->name.len),
                                                .size = size,
@@ -188,6 +190,18 @@ static void sweep_add(void *ctx, struct span vhost, const struct broker_queue *q
     }
 }
 
+static void sweep_free(struct sweep *s)
+{
+    for (uint32_t i = 0; i < s->count; i++) {
+        free(s->items[i].vhost);
+        free(s->items[i].name);
+    }
+    free(s->items);
+    free(s->nodes);
+    free(s->rows);
+    free(s);
+}
+
 static void sweep_end(struct sweep *s)
 {
     json_t *rows = json_array();
@@ -195,8 +209,6 @@ static void sweep_end(struct sweep *s)
         if (s->rows[i]) {
             json_array_append_new(rows, s->rows[i]);
         }
-        free(s->items[i].vhost);
-        free(s->items[i].name);
     }
     char banner[400];
     if (s->what.is_removal) {
@@ -216,10 +228,7 @@ static void sweep_end(struct sweep *s)
                                       "columns", "vhost", "name", "size", "result", "rows", rows, "warning",
                                       warning.len > 0 ? json_span(buf_span(&warning)) : NULL));
     buf_deinit(&warning);
-    free(s->items);
-    free(s->nodes);
-    free(s->rows);
-    free(s);
+    sweep_free(s);
 }
 
 static void sweep_pump(struct sweep *s);
@@ -296,19 +305,24 @@ static void sweep_pump(struct sweep *s)
     }
 }
 
+static void on_chosen(void *ctx, bool ok)
+{
+    struct sweep *s = ctx;
+    if (ok) {
+        s->rows = mem_zalloc((s->count + 1) * sizeof(json_t *));
+        sweep_pump(s);
+    } else {
+        sweep_free(s);
+    }
+}
+
 static void sweep_start(struct sweep *s)
 {
     struct mgmt_request *r = s->request;
     s->only_errors = strcmp(request_option(r, "errors-only", "false"), "true") == 0;
     // Streams have no replicas that never vote, and RabbitMQ's grow_to_count is a verb of quorum queues only.
     const char *type = request_option(r, "type", s->size_wanted > 0 ? "quorum" : "all");
-    if (!request_queues_of_type(r, s->what.how == MEMBER_NON_VOTER ? "quorum" : type, sweep_add, s)) {
-        free(s->nodes);
-        free(s);
-        return;
-    }
-    s->rows = mem_zalloc((s->count + 1) * sizeof(json_t *));
-    sweep_pump(s);
+    request_queues(r, s->what.how == MEMBER_NON_VOTER ? "quorum" : type, sweep_add, on_chosen, s);
 }
 
 static bool parse_strategy(struct mgmt_request *r, bool *only_even)

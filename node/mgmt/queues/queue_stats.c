@@ -243,6 +243,7 @@ struct queue_stats_table {
     struct mgmt_request *request;
     struct queue_stats_wanted wanted;
     struct buf records, entries;
+    struct buf unindexed;   // struct piece
     struct map last_entry;  // Group -> position in `entries` plus one.
     json_t *missing;
     struct buf unanswered;  // struct queue_target: the queues to ask one by one.
@@ -252,20 +253,36 @@ struct queue_stats_table {
     void *ctx;
 };
 
-static void index_records(struct queue_stats_table *t, size_t from, uint32_t node_id)
+// Bytes of `records` that came from one node.
+struct piece {
+    size_t from, end;
+    uint32_t node_id;
+};
+
+// Indexes the first record of the piece, and takes it off.
+static void index_record(struct queue_stats_table *t, struct piece *piece)
 {
-    struct reader r = reader_of(span_of(t->records.ptr + from, t->records.len - from));
-    while (reader_left(&r) > 0) {
-        struct place e = {.offset = t->records.len - reader_left(&r), .node_id = node_id};
-        uint64_t group;
-        read_record(&r, &group, NULL);
-        if (r.is_bad) {
-            return;
-        }
+    struct reader r = reader_of(span_of(t->records.ptr + piece->from, piece->end - piece->from));
+    struct place e = {.offset = piece->from, .node_id = piece->node_id};
+    uint64_t group;
+    read_record(&r, &group, NULL);
+    piece->from = r.is_bad ? piece->end : piece->end - reader_left(&r);
+    if (!r.is_bad) {
         e.previous = (uint32_t)(uintptr_t)map_get(&t->last_entry, group);
         buf_bytes(&t->entries, &e, sizeof(e));
         map_put(&t->last_entry, group, (void *)(t->entries.len / sizeof(e)));
     }
+}
+
+static bool index_next(void *ctx)
+{
+    struct queue_stats_table *t = ctx;
+    if (t->unindexed.len > 0) {
+        struct piece *last = (struct piece *)(t->unindexed.ptr + t->unindexed.len) - 1;
+        index_record(t, last);
+        t->unindexed.len -= last->from == last->end ? sizeof(*last) : 0;
+    }
+    return t->unindexed.len > 0;
 }
 
 // While leadership moves, two nodes may answer as leader. The later term counts.
@@ -297,6 +314,7 @@ void queue_stats_destroy(struct queue_stats_table *t)
 {
     buf_deinit(&t->records);
     buf_deinit(&t->entries);
+    buf_deinit(&t->unindexed);
     buf_deinit(&t->unanswered);
     map_deinit(&t->last_entry);
     json_decref(t->missing);
@@ -338,7 +356,7 @@ static void on_info(void *ctx, enum rc rc, const struct queue_info *info)
         values_of_info(info, values);
         const size_t from = t->records.len;
         put_record(&t->records, q->group, true, values, wire_mask(t->wanted.mask));
-        index_records(t, from, info->leader_node);
+        index_record(t, &(struct piece){from, t->records.len, info->leader_node});
     }
     t->failures = rc == RC_OK ? 0 : t->failures + 1;
     t->asking--;
@@ -398,7 +416,7 @@ static void ask_unanswered(void *ctx)
     ask_next(ctx);
 }
 
-static void on_all_nodes(void *ctx)
+static void on_indexed(void *ctx)
 {
     struct queue_stats_table *t = ctx;
     if (t->wanted.group != 0 && has_leader(t, t->wanted.group)) {
@@ -407,6 +425,11 @@ static void on_all_nodes(void *ctx)
     }
     const struct broker_visitor visitor = {.vhost = is_covered, .queue = note_unanswered};
     mgmt_walk(t->request->mgmt, "queue statistics", &visitor, ask_unanswered, t);
+}
+
+static void on_all_nodes(void *ctx)
+{
+    slice_start("queue statistics", index_next, on_indexed, ctx);
 }
 
 static void on_node(void *ctx, uint32_t node_id, json_t *answer)
@@ -426,7 +449,7 @@ static void on_node(void *ctx, uint32_t node_id, json_t *answer)
     const json_int_t bytes = json_integer_value(json_object_get(object, "bytes"));
     if (bytes > 0 && bytes <= decoded) {
         t->records.len += (size_t)bytes;
-        index_records(t, from, node_id);
+        buf_bytes(&t->unindexed, &(struct piece){from, t->records.len, node_id}, sizeof(struct piece));
     }
 }
 

@@ -266,6 +266,20 @@ static void add_node(void *ctx, const struct broker_node *n)
     }
 }
 
+static void on_chosen(void *ctx, bool ok)
+{
+    struct rebalance *b = ctx;
+    if (ok) {
+        broker_node_each(b->mgmt->broker, add_node, b);
+        ask_leaders(b);
+        return;
+    }
+    b->mgmt->is_rebalancing = false;
+    map_deinit(&b->by_group);
+    free(b->items);
+    free(b);
+}
+
 static void start(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
@@ -277,15 +291,8 @@ static void start(struct mgmt_request *r)
     b->request = r;
     b->mgmt = c;
     map_init_u64(&b->by_group);
-    if (!request_queues_of_type(r, type_of(r), add_item, b)) {
-        map_deinit(&b->by_group);
-        free(b->items);
-        free(b);
-        return;
-    }
     c->is_rebalancing = true;
-    broker_node_each(c->broker, add_node, b);
-    ask_leaders(b);
+    request_queues(r, type_of(r), add_item, on_chosen, b);
 }
 
 static void on_forwarded(void *ctx, json_t *answer)

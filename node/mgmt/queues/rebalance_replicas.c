@@ -233,6 +233,15 @@ static void add_item(void *ctx, struct span vhost, const struct broker_queue *q)
     buf_bytes(&b->items, &item, sizeof(item));
 }
 
+static void on_chosen(void *ctx, bool ok)
+{
+    if (ok) {
+        plan_slice(ctx);
+    } else {
+        rebalancing_free(ctx);
+    }
+}
+
 void rebalance_replicas(struct mgmt_request *r, const char *type)
 {
     if (!request_may_move_replicas(r)) {
@@ -247,9 +256,5 @@ void rebalance_replicas(struct mgmt_request *r, const char *type)
             c->nodes[i].replicas = 0;
         }
     }
-    if (request_queues_of_type(r, type, add_item, b)) {
-        plan_slice(b);
-    } else {
-        rebalancing_free(b);
-    }
+    request_queues(r, type, add_item, on_chosen, b);
 }

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Deleting exchanges and bindings. Unlike their AMQP methods, these fail for an object that does not exist.
 #include "node/broker/exchanges.h"
-#include "node/mgmt/operation.h"
 #include "node/mgmt/topology/binding_key.h"
+#include "node/mgmt/walk.h"
+#include <stdlib.h>
 
 static void delete_exchange(struct mgmt_request *r)
 {
@@ -17,24 +18,55 @@ static void delete_exchange(struct mgmt_request *r)
 }
 
 struct search {
+    struct mgmt_request *request;
     struct broker_bind unbind;
-    struct span wanted_key;
+    struct buf key, arguments;  // Of the binding that was found.
     bool is_found;
 };
+
+static bool is_own_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)v;
+    return span_equal(name, span_str(request_option(((struct search *)ctx)->request, "vhost", "/")));
+}
+
+static bool is_source(void *ctx, const struct broker_exchange *x)
+{
+    return span_equal(x->name, ((struct search *)ctx)->unbind.source);
+}
 
 static void match_binding(void *ctx, const struct broker_binding *b)
 {
     struct search *s = ctx;
-    if (s->is_found || b->to_queue != s->unbind.to_queue || !span_equal(b->source, s->unbind.source) ||
+    if (s->is_found || b->to_queue != s->unbind.to_queue ||
         !span_equal(b->destination, s->unbind.destination)) {
         return;
     }
     struct buf key = {0};
     binding_key_put(&key, b->key, b->arguments);
-    s->is_found = span_equal(buf_span(&key), s->wanted_key);
-    s->unbind.key = b->key;
-    s->unbind.arguments = b->arguments;
+    s->is_found = span_equal(buf_span(&key), span_str(request_arg(s->request, 3)));
+    if (s->is_found) {
+        buf_span_bytes(&s->key, b->key);
+        buf_span_bytes(&s->arguments, b->arguments);
+    }
     buf_deinit(&key);
+}
+
+static void unbind_found(void *ctx)
+{
+    struct search *s = ctx;
+    struct mgmt_request *r = s->request;
+    struct broker_vhost *v = request_vhost(r);
+    s->unbind.key = buf_span(&s->key);
+    s->unbind.arguments = buf_span(&s->arguments);
+    if (v && s->is_found) {
+        broker_bind(r->mgmt->broker, v, request_user(r), &s->unbind, mgmt_broker_done, r);
+    } else if (v) {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "there is no such binding");
+    }
+    buf_deinit(&s->key);
+    buf_deinit(&s->arguments);
+    free(s);
 }
 
 static void delete_binding(struct mgmt_request *r)
@@ -45,18 +77,15 @@ static void delete_binding(struct mgmt_request *r)
                   "Error (argument validation): a destination is a queue or an exchange");
         return;
     }
-    struct search s = {.unbind = {.source = span_str(request_arg(r, 0)),
-                                  .to_queue = kind[0] == 'q',
-                                  .destination = span_str(request_arg(r, 2)),
-                                  .is_unbind = true},
-                       .wanted_key = span_str(request_arg(r, 3))};
-    struct broker_vhost *v = request_vhost(r);
-    broker_binding_each(v, match_binding, &s);
-    if (s.is_found) {
-        broker_bind(r->mgmt->broker, v, request_user(r), &s.unbind, mgmt_broker_done, r);
-    } else {
-        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "there is no such binding");
-    }
+    struct search *s = mem_alloc(sizeof(*s));
+    *s = (struct search){.request = r,
+                         .unbind = {.source = span_str(request_arg(r, 0)),
+                                    .to_queue = kind[0] == 'q',
+                                    .destination = span_str(request_arg(r, 2)),
+                                    .is_unbind = true}};
+    const struct broker_visitor visitor = {
+        .vhost = is_own_vhost, .source = is_source, .binding = match_binding};
+    mgmt_walk(r->mgmt, "delete_binding", &visitor, unbind_found, s);
 }
 
 static const struct mgmt_op ops[] = {
