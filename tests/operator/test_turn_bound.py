@@ -1,0 +1,283 @@
+"""Runs every operation on a large topology, and checks that no loop turn exceeds its bound of CPU time.
+
+A verb that this file does not name is run without arguments. A new verb that needs some fails the test until
+it has a line in COMMANDS.
+"""
+import json
+import os
+import pathlib
+import re
+import shlex
+import socket
+import subprocess
+
+import pytest
+
+from http_api import Api
+from large_topology import large_definitions, open_consumers
+from metrics import fetch
+from turns import TURN_MAX_MS, now_ms
+from waiting import wait_until
+from warren import Cluster, build, top
+
+ATTEMPTS = int(os.environ.get("WARREN_TEST_ATTEMPTS", "3"))
+TIMEOUT_S = 600
+
+# Run in this order. The queue q0 is a quorum queue, q1 a stream and q2 a classic queue. A line that starts
+# with "?" may be refused, as a change of replicas is on a single node. What follows " < " is standard input.
+COMMANDS = """
+set_log_level info
+await_online_nodes 1
+enable_feature_flag all
+set_disk_free_limit 50MB
+set_vm_memory_high_watermark 0.6
+? check_port_listener 1
+check_protocol_listener amqp
+? check_if_node_is_quorum_critical
+? await_online_quorum_plus_one --timeout 0
+? check_for_quorum_queues_without_an_elected_leader .*
+? check_if_new_quorum_queue_replicas_have_finished_initial_sync
+? doctor
+? reload_certificates
+add_user ann secret
+change_password ann other
+authenticate_user ann other
+clear_password ann
+set_user_tags ann management
+set_user_limits ann '{"max-channels": 1}'
+list_user_limits --global
+clear_user_limits ann all
+set_permissions ann .* .* .*
+set_permissions_globally ann .* .* .*
+list_user_permissions ann
+clear_permissions ann
+set_topic_permissions ann wide .* .*
+list_user_topic_permissions ann
+clear_topic_permissions ann
+put_user < {"name": "ann", "tags": []}
+put_permission < {"user": "ann", "configure": "", "write": "", "read": ""}
+put_topic_permission < {"user": "ann", "exchange": "wide", "write": "", "read": ""}
+close_all_user_connections ann test
+delete_user ann
+add_vhost other
+put_vhost < {"name": "other"}
+update_vhost_metadata / --default-queue-type quorum
+set_vhost_tags / large
+enable_vhost_deletion_protection /
+disable_vhost_deletion_protection /
+delete_vhost other
+set_vhost_limits '{"max-queues": 1000000}'
+clear_vhost_limits
+set_policy all .* '{"max-length-bytes": 1000000, "alternate-exchange": "amq.fanout"}'
+put_policy < {"name": "all", "pattern": "^q", "definition": {"max-length-bytes": 2000000}}
+set_operator_policy all .* '{"max-length-bytes": 1500000}'
+put_operator_policy < {"name": "all", "pattern": "^q", "definition": {"max-length-bytes": 1000}}
+list_policies_that_match q0
+list_queues name type state messages consumers leader members policy effective_policy_definition --sort messages
+clear_operator_policy all
+clear_policy all
+set_parameter vhost-limits limits '{"max-queues": 1000000}'
+put_parameter < {"component": "vhost-limits", "name": "limits", "value": {"max-queues": 2000000}}
+clear_parameter vhost-limits limits
+set_global_parameter g 1
+put_global_parameter < {"name": "g", "value": 2}
+clear_global_parameter g
+set_cluster_name large
+export_definitions FILE.json
+export_definitions FILE.vhost.json -p /
+put_exchange < {"name": "new", "type": "direct"}
+put_queue < {"name": "new", "type": "quorum"}
+put_binding < {"source": "wide", "destination": "new", "destination_type": "queue", "routing_key": "k"}
+delete_binding wide queue new k
+list_exchanges name type policy --sort name
+list_bindings --sort routing_key
+list_connections name client_properties
+list_channels name connection_details message_stats
+list_consumers queue_name channel_details
+? close_connection none test
+publish_message < {"exchange": "", "routing_key": "new", "properties": {}, "payload": "a", "payload_encoding": "string"}
+peek new 1
+browse new
+redrive new
+move_messages new q3 --all
+get_messages < {"queue": "q3", "count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
+delete_messages new --all
+purge_queue new
+reclaim_quorum_memory new
+quorum_status new
+? transfer_leadership new NODE
+? delete_member new NODE
+? add_member new NODE
+? move_queue q2 NODE
+? recover_queue new --dry-run
+? shrink NODE --queue-pattern ^new$
+grow NODE all
+grow_to_count 1 all
+rebalance --dry-run
+rebalance all
+rebalance --replicas --dry-run
+? decommission NODE --dry-run
+delete_queue new
+stream_status q1
+? delete_replica q1 NODE
+? add_replica q1 NODE
+restart_stream q1
+list_stream_tracking q1
+? reset_offset --stream q1 --reference none
+? list_stream_group_consumers --stream q1 --reference none
+? activate_stream_consumer --stream q1 --reference none
+add_super_stream super
+delete_super_stream super
+? close_all_connections test
+"""
+# These come after all the others. On a slow machine they outlast the time that a change has, and still take effect.
+LAST_COMMANDS = """
+? delete_exchange wide
+? delete_vhost /
+"""
+# Verbs that are run in another way, or not at all.
+ELSEWHERE = {
+    "are sent with the large file": "import_definitions restore_definitions plan_import backup_definitions",
+    "do not ask a worker": "help version hash_password completion autocomplete wait log_tail force_boot "
+                           "check_port_connectivity",
+    "are made of other verbs": "backup restore migrate",
+    "concern the messages of one queue": "backup_read restore_probe restore_delete restore_write load_messages "
+                                         "load_position",
+    "take a node out of service": "stop shutdown stop_app start_app reset force_reset join_cluster drain revive "
+                                  "forget_cluster_node",
+}
+LISTINGS = ["overview", "nodes", "vhosts", "users", "permissions", "exchanges", "queues", "queues?page=2&sort=name",
+            "queues/%2F/q0", "queues/%2F/q0/bindings", "exchanges/%2F/wide/bindings/source", "bindings",
+            "connections", "channels", "consumers", "definitions", "cluster-map", "health/findings"]
+FAMILIES = ["queue_coarse_metrics", "queue_delivery_metrics", "ra_metrics", "channel_metrics", "exchange_bindings",
+            "exchange_names", "vhost_status", "connection_metrics"]
+SCRAPES = ["/metrics", "/metrics/per-object", "/metrics/memory-breakdown",
+           "/metrics/detailed?" + "&".join(f"family={family}" for family in FAMILIES)]
+
+
+def all_verbs():
+    """The table of operations. A verb that starts with "local_" is one node's part of another verb."""
+    verbs = set(subprocess.check_output([f"{build}/warrenctl", "autocomplete", ""], text=True).split())
+    for source in pathlib.Path(top, "node/mgmt").rglob("*.c"):
+        verbs.update(re.findall(r'\{\.name = "(\w+)",[^{}]*MGMT_INTERNAL', source.read_text()))
+    return {verb for verb in verbs if not verb.startswith("local_")}
+
+
+def command_lines():
+    first, last = COMMANDS.strip().splitlines(), LAST_COMMANDS.strip().splitlines()
+    named = {line.removeprefix("? ").split()[0] for line in first + last}
+    named.update(" ".join(ELSEWHERE.values()).split())
+    assert named <= all_verbs()
+    return sorted(all_verbs() - named) + first, last
+
+
+class Tour:
+    """Runs everything once, from an empty cluster to an empty cluster, and notes the steps that stall."""
+
+    def __init__(self, cluster, directory):
+        self.cluster, self.directory = cluster, directory
+        self.nodes = [f"n{i + 1}" for i in range(cluster.nodes)]
+        self.node = self.nodes[-1]  # It runs the commands, which n1 passes on.
+        self.since_ms = now_ms()
+        self.stalls = {}
+
+    def ask(self, node, verb, /, **fields):
+        with socket.socket(socket.AF_UNIX) as s:
+            s.connect(f"{self.cluster.root}/{node}/control.sock")
+            s.sendall(json.dumps({"verb": verb, "options": {"timeout": str(TIMEOUT_S)}, **fields}).encode() + b"\n")
+            with s.makefile("rb") as lines:
+                answer = json.loads(lines.readline())
+        assert answer["exit"] == 0, (verb, answer)
+        return answer
+
+    def check(self, step):
+        """Looks at the turns since the last check."""
+        since, self.since_ms = {"since": str(self.since_ms)}, now_ms()
+        cpu_ms, where = max((cpu_ms, f"{node}, worker {worker}: {doing}") for node in self.nodes
+                            for worker, cpu_ms, doing, _ in self.ask(node, "longest_turns", options=since)["rows"])
+        if cpu_ms > TURN_MAX_MS // 4:
+            print(f"{cpu_ms:5} ms  {step[:60]}  ({where})", flush=True)
+        if cpu_ms > TURN_MAX_MS:
+            self.stalls[step] = f"{cpu_ms} ms on {where}"
+
+    def command(self, line):
+        text, _, data = line.removeprefix("? ").partition(" < ")
+        words = shlex.split(text.replace("NODE", f"{self.node}@localhost").replace("FILE", f"{self.directory}/out"))
+        timeout = [] if "--timeout" in words else ["--timeout", str(TIMEOUT_S)]
+        done = subprocess.run([f"{build}/warrenctl", "--socket", f"{self.cluster.root}/n1/control.sock",
+                               "-n", f"{self.node}@localhost", *words, *timeout],
+                              input=data, text=True, capture_output=True, check=False)
+        is_refusal = line.startswith("? ") and done.returncode != 64 and done.returncode > 0
+        assert done.returncode == 0 or is_refusal, f"{line}: {done.stdout[-500:]} {done.stderr[-500:]}"
+        self.check(line)
+
+    def load(self, definitions):
+        body = json.dumps(definitions)
+        for verb in ("import_definitions", "plan_import", "restore_definitions"):
+            self.ask(self.node, verb, body=body)
+            self.check(verb)
+        saved = self.ask("n1", "backup_definitions", node=self.node, format=2)["object"]
+        self.check("backup_definitions")
+        assert [len(saved[key]) for key in ("queues", "bindings")] == [
+            len(definitions[key]) for key in ("queues", "bindings")]
+
+    def read_over_http(self):
+        for target in LISTINGS:
+            Api(self.cluster, timeout_s=TIMEOUT_S).get(target)
+            self.check(f"GET {target}")
+        for target in SCRAPES:
+            assert fetch(self.cluster.port("n1", "prometheus"), target)[0] == 200
+            self.check(f"GET {target}")
+
+    def has_caught_up(self):
+        return all(self.cluster.ctl(node, "set_cluster_name", node, check=False).returncode == 0 for node in self.nodes)
+
+    def restart(self):
+        for action in ("stop", "start"):
+            self.cluster.do(action, self.node, timeout=TIMEOUT_S)
+        wait_until(self.has_caught_up, "the restart", TIMEOUT_S, 0.5)
+        self.ask(self.node, "list_queues")
+        self.check("a restart")
+
+    def run(self, definitions, consumers):
+        first, last = command_lines()
+        self.load(definitions)
+        connections = open_consumers(self.cluster, "n1", consumers)
+        self.check("opening consumers")
+        self.read_over_http()
+        for line in first:
+            self.command(line)
+        self.restart()
+        for line in last:
+            self.command(line)
+            wait_until(self.has_caught_up, f"the end of {line}", TIMEOUT_S, 0.5)
+            self.check(f"the rest of {line}")
+        assert self.ask(self.node, "list_vhosts")["rows"] == []
+        for connection in connections:
+            connection.drop()
+        return self.stalls
+
+
+def assert_no_stalls(cluster, directory, queues, bindings):
+    """A busy machine can inflate the CPU time of a turn, but not that of the same step in every attempt."""
+    definitions = large_definitions(queues, bindings)
+    stalls = None
+    for _ in range(ATTEMPTS):
+        found = Tour(cluster, directory).run(definitions, consumers=queues // 5)
+        stalls = {step: found[step] for step in found if stalls is None or step in stalls}
+        if not stalls:
+            break
+    assert not stalls
+
+
+def test_no_operation_stalls_a_worker(tmp_path):
+    with Cluster(2) as cluster:
+        assert_no_stalls(cluster, tmp_path, 2000, 16000)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_no_operation_stalls_a_worker_with_50000_queues(tmp_path, nodes):
+    with Cluster(nodes, "warren.workers = 1\n") as cluster:
+        assert_no_stalls(cluster, tmp_path, 50000, 200000)
