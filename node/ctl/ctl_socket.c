@@ -206,6 +206,7 @@ static void client_run(struct client *c)
     if (c->is_busy) {
         uv_timer_stop(&c->idle);
     } else {
+        uv_update_time(&c->socket->loop);  // Encoding a large answer may have taken longer than IDLE_MS.
         uv_timer_start(&c->idle, on_idle, IDLE_MS, 0);
     }
 }
