@@ -21,7 +21,8 @@ def directory(tmp_path_factory):
 def nodes(directory):
     """Three nodes. The workers of n1 can be made to hang."""
     library = directory / "hang.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, f"{top}/tests/fault/hang.c", "-ldl"], check=True)
+    source = f"{top}/tests/fault/hang.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
     with Cluster(3, "warren.workers = 1\n") as cluster:
         cluster.do("stop", "n1")
         cluster.do("start", "n1", env={"WARREN_WRAP": f"env LD_PRELOAD={library} HANG_FILE={directory}/hang"})
@@ -56,23 +57,24 @@ def test_a_node_whose_workers_hang_is_suspected_and_its_queue_fails_over(nodes, 
 def longest_turn_of_a_burst(cluster, directory):
     """Lets requests of a few milliseconds each pile up, so that the worker finds them all at once."""
     exchange = json.dumps({"name": "x", "type": "direct", "arguments": {"a": [0] * 99000}})
-    request = json.dumps({"verb": "put_exchange", "body": exchange, "options": {"timeout": "60"}}).encode() + b"\n"
+    request = json.dumps({"verb": "put_exchange", "body": exchange, "options": {"timeout": "60"}}) + "\n"
     since_ms = now_ms()
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(socket.socket(socket.AF_UNIX)) for _ in range(22)]
         with hanging(directory):
             for client in clients:
                 client.connect(f"{cluster.root}/n1/control.sock")
-                client.sendall(request)
-            time.sleep(1)  # The last ones are still being parsed. If they come late, the burst is only smaller.
-        errors = [json.loads(stack.enter_context(client.makefile("rb")).readline())["error"] for client in clients]
+                client.sendall(request.encode())
+            time.sleep(1)  # The last ones are being parsed. If they come late, the burst is only smaller.
+        answers = [stack.enter_context(client.makefile("rb")).readline() for client in clients]
+    errors = [json.loads(answer)["error"] for answer in answers]
     if not all("smaller than 512 KiB" in error for error in errors):
         return float("inf"), errors  # The node was still without a majority.
     return longest_turn(cluster, since_ms, ["n1"])
 
 
 def test_a_burst_of_requests_is_spread_over_many_turns(nodes, directory):
-    """Heartbeats and votes are handled between two turns. A busy machine can inflate a turn, but not every time."""
+    """Each turn handles heartbeats and votes. A busy machine can inflate a turn, but not every time."""
     for _ in range(5):
         cpu_ms, where = longest_turn_of_a_burst(nodes, directory)
         if cpu_ms <= TURN_MAX_MS:

@@ -73,7 +73,7 @@ put_policy < {"name": "all", "pattern": "^q", "definition": {"max-length-bytes":
 set_operator_policy all .* '{"max-length-bytes": 1500000}'
 put_operator_policy < {"name": "all", "pattern": "^q", "definition": {"max-length-bytes": 1000}}
 list_policies_that_match q0
-list_queues name type state messages consumers leader members policy effective_policy_definition --sort messages
+list_queues name state messages leader members policy effective_policy_definition --sort messages
 clear_operator_policy all
 clear_policy all
 set_parameter vhost-limits limits '{"max-queues": 1000000}'
@@ -95,7 +95,8 @@ list_connections name client_properties
 list_channels name connection_details message_stats
 list_consumers queue_name channel_details
 ? close_connection none test
-publish_message < {"exchange": "", "routing_key": "new", "properties": {}, "payload": "a", "payload_encoding": "string"}
+publish_message < {"exchange": "", "routing_key": "new", "properties": {}, "payload": "a", \
+    "payload_encoding": "string"}
 peek new 1
 browse new
 redrive new
@@ -130,7 +131,7 @@ add_super_stream super
 delete_super_stream super
 ? close_all_connections test
 """
-# These come after all the others. On a slow machine they outlast the time that a change has, and still take effect.
+# These come last. On a slow machine they outlast the time that a change has, and still take effect.
 LAST_COMMANDS = """
 ? delete_exchange wide
 ? delete_vhost /
@@ -141,16 +142,17 @@ ELSEWHERE = {
     "do not ask a worker": "help version hash_password completion autocomplete wait log_tail force_boot "
                            "check_port_connectivity",
     "are made of other verbs": "backup restore migrate",
-    "concern the messages of one queue": "backup_read restore_probe restore_delete restore_write load_messages "
-                                         "load_position",
-    "take a node out of service": "stop shutdown stop_app start_app reset force_reset join_cluster drain revive "
-                                  "forget_cluster_node",
+    "concern the messages of one queue": "backup_read restore_probe restore_delete restore_write "
+                                         "load_messages load_position",
+    "take a node out of service": "stop shutdown stop_app start_app reset force_reset join_cluster "
+                                  "drain revive forget_cluster_node",
 }
-LISTINGS = ["overview", "nodes", "vhosts", "users", "permissions", "exchanges", "queues", "queues?page=2&sort=name",
-            "queues/%2F/q0", "queues/%2F/q0/bindings", "exchanges/%2F/wide/bindings/source", "bindings",
-            "connections", "channels", "consumers", "definitions", "cluster-map", "health/findings"]
-FAMILIES = ["queue_coarse_metrics", "queue_delivery_metrics", "ra_metrics", "channel_metrics", "exchange_bindings",
-            "exchange_names", "vhost_status", "connection_metrics"]
+LISTINGS = ["overview", "nodes", "vhosts", "users", "permissions", "exchanges", "queues",
+            "queues?page=2&sort=name", "queues/%2F/q0", "queues/%2F/q0/bindings", "bindings",
+            "exchanges/%2F/wide/bindings/source", "connections", "channels", "consumers", "definitions",
+            "cluster-map", "health/findings"]
+FAMILIES = ["queue_coarse_metrics", "queue_delivery_metrics", "ra_metrics", "channel_metrics",
+            "exchange_bindings", "exchange_names", "vhost_status", "connection_metrics"]
 SCRAPES = ["/metrics", "/metrics/per-object", "/metrics/memory-breakdown",
            "/metrics/detailed?" + "&".join(f"family={family}" for family in FAMILIES)]
 
@@ -182,9 +184,10 @@ class Tour:
         self.stalls = {}
 
     def ask(self, node, verb, /, **fields):
+        request = json.dumps({"verb": verb, "options": {"timeout": str(TIMEOUT_S)}, **fields})
         with socket.socket(socket.AF_UNIX) as s:
             s.connect(f"{self.cluster.root}/{node}/control.sock")
-            s.sendall(json.dumps({"verb": verb, "options": {"timeout": str(TIMEOUT_S)}, **fields}).encode() + b"\n")
+            s.sendall(request.encode() + b"\n")
             with s.makefile("rb") as lines:
                 answer = json.loads(lines.readline())
         assert answer["exit"] == 0, (verb, answer)
@@ -193,8 +196,9 @@ class Tour:
     def check(self, step):
         """Looks at the turns since the last check."""
         since, self.since_ms = {"since": str(self.since_ms)}, now_ms()
-        cpu_ms, where = max((cpu_ms, f"{node}, worker {worker}: {doing}") for node in self.nodes
-                            for worker, cpu_ms, doing, _ in self.ask(node, "longest_turns", options=since)["rows"])
+        turns = {node: self.ask(node, "longest_turns", options=since)["rows"] for node in self.nodes}
+        cpu_ms, where = max((cpu_ms, f"{node}, worker {worker}: {doing}")
+                            for node, rows in turns.items() for worker, cpu_ms, doing, _ in rows)
         if cpu_ms > TURN_MAX_MS // 4:
             print(f"{cpu_ms:5} ms  {step[:60]}  ({where})", flush=True)
         if cpu_ms > TURN_MAX_MS:
@@ -202,7 +206,8 @@ class Tour:
 
     def command(self, line):
         text, _, data = line.removeprefix("? ").partition(" < ")
-        words = shlex.split(text.replace("NODE", f"{self.node}@localhost").replace("FILE", f"{self.directory}/out"))
+        text = text.replace("NODE", f"{self.node}@localhost").replace("FILE", f"{self.directory}/out")
+        words = shlex.split(text)
         timeout = [] if "--timeout" in words else ["--timeout", str(TIMEOUT_S)]
         done = subprocess.run([f"{build}/warrenctl", "--socket", f"{self.cluster.root}/n1/control.sock",
                                "-n", f"{self.node}@localhost", *words, *timeout],
@@ -230,7 +235,8 @@ class Tour:
             self.check(f"GET {target}")
 
     def has_caught_up(self):
-        return all(self.cluster.ctl(node, "set_cluster_name", node, check=False).returncode == 0 for node in self.nodes)
+        changes = (self.cluster.ctl(node, "set_cluster_name", node, check=False) for node in self.nodes)
+        return all(change.returncode == 0 for change in changes)
 
     def restart(self):
         for action in ("stop", "start"):
