@@ -13,6 +13,7 @@
 // turn, and the net reads ranges when the turn's submission has left: also what was given back within this turn stays.
 #include "consensus/store/arena.h"
 #include "node/base/limits.h"
+#include "node/base/trim.h"
 #include <stdlib.h>
 
 enum { CHUNK_BYTES_MIN = 16 << 10 };
@@ -367,7 +368,7 @@ void arena_turn(struct arena *a, arena_keep_fn *keep, void *ctx)
         a->is_trimmed = false;
     } else if (!a->is_trimmed && a->graves_count == 0) {
         pool_free(a);
-        mem_trim();
+        trim_ask();
         a->is_trimmed = true;
     }
 }

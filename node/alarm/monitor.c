@@ -13,6 +13,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/inbox.h"
+#include "node/base/trim.h"
 #include <stdlib.h>
 
 enum {
@@ -176,6 +177,7 @@ static void on_timer(uv_timer_t *timer);
 static void look(struct monitor *m, bool is_whole)
 {
     const uint64_t now = uv_now(m->timer.loop);
+    trim_if_asked();
     look_at_memory(m);
     count_files(m, now);
     if (is_whole || now >= m->disk_at_ms) {

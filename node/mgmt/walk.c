@@ -2,10 +2,11 @@
 // Walks in slices, and jobs for the management thread (walk.h).
 #include "node/mgmt/walk.h"
 #include "node/base/exec.h"
+#include "node/base/trim.h"
 #include "node/base/turn.h"
 #include <stdlib.h>
 
-enum { SMALL_VALUES_MAX = 2000, BYTES_PER_VALUE = 128 };
+enum { SMALL_VALUES_MAX = 2000, BYTES_PER_VALUE = 128, LONG_JOB_NS = 100000000 };
 
 // ---- The broker's objects ----
 
@@ -159,7 +160,11 @@ struct offload {
 static void run_offloaded(struct job *job)
 {
     struct offload *o = container_of(job, struct offload, job);
+    const uint64_t begun_ns = clock_mono_ns(env_system_clock());
     o->run(o->ctx);
+    if (clock_mono_ns(env_system_clock()) - begun_ns > LONG_JOB_NS) {
+        trim_ask();  // Otherwise the worker that frees the last block of a heap pays for unmapping all of it.
+    }
 }
 
 static void end_offloaded(struct job *job)
