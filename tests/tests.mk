@@ -32,7 +32,7 @@ test-programs: $(B)/warren-load
 
 # ---- clients that keep books: chaos and soak -------------------------------------------------------------------
 $(eval $(call archive_rule,tests/ledger))
-LEDGER_LIBS := $(foreach d,proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
+LEDGER_LIBS := $(foreach d,node/perf proto/amqp09 node/base,$(B)/lib/$(subst /,-,$(d)).a)
 $(B)/warren-ledger: $(B)/lib/tests-ledger.a $(LEDGER_LIBS)
 	$(CC) $(LDFLAGS_ALL) -o $@ -Wl,--whole-archive $(B)/lib/tests-ledger.a -Wl,--no-whole-archive $(LEDGER_LIBS) $(LIBS_ALL)
 test-programs: $(B)/warren-ledger

@@ -62,15 +62,15 @@ static uint64_t produce(struct perf_client *c, uint64_t began_ns)
     const struct perf_options *o = c->run->options;
     uint64_t until = o->publish_limit ? o->publish_limit : UINT64_MAX;
     until = o->confirm ? least(until, c->first_unconfirmed + o->confirm) : until;
-    if (c->out.len > 0 || c->sent >= until) {
-        return c->out.len > 0 ? 0 : UINT64_MAX;
+    if (c->socket.out.len > 0 || c->sent >= until) {
+        return c->socket.out.len > 0 ? 0 : UINT64_MAX;
     }
     perf_stamp(c->run);
     const double interval_ns = o->rate ? (double)SECOND_NS / (double)o->rate : 0;
     if (o->rate) {
         until = least(until, (uint64_t)((double)(c->run->now_ns - began_ns) / interval_ns) + 1);
     }
-    while (c->sent < until && c->out.len < OUTPUT_BYTES) {
+    while (c->sent < until && c->socket.out.len < OUTPUT_BYTES) {
         o->protocol->publish(c, until - c->sent);
     }
     return began_ns + (uint64_t)((double)c->sent * interval_ns);
@@ -84,7 +84,7 @@ static bool is_finished(const struct perf_run *run, const struct perf_client *cl
                counts_received = o->consume_limit && o->consumers;
     for (size_t i = 0; i < count && (counts_sent || counts_received); i++) {
         const struct perf_client *c = &clients[i];
-        const uint64_t done = o->confirm ? c->first_unconfirmed : c->out.len ? 0 : c->sent;
+        const uint64_t done = o->confirm ? c->first_unconfirmed : c->socket.out.len ? 0 : c->sent;
         if (c->is_producer ? counts_sent && done < o->publish_limit
                            : counts_received && !perf_has_received_all(c)) {
             return false;
@@ -104,16 +104,16 @@ static double run_load(struct perf_run *run, struct perf_client *clients, size_t
         for (size_t i = 0; i < count; i++) {
             struct perf_client *c = &clients[i];
             const uint64_t due = c->is_producer ? produce(c, began) : UINT64_MAX;
-            perf_write(c);
-            wake = c->out.len > 0 ? wake : least(wake, due);
-            polls[i] = (struct pollfd){.fd = c->fd, .events = c->out.len ? POLLIN | POLLOUT : POLLIN};
+            load_socket_write(&c->socket);
+            wake = c->socket.out.len > 0 ? wake : least(wake, due);
+            polls[i] = load_socket_poll(&c->socket);
         }
         now = perf_now();
         const uint64_t wait = wake > now ? wake - now : 0;
         ppoll(polls, count, &(struct timespec){(time_t)(wait / SECOND_NS), (long)(wait % SECOND_NS)}, NULL);
         for (size_t i = 0; i < count; i++) {
             if (polls[i].revents & ~POLLOUT) {
-                perf_read(&clients[i]);
+                load_socket_read(&clients[i].socket);
             }
         }
         now = perf_now();

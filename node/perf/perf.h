@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the files of warren-perf share. One thread polls all connections.
 #pragma once
-#include "node/base/buf.h"
+#include "node/perf/amqp_client.h"
 #include "node/perf/histogram.h"
-#include <sys/types.h>
 
 enum {
     PERF_URIS_MAX = 16,
@@ -24,8 +23,6 @@ struct perf_protocol {
     void (*log_out)(struct perf_client *c);
     // Appends at most `count` messages to the output, and at least one.
     void (*publish)(struct perf_client *c, uint64_t count);
-    // Handles the first frame of `input` and returns its size, or 0 if it is not whole.
-    size_t (*read_frame)(struct perf_client *c, struct span input);
 };
 extern const struct perf_protocol perf_amqp, perf_stream;
 
@@ -69,18 +66,17 @@ struct perf_client {
     const struct perf_uri *uri;
     char queue[PERF_NAME_BYTES];
     bool is_producer, is_closing;
-    int fd;
-    struct ssl_st *tls;  // NULL for a plain connection.
-    struct buf in, out;
-    size_t out_at;
-    uint32_t awaited;    // The id of the answer that perf_await waits for; 0 once it has come.
-    uint32_t frame_max;  // As negotiated.
+    struct load_socket socket;
+    struct amqp_client amqp;  // Unused with the stream protocol.
+    uint32_t awaited;         // The id of the answer that perf_await waits for; 0 once it has come.
+    uint32_t frame_max;       // Of the stream protocol, as negotiated.
     // A producer numbers its messages from 0.
     uint64_t sent, first_unconfirmed;
     uint64_t *sent_at;  // By number modulo options.confirm; 0 once confirmed.
     // A consumer.
     uint64_t received, tag, unacked;
-    bool is_body_begun;
+    bool is_surplus;  // The message that is coming in is beyond the count: it is neither counted nor
+                      // acknowledged.
 };
 
 // options.c. It exits on --help, --version and errors.
@@ -92,16 +88,8 @@ _Noreturn void perf_fail(const struct perf_client *c, const char *format, ...)
 uint64_t perf_now(void);
 void perf_connect(struct perf_client *c);
 void perf_disconnect(struct perf_client *c);
-void perf_read(struct perf_client *c);
-void perf_write(struct perf_client *c);
 void perf_await(struct perf_client *c,
                 uint32_t id);  // Sends the output and reads until that answer has come.
-
-// tls.c. The first runs on the blocking socket. The others behave like read and send, including errno.
-void perf_tls_start(struct perf_client *c);
-ssize_t perf_tls_read(struct perf_client *c, uint8_t *to, size_t len);
-ssize_t perf_tls_write(struct perf_client *c, const uint8_t *from, size_t len);
-void perf_tls_end(struct perf_client *c);
 
 // tally.c
 void perf_stamp(struct perf_run *run);  // Writes the present time into the body.

@@ -17,44 +17,48 @@ static const uint8_t data_section[] = {0x00, 0x53, 0x75, 0xb0};
 
 static size_t begin(struct perf_client *c, enum stream_key key)
 {
-    return stream_frame_begin_request(&c->out, key, key);
+    return stream_frame_begin_request(&c->socket.out, key, key);
 }
 
 static void call(struct perf_client *c, size_t at, enum stream_key key)
 {
-    stream_frame_end(&c->out, at, 0);
+    stream_frame_end(&c->socket.out, at, 0);
     perf_await(c, key | STREAM_KEY_RESPONSE);
 }
 
+static size_t read_frame(void *ctx, struct span input);
+
 static void log_in(struct perf_client *c)
 {
+    c->socket.read_frame = read_frame;
+    c->socket.ctx = c;
     size_t at = begin(c, STREAM_KEY_PEER_PROPERTIES);
-    buf_u32be(&c->out, 1);
-    stream_frame_put_pair(&c->out, "product", "warren-perf");
+    buf_u32be(&c->socket.out, 1);
+    stream_frame_put_pair(&c->socket.out, "product", "warren-perf");
     call(c, at, STREAM_KEY_PEER_PROPERTIES);
     call(c, begin(c, STREAM_KEY_SASL_HANDSHAKE), STREAM_KEY_SASL_HANDSHAKE);
 
     at = begin(c, STREAM_KEY_SASL_AUTHENTICATE);
-    stream_frame_put_string(&c->out, span_str("PLAIN"));
-    buf_u32be(&c->out, (uint32_t)(strlen(c->uri->user) + strlen(c->uri->password) + 2));
-    buf_printf(&c->out, "%c%s%c%s", 0, c->uri->user, 0, c->uri->password);
-    stream_frame_end(&c->out, at, 0);
+    stream_frame_put_string(&c->socket.out, span_str("PLAIN"));
+    buf_u32be(&c->socket.out, (uint32_t)(strlen(c->uri->user) + strlen(c->uri->password) + 2));
+    buf_printf(&c->socket.out, "%c%s%c%s", 0, c->uri->user, 0, c->uri->password);
+    stream_frame_end(&c->socket.out, at, 0);
     perf_await(c, STREAM_KEY_TUNE);
 
-    at = stream_frame_begin(&c->out, STREAM_KEY_TUNE, 1);
-    buf_u32be(&c->out, c->frame_max);
-    buf_u32be(&c->out, 0);
-    stream_frame_end(&c->out, at, 0);
+    at = stream_frame_begin(&c->socket.out, STREAM_KEY_TUNE, 1);
+    buf_u32be(&c->socket.out, c->frame_max);
+    buf_u32be(&c->socket.out, 0);
+    stream_frame_end(&c->socket.out, at, 0);
     at = begin(c, STREAM_KEY_OPEN);
-    stream_frame_put_string(&c->out, span_str(c->uri->vhost));
+    stream_frame_put_string(&c->socket.out, span_str(c->uri->vhost));
     call(c, at, STREAM_KEY_OPEN);
 }
 
 static void log_out(struct perf_client *c)
 {
     const size_t at = begin(c, STREAM_KEY_CLOSE);
-    buf_u16be(&c->out, STREAM_CODE_OK);
-    stream_frame_put_string(&c->out, span_str("done"));
+    buf_u16be(&c->socket.out, STREAM_CODE_OK);
+    stream_frame_put_string(&c->socket.out, span_str("done"));
     call(c, at, STREAM_KEY_CLOSE);
 }
 
@@ -62,11 +66,12 @@ static void declare(struct perf_client *c, const char *queue)
 {
     const struct perf_options *o = c->run->options;
     const size_t at = begin(c, STREAM_KEY_CREATE);
-    stream_frame_put_string(&c->out, span_str(queue));
-    buf_u32be(&c->out, o->arguments_count);
+    stream_frame_put_string(&c->socket.out, span_str(queue));
+    buf_u32be(&c->socket.out, o->arguments_count);
     for (uint32_t i = 0; i < o->arguments_count; i++) {
         const char *key = o->arguments[i].key;
-        stream_frame_put_pair(&c->out, strncmp(key, "x-", 2) == 0 ? key + 2 : key, o->arguments[i].value);
+        stream_frame_put_pair(&c->socket.out, strncmp(key, "x-", 2) == 0 ? key + 2 : key,
+                              o->arguments[i].value);
     }
     call(c, at, STREAM_KEY_CREATE);
 }
@@ -74,7 +79,7 @@ static void declare(struct perf_client *c, const char *queue)
 static void remove_stream(struct perf_client *c, const char *queue)
 {
     const size_t at = begin(c, STREAM_KEY_DELETE);
-    stream_frame_put_string(&c->out, span_str(queue));
+    stream_frame_put_string(&c->socket.out, span_str(queue));
     call(c, at, STREAM_KEY_DELETE);
 }
 
@@ -83,21 +88,21 @@ static void start(struct perf_client *c)
     const struct perf_options *o = c->run->options;
     const enum stream_key key = c->is_producer ? STREAM_KEY_DECLARE_PUBLISHER : STREAM_KEY_SUBSCRIBE;
     const size_t at = begin(c, key);
-    buf_u8(&c->out, 0);
+    buf_u8(&c->socket.out, 0);
     if (c->is_producer) {
         if (PUBLISH_HEAD_BYTES + MESSAGE_HEAD_BYTES + o->size > c->frame_max) {
             perf_fail(c, "a message of that size does not fit into a frame of %u bytes", c->frame_max);
         }
-        stream_frame_put_string(&c->out, span_str(""));
-        stream_frame_put_string(&c->out, span_str(c->queue));
+        stream_frame_put_string(&c->socket.out, span_str(""));
+        stream_frame_put_string(&c->socket.out, span_str(c->queue));
     } else {
         const char *offset = o->offset ? o->offset : "next";
-        stream_frame_put_string(&c->out, span_str(c->queue));
-        buf_u16be(&c->out, *offset == 'f'   ? STREAM_OFFSET_FIRST
-                           : *offset == 'l' ? STREAM_OFFSET_LAST
-                                            : STREAM_OFFSET_NEXT);
-        buf_u16be(&c->out, (uint16_t)o->prefetch);
-        buf_u32be(&c->out, 0);
+        stream_frame_put_string(&c->socket.out, span_str(c->queue));
+        buf_u16be(&c->socket.out, *offset == 'f'   ? STREAM_OFFSET_FIRST
+                                  : *offset == 'l' ? STREAM_OFFSET_LAST
+                                                   : STREAM_OFFSET_NEXT);
+        buf_u16be(&c->socket.out, (uint16_t)o->prefetch);
+        buf_u32be(&c->socket.out, 0);
     }
     call(c, at, key);
 }
@@ -108,17 +113,17 @@ static void publish(struct perf_client *c, uint64_t count)
     const uint64_t fitting = (c->frame_max - PUBLISH_HEAD_BYTES) / (MESSAGE_HEAD_BYTES + body.len);
     count = count < fitting ? count : fitting;
     count = count < c->run->options->batch ? count : c->run->options->batch;
-    const size_t at = stream_frame_begin(&c->out, STREAM_KEY_PUBLISH, 1);
-    buf_u8(&c->out, 0);
-    buf_u32be(&c->out, (uint32_t)count);
+    const size_t at = stream_frame_begin(&c->socket.out, STREAM_KEY_PUBLISH, 1);
+    buf_u8(&c->socket.out, 0);
+    buf_u32be(&c->socket.out, (uint32_t)count);
     for (uint64_t i = 0; i < count; i++) {
-        buf_u64be(&c->out, c->sent);
-        buf_u32be(&c->out, (uint32_t)(sizeof(data_section) + 4 + body.len));
-        buf_bytes(&c->out, data_section, sizeof(data_section));
-        buf_str32be(&c->out, body);
+        buf_u64be(&c->socket.out, c->sent);
+        buf_u32be(&c->socket.out, (uint32_t)(sizeof(data_section) + 4 + body.len));
+        buf_bytes(&c->socket.out, data_section, sizeof(data_section));
+        buf_str32be(&c->socket.out, body);
         perf_sent(c);
     }
-    stream_frame_end(&c->out, at, 0);
+    stream_frame_end(&c->socket.out, at, 0);
 }
 
 static void on_confirms(struct perf_client *c, struct reader *r, bool is_accepted)
@@ -145,10 +150,10 @@ static void on_chunk(struct perf_client *c, struct reader *r)
         }
     }
     if (!perf_has_received_all(c)) {
-        const size_t at = stream_frame_begin(&c->out, STREAM_KEY_CREDIT, 1);
-        buf_u8(&c->out, 0);
-        buf_u16be(&c->out, 1);
-        stream_frame_end(&c->out, at, 0);
+        const size_t at = stream_frame_begin(&c->socket.out, STREAM_KEY_CREDIT, 1);
+        buf_u8(&c->socket.out, 0);
+        buf_u16be(&c->socket.out, 1);
+        stream_frame_end(&c->socket.out, at, 0);
     }
 }
 
@@ -197,8 +202,10 @@ static void on_frame(struct perf_client *c, uint16_t key, struct reader *r)
     c->awaited = key == c->awaited ? 0 : c->awaited;
 }
 
-static size_t read_frame(struct perf_client *c, struct span input)
+static size_t read_frame(void *ctx, struct span input)
 {
+    struct perf_client *c = ctx;
+    c->run->now_ns = c->socket.read_ns;
     uint32_t size = 0;
     const enum rc rc = stream_frame_peek(input, DELIVER_MAX, &size);
     if (rc == RC_MORE) {
@@ -223,5 +230,4 @@ const struct perf_protocol perf_stream = {.scheme = "rabbitmq-stream",
                                           .remove = remove_stream,
                                           .start = start,
                                           .log_out = log_out,
-                                          .publish = publish,
-                                          .read_frame = read_frame};
+                                          .publish = publish};

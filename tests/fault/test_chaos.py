@@ -50,7 +50,7 @@ class Chaos:
 
     def on_line(self, line):
         who, why = line.get("client"), line.get("why")
-        if line["event"] == "down" and self.last.get(who) == why and why.startswith("connect: "): return  # Once is enough.
+        if line["event"] == "down" and self.last.get(who) == why and why.startswith("cannot connect: "): return  # Once is enough.
         self.last[who] = why
         if line["event"] != "status": self.log("  client: " + " ".join(f"{k}={v}" for k, v in line.items() if k not in ("t",)))
 

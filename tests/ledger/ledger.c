@@ -41,31 +41,23 @@ void body_put(struct buf *out, uint32_t stream, uint64_t size)
 {
     struct stream *s = ledger.streams[stream];
     const uint64_t number = s->next++;
-    struct buf b = {0};
+    assert(out->len == 0);
     size = size < HEAD_BYTES ? HEAD_BYTES : size;
-    buf_u32be(&b, MAGIC);
-    buf_u32be(&b, stream);
-    buf_u64be(&b, number);
-    buf_u64be(&b, ledger.nonce);
-    buf_u64be(&b, now_ns());
-    buf_u64be(&b, size);
-    buf_u64be(&b, 0);
-    uint8_t *rest = buf_extend(&b, size - HEAD_BYTES);
+    buf_u32be(out, MAGIC);
+    buf_u32be(out, stream);
+    buf_u64be(out, number);
+    buf_u64be(out, ledger.nonce);
+    buf_u64be(out, now_ns());
+    buf_u64be(out, size);
+    buf_u64be(out, 0);
+    uint8_t *rest = buf_extend(out, size - HEAD_BYTES);
     uint32_t x = (uint32_t)(number * 2654435761u + stream) | 1;
     for (uint64_t i = 0; i < size - HEAD_BYTES; i++) {
         x ^= x << 13, x ^= x >> 17, x ^= x << 5;
         rest[i] = (uint8_t)x;
     }
-    const uint32_t crc = __builtin_bswap32(body_sum(b.ptr, b.len));
-    memcpy(b.ptr + HEAD_BYTES - 8, &crc, 4);
-    for (size_t at = 0; at < b.len;) {
-        const size_t max = FRAME_MAX - AMQP_FRAME_EMPTY_BYTES, n = b.len - at < max ? b.len - at : max;
-        const size_t frame = amqp_frame_begin(out, AMQP_FRAME_BODY, 1);
-        buf_bytes(out, b.ptr + at, n);
-        amqp_frame_end(out, frame);
-        at += n;
-    }
-    buf_deinit(&b);
+    const uint32_t crc = __builtin_bswap32(body_sum(out->ptr, out->len));
+    memcpy(out->ptr + HEAD_BYTES - 8, &crc, 4);
     ledger.published++;
 }
 

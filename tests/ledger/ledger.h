@@ -5,20 +5,18 @@
 // every confirmed number to every queue it went to, nothing else, in order, and a number twice only with the
 // redelivered flag. The ledger holds what was said and done for all streams of a run; clients come and go.
 #pragma once
-#include "node/base/buf.h"
+#include "node/perf/amqp_client.h"
+#include "node/base/mem.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"
-#include "proto/amqp09/method.h"
 #include "tests/tools/bits.h"
 
 enum {
     NODES_MAX = 8,
     QUEUES_MAX = 32,
     CLIENTS_MAX = 512,
-    FRAME_MAX = 131072,
     HEAD_BYTES = 48,  // Of a body: see body_put.
     BODY_BYTES_MAX = 1 << 20,
-    READ_BYTES = 256 << 10,
     OUTPUT_BYTES = 256 << 10,  // A publisher adds nothing while more than this waits for its socket.
     UNACKED_MAX = 2048,
     VIOLATIONS_TOLD = 40,  // Lines of each run that say what was wrong; all are counted.
@@ -37,7 +35,7 @@ struct queue_plan {
 struct node_plan {
     char name[32];
     char host[64];
-    int port;
+    char port[16];
 };
 
 struct stream {
@@ -71,7 +69,7 @@ uint64_t draw(uint64_t below);  // Seeded.
 void say(const char *event, const char *format, ...) __attribute__((format(printf, 2, 3)));
 
 uint32_t stream_open(int queue);  // Returns its id.
-// Appends a body and counts it as published. The number is stream's next one.
+// Writes a body into the empty `out` and counts it as published. The number is stream's next one.
 void body_put(struct buf *out, uint32_t stream, uint64_t size);
 void ledger_confirmed(uint32_t stream, uint64_t tag, bool is_multiple, bool is_ack);
 void ledger_delivered(int queue, int consumer, bool is_redelivered, struct span body);
@@ -86,10 +84,7 @@ enum state {
     STATE_OFF,
     STATE_WAITING,
     STATE_CONNECTING,
-    STATE_STARTING,
-    STATE_TUNING,
-    STATE_OPENING,
-    STATE_CHANNEL,
+    STATE_HANDSHAKE,
     STATE_READY,
     STATE_CLOSING
 };
@@ -105,15 +100,14 @@ struct client {
     enum role role;
     int node, queue, consumer;  // consumer: its place in stream.highest.
     char name[80];
-    int fd;
+    struct load_socket socket;
+    struct amqp_client amqp;
     enum state state;
     bool is_wanted, is_blocked;
-    struct buf in, out;
-    size_t in_at, out_at;
-    uint64_t since_ns, heard_ns, said_ns;  // Of the state; of the socket.
+    uint64_t since_ns, said_ns;  // Of the state; of the last output.
     // Content that is coming in.
     uint32_t content;  // Method before it; 0: none.
-    uint64_t tag, body_left;
+    uint64_t tag;
     bool is_redelivered;
     unsigned return_code;
     int content_queue;
@@ -137,9 +131,8 @@ extern int clients_count;
 extern bool is_stopping;
 
 void client_step(struct client *c, uint64_t now);  // Timers; connects again.
-void client_read(struct client *c);
 void client_write(struct client *c);
-void client_fail(struct client *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void client_on_failure(struct load_socket *s, const char *why);
 void client_drop(struct client *c, bool is_reset);  // Without a word to the other side.
 void client_close(struct client *c);                // In good order.
 void client_connected(struct client *c);            // connect(2) is over, well or not.
@@ -148,6 +141,7 @@ void client_connected(struct client *c);            // connect(2) is over, well 
 void role_begin(struct client *c);  // The channel is open.
 void role_step(struct client *c, uint64_t now);
 void role_method(struct client *c, const struct amqp_method *m);
+void role_confirm(struct amqp_client *a, uint64_t tag, bool is_multiple, bool is_ack);
 void role_content(struct client *c);  // c->body is whole.
 
 void probe_begin(unsigned id);

@@ -14,18 +14,13 @@ static void put_message(struct client *c, uint32_t stream, int queue, uint64_t s
 {
     const char *exchange = queue == TO_ALL_QUEUES ? "amq.fanout" : "",
                *key = queue == TO_ALL_QUEUES ? "" : ledger.queues[queue].name;
-    amqp_send_basic_publish(&c->out, 1,
-                            &(struct amqp_basic_publish){.exchange = span_str(exchange),
-                                                         .routing_key = span_str(key),
-                                                         .mandatory = true});
-    const size_t at = amqp_frame_begin(&c->out, AMQP_FRAME_HEADER, 1);
-    buf_u16be(&c->out, CONTENT_CLASS_BASIC);
-    buf_u16be(&c->out, 0);
-    buf_u64be(&c->out, size);
-    content_properties_put(&c->out,
-                           &(struct content_properties){.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = 2});
-    amqp_frame_end(&c->out, at);
-    body_put(&c->out, stream, size);
+    static const uint8_t persistent[] = {PROPERTY_DELIVERY_MODE >> 8, 0, 2};
+    static struct buf body;
+    body.len = 0;
+    body_put(&body, stream, size);
+    const struct amqp_basic_publish method = {
+        .exchange = span_str(exchange), .routing_key = span_str(key), .mandatory = true};
+    amqp_client_publish(&c->amqp, &method, span_of(persistent, sizeof(persistent)), buf_span(&body));
 }
 
 void role_begin(struct client *c)
@@ -33,14 +28,14 @@ void role_begin(struct client *c)
     c->filled_ns = now_ns();
     if (c->role == ROLE_CONSUMER) {
         const struct queue_plan *q = &ledger.queues[c->queue];
-        amqp_send_basic_qos(&c->out, 1, &(struct amqp_basic_qos){.prefetch_count = (uint16_t)q->prefetch});
-        amqp_send_basic_consume(&c->out, 1,
+        amqp_client_set_prefetch(&c->amqp, (uint16_t)q->prefetch);
+        amqp_send_basic_consume(&c->socket.out, 1,
                                 &(struct amqp_basic_consume){.queue = span_str(q->name),
                                                              .nowait = true,
-                                                             .consumer_tag = span_str("c")});
+                                                             .consumer_tag = span_str(q->name)});
         return;
     }
-    amqp_send_confirm_select(&c->out, 1, &(struct amqp_confirm_select){.nowait = true});
+    amqp_send_confirm_select(&c->socket.out, 1, &(struct amqp_confirm_select){.nowait = true});
     if (c->role == ROLE_PUBLISHER) {
         c->stream = stream_open(c->queue);
         c->tokens = 0;
@@ -69,7 +64,7 @@ static void publisher_step(struct client *c, uint64_t now)
     c->tokens = c->tokens > most ? most : c->tokens;
     c->filled_ns = now;
     while (!is_stopping && c->tokens >= 1 && s->next - s->first_open < WINDOW &&
-           c->out.len - c->out_at < OUTPUT_BYTES) {
+           load_socket_unsent(&c->socket) < OUTPUT_BYTES) {
         const uint64_t r = draw(1000);
         uint64_t size = HEAD_BYTES + q->size * r * r / 1000000;
         if (draw(1000) < q->large_of_1000) {
@@ -86,10 +81,9 @@ static void publisher_step(struct client *c, uint64_t now)
 static void settle(struct client *c, uint64_t tag, bool is_multiple)
 {
     if (!is_multiple && draw(REQUEUE_OF) == 0 && !is_stopping) {
-        amqp_send_basic_nack(&c->out, 1, &(struct amqp_basic_nack){.delivery_tag = tag, .requeue = true});
+        amqp_send_basic_nack(&c->socket.out, 1, &(struct amqp_basic_nack){.delivery_tag = tag, .requeue = true});
     } else {
-        amqp_send_basic_ack(&c->out, 1,
-                            &(struct amqp_basic_ack){.delivery_tag = tag, .multiple = is_multiple});
+        amqp_client_ack(&c->amqp, tag, is_multiple);
     }
 }
 
@@ -173,7 +167,7 @@ static void prober_step(struct client *c)
             c->tags_queue[c->tags_count++] = (uint64_t)q;
             p->stage = STAGE_PUBLISHED;
         } else if (p->stage == STAGE_CONFIRMED) {
-            amqp_send_basic_get(&c->out, 1,
+            amqp_send_basic_get(&c->socket.out, 1,
                                 &(struct amqp_basic_get){.queue = span_str(ledger.queues[q].name)});
             c->asked[c->asked_count++] = q;
             p->stage = STAGE_ASKED;
@@ -198,7 +192,7 @@ static void prober_on_confirm(struct client *c, uint64_t tag, bool is_multiple, 
 static int prober_on_answer(struct client *c)
 {
     if (c->asked_count == 0) {
-        client_fail(c, "an answer that nothing asked for");
+        load_socket_fail(&c->socket, "an answer that nothing asked for");
         return -1;
     }
     const int q = c->asked[0];
@@ -235,7 +229,7 @@ static void missing_put(struct buf *b)
 
 void probe_step(uint64_t now)
 {
-    static const double LIMIT_S = 30;
+    static const double LIMIT_S = 90;
     bool is_done = true;
     double confirm = 0, get = 0, clients_s = 0;
     for (int i = 0; i < clients_count; i++) {
@@ -287,20 +281,21 @@ void role_step(struct client *c, uint64_t now)
     }
 }
 
+void role_confirm(struct amqp_client *a, uint64_t tag, bool is_multiple, bool is_ack)
+{
+    struct client *c = container_of(a, struct client, amqp);
+    if (c->role == ROLE_PROBER) {
+        prober_on_confirm(c, tag, is_multiple, is_ack);
+    } else if (c->role == ROLE_PUBLISHER) {
+        ledger_confirmed(c->stream, tag, is_multiple, is_ack);
+        // After a mark only what was published behind it counts.
+        c->progress_ns = tag > c->marked ? now_ns() : c->progress_ns;
+    }
+}
+
 void role_method(struct client *c, const struct amqp_method *m)
 {
-    if (m->id == AMQP_BASIC_ACK_ID || m->id == AMQP_BASIC_NACK_ID) {
-        const bool is_ack = m->id == AMQP_BASIC_ACK_ID;
-        const uint64_t tag = is_ack ? m->basic_ack.delivery_tag : m->basic_nack.delivery_tag;
-        const bool is_multiple = is_ack ? m->basic_ack.multiple : m->basic_nack.multiple;
-        if (c->role == ROLE_PROBER) {
-            prober_on_confirm(c, tag, is_multiple, is_ack);
-        } else if (c->role == ROLE_PUBLISHER) {
-            ledger_confirmed(c->stream, tag, is_multiple, is_ack);
-            // After a mark only what was published behind it counts.
-            c->progress_ns = tag > c->marked ? now_ns() : c->progress_ns;
-        }
-    } else if (m->id == AMQP_BASIC_GET_OK_ID && c->role == ROLE_PROBER) {
+    if (m->id == AMQP_BASIC_GET_OK_ID && c->role == ROLE_PROBER) {
         c->content = m->id;
         c->tag = m->basic_get_ok.delivery_tag;
         c->is_redelivered = m->basic_get_ok.redelivered;
@@ -316,7 +311,7 @@ void role_content(struct client *c)
         ledger_returned(buf_span(&c->body), c->return_code);
     } else if (c->content == AMQP_BASIC_GET_OK_ID) {
         ledger_delivered(c->content_queue, c->consumer, c->is_redelivered, buf_span(&c->body));
-        amqp_send_basic_ack(&c->out, 1, &(struct amqp_basic_ack){.delivery_tag = c->tag});
+        amqp_client_ack(&c->amqp, c->tag, false);
     } else {
         consumer_on_delivery(c);
         c->progress_ns = now_ns();

@@ -67,7 +67,7 @@ static bool node_add(const char *text)
 {
     struct node_plan *n = &ledger.nodes[ledger.nodes_count];
     return ledger.nodes_count < NODES_MAX &&
-           sscanf(text, "%31[^=]=%63[^:]:%d", n->name, n->host, &n->port) == 3 && ++ledger.nodes_count > 0;
+           sscanf(text, "%31[^=]=%63[^:]:%15s", n->name, n->host, n->port) == 3 && ++ledger.nodes_count > 0;
 }
 static bool queue_add(const char *text)
 {
@@ -84,7 +84,8 @@ static void client_add(enum role role, int node, int queue)
     assert(clients_count < CLIENTS_MAX);
     struct client *c = &clients[clients_count++];
     *c = (struct client){
-        .role = role, .node = node, .queue = queue, .fd = -1, .is_wanted = role != ROLE_PROBER};
+        .role = role, .node = node, .queue = queue, .socket = {.fd = -1, .on_failure = client_on_failure},
+        .is_wanted = role != ROLE_PROBER};
     if (role != ROLE_PUBLISHER) {
         c->consumer = ledger.consumers_count++;
     }
@@ -114,7 +115,7 @@ static void command(const char *line)
     } else if (sscanf(line, "kick %u", &number) == 1) {
         while (number-- > 0) {
             struct client *c = &clients[draw((uint64_t)clients_count)];
-            if (c->role != ROLE_PROBER && c->fd >= 0) {
+            if (c->role != ROLE_PROBER && c->socket.fd >= 0) {
                 client_drop(c, draw(2) == 0);
             }
         }
@@ -163,8 +164,8 @@ static bool stop_step(uint64_t now)
     int open = 0;
     for (int i = 0; i < clients_count; i++) {
         struct client *c = &clients[i];
-        open += c->fd >= 0;
-        is_settled &= c->unacked_count == 0 && c->out_at == c->out.len;
+        open += c->socket.fd >= 0;
+        is_settled &= c->unacked_count == 0 && load_socket_unsent(&c->socket) == 0;
         if (c->role == ROLE_PUBLISHER && c->state == STATE_READY) {
             is_settled &= ledger.streams[c->stream]->next == ledger.streams[c->stream]->first_open;
         }
@@ -194,8 +195,8 @@ static void loop_once(void)
         if (c->state > STATE_CONNECTING) {
             client_write(c);
         }
-        const bool is_writing = c->state == STATE_CONNECTING || c->out_at < c->out.len;
-        fds[i] = (struct pollfd){.fd = c->fd, .events = (short)(POLLIN | (is_writing ? POLLOUT : 0))};
+        fds[i] = load_socket_poll(&c->socket);
+        fds[i].events |= c->state == STATE_CONNECTING ? POLLOUT : 0;
     }
     fds[clients_count] = (struct pollfd){.fd = STDIN_FILENO, .events = POLLIN};
     if (poll(fds, (nfds_t)clients_count + 1, 2) <= 0) {
@@ -203,13 +204,13 @@ static void loop_once(void)
     }
     for (int i = 0; i < clients_count; i++) {
         struct client *c = &clients[i];
-        if (fds[i].fd < 0 || fds[i].revents == 0 || c->fd != fds[i].fd) {
+        if (fds[i].fd < 0 || fds[i].revents == 0 || c->socket.fd != fds[i].fd) {
             continue;
         }
         if (c->state == STATE_CONNECTING) {
             client_connected(c);
         } else if ((fds[i].revents & (POLLIN | POLLHUP | POLLERR)) != 0) {
-            client_read(c);
+            load_socket_read(&c->socket);
         }
     }
     if (fds[clients_count].revents != 0) {

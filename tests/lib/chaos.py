@@ -7,8 +7,8 @@ from waiting import wait_until
 from warren import QUORUM, build, compile_injector, pika, top
 
 # What a client may be told or see when nodes, disks and links break (reason of a connection's end).
-ALLOWED = re.compile(r"connect: |end of stream|Connection reset|Broken pipe|silence for two heartbeats|no handshake within"
-                     r"|connection closed: 320 |connection closed: 541 |channel closed: 541 |consumer cancelled"
+ALLOWED = re.compile(r"cannot connect: |the broker closed the connection|Connection reset|Broken pipe|silence for two heartbeats|no handshake within"
+                     r"|connection closed: 320 |connection closed: 541 |channel closed: 541 |cancelled the consumer"
                      r"|Connection timed out|No route to host")
 
 

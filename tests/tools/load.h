@@ -1,17 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // Inside of warren-load: what its files share. One thread, one poll loop, any number of connections.
 #pragma once
-#include "node/base/buf.h"
+#include "node/perf/amqp_client.h"
 #include "node/perf/histogram.h"
+#include "node/base/mem.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/frame.h"
-#include "proto/amqp09/method.h"
 #include "tests/tools/bits.h"
 
 enum {
     CONNECTIONS_MAX = 256,
-    FRAME_MAX = 131072,
-    READ_BYTES = 256 << 10,
     BODY_HEAD_BYTES = 24,      // Time of publishing, producer, number: each a big-endian u64.
     OUTPUT_BYTES = 256 << 10,  // A producer adds nothing while more than this waits for its socket.
     PATTERN_BYTES = 64 << 10,  // Bodies repeat it, from a place that depends on their number.
@@ -51,11 +49,12 @@ struct totals {
 struct connection {
     const struct options *options;
     struct totals *totals;
-    int fd, port;
+    struct load_socket socket;
+    struct amqp_client amqp;
+    int port;
+    int declares_open;  // Of connection_open.
     bool is_producer, is_failed, is_deaf;
     bool is_closed;                   // In good order: what was acknowledged before has arrived.
-    struct buf in, out;
-    size_t in_at, out_at;  // Bytes of each that are done with.
     // Producer or declarer.
     uint64_t number;      // Which of them.
     uint64_t id, next;    // Number of the next message or queue.
@@ -65,8 +64,8 @@ struct connection {
     struct bits confirmed, seen;  // `seen` is filled in by the consumers.
     uint64_t *highest_seen;       // Of each queue: number + 1 of the last first-time delivery.
     // Consumer.
-    uint64_t deliveries, tag, unacked, body_left, body_at;
-    bool is_redelivered, is_first_body, is_body_bad;
+    uint64_t deliveries, tag, unacked;
+    bool is_redelivered, is_body_bad;
     uint8_t head[BODY_HEAD_BYTES];
     struct connection *producers;  // Whose bodies these are; producers_count of them.
     int producers_count;
@@ -85,18 +84,14 @@ static inline int connection_number(const struct connection *c)
 }
 
 uint64_t now_ns(void);
-void connection_fail(struct connection *c, const char *format, ...) __attribute__((format(printf, 2, 3)));
 // Connects, logs in, opens channel 1 and declares the queue; blocking. The socket is non-blocking afterwards.
 void connection_open(struct connection *c);
-void connection_read(struct connection *c);   // What the socket has; handles every whole frame.
-void connection_write(struct connection *c);  // As much output as the socket takes.
-void connection_close(struct connection *c);  // Asks for it.
 void connection_deinit(struct connection *c);
 
 void producer_start(struct connection *c);  // confirm.select and the pattern.
 void producer_publish(struct connection *c, uint64_t begun_ns, uint64_t now);
 bool producer_is_done(const struct connection *c);
-void producer_on_method(struct connection *c, const struct amqp_method *m);
+void producer_on_confirm(struct amqp_client *a, uint64_t tag, bool is_multiple, bool is_ack);
 
 void declarer_start(struct connection *c);
 void declarer_send(struct connection *c, uint64_t now);
@@ -104,7 +99,7 @@ bool declarer_is_done(const struct connection *c);
 void declarer_on_method(struct connection *c, const struct amqp_method *m);
 
 void consumer_start(struct connection *c);
-void consumer_on_frame(struct connection *c, const struct amqp_frame *f);
+void consumer_on_body(struct amqp_client *a, const struct amqp_client_piece *piece);
 
 // What happened when (load_watch.c), with --every-second: a line for each second, for each pause of more than a second
 // between deliveries, and for each queue that waited so long while the others had far more than their share.

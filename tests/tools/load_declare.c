@@ -31,7 +31,7 @@ void declarer_send(struct connection *c, uint64_t now)
         char name[256];
         const uint64_t number = c->next * (uint64_t)o->producers + c->number;
         const int len = snprintf(name, sizeof(name), "%s-%llu", o->queue, (unsigned long long)number);
-        amqp_send_queue_declare(&c->out, 1,
+        amqp_send_queue_declare(&c->socket.out, 1,
                                 &(struct amqp_queue_declare){.queue = span_of(name, (size_t)len),
                                                              .durable = !o->is_passive,
                                                              .passive = o->is_passive});
@@ -48,7 +48,7 @@ bool declarer_is_done(const struct connection *c)
 void declarer_on_method(struct connection *c, const struct amqp_method *m)
 {
     if (m->id != AMQP_QUEUE_DECLARE_OK_ID || c->first_open == c->next) {
-        connection_fail(c, "%s was not expected", amqp_method_name(m->id));
+        load_socket_fail(&c->socket, "%s was not expected", amqp_method_name(m->id));
         return;
     }
     histogram_add(&c->totals->confirm, now_ns() - c->sent_at[c->first_open % c->sent_cap]);

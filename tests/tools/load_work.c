@@ -7,7 +7,7 @@
 #include <endian.h>
 #include <stdlib.h>
 
-static uint8_t pattern[PATTERN_BYTES * 2 + FRAME_MAX];
+static uint8_t pattern[PATTERN_BYTES * 2 + AMQP_CLIENT_FRAME_MAX];
 
 static void pattern_make(void)
 {
@@ -20,7 +20,7 @@ static void pattern_make(void)
         pattern[i] = pattern[i - PATTERN_BYTES];
     }
 }
-// What stands at `at` of message `number`, for FRAME_MAX bytes.
+// What stands at `at` of message `number`, for AMQP_CLIENT_FRAME_MAX bytes.
 static const uint8_t *pattern_at(uint64_t number, uint64_t at)
 {
     return pattern + (number * 31 + at) % PATTERN_BYTES;
@@ -40,7 +40,7 @@ void producer_start(struct connection *c)
     c->highest_seen = calloc((size_t)c->options->queues, sizeof(uint64_t));
     assert(c->sent_at != NULL && c->highest_seen != NULL);
     if (window > 0) {
-        amqp_send_confirm_select(&c->out, 1, &(struct amqp_confirm_select){.nowait = true});
+        amqp_send_confirm_select(&c->socket.out, 1, &(struct amqp_confirm_select){.nowait = true});
     }
 }
 
@@ -60,34 +60,34 @@ static void put_properties(struct connection *c)
         p.flags |= PROPERTY_HEADERS;
         p.headers = buf_span(&headers);
     }
-    content_properties_put(&c->out, &p);
+    content_properties_put(&c->socket.out, &p);
 }
 
 static void put_message(struct connection *c, uint64_t now)
 {
     const struct options *o = c->options;
     const char *queue = o->names[c->next % (uint64_t)o->queues];
-    amqp_send_basic_publish(&c->out, 1, &(struct amqp_basic_publish){.routing_key = span_str(queue)});
-    size_t at = amqp_frame_begin(&c->out, AMQP_FRAME_HEADER, 1);
-    buf_u16be(&c->out, CONTENT_CLASS_BASIC);
-    buf_u16be(&c->out, 0);
-    buf_u64be(&c->out, o->size);
+    amqp_send_basic_publish(&c->socket.out, 1, &(struct amqp_basic_publish){.routing_key = span_str(queue)});
+    size_t at = amqp_frame_begin(&c->socket.out, AMQP_FRAME_HEADER, 1);
+    buf_u16be(&c->socket.out, CONTENT_CLASS_BASIC);
+    buf_u16be(&c->socket.out, 0);
+    buf_u64be(&c->socket.out, o->size);
     put_properties(c);
-    amqp_frame_end(&c->out, at);
+    amqp_frame_end(&c->socket.out, at);
+    const uint64_t body_max = content_body_max(c->amqp.frame_max);
     for (uint64_t done = 0; done < o->size;) {
-        uint64_t n = o->size - done < FRAME_MAX - AMQP_FRAME_EMPTY_BYTES ? o->size - done
-                                                                         : FRAME_MAX - AMQP_FRAME_EMPTY_BYTES;
+        uint64_t n = o->size - done < body_max ? o->size - done : body_max;
         const uint64_t next = done + n;
-        at = amqp_frame_begin(&c->out, AMQP_FRAME_BODY, 1);
+        at = amqp_frame_begin(&c->socket.out, AMQP_FRAME_BODY, 1);
         if (done == 0) {
-            buf_u64be(&c->out, now + o->delay_ms * 1000000);
-            buf_u64be(&c->out, c->id);
-            buf_u64be(&c->out, c->next);
+            buf_u64be(&c->socket.out, now + o->delay_ms * 1000000);
+            buf_u64be(&c->socket.out, c->id);
+            buf_u64be(&c->socket.out, c->next);
             done = BODY_HEAD_BYTES;
             n -= BODY_HEAD_BYTES;
         }
-        buf_bytes(&c->out, pattern_at(c->next, done), n);
-        amqp_frame_end(&c->out, at);
+        buf_bytes(&c->socket.out, pattern_at(c->next, done), n);
+        amqp_frame_end(&c->socket.out, at);
         done = next;
     }
 }
@@ -103,7 +103,7 @@ void producer_publish(struct connection *c, uint64_t begun_ns, uint64_t now)
     if (o->window > 0 && !c->is_deaf && c->first_open + o->window < end) {
         end = c->first_open + o->window;
     }
-    while (c->next < end && c->out.len - c->out_at < OUTPUT_BYTES) {
+    while (c->next < end && load_socket_unsent(&c->socket) < OUTPUT_BYTES) {
         put_message(c, now);
         c->sent_at[c->next % c->sent_cap] = now;
         c->next++;
@@ -114,14 +114,15 @@ void producer_publish(struct connection *c, uint64_t begun_ns, uint64_t now)
 bool producer_is_done(const struct connection *c)
 {
     return c->is_failed || (c->options->count > 0 && c->next == c->options->count &&
-                            (c->options->window == 0 || c->first_open == c->next) && c->out_at == c->out.len);
+                            (c->options->window == 0 || c->first_open == c->next) && load_socket_unsent(&c->socket) == 0);
 }
 
-static void on_confirm(struct connection *c, uint64_t tag, bool is_multiple, bool is_ack)
+void producer_on_confirm(struct amqp_client *a, uint64_t tag, bool is_multiple, bool is_ack)
 {
+    struct connection *c = container_of(a, struct connection, amqp);
     const uint64_t now = now_ns();
     if (tag == 0 || tag > c->next) {
-        connection_fail(c, "a confirm of %llu, which was not published", (unsigned long long)tag);
+        load_socket_fail(&c->socket, "a confirm of %llu, which was not published", (unsigned long long)tag);
         return;
     }
     for (uint64_t n = is_multiple ? c->first_open : tag - 1; n < tag; n++) {
@@ -141,15 +142,6 @@ static void on_confirm(struct connection *c, uint64_t tag, bool is_multiple, boo
     }
 }
 
-void producer_on_method(struct connection *c, const struct amqp_method *m)
-{
-    if (m->id == AMQP_BASIC_ACK_ID) {
-        on_confirm(c, m->basic_ack.delivery_tag, m->basic_ack.multiple, true);
-    } else if (m->id == AMQP_BASIC_NACK_ID) {
-        on_confirm(c, m->basic_nack.delivery_tag, m->basic_nack.multiple, false);
-    }
-}
-
 // ---- consumer
 // ------------------------------------------------------------------------------------------------------
 
@@ -157,13 +149,12 @@ void consumer_start(struct connection *c)
 {
     pattern_make();
     if (c->options->prefetch > 0) {
-        amqp_send_basic_qos(&c->out, 1,
-                            &(struct amqp_basic_qos){.prefetch_count = (uint16_t)c->options->prefetch});
+        amqp_client_set_prefetch(&c->amqp, (uint16_t)c->options->prefetch);
     }
     for (int i = 0; i < c->options->queues; i++) {
         if (options_is_share(c->options, i, connection_number(c), c->options->consumers)) {
             const char *queue = c->options->names[i];
-            amqp_send_basic_consume(&c->out, 1,
+            amqp_send_basic_consume(&c->socket.out, 1,
                                     &(struct amqp_basic_consume){.queue = span_str(queue),
                                                                  .consumer_tag = span_str(queue),
                                                                  .nowait = true});
@@ -206,49 +197,31 @@ static void on_message(struct connection *c)
         t->held++;
     } else if (++c->unacked >= (uint64_t)c->options->ack_every) {
         // "multiple" would settle what is held, too.
-        amqp_send_basic_ack(
-            &c->out, 1,
-            &(struct amqp_basic_ack){.delivery_tag = c->tag,
-                                     .multiple = c->options->ack_every > 1 && c->options->hold == 0});
+        amqp_client_ack(&c->amqp, c->tag, c->options->ack_every > 1 && c->options->hold == 0);
         c->unacked = 0;
     }
     c->is_deaf = c->deliveries >= c->options->deaf_consumer_after;
 }
 
-static void on_body(struct connection *c, struct span part)
+void consumer_on_body(struct amqp_client *a, const struct amqp_client_piece *piece)
 {
+    struct connection *c = container_of(a, struct connection, amqp);
+    const struct span part = piece->bytes;
     uint64_t skip = 0;
-    if (c->is_first_body && part.len >= BODY_HEAD_BYTES) {
-        memcpy(c->head, part.ptr, BODY_HEAD_BYTES);
+    if (piece->at == 0) {
+        c->is_body_bad = part.len < BODY_HEAD_BYTES;
+        if (c->is_body_bad) {
+            memset(c->head, 0xff, sizeof(c->head));
+        } else {
+            memcpy(c->head, part.ptr, BODY_HEAD_BYTES);
+        }
         skip = BODY_HEAD_BYTES;
     }
-    c->is_body_bad |= part.len > c->body_left || (c->is_first_body && skip == 0);
     if (!c->is_body_bad) {
         const uint64_t number = head_u64(c, 16);
-        c->is_body_bad = memcmp(part.ptr + skip, pattern_at(number, c->body_at + skip), part.len - skip) != 0;
+        c->is_body_bad = memcmp(part.ptr + skip, pattern_at(number, piece->at + skip), part.len - skip) != 0;
     }
-    c->is_first_body = false;
-    c->body_at += part.len;
-    c->body_left -= part.len < c->body_left ? part.len : c->body_left;
-}
-
-void consumer_on_frame(struct connection *c, const struct amqp_frame *f)
-{
-    if (f->type == AMQP_FRAME_HEADER) {
-        struct content_header h;
-        if (content_header_read(f->payload, &h) != RC_OK) {
-            connection_fail(c, "a content header that does not decode");
-            return;
-        }
-        c->body_left = h.body_size;
-        c->body_at = 0;
-        c->is_first_body = true;
-        c->is_body_bad = h.body_size < BODY_HEAD_BYTES;
-        memset(c->head, 0xff, sizeof(c->head));
-    } else {
-        on_body(c, f->payload);
-    }
-    if (c->body_left == 0) {
+    if (piece->is_last) {
         on_message(c);
     }
 }

@@ -237,11 +237,10 @@ static void step(int count, uint64_t begun_ns, bool is_publishing)
             has_rate |= options.rate > 0;
         }
         if (!c->is_failed) {
-            connection_write(c);
+            load_socket_write(&c->socket);
         }
-        fds[i] = (struct pollfd){
-            .fd = c->is_failed ? -1 : c->fd,
-            .events = (short)((c->is_deaf ? 0 : POLLIN) | (c->out_at < c->out.len ? POLLOUT : 0))};
+        fds[i] = load_socket_poll(&c->socket);
+        fds[i].events &= c->is_deaf ? ~POLLIN : ~0;
     }
     const struct timespec wait = {.tv_nsec = has_rate ? 200000 : 5000000};
     if (ppoll(fds, (nfds_t)count, &wait, NULL) <= 0) {
@@ -250,9 +249,9 @@ static void step(int count, uint64_t begun_ns, bool is_publishing)
     for (int i = 0; i < count; i++) {
         struct connection *c = &connections[i];
         if ((fds[i].revents & (POLLIN | POLLHUP | POLLERR)) != 0 && !c->is_failed && !c->is_deaf) {
-            connection_read(c);
+            load_socket_read(&c->socket);
         } else if ((fds[i].revents & (POLLHUP | POLLERR)) != 0) {
-            connection_fail(c, "port %d: reset", c->port);
+            load_socket_fail(&c->socket, "reset");
         }
     }
 }
@@ -313,7 +312,7 @@ static void close_all(int count, uint64_t begun_ns)
     for (int i = 0; i < count; i++) {
         struct connection *c = &connections[i];
         if (!c->is_failed && !c->is_deaf) {
-            connection_close(c);
+            amqp_client_close(&c->amqp);
             open++;
         }
     }
