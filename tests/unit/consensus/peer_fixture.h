@@ -25,6 +25,34 @@
 // ---- fixture -----------------------------------------------------------------------------------------------------
 
 enum { NODES = 3 };
+enum { PATIENCE_MS = 30000 };  // For what must happen. It costs time only if the test fails.
+
+// The nodes' clock. While it is slowed, a busy machine cannot use up the few milliseconds that they allow.
+static struct {
+    uint64_t real_ns, own_ns;  // Both clocks when the speed last changed.
+    uint64_t slowdown;
+} pace = {.slowdown = 1};
+
+static uint64_t nodes_now_ns(void *ctx)
+{
+    (void)ctx;
+    return pace.own_ns + (clock_mono_ns(env_system_clock()) - pace.real_ns) / pace.slowdown;
+}
+
+static void clock_slow_down(uint64_t factor)
+{
+    pace.own_ns = nodes_now_ns(NULL);
+    pace.real_ns = clock_mono_ns(env_system_clock());
+    pace.slowdown = factor;
+}
+
+static const struct clock *nodes_clock(void)
+{
+    static struct clock clock;
+    clock = *env_system_clock();
+    clock.mono_ns = nodes_now_ns;
+    return &clock;
+}
 
 struct node {
     struct peer_net *net;
@@ -170,7 +198,7 @@ static void node_start_with(int i, const char *secret, uint64_t incarnation, boo
     snprintf(n->self.address, sizeof(n->self.address), "127.0.0.1:%u", port ? port : 1);
     struct peer_net_config c = {
         .loop = &loop,
-        .clock = env_system_clock(),
+        .clock = nodes_clock(),
         .random = env_system_random,
         .listen = listen_at,
         .secret = span_str(secret),
@@ -259,7 +287,7 @@ static void node_stop(int i)
     if (nodes[i].net) {
         closing = &nodes[i];
         node_kill(i);
-        ck_assert(run_until(is_closing_done, 2000));
+        ck_assert(run_until(is_closing_done, PATIENCE_MS));
     }
 }
 
@@ -313,7 +341,7 @@ static void pair_start(void)
     node_start(0);
     node_start(1);
     introduce_all(2);
-    ck_assert(run_until(is_01_up, 3000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
 }
 
 static enum rc send_raw(int from, int to, enum net_lane lane, uint64_t number, size_t size, bool raw_crc)

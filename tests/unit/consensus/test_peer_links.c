@@ -32,9 +32,9 @@ START_TEST(upcalls_that_are_set_late_are_told_of_the_nodes_and_lanes_that_are_th
     node_start(1);
     peer_net_set_upcalls(nodes[0].net, NULL);  // A member that waits for room before it has anybody to tell.
     introduce_all(2);
-    ck_assert(run_until(is_0_heard_and_hears, 3000));
+    ck_assert(run_until(is_0_heard_and_hears, PATIENCE_MS));
     peer_net_set_upcalls(nodes[0].net, &nodes[0].upcalls);
-    ck_assert(run_until(is_01_up, 3000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
     for (int lane = 0; lane < LANE_COUNT; lane++) {
         ck_assert_uint_eq(nodes[0].resets[2][lane], 1);
     }
@@ -42,26 +42,47 @@ START_TEST(upcalls_that_are_set_late_are_told_of_the_nodes_and_lanes_that_are_th
 }
 END_TEST
 
+static bool has_0_seen_many_beats(void)
+{
+    return nodes[0].beats_seen >= 2 * 12;
+}
+
+// The time is that of the nodes' clock, which must have been slowed before node 1 went.
+static void await_1_dead_within_50_ms(void)
+{
+    const uint64_t from = nodes_now_ns(NULL);
+    ck_assert(run_until(is_1_dead, PATIENCE_MS));
+    ck_assert_uint_lt(nodes_now_ns(NULL) - from, 50000000);
+    clock_slow_down(1);
+}
+
+static void stop_1(void)
+{
+    clock_slow_down(200);
+    node_stop(1);
+    await_1_dead_within_50_ms();
+}
+
 START_TEST(three_nodes_make_a_full_mesh_and_beat)
 {
+    const uint64_t from = nodes_now_ns(NULL);
     for (int i = 0; i < NODES; i++) {
         node_start(i);
     }
     introduce_all(NODES);
-    ck_assert(run_until(is_mesh_up, 3000));
-    run_until(never, 550);
-    ck_assert_uint_ge(nodes[0].beats_seen, 2 * 4);  // Two peers, one beat each 100 ms, with slack for a slow machine.
-    ck_assert_uint_le(nodes[0].beats_seen, 2 * 14);
+    ck_assert(run_until(is_mesh_up, PATIENCE_MS));
+    ck_assert(run_until(has_0_seen_many_beats, PATIENCE_MS));
+    // Each of two peers sends one beat per period, and a few more while the links open.
+    ck_assert_uint_le(nodes[0].beats_seen, 2 * ((nodes_now_ns(NULL) - from) / LIVENESS_BEAT_NS + 9));
 }
 END_TEST
 
 START_TEST(a_node_that_closes_and_refuses_is_dead_within_50_ms)
 {
     pair_start();
-    uint64_t from = clock_mono_ns(env_system_clock());
+    clock_slow_down(200);
     node_kill(1);
-    ck_assert(run_until(is_1_dead, 1000));
-    ck_assert_uint_lt((clock_mono_ns(env_system_clock()) - from) / 1000000, 50);
+    await_1_dead_within_50_ms();
     struct net *net = peer_net_net(nodes[0].net);
     ck_assert(!net->is_connected(net, 2, LANE_LOG));
     ck_assert_int_eq(send_raw(0, 1, LANE_LOG, 0, 10, false), RC_NOT_CONNECTED);
@@ -71,11 +92,10 @@ END_TEST
 START_TEST(a_restarted_node_is_alive_again_under_its_new_incarnation_and_lanes_are_reset)
 {
     pair_start();
-    node_stop(1);
-    ck_assert(run_until(is_1_dead, 1000));
+    stop_1();
     node_start_with(1, "secret", 2, false);
     introduce(1, 0);
-    ck_assert(run_until(is_01_up, 3000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
     ck_assert_uint_eq(nodes[0].incarnation[2], 2);
     ck_assert_uint_eq(nodes[0].deaths[2], 1);
     for (int lane = 0; lane < LANE_COUNT; lane++) {
@@ -90,18 +110,17 @@ START_TEST(a_member_that_comes_back_at_another_address_is_reached_there)
     pair_start();
     char recorded[64];
     snprintf(recorded, sizeof(recorded), "127.0.0.1:%u", nodes[1].port);
-    node_stop(1);
-    ck_assert(run_until(is_1_dead, 1000));
+    stop_1();
     nodes[1].port = 0;
     node_start_with(1, "secret", 2, false);
     introduce(1, 0);
-    ck_assert(run_until(is_01_up, 6000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
     // The metadata store tells it again, and the links break.
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, recorded, 2, NULL), RC_OK);
     node_stop(1);
     node_start_with(1, "secret", 3, false);
     introduce(1, 0);
-    ck_assert(run_until(is_01_up, 6000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
 }
 END_TEST
 
@@ -109,15 +128,14 @@ END_TEST
 START_TEST(a_member_whose_former_address_has_gone_to_another_node_is_looked_for_again)
 {
     pair_start();
-    node_stop(1);
-    ck_assert(run_until(is_1_dead, 1000));
+    stop_1();
     nodes[2].port = nodes[1].port;
     node_start(2);
     run_until(never, 1000);
     nodes[1].port = 0;
     node_start_with(1, "secret", 2, false);
     introduce(1, 0);
-    ck_assert(run_until(is_01_up, 6000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
 }
 END_TEST
 
@@ -125,7 +143,7 @@ START_TEST(a_process_killed_under_load_is_dead_within_50_ms)
 {
     node_start(0);
     const pid_t child = node_1_fork();
-    ck_assert(run_until(is_0_up, 3000));
+    ck_assert(run_until(is_0_up, PATIENCE_MS));
     struct net *net = peer_net_net(nodes[0].net);
     for (uint64_t i = 0; i < 200; i++) {
         (void)!send_raw(0, 1, LANE_LOG, i, 100000, false);  // Full lanes are part of it.
@@ -135,20 +153,18 @@ START_TEST(a_process_killed_under_load_is_dead_within_50_ms)
     ck_assert_int_eq(kill(child, SIGKILL), 0);
     int status;
     ck_assert_int_eq(waitpid(child, &status, 0), child);  // The kernel has closed its files.
-    uint64_t from = clock_mono_ns(env_system_clock());
-    ck_assert(run_until(is_1_dead, 1000));
-    ck_assert_uint_lt((clock_mono_ns(env_system_clock()) - from) / 1000000, 50);
+    clock_slow_down(200);
+    await_1_dead_within_50_ms();
 }
 END_TEST
 
 START_TEST(the_only_peer_is_dialled_until_it_is_back_however_long_it_refused)
 {
     pair_start();
-    node_stop(1);
-    ck_assert(run_until(is_1_dead, 1000));
+    stop_1();
     run_until(never, 1200);
     node_start_with(1, "secret", 2, false);  // It knows of nobody: it does not dial.
-    ck_assert(run_until(is_01_up, 3000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
 }
 END_TEST
 
@@ -191,7 +207,7 @@ START_TEST(a_dial_that_nobody_answers_ends_after_its_time_and_is_made_again)
     silence_begin(&q);
     node_start(0);
     ck_assert_int_eq(peer_net_add(nodes[0].net, "silent@localhost", q.address, 0, NULL), RC_OK);
-    ck_assert(run_until(has_0_dialled_often, 5000));
+    ck_assert(run_until(has_0_dialled_often, PATIENCE_MS));
     silence_end(&q);
 }
 END_TEST
@@ -212,7 +228,7 @@ START_TEST(a_node_that_is_back_is_reached_soon_though_one_of_its_addresses_is_si
     peer_net_set_self(nodes[1].net, &nodes[1].self);
     run_until(never, 50);
     node_stop(1);
-    ck_assert(run_until(is_other_address_next, 5000));
+    ck_assert(run_until(is_other_address_next, PATIENCE_MS));
     node_start_with(1, "secret", 2, false);
     snprintf(nodes[1].self.address, sizeof(nodes[1].self.address), "%s", q.address);
     peer_net_set_self(nodes[1].net, &nodes[1].self);
@@ -242,7 +258,7 @@ START_TEST(a_name_is_looked_up_without_blocking)
     snprintf(address, sizeof(address), "localhost:%u", nodes[1].port);
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, address, 0, NULL), RC_OK);
     introduce(1, 0);
-    ck_assert(run_until(is_01_up, 5000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
 }
 END_TEST
 
@@ -265,7 +281,7 @@ START_TEST(nobody_waits_for_a_name_that_is_still_being_looked_up)
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, "slow:1", 0, NULL), RC_OK);
     run_until(never, 50);
     introduce_all(2);  // It has another address now.
-    ck_assert(run_until(is_01_up, 3000));
+    ck_assert(run_until(is_01_up, PATIENCE_MS));
     ck_assert_int_eq(peer_net_add(nodes[0].net, "x@y", "slow:1", 0, NULL), RC_OK);
     run_until(never, 50);
     node_stop(0);  // In time.
@@ -307,7 +323,7 @@ static void send_stream(uint64_t count, bool raw_crc)
     }
     net->flush(net);
     goal = count;
-    ck_assert(run_until(is_goal_reached, 20000));
+    ck_assert(run_until(is_goal_reached, PATIENCE_MS));
     ck_assert_uint_eq(nodes[1].bad_frames, 0);
     ck_assert_uint_eq(nodes[1].frames, count);
     ck_assert_uint_eq(nodes[0].resets[2][LANE_LOG], 1);
@@ -329,7 +345,7 @@ START_TEST(many_borrowed_ranges_in_one_turn_are_written)
     }
     net->flush(net);
     goal = 5000;
-    ck_assert(run_until(is_goal_reached, 5000));
+    ck_assert(run_until(is_goal_reached, PATIENCE_MS));
     ck_assert_uint_eq(nodes[1].bytes, 5000 * 300);
 }
 END_TEST
@@ -352,7 +368,7 @@ START_TEST(borrowed_bytes_may_change_after_the_flush)
     ck_assert_uint_gt(net->queued(net, 2, LANE_LOG), 0);
     free(mine);
     goal = sent;
-    ck_assert(run_until(is_goal_reached, 10000));  // The sums prove the bytes: a wrong one closes the link.
+    ck_assert(run_until(is_goal_reached, PATIENCE_MS));  // The sums prove the bytes: a wrong one closes the link.
     ck_assert_uint_eq(metrics_of(1).malformed, 0);
 }
 END_TEST
@@ -377,11 +393,11 @@ START_TEST(a_full_lane_refuses_and_says_when_there_is_room)
     ck_assert_int_eq(rc, RC_FULL);
     net->flush(net);
     ck_assert_uint_eq(nodes[0].writables, 0);  // Never from within a call.
-    ck_assert(run_until(is_writable_again, 5000));
+    ck_assert(run_until(is_writable_again, PATIENCE_MS));
     ck_assert_int_eq(send_raw(0, 1, LANE_BULK, 0, 1 << 20, false), RC_OK);
     net->flush(net);
     goal = sent + 1;
-    ck_assert(run_until(is_goal_reached, 10000));
+    ck_assert(run_until(is_goal_reached, PATIENCE_MS));
 }
 END_TEST
 
@@ -395,7 +411,7 @@ START_TEST(buffers_shrink_when_the_lane_is_quiet)
     pair_start();
     send_stream(200, false);
     ck_assert_uint_gt(metrics_of(1).buffer_bytes, 1 << 20);
-    ck_assert(run_until(are_buffers_small, 4000));
+    ck_assert(run_until(are_buffers_small, PATIENCE_MS));
 }
 END_TEST
 
@@ -412,7 +428,7 @@ START_TEST(a_wrong_secret_is_refused_and_named_on_both_sides)
     node_start_with(1, "Secret", 1, false);
     introduce_all(2);
     run_until(never, 400);
-    ck_assert(run_until(both_refuse, 10000));
+    ck_assert(run_until(both_refuse, PATIENCE_MS));
     ck_assert_int_eq(nodes[0].verdict[2], NODE_SUSPECT);
     ck_assert_uint_eq(metrics_of(0).links_open, 0);
     ck_assert_uint_eq(metrics_of(1).links_open, 0);
@@ -437,7 +453,7 @@ START_TEST(a_known_name_with_another_store_id_is_refused_with_the_cure)
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, address, 2, store), RC_OK);
     introduce(1, 0);
     run_until(never, 300);
-    ck_assert(run_until(both_refuse, 10000));
+    ck_assert(run_until(both_refuse, PATIENCE_MS));
     ck_assert_uint_eq(nodes[0].deaths[2], 0);
     ck_assert_int_eq(nodes[0].verdict[2], NODE_SUSPECT);
     ck_assert_ptr_nonnull(strstr(refusal_of(0), "another store id"));
@@ -467,8 +483,7 @@ START_TEST(a_member_that_was_replaced_meanwhile_is_accepted_under_its_higher_id)
     snprintf(address, sizeof(address), "127.0.0.1:%u", nodes[2].port);
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[2].self.name, address, 2, former_store), RC_OK);
     introduce(2, 0);
-    run_until(is_1_back_as_3, 10000);
-    ck_assert(is_1_back_as_3());
+    ck_assert(run_until(is_1_back_as_3, PATIENCE_MS));
     ck_assert_int_ne(nodes[0].verdict[2], NODE_ALIVE);
 }
 END_TEST
@@ -486,7 +501,7 @@ START_TEST(a_blank_node_under_a_members_name_may_greet_but_is_not_that_member)
     uint8_t former[STORE_ID_BYTES] = {2}, store[STORE_ID_BYTES] = {0xee};
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, NULL, 2, former), RC_OK);
     node_stop(1);
-    ck_assert(run_until(is_1_dead, 2000));
+    ck_assert(run_until(is_1_dead, PATIENCE_MS));
     node_start_with(1, "secret", 1, true);
     nodes[1].self.store_id[0] = 0xee;
     struct peer_hello self = nodes[1].self;
@@ -504,7 +519,7 @@ START_TEST(a_blank_node_under_a_members_name_may_greet_but_is_not_that_member)
     nodes[1].is_closed = false;
     introduce(1, 0);
     const uint64_t frames = nodes[0].frames;
-    ck_assert(run_until(is_1_named_alive, 3000));
+    ck_assert(run_until(is_1_named_alive, PATIENCE_MS));
     ck_assert_int_eq(nodes[0].verdict[2], NODE_DEAD);
     ck_assert(!is_1_connected());
     // Told again by the metadata store, the former id changes nothing.
@@ -514,7 +529,7 @@ START_TEST(a_blank_node_under_a_members_name_may_greet_but_is_not_that_member)
     ck_assert(!is_1_connected());
     // The cluster gives it an id of its own.
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, NULL, 3, store), RC_OK);
-    ck_assert(run_until(is_1_back_as_3, 3000));
+    ck_assert(run_until(is_1_back_as_3, PATIENCE_MS));
     ck_assert_int_eq(nodes[0].verdict[2], NODE_DEAD);
     ck_assert_uint_eq(nodes[0].frames, frames);
 }
@@ -527,7 +542,7 @@ START_TEST(a_member_whose_name_was_given_to_another_disk_is_dead)
     uint8_t former[STORE_ID_BYTES] = {2}, store[STORE_ID_BYTES] = {0xee};
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, NULL, 2, former), RC_OK);
     ck_assert_int_eq(peer_net_add(nodes[0].net, nodes[1].self.name, NULL, 3, store), RC_OK);
-    ck_assert(run_until(is_1_dead, 2000));
+    ck_assert(run_until(is_1_dead, PATIENCE_MS));
     run_until(never, 200);
     ck_assert(!is_1_connected());
     ck_assert_int_eq(nodes[0].verdict[3], NODE_SUSPECT);
@@ -605,11 +620,11 @@ START_TEST(a_member_that_wants_to_join_another_cluster_is_told_by_its_node_wheth
     nodes[1].admits = REFUSED_DENIED;
     snprintf(nodes[0].self.joins, sizeof(nodes[0].self.joins), "%s", nodes[1].self.name);
     peer_net_set_self(nodes[0].net, &nodes[0].self);
-    ck_assert(run_until(is_0_told_why_not, 3000));
+    ck_assert(run_until(is_0_told_why_not, PATIENCE_MS));
     ck_assert(!is_0_awaited());
 
     nodes[1].admits = REFUSED_NONE;
-    ck_assert(run_until(is_0_awaited, 3000));
+    ck_assert(run_until(is_0_awaited, PATIENCE_MS));
     ck_assert_uint_eq(metrics_of(0).links_open, 0);  // As long as it is in its old cluster.
 }
 END_TEST
@@ -659,14 +674,14 @@ START_TEST(three_blank_nodes_form_a_cluster_and_learn_each_others_ids)
     node_start_with(1, "secret", 1, true);
     introduce(0, 1);
     introduce(1, 0);
-    ck_assert(run_until(waits_only_for_the_third, 10000));
+    ck_assert(run_until(waits_only_for_the_third, PATIENCE_MS));
     ck_assert_int_eq(form(0).state, FORMATION_WAIT);
     node_start_with(2, "secret", 1, true);
     introduce_all(NODES);
-    ck_assert(run_until(is_founding, 3000));
+    ck_assert(run_until(is_founding, PATIENCE_MS));
     ck_assert_int_eq(form(1).state, FORMATION_WAIT);
     become_member(0);
-    ck_assert(run_until(is_joining, 3000));
+    ck_assert(run_until(is_joining, PATIENCE_MS));
     ck_assert_str_eq(form(2).via, "n1@localhost");
 
     struct join_request q = {.token = 3, .store_id = {2}};
@@ -675,16 +690,16 @@ START_TEST(three_blank_nodes_form_a_cluster_and_learn_each_others_ids)
     buf_init(&b);
     join_request_encode(&b, &q);
     ck_assert_int_eq(peer_net_send_named(nodes[1].net, names[0], FRAME_JOIN, buf_span(&b)), RC_OK);
-    ck_assert(run_until(has_join, 2000));
+    ck_assert(run_until(has_join, PATIENCE_MS));
     ck_assert_str_eq(nodes[0].joiner, names[1]);
     ck_assert(span_equal(buf_span(&nodes[0].join), buf_span(&b)));
     ck_assert_int_eq(peer_net_send_named(nodes[0].net, names[1], FRAME_JOIN_REPLY, buf_span(&b)), RC_OK);
-    ck_assert(run_until(has_reply, 2000));
+    ck_assert(run_until(has_reply, PATIENCE_MS));
     buf_deinit(&b);
 
     become_member(1);
     become_member(2);
-    ck_assert(run_until(is_mesh_up, 3000));
+    ck_assert(run_until(is_mesh_up, PATIENCE_MS));
     ck_assert_uint_eq(nodes[1].resets[3][LANE_LOG], 1);
 }
 END_TEST

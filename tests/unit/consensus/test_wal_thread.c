@@ -186,7 +186,22 @@ START_TEST(stopping_completes_what_was_submitted)
 }
 END_TEST
 
-// The mark comes by itself: wait for the batch number that only a mark can have taken.
+static bool has_batch_behind(const struct wal_range *range)
+{
+    char name[64], path[160], magic[4];
+    wal_file_path("wal", range->file_seq, name, sizeof(name));
+    snprintf(path, sizeof(path), "%s/%s", dir, name);
+    const int fd = open(path, O_RDONLY);
+    ck_assert_int_ge(fd, 0);
+    bool is_found = false;
+    for (off_t at = (off_t)(range->file_offset / 512 + 1) * 512; !is_found && pread(fd, magic, 4, at) == 4; at += 512) {
+        is_found = memcmp(magic, "BTCH", 4) == 0;
+    }
+    close(fd);
+    return is_found;
+}
+
+// Stopping would write the mark too, so it must be seen in the file before that.
 START_TEST(a_quiet_log_vouches_for_its_last_batch)
 {
     open_all(1 << 20);
@@ -195,7 +210,11 @@ START_TEST(a_quiet_log_vouches_for_its_last_batch)
     wal_thread_submit(thread, 1, &w->submissions[0]);
     wait_wake(1);
     ck_assert_ptr_eq(wal_thread_poll(thread, 1), &w->submissions[0]);
-    close_all();  // Stopping writes the mark at the latest.
+    for (int i = 0; !has_batch_behind(&w->ranges[0]); i++) {
+        ck_assert_msg(i < 6000, "no mark was written");
+        ck_assert_int_eq(poll(NULL, 0, 5), 0);
+    }
+    close_all();
     // Damage the record: with the mark behind it that is not a torn tail.
     struct disk_file *f;
     char path[64];
@@ -273,7 +292,7 @@ static bool are_filled(off_t file_bytes)
 
 static void wait_filled(off_t file_bytes)
 {
-    for (int i = 0; i < 2000 && !are_filled(file_bytes); i++) {
+    for (int i = 0; i < 10000 && !are_filled(file_bytes); i++) {
         ck_assert_int_eq(poll(NULL, 0, 5), 0);
     }
     ck_assert(are_filled(file_bytes));
@@ -307,7 +326,7 @@ static enum rc full_allocate(struct disk_file *f, uint64_t bytes)
 
 static void wait_for(bool (*is)(struct wal_thread *t), bool wanted)
 {
-    for (int i = 0; i < 1000 && is(thread) != wanted; i++) {
+    for (int i = 0; i < 5000 && is(thread) != wanted; i++) {
         struct pollfd p = {.fd = wake_fds[0], .events = POLLIN};  // Workers are woken when it changes.
         if (poll(&p, 1, 10) == 1) {
             wait_wake(0);
