@@ -1,16 +1,22 @@
 """How a test waits for a condition."""
 import time
+from collections.abc import Callable
+from typing import TypeVar
 
 # A limit costs time only when the test fails, so it allows for a very busy machine.
 LIMIT_S = 60
+Result = TypeVar("Result")
 
 
-def wait_until(condition, what="a condition", limit_s=LIMIT_S, step_s=0.05, details=None):
+def wait_until(condition: Callable[[], Result], what: object = "a condition", limit_s: float = LIMIT_S,
+               step_s: float = 0.05, details: str | Callable[[], object] | None = None) -> Result:
     """Returns the first true value of `condition`. Fails the test, naming `what`, if none comes in time.
 
+    `limit_s` can only lengthen the limit. A shorter one would be an assertion of speed.
     `details` is added to the failure message. It is text, or a function that describes the state at the end.
     """
     __tracebackhide__ = True  # pytest shows the caller's line, and so the condition.
+    limit_s = max(limit_s, LIMIT_S)
     deadline = time.monotonic() + limit_s
     while True:
         is_last_try = time.monotonic() > deadline  # A slow call of `condition` does not use up the limit.

@@ -38,6 +38,14 @@ def test_an_error_in_a_new_file_fails(clone, name, text, complaint):
     assert complaint in done.stdout
 
 
+def test_the_linter_itself_is_type_checked(clone):
+    original = (clone / "tests/tidy/lint").read_text()
+    (clone / "tests/tidy/lint").write_text(original + "\nanswer: int = TOP\n")
+    done = lint(clone, "tests/tidy/lint")
+    (clone / "tests/tidy/lint").write_text(original)
+    assert done.returncode == 1 and "[assignment]" in done.stdout
+
+
 def test_a_moved_file_stays_old(clone):
     shutil.copy(clone / "tests/lib/netns.py", clone / "tests/lib/copied.py")
     assert lint(clone, "tests/lib/copied.py").returncode == 1
