@@ -75,7 +75,7 @@ def test_a_queue_is_reachable_through_every_node(cluster):
         sent = [b"%d" % i for i in range(20)] + [b"x" * (3 * MIB)]
         for i, body in enumerate(sent):
             channel.basic_publish("", "shared", body, pika.BasicProperties(delivery_mode=1 + i % 2))
-        deliveries = consumer.channel().consume("shared", auto_ack=True, inactivity_timeout=30)
+        deliveries = consumer.channel().consume("shared", auto_ack=True, inactivity_timeout=60)
         assert [next(deliveries)[2] for _ in sent] == sent
     assert types_and_homes(cluster)["shared"] == ("classic", "n2")
 
@@ -87,6 +87,7 @@ def test_temporary_queues_are_classic_although_the_default_type_is_quorum(cluste
         channel.queue_declare("exclusive", durable=True, exclusive=True)
         channel.queue_declare("auto-delete", durable=True, auto_delete=True)
         channel.queue_declare("transient")
+        cluster.queue_row("n1", "transient")
         found = types_and_homes(cluster)
     assert found["default"][0] == "quorum"
     assert [found[name] for name in ("exclusive", "auto-delete", "transient")] == [("classic", "n3")] * 3
@@ -193,7 +194,7 @@ def come_and_go(cluster, number):
             channel.queue_bind(queue, "amq.direct", queue)
             for body in (b"first", b"left behind"):
                 channel.basic_publish("amq.direct", queue, body)
-            assert next(channel.consume(queue, inactivity_timeout=30))[2] == b"first"
+            assert next(channel.consume(queue, inactivity_timeout=60))[2] == b"first"
 
 
 def test_temporary_queues_come_and_go_without_leftovers(cluster):

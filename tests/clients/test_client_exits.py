@@ -1,6 +1,9 @@
 """No message is lost or stuck when a client closes, vanishes or stalls."""
 import contextlib
+import os
+import signal
 import socket
+from pathlib import Path
 
 import pytest
 
@@ -36,7 +39,7 @@ def fill(connection, queue, count, size):
 
 
 def stall(cluster, client, queue, prefetch=3):
-    """Consumes without reading until the broker holds over a megabyte. Returns what the socket has taken."""
+    """Consumes without reading until the broker holds over a megabyte."""
     with one_write(client):
         for channel in range(2, 8):
             client.send(channel, "channel.open")
@@ -50,7 +53,25 @@ def stall(cluster, client, queue, prefetch=3):
         return seen[-1] > 0 and seen[-1] == seen[-2]
 
     wait_until(has_stalled, step_s=0.1)
-    return seen[-1]
+
+
+def reset_and_count_written(cluster, client):
+    """Returns how many unread bytes n1 had written to the client when the connection ended.
+
+    A full socket can still take more when the kernel enlarges its buffer, so the node stands still meanwhile.
+    """
+    pid = cluster.pid("n1")
+    ports = {f"{port:04X}" for _, port in (client.s.getsockname(), client.s.getpeername())}
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        wait_until(lambda: all("T (stopped)" in path.read_text()
+                               for path in Path(f"/proc/{pid}/task").glob("*/status")), step_s=0.001)
+        rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
+        queues = [row[4] for row in rows if {row[1][-4:], row[2][-4:]} == ports]
+        reset(client)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    return sum(int(size, 16) for pair in queues for size in pair.split(":"))
 
 
 @contextlib.contextmanager
@@ -91,8 +112,8 @@ def test_deliveries_that_never_left_the_broker_are_not_counted(cluster, observer
     observer.declare(queue)
     fill(observer, queue, 200, 100_000)
     client = login(cluster)
-    written = stall(cluster, client, queue, prefetch=30) // 100_000 + 1
-    reset(client)
+    stall(cluster, client, queue, prefetch=30)
+    written = reset_and_count_written(cluster, client) // 100_000 + 1
     await_ready(observer, queue, 200)
     messages = (observer.call(1, "basic.get", queue=queue, no_ack=True) for _ in range(200))
     counted = sum("x-delivery-count" in properties_text(observer, message) for message in messages)

@@ -12,6 +12,7 @@ from dead_letters import (
     declare,
     declare_with_target,
     fill,
+    listed,
     publish,
     put_policy,
     ready,
@@ -45,12 +46,9 @@ def reject(channel, name, requeue=False):
     return properties.headers or {}
 
 
-def listed(cluster, name):
-    return Api(cluster, "n3").get(path("queues", "/", name))
-
-
 def wait_for_letters(cluster, name, count):
-    wait_until(lambda: listed(cluster, name).get("messages_dlx") == count, f"{count} dead letters in {name}")
+    wait_until(lambda: listed(cluster, "n3", name).get("messages_dlx") == count,
+               f"{count} dead letters in {name}")
 
 
 @pytest.mark.parametrize("source", SOURCES)
@@ -71,7 +69,7 @@ def test_a_purge_deletes_letters_without_a_route_and_they_count_as_messages_unti
     for count in (5, 1500):
         fill(cluster, "n2", "unrouted", count)
         wait_for_letters(cluster, "unrouted", count)
-        assert listed(cluster, "unrouted")["messages"] == count
+        assert listed(cluster, "n3", "unrouted")["messages"] == count
         assert channel.queue_purge("unrouted").method.message_count == count
         wait_for_letters(cluster, "unrouted", 0)
 
@@ -148,7 +146,7 @@ def test_a_policy_gives_letters_without_a_route_another_or_drops_them(cluster, c
     declare(channel, "typo-dead", "stream")
     for repair in (route_to("typo-dead"), {}):
         put_policy(cluster, "n2", "typo", route_to("tpyo-dead"))
-        wait_until(lambda: listed(cluster, "typo")["policy"], "the policy")
+        wait_until(lambda: listed(cluster, "n3", "typo").get("policy"), "the policy")
         publish(channel, "typo", b"1", b"2")
         wait_for_letters(cluster, "typo", 2)
         put_policy(cluster, "n2", "typo", repair)
@@ -215,7 +213,7 @@ def test_an_at_least_once_letter_reaches_a_direct_reply_address_once(cluster, ch
     declare(channel, "answers", more=AT_LEAST_ONCE, message_ttl=0, **route)
     publish(channel, "answers", b"answer")
     wait_until(lambda: channel.connection.process_data_events(0) or replies, "the reply")
-    wait_until(lambda: listed(cluster, "answers")["messages_dlx"] == 0, "the letter to leave", limit_s=20)
+    wait_until(lambda: listed(cluster, "n3", "answers").get("messages_dlx") == 0, "the letter to leave")
     channel.connection.process_data_events(0)
     assert replies == [b"answer"]
 
@@ -287,5 +285,5 @@ def test_a_message_that_fills_the_window_of_a_stream_reaches_it(cluster, channel
         cluster.ctl("n1", "move_messages", source, stream, "--all")
     else:
         reject(channel, source)
-    wait_until(lambda: listed(cluster, stream).get("messages") == 1, "the message in the stream")
-    cluster.ctl("n1", "await_online_nodes", "3", "--timeout", "10")
+    wait_until(lambda: listed(cluster, "n3", stream).get("messages") == 1, "the message in the stream")
+    cluster.ctl("n1", "await_online_nodes", "3")

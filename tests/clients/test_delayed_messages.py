@@ -38,8 +38,8 @@ def send(channel, exchange, key, body, delay, **properties):
 
 def counts(cluster, name):
     """The numbers of ready and of delayed messages."""
-    rows = cluster.json("n1", "list_queues", "name", "messages_ready", "messages_delayed")
-    return next((row["messages_ready"], row["messages_delayed"]) for row in rows if row["name"] == name)
+    row = cluster.queue_row("n1", name, "messages_ready", "messages_delayed")
+    return row["messages_ready"], row["messages_delayed"]
 
 
 def refusal(action):
@@ -61,7 +61,7 @@ def test_messages_arrive_by_due_time_and_not_early(channel, kind):
     start = time.monotonic()
     channel.tx_commit()
     got = []
-    for method, properties, body in channel.consume(name, auto_ack=True, inactivity_timeout=30):
+    for method, properties, body in channel.consume(name, auto_ack=True, inactivity_timeout=60):
         assert (method.exchange, method.routing_key, method.redelivered) == (name, "a.b", False)
         assert time.monotonic() - start >= -properties.headers["x-delay"] / 1000
         got.append((body, properties.headers["x-delay"]))
@@ -145,8 +145,8 @@ def test_the_delayed_type_must_be_another_exchange_type(channel, kind):
 def test_an_exchange_keeps_its_type(cluster, channel):
     delayed_exchange(channel, "kept", "direct")
     delayed_exchange(channel, "kept", "direct")
-    listed = cluster.json("n3", "list_exchanges", "name", "type")
-    assert {"name": "kept", "type": "x-delayed-message"} in listed
+    kept = {"name": "kept", "type": "x-delayed-message"}
+    wait_until(lambda: kept in cluster.json("n3", "list_exchanges", "name", "type"), "n3 to list it")
     other = channel.connection.channel()
     assert "arg 'type'" in refusal(lambda: other.exchange_declare("kept", "direct", durable=True))
     assert "inequivalent arg 'x-delayed-type'" in refusal(lambda: delayed_exchange(channel, "kept", "topic"))

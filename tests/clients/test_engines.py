@@ -131,7 +131,8 @@ def test_a_move_keeps_messages_bindings_and_unacknowledged_deliveries(cluster):
 def test_a_queue_on_raft_is_moved_by_its_leadership(cluster):
     cluster.declare("n1", "led", RAFT)
     cluster.ctl("n1", "move_queue", "led", "n3@localhost")
-    assert cluster.leader("n1", "led") == "n3" and placement(cluster, "led") == ("raft", ALL)
+    wait_until(lambda: cluster.leader("n1", "led") == "n3", "the new leader")
+    assert placement(cluster, "led") == ("raft", ALL)
 
 
 def test_what_cannot_be_moved_is_refused_by_name(cluster):

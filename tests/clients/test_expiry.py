@@ -37,12 +37,13 @@ def channel(broker):
 
 
 def column(broker, queue, name):
-    return next(row[name] for row in broker.json("n3", "list_queues", "name", name) if row["name"] == queue)
+    return broker.queue_row("n3", queue, name)[name]
 
 
 def wait_for_drops(broker, queue, **expected):
     def drops():
-        return {reason: count for reason, count in column(broker, queue, "dropped").items() if count}
+        return {reason: count for reason, count in (column(broker, queue, "dropped") or {}).items()
+                if count}
 
     wait_until(lambda: drops() == expected, f"the drops {expected} in {queue}")
 

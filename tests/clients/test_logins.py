@@ -19,7 +19,7 @@ def running(box, conf):
 
 
 def connect(node):
-    return Broker(node.port, "").connect(timeout=30)
+    return Broker(node.port, "").connect()
 
 
 def try_login(node, **credentials):
@@ -58,7 +58,7 @@ def test_a_mechanism_that_is_not_offered_is_not_accepted(box, conf, mechanisms):
     with running(box, conf) as node:
         assert offered(node) == mechanisms
         assert try_login(node, **ANONYMOUS) is None
-        assert "ANONYMOUS login refused: the mechanism is not offered" in node.log()
+        node.await_log("ANONYMOUS login refused: the mechanism is not offered")
 
 
 def test_the_limits_of_a_node_on_channels_and_consumers(box):

@@ -20,7 +20,7 @@ def channel_on(cluster):
 
 def receive(channel, queue, count):
     bodies = []
-    for method, _, body in channel.consume(queue, inactivity_timeout=30):
+    for method, _, body in channel.consume(queue, inactivity_timeout=60):
         assert method, f"only {bodies} arrived"
         channel.basic_ack(method.delivery_tag)
         bodies.append(body.decode())

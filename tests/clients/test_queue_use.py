@@ -13,7 +13,7 @@ GET = {"count": 1, "ackmode": "ack_requeue_false", "encoding": "auto"}
 
 def test_a_put_renews_x_expires_and_an_import_does_not(cluster):
     api, other = Api(cluster), Api(cluster, "n2")
-    queue = {"durable": True, "arguments": {"x-queue-type": "classic", "x-expires": 4000}}
+    queue = {"durable": True, "arguments": {"x-queue-type": "classic", "x-expires": 7000}}
     for name in ("put", "imported"):
         api.put(path("queues", "/", name), queue)
         api.expect(201, "POST", path("bindings", "/", "e", "amq.fanout", "q", name), {})

@@ -70,4 +70,4 @@ def test_stored_offsets_are_kept_and_one_beyond_the_limit_is_refused_in_the_log(
         assert client.query_offset("r0", stream) == (Code.OK, 0)
         assert client.query_offset("r65535", stream) == (Code.OK, 65535)
         assert client.query_offset("r65536", stream)[0] == Code.NO_OFFSET
-    assert "has reached the limit of 65536 references" in single.do("logs", "n1").stdout
+    single.await_log("n1", "has reached the limit of 65536 references")

@@ -2,15 +2,15 @@
 """Classic queues while their node is stopped, killed, drained, wiped or forgotten, and across power cuts."""
 import os
 import signal
-import subprocess
 from pathlib import Path
 
 import pika
 import pytest
 from chaos import Ledger
 from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker, NackError
+from reshaping import forget
 from waiting import wait_until
-from warren import Cluster, build, release_build, top
+from warren import Cluster, build, compile_injector, release_build, top
 
 CLASSIC = {"x-queue-type": "classic"}
 PERSISTENT = pika.BasicProperties(delivery_mode=2)
@@ -61,7 +61,9 @@ def test_clients_get_rabbitmqs_answers_while_the_node_is_down(cluster):
         publisher.queue_declare("away", passive=True)
         publisher.basic_publish("", "away", b"before", PERSISTENT)
         consumer.add_on_cancel_callback(cancelled.append)
-        consumer.basic_consume("away", lambda *_: None)
+        delivered = []
+        consumer.basic_consume("away", lambda *_: delivered.append(True))
+        wait_until(lambda: connection.process_data_events(0.05) or delivered)
         cluster.do("kill", "n3")
         try:
             wait_until(lambda: connection.process_data_events(0.05) or cancelled)
@@ -166,20 +168,18 @@ def test_a_wiped_node_gets_its_queues_back_empty_and_a_forgotten_one_takes_them_
             channel = confirming(connection)
             channel.basic_publish("amq.direct", "key", b"new", PERSISTENT, mandatory=True)
             assert take_all(channel, "lives-on-n3") == [(b"new", False)]
-        assert "lost its messages" in cluster.do("logs", "n3").stdout
+        cluster.await_log("n3", "lost its messages")
 
         cluster.do("stop", "n3")
         cluster.ctl("n1", "delete_queue", "deleted-by-an-operator")
         assert queue_names(cluster, "n1") == {"lives-on-n3"}
-        cluster.ctl("n1", "forget_cluster_node", "n3@localhost")
+        assert forget(cluster, "n1", "n3").returncode == 0
         wait_until(lambda: not queue_names(cluster, "n2"))
 
 
 @pytest.mark.skipif("WARREN_SANITIZED" in os.environ, reason="a preloaded library and a sanitizer do not mix")
 def test_no_confirmed_message_is_lost_in_a_power_cut(tmp_path):
-    shim = str(tmp_path / "powercut.so")
-    source = os.path.join(top, "tests/fault/powercut.c")
-    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", shim, source, "-ldl", "-lpthread"], check=True)
+    shim = compile_injector("powercut", tmp_path)
     node = Cluster(1, conf="warren.wal_file_bytes = 4194304\nwarren.memtable_bytes = 8388608\n")
     node.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {node.root}"
     with node:

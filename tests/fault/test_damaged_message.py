@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from generated_vhost import ask, drain, log_in
+from stream_files import content_of
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher
 
@@ -36,7 +37,7 @@ def damage(cluster, pattern, number=DAMAGED, change=lambda old: bytes([old[0] ^ 
 
 def is_in_a_segment(cluster):
     segments = Path(cluster.root, "n1").glob("seg/seg-*[0-9a-f]")
-    return any(b"q:%d:" % DAMAGED in path.read_bytes() for path in segments)
+    return any(b"q:%d:" % DAMAGED in content_of(path) for path in segments)
 
 
 def start(cluster):
@@ -58,7 +59,7 @@ def consume_the_rest(cluster, count=COUNT, prefetch=100):
     wait_until(lambda: dropped(cluster) == (0, 1), "the loss to be counted")
     consumer.stop()
     assert [number for _, number, _ in consumer.got] == wanted
-    assert "queue 'q' in vhost '/' lost message" in cluster.do("logs", "n1").stdout
+    cluster.await_log("n1", "queue 'q' in vhost '/' lost message")
 
 
 @pytest.mark.parametrize("arguments", [CLASSIC, QUORUM], ids=["classic", "quorum"])
@@ -111,7 +112,7 @@ def test_a_replicated_queue_loses_nothing():
         cluster.do("stop", "n1")
         assert damage(cluster, "wal/wal-*")
         start(cluster)
-        assert "has lost its memory" in cluster.do("logs", "n1").stdout
+        cluster.await_log("n1", "has lost its memory")
         consumer = Consumer(cluster, "n1", "q")
         consumer.start()
         assert consumer.wait_for(range(COUNT), name="q")
@@ -137,9 +138,9 @@ def test_a_queue_with_a_damaged_message_gets_another_replica(change, is_in_snaps
             assert damage(cluster, "wal/wal-*", number) + damage(cluster, "seg/seg-*", number)
         start(cluster)
         if change == "move":
-            cluster.ctl("n1", "move_queue", "q", "n2@localhost", "--timeout", "30")
+            cluster.ctl("n1", "move_queue", "q", "n2@localhost")
         elif change == "add":
-            cluster.ctl("n1", "add_member", "q", "n2@localhost", "--membership", "voter", "--timeout", "30")
+            cluster.ctl("n1", "add_member", "q", "n2@localhost", "--membership", "voter")
         else:
             cluster.ctl("n1", "set_policy", "raft", "^q$", '{"consensus-engine":"raft"}',
                         "--apply-to", "classic_queues")

@@ -2,14 +2,13 @@
 
 import os
 import struct
-import subprocess
 import time
 
 import pytest
 
 from dead_letters import AT_LEAST_ONCE, declare, declare_with_target, publish, ready, take_all, wait_for_ready
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, build, release_build, top
+from warren import Cluster, Consumer, Publisher, build, compile_injector, release_build
 
 YEAR_MS = 365 * 24 * 3600 * 1000
 
@@ -66,9 +65,7 @@ class WallClock:
     """Shifts the wall clock of the nodes that are started with `env`."""
 
     def __init__(self, directory):
-        library, self.path = os.path.join(directory, "clockjump.so"), os.path.join(directory, "offset")
-        source = os.path.join(top, "tests/fault/clockjump.c")
-        subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", library, source, "-ldl"], check=True)
+        library, self.path = compile_injector("clockjump", directory), os.path.join(directory, "offset")
         with open(self.path, "wb") as f:
             f.write(bytes(8))
         self.env = {"WARREN_WRAP": f"env LD_PRELOAD={library} CLOCKJUMP_FILE={self.path}"}

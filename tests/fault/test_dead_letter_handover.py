@@ -12,6 +12,7 @@ from dead_letters import (
     counters,
     declare,
     fill,
+    listed,
     publish,
     put_policy,
     ready,
@@ -19,7 +20,6 @@ from dead_letters import (
     take_all,
     wait_for_ready,
 )
-from http_api import Api, path
 from waiting import wait_until
 from warren import Cluster, build, release_build
 
@@ -41,10 +41,6 @@ def declare_on(cluster, node, name, kind, more=None, **arguments):
     """The queue is led by `node`."""
     with cluster.connect(node) as connection:
         declare(connection.channel(), name, kind, more, **arguments)
-
-
-def listed(cluster, node, name):
-    return Api(cluster, node).get(path("queues", "/", name))
 
 
 def expect(cluster, node, name, count):
@@ -206,7 +202,7 @@ def test_an_orderly_stop_of_the_source_or_the_target_loses_no_letter(
     pid = cluster.pid(stopped)
     kill_backlog(cluster, name, strategy, source_kind, target=("n3", "classic"))
     os.kill(pid, signal.SIGTERM)
-    wait_until(lambda: not os.path.exists(f"/proc/{pid}/fd/0"), "the node to end")
+    wait_until(lambda: cluster.do("pid", stopped, check=False).returncode, "the node to end")
     start(cluster, stopped)
     expect_backlog(cluster, name)
 

@@ -22,7 +22,7 @@ NODES = ["n1", "n2", "n3"]
 def running(session):
     session.start()
     try:
-        assert session.ready.wait(30) and not session.error
+        session.await_ready()
         yield session
     finally:
         session.stop()

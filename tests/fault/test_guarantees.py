@@ -6,7 +6,6 @@ test_stream_replicas.py) and an old copy of a data directory (test_runbook.py).
 """
 import os
 import signal
-import subprocess
 
 import pika
 import pytest
@@ -16,7 +15,7 @@ from probe import CONFIRMED, REFUSED, publish_to_each
 from raw_client import PERSISTENT, login
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, check_deliveries, top
+from warren import Cluster, Consumer, Publisher, check_deliveries, compile_injector, top
 
 QUIET_S = 0.5  # How long a test listens for an answer that must not come.
 
@@ -83,9 +82,7 @@ def test_a_transient_message_in_a_classic_queue_needs_no_disk_and_ends_with_a_re
 
 
 def test_confirmed_messages_and_declarations_survive_a_power_cut_on_all_nodes(tmp_path):
-    shim = tmp_path / "powercut.so"
-    source = f"{top}/tests/fault/powercut.c"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", shim, source, "-ldl", "-lpthread"], check=True)
+    shim = compile_injector("powercut", tmp_path)
     cluster = Cluster(3, SMALL_WAL, env={"ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "")
                                          + ":verify_asan_link_order=0"})
     cluster.env["WARREN_WRAP"] = f"{top}/tests/fault/with-powercut {shim} {cluster.root}"
@@ -147,7 +144,7 @@ def test_messages_keep_their_order_and_an_election_causes_no_nack_and_no_duplica
     publisher = Publisher(cluster, "n2", f"ordered-{kind}", rate=1000)
     for session in (consumer, publisher):
         session.start()
-        assert session.ready.wait(30)
+        session.await_ready()
     wait_until(lambda: len(publisher.confirmed) > 200, "the first confirms")
     if kind in REPLICATED:
         cluster.do("kill", "n1")
@@ -178,7 +175,7 @@ def test_each_drop_is_counted_under_its_reason(cluster, kind):
     cluster.ctl("n3", "purge_queue", name)
     expected = {"expired": 1, "maxlen": 1, "rejected": 1}
     expected |= {"delivery_limit": 1, "purged": 1} if limit else {"purged": 2}
-    row = next(row for row in cluster.json("n3", "list_queues", "name", "dropped") if row["name"] == name)
+    row = cluster.queue_row("n3", name, "dropped")
     assert {reason: count for reason, count in row["dropped"].items() if count} == expected
 
 

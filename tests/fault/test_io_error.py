@@ -1,19 +1,10 @@
 """Writes and syncs that fail with EIO (AL-07), in each of the threads that write. The first failure ends the node's part: it
 acknowledges nothing more and its process ends; others lead; nothing confirmed is lost; started again the node is filled again."""
-import contextlib, glob
-
 import pytest
 
-from injection import injected, needs_strace
+from injection import injected, needs_strace, thread_named
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries
-
-
-def thread_of(pid, name):
-    for path in glob.glob(f"/proc/{pid}/task/*/comm"):
-        with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(path) as f:  # Look-up threads come and go.
-            if f.read().strip() == name: return path.split("/")[4]
-    raise RuntimeError(f"no thread {name}")
 
 
 def is_gone(pid):
@@ -42,7 +33,7 @@ def test_a_node_ends_on_eio_and_comes_back_without_a_loss(cluster, node, thread,
     p.start()
     wait_until(lambda: len(p.confirmed) > 100, details="nothing is confirmed before")
     pid = cluster.pid(node)
-    with injected([thread_of(pid, thread)], calls, "error=EIO"):
+    with injected([thread_named(pid, thread)], calls, "error=EIO"):
         for i in range(3 if thread == "meta" else 0): cluster.declare(others[0], f"made{i}")
         wait_until(lambda: is_gone(pid), f"{node} to end with a disk that failed")
     before = len(p.confirmed)

@@ -8,11 +8,18 @@ import pytest
 
 from sizes import size
 from waiting import wait_until
-from warren import Consumer, Publisher, check_deliveries, report_time
+from warren import Cluster, Consumer, Publisher, check_deliveries, report_time
 
 pytestmark = pytest.mark.has_long_form
 RUNS = size("RUNS", 3, long=10)
 gaps = []
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    """Held messages that return only by this timeout come too late."""
+    with Cluster(3, conf="consumer_disconnected_timeout = 3600000\n") as c:
+        yield c
 
 
 @pytest.mark.parametrize("run", range(RUNS))

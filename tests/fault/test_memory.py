@@ -38,8 +38,8 @@ def test_full_rate_with_a_consumer_that_keeps_up_bounds_memory_and_files(cluster
         r = Load(queue="up", publish_port=cluster.port("n1"), consume_port=cluster.port("n3"), seconds=SECONDS, drain=60).result()
     held.stop()
     print(f"# {r['confirm_per_s']:.0f} confirmed and {r['consume_per_s']:.0f} consumed per second, {r['published'] / 1e6:.2f} GB", flush=True)
-    # Four WAL files, as much again in segments that are not compacted yet, and the metadata.
     assert not wrong_with(r)
+    # Four WAL files, as much again in segments that are not compacted yet, and the metadata.
     w.check(KEEPING_UP, wal_files=4, data=640 * MB)
 
 

@@ -114,6 +114,7 @@ def test_rebalance_fills_a_new_node_a_few_copies_at_a_time():
     with Cluster(3, conf="warren.replica_copies_max = 2\n") as c:
         declare_pairs(c, 8)
         c.do("add", "n4")
+        c.ctl("n2", "await_online_nodes", 4)
         plan = c.json("n2", "rebalance", "--replicas", "--dry-run")
         assert [row["to"] for row in plan] == [at("n4")] * 12
         assert not any("n4" in nodes for nodes in members(c).values())

@@ -23,7 +23,7 @@ class Load:
         self.publisher = Publisher(cluster, clients[1], name, rate=100, size=1000)
         for session in (self.consumer, self.publisher):
             session.start()
-            assert session.ready.wait(30)
+            session.await_ready()
 
     def await_confirms(self):
         goal = len(self.publisher.confirmed) + 20

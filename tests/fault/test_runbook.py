@@ -4,16 +4,15 @@ Other files cover these: freeing a full disk (test_full_volumes.py, test_split_d
 single node (test_force_boot.py), a disk that fails twice (test_bad_disk.py), a stalled disk
 (test_guarantees.py) and doctor (../operator/test_doctor.py).
 """
-import json
 import shutil
 import struct
-import subprocess
 import time
 from pathlib import Path
 
 import pytest
 
 from every_type import NODES, REPLICATED, TYPES, Queues, start
+from injection import injected, thread_named
 from probe import BLOCKED, CONFIRMED, REFUSED, SILENT
 from raw_client import login
 from volumes import SMALL_WAL, on_volumes
@@ -33,12 +32,6 @@ def cluster():
 
 def succeeds(cluster, node, *command):
     return cluster.ctl(node, *command, check=False).returncode == 0
-
-
-def waiting_for(cluster, node):
-    """Asks only once, because a node that finds its data outdated restarts at any moment."""
-    status = cluster.ctl(node, "status", "--formatter", "json", check=False)
-    return json.loads(status.stdout)["waiting_for"] if status.returncode == 0 else ""
 
 
 def node_id(cluster, node):
@@ -130,8 +123,8 @@ def test_work_resumes_with_the_second_node_and_a_waiting_node_says_so(cluster):
     for node in NODES:
         cluster.do("kill", node)
     cluster.do("start", "n3")
-    reason = wait_until(lambda: "not here" in (text := waiting_for(cluster, "n3")) and text, "n3's reason")
-    assert reason in cluster.do("logs", "n3").stdout
+    reason = wait_until(lambda: "not here" in (text := cluster.waiting_for("n3")) and text, "n3's reason")
+    cluster.await_log("n3", reason)
     start(cluster, "n2")
     cluster.do("await", "n3")
     queues.publish("n2")
@@ -144,7 +137,7 @@ def test_empty_nodes_cannot_stand_in_but_one_survivor_can_be_forced_to_go_on(clu
         cluster.do("wipe", node)
         cluster.do("start", node)
     assert queues.attempt("n1", REPLICATED, limit_s=1) == {"quorum": SILENT, "stream": SILENT}
-    assert waiting_for(cluster, "n2") and waiting_for(cluster, "n3")
+    wait_until(lambda: cluster.waiting_for("n2") and cluster.waiting_for("n3"), "their reasons")
     for node in NODES:
         cluster.do("kill", node)
     cluster.ctl("n1", "force_boot")
@@ -169,7 +162,7 @@ def test_a_full_disk_blocks_publishers_everywhere_and_consumers_go_on(cluster):
         queues = Queues(cluster)
         volumes["n1"].fill()
         await_blocked(queues, "n2")
-        assert "n1@localhost" in cluster.ctl("n3", "alarms").stdout
+        wait_until(lambda: "n1@localhost" in cluster.ctl("n3", "alarms").stdout, "the alarm on n3")
         cluster.do("kill", "n1")
         start(cluster, "n1")
         volumes["n1"].fill()
@@ -202,7 +195,7 @@ def test_an_alarm_follows_its_limit_which_lasts_until_the_next_restart(cluster, 
 
 def await_replacement(cluster, node, queues, old_id):
     """The node waits for as long as it has a classic queue, whose only copy it would give up."""
-    wait_until(lambda: "has no other replica" in waiting_for(cluster, node), "the node's reason")
+    wait_until(lambda: "has no other replica" in cluster.waiting_for(node), "the node's reason")
     assert list(Path(cluster.root, node, "wal").glob("wal-*")) and node_id(cluster, node) == old_id
     queues.publish("n2", REPLICATED)
     cluster.ctl("n2", "delete_queue", queues["classic"])
@@ -216,18 +209,13 @@ def await_replacement(cluster, node, queues, old_id):
 def test_a_node_stops_at_a_failed_write_and_is_then_replaced(cluster, thread, kind):
     queues = Queues(cluster)
     old_id = node_id(cluster, "n1")
-    task = next(path.parent.name for path in Path(f"/proc/{cluster.pid('n1')}/task").glob("*/comm")
-                if path.read_text().strip() == thread)
-    calls = "pwritev,pwritev2,pwrite64"
-    with subprocess.Popen(["strace", "-qq", "-o", "/dev/null", "-e", f"trace={calls}", "-e",
-                           f"inject={calls}:error=EIO", "-p", task]) as tracer:
-        try:
-            def has_ended():
-                queues.attempt("n2", [kind])
-                return cluster.do("pid", "n1", check=False).returncode != 0
-            wait_until(has_ended, "the end of n1")
-        finally:
-            tracer.terminate()
+
+    def has_ended():
+        queues.attempt("n2", [kind])
+        return cluster.do("pid", "n1", check=False).returncode != 0
+
+    with injected([thread_named(cluster.pid("n1"), thread)], "pwritev,pwritev2,pwrite64", "error=EIO"):
+        wait_until(has_ended, "the end of n1")
     cluster.do("kill", "n1")
     assert Path(cluster.root, "n1", "store.failed").exists()
     cluster.do("start", "n1")

@@ -83,7 +83,8 @@ def test_a_stream_leaves_a_node_whose_disk_stalls_and_that_nodes_clients_go_on(s
         amqp_write(cluster, "n1", idle, [b"through the stalled node"])
         assert amqp_read(cluster, "n1", idle, 1)[0][1] == b"through the stalled node"
         volumes["n1"].thaw()
-        cluster.ctl("n2", "transfer_leadership", stream, "n1@localhost")
+        transfer = ("transfer_leadership", stream, "n1@localhost")
+        wait_until(lambda: cluster.ctl("n2", *transfer, check=False).returncode == 0, "n1 to lead again")
         write_on(cluster, "n2", stream, b"thawed")
         assert [body for _, body in read_from(cluster, "n1", stream, 4)] == [
             b"before", b"frozen", b"moved", b"thawed"]

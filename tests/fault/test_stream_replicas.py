@@ -8,8 +8,9 @@ import time
 import pika
 import pytest
 
+from reshaping import forget
 from stream_client import Code, Confirm
-from stream_files import damage, file_with, files, read_from, reboot, start
+from stream_files import content_of, damage, file_with, files, read_from, reboot, start
 from stream_testing import NODES, amqp_read, amqp_write, connect, leader_of, new_stream
 from waiting import wait_until
 from warren import Cluster, build, release_build, report_time
@@ -29,7 +30,7 @@ def has_caught_up(cluster, stream, offset, replicas=3):
 
 
 def holds(cluster, node, text):
-    return any(text in path.read_bytes() for path in files(cluster, node))
+    return any(text in content_of(path) for path in files(cluster, node))
 
 
 @pytest.mark.parametrize("kills", [4, pytest.param(50, marks=pytest.mark.long)])
@@ -87,7 +88,7 @@ def test_a_replica_that_missed_expired_segments_continues_at_the_leaders_first_o
         wait_until(lambda: client.stats(stream)[1]["first_chunk_id"] > 70)
     start(cluster, "n3")
     wait_until(lambda: has_caught_up(cluster, stream, 99))
-    assert not holds(cluster, "n3", b"missed-first")
+    wait_until(lambda: not holds(cluster, "n3", b"missed-first"))
     assert read_from(cluster, "n3", stream, 1, "last") == [(99, bytes(1000))]
 
 
@@ -206,12 +207,13 @@ def test_drain_rebalance_the_quorum_check_and_forget_cover_streams():
         cluster.ctl("n2", "rebalance", "stream")
         wait_until(lambda: leaders() == ["n1", "n1", "n2", "n2", "n3", "n3"])
 
-        cluster.ctl("n1", "check_if_node_is_quorum_critical")
+        wait_until(lambda: not cluster.ctl("n1", "check_if_node_is_quorum_critical", check=False).returncode)
         cluster.do("stop", "n3")
+        wait_until(lambda: "n3@localhost" not in cluster.json("n1", "cluster_status")["running_nodes"])
         check = cluster.ctl("n1", "check_if_node_is_quorum_critical", check=False)
         assert check.returncode != 0 and "upkeep-0 in virtual host '/'" in check.stdout + check.stderr
 
-        cluster.ctl("n1", "forget_cluster_node", "n3@localhost")
+        assert forget(cluster, "n1", "n3").returncode == 0
         for stream in streams:
             amqp_write(cluster, "n2", stream, [b"after"])
             assert len(cluster.json("n1", "stream_status", stream)) == 2

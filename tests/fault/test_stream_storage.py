@@ -4,7 +4,7 @@ import os
 import pytest
 
 from stream_client import Chunk, Code, MetadataUpdate
-from stream_files import damage, file_with, files, open_stream_files, read_from, reboot, start
+from stream_files import content_of, damage, file_with, files, open_stream_files, read_from, reboot, start
 from stream_testing import connect, new_stream
 from waiting import wait_until
 from warren import Cluster
@@ -52,7 +52,7 @@ def test_an_idle_stream_expires_all_its_messages_and_keeps_its_offsets_and_seque
         assert client.declare_publisher(1, stream, "writer") == Code.OK
         client.write(1, 1, [body(stream, n) for n in range(100)])
         wait_until(lambda: first_offset(client, stream) == -1)
-    assert not any(body(stream, 0) in path.read_bytes() for path in files(single, "n1"))
+    wait_until(lambda: not any(body(stream, 0) in content_of(path) for path in files(single, "n1")))
     restart(single)
     with connect(single) as client:
         assert client.query_sequence("writer", stream) == (Code.OK, 100)
@@ -107,7 +107,7 @@ def test_a_damaged_chunk_without_another_copy_ends_the_subscription_and_can_be_s
         assert client.subscribe(0, stream, "first", credit=100) == Code.OK
         assert [offset for offset, _ in client.read(5)] == [0, 1, 2, 3, 4]
         assert client.wait(Chunk, MetadataUpdate) == (Code.NOT_AVAILABLE, stream)
-    assert "a chunk is damaged" in single.do("logs", "n1").stdout
+    single.await_log("n1", "a chunk is damaged")
     assert [offset for offset, _ in read_from(single, "n1", stream, 9)] == [0, 1, 2, 3, 4, 6, 7, 8, 9]
     assert read_from(single, "n1", stream, 4, offset=6) == [(n, body(stream, n)) for n in range(6, 10)]
 

@@ -29,6 +29,13 @@ def is_whole(c, asked, queue, nodes=NODES):
             and len({r["Last Applied"] for r in rows.values()}) == 1)
 
 
+@pytest.fixture(scope="module")
+def cluster():
+    """Held messages that return only by this timeout come too late."""
+    with Cluster(3, conf="consumer_disconnected_timeout = 3600000\n") as c:
+        yield c
+
+
 @pytest.fixture
 def four():
     with Cluster(4) as c:

@@ -29,7 +29,7 @@ def test_six_nodes_in_three_zones_work_with_any_zone_cut_off():
         c.declare("n2", "everywhere", STREAM)
         replicated = members(c, "n2")
         c.declare("n3", "classic", CLASSIC)
-        assert survives_any_zone(c)
+        wait_until(lambda: survives_any_zone(c), "every queue to survive any zone")
         assert [q["name"] for q in zones_of(c, "n3")["b"]["loss_stops"]["queues"]] == ["classic"]
 
         for zone, via in (("a", "n3"), ("b", "n6"), ("c", "n1")):

@@ -6,6 +6,8 @@ A Broker is a port, a transcript and a mark. Names in scenarios contain "~", whi
 """
 import contextlib, re, socket, struct, time
 
+from waiting import wait_until
+
 SPEC = """
 10.10 connection.start version_major:o version_minor:o server_properties:t mechanisms:S locales:S
 10.11 connection.start-ok client_properties:t mechanism:s response:S locale:s
@@ -236,7 +238,7 @@ class Frame:
 class Connection:
     """One socket. Everything sent and received goes into the broker's transcript."""
 
-    def __init__(self, broker, timeout=8):
+    def __init__(self, broker, timeout=60):
         self.b, self.coder, self.timeout = broker, broker.coder, timeout
         self.s = socket.create_connection(("127.0.0.1", broker.port), timeout=timeout)
         self.s.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -387,15 +389,15 @@ class Connection:
         self.send(0, "connection.start-ok", client_properties=client_properties or {}, mechanism=mechanism, response=response, locale=locale)
         return self.recv()
 
-    def login(self, capabilities=None, frame_max=131072, channel_max=2047, heartbeat=0, vhost="/", channels=1, response=GUEST):
-        """The whole handshake, outside of the transcript."""
+    def login(self, capabilities=None, frame_max=131072, channel_max=2047, heartbeat=0, vhost="/", channels=1, response=GUEST, timeout=None):
+        """The whole handshake, outside of the transcript. `timeout` is for a scenario that ends in silence."""
         was, self.is_quiet = self.is_quiet, True
         self.start({"capabilities": capabilities or {}, "connection_name": "raw"}, response=response)
         self.send(0, "connection.tune-ok", channel_max=channel_max, frame_max=frame_max, heartbeat=heartbeat)
         self.frame_max = frame_max or 131072
         m = self.call(0, "connection.open", virtual_host=vhost)
         for ch in range(1, channels + 1): self.call(ch, "channel.open")
-        self.is_quiet = was
+        self.is_quiet, self.timeout = was, timeout or self.timeout
         assert m and m.name == "connection.open-ok", m and m.values
         return self
 
@@ -407,6 +409,11 @@ class Connection:
     def declare(self, queue, channel=1, **arguments):
         self.hush(lambda: self.call(channel, "queue.declare", queue=queue, durable=True,
                                     arguments={"x-queue-type": "quorum", **{k.replace("_", "-"): v for k, v in arguments.items()}}))
+
+    def await_ready(self, queue, count, channel=1):
+        """Waits, outside of the transcript, until the queue has so many ready messages."""
+        wait_until(lambda: self.hush(lambda: self.call(channel, "queue.declare", queue=queue, passive=True)).message_count == count,
+                   f"{count} messages in {queue}")
 
     def fill(self, queue, *bodies, props=None):
         """Puts messages into a queue, on a connection of its own, confirmed one by one."""

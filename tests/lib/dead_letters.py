@@ -71,7 +71,14 @@ def put_policy(cluster, node, name, definition):
     assert answer.status in (201, 204), answer
 
 
+def listed(cluster, node, name):
+    """The queue as the HTTP API shows it. It is empty while the node has not heard of the queue."""
+    answer = Api(cluster, node).request("GET", path("queues", "/", name))
+    assert answer.status in (200, 404), answer
+    return answer.body if answer.status == 200 else {}
+
+
 def counters(cluster, node, name, column="dropped"):
     """The reasons in a column of counters that are not zero."""
-    row = next(row for row in cluster.json(node, "list_queues", "name", column) if row["name"] == name)
+    row = cluster.queue_row(node, name, column)
     return {reason: count for reason, count in (row[column] or {}).items() if count}

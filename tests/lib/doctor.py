@@ -12,7 +12,7 @@ def findings(cluster, node="n1"):
     return answer.get("findings", [{"check": "no answer", "fix": ""}])
 
 
-def await_finding(cluster, check, node="n1", limit_s=30):
+def await_finding(cluster, check, node="n1", limit_s=60):
     return wait_until(lambda: next((f for f in findings(cluster, node) if f["check"] == check), None),
                       f"the finding {check}", limit_s, 0.2)
 

@@ -16,7 +16,11 @@ def set_engine(cluster, queue, engine, node="n1", **more):
 
 def placement(cluster, queue, node="n1"):
     """The engine, and the sorted short names of the members."""
-    found = Api(cluster, node).get(path("queues", "/", queue) + "?columns=engine,members")
+    def ask():
+        answer = Api(cluster, node).request("GET", path("queues", "/", queue) + "?columns=engine,members")
+        return answer.status == 200 and answer.body
+
+    found = wait_until(ask, f"{node} to know {queue}")
     return found["engine"], sorted(member.split("@")[0] for member in found["members"])
 
 
@@ -32,6 +36,9 @@ def await_raft(cluster, queue, replicas=3, node="n1"):
 
 def await_solo(cluster, queue, node="n1"):
     """Returns the queue's node."""
-    wait_until(lambda: placement(cluster, queue, node)[0] == "solo", f"{queue} on solo")
-    (home,) = placement(cluster, queue, node)[1]
+    def members_on_solo():
+        engine, members = placement(cluster, queue, node)
+        return engine == "solo" and members
+
+    (home,) = wait_until(members_on_solo, f"{queue} on solo")
     return home

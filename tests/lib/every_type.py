@@ -1,5 +1,6 @@
 """One queue of each type, for the tests that hold the manual's promises against all three."""
 import itertools
+import json
 
 from probe import CONFIRMED, publish_to_each, read_until
 from waiting import wait_until
@@ -43,8 +44,8 @@ class Queues:
     def await_replicas(self, node):
         """Waits until every node has a voting replica that holds everything."""
         def is_whole(kind, column):
-            done = self.cluster.ctl(node, f"{kind}_status", self[kind], check=False)
-            rows = self.cluster.json(node, f"{kind}_status", self[kind]) if done.returncode == 0 else []
+            done = self.cluster.ctl(node, f"{kind}_status", self[kind], "--formatter", "json", check=False)
+            rows = json.loads(done.stdout) if done.returncode == 0 else []
             return (len(rows) == self.cluster.nodes and len({row[column] for row in rows}) == 1
                     and not any({"promotable", "non_voter", "learner"} & set(map(str, row.values()))
                                 for row in rows))
@@ -62,8 +63,7 @@ class Queues:
                 sent.clear()
 
     def column(self, node, kind, name):
-        rows = self.cluster.json(node, "list_queues", "name", name)
-        return next(row[name] for row in rows if row["name"] == self[kind])
+        return self.cluster.queue_row(node, self[kind], name)[name]
 
 
 def start(cluster, *nodes):

@@ -18,6 +18,14 @@ def threads_of(pid):
     return [int(name) for name in os.listdir(f"/proc/{pid}/task")]
 
 
+def thread_named(pid, name):
+    for thread in threads_of(pid):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # Look-up threads come and go.
+            if Path(f"/proc/{thread}/comm").read_text().strip() == name:
+                return thread
+    raise AssertionError(f"there is no thread {name}")
+
+
 def is_untraced(thread):
     try:
         return "\nTracerPid:\t0\n" in Path(f"/proc/{thread}/status").read_text()

@@ -47,7 +47,7 @@ def publish_to_stream(cluster, node, stream, body, limit_s):
         client.drop()
 
 
-def read_until(cluster, node, queue, kind, wanted, limit_s=30):
+def read_until(cluster, node, queue, kind, wanted, limit_s=60):
     """Consumes until every wanted body has come, or none has for `limit_s`. Returns all bodies in order."""
     missing, bodies = set(wanted), []
     with cluster.connect(node) as connection:

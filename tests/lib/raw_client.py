@@ -18,7 +18,7 @@ PERSISTENT = {"delivery_mode": 2}
 
 def connect(cluster: Cluster, node: str = "n1") -> Connection:
     """Returns a socket on which nothing has been sent yet."""
-    connection = Broker(cluster.port(node), "").connect(timeout=30)
+    connection = Broker(cluster.port(node), "").connect()
     connection.is_quiet = True
     return connection
 

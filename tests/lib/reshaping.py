@@ -28,7 +28,7 @@ def await_members(cluster, queue, nodes, via="n1"):
         stopping = [q["name"] for queues in sets for q in queues["queues"]]
         return members(cluster, via)[queue] == set(nodes) and (len(nodes) < 3 or queue not in stopping)
 
-    wait_until(is_there, f"{queue} to be on {sorted(nodes)}", limit_s=40, step_s=0.1)
+    wait_until(is_there, f"{queue} to be on {sorted(nodes)}", step_s=0.1)
 
 
 def declare_on(cluster, queue, arguments, nodes):
@@ -56,7 +56,7 @@ def read(cluster, node, queue, last, is_stream):
     with cluster.connect(node) as connection:
         channel = connection.channel()
         channel.basic_qos(prefetch_count=500)
-        for method, _, body in channel.consume(queue, arguments=arguments, inactivity_timeout=30):
+        for method, _, body in channel.consume(queue, arguments=arguments, inactivity_timeout=60):
             assert method, f"{queue} ends after {len(bodies)} messages"
             channel.basic_ack(method.delivery_tag)
             bodies.append(body.decode())

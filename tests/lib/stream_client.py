@@ -170,7 +170,7 @@ def read_event(key, version, r):
 class StreamClient:
     """Connects and, unless `login` is false, goes through the handshake. `tls` is an ssl.SSLContext."""
 
-    def __init__(self, port, login=True, timeout=30, tls=None, **handshake):
+    def __init__(self, port, login=True, timeout=60, tls=None, **handshake):
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=timeout)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls:

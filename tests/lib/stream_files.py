@@ -14,8 +14,16 @@ def files(cluster, node, kind="segment"):
     return sorted(Path(cluster.root, node, "streams").glob(f"*/*.{kind}"))
 
 
+def content_of(path):
+    """A running node may remove or rename a file at any time. It then counts as empty."""
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return b""
+
+
 def file_with(cluster, node, text):
-    (path,) = [path for path in files(cluster, node) if text in path.read_bytes()]
+    (path,) = [path for path in files(cluster, node) if text in content_of(path)]
     return path
 
 

@@ -135,6 +135,15 @@ class Cluster:
         c.channel().queue_declare(queue, durable=True, arguments=arguments if arguments is not None else QUORUM)
         c.close()
 
+    def queue_row(self, node, queue, *columns):
+        """The queue's row of list_queues. A listing has no read barrier, so this waits until the node knows the queue."""
+        return wait_until(lambda: next((q for q in self.json(node, "list_queues", "name", *columns) if q["name"] == queue), None),
+                          f"{node} to list {queue}")
+
+    def await_log(self, node, text):
+        """A line may be written after the answer that it is about."""
+        wait_until(lambda: text in self.do("logs", node).stdout, f"{text!r} in the log of {node}")
+
     def leader(self, node, queue):
         for q in self.json(node, "list_queues", "name", "leader"):
             if q["name"] == queue:
@@ -148,7 +157,7 @@ class Cluster:
                 return True
             self.ctl(node, "-q", "transfer_leadership", queue, f"{node}@localhost", check=False)
 
-        wait_until(leads, f"{node} to lead {queue}", max(limit_s, LIMIT_S))
+        wait_until(leads, f"{node} to lead {queue}", limit_s)
 
 
 class Session(threading.Thread):
@@ -256,7 +265,7 @@ class Publisher(Session):
         if self.connection and not self.ended.is_set():
             self.call(has_paused.set)
         wait_until(lambda: self.ended.is_set() or (has_paused.is_set() or not self.ready.is_set()) and not self.by_tag, "the open confirms",
-                   max(timeout, LIMIT_S), step_s=0.01, details=lambda: f"{len(self.by_tag)} are missing")
+                   timeout, step_s=0.01, details=lambda: f"{len(self.by_tag)} are missing")
         return not self.by_tag
 
 
@@ -297,7 +306,7 @@ class Consumer(Session):
             return found
 
         while missing:
-            wait_until(take_some, f"messages of {self.queue}", max(timeout, LIMIT_S), step_s=0.02,
+            wait_until(take_some, f"messages of {self.queue}", timeout, step_s=0.02,
                        details=lambda: f"{len(missing)} are missing: {sorted(missing)[:10]}")
         return True
 

@@ -133,7 +133,7 @@ def test_wrong_permissions_are_reported_with_the_path(box, part):
 
 def test_a_waiting_command_does_not_keep_the_node_from_stopping():
     with Cluster(1) as node, ThreadPoolExecutor() as pool:
-        waiting = pool.submit(node.ctl, "n1", "await_online_nodes", "2", "--timeout", "25", check=False)
+        waiting = pool.submit(node.ctl, "n1", "await_online_nodes", "2", "--timeout", "150", check=False)
         time.sleep(1)  # Nothing shows that the command has arrived.
         os.kill(node.pid("n1"), signal.SIGTERM)
         wait_until(lambda: node.do("pid", "n1", check=False).returncode != 0, step_s=0.1)

@@ -8,6 +8,7 @@ from doctor import await_finding, await_no_problems, findings, problems, run_lin
 from every_type import Queues, start
 from http_api import Api
 from probe import CONFIRMED, publish_to_each, read_until
+from stream_files import content_of
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
@@ -164,7 +165,7 @@ def test_a_message_that_was_lost_to_damage(kind):
 
         def holders():
             publish_to_each(cluster, "n1", ["filler"], bytes(900_000), 60)
-            return [p for p in Path(cluster.root, "n1").glob(pattern) if b"the damaged one" in p.read_bytes()]
+            return [p for p in Path(cluster.root, "n1").glob(pattern) if b"the damaged one" in content_of(p)]
         wait_until(holders, "the message in a segment")
         for _ in range(10):
             holders()

@@ -137,7 +137,6 @@ def test_a_chunked_body_is_bounded_too(api):
 def test_an_announced_size_is_judged_from_the_head(api, length, expect, status):
     head = f"POST /api/{PUBLISH} HTTP/1.1\r\nHost: a\r\n{LOGIN}{expect}Content-Length: {length}\r\n\r\n"
     with open_with(api.port, head) as client:
-        client.settimeout(20)
         assert status_of(client) == status
 
 
@@ -164,6 +163,7 @@ def test_idle_connections_lock_nobody_out(node, api, kind):
 
 
 def test_a_head_that_trickles_in_is_cut_off(node):
+    started = time.monotonic()
     clients = [open_with(node.port("n1", kind), "GET /") for kind in ("http", "prometheus")]
 
     def is_closed(client):
@@ -174,7 +174,6 @@ def test_a_head_that_trickles_in_is_cut_off(node):
             client.close()
             return True
 
-    started = time.monotonic()
     wait_until(lambda: all([is_closed(c) for c in clients]), "the deadline of a head", limit_s=45, step_s=1)
     assert time.monotonic() - started > 9
 

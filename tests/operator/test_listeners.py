@@ -95,7 +95,7 @@ def test_clients_cannot_take_the_descriptors_of_disk_peers_and_warrenctl():
         crowd = [dial(cluster.port("n1")) for _ in range(300)]
         admitted = sum(is_greeted(sock) for sock in crowd)
         assert 64 <= admitted <= 200
-        assert "refused a connection" in cluster.do("logs", "n1").stdout
+        cluster.await_log("n1", "refused a connection")
 
         cluster.do("kill", "n2")
         cluster.do("start", "n2")

@@ -82,9 +82,9 @@ def test_a_pipe_that_nobody_reads_does_not_stop_the_broker(box):
         node.wait()
         for _ in range(100):
             with pytest.raises(pika.exceptions.AMQPConnectionError):
-                node.connect(user="u" * 250, socket_timeout=10, stack_timeout=10)
+                node.connect(user="u" * 250)
             named = {"connection_name": "c" * 250}
-            node.connect(socket_timeout=10, stack_timeout=10, client_properties=named).close()
+            node.connect(client_properties=named).close()
         flood_log(node, 2500)
         with node.connect() as connection:
             round_trip(connection)

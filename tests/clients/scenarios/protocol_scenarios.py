@@ -177,7 +177,7 @@ def frame_errors(b):
     broken(b, "body on a channel that is not open", lambda c: c.raw(c.frame(3, 7, b"x")))
     broken(b, "channel.close on a channel that is not open", lambda c: c.send(7, "channel.close", reply_code=200))
     broken(b, "channel.open twice", lambda c: c.send(1, "channel.open"))
-    broken(b, "channel number above channel_max", lambda c: c.send(6, "channel.open"), channel_max=5)
+    broken(b, "channel number above channel_max", lambda c: c.send(6, "channel.open"), channel_max=5, timeout=8)
     broken(b, "more channels than channel_max", lambda c: c.send(3, "channel.open"), channel_max=2, channels=2)
     broken(b, "payload of frame_max", lambda c: (c.send(1, "basic.publish", routing_key="~"), c.raw(c.frame(2, 1, struct.pack(">HHQH", 60, 0, 8192, 0)) + c.frame(3, 1, b"x" * 8192), "8192"), c.send(1, "basic.qos")), 1, frame_max=8192)
     broken(b, "payload of frame_max + 1", lambda c: (c.send(1, "basic.publish", routing_key="~"), c.raw(c.frame(2, 1, struct.pack(">HHQH", 60, 0, 8193, 0)) + c.frame(3, 1, b"x" * 8193), "8193")), frame_max=8192)
@@ -471,7 +471,7 @@ def consume_mistakes(b):
     m("cancel of nothing", ("basic.cancel", dict(consumer_tag="none")))
     m("cancel, nowait", (C, dict(queue="q~", consumer_tag="c")), ("basic.cancel", dict(consumer_tag="c", nowait=True)), ("basic.cancel", dict(consumer_tag="c")))
     m("cancel without a tag", ("basic.cancel", dict(consumer_tag="")))
-    m("reuse after cancel", (C, dict(queue="q~", consumer_tag="c")), ("basic.cancel", dict(consumer_tag="c")), (C, dict(queue="q~", consumer_tag="c")))
+    m("reuse after cancel", (C, dict(queue="q~", consumer_tag="c")), ("basic.cancel", dict(consumer_tag="c")), (C, dict(queue="q~", consumer_tag="c")), timeout=8)
     m("get from nowhere", ("basic.get", dict(queue="no~")))
     m("get without a name", ("basic.get", dict(queue="")))
     m("get of nothing", ("basic.get", dict(queue="q~")))
@@ -774,12 +774,12 @@ def connection_lost(b):
     d = b.login()
     d.call(1, "basic.get", queue="q~"); d.call(1, "basic.get", queue="q~")
     d.drop()
-    time.sleep(0.4)
+    c.await_ready("q~", 2)
     c.call(1, "basic.get", queue="q~"); c.call(1, "basic.get", queue="q~", no_ack=True)
     b.note("connection closed in order")
     c.close()
-    time.sleep(0.4)
     c = b.login()
+    c.await_ready("q~", 1)
     c.call(1, "basic.get", queue="q~")
 
 
@@ -1094,7 +1094,7 @@ def permissions(b):
 def heartbeats(b):
     b.note("a silent client is dropped, without a close")
     c = b.login(heartbeat=1)
-    c.recv(timeout=6)
+    c.recv()
     b.note("one that sends heartbeats stays")
     c = b.login(heartbeat=1)
     for _ in range(8):
@@ -1103,12 +1103,13 @@ def heartbeats(b):
     c.hush(lambda: c.call(1, "basic.qos"))
     b.note("open" if c.is_open else "closed")
     b.note("the server's own come while nothing else does")
+    began, beats = time.monotonic(), 0
     c = b.login(heartbeat=1)
-    beats, end = 0, time.monotonic() + 2
-    while time.monotonic() < end:
-        f = c.read_frame(end)
-        beats += f is not None and f[0] == 8
-    b.note("yes" if beats in (2, 3, 4) else f"{beats} in 2 s")
+    while beats < 2 and (f := c.read_frame(began + c.timeout)):
+        beats += f[0] == 8
+        c.push(c.frame(8, 0, b""))
+    took = time.monotonic() - began
+    b.note("yes" if beats == 2 and took > 0.8 else f"{beats} in {took:.1f} s")
 
 
 @scenario

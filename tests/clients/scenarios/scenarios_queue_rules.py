@@ -32,10 +32,7 @@ class Queues:
         return self.c.hush(lambda: self.c.call(1, method, **fields))
 
     def wait_for(self, name, count):
-        def ready():
-            return self.c.call(3, "queue.declare", queue=name, passive=True).message_count
-
-        wait_until(lambda: self.c.hush(ready) == count, f"{count} messages in {name}")
+        self.c.await_ready(name, count, channel=3)
 
     def get(self, name, **options):
         return self.c.call(1, "basic.get", queue=name, **options)

@@ -1,6 +1,5 @@
 """Scenarios for the stream protocol. docs/streams.md lists where Warren answers otherwise on purpose."""
 import struct
-import time
 
 import amqp10
 from protocol_scenarios import scenario
@@ -19,6 +18,7 @@ from stream_client import (
     sub_batch,
 )
 from stream_recorder import Recorder
+from waiting import wait_until
 
 SINGLE_ACTIVE = {"single-active-consumer": "true", "name": "app"}
 
@@ -254,8 +254,7 @@ def stream_stored_offsets(b):
     c.store_offset("r" * 256, "s~", 1)
     for offset in (7, 0):
         c.store_offset("app", "s~", offset)
-        while c.client.query_offset("app", c.named("s~")) != (Code.OK, offset):
-            time.sleep(0.01)
+        wait_until(lambda: c.client.query_offset("app", c.named("s~")) == (Code.OK, offset), "the offset")
     c.query_offset("other", "s~")
     c.query_offset("r" * 256, "s~")
     c.query_sequence("app", "s~")
