@@ -90,8 +90,8 @@ def test_an_idle_queue_costs_memory_and_neither_descriptors_nor_cpu(cluster, idl
     lmdb = max(mapped(pids[n]) / N for n in NODES)
     more = max(descriptors(pids[n]) - fds[n] for n in NODES)
     figure("anonymous memory of an idle queue", memory, "bytes per node", 1200, 4000)
-    figure("LMDB's map", lmdb, "bytes per queue and node", 1000, 2000)
-    figure("CPU of an idle node", cpu, "% of a core", 2, 20)
+    figure("LMDB's map", lmdb, "bytes per queue and node", 1000, 1000)
+    figure("CPU of an idle node", cpu, "% of a core", 2, 5)
     figure("more descriptors", more, "", 0, 5)
 
 

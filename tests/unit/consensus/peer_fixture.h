@@ -380,6 +380,11 @@ static const char *refusal_of(int i)
     return refusal_text;
 }
 
+static bool is_2_refused(void)
+{
+    return refusal_of(2) != NULL;
+}
+
 static bool is_1_dead(void)
 {
     return nodes[0].verdict[2] == NODE_DEAD;

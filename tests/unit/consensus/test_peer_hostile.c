@@ -408,7 +408,7 @@ START_TEST(a_refused_node_under_the_name_of_a_living_one_does_not_keep_a_cluster
                                 .self = self};
     ck_assert_int_eq(peer_net_create(&c, &nodes[2].net), RC_OK);
     introduce(2, 0);
-    run_until(never, 300);
+    ck_assert(run_until(is_2_refused, PATIENCE_MS));
     ck_assert_ptr_nonnull(strstr(refusal_of(2), "another process is alive"));
     node_stop(2);
     node_start_with(2, "secret", 1, true);

@@ -572,6 +572,7 @@ START_TEST(a_copy_of_a_running_node_is_refused)
     nodes[2].self = copy;
     introduce(2, 0);
     run_until(never, 400);
+    ck_assert(run_until(is_2_refused, PATIENCE_MS));
     ck_assert_ptr_nonnull(strstr(refusal_of(2), "another process is alive"));
     ck_assert_uint_eq(nodes[0].deaths[2], 0);
     ck_assert(is_01_up());
@@ -586,6 +587,7 @@ START_TEST(members_of_different_clusters_refuse_each_other)
     peer_net_set_self(nodes[1].net, &nodes[1].self);
     introduce_all(2);
     run_until(never, 300);
+    ck_assert(run_until(both_refuse, PATIENCE_MS));
     ck_assert_uint_eq(metrics_of(0).links_open, 0);
     ck_assert_ptr_nonnull(strstr(refusal_of(0), "different clusters"));
     ck_assert_ptr_nonnull(strstr(refusal_of(1), "different clusters"));
