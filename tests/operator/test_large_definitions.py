@@ -24,7 +24,7 @@ def over_http(cluster, path):
 
 def at_start(cluster, path):
     cluster.do("stop", "n1")
-    with open(cluster.env["WARREN_CONF"], "a") as conf:
+    with open(f"{cluster.root}/n1.conf", "a") as conf:
         conf.write(f"load_definitions = {path}\n")
     cluster.do("start", "n1")
     wait_until(lambda: "were imported" in cluster.do("logs", "n1").stdout, "the import", LIMIT_S, 0.5)

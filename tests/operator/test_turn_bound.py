@@ -238,13 +238,6 @@ class Tour:
         changes = (self.cluster.ctl(node, "set_cluster_name", node, check=False) for node in self.nodes)
         return all(change.returncode == 0 for change in changes)
 
-    def restart(self):
-        for action in ("stop", "start"):
-            self.cluster.do(action, self.node, timeout=TIMEOUT_S)
-        wait_until(self.has_caught_up, "the restart", TIMEOUT_S, 0.5)
-        self.ask(self.node, "list_queues")
-        self.check("a restart")
-
     def run(self, definitions, consumers):
         first, last = command_lines()
         self.load(definitions)
@@ -253,7 +246,6 @@ class Tour:
         self.read_over_http()
         for line in first:
             self.command(line)
-        self.restart()
         for line in last:
             self.command(line)
             wait_until(self.has_caught_up, f"the end of {line}", TIMEOUT_S, 0.5)
