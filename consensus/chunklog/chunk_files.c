@@ -181,7 +181,7 @@ enum rc segment_header_read(struct open_segment *s, struct segment_header *out)
 enum rc segment_open_files(struct disk *disk, struct chunklog_id id, uint64_t first_index, int flags,
                            struct open_segment *out)
 {
-    *out = (struct open_segment){.disk = disk, .first_index = first_index};
+    *out = (struct open_segment){.disk = disk, .id = id, .first_index = first_index};
     TRY(disk->open(disk, chunk_file_path(id, first_index, CHUNK_FILE_SEGMENT).text, flags, &out->data));
     const enum rc rc =
         disk->open(disk, chunk_file_path(id, first_index, CHUNK_FILE_INDEX).text, flags, &out->index);

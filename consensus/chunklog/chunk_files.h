@@ -85,8 +85,17 @@ static inline uint64_t index_position(uint64_t first_index, uint64_t index)
     return SEGMENT_HEADER_BYTES + (index - first_index) * INDEX_RECORD_BYTES;
 }
 
+// How far rebuilding an index may pass over damaged chunks. All zeros: it stops at the first one.
+struct segment_salvage {
+    uint64_t through;        // The last chunk that may be passed over.
+    uint64_t whole_through;  // A later chunk that ends beyond the file is taken for a torn write.
+    uint64_t next_first;     // The first index of the following segment, or 0.
+};
+
 struct open_segment {
     struct disk *disk;
+    struct chunklog_id id;
+    struct segment_salvage salvage;
     struct disk_file *data, *index;
     uint64_t first_index;
     uint64_t last_index;  // Lookups and rebuilding stop here.
@@ -103,8 +112,15 @@ MUST_USE enum rc segment_header_read(struct open_segment *s, struct segment_head
 // RC_CORRUPT unless it is chunk `index`, lies within `file_bytes`, and all that was read verifies.
 MUST_USE enum rc segment_read_chunk(struct open_segment *s, uint64_t position, uint64_t file_bytes,
                                     uint64_t index, bool with_data, struct buf *scratch, struct chunk *out);
-// Walks the chunks from `index` at `position` to s->last_index or the first bad one, and writes their index
-// records. Data is verified from chunk `verify_from` on. Gives the last good chunk's index.
+// The same for a chunk of any index.
+MUST_USE enum rc segment_read_any_chunk(struct open_segment *s, uint64_t position, uint64_t file_bytes,
+                                        bool with_data, struct buf *scratch, struct chunk *out);
+// Writes index records for the damaged chunks that begin at `index` and `position`, and moves both behind
+// them. RC_CORRUPT: s->salvage does not allow it, or no intact chunk or segment follows.
+MUST_USE enum rc segment_pass_gap(struct open_segment *s, uint64_t file_bytes, uint64_t *index,
+                                  uint64_t *position);
+// Walks the chunks from `index` at `position` to s->last_index or the first bad one that cannot be passed
+// over, and writes their index records. Data is verified from chunk `verify_from` on. Gives the last index.
 MUST_USE enum rc segment_scan(struct open_segment *s, uint64_t index, uint64_t position, uint64_t verify_from,
                               uint64_t *last_out);
 // Reads consecutive index records. A damaged index is rebuilt from the segment first. RC_CORRUPT.

@@ -49,8 +49,8 @@ bool index_record_decode(const uint8_t *bytes, uint64_t index, struct index_reco
     return reader_u32(&r) == record_crc(bytes, index);
 }
 
-enum rc segment_read_chunk(struct open_segment *s, uint64_t position, uint64_t file_bytes, uint64_t index,
-                           bool with_data, struct buf *scratch, struct chunk *out)
+enum rc segment_read_any_chunk(struct open_segment *s, uint64_t position, uint64_t file_bytes, bool with_data,
+                               struct buf *scratch, struct chunk *out)
 {
     if (position + CHUNK_HEADER_BYTES > file_bytes) {
         return RC_CORRUPT;
@@ -72,7 +72,14 @@ enum rc segment_read_chunk(struct open_segment *s, uint64_t position, uint64_t f
         TRY(chunk_decode_trailer(head, buf_span(scratch), out));
         out->bloom.ptr = NULL;
     }
-    return out->index == index && (!with_data || chunk_data_is_intact(out)) ? RC_OK : RC_CORRUPT;
+    return !with_data || chunk_data_is_intact(out) ? RC_OK : RC_CORRUPT;
+}
+
+enum rc segment_read_chunk(struct open_segment *s, uint64_t position, uint64_t file_bytes, uint64_t index,
+                           bool with_data, struct buf *scratch, struct chunk *out)
+{
+    TRY(segment_read_any_chunk(s, position, file_bytes, with_data, scratch, out));
+    return out->index == index ? RC_OK : RC_CORRUPT;
 }
 
 enum rc segment_scan(struct open_segment *s, uint64_t index, uint64_t position, uint64_t verify_from,
@@ -98,6 +105,11 @@ enum rc segment_scan(struct open_segment *s, uint64_t index, uint64_t position, 
         }
         rc = chunk_file_write(s->disk, s->index, index_position(s->first_index, block_first),
                               buf_span(&records));
+        if (rc == RC_OK && !has_more) {
+            const enum rc passed = segment_pass_gap(s, file_bytes, &index, &position);
+            has_more = passed == RC_OK;
+            rc = passed == RC_CORRUPT ? RC_OK : passed;
+        }
     }
     buf_deinit(&scratch);
     buf_deinit(&records);

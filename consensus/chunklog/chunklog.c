@@ -208,6 +208,11 @@ void chunklog_set_sync(struct chunklog *log, enum chunklog_sync sync)
     chunklog_wake(log);
 }
 
+void chunklog_set_alone(struct chunklog *log, bool is_alone)
+{
+    log->options.is_alone = is_alone;
+}
+
 void chunklog_retain(struct chunklog *log, uint64_t max_bytes, int64_t min_timestamp_ms)
 {
     const struct chunklog_status *s = &log->status;
@@ -247,6 +252,13 @@ void chunklog_cut(struct chunklog *log, uint64_t index)
 void chunklog_reset(struct chunklog *log, const struct chunklog_base *base)
 {
     reopen(log, (struct chunklog_reopen){.cut_from = 1, .is_reset = true, .base = *base});
+}
+
+// Chunks that were reported as stored may be gone without a trace in the files, so the log is not complete.
+void chunklog_reopen(struct chunklog *log)
+{
+    reopen(log, (struct chunklog_reopen){
+                    .cut_from = log->status.written + 1, .is_suspect = true, .base = log->status.base});
 }
 
 void chunklog_close(struct chunklog *log, bool must_delete)

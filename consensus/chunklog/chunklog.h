@@ -120,6 +120,8 @@ void chunklog_close(struct chunklog *log, bool must_delete);
 void chunklog_cut(struct chunklog *log, uint64_t index);
 // The same, but drops every chunk. The next one follows `base`.
 void chunklog_reset(struct chunklog *log, const struct chunklog_base *base);
+// The same, but drops only what the files no longer hold intact, as the start of a node would.
+void chunklog_reopen(struct chunklog *log);
 const struct chunklog_status *chunklog_status(const struct chunklog *log);
 
 // Appends the verified chunk `c`, which follows the last one and whose bytes are `slice` (borrowed).
@@ -129,6 +131,7 @@ void chunklog_commit(struct chunklog *log, uint64_t index);
 // The log has caught up with a leader, so it lacks nothing that it once reported as stored.
 void chunklog_set_complete(struct chunklog *log);
 void chunklog_set_sync(struct chunklog *log, enum chunklog_sync sync);
+void chunklog_set_alone(struct chunklog *log, bool is_alone);
 // Removes the oldest committed segments while the log is larger than `max_bytes`, and those whose newest
 // message is older than `min_timestamp_ms`. The newest segment always stays.
 void chunklog_retain(struct chunklog *log, uint64_t max_bytes, int64_t min_timestamp_ms);

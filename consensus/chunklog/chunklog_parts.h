@@ -25,6 +25,7 @@ enum chunklog_phase { CHUNKLOG_TO_OPEN, CHUNKLOG_OPENING, CHUNKLOG_OPEN, CHUNKLO
 struct chunklog_reopen {
     uint64_t cut_from;  // 0: nothing is cut.
     bool is_reset;
+    bool is_suspect;  // Files were found missing or unusable while the log was open.
     struct chunklog_base base;
 };
 

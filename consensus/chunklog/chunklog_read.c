@@ -64,6 +64,7 @@ struct read_job {
     struct segment_header segment;
     uint64_t previous_first;  // The first index of the segment before it; 0 if there is none.
     uint64_t last_index;      // The last chunk of the segment that may be read.
+    struct segment_salvage salvage;
     uint32_t life;
     struct chunklog_result result;
     chunklog_read_fn *done;
@@ -222,6 +223,7 @@ static enum rc read_files(struct chunk_job *job)
     }
     TRY(segment_open_files(job->disk, job->id, j->segment.first_index, DISK_WRITE, &s));
     s.last_index = j->last_index;
+    s.salvage = j->salvage;
     const enum rc rc = j->read.kind == CHUNKLOG_READ_TIMESTAMP  ? find_timestamp(j, &s)
                        : j->read.kind == CHUNKLOG_READ_TRACKING ? read_tracking(j, &s)
                                                                 : read_chunks(j, &s);
@@ -289,6 +291,12 @@ void chunklog_read(struct chunklog *log, const struct chunklog_read *read, chunk
     j->last_index =
         segment + 1 < s->segments ? log->segments[segment + 1].header.first_index - 1 : UINT64_MAX;
     j->last_index = s->written < j->last_index ? s->written : j->last_index;
+    if (log->options.is_alone) {
+        j->salvage = (struct segment_salvage){
+            .through = j->last_index,
+            .whole_through = j->last_index,
+            .next_first = segment + 1 < s->segments ? log->segments[segment + 1].header.first_index : 0};
+    }
     if (read->kind == CHUNKLOG_READ_OFFSET && s->committed.index < j->last_index) {
         j->last_index = s->committed.index;
     }

@@ -172,7 +172,7 @@ static enum rc recover_segment(struct recover_job *j, struct open_segment *s, bo
     }
     uint64_t anchor, end, last;
     TRY(find_anchor(j, s, is_newest, &anchor, &end));
-    const uint64_t verify_from = is_newest ? anchor + 1 : j->trusted + 1;
+    const uint64_t verify_from = is_newest && !j->options.is_alone ? anchor + 1 : j->trusted + 1;
     TRY(segment_scan(s, anchor + 1, end, verify_from, &last));
     if (last < s->first_index) {
         return RC_CORRUPT;
@@ -255,6 +255,12 @@ static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, s
         struct open_segment s;
         TRY(open_or_create(j, firsts[i], &s));
         s.last_index = min_u64(j->limit, i + 1 < count ? firsts[i + 1] - 1 : UINT64_MAX - 1);
+        if (j->options.is_alone) {
+            const bool is_newest = i + 1 == count;
+            s.salvage = (struct segment_salvage){.through = min_u64(j->trusted, s.last_index),
+                                                 .whole_through = is_newest ? j->state.synced : UINT64_MAX,
+                                                 .next_first = is_newest ? 0 : firsts[i + 1]};
+        }
         const enum rc rc = recover_segment(j, &s, i + 1 == count);
         const enum rc noted = rc == RC_CORRUPT ? note_dropped(j, &s, firsts[i], SEGMENT_HEADER_BYTES) : RC_OK;
         segment_close_files(&s);
@@ -334,6 +340,7 @@ static enum rc recover(struct chunk_job *job)
     }
     TRY(chunklog_state_read(job->disk, job->id, &j->state));
     const bool has_cache = j->was_complete || j->state.generation == j->generation;
+    j->has_lost_chunks = j->reopen.is_suspect;
     j->limit = j->reopen.cut_from - 1;  // No cut wraps around to no limit.
     if (j->limit < j->state.synced) {
         j->state.synced = j->limit < j->state.first_index ? 0 : j->limit;

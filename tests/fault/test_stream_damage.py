@@ -8,8 +8,9 @@ from contextlib import contextmanager
 import pytest
 
 from metrics import Scrape
+from probe import CONFIRMED, publish_to_each
 from stream_client import Code
-from stream_files import damage, file_with, read_from, start
+from stream_files import damage, file_with, open_stream_files, read_from, start
 from stream_testing import NODES, connect, new_stream
 from waiting import wait_until
 from warren import Cluster
@@ -189,12 +190,64 @@ def test_a_filler_from_another_replica_does_not_replace_a_chunk_that_verifies_ag
         assert path.read_bytes() == intact
 
 
-def test_stored_offsets_that_are_dropped_are_logged_and_counted():
+def test_a_burst_of_stored_offsets_keeps_the_last_one_of_each_reference():
+    references = [letter * 250 for letter in "abc"]
     with Cluster(3) as cluster, connect(cluster) as client:
         stream = new_stream(client, SMALL_SEGMENTS)
         client.write(0, 0, [b"first"])
         with frozen(cluster, "n2", "n3"):
-            for offset in range(17000):
-                client.store_offset("r" * 250, stream, offset)
-            wait_until(lambda: "further ones are dropped" in logs(cluster, "n1"), "the warning", 20)
-        wait_until(lambda: total(cluster, "n1", "dropped_references") > 0, "them to be counted", 20)
+            for offset in range(7000, 0, -1):  # More than the 4 MiB that may be unconfirmed.
+                for reference in references:
+                    client.store_offset(reference, stream, offset)
+            client.store_offset("late", stream, 5)
+            assert client.declare_publisher(9, stream) == Code.OK  # The node has read all of them.
+        assert [client.query_offset(r, stream) for r in references] == [(Code.OK, 1)] * 3
+        assert client.query_offset("late", stream) == (Code.OK, 5)
+        assert total(cluster, "n1", "dropped_references") == 0
+
+
+@pytest.mark.long
+def test_stored_offsets_of_too_many_references_are_dropped_logged_and_counted():
+    with Cluster(3) as cluster, connect(cluster) as client:
+        stream = new_stream(client, SMALL_SEGMENTS)
+        client.write(0, 0, [b"first"])
+        with frozen(cluster, "n2", "n3"):
+            for number in range(83000):
+                client.store_offset(f"{number:0250}", stream, number)
+            wait_until(lambda: "further ones are dropped" in logs(cluster, "n1"), "the warning")
+        wait_until(lambda: total(cluster, "n1", "dropped_references") > 0, "them to be counted")
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["at-start", "running"])
+def test_a_lone_replica_keeps_what_follows_a_damaged_chunk_without_an_index(single, is_running):
+    stream = fill(single)
+    single.do("stop", "n1")
+    if is_running:
+        start(single, "n1")
+        read_from(single, "n1", stream, 1, 9)
+    index = file_with(single, "n1", body(stream, 7)).with_suffix(".index")
+    damage_trailer(single, "n1", body(stream, 7))
+    index.write_bytes(b"")
+    if not is_running:
+        start(single, "n1")
+    assert_goes_on_without(single, stream, 7)
+    assert total(single, "n1", "lost_messages") == 1
+
+
+@pytest.mark.parametrize("nodes, suffixes", [(1, [".segment"]), (3, [".segment", ".index"])])
+def test_a_leader_whose_newest_segment_is_deleted_goes_on(nodes, suffixes):
+    with Cluster(nodes) as cluster:
+        stream = fill(cluster)
+        for node in NODES[:nodes]:
+            read_from(cluster, node, stream, 10)
+        cluster.ctl("n1", "restart_stream", stream)
+        leader = wait_until(lambda: cluster.leader("n1", stream), "a leader that has not written yet")
+        wait_until(lambda: not open_stream_files(cluster, leader), "the files to be closed")
+        newest = file_with(cluster, leader, body(stream, 9))
+        for suffix in suffixes:
+            newest.with_suffix(suffix).unlink()
+        assert publish_to_each(cluster, "n1", [stream], b"after", 40) == {stream: CONFIRMED}
+        kept = 10 if nodes > 1 else 5  # Nothing can bring back the segment of an only replica.
+        found = read_from(cluster, leader, stream, kept + 1)
+        assert found[:kept] == [(n, body(stream, n)) for n in range(kept)]
+        assert found[kept][0] == kept and b"after" in found[kept][1]

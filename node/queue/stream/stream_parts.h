@@ -143,7 +143,7 @@ uint32_t stream_reachable_member(const struct stream *st, uint32_t avoid);
 // stream_publisher.c
 // Returns a mark for the offsets stored so far, and tells whether those up to a mark are committed.
 struct stream_offsets_mark {
-    uint64_t publisher, sequence;
+    uint64_t publisher, sequence, release;
 };
 struct stream_offsets_mark stream_offsets_mark(struct stream *st);
 bool stream_offsets_are_committed(const struct stream *st, struct stream_offsets_mark mark);

@@ -14,6 +14,7 @@
 enum {
     WINDOW_BYTES = 4 << 20,  // Unconfirmed bytes at which a publisher is full, unless the budget is short.
     BATCH_OVERHEAD_BYTES = 512,  // A batch with its packet, and the chunk that it becomes.
+    HELD_OVERHEAD_BYTES = 128,   // What a held offset takes besides its encoding.
     SIMPLE_HEAD_BYTES = 4,
     SUB_BATCH_HEAD_BYTES = 11,
 };
@@ -26,6 +27,12 @@ struct batch {
     struct chunk_buf *payload;
     size_t data_bytes;
     uint32_t count;
+};
+
+// The latest offset of each reference.
+struct held_offsets {
+    struct tracking latest;
+    uint64_t charged;  // To BUDGET_PUBLISHES.
 };
 
 struct stream_publisher {
@@ -42,8 +49,11 @@ struct stream_publisher {
     uint64_t last_sequence, confirmed, attempt;
     uint64_t send_at_ns, stall_at_ns, give_up_at_ns;
     bool is_closed, is_full;
-    bool has_dropped;  // An offset was dropped and logged.
-    uint8_t kind;      // enum stream_batch_kind
+    struct held_offsets *held;  // Offsets that did not fit into the window, or NULL.
+    uint64_t releases;          // How often held offsets have been sent,
+    uint64_t released_through;  // and the last batch of the latest time.
+    bool has_dropped;           // An offset was dropped and logged.
+    uint8_t kind;               // enum stream_batch_kind
     uint8_t reference_len;
     uint8_t reference[];
 };
@@ -213,9 +223,44 @@ void stream_publisher_flush(struct stream_publisher *p)
     }
 }
 
+static void add_offset(struct stream_publisher *p, const struct tracking_item *item)
+{
+    const size_t bytes = tracking_item_bytes(item);
+    struct buf to = {.ptr = reserve(p, bytes), .cap = bytes};
+    tracking_item_encode(item, &to);
+}
+
+static void free_held(struct stream_publisher *p)
+{
+    if (p->held != NULL) {
+        budget_release(p->client.service->config.budget, BUDGET_PUBLISHES, p->held->charged);
+        tracking_deinit(&p->held->latest);
+        free(p->held);
+        p->held = NULL;
+    }
+}
+
+// All earlier batches are confirmed.
+static void release_held(struct stream_publisher *p)
+{
+    struct buf items = {0};
+    tracking_encode_all(&p->held->latest, &items);
+    free_held(p);
+    struct reader r = reader_of(buf_span(&items));
+    for (struct tracking_item item; tracking_item_next(&r, &item);) {
+        add_offset(p, &item);
+    }
+    buf_deinit(&items);
+    close_batch(p);
+    charge(p);
+    p->releases++;
+    p->released_through = p->last_sequence;
+}
+
 static void destroy(struct stream_client *c)
 {
     struct stream_publisher *p = publisher_of(c);
+    free_held(p);
     if (c->stream != NULL && c->stream->offsets == p) {
         c->stream->offsets = NULL;
     }
@@ -248,6 +293,9 @@ static void run(struct stream_client *c)
     struct stream_publisher *p = publisher_of(c);
     const uint64_t now = c->service->now_ns;
     close_batch(p);
+    if (p->held != NULL && oldest(p) == NULL && c->stream != NULL) {
+        release_held(p);
+    }
     if (p->is_closed && (c->stream == NULL || oldest(p) == NULL || now >= p->give_up_at_ns)) {
         finish(p);
         return;
@@ -364,8 +412,31 @@ void stream_publisher_close(struct stream_publisher *p)
 
 // ---- stored offsets ----
 
+// Returns false if there is no room for another reference.
+static bool hold_offset(struct stream_publisher *p, const struct tracking_item *item)
+{
+    struct budget *budget = p->client.service->config.budget;
+    if (p->held == NULL) {
+        p->held = mem_zalloc(sizeof(*p->held));
+        tracking_init(&p->held->latest);
+    }
+    struct tracking *latest = &p->held->latest;
+    const struct map *references = &latest->entries[TRACKING_OFFSET];
+    const bool has_room = map_count(references) < TRACKING_REFERENCES_MAX &&
+                          (latest->bytes < STREAM_BATCH_BYTES || !budget_is_spent(budget, BUDGET_PUBLISHES));
+    uint64_t earlier;
+    if (!has_room && !tracking_get(latest, item->kind, item->key, &earlier)) {
+        return false;
+    }
+    tracking_set(latest, item);
+    budget_set(budget, BUDGET_PUBLISHES, &p->held->charged,
+               latest->bytes + map_count(references) * HELD_OVERHEAD_BYTES);
+    return true;
+}
+
 // They travel through a publisher that is closed from the start, so it goes away when it has no more to do.
-// Offsets beyond the publisher's window are dropped, after a large burst or a long time without a leader.
+// The command has no answer and cannot be held back. So once the window is full, only the latest offset of
+// each reference is kept, and those are sent when all earlier ones are confirmed.
 void stream_store_offset(struct stream_service *s, uint64_t stream, struct span reference, uint64_t offset)
 {
     struct stream *st = map_get(&s->streams, stream);
@@ -376,31 +447,40 @@ void stream_store_offset(struct stream_service *s, uint64_t stream, struct span 
         st->offsets = stream_publisher_open(s, stream, span_of(NULL, 0), NULL, NULL);
         st->offsets->kind = STREAM_BATCH_OF_OFFSETS;
     }
-    if (st->offsets->bytes < WINDOW_BYTES) {
-        const struct tracking_item item = {.kind = TRACKING_OFFSET, .key = reference, .value = offset};
-        const size_t bytes = tracking_item_bytes(&item);
-        struct buf to = {.ptr = reserve(st->offsets, bytes), .cap = bytes};
-        tracking_item_encode(&item, &to);
-        stream_publisher_close(st->offsets);
-        return;
+    struct stream_publisher *p = st->offsets;
+    const struct tracking_item item = {.kind = TRACKING_OFFSET, .key = reference, .value = offset};
+    if (p->held == NULL && (p->bytes == 0 || charge(p))) {
+        add_offset(p, &item);
+    } else if (!hold_offset(p, &item)) {
+        s->counters.dropped_references++;
+        if (!p->has_dropped) {
+            log_warning(STREAM_FORMAT ": too many references wait to be stored, so further ones are dropped",
+                        STREAM_ARGS(st));
+        }
+        p->has_dropped = true;
     }
-    s->counters.dropped_references++;
-    if (!st->offsets->has_dropped) {
-        st->offsets->has_dropped = true;
-        log_warning(STREAM_FORMAT ": too many offsets wait to be stored, so further ones are dropped",
-                    STREAM_ARGS(st));
-    }
+    stream_publisher_close(p);
 }
 
 struct stream_offsets_mark stream_offsets_mark(struct stream *st)
 {
     const struct stream_publisher *p = st->offsets;
-    return p == NULL ? (struct stream_offsets_mark){0}
-                     : (struct stream_offsets_mark){p->client.id, p->last_sequence + (p->open != NULL)};
+    if (p == NULL) {
+        return (struct stream_offsets_mark){0};
+    }
+    return (struct stream_offsets_mark){.publisher = p->client.id,
+                                        .sequence = p->last_sequence + (p->open != NULL),
+                                        .release = p->held != NULL ? p->releases + 1 : 0};
 }
 
 bool stream_offsets_are_committed(const struct stream *st, struct stream_offsets_mark mark)
 {
     const struct stream_publisher *p = st->offsets;
-    return p == NULL || p->client.id != mark.publisher || p->confirmed >= mark.sequence;
+    if (p == NULL || p->client.id != mark.publisher) {
+        return true;
+    }
+    if (mark.release == 0) {
+        return p->confirmed >= mark.sequence;
+    }
+    return p->releases > mark.release || (p->releases == mark.release && p->confirmed >= p->released_through);
 }

@@ -11,6 +11,7 @@
 #include <stdlib.h>
 
 #define GRANT_RETRY_NS (100 * STREAM_MS)
+#define REOPEN_RETRY_NS (10000 * STREAM_MS)
 enum { AGE_CHECK_MS_MIN = 1000, AGE_CHECK_MS_MAX = 10000 };
 
 void replica_wake(struct stream_replica *r)
@@ -112,13 +113,13 @@ static void config_of(const struct stream_grant *g, struct config *out)
     memcpy(out->members, g->members, g->members_count * sizeof(g->members[0]));
 }
 
-// The grant names this node as the leader, but was given to an earlier run of it.
+// The grant names this node as the leader, but was given to an earlier run of it or of its log.
 static bool is_former_leader(const struct stream_replica *r)
 {
     const struct stream_grant *g = &r->stream->grant;
     const struct stream_service_config *c = &r->service->config;
-    return g->leader_node == c->node_id && g->leader_incarnation != c->incarnation &&
-           !(r->is_founder && g->epoch == 1);
+    const bool is_of_this_run = g->leader_incarnation == c->incarnation || (r->is_founder && g->epoch == 1);
+    return g->leader_node == c->node_id && (!is_of_this_run || g->epoch <= r->abandoned_epoch);
 }
 
 static void follow_grant(struct stream_replica *r)
@@ -147,6 +148,7 @@ static void follow_grant(struct stream_replica *r)
 void replica_record_changed(struct stream_replica *r)
 {
     chunklog_set_sync(r->log, r->stream->settings.sync);
+    chunklog_set_alone(r->log, r->stream->grant.members_count == 1);
     r->grant_at_ns = 0;
     follow_grant(r);
     replica_wake(r);
@@ -224,6 +226,24 @@ void replica_suspend(struct stream_replica *r)
         r->ops->destroy(r->engine);
         r->engine = NULL;
     }
+}
+
+// A change of members that is being written names this leader for the next epoch, so that one is barred too.
+void replica_abandon_epoch(struct stream_replica *r)
+{
+    const uint64_t now = clock_mono_ns(r->service->config.store.clock);
+    if (r->feeds == NULL || now < r->reopen_at_ns) {
+        return;
+    }
+    log_error(STREAM_FORMAT ": its newest segment cannot be read, so this replica gives up the lead and "
+                            "goes on with what its files hold",
+              STREAM_ARGS(r->stream));
+    r->reopen_at_ns = now + REOPEN_RETRY_NS;
+    r->abandoned_epoch = r->epoch + 1;
+    r->broken_through = 0;
+    replica_suspend(r);
+    chunklog_reopen(r->log);
+    replica_wake(r);
 }
 
 // Tells the engine what the log has stored and expired, and the log what the engine has committed.

@@ -372,6 +372,9 @@ static void on_loaded(void *ctx, const struct chunklog_result *result)
         repair_note(r, result);
         w->load_at_ns = clock_mono_ns(r->service->config.store.clock) + LOAD_RETRY_NS;
     }
+    if (result->rc == RC_CORRUPT && result->damaged_index == 0) {
+        replica_abandon_epoch(r);
+    }
     replica_wake(r);
 }
 

@@ -293,6 +293,41 @@ START_TEST(a_missing_segment_costs_the_newer_part_unless_the_replica_is_alone)
 }
 END_TEST
 
+// The first, a middle and the last chunk of an older segment, two in a row, and one of the newest segment.
+// Each is hit in its header, its length, its data or its trailer.
+START_TEST(a_replica_that_is_alone_loses_only_the_damaged_chunks_with_its_index)
+{
+    static const uint64_t firsts[] = {5, 6, 8, 6, 10}, counts[] = {1, 1, 1, 2, 1};
+    static const uint64_t hits[] = {0, 38, 100, CHUNK_BYTES - 1};
+    const uint64_t first = firsts[_i % 5], end = first + counts[_i % 5], segment = first < 9 ? 5 : 9;
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(12, 1);
+    pass_seconds(31);
+    for (uint64_t index = first; index < end; index++) {
+        sim_disk_flip_bit(fx.disk, chunk_file_path(ID, segment, CHUNK_FILE_SEGMENT).text,
+                          SEGMENT_HEADER_BYTES + (index - segment) * CHUNK_BYTES + hits[_i / 5], 7);
+    }
+    sim_disk_cut(fx.disk, chunk_file_path(ID, segment, CHUNK_FILE_INDEX).text, 0, false);
+    fx.is_alone = true;
+    restart(false);
+    ck_assert_uint_eq(fx.status->base.index, 0);
+    ck_assert_uint_eq(fx.status->last.end_offset, 120);
+    for (uint64_t index = first; index < end; index++) {
+        ck_assert_int_eq(read_files(CHUNKLOG_READ_INDEX, index), RC_CORRUPT);
+        ck_assert_uint_eq(fx.result.damaged_index, index);
+        chunklog_give_up(fx.log, index, false);
+        settle();
+    }
+    restart(false);
+    assert_all_readable();
+    for (uint64_t index = 1; index <= 12; index++) {
+        ck_assert_int_eq(read_files(CHUNKLOG_READ_INDEX, index), RC_OK);
+        ck_assert_uint_eq(fx.first_read.entries, index < first || index >= end);
+    }
+    tear_down();
+}
+END_TEST
+
 START_TEST(an_oldest_segment_that_was_removed_by_hand_counts_as_expired)
 {
     set_up(CHUNKLOG_SYNC_NONE, 1);
@@ -369,6 +404,7 @@ int main(void)
     tcase_add_loop_test(tc, a_damaged_chunk_is_withheld_until_a_true_copy_repairs_it, 0, 3);
     tcase_add_test(tc, damage_to_an_index_or_a_header_is_cured_without_help);
     tcase_add_loop_test(tc, a_missing_segment_costs_the_newer_part_unless_the_replica_is_alone, 0, 2);
+    tcase_add_loop_test(tc, a_replica_that_is_alone_loses_only_the_damaged_chunks_with_its_index, 0, 20);
     tcase_add_test(tc, an_oldest_segment_that_was_removed_by_hand_counts_as_expired);
     tcase_add_test(tc, a_full_disk_delays_the_write_and_loses_nothing);
     tcase_add_test(tc, files_of_a_later_version_are_left_alone);
