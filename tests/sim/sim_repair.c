@@ -2,7 +2,7 @@
 // Three nodes vote in the metadata store, and five others hold the queues. While nodes crash and links break,
 // an operator decommissions up to two of the five or loses them for good, forgets them, and recovers the
 // queues that need it. A restarted node replays the metadata log, so it sees every old version of a record
-// again.
+// again. The queues are quorum queues in half of the seeds, and streams that sync each commit in the others.
 //
 // Nobody consumes, so the length of a queue shows whether a message was lost. These are checked:
 // - Until a node is lost, no queue has fewer voters than it was declared with.
@@ -13,6 +13,8 @@
 #include "node/broker/membership.h"
 #include "node/broker/replicas.h"
 #include "node/broker/vhosts.h"
+#include "proto/amqp09/table.h"
+#include "tests/sim/sim_repair_streams.h"
 #include <stdlib.h>
 
 enum { VOTERS = 3, NODES = 8, QUEUES = 3, SIZE = 3, UNCONFIRMED_MAX = 20, FLUSH_TURNS = 8 };
@@ -26,7 +28,8 @@ struct repair_node {
     struct metastore *metastore;
     struct queue_service *queues;
     struct broker *broker;
-    struct map found;  // group -> struct found_group
+    struct sim_streams *streams;  // NULL unless the queues are streams.
+    struct map found;             // group -> struct found_group
 };
 
 struct watched_queue {
@@ -43,7 +46,7 @@ struct repair_world {
     struct watched_queue queues[QUEUES];
     uint32_t victims[2], victims_count;
     uint32_t removed;  // The victims that have been lost, or are to be decommissioned.
-    bool is_decommissioning, is_set_up;
+    bool is_decommissioning, is_set_up, has_streams;
     uint64_t remove_at;
 };
 
@@ -88,6 +91,7 @@ static void init(struct sim *s)
     w->victims[1] = VOTERS + 1 + (first + 1 + (uint32_t)rng_below(&s->rng, 2)) % (NODES - VOTERS);
     w->victims_count = sim_chance(s, 4) ? 1 : 2;
     w->is_decommissioning = sim_chance(s, 3);
+    w->has_streams = hash_u64(s->seed) % 2 == 1;
 }
 
 static void found(struct sim_node *n, const struct store_group *g)
@@ -174,6 +178,7 @@ static void node_up(struct sim *s, struct sim_node *n)
                                                       .post = post,
                                                       .recovered = recovered,
                                                       .ctx = n});
+    p->streams = world_of(s)->has_streams ? sim_streams_create(n, p->metastore, p->queues, p->broker) : NULL;
     metastore_subscribe(p->metastore, 0, broker_subscriber(p->broker));
     struct config members = {.count = NODES};
     for (uint32_t i = 0; i < NODES; i++) {
@@ -204,6 +209,9 @@ static void node_down(struct sim *s, struct sim_node *n)
         }
     }
     list_remove(&parts_of(n)->broker->membership->watcher.link);  // It is in one list with the service's.
+    if (parts_of(n)->streams != NULL) {
+        sim_streams_stop(parts_of(n)->streams);
+    }
     queue_service_destroy(parts_of(n)->queues);
     broker_destroy(parts_of(n)->broker);
 }
@@ -213,6 +221,9 @@ static void node_gone(struct sim *s, struct sim_node *n)
     (void)s;
     struct repair_node *p = parts_of(n);
     metastore_close(p->metastore);
+    if (p->streams != NULL) {
+        sim_streams_destroy(p->streams);
+    }
     uint32_t pos = 0;
     for (struct found_group *f; (f = map_next(&p->found, &pos, NULL, NULL));) {
         free(f);
@@ -227,18 +238,27 @@ static uint64_t turn(struct sim *s, struct sim_node *n)
     const uint64_t store = metastore_turn(p->metastore);
     queue_service_turn(p->queues);
     const uint64_t broker = broker_turn(p->broker), heartbeat = s->now + 50 * SIM_MS;
-    const uint64_t next = store < broker ? store : broker;
+    const uint64_t streams = p->streams != NULL ? sim_streams_turn(p->streams) : UINT64_MAX;
+    uint64_t next = store < broker ? store : broker;
+    next = streams < next ? streams : next;
     return next < heartbeat ? next : heartbeat;  // A real worker is also woken by its peers.
 }
 
-// The number of voters in the configuration of the queue's leader if that is on this node, and 0 otherwise.
-static uint32_t voters_if_led(const struct sim_node *n, const struct watched_queue *w,
-                              struct queue_info *info)
+// Returns false unless the node has a running replica of the queue.
+static bool view_on(const struct sim_node *n, const struct watched_queue *w, struct sim_replica_view *out)
 {
     const struct broker_queue *q = queue_on(n, w);
+    struct queue_info info;
     struct consensus_status status;
-    const bool is_here = q && queue_replica_info(parts_of(n)->queues, q->target->group, info, &status);
-    return is_here && status.is_ready ? config_voters(status.config) : 0;
+    if (q != NULL && parts_of(n)->streams != NULL) {
+        return sim_streams_view(parts_of(n)->streams, q->target->group, out);
+    }
+    if (q == NULL || !queue_replica_info(parts_of(n)->queues, q->target->group, &info, &status)) {
+        return false;
+    }
+    *out = (struct sim_replica_view){.committed = info.ready,
+                                     .voters = status.is_ready ? config_voters(status.config) : 0};
+    return true;
 }
 
 static uint64_t after_turn(struct sim *s, struct sim_node *n)
@@ -246,10 +266,9 @@ static uint64_t after_turn(struct sim *s, struct sim_node *n)
     const struct repair_world *world = world_of(s);
     for (const struct watched_queue *w = world->queues;
          world->is_decommissioning && w < world->queues + QUEUES; w++) {
-        struct queue_info info;
-        const uint32_t voters = voters_if_led(n, w, &info);
-        if (voters != 0 && voters < SIZE) {
-            sim_violation(s, "queue %s has %u voters although no node was lost", w->name, voters);
+        struct sim_replica_view view;
+        if (view_on(n, w, &view) && view.voters != 0 && view.voters < SIZE) {
+            sim_violation(s, "queue %s has %u voters although no node was lost", w->name, view.voters);
         }
     }
     return queue_service_turn(parts_of(n)->queues);
@@ -338,6 +357,20 @@ static bool mark_leaving(struct broker *b, uint32_t node_id)
     return node == NULL || node->is_leaving;
 }
 
+static void declare(struct sim_node *n, struct broker_vhost *v, const struct watched_queue *w)
+{
+    struct buf arguments = {0};
+    if (world_of(n->sim)->has_streams) {
+        table_put_text(&arguments, "x-queue-type", "stream");
+        table_put_text(&arguments, "x-stream-sync", "commit");
+        table_put_i32(&arguments, "x-initial-cluster-size", SIZE);
+    }
+    const struct broker_queue_declare what = {
+        .name = span_str(w->name), .arguments = buf_span(&arguments), .is_durable = true};
+    broker_queue_declare(parts_of(n)->broker, v, span_str(""), &what, on_done, NULL);
+    buf_deinit(&arguments);
+}
+
 // The voters of the metadata store are marked as leaving, which keeps the queues off them.
 static bool set_up(struct sim_node *n)
 {
@@ -353,8 +386,7 @@ static bool set_up(struct sim_node *n)
     for (const struct watched_queue *w = world_of(n->sim)->queues; w < world_of(n->sim)->queues + QUEUES;
          w++) {
         if (queue_on(n, w) == NULL) {
-            const struct broker_queue_declare declare = {.name = span_str(w->name), .is_durable = true};
-            broker_queue_declare(p->broker, v, span_str(""), &declare, on_done, NULL);
+            declare(n, v, w);
             return false;
         }
     }
@@ -370,16 +402,16 @@ static void recover(struct sim_node *n, struct watched_queue *w, const struct br
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         const struct sim_node *member = &s->nodes[q->target->members[i].node_id - 1];
         const struct broker_queue *there = queue_on(member, w);
-        struct queue_info info;
+        struct sim_replica_view view;
         if (broker_node_by_id(parts_of(n)->broker, member->id) == NULL) {
             continue;
         }
         if (there == NULL || broker_queue_version(there) != broker_queue_version(q) ||
             !queue_replica_survey(parts_of(member)->queues, there->target, &surveys[i]) ||
-            !queue_replica_info(parts_of(member)->queues, q->target->group, &info, NULL)) {
+            !view_on(member, w, &view)) {
             return;
         }
-        applied = info.ready > applied ? info.ready : applied;
+        applied = view.committed > applied ? view.committed : applied;
     }
     struct broker_recovery how;
     if (broker_recovery_choose(parts_of(n)->broker, q, surveys, &how) == RC_OK) {
@@ -468,7 +500,7 @@ static void start(struct sim *s)
 // ---- the end ----
 
 static bool is_whole(struct sim *s, const struct broker_queue *q, const struct watched_queue *w,
-                     struct queue_info *info)
+                     struct sim_replica_view *view)
 {
     const struct repair_world *world = world_of(s);
     bool is_led = false;
@@ -477,7 +509,10 @@ static bool is_whole(struct sim *s, const struct broker_queue *q, const struct w
         return false;
     }
     for (uint32_t i = 0; i < SIZE && !is_led; i++) {
-        is_led = voters_if_led(&s->nodes[q->target->members[i].node_id - 1], w, info) == SIZE;
+        // A node that is behind may still take itself for the leader.
+        const struct sim_node *member = &s->nodes[q->target->members[i].node_id - 1];
+        is_led = !member->is_paused && view_on(member, w, view) && view->voters == SIZE &&
+                 broker_queue_version(queue_on(member, w)) == broker_queue_version(q);
     }
     return is_led && !broker_queue_is_on(q, world->victims[0]) &&
            !broker_queue_is_on(q, world->victims[world->victims_count - 1]);
@@ -489,13 +524,13 @@ static bool is_settled(struct sim *s)
     const struct sim_node *n = metadata_leader(s);
     bool is_all = sim_list_app.is_settled(s) && n != NULL && world->removed == world->victims_count;
     for (const struct watched_queue *w = world->queues; is_all && w < world->queues + QUEUES; w++) {
-        struct queue_info info;
-        is_all = is_whole(s, queue_on(n, w), w, &info);
+        struct sim_replica_view view;
+        is_all = is_whole(s, queue_on(n, w), w, &view);
         if (!is_all) {
             sim_log(s, "not settled: queue %s", w->name);
-        } else if (info.ready < w->floor) {
+        } else if (view.committed < w->floor) {
             sim_violation(s, "queue %s ends with %llu messages instead of at least %llu", w->name,
-                          (unsigned long long)info.ready, (unsigned long long)w->floor);
+                          (unsigned long long)view.committed, (unsigned long long)w->floor);
         }
     }
     return is_all;

@@ -1,0 +1,195 @@
+// SPDX-License-Identifier: Apache-2.0
+// Every start counts as one after a power loss, so each replica has to prove again that it is complete.
+#include "tests/sim/sim_repair_streams.h"
+#include "consensus/chunklog/chunk_boot.h"
+#include "metastore/metastore.h"
+#include "node/broker/nodes.h"
+#include "node/broker/queue_grant.h"
+#include "node/broker/replicas.h"
+#include "node/queue/stream/stream_driver.h"
+#include "node/queue/stream/stream_replica.h"
+#include <stdlib.h>
+
+struct sim_streams {
+    struct sim_node *node;
+    struct metastore *metastore;
+    struct broker *broker;
+    struct stream_driver driver;  // Its service is NULL once the node has stopped.
+    struct host_watcher watcher;
+    struct list grants;  // Those that are being written.
+    bool is_awaiting_barrier, is_started;
+};
+
+struct grant_write {
+    struct list link;
+    void (*done)(void *arg, enum rc rc);  // NULL once it has been called.
+    void *arg;
+};
+
+static uint32_t worker_of(void *ctx, uint64_t stream)
+{
+    (void)ctx, (void)stream;
+    return 0;
+}
+
+static struct stream_node describe_node(void *ctx, uint32_t node_id)
+{
+    const struct sim_streams *s = ctx;
+    const bool is_retired = broker_node_is_retired(s->broker, node_id);
+    return (struct stream_node){.is_retired = is_retired,
+                                .is_alive = !is_retired && host_node_is_alive(s->node->host, node_id)};
+}
+
+static bool is_fourth_level(void *ctx)
+{
+    return broker_is_at_fourth_level(((const struct sim_streams *)ctx)->broker);
+}
+
+static void on_granted(void *ctx, const struct broker_result *result)
+{
+    struct grant_write *w = ctx;
+    if (w->done != NULL) {
+        w->done(w->arg, result->rc);
+    }
+    list_remove(&w->link);
+    free(w);
+}
+
+static void write_grant(void *ctx, const struct stream_record *record, void (*done)(void *arg, enum rc rc),
+                        void *arg)
+{
+    struct sim_streams *s = ctx;
+    struct queue_target target;
+    struct queue_record queue = {
+        .vhost = record->vhost, .name = record->name, .target = &target, .version = record->version};
+    stream_grant_to_record(record, &target, &queue.epoch);
+    struct grant_write *w = mem_alloc(sizeof(*w));
+    *w = (struct grant_write){.done = done, .arg = arg};
+    list_add_tail(&s->grants, &w->link);
+    broker_queue_grant(s->broker, &queue, on_granted, w);
+    sim_node_wake(s->node, 0);
+}
+
+static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct frame *f)
+{
+    (void)lane;
+    stream_service_frame(ctx, node, f);
+}
+
+static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, uint64_t incarnation)
+{
+    (void)incarnation;
+    stream_service_node_state(ctx, node, verdict == NODE_ALIVE);
+}
+
+static void on_lane_reset(void *ctx, uint32_t node, enum net_lane lane)
+{
+    if (lane == LANE_BULK) {
+        stream_service_lane_reset(ctx, node);
+    }
+}
+
+static void on_lane_writable(void *ctx, uint32_t node, enum net_lane lane)
+{
+    (void)node, (void)lane;
+    stream_service_lane_writable(ctx);
+}
+
+struct sim_streams *sim_streams_create(struct sim_node *n, struct metastore *metastore,
+                                       struct queue_service *queues, struct broker *broker)
+{
+    struct sim_streams *s = mem_alloc(sizeof(*s));
+    *s = (struct sim_streams){.node = n, .metastore = metastore, .broker = broker};
+    list_init(&s->grants);
+    struct disk *disk = sim_disk_base(n->disk);
+    const uint64_t generation =
+        chunk_boot_begin(disk, span_of(&n->incarnation, sizeof(n->incarnation)), rng_next(&n->rng));
+    const struct stream_service_config config = {.node_id = n->id,
+                                                 .incarnation = n->incarnation,
+                                                 .workers = 1,
+                                                 .rng_seed = rng_next(&n->rng),
+                                                 .net = &n->net.base,
+                                                 .store = {.disk = disk,
+                                                           .clock = &n->sim->clock,
+                                                           .write = &n->cold.base,
+                                                           .sync = &n->cold.base,
+                                                           .read = &n->cold.base,
+                                                           .background = &n->removal.base,
+                                                           .generation = generation,
+                                                           .used = chunk_used_read(disk),
+                                                           .open_logs_max = 2},
+                                                 .worker_of = worker_of,
+                                                 .node = describe_node,
+                                                 .is_fourth_level = is_fourth_level,
+                                                 .write_grant = write_grant,
+                                                 .ctx = s};
+    struct stream_service *service = s->driver.service = stream_service_create(&config);
+    s->driver.sessions = stream_sessions_create(service, &n->sim->clock);
+    queue_driver_plug(queues, QUEUE_STREAM, &stream_queue_driver, &s->driver);
+    s->watcher = (struct host_watcher){.node_state = on_node_state,
+                                       .lane_reset = on_lane_reset,
+                                       .lane_writable = on_lane_writable,
+                                       .ctx = service};
+    host_watch(n->host, &s->watcher);
+    host_on_frames(n->host, FRAME_STREAM, FRAME_STREAM, on_frame, service);
+    return s;
+}
+
+static void on_barrier(void *ctx, const struct meta_result *result)
+{
+    struct sim_streams *s = ctx;
+    s->is_awaiting_barrier = false;
+    if (result->rc == RC_OK && s->driver.service != NULL) {
+        s->is_started = true;
+        stream_service_start(s->driver.service, true);
+    }
+}
+
+uint64_t sim_streams_turn(struct sim_streams *s)
+{
+    if (!s->is_started && !s->is_awaiting_barrier && broker_is_loaded(s->broker)) {
+        s->is_awaiting_barrier = true;
+        metastore_fence(s->metastore, 0, 1000, on_barrier, s);
+        sim_node_wake(s->node, 0);
+    }
+    stream_service_turn(s->driver.service);
+    stream_sessions_turn(s->driver.sessions);
+    const uint64_t service = stream_service_next(s->driver.service);
+    const uint64_t sessions = stream_sessions_next(s->driver.sessions);
+    return service < sessions ? service : sessions;
+}
+
+void sim_streams_stop(struct sim_streams *s)
+{
+    list_each(item, &s->grants)
+    {
+        struct grant_write *w = list_entry(item, struct grant_write, link);
+        w->done(w->arg, RC_SHUTDOWN);
+        w->done = NULL;
+    }
+    list_remove(&s->watcher.link);
+    stream_sessions_destroy(s->driver.sessions);
+    stream_service_destroy(s->driver.service);
+    s->driver.service = NULL;
+}
+
+void sim_streams_destroy(struct sim_streams *s)
+{
+    for (struct list *item; (item = list_pop(&s->grants)) != NULL;) {
+        free(list_entry(item, struct grant_write, link));
+    }
+    free(s);
+}
+
+bool sim_streams_view(const struct sim_streams *s, uint64_t stream, struct sim_replica_view *out)
+{
+    const struct stream *st = map_get(&s->driver.service->streams, stream);
+    if (st == NULL || st->replica == NULL || st->replica->engine == NULL) {
+        return false;
+    }
+    *out = (struct sim_replica_view){.committed = chunklog_status(st->replica->log)->committed.end_offset};
+    for (uint32_t i = 0; replica_is_ready_leader(st->replica) && i < st->grant.members_count; i++) {
+        out->voters += st->grant.members[i].is_voter;
+    }
+    return true;
+}
