@@ -8,6 +8,7 @@
 //
 // A file system that cannot be asked keeps the alarm it had.
 #include "node/alarm/monitor.h"
+#include "node/alarm/disk_probe.h"
 #include "node/alarm/measure.h"
 #include "node/alarm/volumes.h"
 #include "node/base/log.h"
@@ -54,6 +55,7 @@ struct monitor {
     // Worker 0:
     struct monitor_view view;
     uint32_t told;
+    struct disk_probe *probe;
 };
 
 struct monitor *monitor_create(const struct monitor_config *config)
@@ -62,6 +64,7 @@ struct monitor *monitor_create(const struct monitor_config *config)
     m->config = *config;
     inbox_init(&m->inbox);
     volumes_find(config->path, &m->volumes);
+    m->probe = disk_probe_create(&m->volumes);
     m->now = (struct monitor_view){.limits = config->limits,
                                    .memory_total = config->memory_total,
                                    .disk_free = UINT64_MAX,
@@ -75,8 +78,14 @@ struct monitor *monitor_create(const struct monitor_config *config)
 
 void monitor_destroy(struct monitor *m)
 {
+    disk_probe_destroy(m->probe);
     volumes_deinit(&m->volumes);
     free(m);
+}
+
+struct disk_probe *monitor_disk_probe(struct monitor *m)
+{
+    return m->probe;
 }
 
 const struct monitor_view *monitor_view(const struct monitor *m)

@@ -5,10 +5,13 @@ import pytest
 
 from certificates import Identity
 from doctor import await_finding, await_no_problems, findings, problems, run_line
-from every_type import Queues, start
+from every_type import NODES, Queues, start
 from http_api import Api
-from probe import CONFIRMED, publish_to_each, read_until
-from stream_files import content_of
+from probe import CONFIRMED, REFUSED, publish_to_each, read_until
+from reshaping import QUORUM, STREAM, declare_on, forget, members, publish
+from stream_client import Code
+from stream_files import content_of, damage, file_with, read_from
+from stream_testing import connect
 from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
 from warren import Cluster
@@ -93,6 +96,68 @@ def test_a_stalled_disk_and_a_full_one_are_named(cluster, subdirectory):
         assert finding["severity"] == "critical" and str(volumes["n2"].path) in finding["problem"]
 
 
+@pytest.mark.parametrize("subdirectory", ["", "meta", "seg"])
+def test_a_stalled_disk_that_no_write_waits_for_is_named(subdirectory):
+    with Cluster(1, CONF) as cluster, on_volumes(cluster, ["n1"], 64, subdirectory) as volumes:
+        await_no_problems(cluster)
+        volumes["n1"].freeze()
+        wait_until(lambda: any(f["check"] == "disk_stalled" and str(volumes["n1"].path) in f["problem"]
+                               for f in findings(cluster)), "the stalled disk", 30, 0.2)
+        volumes["n1"].thaw()
+        await_no_problems(cluster)
+
+
+@pytest.mark.parametrize("kind, limit", [("quorum", "x-max-length"), ("classic", "x-max-length-bytes")])
+def test_a_queue_that_refuses_publishes_because_it_is_full(single, kind, limit):
+    single.declare("n1", kind, {"x-queue-type": kind, limit: 3, "x-overflow": "reject-publish"})
+    assert "queue_full" not in checks(single)
+    wait_until(lambda: publish_to_each(single, "n1", [kind], b"m", 60) == {kind: REFUSED}, "a refusal")
+    finding = await_finding(single, "queue_full", limit_s=20)
+    assert finding["queue"] == kind and run_line(single, "n1", finding["last_resort"])
+    assert publish_to_each(single, "n1", [kind], b"m", 60) == {kind: CONFIRMED}
+    wait_until(lambda: "queue_full" not in checks(single), "the finding to end")
+
+
+def test_a_queue_that_is_short_of_replicas_and_those_that_have_none_left():
+    with Cluster(4, CONF) as cluster:
+        declare_on(cluster, "short", STREAM, ["n1", "n2", "n3"])
+        declare_on(cluster, "lone-queue", QUORUM, ["n3"])
+        declare_on(cluster, "lone-stream", STREAM, ["n3"])
+        cluster.ctl("n4", "drain")
+        cluster.do("kill", "n3")
+        said = forget(cluster, "n1", "n3", "--force").stderr
+        assert "lost their last replica" in said and "recover_queue" not in said
+        assert "'lone-queue'" in said and "'lone-stream'" in said
+        assert await_finding(cluster, "missing_replicas")["queue"] == "short"
+        for left in (2, 1):
+            finding = await_finding(cluster, "queue_lost")
+            assert (finding["severity"], finding["count"]) == ("critical", left)
+            assert run_line(cluster, "n1", finding["command"])
+        assert run_line(cluster, "n1", await_finding(cluster, "maintenance")["command"])
+        await_no_problems(cluster)
+        assert members(cluster) == {"short": {"n1", "n2", "n4"}}
+
+
+def test_a_damaged_replica_is_reported_until_it_is_repaired():
+    with Cluster(3, CONF) as cluster:
+        declare_on(cluster, "hit", STREAM, NODES)
+        publish(cluster, "n1", "hit", ["the damaged one", "the last"])
+        for node in NODES:
+            read_from(cluster, node, "hit", 2)
+        for node in NODES:
+            cluster.do("kill", node)
+        for node in ("n1", "n2"):
+            damage(file_with(cluster, node, b"the damaged one"), b"the damaged one")
+        start(cluster, "n1", "n2")
+        publish(cluster, "n1", "hit", ["after"])
+        with connect(cluster) as client:
+            assert client.subscribe(0, "hit", "first") == Code.OK
+            assert await_finding(cluster, "damaged_replica", limit_s=60)["queue"] == "hit"
+        start(cluster, "n3")
+        await_no_problems(cluster)
+        assert b"the damaged one" in read_from(cluster, "n1", "hit", 1)[0][1]
+
+
 def test_a_stream_that_waits_for_an_absent_replica(cluster):
     queues = Queues(cluster, "n3")
     for node in ("n2", "n3"):
@@ -149,9 +214,12 @@ def test_what_the_loss_of_a_zone_would_stop(cluster):
             conf.write(f"warren.zone = {zone}\n")
         start(cluster, node)
     Queues(cluster)
-    expected = ["The loss of zone 'east' would stop the metadata store, 2 replicated queues and 1 that live "
-                "on one node."]
+    expected = ["The loss of zone 'east' would stop the metadata store, 2 replicated queues and 1 queue that "
+                "lives on one node."]
     wait_until(lambda: [finding["problem"] for finding in problems(cluster)] == expected, "the finding", 15)
+    for node in ("n2", "n3"):
+        cluster.do("kill", node)
+    wait_until(lambda: {"no_majority", "zone_loss"} & checks(cluster) == {"no_majority"}, "no zone finding")
 
 
 @pytest.mark.parametrize("kind", ["classic", "stream"])

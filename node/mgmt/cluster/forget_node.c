@@ -8,7 +8,7 @@
 struct forgetting {
     struct mgmt_request *request;
     uint32_t node_id;
-    struct queue_names deleted, stranded;
+    struct queue_names deleted, stranded, lost;
     json_t *deleted_objects;
     struct buf message;
 };
@@ -39,7 +39,7 @@ static void note_stranded(void *ctx, struct span vhost, const struct broker_queu
         broker_queue_replicas(f->request->mgmt->broker, q, &replicas);
     }
     if (replicas.needs_recovery) {
-        queue_names_add(&f->stranded, vhost, q);
+        queue_names_add(replicas.has_survivor ? &f->stranded : &f->lost, vhost, q);
     }
 }
 
@@ -58,6 +58,11 @@ static void answer(void *ctx)
                    "%sthese queues have lost their majority, and are down until recover_queue is run:",
                    warning.len > 0 ? "\n" : "");
         queue_names_put(&f->stranded, &warning);
+    }
+    if (f->lost.count > 0) {
+        buf_printf(&warning, "%sthese queues have lost their last replica with its messages; delete them:",
+                   warning.len > 0 ? "\n" : "");
+        queue_names_put(&f->lost, &warning);
     }
     mgmt_answer(f->request,
                 json_pack("{s:i, s:s, s:s, s:o*, s:o*, s:O*}", "exit", EXIT_OK, "result", "ok", "node",

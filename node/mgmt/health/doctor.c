@@ -92,11 +92,11 @@ static void on_facts(void *ctx, uint32_t node_id, json_t *answer)
     json_object_set(d->facts, node_name_of(d->request->mgmt, node_id), json_object_get(answer, "object"));
 }
 
-static void ask_all(struct doctor *d, const char *verb, mgmt_node_answer_fn *each)
+static void ask_all(struct doctor *d, const char *verb, uint32_t timeout_ms, mgmt_node_answer_fn *each)
 {
     d->waiting++;
     mgmt_ask_all(d->request->mgmt, json_pack("{s:s, s:[], s:{}}", "verb", verb, "args", "options"),
-                 request_node_timeout_ms(d->request) / 2, each, on_answers, d);
+                 timeout_ms, each, on_answers, d);
 }
 
 static void doctor(struct mgmt_request *r)
@@ -112,8 +112,10 @@ static void doctor(struct mgmt_request *r)
         finish(d);
         return;
     }
-    ask_all(d, "status", on_status);
-    ask_all(d, "local_health", on_facts);
+    const uint32_t timeout_ms = request_node_timeout_ms(r), half_left_ms = request_left_ms(r) / 2;
+    ask_all(d, "status", timeout_ms / 2, on_status);
+    // A node answers this once it has tried its disks.
+    ask_all(d, "local_health", timeout_ms < half_left_ms ? timeout_ms : half_left_ms, on_facts);
 }
 
 static const struct mgmt_op ops[] = {

@@ -4,6 +4,8 @@
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/queues/queue_stats.h"
 
+enum { DOCTOR_STALL_MS = 1000 };  // A write that waits this long has stalled, as for a change of leader.
+
 enum severity { SEVERITY_CRITICAL, SEVERITY_WARNING, SEVERITY_NOTE, SEVERITIES };
 
 // One examination.

@@ -9,7 +9,6 @@
 enum {
     MEMORY_WARNING_PERCENT = 80,
     DISK_WARNING_FACTOR = 2,  // Times the limit of free space.
-    STALL_MS = 1000,          // As for the hand-over of leadership.
     DAY_S = 86400,
     CERTIFICATE_WARNING_S = 28 * DAY_S,
 };
@@ -161,20 +160,29 @@ static bool check_space(struct doctor *d, const char *node, json_t *status, bool
 static void check_stall(struct doctor *d, const char *node, json_t *status, json_t *facts)
 {
     const double wal_ms = number_at(facts, "wal_stall_ms"), stream_ms = number_at(facts, "stream_stall_ms");
-    if (wal_ms >= STALL_MS || stream_ms >= STALL_MS) {
-        doctor_report(
-            d,
-            (struct finding){.severity = SEVERITY_CRITICAL,
-                             .check = "disk_stalled",
-                             .node = node,
-                             .advice = "check that disk and its file system (frozen, detached or "
-                                       "throttled), and see the kernel's log on its host",
-                             .inspect = json_string("dmesg")},
-            "The disk of %s has not finished a write in %s/%s for %.0f s. Queues that need it cannot "
-            "confirm publishes.",
-            node, text_at(status, "data_directory"), wal_ms >= STALL_MS ? "wal" : "streams",
-            (wal_ms >= STALL_MS ? wal_ms : stream_ms) / 1000);
+    const double probe_ms = number_at(facts, "probe_stall_ms");
+    // The stall of streams includes that of the thread which they share with other directories.
+    const bool is_wal = wal_ms >= DOCTOR_STALL_MS, is_probe = !is_wal && probe_ms > 0;
+    if (!is_wal && !is_probe && stream_ms < DOCTOR_STALL_MS) {
+        return;
     }
+    doctor_report(d,
+                  (struct finding){.severity = SEVERITY_CRITICAL,
+                                   .check = "disk_stalled",
+                                   .node = node,
+                                   .advice = "check that disk and its file system (frozen, detached or "
+                                             "throttled), and see the kernel's log on its host",
+                                   .inspect = json_string("dmesg")},
+                  "The disk of %s has not finished a write in %s%s for %.0f s. Queues that need it cannot "
+                  "confirm publishes.",
+                  node, is_probe ? text_at(facts, "probe_path") : text_at(status, "data_directory"),
+                  is_probe ? ""
+                  : is_wal ? "/wal"
+                           : "/streams",
+                  (is_probe ? probe_ms
+                   : is_wal ? wal_ms
+                            : stream_ms) /
+                      1000);
 }
 
 // ---- This node, while it does not serve ----

@@ -14,7 +14,7 @@ enum {
     BACKLOG_MESSAGES = 10000,
     IMBALANCE_LEADERS = 10,  // Smaller differences are not worth a rebalance.
     SAFE_REPLICAS = 3,
-    STALL_MS = 1000,
+    FULL_PERCENT = 80,  // A full quorum queue refuses publishes until it has fallen below this.
 };
 
 enum problem {
@@ -25,6 +25,7 @@ enum problem {
     STALLED,
     WAITS_FOR_ABSENT,
     NO_LEADER,
+    FULL,
     LOST_MESSAGES,
     DAMAGED_REPLICA,
     NO_SPARE,
@@ -68,12 +69,16 @@ static const struct rule {
         {SEVERITY_CRITICAL, "queue_down", "Without a leader, although most of the replicas' nodes are up",
          "an election takes seconds; if this lasts, the members' logs say which replicas are damaged",
          .when = "if all are", .last_verb = "delete_queue"},
+    [FULL] = {SEVERITY_WARNING, "queue_full", "At or near a length limit at which publishes are refused",
+              "consume its messages, or raise max-length or max-length-bytes", .when = "or discard them",
+              .last_verb = "purge_queue"},
     [LOST_MESSAGES] = {SEVERITY_WARNING, "damaged_messages",
                        "Messages were lost, because their only copy on disk was damaged",
                        "check the disk, restore them from a backup if you need them, and keep more replicas; "
                        "the node's log names them"},
     [DAMAGED_REPLICA] = {SEVERITY_WARNING, "damaged_replica", "A replica is damaged and not repaired yet",
-                         "check the disk; the repair needs the nodes of the other replicas to be up"},
+                         "check the disk; a chunk is repaired once the other replicas' nodes are up, and a "
+                         "missing segment once the node whose log names it is restarted"},
     [NO_SPARE] = {SEVERITY_WARNING, "queue_at_risk", "One more node failure away from losing the majority",
                   "bring the members' nodes back",
                   .inspect = "warrenctl list_queues --global vhost name members online"},
@@ -121,7 +126,7 @@ static bool is_stalled(struct doctor *d, const struct broker_queue *q, uint32_t 
 {
     json_t *facts = json_object_get(d->facts, node_name_of(d->request->mgmt, node_id));
     const char *key = queue_type_traits(q->type)->is_log ? "stream_stall_ms" : "wal_stall_ms";
-    return json_integer_value(json_object_get(facts, key)) >= STALL_MS;
+    return json_integer_value(json_object_get(facts, key)) >= DOCTOR_STALL_MS;
 }
 
 static struct members count_members(struct doctor *d, const struct broker_queue *q)
@@ -197,6 +202,21 @@ static bool stream_has(struct examination *e, const struct broker_queue *q, cons
     return false;
 }
 
+static bool is_near(int64_t limit, uint64_t used)
+{
+    return limit >= 0 && (double)used * 100 >= (double)limit * FULL_PERCENT;
+}
+
+static bool is_full(const struct broker_queue *q, const struct queue_stats *s)
+{
+    struct queue_settings settings;
+    broker_queue_settings(q, &settings);
+    const uint64_t messages = s->values[STAT_READY] + s->values[STAT_DELAYED] + s->values[STAT_DEAD_LETTERS];
+    return settings.overflow != QUEUE_OVERFLOW_DROP_HEAD &&
+           (is_near(settings.max_length, messages) ||
+            is_near(settings.max_length_bytes, s->values[STAT_READY_BYTES]));
+}
+
 static void check_queue(void *ctx, const struct broker_queue *q)
 {
     struct examination *e = ctx;
@@ -215,6 +235,7 @@ static void check_queue(void *ctx, const struct broker_queue *q)
     const bool is_replicated = queue_is_replicated(q->target);
     const uint64_t *dropped = s.values + STAT_DROPPED;
     note_if(e, NO_SPARE, q, m.up < m.voters && m.up == m.voters / 2 + 1);
+    note_if(e, FULL, q, is_full(q, &s));
     note_if(e, LOST_MESSAGES, q, dropped[QUEUE_DROP_DAMAGED] > 0);
     note_if(e, LOST_MESSAGES, q, stream_has(e, q, "streams_with_losses"));
     note_if(e, DAMAGED_REPLICA, q, stream_has(e, q, "damaged_streams"));
@@ -310,6 +331,22 @@ static void check_balance(struct examination *e)
     }
 }
 
+static void put_stopped(struct buf *out, bool stops_metadata, json_int_t replicated, json_int_t single)
+{
+    buf_printf(out, "%s", stops_metadata ? "the metadata store" : "");
+    if (replicated > 0) {
+        buf_printf(out, "%s%lld replicated queue%s",
+                   out->len == 0 ? ""
+                   : single > 0  ? ", "
+                                 : " and ",
+                   (long long)replicated, replicated > 1 ? "s" : "");
+    }
+    if (single > 0) {
+        buf_printf(out, "%s%lld %s on one node", out->len > 0 ? " and " : "", (long long)single,
+                   single > 1 ? "queues that live" : "queue that lives");
+    }
+}
+
 // With fewer than three zones, one of them must hold a majority.
 static void check_zone(struct doctor *d, json_t *zone, size_t zones)
 {
@@ -317,7 +354,7 @@ static void check_zone(struct doctor *d, json_t *zone, size_t zones)
     const json_int_t all = json_integer_value(json_object_get(json_object_get(zone, "loss_stops"), "count"));
     const json_int_t replicated =
         json_integer_value(json_object_get(json_object_get(zone, "loss_stops_replicated"), "count"));
-    if (zones < 2 || (all == 0 && !stops_metadata)) {
+    if (zones < 2 || !cluster_has_majority(&d->view) || (all == 0 && !stops_metadata)) {
         return;
     }
     struct finding f = {.severity = SEVERITY_WARNING, .check = "zone_loss"};
@@ -332,10 +369,11 @@ static void check_zone(struct doctor *d, json_t *zone, size_t zones)
         f.severity = SEVERITY_NOTE;
         f.advice = "use replicated queues for what must outlast a zone";
     }
-    doctor_report(
-        d, f, "The loss of zone '%s' would stop %s%lld replicated queues and %lld that live on one node.",
-        json_string_value(json_object_get(zone, "name")), stops_metadata ? "the metadata store, " : "",
-        (long long)replicated, (long long)(all - replicated));
+    struct buf what = {0};
+    put_stopped(&what, stops_metadata, replicated, all - replicated);
+    doctor_report(d, f, "The loss of zone '%s' would stop %.*s.",
+                  json_string_value(json_object_get(zone, "name")), (int)what.len, (const char *)what.ptr);
+    buf_deinit(&what);
 }
 
 // ---- The walk ----
@@ -383,8 +421,9 @@ void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d))
     struct examination *e = mem_alloc(sizeof(*e));
     *e = (struct examination){.doctor = d, .done = done, .zones = zones_create(d->request->mgmt)};
     map_init_u64(&e->leaders);
-    const struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 1) |
-                                                      STAT_BITS(STAT_CONSUMERS, 1) |
-                                                      STAT_BITS(STAT_DROPPED, QUEUE_DROPS)};
+    const struct queue_stats_wanted wanted = {
+        .mask = STAT_BITS(STAT_READY, 1) | STAT_BITS(STAT_CONSUMERS, 1) | STAT_BITS(STAT_READY_BYTES, 1) |
+                STAT_BITS(STAT_DELAYED, 1) | STAT_BITS(STAT_DEAD_LETTERS, 1) |
+                STAT_BITS(STAT_DROPPED, QUEUE_DROPS)};
     queue_stats_collect(d->request, &wanted, on_stats, e);
 }

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// local_health: what doctor needs of a node beyond its status. It is answered from memory, so it also works
-// while the disk is stalled.
+// local_health: what doctor needs of a node beyond its status. It never blocks on the disk, so it also works
+// while that is stalled.
 #include "consensus/wal/wal.h"
+#include "node/alarm/disk_probe.h"
+#include "node/alarm/monitor.h"
 #include "node/base/mem.h"
 #include "node/cluster/cluster.h"
 #include "node/mgmt/health/doctor.h"
@@ -9,7 +11,11 @@
 #include "node/queue/stream/stream_report.h"
 #include <stdlib.h>
 
-enum { STREAMS_NAMED_MAX = 100 };  // Of each kind of trouble.
+enum {
+    STREAMS_NAMED_MAX = 100,  // Of each kind of trouble.
+    PROBE_MS = 3000,          // A file system that holds up the probe for this long has stalled.
+    PROBE_POLL_MS = 5,
+};
 
 struct certificates {
     json_t *rows;
@@ -45,6 +51,9 @@ struct named {
 struct health {
     struct mgmt_request *request;
     struct named damaged, lost, not_voting;
+    json_t *stalled_path;  // Where the probe has been waiting for `stalled_ms`, or NULL.
+    uint64_t stalled_ms;
+    struct mgmt_timer timer;
 };
 
 static void name_if(struct named *set, const struct stream_report *s, bool applies)
@@ -80,20 +89,45 @@ static void answer(void *ctx)
     struct health *h = ctx;
     struct mgmt_request *r = h->request;
     const struct mgmt_config *c = &r->mgmt->config;
-    mgmt_object(r, json_pack("{s:I, s:I, s:b, s:o, s:o, s:o, s:o}", "wal_stall_ms",
+    mgmt_object(r, json_pack("{s:I, s:I, s:b, s:o, s:o, s:o, s:o, s:o*, s:I}", "wal_stall_ms",
                              (json_int_t)(wal_thread_age_ns(c->wal) / 1000000), "stream_stall_ms",
                              (json_int_t)(c->stream_stall_ns(c->ctx) / 1000000), "has_failed_disk",
                              c->cluster->is_store_suspect, "certificates", local_certificates(r->mgmt),
                              "damaged_streams", h->damaged.vhosts, "streams_with_losses", h->lost.vhosts,
-                             "streams_not_voting", h->not_voting.vhosts));
+                             "streams_not_voting", h->not_voting.vhosts, "probe_path", h->stalled_path,
+                             "probe_stall_ms", (json_int_t)h->stalled_ms));
     free(h);
+}
+
+// A stall that holds up a write already needs no further proof.
+static void await_probe(void *ctx)
+{
+    struct health *h = ctx;
+    struct mgmt *m = h->request->mgmt;
+    const struct mgmt_config *c = &m->config;
+    uint64_t age_ms;
+    const char *path = disk_probe_waiting_for(monitor_disk_probe(c->monitor), &age_ms);
+    const uint64_t stall_ns = DOCTOR_STALL_MS * UINT64_C(1000000);
+    if (path != NULL && age_ms >= PROBE_MS) {
+        h->stalled_path = json_text(path);
+        h->stalled_ms = age_ms;
+    } else if (path != NULL && request_left_ms(h->request) > 0 && wal_thread_age_ns(c->wal) < stall_ns &&
+               c->stream_stall_ns(c->ctx) < stall_ns) {
+        mgmt_after(m, PROBE_POLL_MS, await_probe, h, &h->timer);
+        return;
+    }
+    mgmt_visit_workers(m, add_worker, answer, h);
 }
 
 static void local_health(struct mgmt_request *r)
 {
     struct health *h = mem_alloc(sizeof(*h));
-    *h = (struct health){r, {.vhosts = json_object()}, {.vhosts = json_object()}, {.vhosts = json_object()}};
-    mgmt_visit_workers(r->mgmt, add_worker, answer, h);
+    *h = (struct health){.request = r,
+                         .damaged.vhosts = json_object(),
+                         .lost.vhosts = json_object(),
+                         .not_voting.vhosts = json_object()};
+    disk_probe_begin(monitor_disk_probe(r->mgmt->config.monitor));
+    await_probe(h);
 }
 
 static const struct mgmt_op ops[] = {
