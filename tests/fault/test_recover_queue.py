@@ -2,6 +2,9 @@
 
 import pika
 import pytest
+from doctor import await_finding, run_line
+from engines import await_raft, await_solo, set_engine
+from http_api import Api
 from reshaping import (
     CLASSIC,
     QUORUM,
@@ -53,6 +56,7 @@ def test_a_quorum_queue_comes_back_from_its_last_replica():
         assert early.returncode == 69
         assert f"{at('n3')} could still return" in early.stderr
         replace(c, "n3")
+        assert "recover_queue" in await_finding(c, "queue_needs_recovery", "n4")["command"]
 
         assert f"from the replica on {at('n1')}" in c.ctl("n4", "recover_queue", "q", "--dry-run").stdout
         assert members(c)["q"] == {"n1"}
@@ -124,6 +128,29 @@ def test_the_most_complete_of_several_survivors_is_chosen(arguments):
         assert c.json("n6", "recover_queue", "q")["survivor"] == at("n2")
         await_members(c, "q", {"n1", "n2", "n3", "n4", "n5"})
         assert read(c, "n1", "q", 99, arguments is not QUORUM) == texts(range(100))
+
+
+def test_a_classic_queue_on_raft_comes_back_with_its_priorities_and_can_return_to_solo():
+    with Cluster(5) as c:
+        c.declare("n1", "q", {**CLASSIC, "x-max-priority": 5})
+        set_engine(c, "q", "raft")
+        await_raft(c, "q")
+        publish(c, "n1", "q", range(20))
+        Api(c).publish("q", "urgent", properties={"priority": 5})
+        wait_until(lambda: len({row["Last Applied"] for row in c.json("n1", "quorum_status", "q")}) == 1,
+                   "every replica to have all messages")
+        lost = sorted(members(c)["q"] - {"n1"})
+        for node in lost:
+            c.do("kill", node)
+        for node in lost:
+            assert forget(c, "n1", node, "--force").returncode == 0
+        finding = await_finding(c, "queue_needs_recovery")
+        set_engine(c, "q", "solo")  # This cannot take effect without a majority, and must not hinder.
+        assert run_line(c, "n1", finding["command"])
+        assert await_solo(c, "q") == "n1"
+        set_engine(c, "q", "raft")
+        await_raft(c, "q")
+        assert read(c, "n1", "q", 19, is_stream=False) == ["urgent", *texts(range(20))]
 
 
 def test_a_queue_without_replicas_is_refused_by_name():

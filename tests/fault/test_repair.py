@@ -1,7 +1,11 @@
 """The cluster keeps queues and streams at their size as nodes come and go, and says what it cannot keep."""
 
 import collections
+import contextlib
+import subprocess
 
+from doctor import await_finding, await_no_problems, run_line
+from engines import await_raft, set_engine
 from reshaping import (
     CLASSIC,
     QUORUM,
@@ -15,8 +19,9 @@ from reshaping import (
     publish,
     read,
 )
+from volumes import SMALL_WAL, on_volumes
 from waiting import wait_until
-from warren import Cluster
+from warren import Cluster, build
 
 
 def declare_pairs(c, count):
@@ -67,6 +72,64 @@ def test_a_plan_with_nowhere_to_go_is_refused_and_shrink_warns():
         assert members(c, "n2") == {"quorum-0": {"n2"}, "stream-0": {"n2"}}
         assert "last node" in c.ctl("n2", "decommission", at("n2"), check=False).stderr
         c.declare("n2", "declared-alone")
+
+
+def test_the_advice_of_a_refused_decommission_works_for_a_queue_that_refills_itself():
+    with Cluster(3) as c:
+        c.declare("n3", "q", {**CLASSIC, "x-consensus-engine": "raft"})
+        publish(c, "n1", "q", range(10))
+        refusal = c.ctl("n1", "decommission", at("n3"), check=False).stderr
+        assert run_line(c, "n1", refusal.partition("fewer replicas with: ")[2].splitlines()[0])
+        await_members(c, "q", {"n1", "n2"})
+        c.ctl("n1", "decommission", at("n3"))
+        assert read(c, "n2", "q", 9, is_stream=False) == [str(n) for n in range(10)]
+
+
+@contextlib.contextmanager
+def decommissioning(c, node):
+    """Runs the command on n1, and interrupts it at the end of the block."""
+    command = [f"{build}/warrenctl", "--socket", f"{c.root}/n1/control.sock", "decommission", at(node)]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def test_a_decommission_copies_few_at_once_and_can_be_cancelled_or_finished():
+    with Cluster(3, conf=SMALL_WAL + "disk_free_limit.absolute = 0\nwarren.replica_copies_max = 2\n") as c:
+        for i in range(6):
+            c.declare("n1", f"stream-{i}", STREAM_OF_THREE)
+            publish(c, "n1", f"stream-{i}", [i])
+        c.declare("n1", "classic", CLASSIC)
+        c.do("add", "n4")
+        c.nodes = 4
+
+        def copies():
+            return sum("n4" in nodes for nodes in members(c).values())
+
+        with on_volumes(c, ["n4"], 64, "streams") as volumes:
+            volumes["n4"].freeze()  # No copy ends while this lasts.
+            with decommissioning(c, "n3") as first:
+                wait_until(lambda: copies() >= 2, "the first copies")
+                assert "decommissioned" in c.ctl("n1", "move_queue", "classic", at("n3"), check=False).stderr
+                assert await_finding(c, "node_leaving")["node"] == at("n3")
+                assert copies() == 2
+                c.ctl("n2", "decommission", at("n3"), "--cancel")
+                assert "was cancelled" in first.communicate(timeout=60)[1]
+            volumes["n4"].thaw()
+            await_no_problems(c)
+            wait_until(lambda: all(len(nodes) in (1, 3) for nodes in members(c).values()), "the moves to end")
+            assert copies() == 2
+            wait_until(lambda: c.json("n1", "cluster_map")["metadata"]["voters"] == 4, "n3 to vote again")
+
+            volumes["n4"].freeze()
+            with decommissioning(c, "n3"):
+                finding = await_finding(c, "node_leaving")
+            volumes["n4"].thaw()
+            assert run_line(c, "n2", finding["command"])
+            await_no_problems(c)
+            assert copies() == 6
 
 
 def test_a_forgotten_nodes_streams_are_refilled():
@@ -122,3 +185,16 @@ def test_rebalance_fills_a_new_node_a_few_copies_at_a_time():
         counts = collections.Counter(node for nodes in members(c, "n2").values() for node in nodes)
         assert counts == {"n1": 12, "n2": 12, "n3": 12, "n4": 12}
         assert c.json("n2", "rebalance", "--replicas") == []
+
+
+def test_rebalance_spreads_and_counts_classic_queues_on_raft():
+    with Cluster(3) as c:
+        for i in range(3):
+            c.declare("n1", f"q{i}", CLASSIC)
+            set_engine(c, f"q{i}", "raft")
+            await_raft(c, f"q{i}")
+
+        def counts():
+            return [row["Number of quorum queues"] for row in c.json("n1", "rebalance", "all")["value"]]
+
+        wait_until(lambda: counts() == [1, 1, 1], "a leader on each node", 20)

@@ -1,8 +1,10 @@
 """Three nodes become five and then three other ones, under load and with a node killed in each step."""
 
 import contextlib
+import itertools
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pika
 import pytest
@@ -87,3 +89,37 @@ def test_three_nodes_become_five_and_then_three_other_ones(count):
             bodies = read(c, "n6", load.queue, "end", is_stream=load.queue.startswith("stream"))
             numbers = list(dict.fromkeys(int(body) for body in bodies[:-1]))
             assert numbers[: load.confirmed] == list(range(load.confirmed)), load.queue
+
+
+def test_backups_purges_deletions_and_policies_in_the_middle_of_a_decommission(tmp_path):
+    types = {"quorum": QUORUM, "stream": STREAM, "classic": CLASSIC, "changing": CLASSIC}
+    with Cluster(3, conf="warren.replica_copies_max = 1\n") as c, c.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for name, arguments in types.items():
+            for fate in ("kept", "purged", "deleted"):
+                c.declare("n3", f"{name}-{fate}", arguments)
+                publish(c, "n3", f"{name}-{fate}", range(20))
+        c.do("add", "n4")
+        with ThreadPoolExecutor() as pool:
+            before = members(c)
+            leaving = pool.submit(c.ctl, "n2", "decommission", at("n3"), timeout=180)
+            wait_until(lambda: leaving.done() or members(c) != before, "a move", step_s=0.01)
+            backup = pool.submit(c.ctl, "n1", "backup", tmp_path / "all.backup")
+            c.ctl("n1", "set_policy", "p", "^changing", '{"consensus-engine": "raft"}')
+            for name in types:
+                if name != "stream":
+                    assert channel.queue_purge(f"{name}-purged").method.message_count == 20
+                channel.queue_delete(f"{name}-deleted")
+            backup.result()
+            leaving.result()
+        for name in ("quorum", "stream", "changing"):
+            await_members(c, f"{name}-kept", {"n1", "n2", "n4"})
+        assert set(members(c)) == {f"{name}-{fate}" for name in types for fate in ("kept", "purged")}
+        for name in types.keys() - {"stream"}:
+            assert channel.queue_declare(f"{name}-purged", passive=True).method.message_count == 0
+        with Cluster(1) as other:
+            other.ctl("n1", "restore", "--keep-existing", tmp_path / "all.backup")
+            for cluster, name in itertools.product((c, other), types):
+                bodies = read(cluster, "n1", f"{name}-kept", 19, is_stream=name == "stream")
+                assert bodies == [str(n) for n in range(20)]

@@ -1,10 +1,26 @@
 """With warren.zone, no zone holds a majority of a queue's replicas or of the metadata store's voters."""
 
-from reshaping import CLASSIC, QUORUM, STREAM, STREAM_OF_THREE, at, forget, members, publish
+from doctor import await_no_problems
+from netns import NetCluster
+from reshaping import CLASSIC, QUORUM, STREAM, STREAM_OF_THREE, at, forget, members, publish, read
 from waiting import wait_until
 from warren import Cluster
 
 ZONES = {"a": ("n1", "n2"), "b": ("n3", "n4"), "c": ("n5", "n6")}
+
+
+class ZonedCluster(NetCluster):
+    def configure(self, node):
+        super().configure(node)
+        (zone,) = [zone for zone, nodes in ZONES.items() if node in nodes]
+        with open(f"{self.root}/{node}.conf", "a") as configuration:
+            configuration.write(f"\nwarren.zone = {zone}\n")
+
+    def cut_off(self, zone):
+        """The zone's nodes go on running, and still reach each other."""
+        for inside in ZONES[zone]:
+            for outside in set(self.names()) - set(ZONES[zone]):
+                self.cut(inside, outside)
 
 
 def zones_of(c, via="n1"):
@@ -21,27 +37,30 @@ def survives_any_zone(c):
 
 
 def test_six_nodes_in_three_zones_work_with_any_zone_cut_off():
-    with Cluster(6, env={"WARREN_ZONES": "a a b b c c"}) as c:
+    with ZonedCluster(6) as c:
         await_zones(c)
         for node in ("n1", "n4", "n5"):
             c.declare(node, f"quorum-{node}", QUORUM)
             c.declare(node, f"stream-{node}", STREAM_OF_THREE)
         c.declare("n2", "everywhere", STREAM)
+        c.declare("n2", "classic-on-raft", {**CLASSIC, "x-consensus-engine": "raft"})
         replicated = members(c, "n2")
         c.declare("n3", "classic", CLASSIC)
         wait_until(lambda: survives_any_zone(c), "every queue to survive any zone")
+        assert list(zones_of(c)) == ["a", "b", "c"]
         assert [q["name"] for q in zones_of(c, "n3")["b"]["loss_stops"]["queues"]] == ["classic"]
 
         for zone, via in (("a", "n3"), ("b", "n6"), ("c", "n1")):
-            for node in ZONES[zone]:
-                c.do("pause", node)
+            c.cut_off(zone)
             for queue in replicated:
                 publish(c, via, queue, [zone])
             c.declare(via, f"declared-without-{zone}", QUORUM)
             publish(c, via, f"declared-without-{zone}", [zone])
-            for node in ZONES[zone]:
-                c.do("resume", node)
-            c.ctl(via, "await_online_nodes", "6")
+            c.heal()
+            await_no_problems(c, via)
+        for queue in replicated:
+            is_stream = not queue.startswith(("quorum", "classic"))
+            assert read(c, "n5", queue, "c", is_stream) == ["a", "b", "c"], queue
 
         c.do("kill", "n5")
         assert forget(c, "n1", "n5").returncode == 0

@@ -336,8 +336,8 @@ static void on_planned(void *ctx)
         buf_printf(
             &text,
             "no running node can take the replicas of these queues from %s, so nothing was changed. Add or "
-            "start a node, or accept fewer replicas with: warrenctl shrink %s",
-            name_of(d), name_of(d));
+            "start a node, or accept fewer replicas with: warrenctl -n %s drain && warrenctl shrink %s",
+            name_of(d), name_of(d), name_of(d));
         queue_names_put(&d->homeless, &text);
         mgmt_fail_with_text(d->request, EXIT_UNAVAILABLE, &text);
         end(d);

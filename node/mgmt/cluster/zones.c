@@ -49,11 +49,12 @@ static void add_node(void *ctx, const struct broker_node *n)
         return;
     }
     size_t at = 0;
-    while (at < json_array_size(l->zones) && !span_equal(name_of(json_array_get(l->zones, at)), n->zone)) {
+    while (at < json_array_size(l->zones) &&
+           span_compare(name_of(json_array_get(l->zones, at)), n->zone) < 0) {
         at++;
     }
-    if (at == json_array_size(l->zones)) {
-        json_array_append_new(l->zones,
+    if (at == json_array_size(l->zones) || !span_equal(name_of(json_array_get(l->zones, at)), n->zone)) {
+        json_array_insert_new(l->zones, at,
                               json_pack("{s:o, s:[], s:b, s:o, s:o}", "name", json_span(n->zone), "nodes",
                                         "loss_stops_metadata", stops_metadata(l->mgmt, n->zone), "loss_stops",
                                         queue_set_create(), "loss_stops_replicated", queue_set_create()));

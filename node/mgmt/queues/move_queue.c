@@ -75,6 +75,9 @@ static void verb_move_queue(struct mgmt_request *r)
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "cannot move queue '%s': %s", name, why);
     } else if (!node) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "node %s is not a member of the cluster", request_arg(r, 1));
+    } else if (node->is_leaving) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "cannot move queue '%s': node %s is being decommissioned",
+                  name, request_arg(r, 1));
     } else if (metastore_level(r->mgmt->metastore, 0) < CLUSTER_LEVEL_FOURTH) {
         mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE,
                   "move_queue is not available until every node of the cluster runs this version of Warren");
