@@ -9,6 +9,7 @@
 // - A recovery keeps what any survivor had applied, and nothing else loses a confirmed message.
 // - In the end every queue has its three voters, on nodes that stay.
 #include "tests/sim/sim_repair.h"
+#include "consensus/host/host_core.h"
 #include "node/base/mem.h"
 #include "node/broker/membership.h"
 #include "node/broker/replicas.h"
@@ -213,6 +214,7 @@ static void node_down(struct sim *s, struct sim_node *n)
         sim_streams_stop(parts_of(n)->streams);
     }
     queue_service_destroy(parts_of(n)->queues);
+    host_read_answer(n->host);  // The broker may wait for a read barrier of a queue that has just gone.
     broker_destroy(parts_of(n)->broker);
 }
 
