@@ -59,10 +59,20 @@ static void write_grant(void *ctx, const struct stream_record *record, void (*do
                         void *arg)
 {
     struct sim_streams *s = ctx;
-    struct queue_target target;
-    struct queue_record queue = {
-        .vhost = record->vhost, .name = record->name, .target = &target, .version = record->version};
-    stream_grant_to_record(record, &target, &queue.epoch);
+    const struct stream_grant *g = record->grant;
+    struct queue_target target = {
+        .group = record->stream, .members_count = g->members_count, .type = QUEUE_STREAM};
+    memcpy(target.members, g->members, g->members_count * sizeof(g->members[0]));
+    const struct queue_epoch epoch = {.epoch = g->epoch,
+                                      .leader_incarnation = g->leader_incarnation,
+                                      .leader_node = g->leader_node,
+                                      .preferred_node = g->preferred_node,
+                                      .is_forced = g->is_forced};
+    const struct queue_record queue = {.vhost = record->vhost,
+                                       .name = record->name,
+                                       .target = &target,
+                                       .version = record->version,
+                                       .epoch = epoch};
     struct grant_write *w = mem_alloc(sizeof(*w));
     *w = (struct grant_write){.done = done, .arg = arg};
     list_add_tail(&s->grants, &w->link);
