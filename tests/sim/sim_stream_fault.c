@@ -2,8 +2,8 @@
 // The faults of the stream world. None of them excuses the loss of a confirmed message: any node may be
 // killed or cut off, but unless every commit is synced, only the victim loses power. Only the victim is ever
 // wiped or has its files damaged.
-#include "node/queue/stream/stream_admin.h"
 #include "node/queue/stream/stream_replica.h"
+#include "node/queue/stream_admin.h"
 #include "tests/sim/sim_stream.h"
 #include <inttypes.h>
 

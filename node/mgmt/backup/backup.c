@@ -4,9 +4,9 @@
 // The leader of a queue keeps a scan open between the requests, and fills the next batch while the last one
 // travels. If the scan is lost, warrenctl starts that queue again.
 #include "node/mgmt/backup/backup.h"
-#include "node/mgmt/ask_leader.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/messages/message_filter.h"
+#include "node/mgmt/queues/ask_leader.h"
 #include <stdlib.h>
 
 enum { IDLE_MS = 60000 };  // A scan that nobody continues is then closed, and stops holding the log.

@@ -5,7 +5,7 @@
 // The stored offsets and sequences are read before the end is fixed. They can then only be behind the saved
 // messages, which repeats a message at worst; a sequence that was ahead would make a publisher skip some.
 #include "node/mgmt/backup/backup.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_tracking.h"
 #include <stdlib.h>

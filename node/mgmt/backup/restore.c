@@ -4,7 +4,7 @@
 #include "node/mgmt/backup/backup.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include "node/queue/stream/stream_copy.h"
 #include "proto/amqp09/content.h"
 #include <stdio.h>

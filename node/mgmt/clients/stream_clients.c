@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The clients of the stream protocol: connections, publishers, consumers and consumer groups.
 #include "node/mgmt/clients/connections.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include "proto/amqp09/table.h"
 
 // ---- connections, publishers and consumers ----

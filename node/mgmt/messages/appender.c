@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/appender.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include "node/queue/stream/stream_copy.h"
 #include <stdlib.h>
 

@@ -3,7 +3,7 @@
 // Thread: worker 0.
 #pragma once
 #include "node/mgmt/operation.h"
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 enum append_end { APPEND_CONFIRMED, APPEND_REFUSED, APPEND_DELETED, APPEND_UNREACHABLE, APPEND_TIMED_OUT };
 

@@ -3,9 +3,9 @@
 //
 // The asking node checks the request and then has the queue's leader do one step after another
 // (browse_step.c). The first step fixes the highest id, so messages that arrive later are left alone.
-#include "node/mgmt/ask_leader.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/messages/message_filter.h"
+#include "node/mgmt/queues/ask_leader.h"
 #include <stdio.h>
 #include <stdlib.h>
 

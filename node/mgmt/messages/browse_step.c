@@ -4,10 +4,10 @@
 // A step works for about a second and answers with the id after which the next one continues, so the leader
 // keeps nothing between steps. It runs on the worker that owns the queue. A batch is read, copied to its
 // targets, and removed as far as the copies were confirmed.
-#include "node/mgmt/ask_leader.h"
 #include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/messages/mover.h"
 #include "node/mgmt/messages/properties.h"
+#include "node/mgmt/queues/ask_leader.h"
 #include <stdlib.h>
 
 enum { WATCHDOG_MS = 6000, SHOWN_BYTES_MAX = 8 << 20 };

@@ -10,7 +10,7 @@
 #include "node/mgmt/base64.h"
 #include "node/mgmt/messages/appender.h"
 #include "node/mgmt/messages/load_record.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include "node/session/publisher.h"
 #include "proto/amqp09/content.h"
 #include <stdlib.h>

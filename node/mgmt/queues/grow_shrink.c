@@ -3,7 +3,7 @@
 // Texts and exit codes as RabbitMQ 4.3.6 has them where it has them.
 #include "node/base/mem.h"
 #include "node/mgmt/queues/replica_plan.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include <stdio.h>
 #include <stdlib.h>
 

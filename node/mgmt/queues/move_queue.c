@@ -4,7 +4,7 @@
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
 #include "node/broker/vhosts.h"
-#include "node/mgmt/ask_leader.h"
+#include "node/mgmt/queues/ask_leader.h"
 #include <stdlib.h>
 
 enum { POLL_MS = 50 };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // rebalance: leaders spread evenly over the nodes that have replicas (operator-plane §5.7).
 //
-// Every node tells which groups it leads (leaders.c). The plan is made on these and the records: while one node leads at
+// Every node tells which groups it leads (local_leaders.c). The plan is made on these and the records: while one node leads at
 // least two queues more than another member of a queue it leads, that queue is to move there. The transfers
 // go out a bounded number at a time; each is Raft's own, which refuses a target that is not level. Then the
 // nodes are asked again; what did not move is planned anew, a few rounds at most (law 4). The metadata
@@ -9,7 +9,7 @@
 #include "node/base/mem.h"
 #include "node/mgmt/operation.h"
 #include "node/mgmt/queues/rebalance_replicas.h"
-#include "node/queue/stream/stream_admin.h"
+#include "node/queue/stream_admin.h"
 #include <stdio.h>
 #include <stdlib.h>
 

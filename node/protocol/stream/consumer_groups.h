@@ -10,7 +10,7 @@
 // Thread: the worker's. Callbacks run in consumer_groups_turn, and may call any function here.
 #pragma once
 #include "node/broker/broker.h"
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 struct consumer_groups;
 struct group_member;

@@ -4,7 +4,7 @@
 #pragma once
 #include "node/base/buf.h"
 #include "node/net/protocol.h"
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 struct stream_output {
     struct buf frames;    // Append frames here.

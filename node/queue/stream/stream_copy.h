@@ -3,7 +3,7 @@
 // timestamp and filter. docs/formats.md has the encoding. Thread: any, apart from stream_publish_copy.
 #pragma once
 #include "node/base/buf.h"
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 struct stream_copy {
     uint64_t first_offset;  // Offsets between the end of the stream and this one are left unused.

@@ -3,7 +3,7 @@
 // nodes, so a client takes one path wherever the replica is. Private to this folder.
 #pragma once
 #include "consensus/chunklog/chunk.h"
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 enum { STREAM_OWNER = UINT8_MAX };  // As a worker: the one that runs the stream's replica on that node.
 

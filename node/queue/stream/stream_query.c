@@ -3,10 +3,10 @@
 //
 // Every question may be repeated without harm. An action has no answer of its own: the leader takes the next
 // step each time it is asked, and the action is done when this worker sees the wanted grant.
-#include "node/queue/stream/stream_admin.h"
 #include "node/queue/stream/stream_parts.h"
 #include "node/queue/stream/stream_stats.h"
 #include "node/queue/stream/stream_tracking.h"
+#include "node/queue/stream_admin.h"
 #include <stdlib.h>
 
 struct stream_query {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The state of one worker's stream replicas, for monitoring. It asks nobody. Thread: the worker's.
 #pragma once
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 struct stream_report {
     struct span vhost, name;  // Borrowed for the call.

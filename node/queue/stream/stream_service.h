@@ -5,7 +5,7 @@
 #include "consensus/chunklog/chunklog.h"
 #include "consensus/host/net.h"
 #include "node/base/budget.h"
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 // The part of a stream's record that changes. The metadata store serializes the changes, so an epoch never
 // has two leaders. A new stream has epoch 1, led by its first member.

@@ -7,7 +7,7 @@
 // Thread: the worker of the stream service.
 #pragma once
 #include "node/queue/queue.h"
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 struct stream_sessions;  // One per worker.
 

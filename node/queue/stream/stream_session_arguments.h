@@ -3,7 +3,7 @@
 // Both functions are pure.
 #pragma once
 #include "node/base/buf.h"
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 // Returns the name of the first argument that is not valid, and appends why. Returns NULL if all are valid.
 const char *stream_session_arguments_check(struct span arguments, struct buf *reason);

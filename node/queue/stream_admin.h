@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What an operator does to a stream, from any node and worker. Threads and queries are as in stream.h.
 #pragma once
-#include "node/queue/stream/stream.h"
+#include "node/queue/stream.h"
 
 // `text` explains any result other than RC_OK in a sentence for the operator.
 typedef void stream_done_fn(void *ctx, enum rc rc, const char *text);

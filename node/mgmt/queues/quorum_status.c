@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about the replicas of one group: quorum_status, metadata_store_status, transfer_leadership.
 #include "node/base/mem.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include <stdio.h>
 #include <stdlib.h>
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include "node/protocol/stream/super_stream.h"
 
 struct stream_service *request_streams(struct mgmt_request *r)

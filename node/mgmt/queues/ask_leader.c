@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/mgmt/ask_leader.h"
+#include "node/mgmt/queues/ask_leader.h"
 #include "node/mgmt/internal.h"
 #include <stdio.h>
 #include <stdlib.h>

@@ -3,7 +3,7 @@
 #include "node/alarm/limits.h"
 #include "node/base/mem.h"
 #include "node/mgmt/parse.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include "node/protocol/stream/super_stream.h"
 #include <ctype.h>
 #include <inttypes.h>

@@ -2,7 +2,7 @@
 // The verbs of rabbitmq-streams that concern one stream: its replicas and what it tracks for clients.
 #include "node/base/mem.h"
 #include "node/broker/replicas.h"
-#include "node/mgmt/queues/stream_request.h"
+#include "node/mgmt/streams/stream_request.h"
 #include <stdlib.h>
 
 // ---- replicas ----

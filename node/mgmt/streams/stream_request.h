@@ -3,7 +3,7 @@
 #pragma once
 #include "node/mgmt/operation.h"
 #include "node/protocol/stream/server.h"
-#include "node/queue/stream/stream_admin.h"
+#include "node/queue/stream_admin.h"
 
 // Worker 0's services.
 struct stream_service *request_streams(struct mgmt_request *r);
