@@ -7,7 +7,7 @@
 #include "node/base/span.h"
 
 enum metrics_protocol { METRICS_AMQP091, METRICS_STREAM, METRICS_HTTP, METRICS_PROTOCOLS };
-enum { METRICS_QUEUE_TYPES = 3 };  // The values of enum queue_type.
+enum { METRICS_QUEUE_TYPES = 6 };  // Room for the values of enum queue_type.
 enum { METRICS_SIZE_BUCKETS = 9 };
 
 enum metrics_churn {

@@ -18,7 +18,7 @@
 #include <stdlib.h>
 
 // What a policy can apply to, as bits: one for each queue type, and one for exchanges.
-enum { EXCHANGES = 1 << QUEUE_TYPES, ALL_QUEUES = EXCHANGES - 1 };
+enum { EXCHANGES = 1 << QUEUE_TYPES_MAX, ALL_QUEUES = EXCHANGES - 1 };
 
 enum {
     LOOKUP_RESERVE_STEPS = 5 * PATTERN_STEPS_MAX,  // Shared by the policies that are tried for one name.
@@ -51,8 +51,8 @@ struct policy {
 // 0 if the name is unknown.
 static uint32_t targets_named(const char *apply_to)
 {
-    for (int type = 0; type < QUEUE_TYPES; type++) {
-        if (strcmp(apply_to, policy_apply_to_name(type)) == 0) {
+    for (unsigned type = 0; type < queue_type_count(); type++) {
+        if (strcmp(apply_to, queue_type_traits(type)->apply_to) == 0) {
             return 1u << type;
         }
     }
@@ -78,7 +78,7 @@ static struct policy *policy_create(struct span name, bool is_operator, struct s
                                     .definition = span_of(r->definition.data, r->definition.len),
                                     .is_operator = is_operator};
     p->targets = targets_named(r->apply_to);
-    for (int type = 0; type < QUEUE_TYPES; type++) {
+    for (unsigned type = 0; type < queue_type_count(); type++) {
         if (!policy_definition_fits(type, p->pub.definition)) {
             p->targets &= ~(1u << type);
         }

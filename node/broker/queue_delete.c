@@ -111,7 +111,7 @@ static void count_and_delete(struct op *op, const struct queue *q)
     const bool dead_letters = settings.dead_lettering != QUEUE_DEAD_LETTER_NONE;
     // A policy that has been cleared may have left dead letters too.
     const bool may_have_letters =
-        dead_letters || (q->vhost->policies.version != 0 && !queue_type_traits(q->pub.type)->is_log);
+        dead_letters || (q->vhost->policies.version != 0 && !queue_type_traits(q->pub.type)->has_driver);
     struct broker_result why;
     if ((op->wants_counts || has_conditions(op, q) || may_have_letters) &&
         !queue_is_down(op->broker, q, &why)) {

@@ -231,12 +231,12 @@ static bool check_equivalent(struct op *op, const struct queue *q)
         return false;
     }
     const bool is_relaxed = op->broker->config.is_redeclare_relaxed && type == queue_type_fallback() &&
-                            queue_type_traits(q->pub.type)->default_engine == QUEUE_ENGINE_RAFT;
+                            queue_type_traits(q->pub.type)->has_relaxed_redeclare;
     if (!is_relaxed && (!is_same_flag(op, "durable", op->is_durable, q->pub.is_durable) ||
                         !is_same_flag(op, "auto_delete", op->is_auto_delete, q->pub.is_auto_delete))) {
         return false;
     }
-    for (const char *const *name = is_relaxed ? relaxed_arguments : policy_arguments_of(q->pub.type); *name;
+    for (const char *const *name = is_relaxed ? relaxed_arguments : queue_type_traits(q->pub.type)->arguments; *name;
          name++) {
         const bool is_equal = strcmp(*name, "x-queue-type") == 0
                                   ? is_same(op, *name, queue_type_name(type), queue_type_name(q->pub.type))
@@ -348,7 +348,7 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     r.arguments.len = op->arguments.len;
     r.incarnation = op->is_durable ? 0 : queue_node_incarnation(b->config.queues, nodes[0]);
     r.owner = op->is_exclusive ? queue_owner_id(b, op->connection) : 0;
-    if (queue_type_traits(type)->is_log && metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH) {
+    if (queue_type_traits(type)->has_driver && metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH) {
         r.restored_at_ms = op->restored_at_ms;
     }
     submit_record(op, &r, ended);

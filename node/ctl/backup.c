@@ -25,9 +25,12 @@ static bool write_json(struct backup *b, enum backup_record kind, json_t *value)
 
 static bool write_batch(struct backup *b, json_t *queue, json_t *answer, bool is_first)
 {
-    const bool is_stream = strcmp(json_string_value(json_object_get(queue, "type")), "stream") == 0;
+    enum queue_type type;
+    const bool has_driver =
+        queue_type_parse(span_str(json_string_value(json_object_get(queue, "type"))), &type) &&
+        queue_type_traits(type)->has_driver;
     const bool is_ids = json_is_true(json_object_get(answer, "is_ids"));
-    const enum backup_record kind = is_stream ? BACKUP_CHUNKS : is_ids ? BACKUP_IDS : BACKUP_MESSAGES;
+    const enum backup_record kind = has_driver ? BACKUP_CHUNKS : is_ids ? BACKUP_IDS : BACKUP_MESSAGES;
     json_t *name = backup_name(queue, NULL);
     const bool is_written = (!is_first || write_json(b, BACKUP_QUEUE, name)) &&
                             backup_file_write(&b->file, kind, json_attachment(answer));

@@ -64,7 +64,6 @@ struct mgmt_config {
     struct queue_service *(*queues)(void *ctx, uint32_t worker);
     struct host *(*host_of)(void *ctx, uint32_t worker);
     struct broker *(*broker_of)(void *ctx, uint32_t worker);
-    struct stream_service *(*streams_of)(void *ctx, uint32_t worker);
     struct stream_server *(*stream_server_of)(void *ctx, uint32_t worker);
     void (*stop)(void *ctx);                // Ends the process in good order.
     // What the node waits for before it is up; NULL or "" when it is up.

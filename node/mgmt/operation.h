@@ -82,9 +82,9 @@ uint32_t request_left_ms(struct mgmt_request *r);
 // The deadline for an operation that waits for a condition. With "--timeout 0" it checks only once.
 uint64_t request_wait_deadline_ns(struct mgmt_request *r);
 struct broker_vhost *request_vhost(struct mgmt_request *r);  // NULL: answered.
-// queues/quorum_status.c: the queue that the first argument names. NULL: answered.
+// queues/queue_request.c: the queue that the first argument names. NULL: answered.
 const struct broker_queue *request_queue(struct mgmt_request *r);
-// queues/quorum_status.c: the quorum queue that the first argument names; NULL: answered, for a classic one with that text.
+// queues/queue_request.c: the quorum queue that the first argument names; NULL: answered, for a classic one with that text.
 const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const char *not_classic);
 
 void request_banner(struct mgmt_request *r, const char *banner);  // Printed before what the request ends with.
@@ -132,13 +132,6 @@ void mgmt_visit_workers(struct mgmt *c, void (*each)(void *ctx, uint32_t worker)
 // Marks an answer as incomplete because of the nodes in `missing`, an array of names that it takes. Does
 // nothing more if the array is empty.
 void mgmt_note_missing(json_t *answer, json_t *missing);
-
-// queues/local_change.c: one change of one queue's members, wherever its leader is; answered within timeout_ms, on
-// worker 0. Codes and texts of broker_member_change; RC_NO_QUORUM also when no leader was found.
-typedef void mgmt_member_fn(void *ctx, enum rc rc, const char *text);
-void mgmt_member_change(struct mgmt *mgmt, struct span vhost, const struct broker_queue *q,
-                       const struct broker_member_change *what, uint32_t timeout_ms, mgmt_member_fn *done,
-                       void *ctx);
 
 // queues/local_leaders.c: tells of every queue which node leads it, by what the nodes that are up say within timeout_ms; then
 // `done`. On worker 0, later.

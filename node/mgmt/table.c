@@ -38,8 +38,10 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_exchange_ops) \
     X(mgmt_unbind_ops) \
     X(mgmt_queue_list_ops) \
+    X(mgmt_delete_queue_ops) \
     X(mgmt_purge_ops) \
     X(mgmt_queue_ops) \
+    X(mgmt_transfer_ops) \
     X(mgmt_publish_ops) \
     X(mgmt_get_ops) \
     X(mgmt_peek_ops) \
@@ -57,6 +59,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_leaders_ops) \
     X(mgmt_import_plan_ops) \
     X(mgmt_load_ops) \
+    X(mgmt_load_position_ops) \
     X(mgmt_browse_step_ops) \
     X(mgmt_restore_ops) \
     X(mgmt_queue_stats_ops) \

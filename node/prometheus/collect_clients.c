@@ -125,8 +125,8 @@ void collect_clients_end(struct scrape *s)
         add_buckets(&s->tables[TABLE_SIZE_BUCKETS], metrics_protocol_names[p], m->sizes[p],
                     metrics_size_limits, METRICS_SIZE_BUCKETS, false);
         s->node[NODE_CONSUMERS] += values[METRIC_CONSUMERS];
-        for (enum queue_type type = 0; (int)type < QUEUE_TYPES; type++) {
-            if (p != METRICS_STREAM || type == QUEUE_STREAM) {
+        for (enum queue_type type = 0; type < queue_type_count(); type++) {
+            if (p != METRICS_STREAM || queue_type_traits(type)->has_chunks) {
                 add_deliveries(s, p, type);
             }
         }

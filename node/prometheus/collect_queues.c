@@ -4,7 +4,7 @@
 #include "node/base/mem.h"
 #include "node/broker/queues.h"
 #include "node/prometheus/tables.h"
-#include "node/queue/stream/stream_report.h"
+#include "node/queue/queue_report.h"
 
 bool scrape_shows_queue(struct scrape *s, struct span vhost, struct span name)
 {
@@ -142,22 +142,27 @@ static void add_replica(struct scrape *s, struct queue_service *queues, uint64_t
     }
 }
 
-static void add_stream(void *ctx, const struct stream_report *r)
+static void add_reported(void *ctx, const struct queue_report *r)
 {
     struct scrape *s = ctx;
-    const struct replica_name n = {r->vhost, r->name, QUEUE_STREAM};
+    const struct replica_name n = {r->vhost, r->name, r->type};
     if (!scrape_shows_queue(s, n.vhost, n.name)) {
         return;
     }
     add_info(s, &n, r->is_leader);
-    add_row(s, TABLE_STREAM_EPOCHS, &n, &r->epoch);
+    const bool has_chunks = queue_type_traits(r->type)->has_chunks;
+    if (has_chunks) {
+        add_row(s, TABLE_STREAM_EPOCHS, &n, &r->epoch);
+    }
     s->node[NODE_LEADERLESS_QUEUES] += !r->has_leader;
     if (r->is_leader) {
         add_led(s, &n,
                 &(struct queue_info){.ready = r->messages, .ready_bytes = r->bytes, .consumers = r->readers});
+        s->node[NODE_DEGRADED_QUEUES] += r->is_degraded;
+    }
+    if (r->is_leader && has_chunks) {
         add_row(s, TABLE_STREAM_SEGMENTS, &n, &(uint64_t){r->segments});
         add_row(s, TABLE_STREAM_LAG, &n, &r->lag_chunks);
-        s->node[NODE_DEGRADED_QUEUES] += r->is_degraded;
     }
 }
 
@@ -208,31 +213,35 @@ void collect_queues_begin(struct scrape *s)
 {
     const struct mgmt_config *c = &s->mgmt->config;
     struct queue_service *queues = c->queues(c->ctx, s->worker);
-    struct stream_service *streams = c->streams_of(c->ctx, s->worker);
     s->groups.len = s->groups_done = 0;
-    if (!queues || !streams || s->endpoint == SCRAPE_MEMORY) {
+    if (!queues || s->endpoint == SCRAPE_MEMORY) {
         return;
     }
     struct host *host = c->host_of(c->ctx, s->worker);
     struct host_metrics engine;
     host_metrics(host, &engine);
-    const struct stream_counters *counters = stream_counters(streams);
-    s->node[NODE_STREAM_DAMAGED_CHUNKS] += counters->damaged_chunks;
-    s->node[NODE_STREAM_LOST_CHUNKS] += counters->lost_chunks;
-    s->node[NODE_STREAM_LOST_MESSAGES] += counters->lost_messages;
-    s->node[NODE_STREAM_SCRUBBED_BYTES] += counters->scrubbed_bytes;
-    s->node[NODE_STREAM_DROPPED_REFERENCES] += counters->dropped_references;
+    struct queue_storage_counters counters;
+    queue_storage_counters(queues, &counters);
+    s->node[NODE_STREAM_DAMAGED_CHUNKS] += counters.damaged_chunks;
+    s->node[NODE_STREAM_LOST_CHUNKS] += counters.lost_chunks;
+    s->node[NODE_STREAM_LOST_MESSAGES] += counters.lost_messages;
+    s->node[NODE_STREAM_SCRUBBED_BYTES] += counters.scrubbed_bytes;
+    s->node[NODE_STREAM_DROPPED_REFERENCES] += counters.dropped_references;
     s->node[NODE_ELECTIONS] += engine.elections;
     s->node[NODE_CACHE_BYTES] += engine.memtable_bytes;
     s->node[NODE_COLD_READS] += engine.cold_reads;
     struct queue_metrics own;
     queue_service_metrics(queues, &own);
-    add_drops(s, span_str(queue_type_traits(QUEUE_QUORUM)->module), own.counted[false]);
-    add_drops(s, span_str(queue_type_traits(QUEUE_CLASSIC)->module), own.counted[true]);
+    for (enum queue_type type = 0; type < queue_type_count(); type++) {
+        const struct queue_counters *counted = queue_metrics_counted(&own, type);
+        if (counted) {
+            add_drops(s, span_str(queue_type_traits(type)->module), counted);
+        }
+    }
     if (s->tables[TABLE_QUEUE_FLOWS].is_wanted && s->endpoint != SCRAPE_AGGREGATED) {
         metrics_queue_each(add_flow, s);
     }
-    stream_report_each(streams, add_stream, s);
+    queue_report_each(queues, add_reported, s);
     host_group_each(host, note_group, &s->groups);
 }
 

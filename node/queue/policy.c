@@ -54,19 +54,17 @@ bool policy_value(const struct policy_sources *sources, const char *key, struct 
     const struct policy_key *k = policy_key_find(span_str(key));
     assert(k);
     const unsigned type = 1u << sources->type;
-    if (!((k->types | k->policy_types) & type)) {
-        return false;
-    }
     struct table_value argument, policy;
     const bool has_policy = merged_value(k, sources->definition, sources->operator_definition, &policy);
     const struct table_value *v =
         choose(k->policy_wins & type ? RULE_SECOND : k->with_policy,
                k->is_policy_only ? NULL : find(sources->arguments, k->argument, &argument),
                has_policy ? &policy : NULL);
-    if (v) {
-        *out = *v;
+    if (!v || !(k->policy_types & type || policy_key_belongs_to(k, sources->type))) {
+        return false;
     }
-    return v != NULL;
+    *out = *v;
+    return true;
 }
 
 // ---- settings ----
@@ -157,18 +155,13 @@ static void resolve_placement(const struct policy_sources *s, struct queue_setti
     if (string_of(s, POLICY_ENGINE, &name) && queue_engine_parse(name, &engine)) {
         out->engine = (uint8_t)engine;
     }
-    out->initial_size =
-        byte_of(s, s->type == QUEUE_STREAM ? "initial-cluster-size" : "quorum-initial-group-size");
+    const char *size_argument = queue_type_traits(s->type)->size_argument;
+    out->initial_size = size_argument ? byte_of(s, size_argument + strlen("x-")) : 0;
     out->target_size = byte_of(s, "target-group-size");
 }
 
-void policy_resolve(const struct policy_sources *sources, struct queue_settings *out)
+static void resolve_keys(const struct policy_sources *sources, struct queue_settings *out)
 {
-    *out = (struct queue_settings)QUEUE_SETTINGS_DEFAULT;
-    out->is_classic = sources->type == QUEUE_CLASSIC;
-    if (sources->type != QUEUE_QUORUM) {
-        out->delivery_limit = -1;
-    }
     // Most queues have no policy and no argument but their type, and a node may start very many of them.
     struct table_value v;
     const uint32_t plain_count = table_find(sources->arguments, "x-queue-type", &v);
@@ -192,4 +185,17 @@ void policy_resolve(const struct policy_sources *sources, struct queue_settings 
     int64_t segment_bytes = 0;
     integer_of(sources, "stream-max-segment-size-bytes", &segment_bytes);
     out->segment_bytes = (uint32_t)segment_bytes;
+}
+
+void policy_resolve(const struct policy_sources *sources, struct queue_settings *out)
+{
+    const struct queue_traits *traits = queue_type_traits(sources->type);
+    *out = (struct queue_settings)QUEUE_SETTINGS_DEFAULT;
+    if (!traits->has_delivery_counts) {
+        out->delivery_limit = -1;
+    }
+    if (traits->adjust_settings) {
+        traits->adjust_settings(out);
+    }
+    resolve_keys(sources, out);
 }

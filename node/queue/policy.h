@@ -14,9 +14,6 @@
 // `why`; the reply code is always 406 and closes the channel. x-queue-type is the caller's to check.
 MUST_USE bool policy_check_arguments(enum queue_type type, struct span vhost, struct span queue,
                                      struct span arguments, struct buf *why);
-// The arguments that a type knows, in the order in which a second declaration is compared with the first.
-// x-queue-type is among them. The list ends with NULL.
-const char *const *policy_arguments_of(enum queue_type type);
 // True if the argument is an age and both tables give the same duration, such as 24h and 1D.
 bool policy_is_same_age(struct span arguments, struct span others, const char *name);
 // Returns an argument that must be refused until the cluster is at CLUSTER_LEVEL_THIRD, or NULL.
@@ -25,8 +22,6 @@ const char *policy_argument_of_third_level(struct span arguments);
 // Checks the definition of a policy or an operator policy. If it is wrong, returns false and appends an
 // explanation that names the key to `why`.
 MUST_USE bool policy_check_definition(struct span definition, bool is_operator, struct buf *why);
-// The value of a policy's apply-to that selects this type alone, such as "quorum_queues".
-const char *policy_apply_to_name(enum queue_type type);
 // A policy with a key that only other queue types support does not apply to this type at all.
 bool policy_definition_fits(enum queue_type type, struct span definition);
 // Appends the effective definition: the keys of both, merged where both have one. Either may be empty.

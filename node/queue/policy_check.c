@@ -51,7 +51,7 @@ static void explain(const struct policy_key *k, const struct table_value *v, str
 static bool find_argument(enum queue_type type, const struct policy_key *k, struct span arguments,
                           struct table_value *v)
 {
-    return (k->types & (1 << type)) && !k->is_policy_only && table_find(arguments, k->argument, v);
+    return !k->is_policy_only && table_find(arguments, k->argument, v) && policy_key_belongs_to(k, type);
 }
 
 static const char *argument_of_another_type(enum queue_type type, struct span arguments)
@@ -62,7 +62,7 @@ static const char *argument_of_another_type(enum queue_type type, struct span ar
     while (table_next(&reader, &name, &v)) {
         const struct policy_key *k =
             span_starts_with(name, "x-") ? policy_key_find(span_of(name.ptr + 2, name.len - 2)) : NULL;
-        if (k && !k->is_policy_only && !(k->types & (1 << type))) {
+        if (k && !k->is_policy_only && !policy_key_belongs_to(k, type)) {
             return k->argument;
         }
     }
@@ -211,7 +211,8 @@ bool policy_definition_fits(enum queue_type type, struct span definition)
     struct table_value v;
     while (table_next(&reader, &key, &v)) {
         const struct policy_key *k = policy_key_find(key);
-        if (k && (k->excludes & (1 << type)) && !(k->fits_with_raft && engine == QUEUE_ENGINE_RAFT)) {
+        if (k && k->excludes_others && !policy_key_belongs_to(k, type) &&
+            !(k->fits_with_raft && engine == QUEUE_ENGINE_RAFT)) {
             return false;
         }
     }

@@ -49,7 +49,7 @@ bool policy_check_engine_reach(unsigned types, struct span definition, struct bu
         return true;
     }
     int first = -1, fitting = -1;
-    for (int type = QUEUE_TYPES - 1; type >= 0; type--) {
+    for (int type = (int)queue_type_count() - 1; type >= 0; type--) {
         if (types >> type & 1) {
             if (policy_definition_fits(type, definition)) {
                 return true;

@@ -16,116 +16,91 @@ static const char *const modes[] = {"default", "lazy", NULL};
 
 // clang-format off
 const struct policy_key policy_keys[] = {
-    {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .excludes = STREAM,
+    {"x-expires", "queue expiry", 1, TEN_YEARS_MS, .excludes_others = true,
      .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
-    {"x-message-ttl", "message TTL", 0, TEN_YEARS_MS, .types = CLASSIC | QUORUM, .excludes = STREAM,
+    {"x-message-ttl", "message TTL", 0, TEN_YEARS_MS, .excludes_others = true,
      .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
-    {"x-dead-letter-exchange", "dead letter exchange name", .kind = KEY_NAME, .types = CLASSIC | QUORUM,
-     .excludes = STREAM, .with_policy = RULE_FIRST, .is_of_third_level = true},
-    {"x-dead-letter-routing-key", "dead letter routing key", .kind = KEY_NAME, .types = CLASSIC | QUORUM,
-     .excludes = STREAM, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-dead-letter-exchange", "dead letter exchange name", .kind = KEY_NAME,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-dead-letter-routing-key", "dead letter routing key", .kind = KEY_NAME,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
     {"x-dead-letter-strategy", "dead letter strategy", .kind = KEY_CHOICE, .choices = strategies,
-     .wrong_choice = "invalid_dlx_strategy", .types = QUORUM, .excludes = CLASSIC | STREAM,
+     .wrong_choice = "invalid_dlx_strategy", .excludes_others = true,
      .with_policy = RULE_FIRST, .is_of_third_level = true},
-    {"x-max-length", "maximum length", 0, INT64_MAX, .types = CLASSIC | QUORUM, .excludes = STREAM,
+    {"x-max-length", "maximum length", 0, INT64_MAX, .excludes_others = true,
      .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
-    {"x-max-length-bytes", "maximum length in bytes", 0, INT64_MAX, .types = CLASSIC | QUORUM | STREAM,
+    {"x-max-length-bytes", "maximum length in bytes", 0, INT64_MAX,
      .with_policy = RULE_SMALLER, .policy_wins = STREAM, .with_operator_policy = RULE_SMALLER},
-    {"x-max-in-memory-length", "maximum number of messages in memory", 0, INT64_MAX, .types = QUORUM,
-     .excludes = CLASSIC | STREAM, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
-    {"x-max-in-memory-bytes", "maximum memory in bytes", 0, INT64_MAX, .types = QUORUM,
-     .excludes = CLASSIC | STREAM, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
-    {"x-max-priority", NULL, 0, UINT8_MAX, .types = CLASSIC},
+    {"x-max-in-memory-length", "maximum number of messages in memory", 0, INT64_MAX,
+     .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-in-memory-bytes", "maximum memory in bytes", 0, INT64_MAX,
+     .excludes_others = true, .with_policy = RULE_SMALLER, .with_operator_policy = RULE_SMALLER},
+    {"x-max-priority", NULL, 0, UINT8_MAX, .kind = KEY_INTEGER},
     {"x-overflow", "overflow value", .kind = KEY_CHOICE, .choices = overflows,
-     .wrong_choice = "invalid_overflow", .types = CLASSIC | QUORUM, .excludes = STREAM,
+     .wrong_choice = "invalid_overflow", .excludes_others = true,
      .with_policy = RULE_FIRST, .policy_wins = QUORUM, .with_operator_policy = RULE_SECOND},
-    {"x-queue-mode", "queue-mode value", .kind = KEY_CHOICE, .choices = modes, .is_unchecked_argument = true,
-     .types = CLASSIC, .excludes = QUORUM | STREAM, .with_policy = RULE_FIRST},
-    {"x-queue-version", "queue-version value", 1, 2, .types = CLASSIC, .with_policy = RULE_FIRST,
+    {"x-queue-mode", "queue-mode value", .kind = KEY_CHOICE, .choices = modes, .is_unchecked_argument = true, .excludes_others = true, .with_policy = RULE_FIRST},
+    {"x-queue-version", "queue-version value", 1, 2, .with_policy = RULE_FIRST,
      .with_operator_policy = RULE_SECOND},
-    {"x-single-active-consumer", .kind = KEY_FLAG, .types = CLASSIC | QUORUM},
-    {"x-consumer-timeout", "consumer timeout", 0, INT64_MAX, .types = QUORUM, .with_policy = RULE_SMALLER,
+    {"x-single-active-consumer", .kind = KEY_FLAG},
+    {"x-consumer-timeout", "consumer timeout", 0, INT64_MAX, .with_policy = RULE_SMALLER,
      .policy_types = CLASSIC, .is_of_third_level = true},
-    {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX, .types = QUORUM,
+    {"x-consumer-disconnected-timeout", "consumer disconnected timeout", 0, INT64_MAX,
      .with_policy = RULE_SMALLER, .is_of_third_level = true},
-    {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .types = QUORUM},
-    {"x-max-age", "max age", .kind = KEY_AGE, .types = STREAM, .excludes = CLASSIC | QUORUM,
+    {"x-quorum-initial-group-size", NULL, 1, INT64_MAX, .kind = KEY_INTEGER},
+    {"x-max-age", "max age", .kind = KEY_AGE, .excludes_others = true,
      .with_policy = RULE_SECOND},
-    {"x-stream-max-segment-size-bytes", "segment size", 0, 3000000000, .types = STREAM,
-     .out_of_range = "Exceeded max value for x-stream-max-segment-size-bytes", .excludes = CLASSIC | QUORUM,
+    {"x-stream-max-segment-size-bytes", "segment size", 0, 3000000000,
+     .out_of_range = "Exceeded max value for x-stream-max-segment-size-bytes", .excludes_others = true,
      .with_policy = RULE_SECOND},
-    {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX, .types = STREAM,
+    {"x-stream-filter-size-bytes", "filter size. Valid range is 16-255", 16, UINT8_MAX,
      .out_of_range = "Invalid value for x-stream-filter-size-bytes", .with_policy = RULE_SECOND},
     // Warren's own: when a stream's data is synced to disk.
     {"x-stream-sync", "stream-sync value. Must be one of: none, interval, commit", .kind = KEY_CHOICE,
-     .choices = syncs, .wrong_choice = "expected none, interval or commit", .types = STREAM,
-     .excludes = CLASSIC | QUORUM, .with_policy = RULE_SECOND},
-    {"x-initial-cluster-size", "cluster size", 1, INT64_MAX, .types = STREAM, .excludes = CLASSIC | QUORUM,
+     .choices = syncs, .wrong_choice = "expected none, interval or commit",
+     .excludes_others = true, .with_policy = RULE_SECOND},
+    {"x-initial-cluster-size", "cluster size", 1, INT64_MAX, .excludes_others = true,
      .with_policy = RULE_SECOND},
     {"x-queue-leader-locator", "queue leader locator value", .kind = KEY_CHOICE, .choices = locators,
-     .wrong_choice = "invalid_queue_locator_arg", .types = CLASSIC | QUORUM | STREAM,
+     .wrong_choice = "invalid_queue_locator_arg",
      .with_policy = RULE_SECOND},
-    {"x-queue-master-locator", .kind = KEY_CHOICE, .choices = locators, .is_unchecked_argument = true,
-     .types = CLASSIC},
-    {"x-delivery-limit", "delivery limit", INT64_MIN, INT64_MAX, .types = QUORUM,
-     .excludes = CLASSIC | STREAM, .with_policy = RULE_STRICTER, .with_operator_policy = RULE_STRICTER},
+    {"x-queue-master-locator", .kind = KEY_CHOICE, .choices = locators, .is_unchecked_argument = true},
+    {"x-delivery-limit", "delivery limit", INT64_MIN, INT64_MAX,
+     .excludes_others = true, .with_policy = RULE_STRICTER, .with_operator_policy = RULE_STRICTER},
     {"x-delayed-retry-type", "delayed retry type. Must be one of: all, failed, returned, disabled",
-     .kind = KEY_CHOICE, .choices = retry_types, .is_unchecked_argument = true, .types = QUORUM,
+     .kind = KEY_CHOICE, .choices = retry_types, .is_unchecked_argument = true,
      .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND, .is_of_third_level = true},
     {"x-delayed-retry-min", "delayed retry minimum delay. Must be a positive integer", 1, INT64_MAX,
-     .is_unchecked_argument = true, .types = QUORUM, .with_policy = RULE_SMALLER,
+     .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_LARGER, .is_of_third_level = true},
     {"x-delayed-retry-max", "delayed retry maximum delay. Must be a positive integer", 1, INT64_MAX,
-     .is_unchecked_argument = true, .types = QUORUM, .with_policy = RULE_SMALLER,
+     .is_unchecked_argument = true, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
     // Warren's own: delayed messages and deduplication.
-    {"x-delayed-delivery", .kind = KEY_FLAG, .types = CLASSIC | QUORUM, .is_of_third_level = true},
-    {"x-deduplication-window", "deduplication window", 1, TEN_YEARS_MS, .types = CLASSIC | QUORUM,
-     .excludes = STREAM, .with_policy = RULE_FIRST, .is_of_third_level = true},
-    {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX,
-     .types = CLASSIC | QUORUM, .excludes = STREAM, .with_policy = RULE_SMALLER,
+    {"x-delayed-delivery", .kind = KEY_FLAG, .is_of_third_level = true},
+    {"x-deduplication-window", "deduplication window", 1, TEN_YEARS_MS,
+     .excludes_others = true, .with_policy = RULE_FIRST, .is_of_third_level = true},
+    {"x-deduplication-max-ids", "maximum number of message ids", 1, QUEUE_DEDUPLICATION_IDS_MAX, .excludes_others = true, .with_policy = RULE_SMALLER,
      .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
     // Warren's own. policy_engine.c checks the argument, and whether the engine fits the type.
-    {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE,
-     .types = CLASSIC | QUORUM | STREAM, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND},
+    {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND},
     // The last two are no arguments of any queue type.
-    {"x-target-group-size", "qq target count value", 1, INT64_MAX, .types = QUORUM, .policy_types = CLASSIC,
-     .excludes = CLASSIC | STREAM, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
+    {"x-target-group-size", "qq target count value", 1, INT64_MAX, .policy_types = CLASSIC,
+     .excludes_others = true, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
     {"x-alternate-exchange", "alternate exchange name", .kind = KEY_NAME, .is_policy_only = true},
     {0},
 };
-
-static const char *const classic_arguments[] = {
-    "x-expires", "x-message-ttl", "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-max-length",
-    "x-max-length-bytes", "x-max-priority", "x-overflow", "x-queue-mode", "x-queue-version",
-    "x-single-active-consumer", "x-queue-type", "x-queue-master-locator", "x-queue-leader-locator",
-    "x-delayed-delivery", "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine", NULL};
-static const char *const quorum_arguments[] = {
-    "x-dead-letter-exchange", "x-dead-letter-routing-key", "x-dead-letter-strategy", "x-expires",
-    "x-max-length", "x-max-length-bytes", "x-max-in-memory-length", "x-max-in-memory-bytes", "x-overflow",
-    "x-single-active-consumer", "x-queue-type", "x-quorum-initial-group-size", "x-delivery-limit",
-    "x-message-ttl", "x-queue-leader-locator", "x-consumer-disconnected-timeout", "x-consumer-timeout",
-    "x-delayed-retry-type", "x-delayed-retry-min", "x-delayed-retry-max", "x-delayed-delivery",
-    "x-deduplication-window", "x-deduplication-max-ids", "x-consensus-engine", NULL};
-static const char *const stream_arguments[] = {
-    "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
-    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", "x-stream-sync",
-    "x-consensus-engine", NULL};
 // clang-format on
 
-const char *const *policy_arguments_of(enum queue_type type)
+bool policy_key_belongs_to(const struct policy_key *k, enum queue_type type)
 {
-    static const char *const *const lists[QUEUE_TYPES] = {[QUEUE_CLASSIC] = classic_arguments,
-                                                          [QUEUE_QUORUM] = quorum_arguments,
-                                                          [QUEUE_STREAM] = stream_arguments};
-    return lists[type];
-}
-
-const char *policy_apply_to_name(enum queue_type type)
-{
-    static const char *const names[QUEUE_TYPES] = {
-        [QUEUE_CLASSIC] = "classic_queues", [QUEUE_QUORUM] = "quorum_queues", [QUEUE_STREAM] = "streams"};
-    return names[type];
+    const struct queue_traits *traits = queue_type_traits(type);
+    for (const char *const *name = traits->arguments; *name; name++) {
+        if (strcmp(*name, k->argument) == 0) {
+            return true;
+        }
+    }
+    return k->fits_with_raft && traits->default_engine == QUEUE_ENGINE_RAFT;
 }
 
 const struct policy_key *policy_key_find(struct span key)

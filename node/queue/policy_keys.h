@@ -36,10 +36,9 @@ struct policy_key {
     enum key_kind kind;
     enum key_rule with_policy;           // How the argument and a policy combine.
     enum key_rule with_operator_policy;  // How a policy and an operator policy combine.
-    uint8_t types;                       // The types that act on it.
-    uint8_t policy_types;                // Further types that act on it, but only as a policy key.
+    uint8_t policy_types;                // Types that act on it although it does not belong to them.
     uint8_t policy_wins;                 // The types where the policy wins, whatever `with_policy` says.
-    uint8_t excludes;                    // A policy with this key does not apply to these types.
+    bool excludes_others;                // A policy with this key applies only to the types it belongs to.
     bool fits_with_raft;                 // It excludes no type if the same policy chooses the engine raft.
     bool is_policy_only;                 // There is no such argument.
     bool is_unchecked_argument;          // As in RabbitMQ, any value is accepted as an argument.
@@ -53,6 +52,9 @@ static inline const char *policy_key_name(const struct policy_key *k)
 {
     return k->argument + strlen("x-");
 }
+// A key belongs to the types that list it among their arguments. One that `fits_with_raft` belongs to those
+// that run on raft by default.
+bool policy_key_belongs_to(const struct policy_key *k, enum queue_type type);
 const struct policy_key *policy_key_find(struct span key);
 // The position of a string among `choices`, or -1.
 int policy_choice(const char *const *choices, const struct table_value *value);

@@ -353,6 +353,8 @@ struct queue_metrics {  // Since start; read by others through the driver's publ
     struct queue_counters counted[2][QUEUE_DEAD_LETTER_AT_LEAST_ONCE + 1];
 };
 void queue_service_metrics(const struct queue_service *q, struct queue_metrics *out);
+// The part of `counted` that is reported under this type, by `dead_lettering`; or NULL.
+const struct queue_counters *queue_metrics_counted(const struct queue_metrics *m, enum queue_type type);
 
 // The replicas' side: makes the state machine of a queue group on this worker (on projection of the queue record).
 struct queue_replica_spec {

@@ -135,10 +135,15 @@ const char *queue_drop_name(enum queue_drop reason)
     return names[reason];
 }
 
+const struct queue_counters *queue_metrics_counted(const struct queue_metrics *m, enum queue_type type)
+{
+    return type == QUEUE_QUORUM || type == QUEUE_CLASSIC ? m->counted[type == QUEUE_CLASSIC] : NULL;
+}
+
 void queue_drivers_nodes_changed(struct queue_service *q)
 {
     const struct queue_drivers *drivers = (const struct queue_drivers *)(const void *)q;
-    for (int type = 0; type < QUEUE_TYPES; type++) {
+    for (int type = 0; type < QUEUE_TYPES_MAX; type++) {
         if (drivers->driver[type] && drivers->driver[type]->nodes_changed) {
             drivers->driver[type]->nodes_changed(drivers->ctx[type]);
         }

@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// How a queue type implements queue.h. Only node/queue, the broker's projection and the server's wiring
-// include this header.
+// How a queue type implements queue.h and the headers beside it. Only node/queue and the broker include this
+// header. docs/adding-a-queue-type.md walks through it.
 //
 // The session calls of queue.h go through the table at the head of each session (queue_dispatch.c). Quorum
 // and classic queues share the implementation in node/queue/remote. Any other type sets `has_driver` in its
-// traits and is plugged into each worker's queue service at start-up.
+// traits and defines a struct queue_driver, which queue_node.c plugs into each worker's queue service.
 //
 // Thread: the worker of the queue service.
 #pragma once
-#include "node/queue/queue.h"
+#include "node/queue/queue_admin.h"
+#include "node/queue/queue_export.h"
+#include "node/queue/queue_node.h"
+#include "node/queue/queue_report.h"
 
 // Each function has the contract of the function in queue.h that is named queue_session_NAME.
 struct queue_session_ops {
@@ -27,6 +30,9 @@ struct queue_session_ops {
     // Both may be NULL if the type never has anything to wait for.
     bool (*sync)(struct queue_session *s, struct queue_wait *w);
     bool (*close_then)(struct queue_session *s, struct queue_wait *w);
+    // As queue_import_part and queue_import_numbered. A session that imports has only these and `close`.
+    uint64_t (*import_part)(struct queue_session *s, struct span part);
+    uint64_t (*import_numbered)(struct queue_session *s, uint64_t sequence, const struct queue_publish *p);
 };
 
 // The first member of every type's session struct. A driver casts that struct to `struct queue_session *`.
@@ -58,7 +64,21 @@ struct queue_record {
 
 struct queue_survey;
 
+// Each function has the contract of its counterpart in queue_export.h.
+struct queue_export_ops {
+    void (*is_blank)(void *driver_ctx, uint64_t group, uint32_t timeout_ms, queue_blank_fn *done, void *ctx);
+    struct queue_export *(*read)(void *driver_ctx, uint64_t group, const char *cursor, size_t bytes_max,
+                                 queue_batch_fn *done, void *ctx);
+    size_t (*part)(struct span parts, uint64_t *messages);
+    struct queue_session *(*open_import)(void *driver_ctx, uint64_t group, struct span reference,
+                                         const struct queue_callbacks *cb, void *ctx);
+};
+
+// A driver needs `create`, `open`, `info`, `changed` and `deleted`. Every other member may be NULL.
 struct queue_driver {
+    // Returns the `driver_ctx` of one worker, which lives as long as the process. `env` is borrowed, and
+    // `shared` is what `node_start` returned.
+    void *(*create)(enum queue_type type, const struct queue_driver_env *env, void *shared);
     // As queue_session_open and queue_info_get.
     struct queue_session *(*open)(void *driver_ctx, const struct queue_target *t,
                                   const struct queue_callbacks *cb, void *ctx);
@@ -72,17 +92,48 @@ struct queue_driver {
     void (*changed)(void *driver_ctx, const struct queue_record *record);
     // Called on every worker when the queue is deleted, but not when the node shuts down.
     void (*deleted)(void *driver_ctx, uint64_t group);
-    // Called when a node joins, is forgotten or is replaced. May be NULL.
+    // Called when a node joins, is forgotten or is replaced.
     void (*nodes_changed)(void *driver_ctx);
-    // As queue_replica_survey. May be NULL if the type is not replicated.
+    // As queue_replica_survey.
     bool (*survey)(void *driver_ctx, uint64_t group, struct queue_survey *out);
+
+    // As in queue_node.h.
+    void *(*node_start)(struct disk *disk, uint32_t workers, uint64_t rng_seed);
+    void (*node_stop)(void *shared);
+    void (*start)(void *driver_ctx, bool may_sweep);
+    void (*turn)(void *driver_ctx);
+    uint64_t (*next)(void *driver_ctx);
+    uint64_t (*no_space_at)(void *driver_ctx);
+    void (*node_stalled)(void *driver_ctx, uint32_t node_id, bool is_stalled);
+    uint32_t (*hand_over)(void *driver_ctx, bool is_stopping);
+    uint32_t (*leading)(void *driver_ctx);
+
+    // As in queue_admin.h.
+    void (*transfer)(void *driver_ctx, uint64_t group, uint32_t node, queue_done_fn *done, void *ctx);
+    void (*change_replica)(void *driver_ctx, uint64_t group, uint32_t node, bool is_removal,
+                           queue_done_fn *done, void *ctx);
+    uint32_t (*leader)(void *driver_ctx, uint64_t group);
+
+    // As in queue_report.h. `count` adds to the sum.
+    void (*report)(void *driver_ctx, queue_report_fn *each, void *ctx);
+    void (*count)(void *driver_ctx, struct queue_storage_counters *sum);
+
+    const struct queue_export_ops *export;
 };
 
 // The first member of struct queue_service.
 struct queue_drivers {
-    const struct queue_driver *driver[QUEUE_TYPES];
-    void *ctx[QUEUE_TYPES];
+    const struct queue_driver *driver[QUEUE_TYPES_MAX];
+    void *ctx[QUEUE_TYPES_MAX];
 };
+
+static inline void *queue_driver_ctx(struct queue_service *q, enum queue_type type)
+{
+    return ((struct queue_drivers *)(void *)q)->ctx[type];
+}
+
+// The driver that the list of types names. For a type without one, all its members are NULL. Any thread.
+const struct queue_driver *queue_driver_of(enum queue_type type);
 
 // Call before the broker subscribes to the metadata store. `driver` must outlive the service.
 void queue_driver_plug(struct queue_service *q, enum queue_type type, const struct queue_driver *driver,

@@ -4,11 +4,11 @@
 
 static const struct {
     const char *name;
-    bool is_replicated, has_raft_members;
+    bool is_replicated, has_raft_members, has_epochs;
 } engines[] = {
     [QUEUE_ENGINE_SOLO] = {.name = "solo"},
     [QUEUE_ENGINE_RAFT] = {.name = "raft", .is_replicated = true, .has_raft_members = true},
-    [QUEUE_ENGINE_FOLLOW] = {.name = "follow", .is_replicated = true},
+    [QUEUE_ENGINE_FOLLOW] = {.name = "follow", .is_replicated = true, .has_epochs = true},
 };
 enum { ENGINES = sizeof(engines) / sizeof(engines[0]) };
 
@@ -51,7 +51,38 @@ bool queue_has_raft_members(const struct queue_target *t)
     return engines[queue_engine_of(t)].has_raft_members;
 }
 
+bool queue_has_epochs(const struct queue_target *t)
+{
+    return engines[queue_engine_of(t)].has_epochs;
+}
+
 bool queue_type_is_replicated(enum queue_type type)
 {
     return engines[queue_type_traits(type)->default_engine].is_replicated;
+}
+
+bool queue_selector_parse(const char *text, enum queue_engine *out)
+{
+    *out = QUEUE_ENGINE_DEFAULT;
+    for (enum queue_type type = 0; type < queue_type_count(); type++) {
+        if (queue_type_is_replicated(type) && strcmp(text, queue_type_name(type)) == 0) {
+            *out = queue_type_traits(type)->default_engine;
+            return true;
+        }
+    }
+    return strcmp(text, "all") == 0;
+}
+
+const char *queue_selector_of(enum queue_engine engine)
+{
+    enum queue_type type = 0;
+    while (queue_type_traits(type)->default_engine != engine) {
+        type++;
+    }
+    return queue_type_name(type);
+}
+
+bool queue_is_selected(const struct queue_target *t, enum queue_engine selected)
+{
+    return queue_is_replicated(t) && (selected == QUEUE_ENGINE_DEFAULT || selected == queue_engine_of(t));
 }

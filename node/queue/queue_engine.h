@@ -21,5 +21,13 @@ bool queue_engine_fits(enum queue_type type, enum queue_engine engine);
 bool queue_is_replicated(const struct queue_target *t);
 // Its members are a Raft group: add_member, grow, shrink and the like apply.
 bool queue_has_raft_members(const struct queue_target *t);
+// The metadata store chooses its leader, and its record says which members vote.
+bool queue_has_epochs(const struct queue_target *t);
 // Whether a queue of this type is replicated if nothing chooses its engine.
 bool queue_type_is_replicated(enum queue_type type);
+
+// Verbs select replicated queues by "all", or by the name of a type, which stands for every queue on that
+// type's default engine. "all" is given as QUEUE_ENGINE_DEFAULT. Returns false for any other text.
+bool queue_selector_parse(const char *text, enum queue_engine *out);
+const char *queue_selector_of(enum queue_engine engine);  // The engine must be replicated.
+bool queue_is_selected(const struct queue_target *t, enum queue_engine selected);

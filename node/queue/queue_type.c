@@ -1,21 +1,30 @@
 // SPDX-License-Identifier: Apache-2.0
 // The table of queue types (queue_type.h).
 #include "node/queue/queue_type.h"
-#include "node/queue/classic/classic_type.h"
-#include "node/queue/quorum/quorum_type.h"
-#include "node/queue/stream/stream_type.h"
+#include "node/queue/queue_type_list.h"
 #include <assert.h>
 #include <string.h>
 
-static const struct queue_traits *const types[QUEUE_TYPES] = {
-    [QUEUE_QUORUM] = &quorum_traits,
-    [QUEUE_CLASSIC] = &classic_traits,
-    [QUEUE_STREAM] = &stream_traits,
-};
+#define DECLARE(name) extern const struct queue_traits name##_traits;
+QUEUE_TYPE_LIST(DECLARE, DECLARE)
+#define ADDRESS(name) &name##_traits,
+static const struct queue_traits *const types[] = {QUEUE_TYPE_LIST(ADDRESS, ADDRESS)};
+
+#define POSITION(name) AT_##name,
+enum { QUEUE_TYPE_LIST(POSITION, POSITION) TYPES };
+static_assert((int)TYPES <= (int)QUEUE_TYPES_MAX, "raise QUEUE_TYPES_MAX");
+static_assert((int)AT_quorum == QUEUE_QUORUM && (int)AT_classic == QUEUE_CLASSIC &&
+                  (int)AT_stream == QUEUE_STREAM,
+              "a new type goes at the end of the list");
+
+unsigned queue_type_count(void)
+{
+    return TYPES;
+}
 
 const struct queue_traits *queue_type_traits(enum queue_type type)
 {
-    assert((unsigned)type < QUEUE_TYPES);
+    assert((unsigned)type < TYPES);
     return types[type];
 }
 
@@ -26,7 +35,7 @@ const char *queue_type_name(enum queue_type type)
 
 bool queue_type_parse(struct span name, enum queue_type *out)
 {
-    for (int i = 0; i < QUEUE_TYPES; i++) {
+    for (int i = 0; i < TYPES; i++) {
         if (span_equal(name, span_str(types[i]->name)) || span_equal(name, span_str(types[i]->module))) {
             *out = (enum queue_type)i;
             return true;
@@ -53,7 +62,7 @@ static bool knows_consumer_argument(const struct queue_traits *traits, const cha
 const char *queue_type_foreign_consumer_argument(enum queue_type type,
                                                  bool (*has)(void *ctx, const char *name), void *ctx)
 {
-    for (int i = 0; i < QUEUE_TYPES; i++) {
+    for (int i = 0; i < TYPES; i++) {
         for (const char *const *name = types[i]->consumer_arguments; *name; name++) {
             if (!knows_consumer_argument(queue_type_traits(type), *name) && has(ctx, *name)) {
                 return *name;

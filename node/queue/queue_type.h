@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The registry of queue types. Code outside node/queue asks a type's traits and never compares types.
 //
-// A type is one folder under node/queue, one value of enum queue_type and one row in queue_type.c. Its
+// A type is one folder under node/queue and one line in queue_type_list.h. Its
 // traits are constants, so any thread may read them. A type that does not run on the shared state machine
 // (node/queue/fifo) also brings a driver: see queue_driver.h and docs/adding-a-queue-type.md.
 #pragma once
@@ -10,9 +10,12 @@
 #include "node/base/span.h"
 #include <stdbool.h>
 
-// The values are not stored anywhere: records name a type by its `name`.
+struct queue_settings;
+
+// A position in queue_type_list.h, below queue_type_count(). It is not stored anywhere: records name a type
+// by its `name`. Further types need no constant, and these three are for node/queue itself.
 enum queue_type { QUEUE_QUORUM, QUEUE_CLASSIC, QUEUE_STREAM };
-enum { QUEUE_TYPES = QUEUE_STREAM + 1 };
+enum { QUEUE_TYPES_MAX = 6 };
 
 // The values are not stored anywhere: records name an engine as consensus/consensus.h does.
 enum queue_engine { QUEUE_ENGINE_DEFAULT, QUEUE_ENGINE_SOLO, QUEUE_ENGINE_RAFT, QUEUE_ENGINE_FOLLOW };
@@ -27,11 +30,21 @@ enum queue_delete_flags {
 struct queue_traits {
     const char *name;          // The value of x-queue-type.
     const char *module;        // RabbitMQ's name for the type in error texts, such as "rabbit_quorum_queue".
+    const char *plural;        // As in "Number of quorum queues".
     enum cluster_level level;  // Declaring is refused until the cluster has reached this level.
     bool has_driver;           // It does not run on the shared state machine (queue_driver.h).
 
+    // Settings (policy.h).
+    const char *apply_to;  // The apply-to of a policy for this type alone.
+    // The arguments that it acts on, x-queue-type among them, in the order in which a second declaration is
+    // compared with the first. The list ends with NULL.
+    const char *const *arguments;
+    // Changes the defaults, before arguments and policies apply. May be NULL.
+    void (*adjust_settings)(struct queue_settings *settings);
+
     // Declaring and deleting.
-    bool can_be_temporary;  // It may be exclusive, auto-delete, transient or server-named.
+    bool has_relaxed_redeclare;  // If so configured, a client may declare it again as the fallback type.
+    bool can_be_temporary;       // It may be exclusive, auto-delete, transient or server-named.
     enum queue_delete_flags delete_flags;
 
     // Engine and placement. What holds for one queue is asked through queue_engine.h.
@@ -39,6 +52,9 @@ struct queue_traits {
     enum queue_engine other_engine;  // A durable queue may choose it instead. QUEUE_ENGINE_DEFAULT: none.
     const char *size_argument;  // The argument that sets the initial number of replicas; NULL: there is one.
     bool starts_on_all_nodes;   // Without that argument every node gets a replica, not quorum_cluster_size.
+
+    bool has_delays;  // A publisher can delay a message.
+    bool has_chunks;  // It also implements stream.h, so the stream protocol and its verbs can use it.
 
     // Consuming. A log keeps messages after delivery: it has no basic.get and no purge, and its consumers
     // must set a prefetch count and acknowledge.
@@ -52,6 +68,7 @@ struct queue_traits {
     const char *(*check_consumer_arguments)(struct span arguments, struct buf *reason);
 };
 
+unsigned queue_type_count(void);
 const struct queue_traits *queue_type_traits(enum queue_type type);
 const char *queue_type_name(enum queue_type type);
 // Accepts a type's name or its module name. Returns false if no type has that name.

@@ -13,7 +13,9 @@
 #include "node/base/rc.h"
 #include "node/base/span.h"
 
+struct queue_service;
 struct stream_service;  // One per worker.
+struct stream_service *stream_service_of(struct queue_service *q);
 
 enum {
     STREAM_REFERENCE_MAX = 255,  // Bytes in the name of a publisher or of a stored offset.

@@ -116,7 +116,7 @@ static void look_for_room(void *arg)
 static bool streams_lack_space(struct node *n, uint64_t now)
 {
     for (uint32_t i = 0; i < n->workers_count; i++) {
-        const uint64_t at = atomic_load_explicit(&n->workers[i].stream_parts.shared_no_space_at_ns, memory_order_relaxed);
+        const uint64_t at = atomic_load_explicit(&n->workers[i].shared_no_space_at_ns, memory_order_relaxed);
         if (at != 0 && now < at + STREAM_SHORT_MS * 1000000ull) {
             return true;
         }

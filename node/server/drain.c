@@ -88,7 +88,7 @@ static uint32_t hand_over_all(struct node_worker *w)
                          .node_id = w->node->cluster.identity.node_id,
                          .is_maintenance = w->drain.is_maintenance};
     host_group_each(w->host, hand_over, &h);
-    return h.left + stream_service_hand_over(w->streams, !h.is_maintenance);
+    return h.left + queue_drivers_hand_over(w->queues, !h.is_maintenance);
 }
 
 static void close_connections(struct node_worker *w, uint64_t now)

@@ -193,7 +193,7 @@ static struct broker *broker_of(void *ctx, uint32_t worker)
 
 static uint64_t stream_stall_ns(void *ctx)
 {
-    return streams_stall_age_ns(ctx);
+    return drivers_stall_age_ns(ctx);
 }
 
 static void request_stop(void *ctx)
@@ -277,7 +277,7 @@ static enum rc start_threads(struct node *n)
     TRY(executor_start(&cold, &n->cold));
     struct executor_config removal = {.name = "removal", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&removal, &n->removal));
-    TRY(streams_start(n, give_back));
+    TRY(drivers_start(n, give_back));
     struct executor_config meta = {.name = "meta", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     return executor_start(&meta, &n->meta);
 }
@@ -486,7 +486,6 @@ enum rc node_start(struct node *n, struct buf *error)
         .queues = queues_of,
         .host_of = host_of,
         .broker_of = broker_of,
-        .streams_of = stream_clients_streams_of,
         .stream_server_of = stream_clients_server_of,
         .stop = request_stop,
         .app = app_change,
@@ -547,7 +546,7 @@ void node_stop(struct node *n)
     wal_thread_stop(n->wal);
     executor_stop(n->cold);
     executor_stop(n->removal);
-    streams_stop(n);
+    drivers_stop(n);
     metastore_stop_waiting();
     executor_stop(n->meta);
     log_notice("node %s has stopped", n->config.node_name);

@@ -29,9 +29,9 @@
 #include "node/server/executor.h"
 #include "node/server/leader_log.h"
 #include "node/server/listeners.h"
+#include "node/server/queue_drivers.h"
 #include "node/server/stalled_nodes.h"
 #include "node/server/stream_clients.h"
-#include "node/server/streams.h"
 #include "node/server/worker.h"
 #include <stdatomic.h>
 
@@ -67,8 +67,7 @@ struct node_worker {
     struct budget budget;
     struct host *host;              // These are NULL until the node is a member.
     struct queue_service *queues;
-    struct stream_service *streams;
-    struct worker_streams stream_parts;
+    _Atomic uint64_t shared_no_space_at_ns;  // Of the queue drivers, for the disk alarm (relaxed).
     struct broker *broker;
     struct session_service *sessions;
     _Atomic(struct session_service *) shared_sessions;  // The same for other workers: release, acquire.
@@ -96,7 +95,7 @@ struct node {
     uint32_t discovered_count;      // Peers that DNS listed at start-up. Main thread.
     struct wal_thread *wal;
     struct executor *cold, *removal, *meta;
-    struct node_streams streams;
+    struct node_drivers drivers;
     struct session_quotas *quotas;
     struct net_share *share;        // All workers' way to `peers`.
     struct http_thread *http;

@@ -281,7 +281,7 @@ void node_worker_attach(struct node_worker *w)
     queue_hooks_configure(&n->config, &q);
     w->queues = queue_service_create(&q);
     atomic_store_explicit(&w->shared_queues, w->queues, memory_order_release);
-    streams_attach(w);
+    drivers_attach(w);
     struct broker_config b = {
         .worker = w->number,
         .node_id = n->cluster.identity.node_id,
@@ -357,7 +357,7 @@ static void on_fenced(void *ctx, const struct meta_result *r)
     }
     queue_service_metadata_is_current(w->queues);
     drop_deleted_groups(w);
-    stream_service_start(w->streams, !broker_has_unread(w->broker));
+    queue_drivers_start(w->queues, !broker_has_unread(w->broker));
     listeners_open(w);
     atomic_store_explicit(&w->shared_is_fenced, true, memory_order_relaxed);  // Now it is up, as far as this worker goes.
 }
@@ -411,7 +411,7 @@ uint64_t node_worker_turn(void *ctx)
         queue_service_turn(w->queues);
         next = earlier(next, broker_turn(w->broker));
         turn_doing("streams");
-        streams_turn(w);
+        drivers_turn(w);
         turn_doing("replication and queues");
         next = earlier(next, host_turn(w->host));
         next = earlier(next, queue_service_turn(w->queues));
@@ -426,7 +426,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, queue_service_next(w->queues));
         next = earlier(next, socket_pool_flush(w->sockets));
         next = earlier(next, session_service_next(w->sessions));
-        atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues) + stream_service_leading(w->streams),
+        atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues) + queue_drivers_leading(w->queues),
                               memory_order_relaxed);
         next = earlier(next, leader_log_turn(&w->leader_log, host_now(w->host)));
         metrics_sample(host_now(w->host));
@@ -447,7 +447,7 @@ uint64_t node_worker_turn(void *ctx)
         }
     }
     if (w->host) {
-        next = earlier(next, streams_next(w));
+        next = earlier(next, queue_drivers_next(w->queues));
         next = earlier(next, stream_server_next(w->stream_server));
         host_forget_time(w->host);
     }

@@ -36,7 +36,7 @@ void stream_clients_attach(struct node_worker *w)
     const struct stream_server_config config = {
         .sessions = w->sessions,
         .broker = w->broker,
-        .streams = w->streams,
+        .streams = stream_service_of(w->queues),
         .metastore = n->cluster.metastore,
         .host = w->host,
         .clock = env_system_clock(),
@@ -56,11 +56,6 @@ void stream_clients_attach(struct node_worker *w)
     };
     w->stream_server = stream_server_create(&config);
     socket_pool_serve(w->sockets, &stream_protocol, w->stream_server);
-}
-
-struct stream_service *stream_clients_streams_of(void *node, uint32_t worker)
-{
-    return ((struct node *)node)->workers[worker].streams;
 }
 
 struct stream_server *stream_clients_server_of(void *node, uint32_t worker)

@@ -8,5 +8,4 @@ struct node_worker;
 // The worker's thread, once its broker, session service, stream service and sockets exist.
 void stream_clients_attach(struct node_worker *w);
 // For struct mgmt_config; `node` is the struct node. Both return NULL until that worker is attached.
-struct stream_service *stream_clients_streams_of(void *node, uint32_t worker);
 struct stream_server *stream_clients_server_of(void *node, uint32_t worker);

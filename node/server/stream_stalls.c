@@ -37,7 +37,7 @@ struct check {
 static void tell_worker(void *arg)
 {
     struct notice *notice = arg;
-    stream_service_node_stalled(notice->worker->streams, notice->stall.node_id, notice->stall.is_stalled);
+    queue_drivers_node_stalled(notice->worker->queues, notice->stall.node_id, notice->stall.is_stalled);
     free(notice);
 }
 
@@ -69,7 +69,7 @@ static struct node_stall *find(struct stream_stalls *stalls, uint32_t node_id)
 static void judge(const struct check *c, uint32_t node_id, const char *name, uint64_t wal_age_ms,
                   uint64_t stream_age_ms)
 {
-    struct stream_stalls *stalls = &c->node->streams.stalls;
+    struct stream_stalls *stalls = &c->node->drivers.stalls;
     struct node_stall *known = find(stalls, node_id);
     const uint64_t age_ms = wal_age_ms > stream_age_ms ? wal_age_ms : stream_age_ms;
     const bool is_recent = known != NULL && c->now_ns < known->began_ns + RECENT_MS * MS;
@@ -94,12 +94,12 @@ static void judge_peer(void *ctx, const struct peer_info *p)
 
 void stream_stalls_turn(struct node *n, uint64_t now_ns)
 {
-    if (now_ns < n->streams.stalls.check_at_ns) {
+    if (now_ns < n->drivers.stalls.check_at_ns) {
         return;
     }
-    n->streams.stalls.check_at_ns = now_ns + CHECK_MS * MS;
+    n->drivers.stalls.check_at_ns = now_ns + CHECK_MS * MS;
     struct check c = {.node = n, .now_ns = now_ns};
     peer_net_each(n->cluster.peers, judge_peer, &c);
     judge(&c, n->cluster.identity.node_id, n->config.node_name, wal_thread_age_ns(n->wal) / MS,
-          streams_stall_age_ns(n) / MS);
+          drivers_stall_age_ns(n) / MS);
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Decides from the heartbeats which nodes have a stalled disk, and tells the stream services. Thread: worker
-// 0.
+// Decides from the heartbeats which nodes have a stalled disk, and tells the queue drivers.
+// Thread: worker 0.
 #pragma once
 #include "node/base/buf.h"
 

@@ -84,10 +84,11 @@ bool publisher_find_delay(const struct publication *m, struct publisher_route *r
         return is_dead_letter || refuse_value(&v, error);
     }
     for (uint32_t i = route->count - route->delaying; delay > 0 && !is_dead_letter && i < route->count; i++) {
-        if (queue_type_traits(route->queues[i]->type)->is_log) {
-            return session_refuse(error, PRECONDITION_FAILED,
-                                  "cannot delay a message for stream '%.*s': streams do not support '%s'",
-                                  SPAN_TEXT(route->queues[i]->name), DELAY_HEADER);
+        const struct queue_traits *traits = queue_type_traits(route->queues[i]->type);
+        if (!traits->has_delays) {
+            return session_refuse(
+                error, PRECONDITION_FAILED, "cannot delay a message for %s '%.*s': %s do not support '%s'",
+                traits->name, SPAN_TEXT(route->queues[i]->name), traits->plural, DELAY_HEADER);
         }
     }
     route->delay_ms = delay > 0 ? delay : 0;

@@ -216,18 +216,18 @@ static void backup_read(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_backup_queue(r);
     const char *cursor = request_arg(r, 0), *colon = cursor ? strchr(cursor, ':') : NULL;
-    if (q && queue_type_traits(q->type)->is_log) {
-        backup_read_stream(r, q->target->group);
+    if (q && queue_type_traits(q->type)->has_driver) {
+        backup_export(r, q);
     } else if (q && colon) {
         mgmt_ask(r->mgmt, (uint32_t)strtoul(cursor, NULL, 10),
                  json_pack("{s:s, s:[s]}", "verb", "local_backup_next", "args", colon + 1), LEADER_ANSWER_MS,
                  pass_answer, r);
     } else if (q) {
+        json_t *request =
+            json_pack("{s:s, s:i, s:[o]}", "verb", "local_backup_open", "format", request_format(r), "args",
+                      json_sprintf("%llu", (unsigned long long)q->target->group));
         mgmt_ask_leader(r->mgmt, q->target,
-                        json_pack("{s:s, s:i, s:[o]}", "verb", "local_backup_open", "format",
-                                  request_format(r), "args",
-                                  json_sprintf("%llu", (unsigned long long)q->target->group)),
-                        pass_answer, r);
+                        &(struct leader_question){.request = request, .done = pass_answer, .ctx = r});
     }
 }
 

@@ -9,4 +9,5 @@
 const struct broker_queue *request_backup_queue(struct mgmt_request *r);
 // The answer that carries a batch. `cursor`, which it takes, is NULL for the last one.
 json_t *backup_batch_answer(struct span batch, uint64_t messages, json_t *cursor);
-void backup_read_stream(struct mgmt_request *r, uint64_t stream);  // backup_stream.c
+// backup_export.c: backup_read for a type that has a driver.
+void backup_export(struct mgmt_request *r, const struct broker_queue *q);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/backup/backup_batch.h"
-#include "node/queue/stream/stream_copy.h"
+#include "node/queue/queue_export.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 
@@ -74,23 +74,37 @@ bool backup_message_read(struct reader *r, struct buf *keys, struct queue_scanne
            m->exchange.len <= UINT8_MAX && m->body.len <= LIMIT_MESSAGE_BYTES_MAX;
 }
 
-static bool check_copies(struct span batch, uint64_t *count)
+bool backup_parts_count(enum queue_type type, struct span batch, uint64_t parts, uint64_t *messages)
 {
-    for (size_t at = 0, size; at < batch.len; at += size) {
-        struct stream_copy copy;
-        size = stream_copy_decode(span_of(batch.ptr + at, batch.len - at), &copy);
+    if (!queue_type_can_export(type)) {
+        return false;
+    }
+    for (size_t at = 0, size; at < batch.len && parts > 0; at += size, parts--) {
+        size = queue_export_part(type, span_of(batch.ptr + at, batch.len - at), messages);
         if (size == 0) {
             return false;
         }
-        *count += copy.records;
     }
     return true;
+}
+
+// A batch does not name its type. The node that restores it checks it again, for the type of its queue.
+static bool check_parts(struct span batch, uint64_t *count)
+{
+    for (enum queue_type type = 0; type < queue_type_count(); type++) {
+        uint64_t messages = 0;
+        if (backup_parts_count(type, batch, UINT64_MAX, &messages)) {
+            *count += messages;
+            return true;
+        }
+    }
+    return false;
 }
 
 bool backup_batch_check(struct span batch, enum backup_content content, struct backup_counts *counts)
 {
     if (content != BACKUP_OF_MESSAGES) {
-        return content == BACKUP_OF_CHUNKS ? check_copies(batch, &counts->messages)
+        return content == BACKUP_OF_CHUNKS ? check_parts(batch, &counts->messages)
                                            : batch.len % QUEUE_SCAN_ID_BYTES == 0;
     }
     struct buf keys = {0};

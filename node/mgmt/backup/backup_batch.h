@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The batches in which a backup holds messages, both in its file and between warrenctl and a node
-// (docs/formats.md). A batch of a stream is a sequence of struct stream_copy instead. Any thread.
+// (docs/formats.md). A type with a driver has batches of its own (queue_export.h). Any thread.
 #pragma once
 #include "node/base/reader.h"
 #include "node/queue/queue_scan.h"
@@ -27,3 +27,5 @@ struct backup_counts {
 // Checks a whole batch, and adds what it holds to the counts.
 MUST_USE bool backup_batch_check(struct span batch, enum backup_content content,
                                  struct backup_counts *counts);
+// Checks up to `parts` parts of a batch that a driver has exported, and adds their messages to `*messages`.
+MUST_USE bool backup_parts_count(enum queue_type type, struct span batch, uint64_t parts, uint64_t *messages);

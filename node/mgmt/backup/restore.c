@@ -4,8 +4,7 @@
 #include "node/mgmt/backup/backup.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
-#include "node/mgmt/streams/stream_request.h"
-#include "node/queue/stream/stream_copy.h"
+#include "node/queue/queue_export.h"
 #include "proto/amqp09/content.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -14,8 +13,9 @@ enum { PROBE_MS = 10000 };
 
 // ---- restore_probe ----
 
-static void answer_probe(struct mgmt_request *r, enum rc rc, bool is_empty)
+static void answer_probe(void *ctx, enum rc rc, bool is_empty)
 {
+    struct mgmt_request *r = ctx;
     if (rc == RC_OK) {
         mgmt_answer(r, json_pack("{s:i, s:b}", "exit", EXIT_OK, "is_empty", is_empty));
     } else {
@@ -23,24 +23,11 @@ static void answer_probe(struct mgmt_request *r, enum rc rc, bool is_empty)
     }
 }
 
-static void on_info(void *ctx, enum rc rc, const struct queue_info *info)
-{
-    answer_probe(ctx, rc,
-                 rc == RC_OK && info->ready + info->unacked + info->delayed + info->dead_letters == 0);
-}
-
-static void on_stats(void *ctx, enum rc rc, const struct stream_stats *stats)
-{
-    answer_probe(ctx, rc, stats->written_end == 0);
-}
-
 static void restore_probe(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_backup_queue(r);
-    if (q && queue_type_traits(q->type)->is_log) {
-        stream_query_stats(request_streams(r), q->target->group, 0, PROBE_MS, on_stats, r);
-    } else if (q) {
-        queue_info_get(r->mgmt->queues, q->target, PROBE_MS, on_info, r);
+    if (q) {
+        queue_is_blank(r->mgmt->queues, q->target, PROBE_MS, answer_probe, r);
     }
 }
 
@@ -68,18 +55,6 @@ static bool has_part(struct mgmt_request *r, const char *part)
     return strcmp(request_option(r, "part", ""), part) == 0;
 }
 
-// The messages in the first `count` chunks of a batch.
-static uint64_t count_records(struct span batch, uint64_t count)
-{
-    uint64_t records = 0;
-    for (size_t at = 0; count > 0; count--) {
-        struct stream_copy copy;
-        at += stream_copy_decode(span_of(batch.ptr + at, batch.len - at), &copy);
-        records += copy.records;
-    }
-    return records;
-}
-
 static void answer_write(struct mgmt_request *r, enum append_end end, uint64_t messages)
 {
     static const char *const failures[] = {[APPEND_REFUSED] = "it refused messages; its node may be down",
@@ -98,12 +73,6 @@ static void answer_write(struct mgmt_request *r, enum append_end end, uint64_t m
 static void on_messages_written(void *ctx, const struct append_result *result)
 {
     answer_write(ctx, result->end, has_part(ctx, "ids") ? 0 : result->confirmed_count);
-}
-
-static void on_copies_written(void *ctx, const struct append_result *result)
-{
-    struct mgmt_request *r = ctx;
-    answer_write(r, result->end, count_records(json_attachment(r->request), result->confirmed_count));
 }
 
 static uint8_t restored_as(const struct queue_scanned *m)
@@ -161,13 +130,40 @@ static void write_ids(struct appender *a, struct span batch)
                                                 .restored = QUEUE_RESTORED_IDS});
 }
 
-static void write_copies(struct appender *a, struct span batch)
+struct import {
+    struct mgmt_request *request;
+    enum queue_type type;
+};
+
+static void on_parts_written(void *ctx, const struct append_result *result)
 {
+    struct import *i = ctx;
+    uint64_t messages = 0;
+    const bool is_intact =
+        backup_parts_count(i->type, json_attachment(i->request->request), result->confirmed_count, &messages);
+    assert(is_intact);
+    answer_write(i->request, result->end, messages);
+    free(i);
+}
+
+static void write_parts(struct mgmt_request *r, const struct broker_queue *q, struct span batch)
+{
+    struct appender *a = appender_open_import(r->mgmt->queues, q->target, span_str(""));
+    uint64_t messages = 0;
     for (size_t at = 0, size; at < batch.len; at += size) {
-        struct stream_copy copy;
-        size = stream_copy_decode(span_of(batch.ptr + at, batch.len - at), &copy);
-        appender_copy(a, span_of(batch.ptr + at, size));
+        size = queue_export_part(q->type, span_of(batch.ptr + at, batch.len - at), &messages);
+        appender_part(a, span_of(batch.ptr + at, size));
     }
+    struct import *i = mem_alloc(sizeof(*i));
+    *i = (struct import){.request = r, .type = q->type};
+    appender_finish(a, r, on_parts_written, i);
+}
+
+static bool is_valid(const struct broker_queue *q, struct span batch, enum backup_content content,
+                     struct backup_counts *counts)
+{
+    return content == BACKUP_OF_CHUNKS ? backup_parts_count(q->type, batch, UINT64_MAX, &counts->messages)
+                                       : backup_batch_check(batch, content, counts);
 }
 
 // Whether something would be lost if the batch were published like new messages.
@@ -187,16 +183,16 @@ static void restore_write(struct mgmt_request *r)
     if (!q) {
         return;
     }
-    const enum backup_content content = queue_type_traits(q->type)->is_log ? BACKUP_OF_CHUNKS
-                                        : has_part(r, "ids")               ? BACKUP_OF_IDS
-                                                                           : BACKUP_OF_MESSAGES;
+    const enum backup_content content = queue_type_traits(q->type)->has_driver ? BACKUP_OF_CHUNKS
+                                        : has_part(r, "ids")                   ? BACKUP_OF_IDS
+                                                                               : BACKUP_OF_MESSAGES;
     const bool is_fourth_level = metastore_level(r->mgmt->metastore, 0) >= CLUSTER_LEVEL_FOURTH;
     const struct span batch = json_attachment(r->request);
     struct backup_counts counts = {0};
     if (r->mgmt->config.alarms->all != 0) {
         mgmt_answer(r, json_pack("{s:i, s:s, s:b}", "exit", EXIT_TEMPFAIL, "error",
                                  "publishing is blocked by a memory or disk alarm", "again", true));
-    } else if (batch.len == 0 || !backup_batch_check(batch, content, &counts)) {
+    } else if (batch.len == 0 || !is_valid(q, batch, content, &counts)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the batch is malformed, or is for another type of queue");
     } else if (!is_fourth_level && needs_fourth_level(q, content, &counts)) {
         mgmt_fail(
@@ -204,17 +200,15 @@ static void restore_write(struct mgmt_request *r)
             "a queue with a length limit, dead letters or remembered ids cannot be restored until every "
             "node of the cluster runs this version of Warren");
     } else if (content == BACKUP_OF_CHUNKS) {
-        struct appender *a = appender_to_stream(r, q->target->group, span_str(""));
-        write_copies(a, batch);
-        appender_finish(a, on_copies_written, r);
+        write_parts(r, q, batch);
     } else {
-        struct appender *a = appender_to_queue(r, q);
+        struct appender *a = appender_open(r->mgmt->queues, q->target);
         if (content == BACKUP_OF_IDS) {
             write_ids(a, batch);
         } else {
             write_messages(r, a, batch, is_fourth_level);
         }
-        appender_finish(a, on_messages_written, r);
+        appender_finish(a, r, on_messages_written, r);
     }
 }
 

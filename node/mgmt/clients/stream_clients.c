@@ -144,7 +144,7 @@ static void verb_list_group_consumers(struct mgmt_request *r)
 
 static void on_evicted(void *ctx, const struct meta_result *result)
 {
-    mgmt_stream_done(ctx, result->rc, rc_text(result->rc));
+    mgmt_queue_done(ctx, result->rc, rc_text(result->rc));
 }
 
 static void verb_activate_consumer(struct mgmt_request *r)

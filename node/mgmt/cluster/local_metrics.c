@@ -6,7 +6,7 @@
 #include "node/mgmt/operation.h"
 #include <stdlib.h>
 
-static_assert((int)METRICS_QUEUE_TYPES == (int)QUEUE_TYPES, "every queue type has its counters");
+static_assert((int)METRICS_QUEUE_TYPES == (int)QUEUE_TYPES_MAX, "every queue type has its counters");
 
 struct sums {
     struct mgmt_request *request;
@@ -35,7 +35,7 @@ static json_t *protocol_json(const struct metrics *m, enum metrics_protocol p)
     for (size_t i = 0; i < METRICS_SIZE_BUCKETS; i++) {
         json_array_append_new(sizes, json_integer((json_int_t)m->sizes[p][i]));
     }
-    for (unsigned t = 0; t < METRICS_QUEUE_TYPES; t++) {
+    for (unsigned t = 0; t < queue_type_count(); t++) {
         json_object_set_new(types, queue_type_name((enum queue_type)t),
                             named(metrics_flow_names, m->flow[p][t], METRICS_FLOW));
     }

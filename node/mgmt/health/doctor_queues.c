@@ -125,14 +125,14 @@ struct members {
 static bool is_stalled(struct doctor *d, const struct broker_queue *q, uint32_t node_id)
 {
     json_t *facts = json_object_get(d->facts, node_name_of(d->request->mgmt, node_id));
-    const char *key = queue_type_traits(q->type)->is_log ? "stream_stall_ms" : "wal_stall_ms";
+    const char *key = queue_type_traits(q->type)->has_driver ? "stream_stall_ms" : "wal_stall_ms";
     return json_integer_value(json_object_get(facts, key)) >= DOCTOR_STALL_MS;
 }
 
 static struct members count_members(struct doctor *d, const struct broker_queue *q)
 {
     struct members found = {0};
-    const bool record_says_who_votes = queue_type_traits(q->type)->is_log;
+    const bool record_says_who_votes = queue_has_epochs(q->target);
     for (uint32_t i = 0; i < q->target->members_count; i++) {
         const struct member *m = &q->target->members[i];
         const bool is_up = node_is_up(d->request->mgmt, m->node_id);
@@ -173,7 +173,7 @@ static enum problem why_unavailable(struct doctor *d, const struct broker_queue 
     if (has_leader) {
         return PROBLEMS;
     }
-    if (!queue_type_traits(q->type)->is_log) {
+    if (!queue_has_epochs(q->target)) {
         return NO_LEADER;
     }
     // Only the metadata store can give a stream a leader.
@@ -191,7 +191,7 @@ static void note_if(struct examination *e, enum problem problem, const struct br
 // Whether a member's node names the stream in that part of its answer to local_health.
 static bool stream_has(struct examination *e, const struct broker_queue *q, const char *trouble)
 {
-    for (uint32_t i = 0; queue_type_traits(q->type)->is_log && i < q->target->members_count; i++) {
+    for (uint32_t i = 0; queue_type_traits(q->type)->has_driver && i < q->target->members_count; i++) {
         const char *node = node_name_of(e->doctor->request->mgmt, q->target->members[i].node_id);
         json_t *vhosts = json_object_get(json_object_get(e->doctor->facts, node), trouble);
         json_t *names = json_object_getn(vhosts, (const char *)e->vhost.ptr, e->vhost.len);

@@ -8,7 +8,7 @@
 #include "node/cluster/cluster.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/net/tls_set.h"
-#include "node/queue/stream/stream_report.h"
+#include "node/queue/queue_report.h"
 #include <stdlib.h>
 
 enum {
@@ -56,7 +56,7 @@ struct health {
     struct mgmt_timer timer;
 };
 
-static void name_if(struct named *set, const struct stream_report *s, bool applies)
+static void name_if(struct named *set, const struct queue_report *s, bool applies)
 {
     if (!applies || set->count++ >= STREAMS_NAMED_MAX || memchr(s->name.ptr, 0, s->name.len) ||
         memchr(s->vhost.ptr, 0, s->vhost.len)) {
@@ -70,7 +70,7 @@ static void name_if(struct named *set, const struct stream_report *s, bool appli
     json_object_setn_new(names, (const char *)s->name.ptr, s->name.len, json_true());
 }
 
-static void add_stream(void *ctx, const struct stream_report *s)
+static void add_replica(void *ctx, const struct queue_report *s)
 {
     struct health *h = ctx;
     name_if(&h->damaged, s, s->is_damaged);
@@ -81,7 +81,7 @@ static void add_stream(void *ctx, const struct stream_report *s)
 static void add_worker(void *ctx, uint32_t worker)
 {
     const struct mgmt_config *c = &((struct health *)ctx)->request->mgmt->config;
-    stream_report_each(c->streams_of(c->ctx, worker), add_stream, ctx);
+    queue_report_each(c->queues(c->ctx, worker), add_replica, ctx);
 }
 
 static void answer(void *ctx)

@@ -45,7 +45,7 @@ static void judge(struct critical *c, uint64_t group, const struct member *membe
 static void look_at_queue(void *ctx, const struct broker_queue *q)
 {
     struct critical *c = ctx;
-    if (queue_is_replicated(q->target) && !queue_has_raft_members(q->target)) {
+    if (queue_has_epochs(q->target)) {
         judge(c, q->target->group, q->target->members, q->target->members_count, c->request->mgmt->config.host);
     }
 }

@@ -1,19 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/appender.h"
-#include "node/mgmt/streams/stream_request.h"
-#include "node/queue/stream/stream_copy.h"
+#include "node/queue/queue_export.h"
 #include <stdlib.h>
 
 struct appender {
-    struct mgmt_request *request;
-    struct queue_session *session;  // One of these two is set.
-    struct stream_publisher *publisher;
-    struct mgmt_timer timer;
+    struct queue_session *session;  // NULL once it has ended.
     uint64_t sent;
     struct buf confirmed;
     struct append_result result;
-    appender_fn *done;
-    void *ctx;
+    void (*idle)(void *ctx);
+    void *idle_ctx;
+    struct {  // Set by appender_finish.
+        struct mgmt *mgmt;
+        struct mgmt_timer timer;
+        appender_fn *done;
+        void *ctx;
+    } batch;
 };
 
 static void note_end(struct appender *a, enum append_end end)
@@ -21,89 +23,56 @@ static void note_end(struct appender *a, enum append_end end)
     a->result.end = a->result.end == APPEND_CONFIRMED ? end : a->result.end;
 }
 
-static void report(void *ctx)
-{
-    struct appender *a = ctx;
-    if (a->confirmed.len < a->sent) {
-        note_end(a, APPEND_TIMED_OUT);
-    }
-    if (a->session) {
-        queue_session_close(a->session);
-    } else {
-        stream_publisher_close(a->publisher);
-    }
-    a->result.confirmed = buf_span(&a->confirmed);
-    a->done(a->ctx, &a->result);
-    buf_deinit(&a->confirmed);
-    free(a);
-}
-
-static void report_soon(struct appender *a)
-{
-    mgmt_timer_cancel(&a->timer);
-    mgmt_after(a->request->mgmt, 0, report, a, &a->timer);
-}
-
-static void note_outcome(struct appender *a, bool is_confirmed)
-{
-    buf_u8(&a->confirmed, is_confirmed);
-    a->result.confirmed_count += is_confirmed;
-    if (!is_confirmed) {
-        note_end(a, APPEND_REFUSED);
-    }
-    if (a->confirmed.len == a->sent) {
-        report_soon(a);
-    }
-}
-
-static void note_gone(struct appender *a, enum append_end why)
-{
-    if (a->confirmed.len < a->sent) {
-        note_end(a, why);
-        report_soon(a);
-    }
-}
-
-static struct appender *create(struct mgmt_request *r)
-{
-    struct appender *a = mem_zalloc(sizeof(*a));
-    a->request = r;
-    return a;
-}
-
-void appender_finish(struct appender *a, appender_fn *done, void *ctx)
-{
-    a->done = done;
-    a->ctx = ctx;
-    mgmt_after(a->request->mgmt, a->sent > 0 ? request_left_ms(a->request) : 0, report, a, &a->timer);
-}
-
-// ---- queues ----
-
 static void on_settled(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected,
                        uint32_t rejected_count)
 {
     (void)s;
     struct appender *a = ctx;
+    const bool was_waiting = appender_is_waiting(a);
     uint32_t next = 0;
     for (uint64_t number = a->confirmed.len + 1; number <= through; number++) {
         const bool is_rejected = next < rejected_count && rejected[next] == number;
         next += is_rejected;
-        note_outcome(a, !is_rejected);
+        buf_u8(&a->confirmed, !is_rejected);
+        a->result.confirmed_count += !is_rejected;
+    }
+    if (next > 0) {
+        note_end(a, APPEND_REFUSED);
+    }
+    if (was_waiting && !appender_is_waiting(a)) {
+        a->idle(a->idle_ctx);
     }
 }
 
-static void on_session_ended(void *ctx, struct queue_session *s, bool is_deleted)
+static void on_ended(void *ctx, struct queue_session *s, bool is_deleted)
 {
-    (void)s;
-    note_gone(ctx, is_deleted ? APPEND_DELETED : APPEND_UNREACHABLE);
+    struct appender *a = ctx;
+    const bool was_waiting = appender_is_waiting(a);
+    queue_session_close(s);
+    a->session = NULL;
+    if (was_waiting ||
+        !a->batch.done) {  // A batch that is complete is not spoiled by what happens afterwards.
+        note_end(a, is_deleted ? APPEND_DELETED : APPEND_UNREACHABLE);
+    }
+    if (was_waiting) {
+        a->idle(a->idle_ctx);
+    }
 }
 
-struct appender *appender_to_queue(struct mgmt_request *r, const struct broker_queue *q)
+static const struct queue_callbacks callbacks = {.settled = on_settled, .ended = on_ended};
+
+struct appender *appender_open(struct queue_service *queues, const struct queue_target *t)
 {
-    static const struct queue_callbacks callbacks = {.settled = on_settled, .ended = on_session_ended};
-    struct appender *a = create(r);
-    a->session = queue_session_open(r->mgmt->queues, q->target, &callbacks, a);
+    struct appender *a = mem_zalloc(sizeof(*a));
+    a->session = queue_session_open(queues, t, &callbacks, a);
+    return a;
+}
+
+struct appender *appender_open_import(struct queue_service *queues, const struct queue_target *t,
+                                      struct span reference)
+{
+    struct appender *a = mem_zalloc(sizeof(*a));
+    a->session = queue_import_open(queues, t, reference, &callbacks, a);
     return a;
 }
 
@@ -112,43 +81,73 @@ void appender_message(struct appender *a, const struct queue_publish *p)
     a->sent = queue_session_publish(a->session, p);
 }
 
-// ---- streams ----
-
-static void on_stream_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
+void appender_part(struct appender *a, struct span part)
 {
-    (void)ids;
-    for (uint32_t i = 0; i < count; i++) {
-        note_outcome(ctx, true);
+    a->sent = queue_import_part(a->session, part);
+}
+
+void appender_numbered(struct appender *a, uint64_t sequence, const struct queue_publish *p)
+{
+    a->sent = queue_import_numbered(a->session, sequence, p);
+}
+
+void appender_on_idle(struct appender *a, void (*idle)(void *ctx), void *ctx)
+{
+    a->idle = idle;
+    a->idle_ctx = ctx;
+}
+
+bool appender_is_waiting(const struct appender *a)
+{
+    return a->session && a->confirmed.len < a->sent;
+}
+
+bool appender_has_ended(const struct appender *a)
+{
+    return !a->session;
+}
+
+struct append_result appender_result(const struct appender *a)
+{
+    struct append_result result = a->result;
+    result.confirmed = buf_span(&a->confirmed);
+    return result;
+}
+
+void appender_close(struct appender *a)
+{
+    if (a->session) {
+        queue_session_close(a->session);
     }
+    buf_deinit(&a->confirmed);
+    free(a);
 }
 
-static void on_stream_writable(void *ctx)
+// ---- one batch of a request ----
+
+static void report(void *ctx)
 {
-    (void)ctx;  // The whole batch is handed in at once.
+    struct appender *a = ctx;
+    if (appender_is_waiting(a)) {
+        note_end(a, APPEND_TIMED_OUT);
+    }
+    const struct append_result result = appender_result(a);
+    a->batch.done(a->batch.ctx, &result);
+    appender_close(a);
 }
 
-static void on_stream_ended(void *ctx)
+static void report_soon(void *ctx)
 {
-    note_gone(ctx, APPEND_DELETED);
+    struct appender *a = ctx;
+    mgmt_timer_cancel(&a->batch.timer);
+    mgmt_after(a->batch.mgmt, 0, report, a, &a->batch.timer);
 }
 
-struct appender *appender_to_stream(struct mgmt_request *r, uint64_t stream, struct span reference)
+void appender_finish(struct appender *a, struct mgmt_request *r, appender_fn *done, void *ctx)
 {
-    static const struct stream_publisher_callbacks callbacks = {on_stream_confirmed, on_stream_writable,
-                                                                on_stream_ended};
-    struct appender *a = create(r);
-    a->publisher = stream_publisher_open(request_streams(r), stream, reference, &callbacks, a);
-    return a;
-}
-
-void appender_entry(struct appender *a, const struct stream_entry *entry)
-{
-    stream_publish(a->publisher, entry);
-    a->sent++;
-}
-
-void appender_copy(struct appender *a, struct span encoded)
-{
-    stream_publish_copy(a->publisher, encoded);
-    a->sent++;
+    a->batch.mgmt = r->mgmt;
+    a->batch.done = done;
+    a->batch.ctx = ctx;
+    appender_on_idle(a, report_soon, a);
+    mgmt_after(r->mgmt, appender_is_waiting(a) ? request_left_ms(r) : 0, report, a, &a->batch.timer);
 }

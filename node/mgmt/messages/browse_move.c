@@ -185,7 +185,8 @@ static void step(struct task *t)
     json_t *request = json_pack("{s:s, s:[s, o, s*], s:o}", "verb", "local_browse_step", "args", t->action,
                                 json_sprintf("%llu", (unsigned long long)t->target.group), request_arg(r, 1),
                                 "options", options);
-    mgmt_ask_leader(r->mgmt, &t->target, request, on_step, t);
+    mgmt_ask_leader(r->mgmt, &t->target,
+                    &(struct leader_question){.request = request, .done = on_step, .ctx = t});
 }
 
 // ---- checks; each returns false or NULL after answering ----
@@ -207,9 +208,9 @@ static const struct broker_queue *find_source(struct mgmt_request *r)
     const struct broker_queue *q =
         check_access(r, ACCESS_READ, "queue", request_arg(r, 0)) ? request_queue(r) : NULL;
     struct broker_result refusal;
-    if (q && queue_type_traits(q->type)->is_log) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'%s' is a stream; read it with a consumer",
-                  request_arg(r, 0));
+    if (q && queue_type_traits(q->type)->has_driver) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'%s' is a %s; read it with a consumer", request_arg(r, 0),
+                  queue_type_name(q->type));
     } else if (q && broker_queue_refuses(r->mgmt->broker, q, 0, &refusal) &&
                (refusal.code == 404 || request_user(r).len > 0)) {  // An operator may see an exclusive queue.
         mgmt_fail(r, refusal.code == 404 ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",

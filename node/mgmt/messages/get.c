@@ -189,7 +189,8 @@ static const struct broker_queue *find_queue(struct mgmt_request *r, const char 
         mgmt_fail(r, refusal.code == 404 ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
                   refusal.text);
     } else if (queue_type_traits(q->type)->is_log) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "basic.get not supported by stream queues");
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "basic.get not supported by %s queues",
+                  queue_type_name(q->type));
     } else {
         return q;
     }

@@ -3,10 +3,9 @@
 // that they keep their exchange, routing key and user-id. The answer's object has "confirmed", with a boolean
 // for each message from the first on, and "failure" unless all were confirmed.
 //
-// With --reference the target is a stream, which drops the sequences that it already has. load_position
-// gives the last of them.
+// With --reference the target is a stream, which drops the sequences that it already has.
+// streams/load_position.c gives the last of them.
 #include "node/config/config.h"
-#include "node/message/convert.h"
 #include "node/mgmt/base64.h"
 #include "node/mgmt/messages/appender.h"
 #include "node/mgmt/messages/load_record.h"
@@ -46,19 +45,7 @@ static void on_appended(void *ctx, const struct append_result *result)
     free(l);
 }
 
-static void append_to_stream(struct load *l, uint64_t sequence, const struct queue_publish *p,
-                             struct buf *head)
-{
-    const struct convert_message message = {
-        .exchange = p->exchange, .routing_key = p->routing_keys[0], .header = p->header, .body = p->body};
-    struct stream_entry entry = {.id = sequence, .body_more = p->body};
-    head->len = 0;
-    entry.has_filter = convert_to_amqp10(&message, head, &entry.filter);
-    entry.body = buf_span(head);
-    appender_entry(l->appender, &entry);
-}
-
-static void send_record(struct load *l, const struct load_record *m, struct buf *scratch)
+static void send_record(struct load *l, const struct load_record *m)
 {
     const struct mgmt_config *config = &l->request->mgmt->config;
     const struct client_message message = {.exchange = m->exchange,
@@ -80,7 +67,7 @@ static void send_record(struct load *l, const struct load_record *m, struct buf 
     // The sender gives up its own copy after the confirm, so even a transient message goes to disk.
     p.message.is_persistent = true;
     if (l->has_reference) {
-        append_to_stream(l, m->sequence, &p.message, scratch);
+        appender_numbered(l->appender, m->sequence, &p.message);
     } else {
         appender_message(l->appender, &p.message);
     }
@@ -88,7 +75,7 @@ static void send_record(struct load *l, const struct load_record *m, struct buf 
 
 static void send_batch(struct load *l)
 {
-    struct buf records = {0}, scratch = {0};
+    struct buf records = {0};
     if (!base64_decode(request_body(l->request), &records)) {
         note_failure(l, "the batch is not base64");
     }
@@ -96,23 +83,12 @@ static void send_batch(struct load *l)
     while (!l->failure && reader_left(&reader) > 0) {
         struct load_record record;
         if (load_record_read(&reader, &record)) {
-            send_record(l, &record, &scratch);
+            send_record(l, &record);
         } else {
             note_failure(l, "the batch is cut off");
         }
     }
     buf_deinit(&records);
-    buf_deinit(&scratch);
-}
-
-// Returns 0 after answering if the stream does not exist or the reference cannot be one.
-static uint64_t referenced_stream(struct mgmt_request *r, struct span reference)
-{
-    if (reference.len == 0 || reference.len > STREAM_REFERENCE_MAX) {
-        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "a reference has 1 to %d bytes", STREAM_REFERENCE_MAX);
-        return 0;
-    }
-    return request_stream(r, request_arg(r, 0));
 }
 
 static void load_messages(struct mgmt_request *r)
@@ -122,47 +98,25 @@ static void load_messages(struct mgmt_request *r)
         return;
     }
     const char *reference = request_option(r, "reference", NULL);
-    const uint64_t stream = reference ? referenced_stream(r, span_str(reference)) : 0;
-    const struct broker_queue *q = reference ? NULL : request_queue(r);
-    if (!stream && !q) {
+    const bool is_refused = reference && request_referenced_stream(r, span_str(reference)) == 0;
+    const struct broker_queue *q = is_refused ? NULL : request_queue(r);
+    if (!q) {
         return;
     }
     struct load *l = mem_alloc(sizeof(*l));
     *l = (struct load){.request = r,
-                       .appender =
-                           q ? appender_to_queue(r, q) : appender_to_stream(r, stream, span_str(reference)),
-                       .has_reference = !q};
+                       .appender = reference
+                                       ? appender_open_import(r->mgmt->queues, q->target, span_str(reference))
+                                       : appender_open(r->mgmt->queues, q->target),
+                       .has_reference = reference != NULL};
     send_batch(l);
-    appender_finish(l->appender, on_appended, l);
-}
-
-static void on_position(void *ctx, enum rc rc, bool is_known, uint64_t sequence)
-{
-    (void)is_known;
-    if (rc == RC_OK) {
-        mgmt_object(ctx, json_pack("{s:I}", "sequence", (json_int_t)sequence));
-    } else {
-        mgmt_stream_unavailable(ctx, rc);
-    }
-}
-
-static void load_position(struct mgmt_request *r)
-{
-    const struct span reference = span_str(request_option(r, "reference", ""));
-    const uint64_t stream = referenced_stream(r, reference);
-    if (stream) {
-        stream_query_sequence(request_streams(r), stream, reference, on_position, r);
-    }
+    appender_finish(l->appender, r, on_appended, l);
 }
 
 static const struct mgmt_op ops[] = {
     {.name = "load_messages",
      .run = load_messages,
      .usage = "QUEUE [--reference NAME]",
-     .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
-    {.name = "load_position",
-     .run = load_position,
-     .usage = "STREAM --reference NAME",
      .flags = MGMT_INTERNAL | MGMT_IN_VHOST},
 };
 MGMT_SUBJECT(mgmt_load_ops, NULL, ops);

@@ -2,6 +2,7 @@
 #include "node/mgmt/messages/mover.h"
 #include "node/base/escape.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/messages/appender.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
@@ -12,17 +13,16 @@ enum { TEXT_BYTES = sizeof(struct escaped_name) + 100 };
 struct destination {
     uint64_t group;  // First: the key.
     struct mover *mover;
-    struct queue_session *session;  // NULL once it has ended.
+    struct appender *appender;
     struct escaped_name name;
-    uint64_t settled;  // The last publish that has an outcome.
-    struct buf ids;    // Of the publishes behind it.
+    uint64_t taken;  // So many outcomes have been collected.
+    struct buf ids;  // Of the copies behind them.
 };
 
 struct mover {
     struct mover_config config;
     struct map destinations;
-    uint64_t waiting;  // Copies without an outcome.
-    struct buf confirmed;
+    uint32_t waiting;                // Destinations that await an outcome.
     struct buf header, annotations;  // Scratch.
     char skip_reason[TEXT_BYTES], failure[TEXT_BYTES];
 };
@@ -34,52 +34,35 @@ static void note(char text[TEXT_BYTES], const struct escaped_name *queue, const 
     }
 }
 
-static void count_outcomes(struct destination *d, uint64_t count)
+static void note_failure(struct destination *d)
 {
+    static const char *const failures[] = {[APPEND_REFUSED] = "refused a message; it may be full or down",
+                                           [APPEND_DELETED] = "was deleted",
+                                           [APPEND_UNREACHABLE] = "cannot be reached"};
+    const enum append_end end = appender_result(d->appender).end;
+    if (end != APPEND_CONFIRMED) {
+        note(d->mover->failure, &d->name, failures[end]);
+    }
+}
+
+static void on_idle(void *ctx)
+{
+    struct destination *d = ctx;
     struct mover *m = d->mover;
-    buf_consume(&d->ids, count * sizeof(uint64_t));
-    m->waiting -= count;
-    if (count > 0 && m->waiting == 0) {
+    note_failure(d);
+    if (--m->waiting == 0) {
         m->config.idle(m->config.ctx);
     }
-}
-
-static void on_settled(void *ctx, struct queue_session *session, uint64_t through, const uint64_t *rejected,
-                       uint32_t rejected_count)
-{
-    (void)session;
-    struct destination *d = ctx;
-    const uint64_t count = through - d->settled;
-    for (uint64_t i = 0, next = 0; i < count; i++) {
-        if (next < rejected_count && rejected[next] == d->settled + 1 + i) {
-            next++;
-            note(d->mover->failure, &d->name, "refused a message; it may be full or down");
-        } else {
-            buf_bytes(&d->mover->confirmed, d->ids.ptr + i * sizeof(uint64_t), sizeof(uint64_t));
-        }
-    }
-    d->settled = through;
-    count_outcomes(d, count);
-}
-
-static void on_ended(void *ctx, struct queue_session *session, bool is_deleted)
-{
-    struct destination *d = ctx;
-    note(d->mover->failure, &d->name, is_deleted ? "was deleted" : "cannot be reached");
-    queue_session_close(session);
-    d->session = NULL;
-    count_outcomes(d, d->ids.len / sizeof(uint64_t));
 }
 
 // Returns NULL after noting why the queue cannot take messages.
 static struct destination *destination_of(struct mover *m, struct span name)
 {
-    static const struct queue_callbacks callbacks = {.settled = on_settled, .ended = on_ended};
     struct broker_vhost *v = broker_vhost_find(m->config.broker, span_str(m->config.vhost));
     const struct broker_queue *q = v ? broker_queue_find(v, name) : NULL;
     struct destination *d = q ? map_get(&m->destinations, q->target->group) : NULL;
     if (d) {
-        return d->session ? d : NULL;
+        return appender_has_ended(d->appender) ? NULL : d;
     }
     const struct escaped_name shown = escape_name(name);
     if (!q || q->target->group == m->config.source_group) {
@@ -88,7 +71,8 @@ static struct destination *destination_of(struct mover *m, struct span name)
     }
     d = mem_alloc(sizeof(*d));
     *d = (struct destination){.group = q->target->group, .mover = m, .name = shown};
-    d->session = queue_session_open(m->config.queues, q->target, &callbacks, d);
+    d->appender = appender_open(m->config.queues, q->target);
+    appender_on_idle(d->appender, on_idle, d);
     map_put(&m->destinations, d->group, d);
     return d;
 }
@@ -161,9 +145,9 @@ bool mover_send(struct mover *m, const struct queue_scanned *message)
     p.is_retried = true;  // A message that the target refuses stays in the source.
     struct destination *d = destination_of(m, name);
     if (d) {
-        queue_session_publish(d->session, &p);
+        m->waiting += !appender_is_waiting(d->appender);
+        appender_message(d->appender, &p);
         buf_u64(&d->ids, message->id);
-        m->waiting++;
     }
     return d != NULL;
 }
@@ -175,8 +159,18 @@ bool mover_is_idle(const struct mover *m)
 
 void mover_take_confirmed(struct mover *m, struct buf *ids)
 {
-    buf_span_bytes(ids, buf_span(&m->confirmed));
-    m->confirmed.len = 0;
+    uint32_t pos = 0;
+    for (struct destination *d; (d = map_next(&m->destinations, &pos, NULL, NULL));) {
+        const struct span confirmed = appender_result(d->appender).confirmed;
+        const size_t count = confirmed.len - d->taken;
+        for (size_t i = 0; i < count; i++) {
+            if (confirmed.ptr[d->taken + i]) {
+                buf_bytes(ids, d->ids.ptr + i * sizeof(uint64_t), sizeof(uint64_t));
+            }
+        }
+        buf_consume(&d->ids, count * sizeof(uint64_t));
+        d->taken += count;
+    }
 }
 
 const char *mover_skip_reason(const struct mover *m)
@@ -187,8 +181,9 @@ const char *mover_skip_reason(const struct mover *m)
 const char *mover_failure(struct mover *m)
 {
     uint32_t pos = 0;
-    for (struct destination *d; m->waiting > 0 && (d = map_next(&m->destinations, &pos, NULL, NULL));) {
-        if (d->ids.len > 0) {
+    for (struct destination *d; (d = map_next(&m->destinations, &pos, NULL, NULL));) {
+        note_failure(d);
+        if (appender_is_waiting(d->appender)) {
             note(m->failure, &d->name, "did not confirm in time, and may still get copies");
         }
     }
@@ -207,14 +202,11 @@ void mover_destroy(struct mover *m)
 {
     uint32_t pos = 0;
     for (struct destination *d; (d = map_next(&m->destinations, &pos, NULL, NULL));) {
-        if (d->session) {
-            queue_session_close(d->session);
-        }
+        appender_close(d->appender);
         buf_deinit(&d->ids);
         free(d);
     }
     map_deinit(&m->destinations);
-    buf_deinit(&m->confirmed);
     buf_deinit(&m->header);
     buf_deinit(&m->annotations);
     free(m);

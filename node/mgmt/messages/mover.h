@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Copies scanned messages into other queues of a vhost, and tells which of the copies are confirmed.
 //
-// It uses queue sessions and not a publisher, because a message keeps its exchange and routing key, and
-// because a target that is deleted must not count as having confirmed. Thread: one worker.
+// A message keeps its exchange and routing key, so each target has an appender. Thread: one worker.
 #pragma once
 #include "node/broker/queues.h"
 #include "node/queue/queue_scan.h"

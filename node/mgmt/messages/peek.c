@@ -3,16 +3,15 @@
 // 4.3.6 has them.
 //
 // Only the leader's state is that of the queue, so it is looked for and asked; if it has lost the lead meanwhile, the next
-// one. The message is read where it lies: in memory, or in the log's files on the cold thread.
+// one.
 #include "node/base/mem.h"
-#include "node/mgmt/operation.h"
-#include "node/queue/fifo/queue_command.h"
+#include "node/mgmt/queues/ask_leader.h"
+#include "node/queue/queue_peek.h"
 #include "proto/amqp09/content.h"
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { PEEK_TIMEOUT_MS = 9000, NODE_TIMEOUT_MS = 5000, AGAIN_MS = 50, PAYLOAD_MAX = 64 };
-#define NS_PER_MS UINT64_C(1000000)
+enum { PEEK_TIMEOUT_MS = 9000, NODE_TIMEOUT_MS = 5000, PAYLOAD_MAX = 64 };
 
 static const char payload_name[] = "payload (max 64 bytes)";
 
@@ -48,7 +47,7 @@ static void put_properties(json_t *o, const struct content_properties *p)
     put_text(o, p, PROPERTY_CLUSTER_ID, "cluster_id", p->cluster_id);
 }
 
-static struct span payload_start(const struct queue_message *m)
+static struct span payload_start(const struct stored_message *m)
 {
     return span_of(m->body.ptr, m->body.len < PAYLOAD_MAX ? m->body.len : PAYLOAD_MAX);
 }
@@ -69,18 +68,16 @@ static json_t *payload_shown(struct span start)
     return text;
 }
 
-static json_t *keys_json(struct span payload)
+static json_t *keys_json(const struct stored_message *m)
 {
     json_t *array = json_array();
-    struct reader keys = queue_message_keys(payload);
-    struct span key;
-    while (queue_message_key_next(&keys, &key)) {
-        json_array_append_new(array, json_span(key));
+    for (uint32_t i = 0; i < m->routing_keys_count; i++) {
+        json_array_append_new(array, json_span(m->routing_keys[i]));
     }
     return array;
 }
 
-static json_t *message_json(const struct queue_message *m, struct span payload, uint32_t delivery_count)
+static json_t *message_json(const struct stored_message *m, uint32_t delivery_count)
 {
     struct content_properties p;
     json_t *o = json_object();
@@ -88,7 +85,7 @@ static json_t *message_json(const struct queue_message *m, struct span payload, 
         p = (struct content_properties){0};
     }
     put_properties(o, &p);
-    json_object_set_new(o, "routing_keys", keys_json(payload));
+    json_object_set_new(o, "routing_keys", keys_json(m));
     json_object_set_new(o, "exchange", json_span(m->exchange));
     json_object_set_new(o, payload_name, json_span(payload_start(m)));
     json_t *headers = json_table(p.headers), *entry;
@@ -113,8 +110,6 @@ struct look {
     struct mgmt *mgmt;
     uint64_t group, position;
     uint32_t worker;
-    struct queue_peek found;
-    struct glog_read read;
     enum rc rc;
     json_t *message, *shown;  // `shown`: its payload.
 };
@@ -133,52 +128,22 @@ static void look_answer(void *arg)
 }
 
 // On its worker. The message is told before the bytes go.
-static void look_end(struct look *l, enum rc rc, struct span payload)
+static void look_end(void *ctx, enum rc rc, const struct stored_message *m, uint32_t delivery_count)
 {
-    struct queue_message m;
-    l->rc = rc == RC_OK ? queue_message_decode(payload, &m) : rc;
-    if (l->rc == RC_OK) {
-        l->message = message_json(&m, payload, l->found.delivery_count);
-        l->shown = payload_shown(payload_start(&m));
+    struct look *l = ctx;
+    l->rc = rc;
+    if (rc == RC_OK) {
+        l->message = message_json(m, delivery_count);
+        l->shown = payload_shown(payload_start(m));
     }
     l->mgmt->config.post(l->mgmt->config.ctx, 0, look_answer, l);
-}
-
-static void on_read(struct glog_read *read)
-{
-    struct look *l = read->owner;
-    struct record_disk head;
-    uint64_t size;
-    struct buf owned = read->bytes;  // `l` goes with its end.
-    const struct span bytes = buf_span(&owned);
-    enum rc rc = read->read_count == 0 ? read->rc == RC_OK ? RC_NOT_FOUND : read->rc : record_peek(bytes, &head, &size);
-    rc = rc == RC_OK && (head.flags & RECORD_FLAG_DAMAGED) ? RC_CORRUPT : rc;
-    look_end(l, rc, rc == RC_OK ? span_of(bytes.ptr + RECORD_HEADER_BYTES, head.len) : bytes);
-    buf_deinit(&owned);
 }
 
 static void look(void *arg)
 {
     struct look *l = arg;
     const struct mgmt_config *c = &l->mgmt->config;
-    struct queue_service *queues = c->queues(c->ctx, l->worker);
-    struct entry e = {0};
-    enum rc rc = queue_replica_peek(queues, l->group, l->position, &l->found);
-    if (rc == RC_OK) {
-        struct group *g = queue_replica_group(queues, l->group);
-        rc = group_entry(g, l->found.index, &e);
-        if (rc == RC_COLD) {
-            l->read = (struct glog_read){.group = l->group,
-                                         .indexes = &l->found.index,
-                                         .indexes_count = 1,
-                                         .bytes_max = 1,
-                                         .done = on_read,
-                                         .owner = l};
-            group_entry_read(g, &l->read);
-            return;
-        }
-    }
-    look_end(l, rc, e.payload);
+    queue_peek_read(c->queues(c->ctx, l->worker), l->group, l->position, look_end, l);
 }
 
 static void verb_local_peek(struct mgmt_request *r)
@@ -195,24 +160,18 @@ static void verb_local_peek(struct mgmt_request *r)
 
 // ---- the asking side ---------------------------------------------------------------------------------------------
 
-struct peek {
-    struct mgmt_request *request;
-    struct queue_target target;
-    uint64_t deadline_ns;
-    struct mgmt_timer timer;
-};
-
-static void find_leader(void *arg);
+static bool is_elsewhere(json_t *answer)
+{
+    json_t *o = json_object_get(answer, "object");
+    return !o || json_is_true(json_object_get(o, "is_elsewhere"));
+}
 
 static void on_looked(void *ctx, json_t *answer)
 {
-    struct peek *p = ctx;
-    struct mgmt_request *r = p->request;
+    struct mgmt_request *r = ctx;
     json_t *o = json_object_get(answer, "object"), *message = json_object_get(o, "message");
-    const char *error = json_string_value(json_object_get(o, "error"));
-    if (!message && (!o || json_is_true(json_object_get(o, "is_elsewhere"))) && host_now(r->mgmt->config.host) < p->deadline_ns) {
-        mgmt_after(r->mgmt, AGAIN_MS, find_leader, p, &p->timer);
-    } else if (message) {
+    const char *error = json_string_value(json_object_get(json_object_get(answer, "leader") ? o : answer, "error"));
+    if (message) {
         json_t *rows = json_array(), *v;
         const char *key;
         json_object_foreach(message, key, v)
@@ -221,41 +180,10 @@ static void on_looked(void *ctx, json_t *answer)
         }
         mgmt_answer(r, json_pack("{s:i, s:[s, s], s:o, s:{s:O, s:s}}", "exit", EXIT_OK, "columns", "keys", "values", "rows", rows,
                                 "object", "message", message, "result", "ok"));
-        free(p);
     } else {
         mgmt_error(r, EXIT_UNAVAILABLE, "%s", error ? error : "the queue's leader did not answer");
-        free(p);
     }
     json_decref(answer);
-}
-
-static void on_leader(void *ctx, enum rc rc, const struct queue_info *info)
-{
-    struct peek *p = ctx;
-    struct mgmt *c = p->request->mgmt;
-    if (rc != RC_OK) {
-        mgmt_error(p->request, EXIT_UNAVAILABLE, "%s",
-                  rc == RC_NOT_FOUND ? "the queue was deleted" : "the queue has no leader: too few of its members are up");
-        free(p);
-        return;
-    }
-    char group[32];
-    snprintf(group, sizeof(group), "%llu", (unsigned long long)p->target.group);
-    json_t *request = json_pack("{s:s, s:[s, s], s:{}}", "verb", "local_peek", "args", group, request_arg(p->request, 1), "options");
-    if (info->leader_node == c->config.node_id) {
-        mgmt_run(c, request, on_looked, p);
-        json_decref(request);
-    } else {
-        mgmt_ask(c, info->leader_node, request, NODE_TIMEOUT_MS, on_looked, p);
-    }
-}
-
-static void find_leader(void *arg)
-{
-    struct peek *p = arg;
-    const uint64_t now = host_now(p->request->mgmt->config.host);
-    const uint64_t left = p->deadline_ns > now ? (p->deadline_ns - now) / NS_PER_MS : 0;
-    queue_info_get(p->request->mgmt->queues, &p->target, (uint32_t)left, on_leader, p);
 }
 
 static void verb_peek(struct mgmt_request *r)
@@ -272,11 +200,15 @@ static void verb_peek(struct mgmt_request *r)
     request_banner(r, banner);
     const struct broker_queue *q = request_quorum_queue(r, "Cannot peek into a classic queue");
     if (q) {
-        struct peek *p = mem_zalloc(sizeof(*p));
-        p->request = r;
-        p->deadline_ns = host_now(r->mgmt->config.host) + PEEK_TIMEOUT_MS * NS_PER_MS;
-        queue_target_copy(&p->target, q->target);
-        find_leader(p);
+        const struct leader_question question = {
+            .request = json_pack("{s:s, s:[o, s], s:{}}", "verb", "local_peek", "args",
+                                 json_sprintf("%llu", (unsigned long long)q->target->group), position, "options"),
+            .is_to_repeat = is_elsewhere,
+            .patience_ms = PEEK_TIMEOUT_MS,
+            .answer_ms = NODE_TIMEOUT_MS,
+            .done = on_looked,
+            .ctx = r};
+        mgmt_ask_leader(r->mgmt, q->target, &question);
     }
 }
 

@@ -104,7 +104,7 @@ static void verb_local_checkpoint(struct mgmt_request *r)
     struct snapshots *s = mem_zalloc(sizeof(*s));
     *s = (struct snapshots){.request = r, .mgmt = r->mgmt};
     s->deadline_ns = host_now(r->mgmt->config.host) + SNAPSHOTS_MS * NS_PER_MS;
-    request_queues(r, "quorum", add_own, on_own_chosen, s);
+    request_queues(r, queue_selector_of(QUEUE_ENGINE_RAFT), add_own, on_own_chosen, s);
 }
 
 // ---- force_checkpoint: the cluster -------------------------------------------------------------------------------
@@ -163,7 +163,7 @@ static void checkpoint_end(struct checkpoint *c)
 {
     c->rows = json_array();
     c->objects = json_array();
-    request_queues(c->request, "quorum", add_result, answer_results, c);
+    request_queues(c->request, queue_selector_of(QUEUE_ENGINE_RAFT), add_result, answer_results, c);
 }
 
 static void on_node_done(void *ctx, json_t *answer)
@@ -232,7 +232,7 @@ static void on_patterns_tried(void *ctx, bool ok)
 
 static void verb_force_checkpoint(struct mgmt_request *r)
 {
-    request_queues(r, "quorum", nothing, on_patterns_tried, r);  // So that a wrong pattern is answered here, once.
+    request_queues(r, queue_selector_of(QUEUE_ENGINE_RAFT), nothing, on_patterns_tried, r);  // So that a wrong pattern is answered here, once.
 }
 
 // ---- reclaim_quorum_memory ---------------------------------------------------------------------------------------

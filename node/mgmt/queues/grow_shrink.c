@@ -2,8 +2,8 @@
 // Verbs that change who is a member of queues: add_member, delete_member, grow, grow_to_count, shrink (operator-plane §1.5).
 // Texts and exit codes as RabbitMQ 4.3.6 has them where it has them.
 #include "node/base/mem.h"
+#include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/replica_plan.h"
-#include "node/mgmt/streams/stream_request.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -47,20 +47,6 @@ static uint32_t request_timeout_ms(struct mgmt_request *r)
     return ms < 1 ? CHANGE_TIMEOUT_MS : ms < TIMEOUT_MAX_MS ? (uint32_t)ms : TIMEOUT_MAX_MS;
 }
 
-static void on_changed(void *ctx, enum rc rc, const char *text)
-{
-    struct mgmt_request *r = ctx;
-    if (rc == RC_OK || rc == RC_EXISTS) {
-        mgmt_ok(r, NULL);
-    } else {
-        mgmt_fail(r, rc,
-                  rc == RC_NO_QUORUM || rc == RC_TIMEOUT ? EXIT_TEMPFAIL
-                  : rc == RC_NOT_FOUND                   ? EXIT_DATAERR
-                                                         : EXIT_UNAVAILABLE,
-                  "%s", text);
-    }
-}
-
 static void change_one(struct mgmt_request *r, bool is_removal)
 {
     struct broker_vhost *v = request_vhost(r);
@@ -95,8 +81,7 @@ static void change_one(struct mgmt_request *r, bool is_removal)
     const struct broker_node *n = request_node(r, 1, !is_removal);
     if (n) {
         what.node_id = n->node_id;
-        mgmt_member_change(r->mgmt, span_str(request_option(r, "vhost", "/")), q, &what, request_timeout_ms(r),
-                          on_changed, r);
+        mgmt_member_change(r->mgmt, q, &what, request_timeout_ms(r), mgmt_queue_done, r);
     }
 }
 
@@ -290,11 +275,8 @@ static void sweep_pump(struct sweep *s)
         s->in_flight++;
         if (request_left_ms(s->request) == 0) {
             on_swept(call, RC_SHUTDOWN, "not tried, because the command timed out");
-        } else if (q && q->type == QUEUE_STREAM) {
-            (what.is_removal ? stream_delete_replica : stream_add_replica)(request_streams(s->request), q->target->group,
-                                                                           what.node_id, on_swept, call);
         } else if (q) {
-            mgmt_member_change(c, span_str(item->vhost), q, &what, CHANGE_TIMEOUT_MS, on_swept, call);
+            mgmt_member_change(c, q, &what, CHANGE_TIMEOUT_MS, on_swept, call);
         } else {
             on_swept(call, RC_NOT_FOUND, "the queue was deleted");
         }
@@ -321,8 +303,9 @@ static void sweep_start(struct sweep *s)
     struct mgmt_request *r = s->request;
     s->only_errors = strcmp(request_option(r, "errors-only", "false"), "true") == 0;
     // Streams have no replicas that never vote, and RabbitMQ's grow_to_count is a verb of quorum queues only.
-    const char *type = request_option(r, "type", s->size_wanted > 0 ? "quorum" : "all");
-    request_queues(r, s->what.how == MEMBER_NON_VOTER ? "quorum" : type, sweep_add, on_chosen, s);
+    const char *on_raft = queue_selector_of(QUEUE_ENGINE_RAFT);
+    const char *type = request_option(r, "type", s->size_wanted > 0 ? on_raft : "all");
+    request_queues(r, s->what.how == MEMBER_NON_VOTER ? on_raft : type, sweep_add, on_chosen, s);
 }
 
 static bool parse_strategy(struct mgmt_request *r, bool *only_even)

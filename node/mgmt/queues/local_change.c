@@ -6,12 +6,10 @@
 // Only answers that another try could change are asked again: no leader here, busy, on its way. Asking twice
 // does no harm, since what is asked for is a state ("the node has a replica"), not a step.
 #include "node/base/mem.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/queues/ask_leader.h"
+#include "node/mgmt/queues/queue_request.h"
 #include <stdio.h>
 #include <stdlib.h>
-
-enum { AGAIN_MS = 20, ASK_GRACE_MS = 500 };
-#define NS_PER_MS UINT64_C(1000000)
 
 // Result codes between nodes, by name: numbers may differ between versions.
 static const struct {
@@ -52,123 +50,59 @@ static enum rc code_parse(const char *name)
 // ---- the asking side ---------------------------------------------------------------------------------------------
 
 struct call {
-    struct mgmt *mgmt;
-    char *vhost, *queue;
     struct broker_member_change what;
-    uint64_t deadline_ns;
-    uint32_t leader, next_member;
-    char text[256];
-    enum rc rc;  // Of the latest try.
-    mgmt_member_fn *done;
+    queue_done_fn *done;
     void *ctx;
-    struct mgmt_timer timer;
 };
 
-static void finish(struct call *c, enum rc rc, const char *text)
+static enum rc result_of(json_t *answer)
 {
-    c->done(c->ctx, rc, text);
-    free(c->vhost);
-    free(c->queue);
-    free(c);
+    const char *result = json_string_value(json_object_get(json_object_get(answer, "object"), "result"));
+    return result ? code_parse(result) : RC_NOT_LEADER;
 }
 
-static void attempt(void *arg);
-
-static void again(struct call *c)
+static bool is_to_repeat(json_t *answer)
 {
-    const uint64_t now = host_now(c->mgmt->config.host);
-    if (now + AGAIN_MS * NS_PER_MS >= c->deadline_ns) {
-        const bool has_leader = c->rc != RC_NOT_LEADER;
-        finish(c, has_leader ? c->rc : RC_NO_QUORUM,
-               has_leader ? c->text : "the queue has no leader: too few of its members are up");
-        return;
-    }
-    mgmt_after(c->mgmt, AGAIN_MS, attempt, c, &c->timer);
+    return result_of(answer) == RC_NOT_LEADER || result_of(answer) == RC_BUSY;
 }
 
 static void on_answer(void *ctx, json_t *answer)
 {
     struct call *c = ctx;
-    json_t *o = json_object_get(answer, "object");
-    const char *result = json_string_value(json_object_get(o, "result")),
-               *text = json_string_value(json_object_get(o, "text"));
-    c->rc = result ? code_parse(result) : RC_NOT_LEADER;
-    c->leader = (uint32_t)json_integer_value(json_object_get(o, "leader"));
-    snprintf(c->text, sizeof(c->text), "%s", text ? text : "");
+    const char *text = json_string_value(json_object_get(json_object_get(answer, "object"), "text"));
+    const char *cause = json_string_value(json_object_get(answer, "cause"));
+    if (result_of(answer) != RC_NOT_LEADER) {
+        c->done(c->ctx, result_of(answer), text ? text : "");
+    } else if (cause && strcmp(cause, "not_found") == 0) {
+        c->done(c->ctx, RC_NOT_FOUND, "the queue was deleted");
+    } else {
+        c->done(c->ctx, RC_NO_QUORUM, "the queue has no leader: too few of its members are up");
+    }
     json_decref(answer);
-    if (c->rc == RC_NOT_LEADER || c->rc == RC_BUSY) {
-        again(c);
-    } else {
-        finish(c, c->rc, c->text);
-    }
+    free(c);
 }
 
-static void ask(struct call *c, uint32_t node)
+static json_t *make_request(void *ctx, uint32_t left_ms)
 {
-    struct mgmt *mgmt = c->mgmt;
-    const uint64_t now = host_now(mgmt->config.host),
-                   left = c->deadline_ns > now ? (c->deadline_ns - now) / NS_PER_MS : 0;
-    char group[32], kind[16], target[16], how[16], timeout[32];
-    snprintf(group, sizeof(group), "%llu", (unsigned long long)c->what.group);
-    snprintf(kind, sizeof(kind), "%s", c->what.is_removal ? "remove" : "add");
-    snprintf(target, sizeof(target), "%u", c->what.node_id);
-    snprintf(how, sizeof(how), "%d", (int)c->what.how);
-    snprintf(timeout, sizeof(timeout), "%llu", (unsigned long long)left);
-    json_t *request = json_pack("{s:s, s:[s, s, s, s, s], s:{}}", "verb", "local_change", "args", group, kind,
-                                target, how, timeout, "options");
-    if (node == mgmt->config.node_id) {
-        mgmt_run(mgmt, request, on_answer, c);
-        json_decref(request);
-    } else {
-        mgmt_ask(mgmt, node, request, (uint32_t)left + ASK_GRACE_MS, on_answer, c);
-    }
+    const struct broker_member_change *what = &((struct call *)ctx)->what;
+    return json_pack("{s:s, s:[o, s, o, o, o], s:{}}", "verb", "local_change", "args",
+                     json_sprintf("%llu", (unsigned long long)what->group), what->is_removal ? "remove" : "add",
+                     json_sprintf("%u", what->node_id), json_sprintf("%d", (int)what->how), json_sprintf("%u", left_ms), "options");
 }
 
-static bool is_up(struct mgmt *mgmt, uint32_t node)
+void mgmt_member_change(struct mgmt *mgmt, const struct broker_queue *q, const struct broker_member_change *what,
+                        uint32_t timeout_ms, queue_done_fn *done, void *ctx)
 {
-    return node == mgmt->config.node_id || host_node_is_alive(mgmt->config.host, node);
-}
-
-// The leader if anybody knows it, else the members by turns.
-static void attempt(void *arg)
-{
-    struct call *c = arg;
-    struct broker_vhost *v = broker_vhost_find(c->mgmt->broker, span_str(c->vhost));
-    const struct broker_queue *q = v ? broker_queue_find(v, span_str(c->queue)) : NULL;
-    if (!q || q->target->group != c->what.group) {
-        finish(c, RC_NOT_FOUND, "the queue was deleted");
+    if (queue_type_traits(q->type)->has_driver) {
+        queue_change_replica(mgmt->queues, q->target, what->node_id, what->is_removal, done, ctx);
         return;
     }
-    if (c->leader != 0 && is_up(c->mgmt, c->leader)) {
-        ask(c, c->leader);
-        return;
-    }
-    for (uint32_t i = 0; i < q->target->members_count; i++) {
-        const uint32_t node = q->target->members[c->next_member++ % q->target->members_count].node_id;
-        if (is_up(c->mgmt, node)) {
-            ask(c, node);
-            return;
-        }
-    }
-    c->rc = RC_NOT_LEADER;
-    again(c);
-}
-
-void mgmt_member_change(struct mgmt *mgmt, struct span vhost, const struct broker_queue *q,
-                       const struct broker_member_change *what, uint32_t timeout_ms, mgmt_member_fn *done,
-                       void *ctx)
-{
-    struct call *c = mem_zalloc(sizeof(*c));
-    *c = (struct call){.mgmt = mgmt,
-                       .vhost = mem_strndup(vhost.ptr, vhost.len),
-                       .queue = mem_strndup(q->name.ptr, q->name.len),
-                       .what = *what,
-                       .deadline_ns = host_now(mgmt->config.host) + timeout_ms * NS_PER_MS,
-                       .rc = RC_NOT_LEADER,
-                       .done = done,
-                       .ctx = ctx};
+    struct call *c = mem_alloc(sizeof(*c));
+    *c = (struct call){.what = *what, .done = done, .ctx = ctx};
     c->what.group = q->target->group;
-    mgmt_after(mgmt, 0, attempt, c, &c->timer);
+    const struct leader_question question = {
+        .make_request = make_request, .is_to_repeat = is_to_repeat, .patience_ms = timeout_ms, .queue = q, .done = on_answer, .ctx = c};
+    mgmt_ask_leader(mgmt, q->target, &question);
 }
 
 // ---- the leader's side -------------------------------------------------------------------------------------------

@@ -58,7 +58,8 @@ static void ask(void *arg)
         json_t *request = json_pack("{s:s, s:[o, o], s:{}}", "verb", "local_move_queue", "args",
                                     json_sprintf("%llu", (unsigned long long)m->group),
                                     json_sprintf("%u", m->node_id), "options");
-        mgmt_ask_leader(r->mgmt, q->target, request, on_answer, m);
+        mgmt_ask_leader(r->mgmt, q->target,
+                        &(struct leader_question){.request = request, .done = on_answer, .ctx = m});
     }
 }
 

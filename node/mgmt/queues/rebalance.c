@@ -5,11 +5,10 @@
 // least two queues more than another member of a queue it leads, that queue is to move there. The transfers
 // go out a bounded number at a time; each is Raft's own, which refuses a target that is not level. Then the
 // nodes are asked again; what did not move is planned anew, a few rounds at most (law 4). The metadata
-// group's leader runs it, so there is one run at a time. Streams are spread in the same way, and counted apart.
+// group's leader runs it, so there is one run at a time. Each queue type is spread and counted by itself.
 #include "node/base/mem.h"
-#include "node/mgmt/operation.h"
+#include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/rebalance_replicas.h"
-#include "node/queue/stream_admin.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -23,7 +22,7 @@ struct item {
 };
 
 struct node_count {
-    uint32_t node_id, leads[QUEUE_TYPES];
+    uint32_t node_id, leads[QUEUE_TYPES_MAX];
     bool is_usable;  // Up and not in maintenance.
 };
 
@@ -36,7 +35,7 @@ struct rebalance {
     struct node_count *nodes;
     uint32_t nodes_count;
     uint32_t next, in_flight, moved, round;
-    bool is_pumping, has_streams;
+    bool is_pumping, has_type[QUEUE_TYPES_MAX];
     struct mgmt_timer timer;
 };
 
@@ -58,30 +57,52 @@ static struct node_count *node_of(struct rebalance *b, uint32_t node_id)
     return NULL;
 }
 
+// The first type always has a column, as in RabbitMQ. Other replicated types have one if they were asked for.
+static bool has_column(const struct rebalance *b, enum queue_type type)
+{
+    return type == 0 || (b->has_type[type] && queue_type_is_replicated(type));
+}
+
+// A queue that is replicated only because its engine was changed counts in the first column.
+static uint32_t leads_shown(const struct node_count *n, enum queue_type column)
+{
+    uint32_t leads = n->leads[column];
+    for (enum queue_type type = 1; column == 0 && type < queue_type_count(); type++) {
+        leads += queue_type_is_replicated(type) ? 0 : n->leads[type];
+    }
+    return leads;
+}
+
 static void end(struct rebalance *b)
 {
-    json_t *rows = json_array(), *value = json_array();
-    for (uint32_t i = 0; i < b->nodes_count; i++) {
-        const uint32_t *leads = b->nodes[i].leads;
-        if (leads[QUEUE_QUORUM] + leads[QUEUE_STREAM] > 0) {
-            const char *name = node_name_of(b->mgmt, b->nodes[i].node_id);
-            json_t *row = json_pack("[s, i]", name, (int)leads[QUEUE_QUORUM]);
-            json_t *object = json_pack("{s:s, s:i}", "Node name", name, "Number of quorum queues", (int)leads[QUEUE_QUORUM]);
-            if (b->has_streams) {
-                json_array_append_new(row, json_integer(leads[QUEUE_STREAM]));
-                json_object_set_new(object, "Number of streams", json_integer(leads[QUEUE_STREAM]));
-            }
-            json_array_append_new(rows, row);
-            json_array_append_new(value, object);
+    json_t *columns = json_pack("[s]", "Node name"), *rows = json_array(), *value = json_array();
+    for (enum queue_type type = 0; type < queue_type_count(); type++) {
+        if (has_column(b, type)) {
+            json_array_append_new(columns, json_sprintf("Number of %s", queue_type_traits(type)->plural));
         }
+    }
+    for (uint32_t i = 0; i < b->nodes_count; i++) {
+        const char *name = node_name_of(b->mgmt, b->nodes[i].node_id);
+        json_t *row = json_pack("[s]", name), *object = json_pack("{s:s}", "Node name", name);
+        uint32_t total = 0;
+        for (enum queue_type type = 0; type < queue_type_count(); type++) {
+            if (has_column(b, type)) {
+                const uint32_t leads = leads_shown(&b->nodes[i], type);
+                json_object_set_new(object, json_string_value(json_array_get(columns, json_array_size(row))), json_integer(leads));
+                json_array_append_new(row, json_integer(leads));
+                total += leads;
+            }
+        }
+        if (total > 0) {
+            json_array_append(rows, row);
+            json_array_append(value, object);
+        }
+        json_decref(row);
+        json_decref(object);
     }
     b->mgmt->is_rebalancing = false;
     char banner[100];
     snprintf(banner, sizeof(banner), "Re-balancing leaders of %s queues...", type_of(b->request));
-    json_t *columns = json_pack("[s, s]", "Node name", "Number of quorum queues");
-    if (b->has_streams) {
-        json_array_append_new(columns, json_string("Number of streams"));
-    }
     mgmt_answer(b->request, json_pack("{s:i, s:s, s:o, s:o, s:{s:s, s:o, s:s}}", "exit", EXIT_OK, "banner",
                                      banner, "columns", columns, "rows", rows, "object", "node",
                                      b->mgmt->config.node_name, "value", value, "result", "ok"));
@@ -145,24 +166,13 @@ static void settled(void *arg)
     ask_leaders(arg);
 }
 
-static void on_moved(void *ctx, json_t *answer)
+static void on_moved(void *ctx, enum rc rc, const char *text)
 {
     struct rebalance *b = ctx;
-    json_decref(answer);  // What did not move is seen when the nodes are asked again.
+    (void)rc, (void)text;  // What did not move is seen when the nodes are asked again.
     b->in_flight--;
     request_progress(b->request, "Moving leaders: at queue %u of %u in round %u", b->next, b->items_count, b->round + 1);
     pump(b);
-}
-
-static void on_stream_moved(void *ctx, enum rc rc, const char *text)
-{
-    (void)rc, (void)text;
-    on_moved(ctx, NULL);
-}
-
-static struct stream_service *streams_of(const struct rebalance *b)
-{
-    return b->mgmt->config.streams_of(b->mgmt->config.ctx, 0);
 }
 
 static void pump(struct rebalance *b)
@@ -174,24 +184,9 @@ static void pump(struct rebalance *b)
     struct mgmt *c = b->mgmt;
     while (b->next < b->items_count && b->in_flight < MOVES_AT_ONCE) {
         const struct item *it = &b->items[b->next++];
-        if (it->to == 0) {
-            continue;
-        }
-        if (it->target.type == QUEUE_STREAM) {
+        if (it->to != 0) {
             b->in_flight++;
-            stream_transfer(streams_of(b), it->target.group, it->to, on_stream_moved, b);
-            continue;
-        }
-        char group[32], to[16];
-        snprintf(group, sizeof(group), "%llu", (unsigned long long)it->target.group);
-        snprintf(to, sizeof(to), "%u", it->to);
-        json_t *request = json_pack("{s:s, s:[s, s], s:{}}", "verb", "local_transfer", "args", group, to, "options");
-        b->in_flight++;
-        if (it->leader == c->config.node_id) {
-            mgmt_run(c, request, on_moved, b);
-            json_decref(request);
-        } else {
-            mgmt_ask(c, it->leader, request, NODE_TIMEOUT_MS, on_moved, b);
+            mgmt_transfer(c, &it->target, it->leader, it->to, on_moved, b);
         }
     }
     b->is_pumping = false;
@@ -234,8 +229,7 @@ static void add_lead(void *ctx, uint32_t node_id, uint64_t group)
 static void ask_leaders(struct rebalance *b)
 {
     for (uint32_t i = 0; i < b->items_count; i++) {
-        struct stream_topology t;
-        b->items[i].leader = stream_topology(streams_of(b), b->items[i].target.group, &t) ? t.leader_node : 0;
+        b->items[i].leader = queue_known_leader(b->mgmt->queues, &b->items[i].target);
     }
     for (uint32_t i = 0; i < b->nodes_count; i++) {
         memset(b->nodes[i].leads, 0, sizeof(b->nodes[i].leads));
@@ -251,7 +245,7 @@ static void add_item(void *ctx, struct span vhost, const struct broker_queue *q)
         b->items = mem_realloc(b->items, (b->items_count ? b->items_count * 2 : 1) * sizeof(*b->items));
     }
     b->items[b->items_count++] = (struct item){0};
-    b->has_streams |= q->type == QUEUE_STREAM;
+    b->has_type[q->type] = true;
     queue_target_copy(&b->items[b->items_count - 1].target, q->target);
     map_put(&b->by_group, q->target->group, (void *)(uintptr_t)b->items_count);
 }
@@ -304,7 +298,8 @@ static void verb_rebalance(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
     const char *type = type_of(r);
-    if (strcmp(type, "all") != 0 && strcmp(type, "quorum") != 0 && strcmp(type, "stream") != 0) {
+    enum queue_engine selected;
+    if (!queue_selector_parse(type, &selected)) {
         mgmt_error(r, EXIT_UNAVAILABLE, "type %s is not supported. Try one of all, quorum, stream.", type);
         return;
     }

@@ -28,7 +28,7 @@ struct planned_move {
 struct rebalancing {
     struct mgmt_request *request;
     const char *type;
-    struct planner_cluster clusters[QUEUE_TYPES];  // Each counts the replicas of one type.
+    struct planner_cluster clusters[QUEUE_TYPES_MAX];  // Each counts the replicas of one type.
     struct buf items, moves;
     json_t *rows;
     size_t next;  // The item to plan next, and later the first move that has not ended.
@@ -53,7 +53,7 @@ static void rebalancing_free(struct rebalancing *b)
         free((void *)(uintptr_t)((struct item *)b->items.ptr)[i].vhost.ptr);
         free((void *)(uintptr_t)((struct item *)b->items.ptr)[i].name.ptr);
     }
-    for (size_t i = 0; i < QUEUE_TYPES; i++) {
+    for (size_t i = 0; i < queue_type_count(); i++) {
         free(b->clusters[i].nodes);
     }
     buf_deinit(&b->items);
@@ -249,7 +249,7 @@ void rebalance_replicas(struct mgmt_request *r, const char *type)
     }
     struct rebalancing *b = mem_alloc(sizeof(*b));
     *b = (struct rebalancing){.request = r, .type = type, .rows = json_array()};
-    for (struct planner_cluster *c = b->clusters; c < b->clusters + QUEUE_TYPES; c++) {
+    for (struct planner_cluster *c = b->clusters; c < b->clusters + queue_type_count(); c++) {
         broker_planner_cluster(r->mgmt->broker, c);
         c->copies_max = UINT32_MAX;
         for (uint32_t i = 0; i < c->count; i++) {

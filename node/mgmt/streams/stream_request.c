@@ -4,7 +4,7 @@
 
 struct stream_service *request_streams(struct mgmt_request *r)
 {
-    return r->mgmt->config.streams_of(r->mgmt->config.ctx, 0);
+    return stream_service_of(r->mgmt->queues);
 }
 
 struct stream_server *request_stream_server(struct mgmt_request *r)
@@ -30,16 +30,13 @@ uint64_t request_stream(struct mgmt_request *r, const char *name)
     return stream;
 }
 
-void mgmt_stream_done(void *ctx, enum rc rc, const char *text)
+uint64_t request_referenced_stream(struct mgmt_request *r, struct span reference)
 {
-    if (rc == RC_OK || rc == RC_EXISTS) {
-        mgmt_ok(ctx, NULL);
-        return;
+    if (reference.len == 0 || reference.len > STREAM_REFERENCE_MAX) {
+        mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "a reference has 1 to %d bytes", STREAM_REFERENCE_MAX);
+        return 0;
     }
-    const int exit_code = rc == RC_NO_QUORUM || rc == RC_TIMEOUT ? EXIT_TEMPFAIL
-                          : rc == RC_NOT_FOUND                   ? EXIT_DATAERR
-                                                                 : EXIT_UNAVAILABLE;
-    mgmt_fail(ctx, rc, exit_code, "%s", text);
+    return request_stream(r, request_arg(r, 0));
 }
 
 void mgmt_stream_unavailable(struct mgmt_request *r, enum rc rc)

@@ -22,7 +22,7 @@ static void verb_add_replica(struct mgmt_request *r)
     const uint64_t stream = request_stream(r, request_arg(r, 0));
     const uint32_t node = stream ? request_node_id(r, request_arg(r, 1)) : 0;
     if (node) {
-        stream_add_replica(request_streams(r), stream, node, mgmt_stream_done, r);
+        stream_add_replica(request_streams(r), stream, node, mgmt_queue_done, r);
     }
 }
 
@@ -31,7 +31,7 @@ static void verb_delete_replica(struct mgmt_request *r)
     const uint64_t stream = request_stream(r, request_arg(r, 0));
     const uint32_t node = stream ? request_node_id(r, request_arg(r, 1)) : 0;
     if (node) {
-        stream_delete_replica(request_streams(r), stream, node, mgmt_stream_done, r);
+        stream_delete_replica(request_streams(r), stream, node, mgmt_queue_done, r);
     }
 }
 
@@ -52,7 +52,7 @@ static void verb_restart_stream(struct mgmt_request *r)
     const char *preferred = request_option(r, "preferred-leader-node", NULL);
     const uint32_t node = preferred ? request_node_id(r, preferred) : 0;
     if (node || !preferred) {
-        stream_restart(request_streams(r), stream, node, mgmt_stream_done, r);
+        stream_restart(request_streams(r), stream, node, mgmt_queue_done, r);
     }
 }
 
@@ -110,7 +110,7 @@ static void on_offset_reset(void *ctx, enum rc rc, bool is_known, uint64_t offse
 {
     (void)is_known;
     if (rc != RC_OK) {
-        mgmt_stream_done(ctx, rc, "the stream has no leader");
+        mgmt_queue_done(ctx, rc, "the stream has no leader");
     } else if (offset != 0) {
         mgmt_fail(ctx, RC_CONFLICT, EXIT_SOFTWARE,
                   "A consumer has stored another offset; stop it and try again");

@@ -162,7 +162,7 @@ void handle_route(struct stream_client *c, const struct stream_command *command)
     }
     struct buf names = {0};
     for (uint32_t i = 0; i < route.count; i++) {
-        if (queue_type_traits(route.queues[i]->type)->is_log) {
+        if (queue_type_traits(route.queues[i]->type)->has_chunks) {
             buf_bytes(&names, &route.queues[i]->name, sizeof(struct span));
         }
     }

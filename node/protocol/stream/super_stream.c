@@ -19,7 +19,7 @@ struct search {
 uint64_t stream_id_find(struct broker_vhost *v, struct span name)
 {
     const struct broker_queue *q = broker_queue_find(v, name);
-    return q && queue_type_traits(q->type)->is_log ? q->target->group : 0;
+    return q && queue_type_traits(q->type)->has_chunks ? q->target->group : 0;
 }
 
 bool stream_name_is_valid(struct span name)

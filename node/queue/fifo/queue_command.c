@@ -208,26 +208,6 @@ enum rc queue_stored_message_decode(struct span payload, struct buf *keys, struc
     return encoded.is_bad ? RC_MALFORMED : reader_end(&r);
 }
 
-struct reader queue_message_keys(struct span payload)
-{
-    struct queue_command c;
-    const enum rc rc = queue_command_decode(payload, &c);
-    assert(rc == RC_OK);
-    assert(c.fixed.kind == QUEUE_COMMAND_ENQUEUE);
-    struct reader r = reader_of(payload);
-    (void)reader_take(&r, QUEUE_ENQUEUE_FIXED + c.enqueue.fixed.exchange_len);
-    return reader_of(reader_span(&r, c.enqueue.fixed.keys_len));
-}
-
-bool queue_message_key_next(struct reader *keys, struct span *key)
-{
-    if (reader_left(keys) == 0) {
-        return false;
-    }
-    *key = reader_span(keys, reader_u16(keys) & QUEUE_KEY_MAX);
-    return !keys->is_bad;
-}
-
 static size_t keys_size(const struct queue_publish *p)
 {
     size_t n = 0;

@@ -176,9 +176,6 @@ MUST_USE enum rc queue_message_decode(struct span payload, struct queue_message 
 // All of an enqueue, for dead-lettering. The routing keys and their BCC marks are kept in `keys`, which is overwritten.
 // RC_MALFORMED.
 MUST_USE enum rc queue_stored_message_decode(struct span payload, struct buf *keys, struct stored_message *out);
-// All routing keys of an enqueue that was decoded before, the published one first.
-struct reader queue_message_keys(struct span payload);
-bool queue_message_key_next(struct reader *keys, struct span *key);
 
 // Bytes of an enqueue; then writes it to `to` (that many bytes).
 size_t queue_enqueue_size(const struct queue_publish *p);

@@ -184,7 +184,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     q->config.budget = config->budget ? config->budget : &q->own_budget;
     list_init(&q->cold_waiters);
     static const struct queue_driver driver = {.open = queue_client_open, .info = queue_question_ask, .renew = queue_question_renew};
-    for (int type = 0; type < QUEUE_TYPES; type++) {
+    for (unsigned type = 0; type < queue_type_count(); type++) {
         if (!queue_type_traits((enum queue_type)type)->has_driver) {
             queue_driver_plug(q, (enum queue_type)type, &driver, q);
         }

@@ -2,6 +2,7 @@
 #include "node/queue/stream/stream_driver.h"
 #include "node/queue/queue_recovery.h"
 #include "node/queue/stream/stream_replica.h"
+#include "node/queue/stream_admin.h"
 #include <stdlib.h>
 
 static struct stream_settings settings_of(const struct queue_record *record)
@@ -39,20 +40,6 @@ static void changed(void *ctx, const struct queue_record *record)
                                                                    .grant = &grant,
                                                                    .settings = settings_of(record),
                                                                    .is_new = record->is_new});
-}
-
-void stream_grant_to_record(const struct stream_record *record, struct queue_target *target,
-                            struct queue_epoch *epoch)
-{
-    const struct stream_grant *g = record->grant;
-    *target = (struct queue_target){
-        .group = record->stream, .members_count = g->members_count, .type = QUEUE_STREAM};
-    memcpy(target->members, g->members, g->members_count * sizeof(g->members[0]));
-    *epoch = (struct queue_epoch){.epoch = g->epoch,
-                                  .leader_incarnation = g->leader_incarnation,
-                                  .leader_node = g->leader_node,
-                                  .preferred_node = g->preferred_node,
-                                  .is_forced = g->is_forced};
 }
 
 static void deleted(void *ctx, uint64_t group)
@@ -112,9 +99,77 @@ static void info(void *ctx, const struct queue_target *target, uint32_t timeout_
                        request);
 }
 
-const struct queue_driver stream_queue_driver = {.open = open_session,
-                                                 .info = info,
-                                                 .changed = changed,
-                                                 .deleted = deleted,
-                                                 .nodes_changed = nodes_changed,
-                                                 .survey = survey};
+// ---- what the node and operators ask ----
+
+struct stream_service *stream_service_of(struct queue_service *q)
+{
+    return stream_driver_service(queue_driver_ctx(q, QUEUE_STREAM));
+}
+
+static void start(void *ctx, bool may_sweep)
+{
+    stream_service_start(stream_driver_service(ctx), may_sweep);
+}
+
+static uint64_t no_space_at(void *ctx)
+{
+    return chunk_store_no_space_at(stream_service_store(stream_driver_service(ctx)));
+}
+
+static void node_stalled(void *ctx, uint32_t node_id, bool is_stalled)
+{
+    stream_service_node_stalled(stream_driver_service(ctx), node_id, is_stalled);
+}
+
+static uint32_t hand_over(void *ctx, bool is_stopping)
+{
+    return stream_service_hand_over(stream_driver_service(ctx), is_stopping);
+}
+
+static uint32_t leading(void *ctx)
+{
+    return stream_service_leading(stream_driver_service(ctx));
+}
+
+static void transfer(void *ctx, uint64_t group, uint32_t node, queue_done_fn *done, void *done_ctx)
+{
+    stream_transfer(stream_driver_service(ctx), group, node, done, done_ctx);
+}
+
+static void change_replica(void *ctx, uint64_t group, uint32_t node, bool is_removal, queue_done_fn *done,
+                           void *done_ctx)
+{
+    (is_removal ? stream_delete_replica : stream_add_replica)(stream_driver_service(ctx), group, node, done,
+                                                              done_ctx);
+}
+
+static uint32_t leader(void *ctx, uint64_t group)
+{
+    struct stream_topology topology;
+    return stream_topology(stream_driver_service(ctx), group, &topology) ? topology.leader_node : 0;
+}
+
+const struct queue_driver stream_queue_driver = {
+    .create = stream_driver_create,
+    .open = open_session,
+    .info = info,
+    .changed = changed,
+    .deleted = deleted,
+    .nodes_changed = nodes_changed,
+    .survey = survey,
+    .node_start = stream_node_start,
+    .node_stop = stream_node_stop,
+    .start = start,
+    .turn = stream_driver_turn,
+    .next = stream_driver_next,
+    .no_space_at = no_space_at,
+    .node_stalled = node_stalled,
+    .hand_over = hand_over,
+    .leading = leading,
+    .transfer = transfer,
+    .change_replica = change_replica,
+    .leader = leader,
+    .report = stream_driver_report,
+    .count = stream_driver_count,
+    .export = &stream_export_ops,
+};

@@ -5,14 +5,32 @@
 #include "node/queue/stream/stream_service.h"
 #include "node/queue/stream/stream_session.h"
 
-// The driver's context.
+// The driver's context on one worker.
 struct stream_driver {
+    struct queue_driver_env env;
+    struct stream_shared *shared;
     struct stream_service *service;
     struct stream_sessions *sessions;
+    struct host_watcher watcher;
 };
 
-extern const struct queue_driver stream_queue_driver;
+static inline struct stream_service *stream_driver_service(void *driver)
+{
+    return ((struct stream_driver *)driver)->service;
+}
 
-// Converts a grant to the form in which the broker writes it into the queue's record.
-void stream_grant_to_record(const struct stream_record *record, struct queue_target *target,
-                            struct queue_epoch *epoch);
+// The members of struct queue_driver that other files implement.
+// stream_node.c
+void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed);
+void stream_node_stop(void *shared);
+void *stream_driver_create(enum queue_type type, const struct queue_driver_env *env, void *shared);
+void stream_driver_turn(void *driver);
+uint64_t stream_driver_next(void *driver);
+// stream_report.c
+void stream_driver_report(void *driver, queue_report_fn *each, void *ctx);
+void stream_driver_count(void *driver, struct queue_storage_counters *sum);
+// stream_export.c
+extern const struct queue_export_ops stream_export_ops;
+// stream_import.c
+struct queue_session *stream_import_open(void *driver, uint64_t stream, struct span reference,
+                                         const struct queue_callbacks *callbacks, void *ctx);

@@ -3,8 +3,8 @@
 #pragma once
 #include "node/base/map.h"
 #include "node/base/timer_heap.h"
+#include "node/queue/queue_report.h"
 #include "node/queue/stream/stream_packet.h"
-#include "node/queue/stream/stream_report.h"
 #include "node/queue/stream/stream_service.h"
 
 #define STREAM_MS UINT64_C(1000000)
@@ -79,7 +79,7 @@ struct stream_service {
     struct list unstarted;  // Streams whose replica has yet to be opened.
     bool is_starting, may_sweep;
     struct timer_heap timers;
-    struct stream_counters counters;
+    struct queue_storage_counters counters;
     struct {
         struct list due, done;  // Replicas, in the current pass.
         struct stream_timer timer;

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/queue/stream/stream_report.h"
+// The state of a worker's stream replicas, as queue_report.h describes it.
+#include "node/queue/stream/stream_driver.h"
 #include "node/queue/stream/stream_replica.h"
 
-static void add_log(const struct stream_replica *r, struct stream_report *out)
+static void add_log(const struct stream_replica *r, struct queue_report *out)
 {
     const struct chunklog_status *log = chunklog_status(r->log);
     const uint64_t first = log->base.end_offset, end = log->committed.end_offset;
@@ -25,21 +26,22 @@ static void add_log(const struct stream_replica *r, struct stream_report *out)
     }
 }
 
-void stream_report_each(struct stream_service *s, void (*each)(void *ctx, const struct stream_report *report),
-                        void *ctx)
+void stream_driver_report(void *driver, queue_report_fn *each, void *ctx)
 {
+    struct stream_service *s = stream_driver_service(driver);
     uint32_t position = 0;
     for (const struct stream *st; (st = map_next(&s->streams, &position, NULL, NULL));) {
         const struct stream_replica *r = st->replica;
         if (!r) {
             continue;
         }
-        struct stream_report report = {.vhost = span_of(st->names, st->vhost_len),
-                                       .name = span_of(st->names + st->vhost_len, st->name_len),
-                                       .is_leader = r->engine && replica_is_ready_leader(r),
-                                       .has_leader = stream_reachable_leader(st) != 0,
-                                       .epoch = st->grant.epoch,
-                                       .readers = r->readers_count};
+        struct queue_report report = {.type = QUEUE_STREAM,
+                                      .vhost = span_of(st->names, st->vhost_len),
+                                      .name = span_of(st->names + st->vhost_len, st->name_len),
+                                      .is_leader = r->engine && replica_is_ready_leader(r),
+                                      .has_leader = stream_reachable_leader(st) != 0,
+                                      .epoch = st->grant.epoch,
+                                      .readers = r->readers_count};
         for (uint32_t i = 0; i < st->grant.members_count; i++) {
             report.is_degraded |= !stream_node(s, st->grant.members[i].node_id).is_alive;
         }
@@ -50,7 +52,12 @@ void stream_report_each(struct stream_service *s, void (*each)(void *ctx, const 
     }
 }
 
-const struct stream_counters *stream_counters(const struct stream_service *s)
+void stream_driver_count(void *driver, struct queue_storage_counters *sum)
 {
-    return &s->counters;
+    const struct queue_storage_counters *own = &stream_driver_service(driver)->counters;
+    sum->damaged_chunks += own->damaged_chunks;
+    sum->lost_chunks += own->lost_chunks;
+    sum->lost_messages += own->lost_messages;
+    sum->scrubbed_bytes += own->scrubbed_bytes;
+    sum->dropped_references += own->dropped_references;
 }

@@ -40,6 +40,28 @@ static void on_deleted(void *ctx)
     stream_session_mark_due(s);
 }
 
+void stream_publish_message(struct stream_publisher *publisher, uint64_t id, const struct queue_publish *p,
+                            struct buf *head)
+{
+    const struct convert_message message = {
+        .exchange = p->exchange,
+        .routing_key = p->routing_keys_count > 0 ? p->routing_keys[0] : span_of(NULL, 0),
+        .header = p->header,
+        .body = p->body,
+        .body_more = p->body_more,
+    };
+    head->len = 0;
+    struct stream_entry entry = {.id = id, .body_more = p->body};
+    entry.has_filter = convert_to_amqp10(&message, head, &entry.filter);
+    // An entry has two pieces, so the first piece of a body that has two joins the head.
+    if (p->body_more.len > 0) {
+        buf_span_bytes(head, p->body);
+        entry.body_more = p->body_more;
+    }
+    entry.body = buf_span(head);
+    stream_publish(publisher, &entry);
+}
+
 static uint64_t session_publish(struct queue_session *session, const struct queue_publish *p)
 {
     static const struct stream_publisher_callbacks CALLBACKS = {on_confirmed, on_writable, on_deleted};
@@ -50,24 +72,8 @@ static uint64_t session_publish(struct queue_session *session, const struct queu
     if (!s->publisher) {
         s->publisher = stream_publisher_open(s->all->streams, s->stream, span_of(NULL, 0), &CALLBACKS, s);
     }
-    const struct convert_message message = {
-        .exchange = p->exchange,
-        .routing_key = p->routing_keys_count > 0 ? p->routing_keys[0] : span_of(NULL, 0),
-        .header = p->header,
-        .body = p->body,
-        .body_more = p->body_more,
-    };
     struct buf *head = &s->all->scratch;
-    head->len = 0;
-    struct stream_entry entry = {.id = ++s->published, .body_more = p->body};
-    entry.has_filter = convert_to_amqp10(&message, head, &entry.filter);
-    // An entry has two pieces, so the first piece of a body that has two joins the head.
-    if (p->body_more.len > 0) {
-        buf_span_bytes(head, p->body);
-        entry.body_more = p->body_more;
-    }
-    entry.body = buf_span(head);
-    stream_publish(s->publisher, &entry);
+    stream_publish_message(s->publisher, ++s->published, p, head);
     head->len = 0;
     buf_shrink(head, STREAM_SESSION_BUFFER_KEEP_BYTES);
     return s->published;

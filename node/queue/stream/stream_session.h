@@ -22,3 +22,7 @@ uint64_t stream_sessions_next(const struct stream_sessions *all);
 // As queue_session_open.
 struct queue_session *stream_session_open(struct stream_sessions *all, const struct queue_target *target,
                                           const struct queue_callbacks *callbacks, void *ctx);
+
+// Converts a message and publishes it as the entry `id`. `head` is overwritten.
+void stream_publish_message(struct stream_publisher *publisher, uint64_t id, const struct queue_publish *p,
+                            struct buf *head);

@@ -1,13 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/queue/stream/stream_type.h"
+#include "node/queue/queue_type.h"
 #include "node/queue/stream/stream_session_arguments.h"
 
+// clang-format off
+static const char *const arguments[] = {
+    "x-max-length-bytes", "x-queue-type", "x-max-age", "x-stream-max-segment-size-bytes",
+    "x-stream-filter-size-bytes", "x-initial-cluster-size", "x-queue-leader-locator", "x-stream-sync",
+    "x-consensus-engine", NULL};
+// clang-format on
 static const char *const consumer_arguments[] = {"x-stream-offset", "x-stream-filter",
                                                  "x-stream-match-unfiltered", NULL};
 
 const struct queue_traits stream_traits = {
     .name = "stream",
     .module = "rabbit_stream_queue",
+    .plural = "streams",
+    .apply_to = "streams",
+    .arguments = arguments,
+    .has_chunks = true,
     .default_engine = QUEUE_ENGINE_FOLLOW,
     .level = CLUSTER_LEVEL_THIRD,
     .has_driver = true,

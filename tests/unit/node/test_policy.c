@@ -169,17 +169,24 @@ START_TEST(a_wrong_definition_is_refused_by_name)
 }
 END_TEST
 
-START_TEST(the_arguments_that_are_compared_are_those_that_are_accepted)
+START_TEST(every_argument_of_a_type_has_a_key)
 {
-    size_t listed = 0, accepted = 1;  // x-queue-type is not in the table.
-    for (const char *const *name = policy_arguments_of(_i); *name; name++, listed++) {
+    for (const char *const *name = queue_type_traits(_i)->arguments; *name; name++) {
         const struct policy_key *k = policy_key_find(span_str(*name + 2));
-        ck_assert(k ? k->types & (1 << _i) : strcmp(*name, "x-queue-type") == 0);
+        ck_assert_msg(k ? !k->is_policy_only : strcmp(*name, "x-queue-type") == 0, "%s", *name);
     }
+}
+END_TEST
+
+START_TEST(every_argument_in_the_table_belongs_to_a_type)
+{
     for (const struct policy_key *k = policy_keys; k->argument; k++) {
-        accepted += !k->is_policy_only && (k->types & (1 << _i));
+        bool is_used = k->is_policy_only;
+        for (enum queue_type type = 0; type < queue_type_count(); type++) {
+            is_used |= policy_key_belongs_to(k, type);
+        }
+        ck_assert_msg(is_used, "%s", k->argument);
     }
-    ck_assert_uint_eq(listed, accepted);
 }
 END_TEST
 
@@ -197,6 +204,7 @@ int main(void)
     tcase_add_test(tc, the_target_group_size_comes_from_policies_only);
     tcase_add_test(tc, a_key_of_another_type_keeps_the_whole_policy_away);
     tcase_add_loop_test(tc, a_wrong_definition_is_refused_by_name, 0, sizeof(wrong) / sizeof(wrong[0]));
-    tcase_add_loop_test(tc, the_arguments_that_are_compared_are_those_that_are_accepted, 0, QUEUE_TYPES);
+    tcase_add_loop_test(tc, every_argument_of_a_type_has_a_key, 0, (int)queue_type_count());
+    tcase_add_test(tc, every_argument_in_the_table_belongs_to_a_type);
     return suite_run("policy", tc);
 }

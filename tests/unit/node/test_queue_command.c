@@ -149,14 +149,15 @@ START_TEST(a_message_comes_out_as_it_went_in)
     ck_assert(span_equal(m.routing_key, span_str("first")));
     ck_assert(span_equal(m.header, span_str("HDR")));
     ck_assert(span_equal(m.body, span_str("body goes on")));
-    struct reader keys = queue_message_keys(buf_span(&b));
-    struct span key;
+    struct buf keys = {0};
+    struct stored_message stored;
+    ck_assert_int_eq(queue_stored_message_decode(buf_span(&b), &keys, &stored), RC_OK);
+    ck_assert_uint_eq(stored.routing_keys_count, 3);
     for (int i = 0; i < 3; i++) {
         static const char *const sent[] = {"first", "cc", "hidden"};
-        ck_assert(queue_message_key_next(&keys, &key));
-        ck_assert(span_equal(key, span_str(sent[i])));
+        ck_assert(span_equal(stored.routing_keys[i], span_str(sent[i])));
     }
-    ck_assert(!queue_message_key_next(&keys, &key));
+    buf_deinit(&keys);
     buf_deinit(&b);
 }
 END_TEST

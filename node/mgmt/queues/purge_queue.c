@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// delete_queue and purge_queue.
+// purge_queue.
 //
 // Once a purge has been sent, a log may hold it and apply it much later. So it is only sent after the queue's
 // leader has answered and a majority of its members is reachable. Until then a timeout is a plain refusal.
@@ -8,63 +8,11 @@
 #include "node/broker/queues.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
-#include "node/mgmt/listing.h"
+#include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/queue_stats.h"
-#include <stdio.h>
 #include <stdlib.h>
 
 enum { RETRY_MS = 50, LEADER_TIMEOUT_MS = 1000 };
-
-// As in RabbitMQ, the HTTP API leaves an exclusive queue to its connection, even for an administrator.
-// Returns true if it has answered.
-static bool refuse_exclusive(struct mgmt_request *r, const struct broker_queue *q)
-{
-    struct broker_result why;
-    const bool is_refused = request_is_http(r) && q->is_exclusive &&
-                            node_is_up(r->mgmt, q->target->members[0].node_id) &&
-                            broker_queue_refuses(r->mgmt->broker, q, 0, &why) && why.rc == RC_CONFLICT;
-    if (is_refused) {
-        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "%s", why.text);
-    }
-    return is_refused;
-}
-
-// ---- delete_queue ----
-
-static void on_deleted(void *ctx, const struct broker_result *result)
-{
-    if (result->rc != RC_OK) {
-        mgmt_broker_done(ctx, result);
-        return;
-    }
-    char text[100];
-    snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages",
-             (unsigned long long)result->messages);
-    mgmt_ok(ctx, text);
-}
-
-static void delete_queue(struct mgmt_request *r)
-{
-    const char *vhost = request_option(r, "vhost", "/");
-    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(vhost));
-    const struct broker_queue_delete what = {.name = span_str(request_arg(r, 0)),
-                                             .if_empty = request_flag(r, "if-empty"),
-                                             .if_unused = request_flag(r, "if-unused"),
-                                             .wants_counts = true,
-                                             .is_operator = request_has_access(r, MGMT_ADMINISTRATOR)};
-    const struct broker_queue *q = broker_queue_find(v, what.name);
-    if (q && request_has_access(r, MGMT_ADMINISTRATOR) && refuse_exclusive(r, q)) {
-        return;  // The broker refuses all others itself, after it has checked their permissions.
-    }
-    if (q) {
-        broker_queue_delete(r->mgmt->broker, v, request_user(r), &what, on_deleted, r);
-    } else {
-        mgmt_fail(r, RC_NOT_FOUND, EXIT_USAGE, "queue '%s' was not found in virtual host '%s'",
-                  escape_name(what.name).text, vhost);
-    }
-}
-
-// ---- purge_queue ----
 
 struct purge {
     struct mgmt_request *request;
@@ -154,13 +102,14 @@ static void purge_queue(struct mgmt_request *r)
     if (user.len > 0 && !broker_allowed(r->mgmt->broker, user, v, ACCESS_READ, q->name)) {
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused for user '%s'",
                   escape_name(q->name).text, escape_name(user).text);
-    } else if (refuse_exclusive(r, q)) {
+    } else if (request_refuses_exclusive(r, q)) {
         return;
     } else if (q->is_exclusive && !request_has_access(r, MGMT_ADMINISTRATOR)) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "queue '%s' is exclusive to a connection",
                   escape_name(q->name).text);
     } else if (queue_type_traits(q->type)->is_log) {
-        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "not_supported: a stream cannot be purged");
+        mgmt_fail(r, RC_UNSUPPORTED, EXIT_UNAVAILABLE, "not_supported: a %s cannot be purged",
+                  queue_type_name(q->type));
     } else {
         struct purge *p = mem_zalloc(sizeof(*p));
         p->request = r;
@@ -169,14 +118,6 @@ static void purge_queue(struct mgmt_request *r)
 }
 
 static const struct mgmt_op ops[] = {
-    {.name = "delete_queue",
-     .run = delete_queue,
-     .usage = "QUEUE [-e|--if-empty] [-u|--if-unused] [--force]",
-     .help = "Deletes a queue or stream with its messages. It does so even if the queue is exclusive or its "
-             "node is down, so --force changes nothing.",
-     .banner = "Deleting queue '{0}' on vhost '{vhost}' ...",
-     .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "purge_queue",
      .run = purge_queue,
      .usage = "QUEUE",

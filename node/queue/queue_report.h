@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// The state of one worker's stream replicas, for monitoring. It asks nobody. Thread: the worker's.
+// The state of one worker's replicas of the types that have a driver, for monitoring. It asks nobody.
+// Thread: the worker's.
 #pragma once
-#include "node/queue/stream.h"
+#include "node/queue/queue.h"
 
-struct stream_report {
+struct queue_report {
+    enum queue_type type;
     struct span vhost, name;  // Borrowed for the call.
     bool is_leader;
     bool has_leader;        // One was chosen, and this node can reach it.
@@ -21,11 +23,11 @@ struct stream_report {
 };
 
 // Totals since the worker started.
-struct stream_counters {
+struct queue_storage_counters {
     uint64_t damaged_chunks, lost_chunks, lost_messages, scrubbed_bytes;
     uint64_t dropped_references;  // Offsets refused and sequences forgotten at the limit.
 };
-const struct stream_counters *stream_counters(const struct stream_service *s);
+void queue_storage_counters(struct queue_service *q, struct queue_storage_counters *out);
 
-void stream_report_each(struct stream_service *s, void (*each)(void *ctx, const struct stream_report *report),
-                        void *ctx);
+typedef void queue_report_fn(void *ctx, const struct queue_report *report);
+void queue_report_each(struct queue_service *q, queue_report_fn *each, void *ctx);

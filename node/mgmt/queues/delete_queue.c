@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+// delete_queue.
+#include "node/base/escape.h"
+#include "node/broker/queues.h"
+#include "node/broker/vhosts.h"
+#include "node/mgmt/queues/queue_request.h"
+#include <stdio.h>
+
+static void on_deleted(void *ctx, const struct broker_result *result)
+{
+    if (result->rc != RC_OK) {
+        mgmt_broker_done(ctx, result);
+        return;
+    }
+    char text[100];
+    snprintf(text, sizeof(text), "Queue was successfully deleted with %llu ready messages",
+             (unsigned long long)result->messages);
+    mgmt_ok(ctx, text);
+}
+
+static void delete_queue(struct mgmt_request *r)
+{
+    const char *vhost = request_option(r, "vhost", "/");
+    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(vhost));
+    const struct broker_queue_delete what = {.name = span_str(request_arg(r, 0)),
+                                             .if_empty = request_flag(r, "if-empty"),
+                                             .if_unused = request_flag(r, "if-unused"),
+                                             .wants_counts = true,
+                                             .is_operator = request_has_access(r, MGMT_ADMINISTRATOR)};
+    const struct broker_queue *q = broker_queue_find(v, what.name);
+    if (q && request_has_access(r, MGMT_ADMINISTRATOR) && request_refuses_exclusive(r, q)) {
+        return;  // The broker refuses all others itself, after it has checked their permissions.
+    }
+    if (q) {
+        broker_queue_delete(r->mgmt->broker, v, request_user(r), &what, on_deleted, r);
+    } else {
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_USAGE, "queue '%s' was not found in virtual host '%s'",
+                  escape_name(what.name).text, vhost);
+    }
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "delete_queue",
+     .run = delete_queue,
+     .usage = "QUEUE [-e|--if-empty] [-u|--if-unused] [--force]",
+     .help = "Deletes a queue or stream with its messages. It does so even if the queue is exclusive or its "
+             "node is down, so --force changes nothing.",
+     .banner = "Deleting queue '{0}' on vhost '{vhost}' ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+};
+MGMT_SUBJECT(mgmt_delete_queue_ops, "Queues", ops);
