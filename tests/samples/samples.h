@@ -2,3 +2,5 @@
 // The samples' lines in the node's registries. This header is put in front of each file that
 // SAMPLE_REGISTRIES in tests/tests.mk names, and defines the macros that continue their lists.
 #pragma once
+
+#define SAMPLE_QUEUE_TYPES(SHARED, DRIVEN) SHARED(latest) DRIVEN(echo)
