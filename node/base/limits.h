@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Every bound of the node in one place: the number, why it, and what happens when it is reached (decision 10).
+// The bounds that several folders share: the number, why it, and what happens when it is reached (decision 10).
 // Settles, cancels, deletes and membership keep a reserved fifth of each bound: LIMIT_RESERVED.
 #pragma once
 
