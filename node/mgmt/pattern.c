@@ -2,6 +2,7 @@
 // Regular expressions from requests. Matching runs on worker 0, so its cost is bounded.
 #include "node/base/mem.h"
 #include "node/broker/pattern.h"
+#include "node/mgmt/operation.h"
 #include <stdlib.h>
 
 enum { REQUEST_RESERVE_STEPS = 10 * PATTERN_STEPS_MAX };  // Shared by all names of a request.

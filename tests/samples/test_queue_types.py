@@ -35,14 +35,15 @@ def listed(node):
 
 
 def scrape(node):
-    with urllib.request.urlopen(f"http://127.0.0.1:{node.port('n1', 'prometheus')}/metrics/per-object") as answer:
+    port = node.port("n1", "prometheus")
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics/per-object") as answer:
         return answer.read().decode()
 
 
 def exchange_one(channel, name, body):
     """Starts a consumer, publishes a message, and returns what the consumer has got."""
     got = []
-    tag = channel.basic_consume(name, lambda _channel, _method, _properties, data: got.append(data), auto_ack=True)
+    tag = channel.basic_consume(name, lambda *delivery: got.append(delivery[-1]), auto_ack=True)
     channel.basic_publish("", name, body)
     wait_until(lambda: channel.connection.process_data_events() or got, "a delivery")
     channel.basic_cancel(tag)
@@ -57,8 +58,10 @@ def test_a_sample_queue_lives_through_a_restart_until_it_is_deleted(node, kind):
     assert listed(node)[kind]["type"] == kind
     label = f'queue_type="warren_{kind}_queue"'
     metrics = scrape(node)
-    assert len(re.findall(rf'^rabbitmq_queue_info{{.*queue="{kind}",{label},membership="leader"}} 1$', metrics, re.M)) == 1
-    assert re.search(rf'^rabbitmq_global_messages_delivered_total{{protocol="amqp091",{label}}} [1-9]', metrics, re.M)
+    info = rf'^rabbitmq_queue_info{{.*queue="{kind}",{label},membership="leader"}} 1$'
+    delivered = rf'^rabbitmq_global_messages_delivered_total{{protocol="amqp091",{label}}} [1-9]'
+    assert len(re.findall(info, metrics, re.M)) == 1
+    assert re.search(delivered, metrics, re.M)
     channel.connection.close()
 
     for step in ("stop", "start", "await"):

@@ -13,14 +13,17 @@ ENGINES = "nothing outside consensus/ names an engine's functions"
 VIOLATIONS = [
     ("node/mgmt/constant.c", "int a = QUEUE_CLASSIC;", TYPES, "names QUEUE_CLASSIC"),
     ("node/mgmt/name.c", 'int f(void) { return strcmp(type, "quorum"); }', TYPES, 'names "quorum"'),
-    ("node/http/module.c", 'char *a = "http://x", *b = "rabbit_stream_queue";', TYPES, 'names "rabbit_stream_queue"'),
+    ("node/http/module.c", 'char *a = "http://x", *b = "rabbit_stream_queue";', TYPES,
+     'names "rabbit_stream_queue"'),
     ("node/broker/traits.c", "void *a = &quorum_traits;", TYPES, "names quorum_traits"),
     ("node/mgmt/call.c", "void f(void) { stream_transfer(); }", TYPES, "names stream_transfer"),
     ("node/server/folder.c", '#include "node/queue/stream/stream_copy.h"', TYPES,
      "includes node/queue/stream/stream_copy.h"),
-    ("node/mgmt/machine.c", '#include "node/queue/fifo/queue_fsm.h"', TYPES, "includes node/queue/fifo/queue_fsm.h"),
+    ("node/mgmt/machine.c", '#include "node/queue/fifo/queue_fsm.h"', TYPES,
+     "includes node/queue/fifo/queue_fsm.h"),
     ("node/protocol/stream/other_type.c", "int a = QUEUE_QUORUM;", TYPES, "names QUEUE_QUORUM"),
-    ("node/mgmt/engine_header.c", '#include "consensus/raft/raft.h"', ENGINES, "includes consensus/raft/raft.h"),
+    ("node/mgmt/engine_header.c", '#include "consensus/raft/raft.h"', ENGINES,
+     "includes consensus/raft/raft.h"),
     ("node/queue/engine_table.c", "void *a = &solo_ops;", ENGINES, "names solo_ops"),
     ("metastore/engine_call.c", "void f(void) { raft_campaign(); }", ENGINES, "names raft_campaign"),
 ]
@@ -53,4 +56,5 @@ def findings(tmp_path_factory):
 
 @pytest.mark.parametrize("rule", [TYPES, ENGINES])
 def test_a_rule_reports_exactly_its_violations(findings, rule):
-    assert findings.get(rule) == {f"{path}: {finding}" for path, _, broken, finding in VIOLATIONS if broken == rule}
+    expected = {f"{path}: {finding}" for path, _, broken, finding in VIOLATIONS if broken == rule}
+    assert findings.get(rule) == expected
