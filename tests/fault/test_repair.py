@@ -5,6 +5,7 @@ import contextlib
 import subprocess
 
 from doctor import await_finding, await_no_problems, run_line
+from engines import await_raft, set_engine
 from reshaping import (
     CLASSIC,
     QUORUM,
@@ -184,3 +185,16 @@ def test_rebalance_fills_a_new_node_a_few_copies_at_a_time():
         counts = collections.Counter(node for nodes in members(c, "n2").values() for node in nodes)
         assert counts == {"n1": 12, "n2": 12, "n3": 12, "n4": 12}
         assert c.json("n2", "rebalance", "--replicas") == []
+
+
+def test_rebalance_spreads_and_counts_classic_queues_on_raft():
+    with Cluster(3) as c:
+        for i in range(3):
+            c.declare("n1", f"q{i}", CLASSIC)
+            set_engine(c, f"q{i}", "raft")
+            await_raft(c, f"q{i}")
+
+        def counts():
+            return [row["Number of quorum queues"] for row in c.json("n1", "rebalance", "all")["value"]]
+
+        wait_until(lambda: counts() == [1, 1, 1], "a leader on each node", 20)
