@@ -19,6 +19,8 @@ static inline struct stream_service *stream_driver_service(void *driver)
     return ((struct stream_driver *)driver)->service;
 }
 
+extern const struct queue_driver stream_queue_driver;
+
 // The members of struct queue_driver that other files implement.
 // stream_node.c
 void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed);
