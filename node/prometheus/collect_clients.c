@@ -3,6 +3,7 @@
 #include "node/base/metrics.h"
 #include "node/prometheus/tables.h"
 #include "node/protocol/stream/server.h"
+#include <stdio.h>
 
 // Adds the pid by which listings know the connection, or its channel if `channel` is not 0. RabbitMQ names
 // the label "channel" in both cases.
@@ -83,15 +84,32 @@ static void add_stream_server(struct scrape *s, struct stream_server *server)
     rows_merge(&s->tables[TABLE_STREAM_ERRORS], counts);
 }
 
+static void add_budget(struct scrape *s, const struct budget *budget)
+{
+    struct rows *t = &s->tables[TABLE_BUDGETS];
+    char worker[16];
+    snprintf(worker, sizeof(worker), "%u", s->worker);
+    for (enum budget_kind kind = 0; kind < BUDGET_KINDS; kind++) {
+        const struct budget_account *a = &budget->accounts[kind];
+        rows_label(t, "worker", span_str(worker));
+        rows_label(t, "kind", span_str(budget_kind_name(kind)));
+        rows_add(t, (const uint64_t[SHARE_COLUMNS]){[SHARE_USED] = a->used, [SHARE_LIMIT] = a->limit});
+    }
+}
+
 void collect_clients(struct scrape *s)
 {
     const struct mgmt_config *c = &s->mgmt->config;
     struct stream_server *streams = c->stream_server_of(c->ctx, s->worker);
     metrics_add_own(&s->counters);
     metrics_exchange_each(add_exchange, &s->tables[TABLE_EXCHANGES]);
+    struct session_service *sessions = c->sessions(c->ctx, s->worker);
     const struct client_visitor visitor = {
         .session = add_connection, .channel = add_channel, .stream.subscription = add_subscription};
-    client_walk_begin(&s->clients, c->sessions(c->ctx, s->worker), &visitor, s);
+    client_walk_begin(&s->clients, sessions, &visitor, s);
+    if (sessions) {
+        add_budget(s, session_service_config(sessions)->budget);
+    }
     if (streams) {
         add_stream_server(s, streams);
     }

@@ -15,6 +15,7 @@ static const struct {
     [TABLE_BUILD] = {1},
     [TABLE_NODE] = {NODE_COLUMNS},
     [TABLE_WORKERS] = {1},
+    [TABLE_BUDGETS] = {SHARE_COLUMNS},
     [TABLE_SYNC_BUCKETS] = {1},
     [TABLE_PROTOCOLS] = {PROTOCOL_COLUMNS},
     [TABLE_SIZE_BUCKETS] = {1},

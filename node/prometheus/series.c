@@ -62,6 +62,10 @@ static const struct series all[] = {
     GAUGE("warren_maintenance", NODE, NODE_IS_DRAINING, "node_metrics", "1 in maintenance mode."),
     GAUGE("warren_worker_longest_turn_seconds", WORKERS, 0, "node_metrics",
           "The CPU time of the worker's longest loop turn in the last minute."),
+    GAUGE("warren_memory_share_used_bytes", BUDGETS, SHARE_USED, "node_metrics",
+          "Memory of one kind that clients make the worker hold."),
+    GAUGE("warren_memory_share_limit_bytes", BUDGETS, SHARE_LIMIT, "node_metrics",
+          "The worker's part of the memory watermark for that kind."),
     COUNTER("warren_log_lines_dropped_total", NODE, NODE_LOG_LINES_DROPPED, "node_metrics",
             "Log lines that were lost because the output was too slow."),
 

@@ -4,8 +4,9 @@ import re
 import time
 
 import pytest
-from flood import (Flooder, PeakMemory, assert_all_in_order, capped_cluster, declare_fanout, expect, flood,
-                   login, message_frames, take)
+from flood import (MB, Flooder, PeakMemory, assert_all_in_order, capped_cluster, declare_fanout, expect,
+                   flood, login, message_frames, take)
+from metrics import Scrape
 from raw_client import counts, one_write
 from waiting import wait_until
 
@@ -127,6 +128,22 @@ def test_open_transactions_share_a_limit(node):
     memory.assert_below(150)
     assert all(r.reply_code == 406 and b"vm_memory_high_watermark" in r.reply_text for r in refusals)
     assert counts(client, "q")[0] == 200
+
+
+def test_the_use_of_each_share_is_exported(node):
+    def transactions(name):
+        return Scrape(node.port("n1", "prometheus")).total(f"warren_memory_share_{name}", kind="transactions")
+
+    client = login(node.port("n1"))
+    client.declare("q")
+    client.call(1, "tx.select")
+    watermark = Scrape(node.port("n1", "prometheus")).total("rabbitmq_resident_memory_limit_bytes")
+    assert transactions("limit_bytes") == pytest.approx(watermark / 10, rel=0.01)
+    assert transactions("used_bytes") == 0
+    client.publish("", "q", bytes(MB))
+    wait_until(lambda: MB <= transactions("used_bytes") < 3 * MB, "the open transaction to be charged")
+    assert client.call(1, "tx.rollback").name == "tx.rollback-ok"
+    assert transactions("used_bytes") == 0
 
 
 @pytest.mark.parametrize("queue_type", ["classic", "quorum"])
