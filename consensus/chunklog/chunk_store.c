@@ -196,10 +196,15 @@ void chunk_store_release(struct chunk_store *store, struct chunk_buf *buf)
 
 // ---- deleting logs ----
 
+struct delete_job {
+    struct chunk_job head;
+    struct known_segments known;
+};
+
 static enum rc delete_files(struct chunk_job *job)
 {
     struct buf firsts = {0};
-    enum rc rc = chunklog_list_segments(job->disk, job->id, &firsts);
+    enum rc rc = chunk_find_segments(job->disk, job->id, &((struct delete_job *)job)->known, &firsts);
     for (size_t i = 0; rc == RC_OK && i < firsts.len / sizeof(uint64_t); i++) {
         rc = segment_unlink(job->disk, job->id, ((const uint64_t *)firsts.ptr)[i]);
     }
@@ -208,12 +213,24 @@ static enum rc delete_files(struct chunk_job *job)
     return job->disk->unlink(job->disk, chunk_file_path(job->id, 0, CHUNK_FILE_STATE).text);
 }
 
-// A failure needs no handling: the sweep of the next start finds what is left.
-void chunk_store_delete_files(struct chunk_store *store, struct chunklog_id id)
+static void delete_dispose(struct chunk_job *job)
 {
-    struct chunk_job *j = chunk_job_create(store, NULL, sizeof(*j), delete_files, NULL);
-    j->id = id;
-    exec_submit(store->config.background, &j->job);
+    buf_deinit(&((struct delete_job *)job)->known.firsts);
+}
+
+// A failure needs no handling: the sweep of the next start finds what is left.
+static void submit_delete(struct chunk_store *store, struct chunklog_id id, struct known_segments known)
+{
+    struct delete_job *j = chunk_job_create(store, NULL, sizeof(*j), delete_files, NULL);
+    j->head.id = id;
+    j->head.dispose = delete_dispose;
+    j->known = known;
+    exec_submit(store->config.background, &j->head.job);
+}
+
+void chunklog_delete_files(const struct chunklog *log)
+{
+    submit_delete(log->store, log->options.id, chunklog_known_segments(log));
 }
 
 struct sweep_job {
@@ -256,7 +273,7 @@ static void sweep_finish(struct chunk_job *job)
         if (j->is_stale(j->ctx, ids[i])) {
             log_notice("stream %" PRIu64 ": replica %" PRIu64 " no longer exists, so its files are removed",
                        ids[i].stream, ids[i].replica);
-            chunk_store_delete_files(job->store, ids[i]);
+            submit_delete(job->store, ids[i], (struct known_segments){0});
         }
     }
 }

@@ -342,7 +342,7 @@ void chunklog_step(struct chunklog *log)
     if (log->phase == CHUNKLOG_CLOSED) {
         if (log->jobs == 0) {
             if (log->must_delete) {
-                chunk_store_delete_files(log->store, log->options.id);
+                chunklog_delete_files(log);
             }
             chunklog_free(log);
         }

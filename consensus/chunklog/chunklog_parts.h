@@ -52,12 +52,19 @@ struct chunklog {
     uint64_t appended_at_ns, sync_at_ns, checkpoint_at_ns, retry_at_ns;  // 0: not set.
     bool is_writing, is_syncing, is_checkpointing, must_delete;
     bool is_first_open;  // It counts in store->opening.
+    bool knows_files;    // It has no segment file that is not in `segments`.
 
     struct list in_store;
     struct list in_ready;       // It has work for the next turn.
     struct list in_timed;       // It has a timer or cached chunks.
     struct list in_waiting;     // It waits for its turn on the background executor.
     struct list in_unrecorded;  // It must not write until streams/used covers its id.
+};
+
+// The segments that a log may have on disk. They spare a job the listing of a directory that many logs share.
+struct known_segments {
+    bool is_known;
+    struct buf firsts;  // Their first indexes, ascending, as uint64_t.
 };
 
 // The head of every job.
@@ -113,10 +120,14 @@ struct chunk_store {
 // Allocates a zeroed job of `bytes` whose first member is a struct chunk_job.
 void *chunk_job_create(struct chunk_store *store, struct chunklog *log, size_t bytes,
                        enum rc (*work)(struct chunk_job *job), void (*finish)(struct chunk_job *job));
-void chunk_store_delete_files(struct chunk_store *store, struct chunklog_id id);
+void chunklog_delete_files(const struct chunklog *log);
 
 // chunk_inventory.c
-// As chunklog_list_segments, for a log that has not been opened in this run.
+struct known_segments chunklog_known_segments(const struct chunklog *log);  // The caller frees `firsts`.
+// Gives the first indexes of the segments that a log has on disk, ascending, as uint64_t. It blocks.
+MUST_USE enum rc chunk_find_segments(struct disk *disk, struct chunklog_id id,
+                                     const struct known_segments *known, struct buf *out);
+// The same for a log that has not been opened in this run.
 MUST_USE enum rc chunk_inventory_segments(struct chunk_inventory *inventory, struct disk *disk,
                                           struct chunklog_id id, struct buf *out);
 void chunk_inventory_close(struct chunk_inventory *inventory);
@@ -153,5 +164,3 @@ void chunklog_checkpoint(struct chunklog *log);
 
 // chunklog_recover.c
 void chunklog_recover(struct chunklog *log);
-// Lists the first indexes of a log's segments, ascending, as uint64_t. It blocks.
-MUST_USE enum rc chunklog_list_segments(struct disk *disk, struct chunklog_id id, struct buf *out);

@@ -17,6 +17,7 @@ struct recover_job {
     bool was_complete;  // The log is open already and knows more than its state file.
     bool is_first_open;
     bool is_unused;  // No earlier run of the node has written a chunk for this replica.
+    struct known_segments known;
 
     struct chunklog_state state;
     uint64_t trusted;  // Chunks up to here were written whole.
@@ -25,32 +26,8 @@ struct recover_job {
     struct chunklog_status status;
     bool has_lost_chunks;  // Something that had been written whole is gone.
     bool lacks_file;       // The segment that is being recovered had lost one of its two files.
+    bool has_strays;       // Files stay on disk that are no part of the log.
 };
-
-struct listing {
-    struct chunklog_id id;
-    struct buf *firsts;
-};
-
-static void note_file(void *ctx, const char *name)
-{
-    struct listing *l = ctx;
-    struct chunklog_id id;
-    uint64_t first;
-    enum chunk_file_kind kind;
-    if (chunk_file_parse(name, &id, &first, &kind) && kind != CHUNK_FILE_STATE && id.stream == l->id.stream &&
-        id.replica == l->id.replica &&
-        (l->firsts->len == 0 || memcmp(l->firsts->ptr + l->firsts->len - 8, &first, 8) != 0)) {
-        buf_u64(l->firsts, first);
-    }
-}
-
-enum rc chunklog_list_segments(struct disk *disk, struct chunklog_id id, struct buf *out)
-{
-    struct listing l = {.id = id, .firsts = out};
-    const enum rc rc = disk->list(disk, chunk_bucket_path(id.stream).text, note_file, &l);
-    return rc == RC_NO_FILE ? RC_OK : rc;
-}
 
 static uint64_t min_u64(uint64_t a, uint64_t b)
 {
@@ -242,11 +219,11 @@ static enum rc open_or_create(struct recover_job *j, uint64_t first, struct open
 static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, size_t count)
 {
     struct chunk_job *job = &j->head;
-    size_t kept = 0;
+    size_t kept = 0, expired = 0;
     for (size_t i = 0; i < count && firsts[i] <= j->limit; i++) {
         if (firsts[i] < j->state.first_index) {
             TRY(segment_unlink(job->disk, job->id, firsts[i]));
-            kept = i + 1;
+            kept = expired = i + 1;
             continue;
         }
         if (!can_continue(j, firsts[i])) {
@@ -273,6 +250,7 @@ static enum rc recover_segments(struct recover_job *j, const uint64_t *firsts, s
             break;
         }
     }
+    j->has_strays = kept - expired != j->status.segments;
     for (size_t i = count; i-- > kept;) {
         j->has_lost_chunks |= firsts[i] <= j->limit && (i > kept || is_doubtful(j, firsts[i]));
         TRY(segment_unlink(job->disk, job->id, firsts[i]));
@@ -350,7 +328,7 @@ static enum rc recover(struct chunk_job *job)
     struct buf firsts = {0};
     enum rc rc = j->is_first_open
                      ? chunk_inventory_segments(&job->store->inventory, job->disk, job->id, &firsts)
-                     : chunklog_list_segments(job->disk, job->id, &firsts);
+                     : chunk_find_segments(job->disk, job->id, &j->known, &firsts);
     if (rc == RC_OK) {
         rc = recover_segments(j, (const uint64_t *)firsts.ptr, firsts.len / sizeof(uint64_t));
     }
@@ -375,6 +353,7 @@ static void adopt(struct chunklog *log, struct recover_job *j)
     log->state = j->state;
     log->data_synced = s->segments > 0 ? j->state.synced : s->last.index;
     log->expire_before = 0;
+    log->knows_files = !j->has_strays;
     log->options.is_new = false;
     log->phase = CHUNKLOG_OPEN;
     if (log->data_synced < s->written) {
@@ -412,6 +391,7 @@ static void recover_dispose(struct chunk_job *job)
     struct recover_job *j = (struct recover_job *)job;
     buf_deinit(&j->segments);
     buf_deinit(&j->runs);
+    buf_deinit(&j->known.firsts);
 }
 
 void chunklog_recover(struct chunklog *log)
@@ -420,6 +400,7 @@ void chunklog_recover(struct chunklog *log)
     j->head.dispose = recover_dispose;
     j->options = log->options;
     j->reopen = log->reopen;
+    j->known = chunklog_known_segments(log);
     j->generation = log->store->config.generation;
     j->was_complete = log->status.is_complete || log->options.is_new;
     j->is_first_open = log->is_first_open;

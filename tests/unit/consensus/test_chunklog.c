@@ -328,6 +328,49 @@ START_TEST(a_replica_that_is_alone_loses_only_the_damaged_chunks_with_its_index)
 }
 END_TEST
 
+static enum rc refuse_listing(struct disk *disk, const char *path, void (*each)(void *ctx, const char *name),
+                              void *ctx)
+{
+    ck_abort_msg("%s was listed", path);
+    return RC_IO;
+}
+
+START_TEST(an_open_log_is_cut_reset_and_deleted_without_a_listing)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    append_through(10, 1);
+    restart(false);
+    sim_disk_base(fx.disk)->list = refuse_listing;
+    append_through(14, 1);  // The segment of chunk 13 is cut before it is written.
+    chunklog_cut(fx.log, 7);
+    settle();
+    ck_assert(fx.status->last.index == 6 && fx.status->is_complete);
+    ck_assert(has_segment(5) && !has_segment(9) && !has_segment(13));
+    chunklog_reset(fx.log, &(struct chunklog_base){.index = 20, .epoch = 4, .end_offset = 200});
+    settle();
+    commit_through(26, 5);
+    ck_assert(!has_segment(1) && has_segment(21) && has_segment(25));
+    chunklog_close(fx.log, true);
+    settle();
+    ck_assert(!has_segment(21) && !has_segment(25));
+    tear_down();
+}
+END_TEST
+
+START_TEST(deleting_a_log_removes_the_segments_that_recovery_left_aside)
+{
+    set_up(CHUNKLOG_SYNC_NONE, 1);
+    commit_through(10, 1);
+    ck_assert_int_eq(segment_unlink(sim_disk_base(fx.disk), ID, 5), RC_OK);
+    fx.is_alone = true;
+    restart(false);
+    chunklog_close(fx.log, true);
+    settle();
+    ck_assert(!has_segment(1) && !has_segment(9));
+    tear_down();
+}
+END_TEST
+
 START_TEST(an_oldest_segment_that_was_removed_by_hand_counts_as_expired)
 {
     set_up(CHUNKLOG_SYNC_NONE, 1);
@@ -405,6 +448,8 @@ int main(void)
     tcase_add_test(tc, damage_to_an_index_or_a_header_is_cured_without_help);
     tcase_add_loop_test(tc, a_missing_segment_costs_the_newer_part_unless_the_replica_is_alone, 0, 2);
     tcase_add_loop_test(tc, a_replica_that_is_alone_loses_only_the_damaged_chunks_with_its_index, 0, 20);
+    tcase_add_test(tc, an_open_log_is_cut_reset_and_deleted_without_a_listing);
+    tcase_add_test(tc, deleting_a_log_removes_the_segments_that_recovery_left_aside);
     tcase_add_test(tc, an_oldest_segment_that_was_removed_by_hand_counts_as_expired);
     tcase_add_test(tc, a_full_disk_delays_the_write_and_loses_nothing);
     tcase_add_test(tc, files_of_a_later_version_are_left_alone);
