@@ -91,10 +91,10 @@ static const struct choices *choices_of(struct exchange *x, bool (*keep)(struct 
     return all;
 }
 
-static uint64_t hash_keys(const struct routing *r)
+static uint64_t hash_keys(struct routing *r)
 {
     uint64_t hash = HASH_START;
-    for (uint32_t i = 0; i < r->keys_count; i++) {
+    for (uint32_t i = 0; i < r->keys_count && routing_step(r, i); i++) {
         hash = mix(hash_more(hash, r->keys[i]));
     }
     return hash;

@@ -24,8 +24,12 @@ void binding_set_remove(struct binding_set *s, struct binding *b)
     }
 }
 
-void binding_set_follow(const struct binding_set *s, struct routing *r)
+void binding_set_follow(struct binding_set *s, struct routing *r)
 {
+    if (s->followed_in == r->broker->route_number) {
+        return;
+    }
+    s->followed_in = r->broker->route_number;
     for (uint32_t i = 0; i < s->count; i++) {
         routing_follow(r, s->items[i]);
     }
@@ -62,8 +66,8 @@ static void direct_remove(struct exchange *x, struct binding *b)
 
 static void direct_match(struct exchange *x, struct routing *r)
 {
-    for (uint32_t i = 0; x->index && i < r->keys_count; i++) {
-        const struct binding_set *set = map_get_bytes(x->index, r->keys[i]);
+    for (uint32_t i = 0; x->index && i < r->keys_count && routing_step(r, i); i++) {
+        struct binding_set *set = map_get_bytes(x->index, r->keys[i]);
         if (set) {
             binding_set_follow(set, r);
         }

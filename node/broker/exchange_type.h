@@ -4,12 +4,14 @@
 // A new type is a value of enum exchange_type, a `struct exchange_kind` and a row in exchange_type.c.
 #pragma once
 #include "node/broker/internal.h"
+#include "node/broker/route.h"
 
 // The message that is being routed, and the state of its way through the exchanges (route.c).
 struct routing {
     struct broker *broker;
     const struct span *keys;
     uint32_t keys_count;
+    uint64_t key_steps;  // The work done so far for the keys after the first.
     struct span headers, properties;
     struct buf sorted_headers;  // Made by the first headers exchange that meets a large table.
     bool is_cacheable;          // A type clears this if its choice depends on more than the keys.
@@ -20,6 +22,16 @@ struct routing {
 };
 // Sends the message along a binding. Doing so twice does no harm.
 void routing_follow(struct routing *r, const struct binding *b);
+static inline bool routing_is_given_up(const struct routing *r)
+{
+    return r->key_steps > BROKER_ROUTE_KEY_STEPS_MAX;
+}
+// Counts one step of work for the key at this position. False: the route is given up, so skip the work.
+static inline bool routing_step(struct routing *r, uint32_t key)
+{
+    r->key_steps += key > 0;
+    return !routing_is_given_up(r);
+}
 
 // All functions but `match` may be NULL. The checks return false and append RabbitMQ's explanation to `why`.
 struct exchange_kind {
@@ -43,7 +55,8 @@ extern const struct exchange_kind topic_exchange, headers_exchange, consistent_h
 struct binding_set {
     struct binding **items;
     uint32_t count, cap;
+    uint64_t followed_in;  // The number of the route that last followed them.
 };
 void binding_set_add(struct binding_set *s, struct binding *b);
 void binding_set_remove(struct binding_set *s, struct binding *b);  // An empty set holds no memory.
-void binding_set_follow(const struct binding_set *s, struct routing *r);
+void binding_set_follow(struct binding_set *s, struct routing *r);  // Once, however many keys lead to it.

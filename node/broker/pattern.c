@@ -107,6 +107,7 @@ enum pattern_result pattern_match(struct matcher *m, struct pattern *p, struct s
     const bool has_given_up = found == PCRE2_ERROR_CALLOUT || found == PCRE2_ERROR_MATCHLIMIT ||
                               found == PCRE2_ERROR_HEAPLIMIT || found == PCRE2_ERROR_DEPTHLIMIT;
     const uint64_t steps = has_given_up ? c.steps_max : c.steps;
+    m->steps += p->is_counted || has_given_up ? steps : PATTERN_FREE_STEPS;
     *reserve -= steps > PATTERN_FREE_STEPS ? steps - PATTERN_FREE_STEPS : 0;
     return has_given_up ? PATTERN_GAVE_UP : found >= 0 ? PATTERN_MATCH : PATTERN_NO_MATCH;
 }

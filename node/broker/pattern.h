@@ -23,6 +23,7 @@ MUST_USE bool pattern_check(const char *text, struct buf *why);
 struct matcher {
     pcre2_match_data *data;
     pcre2_match_context *limits;
+    uint64_t steps;  // Of all matches so far. One whose steps cannot be counted adds PATTERN_FREE_STEPS.
 };
 void matcher_init(struct matcher *m);
 void matcher_deinit(struct matcher *m);

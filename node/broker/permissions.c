@@ -130,6 +130,11 @@ bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhos
     return !p || pattern_matches(&b->matcher, &p->patterns[access], key);
 }
 
+uint64_t broker_pattern_steps(const struct broker *b)
+{
+    return b->matcher.steps;
+}
+
 bool broker_has_topic_permission(struct broker_vhost *v, struct span user, struct span exchange)
 {
     struct topic_key storage;

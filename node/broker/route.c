@@ -54,7 +54,7 @@ void routing_follow(struct routing *w, const struct binding *b)
 
 static void route_default(struct routing *w, struct exchange *x)
 {
-    for (uint32_t i = 0; i < w->keys_count; i++) {
+    for (uint32_t i = 0; i < w->keys_count && routing_step(w, i); i++) {
         struct queue *q = vhost_queue(x->vhost, w->keys[i]);
         if (q) {
             w->has_matched = true;
@@ -137,6 +137,10 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     buf_deinit(&w.sorted_headers);
     if (w.todo != w.inline_todo) {
         free(w.todo);
+    }
+    if (routing_is_given_up(&w)) {
+        *out = (struct broker_route){.is_too_costly = true, .queues = b->route};
+        return;
     }
     *out = (struct broker_route){
         .count = b->route_count, .delaying = delaying, .is_cacheable = w.is_cacheable, .queues = b->route};

@@ -5,12 +5,17 @@
 #include "node/broker/exchanges.h"
 #include "node/broker/queues.h"
 
-enum { BROKER_ROUTE_INLINE = 16 };
+enum {
+    BROKER_ROUTE_INLINE = 16,
+    // Every key repeats the work of routing, so those after the first share this many steps: a few milliseconds.
+    BROKER_ROUTE_KEY_STEPS_MAX = 250000,
+};
 struct broker_route {
     uint32_t count;
     uint32_t delaying;  // The last so many queues are reached through an exchange that delays.
     // The same exchange and keys give the same result for as long as broker_version stays the same.
     bool is_cacheable;
+    bool is_too_costly;  // The keys needed more than BROKER_ROUTE_KEY_STEPS_MAX, and the route is empty.
     const struct broker_queue **queues;  // Each once. Borrowed until the next broker_route on this worker.
 };
 // All of an exchange graph, cycle safe, alternate exchange included. `headers` is the message's header table

@@ -12,8 +12,7 @@
 struct topic_node {
     struct map words;  // word -> struct topic_node, '*' and '#' among them
     struct binding_set ends;
-    uint64_t followed_in;  // The number of the route that last followed `ends`.
-    uint64_t tried_in;     // For a '#': the route, and its key, in which it was last entered.
+    uint64_t tried_in;  // For a '#': the route, and its key, in which it was last entered.
     uint32_t tried_key;
     uint32_t tried_sizes;  // It has tried all rests of that key whose rest_size is below this.
 };
@@ -106,6 +105,9 @@ static uint32_t rest_size(struct span rest, bool is_done)
 
 static void match_from(struct topic_node *t, struct span rest, bool is_done, uint32_t key, struct routing *m)
 {
+    if (!routing_step(m, key)) {
+        return;
+    }
     const uint64_t route = m->broker->route_number;
     struct topic_node *hash = map_get_bytes(&t->words, span_str("#"));
     if (hash) {
@@ -123,10 +125,7 @@ static void match_from(struct topic_node *t, struct span rest, bool is_done, uin
     }
     struct span word;
     if (!next_word(&rest, &is_done, &word)) {
-        if (t->followed_in != route) {
-            t->followed_in = route;
-            binding_set_follow(&t->ends, m);
-        }
+        binding_set_follow(&t->ends, m);
         return;
     }
     struct topic_node *same = map_get_bytes(&t->words, word);
@@ -143,7 +142,7 @@ static void match_from(struct topic_node *t, struct span rest, bool is_done, uin
 
 static void topic_match(struct exchange *x, struct routing *r)
 {
-    for (uint32_t i = 0; x->index && i < r->keys_count; i++) {
+    for (uint32_t i = 0; x->index && i < r->keys_count && !routing_is_given_up(r); i++) {
         match_from(x->index, r->keys[i], starts_done(r->keys[i]), i, r);
     }
 }

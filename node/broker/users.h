@@ -57,6 +57,7 @@ MUST_USE bool broker_allowed(struct broker *b, struct span user, struct broker_v
 // topic permission for the exchange, every key is allowed.
 MUST_USE bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhost *v,
                                    enum broker_access access, struct span exchange, struct span key);
+uint64_t broker_pattern_steps(const struct broker *b);  // The work of all such checks so far (pattern.h).
 bool broker_has_topic_permission(struct broker_vhost *v, struct span user, struct span exchange);
 
 struct broker_permission {

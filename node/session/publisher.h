@@ -46,7 +46,7 @@ enum publish_status {
     PUBLISH_OK,
     PUBLISH_NO_EXCHANGE,  // This worker does not know the exchange. No read barrier has proven its absence.
     PUBLISH_REFUSED,      // A permission is missing, the exchange is internal or the vhost is gone.
-                          // Or the message cannot have the delay that it asks for.
+                          // Or the message cannot have the delay that it asks for, or has too many keys.
 };
 struct publish_result {
     uint32_t routed;  // Destinations that the message went to.

@@ -21,8 +21,10 @@ enum {
     OWN_QUEUES_MAX = 64,
     // or when the worker's publishers have a session for each so many bytes of their budget.
     OWN_QUEUE_BYTES = 4096,
+    KEY_PATTERN_STEPS_MAX = 1000000,  // For checking all keys of a message: about ten milliseconds.
     ACCESS_REFUSED = 403,
     NOT_FOUND = 404,
+    PRECONDITION_FAILED = 406,
 };
 
 struct cached_route {
@@ -142,6 +144,14 @@ enum publish_status publisher_check(struct publisher *p, struct span exchange, s
     return find_source(p, exchange, &source, error);
 }
 
+static bool refuse_keys(const struct queue_publish *m, const char *work, int steps_max,
+                        struct session_error *error)
+{
+    return session_refuse(error, PRECONDITION_FAILED,
+                          "%s the message's %u CC and BCC keys takes more than the limit of %d steps", work,
+                          m->routing_keys_count - 1, steps_max);
+}
+
 // CC and BCC keys are checked too, or they would be a way around the permission.
 static bool may_use_keys(struct publisher *p, const struct source *source, const struct queue_publish *m,
                          struct session_error *error)
@@ -149,7 +159,11 @@ static bool may_use_keys(struct publisher *p, const struct source *source, const
     if (source->exchange->type != EXCHANGE_TOPIC || p->config.user.len == 0) {
         return true;
     }
+    const uint64_t steps_before = broker_pattern_steps(p->service->config.broker);
     for (uint32_t i = 0; i < m->routing_keys_count; i++) {
+        if (broker_pattern_steps(p->service->config.broker) - steps_before > KEY_PATTERN_STEPS_MAX) {
+            return refuse_keys(m, "checking the topic permission for", KEY_PATTERN_STEPS_MAX, error);
+        }
         if (!broker_topic_allowed(p->service->config.broker, p->config.user, source->vhost, ACCESS_WRITE,
                                   m->exchange, m->routing_keys[i])) {
             return session_refuse(
@@ -218,22 +232,18 @@ static bool fits_budget(const struct publisher *p, uint32_t count, const struct 
                budget_window(p->service->budget, BUDGET_PUBLISHES, UINT64_MAX);
 }
 
-// Returns whether the result depends on the exchange and the key alone.
-static bool compute(struct publisher *p, const struct source *source, const struct publication *m,
-                    struct cached_route *to)
+static void open_sessions(struct publisher *p, const struct broker_route *found, const struct publication *m,
+                          struct cached_route *to)
 {
-    struct broker_route found = {0};
-    broker_route(p->service->config.broker, source->vhost, source->exchange, m->message.routing_keys,
-                 m->message.routing_keys_count, m->headers, m->message.header, &found);
-    if (!p->is_sharing && !(fits_own_sessions(p, &found) && fits_budget(p, found.count, &m->message))) {
+    if (!p->is_sharing && !(fits_own_sessions(p, found) && fits_budget(p, found->count, &m->message))) {
         publisher_share(p);
     }
     struct buf *queues = &p->service->route_queues;
     queues->len = 0;
-    const bool has_delaying = add_queues(p, m, &found, false, queues) < found.count;
+    const bool has_delaying = add_queues(p, m, found, false, queues) < found->count;
     const size_t immediate_bytes = queues->len;
     if (has_delaying) {
-        add_queues(p, m, &found, true, queues);
+        add_queues(p, m, found, true, queues);
     }
     forget(to);
     to->queues_count = (uint32_t)(queues->len / sizeof(struct publisher_queue *));
@@ -247,7 +257,6 @@ static bool compute(struct publisher *p, const struct source *source, const stru
         }
         memcpy(to->queues, queues->ptr, queues->len);
     }
-    return found.is_cacheable;
 }
 
 static enum publish_status route_of(const struct cached_route *r, const struct publication *m,
@@ -297,7 +306,15 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     }
     publisher_trim(p);
     const uint32_t replies = count_replies(&m->message);
-    if (compute(p, &source, m, slot) && can_cache && replies == 0) {
+    struct broker_route found;
+    broker_route(p->service->config.broker, source.vhost, source.exchange, m->message.routing_keys,
+                 m->message.routing_keys_count, m->headers, m->message.header, &found);
+    if (found.is_too_costly) {
+        refuse_keys(&m->message, "routing", BROKER_ROUTE_KEY_STEPS_MAX, error);
+        return PUBLISH_REFUSED;
+    }
+    open_sessions(p, &found, m, slot);
+    if (found.is_cacheable && can_cache && replies == 0) {
         remember(p, slot, hash, exchange, key);
     }
     return route_of(slot, m, replies, route, error);

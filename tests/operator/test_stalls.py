@@ -80,6 +80,55 @@ def test_wildcards_and_many_headers_do_not_multiply_the_work_of_routing(single):
         assert channel.queue_declare(queue, passive=True).method.message_count == 2
 
 
+def publish_with_keys(cluster, exchange, header, keys, login="guest"):
+    """Returns the error that closed the channel, or None if the message was routed and confirmed."""
+    parameters = cluster.parameters("n1")
+    parameters.credentials = pika.PlainCredentials(login, login)
+    with pika.BlockingConnection(parameters) as connection, no_stall(cluster, limit_ms=150):
+        channel = connection.channel()
+        channel.confirm_delivery()
+        try:
+            properties = pika.BasicProperties(headers={header: keys})
+            channel.basic_publish(exchange, keys[0], b"", properties, mandatory=True)
+        except pika.exceptions.ChannelClosedByBroker as error:
+            return error
+    return None
+
+
+def test_a_key_that_is_repeated_is_followed_once(single, api):
+    bindings = [{"source": "amq.direct", "destination": QUEUES[0], "destination_type": "queue",
+                 "routing_key": "", "arguments": {"n": i}} for i in range(3000)]
+    api.expect(204, "POST", "definitions/%2F", {"bindings": bindings})
+    assert publish_with_keys(single, "amq.direct", "BCC", [""] * 25000) is None
+    assert len(api.take(QUEUES[0])) == 1
+
+
+@pytest.mark.parametrize("kind", ["direct", "topic", "x-modulus-hash"])
+def test_many_keys_through_many_exchanges_are_refused(single, api, kind):
+    hub, queue, names = f"hub-{kind}", f"behind-{kind}", [f"{kind}-{i}" for i in range(100)]
+    exchanges = [{"name": hub, "type": "fanout"}, *({"name": name, "type": kind} for name in names)]
+    bindings = [{"source": source, "destination": to, "destination_type": what, "routing_key": "0"}
+                for name in names for source, to, what in ((hub, name, "exchange"), (name, queue, "queue"))]
+    queues = [{"name": queue, "durable": True, "arguments": {"x-queue-type": "classic"}}]
+    definitions = {"exchanges": exchanges, "queues": queues, "bindings": bindings}
+    api.expect(204, "POST", "definitions/%2F", definitions)
+    error = publish_with_keys(single, hub, "CC", [str(i) for i in range(10000)])
+    assert error.reply_code == 406 and "10000 CC and BCC keys" in error.reply_text
+    assert api.take(queue) == []
+    assert publish_with_keys(single, hub, "CC", [str(i) for i in range(1000)]) is None
+    assert len(api.take(queue)) == 1
+
+
+def test_many_keys_share_the_steps_of_a_topic_permission(single, api):
+    api.put("users/keys", {"password": "keys", "tags": ""})
+    api.put("permissions/%2F/keys", {"configure": ".*", "write": ".*", "read": ".*"})
+    api.put("topic-permissions/%2F/keys", {"exchange": "amq.topic", "write": "^(a?){10}b|^a", "read": ""})
+    api.expect(201, "POST", f"bindings/%2F/e/amq.topic/q/{QUEUES[1]}", {"routing_key": "a" * 10})
+    assert publish_with_keys(single, "amq.topic", "CC", ["a" * 10] * 20, login="keys") is None
+    error = publish_with_keys(single, "amq.topic", "CC", ["a" * 10] * 8000, login="keys")
+    assert error.reply_code == 406 and "topic permission" in error.reply_text
+
+
 def test_the_longest_turn_of_each_worker_is_exported(single):
     scrape = Scrape(single.port("n1", "prometheus"))
     assert scrape.labels("warren_worker_longest_turn_seconds", "worker") == {str(i) for i in range(WORKERS)}

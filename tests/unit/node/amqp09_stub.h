@@ -330,6 +330,11 @@ const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v)
 {
     return &v->broker->vhost;
 }
+uint64_t broker_pattern_steps(const struct broker *b)
+{
+    (void)b;
+    return 0;
+}
 bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhost *v, enum broker_access access,
                           struct span exchange, struct span key)
 {
