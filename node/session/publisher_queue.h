@@ -74,8 +74,11 @@ void publisher_trim(struct publisher *p);
 
 // Makes all later routes lead over the shared sessions, where copies are made only as memory allows.
 void publisher_share(struct publisher *p);
-// Whether a message still waits to be handed to some of its queues. The publisher is full then.
+// Whether a message still waits to be handed to some of its queues.
 bool publisher_is_behind(const struct publisher *p);
+// Copies the messages that were being gathered. If some remain, the publisher is full afterwards. Call it
+// before any request that must not overtake them.
+void publisher_send_gathered(struct publisher *p);
 bool publisher_has_shared_publishes(const struct publisher *p);  // Without an outcome, for any queue.
 // As queue_session_sync, for what the publisher has handed to the shared session with that queue.
 bool publisher_sync_shared(struct publisher *p, uint64_t group, struct queue_wait *w);

@@ -2,7 +2,8 @@
 // Copying messages into a worker's shared queue sessions, within the budget and in slices
 // (publisher_shared.h).
 //
-// A publisher's messages are finished strictly one after the other, which keeps their order in every queue.
+// None of a publisher's messages is further along its route than an older one, and only those with the same
+// route are under way together. That keeps their order in every queue.
 // When it switches from its own sessions, a fence makes it wait at each queue that has not applied what went
 // the old way.
 #include "node/base/block.h"
@@ -15,6 +16,17 @@ enum {
     TURN_WORK = 8 << 20,
     COPY_WORK = 512,
     COPY_OVERHEAD_BYTES = 160,  // About what a session adds to each publish.
+    // Unanswered copies. More would only wait in the logs of all replicas, until those read them back from disk
+    // and sessions time out. A publisher that is alone has two turns' worth, so that one is made while the other
+    // is synced. Several keep the worker busy in turn, and divide a smaller number.
+    COPIES_ALONE_MAX = 32768,
+    COPIES_SHARED_MAX = 12288,
+    COPIES_EACH_MIN = 128,
+    // Messages are gathered for routes with this many queues, and copied in batches of this size.
+    GATHER_QUEUES_MIN = 9,
+    GATHER_MESSAGE_BYTES_MAX = 4 << 10,
+    BATCH_MESSAGES_MAX = 64,
+    BATCH_BYTES_MAX = 64 << 10,
     SWEEP_SESSIONS_MAX = 4096,  // Closed in one turn.
 };
 #define SWEEP_NS 2000000000ull
@@ -45,6 +57,12 @@ struct waiting_message {
     struct span keys[];  // Then the marks of BCC, and the bytes of all spans.
 };
 
+// The messages that go along a route together with an older one.
+struct batch {
+    uint32_t count;
+    struct waiting_message *messages[BATCH_MESSAGES_MAX - 1];
+};
+
 struct fence {
     uint64_t group;  // First: the key.
     struct shared_sender *sender;
@@ -67,6 +85,7 @@ static void outcome_release(struct outcome *o)
     if (--p->sender.open > 0) {
         return;
     }
+    p->service->shared.senders--;
     if (p->is_destroyed && list_is_empty(&p->turn_link)) {
         list_add_tail(&p->service->destroyed, &p->turn_link);
     }
@@ -81,6 +100,7 @@ void shared_copy_settled(uint64_t token, bool is_rejected)
     struct outcome *o = (struct outcome *)(uintptr_t)token;
     o->is_rejected |= is_rejected;
     o->publisher->sender.bytes -= o->copy_bytes;
+    o->publisher->sender.copies--;
     outcome_release(o);
 }
 
@@ -121,10 +141,19 @@ static bool has_time(struct shared_sessions *all, const struct shared_sender *se
     return has_some;
 }
 
+static bool has_room(const struct publisher *p)
+{
+    const struct shared_sender *sender = &p->sender;
+    const uint32_t senders = p->service->shared.senders;
+    const uint32_t share = senders > 1 ? COPIES_SHARED_MAX / senders : COPIES_ALONE_MAX;
+    return (sender->copies < COPIES_EACH_MIN || sender->copies < share) &&
+           sender->bytes < budget_window(p->service->budget, BUDGET_PUBLISHES, UINT64_MAX);
+}
+
 static bool may_copy(struct publisher *p, const struct publisher_queue *pq)
 {
     const struct shared_sender *sender = &p->sender;
-    return !pq->is_full && sender->bytes < budget_window(p->service->budget, BUDGET_PUBLISHES, UINT64_MAX) &&
+    return !pq->is_full && has_room(p) &&
            (map_count(&sender->fences) == 0 || !map_get(&sender->fences, pq->group)) &&
            has_time(&p->service->shared, sender);
 }
@@ -136,12 +165,13 @@ static void copy(struct outcome *o, struct publisher_queue *pq, const struct que
     p->service->shared.work += work;
     p->sender.work += work;
     p->sender.bytes += o->copy_bytes;
+    p->sender.copies++;
     o->open++;
     publisher_queue_published(p, pq, queue_session_publish(pq->session, m), (uintptr_t)o);
 }
 
 // Returns whether the message has reached the end of its route. Only then may its body have been destroyed.
-static bool advance(struct progress *g, struct queue_publish m, struct block *block)
+static bool advance(struct progress *g, struct queue_publish m, struct block *block, const struct batch *behind)
 {
     struct publisher *p = g->outcome->publisher;
     const bool is_disposable = m.is_body_disposable;
@@ -155,6 +185,9 @@ static bool advance(struct progress *g, struct queue_publish m, struct block *bl
         struct publisher_queue *pq = g->route->queues[g->next];
         if (!publisher_queue_is_open(pq)) {
             g->outcome->is_rejected |= !pq->is_deleted;
+            for (uint32_t i = 0; i < behind->count; i++) {
+                behind->messages[i]->progress.outcome->is_rejected |= !pq->is_deleted;
+            }
             continue;
         }
         if (!may_copy(p, pq)) {
@@ -168,6 +201,12 @@ static bool advance(struct progress *g, struct queue_publish m, struct block *bl
             block->is_disposable = m.is_body_disposable;
         }
         copy(g->outcome, pq, &m);
+        for (uint32_t i = 0; i < behind->count; i++) {
+            copy(behind->messages[i]->progress.outcome, pq, &behind->messages[i]->message);
+        }
+    }
+    for (uint32_t i = 0; i < behind->count; i++) {
+        behind->messages[i]->progress.next = g->next;
     }
     buf_deinit(&properties);
     return g->next == count;
@@ -215,15 +254,22 @@ static struct waiting_message *waiting_create(const struct progress *progress, c
     return w;
 }
 
+static void set_full(struct publisher *p, bool is_full)
+{
+    if (p->sender.is_full != is_full) {
+        p->sender.is_full = is_full;
+        publisher_count_full(p, is_full);
+    }
+}
+
 static void waiting_add(struct publisher *p, struct waiting_message *w)
 {
-    const bool is_first = list_is_empty(&p->sender.messages);
     budget_charge(p->service->budget, BUDGET_PUBLISHES, w->bytes);
     list_add_tail(&p->sender.messages, &w->link);
-    if (is_first) {
+    p->sender.waiting_bytes += w->bytes;
+    if (p->sender.waiting_count++ == 0) {
         list_add_tail(&p->service->shared.waiting, &p->sender.link);
         p->service->shared.waiting_count++;
-        publisher_count_full(p, true);
     }
 }
 
@@ -232,12 +278,13 @@ static void waiting_finish(struct publisher *p, struct waiting_message *w)
     struct outcome *o = w->progress.outcome;
     list_remove(&w->link);
     budget_release(p->service->budget, BUDGET_PUBLISHES, w->bytes);
+    p->sender.waiting_bytes -= w->bytes;
     shared_route_release(w->progress.route);
     free(w);
-    if (list_is_empty(&p->sender.messages)) {
+    if (--p->sender.waiting_count == 0) {
         list_remove(&p->sender.link);
         p->service->shared.waiting_count--;
-        publisher_count_full(p, false);
+        set_full(p, false);
     }
     outcome_release(o);
 }
@@ -246,6 +293,69 @@ static struct waiting_message *oldest(const struct publisher *p)
 {
     const struct list *messages = &p->sender.messages;
     return list_is_empty(messages) ? NULL : list_entry(messages->next, struct waiting_message, link);
+}
+
+static uint64_t batch_bytes_max(const struct publisher *p)
+{
+    return budget_window(p->service->budget, BUDGET_PUBLISHES, BATCH_BYTES_MAX);
+}
+
+static void find_batch(const struct publisher *p, const struct waiting_message *first, struct batch *behind)
+{
+    const struct progress *lead = &first->progress;
+    const uint64_t bytes_max = batch_bytes_max(p);
+    uint64_t bytes = first->bytes;
+    behind->count = 0;
+    for (struct list *item = first->link.next;
+         item != &p->sender.messages && behind->count < BATCH_MESSAGES_MAX - 1 && bytes < bytes_max;
+         item = item->next) {
+        struct waiting_message *w = list_entry(item, struct waiting_message, link);
+        const struct progress *g = &w->progress;
+        if (g->route != lead->route || g->next != lead->next || g->immediate < g->route->count ||
+            w->bytes > BATCH_BYTES_MAX) {
+            return;
+        }
+        bytes += w->bytes;
+        behind->messages[behind->count++] = w;
+    }
+}
+
+// Copies what waits, as far as there is room and time.
+static void serve(struct publisher *p)
+{
+    struct batch behind;
+    for (struct waiting_message *w; (w = oldest(p));) {
+        find_batch(p, w, &behind);
+        if (!advance(&w->progress, w->message, NULL, &behind)) {
+            set_full(p, true);
+            return;
+        }
+        waiting_finish(p, w);
+        for (uint32_t i = 0; i < behind.count; i++) {
+            waiting_finish(p, behind.messages[i]);
+        }
+    }
+}
+
+void publisher_send_gathered(struct publisher *p)
+{
+    if (!p->sender.is_full) {
+        serve(p);
+    }
+}
+
+static bool is_worth_gathering(const struct progress *g)
+{
+    return g->route->count >= GATHER_QUEUES_MIN && g->outcome->copy_bytes <= GATHER_MESSAGE_BYTES_MAX;
+}
+
+static void gather(struct publisher *p, const struct progress *progress, const struct queue_publish *m)
+{
+    waiting_add(p, waiting_create(progress, m));
+    p->service->shared.is_interrupted = true;
+    if (p->sender.waiting_count >= BATCH_MESSAGES_MAX || p->sender.waiting_bytes >= batch_bytes_max(p)) {
+        publisher_send_gathered(p);
+    }
 }
 
 void shared_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
@@ -258,15 +368,22 @@ void shared_send(struct publisher *p, const struct publisher_route *route, struc
     struct outcome *o = mem_alloc(sizeof(*o));
     *o = (struct outcome){
         .publisher = p, .number = number, .copy_bytes = content_bytes(m) + COPY_OVERHEAD_BYTES, .open = 1};
-    p->sender.open++;
+    p->service->shared.senders += p->sender.open++ == 0;
     struct progress progress = {.outcome = o,
                                 .route = route->shared,
                                 .immediate = route->count - (route->delay_ms > 0 ? route->delaying : 0),
                                 .delay_ms = route->delay_ms};
-    if (!oldest(p) && advance(&progress, *m, block)) {
+    if (is_worth_gathering(&progress)) {
+        gather(p, &progress, m);
+        return;
+    }
+    static const struct batch ALONE;
+    publisher_send_gathered(p);
+    if (!oldest(p) && advance(&progress, *m, block, &ALONE)) {
         outcome_release(o);
     } else {
         waiting_add(p, waiting_create(&progress, m));
+        set_full(p, true);
     }
 }
 
@@ -302,9 +419,7 @@ static void serve_waiting(struct shared_sessions *all)
         struct list *item = list_pop(&all->waiting);
         struct publisher *p = container_of(item, struct publisher, sender.link);
         list_add_tail(&all->waiting, item);
-        for (struct waiting_message *w; (w = oldest(p)) && advance(&w->progress, w->message, NULL);) {
-            waiting_finish(p, w);
-        }
+        serve(p);
     }
     all->is_interrupted |= all->work >= TURN_WORK;
 }

@@ -7,6 +7,9 @@
 // copies are then made only as fast as the memory budget and the loop turn allow. A message that cannot be
 // finished waits, in memory once, and its publisher is full.
 //
+// Small messages with a wide route are gathered until the end of the turn, and are then copied together, queue
+// by queue. Each queue thus gets a batch, however little of the route fits into one turn.
+//
 // Owner thread: the worker's.
 #pragma once
 #include "node/session/publisher_queue.h"
@@ -26,9 +29,10 @@ struct shared_sessions {
     struct shared_route *latest;  // Held until the next route is made, or the turn ends.
     struct list waiting;          // shared_sender.link: those with messages that wait.
     uint32_t waiting_count;
+    uint32_t senders;          // Publishers with messages that have no outcome.
     uint64_t turn;             // Counts loop turns.
     uint64_t work, work_each;  // Done in this turn, and what one publisher may do of it.
-    bool is_interrupted;       // Somebody has stopped only because the turn was used up.
+    bool is_interrupted;       // Somebody waits only for the next turn.
     bool has_unused;           // A queue is in no route any more.
     uint64_t sweep_at;         // When unused sessions are closed next; UINT64_MAX: there are none.
 };
@@ -42,7 +46,11 @@ struct shared_sender {
     uint64_t open;         // Messages without an outcome.
     uint64_t bytes;        // Of the copies without an outcome.
     uint64_t turn, work;   // What it has done in that turn.
+    uint32_t copies;       // Without an outcome.
+    uint32_t waiting_count;
+    uint64_t waiting_bytes;
     bool has_sent;
+    bool is_full;  // Messages wait that could not be copied, as opposed to being gathered.
 };
 
 void shared_sessions_init(struct session_service *s);

@@ -293,6 +293,15 @@ static bool must_wait(const struct channel *ch)
            (ch->is_publisher_full && publisher_is_behind(ch->publisher));
 }
 
+// Any method but a publish may depend on the publishes before it. The channel may have to wait afterwards.
+static void end_gathering(struct channel *ch, uint8_t type, struct span payload)
+{
+    struct reader r = reader_of(payload);
+    if (type == AMQP_FRAME_METHOD && reader_u32be(&r) != AMQP_BASIC_PUBLISH_ID && ch->publisher) {
+        publisher_send_gathered(ch->publisher);
+    }
+}
+
 bool channel_is_idle(const struct channel *ch)
 {
     return !must_wait(ch) && ch->waiting.len == 0;
@@ -305,6 +314,7 @@ void channel_frame(struct channel *ch, uint8_t type, struct span payload)
         channel_frame_after_error(ch, type, payload);
         return;
     }
+    end_gathering(ch, type, payload);
     if (channel_is_idle(ch)) {
         process(ch, type, payload);
         return;
@@ -345,6 +355,10 @@ void channel_go_on(struct channel *ch)
         uint8_t type = reader_u8(&r);
         struct span payload = reader_str32(&r);
         assert(!r.is_bad);
+        end_gathering(ch, type, payload);
+        if (must_wait(ch)) {
+            break;
+        }
         ch->waiting_pos += r.pos;
         process(ch, type, payload);
     }

@@ -240,6 +240,7 @@ static bool publish_kept(struct channel *ch)
     for (uint32_t own_at = 0; reader_left(&r) > 0;) {
         publish_next(ch, &r, &own_at);
     }
+    publisher_send_gathered(ch->publisher);
     return true;
 }
 
