@@ -1,7 +1,8 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: Apache-2.0
-"""Shows how the broker's CPU time grows from n to 10 n objects of each kind, for creation and removal.
+"""Shows how the broker's CPU time grows from n to 10 n objects of each kind.
 
+It covers creation and removal, and for each queue type a policy change, a fail-over and a restart.
 A ratio near 10 means that the cost is linear. Every run starts a cluster of its own. The time is the CPU time
 of the broker's threads, so the client's speed and other programs matter little. Nothing is asserted about it.
 """
@@ -16,6 +17,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from typing import NamedTuple
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
 import amqp_raw  # noqa: E402
@@ -32,6 +34,9 @@ FANOUT_MESSAGES = 100
 CODER = amqp_raw.Coder("")
 Arguments = dict[str, object]
 QUORUM: Arguments = {"x-queue-type": "quorum"}
+SINGLE_ACTIVE = QUORUM | {"x-single-active-consumer": True}
+CLASSIC: Arguments = {"x-queue-type": "classic"}
+STREAM: Arguments = {"x-queue-type": "stream"}
 
 
 def frame(kind: int, channel: int, payload: bytes) -> bytes:
@@ -100,20 +105,34 @@ class Run:
     """One cluster, and the CPU time of each step that ran on it."""
 
     def __init__(self, cluster: warren.Cluster) -> None:
+        self.cluster = cluster
         self.port = cluster.port("n1")
         self.api = http_api.Api(cluster)
+        self.thread_ns: dict[str, int] = {}  # Threads that have ended keep their last reading.
+        self.seconds: dict[str, float] = {}
+        self.attach()
+
+    def attach(self) -> None:
+        """Finds the nodes' processes and connects to the first. All nodes must be running."""
+        self.pids = [self.cluster.pid(f"n{i + 1}") for i in range(self.cluster.nodes)]
         self.client = Client(self.port)
         self.client.call_all((method("channel.open", i) for i in range(2, BATCH + 1)), "channel.open-ok")
-        self.pids = [cluster.pid(f"n{i + 1}") for i in range(cluster.nodes)]
-        self.seconds: dict[str, float] = {}
 
     def cpu_seconds(self) -> float:
-        total = 0
         for pid in self.pids:
             for path in glob.glob(f"/proc/{pid}/task/*/schedstat"):
-                with open(path) as f:
-                    total += int(f.read().split()[0])
-        return total / 1e9
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(path) as f:
+                    self.thread_ns[path] = int(f.read().split()[0])
+        return sum(self.thread_ns.values()) / 1e9
+
+    def stop_all(self) -> None:
+        """Reads the CPU time until the nodes have ended, since it cannot be read afterwards."""
+        with ThreadPoolExecutor(1) as pool:
+            stopping = pool.submit(self.cluster.do, "stop-all")
+            while not stopping.done():
+                self.cpu_seconds()
+                time.sleep(0.005)
+            stopping.result()
 
     def cpu_seconds_at_rest(self) -> float:
         """Waits for the work that follows the last reply, until the broker uses under 5 % of a core."""
@@ -235,18 +254,67 @@ def fanout(run: Run, n: int) -> None:
         client.close()
 
 
-DIMENSIONS: dict[str, tuple[Callable[[Run, int], None], int]] = {
-    "queues": (queues, 1000),
-    "classic-queues": (lambda run, n: queues(run, n, {"x-queue-type": "classic"}), 1000),
-    "bindings": (bindings, 2000),
-    "consumers": (consumers, 2000),
-    "single-active": (lambda run, n: consumers(run, n, QUORUM | {"x-single-active-consumer": True}), 2000),
-    "channels": (channels, 1000),
-    "connections": (connections, 200),
-    "unacknowledged": (unacknowledged, 6000),
-    "policies": (policies, 100),
-    "vhosts": (vhosts, 100),
-    "fanout": (fanout, 100),
+def reach_all(run: Run, answer: str = "basic.ack") -> None:
+    """Waits until every queue has answered a message. Polling a listing would itself grow with n."""
+    client = Client(run.port)
+    client.call(method("confirm.select"), "confirm.select-ok")
+    client.call(message("amq.fanout", ""), answer)
+    client.close()
+
+
+def life(run: Run, n: int, arguments: Arguments) -> None:
+    """Takes n queues with messages through what operators do. Their leaders are spread over three nodes."""
+    with run.step("declare"):
+        balanced = arguments | {"x-queue-leader-locator": "balanced"}
+        run.client.call_all((declare(i, balanced) for i in range(n)), "queue.declare-ok")
+        binds = (spread("queue.bind", i, queue=f"q{i}", exchange="amq.fanout") for i in range(n))
+        run.client.call_all(binds, "queue.bind-ok")
+    with run.step("first message"):
+        reach_all(run)
+    with run.step("policy change"):
+        for status, limit in ((201, 10**9), (204, 2 * 10**9)):
+            policy = {"pattern": "^q", "definition": {"max-length-bytes": limit}}
+            run.api.expect(status, "PUT", "policies/%2F/all", policy)
+            reach_all(run)
+    with run.step("fail-over"):
+        run.cluster.do("kill", "n3")
+        reach_all(run, "basic.nack" if arguments == CLASSIC else "basic.ack")
+    with run.step("rejoin"):
+        run.cluster.do("start-all")
+        run.attach()
+        reach_all(run)
+    with run.step("stop"):
+        run.stop_all()
+    with run.step("restart"):
+        run.cluster.do("start-all")
+        run.attach()
+        reach_all(run)
+    with run.step("delete"):
+        run.client.call_all((spread("queue.delete", i, queue=f"q{i}") for i in range(n)), "queue.delete-ok")
+
+
+class Dimension(NamedTuple):
+    work: Callable[[Run, int], None]
+    n: int
+    nodes_min: int = 1
+
+
+DIMENSIONS = {
+    "queues": Dimension(queues, 1000),
+    "classic-queues": Dimension(lambda run, n: queues(run, n, CLASSIC), 1000),
+    "bindings": Dimension(bindings, 2000),
+    "consumers": Dimension(consumers, 2000),
+    "single-active": Dimension(lambda run, n: consumers(run, n, SINGLE_ACTIVE), 2000),
+    "channels": Dimension(channels, 1000),
+    "connections": Dimension(connections, 200),
+    "unacknowledged": Dimension(unacknowledged, 6000),
+    "policies": Dimension(policies, 100),
+    "vhosts": Dimension(vhosts, 100),
+    "fanout": Dimension(fanout, 100),
+    "classic-life": Dimension(lambda run, n: life(run, n, CLASSIC), 500, 3),
+    "quorum-life": Dimension(lambda run, n: life(run, n, QUORUM), 500, 3),
+    "stream-life": Dimension(lambda run, n: life(run, n, STREAM), 200, 3),
+    "max-age-life": Dimension(lambda run, n: life(run, n, STREAM | {"x-max-age": "1h"}), 200, 3),
 }
 
 
@@ -261,7 +329,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("dimensions", nargs="*", metavar="DIMENSION",
                         help=f"any of {', '.join(DIMENSIONS)} (default: all)")
-    parser.add_argument("--nodes", type=int, default=1, help="the size of the cluster (default: 1)")
+    parser.add_argument("--nodes", type=int, default=1, help="the least size of the cluster (default: 1)")
+    parser.add_argument("-n", type=int, help="the smaller number of objects (default: by dimension)")
     args = parser.parse_args()
     for name in args.dimensions:
         if name not in DIMENSIONS:
@@ -270,8 +339,9 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     print(f"{'dimension':<16}{'step':<15}{'n':>6}{'CPU ms at n':>13}{'at 10 n':>10}{'ratio':>7}")
     for name in args.dimensions or DIMENSIONS:
-        work, n = DIMENSIONS[name]
-        small, large = measure(work, n, args.nodes), measure(work, 10 * n, args.nodes)
+        work, n, nodes_min = DIMENSIONS[name]
+        n, nodes = args.n or n, max(args.nodes, nodes_min)
+        small, large = measure(work, n, nodes), measure(work, 10 * n, nodes)
         for step in small:
             ratio = large[step] / small[step]
             note = f"  above the target of {TARGET_RATIO}" if ratio > TARGET_RATIO else ""
