@@ -1,5 +1,6 @@
 """Publishers whose messages are multiplied by routing are held back, so a node stays within its watermark."""
 import os
+import random
 import re
 import time
 
@@ -169,6 +170,27 @@ def test_a_channel_keeps_its_order_when_it_starts_to_use_a_wide_route(single, qu
     expect(client, "channel.close-ok")
     assert counts(login(port), names[0])[0] == 253
     assert take(port, names[-1], 1003) == [*bodies, b"purged", b"got", b"last"]
+
+
+@pytest.mark.parametrize("queue_type", TYPES)
+def test_batches_keep_the_order_across_routes_and_sizes(single, queue_type):
+    port, wide, narrow = single.port("n1"), f"batch-{queue_type}", f"part-{queue_type}"
+    names = declare_fanout([port], wide, 60, {"x-queue-type": queue_type})
+    client = login(port)
+    client.call(1, "exchange.declare", exchange=narrow, type="fanout")
+    for name in names[-10:]:
+        client.call(1, "queue.bind", queue=name, exchange=narrow)
+    rng, sent = random.Random(1), []
+    while len(sent) < 600:
+        exchange, size = rng.choice([wide, wide, narrow, ""]), rng.choice([10, 10, 10, 3000, 9000])
+        sent += [(exchange, b"%*d" % (size, len(sent) + i)) for i in range(rng.choice([1, 2, 70]))]
+    with one_write(client):
+        for exchange, body in sent:
+            client.publish(exchange, names[-1], body, {"delivery_mode": 2})
+    arguments = {"x-stream-offset": "first"} if queue_type == "stream" else {}
+    for name, exchanges in ((names[-1], {wide, narrow, ""}), (names[-2], {wide, narrow}), (names[0], {wide})):
+        expected = [body for exchange, body in sent if exchange in exchanges]
+        assert take(port, name, len(expected), arguments) == expected
 
 
 def test_a_queue_that_is_deleted_during_a_flood_does_not_hold_it_up(single):
