@@ -12,6 +12,7 @@
 #include <stdlib.h>
 
 enum { PUBLISH_BLOCK = 32 << 10, CONTROL_BLOCK = 2 << 10, COMMANDS_ITEM_BYTES = 128 << 10 };
+enum { ATTACH_DOUBLINGS_MAX = 3 };
 
 static uint64_t new_counter(struct queue_service *q)
 {
@@ -58,6 +59,9 @@ void queue_session_move(struct queue_session *s, enum queue_session_state next)
     s->link->seekers -= s->state == SESSION_SEEKING;
     s->link->seekers += next == SESSION_SEEKING;
     s->state = next;
+    if (next == SESSION_ATTACHED) {
+        s->attach_doublings = 0;
+    }
 }
 
 void queue_session_mark(struct queue_session *s)
@@ -782,7 +786,11 @@ void queue_session_check(struct queue_session *s, uint64_t now)
     if (queue_lanes_receives(&s->service->lanes, s->link->group, s->id)) {
         s->asked_at = now;  // The answer comes behind a large delivery. To attach anew would send that once more, for ever.
     }
-    if (s->state == SESSION_ATTACHING && now - s->asked_at >= QUEUE_ATTACH_TIMEOUT_NS) {
+    if (s->state == SESSION_ATTACHING && now - s->asked_at >= (uint64_t)QUEUE_ATTACH_TIMEOUT_NS << s->attach_doublings) {
+        // A new attach voids the answer to this one, so a leader that is merely busy must get more time.
+        if (s->attach_doublings < ATTACH_DOUBLINGS_MAX) {
+            s->attach_doublings++;
+        }
         queue_link_failed(s->link, s->place.node, 0);
     } else if (s->state == SESSION_ATTACHED && (s->needs_query || now - s->asked_at >= QUEUE_ANSWER_TIMEOUT_NS)) {
         // Answers were lost, or the leader is stuck: ask it again; if it is gone the attach will find out.

@@ -114,6 +114,7 @@ struct queue_session {
     bool is_closing;              // Mute: no call backs.
     bool is_end_sent;             // END is among the pending commands.
     bool was_open;
+    uint8_t attach_doublings;     // Of its attach timeout, since it was last attached.
     bool has_given_up;            // `ended` was called because the queue's only node is down (queue_home.c).
     bool has_consumed;            // It has had a consumer or a get, so it may hold messages.
     bool is_traced;               // A log may hold its open, for all we shall ever hear.

@@ -334,7 +334,10 @@ static void check_clocks(struct queue_service *q, uint64_t now)
         queue_session_check(s, now);
         is_any = is_any || queue_session_waits(s);
     }
-    q->check_at = is_any ? now + QUEUE_CHECK_NS : UINT64_MAX;
+    // Very many sessions are walked less often, so that the walks take a small and constant share of the time.
+    enum { SESSIONS_PER_PERIOD = 1000, PERIODS_MAX = 10 };
+    const uint64_t periods = 1 + map_count(&q->sessions) / SESSIONS_PER_PERIOD;
+    q->check_at = is_any ? now + QUEUE_CHECK_NS * (periods < PERIODS_MAX ? periods : PERIODS_MAX) : UINT64_MAX;
 }
 
 // The lane begins anew as if its connection had: sessions attach again on either side, and send what is owed.
