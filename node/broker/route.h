@@ -7,7 +7,8 @@
 
 enum {
     BROKER_ROUTE_INLINE = 16,
-    // Every key repeats the work of routing, so those after the first share this many steps: a few milliseconds.
+    // Every key repeats the work of routing, so those after the first share this many steps: a few
+    // milliseconds.
     BROKER_ROUTE_KEY_STEPS_MAX = 250000,
 };
 struct broker_route {

@@ -16,8 +16,10 @@ enum {
     TURN_WORK = 8 << 20,
     COPY_WORK = 512,
     COPY_OVERHEAD_BYTES = 160,  // About what a session adds to each publish.
-    // Unanswered copies. More would only wait in the logs of all replicas, until those read them back from disk
-    // and sessions time out. A publisher that is alone has two turns' worth, so that one is made while the other
+    // Unanswered copies. More would only wait in the logs of all replicas, until those read them back from
+    // disk
+    // and sessions time out. A publisher that is alone has two turns' worth, so that one is made while the
+    // other
     // is synced. Several keep the worker busy in turn, and divide a smaller number.
     COPIES_ALONE_MAX = 32768,
     COPIES_SHARED_MAX = 12288,
@@ -171,7 +173,8 @@ static void copy(struct outcome *o, struct publisher_queue *pq, const struct que
 }
 
 // Returns whether the message has reached the end of its route. Only then may its body have been destroyed.
-static bool advance(struct progress *g, struct queue_publish m, struct block *block, const struct batch *behind)
+static bool advance(struct progress *g, struct queue_publish m, struct block *block,
+                    const struct batch *behind)
 {
     struct publisher *p = g->outcome->publisher;
     const bool is_disposable = m.is_body_disposable;

@@ -7,8 +7,8 @@
 // copies are then made only as fast as the memory budget and the loop turn allow. A message that cannot be
 // finished waits, in memory once, and its publisher is full.
 //
-// Small messages with a wide route are gathered until the end of the turn, and are then copied together, queue
-// by queue. Each queue thus gets a batch, however little of the route fits into one turn.
+// Small messages with a wide route are gathered until the end of the turn, and are then copied together,
+// queue by queue. Each queue thus gets a batch, however little of the route fits into one turn.
 //
 // Owner thread: the worker's.
 #pragma once
