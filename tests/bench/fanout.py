@@ -24,6 +24,10 @@ WARM_UP_S = 2
 
 def subscribe(port: int, vhost: str, names: list[str]) -> Any:
     connection = login(port, vhost=vhost)
+    with one_write(connection):  # An interrupted run leaves messages behind.
+        for name in names:
+            connection.send(1, "queue.purge", queue=name)
+    expect(connection, "queue.purge-ok", len(names))
     connection.call(1, "basic.qos", prefetch_count=WINDOW)
     with one_write(connection):
         for i, name in enumerate(names):
@@ -105,9 +109,11 @@ def main() -> None:
             measured.append(measure(port, names[port], args))
     first = statistics.median(rates[args.ports[0]])
     for port, measured in rates.items():
-        remove(port, args.vhost, names[port])
         rate = statistics.median(measured)
         print(f"port {port}: {rate:,.0f} deliveries/s; the first is {first / rate:.1f} times as fast")
+    sys.stdout.flush()  # Removing the queues may take a minute.
+    for port in rates:
+        remove(port, args.vhost, names[port])
 
 
 if __name__ == "__main__":
