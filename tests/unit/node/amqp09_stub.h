@@ -648,6 +648,10 @@ void queue_session_taken(struct queue_session *s, uint32_t consumer, uint64_t by
     (void)consumer;
     s->taken += bytes;
 }
+void queue_session_set_transactional(struct queue_session *s)
+{
+    (void)s;
+}
 void queue_session_pause(struct queue_session *s, bool is_paused)
 {
     s->is_paused = is_paused;
