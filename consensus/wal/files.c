@@ -233,7 +233,7 @@ static enum rc fill_free(struct wal *w, bool is_synced)
 enum rc wal_fill(struct wal *w, bool is_idle, bool *more)
 {
     struct disk *d = w->config.disk;
-    assert(!w->batch.is_composed);
+    assert(!w->batch.is_composed && (!is_idle || w->syncs_count == 0));
     *more = false;
     if (d->fill == NULL || __atomic_load_n(&w->shared_is_frugal, __ATOMIC_RELAXED)) {
         return RC_OK;

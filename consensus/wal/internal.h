@@ -33,6 +33,7 @@ struct wal_file {
 struct wal_batch {
     bool is_composed;
     bool is_roll;             // The batch begins a new file.
+    bool is_refused;          // wal_start could not write it.
     uint64_t file_bytes;      // Size of that new file.
     uint64_t offset;          // In its file.
     uint64_t limit;           // Where batches end in that file.
@@ -48,6 +49,15 @@ struct wal_batch {
     int slice_count;
     int slice_cap;
     bool ends_region;         // It holds the region's record.
+};
+
+// A batch that is written and has not completed (overlap.c).
+struct wal_sync {
+    struct disk *disk;
+    struct disk_file *file;   // The log's own, or one that was opened for this sync.
+    struct list submissions;  // Those that complete with it.
+    uint64_t batch;
+    bool has_ended;           // Its own sync has succeeded.
 };
 
 // The region being written (region.c): room at the end of the file for the records of a large submission.
@@ -77,6 +87,8 @@ struct wal {
     uint64_t hurried;         // A batch is due until `taken` has reached this.
     struct wal_region region;
     struct wal_batch batch;
+    struct wal_sync syncs[WAL_SYNCS_MAX];  // A ring, in the order of the batches.
+    uint32_t syncs_first, syncs_count;
     // Files.
     struct list files;        // struct wal_file, oldest first; the current one is the last.
     uint32_t files_count;
@@ -128,6 +140,16 @@ static inline void wal_iov_add(struct iovec **iov, int *count, int *cap, const v
 void wal_submission_done(struct wal *w, struct list *item, enum rc rc);
 // Writes the composed batch to `f`, with the file header if it rolls, and its slice. Not synced.
 MUST_USE enum rc wal_batch_write(struct wal *w, struct disk_file *f);
+
+// The next batch goes behind the composed one, which has been written.
+void wal_batch_written(struct wal *w);
+// The disk has failed: every submission completes with `rc`.
+void wal_fail(struct wal *w, enum rc rc);
+
+// overlap.c
+// Whether the next batch may be composed while syncs are running.
+bool wal_may_overlap(struct wal *w);
+void wal_syncs_close(struct wal *w);
 
 // region.c
 // Takes the submission out of `named` that may go next if it is at most `bytes_max` long (or, is_large,

@@ -62,6 +62,8 @@ struct recovery {
     struct scan_batch *batches;  // Of that file.
     uint32_t batches_count, batches_cap;
 
+    uint64_t cut_end;         // Where the last whole batch behind the cut of that file ends; 0: there is none.
+
     uint64_t proof;           // Highest synced-through of the chain's headers and the batches met.
     uint64_t batch_seen;      // Highest batch number met anywhere.
 };

@@ -5,9 +5,9 @@
 // tail's bytes are written again to where they stand, in blocks that the file has, and synced; what was cut is free space
 // of that file, and the log goes on there as the process before would have. The next batch there vouches for the tail.
 //
-// Why it is safe to go on where a torn batch lies: one batch is in the air at a time, so nothing intact of this file's
-// salt lies behind the first that does not count (else that one would be proven, and be damage). The next batch gets its
-// number and place; until it is synced either is torn, and cut again.
+// It is safe to go on where a torn batch lies. The next batch gets its number and place, and until that one is synced
+// either is torn, and cut again. Whole batches behind the torn one, whose syncs overlapped with it, are erased first:
+// they would otherwise pass for the successors of the new one.
 //
 // A last file that is damaged, of another version or alignment, or not whole is not gone on in: then the log has no file
 // until there is room. Its next batch waits for that like any that begins a file (wal_thread.c).
@@ -34,13 +34,26 @@ static enum rc file_open(struct recovery *r, const struct scan_file *f, struct d
     return r->config->disk->open(r->config->disk, path, DISK_READ | DISK_WRITE, out);
 }
 
+static enum rc erase_behind_cut(struct recovery *r, const struct scan_file *last, struct disk_file *f)
+{
+    static const uint8_t zeros[WAL_ALIGN_MAX];
+    const struct scan_batch *b = r->batches_count > 0 ? &r->batches[r->batches_count - 1] : NULL;
+    uint64_t at = b ? wal_round_up(b->offset + b->head.total_len, last->header.align) : WAL_HEADER_BYTES;
+    for (; at < r->cut_end; at += sizeof(zeros)) {
+        const uint64_t left = r->cut_end - at;
+        const struct iovec iov = {.iov_base = (void *)(uintptr_t)zeros, .iov_len = left < sizeof(zeros) ? left : sizeof(zeros)};
+        TRY(r->config->disk->writev(f, &iov, 1, at));
+    }
+    return RC_OK;
+}
+
 enum rc recovery_tail_secure(struct recovery *r, const struct scan_file *last)
 {
     struct disk *d = r->config->disk;
     struct disk_file *f = NULL;
     TRY(file_open(r, last, &f));
-    enum rc rc = RC_OK;
-    bool is_any = false;
+    enum rc rc = erase_behind_cut(r, last, f);
+    bool is_any = r->cut_end > 0;
     for (uint32_t i = 0; i < r->batches_count && rc == RC_OK; i++) {
         const struct scan_batch *b = &r->batches[i];
         if (b->head.batch <= r->proof) {

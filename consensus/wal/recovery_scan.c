@@ -112,7 +112,7 @@ static uint64_t proof_behind(struct recovery *r, const struct scan_file *f, uint
         }
         proof = wal_max(proof, head.synced_through);
         r->batch_seen = wal_max(r->batch_seen, head.batch);
-        at = wal_round_up(at + head.total_len, align);
+        at = r->cut_end = wal_round_up(at + head.total_len, align);
     }
     return proof;
 }
@@ -226,6 +226,7 @@ enum rc recovery_file_scan(struct recovery *r, const struct scan_file *f, uint64
 {
     uint64_t pos = WAL_HEADER_BYTES;
     r->batches_count = 0;
+    r->cut_end = 0;
     *end = SCAN_END;
     r->proof = wal_max(r->proof, f->header.first_batch);  // The file got its name only when that one was synced.
     for (uint64_t batch = f->header.first_batch; batch <= limit; batch++) {

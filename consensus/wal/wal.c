@@ -2,12 +2,11 @@
 // The writing half of the write-ahead log. README.md has the format; recovery.c the reading half.
 //
 // Problem: many groups want their records durable, and a sync costs far more than the bytes. Idea: one log for all
-// groups and one batch in the air. Whatever is submitted while a batch is written and synced waits in a list and is the
-// next batch; no timer, no threshold.
+// groups. Whatever is submitted while a batch is written and synced waits in a list and is the next batch.
 //
 // Invariants
-// - One batch is composed, written and completed at a time, so at composition everything before it is durable:
-//   `batch_synced` of every batch is the number of the one before it (except across a recovery).
+// - One batch is composed and written at a time. Its `synced_through` names only batches that have completed, which
+//   is all before it unless their syncs overlap (overlap.c).
 // - A range lies whole in one batch, a batch whole in one file. A batch starts at a multiple of `align`.
 // - Submissions complete in order, each when its last range is durable; an empty one when those before it
 // are. Those that
@@ -54,6 +53,7 @@ void wal_close(struct wal *w)
         return;
     }
     assert(!w->batch.is_composed);
+    wal_syncs_close(w);
     if (w->file != NULL) {
         w->config.disk->close(w->file);
     }
@@ -97,6 +97,11 @@ void wal_hurry(struct wal *w)
     w->hurried = w->submitted;
 }
 
+bool wal_is_due(const struct wal *w)
+{
+    return w->taken < w->hurried || w->cursor > 0 || !list_is_empty(&w->named) || w->region.of != NULL;
+}
+
 void wal_submission_done(struct wal *w, struct list *item, enum rc rc)
 {
     struct wal_submission *s = list_entry(item, struct wal_submission, link);
@@ -108,9 +113,17 @@ void wal_submission_done(struct wal *w, struct list *item, enum rc rc)
     }
 }
 
-static void fail_all(struct wal *w, enum rc rc)
+void wal_fail(struct wal *w, enum rc rc)
 {
+    disk_fail(w->config.disk);
+    w->has_failed = true;
     w->cursor = 0;
+    for (uint32_t i = 0; i < w->syncs_count; i++) {
+        struct list *submissions = &w->syncs[(w->syncs_first + i) % WAL_SYNCS_MAX].submissions;
+        while (!list_is_empty(submissions)) {
+            wal_submission_done(w, list_pop(submissions), rc);
+        }
+    }
     if (w->region.of != NULL) {
         list_add_tail(&w->composed, &w->region.of->link);
         w->region.of = NULL;
@@ -142,11 +155,12 @@ static void batch_begin(struct wal *w, uint64_t need, uint64_t region)
     b->file_bytes = w->file_bytes;
     b->limit = w->limit;
     if (b->is_roll) {
-        assert(w->region.of == NULL);
+        assert(w->region.of == NULL && w->syncs_count == 0);
         uint64_t own = wal_round_up(WAL_HEADER_BYTES + bytes, WAL_ALIGN_MAX);
         b->file_bytes = own > w->config.file_bytes ? own : w->config.file_bytes;
         b->limit = b->file_bytes;
     }
+    b->is_refused = false;
     b->iov_count = 0;
     b->slice_count = 0;
     b->slice_bytes = 0;
@@ -268,8 +282,10 @@ bool wal_compose(struct wal *w)
     assert(!w->batch.is_composed);
     assert(list_is_empty(&w->composed));
     if (w->has_failed || disk_has_failed(w->config.disk)) {
-        w->has_failed = true;
-        fail_all(w, RC_IO);
+        wal_fail(w, RC_IO);
+        return false;
+    }
+    if (w->syncs_count > 0 && !wal_may_overlap(w)) {
         return false;
     }
     if (w->cursor == 0) {
@@ -311,7 +327,7 @@ bool wal_compose(struct wal *w)
 bool wal_compose_mark(struct wal *w)
 {
     if (!w->needs_mark || w->has_failed || disk_has_failed(w->config.disk) || !list_is_empty(&w->waiting) || w->region.of != NULL ||
-        !list_is_empty(&w->named)) {
+        !list_is_empty(&w->named) || w->syncs_count > 0) {
         return false;
     }
     batch_begin(w, 0, 0);
@@ -344,7 +360,7 @@ enum rc wal_write(struct wal *w)
 {
     struct disk *d = w->config.disk;
     struct wal_batch *b = &w->batch;
-    assert(b->is_composed);
+    assert(b->is_composed && w->syncs_count == 0);
     enum rc rc;
     if (b->is_roll) {
         struct disk_file *f = NULL;
@@ -419,15 +435,24 @@ enum rc wal_write_own(struct wal *w)
     return write_small(w, false);
 }
 
+void wal_batch_written(struct wal *w)
+{
+    const struct wal_batch *b = &w->batch;
+    w->offset = b->offset + b->padded_bytes;
+    w->limit = b->limit;
+    w->batch_next = b->head.batch + 1;
+    w->prev_seq = w->seq;
+    w->prev_last = b->head.batch;
+    w->needs_mark = b->head.count > 0;
+}
+
 void wal_complete(struct wal *w, enum rc rc)
 {
     struct wal_batch *b = &w->batch;
     assert(b->is_composed);
     b->is_composed = false;
     if (rc != RC_OK) {
-        disk_fail(w->config.disk);
-        w->has_failed = true;
-        fail_all(w, rc);
+        wal_fail(w, rc);
         return;
     }
     uint64_t closed = 0;
@@ -437,13 +462,8 @@ void wal_complete(struct wal *w, enum rc rc)
         w->file_bytes = b->file_bytes;
         wal_file_add(w, w->seq, b->file_bytes);
     }
-    w->offset = b->offset + b->padded_bytes;
-    w->limit = b->limit;
+    wal_batch_written(w);
     w->batch_synced = b->head.batch;
-    w->batch_next = b->head.batch + 1;
-    w->prev_seq = w->seq;
-    w->prev_last = b->head.batch;
-    w->needs_mark = b->head.count > 0;
     // Only those of this batch: a callback may submit more.
     struct list done;
     list_init(&done);

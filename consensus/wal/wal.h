@@ -4,8 +4,8 @@
 //
 // The core is a state machine without threads. One driver (wal_thread.c; in the simulator the scheduler) does
 //     while (wal_compose(w)) { rc = wal_write(w); wal_complete(w, rc); }
-// wal_write is the part that blocks. In which order submissions complete: see struct wal_submission.
-// All calls but wal_open come from the driver's thread.
+// wal_write is the part that blocks. On a slow disk it overlaps syncs instead (wal_start). In which order submissions complete: see struct wal_submission.
+// All calls but wal_open and wal_sync_run come from the driver, one at a time.
 #pragma once
 #include "consensus/wal/disk.h"
 #include "node/base/list.h"
@@ -111,6 +111,23 @@ MUST_USE enum rc wal_write(struct wal *w);
 // on, for what a full disk is emptied with (settles, snapshots of what is left) is little.
 MUST_USE enum rc wal_write_small(struct wal *w);
 void wal_complete(struct wal *w, enum rc rc);
+// True if something waits that is to start a batch. wal_compose may still refuse it while syncs are running.
+bool wal_is_due(const struct wal *w);
+
+// Overlapping syncs (overlap.c), instead of wal_write and wal_complete, for a composed batch with wal_can_start. Any
+// other batch is written by those two, once wal_syncs_running is 0.
+enum { WAL_SYNCS_MAX = 4 };
+struct wal_sync;
+bool wal_can_start(const struct wal *w);
+// Writes the batch, after which the next one may be composed. RC_NO_SPACE, RC_BUSY: it stays composed and is left to
+// wal_write. Any other error goes to wal_complete.
+MUST_USE enum rc wal_start(struct wal *w, struct wal_sync **out);
+// Blocks. Any thread may call it, while the driver goes on with other calls.
+MUST_USE enum rc wal_sync_run(struct wal_sync *s);
+// Takes the result of wal_sync_run. Submissions complete once the syncs of all earlier batches have ended too.
+void wal_sync_end(struct wal *w, struct wal_sync *s, enum rc rc);
+uint32_t wal_syncs_running(const struct wal *w);  // Batches that were started and have not completed.
+
 // Writes an empty mark batch if the last batch is not yet vouched for by a later one (§7.7): call when idle.
 MUST_USE bool wal_compose_mark(struct wal *w);
 // Everything that counts in file `seq` lives elsewhere now: the file goes to the pool or is removed. That opening is to

@@ -1,14 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// The driver of the WAL: one thread that may block (wal.h; decision 5).
+// The driver of the WAL: threads that may block (wal.h; decision 5).
 //
-// Problem: workers never block, syncs do. Idea: each worker has a ring towards this thread and one back. The
-// thread takes everything the rings hold, makes a batch of it, writes and syncs it, hands the completions
-// back and wakes each worker concerned once. What arrives meanwhile is the next batch.
+// Problem: workers never block, syncs do. Idea: each worker has a ring towards the driver and one back. A runner
+// takes everything the rings hold, makes a batch of it, writes and syncs it, hands the completions back and
+// wakes each worker concerned once. What arrives meanwhile is the next batch.
 //
-// Sleeping: the thread raises `shared_is_asleep`, looks at the rings once more and waits on an eventfd. A
-// submitter writes to the eventfd only if it lowers that flag, so a busy thread costs its submitters no
-// system call. Both sides exchange the flag: whoever comes second sees what the other wrote before, so either
-// the thread finds the ring filled or the submitter finds the thread asleep.
+// Runners: there is one for each sync that may run. They share a mutex, which a runner gives up only to sync or to
+// sleep, and which no worker takes. On a fast disk the first runner does everything. Where syncs are slow, the others
+// start further batches meanwhile, spread evenly over the time of one sync.
+//
+// Sleeping: if a submission could be acted on, a sleeping runner is named in `shared_listener`, and the rings are
+// looked at once more. A submitter wakes a runner only if it takes it from there, so a busy driver costs it no system
+// call. Both sides exchange the pointer: whoever comes second sees what the other wrote before, so either the
+// driver finds the ring filled or the submitter finds the listener.
 //
 // A full ring never blocks and never loses anything: the submitter keeps a list of its own and goes on with it at its
 // next call (completions are due to it, so it is called again); this thread keeps a list per worker that the worker
@@ -22,14 +26,11 @@
 #include "consensus/wal/internal.h"
 #include "node/base/log.h"
 #include "node/base/ring.h"
-#include <errno.h>
-#include <poll.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/eventfd.h>
 #include <time.h>
-#include <unistd.h>
 
 enum {
     RING_SLOTS = 1024,   // Submissions of one worker on their way; one is made per loop turn.
@@ -40,6 +41,7 @@ enum {
     FILL_EVERY_MS = 8,    // Between two slices of zeros (wal_fill): 32 MB/s, which a slow disk can bear.
     FILL_BATCH_MAX = 32 << 10,  // Beside longer batches a sync is paid for by many, and the disk has enough to do;
     FILL_SYNC_MAX_NS = 1000000,  // so it has where a sync takes longer.
+    OVERLAP_SYNC_MIN_NS = 1000000,  // Overlapping shorter syncs costs more CPU time than it saves waiting.
 };
 
 struct retirement {
@@ -57,18 +59,33 @@ struct wal_worker {
     _Atomic bool shared_has_waiting;      // out_waiting is not empty; written by the WAL thread.
 };
 
+struct runner {
+    struct wal_thread *driver;
+    pthread_t thread;
+    sem_t wake;
+    bool is_asleep;
+    uint64_t alarm_ns;  // While it is asleep: when it wakes by itself. UINT64_MAX: never.
+    uint64_t late_ns;   // While it writes or syncs: from when on the disk counts as slow. Else 0.
+};
+
+// What is not atomic is guarded by `mutex`.
 struct wal_thread {
     struct wal_thread_config config;
     struct wal *wal;
-    pthread_t thread;
-    int wake_fd;
+    pthread_mutex_t mutex;
+    struct runner runners[WAL_SYNCS_MAX];
+    uint32_t runners_count;
+    bool has_stopped;
     struct wal_worker *workers;
     uint32_t tries;     // In vain, of the composed batch,
     uint64_t retry_ns;  // which is written again then; 0: at once.
     uint64_t sync_ns;   // How long a batch takes, averaged over the last eight or so.
     bool wants_fill;    // A new file may have places that were never written.
+    uint64_t start_ns;  // When the last batch was started.
+    uint64_t looked_ns; // When a runner last looked whether one may start.
+    uint64_t busy_ns;   // When a batch or a slice of zeros was last finished.
     uint64_t fill_ns;   // When the last slice was written.
-    _Alignas(64) _Atomic bool shared_is_asleep;  // See above.
+    _Alignas(64) _Atomic(struct runner *) shared_listener;  // See above.
     _Atomic bool shared_must_stop;               // Release by wal_thread_stop.
     _Atomic(struct retirement *) shared_retired; // Stack; pushed by anyone, taken whole by the WAL thread.
     _Atomic uint64_t shared_batch_start_ns;      // 0: no batch is being written. Relaxed: a gauge.
@@ -86,17 +103,11 @@ const uint64_t wal_sync_limits_us[WAL_SYNC_BUCKETS] = {
 
 // ---- any thread ------------------------------------------------------------------------------------------------
 
-static void signal_thread(struct wal_thread *t)
-{
-    uint64_t one = 1;
-    ssize_t n = write(t->wake_fd, &one, sizeof(one));
-    assert(n == sizeof(one));  // The counter cannot overflow: one write per sleep.
-}
-
 static void wake(struct wal_thread *t)
 {
-    if (atomic_exchange_explicit(&t->shared_is_asleep, false, memory_order_acq_rel)) {
-        signal_thread(t);
+    struct runner *listener = atomic_exchange_explicit(&t->shared_listener, NULL, memory_order_acq_rel);
+    if (listener != NULL) {
+        sem_post(&listener->wake);
     }
 }
 
@@ -233,20 +244,17 @@ static void top_up(struct wal_thread *t)
     t->wants_fill = true;
 }
 
-// Takes what the other threads left for us. True if there was anything. When we must stop the workers have ended and
+// Takes what the other threads left for us. When we must stop the workers have ended and
 // what they could not push is ours too.
-static bool take(struct wal_thread *t, bool must_stop)
+static void take(struct wal_thread *t, bool must_stop)
 {
-    bool any = false;
     for (uint32_t i = 0; i < t->config.workers; i++) {
         struct wal_submission *s;
         while ((s = ring_pop(&t->workers[i].in)) != NULL) {
             wal_submit(t->wal, s);
-            any = true;
         }
         while (must_stop && !list_is_empty(&t->workers[i].in_waiting)) {
             wal_submit(t->wal, list_entry(list_pop(&t->workers[i].in_waiting), struct wal_submission, link));
-            any = true;
         }
     }
     if (must_stop) {
@@ -263,7 +271,6 @@ static bool take(struct wal_thread *t, bool must_stop)
         t->wants_fill = true;
         free(r);
         r = next;
-        any = true;
     }
     if (atomic_load_explicit(&t->shared_wants_room, memory_order_relaxed) &&
         atomic_exchange_explicit(&t->shared_wants_room, false, memory_order_acquire)) {
@@ -273,7 +280,6 @@ static bool take(struct wal_thread *t, bool must_stop)
     } else if (has_room && atomic_load_explicit(&t->shared_is_short, memory_order_relaxed)) {
         top_up(t);
     }
-    return any;
 }
 
 // Moves kept completions into rings that have room again, and wakes the workers that got something.
@@ -312,7 +318,12 @@ static _Noreturn void die(struct wal_thread *t, enum rc rc)
     abort();
 }
 
-static void count_sync(struct wal_thread *t, uint64_t took_us)
+static uint64_t now_ns(void)
+{
+    return clock_mono_ns(env_system_clock());
+}
+
+static void count_sync(struct wal_thread *t, uint64_t took_us, uint64_t bytes)
 {
     size_t bucket = 0;
     while (took_us > wal_sync_limits_us[bucket]) {
@@ -320,60 +331,32 @@ static void count_sync(struct wal_thread *t, uint64_t took_us)
     }
     atomic_fetch_add_explicit(&t->shared_syncs[bucket], 1, memory_order_relaxed);
     atomic_fetch_add_explicit(&t->shared_sync_us, took_us, memory_order_relaxed);
-    atomic_fetch_add_explicit(&t->shared_bytes, t->wal->batch.padded_bytes + t->wal->batch.slice_bytes, memory_order_relaxed);
+    atomic_fetch_add_explicit(&t->shared_bytes, bytes, memory_order_relaxed);
 }
 
-// False: there is no room. The batch is to be written again later.
-static bool write_batch(struct wal_thread *t)
+// Publishes the age of the oldest write or sync. A batch that waits for room keeps the age of its first try.
+static void set_late(struct runner *r, uint64_t late_ns)
 {
-    const bool is_roll = t->wal->batch.is_roll;
-    const uint32_t records = t->wal->batch.head.count;
-    uint64_t now = clock_mono_ns(env_system_clock());
-    // One large record may rightly take seconds: its bytes are allowed the time a slow disk needs for them,
-    // so that only a disk that stands still looks old.
-    const uint64_t allowed = (t->wal->batch.padded_bytes + t->wal->batch.slice_bytes) * SLOW_DISK_NS_PER_BYTE;
-    if (!wal_thread_is_stuck(t)) {  // Else it has been waiting for longer.
-        atomic_store_explicit(&t->shared_batch_start_ns, now + allowed, memory_order_relaxed);
+    struct wal_thread *t = r->driver;
+    r->late_ns = late_ns;
+    uint64_t oldest = 0;
+    for (uint32_t i = 0; i < t->runners_count; i++) {
+        const uint64_t at = t->runners[i].late_ns;
+        oldest = at != 0 && (oldest == 0 || at < oldest) ? at : oldest;
     }
-    enum rc rc = t->tries < SMALL_AFTER ? wal_write(t->wal) : wal_write_small(t->wal);
-    t->tries = rc == RC_NO_SPACE ? t->tries + 1 : 0;
-    t->retry_ns = rc == RC_NO_SPACE ? clock_mono_ns(env_system_clock()) + ROOM_RETRY_MS * 1000000ull : 0;
-    tell(t, &t->shared_is_stuck, rc == RC_NO_SPACE, "the log's next file");
-    if (rc == RC_NO_SPACE) {
-        return false;
+    if (!wal_thread_is_stuck(t)) {
+        atomic_store_explicit(&t->shared_batch_start_ns, oldest, memory_order_relaxed);
     }
-    if (rc != RC_OK) {
-        die(t, rc);
-    }
-    const uint64_t took_ns = clock_mono_ns(env_system_clock()) - now;
-    if (records > 0) {
-        t->sync_ns = t->sync_ns - t->sync_ns / 8 + took_ns / 8;
-    }
-    if (records > 0 || t->wal->batch.slice_bytes > 0) {
-        count_sync(t, took_ns / 1000);
-    }
-    wal_complete(t->wal, rc);
-    atomic_store_explicit(&t->shared_batch_start_ns, 0, memory_order_relaxed);
-    if (t->wal->has_failed) {
-        die(t, RC_IO);
-    }
-    if (is_roll) {
-        top_up(t);
-    }
-    return true;
 }
 
-// Until the batch that found no room is to be written again; whoever submits meanwhile makes no further try.
-static int retry_wait_ms(const struct wal_thread *t)
+static bool is_stopping(struct wal_thread *t)
 {
-    const uint64_t now = clock_mono_ns(env_system_clock());
-    return t->retry_ns > now ? (int)((t->retry_ns - now + 999999) / 1000000) : 0;
+    return atomic_load_explicit(&t->shared_must_stop, memory_order_acquire);
 }
 
 static bool has_input(struct wal_thread *t)
 {
-    bool has = atomic_load_explicit(&t->shared_must_stop, memory_order_acquire) ||
-               atomic_load_explicit(&t->shared_wants_room, memory_order_relaxed) ||
+    bool has = is_stopping(t) || atomic_load_explicit(&t->shared_wants_room, memory_order_relaxed) ||
                atomic_load_explicit(&t->shared_retired, memory_order_relaxed) != NULL;
     for (uint32_t i = 0; i < t->config.workers && !has; i++) {
         has = ring_count(&t->workers[i].in) > 0 ||
@@ -382,98 +365,218 @@ static bool has_input(struct wal_thread *t)
     return has;
 }
 
-static void fill(struct wal_thread *t, bool is_idle)
+// Has the first sleeping runner woken by the next input.
+static void listen_for_input(struct wal_thread *t)
 {
+    for (uint32_t i = 0; i < t->runners_count; i++) {
+        if (t->runners[i].is_asleep) {
+            (void)atomic_exchange_explicit(&t->shared_listener, &t->runners[i], memory_order_acq_rel);
+            if (has_input(t)) {
+                wake(t);
+            }
+            return;
+        }
+    }
+}
+
+// When the next batch may start. UINT64_MAX: not before a running sync has ended.
+static uint64_t next_start_ns(struct wal_thread *t)
+{
+    const uint32_t running = wal_syncs_running(t->wal);
+    if (running == 0) {
+        return is_stopping(t) ? 0 : t->retry_ns;
+    }
+    const bool overlaps = running < WAL_SYNCS_MAX && t->sync_ns >= OVERLAP_SYNC_MIN_NS && !t->wal->batch.is_composed;
+    return overlaps && !is_stopping(t) ? t->start_ns + t->sync_ns / WAL_SYNCS_MAX : UINT64_MAX;
+}
+
+// Writes the composed batch, and lets other runners go on while it is synced.
+static enum rc write_shared(struct runner *r)
+{
+    struct wal_thread *t = r->driver;
+    struct wal_sync *sync = NULL;
+    TRY(wal_start(t->wal, &sync));
+    if (next_start_ns(t) != UINT64_MAX) {
+        listen_for_input(t);
+        if (wal_is_due(t->wal)) {
+            wake(t);
+        }
+    }
+    pthread_mutex_unlock(&t->mutex);
+    const enum rc rc = wal_sync_run(sync);
+    pthread_mutex_lock(&t->mutex);
+    wal_sync_end(t->wal, sync, rc);
+    return rc;
+}
+
+// Writes and syncs the composed batch with nothing beside it. Without room it is to be written again later.
+static enum rc write_alone(struct wal_thread *t)
+{
+    const bool is_roll = t->wal->batch.is_roll;
+    const enum rc rc = t->tries < SMALL_AFTER ? wal_write(t->wal) : wal_write_small(t->wal);
+    t->tries = rc == RC_NO_SPACE ? t->tries + 1 : 0;
+    t->retry_ns = rc == RC_NO_SPACE ? now_ns() + ROOM_RETRY_MS * 1000000ull : 0;
+    tell(t, &t->shared_is_stuck, rc == RC_NO_SPACE, "the log's next file");
+    if (rc == RC_OK) {
+        wal_complete(t->wal, rc);
+    }
+    if (rc == RC_OK && is_roll) {
+        top_up(t);
+    }
+    return rc;
+}
+
+static void fill(struct runner *r, bool is_idle)
+{
+    struct wal_thread *t = r->driver;
     // A disk that stands still under it is to look old (decision 7).
-    const uint64_t allowed = (uint64_t)WAL_FILL_BYTES * SLOW_DISK_NS_PER_BYTE;
-    atomic_store_explicit(&t->shared_batch_start_ns, clock_mono_ns(env_system_clock()) + allowed, memory_order_relaxed);
+    set_late(r, now_ns() + (uint64_t)WAL_FILL_BYTES * SLOW_DISK_NS_PER_BYTE);
     const enum rc rc = wal_fill(t->wal, is_idle, &t->wants_fill);
     if (rc != RC_OK) {
         die(t, rc);
     }
-    atomic_store_explicit(&t->shared_batch_start_ns, 0, memory_order_relaxed);
-    t->fill_ns = clock_mono_ns(env_system_clock());
+    set_late(r, 0);
+    t->fill_ns = t->busy_ns = now_ns();
 }
 
-// After a batch of so many bytes, while more of them come.
-static void fill_beside(struct wal_thread *t, uint64_t batch_bytes)
+static void write_batch(struct runner *r)
 {
-    if (t->wants_fill && batch_bytes <= FILL_BATCH_MAX && t->sync_ns <= FILL_SYNC_MAX_NS &&
-        clock_mono_ns(env_system_clock()) - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
-        fill(t, false);
+    struct wal_thread *t = r->driver;
+    const struct wal_batch *b = &t->wal->batch;
+    const bool has_records = b->head.count > 0, has_slice = b->slice_bytes > 0;
+    const uint64_t bytes = b->padded_bytes + b->slice_bytes;
+    const uint64_t start = t->start_ns = now_ns();
+    // One large record may rightly take seconds: its bytes are allowed the time a slow disk needs for them,
+    // so that only a disk that stands still looks old.
+    set_late(r, start + bytes * SLOW_DISK_NS_PER_BYTE);
+    const enum rc rc = wal_can_start(t->wal) ? write_shared(r) : write_alone(t);
+    set_late(r, 0);
+    if (rc == RC_NO_SPACE || rc == RC_BUSY) {
+        return;
+    }
+    if (rc != RC_OK || t->wal->has_failed) {
+        die(t, rc != RC_OK ? rc : RC_IO);
+    }
+    t->busy_ns = now_ns();
+    const uint64_t took_ns = t->busy_ns - start;
+    if (has_records) {
+        t->sync_ns = t->sync_ns - t->sync_ns / 8 + took_ns / 8;
+    }
+    if (has_records || has_slice) {
+        count_sync(t, took_ns / 1000, bytes);
+    }
+    atomic_store_explicit(&t->shared_file_count, wal_file_count(t->wal), memory_order_relaxed);
+    deliver(t);
+    if (t->wants_fill && has_records && bytes <= FILL_BATCH_MAX && t->sync_ns <= FILL_SYNC_MAX_NS && !b->is_composed &&
+        t->busy_ns - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
+        fill(r, false);
     }
 }
 
-static int wait_ms(const struct wal_thread *t)
+// When a log without work writes its mark or its next slice of zeros.
+static uint64_t idle_work_ns(const struct wal_thread *t)
 {
-    if (atomic_load_explicit(&t->shared_is_stuck, memory_order_relaxed)) {
-        return retry_wait_ms(t);
+    const struct wal *w = t->wal;
+    if (wal_syncs_running(w) > 0 || w->batch.is_composed || !(w->needs_mark || t->wants_fill)) {
+        return UINT64_MAX;
     }
-    return t->wal->needs_mark ? MARK_AFTER_MS : t->wants_fill ? FILL_EVERY_MS : -1;
+    return t->busy_ns + (w->needs_mark ? MARK_AFTER_MS : FILL_EVERY_MS) * 1000000ull;
 }
 
-// Somebody lowered the flag: his write is there or about to be; it must not wake us twice.
-static void take_signal(struct wal_thread *t)
+// Does the next thing that is due. False: there is none.
+static bool work(struct runner *r, bool must_stop)
 {
-    uint64_t count;
-    struct pollfd p = {.fd = t->wake_fd, .events = POLLIN};
-    while (poll(&p, 1, -1) < 0 && errno == EINTR) {
+    struct wal_thread *t = r->driver;
+    const uint64_t now = t->looked_ns = now_ns();
+    if (now >= next_start_ns(t) && (t->wal->batch.is_composed || wal_compose(t->wal))) {
+        write_batch(r);
+        return !must_stop || !wal_thread_is_stuck(t);
     }
-    ssize_t n = read(t->wake_fd, &count, sizeof(count));
-    assert(n == sizeof(count));
+    if (t->wal->has_failed) {
+        die(t, RC_IO);
+    }
+    const uint64_t idle_at = idle_work_ns(t);
+    if (idle_at == UINT64_MAX || (now < idle_at && !must_stop)) {
+        return false;
+    }
+    if (wal_compose_mark(t->wal)) {
+        deliver(t);
+        write_batch(r);
+        return true;
+    }
+    t->busy_ns = now;
+    if (t->wants_fill && !must_stop) {
+        deliver(t);
+        fill(r, true);
+    }
+    return false;
 }
 
-// Waits until somebody wakes us. False if nobody did until there is something else to do (wait_ms): the batch that waits
-// for room, a mark, zeros ahead of the log.
-static bool sleep_until_woken(struct wal_thread *t)
+// Sleeps until there is input or something is due. A runner that is syncing looks at both when it is back.
+static void rest(struct runner *r)
 {
-    (void)atomic_exchange_explicit(&t->shared_is_asleep, true, memory_order_acq_rel);
-    bool is_woken = true;
-    if (!has_input(t)) {
-        struct pollfd p = {.fd = t->wake_fd, .events = POLLIN};
-        is_woken = poll(&p, 1, wait_ms(t)) != 0;
+    struct wal_thread *t = r->driver;
+    const bool is_syncing = wal_syncs_running(t->wal) > 0, is_due = t->wal->batch.is_composed || wal_is_due(t->wal);
+    const uint64_t start_at = next_start_ns(t);
+    r->alarm_ns = idle_work_ns(t);
+    if (is_due && (!is_syncing || start_at > t->looked_ns)) {
+        r->alarm_ns = start_at;
     }
-    if (!atomic_exchange_explicit(&t->shared_is_asleep, false, memory_order_acq_rel)) {
-        take_signal(t);
-        is_woken = true;
+    for (uint32_t i = 0; i < t->runners_count; i++) {
+        r->alarm_ns = t->runners[i].is_asleep && t->runners[i].alarm_ns <= r->alarm_ns ? UINT64_MAX : r->alarm_ns;
     }
-    return is_woken;
+    r->is_asleep = true;
+    if (!is_syncing || (start_at != UINT64_MAX && !is_due)) {
+        listen_for_input(t);
+    }
+    const uint64_t alarm = r->alarm_ns;
+    pthread_mutex_unlock(&t->mutex);
+    // A timeout or a signal is as good as a wake-up.
+    if (alarm == UINT64_MAX) {
+        (void)sem_wait(&r->wake);
+    } else {
+        const struct timespec at = {.tv_sec = (time_t)(alarm / 1000000000), .tv_nsec = (long)(alarm % 1000000000)};
+        (void)sem_clockwait(&r->wake, CLOCK_MONOTONIC, &at);
+    }
+    pthread_mutex_lock(&t->mutex);
+    r->is_asleep = false;
+}
+
+static void stop_runners(struct wal_thread *t)
+{
+    if (t->wal->batch.is_composed) {
+        wal_abandon(t->wal);  // It found no room, and nobody was told that it is durable.
+    }
+    t->has_stopped = true;
+    for (uint32_t i = 0; i < t->runners_count; i++) {
+        sem_post(&t->runners[i].wake);
+    }
 }
 
 static void *run(void *arg)
 {
-    struct wal_thread *t = arg;
-    pthread_setname_np(pthread_self(), "wal");
-    for (;;) {
-        bool must_stop = atomic_load_explicit(&t->shared_must_stop, memory_order_acquire);
-        bool any = take(t, must_stop);
-        const bool has_batch = t->wal->batch.is_composed || wal_compose(t->wal);
-        const uint64_t bytes = t->wal->batch.padded_bytes + t->wal->batch.slice_bytes;
-        if (has_batch) {
-            any = (must_stop || retry_wait_ms(t) == 0) && write_batch(t);
-        } else if (t->wal->has_failed) {
-            die(t, RC_IO);
+    struct runner *r = arg;
+    struct wal_thread *t = r->driver;
+    pthread_setname_np(pthread_self(), r == t->runners ? "wal" : "wal-overlap");
+    pthread_mutex_lock(&t->mutex);
+    while (!t->has_stopped) {
+        // Whoever has the mutex looks at the rings, so submitters need wake nobody.
+        (void)atomic_exchange_explicit(&t->shared_listener, NULL, memory_order_acq_rel);
+        const bool must_stop = is_stopping(t);
+        take(t, must_stop);
+        if (work(r, must_stop)) {
+            continue;
         }
         atomic_store_explicit(&t->shared_file_count, wal_file_count(t->wal), memory_order_relaxed);
         deliver(t);
-        if (any) {
-            fill_beside(t, has_batch ? bytes : 0);
-            continue;
-        }
-        if ((must_stop || !sleep_until_woken(t)) && !t->wal->batch.is_composed) {
-            if (wal_compose_mark(t->wal)) {
-                (void)write_batch(t);  // Without room it stays composed.
-            } else if (t->wants_fill && !must_stop) {
-                fill(t, true);
-            }
-        }
-        if (must_stop) {
-            if (t->wal->batch.is_composed) {
-                wal_abandon(t->wal);  // Nobody was told that it is durable.
-            }
-            return NULL;
+        if (must_stop && wal_syncs_running(t->wal) == 0) {
+            stop_runners(t);
+        } else {
+            rest(r);
         }
     }
+    pthread_mutex_unlock(&t->mutex);
+    return NULL;
 }
 
 // ---- start and stop --------------------------------------------------------------------------------------------
@@ -502,9 +605,10 @@ static void thread_free(struct wal_thread *t)
         free(r);
         r = next;
     }
-    if (t->wake_fd >= 0) {
-        close(t->wake_fd);
+    for (uint32_t i = 0; i < t->runners_count; i++) {
+        sem_destroy(&t->runners[i].wake);
     }
+    pthread_mutex_destroy(&t->mutex);
     free(t->workers);
     free(t);
 }
@@ -524,11 +628,23 @@ enum rc wal_thread_start(const struct wal_thread_config *config, struct wal *w, 
         list_init(&t->workers[i].out_waiting);
     }
     atomic_store_explicit(&t->shared_file_count, wal_file_count(w), memory_order_relaxed);
-    t->wake_fd = eventfd(0, EFD_CLOEXEC);
     wal_set_callbacks(w, on_file_closed, on_done, t);
     top_up(t);
-    if (t->wake_fd < 0 || pthread_create(&t->thread, NULL, run, t) != 0) {
-        thread_free(t);
+    t->busy_ns = now_ns();
+    pthread_mutex_init(&t->mutex, NULL);
+    pthread_mutex_lock(&t->mutex);
+    for (; t->runners_count < WAL_SYNCS_MAX; t->runners_count++) {
+        struct runner *r = &t->runners[t->runners_count];
+        r->driver = t;
+        sem_init(&r->wake, 0, 0);
+        if (pthread_create(&r->thread, NULL, run, r) != 0) {
+            sem_destroy(&r->wake);
+            break;
+        }
+    }
+    pthread_mutex_unlock(&t->mutex);
+    if (t->runners_count < WAL_SYNCS_MAX) {
+        wal_thread_stop(t);
         return RC_SYSTEM;
     }
     *out = t;
@@ -539,6 +655,8 @@ void wal_thread_stop(struct wal_thread *t)
 {
     atomic_store_explicit(&t->shared_must_stop, true, memory_order_release);
     wake(t);
-    pthread_join(t->thread, NULL);
+    for (uint32_t i = 0; i < t->runners_count; i++) {
+        pthread_join(t->runners[i].thread, NULL);
+    }
     thread_free(t);
 }

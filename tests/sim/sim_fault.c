@@ -366,6 +366,7 @@ void sim_faults_draw(struct sim *s)
         .disk_delay_min = sim_range(s, 50 * SIM_US, SIM_MS),
         .disk_delay_spread = sim_range(s, 10 * SIM_US, sim_chance(s, 3) ? 20 * SIM_MS : 2 * SIM_MS),
         .disk_slow_one_in = maybe(s, 2, sim_range(s, 50, 1000)),
+        .syncs_overlap = !sim_chance(s, 3),
         .cold_delay_min = sim_range(s, 20 * SIM_US, 500 * SIM_US),
         .cold_delay_spread = sim_range(s, 10 * SIM_US, sim_chance(s, 3) ? 50 * SIM_MS : 2 * SIM_MS),
         .crash_every = sim_chance(s, 5) ? 0 : sim_range(s, 200 * SIM_MS, 3 * SIM_S),

@@ -61,11 +61,88 @@ static void wal_pump(struct sim_node *n);
 
 static void wal_mark(struct sim *s, void *arg, uint64_t number);
 
+static void wal_failed(struct sim_node *n)
+{
+    sim_log(n->sim, "node %u: write-ahead log failed", n->id);
+    check_failed(n);
+    sim_node_crash(n, true);  // P6: the process ends.
+}
+
+static void wal_goes_on(struct sim_node *n)
+{
+    wal_pump(n);
+    if (!n->is_wal_busy) {
+        sim_node_at(n, 10 * SIM_MS, wal_mark, n, 0, NULL);
+    }
+}
+
+static uint64_t disk_delay(struct sim *s)
+{
+    // Small slices stand for those of a MiB: at 8 KiB each a slow disk would need minutes for what large messages left.
+    const bool is_quick = s->is_calm && s->wal_slice_bytes > 0 && s->faults.disk_delay_spread > CALM_SPREAD;
+    uint64_t delay = sim_range(s, s->faults.disk_delay_min, is_quick ? CALM_SPREAD : s->faults.disk_delay_spread);
+    if (!s->is_calm && sim_chance(s, s->faults.disk_slow_one_in)) {
+        delay += sim_range(s, 0, 300 * SIM_MS);
+    }
+    return delay;
+}
+
+static void wal_sync_returns(struct sim *s, void *arg, uint64_t sync)
+{
+    struct sim_node *n = arg;
+    (void)s;
+    wal_sync_end(store_wal(n->store), (struct wal_sync *)(uintptr_t)sync, RC_OK);
+    wal_goes_on(n);
+}
+
+// A sync returns some time after it took effect, and does not cover what was written in between.
+static void wal_sync_happens(struct sim *s, void *arg, uint64_t sync)
+{
+    struct sim_node *n = arg;
+    const enum rc rc = wal_sync_run((struct wal_sync *)(uintptr_t)sync);
+    if (sim_disk_is_dead(n->disk)) {
+        return;
+    }
+    if (rc != RC_OK) {
+        wal_failed(n);
+        return;
+    }
+    sim_node_at(n, disk_delay(s) / 3, wal_sync_returns, n, sync, NULL);
+}
+
+static void wal_written(struct sim *s, void *arg, uint64_t number);
+
+// Writes the batch and leaves its sync running.
+static void wal_started(struct sim *s, void *arg, uint64_t number)
+{
+    struct sim_node *n = arg;
+    struct wal *w = store_wal(n->store);
+    struct wal_sync *sync = NULL;
+    (void)number;
+    const enum rc rc = wal_start(w, &sync);
+    if (sim_disk_is_dead(n->disk)) {
+        return;
+    }
+    if (rc == RC_OK) {
+        n->is_wal_busy = false;
+        sim_node_at(n, disk_delay(s) / 2, wal_sync_happens, n, (uint64_t)(uintptr_t)sync, NULL);
+        wal_pump(n);
+    } else if (rc == RC_NO_SPACE || rc == RC_BUSY) {
+        wal_written(s, n, 0);
+    } else {
+        wal_failed(n);
+    }
+}
+
 static void wal_written(struct sim *s, void *arg, uint64_t number)
 {
     struct sim_node *n = arg;
     struct wal *w = store_wal(n->store);
-    (void)number;
+    (void)s, (void)number;
+    if (wal_syncs_running(w) > 0) {
+        sim_node_at(n, SIM_MS, wal_written, n, 0, NULL);
+        return;
+    }
     const uint64_t offset = w->batch.is_roll ? 0 : w->batch.offset;
     const enum rc rc = n->wal_tries < 10 ? wal_write(w) : wal_write_small(w);  // As wal_thread.c.
     n->wal_tries = rc == RC_NO_SPACE ? n->wal_tries + 1 : 0;
@@ -78,9 +155,7 @@ static void wal_written(struct sim *s, void *arg, uint64_t number)
         return;
     }
     if (rc != RC_OK) {
-        sim_log(s, "node %u: write-ahead log failed", n->id);
-        check_failed(n);
-        sim_node_crash(n, true);  // P6: the process ends.
+        wal_failed(n);
         return;
     }
     n->is_wal_busy = false;
@@ -88,10 +163,7 @@ static void wal_written(struct sim *s, void *arg, uint64_t number)
     n->vouched_seq = wal_current_seq(w);
     n->vouched_offset = offset;
     (void)wal_top_up(w);  // Without room the next file has to do without a reserve.
-    wal_pump(n);
-    if (!n->is_wal_busy) {
-        sim_node_at(n, 10 * SIM_MS, wal_mark, n, 0, NULL);
-    }
+    wal_goes_on(n);
 }
 
 static void wal_pump(struct sim_node *n)
@@ -99,13 +171,11 @@ static void wal_pump(struct sim_node *n)
     struct sim *s = n->sim;
     if (!n->is_wal_busy && wal_compose(store_wal(n->store))) {
         n->is_wal_busy = true;
-        // Small slices stand for those of a MiB: at 8 KiB each a slow disk would need minutes for what large messages left.
-        const bool is_quick = s->is_calm && s->wal_slice_bytes > 0 && s->faults.disk_delay_spread > CALM_SPREAD;
-        uint64_t delay = sim_range(s, s->faults.disk_delay_min, is_quick ? CALM_SPREAD : s->faults.disk_delay_spread);
-        if (!s->is_calm && sim_chance(s, s->faults.disk_slow_one_in)) {
-            delay += sim_range(s, 0, 300 * SIM_MS);
+        if (s->faults.syncs_overlap && wal_can_start(store_wal(n->store))) {
+            sim_node_at(n, disk_delay(s) / 6, wal_started, n, 0, NULL);
+        } else {
+            sim_node_at(n, disk_delay(s), wal_written, n, 0, NULL);
         }
-        sim_node_at(n, delay, wal_written, n, 0, NULL);
     }
 }
 
@@ -539,7 +609,8 @@ void sim_node_crash(struct sim_node *n, bool is_power)
     sim_log(s, "node %u: %s", n->id, is_power ? "power fails" : "is killed");
     s->counters.crashes++;
     sim_check_crashed(n);
-    if (n->is_wal_busy && !sim_disk_is_dead(n->disk) && !sim_disk_base(n->disk)->failed && sim_chance(s, 2)) {
+    if (n->is_wal_busy && wal_syncs_running(store_wal(n->store)) == 0 && !sim_disk_is_dead(n->disk) &&
+        !sim_disk_base(n->disk)->failed && sim_chance(s, 2)) {
         // In the middle of a write: some of it has reached the disk, none of it is synced.
         sim_disk_crash_after(n->disk, 1);
         const enum rc rc = wal_write(store_wal(n->store));

@@ -267,6 +267,55 @@ START_TEST(a_failed_sync_ends_the_process_and_leaves_a_mark)
 }
 END_TEST
 
+static _Atomic int shared_syncing;
+static _Atomic bool shared_is_held;
+static enum rc slow_sync(struct disk_file *f)
+{
+    const bool is_held = atomic_load(&shared_is_held);
+    atomic_fetch_add(&shared_syncing, is_held);
+    do {
+        poll(NULL, 0, 3);
+    } while (atomic_load(&shared_is_held) && is_held);
+    return real_sync(f);
+}
+
+static void wait_submission(const struct wal_submission *expected)
+{
+    struct wal_submission *s;
+    while ((s = wal_thread_poll(thread, 0)) == NULL) {
+        wait_wake(0);
+    }
+    ck_assert_ptr_eq(s, expected);
+}
+
+START_TEST(on_a_slow_disk_a_batch_starts_while_earlier_ones_are_being_synced)
+{
+    real_sync = disk->sync;
+    disk->sync = slow_sync;
+    disk->fill = NULL;
+    open_all(1 << 20);
+    static struct worker w;
+    worker_prepare(&w);
+    for (int i = 0; i < 9; i++) {
+        wal_thread_submit(thread, 0, &w.submissions[i]);
+        wait_submission(&w.submissions[i]);
+    }
+    atomic_store(&shared_is_held, true);
+    for (int i = 0; i < WAL_SYNCS_MAX + 1; i++) {
+        wal_thread_submit(thread, 0, &w.submissions[10 + i]);
+        while (atomic_load(&shared_syncing) <= i && i < WAL_SYNCS_MAX) {
+            poll(NULL, 0, 1);
+        }
+    }
+    ck_assert_ptr_null(wal_thread_poll(thread, 0));
+    atomic_store(&shared_is_held, false);
+    for (int i = 0; i < WAL_SYNCS_MAX + 1; i++) {
+        wait_submission(&w.submissions[10 + i]);
+    }
+    close_all();
+}
+END_TEST
+
 static uint64_t cpu_ns(void)
 {
     struct timespec t;
@@ -457,6 +506,7 @@ int main(void)
     tcase_add_test(t, stopping_completes_what_was_submitted);
     tcase_add_test(t, a_quiet_log_vouches_for_its_last_batch);
     tcase_add_test(t, a_failed_sync_ends_the_process_and_leaves_a_mark);
+    tcase_add_test(t, on_a_slow_disk_a_batch_starts_while_earlier_ones_are_being_synced);
     tcase_add_test(t, an_idle_thread_sleeps);
     tcase_add_test(t, an_idle_thread_fills_what_lies_ahead_of_the_log);
     tcase_add_test(t, on_a_full_disk_the_log_goes_on_in_what_is_retired_and_waits_beyond_that);
