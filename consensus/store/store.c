@@ -357,7 +357,8 @@ uint64_t store_worker_submission(const struct store_worker *w)
 
 bool store_worker_is_durable(const struct store_worker *w)
 {
-    return w->completed == w->submitted && !arena_has_pending(&w->arena);
+    // After a failure in another thread, the next submission is what ends the node.
+    return w->completed == w->submitted && !arena_has_pending(&w->arena) && !disk_has_failed(w->store->config.disk);
 }
 
 void store_worker_idle(struct store_worker *w, bool is_idle)
