@@ -1,122 +1,213 @@
 #!/usr/bin/python3
-"""Measures Warren and RabbitMQ in turn with warren-perf, and prints the table of docs/performance.md."""
+"""Measures Warren and RabbitMQ in turn, on a fast and a slow disk, and prints the tables of docs/performance.md."""
 import argparse
+import contextlib
 import functools
-import json
 import math
 import os
 import statistics
 import subprocess
-import time
-from dataclasses import dataclass
+import sys
+import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 
-TOP = Path(__file__).resolve().parents[2]
+from loads import LOADS, PERF, TOP, Broker, Limit, Load, Meter
+
+sys.path.insert(0, str(TOP / "tests" / "lib"))
+from warren import Cluster  # noqa: E402
+
+PARTS = ("fast", "slow", "distance")
+NODES = ("n1", "n2", "n3")
+ONE_WAY_US = 500
+LIMIT_SECONDS = 0.7
+# It lies beside the nodes' data, so that the bare broker uses the same disk.
+SCRATCH = tempfile.TemporaryDirectory(prefix="compare-", dir=os.environ.get("WARREN_TEST_DIR", PERF.parent))
+SLOW_FILE = Path(SCRATCH.name, "slow-syncs").absolute()
 
 
-@dataclass
-class Scenario:
-    name: str
-    flags: str
-    figure: str = "received_per_s"
-    is_stream_protocol: bool = False
-    backlog: int = 0  # Messages that are replayed from a full stream.
-
-
-BUSY = "-c 1000 -q 1000"
-SCENARIOS = [
-    Scenario("Quorum", f"-qq {BUSY}"),
-    Scenario("Quorum, each confirm awaited", "-qq -c 1 -q 1000", "confirmed_per_s"),
-    Scenario("Quorum, the same with 20 publishers", "-qq -c 1 -q 1000 -x 20", "confirmed_per_s"),
-    Scenario("Quorum, prefetch 1", "-qq -c 10 -q 1"),
-    Scenario("Quorum, prefetch 10", "-qq -c 20 -q 10"),
-    Scenario("Quorum, 64 KiB", "-qq -c 100 -q 100 -s 65536"),
-    Scenario("Classic, persistent", f"-f persistent {BUSY}"),
-    Scenario("Classic, transient", BUSY),
-    Scenario("Stream over AMQP", f"-sq {BUSY} -A 100"),
-    Scenario("Stream protocol", "", is_stream_protocol=True),
-    Scenario("Stream replay over AMQP", "-sq -q 1000 -A 100", backlog=300000),
-    Scenario("Stream replay", "", is_stream_protocol=True, backlog=1000000),
-    Scenario("Quorum at 1,000/s, median latency", f"-qq {BUSY} -r 1000", "median"),
-    Scenario("Quorum at 1,000/s, p99 latency", f"-qq {BUSY} -r 1000", "p99"),
-    Scenario("Stream at 10,000/s, p99 latency", "-r 10000", "p99", is_stream_protocol=True),
-]
-
-
-def perf(uri: str, flags: str) -> dict:
-    program = Path(os.environ.get("WARREN_BUILD", TOP / "build")) / "warren-perf"
-    command = [str(program), "--json", "--uri", uri, "-s", "1000", *flags.split()]
-    done = subprocess.run(command, capture_output=True, text=True)
-    if done.returncode != 0:
-        raise SystemExit(done.stderr)
-    return json.loads(done.stdout)
+def scratch(name: str) -> str:
+    return str(SLOW_FILE.with_name(name))
 
 
 @functools.cache
-def filled_stream(uri: str) -> str:
-    """Returns the name of a stream that holds the longest backlog. It stays on the broker."""
-    perf(uri, f"-u compare-replay -y 0 -C {max(s.backlog for s in SCENARIOS)}")
-    return "compare-replay"
+def compiled(name: str, *flags: str) -> str:
+    source = TOP / "tests" / "bench" / f"{name}.c"
+    subprocess.run(["cc", "-O2", "-D_GNU_SOURCE", "-pthread", f"-I{TOP}", *flags, "-o", scratch(name), source], check=True)
+    return scratch(name)
 
 
-def measure(scenario: Scenario, uris: list[str], seconds: int) -> float:
-    uri = uris[scenario.is_stream_protocol]
-    flags = f"{scenario.flags} -z {seconds}"
-    if scenario.backlog:
-        flags = f"{scenario.flags} -u {filled_stream(uris[1])} -p -x 0 --offset first -D {scenario.backlog}"
-    os.sync()
-    time.sleep(0.3)
-    result = perf(uri, flags)
-    if scenario.figure in result:
-        return result[scenario.figure]
-    if result["received_per_s"] < 0.95 * int(scenario.flags.split()[-1]):
-        raise SystemExit(f"{uri} does not sustain the rate of '{scenario.name}'")
-    return result["consumer_latency_ms"][scenario.figure]
+def shim_settings() -> dict[str, str]:
+    return {"LD_PRELOAD": compiled("slow_sync", "-shared", "-fPIC"), "SLOW_SYNC_FILE": str(SLOW_FILE)}
+
+
+@contextlib.contextmanager
+def local_warren(is_distant: bool = False) -> Iterator[Broker]:
+    """Three nodes with default settings, whose syncs are slow while SLOW_FILE exists.
+
+    Distant nodes reach each other only through late_relay.c.
+    """
+    conf = Path(scratch("compare.conf"))
+    wrap = "env " + " ".join(f"{key}={value}" for key, value in shim_settings().items())
+    cluster = Cluster(len(NODES), env={"WARREN_CONF": str(conf), "WARREN_WRAP": wrap})
+    relayed = {node: cluster.sandbox.spare_port() for node in NODES if is_distant}
+    conf.write_text("".join(f"warren.peer_address.{node}@localhost = 127.0.0.1:{port}\n" for node, port in relayed.items()))
+    with contextlib.ExitStack() as stack:
+        if is_distant:
+            ports = [str(port) for node in NODES for port in (relayed[node], cluster.port(node, "cluster"))]
+            relay = stack.enter_context(subprocess.Popen([compiled("late_relay"), str(ONE_WAY_US), *ports]))
+            stack.callback(relay.terminate)
+        stack.enter_context(cluster)
+        yield Broker(f"amqp://127.0.0.1:{cluster.port('n1')}", f"rabbitmq-stream://127.0.0.1:{cluster.port('n1', 'stream')}")
+
+
+@contextlib.contextmanager
+def slow_syncs(files: list[Path]) -> Iterator[None]:
+    try:
+        for file in files:
+            file.write_bytes(b"")
+            file.chmod(0o666)
+        yield
+    finally:
+        for file in files:
+            file.unlink(missing_ok=True)
+
+
+def require_slow_syncs(meter: Meter, file: Path) -> None:
+    Meter(meter.broker, 1).declare(LOADS[0], 1)
+    if file.stat().st_size == 0:
+        raise SystemExit(f"{meter.broker.amqp} does not run with slow_sync.c and SLOW_SYNC_FILE={file}")
+
+
+@functools.cache
+def bare_rate(limit: Limit, is_slow: bool) -> float:
+    numbers = map(str, (limit.copies, limit.size, limit.window, LIMIT_SECONDS))
+    settings = {**os.environ, **shim_settings()} if is_slow else None
+    return float(subprocess.check_output([compiled("bare_broker"), scratch("bare-log"), *numbers], env=settings))
+
+
+def machine_limit(load: Load, is_slow: bool) -> float | None:
+    """The bare broker has one sync at a time, so on the slow disk its window is credited with overlapping ones."""
+    if load.limit is None:
+        return None
+    rate = bare_rate(load.limit, False)
+    if is_slow and load.limit.copies > 0:
+        rate = min(rate, load.limit.window * bare_rate(Limit(load.limit.copies, 1), True))
+    return rate if load.is_rate else 1000 / rate
+
+
+def cell(load: Load, value: float | None) -> str:
+    return "" if value is None else f"{value:,.0f}/s" if load.is_rate else f"{value:.2f} ms"
+
+
+def medians(load: Load, meters: list[Meter], rounds: int) -> list[float]:
+    results = [[meter.measure(load) for meter in meters] for _ in range(rounds)]
+    return [statistics.median(column) for column in zip(*results, strict=True)]
+
+
+def print_comparison(loads: list[Load], meters: list[Meter], rounds: int, is_slow: bool) -> dict[str, float]:
+    """Returns the ratios by the loads' names."""
+    ratios = {}
+    print(f"\n{'Slow' if is_slow else 'Fast'} disk\n")
+    print("| Load | Flags | Warren | RabbitMQ | Ratio | Bare broker |\n|---|---|--:|--:|--:|--:|")
+    for load in loads:
+        ours, *theirs = medians(load, meters, rounds)
+        cells = [load.name, f"`{load.flags}`" if load.flags else "", cell(load, ours), "", ""]
+        if theirs:
+            ratios[load.name] = ours / theirs[0] if load.is_rate else theirs[0] / ours
+            cells[3:] = [cell(load, theirs[0]), f"{ratios[load.name]:.1f}"]
+        print(f"| {' | '.join(cells)} | {cell(load, machine_limit(load, is_slow))} |", flush=True)
+    return ratios
+
+
+def print_distance(loads: list[Load], seconds: int, rounds: int) -> None:
+    print("\nA round trip of 1 ms between nodes\n\n| Load | Warren |\n|---|--:|")
+    with local_warren(is_distant=True) as broker:
+        for load in loads:
+            print(f"| {load.name} | {cell(load, medians(load, [Meter(broker, seconds)], rounds)[0])} |", flush=True)
 
 
 def chart(ratios: dict[str, float]) -> str:
     """Returns an SVG bar chart with a logarithmic axis that starts at equal speed."""
     def x(ratio: float) -> float:
-        return round(290 + 210 * math.log10(ratio), 1)
+        return round(370 + 170 * math.log10(ratio), 1)
 
     height = 24 * len(ratios) + 56
     parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="760" height="{height}" '
              'font-family="sans-serif" font-size="13">',
              f'<rect width="760" height="{height}" fill="#fff"/>',
-             '<text x="290" y="18">Times as fast as RabbitMQ (logarithmic)</text>']
+             '<text x="370" y="18">Times as fast as RabbitMQ (logarithmic)</text>']
     for tick in (1, 3, 10, 30, 100):
         parts.append(f'<path d="M{x(tick)} 28V{height - 24}" stroke="#ccc"/>'
                      f'<text x="{x(tick)}" y="{height - 8}" text-anchor="middle">{tick}</text>')
     for row, (name, ratio) in enumerate(ratios.items()):
-        y = 42 + 24 * row
-        parts.append(f'<text x="250" y="{y + 4}" text-anchor="end">{name}</text>'
+        y, label = 42 + 24 * row, name.replace("`", "")
+        parts.append(f'<text x="330" y="{y + 4}" text-anchor="end">{label}</text>'
                      f'<path d="M{x(1)} {y}H{x(ratio)}" stroke="#0f766e" stroke-width="16"/>'
                      f'<text x="{x(max(ratio, 1)) + 6}" y="{y + 4}">{ratio:.1f}</text>')
     return "\n".join(parts) + "\n</svg>\n"
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    for broker in ("warren", "rabbitmq"):
-        parser.add_argument(f"--{broker}", nargs=2, metavar=("AMQP_URI", "STREAM_URI"), required=True)
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=int, default=5)
-    parser.add_argument("--only", default="", help="a word that the scenario's name must contain")
-    parser.add_argument("--chart", type=Path, help="an SVG file to write")
+def choose_loads(text: str) -> list[Load]:
+    chosen: set[Load] = set()
+    for word in text.split(","):
+        found = [load for load in LOADS if word == load.key]
+        found = found or [load for load in LOADS if word in load.key or word in load.name]
+        if not found:
+            raise argparse.ArgumentTypeError(f"no load matches '{word}'")
+        chosen.update(found)
+    return [load for load in LOADS if load in chosen]
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, epilog="Loads: " + ", ".join(load.key for load in LOADS))
+    uris = ("AMQP_URI", "STREAM_URI")
+    parser.add_argument("--rabbitmq", nargs=2, metavar=uris, help="without it, Warren is measured alone")
+    parser.add_argument("--rabbitmq-slow-file", type=Path, metavar="FILE", help="the SLOW_SYNC_FILE of RabbitMQ's nodes")
+    parser.add_argument("--warren", nargs=2, metavar=uris, help="a running cluster, instead of a new one; only for the part 'fast'")
+    parser.add_argument("--parts", nargs="+", choices=PARTS, help="default: all that the other options allow")
+    parser.add_argument("--only", type=choose_loads, default=LOADS, help="loads, or words in their names, with commas between")
+    parser.add_argument("--rounds", type=int, default=2)
+    parser.add_argument("--seconds", type=int, default=2)
+    parser.add_argument("--chart", type=Path, help="an SVG file to write, with the ratios on the fast disk")
     args = parser.parse_args()
-    ratios = {}
-    print("| Load | Flags | Warren | RabbitMQ | Ratio |\n|---|---|--:|--:|--:|")
-    for scenario in (s for s in SCENARIOS if args.only in s.name):
-        rounds = [[measure(scenario, uris, args.seconds) for uris in (args.warren, args.rabbitmq)]
-                  for _ in range(args.rounds)]
-        ours, theirs = (statistics.median(column) for column in zip(*rounds))
-        is_rate = scenario.figure.endswith("_per_s")
-        ratio = ratios[scenario.name] = ours / theirs if is_rate else theirs / ours
-        cells = [f"{value:,.0f}/s" if is_rate else f"{value:.2f} ms" for value in (ours, theirs)]
-        flags = f"`{scenario.flags}`" if scenario.flags else ""
-        print(f"| {scenario.name} | {flags} | {' | '.join(cells)} | {ratio:.1f} |", flush=True)
-    if args.chart:
-        args.chart.write_text(chart(ratios))
+    if args.rounds < 1 or args.seconds < 1:
+        parser.error("--rounds and --seconds must be at least 1")
+    args.parts = args.parts or (["fast"] if args.warren else PARTS)
+    if args.warren and set(args.parts) != {"fast"}:
+        parser.error("--warren allows only the part 'fast'")
+    if args.rabbitmq and "slow" in args.parts and not args.rabbitmq_slow_file:
+        parser.error("the part 'slow' needs --rabbitmq-slow-file; or choose other --parts")
+    if args.chart and not (args.rabbitmq and "fast" in args.parts):
+        parser.error("--chart needs --rabbitmq and the part 'fast'")
+    return args
+
+
+def compare(args: argparse.Namespace) -> None:
+    with contextlib.ExitStack() as stack:
+        ours = Broker(*args.warren) if args.warren else stack.enter_context(local_warren())
+        brokers = [ours, Broker(*args.rabbitmq)] if args.rabbitmq else [ours]
+        meters = [stack.enter_context(contextlib.closing(Meter(broker, args.seconds))) for broker in brokers]
+        slow_loads = [load for load in args.only if load.on_slow_disk]
+        if "slow" in args.parts and slow_loads:
+            files = [SLOW_FILE, args.rabbitmq_slow_file][:len(meters)]
+            with slow_syncs(files):
+                for meter, file in zip(meters, files, strict=True):
+                    require_slow_syncs(meter, file)
+                print_comparison(slow_loads, meters, args.rounds, True)
+        if "fast" in args.parts:
+            ratios = print_comparison(args.only, meters, args.rounds, False)
+            if args.chart:
+                args.chart.write_text(chart(ratios))
+
+
+def main() -> None:
+    args = parse_arguments()
+    if {"fast", "slow"} & set(args.parts):
+        compare(args)
+    distant_loads = [load for load in args.only if load.at_a_distance]
+    if "distance" in args.parts and distant_loads:
+        print_distance(distant_loads, args.seconds, args.rounds)
 
 
 if __name__ == "__main__":

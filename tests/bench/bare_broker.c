@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+// Measures what this machine allows a broker that does nothing but move bytes, and prints messages per
+// second.
+//
+//     bare_broker FILE COPIES SIZE WINDOW SECONDS
+//
+// A client keeps WINDOW messages of SIZE bytes under way over loopback. The leader passes whatever it has
+// read to its followers, writes and syncs it as they do, and sends it back once a majority has it. COPIES is
+// 0 (no disk), 1 or 3. With a WINDOW of 0 the leader only sends its file, as in the replay of a stream. The
+// logs are named after FILE.
+#include "tests/bench/loopback.h"
+#include <fcntl.h>
+#include <poll.h>
+#include <pthread.h>
+#include <sys/sendfile.h>
+#include <unistd.h>
+
+enum {
+    BATCH_BYTES = 4 << 20,
+    READ_BYTES = 256 << 10,
+    LOG_BYTES = 32 << 20,
+    PAGE_BYTES = 4096,
+    FOLLOWERS = 2
+};
+
+struct replica {
+    int input, log;  // `log` is -1 without a disk.
+    off_t offset;
+    int followers[FOLLOWERS];
+    int followers_count;
+    char batch[BATCH_BYTES];
+};
+
+static void connect_pair(int *near, int *far)
+{
+    const int listener = loopback_listen(0);
+    struct sockaddr_in at;
+    socklen_t len = sizeof(at);
+    *near = loopback_socket();
+    require(getsockname(listener, (struct sockaddr *)&at, &len) == 0 &&
+                connect(*near, (struct sockaddr *)&at, len) == 0,
+            "connect");
+    *far = accept(listener, NULL, NULL);
+    close(listener);
+}
+
+// The log is written once beforehand, so that its syncs carry no metadata.
+static void open_log(struct replica *r, const char *path)
+{
+    r->log = open(path, O_RDWR | O_CREAT | O_EXCL, 0600);
+    require(r->log >= 0 && unlink(path) == 0, path);
+    for (off_t at = 0; at < LOG_BYTES; at += PAGE_BYTES) {
+        require(pwrite(r->log, r->batch, PAGE_BYTES, at) == PAGE_BYTES, "write");
+    }
+    require(fsync(r->log) == 0, "fsync");
+}
+
+static size_t read_batch(struct replica *r)
+{
+    const ssize_t len = recv(r->input, r->batch, BATCH_BYTES, 0);
+    require(len > 0, "recv");
+    return (size_t)len;
+}
+
+static void send_all(int fd, const void *bytes, size_t len)
+{
+    require(send(fd, bytes, len, 0) == (ssize_t)len, "send");
+}
+
+static void store(struct replica *r, size_t len)
+{
+    const size_t padded = (len + PAGE_BYTES - 1) / PAGE_BYTES * PAGE_BYTES;
+    r->offset = r->offset + (off_t)padded > LOG_BYTES ? 0 : r->offset;
+    require(pwrite(r->log, r->batch, padded, r->offset) == (ssize_t)padded && fdatasync(r->log) == 0, "sync");
+    r->offset += (off_t)padded;
+}
+
+static void *follow(void *arg)
+{
+    struct replica *r = arg;
+    for (uint64_t stored = 0;;) {
+        const size_t len = read_batch(r);
+        store(r, len);
+        stored += len;
+        send_all(r->input, &stored, sizeof(stored));
+    }
+    return NULL;
+}
+
+static void await_a_follower(const struct replica *r, uint64_t total)
+{
+    struct pollfd polls[FOLLOWERS] = {{r->followers[0], POLLIN, 0}, {r->followers[1], POLLIN, 0}};
+    for (uint64_t highest = 0; highest < total;) {
+        poll(polls, FOLLOWERS, -1);
+        for (int i = 0; i < FOLLOWERS; i++) {
+            uint64_t stored = 0;
+            require(!polls[i].revents || recv(polls[i].fd, &stored, sizeof(stored), MSG_WAITALL) > 0, "recv");
+            highest = stored > highest ? stored : highest;
+        }
+    }
+}
+
+static void *lead(void *arg)
+{
+    struct replica *r = arg;
+    for (uint64_t total = 0;;) {
+        const size_t len = read_batch(r);
+        total += len;
+        for (int i = 0; i < r->followers_count; i++) {
+            send_all(r->followers[i], r->batch, len);
+        }
+        if (r->log >= 0) {
+            store(r, len);
+        }
+        if (r->followers_count > 0) {
+            await_a_follower(r, total);
+        }
+        send_all(r->input, r->batch, len);
+    }
+    return NULL;
+}
+
+static void *replay(void *arg)
+{
+    const struct replica *r = arg;
+    for (off_t at = 0;; at %= LOG_BYTES) {
+        require(sendfile(r->input, r->log, &at, (size_t)(LOG_BYTES - at)) > 0, "sendfile");
+    }
+    return NULL;
+}
+
+// Returns the bytes that came back each second.
+static double run_client(int fd, uint64_t window_bytes, double seconds)
+{
+    static char bytes[READ_BYTES];
+    uint64_t sent = 0, received = 0;
+    const uint64_t began = now_ns();
+    while ((double)(now_ns() - began) < seconds * 1e9) {
+        const uint64_t room = received + window_bytes > sent ? received + window_bytes - sent : 0;
+        if (window_bytes > 0 && room > 0) {
+            const ssize_t taken = send(fd, bytes, room < READ_BYTES ? room : READ_BYTES, MSG_DONTWAIT);
+            sent += taken > 0 ? (uint64_t)taken : 0;
+        }
+        const bool may_send = window_bytes > 0 && sent < received + window_bytes;
+        struct pollfd p = {fd, may_send ? POLLIN | POLLOUT : POLLIN, 0};
+        poll(&p, 1, -1);
+        const ssize_t got = p.revents & POLLIN ? recv(fd, bytes, READ_BYTES, 0) : 0;
+        received += got > 0 ? (uint64_t)got : 0;
+    }
+    return (double)received * 1e9 / (double)(now_ns() - began);
+}
+
+int main(int argc, char **argv)
+{
+    if (argc != 6) {
+        fputs("Usage: bare_broker FILE COPIES SIZE WINDOW SECONDS\n", stderr);
+        return 64;
+    }
+    const uint64_t copies = strtoull(argv[2], NULL, 10), size = strtoull(argv[3], NULL, 10),
+                   window = strtoull(argv[4], NULL, 10);
+    static struct replica leader, followers[FOLLOWERS];
+    pthread_t thread;
+    leader.log = -1;
+    if (copies > 0) {
+        open_log(&leader, argv[1]);
+    }
+    for (; copies > 1 && leader.followers_count < FOLLOWERS; leader.followers_count++) {
+        struct replica *r = &followers[leader.followers_count];
+        open_log(r, argv[1]);
+        connect_pair(&leader.followers[leader.followers_count], &r->input);
+        require(pthread_create(&thread, NULL, follow, r) == 0, "thread");
+    }
+    int client;
+    connect_pair(&client, &leader.input);
+    require(pthread_create(&thread, NULL, window > 0 ? lead : replay, &leader) == 0, "thread");
+    printf("%.0f\n", run_client(client, window * size, strtod(argv[5], NULL)) / (double)size);
+    return 0;
+}
