@@ -99,6 +99,9 @@ void group_hurry(struct group *g);
 // before it are, and is written only before a later ordinary command or to free memory.
 MUST_USE enum rc group_propose_lazy(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
                                     uint64_t *index_out, uint64_t *term_out);
+// Likewise, but the command is written at once and synced like an unhurried one, so a crash takes back only the last few.
+MUST_USE enum rc group_propose_unsynced(struct group *g, const struct glog_part *parts, uint32_t parts_count, bool is_reserved,
+                                        uint64_t *index_out, uint64_t *term_out);
 // True while publishes should not be proposed to this group (a later group_propose may answer RC_FULL).
 bool group_is_full(const struct group *g);
 

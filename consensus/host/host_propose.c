@@ -3,7 +3,7 @@
 #include "consensus/host/host_core.h"
 #include <assert.h>
 
-enum urgency { PROPOSE_ORDINARY, PROPOSE_UNHURRIED, PROPOSE_LAZY };
+enum urgency { PROPOSE_ORDINARY, PROPOSE_UNHURRIED, PROPOSE_UNSYNCED, PROPOSE_LAZY };
 
 // For a record of `bytes`; 0: an ordinary one.
 static bool is_over(struct group *g, uint64_t bytes, bool is_reserved)
@@ -67,7 +67,11 @@ static enum rc propose(struct group *g, const struct glog_part *parts, uint32_t 
         w->timed_at = host_now(g->host);
     }
     g->host->metrics.proposals++;
-    if (is_lazy) {
+    if (urgency == PROPOSE_UNSYNCED) {
+        glog_set_applied_early(g->log);
+        g->host->hurry.has_unhurried = true;
+    }
+    if (is_lazy || urgency == PROPOSE_UNSYNCED) {
         g->host->wrote_at = host_now(g->host);
         group_hurry(g);  // It is committed only after the entries before it.
         host_lazy_commit(g);
@@ -101,4 +105,11 @@ enum rc group_propose_lazy(struct group *g, const struct glog_part *parts, uint3
 {
     assert(g->ops->traits.is_single);
     return propose(g, parts, parts_count, is_reserved, PROPOSE_LAZY, index_out, term_out);
+}
+
+enum rc group_propose_unsynced(struct group *g, const struct glog_part *parts, uint32_t parts_count,
+                               bool is_reserved, uint64_t *index_out, uint64_t *term_out)
+{
+    assert(g->ops->traits.is_single);
+    return propose(g, parts, parts_count, is_reserved, PROPOSE_UNSYNCED, index_out, term_out);
 }

@@ -173,6 +173,11 @@ bool glog_write_lazy(struct glog *g)
     return true;
 }
 
+void glog_set_applied_early(struct glog *g)
+{
+    g->is_applied_early = true;
+}
+
 struct glog *store_glog_create_unwritten(struct store_worker *w, uint64_t group, struct hard_state hs)
 {
     struct glog *g = glog_create(w, group);

@@ -199,6 +199,8 @@ void glog_append_lazy(struct glog *g, uint64_t index, uint64_t term, enum record
 // Must return true before an ordinary entry is appended to a log that may have lazy ones: it lays those down. False: some
 // were dropped, so a snapshot must take their place first. It has been requested; ask again later.
 bool glog_write_lazy(struct glog *g);
+// The machine applies an ordinary entry before it is durable, so from now on a snapshot waits for the WAL.
+void glog_set_applied_early(struct glog *g);
 // A new log that leaves no trace on disk, not even when it is deleted, unless some of its entries have to be written.
 struct glog *store_glog_create_unwritten(struct store_worker *w, uint64_t group, struct hard_state hs);
 

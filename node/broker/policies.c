@@ -431,7 +431,8 @@ bool broker_policy_check(const struct broker_policy *p, struct buf *why)
     }
     return record_check_name("a policy name", p->name, POLICY_NAME_MAX, why) &&
            pattern_check(p->pattern, why) && policy_check_definition(p->definition, p->is_operator, why) &&
-           policy_check_engine_reach(targets_named(p->apply_to), p->definition, why);
+           policy_check_engine_reach(targets_named(p->apply_to), p->definition, why) &&
+           policy_check_sync_reach(targets_named(p->apply_to), p->definition, why);
 }
 
 static void raise_version(struct meta_command *c, const struct meta_path *policy, bool is_new)
@@ -445,16 +446,16 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                         const Warren__PolicyRecord *r, broker_done_fn *done, void *ctx)
 {
     const ProtobufCMessage *fields = r ? &r->base : NULL;
-    const bool names_engine = r && policy_engine_in(span_of(r->definition.data, r->definition.len),
-                                                    POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT;
+    const char *new_key = r ? policy_key_of_fourth_level(span_of(r->definition.data, r->definition.len)) : NULL;
+    const char *feature = !new_key ? "policies" : strcmp(new_key, POLICY_SYNC) == 0 ? "policies with " POLICY_SYNC : "policies with " POLICY_ENGINE;
     struct buf leaf = {0};
     buf_printf(&leaf, "%s%s", is_operator ? PATH_OPERATOR_POLICY : PATH_POLICY, name);
     const struct record_edit edit = {.path = path_in_vhost(span_str(vhost), buf_span(&leaf)),
                                      .fields = fields,
                                      .how = fields ? PUT_ANY : PUT_EXISTING,
                                      .needs = {path_vhost(span_str(vhost))},
-                                     .feature = names_engine ? "policies with " POLICY_ENGINE : "policies",
-                                     .is_of_fourth_level = names_engine,
+                                     .feature = feature,
+                                     .is_of_fourth_level = new_key != NULL,
                                      .extend = raise_version};
     record_edit(b, &edit, done, ctx);
     buf_deinit(&leaf);

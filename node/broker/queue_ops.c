@@ -84,6 +84,10 @@ static bool check_arguments(struct op *op, enum queue_type type)
         is_valid = false;
         op_refuse(op, RC_INVALID, 406, "invalid arg 'x-" POLICY_ENGINE "' for queue '%.*s' in vhost '%s': %.*s",
                   SPAN_ARGS(op->name), op->vhost, (int)why.len, (const char *)why.ptr);
+    } else if (!policy_check_sync_argument(op->is_durable, op->arguments, &why)) {
+        is_valid = false;
+        op_refuse(op, RC_INVALID, 406, "invalid arg 'x-" POLICY_SYNC "' for queue '%.*s' in vhost '%s': %.*s",
+                  SPAN_ARGS(op->name), op->vhost, (int)why.len, (const char *)why.ptr);
     }
     buf_deinit(&why);
     return is_valid;
@@ -158,9 +162,9 @@ static bool check_level(struct op *op, enum queue_type type)
 {
     const struct broker_config *c = &op->broker->config;
     const struct queue_traits *traits = queue_type_traits(type);
-    const bool names_engine = policy_engine_in(op->arguments, "x-" POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT;
-    const char *argument = names_engine ? "x-" POLICY_ENGINE : policy_argument_of_third_level(op->arguments);
-    const uint32_t argument_level = names_engine ? CLUSTER_LEVEL_FOURTH : CLUSTER_LEVEL_THIRD;
+    const char *newest = policy_argument_of_fourth_level(op->arguments);
+    const char *argument = newest ? newest : policy_argument_of_third_level(op->arguments);
+    const uint32_t argument_level = newest ? CLUSTER_LEVEL_FOURTH : CLUSTER_LEVEL_THIRD;
     const bool is_type_new = metastore_level(c->metastore, c->worker) < traits->level &&
                              traits->level > CLUSTER_LEVEL_FIRST;
     if (is_type_new || (argument && metastore_level(c->metastore, c->worker) < argument_level)) {

@@ -182,6 +182,7 @@ static void resolve_keys(const struct policy_sources *sources, struct queue_sett
     out->filter_bytes = byte_of(sources, "stream-filter-size-bytes");
     const int sync = choice_of(sources, "stream-sync");
     out->stream_sync = sync > 0 ? (uint8_t)sync : 0;
+    out->syncs_at_interval = choice_of(sources, POLICY_SYNC) == 1;
     int64_t segment_bytes = 0;
     integer_of(sources, "stream-max-segment-size-bytes", &segment_bytes);
     out->segment_bytes = (uint32_t)segment_bytes;

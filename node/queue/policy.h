@@ -38,6 +38,14 @@ MUST_USE bool policy_check_engine_argument(enum queue_type type, bool is_durable
 // `types`, where bit i stands for the queue type i. If not, returns false and appends the reason to `why`.
 MUST_USE bool policy_check_engine_reach(unsigned types, struct span definition, struct buf *why);
 
+#define POLICY_SYNC "queue-sync"
+// Like the two checks of the engine, for the key queue-sync.
+MUST_USE bool policy_check_sync_argument(bool is_durable, struct span arguments, struct buf *why);
+MUST_USE bool policy_check_sync_reach(unsigned types, struct span definition, struct buf *why);
+// Return an argument or a policy key that must be refused until the cluster is at CLUSTER_LEVEL_FOURTH, or NULL.
+const char *policy_argument_of_fourth_level(struct span arguments);
+const char *policy_key_of_fourth_level(struct span definition);
+
 // What decides the behaviour of one queue. The definitions are empty if no policy matches.
 struct policy_sources {
     enum queue_type type;

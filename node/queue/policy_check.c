@@ -112,7 +112,25 @@ const char *policy_argument_of_third_level(struct span arguments)
     return NULL;
 }
 
+const char *policy_argument_of_fourth_level(struct span arguments)
+{
+    struct table_value v;
+    if (policy_engine_in(arguments, "x-" POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT) {
+        return "x-" POLICY_ENGINE;
+    }
+    return table_find(arguments, "x-" POLICY_SYNC, &v) ? "x-" POLICY_SYNC : NULL;
+}
+
 // ---- definitions ----
+
+const char *policy_key_of_fourth_level(struct span definition)
+{
+    struct table_value v;
+    if (policy_engine_in(definition, POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT) {
+        return POLICY_ENGINE;
+    }
+    return table_find(definition, POLICY_SYNC, &v) ? POLICY_SYNC : NULL;
+}
 
 static bool is_valid_in_policy(const struct policy_key *k, const struct table_value *v)
 {

@@ -12,6 +12,7 @@ static const char *const strategies[] = {"at-most-once", "at-least-once", NULL};
 static const char *const locators[] = {"client-local",  "balanced",    "random",
                                        "least-leaders", "min-masters", NULL};
 static const char *const syncs[] = {"none", "interval", "commit", NULL};
+static const char *const queue_syncs[] = {"commit", "interval", NULL};
 static const char *const modes[] = {"default", "lazy", NULL};
 
 // clang-format off
@@ -84,6 +85,10 @@ const struct policy_key policy_keys[] = {
      .with_operator_policy = RULE_SMALLER, .is_of_third_level = true},
     // Warren's own. policy_engine.c checks the argument, and whether the engine fits the type.
     {"x-consensus-engine", "engine. Must be one of: solo, raft, follow", .kind = KEY_ENGINE, .with_policy = RULE_FIRST, .with_operator_policy = RULE_SECOND},
+    // Warren's own: whether a classic queue on solo waits for its syncs. policy_sync.c checks where it is set.
+    {"x-queue-sync", "queue-sync value. Must be one of: commit, interval", .kind = KEY_CHOICE,
+     .choices = queue_syncs, .wrong_choice = "expected commit or interval", .excludes_others = true,
+     .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND},
     // The last two are no arguments of any queue type.
     {"x-target-group-size", "qq target count value", 1, INT64_MAX, .policy_types = CLASSIC,
      .excludes_others = true, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},

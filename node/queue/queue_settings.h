@@ -80,6 +80,7 @@ struct queue_settings {
     // requeued message returns to its original position, length limits are exact and count bodies only,
     // consumers can be exclusive, and deliveries carry no counts.
     bool is_classic : 1;
+    bool syncs_at_interval : 1;  // queue-sync is `interval`. It counts only for a durable queue on solo.
 };
 
 #define QUEUE_SETTINGS_DEFAULT                                                                               \

@@ -48,6 +48,8 @@ static void init(struct sim *s)
         w->queues[i].leader = w->queues[i].home;
         if (w->queues[i].is_durable && s->seed / 7 % 2 == 1) {
             classic_changes_init(s, &w->queues[i]);
+        } else {
+            w->queues[i].syncs_at_interval = w->queues[i].is_durable && (s->seed / 14 + i) % 3 == 0;
         }
     }
 }
@@ -125,7 +127,8 @@ void classic_add_replica(struct classic_queue *q, struct sim_node *n, uint64_t r
                                                    .max_length_bytes = -1,
                                                    .delivery_limit = -1,
                                                    .metadata_version = 1,
-                                                   .is_classic = true}};
+                                                   .is_classic = true,
+                                                   .syncs_at_interval = q->syncs_at_interval}};
     spec.target.engine = engine;
     const enum rc rc = queue_replica_add(n->app, &spec);
     if (rc != RC_OK) {
@@ -225,7 +228,7 @@ static void finish(struct sim *s)
     for (const struct classic_queue *q = w->queues; q < w->queues + w->queues_count; q++) {
         for (uint32_t id = 0; id < q->count; id++) {
             const struct classic_message *m = &q->messages[id];
-            const bool must_arrive = m->is_persistent || m->published_in == classic_life(q);
+            const bool must_arrive = (m->is_persistent && !q->syncs_at_interval) || m->published_in == classic_life(q);
             if (m->confirmed_in != 0 && must_arrive && !m->is_acked) {
                 sim_violation(s, "classic queue %llu: %s message %u was confirmed and is lost",
                               (unsigned long long)q->group, m->is_persistent ? "persistent" : "transient",

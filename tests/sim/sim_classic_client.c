@@ -68,7 +68,7 @@ static const char *fault_of(const struct classic_channel *c, uint32_t id,
     if (!span_equal(delivery->body, span_of(body, m->size))) {
         return "has another body";
     }
-    if (m->is_ack_known) {
+    if (m->is_ack_known && !c->queue->syncs_at_interval) {
         return "came back after its acknowledgement was applied";
     }
     if (m->was_delivered && delivery->acquired_count == 0 && !delivery->was_delivered) {

@@ -107,6 +107,22 @@ static json_t *effective_policy(const struct queue_row *row, uint64_t stats)
     return definition;
 }
 
+// What is in effect, which on raft is `commit` whatever a policy says. Queues that sync nothing for a confirm have no value.
+static json_t *queue_sync(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    const struct broker_queue *q = row->queue;
+    const enum queue_engine engine = queue_engine_of(q->target);
+    if (engine == QUEUE_ENGINE_FOLLOW || !q->is_durable || q->is_exclusive) {
+        return NULL;
+    }
+    const struct broker_policy *p = broker_queue_policy(q, false), *o = broker_queue_policy(q, true);
+    const struct policy_sources sources = {q->type, q->arguments, p ? p->definition : span_str(""), o ? o->definition : span_str("")};
+    struct queue_settings settings;
+    policy_resolve(&sources, &settings);
+    return json_string(engine == QUEUE_ENGINE_SOLO && settings.syncs_at_interval ? "interval" : "commit");
+}
+
 static json_t *nodes_of(const struct queue_row *row, bool only_online)
 {
     struct mgmt *c = row->request->mgmt;
@@ -227,6 +243,7 @@ static json_t *zero(const struct queue_row *row, uint64_t stats)
     X(vhost, vhost, 0) \
     X(type, type, 0) \
     X(engine, engine, 0) \
+    X(queue_sync, queue_sync, 0) \
     X(durable, durable, 0) \
     X(auto_delete, auto_delete, 0) \
     X(exclusive, exclusive, 0) \

@@ -124,6 +124,9 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
     case QUEUE_COMMAND_AHEAD:
         out->ahead_max = reader_u32(r);
         return out->ahead_max <= LIMIT_EARLY_DELIVERIES ? reader_end(r) : RC_MALFORMED;
+    case QUEUE_COMMAND_SYNC:
+        out->is_unsynced = reader_u8(r);
+        return out->is_unsynced <= 1 ? reader_end(r) : RC_MALFORMED;
     case QUEUE_COMMAND_DAMAGED:
         out->damaged_index = reader_u64(r);
         return reader_end(r);

@@ -35,6 +35,7 @@ enum queue_command_kind {
     QUEUE_COMMAND_REMOVE = 20,     // An operator deletes or moves messages. u8 is_moved, u32 n, n x u64 index, ascending.
     QUEUE_COMMAND_REPLICATION = 35,  // CLUSTER_LEVEL_FOURTH. u8 enum queue_replication.
     QUEUE_COMMAND_AHEAD = 40,      // CLUSTER_LEVEL_FOURTH. u32: how many messages the leader may deliver early.
+    QUEUE_COMMAND_SYNC = 55,       // CLUSTER_LEVEL_FOURTH. u8: 1 if later commands may be applied before they are synced.
     QUEUE_COMMAND_DAMAGED = 30,    // CLUSTER_LEVEL_FOURTH. A message cannot be read and is dropped. u64 index.
 };
 
@@ -141,6 +142,7 @@ struct queue_command {
         } settle;
         uint8_t replication;
         uint32_t ahead_max;
+        uint8_t is_unsynced;
         struct queue_settings configure;  // Of CONFIGURE and SETTINGS.
         int64_t clock_offset_ms;
         uint64_t damaged_index;

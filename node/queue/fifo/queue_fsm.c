@@ -265,6 +265,9 @@ static void apply_leader_command(struct queue_fsm *f, const struct queue_command
     case QUEUE_COMMAND_SETTINGS:
         apply_configure(f, &c->configure);
         return;
+    case QUEUE_COMMAND_SYNC:
+        queue_fsm_make_extra(f)->unsynced.is_on = c->is_unsynced;
+        return;
     case QUEUE_COMMAND_REPLICATION:
         f->replication = c->replication;
         return;

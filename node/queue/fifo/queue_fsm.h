@@ -127,6 +127,12 @@ struct queue_former {
     struct queue_settings settings;
 };
 
+// The state behind queue-sync = interval (remote/queue_sync.c).
+struct queue_unsynced {
+    uint64_t lost_before;  // The last crash may have taken back deliveries of the messages below this index.
+    bool is_on;            // Commands may be applied before they are synced.
+};
+
 // What only some queues need. It is made on first use.
 struct queue_extra {
     struct queue_heap requeued;  // Ready messages that are back at their original position; the key is the priority.
@@ -143,6 +149,7 @@ struct queue_extra {
     struct queue_former *formers;      // For the oldest dead letters, in their order. The rest have today's settings.
     uint32_t formers_count;
     int64_t clock_offset_ms;           // From the last tick.
+    struct queue_unsynced unsynced;
     struct queue_counters counters;
 };
 

@@ -17,6 +17,7 @@
 enum { TAG_PART = 1, TAG_READY = 2, TAG_READY_WORDS = 3, PART_BYTES = LIMIT_SNAPSHOT_CHUNK_BYTES - 64 };
 enum { TAG_REPLICATION = 12 };  // u8 enum queue_replication. It is left out for QUEUE_AS_FOUNDED.
 enum { TAG_AHEAD = 14 };        // u32 queue_busy.ahead_max. It is left out for 0.
+enum { TAG_UNSYNCED = 16 };     // struct queue_unsynced as u64 and u8. It is left out if both are 0.
 enum { REST_VERSION = 1, REST_VERSION_EXTRA = 2, DEAD_LETTERS = QUEUE_PRIORITIES_CLASSIC };
 
 struct queue_snapshot {
@@ -27,6 +28,7 @@ struct queue_snapshot {
     struct buf others;    // queue_ref of every message that is not in a run, for the live set.
     struct buf pinned;    // struct live_range: entries that scans still need, which may be live anyway.
     struct queue_lists lists;
+    struct queue_unsynced unsynced;  // Until its chunk is written.
     uint8_t replication;  // Until its chunk is written.
     uint32_t ahead_max;   // Likewise.
 };
@@ -193,6 +195,7 @@ struct queue_snapshot *queue_fsm_freeze(struct queue_fsm *f)
     buf_deinit(&extra);
     collect_refs(f, &s->others);
     queue_lists_freeze(f, &s->lists);
+    s->unsynced = queue_fsm_extra(f)->unsynced;
     s->replication = f->replication;
     s->ahead_max = queue_fsm_ahead_max(f);
     return s;
@@ -235,6 +238,13 @@ bool queue_snapshot_chunk(struct queue_snapshot *s, struct buf *to)
         return write_runs(s, to);
     }
     if (queue_lists_chunk(&s->lists, to)) {
+        return true;
+    }
+    if (s->unsynced.is_on || s->unsynced.lost_before != 0) {
+        buf_u8(to, TAG_UNSYNCED);
+        buf_u64(to, s->unsynced.lost_before);
+        buf_u8(to, s->unsynced.is_on);
+        s->unsynced = (struct queue_unsynced){0};
         return true;
     }
     if (s->replication != QUEUE_AS_FOUNDED) {
@@ -354,6 +364,7 @@ uint64_t queue_fsm_digest(struct queue_fsm *f)
 {
     struct queue_snapshot *s = queue_fsm_freeze(f);
     uint32_t rest = crc32c(f->replication | s->ahead_max << 8, s->rest.ptr, s->rest.len), ready = queue_lists_digest(&s->lists, 0);
+    rest ^= (uint32_t)(s->unsynced.lost_before << 1 | s->unsynced.is_on);
     struct queue_run run;
     for (size_t at = 0; at < s->runs.len; at += sizeof(run)) {
         memcpy(&run, s->runs.ptr + at, sizeof(run));
@@ -413,6 +424,10 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return queue_lists_restore_scheduled(r->fsm, &in);
     case QUEUE_TAG_IDS:
         return queue_lists_restore_ids(r->fsm, &in);
+    case TAG_UNSYNCED:
+        queue_fsm_make_extra(r->fsm)->unsynced.lost_before = reader_u64(&in);
+        r->fsm->extra->unsynced.is_on = reader_u8(&in) != 0;
+        return reader_end(&in);
     case TAG_REPLICATION:
         r->fsm->replication = reader_u8(&in);
         return r->fsm->replication <= QUEUE_REPLICATED ? reader_end(&in) : RC_MALFORMED;

@@ -305,7 +305,11 @@ static bool is_leader_done(struct queue_replica *r, enum queue_stop_step step, b
     if (step == QUEUE_STOP_CLOSE) {
         return group_can_replicate(r->handle) || !r->leading->serving || close_single(r);
     }
-    if (!queue_ahead_has_stopped(r)) {
+    const bool is_settled = queue_sync_is_settled(r);
+    if (!is_settled) {
+        queue_replica_mark(r);
+    }
+    if (!queue_ahead_has_stopped(r) || !is_settled) {
         return false;
     }
     const struct queue_forwarding *w = queue_forwarding_of(r);

@@ -112,13 +112,14 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     uint64_t term;
     const bool lazy = is_lazy(r, &fixed);
     const bool can_wait = !lazy && fixed.kind == QUEUE_COMMAND_SETTLE && queue_ahead_can_wait(r, payload);
-    enum rc rc = (lazy ? group_propose_lazy : can_wait ? group_propose_unhurried : group_propose)(
+    const bool is_unsynced = !lazy && queue_sync_is_skipped(r, fixed.kind);
+    enum rc rc = (lazy ? group_propose_lazy : is_unsynced ? group_propose_unsynced : can_wait ? group_propose_unhurried : group_propose)(
         r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
     if (rc == RC_OK && !lazy && fixed.kind == QUEUE_COMMAND_ENQUEUE) {
         r->leading->synced_index = *index;
     }
     if (rc == RC_OK) {
-        r->leading->awaits_sync = !lazy;
+        r->leading->awaits_sync = !lazy && !is_unsynced;
         r->service->metrics.commands_proposed++;
     } else {
         r->service->metrics.commands_refused++;
@@ -354,7 +355,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
     give_back_serving(r);
     static uint64_t (*const duties[])(struct queue_replica *, uint64_t) = {
         queue_engine_turn, queue_clock_turn, queue_forward_turn, queue_timeout_turn, log_poisoned, queue_unused_turn,
-        queue_ahead_turn};
+        queue_ahead_turn,  queue_sync_turn};
     uint64_t wake_at = r->leading->nodes_at > now ? r->leading->nodes_at : UINT64_MAX;
     for (size_t i = 0; i < sizeof(duties) / sizeof(duties[0]); i++) {
         const uint64_t at = duties[i](r, now);

@@ -304,7 +304,7 @@ struct queue_leading {
     int64_t clock_base_ms;          // The queue's time minus this node's monotonic clock.
     uint64_t nodes_at;              // When to look at the nodes again; 0 now.
     uint64_t continue_index;        // A CONTINUE is on its way.
-    uint64_t configure_index;       // New settings are, or a QUEUE_COMMAND_REPLICATION.
+    uint64_t configure_index;       // New settings are, or a QUEUE_COMMAND_REPLICATION or QUEUE_COMMAND_SYNC.
     uint64_t synced_index;          // Of the last enqueue that was not proposed lazily.
     uint64_t down_index;            // A NODE_DOWN is.
     struct timer timer;             // In service->timers, while it waits for something.
@@ -330,6 +330,7 @@ struct queue_replica {
     bool is_leader;                   // By the last role call; maybe not ready.
     bool is_founded_single : 1;       // The queue was not replicated when it was declared.
     bool wants_single : 1;            // Its record says that it is not replicated now.
+    bool wants_interval : 1;          // Its settings say queue-sync = interval.
     bool is_switching : 1;            // A QUEUE_COMMAND_REPLICATION is on its way.
     bool is_volatile : 1;             // As in struct queue_replica_spec.
     bool is_plain_classic : 1;        // The plain state has the settings of a classic queue without arguments.

@@ -133,6 +133,7 @@ static void check_wanted(struct queue_replica *r)
 static void want(struct queue_replica *r, const struct queue_settings *settings)
 {
     const uint64_t version = settings->metadata_version + 1;  // 0 is what no record has.
+    r->wants_interval = settings->syncs_at_interval;
     if (version <= (r->wanted ? r->wanted->metadata_version : state_version(r))) {
         return;
     }
@@ -198,6 +199,7 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
         // The solo engine writes one no-op at each start of the node.
         if (e->kind == RECORD_NOOP && r->fsm && queue_replica_is_single(r)) {
             queue_fsm_restart(r->fsm);
+            queue_sync_restart(r, e->index);
         }
         // The first entry of its own term: everything committed before is in the state now.
         if (r->is_leader && !r->leading && r->handle && e->term == r->term) {
@@ -393,7 +395,7 @@ void queue_replica_settings(struct queue_service *q, uint64_t group, const struc
     struct queue_replica *r = map_get(&q->replicas, group);
     if (r) {
         want(r, settings);
-        if (r->leading && r->wanted) {
+        if (r->leading && (r->wanted || !queue_sync_is_settled(r))) {
             queue_replica_mark(r);
         }
     }
