@@ -446,8 +446,11 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                         const Warren__PolicyRecord *r, broker_done_fn *done, void *ctx)
 {
     const ProtobufCMessage *fields = r ? &r->base : NULL;
-    const char *new_key = r ? policy_key_of_fourth_level(span_of(r->definition.data, r->definition.len)) : NULL;
-    const char *feature = !new_key ? "policies" : strcmp(new_key, POLICY_SYNC) == 0 ? "policies with " POLICY_SYNC : "policies with " POLICY_ENGINE;
+    const char *new_key =
+        r ? policy_key_of_fourth_level(span_of(r->definition.data, r->definition.len)) : NULL;
+    const char *feature = !new_key                            ? "policies"
+                          : strcmp(new_key, POLICY_SYNC) == 0 ? "policies with " POLICY_SYNC
+                                                              : "policies with " POLICY_ENGINE;
     struct buf leaf = {0};
     buf_printf(&leaf, "%s%s", is_operator ? PATH_OPERATOR_POLICY : PATH_POLICY, name);
     const struct record_edit edit = {.path = path_in_vhost(span_str(vhost), buf_span(&leaf)),

@@ -174,8 +174,9 @@ static void unbind_destination(struct http_request *r)
 }
 
 #define QUEUES                                                                                               \
-    "list_queues", .stateless_columns = "name vhost type durable auto_delete exclusive arguments policy "    \
-                                        "operator_policy effective_policy_definition members engine"
+    "list_queues", .stateless_columns =                                                                      \
+                       "name vhost type durable auto_delete exclusive arguments policy "                     \
+                       "operator_policy effective_policy_definition members engine queue_sync"
 #define BINDINGS                                                                                             \
     "list_bindings",                                                                                         \
         .columns = "source vhost destination destination_type routing_key arguments properties_key"

@@ -42,7 +42,8 @@ MUST_USE bool policy_check_engine_reach(unsigned types, struct span definition, 
 // Like the two checks of the engine, for the key queue-sync.
 MUST_USE bool policy_check_sync_argument(bool is_durable, struct span arguments, struct buf *why);
 MUST_USE bool policy_check_sync_reach(unsigned types, struct span definition, struct buf *why);
-// Return an argument or a policy key that must be refused until the cluster is at CLUSTER_LEVEL_FOURTH, or NULL.
+// Return an argument or a policy key that must be refused until the cluster is at CLUSTER_LEVEL_FOURTH, or
+// NULL.
 const char *policy_argument_of_fourth_level(struct span arguments);
 const char *policy_key_of_fourth_level(struct span definition);
 

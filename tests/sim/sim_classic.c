@@ -228,7 +228,8 @@ static void finish(struct sim *s)
     for (const struct classic_queue *q = w->queues; q < w->queues + w->queues_count; q++) {
         for (uint32_t id = 0; id < q->count; id++) {
             const struct classic_message *m = &q->messages[id];
-            const bool must_arrive = (m->is_persistent && !q->syncs_at_interval) || m->published_in == classic_life(q);
+            const bool must_arrive =
+                (m->is_persistent && !q->syncs_at_interval) || m->published_in == classic_life(q);
             if (m->confirmed_in != 0 && must_arrive && !m->is_acked) {
                 sim_violation(s, "classic queue %llu: %s message %u was confirmed and is lost",
                               (unsigned long long)q->group, m->is_persistent ? "persistent" : "transient",

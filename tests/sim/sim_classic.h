@@ -28,7 +28,7 @@ struct classic_queue {
     struct classic_changes *changes;  // NULL unless it changes its engine (sim_classic_engine.c).
     bool is_durable;
     bool syncs_at_interval;  // A crash may take back its latest confirms and acknowledgements.
-    uint64_t group;  // A queue that is not durable gets a new one at every start of its node.
+    uint64_t group;          // A queue that is not durable gets a new one at every start of its node.
     struct classic_message *messages;  // By id, from 0.
     uint32_t count;
     // These change now and then, so that a queue has backlogs and phases without persistent messages.

@@ -107,7 +107,8 @@ static json_t *effective_policy(const struct queue_row *row, uint64_t stats)
     return definition;
 }
 
-// What is in effect, which on raft is `commit` whatever a policy says. Queues that sync nothing for a confirm have no value.
+// What is in effect, which on raft is `commit` whatever a policy says. Queues that sync nothing for a confirm
+// have no value.
 static json_t *queue_sync(const struct queue_row *row, uint64_t stats)
 {
     (void)stats;
@@ -117,7 +118,8 @@ static json_t *queue_sync(const struct queue_row *row, uint64_t stats)
         return NULL;
     }
     const struct broker_policy *p = broker_queue_policy(q, false), *o = broker_queue_policy(q, true);
-    const struct policy_sources sources = {q->type, q->arguments, p ? p->definition : span_str(""), o ? o->definition : span_str("")};
+    const struct policy_sources sources = {q->type, q->arguments, p ? p->definition : span_str(""),
+                                           o ? o->definition : span_str("")};
     struct queue_settings settings;
     policy_resolve(&sources, &settings);
     return json_string(engine == QUEUE_ENGINE_SOLO && settings.syncs_at_interval ? "interval" : "commit");
