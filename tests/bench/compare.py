@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Measures Warren and RabbitMQ in turn, on a fast and a slow disk, and prints the tables of docs/performance.md."""
+"""Measures Warren and RabbitMQ in turn, on two disks, and prints the tables of docs/performance.md."""
 import argparse
 import contextlib
 import functools
@@ -33,7 +33,8 @@ def scratch(name: str) -> str:
 @functools.cache
 def compiled(name: str, *flags: str) -> str:
     source = TOP / "tests" / "bench" / f"{name}.c"
-    subprocess.run(["cc", "-O2", "-D_GNU_SOURCE", "-pthread", f"-I{TOP}", *flags, "-o", scratch(name), source], check=True)
+    command = ["cc", "-O2", "-D_GNU_SOURCE", "-pthread", f"-I{TOP}", *flags, "-o", scratch(name), str(source)]
+    subprocess.run(command, check=True)
     return scratch(name)
 
 
@@ -51,14 +52,16 @@ def local_warren(is_distant: bool = False) -> Iterator[Broker]:
     wrap = "env " + " ".join(f"{key}={value}" for key, value in shim_settings().items())
     cluster = Cluster(len(NODES), env={"WARREN_CONF": str(conf), "WARREN_WRAP": wrap})
     relayed = {node: cluster.sandbox.spare_port() for node in NODES if is_distant}
-    conf.write_text("".join(f"warren.peer_address.{node}@localhost = 127.0.0.1:{port}\n" for node, port in relayed.items()))
+    conf.write_text("".join(f"warren.peer_address.{node}@localhost = 127.0.0.1:{port}\n"
+                            for node, port in relayed.items()))
     with contextlib.ExitStack() as stack:
         if is_distant:
             ports = [str(port) for node in NODES for port in (relayed[node], cluster.port(node, "cluster"))]
             relay = stack.enter_context(subprocess.Popen([compiled("late_relay"), str(ONE_WAY_US), *ports]))
             stack.callback(relay.terminate)
         stack.enter_context(cluster)
-        yield Broker(f"amqp://127.0.0.1:{cluster.port('n1')}", f"rabbitmq-stream://127.0.0.1:{cluster.port('n1', 'stream')}")
+        yield Broker(f"amqp://127.0.0.1:{cluster.port('n1')}",
+                     f"rabbitmq-stream://127.0.0.1:{cluster.port('n1', 'stream')}")
 
 
 @contextlib.contextmanager
@@ -83,11 +86,12 @@ def require_slow_syncs(meter: Meter, file: Path) -> None:
 def bare_rate(limit: Limit, is_slow: bool) -> float:
     numbers = map(str, (limit.copies, limit.size, limit.window, LIMIT_SECONDS))
     settings = {**os.environ, **shim_settings()} if is_slow else None
-    return float(subprocess.check_output([compiled("bare_broker"), scratch("bare-log"), *numbers], env=settings))
+    command = [compiled("bare_broker"), scratch("bare-log"), *numbers]
+    return float(subprocess.check_output(command, env=settings))
 
 
 def machine_limit(load: Load, is_slow: bool) -> float | None:
-    """The bare broker has one sync at a time, so on the slow disk its window is credited with overlapping ones."""
+    """The bare broker runs one sync at a time, so on the slow disk it is credited with overlapping ones."""
     if load.limit is None:
         return None
     rate = bare_rate(load.limit, False)
@@ -124,7 +128,8 @@ def print_distance(loads: list[Load], seconds: int, rounds: int) -> None:
     print("\nA round trip of 1 ms between nodes\n\n| Load | Warren |\n|---|--:|")
     with local_warren(is_distant=True) as broker:
         for load in loads:
-            print(f"| {load.name} | {cell(load, medians(load, [Meter(broker, seconds)], rounds)[0])} |", flush=True)
+            value = medians(load, [Meter(broker, seconds)], rounds)[0]
+            print(f"| {load.name} | {cell(load, value)} |", flush=True)
 
 
 def chart(ratios: dict[str, float]) -> str:
@@ -160,13 +165,17 @@ def choose_loads(text: str) -> list[Load]:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, epilog="Loads: " + ", ".join(load.key for load in LOADS))
+    keys = ", ".join(load.key for load in LOADS)
+    parser = argparse.ArgumentParser(description=__doc__, epilog=f"Loads: {keys}")
     uris = ("AMQP_URI", "STREAM_URI")
     parser.add_argument("--rabbitmq", nargs=2, metavar=uris, help="without it, Warren is measured alone")
-    parser.add_argument("--rabbitmq-slow-file", type=Path, metavar="FILE", help="the SLOW_SYNC_FILE of RabbitMQ's nodes")
-    parser.add_argument("--warren", nargs=2, metavar=uris, help="a running cluster, instead of a new one; only for the part 'fast'")
+    parser.add_argument("--rabbitmq-slow-file", type=Path, metavar="FILE",
+                        help="the SLOW_SYNC_FILE of RabbitMQ's nodes")
+    parser.add_argument("--warren", nargs=2, metavar=uris,
+                        help="a running cluster, instead of a new one; only for the part 'fast'")
     parser.add_argument("--parts", nargs="+", choices=PARTS, help="default: all that the other options allow")
-    parser.add_argument("--only", type=choose_loads, default=LOADS, help="loads, or words in their names, with commas between")
+    parser.add_argument("--only", type=choose_loads, default=LOADS,
+                        help="loads, or words in their names, with commas between")
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--chart", type=Path, help="an SVG file to write, with the ratios on the fast disk")

@@ -1,4 +1,4 @@
-"""The key queue-sync: where it is accepted, when a confirm waits for the disk, and what a crash or a stop leaves."""
+"""The key queue-sync: where it is accepted, when a confirm waits, and what a crash or a stop leaves."""
 import contextlib
 import json
 import os
@@ -37,11 +37,13 @@ def stalled_syncs(cluster):
 
 
 def set_policy(cluster, queue, definition, verb="set_policy", apply_to="queues", check=True):
-    return cluster.ctl("n1", verb, queue, f"^{queue}$", json.dumps(definition), "--apply-to", apply_to, check=check)
+    return cluster.ctl("n1", verb, queue, f"^{queue}$", json.dumps(definition), "--apply-to", apply_to,
+                       check=check)
 
 
 def listed(cluster, queue, column="queue_sync"):
-    return next(row[column] for row in cluster.json("n1", "list_queues", "name", column) if row["name"] == queue)
+    rows = cluster.json("n1", "list_queues", "name", column)
+    return next(row[column] for row in rows if row["name"] == queue)
 
 
 def publish(cluster, queue, numbers):
