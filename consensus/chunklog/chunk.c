@@ -16,15 +16,25 @@ enum {
     TRAILER_LENGTH_AT = 40,
 };
 
-struct chunk_buf *chunk_buf_create(size_t cap)
+struct chunk_buf *chunk_buf_adopt(struct buf *b)
 {
-    struct chunk_buf *buf = mem_alloc(sizeof(*buf) + cap);
+    static_assert(offsetof(struct chunk_buf, bytes) == sizeof(struct chunk_buf),
+                  "the content follows at once");
+    assert(b->len >= sizeof(struct chunk_buf));
+    struct chunk_buf *buf = (struct chunk_buf *)b->ptr;
     atomic_init(&buf->shared_refs, 1);
-    buf->len = 0;
-    buf->cap = cap;
+    buf->len = b->len - sizeof(*buf);
+    buf->cap = b->cap - sizeof(*buf);
     buf->file = NULL;
     buf->file_position = 0;
+    *b = (struct buf){0};
     return buf;
+}
+
+struct chunk_buf *chunk_buf_create(size_t cap)
+{
+    const size_t head = sizeof(struct chunk_buf);
+    return chunk_buf_adopt(&(struct buf){.ptr = mem_alloc(head + cap), .len = head, .cap = head + cap});
 }
 
 uint8_t *chunk_buf_extend(struct chunk_buf **buf, size_t n)

@@ -53,6 +53,8 @@ struct chunk_slice {
 };
 
 struct chunk_buf *chunk_buf_create(size_t cap);
+// Takes the memory of `b`, which holds sizeof(struct chunk_buf) unused bytes and then the content.
+struct chunk_buf *chunk_buf_adopt(struct buf *b);
 // Appends `n` uninitialized bytes to a buffer that has one owner, moving it if it has to grow.
 uint8_t *chunk_buf_extend(struct chunk_buf **buf, size_t n);
 struct chunk_buf *chunk_buf_hold(struct chunk_buf *buf);

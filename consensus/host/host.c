@@ -733,7 +733,7 @@ static void peer_destroy(struct host *h, struct peer *p)
     buf_deinit(&p->votes);
     block_release(p->fragment.block);
     for (uint32_t k = 0; k < FRAME_WORKERS_MAX; k++) {
-        buf_deinit(&p->inflow[k].assembly.bytes);
+        assembly_reset(&p->inflow[k].assembly.record);
     }
     free(p->acks);
     list_remove(&p->link);

@@ -9,6 +9,7 @@
 #include "node/base/map.h"
 #include "node/base/timer_heap.h"
 #include "proto/cluster_log.pb-c.h"
+#include "proto/parts.h"
 #include "proto/pb_arena.h"
 
 enum {
@@ -175,8 +176,7 @@ struct fragment_send {
 };
 struct fragment_receive {
     uint64_t group, from, term, index;  // group 0: none.
-    struct buf bytes;
-    uint32_t sum;                       // CRC32C of bytes.
+    struct assembly record;
 };
 
 // What one worker of a peer sends us.

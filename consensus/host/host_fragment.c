@@ -40,21 +40,9 @@ static enum rc fragment_put(struct host *h, struct peer *p, const struct iovec *
 {
     struct fragment_send *f = &p->fragment;
     struct iovec part[HOST_FRAME_IOV];
-    int n = 0;
-    uint64_t skip = f->offset;
-    size_t left = len;
-    for (int k = 0; k < ranges && left > 0; k++) {
-        if (skip >= iov[k].iov_len) {
-            skip -= iov[k].iov_len;
-            continue;
-        }
-        size_t take = iov[k].iov_len - (size_t)skip;
-        take = take < left ? take : left;
-        part[n++] = (struct iovec){.iov_base = (uint8_t *)iov[k].iov_base + skip, .iov_len = take};
-        left -= take;
-        skip = 0;
-    }
-    assert(left == 0);
+    int n;
+    const size_t cut = parts_cut(iov, ranges, f->offset, len, part, &n);
+    assert(cut == len);
     host_frame_append_flush(h, p);
     if (f->group == NULL) {
         return RC_NOT_CONNECTED;  // The frame before it was lost, and it with that.

@@ -8,7 +8,6 @@
 // A message for another replica than ours, or for a group we do not have, changes nothing (P19): the sender
 // is told, and the owner of this host may look the group up.
 #include "consensus/host/host_core.h"
-#include "node/base/crc32c.h"
 #include <assert.h>
 #include <stdlib.h>
 
@@ -199,9 +198,7 @@ static void on_append(struct host *h, uint32_t node, const struct frame *f)
 static void assembly_drop(struct inflow *in)
 {
     in->assembly.group = 0;
-    in->assembly.bytes.len = 0;
-    in->assembly.sum = 0;
-    buf_shrink(&in->assembly.bytes, 0);
+    assembly_reset(&in->assembly.record);
 }
 
 static void on_fragment(struct host *h, uint32_t node, const struct frame *f)
@@ -226,24 +223,20 @@ static void on_fragment(struct host *h, uint32_t node, const struct frame *f)
         r->from = a->from;
         r->term = a->term;
         r->index = a->prev_index;
+        r->record.is_summed = true;
     }
-    if (r->group != a->group || r->from != a->from || r->term != a->term || r->index != a->prev_index ||
-        r->bytes.len != w->offset || w->offset > a->bytes || f->raw.len > a->bytes - w->offset) {
+    const bool is_same = r->group == a->group && r->from == a->from && r->term == a->term && r->index == a->prev_index;
+    const enum rc rc = is_same ? assembly_add(&r->record, w->offset, a->bytes, f->raw) : RC_MALFORMED;
+    if (rc == RC_MALFORMED) {
         assembly_drop(in);  // Pieces of something that was broken off.
-        return;
-    }
-    // Memory grows with what arrived, never with what was announced. Summed while it is at hand: the whole is
-    // not read again.
-    r->sum = crc32c_copy(r->sum, buf_extend(&r->bytes, f->raw.len), f->raw.ptr, f->raw.len);
-    if (r->bytes.len == a->bytes) {
+    } else if (rc == RC_OK) {
+        const struct span record = assembly_span(&r->record);
         uint32_t worker;
         if (is_foreign(h, a->group, &worker)) {
-            pass_on(h, worker, node, LANE_LOG, FRAME_APPEND, &a->base, buf_span(&r->bytes));
+            pass_on(h, worker, node, LANE_LOG, FRAME_APPEND, &a->base, record);
         } else {
             // The log may go on with this memory.
-            struct span record = buf_span(&r->bytes);
-            struct block *b = block_adopt(&r->bytes);
-            block_set_sum(b, 0, record.len, r->sum);
+            struct block *b = assembly_take_block(&r->record);
             on_append_item(h, node, a, record);
             block_release(b);
         }

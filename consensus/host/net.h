@@ -26,7 +26,8 @@ enum net_level {
     NET_LEVEL_SESSION_TAKEN = 2,  // It answers parts of session frames with FRAME_SESSION_TAKEN.
     NET_LEVEL_SESSION_NEW = 3,    // It knows FRAME_SESSION_NEW.
     NET_LEVEL_WORKER_LINKS = 4,   // It accepts a log and a session link from each worker.
-    NET_LEVEL_OWN = NET_LEVEL_WORKER_LINKS,
+    NET_LEVEL_CARRIER = 5,        // It knows FRAME_STREAM and FRAME_COURIER, and not only their legacy forms.
+    NET_LEVEL_OWN = NET_LEVEL_CARRIER,
 };
 
 struct net {

@@ -70,6 +70,7 @@ struct node_worker {
     _Atomic uint64_t shared_no_space_at_ns;  // Of the queue drivers, for the disk alarm (relaxed).
     struct broker *broker;
     struct session_service *sessions;
+    struct host_watcher courier_watcher;
     _Atomic(struct session_service *) shared_sessions;  // The same for other workers: release, acquire.
     struct amqp09 *amqp;
     struct stream_server *stream_server;

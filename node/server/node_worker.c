@@ -162,6 +162,21 @@ static void on_courier_frame(void *ctx, uint32_t node, enum net_lane lane, const
     session_service_receive(ctx, node, f);
 }
 
+static void on_courier_node_state(void *ctx, uint32_t node, enum node_verdict verdict, uint64_t incarnation)
+{
+    (void)incarnation;
+    if (verdict == NODE_DEAD) {
+        session_service_node_gone(ctx, node);
+    }
+}
+
+static void on_courier_lane_reset(void *ctx, uint32_t node, enum net_lane lane)
+{
+    if (lane == LANE_SESSION) {
+        session_service_lane_reset(ctx, node);
+    }
+}
+
 static enum session_stamp stamp_of(const struct node_config *config, const char *key, bool overwrites)
 {
     return !node_config_origin(config, key) ? STAMP_OFF : overwrites ? STAMP_ALWAYS : STAMP_IF_ABSENT;
@@ -198,7 +213,10 @@ static void make_sessions(struct node_worker *w)
     };
     w->sessions = session_service_create(&c);
     atomic_store_explicit(&w->shared_sessions, w->sessions, memory_order_release);
-    host_on_frames(w->host, FRAME_COURIER, FRAME_COURIER, on_courier_frame, w->sessions);
+    host_on_frames(w->host, FRAME_COURIER_LEGACY, FRAME_COURIER, on_courier_frame, w->sessions);
+    w->courier_watcher = (struct host_watcher){
+        .node_state = on_courier_node_state, .lane_reset = on_courier_lane_reset, .ctx = w->sessions};
+    host_watch(w->host, &w->courier_watcher);
 }
 
 static void make_amqp(struct node_worker *w)

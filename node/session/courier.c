@@ -1,75 +1,49 @@
 // SPDX-License-Identifier: Apache-2.0
-// A packet for this node is posted to its worker. One for another node is cut into FRAME_COURIER frames on
-// the session lane, whose envelope is: target worker (u8), packet size (u32), offset (u32), bytes.
-//
-// A reset link loses frames. The receiver then sees an offset that does not follow, and drops that packet.
-#include "consensus/host/net.h"
+// A packet for this node is posted to its worker. The carrier takes one for another node on the session lane.
 #include "node/base/limits.h"
-#include "node/base/reader.h"
 #include "node/broker/nodes.h"
+#include "node/session/reply.h"
 #include "node/session/service.h"
+#include "proto/pb_span.h"
 #include <stdlib.h>
 
-enum {
-    PART_BYTES = 128 << 10,
-    LANE_BYTES = 1 << 20,      // Nothing is sent while the lane holds more, which leaves room for the queues.
-    WAITING_BYTES = 64 << 20,  // Further packets are dropped while so much waits at one stage.
-    PACKET_BYTES_MAX = LIMIT_MESSAGE_BYTES_MAX + (16 << 20),
-};
+enum { WAITING_BYTES = 64 << 20 };  // Further packets are dropped while so much waits at one stage.
 static const uint64_t UNREACHABLE_NS = 5000000000;  // A packet waits so long for a link to its node.
 
 struct packet {
-    struct list link;  // outbox.packets
+    struct carrier_packet carried;
     struct session_service *to;
     uint32_t from_node, to_worker;
-    uint64_t queued_at;
-    size_t sent;
-    struct buf bytes;
+    size_t size;  // What it counts for in WAITING_BYTES.
+    struct buf memory;
+    struct span payload;        // In `memory`.
+    Cluster__CourierHead head;  // Its strings are in `names`.
+    uint8_t names[];
 };
 
-struct outbox {
-    struct list packets;
-};
-
-static struct packet *packet_adopt(struct buf *bytes)
+// Takes the memory, in which the payload lies.
+static struct packet *packet_create(const Cluster__CourierHead *head, struct buf *memory, struct span payload)
 {
-    struct packet *p = mem_zalloc(sizeof(*p));
-    list_init(&p->link);
-    p->bytes = *bytes;
-    *bytes = (struct buf){0};
+    const size_t names_bytes = head->key.len + head->vhost.len + head->routing_key.len;
+    struct packet *p = mem_alloc(sizeof(*p) + names_bytes);
+    *p = (struct packet){
+        .size = names_bytes + payload.len, .memory = *memory, .payload = payload, .head = *head};
+    *memory = (struct buf){0};
+    p->head.base = (ProtobufCMessage)PROTOBUF_C_MESSAGE_INIT(&cluster__courier_head__descriptor);
+    struct buf names = {.ptr = p->names, .cap = names_bytes};
+    ProtobufCBinaryData *const fields[] = {&p->head.key, &p->head.vhost, &p->head.routing_key};
+    for (size_t i = 0; i < sizeof(fields) / sizeof(fields[0]); i++) {
+        const size_t at = names.len;
+        buf_span_bytes(&names, pb_span(*fields[i]));
+        fields[i]->data = p->names + at;
+    }
     return p;
 }
 
 static void packet_free(struct packet *p)
 {
-    list_remove(&p->link);
-    buf_deinit(&p->bytes);
+    buf_deinit(&p->memory);
     free(p);
-}
-
-void courier_init(struct courier *c)
-{
-    map_init_u64(&c->outboxes);
-    map_init_u64(&c->partials);
-}
-
-void courier_deinit(struct courier *c)
-{
-    uint32_t pos = 0;
-    for (struct outbox *o; (o = map_next(&c->outboxes, &pos, NULL, NULL));) {
-        for (struct list *item; (item = list_pop(&o->packets));) {
-            packet_free(list_entry(item, struct packet, link));
-        }
-        free(o);
-    }
-    pos = 0;
-    for (struct buf *b; (b = map_next(&c->partials, &pos, NULL, NULL));) {
-        buf_deinit(b);
-        free(b);
-    }
-    map_deinit(&c->outboxes);
-    map_deinit(&c->partials);
-    buf_deinit(&c->frame);
 }
 
 // ---- on this node -------------------------------------------------------------------------------
@@ -77,136 +51,144 @@ void courier_deinit(struct courier *c)
 static void arrive(void *arg)
 {
     struct packet *p = arg;
-    struct reader r = reader_of(buf_span(&p->bytes));
-    const enum packet_kind kind = reader_u8(&r);
-    if (kind == PACKET_QUOTAS) {
-        quotas_receive(p->to, p->from_node, &r);
+    if (p->head.kind == CLUSTER__COURIER_KIND__QUOTAS) {
+        quotas_receive(p->to, p->from_node, &p->head, p->payload);
     } else {
-        replies_receive(p->to, p->from_node, kind, &r);
+        replies_receive(p->to, p->from_node, &p->head, p->payload);
     }
-    atomic_fetch_sub_explicit(&p->to->courier.shared_posted_bytes, p->bytes.len, memory_order_relaxed);
+    atomic_fetch_sub_explicit(&p->to->courier.shared_posted_bytes, p->size, memory_order_relaxed);
     packet_free(p);
 }
 
-static bool post(struct session_service *s, uint32_t from_node, uint32_t worker, struct buf *bytes)
+// Takes the packet.
+static bool post(struct session_service *s, uint32_t from_node, uint32_t worker, struct packet *p)
 {
     const struct session_cluster *cluster = &s->config.cluster;
     struct session_service *to = worker < cluster->workers ? cluster->peer(cluster->ctx, worker) : NULL;
     if (!to || atomic_load_explicit(&to->courier.shared_posted_bytes, memory_order_relaxed) > WAITING_BYTES) {
-        buf_deinit(bytes);
+        packet_free(p);
         return false;
     }
-    struct packet *p = packet_adopt(bytes);
     p->to = to;
     p->from_node = from_node;
-    atomic_fetch_add_explicit(&to->courier.shared_posted_bytes, p->bytes.len, memory_order_relaxed);
+    atomic_fetch_add_explicit(&to->courier.shared_posted_bytes, p->size, memory_order_relaxed);
     cluster->post(cluster->ctx, worker, arrive, p);
     return true;
 }
 
 // ---- to other nodes -----------------------------------------------------------------------------
 
-bool courier_send(struct session_service *s, uint32_t node, uint32_t worker, struct buf *packet)
+// Packets that have left do not count, although they are released only in the next turn.
+static bool is_outbox_full(const struct courier *c)
+{
+    size_t bytes = c->outbox_bytes;
+    for (const struct list *l = c->carrier.sent.next; bytes > WAITING_BYTES && l != &c->carrier.sent;
+         l = l->next) {
+        bytes -= list_entry(l, struct packet, carried.link)->size;
+    }
+    return bytes > WAITING_BYTES;
+}
+
+bool courier_send(struct session_service *s, uint32_t node, uint32_t worker, const Cluster__CourierHead *head,
+                  struct buf *payload)
 {
     struct courier *c = &s->courier;
+    struct packet *p = packet_create(head, payload, buf_span(payload));
     if (node == s->config.cluster.node_id) {
-        return post(s, node, worker, packet);
+        return post(s, node, worker, p);
     }
-    if (c->outbox_bytes > WAITING_BYTES || !broker_node_by_id(s->config.broker, node) ||
+    if (is_outbox_full(c) || !broker_node_by_id(s->config.broker, node) ||
         !session_service_has_level(s, CLUSTER_LEVEL_THIRD)) {
-        buf_deinit(packet);
+        packet_free(p);
         return false;
     }
-    struct outbox *o = map_get(&c->outboxes, node);
-    if (!o) {
-        o = mem_alloc(sizeof(*o));
-        list_init(&o->packets);
-        map_put(&c->outboxes, node, o);
-    }
-    struct packet *p = packet_adopt(packet);
     p->to_worker = worker;
-    p->queued_at = clock_mono_ns(s->config.clock);
-    c->outbox_bytes += p->bytes.len;
+    p->carried.bytes = p->payload.len;
+    p->carried.expires_ns = clock_mono_ns(s->config.clock) + UNREACHABLE_NS;
+    carrier_send(carrier_link(&c->carrier, node), &p->carried);
+    c->outbox_bytes += p->size;
     c->has_new = true;
-    list_add_tail(&o->packets, &p->link);
     return true;
 }
 
-// Returns RC_OK once the whole packet has been sent.
-static enum rc send_parts(struct session_service *s, uint32_t node, struct packet *p)
+static struct session_service *service_of(struct carrier *c)
 {
-    struct net *net = s->config.cluster.net;
-    struct buf *frame = &s->courier.frame;
-    while (p->sent < p->bytes.len) {
-        if (net->is_connected(net, node, LANE_SESSION) && net->queued(net, node, LANE_SESSION) > LANE_BYTES) {
-            return RC_FULL;
-        }
-        const size_t len = p->bytes.len - p->sent < PART_BYTES ? p->bytes.len - p->sent : PART_BYTES;
-        frame->len = 0;
-        buf_u8(frame, (uint8_t)p->to_worker);
-        buf_u32(frame, (uint32_t)p->bytes.len);
-        buf_u32(frame, (uint32_t)p->sent);
-        buf_bytes(frame, p->bytes.ptr + p->sent, len);
-        TRY(net->send(net, node, LANE_SESSION, FRAME_COURIER, buf_span(frame), NULL, 0, false));
-        p->sent += len;
-    }
-    return RC_OK;
+    return container_of(c, struct session_service, courier.carrier);
 }
 
-static void send_outbox(struct session_service *s, uint32_t node, struct outbox *o)
+void courier_turn(struct session_service *s, uint64_t now_ns)
 {
-    list_each(item, &o->packets)
-    {
-        struct packet *p = list_entry(item, struct packet, link);
-        const enum rc rc = send_parts(s, node, p);
-        if (rc == RC_FULL) {
-            return;
-        }
-        if (rc != RC_OK && clock_mono_ns(s->config.clock) - p->queued_at < UNREACHABLE_NS) {
-            p->sent = 0;
-            return;
-        }
-        s->courier.outbox_bytes -= p->bytes.len;
-        packet_free(p);
-    }
+    struct courier *c = &s->courier;
+    c->has_new = false;
+    carrier_recycle(&c->carrier);
+    carrier_flush(&c->carrier, now_ns);
 }
 
-void courier_turn(struct session_service *s)
+static int describe(const struct carrier_packet *carried, struct carrier_envelope *e, struct iovec *ranges)
 {
-    uint32_t pos = 0;
-    uint64_t node;
-    s->courier.has_new = false;
-    for (struct outbox *o; (o = map_next(&s->courier.outboxes, &pos, &node, NULL));) {
-        send_outbox(s, (uint32_t)node, o);
-        if (list_is_empty(&o->packets)) {
-            free(map_remove(&s->courier.outboxes, node));
-        }
-    }
+    const struct packet *p = container_of(carried, struct packet, carried);
+    e->courier = p->head;
+    e->frame.courier = &e->courier;
+    e->frame.worker = p->to_worker;
+    ranges[0] = (struct iovec){.iov_base = (void *)p->payload.ptr, .iov_len = p->payload.len};
+    return 1;
+}
+
+static void release(struct carrier *c, struct carrier_packet *carried)
+{
+    struct packet *p = container_of(carried, struct packet, carried);
+    service_of(c)->courier.outbox_bytes -= p->size;
+    packet_free(p);
+}
+
+static bool is_fourth_level(struct carrier *c)
+{
+    return session_service_has_level(service_of(c), CLUSTER_LEVEL_FOURTH);
 }
 
 // ---- from other nodes ---------------------------------------------------------------------------
 
+static bool receive(struct carrier *c, const struct carrier_arrival *a)
+{
+    const Cluster__CourierHead *h = a->envelope->courier;
+    if (!h || h->key.len > REPLY_KEY_BYTES || h->vhost.len > UINT8_MAX || h->routing_key.len > UINT8_MAX ||
+        h->properties_bytes > a->payload.len) {
+        return false;
+    }
+    post(service_of(c), a->node, a->envelope->worker, packet_create(h, a->memory, a->payload));
+    return true;
+}
+
+static const struct carrier_service COURIER = {
+    .lane = LANE_SESSION,
+    .type = FRAME_COURIER,
+    .legacy_type = FRAME_COURIER_LEGACY,
+    .part_bytes = 128 << 10,
+    .arriving_bytes_max = LIMIT_MESSAGE_BYTES_MAX + (16 << 20),
+    .lane_bytes_max = 1 << 20,  // This leaves room in the lane for the queues.
+    .keeps_payloads = true,
+    .describe = describe,
+    .release = release,
+    .receive = receive,
+    .is_fourth_level = is_fourth_level,
+};
+
+void courier_init(struct session_service *s)
+{
+    carrier_init(&s->courier.carrier, &COURIER, s->config.cluster.net, s->budget, s->config.cluster.worker);
+}
+
 void session_service_receive(struct session_service *s, uint32_t node, const struct frame *f)
 {
-    const uint64_t sender = (uint64_t)node << 8 | f->worker;
-    struct buf *partial = map_get(&s->courier.partials, sender);
-    if (!partial) {
-        partial = mem_zalloc(sizeof(*partial));
-        map_put(&s->courier.partials, sender, partial);
-    }
-    struct reader r = reader_of(f->envelope);
-    const uint8_t worker = reader_u8(&r);
-    const uint32_t size = reader_u32(&r), offset = reader_u32(&r);
-    const struct span part = reader_span(&r, reader_left(&r));
-    if (offset == 0) {
-        partial->len = 0;
-    }
-    if (r.is_bad || offset != partial->len || size > PACKET_BYTES_MAX || offset + part.len > size) {
-        buf_deinit(partial);
-        return;
-    }
-    buf_span_bytes(partial, part);
-    if (partial->len == size) {
-        post(s, node, worker, partial);
-    }
+    carrier_receive(&s->courier.carrier, node, f);
+}
+
+void session_service_lane_reset(struct session_service *s, uint32_t node)
+{
+    carrier_reset(&s->courier.carrier, node, clock_mono_ns(s->config.clock));
+}
+
+void session_service_node_gone(struct session_service *s, uint32_t node)
+{
+    carrier_node_gone(&s->courier.carrier, node);
 }

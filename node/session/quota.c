@@ -5,8 +5,6 @@
 // when a connection or a channel opens or closes. Each node reports its counts of whatever has a limit to the
 // others, when they change and every second. A report that is not renewed expires, so the connections of a
 // dead node stop counting. Clients that connect to several nodes within one network delay can exceed a limit.
-//
-// A report holds: incarnation (u64), number (u64), and for each count its key (str16) and value (u32).
 #include "node/base/reader.h"
 #include "node/broker/nodes.h"
 #include "node/broker/vhosts.h"
@@ -165,6 +163,7 @@ static bool has_limit(struct broker *b, const struct quota *own)
 
 struct broadcast {
     struct session_service *service;
+    Cluster__CourierHead head;
     struct buf report;
 };
 
@@ -172,21 +171,21 @@ static void send_report(void *ctx, const struct broker_node *n)
 {
     const struct broadcast *b = ctx;
     if (n->node_id != b->service->config.cluster.node_id) {
-        struct buf packet = {0};
-        buf_span_bytes(&packet, buf_span(&b->report));
-        (void)courier_send(b->service, n->node_id, 0, &packet);  // The next report makes up for a lost one.
+        struct buf counts = {0};
+        buf_span_bytes(&counts, buf_span(&b->report));
+        // The next report makes up for a lost one.
+        (void)courier_send(b->service, n->node_id, 0, &b->head, &counts);
     }
 }
 
 void quotas_report(struct session_service *s, uint64_t now)
 {
     struct session_quotas *q = s->config.quotas;
-    struct broadcast b = {.service = s};
-    buf_u8(&b.report, PACKET_QUOTAS);
-    buf_u64(&b.report, s->config.cluster.incarnation);
+    struct broadcast b = {.service = s, .head = CLUSTER__COURIER_HEAD__INIT};
+    b.head.kind = CLUSTER__COURIER_KIND__QUOTAS;
+    b.head.incarnation = s->config.cluster.incarnation;
     pthread_mutex_lock(&q->mutex);
-    buf_u64(&b.report, ++q->reports_sent);
-    const size_t empty_len = b.report.len;
+    b.head.report = ++q->reports_sent;
     uint32_t pos = 0;
     for (const struct quota *own; (own = map_next(&q->own, &pos, NULL, NULL));) {
         if (has_limit(s->config.broker, own)) {
@@ -194,7 +193,7 @@ void quotas_report(struct session_service *s, uint64_t now)
             buf_u32(&b.report, own->count);
         }
     }
-    const bool has_counts = b.report.len > empty_len, is_news = has_counts || q->had_counts;
+    const bool has_counts = b.report.len > 0, is_news = has_counts || q->had_counts;
     q->had_counts = has_counts;
     s->report_not_before = now + map_count(&q->own) * REPORT_GAP_NS;
     pthread_mutex_unlock(&q->mutex);
@@ -205,13 +204,14 @@ void quotas_report(struct session_service *s, uint64_t now)
     buf_deinit(&b.report);
 }
 
-void quotas_receive(struct session_service *s, uint32_t node, struct reader *r)
+void quotas_receive(struct session_service *s, uint32_t node, const Cluster__CourierHead *head,
+                    struct span payload)
 {
     struct report *report = mem_zalloc(sizeof(*report));
-    report->incarnation = reader_u64(r);
-    report->number = reader_u64(r);
+    report->incarnation = head->incarnation;
+    report->number = head->report;
     report->valid_until = clock_mono_ns(s->config.clock) + REPORT_VALID_NS;
-    buf_span_bytes(&report->bytes, reader_span(r, reader_left(r)));
+    buf_span_bytes(&report->bytes, payload);
     map_init_borrowed(&report->counts);
     struct reader counts = reader_of(buf_span(&report->bytes));
     while (reader_left(&counts) > 0 && !counts.is_bad) {

@@ -1,13 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The packets of direct reply-to. After the kind they hold:
-//
-//   reply         key, vhost (str8), routing key (str8), properties (str32), body (the rest)
-//   probe         key, vhost (str8), asking worker (u8), token (u64)
-//   probe answer  token (u64), exists (u8)
+// Direct reply-to. Its packets are described with CourierHead in proto/cluster_carrier.proto.
 #include "node/session/reply.h"
 #include "node/base/log.h"
 #include "node/base/reader.h"
 #include "node/session/service.h"
+#include "proto/pb_span.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -101,12 +98,13 @@ static void note_drop(struct session_service *s, const char *why)
     }
 }
 
-static void begin_packet(struct buf *packet, enum packet_kind kind, const struct address *a,
-                         struct span vhost)
+static Cluster__CourierHead head_to(Cluster__CourierKind kind, const struct address *a, struct span vhost)
 {
-    buf_u8(packet, (uint8_t)kind);
-    buf_bytes(packet, a->key, sizeof(a->key));
-    buf_str8(packet, vhost);
+    Cluster__CourierHead head = CLUSTER__COURIER_HEAD__INIT;
+    head.kind = kind;
+    head.key = pb_of_span(span_of(a->key, sizeof(a->key)));
+    head.vhost = pb_of_span(vhost);
+    return head;
 }
 
 static bool is_repeated(const struct queue_publish *m, uint32_t at)
@@ -126,12 +124,13 @@ void replies_send(struct session_service *s, struct span vhost, const struct que
         if (!parse_address(m->routing_keys[i], &a) || is_repeated(m, i)) {
             continue;
         }
-        struct buf packet = {0};
-        begin_packet(&packet, PACKET_REPLY, &a, vhost);
-        buf_str8(&packet, m->routing_keys[0]);
-        buf_str32(&packet, m->header);
-        buf_span_bytes(&packet, m->body);
-        if (!courier_send(s, a.node, a.worker, &packet)) {
+        Cluster__CourierHead head = head_to(CLUSTER__COURIER_KIND__REPLY, &a, vhost);
+        head.routing_key = pb_of_span(m->routing_keys[0]);
+        head.properties_bytes = (uint32_t)m->header.len;
+        struct buf payload = {0};
+        buf_span_bytes(&payload, m->header);
+        buf_span_bytes(&payload, m->body);
+        if (!courier_send(s, a.node, a.worker, &head, &payload)) {
             note_drop(s, "its node is unknown, or too many replies are waiting");
         }
     }
@@ -149,11 +148,10 @@ void reply_probe(struct session *session, struct span address, void (*done)(void
     map_put(&s->replies.probes_by_token, p->token, p);
     struct address a;
     if (parse_address(address, &a)) {
-        struct buf packet = {0};
-        begin_packet(&packet, PACKET_PROBE, &a, session->vhost_name);
-        buf_u8(&packet, (uint8_t)s->config.cluster.worker);
-        buf_u64(&packet, p->token);
-        if (courier_send(s, a.node, a.worker, &packet)) {
+        Cluster__CourierHead head = head_to(CLUSTER__COURIER_KIND__PROBE, &a, session->vhost_name);
+        head.asking_worker = s->config.cluster.worker;
+        head.token = p->token;
+        if (courier_send(s, a.node, a.worker, &head, &(struct buf){0})) {
             list_add_tail(&s->replies.probes, &p->link);
             return;
         }
@@ -173,49 +171,46 @@ static void end_probe(struct replies *r, struct probe *p, bool exists)
 }
 
 // An address is of no use in another vhost.
-static struct reply_consumer *read_consumer(struct session_service *s, struct reader *r)
+static struct reply_consumer *find_consumer(struct session_service *s, const Cluster__CourierHead *head)
 {
-    struct reply_consumer *c = map_get_bytes(&s->replies.consumers, reader_span(r, REPLY_KEY_BYTES));
-    const struct span vhost = reader_str8(r);
-    return c && span_equal(c->session->vhost_name, vhost) ? c : NULL;
+    struct reply_consumer *c = map_get_bytes(&s->replies.consumers, pb_span(head->key));
+    return c && span_equal(c->session->vhost_name, pb_span(head->vhost)) ? c : NULL;
 }
 
-static void receive_reply(struct session_service *s, struct reader *r)
+static void receive_reply(struct session_service *s, const Cluster__CourierHead *head, struct span payload)
 {
-    struct reply_consumer *c = read_consumer(s, r);
+    struct reply_consumer *c = find_consumer(s, head);
+    struct reader r = reader_of(payload);
     struct queue_message m = {.exchange = span_str("")};
-    m.routing_key = reader_str8(r);
-    m.header = reader_str32(r);
-    m.body = reader_span(r, reader_left(r));
-    if (c && !r->is_bad && !c->deliver(c, &m)) {
+    m.routing_key = pb_span(head->routing_key);
+    m.header = reader_span(&r, head->properties_bytes);
+    m.body = reader_span(&r, reader_left(&r));
+    if (c && !r.is_bad && !c->deliver(c, &m)) {
         note_drop(s, "the requester does not read, or its frame_max is too small for the properties");
     }
 }
 
-static void receive_probe(struct session_service *s, uint32_t node, struct reader *r)
+static void receive_probe(struct session_service *s, uint32_t node, const Cluster__CourierHead *probe)
 {
-    const bool exists = read_consumer(s, r) != NULL;
-    const uint8_t worker = reader_u8(r);
-    const uint64_t token = reader_u64(r);
-    if (!r->is_bad) {
-        struct buf packet = {0};
-        buf_u8(&packet, PACKET_PROBE_ANSWER);
-        buf_u64(&packet, token);
-        buf_u8(&packet, exists);
-        (void)courier_send(s, node, worker, &packet);  // Without an answer the probe times out.
-    }
+    Cluster__CourierHead answer = CLUSTER__COURIER_HEAD__INIT;
+    answer.kind = CLUSTER__COURIER_KIND__PROBE_ANSWER;
+    answer.token = probe->token;
+    answer.exists = find_consumer(s, probe) != NULL;
+    // Without an answer the probe times out.
+    (void)courier_send(s, node, probe->asking_worker, &answer, &(struct buf){0});
 }
 
-void replies_receive(struct session_service *s, uint32_t node, enum packet_kind kind, struct reader *r)
+void replies_receive(struct session_service *s, uint32_t node, const Cluster__CourierHead *head,
+                     struct span payload)
 {
-    if (kind == PACKET_REPLY) {
-        receive_reply(s, r);
-    } else if (kind == PACKET_PROBE) {
-        receive_probe(s, node, r);
-    } else if (kind == PACKET_PROBE_ANSWER) {
-        struct probe *p = map_get(&s->replies.probes_by_token, reader_u64(r));
+    if (head->kind == CLUSTER__COURIER_KIND__REPLY) {
+        receive_reply(s, head, payload);
+    } else if (head->kind == CLUSTER__COURIER_KIND__PROBE) {
+        receive_probe(s, node, head);
+    } else if (head->kind == CLUSTER__COURIER_KIND__PROBE_ANSWER) {
+        struct probe *p = map_get(&s->replies.probes_by_token, head->token);
         if (p) {
-            end_probe(&s->replies, p, reader_u8(r) != 0);
+            end_probe(&s->replies, p, head->exists != 0);
         }
     }
 }

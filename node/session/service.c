@@ -7,7 +7,7 @@
 #include "node/base/map_cursor.h"
 #include <stdlib.h>
 
-static const uint64_t COURIER_RETRY_NS = 5000000;  // For packets that a link did not take.
+static const uint64_t COURIER_RETRY_NS = 5000000;  // For packets that wait for a link, or to be freed.
 
 struct session_service *session_service_create(const struct session_service_config *config)
 {
@@ -16,7 +16,7 @@ struct session_service *session_service_create(const struct session_service_conf
     budget_init(&s->own_budget);
     s->budget = s->config.budget = config->budget ? config->budget : &s->own_budget;
     s->report_at = UINT64_MAX;
-    courier_init(&s->courier);
+    courier_init(s);
     replies_init(&s->replies);
     list_init(&s->sessions);
     map_init_u64(&s->by_id);
@@ -33,7 +33,7 @@ void session_service_destroy(struct session_service *s)
     map_deinit(&s->by_id);
     shared_sessions_deinit(s);
     replies_deinit(&s->replies);
-    courier_deinit(&s->courier);
+    carrier_deinit(&s->courier.carrier);
     buf_deinit(&s->stamped);
     buf_deinit(&s->headers);
     buf_deinit(&s->properties);
@@ -77,7 +77,7 @@ void session_service_turn(struct session_service *s)
     if (now >= s->report_at) {
         quotas_report(s, now);
     }
-    courier_turn(s);
+    courier_turn(s, now);
 }
 
 uint64_t session_service_next(const struct session_service *s)

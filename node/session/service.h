@@ -5,7 +5,6 @@
 #include "node/session/publisher_shared.h"
 
 struct queue_publish;
-struct reader;
 
 // The state of reply.c.
 struct replies {
@@ -66,7 +65,8 @@ void replies_init(struct replies *r);
 void replies_deinit(struct replies *r);
 // Sends the message to each of its routing keys that is a reply address.
 void replies_send(struct session_service *s, struct span vhost, const struct queue_publish *m);
-void replies_receive(struct session_service *s, uint32_t node, enum packet_kind kind, struct reader *r);
+void replies_receive(struct session_service *s, uint32_t node, const Cluster__CourierHead *head,
+                     struct span payload);
 uint64_t replies_next(const struct replies *r);
 void replies_expire(struct replies *r, uint64_t now);
 
@@ -78,4 +78,5 @@ void quota_give(struct session_service *s, enum quota_kind kind, struct span nam
 // A count or a limit has changed: the other nodes get a report soon.
 void quotas_changed(struct session_service *s);
 void quotas_report(struct session_service *s, uint64_t now);
-void quotas_receive(struct session_service *s, uint32_t node, struct reader *r);
+void quotas_receive(struct session_service *s, uint32_t node, const Cluster__CourierHead *head,
+                    struct span payload);

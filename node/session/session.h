@@ -40,7 +40,7 @@ struct session_cluster {
     uint32_t node_id;
     uint64_t incarnation;
     uint32_t worker, workers;
-    struct net *net;  // The worker's. Frames of type FRAME_COURIER go to session_service_receive.
+    struct net *net;  // The worker's. The courier's frames go to session_service_receive.
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg),
                  void *arg);                                      // Never runs fn inside the call.
     struct session_service *(*peer)(void *ctx, uint32_t worker);  // NULL if it has none yet.
@@ -79,6 +79,10 @@ void session_service_turn(struct session_service *s);
 // The monotonic ns by which the next turn must run; UINT64_MAX if there is no need.
 uint64_t session_service_next(const struct session_service *s);
 void session_service_receive(struct session_service *s, uint32_t node, const struct frame *f);
+// Our session lane to the node has a new connection.
+void session_service_lane_reset(struct session_service *s, uint32_t node);
+// The node's process has ended.
+void session_service_node_gone(struct session_service *s, uint32_t node);
 
 // Resource alarms of the cluster, as bits. Every session's `alarms_changed` is called.
 enum { SESSION_ALARM_MEMORY = 1, SESSION_ALARM_DISK = 2 };

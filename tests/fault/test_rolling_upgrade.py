@@ -3,6 +3,8 @@
 test_versions.py has the same for the first release, which had only quorum queues.
 """
 import itertools
+import random
+import threading
 
 from probe import CONFIRMED, publish_to_stream, read_until
 from raw_client import login
@@ -44,16 +46,54 @@ class Load:
         assert check_deliveries(got + consumer.got, publisher.confirmed, publisher.next) == []
 
 
+class Requests(threading.Thread):
+    """A client on one node that keeps asking a server on another, which answers by direct reply-to."""
+
+    def __init__(self, cluster, asking, answering):
+        super().__init__(daemon=True)
+        self.client, self.server = login(cluster, asking), login(cluster, answering)
+        self.address = reply_address(self.client)
+        self.answered, self.error, self.stopping = 0, None, threading.Event()
+
+    def run(self):
+        try:
+            while not self.stopping.wait(0.05):
+                body = body_of(self.answered, 300_000 if self.answered % 10 == 0 else 100)
+                self.server.publish("", self.address, body)
+                assert self.client.recv().body == body
+                self.answered += 1
+        except (AssertionError, OSError, EOFError) as error:
+            self.error = error
+
+    def finish(self):
+        goal = self.answered + 11
+        wait_until(lambda: self.answered >= goal or not self.is_alive(), "direct replies")
+        self.stopping.set()
+        self.join()
+        assert self.answered >= goal and not self.error, repr(self.error)
+        self.client.close()
+        self.server.close()
+
+
+def body_of(seed, size):
+    """No two parts of it are alike, so that one in the wrong place is noticed."""
+    return random.Random(seed).randbytes(size)
+
+
+def reply_address(client):
+    queue = client.call(1, "queue.declare", exclusive=True).queue
+    client.call(1, "basic.consume", queue=REPLY_TO, no_ack=True)
+    client.publish("", queue, b"request", {"reply_to": REPLY_TO})
+    return client.call(1, "basic.get", queue=queue, no_ack=True).props[3:]
+
+
 def check_direct_replies(cluster, nodes):
     """Small and large replies, between every pair of these nodes."""
     for asking, answering in itertools.permutations(nodes, 2):
         client, server = login(cluster, asking), login(cluster, answering)
-        queue = client.call(1, "queue.declare", exclusive=True).queue
-        client.call(1, "basic.consume", queue=REPLY_TO, no_ack=True)
-        client.publish("", queue, b"request", {"reply_to": REPLY_TO})
-        address = client.call(1, "basic.get", queue=queue, no_ack=True).props[3:]
+        address = reply_address(client)
         assert server.call(1, "queue.declare", queue=address, passive=True).consumer_count == 1
-        for body in (b"reply", bytes(1 << 20)):
+        for body in (b"reply", body_of(0, 1 << 20)):
             server.publish("", address, body)
             assert client.recv().body == body, f"from {answering} to {asking}"
         client.close()
@@ -67,6 +107,25 @@ def check_streams(cluster, stream):
         assert publish_to_stream(cluster, node, stream, body, 60) == CONFIRMED
     for node in NODES:
         assert read_until(cluster, node, stream, "stream", sent)[-3:] == sent
+
+
+def check_large_messages(cluster, name, kind, home):
+    """Messages of several frames, and small ones behind them, enter and leave through every node."""
+    arguments = {"x-queue-type": kind}
+    if kind == "stream":
+        arguments["x-initial-cluster-size"] = 2  # So that one node reads from another.
+    cluster.declare(home, name, arguments)
+    stored = []
+    for publishing, consuming in zip(NODES, NODES[1:] + NODES[:1]):
+        sent = [body_of(publishing, 1_300_000), publishing.encode()]
+        with cluster.connect(publishing) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            for body in sent:
+                channel.basic_publish("", name, body)
+        stored = stored + sent if kind == "stream" else sent
+        is_same = read_until(cluster, consuming, name, kind, stored, 60)[-len(stored):] == stored
+        assert is_same, f"{name} from {publishing} to {consuming}"
 
 
 def upgrade(cluster, node):
@@ -92,9 +151,12 @@ def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
                      for kind in ("quorum", "classic", "stream") for home in (node, others[0])}
             for load in loads.values():
                 load.await_confirms()
+            requests = Requests(cluster, *others)
+            requests.start()
             upgrade(cluster, node)
             if node == NODES[-1]:
                 wait_until(lambda: all(level(cluster, node) > 3 for node in NODES), "the new level")
+            requests.finish()
             check_direct_replies(cluster, NODES)
             for kind in ("quorum", "stream"):
                 cluster.lead(loads[kind, others[0]].name, node, 60)
@@ -102,3 +164,5 @@ def test_a_cluster_rolls_from_0_2_0_under_load_on_every_queue_type():
                 load.await_confirms()
                 load.finish(may_refuse=(kind, home) == ("classic", node))
             check_streams(cluster, loads["stream", node].name)
+            for kind in ("quorum", "classic", "stream"):
+                check_large_messages(cluster, f"large-{kind}-{node}", kind, "n2")

@@ -9,6 +9,7 @@ struct parcel {
     uint8_t worker;
     uint64_t generation, incarnation;  // Of the link, and of the receiving node.
     size_t envelope_len, len;
+    uint16_t type;
     uint8_t bytes[];
 };
 
@@ -22,7 +23,7 @@ static void on_arrival(struct world *w, void *arg, uint64_t value, bool is_dropp
     // What a node had sent before it crashed may still arrive.
     if (is_current && to->is_up && to->incarnation == p->incarnation && !w->is_cut[p->from][p->to]) {
         struct world_worker *worker = &to->workers[p->worker % to->workers_count];
-        const struct frame f = {.type = FRAME_STREAM,
+        const struct frame f = {.type = p->type,
                                 .worker = p->worker,
                                 .envelope = span_of(p->bytes, p->envelope_len),
                                 .raw = span_of(p->bytes + p->envelope_len, p->len - p->envelope_len)};
@@ -43,7 +44,7 @@ static void on_arrival(struct world *w, void *arg, uint64_t value, bool is_dropp
 static enum rc send_frame(struct net *net, uint32_t node, enum net_lane lane, enum frame_type type,
                           struct span envelope, const struct iovec *raw, int raw_count, bool raw_crc)
 {
-    (void)lane, (void)type, (void)raw_crc;
+    (void)lane, (void)raw_crc;
     const struct world_worker *worker = container_of(net, struct world_worker, net);
     struct world *w = worker->node->world;
     struct world_link *link = &worker->node->links[node];
@@ -60,7 +61,7 @@ static enum rc send_frame(struct net *net, uint32_t node, enum net_lane lane, en
     struct parcel *p = mem_alloc(sizeof(*p) + len);
     *p = (struct parcel){
         worker->node->id, node, (uint8_t)worker->number, link->generation, w->nodes[node].incarnation,
-        envelope.len,     len};
+        envelope.len,     len,  (uint16_t)type};
     struct buf bytes = {.ptr = p->bytes, .cap = len};
     buf_span_bytes(&bytes, envelope);
     for (int i = 0; i < raw_count; i++) {
@@ -75,9 +76,16 @@ static enum rc send_frame(struct net *net, uint32_t node, enum net_lane lane, en
     return RC_OK;
 }
 
+// One node is always sent the layout of 0.2.0, so that both layouts meet every kind of fault.
+static uint32_t level_of(struct net *net, uint32_t node)
+{
+    (void)net;
+    return node == 2 ? NET_LEVEL_WORKER_LINKS : NET_LEVEL_OWN;
+}
+
 void world_net_init(struct world_worker *worker)
 {
-    worker->net = (struct net){.send = send_frame};
+    worker->net = (struct net){.send = send_frame, .level = level_of};
 }
 
 static bool can_talk(const struct world *w, uint32_t a, uint32_t b)

@@ -127,7 +127,8 @@ static uint64_t channels_turn_end(struct amqp09 *s)
 uint64_t amqp09_turn_end(struct amqp09 *s)
 {
     if (s->has_held_partials && !budget_is_spent(s->shared->budget, BUDGET_PUBLISHES)) {
-        s->has_held_partials = false;
+        // Messages from other nodes count too, and nothing announces that those have ended.
+        s->has_held_partials = !list_is_empty(&s->partials) && has_too_many_partials(s);
         resume_partials(s);
     }
     const uint64_t starved_at = list_is_empty(&s->starved) ? UINT64_MAX : connections_feed_starved(s);
@@ -163,8 +164,8 @@ void amqp09_partial_changed(struct amqp09 *s, struct connection *c, int64_t chan
     } else {
         const bool is_held =
             c->partial_bytes >= BUDGET_WINDOW_MIN && budget_is_spent(s->shared->budget, BUDGET_PUBLISHES);
-        s->has_held_partials |= is_held;
         if (is_held || (has_too_many_partials(s) && s->partials.next != &c->partial_link)) {
+            s->has_held_partials = true;
             connection_set_pause(c, PAUSE_PARTIAL, true);
         }
     }

@@ -36,7 +36,7 @@ struct amqp09 {
     uint64_t look_at;   // When to look for those that do not.
 
     struct list partials;  // connection.partial_link, oldest first.
-    bool has_held_partials;  // They were paused because BUDGET_PUBLISHES was spent.
+    bool has_held_partials;  // They were paused because a budget was spent.
 
     struct list starved;  // connection.starved_link: a large delivery waits for BUDGET_OUTPUT, oldest first.
     uint64_t stuck_check_at;  // When to look for the connections that use that budget up.

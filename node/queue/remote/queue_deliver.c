@@ -362,7 +362,7 @@ static bool lane_takes(const struct queue_server_consumer *c, const struct queue
         return true;
     }
     // How large it is matters only beside large ones.
-    const size_t size = v->lane->run_bytes > 0 ? queue_fsm_size(v->replica->fsm, u->ref) : 0;
+    const size_t size = queue_lane_has_runs(v->lane) ? queue_fsm_size(v->replica->fsm, u->ref) : 0;
     return queue_lane_takes(v->lane, size, QUEUE_ITEM_DELIVER, v->replica->group, v->id);
 }
 

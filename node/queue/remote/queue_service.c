@@ -135,7 +135,7 @@ static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, u
         queue_link_node_lost(q, node, true);
     }
     if (verdict == NODE_DEAD) {
-        queue_lanes_node_gone(&q->lanes, node);
+        carrier_node_gone(&q->lanes.carrier, node);
     }
     queue_service_nodes_changed(q);
     q->wants_turn = true;
@@ -167,7 +167,7 @@ static void on_lane_writable(void *ctx, uint32_t node, enum net_lane lane)
 {
     struct queue_service *q = ctx;
     if (lane == LANE_SESSION) {
-        queue_lane_to(&q->lanes, node, 0)->is_blocked = false;
+        queue_lane_to(&q->lanes, node, 0)->link->is_blocked = false;
         q->wants_turn = true;
     }
 }
@@ -191,6 +191,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     }
     q->lanes = (struct queue_lanes){
         .net = config->net,
+        .budget = q->config.budget,
         .node = config->node_id,
         .worker = config->worker,
         .post = config->post,
@@ -275,7 +276,7 @@ void queue_service_destroy(struct queue_service *q)
 void queue_service_metrics(const struct queue_service *q, struct queue_metrics *out)
 {
     *out = q->metrics;
-    out->bad_items += q->lanes.bad_frames;
+    out->bad_items += q->lanes.carrier.bad_frames;
 }
 
 // ---- turns ---------------------------------------------------------------------------------------------------------
@@ -343,7 +344,7 @@ static void check_clocks(struct queue_service *q, uint64_t now)
 // The lane begins anew as if its connection had: sessions attach again on either side, and send what is owed.
 static void check_lanes(struct queue_service *q, uint64_t now)
 {
-    const uint32_t node = queue_lanes_stuck(&q->lanes, now);
+    const uint32_t node = carrier_stuck(&q->lanes.carrier, now, QUEUE_TAKEN_TIMEOUT_NS, QUEUE_TAKEN_DOUBLINGS);
     if (node != 0) {
         log_warning("node %u has taken no part of a large message for %llu s or more; what is under way to it is sent anew",
                     node, QUEUE_TAKEN_TIMEOUT_NS / 1000000000);
@@ -357,7 +358,7 @@ uint64_t queue_service_turn(struct queue_service *q)
     // A command must not be stamped with a time from before it arrived, or its delay and its TTL would end early.
     host_forget_time(q->config.host);
     uint64_t now = queue_service_now(q), proposed = q->metrics.commands_proposed;
-    queue_lanes_recycle(&q->lanes);
+    carrier_recycle(&q->lanes.carrier);
     check_lanes(q, now);
     check_clocks(q, now);
     timer_heap_fire(&q->timers, now, on_leader_timer);

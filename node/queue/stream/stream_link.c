@@ -1,26 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Carries packets to their worker. Within a node they are passed by reference. To another node they wait in a
-// queue per node and leave as frames on the bulk lane, a large one in several.
-#include "node/base/reader.h"
+// Takes packets to their worker. Within a node they are passed by reference, and the carrier takes them to
+// other nodes on the bulk lane.
 #include "node/queue/stream/stream_parts.h"
 #include <stdlib.h>
 
-enum {
-    FRAGMENT_BYTES = 1 << 20,
-    LINK_FULL_BYTES = 4 << 20,  // Above this, leaders send no more chunks to the node.
-};
-
-struct envelope_wire {
-    struct stream_head_wire head;
-    uint32_t bytes, position;  // Of the whole payload, and of this frame's part in it.
-};
-
-struct stream_link {
-    uint32_t node;
-    struct list queue;
-    size_t queued_bytes;
-    struct chunk_buf *partial[FRAME_WORKERS_MAX];  // By sending worker: the payload that is arriving.
-};
+enum { LINK_FULL_BYTES = 4 << 20 };  // Above this, leaders send no more chunks to the node.
 
 // ---- packets ----
 
@@ -113,18 +97,6 @@ static void deliver(struct stream_service *s, struct stream_packet *p)
 
 // ---- to other nodes ----
 
-static struct stream_link *link_of(struct stream_service *s, uint32_t node)
-{
-    struct stream_link *link = map_get(&s->links, node);
-    if (link == NULL) {
-        link = mem_zalloc(sizeof(*link));
-        link->node = node;
-        list_init(&link->queue);
-        map_put(&s->links, node, link);
-    }
-    return link;
-}
-
 void packet_send(struct stream_service *s, struct stream_address to, struct stream_packet *p)
 {
     p->node = s->config.node_id;
@@ -134,9 +106,8 @@ void packet_send(struct stream_service *s, struct stream_address to, struct stre
         deliver(s, p);
         return;
     }
-    struct stream_link *link = link_of(s, to.node);
-    list_add_tail(&link->queue, &p->link);
-    link->queued_bytes += p->bytes;
+    p->carried = (struct carrier_packet){.bytes = p->bytes};
+    carrier_send(carrier_link(&s->carrier, to.node), &p->carried);
     s->has_output = true;
 }
 
@@ -145,83 +116,83 @@ void packet_send_head(struct stream_service *s, struct stream_address to, const 
     packet_send(s, to, packet_create(head, NULL, 0));
 }
 
-static enum rc send_fragment(struct stream_service *s, struct stream_link *link, struct stream_packet *p)
+static struct stream_service *service_of(struct carrier *c)
 {
-    struct iovec iov[PACKET_SLICES_MAX];
-    int count = 0;
-    size_t skip = p->bytes_sent, room = FRAGMENT_BYTES;
-    for (uint32_t i = 0; i < p->slices_count && room > 0; i++) {
-        const struct span bytes = p->slices[i].bytes;
-        if (skip >= bytes.len) {
-            skip -= bytes.len;
-            continue;
-        }
-        const size_t len = bytes.len - skip < room ? bytes.len - skip : room;
-        iov[count++] = (struct iovec){.iov_base = (void *)(bytes.ptr + skip), .iov_len = len};
-        room -= len;
-        skip = 0;
-    }
-    const struct envelope_wire envelope = {p->head, (uint32_t)p->bytes, (uint32_t)p->bytes_sent};
+    return container_of(c, struct stream_service, carrier);
+}
+
+static int describe(const struct carrier_packet *carried, struct carrier_envelope *e, struct iovec *ranges)
+{
+    const struct stream_packet *p = container_of(carried, struct stream_packet, carried);
+    const struct stream_head_wire *h = &p->head;
+    e->stream = (Cluster__StreamHead){
+        .base = PROTOBUF_C_MESSAGE_INIT(&cluster__stream_head__descriptor),
+        .kind = h->kind,
+        .outcome = h->outcome,
+        .flag = h->flag,
+        .from_worker = h->from_worker,
+        .to_worker = h->to_worker,
+        .stream = h->stream,
+        .client = h->client,
+        .sequence = h->sequence,
+        .epoch = h->epoch,
+        .index = h->index,
+        .index_epoch = h->index_epoch,
+        .commit = h->commit,
+        .last = h->last,
+        .round = h->round,
+        .value = h->value,
+    };
+    e->frame.stream = &e->stream;
     // A follower verifies the chunks' own checksums, so appends need no second one.
-    const bool needs_crc = count > 0 && p->head.kind != PACKET_APPEND;
-    TRY(s->config.net->send(s->config.net, link->node, LANE_BULK, FRAME_STREAM,
-                            span_of(&envelope, sizeof(envelope)), iov, count, needs_crc));
-    p->bytes_sent += FRAGMENT_BYTES - room;
-    link->queued_bytes -= FRAGMENT_BYTES - room;
-    return RC_OK;
+    e->needs_crc = p->bytes > 0 && h->kind != PACKET_APPEND;
+    for (uint32_t i = 0; i < p->slices_count; i++) {
+        ranges[i] = (struct iovec){(void *)p->slices[i].bytes.ptr, p->slices[i].bytes.len};
+    }
+    return (int)p->slices_count;
 }
 
-// The net borrows the payloads until it is flushed, so the packets are freed only in the next turn.
-static void drop_queue(struct stream_service *s, struct stream_link *link)
+static void release(struct carrier *c, struct carrier_packet *carried)
 {
-    list_splice(&s->sent, &link->queue);
-    link->queued_bytes = 0;
+    packet_free(service_of(c), container_of(carried, struct stream_packet, carried));
 }
 
-static void link_flush(struct stream_service *s, struct stream_link *link)
+static bool is_fourth_level(struct carrier *c)
 {
-    const bool was_full = link->queued_bytes > LINK_FULL_BYTES;
-    while (!list_is_empty(&link->queue)) {
-        struct stream_packet *p = list_entry(link->queue.next, struct stream_packet, link);
-        const enum rc rc = send_fragment(s, link, p);
-        if (rc == RC_FULL) {
-            break;
-        }
-        if (rc != RC_OK) {
-            drop_queue(s, link);
-        } else if (p->bytes_sent == p->bytes) {
-            list_remove(&p->link);
-            list_add_tail(&s->sent, &p->link);
-        }
-    }
-    if (was_full && link->queued_bytes <= LINK_FULL_BYTES) {
-        stream_unblock_replicas(s);
-    }
+    return service_of(c)->config.is_fourth_level(service_of(c)->config.ctx);
+}
+
+static bool is_full(const struct carrier_link *link)
+{
+    return link->packet_bytes > LINK_FULL_BYTES;
 }
 
 void stream_links_flush(struct stream_service *s)
 {
     uint32_t pos = 0;
-    for (struct stream_link *link; (link = map_next(&s->links, &pos, NULL, NULL)) != NULL;) {
-        link_flush(s, link);
+    for (struct carrier_link *link; (link = carrier_next_link(&s->carrier, &pos)) != NULL;) {
+        const bool was_full = is_full(link);
+        carrier_flush_link(link, 0);
+        if (was_full && !is_full(link)) {
+            stream_unblock_replicas(s);
+        }
     }
     s->has_output = false;
 }
 
 bool stream_link_is_full(struct stream_service *s, uint32_t node)
 {
-    return link_of(s, node)->queued_bytes > LINK_FULL_BYTES;
+    return is_full(carrier_link(&s->carrier, node));
 }
 
 // A node to which nothing was ever sent is left alone. It may run a version without streams.
 void stream_link_reset(struct stream_service *s, uint32_t node, bool is_new_connection)
 {
-    struct stream_link *link = map_get(&s->links, node);
-    if (link == NULL) {
+    if (carrier_find_link(&s->carrier, node) == NULL) {
         return;
     }
     if (is_new_connection) {
-        drop_queue(s, link);
+        carrier_reset(&s->carrier, node, 0);
         stream_unblock_replicas(s);
     }
     packet_send_head(s, (struct stream_address){.node = node},
@@ -230,63 +201,71 @@ void stream_link_reset(struct stream_service *s, uint32_t node, bool is_new_conn
 
 // ---- from other nodes ----
 
-// Returns the payload once its last fragment is there.
-static struct chunk_buf *reassemble(struct stream_link *link, const struct envelope_wire *envelope,
-                                    struct span raw)
+static bool decode_head(const Cluster__StreamHead *h, struct stream_head_wire *out)
 {
-    struct chunk_buf **partial = &link->partial[envelope->head.from_worker];
-    if (envelope->position == 0) {
-        chunk_buf_release(*partial);
-        *partial = chunk_buf_create(envelope->bytes);
+    if (h == NULL || (h->kind | h->outcome | h->flag | h->to_worker) > UINT8_MAX ||
+        h->from_worker >= FRAME_WORKERS_MAX) {
+        return false;
     }
-    struct chunk_buf *buf = *partial;
-    if (buf == NULL || buf->len != envelope->position || raw.len > buf->cap - buf->len) {
-        return NULL;
+    *out = (struct stream_head_wire){
+        .kind = (uint8_t)h->kind,
+        .outcome = (uint8_t)h->outcome,
+        .flag = (uint8_t)h->flag,
+        .from_worker = (uint8_t)h->from_worker,
+        .to_worker = (uint8_t)h->to_worker,
+        .stream = h->stream,
+        .client = h->client,
+        .sequence = h->sequence,
+        .epoch = h->epoch,
+        .index = h->index,
+        .index_epoch = h->index_epoch,
+        .commit = h->commit,
+        .last = h->last,
+        .round = h->round,
+        .value = h->value,
+    };
+    return true;
+}
+
+static bool receive(struct carrier *c, const struct carrier_arrival *a)
+{
+    struct stream_service *s = service_of(c);
+    struct stream_head_wire head;
+    if (!decode_head(a->envelope->stream, &head)) {
+        return false;
     }
-    if (raw.len > 0) {
-        memcpy(chunk_buf_extend(partial, raw.len), raw.ptr, raw.len);
+    struct chunk_buf *payload = chunk_buf_adopt(a->memory);
+    const bool is_for_all = head.kind == PACKET_LINK_RESET;
+    for (uint32_t worker = 0; worker < (is_for_all ? s->config.workers : 1); worker++) {
+        struct stream_packet *p = packet_of_buf(&head, chunk_buf_hold(payload));
+        p->node = a->node;
+        p->head.to_worker = is_for_all ? (uint8_t)worker : head.to_worker;
+        deliver(s, p);
     }
-    if (buf->len < buf->cap) {
-        return NULL;
-    }
-    *partial = NULL;
-    return buf;
+    chunk_buf_release(payload);
+    return true;
+}
+
+static const struct carrier_service STREAMS = {
+    .lane = LANE_BULK,
+    .type = FRAME_STREAM,
+    .legacy_type = FRAME_STREAM_LEGACY,
+    .part_bytes = 1 << 20,
+    .arriving_bytes_max = CHUNK_BYTES_MAX,
+    .keeps_payloads = true,
+    .headroom = sizeof(struct chunk_buf),
+    .describe = describe,
+    .release = release,
+    .receive = receive,
+    .is_fourth_level = is_fourth_level,
+};
+
+void stream_links_init(struct stream_service *s)
+{
+    carrier_init(&s->carrier, &STREAMS, s->config.net, s->config.budget, s->config.worker);
 }
 
 void stream_service_frame(struct stream_service *s, uint32_t node, const struct frame *f)
 {
-    struct envelope_wire envelope;
-    if (f->envelope.len < sizeof(envelope)) {
-        return;
-    }
-    memcpy(&envelope, f->envelope.ptr, sizeof(envelope));
-    if (envelope.head.from_worker >= FRAME_WORKERS_MAX || envelope.bytes > CHUNK_BYTES_MAX) {
-        return;
-    }
-    struct chunk_buf *payload = reassemble(link_of(s, node), &envelope, f->raw);
-    if (payload == NULL) {
-        return;
-    }
-    const bool is_for_all = envelope.head.kind == PACKET_LINK_RESET;
-    for (uint32_t worker = 0; worker < (is_for_all ? s->config.workers : 1); worker++) {
-        struct stream_packet *p = packet_of_buf(&envelope.head, chunk_buf_hold(payload));
-        p->node = node;
-        p->head.to_worker = is_for_all ? (uint8_t)worker : p->head.to_worker;
-        deliver(s, p);
-    }
-    chunk_buf_release(payload);
-}
-
-void stream_links_destroy(struct stream_service *s)
-{
-    uint32_t pos = 0;
-    for (struct stream_link *link; (link = map_next(&s->links, &pos, NULL, NULL)) != NULL;) {
-        packet_free_all(s, &link->queue);
-        for (uint32_t i = 0; i < FRAME_WORKERS_MAX; i++) {
-            chunk_buf_release(link->partial[i]);
-        }
-        free(link);
-    }
-    map_deinit(&s->links);
-    packet_free_all(s, &s->sent);
+    carrier_receive(&s->carrier, node, f);
 }

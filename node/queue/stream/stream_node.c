@@ -114,6 +114,9 @@ static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct 
 static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, uint64_t incarnation)
 {
     (void)incarnation;
+    if (verdict == NODE_DEAD) {
+        stream_service_node_gone(ctx, node);
+    }
     stream_service_node_state(ctx, node, verdict == NODE_ALIVE);
 }
 
@@ -171,7 +174,7 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
                                        .lane_writable = on_lane_writable,
                                        .ctx = d->service};
     host_watch(env->host, &d->watcher);
-    host_on_frames(env->host, FRAME_STREAM, FRAME_STREAM, on_frame, d->service);
+    host_on_frames(env->host, FRAME_STREAM_LEGACY, FRAME_STREAM, on_frame, d->service);
     atomic_store_explicit(&d->shared->shared_services[env->worker], d->service, memory_order_release);
     return d;
 }

@@ -3,6 +3,7 @@
 // nodes, so a client takes one path wherever the replica is. Private to this folder.
 #pragma once
 #include "consensus/chunklog/chunk.h"
+#include "node/carrier/carrier.h"
 #include "node/queue/stream.h"
 
 enum { STREAM_OWNER = UINT8_MAX };  // As a worker: the one that runs the stream's replica on that node.
@@ -60,24 +61,23 @@ enum stream_outcome {
     OUTCOME_DAMAGED = 2,  // The chunk does not verify on this replica.
 };
 
+// Between nodes it travels as a StreamHead (proto/cluster_carrier.proto).
 struct stream_head_wire {
     uint8_t kind, outcome, flag;
     uint8_t from_worker, to_worker;
-    uint8_t reserved[3];
     uint64_t stream, client, sequence;
     uint64_t epoch, index, index_epoch, commit, last, round, value;
 };
-static_assert(sizeof(struct stream_head_wire) == 88, "the head is sent as it is");
 
-enum { PACKET_SLICES_MAX = 256 };
+enum { PACKET_SLICES_MAX = CARRIER_RANGES_MAX };
 
 struct stream_packet {
     struct list link;
     struct stream_service *receiver;  // Set while it is posted to another worker.
     struct stream_head_wire head;
-    uint32_t node;      // The sender's.
-    size_t bytes;       // Of the payload,
-    size_t bytes_sent;  // and how many of them the net has taken.
+    struct carrier_packet carried;  // Used while it goes to another node.
+    uint32_t node;                  // The sender's.
+    size_t bytes;                   // Of the payload.
     uint32_t slices_count;
     struct chunk_slice slices[];  // The payload. Only packets of whole chunks may have more than one slice.
 };
@@ -112,8 +112,8 @@ struct stream_head_wire packet_reply_head(const struct stream_head_wire *request
                                           enum stream_outcome outcome);
 
 // stream_link.c
+void stream_links_init(struct stream_service *s);
 void stream_links_flush(struct stream_service *s);
 bool stream_link_is_full(struct stream_service *s, uint32_t node);
 // Tells `node` that packets may have been lost. With `is_new_connection`, those still queued are dropped.
 void stream_link_reset(struct stream_service *s, uint32_t node, bool is_new_connection);
-void stream_links_destroy(struct stream_service *s);

@@ -68,10 +68,11 @@ struct stream_service {
     struct stream_service_config config;  // Its budget is never NULL.
     struct budget own_budget;             // If none was given.
     struct chunk_store *store;
-    struct map streams, clients, links;
+    struct carrier carrier;
+    struct map streams, clients;
     struct map remote_readers;  // By client id: the readers of this worker's replicas.
     struct map stalled_nodes;   // A set of node ids.
-    struct list inbox, sent;    // Packets.
+    struct list inbox;          // Packets.
     struct list changed;        // Streams.
     struct list ready_clients, ready_replicas;
     struct list blocked_replicas;  // They wait for a link, for the disk or for a turn to read from it.

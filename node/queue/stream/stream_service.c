@@ -19,9 +19,9 @@ struct stream_service *stream_service_create(const struct stream_service_config 
     map_init_keyed(&s->streams);
     map_init_keyed(&s->clients);
     map_init_keyed(&s->remote_readers);
-    map_init_u64(&s->links);
+    stream_links_init(s);
     map_init_u64(&s->stalled_nodes);
-    struct list *lists[] = {&s->inbox,          &s->sent,     &s->changed,         &s->ready_clients,
+    struct list *lists[] = {&s->inbox,          &s->changed,  &s->ready_clients,
                             &s->ready_replicas, &s->watchers, &s->blocked_replicas};
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         list_init(lists[i]);
@@ -48,7 +48,7 @@ void stream_service_destroy(struct stream_service *s)
         free(st);
     }
     packet_free_all(s, &s->inbox);
-    stream_links_destroy(s);
+    carrier_deinit(&s->carrier);
     chunk_store_destroy(s->store);
     timer_heap_deinit(&s->timers);
     map_deinit(&s->streams);
@@ -261,6 +261,11 @@ void stream_service_node_state(struct stream_service *s, uint32_t node, bool is_
     stream_note_link_event(s, node);
 }
 
+void stream_service_node_gone(struct stream_service *s, uint32_t node)
+{
+    carrier_node_gone(&s->carrier, node);
+}
+
 void stream_service_nodes_changed(struct stream_service *s)
 {
     uint32_t pos = 0;
@@ -358,7 +363,7 @@ static void run_round(struct stream_service *s)
 
 void stream_service_turn(struct stream_service *s)
 {
-    packet_free_all(s, &s->sent);
+    carrier_recycle(&s->carrier);
     if (has_work(s) || s->is_starting || s->timers_at_ns != UINT64_MAX) {
         s->now_ns = clock_mono_ns(s->config.store.clock);
     }

@@ -87,11 +87,13 @@ void stream_service_deleted(struct stream_service *s, uint64_t stream);
 void stream_service_start(struct stream_service *s, bool may_sweep);
 bool stream_service_has_started_all(const struct stream_service *s);  // They start a few at a time.
 
-// What the network and the failure detector report. Streams use FRAME_STREAM on LANE_BULK.
+// What the network and the failure detector report. Streams use LANE_BULK.
 void stream_service_frame(struct stream_service *s, uint32_t node, const struct frame *f);
 void stream_service_lane_reset(struct stream_service *s, uint32_t node);
 void stream_service_lane_writable(struct stream_service *s);
 void stream_service_node_state(struct stream_service *s, uint32_t node, bool is_alive);
+// The node's process has ended, so what it had begun to send will never be whole.
+void stream_service_node_gone(struct stream_service *s, uint32_t node);
 // A node's disk has stalled or recovered. It may be this node.
 void stream_service_node_stalled(struct stream_service *s, uint32_t node, bool is_stalled);
 // A node was retired, replaced or put into maintenance mode.

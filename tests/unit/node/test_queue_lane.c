@@ -13,6 +13,7 @@ static const struct queue_session_id brisk = {.incarnation = 7, .counter = 2, .n
 
 struct side {
     struct net net;
+    struct budget budget;
     struct queue_lanes lanes;
     struct list wire;     // Frames to the other side, oldest first.
     bool is_cut, is_full;
@@ -71,6 +72,7 @@ static void setup(void)
         struct side *s = &sides[i];
         *s = (struct side){.net = {.send = wire_send, .level = wire_level}, .other_level = NET_LEVEL_OWN};
         s->lanes.net = &s->net;
+        s->lanes.budget = &s->budget;
         s->lanes.node = i + 1;
         s->lanes.receive = receive;
         s->lanes.renewed = renewed;
@@ -109,8 +111,13 @@ static size_t arrive(uint32_t from)
 
 static void turn(uint32_t side)
 {
-    queue_lanes_recycle(&sides[side].lanes);
+    carrier_recycle(&sides[side].lanes.carrier);
     queue_lanes_flush(&sides[side].lanes);
+}
+
+static uint32_t stuck(struct queue_lanes *l, uint64_t now)
+{
+    return carrier_stuck(&l->carrier, now, QUEUE_TAKEN_TIMEOUT_NS, QUEUE_TAKEN_DOUBLINGS);
 }
 
 static size_t wire_bytes(uint32_t side)
@@ -306,8 +313,8 @@ START_TEST(parts_for_a_node_that_gives_no_answers_do_not_wait_for_them)
     add_large(bulky);
     turn(0);
     ck_assert_uint_ge(wire_bytes(0), LARGE);
-    ck_assert_uint_eq(queue_lanes_stuck(&sides[0].lanes, 1), 0);
-    ck_assert_uint_eq(queue_lanes_stuck(&sides[0].lanes, 1 + QUEUE_TAKEN_TIMEOUT_NS), 0);
+    ck_assert_uint_eq(stuck(&sides[0].lanes, 1), 0);
+    ck_assert_uint_eq(stuck(&sides[0].lanes, 1 + QUEUE_TAKEN_TIMEOUT_NS), 0);
     arrive(0);
     check_large();
 }
@@ -317,20 +324,20 @@ START_TEST(a_node_that_takes_no_part_for_half_a_minute_is_named_and_one_that_tak
 {
     enum { START = 1000 };
     struct queue_lanes *l = &sides[0].lanes;
-    ck_assert_uint_eq(queue_lanes_stuck(l, START), 0);
+    ck_assert_uint_eq(stuck(l, START), 0);
     add_large(bulky);
     turn(0);
-    ck_assert_uint_eq(queue_lanes_stuck(l, START), 0);
-    ck_assert_uint_eq(queue_lanes_stuck(l, START + QUEUE_TAKEN_TIMEOUT_NS - 1), 0);
+    ck_assert_uint_eq(stuck(l, START), 0);
+    ck_assert_uint_eq(stuck(l, START + QUEUE_TAKEN_TIMEOUT_NS - 1), 0);
     arrive(0);
     turn(1);
     arrive(1);  // It did take some.
     turn(0);
-    ck_assert_uint_eq(queue_lanes_stuck(l, START + QUEUE_TAKEN_TIMEOUT_NS), 0);
-    ck_assert_uint_eq(queue_lanes_stuck(l, START + 2 * QUEUE_TAKEN_TIMEOUT_NS - 1), 0);
-    ck_assert_uint_eq(queue_lanes_stuck(l, START + 2 * QUEUE_TAKEN_TIMEOUT_NS), 2);
+    ck_assert_uint_eq(stuck(l, START + QUEUE_TAKEN_TIMEOUT_NS), 0);
+    ck_assert_uint_eq(stuck(l, START + 2 * QUEUE_TAKEN_TIMEOUT_NS - 1), 0);
+    ck_assert_uint_eq(stuck(l, START + 2 * QUEUE_TAKEN_TIMEOUT_NS), 2);
     queue_lanes_reset(l, 2);
-    ck_assert_uint_eq(queue_lanes_stuck(l, START + 2 * QUEUE_TAKEN_TIMEOUT_NS), 0);
+    ck_assert_uint_eq(stuck(l, START + 2 * QUEUE_TAKEN_TIMEOUT_NS), 0);
     add_large(brisk);
     settle();
     check_large();
@@ -347,10 +354,10 @@ START_TEST(over_a_line_too_slow_for_its_time_a_lane_begins_anew_less_often_each_
         add_large(bulky);
         turn(0);
         wire_clear(&sides[0].wire);
-        ck_assert_uint_eq(queue_lanes_stuck(l, now), 0);
-        ck_assert_uint_eq(queue_lanes_stuck(l, now + wait - 1), 0);
+        ck_assert_uint_eq(stuck(l, now), 0);
+        ck_assert_uint_eq(stuck(l, now + wait - 1), 0);
         now += wait;
-        ck_assert_uint_eq(queue_lanes_stuck(l, now), 2);
+        ck_assert_uint_eq(stuck(l, now), 2);
         queue_lanes_reset(l, 2);
         wait *= i < QUEUE_TAKEN_DOUBLINGS ? 2 : 1;
     }
@@ -361,8 +368,8 @@ START_TEST(over_a_line_too_slow_for_its_time_a_lane_begins_anew_less_often_each_
     turn(1);
     arrive(1);  // It took some: the next wait is a first one.
     turn(0);
-    ck_assert_uint_eq(queue_lanes_stuck(l, now), 0);
-    ck_assert_uint_eq(queue_lanes_stuck(l, now + QUEUE_TAKEN_TIMEOUT_NS), 2);
+    ck_assert_uint_eq(stuck(l, now), 0);
+    ck_assert_uint_eq(stuck(l, now + QUEUE_TAKEN_TIMEOUT_NS), 2);
 }
 END_TEST
 

@@ -104,13 +104,18 @@ static uint32_t settled(void)
     }
     return n;
 }
+static size_t waiting_bytes(const struct queue_lane *l)
+{
+    return l->out.len + l->link->packet_bytes;
+}
+
 // Until `count` says `wanted`. Returns the most bytes that lay in the lane meanwhile.
 static size_t until(uint32_t (*count)(void), uint32_t wanted, const struct queue_lane *l, int rounds_max)
 {
     size_t most = 0;
     for (int n = 0; n < rounds_max && count() < wanted; n++) {
         world_round(w);
-        const size_t bytes = l->waiting_bytes + l->run_bytes;
+        const size_t bytes = waiting_bytes(l) + l->link->run_bytes;
         most = bytes > most ? bytes : most;
     }
     ck_assert_uint_eq(count(), wanted);
@@ -129,7 +134,7 @@ START_TEST(a_session_whose_answer_comes_behind_a_delivery_of_three_seconds_does_
     w->frame_rounds[LEADER][FAR] = 100;  // 128 KiB in 100 ms.
     publish(&near, 4 << 20);
     rounds(w, 50);
-    ck_assert_uint_gt(lane(LEADER, FAR)->run_bytes, 0);
+    ck_assert_uint_gt(lane(LEADER, FAR)->link->run_bytes, 0);
     publish(&far[0], 10);
     const uint64_t before = w->now;
     (void)until(settled, 1, lane(LEADER, FAR), 6000);
@@ -183,10 +188,10 @@ START_TEST(deliveries_wait_for_a_lane_that_is_full)
         publish(&near, BYTES);
     }
     const struct queue_lane *l = lane(LEADER, FAR);
-    size_t most = l->waiting_bytes;
+    size_t most = waiting_bytes(l);
     for (int n = 0; n < 500; n++) {
         world_round(w);
-        most = l->waiting_bytes > most ? l->waiting_bytes : most;
+        most = waiting_bytes(l) > most ? waiting_bytes(l) : most;
     }
     ck_assert_uint_gt(most, 0);
     ck_assert_uint_lt(most, LANE_BYTES_MAX + LIMIT_FRAME_BYTES);
@@ -231,7 +236,7 @@ START_TEST(what_is_under_way_to_a_live_node_that_takes_no_parts_begins_anew_afte
     ck_assert_uint_eq(stuck(LEADER), 1);
     ck_assert_uint_eq(far[0].delivered, 1);
     ck_assert_uint_eq(far[0].bytes, LANE_BYTES_MAX);
-    ck_assert_uint_eq(lane(LEADER, FAR)->run_bytes, 0);
+    ck_assert_uint_eq(lane(LEADER, FAR)->link->run_bytes, 0);
 }
 END_TEST
 

@@ -17,6 +17,8 @@ struct side {
 static struct side sides[2];
 static struct {
     bool is_down;
+    uint32_t level;               // Of both nodes.
+    uint32_t full_after;          // If not 0, the lane is full after this many frames.
     uint32_t frames, lost_frame;  // The frame with this number, from 1, is lost.
 } wire;
 static struct buf delivered;
@@ -25,13 +27,18 @@ static uint32_t deliveries;
 static enum rc send_frame(struct net *n, uint32_t node, enum net_lane lane, enum frame_type type,
                           struct span envelope, const struct iovec *raw, int raw_count, bool raw_crc)
 {
-    ck_assert(lane == LANE_SESSION && !raw && raw_count == 0 && !raw_crc);
+    ck_assert(lane == LANE_SESSION && raw_count <= 1 && raw_crc == (type == FRAME_COURIER));
     ck_assert_uint_le(envelope.len, FRAME_ENVELOPE_MAX);
     if (wire.is_down) {
         return RC_NOT_CONNECTED;
     }
+    if (wire.full_after != 0 && wire.frames == wire.full_after) {
+        return RC_FULL;
+    }
     if (++wire.frames != wire.lost_frame) {
-        const struct frame f = {.type = (uint16_t)type, .envelope = envelope};
+        const struct frame f = {.type = (uint16_t)type,
+                                .envelope = envelope,
+                                .raw = raw_count ? span_of(raw->iov_base, raw->iov_len) : span_of(NULL, 0)};
         session_service_receive(sides[node - 1].service, container_of(n, struct side, net)->node_id, &f);
     }
     return RC_OK;
@@ -53,6 +60,11 @@ static size_t queued(struct net *n, uint32_t node, enum net_lane lane)
     return 0;
 }
 
+static uint32_t level(struct net *n, uint32_t node)
+{
+    return wire.level;
+}
+
 static struct session_service *own_service(void *ctx, uint32_t worker)
 {
     (void)worker;
@@ -65,7 +77,8 @@ static void setup(void)
     stub.nodes_count = 2;
     for (uint32_t i = 0; i < 2; i++) {
         stub.nodes[i].node_id = sides[i].node_id = i + 1;
-        sides[i].net = (struct net){.send = send_frame, .is_connected = is_connected, .queued = queued};
+        sides[i].net =
+            (struct net){.send = send_frame, .is_connected = is_connected, .queued = queued, .level = level};
         struct session_service_config config = stub_sessions_config();
         config.cluster.node_id = i + 1;
         config.cluster.net = &sides[i].net;
@@ -73,6 +86,11 @@ static void setup(void)
         config.cluster.ctx = &sides[i];
         sides[i].service = session_service_create(&config);
     }
+}
+
+static void setup_new_layout(void)
+{
+    wire.level = NET_LEVEL_CARRIER;
 }
 
 static void teardown(void)
@@ -154,6 +172,30 @@ START_TEST(a_reply_with_a_lost_part_is_dropped_and_the_next_arrives_whole)
 }
 END_TEST
 
+START_TEST(a_reply_that_has_begun_to_leave_survives_a_new_level_and_a_new_connection)
+{
+    struct session session;
+    ck_assert(connect_to(&session, 0));
+    struct reply_consumer consumer = {.session = &session, .deliver = deliver};
+    reply_consumer_add(&consumer);
+    static const uint8_t body[300000] = {1, [200000] = 2};
+    wire.full_after = 1;
+    wire.lost_frame = (uint32_t)_i;
+    reply(consumer.address, span_of(body, sizeof(body)));
+    pass_ms(100);
+    wire.level = wire.level == NET_LEVEL_CARRIER ? NET_LEVEL_FIRST : NET_LEVEL_CARRIER;
+    if (wire.lost_frame != 0) {
+        session_service_lane_reset(sides[1].service, 1);
+    }
+    wire.full_after = 0;
+    pass_ms(200);
+    ck_assert(span_equal(buf_span(&delivered), span_of(body, sizeof(body))));
+    ck_assert_uint_eq(session_service_next(sides[1].service), UINT64_MAX);
+    reply_consumer_remove(&consumer);
+    session_deinit(&session);
+}
+END_TEST
+
 START_TEST(a_reply_waits_for_a_link_but_not_for_ever)
 {
     struct session session;
@@ -166,7 +208,7 @@ START_TEST(a_reply_waits_for_a_link_but_not_for_ever)
     reply(consumer.address, span_str("new"));
     pass_ms(2000);
     wire.is_down = false;
-    pass_ms(100);
+    pass_ms(200);
     ck_assert(span_equal(buf_span(&delivered), span_str("new")));
     ck_assert_uint_eq(session_service_next(sides[1].service), UINT64_MAX);
     reply_consumer_remove(&consumer);
@@ -222,13 +264,21 @@ START_TEST(a_connection_limit_counts_all_nodes_that_are_heard_from)
 }
 END_TEST
 
-int main(void)
+static TCase *tests(const char *name)
 {
-    TCase *c = tcase_create("cluster");
+    TCase *c = tcase_create(name);
     tcase_add_checked_fixture(c, setup, teardown);
     tcase_add_loop_test(c, a_reply_with_a_lost_part_is_dropped_and_the_next_arrives_whole, 1, 4);
+    tcase_add_loop_test(c, a_reply_that_has_begun_to_leave_survives_a_new_level_and_a_new_connection, 0, 2);
     tcase_add_test(c, a_reply_waits_for_a_link_but_not_for_ever);
     tcase_add_loop_test(c, an_address_on_an_unreachable_node_counts_as_gone, 0, 2);
     tcase_add_loop_test(c, a_connection_limit_counts_all_nodes_that_are_heard_from, 0, 2);
-    return suite_run("session_cluster", c);
+    return c;
+}
+
+int main(void)
+{
+    TCase *new_layout = tests("new layout");
+    tcase_add_checked_fixture(new_layout, setup_new_layout, NULL);
+    return suite_run("session_cluster", tests("layout of 0.2.0")) | suite_run("session_cluster", new_layout);
 }

@@ -1,0 +1,281 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sending. The net borrows a payload until it is flushed, so a packet of which anything may have been handed
+// over is released only in a later turn, even if it is dropped.
+#include "node/carrier/carrier_internal.h"
+#include "node/carrier/carrier_legacy.h"
+
+// ---- queueing ----
+
+void carrier_send(struct carrier_link *link, struct carrier_packet *p)
+{
+    assert(p->sent == 0);
+    list_add_tail(&link->packets, &p->link);
+    link->packet_bytes += p->bytes;
+}
+
+void carrier_run_start(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *first)
+{
+    *r = (struct carrier_run){.id = link->next_run++};
+    list_init(&r->packets);
+    list_add_tail(&link->runs, &r->link);
+    carrier_run_add(link, r, first);
+}
+
+void carrier_run_add(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p)
+{
+    assert(p->sent == 0 && p->bytes > 0);
+    list_add_tail(&r->packets, &p->link);
+    link->run_bytes += p->bytes;
+}
+
+void carrier_run_grow(struct carrier_link *link, struct carrier_packet *p, size_t bytes)
+{
+    assert(p->sent == 0);
+    p->bytes += bytes;
+    link->run_bytes += bytes;
+}
+
+static void retire(struct carrier *c, struct carrier_packet *p)
+{
+    list_remove(&p->link);
+    list_add_tail(&c->sent, &p->link);
+}
+
+static void run_end(struct carrier *c, struct carrier_run *r)
+{
+    list_splice(&c->sent, &r->packets);
+    list_remove(&r->link);
+    c->service->run_ended(r);
+}
+
+void carrier_disconnected(struct carrier_link *link, uint64_t now_ns)
+{
+    list_each(item, &link->runs)
+    {
+        run_end(link->carrier, list_entry(item, struct carrier_run, link));
+    }
+    link->run_bytes = 0;
+    link->is_blocked = false;
+    while (!list_is_empty(&link->packets)) {
+        struct carrier_packet *p = list_entry(link->packets.next, struct carrier_packet, link);
+        link->packet_bytes += p->sent;
+        p->sent = 0;
+        if (now_ns < p->expires_ns) {
+            return;
+        }
+        link->packet_bytes -= p->bytes;
+        retire(link->carrier, p);
+    }
+    assert(link->packet_bytes == 0);
+}
+
+void carrier_release_all(struct carrier *c, struct list *packets)
+{
+    for (struct list *item; (item = list_pop(packets)) != NULL;) {
+        c->service->release(c, list_entry(item, struct carrier_packet, link));
+    }
+}
+
+void carrier_recycle(struct carrier *c)
+{
+    carrier_release_all(c, c->service->has_two_turns ? &c->sent_before : &c->sent);
+    list_splice(&c->sent_before, &c->sent);
+}
+
+bool carrier_has_unsent(const struct carrier *c)
+{
+    uint32_t pos = 0;
+    for (const struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
+        if (!list_is_empty(&link->packets) || !list_is_empty(&link->runs)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// ---- frames ----
+
+static void envelope_init(const struct carrier *c, struct carrier_envelope *e)
+{
+    e->type = c->service->type;
+    e->needs_crc = true;
+    e->frame = (Cluster__CarrierFrame)CLUSTER__CARRIER_FRAME__INIT;
+    e->frame.version = c->service->version;
+}
+
+static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e, bool is_legacy,
+                          const struct iovec *raw, int count)
+{
+    struct carrier *c = link->carrier;
+    c->scratch.len = 0;
+    if (is_legacy) {
+        e->type = c->service->legacy_type;
+        carrier_legacy_encode(e, raw, &count, &c->scratch);
+    } else {
+        const size_t size = cluster__carrier_frame__get_packed_size(&e->frame);
+        buf_reserve(&c->scratch, size + 1);  // An empty envelope needs an address too.
+        c->scratch.len = cluster__carrier_frame__pack(&e->frame, c->scratch.ptr);
+    }
+    return c->net->send(c->net, link->node, c->service->lane, e->type, buf_span(&c->scratch), raw, count,
+                        e->needs_crc);
+}
+
+static bool peer_has_level(const struct carrier_link *link, enum net_level level)
+{
+    struct net *net = link->carrier->net;
+    return net->level == NULL || net->level(net, link->node) >= level;
+}
+
+static bool needs_legacy(const struct carrier_link *link)
+{
+    struct carrier *c = link->carrier;
+    return c->service->legacy_type != 0 &&
+           !(c->service->is_fourth_level(c) && peer_has_level(link, NET_LEVEL_CARRIER));
+}
+
+static bool must_yield(const struct carrier_link *link)
+{
+    const struct carrier_service *service = link->carrier->service;
+    struct net *net = link->carrier->net;
+    return service->lane_bytes_max > 0 && net->is_connected(net, link->node, service->lane) &&
+           net->queued(net, link->node, service->lane) > service->lane_bytes_max;
+}
+
+// Sends the next part of a packet. `r` is its run, or NULL.
+static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p)
+{
+    struct carrier *c = link->carrier;
+    if (must_yield(link)) {
+        return RC_FULL;
+    }
+    struct carrier_envelope e;
+    struct iovec raw[CARRIER_RANGES_MAX];
+    envelope_init(c, &e);
+    int count = c->service->describe(p, &e, raw);
+    assert(count <= CARRIER_RANGES_MAX);
+    const size_t most = r != NULL ? CARRIER_RUN_PART_BYTES : c->service->part_bytes;
+    const size_t len = parts_cut(raw, count, p->sent, most, raw, &count);
+    assert(len == most || p->sent + len == p->bytes);
+    if (r != NULL) {
+        e.frame.run = r->id;
+        e.frame.offset = r->offset;
+        e.frame.is_last = p->sent + len == p->bytes && p->link.next == &r->packets;
+        e.frame.sent = link->run_sent + len;
+    } else {
+        e.frame.offset = p->sent;
+        e.frame.total = len < p->bytes ? p->bytes : 0;
+        p->is_legacy = p->sent == 0 ? needs_legacy(link) : p->is_legacy;
+    }
+    TRY(send_frame(link, &e, p->is_legacy, raw, count));
+    if (r != NULL) {
+        r->offset += len;
+        link->run_sent += len;
+        link->run_bytes -= len;
+    } else {
+        link->packet_bytes -= len;
+    }
+    p->sent += len;
+    if (p->sent == p->bytes) {
+        retire(c, p);
+    }
+    return RC_OK;
+}
+
+static bool is_window_full(const struct carrier_link *link)
+{
+    return link->run_sent - link->run_taken >= CARRIER_RUN_WINDOW_BYTES &&
+           peer_has_level(link, NET_LEVEL_SESSION_TAKEN);
+}
+
+static enum rc send_all(struct carrier_link *link)
+{
+    while (!list_is_empty(&link->packets)) {
+        TRY(send_part(link, NULL, list_entry(link->packets.next, struct carrier_packet, link)));
+    }
+    while (!list_is_empty(&link->runs) && !is_window_full(link)) {
+        struct carrier_run *r = list_entry(link->runs.next, struct carrier_run, link);
+        TRY(send_part(link, r, list_entry(r->packets.next, struct carrier_packet, link)));
+        if (list_is_empty(&r->packets)) {
+            run_end(link->carrier, r);
+        } else {
+            list_remove(&r->link);
+            list_add_tail(&link->runs, &r->link);
+        }
+    }
+    assert(link->packet_bytes == 0);
+    assert(list_is_empty(&link->runs) == (link->run_bytes == 0));
+    return RC_OK;
+}
+
+void carrier_flush_link(struct carrier_link *link, uint64_t now_ns)
+{
+    const enum rc rc = send_all(link);
+    link->is_blocked = rc == RC_FULL;
+    if (rc != RC_OK && rc != RC_FULL) {
+        carrier_disconnected(link, now_ns);
+    }
+}
+
+// Without a connection, the acknowledgements are sent when carrier_reset reports a new one.
+static void send_answers(struct carrier_link *link)
+{
+    for (uint32_t worker = 0; worker < FRAME_WORKERS_MAX; worker++) {
+        struct carrier_inflow *in = &link->inflows[worker];
+        if (in->owes_answer) {
+            struct carrier_envelope e;
+            envelope_init(link->carrier, &e);
+            e.type = FRAME_SESSION_TAKEN;
+            e.frame.run = in->connection << 32;
+            e.frame.sent = in->taken;
+            e.frame.worker = worker;
+            in->owes_answer = send_frame(link, &e, false, NULL, 0) == RC_FULL;
+            link->carrier->owes_answers |= in->owes_answer;
+        }
+    }
+}
+
+void carrier_flush(struct carrier *c, uint64_t now_ns)
+{
+    const bool owes_answers = c->owes_answers;
+    c->owes_answers = false;
+    uint32_t pos = 0;
+    for (struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
+        if (owes_answers) {
+            send_answers(link);
+        }
+        carrier_flush_link(link, now_ns);
+    }
+}
+
+// ---- the window of runs ----
+
+void carrier_taken(struct carrier *c, uint32_t node, uint64_t connection, uint64_t sent)
+{
+    struct carrier_link *link = carrier_find_link(c, node);
+    // An acknowledgement may be for an earlier connection, or for an earlier process of this node.
+    if (link != NULL && connection == link->next_run >> 32 && sent > link->run_taken &&
+        sent <= link->run_sent) {
+        link->run_taken = sent;
+        link->stuck_since_ns = 0;
+        link->stuck_times = 0;
+    }
+}
+
+uint32_t carrier_stuck(struct carrier *c, uint64_t now_ns, uint64_t timeout_ns, uint8_t doublings)
+{
+    struct carrier_link *found = NULL;
+    uint32_t pos = 0;
+    for (struct carrier_link *link; (link = carrier_next_link(c, &pos)) != NULL;) {
+        if (list_is_empty(&link->runs) || !is_window_full(link)) {
+            link->stuck_since_ns = 0;
+        } else if (link->stuck_since_ns == 0) {
+            link->stuck_since_ns = now_ns;
+        } else if (now_ns - link->stuck_since_ns >= timeout_ns << link->stuck_times) {
+            found = link;
+        }
+    }
+    if (found != NULL && found->stuck_times < doublings) {
+        found->stuck_times++;
+    }
+    return found != NULL ? found->node : 0;
+}
