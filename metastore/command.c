@@ -106,25 +106,6 @@ void meta_require(struct meta_command *c, const struct meta_path *p, enum meta_i
     }
 }
 
-void meta_set_trigger(struct meta_command *c, uint32_t trigger_id, const struct meta_path *prefix,
-                      uint8_t events)
-{
-    if (path_fits(c, prefix)) {
-        buf_u8(&c->bytes, COMMAND_SET_TRIGGER);
-        buf_u32(&c->bytes, trigger_id);
-        buf_u8(&c->bytes, events);
-        path_encode(&c->bytes, prefix);
-        c->ops_count++;
-    }
-}
-
-void meta_ack_event(struct meta_command *c, uint64_t event_seq)
-{
-    buf_u8(&c->bytes, COMMAND_ACK_EVENT);
-    buf_u64(&c->bytes, event_seq);
-    c->ops_count++;
-}
-
 void meta_raise_level(struct meta_command *c, enum cluster_level level)
 {
     buf_u8(&c->bytes, COMMAND_RAISE_LEVEL);
@@ -245,17 +226,6 @@ enum rc command_next(struct reader *r, struct command_op *op)
     case COMMAND_DELETE:
     case COMMAND_REQUIRE:
         return read_conditional(r, op);
-    case COMMAND_SET_TRIGGER:
-        op->trigger_id = reader_u32(r);
-        op->events = reader_u8(r);
-        TRY(path_decode(r, &op->path));
-        return op->events <= (META_EVENT_CREATED | META_EVENT_UPDATED | META_EVENT_DELETED) &&
-                       op->path.depth >= 1
-                   ? RC_OK
-                   : RC_INVALID;
-    case COMMAND_ACK_EVENT:
-        op->event_seq = reader_u64(r);
-        return r->is_bad ? RC_MALFORMED : RC_OK;
     case COMMAND_RAISE_LEVEL:
         op->level = reader_u8(r);
         return r->is_bad ? RC_MALFORMED : RC_OK;
@@ -299,7 +269,7 @@ bool command_only_frees(struct span request)
     struct reader ops = reader_of(c.ops);
     struct command_op op;
     while (command_next(&ops, &op) == RC_OK) {
-        if (op.kind == COMMAND_PUT || op.kind == COMMAND_SET_TRIGGER) {
+        if (op.kind == COMMAND_PUT) {
             return false;
         }
     }

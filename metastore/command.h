@@ -9,8 +9,6 @@
 //     keep         u8 on_children, path
 //     ids          u32 payload offset, u32 count
 //   delete, require   u8 condition, u64 version, path
-//   set trigger  u32 id, u8 events, path
-//   ack event    u64 seq
 //   raise level  u8 level
 //
 // Everything that arrives from elsewhere is checked whole by command_validate before it is proposed (law 5).
@@ -26,8 +24,7 @@ enum command_kind {
     COMMAND_IDS = 3,
     COMMAND_DELETE = 4,
     COMMAND_REQUIRE = 5,
-    COMMAND_SET_TRIGGER = 6,
-    COMMAND_ACK_EVENT = 7,
+    // 6 and 7 are reserved: releases up to 0.2.0 decode them, but none has ever proposed one.
     COMMAND_RAISE_LEVEL = 8,
 };
 
@@ -51,9 +48,6 @@ struct command_op {
     struct meta_path path;
     struct span payload;
     struct span modifiers;  // Of a put.
-    uint32_t trigger_id;
-    uint8_t events;
-    uint64_t event_seq;
     uint8_t level;
 };
 
@@ -77,7 +71,7 @@ MUST_USE enum rc command_next_modifier(struct reader *modifiers, struct command_
 // Everything that can be said without the tree. RC_OK, RC_MALFORMED, RC_INVALID, RC_TOO_LARGE.
 MUST_USE enum rc command_validate(struct span request);
 bool command_only_frees(
-    struct span request);  // Only deletes and acknowledgements: allowed when the map is nearly full.
+    struct span request);  // It has no puts: allowed when the map is nearly full.
 
 void path_encode(struct buf *to, const struct meta_path *p);
 MUST_USE enum rc path_decode(struct reader *r, struct meta_path *out);

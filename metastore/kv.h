@@ -12,6 +12,7 @@
 #include "node/base/buf.h"
 #include "node/base/rc.h"
 
+// KV_TRIG is always empty. It keeps its place because checksums and snapshots contain the tables' numbers.
 enum kv_table { KV_META, KV_NODE, KV_BY_ID, KV_KW, KV_KWREV, KV_TRIG, KV_DEDUP, KV_TABLES };
 enum { KV_KEY_MAX = 500 };  // LMDB's limit is 511.
 

@@ -117,7 +117,6 @@ static void run_apply(struct meta_job *j)
             result.ref.session == f->config.session) {
             buf_bytes(&j->results, &result, sizeof(result));
         }
-        j->has_events |= result.has_events;
     }
     feed_ends(j->feed, &f->tree.meta);
 }
@@ -255,10 +254,6 @@ static void job_run(struct job *job)
         }
         tell_all(j, false);
         break;
-    case META_JOB_EVENTS:
-        tree_events(&f->tree, j->after, &j->events);
-        must(f->tree.rc, "events");
-        break;
     case META_JOB_FRESH:
         if (f->config.dir) {
             must(kv_lmdb_forget(f->config.dir),
@@ -369,7 +364,6 @@ static void job_done(struct job *job)
     }
     buf_deinit(&j->entries);
     buf_deinit(&j->results);
-    buf_deinit(&j->events);
     free(j);
 }
 
@@ -387,13 +381,6 @@ void meta_fsm_load(struct meta_fsm *f)
     assert(!f->is_loaded);
     f->is_loaded = true;
     job_submit(job_create(f, META_JOB_LOAD));
-}
-
-void meta_fsm_list_events(struct meta_fsm *f, uint64_t after)
-{
-    struct meta_job *j = job_create(f, META_JOB_EVENTS);
-    j->after = after;
-    job_submit(j);
 }
 
 // ---- fsm_ops ----------------------------------------------------------------------------------------------

@@ -26,7 +26,6 @@ enum meta_job_kind {
     META_JOB_APPLY,
     META_JOB_COMMIT,
     META_JOB_LOAD,     // Tells the whole tree; publishes the store if it is not yet.
-    META_JOB_EVENTS,   // Lists pending trigger events.
     META_JOB_FRESH,    // Empties the store: a new generation.
     META_JOB_RESTORE,  // One chunk of a snapshot for the incoming generation.
     META_JOB_RESTORE_END,
@@ -49,13 +48,10 @@ struct meta_job {
     bool wants_freeze;   // Leave the store synced and a reader of it in `frozen`.
     bool is_first, is_aborted;  // RESTORE..: starts a new incoming generation; RESTORE_END: throws it away.
     bool wants_load;            // RESTORE_END, FRESH: tell the whole tree, with a reset.
-    uint64_t after;             // EVENTS: behind this sequence.
     struct generation *generation;  // CLOSE. Out of RESTORE_END, FRESH: the one that was replaced.
     // Out.
     struct feed *feed;   // Given to `done`; NULL: nothing to tell.
     struct buf results;  // struct tree_result of commands from this process.
-    struct buf events;   // As tree_events.
-    bool has_events;     // New ones came up.
     struct fsm_snapshot *frozen;
     uint64_t index, clock_ms, nodes, bytes;  // State after the job.
     bool has_uncommitted;
@@ -67,7 +63,7 @@ struct meta_fsm_config {
     struct exec *exec;
     uint32_t node_id;  // Results of commands from (node_id, session) are handed out.
     uint64_t session;
-    // Worker 0: a job came back. May take job->feed, ->results and ->events (sets them empty).
+    // Worker 0: a job came back. May take job->feed and ->results (sets them empty).
     void (*done)(void *ctx, struct meta_job *job);
     void (*role)(void *ctx, const struct consensus_status *status);
     void *ctx;
@@ -104,4 +100,3 @@ MUST_USE enum rc meta_fsm_open(struct meta_fsm *f, const struct meta_fsm_config 
 void meta_fsm_close(struct meta_fsm *f);                            // No job may be under way.
 void meta_fsm_submit(struct meta_fsm *f, enum meta_job_kind kind);  // COMMIT, FRESH.
 void meta_fsm_load(struct meta_fsm *f);  // Publishes and tells the whole tree; from now on feeds count.
-void meta_fsm_list_events(struct meta_fsm *f, uint64_t after);

@@ -151,25 +151,6 @@ static void broadcast(struct metastore *m, struct feed *f)
 
 // ---- jobs come back ---------------------------------------------------------------------------------------
 
-static void tell_events(struct metastore *m, const struct buf *events)
-{
-    struct reader r = reader_of(buf_span(events));
-    while (reader_left(&r) > 0) {
-        struct meta_path path;
-        struct meta_trigger_event e = {
-            .seq = reader_u64(&r), .trigger_id = reader_u32(&r), .event = (enum meta_event)reader_u8(&r)};
-        const enum rc rc = path_decode(&r, &path);
-        assert(rc == RC_OK);
-        e.path = &path;
-        e.payload = reader_str32(&r);
-        assert(!r.is_bad);
-        if (m->is_leader && e.seq > m->events_told) {
-            m->events_told = e.seq;
-            m->on_trigger(m->on_trigger_ctx, &e);
-        }
-    }
-}
-
 static void report_applied(struct metastore *m, uint64_t index)
 {
     struct consensus_status st;
@@ -205,11 +186,6 @@ static void on_job(void *ctx, struct meta_job *j)
     if (j->kind == META_JOB_APPLY && m->group) {
         report_applied(m, j->last);
     }
-    if (j->kind == META_JOB_EVENTS) {
-        tell_events(m, &j->events);
-    } else if (j->has_events && m->is_leader && m->on_trigger) {
-        meta_fsm_list_events(&m->fsm, m->events_told);
-    }
     requests_answer(m);
 }
 
@@ -219,10 +195,6 @@ static void on_role(void *ctx, const struct consensus_status *st)
     const bool is_leader = st->role == ROLE_LEADER;
     if (is_leader && !m->is_leader) {
         requests_stamps_begin(m);
-        m->events_told = 0;
-        if (m->on_trigger) {
-            meta_fsm_list_events(&m->fsm, 0);
-        }
     }
     if (is_leader != m->is_leader || st->term != m->term || st->leader_node != m->leader_node) {
         m->is_kicked = true;  // In the next turn: this is called from within the host.
@@ -420,16 +392,6 @@ void metastore_subscribe(struct metastore *m, uint32_t worker, const struct meta
 {
     assert(worker < m->config.workers && m->workers[worker].subscribers_count < META_SUBSCRIBERS_MAX);
     m->workers[worker].subscribers[m->workers[worker].subscribers_count++] = *s;
-}
-
-void metastore_on_trigger(struct metastore *m, void (*fn)(void *ctx, const struct meta_trigger_event *e),
-                          void *ctx)
-{
-    m->on_trigger = fn;
-    m->on_trigger_ctx = ctx;
-    if (m->is_leader) {
-        meta_fsm_list_events(&m->fsm, m->events_told);
-    }
 }
 
 enum rc metastore_start(struct metastore *m, struct host *h, uint64_t replica_id,

@@ -32,7 +32,7 @@ struct meta_path {
 
 struct meta_command {
     struct buf bytes;    // Encoded so far.
-    uint32_t ops_count;  // Puts, deletes, requires, triggers; what belongs to a put does not count. failed_op
+    uint32_t ops_count;  // Puts, deletes, requires; what belongs to a put does not count. failed_op
                          // counts like this.
     bool is_invalid;  // Something did not fit (name, depth, payload): the submission is answered RC_INVALID.
 };
@@ -69,13 +69,6 @@ void meta_require(struct meta_command *c, const struct meta_path *p, enum meta_i
 // exists before the tree (the metadata group, its replicas).
 void meta_allocate_ids(struct meta_command *c, uint32_t payload_offset, uint32_t count);
 
-// Triggers (engine-notes §4.1): changes at or below `prefix` whose kind is in `events` are kept as pending
-// events until they are acknowledged. The trigger set before the command decides. Setting an id again
-// replaces it; events = 0 removes it.
-enum meta_event { META_EVENT_CREATED = 1, META_EVENT_UPDATED = 2, META_EVENT_DELETED = 4 };
-void meta_set_trigger(struct meta_command *c, uint32_t trigger_id, const struct meta_path *prefix,
-                      uint8_t events);
-void meta_ack_event(struct meta_command *c, uint64_t event_seq);  // Absent is fine.
 // From this operation on the cluster is at least at that level, even if a later one of the command fails. Only when every
 // node's program knows it: one that does not ends when it is to apply this, or, if it is of the first level, skips it.
 void meta_raise_level(struct meta_command *c, enum cluster_level level);
@@ -183,18 +176,6 @@ bool metastore_is_short(void);
 void metastore_set_more_room(bool (*fn)(void *ctx, uint64_t bytes), void *ctx);
 // Before the meta thread is stopped: it waits for room no more.
 void metastore_stop_waiting(void);
-
-// Worker 0, on the leader's node only: a pending trigger event. At least once (again after each change of
-// leader), until a command with meta_ack_event(seq) is applied.
-struct meta_trigger_event {
-    uint64_t seq;
-    uint32_t trigger_id;
-    enum meta_event event;
-    const struct meta_path *path;
-    struct span payload;  // Of a deletion the last payload.
-};
-void metastore_on_trigger(struct metastore *m, void (*fn)(void *ctx, const struct meta_trigger_event *e),
-                          void *ctx);
 
 struct metastore_status {
     uint64_t applied, nodes, bytes, bytes_max;  // `bytes`: used pages of LMDB.

@@ -85,9 +85,6 @@ struct metastore {
     uint64_t term;
     uint32_t leader_node;
     uint64_t stamp_base_ms, stamp_base_ns;
-    void (*on_trigger)(void *ctx, const struct meta_trigger_event *e);
-    void *on_trigger_ctx;
-    uint64_t events_told;  // While leading.
 };
 
 static inline uint64_t metastore_now(const struct metastore *m)

@@ -35,14 +35,7 @@ enum rc tree_open(struct tree *t, struct kv *kv)
         }
     }
     kv_abort(txn);
-    TRY(rc);
-    triggers_load(t);
-    // The load began a write transaction, which is tied to this thread: end it.
-    if (t->txn) {
-        kv_abort(t->txn);
-        t->txn = NULL;
-    }
-    return t->rc;
+    return rc;
 }
 
 void tree_close(struct tree *t)
@@ -50,7 +43,6 @@ void tree_close(struct tree *t)
     if (t->txn) {
         kv_abort(t->txn);
     }
-    triggers_free(t);
     buf_deinit(&t->undo);
     buf_deinit(&t->undo_at);
     buf_deinit(&t->raw);
@@ -87,15 +79,11 @@ bool tree_get(struct tree *t, const struct meta_path *p, struct tree_node_info *
     return true;
 }
 
-void tree_change(struct tree *t, const struct meta_change *c, bool is_update)
+void tree_change(struct tree *t, const struct meta_change *c)
 {
     struct meta_change change = *c;
     change.index = t->meta.applied_index;
     change_encode(t->changes, &change);
-    triggers_fire(t, &change,
-                  change.is_deleted ? META_EVENT_DELETED
-                  : is_update       ? META_EVENT_UPDATED
-                                    : META_EVENT_CREATED);
 }
 
 // ---- operations -------------------------------------------------------------------------------------------
@@ -222,8 +210,7 @@ static enum rc put(struct tree *t, const struct command_op *op)
                     .is_created = !is_update,
                     .payload = buf_span(&t->payload),
                     .version = version,
-                },
-                is_update);
+                });
     return RC_OK;
 }
 
@@ -243,32 +230,6 @@ static enum rc run_op(struct tree *t, const struct command_op *op, struct tree_r
     case COMMAND_REQUIRE:
         node_find(t, &op->path, &at);
         return check(&at, &op->path, op->condition, op->version);
-    case COMMAND_SET_TRIGGER: {
-        uint8_t key[5] = {'d'};
-        const uint32_t id = __builtin_bswap32(op->trigger_id);
-        memcpy(key + 1, &id, 4);
-        const struct span k = span_of(key, sizeof(key));
-        if (op->events == 0) {
-            if (row_has(t, KV_TRIG, k)) {
-                row_remove(t, KV_TRIG, k);
-            }
-        } else {
-            t->body.len = 0;
-            buf_u8(&t->body, op->events);
-            path_encode(&t->body, &op->path);
-            row_put(t, KV_TRIG, k, buf_span(&t->body));
-        }
-        t->triggers_changed = true;
-        return RC_OK;
-    }
-    case COMMAND_ACK_EVENT: {
-        uint8_t key[9] = {'p'};
-        key_u64(key + 1, op->event_seq);
-        if (row_has(t, KV_TRIG, span_of(key, sizeof(key)))) {
-            row_remove(t, KV_TRIG, span_of(key, sizeof(key)));
-        }
-        return RC_OK;
-    }
     case COMMAND_RAISE_LEVEL:
         if (op->level > CLUSTER_LEVEL_OWN) {
             t->rc = RC_UNSUPPORTED;  // To go on by other rules than the others would be worse than to end.
@@ -394,30 +355,23 @@ static void run_command(struct tree *t, struct span payload, struct buf *changes
     }
     // Saved without the configuration's bytes, which commands do not touch.
     const uint64_t next_id = t->meta.next_id;
-    const uint64_t next_event = t->meta.next_event;
     const uint64_t next_number = t->meta.next_number;
     const uint64_t nodes = t->meta.nodes;
     const uint64_t rows = t->meta.rows;
     const uint64_t digest = t->meta.digest;
     const size_t changes_len = changes->len;
     t->changes = changes;
-    t->triggers_changed = false;
     rows_log_start(t);
     out->rc = run_ops(t, &c, out);
-    out->has_events = t->meta.next_event != next_event;
     if (out->rc != RC_OK) {
         rows_undo(t);
         t->meta.next_id = next_id;
-        t->meta.next_event = next_event;
         t->meta.next_number = next_number;
         t->meta.nodes = nodes;
         t->meta.rows = rows;
         t->meta.digest = digest;
         changes->len = changes_len;
         out->removed = 0;
-        out->has_events = false;
-    } else if (t->triggers_changed) {
-        triggers_load(t);
     }
     t->is_logging = false;
     t->changes = NULL;
@@ -445,86 +399,5 @@ void tree_apply(struct tree *t, uint64_t index, uint64_t term, uint16_t kind, st
         if (payload.len > 0) {
             memcpy(t->meta.config, payload.ptr, payload.len);
         }
-    }
-}
-
-// ---- triggers ---------------------------------------------------------------------------------------------
-// KV_TRIG: 'd' + trigger id -> {u8 events, path};
-// 'p' + sequence -> {u32 trigger, u8 event, path, u32 length, payload}.
-
-void triggers_free(struct tree *t)
-{
-    for (uint32_t i = 0; i < t->triggers_count; i++) {
-        buf_deinit(&t->triggers[i].path);
-    }
-    free(t->triggers);
-    t->triggers = NULL;
-    t->triggers_count = 0;
-}
-
-void triggers_load(struct tree *t)
-{
-    triggers_free(t);
-    uint8_t from[5] = {'d'};
-    size_t from_len = 1;
-    bool is_after = false;
-    struct span key;
-    struct span body;
-    while (row_next(t, KV_TRIG, span_of(from, from_len), is_after, &key, &body) && key.ptr[0] == 'd') {
-        assert(key.len == sizeof(from));
-        memcpy(from, key.ptr, sizeof(from));
-        from_len = sizeof(from);
-        is_after = true;
-        t->triggers = mem_realloc(t->triggers, (t->triggers_count + 1) * sizeof(*t->triggers));
-        struct tree_trigger *trigger = &t->triggers[t->triggers_count++];
-        uint32_t id;
-        memcpy(&id, key.ptr + 1, 4);
-        *trigger = (struct tree_trigger){.id = __builtin_bswap32(id), .events = body.ptr[0]};
-        buf_bytes(&trigger->path, body.ptr + 1, body.len - 1);
-    }
-}
-
-static bool path_is_below(const struct meta_path *p, const struct meta_path *prefix)
-{
-    bool is_below = p->depth >= prefix->depth;
-    for (uint32_t i = 0; is_below && i < prefix->depth; i++) {
-        is_below = span_equal(p->names[i], prefix->names[i]);
-    }
-    return is_below;
-}
-
-void triggers_fire(struct tree *t, const struct meta_change *c, enum meta_event event)
-{
-    for (uint32_t i = 0; i < t->triggers_count; i++) {
-        const struct tree_trigger *trigger = &t->triggers[i];
-        struct reader r = reader_of(buf_span(&trigger->path));
-        struct meta_path prefix;
-        const enum rc rc = path_decode(&r, &prefix);
-        assert(rc == RC_OK);
-        if (!(trigger->events & event) || !path_is_below(c->path, &prefix)) {
-            continue;
-        }
-        uint8_t key[9] = {'p'};
-        key_u64(key + 1, t->meta.next_event++);
-        t->body.len = 0;
-        buf_u32(&t->body, trigger->id);
-        buf_u8(&t->body, event);
-        path_encode(&t->body, c->path);
-        buf_str32(&t->body, c->payload);
-        row_put(t, KV_TRIG, span_of(key, sizeof(key)), buf_span(&t->body));
-    }
-}
-
-void tree_events(struct tree *t, uint64_t after, struct buf *to)
-{
-    uint8_t from[9] = {'p'};
-    key_u64(from + 1, after);
-    struct span key;
-    struct span body;
-    while (row_next(t, KV_TRIG, span_of(from, sizeof(from)), true, &key, &body) && key.ptr[0] == 'p') {
-        assert(key.len == sizeof(from));
-        memcpy(from, key.ptr, sizeof(from));
-        buf_u64(to, key_read_u64(key.ptr + 1));
-        buf_span_bytes(to, body);
     }
 }

@@ -22,7 +22,7 @@ struct tree_meta {
     uint64_t applied_index;
     uint64_t applied_term;
     uint64_t next_id;      // Of nodes; from 1.
-    uint64_t next_event;   // Of trigger events; from 1.
+    uint64_t next_event;   // Unused and always 1. It is part of the stored row and of the digest.
     uint64_t next_number;  // meta_allocate_ids; from META_NUMBER_FIRST.
     uint64_t clock_ms;     // Newest stamp; never falls.
     uint64_t nodes;
@@ -31,12 +31,6 @@ struct tree_meta {
     uint64_t config_index;  // 0: none in the log so far.
     uint32_t config_len;
     uint8_t config[TREE_CONFIG_MAX];  // As encoded in the entry.
-};
-
-struct tree_trigger {
-    uint32_t id;
-    uint8_t events;
-    struct buf path;  // Encoded.
 };
 
 struct tree {
@@ -52,9 +46,6 @@ struct tree {
     struct buf body;       // Scratch: a row before that.
     struct buf payload;    // Scratch: a put's payload.
     struct buf *changes;   // Output of the running command.
-    struct tree_trigger *triggers;
-    uint32_t triggers_count;
-    bool triggers_changed;  // By the running command.
 };
 
 struct tree_result {
@@ -65,7 +56,6 @@ struct tree_result {
     uint32_t failed_op;
     uint64_t index;    // Of the command that was executed.
     uint32_t removed;  // Nodes that went, with payload or without.
-    bool has_events;   // Trigger events were added.
 };
 
 // Takes over what the store holds; an empty store is an empty tree at index 0. RC_CORRUPT: the meta row is
@@ -92,10 +82,6 @@ struct tree_node_info {
     struct span payload;  // Borrowed until the next call.
 };
 bool tree_get(struct tree *t, const struct meta_path *p, struct tree_node_info *out);
-
-// Pending trigger events behind `after`, in order: encoded {u64 seq, u32 trigger, u8 event, path, u32 length,
-// payload}.
-void tree_events(struct tree *t, uint64_t after, struct buf *to);
 
 // One number for the whole state: equal on replicas at the same index.
 uint64_t tree_digest(const struct tree *t);

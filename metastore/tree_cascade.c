@@ -261,8 +261,7 @@ static void tell(struct cascade *c)
                         .is_deleted = true,
                         .payload = span_of(c->payloads.ptr + it->payload_at, it->payload_len),
                         .version = it->version,
-                    },
-                    false);
+                    });
     }
 }
 

@@ -112,9 +112,6 @@ void watch_clear(struct tree *t, uint64_t watcher);  // Removes all that `watche
 
 // ---- commands ---------------------------------------------------------------------------------------------
 
-void tree_change(struct tree *t, const struct meta_change *c, bool is_update);  // Output and triggers.
+void tree_change(struct tree *t, const struct meta_change *c);  // Appends it to the output.
 // Removes the node and everything that goes with it (tree_cascade.c). Returns how many nodes went.
 uint32_t tree_cascade(struct tree *t, uint64_t id);
-void triggers_load(struct tree *t);
-void triggers_free(struct tree *t);
-void triggers_fire(struct tree *t, const struct meta_change *c, enum meta_event event);

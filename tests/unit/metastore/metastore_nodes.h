@@ -65,7 +65,6 @@ struct node {
     struct call posted[4096];
     uint32_t posted_count;
     char told[WORKERS][8192];  // What the subscriber heard.
-    char events[1024];
 };
 
 static struct {
@@ -263,15 +262,6 @@ static void on_loaded(void *ctx, uint64_t index)
 {
     (void)index;
     tell(ctx, "loaded ");
-}
-
-static void on_event(void *ctx, const struct meta_trigger_event *e)
-{
-    struct node *n = ctx;
-    char path[256];
-    path_to_text(e->path, path, sizeof(path));
-    const size_t at = strlen(n->events);
-    snprintf(n->events + at, sizeof(n->events) - at, "%u:%s ", (unsigned)e->seq, path);
 }
 
 static void node_start(uint32_t id, const char *dir, const struct store_group *recovered)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: metastore node/base proto consensus consensus/raft consensus/solo gen
-// The metadata store as its callers see it: commands, fences, triggers.
+// The metadata store as its callers see it: commands and fences.
 #include "tests/unit/metastore/metastore_nodes.h"
 
 START_TEST(a_command_is_answered_after_its_worker_has_seen_the_change)
@@ -249,36 +249,6 @@ START_TEST(a_minority_is_told_nothing_and_forgets_nothing)
 }
 END_TEST
 
-// ---- triggers ---------------------------------------------------------------------------------------------
-
-START_TEST(pending_events_are_told_on_the_leader_and_again_on_the_next_until_acknowledged)
-{
-    for (uint32_t i = 1; i <= NODES; i++) {
-        metastore_on_trigger(w.node[i].m, on_event, &w.node[i]);
-    }
-    struct answer a = {.node = &w.node[2]};
-    struct meta_command c;
-    meta_command_init(&c);
-    const struct meta_path q = path_text("q");
-    meta_set_trigger(&c, 1, &q, META_EVENT_CREATED);
-    metastore_submit(w.node[2].m, 0, &c, 1000, on_done, &a);
-    pump();
-    put(&a, 2, 0, "q/1", META_IF_ANY);
-    pump();
-    put(&a, 2, 0, "q/2", META_IF_ANY);
-    pump();
-    ck_assert_str_eq(w.node[1].events, "1:q/1 2:q/2 ");
-    ck_assert_str_eq(w.node[2].events, "");
-    a = (struct answer){.node = &w.node[1]};
-    meta_ack_event(&c, 1);
-    metastore_submit(w.node[1].m, 0, &c, 1000, on_done, &a);
-    pump();
-    lead(2);
-    pump();
-    ck_assert_str_eq(w.node[2].events, "2:q/2 ");
-}
-END_TEST
-
 int main(void)
 {
     Suite *s = suite_create("metastore");
@@ -298,7 +268,6 @@ int main(void)
     tcase_add_test(t, fences_that_begin_together_are_one_question_to_the_leader);
     tcase_add_test(t, a_leader_without_a_majority_passes_no_fence);
     tcase_add_test(t, a_minority_is_told_nothing_and_forgets_nothing);
-    tcase_add_test(t, pending_events_are_told_on_the_leader_and_again_on_the_next_until_acknowledged);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: metastore node/base proto consensus consensus/raft consensus/solo gen
 // The tree: operations and conditions, keep-while and cascades (a test for each known way to get them wrong,
-// engine-notes §4.1), triggers, deduplication, replay.
+// engine-notes §4.1), deduplication, replay.
 #include "tree_fixture.h"
 #include <time.h>
 
@@ -575,100 +575,6 @@ START_TEST(configuration_entries_are_kept_beside_the_applied_index)
 }
 END_TEST
 
-// ---- triggers ---------------------------------------------------------------------------------------------
-
-static void set_trigger(uint32_t id, const char *prefix, uint8_t events)
-{
-    struct meta_command c;
-    meta_command_init(&c);
-    const struct meta_path p = path_text(prefix);
-    meta_set_trigger(&c, id, &p, events);
-    ck_assert_int_eq(bench_run(&b, &c), RC_OK);
-}
-
-static const char *events_text(void)
-{
-    static char text[1024];
-    struct buf events = {0};
-    tree_events(&b.tree, 0, &events);
-    struct reader r = reader_of(buf_span(&events));
-    size_t at = 0;
-    text[0] = '\0';
-    while (reader_left(&r) > 0) {
-        const uint64_t seq = reader_u64(&r);
-        const uint32_t id = reader_u32(&r);
-        const uint8_t event = reader_u8(&r);
-        struct meta_path p;
-        char path[256];
-        ck_assert_int_eq(path_decode(&r, &p), RC_OK);
-        path_to_text(&p, path, sizeof(path));
-        const struct span payload = reader_str32(&r);
-        at += (size_t)snprintf(text + at, sizeof(text) - at, "%s%u:%u:%u:%s:%.*s", at ? " " : "",
-                               (unsigned)seq, id, event, path, (int)payload.len, (const char *)payload.ptr);
-    }
-    buf_deinit(&events);
-    return text;
-}
-
-START_TEST(matching_changes_stay_pending_until_they_are_acknowledged)
-{
-    set_trigger(5, "q", META_EVENT_CREATED | META_EVENT_DELETED);
-    bench_put(&b, "q/1", "one", META_IF_ANY);
-    ck_assert(b.result.has_events);
-    bench_put(&b, "q/1", "two", META_IF_ANY);
-    ck_assert(!b.result.has_events);
-    bench_put(&b, "other", "x", META_IF_ANY);
-    bench_delete(&b, "q", META_IF_ANY);
-    ck_assert_str_eq(events_text(), "1:5:1:q/1:one 2:5:4:q/1:two");
-    struct meta_command c;
-    meta_command_init(&c);
-    meta_ack_event(&c, 1);
-    ck_assert_int_eq(bench_run(&b, &c), RC_OK);
-    ck_assert_str_eq(events_text(), "2:5:4:q/1:two");
-    meta_ack_event(&c, 1);
-    meta_ack_event(&c, 2);
-    ck_assert_int_eq(bench_run(&b, &c), RC_OK);
-    ck_assert_str_eq(events_text(), "");
-}
-END_TEST
-
-START_TEST(the_trigger_set_before_the_command_decides)
-{
-    struct meta_command c;
-    meta_command_init(&c);
-    const struct meta_path q = path_text("q");
-    meta_set_trigger(&c, 1, &q, META_EVENT_CREATED);
-    meta_put(&c, &q, span_str("1"), META_IF_ANY, 0);
-    ck_assert_int_eq(bench_run(&b, &c), RC_OK);
-    ck_assert_str_eq(events_text(), "");
-    meta_set_trigger(&c, 1, &q, 0);
-    meta_put(&c, &q, span_str("2"), META_IF_ANY, 0);
-    meta_delete(&c, &q, META_IF_ANY, 0);
-    meta_put(&c, &q, span_str("3"), META_IF_ANY, 0);
-    ck_assert_int_eq(bench_run(&b, &c), RC_OK);
-    ck_assert_str_eq(events_text(), "1:1:1:q:3");
-    bench_delete(&b, "q", META_IF_ANY);
-    bench_put(&b, "q", "4", META_IF_ANY);
-    ck_assert_str_eq(events_text(), "1:1:1:q:3");
-}
-END_TEST
-
-START_TEST(triggers_of_a_failed_command_are_not_set_and_events_not_kept)
-{
-    set_trigger(1, "q", META_EVENT_CREATED);
-    struct meta_command c;
-    meta_command_init(&c);
-    const struct meta_path q = path_text("q");
-    const struct meta_path r = path_text("r");
-    meta_set_trigger(&c, 2, &r, META_EVENT_CREATED);
-    meta_put(&c, &q, span_str("1"), META_IF_ANY, 0);
-    meta_require(&c, &r, META_IF_PRESENT, 0);
-    ck_assert_int_eq(bench_run(&b, &c), RC_NOT_FOUND);
-    bench_put(&b, "r", "1", META_IF_ANY);
-    ck_assert_str_eq(events_text(), "");
-}
-END_TEST
-
 // ---- reading all ------------------------------------------------------------------------------------------
 
 START_TEST(a_walk_tells_every_payload_parents_first)
@@ -721,9 +627,6 @@ int main(void)
     tcase_add_test(t, entries_at_or_below_the_applied_index_are_skipped);
     tcase_add_test(t, bytes_that_are_no_command_change_nothing_but_the_index);
     tcase_add_test(t, configuration_entries_are_kept_beside_the_applied_index);
-    tcase_add_test(t, matching_changes_stay_pending_until_they_are_acknowledged);
-    tcase_add_test(t, the_trigger_set_before_the_command_decides);
-    tcase_add_test(t, triggers_of_a_failed_command_are_not_set_and_events_not_kept);
     tcase_add_test(t, a_walk_tells_every_payload_parents_first);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
