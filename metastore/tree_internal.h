@@ -14,7 +14,6 @@ void row_put(struct tree *t, enum kv_table table, struct span key, struct span b
 void row_remove(struct tree *t, enum kv_table table, struct span key);  // Absent: a bug.
 bool row_next(struct tree *t, enum kv_table table, struct span from, bool is_after, struct span *key,
               struct span *body);
-bool row_has(struct tree *t, enum kv_table table, struct span key);
 
 void rows_log_start(struct tree *t);
 void rows_undo(struct tree *t);  // Puts every row back as it was at rows_log_start. The caller restores meta.

@@ -82,12 +82,6 @@ bool row_get(struct tree *t, enum kv_table table, struct span key, struct span *
     return checked(t, rc, table, key, value, body);
 }
 
-bool row_has(struct tree *t, enum kv_table table, struct span key)
-{
-    struct span body;
-    return row_get(t, table, key, &body);
-}
-
 bool row_next(struct tree *t, enum kv_table table, struct span from, bool is_after, struct span *key,
               struct span *body)
 {

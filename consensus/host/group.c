@@ -594,11 +594,6 @@ bool group_can_replicate(const struct group *g)
     return !g->ops->traits.is_single;
 }
 
-void *group_fsm(const struct group *g)
-{
-    return g->fsm_ctx;
-}
-
 struct host *group_host(const struct group *g)
 {
     return g->host;

@@ -70,7 +70,6 @@ bool group_can_replicate(const struct group *g);  // False if its engine only ev
 // applied after the last lazy one. RC_UNSUPPORTED: no such engine can take over. RC_NOT_LEADER. RC_BUSY: the group has
 // other members, or a change of members or a read barrier is under way.
 MUST_USE enum rc group_change_engine(struct group *g, const char *engine);
-void *group_fsm(const struct group *g);
 // The machine has not been restored since the start: its state is not that of any index.
 bool group_is_asleep(const struct group *g);
 // Somebody waits for the machine: it is restored soon, before those for whom nobody waits. Nothing if it is awake.

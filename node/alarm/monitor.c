@@ -76,13 +76,6 @@ struct monitor *monitor_create(const struct monitor_config *config)
     return m;
 }
 
-void monitor_destroy(struct monitor *m)
-{
-    disk_probe_destroy(m->probe);
-    volumes_deinit(&m->volumes);
-    free(m);
-}
-
 struct disk_probe *monitor_disk_probe(struct monitor *m)
 {
     return m->probe;

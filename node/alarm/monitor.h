@@ -44,5 +44,3 @@ uint64_t monitor_files_open(const struct monitor *m);
 struct disk_probe *monitor_disk_probe(struct monitor *m);
 // Any thread: the memory limit that is in force.
 uint64_t monitor_watermark_bytes(const struct monitor *m);
-// After the admin thread and worker 0 have ended.
-void monitor_destroy(struct monitor *m);

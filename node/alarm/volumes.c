@@ -54,14 +54,6 @@ void volumes_find(const char *data_dir, struct volumes *out)
     closedir(dir);
 }
 
-void volumes_deinit(struct volumes *v)
-{
-    for (uint32_t i = 0; i < v->count; i++) {
-        free(v->items[i].path);
-    }
-    free(v->items);
-}
-
 const struct volume *volumes_fullest(const struct volumes *v, uint64_t *free_bytes)
 {
     const struct volume *fullest = &v->items[0];

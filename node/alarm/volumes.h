@@ -17,7 +17,6 @@ struct volumes {
 
 // Looks at the data directory, its subdirectories and those of `streams/`. Called once, at the start.
 void volumes_find(const char *data_dir, struct volumes *out);
-void volumes_deinit(struct volumes *v);
 // Returns the volume with the least free space, or the first that cannot be asked, with UINT64_MAX bytes.
 const struct volume *volumes_fullest(const struct volumes *v, uint64_t *free_bytes);
 // True if two subdirectories are on one file system. One that does not exist yet counts as its parent.

@@ -113,7 +113,6 @@ bool queue_session_sync(struct queue_session *s, struct queue_wait *w);
 bool queue_session_close_then(struct queue_session *s, struct queue_wait *w);
 // The number by which the leader knows this session (queue_consumer_info). 0 for a type with a driver.
 uint64_t queue_session_number(const struct queue_session *s);
-void *queue_session_ctx(struct queue_session *s);
 // False: no leader has answered for longer than elections take (QUEUE_LEADERLESS_NS), so there is no majority, and what was
 // handed in waits for one. True says nothing of how soon an answer comes.
 bool queue_session_is_led(const struct queue_session *s);

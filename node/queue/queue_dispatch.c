@@ -54,11 +54,6 @@ void queue_session_close(struct queue_session *s)
     head_of(s)->ops->close(s);
 }
 
-void *queue_session_ctx(struct queue_session *s)
-{
-    return head_of(s)->ctx;
-}
-
 bool queue_session_is_led(const struct queue_session *s)
 {
     return head_of(s)->ops->is_led(s);

@@ -29,7 +29,7 @@ struct queue_scanned {
 struct queue_scan_options {
     uint64_t after, last;  // The ids are above `after`, and at most `last`.
     unsigned states;       // Bit n is set to get the messages in state n.
-    // Otherwise the scan may end early, so that it needs little memory: see queue_scan_end.
+    // Otherwise the scan may end early, so that it needs little memory.
     bool is_whole;
     bool has_ids;      // For queue_scan_ids.
     bool will_remove;  // A queue has only one such scan at a time.
@@ -60,8 +60,6 @@ void queue_scan_remove(struct queue_scan *s, const uint64_t *ids, uint32_t count
 // May be called during an operation. No callback follows.
 void queue_scan_close(struct queue_scan *s);
 
-// The highest id that the scan covers. It is below queue_scan_last if the scan ends early.
-uint64_t queue_scan_end(const struct queue_scan *s);
 uint64_t queue_scan_last(const struct queue_scan *s);      // No message that was asked for has a higher id.
 uint64_t queue_scan_position(const struct queue_scan *s);  // A new scan continues after this id.
 uint64_t queue_scan_removed(const struct queue_scan *s);   // By all calls of queue_scan_remove.

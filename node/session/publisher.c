@@ -135,11 +135,6 @@ enum publish_status publisher_publish(struct publisher *p, const struct publicat
     return status;
 }
 
-bool publisher_is_full(const struct publisher *p)
-{
-    return p->full_count > 0;
-}
-
 // ---- confirms -----------------------------------------------------------------------------------
 
 void publisher_confirm(struct publisher *p,

@@ -56,7 +56,6 @@ struct publish_result {
 // number is used and `error` is filled in. A full publisher still accepts messages; its owner should pause.
 MUST_USE enum publish_status publisher_publish(struct publisher *p, const struct publication *m,
                                                struct publish_result *result, struct session_error *error);
-bool publisher_is_full(const struct publisher *p);
 uint64_t publisher_unconfirmed(const struct publisher *p);
 // Reports the outcomes that are known now. session_service_turn does this for every publisher.
 void publisher_flush(struct publisher *p);

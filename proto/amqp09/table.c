@@ -176,11 +176,6 @@ enum rc table_check(struct span table)
     return check(table_reader_of(table), 1);
 }
 
-enum rc array_check(struct span array)
-{
-    return check(array_reader_of(array), 1);
-}
-
 bool table_value_integer(const struct table_value *v, int64_t *out)
 {
     switch (v->type) {

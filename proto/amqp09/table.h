@@ -3,7 +3,7 @@
 //
 // A "table" span is everywhere the content behind the 4-byte length; an "array" span likewise. Nothing is
 // copied: values point into the bytes they were read from. Bytes from outside are checked once with
-// table_check (or array_check); readers on checked bytes never fail, and on unchecked ones stop at the first
+// table_check; readers on checked bytes never fail, and on unchecked ones stop at the first
 // fault.
 //
 // Thread: any. No allocation except into the caller's struct buf.
@@ -77,7 +77,6 @@ uint32_t table_count(struct span table);
 
 // Complete check, recursively. RC_MALFORMED.
 MUST_USE enum rc table_check(struct span table);
-MUST_USE enum rc array_check(struct span array);
 
 // Any integer letter (b B s u I i l L): its value. u64 does not occur, so int64 holds all. False for other
 // types.

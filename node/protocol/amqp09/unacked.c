@@ -148,15 +148,3 @@ void unacked_put_back(struct unacked *u, const struct unacked_entry *entries, ui
     }
     qsort(u->ring, u->count, sizeof(*u->ring), entry_compare);
 }
-
-const struct unacked_entry *unacked_next(const struct unacked *u, uint64_t *pos)
-{
-    // Positions handed out are relative to the front, plus one.
-    for (uint64_t p = u->head + *pos; p < u->tail; p++) {
-        if (at(u, p)->queue) {
-            *pos = p - u->head + 1;
-            return at(u, p);
-        }
-    }
-    return NULL;
-}

@@ -49,5 +49,3 @@ bool unacked_take_first(struct unacked *u, uint64_t tag, struct unacked_entry *o
 bool unacked_take_last(struct unacked *u, uint32_t from, size_t len, struct unacked_entry *out);
 // Puts entries back that were taken out (a transaction rolled back); sorted by tag.
 void unacked_put_back(struct unacked *u, const struct unacked_entry *entries, uint32_t count);
-// Open entries in order: start with pos = 0; NULL at the end.
-const struct unacked_entry *unacked_next(const struct unacked *u, uint64_t *pos);

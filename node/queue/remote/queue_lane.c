@@ -333,12 +333,6 @@ static void hand_over(struct queue_lane *lane)
     }
 }
 
-void queue_lane_flush(struct queue_lane *lane)
-{
-    hand_over(lane);
-    carrier_flush_link(lane->link, 0);
-}
-
 void queue_lanes_flush(struct queue_lanes *l)
 {
     uint32_t pos = 0;

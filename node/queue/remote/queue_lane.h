@@ -59,7 +59,6 @@ static inline bool queue_lane_has_runs(const struct queue_lane *lane)
 }
 // Something large of the session's client side is still on its way into the net.
 bool queue_lane_is_sending(struct queue_lane *lane, uint64_t group, struct queue_session_id session);
-void queue_lane_flush(struct queue_lane *lane);
 void queue_lanes_flush(struct queue_lanes *l);
 bool queue_lanes_have_work(const struct queue_lanes *l);  // Something waits that no upcall will announce.
 // A session frame from another node: calls receive() with whole items.

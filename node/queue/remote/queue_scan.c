@@ -329,11 +329,6 @@ uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *s
     return count;
 }
 
-uint64_t queue_scan_end(const struct queue_scan *s)
-{
-    return s->end;
-}
-
 uint64_t queue_scan_last(const struct queue_scan *s)
 {
     return s->options.last;

@@ -558,10 +558,6 @@ static inline void stub_catch_up(void)
         w->done(w);
     }
 }
-void *queue_session_ctx(struct queue_session *s)
-{
-    return s->ctx;
-}
 bool queue_session_is_led(const struct queue_session *s)
 {
     assert(!s->is_closed);
