@@ -73,7 +73,9 @@ static uint64_t oldest_cached(const struct chunklog *log)
 
 static void cache_pop(struct chunklog *log)
 {
+    assert(log->cache_count > 0);
     struct cached_chunk *c = &log->cache[log->cache_head];
+    assert(log->store->cached_bytes >= cache_cost(c));
     log->store->cached_bytes -= cache_cost(c);
     log->store->unwritten_bytes -= oldest_cached(log) > log->status.written ? c->record.size : 0;
     chunk_buf_release(c->slice.buf);
@@ -323,6 +325,9 @@ bool chunklog_tick(struct chunklog *log)
 static void step_open(struct chunklog *log)
 {
     struct chunk_store *store = log->store;
+    assert(log->status.stored <= log->status.written);
+    assert(log->status.written <= log->status.last.index);
+    assert(log->status.last.index - log->status.written <= log->cache_count);
     if (log->status.written < log->status.last.index && !log->is_writing) {
         chunklog_write(log);
     }

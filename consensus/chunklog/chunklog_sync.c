@@ -91,6 +91,7 @@ static enum rc sync_data(struct chunk_job *job)
 static void sync_data_finish(struct chunk_job *job)
 {
     struct chunklog *log = job->log;
+    assert(log->is_syncing);
     log->is_syncing = false;
     if (note_synced((struct sync_job *)job)) {
         chunklog_update_stored(log);
@@ -100,6 +101,7 @@ static void sync_data_finish(struct chunk_job *job)
 
 void chunklog_sync_data(struct chunklog *log)
 {
+    assert(!log->is_syncing);
     struct sync_job *j =
         sync_job_create(log, log->data_synced, log->status.written, 0, sync_data, sync_data_finish);
     log->is_syncing = true;
@@ -151,6 +153,8 @@ static void checkpoint_finish(struct chunk_job *job)
     struct sync_job *j = (struct sync_job *)job;
     struct chunklog *log = job->log;
     struct chunklog_status *s = &log->status;
+    assert(log->is_checkpointing);
+    assert(job->store->checkpoints > 0);
     log->is_checkpointing = false;
     job->store->checkpoints--;
     if (!note_synced(j)) {
@@ -161,6 +165,7 @@ static void checkpoint_finish(struct chunk_job *job)
         s->bytes -= log->segments[i].bytes;
     }
     if (j->expired_count > 0) {
+        assert(j->expired_count < s->segments);
         s->segments -= j->expired_count;
         memmove(log->segments, log->segments + j->expired_count, s->segments * sizeof(*log->segments));
         chunklog_describe_segments(log);
@@ -171,6 +176,8 @@ static void checkpoint_finish(struct chunk_job *job)
 
 void chunklog_checkpoint(struct chunklog *log)
 {
+    assert(log->phase == CHUNKLOG_OPEN);
+    assert(!log->is_checkpointing);
     const uint32_t expired = has_expired_segments(log) ? chunklog_segment_of(log, log->expire_before) : 0;
     uint64_t through = log->state.synced;
     if (is_sync_due(log)) {

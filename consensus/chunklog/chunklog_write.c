@@ -118,6 +118,8 @@ static void write_finish(struct chunk_job *job)
 {
     struct write_job *j = (struct write_job *)job;
     struct chunklog *log = job->log;
+    assert(log->is_writing);
+    assert(j->first_index == log->status.written + 1);
     log->is_writing = false;
     if (job->rc != RC_OK) {
         log_error("stream %" PRIu64 ": cannot write chunk %" PRIu64 ": %s; trying again in a second",
@@ -142,6 +144,8 @@ static void write_finish(struct chunk_job *job)
 // The job borrows the chunks from the ring, which they cannot leave before they are written.
 void chunklog_write(struct chunklog *log)
 {
+    assert(!log->is_writing);
+    assert(log->status.written < log->status.last.index);
     if (!chunklog_await_recorded(log)) {
         return;
     }

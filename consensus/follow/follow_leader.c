@@ -13,6 +13,7 @@ static bool is_self(const struct replica *r, uint32_t position)
 
 void follow_probe(struct replica *r, uint32_t position, uint64_t index, struct consensus_out *out)
 {
+    assert(position < r->config->count);
     struct follow_peer *p = &r->peers[position];
     p->next = index + 1;
     p->is_probing = true;
@@ -24,6 +25,9 @@ void follow_probe(struct replica *r, uint32_t position, uint64_t index, struct c
 // Entries of older epochs are committed only through one of this epoch, so the epoch opens with an empty one.
 void follow_lead(struct replica *r, struct consensus_out *out)
 {
+    assert(r->leader == r->id);
+    assert(r->peers == NULL);
+    assert(follow_epoch_at(r, r->last) < r->epoch);
     r->peers = mem_zalloc(r->config->count * sizeof(*r->peers));
     for (uint32_t i = 0; i < r->config->count; i++) {
         follow_probe(r, i, r->last, out);
@@ -58,7 +62,9 @@ static uint64_t round_of(const struct replica *r, uint32_t position)
 
 void follow_advance_commit(struct replica *r, struct consensus_out *out)
 {
+    assert(r->peers != NULL);
     const uint64_t stored = majority_value(r, follow_stored_by);
+    assert(stored <= r->last);
     if (stored > r->commit && stored >= r->epoch_first) {
         r->commit = stored;
         out->commit_changed = out->wants_send = true;
@@ -145,6 +151,7 @@ void follow_next_send(struct replica *r, uint32_t position, struct consensus_sen
         return;
     }
     struct follow_peer *p = &r->peers[position];
+    assert(p->next <= r->last + 1);
     const bool has_news = p->next <= r->last || p->commit_sent < r->commit || p->round_sent < r->round;
     if (p->is_down || (p->is_probing ? p->is_probe_sent : !has_news)) {
         return;
@@ -175,6 +182,9 @@ void follow_next_send(struct replica *r, uint32_t position, struct consensus_sen
 // The caller sends without stepping the engine in between, so the commit index and round are the sent ones.
 void follow_sent(struct replica *r, uint32_t position, uint64_t last_index_sent, uint64_t now_ns)
 {
+    assert(r->peers != NULL);
+    assert(!is_self(r, position));
+    assert(last_index_sent <= r->last);
     struct follow_peer *p = &r->peers[position];
     if (p->next <= r->base) {
         p->is_probing = true;

@@ -49,6 +49,8 @@ struct task {
 static void schedule(struct task *t, enum pace pace)
 {
     static const uint64_t delays_ms[PACES] = {[PACE_POLL] = POLL_MS, [PACE_RETRY] = RETRY_MS};
+    assert(!t->is_asking);
+    assert(t->queue != NULL);
     t->due = membership_now(t->broker) + delays_ms[pace] * NS_PER_MS;
     list_remove(&t->link);
     list_add_tail(&t->broker->engine_changes->due[pace], &t->link);
@@ -92,6 +94,8 @@ static void task_end(struct task *t, enum rc rc, const char *why)
 
 static void begin_asking(struct task *t)
 {
+    assert(!t->is_asking);
+    assert(t->broker->engine_changes->asking_count < STEPS_AT_ONCE);
     t->is_asking = true;
     t->broker->engine_changes->asking_count++;
     list_remove(&t->link);
@@ -100,6 +104,8 @@ static void begin_asking(struct task *t)
 
 static void end_asking(struct task *t, bool has_failed)
 {
+    assert(t->is_asking);
+    assert(t->broker->engine_changes->asking_count > 0);
     t->is_asking = false;
     t->broker->engine_changes->asking_count--;
     if (t->queue) {
@@ -225,6 +231,8 @@ static void take_step(struct task *t, struct group *g, const struct engine_step 
 
 static void run(struct task *t)
 {
+    assert(!t->is_asking);
+    assert(t->queue != NULL);
     struct broker *b = t->broker;
     const struct queue *q = t->queue;
     if (!queue_replica_leads(b->config.queues, t->group)) {

@@ -42,12 +42,14 @@ static bool holds_lock(const struct group_member *m)
 
 static void end_member(struct group_member *m, enum rc rc)
 {
+    assert(m->state != MEMBER_ENDED);
     m->state = MEMBER_ENDED;
     m->callbacks->ended(m->ctx, rc);
 }
 
 static void finish_joining(struct group_member *m)
 {
+    assert(m->state == MEMBER_JOINING);
     const struct consumer_group *g = m->group;
     const struct member_record *record = consumer_group_record_find(g, &m->id);
     if (record && fits_group(g, record)) {
@@ -62,6 +64,7 @@ static void finish_joining(struct group_member *m)
 
 static void update_member(struct group_member *m, bool is_chosen)
 {
+    assert(m->state != MEMBER_ACTIVE || m->spent_lock != 0);
     const struct consumer_group *g = m->group;
     const bool may_be_active = is_chosen && holds_lock(m);
     if (m->state == MEMBER_WAITING && may_be_active && m->spent_lock != g->lock_version) {
@@ -152,6 +155,8 @@ static void put_records(struct consumer_group *g, struct meta_command *command)
 static void move_lock(struct consumer_group *g, const struct member_record *chosen,
                       struct meta_command *command)
 {
+    assert(!g->is_submitting);
+    assert(command->ops_count == 0);
     const struct meta_path lock = consumer_group_path(g, NULL);
     for (struct list *l = g->members.next; l != &g->members; l = l->next) {
         struct group_member *m = list_entry(l, struct group_member, link);
@@ -172,6 +177,7 @@ static void move_lock(struct consumer_group *g, const struct member_record *chos
 static void on_submitted(void *ctx, const struct meta_result *result)
 {
     struct consumer_group *g = ctx;
+    assert(g->is_submitting);
     g->is_submitting = false;
     g->failure = result->rc;
     consumer_group_mark_due(g, result->rc == RC_OK ? 0 : RETRY_NS);

@@ -45,6 +45,7 @@ void queue_flight_free(struct queue_forwarding *w, struct flight *flight)
 static void retry_later(struct queue_forwarding *w, struct flight *flight, enum flight_state state,
                         const char *why)
 {
+    assert(state == FLIGHT_FAILED || state == FLIGHT_OWED);
     const uint64_t now = queue_service_now(w->service);
     flight->state = state;
     if (w->retry_at == 0) {
@@ -184,6 +185,7 @@ static void start_addressed(struct queue_forwarding *w, struct flight *flight, c
 // it.
 static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t position)
 {
+    assert(flight->state == FLIGHT_NEW);
     const struct queue_fsm *f = queue_replica_state(w->replica);
     const struct queue_dead_letter *letter = &f->extra->window[position];
     struct span payload;
@@ -250,6 +252,7 @@ static void start_window(struct queue_forwarding *w, bool may_start, bool is_ret
 
 static void send_copy(struct queue_forwarding *w, struct flight *flight)
 {
+    assert(flight->state == FLIGHT_LEAVING || flight->state == FLIGHT_OWED);
     struct stored_message m;
     const enum rc rc = queue_stored_message_decode(buf_span(&flight->copy), &w->keys, &m);
     assert(rc == RC_OK);

@@ -57,6 +57,7 @@ static struct stream_election *election_of(struct stream_replica *r)
 
 static struct voice *voice_of(struct stream_election *e, uint32_t node)
 {
+    assert(e->voices_count <= LIMIT_VOTERS);
     for (uint32_t i = 0; i < e->voices_count; i++) {
         if (e->voices[i].node == node) {
             return &e->voices[i];
@@ -72,7 +73,10 @@ static struct voice *voice_of(struct stream_election *e, uint32_t node)
 static bool is_voter(const struct stream_replica *r)
 {
     const struct stream_grant *g = &r->stream->grant;
-    return g->members[stream_member_position(g, r->service->config.node_id)].is_voter;
+    const int position = stream_member_position(g, r->service->config.node_id);
+    assert(position >= 0);
+    assert(g->members[position].replica_id == r->id);
+    return g->members[position].is_voter;
 }
 
 static bool is_stalled_here(const struct stream_replica *r)
@@ -139,6 +143,8 @@ void election_receive(struct stream_replica *r, const struct stream_packet *p, u
 static void depose(struct stream_replica *r, struct stream_election *e)
 {
     const struct stream_grant *g = &r->stream->grant;
+    assert(g->leader_node != 0);
+    assert(e->epoch == g->epoch);
     const uint64_t now = r->service->now_ns;
     const uint32_t own = r->service->config.node_id;
     uint32_t voters = 0, against = 0;
@@ -179,6 +185,8 @@ static void claim(struct stream_replica *r, bool has_lost_majority)
 {
     const struct stream_service_config *c = &r->service->config;
     struct stream_grant g = r->stream->grant;
+    assert(g.leader_node == 0);
+    assert(r->feeds == NULL);
     g.leader_node = c->node_id;
     g.leader_incarnation = c->incarnation;
     g.preferred_node = 0;
@@ -221,6 +229,7 @@ static void warn_of_lost_majority(struct stream_replica *r)
 static void choose(struct stream_replica *r, struct stream_election *e)
 {
     const struct stream_grant *g = &r->stream->grant;
+    assert(e->epoch == g->epoch);
     struct voter_report reports[LIMIT_VOTERS];
     uint32_t voters = 0, gone = 0, own = 0;
     bool expects_more = false;
@@ -244,6 +253,7 @@ static void choose(struct stream_replica *r, struct stream_election *e)
         gone += node.is_retired;
         voters++;
     }
+    assert(own < voters);
     if (gone > voters / 2) {
         warn_of_lost_majority(r);  // They may have committed chunks that no other replica has.
         return;

@@ -21,6 +21,7 @@ static bool can_change(const struct stream_replica *r)
 
 static struct stream_grant next_grant(const struct stream_replica *r)
 {
+    assert(r->feeds != NULL);
     struct stream_grant g = r->stream->grant;
     g.epoch++;
     g.leader_incarnation = r->service->config.incarnation;
@@ -36,6 +37,7 @@ static void add_learner(struct stream_grant *g, uint32_t node)
 
 static void remove_member(struct stream_grant *g, uint32_t position)
 {
+    assert(position < g->members_count);
     g->members_count--;
     memmove(&g->members[position], &g->members[position + 1],
             (g->members_count - position) * sizeof(g->members[0]));
@@ -52,6 +54,7 @@ static bool can_succeed(const struct stream_replica *r, uint32_t position)
 
 static bool is_near(const struct stream_replica *r, uint32_t position, uint64_t lag)
 {
+    assert(r->feeds != NULL);
     const uint64_t stored = r->ops->stored_by(r->engine, position);
     return stored > 0 && stored + lag >= chunklog_status(r->log)->last.index;
 }
@@ -71,6 +74,7 @@ static bool have_others_caught_up(const struct stream_replica *r, uint32_t posit
 
 static void begin_pause(struct stream_replica *r, uint32_t position, bool is_removal)
 {
+    assert(position < r->stream->grant.members_count);
     if (can_change(r) && have_others_caught_up(r, position, is_removal, PAUSE_LAG_CHUNKS)) {
         r->pause_node = r->stream->grant.members[position].node_id;
         r->is_pause_for_removal = is_removal;
@@ -194,6 +198,7 @@ static bool replace_retired(struct stream_replica *r)
 // A learner votes once it holds what was committed a moment ago. Returns whether there is any learner.
 static bool promote_learners(struct stream_replica *r)
 {
+    assert(can_change(r));
     struct stream_grant g = next_grant(r);
     bool has_learner = false;
     for (uint32_t i = 0; i < g.members_count; i++) {

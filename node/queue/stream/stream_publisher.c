@@ -71,6 +71,7 @@ static struct batch *oldest(const struct stream_publisher *p)
 // Charges what is unconfirmed to the budget. Returns whether the publisher may have more.
 static bool charge(struct stream_publisher *p)
 {
+    assert(p->confirmed <= p->last_sequence);
     struct budget *budget = p->client.service->config.budget;
     const uint64_t batches = p->last_sequence - p->confirmed + (p->open != NULL);
     budget_set(budget, BUDGET_PUBLISHES, &p->charged, p->bytes + batches * BATCH_OVERHEAD_BYTES);
@@ -79,6 +80,8 @@ static bool charge(struct stream_publisher *p)
 
 static void drop_batch(struct stream_publisher *p, struct batch *b)
 {
+    assert(b == oldest(p));
+    assert(p->bytes >= b->data_bytes);
     if (p->unsent == &b->link) {
         p->unsent = b->link.next;
     }
@@ -189,9 +192,12 @@ static void new_attempt(struct stream_client *c)
 static void send_batches(struct stream_publisher *p, uint32_t leader)
 {
     struct stream_client *c = &p->client;
+    assert(leader != 0);
+    assert(p->open == NULL);
     for (; p->unsent != &p->batches && (c->failures == 0 || p->unsent == p->batches.next);
          p->unsent = p->unsent->next) {
         const struct batch *b = list_entry(p->unsent, struct batch, link);
+        assert(b->sequence > p->confirmed);
         const struct stream_head_wire head = {.kind = PACKET_PUBLISH,
                                               .flag = p->kind,
                                               .stream = c->stream->id,
@@ -309,6 +315,8 @@ static void run(struct stream_client *c)
         return;
     }
     if (oldest(p) == NULL) {
+        assert(p->bytes == 0);
+        assert(p->confirmed == p->last_sequence);
         buf_shrink(&p->open_table, 0);
         return;
     }
@@ -333,6 +341,8 @@ static void run(struct stream_client *c)
 static void confirm_oldest(struct stream_publisher *p)
 {
     struct batch *b = oldest(p);
+    assert(b->sequence == p->confirmed + 1);
+    assert(b->count <= STREAM_BATCH_ENTRIES);
     uint64_t ids[STREAM_BATCH_ENTRIES];
     const uint32_t count = b->count;
     const struct stream_batch_entry_wire *rows = (const void *)(b->payload->bytes + b->data_bytes);

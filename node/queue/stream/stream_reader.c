@@ -55,12 +55,14 @@ static struct stream_reader *reader_of_client(struct stream_client *c)
 
 struct stream_hold *stream_hold(const struct stream_chunk *chunk)
 {
+    assert(chunk->hold->refs > 0);
     chunk->hold->refs++;
     return chunk->hold;
 }
 
 void stream_hold_release(struct stream_hold *hold)
 {
+    assert(hold->refs > 0);
     if (--hold->refs == 0) {
         budget_release(hold->service->config.budget, BUDGET_STREAM_READS, hold->packet->bytes);
         packet_free(hold->service, hold->packet);
@@ -98,6 +100,8 @@ static bool is_wanted(const struct stream_reader *r, const struct chunk *c)
 static void present(struct stream_reader *r, struct stream_hold *hold, const uint8_t *head,
                     const struct chunk *c)
 {
+    assert(!r->has_chunk);
+    assert(r->after.slice < hold->packet->slices_count);
     const struct chunk_buf *buf = hold->packet->slices[r->after.slice].buf;
     r->chunk = (struct stream_chunk){.first_offset = c->first_offset,
                                      .records = c->records,
@@ -121,6 +125,7 @@ static void present(struct stream_reader *r, struct stream_hold *hold, const uin
 static void drop_oldest(struct stream_reader *r)
 {
     struct stream_hold *hold = list_entry(list_pop(&r->holds), struct stream_hold, link);
+    assert(r->held_bytes >= hold->bytes);
     r->held_bytes -= hold->bytes;
     r->cursor = (struct cursor){0};
     stream_hold_release(hold);
@@ -177,6 +182,8 @@ static void leave_replica(struct stream_reader *r)
 static void ask(struct stream_reader *r)
 {
     struct stream_client *c = &r->client;
+    assert(r->is_opened);
+    assert(c->asked_node == 0);
     const uint32_t node = stream_reachable_member(c->stream, r->avoid);
     if (node == 0) {
         const bool is_damaged_everywhere = r->damaged + 1 == 1u << c->stream->grant.members_count;
@@ -208,6 +215,7 @@ static void destroy(struct stream_client *c)
     while (!list_is_empty(&r->holds)) {
         drop_oldest(r);
     }
+    assert(r->held_bytes == 0);
     stream_client_deinit(c);
     free(r);
 }

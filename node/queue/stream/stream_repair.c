@@ -34,6 +34,7 @@ static struct damage *find(const struct stream_replica *r, uint64_t index)
 
 static void forget(struct stream_repair *repair, struct damage *d)
 {
+    assert(d >= repair->damages && d < repair->damages + repair->count);
     repair->count--;
     memmove(d, d + 1, (size_t)(repair->damages + repair->count - d) * sizeof(*d));
 }
@@ -129,6 +130,8 @@ static void give_up_if_lost(struct stream_replica *r, const struct damage *d)
 
 static void ask(struct stream_replica *r, struct damage *d)
 {
+    assert(r->engine != NULL);
+    assert(d->index > chunklog_status(r->log)->base.index);
     const struct stream_grant *g = &r->stream->grant;
     d->ask_at_ns = r->service->now_ns + ASK_AGAIN_NS;
     d->epoch = g->epoch;

@@ -46,6 +46,7 @@ struct stream_replica *replica_find(const struct replica_ref *ref)
 void replica_send(struct stream_replica *r, uint32_t position, struct stream_head_wire head,
                   const struct chunk_slice *slices, uint32_t count)
 {
+    assert(position < r->stream->grant.members_count);
     const struct member *to = &r->stream->grant.members[position];
     head.stream = r->stream->id;
     head.client = r->id;
@@ -69,6 +70,7 @@ static void stop_leading(struct stream_replica *r)
     if (r->feeds == NULL) {
         return;
     }
+    assert(r->service->leading > 0);
     writer_destroy(r);
     for (uint32_t i = 0; i < r->feeds_count; i++) {
         chunk_buf_release(r->feeds[i].chunks);
@@ -82,6 +84,9 @@ static void stop_leading(struct stream_replica *r)
 static void start_leading(struct stream_replica *r)
 {
     const struct stream_grant *g = &r->stream->grant;
+    assert(r->feeds == NULL);
+    assert(r->writer == NULL);
+    assert(r->leader_node == r->service->config.node_id);
     r->feeds_count = (uint8_t)g->members_count;
     r->feeds = mem_zalloc(g->members_count * sizeof(*r->feeds));
     r->service->leading++;
@@ -187,6 +192,8 @@ void replica_link_changed(struct stream_replica *r, uint32_t node, bool is_alive
 static void on_opened(void *ctx, enum rc rc, const struct term_run *runs, uint32_t runs_count)
 {
     struct stream_replica *r = ctx;
+    assert(r->engine == NULL);
+    assert(r->feeds == NULL);
     if (rc != RC_OK) {
         log_error(STREAM_FORMAT ": its files were written by a later version; this replica stays down",
                   STREAM_ARGS(r->stream));
@@ -326,6 +333,23 @@ static void run_leader(struct stream_replica *r)
     replica_wake_at(r, r->ops->deadline(r->engine));
 }
 
+// These hold whatever peers send and whatever the disk returns.
+static void check(const struct stream_replica *r)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    struct consensus_status status;
+    r->ops->status(r->engine, &status);
+    assert(r->stream->replica == r);
+    assert(r->epoch == r->stream->grant.epoch);
+    assert(status.last == log->last.index);
+    assert(status.commit <= status.last);
+    assert(log->committed.index <= log->last.index);
+    assert(r->feeds == NULL || status.role == ROLE_LEADER);
+    assert(r->feeds == NULL || status.term == r->epoch);
+    assert(r->feeds != NULL || r->writer == NULL);
+    assert(r->feeds != NULL || r->pause_node == 0);
+}
+
 void replica_run(struct stream_replica *r)
 {
     if (r->service->now_ns < r->grant_at_ns) {
@@ -350,6 +374,7 @@ void replica_run(struct stream_replica *r)
     if (r->must_tell_readers) {
         tell_readers(r);
     }
+    check(r);
 }
 
 void replica_refuse(struct stream_service *s, const struct stream_packet *p)
@@ -416,6 +441,8 @@ static void on_timer(struct stream_timer *timer)
 
 void replica_create(struct stream *st, uint64_t id, bool is_new)
 {
+    assert(st->replica == NULL);
+    assert(id != 0);
     static const struct chunklog_callbacks callbacks = {
         .opened = on_opened, .advanced = on_advanced, .repaired = on_repaired};
     struct stream_replica *r = st->replica = mem_zalloc(sizeof(*r));

@@ -23,12 +23,15 @@ static void on_feed_read(void *ctx, const struct chunklog_result *result)
 {
     const struct feed_read *read = ctx;
     struct stream_replica *r = replica_find(&read->ref);
+    assert(read->ref.service->feed_reads > 0);
     read->ref.service->feed_reads--;
     stream_unblock_replicas(read->ref.service);
     if (r == NULL || r->feeds == NULL || r->epoch != read->epoch) {
         return;
     }
     struct stream_feed *feed = &r->feeds[read->position];
+    assert(feed->is_reading);
+    assert(feed->chunks == NULL);
     feed->is_reading = false;
     if (result->rc == RC_OK) {
         feed->chunks = chunk_buf_hold(result->buf);
@@ -44,6 +47,7 @@ static void on_feed_read(void *ctx, const struct chunklog_result *result)
 static void read_for(struct stream_replica *r, uint32_t position, const struct chunklog_read *read)
 {
     struct stream_feed *feed = &r->feeds[position];
+    assert(!feed->is_reading);
     if (r->service->now_ns < feed->read_at_ns) {
         replica_wake_at(r, feed->read_at_ns);
     } else if (r->service->feed_reads >= FEED_READS_MAX) {
@@ -112,6 +116,8 @@ static bool feed_once(struct stream_replica *r, uint32_t position)
     if (count == 0 && send.last > send.msg.index) {
         return false;
     }
+    assert(send.msg.term == r->epoch);
+    assert(last <= chunklog_status(r->log)->last.index);
     const struct stream_head_wire head = {.kind = send.kind == SEND_SNAPSHOT ? PACKET_RESET : PACKET_APPEND,
                                           .flag = send.msg.acked != 0,
                                           .epoch = send.msg.term,
@@ -133,6 +139,7 @@ static bool feed_once(struct stream_replica *r, uint32_t position)
 
 void replication_feed(struct stream_replica *r)
 {
+    assert(r->feeds != NULL);
     for (uint32_t position = 0; position < r->feeds_count; position++) {
         while (feed_once(r, position)) {
         }

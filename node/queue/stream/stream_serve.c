@@ -47,6 +47,8 @@ static void on_chunks_read(void *ctx, const struct chunklog_result *result)
 // A reader whose offset has expired continues at the oldest chunk.
 static void serve(struct stream_replica *r, struct remote_reader *reader)
 {
+    assert(r->engine != NULL);
+    assert(!list_is_empty(&reader->in_waiting));
     const struct chunklog_status *log = chunklog_status(r->log);
     const struct chunklog_read read = {
         .kind = CHUNKLOG_READ_OFFSET,

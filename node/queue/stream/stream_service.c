@@ -174,6 +174,7 @@ static void apply_change(struct stream_service *s, struct stream *st)
         for (struct list *item; (item = list_pop(&st->clients)) != NULL;) {
             list_entry(item, struct stream_client, in_stream)->stream = NULL;
         }
+        assert(st->replica == NULL);
         map_remove(&s->streams, st->id);
     }
     list_each(item, &s->watchers)
@@ -206,6 +207,9 @@ static void grant_written(void *arg, enum rc rc)
 
 void stream_write_grant(struct stream *st, const struct stream_grant *grant)
 {
+    assert(grant->epoch == st->grant.epoch + 1 ||
+           (grant->epoch == st->grant.epoch && st->grant.leader_node == 0));
+    assert(grant->members_count <= LIMIT_VOTERS);
     if (st->is_writing_grant) {
         return;
     }

@@ -50,6 +50,7 @@ void tracking_init(struct tracking *t)
 
 static void forget(struct tracking *t, struct tracking_entry *e)
 {
+    assert(t->bytes >= tracking_item_bytes(&e->item));
     map_remove_bytes(&t->entries[e->item.kind], e->item.key);
     list_remove(&e->by_age);
     list_remove(&e->in_changed);
@@ -77,6 +78,7 @@ bool tracking_get(const struct tracking *t, enum tracking_kind kind, struct span
 
 void tracking_set(struct tracking *t, const struct tracking_item *item)
 {
+    assert(item->kind < TRACKING_KINDS);
     struct tracking_entry *e = map_get_bytes(&t->entries[item->kind], item->key);
     if (e == NULL) {
         e = mem_alloc(sizeof(*e) + item->key.len);

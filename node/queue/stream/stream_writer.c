@@ -62,6 +62,7 @@ static int64_t wall_ms(const struct stream_replica *r)
 // age of the last message. Timestamps never fall, which the search by time relies on.
 static void append_chunk(struct stream_replica *r, struct chunk_buf *data, struct chunk *c)
 {
+    assert(r->feeds != NULL);
     const struct chunklog_status *log = chunklog_status(r->log);
     const int64_t now = c->entries > 0 && c->timestamp_ms == 0 ? wall_ms(r) : c->timestamp_ms;
     c->index = log->last.index + 1;
@@ -102,6 +103,9 @@ static uint8_t choose_flags(const struct stream_replica *r)
 static void seal(struct stream_replica *r)
 {
     struct stream_writer *w = r->writer;
+    assert(w->is_loaded);
+    assert(w->entries <= UINT16_MAX);
+    assert(w->entries == 0 || w->open != NULL);
     struct buf items = {0};
     // As in RabbitMQ, a chunk that holds nothing but stored offsets takes up one offset.
     struct chunk c = {.entries = (uint16_t)w->entries,
@@ -266,6 +270,7 @@ static struct waiter *hold_reply(struct stream_replica *r, struct list *waiters,
 {
     struct waiter *waiter = mem_zalloc(sizeof(*waiter));
     waiter->index = chunklog_status(r->log)->last.index + has_open_chunk(r->writer);
+    assert(list_is_empty(waiters) || list_entry(waiters->prev, struct waiter, link)->index <= waiter->index);
     waiter->to = packet_sender(request);
     waiter->reply = reply;
     list_add_tail(waiters, &waiter->link);
@@ -331,12 +336,15 @@ static void on_question(struct stream_replica *r, const struct stream_packet *p)
 void writer_barrier_passed(struct stream_replica *r, uint64_t id)
 {
     if (r->writer != NULL) {
+        assert(id == r->writer->barrier_started);
         r->writer->barrier_passed = id;
     }
 }
 
 static void handle(struct stream_replica *r, struct stream_packet *p)
 {
+    assert(r->writer->is_loaded);
+    assert(r->pause_node == 0);
     if (p->head.kind == PACKET_PUBLISH) {
         on_publish(r, p);
     } else if (p->head.kind == PACKET_QUERY) {
@@ -396,6 +404,7 @@ static void load(struct stream_replica *r)
 
 static struct stream_writer *use_writer(struct stream_replica *r)
 {
+    assert(r->feeds != NULL);
     if (r->writer == NULL) {
         r->writer = mem_zalloc(sizeof(*r->writer));
         tracking_init(&r->writer->tracking);
@@ -456,6 +465,7 @@ static void release_replies(struct stream_replica *r, struct list *waiters)
         if (waiter->index > chunklog_status(r->log)->committed.index || waiter->barrier > w->barrier_passed) {
             break;
         }
+        assert(w->uncommitted_bytes >= waiter->bytes);
         w->uncommitted_bytes -= waiter->bytes;
         packet_send(r->service, waiter->to, waiter->reply);
         list_remove(item);
@@ -466,6 +476,8 @@ static void release_replies(struct stream_replica *r, struct list *waiters)
 static void start_barrier(struct stream_replica *r)
 {
     struct stream_writer *w = r->writer;
+    assert(w->barrier_passed <= w->barrier_started);
+    assert(w->barrier_started <= w->barrier_wanted);
     if (w->barrier_wanted > w->barrier_started && w->barrier_passed == w->barrier_started) {
         struct consensus_out out;
         const enum rc rc = r->ops->read_barrier(r->engine, ++w->barrier_started, r->service->now_ns, &out);
@@ -494,6 +506,8 @@ void writer_run(struct stream_replica *r)
     start_barrier(r);
     release_replies(r, &w->confirms);
     release_replies(r, &w->answers);
+    assert(!has_open_chunk(w));
+    assert(!list_is_empty(&w->confirms) || w->uncommitted_bytes == 0);
     if (!list_is_empty(&w->deferred) && can_accept(r)) {
         replica_wake(r);
     } else if (!list_is_empty(&w->deferred) && chunk_store_is_full(r->service->store)) {
