@@ -60,7 +60,9 @@ class Requests(threading.Thread):
             while not self.stopping.wait(0.05):
                 body = body_of(self.answered, 300_000 if self.answered % 10 == 0 else 100)
                 self.server.publish("", self.address, body)
-                assert self.client.recv().body == body
+                reply = self.client.recv(60)
+                assert reply, f"reply {self.answered} is lost"
+                assert reply.body == body, f"reply {self.answered} is wrong"
                 self.answered += 1
         except (AssertionError, OSError, EOFError) as error:
             self.error = error
@@ -126,6 +128,8 @@ def check_large_messages(cluster, name, kind, home):
         stored = stored + sent if kind == "stream" else sent
         is_same = read_until(cluster, consuming, name, kind, stored, 60)[-len(stored):] == stored
         assert is_same, f"{name} from {publishing} to {consuming}"
+    with cluster.connect(home) as connection:
+        connection.channel().queue_delete(name)  # With two replicas it would hold up the next restart.
 
 
 def upgrade(cluster, node):
