@@ -22,11 +22,12 @@ size_t parts_cut(const struct iovec *ranges, int count, size_t offset, size_t mo
     return len;
 }
 
-// Makes room for `n` bytes. The capacity doubles, but not beyond what the `later` bytes will need.
+// Makes room for `n` bytes, and for some of the `later` ones. Growing may copy, so a payload of known size
+// grows in large steps, and most are allocated once.
 static void reserve(struct buf *b, size_t n, uint64_t later)
 {
     if (b->cap - b->len < n) {
-        const size_t needed = b->len + n, spare = 2 * b->cap > needed ? 2 * b->cap - needed : 0;
+        const size_t needed = b->len + n, spare = (ASSEMBLY_GROWTH - 1) * needed;
         b->cap = needed + (spare < later ? spare : later);
         b->ptr = mem_realloc(b->ptr, b->cap);
     }
@@ -40,7 +41,11 @@ enum rc assembly_add(struct assembly *a, uint64_t offset, uint64_t total, struct
     }
     a->offset += part.len;
     const size_t headroom = a->bytes.len == 0 ? a->headroom : 0;
-    reserve(&a->bytes, headroom + part.len, total - a->offset);
+    if (total == UINT64_MAX) {
+        buf_reserve(&a->bytes, headroom + part.len);
+    } else {
+        reserve(&a->bytes, headroom + part.len, total - a->offset);
+    }
     a->bytes.len += headroom;
     if (a->is_summed && a->summed == a->bytes.len && part.len > 0) {
         a->sum = crc32c_copy(a->sum, buf_extend(&a->bytes, part.len), part.ptr, part.len);

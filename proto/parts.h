@@ -9,8 +9,10 @@
 size_t parts_cut(const struct iovec *ranges, int count, size_t offset, size_t most, struct iovec *out,
                  int *out_count);
 
-// A payload that is arriving. A zeroed one is empty. Its memory grows with the bytes that have arrived, never
-// with the size that the sender has announced.
+enum { ASSEMBLY_GROWTH = 16 };
+
+// A payload that is arriving. A zeroed one is empty. Whatever size the sender announces, it reserves at most
+// ASSEMBLY_GROWTH times the bytes that have arrived, and touches only those.
 struct assembly {
     struct buf bytes;
     uint64_t offset;  // Where the next part must start.

@@ -45,7 +45,7 @@ START_TEST(an_announced_size_takes_no_memory)
     struct assembly a = {0};
     for (uint64_t offset = 0; offset < 1000; offset += 10) {
         ck_assert_int_eq(assembly_add(&a, offset, 1 << 30, span_of(text, 10)), RC_MORE);
-        ck_assert_uint_le(a.bytes.cap, 2 * a.bytes.len);
+        ck_assert_uint_le(a.bytes.cap, ASSEMBLY_GROWTH * a.bytes.len);
     }
     assembly_reset(&a);
 }
