@@ -43,8 +43,6 @@ const char *broker_exchange_type_name(const struct broker_exchange *x);  // As i
 const struct broker_exchange *broker_exchange_find(struct broker_vhost *v, struct span name);
 // Whether every vhost starts with an exchange of this name, other than the default exchange.
 bool broker_is_predeclared(struct span name, enum exchange_type *type);
-void broker_exchange_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_exchange *x),
-                          void *ctx);
 
 struct broker_binding {
     struct span source, destination, key, arguments;

@@ -14,15 +14,6 @@ const struct broker_queue *broker_queue_find(struct broker_vhost *v, struct span
     return q ? &q->pub : NULL;
 }
 
-void broker_exchange_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_exchange *x), void *ctx)
-{
-    each(ctx, &v->default_exchange->pub);
-    uint32_t pos = 0;
-    for (struct exchange *x; (x = map_next(&v->exchanges, &pos, NULL, NULL));) {
-        each(ctx, &x->pub);
-    }
-}
-
 void broker_queue_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_queue *q), void *ctx)
 {
     uint32_t pos = 0;

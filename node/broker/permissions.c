@@ -150,17 +150,6 @@ struct broker_permission permission_describe(const struct broker_vhost *v, const
                                       .patterns = {p->exchange ? NULL : r->configure, r->write, r->read}};
 }
 
-void broker_permission_each(struct broker_vhost *v, bool is_topic,
-                            void (*each)(void *ctx, const struct broker_permission *p), void *ctx)
-{
-    const struct map *all = is_topic ? &v->topic_permissions : &v->permissions;
-    uint32_t pos = 0;
-    for (const struct permission *p; (p = map_next(all, &pos, NULL, NULL));) {
-        const struct broker_permission described = permission_describe(v, p);
-        each(ctx, &described);
-    }
-}
-
 // ---- changes ----
 
 bool broker_permission_check(const struct broker_permission *p, struct buf *why)

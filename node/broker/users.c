@@ -82,14 +82,6 @@ const struct broker_user_info *broker_user_info(struct broker *b, struct span us
     return u ? &u->info : NULL;
 }
 
-void broker_user_each(struct broker *b, void (*each)(void *ctx, const struct broker_user_info *u), void *ctx)
-{
-    uint32_t pos = 0;
-    for (const struct user *u; (u = map_next(&b->users, &pos, NULL, NULL));) {
-        each(ctx, &u->info);
-    }
-}
-
 static uint8_t roles_of(const char *tag)
 {
     if (strcmp(tag, "administrator") == 0) {

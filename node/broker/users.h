@@ -34,7 +34,6 @@ struct broker_user_info {
     int64_t max_connections, max_channels;  // Negative: no limit. BROKER_NO_LIMIT: none was set.
 };
 const struct broker_user_info *broker_user_info(struct broker *b, struct span user);
-void broker_user_each(struct broker *b, void (*each)(void *ctx, const struct broker_user_info *u), void *ctx);
 // The algorithm for new passwords.
 enum password_algorithm broker_password_algorithm(const struct broker *b);
 
@@ -65,8 +64,6 @@ struct broker_permission {
     const char *exchange;                // Of a topic permission; NULL for a permission on the vhost.
     const char *patterns[ACCESS_KINDS];  // A topic permission has none for ACCESS_CONFIGURE.
 };
-void broker_permission_each(struct broker_vhost *v, bool is_topic,
-                            void (*each)(void *ctx, const struct broker_permission *p), void *ctx);
 MUST_USE bool broker_permission_check(const struct broker_permission *p, struct buf *why);
 // A topic permission needs its exchange and goes with it.
 void broker_permission_put(struct broker *b, const struct broker_permission *p, broker_done_fn *done,

@@ -286,14 +286,6 @@ const struct broker_queue *broker_queue_find(struct broker_vhost *v, struct span
     }
     return NULL;
 }
-void broker_exchange_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_exchange *x),
-                          void *ctx)
-{
-    struct broker_exchange x = {.name = span_str("h"), .type = EXCHANGE_HEADERS};
-    if (v->broker->has_headers_exchange) {
-        each(ctx, &x);
-    }
-}
 bool broker_authenticate(struct broker *b, struct span user, struct span password, struct broker_user *out)
 {
     return broker_user_find(b, user, out) && span_equal(password, span_str("secret"));
