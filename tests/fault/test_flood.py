@@ -5,8 +5,8 @@ import re
 import time
 
 import pytest
-from flood import (MB, Flooder, PeakMemory, assert_all_in_order, capped_cluster, declare_fanout, expect,
-                   flood, login, message_frames, take)
+from flood import (IS_SANITIZED, MB, Flooder, PeakMemory, assert_all_in_order, capped_cluster,
+                   declare_fanout, expect, flood, login, message_frames, take)
 from metrics import Scrape
 from raw_client import counts, one_write
 from waiting import wait_until
@@ -116,6 +116,7 @@ def test_a_commit_is_copied_only_as_memory_allows(node):
     assert take(node.port("n1"), names[-1], len(bodies)) == bodies
 
 
+@pytest.mark.skipif(IS_SANITIZED, reason="the limit follows the watermark, which is raised for sanitizers")
 def test_open_transactions_share_a_limit(node):
     client = login(node.port("n1"), channels=10)
     client.declare("q")

@@ -4,13 +4,15 @@ from urllib.parse import quote
 import pika
 import pytest
 
+from flood import IS_SANITIZED
 from http_api import Api
 from metrics import Scrape, fetch
 from turns import no_stall, now_ms
 from warren import WORKERS
 
-QUEUES = [f"{'orders' * 8}{i:03}" for i in range(200)]
-LONG_QUEUES = [f"{'a' * 240}{i:03}" for i in range(20)]
+# A sanitizer makes costly patterns so slow that a policy for more names would time out.
+QUEUES = [f"{'orders' * 8}{i:03}" for i in range(10 if IS_SANITIZED else 200)]
+LONG_QUEUES = [f"{'a' * 240}{i:03}" for i in range(1 if IS_SANITIZED else 20)]
 BINDINGS = 20000
 
 
