@@ -95,9 +95,9 @@ static bool would_deliver(const struct queue_server *v, const struct queue_comma
     case QUEUE_COMMAND_ENQUEUE:
         return f->ready_count == 0 && queue_fsm_has_consumers(f) && queue_ahead_sends_unsynced(v->replica);
     case QUEUE_COMMAND_SETTLE:
-        return f->ready_count > 0 && !v->is_transactional && frees_prefetch(v, c);
+        return f->ready_count > 0 && v->takes_early && frees_prefetch(v, c);
     case QUEUE_COMMAND_GET:
-        return f->ready_count > 0 && !v->is_transactional;
+        return f->ready_count > 0 && v->takes_early;
     default:
         return false;
     }
@@ -237,7 +237,9 @@ static struct queue_server_consumer *consumer_of(struct queue_replica *r, const 
 {
     const struct queue_fsm_session *s = queue_fsm_session_find(queue_replica_state(r), c->session->id);
     struct queue_server *v = s ? s->user : NULL;
-    return v && !v->is_transactional ? queue_server_consumer_get(v, c->id) : NULL;
+    // A consumer that does not acknowledge has credit to spare, and expects no repeat after an election.
+    const bool may_repeat = !c->is_no_ack || !group_can_replicate(r->handle);
+    return v && v->takes_early && may_repeat ? queue_server_consumer_get(v, c->id) : NULL;
 }
 
 // A get that finds nothing is not answered early, because a replaced leader may lack a confirmed message.
@@ -325,13 +327,16 @@ static void advance(struct queue_replica *r, struct queue_ahead *a)
 void queue_ahead_advance(struct queue_replica *r)
 {
     struct queue_serving *serving = r->leading->serving;
+    struct queue_ahead *a = ahead_of(r);
     if (serving && serving->woken_index != r->applied) {
         serving->woken_index = r->applied;
+        if (queue_replica_state(r)->ready_count > 0 && !(a && a->has_preview)) {
+            group_hurry(r->handle);  // A message may now wait for an acknowledgement that was not hurried.
+        }
         for (struct list *item; (item = list_pop(&serving->commit_waiters)) != NULL;) {
             queue_deliver_mark(list_entry(item, struct queue_server_consumer, commit_wait));
         }
     }
-    struct queue_ahead *a = ahead_of(r);
     if (!a || !is_allowed(r) || !queue_ahead_is_in_time(r)) {
         return;
     }

@@ -277,7 +277,7 @@ struct queue_server {
     bool is_stopped[QUEUE_STREAMS];
     bool is_expecting[QUEUE_STREAMS];  // EXPECT was sent and nothing came yet.
     bool is_paused;
-    bool is_transactional;
+    bool takes_early;             // Its last control command here says that it is not transactional.
     bool send_applied, send_query;
     uint64_t accepted[QUEUE_STREAMS];  // Proposed, or held.
     uint64_t proposed_index;           // Of the last one accepted; 0 if it is held.

@@ -401,7 +401,9 @@ enum rc queue_server_command(struct queue_server *v, struct span payload)
         v->accepted[stream]++;
         v->proposed_index = index;
         v->is_expecting[stream] = false;
-        v->is_transactional |= (c.fixed.flags & QUEUE_FLAG_TRANSACTIONAL) != 0;
+        if (stream == QUEUE_STREAM_CONTROL) {
+            v->takes_early = !(c.fixed.flags & QUEUE_FLAG_TRANSACTIONAL);
+        }
         queue_ahead_proposed(v, &c);
     }
     if (c.fixed.kind == QUEUE_COMMAND_GET || c.fixed.kind == QUEUE_COMMAND_CHECKOUT) {
