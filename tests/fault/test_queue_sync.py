@@ -7,7 +7,7 @@ import pika
 import pytest
 from pika.exceptions import ChannelClosedByBroker
 
-from raw_client import PERSISTENT, login
+from raw_client import PERSISTENT, counts, login
 from waiting import wait_until
 from warren import Cluster, compile_injector
 
@@ -116,6 +116,22 @@ def test_a_queue_waits_for_its_syncs_while_it_runs_on_raft(cluster):
     await_synced_confirms(cluster, "replicated")
     cluster.ctl("n1", "clear_policy", "replicated")
     await_early_confirms(cluster, "replicated")
+
+
+def test_a_dead_letter_waits_for_its_sync(cluster):
+    cluster.declare("n1", "letters", INTERVAL)
+    route = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "letters"}
+    cluster.declare("n1", "dying", {**INTERVAL, **route})
+    await_early_confirms(cluster, "letters")
+    await_early_confirms(cluster, "dying")
+    watcher, connection = login(cluster), login(cluster)
+    before, _ = counts(watcher, "letters")
+    with stalled_syncs(cluster):
+        tag = connection.call(1, "basic.get", queue="dying").delivery_tag
+        connection.send(1, "basic.reject", delivery_tag=tag, requeue=False)
+        assert connection.recv(QUIET_S) is None
+        assert listed(cluster, "letters", "messages") == before
+    wait_until(lambda: counts(watcher, "letters")[0] == before + 1, "the dead letter")
 
 
 def test_an_orderly_stop_loses_nothing_and_marks_nothing(cluster):

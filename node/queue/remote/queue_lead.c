@@ -112,7 +112,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     uint64_t term;
     const bool lazy = is_lazy(r, &fixed);
     const bool can_wait = !lazy && fixed.kind == QUEUE_COMMAND_SETTLE && queue_ahead_can_wait(r, payload);
-    const bool is_unsynced = !lazy && queue_sync_is_skipped(r, fixed.kind);
+    const bool is_unsynced = !lazy && queue_sync_is_skipped(r, &fixed);
     enum rc rc = (lazy ? group_propose_lazy : is_unsynced ? group_propose_unsynced : can_wait ? group_propose_unhurried : group_propose)(
         r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
     if (rc == RC_OK && !lazy && fixed.kind == QUEUE_COMMAND_ENQUEUE) {

@@ -120,8 +120,8 @@ bool queue_replica_is_single(const struct queue_replica *r);  // As of the last 
 uint64_t queue_engine_turn(struct queue_replica *r, uint64_t now);
 
 // queue_sync.c
-bool queue_sync_is_skipped(const struct queue_replica *r,
-                           uint8_t kind);                   // Such a command need not wait for its sync.
+// True if the command need not wait for its sync.
+bool queue_sync_is_skipped(const struct queue_replica *r, const struct queue_command_wire *command);
 bool queue_sync_is_settled(const struct queue_replica *r);  // The log says what the settings ask for.
 uint64_t queue_sync_turn(struct queue_replica *r, uint64_t now);
 void queue_sync_restart(struct queue_replica *r, uint64_t index);  // The node started at this entry.

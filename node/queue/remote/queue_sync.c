@@ -20,10 +20,18 @@ static bool is_wanted(const struct queue_replica *r)
            r->service->stop_step < QUEUE_STOP_FORWARD;
 }
 
-bool queue_sync_is_skipped(const struct queue_replica *r, uint8_t kind)
+// A message that the broker itself brings here is synced, because its source lets go of it at the confirm.
+static bool must_be_synced(const struct queue_command_wire *command)
 {
-    return is_wanted(r) && is_on(r) && r->leading->configure_index <= r->applied &&
-           kind != QUEUE_COMMAND_SYNC && kind != QUEUE_COMMAND_REPLICATION;
+    if (command->kind == QUEUE_COMMAND_ENQUEUE) {
+        return (command->flags & (QUEUE_FLAG_IS_RETRIED | QUEUE_FLAG_SKIPS_DEDUPLICATION)) != 0;
+    }
+    return command->kind == QUEUE_COMMAND_SYNC || command->kind == QUEUE_COMMAND_REPLICATION;
+}
+
+bool queue_sync_is_skipped(const struct queue_replica *r, const struct queue_command_wire *command)
+{
+    return is_wanted(r) && is_on(r) && r->leading->configure_index <= r->applied && !must_be_synced(command);
 }
 
 bool queue_sync_is_settled(const struct queue_replica *r)
