@@ -10,7 +10,6 @@
 // wins. Adding or removing a destination moves only the messages that it wins.
 #include "node/broker/exchange_type.h"
 #include "node/broker/op.h"
-#include "proto/amqp09/content.h"
 #include <math.h>
 #include <stdlib.h>
 
@@ -189,10 +188,8 @@ static uint64_t hash_header(struct span headers, struct span name)
 
 static uint64_t hash_property(struct span raw, enum hashed_property which)
 {
-    struct content_properties p = {0};
-    if (raw.len > 0 && content_properties_read_checked(raw, &p) != RC_OK) {
-        p = (struct content_properties){0};
-    }
+    struct content_properties p;
+    message_properties_of(raw, &p);
     if (which == HASH_TIMESTAMP) {
         return p.timestamp;
     }

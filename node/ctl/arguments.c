@@ -3,8 +3,8 @@
 // twice: first to find the verb, with the options of all verbs, and then with the options of that one.
 #include "node/ctl/arguments.h"
 #include "node/base/escape.h"
+#include "node/base/utf8.h"
 #include "node/mgmt/parse.h"
-#include "proto/amqp09/method.h"
 #include <ctype.h>
 #include <stdio.h>
 

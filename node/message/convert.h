@@ -6,10 +6,10 @@
 #pragma once
 #include "node/base/buf.h"
 
-// A message in terms of AMQP 0-9-1. All spans are borrowed.
+// The parts of a message that a conversion reads and writes. All spans are borrowed.
 struct convert_message {
     struct span exchange, routing_key;
-    struct span header;  // Raw properties (proto/amqp09/content.h).
+    struct span header;  // Raw AMQP 0-9-1 properties, except where message.h says otherwise.
     struct span body;
     struct span body_more;  // Continues `body`. Only convert_to_amqp10 uses it.
 };
@@ -19,7 +19,7 @@ struct convert_message {
 // the header x-stream-filter-value.
 bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value);
 
-// Holds the result of convert_from_amqp10 until the next call. It starts zeroed.
+// Holds the result of a conversion until the next one. It starts zeroed.
 struct convert_buffers {
     struct buf header, body, table, sorted_table, texts;
 };

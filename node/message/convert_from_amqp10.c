@@ -3,6 +3,7 @@
 // a field that does not fit its AMQP 0-9-1 property is left out.
 #include "node/message/convert.h"
 #include "node/message/convert_values.h"
+#include "node/message/message.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp10/sections.h"
 #include <inttypes.h>
@@ -224,6 +225,17 @@ void convert_from_amqp10(struct span message, struct span stream, uint64_t offse
     content_properties_put(&buffers->header, &c.properties);
     out->header = buf_span(&buffers->header);
 }
+
+// The body is the whole encoded message. The own header is its offset (u64) in the stream that it was read
+// from, and the routing key is that stream's name.
+static void convert(const struct convert_message *in, struct convert_buffers *buffers,
+                    struct convert_message *out)
+{
+    struct reader own = reader_of(in->header);
+    convert_from_amqp10(in->body, in->routing_key, reader_u64(&own), buffers, out);
+}
+
+const struct message_encoding amqp10_encoding = {.tag = MESSAGE_AMQP10, .convert = convert};
 
 void convert_buffers_deinit(struct convert_buffers *buffers)
 {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/message/convert_values.h"
-#include "proto/amqp09/method.h"
+#include "node/base/utf8.h"
 #include <ctype.h>
 #include <inttypes.h>
 #include <stdio.h>

@@ -6,6 +6,7 @@
 // to do. One annotation is no header: after an operator has moved the message, SINCE_MOVE says how many of
 // the first entries of x-death have been written since.
 #include "node/message/message.h"
+#include "node/message/header.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 
@@ -66,7 +67,7 @@ static bool is_same_death(const struct table_value *entry, const struct message_
 static void put_new_entry(struct buf *to, const struct stored_message *m, const struct message_death *death)
 {
     struct span expiration;
-    if (content_find_expiration(m->header, &expiration)) {
+    if (message_find_expiration(m->header, &expiration)) {
         table_put_string(to, "original-expiration", expiration);
     }
     table_put_i64(to, "count", 1);
@@ -165,7 +166,7 @@ static void put_since_move(struct buf *to, const struct stored_message *m, const
 void message_record_death(const struct stored_message *m, const struct message_death *death,
                           struct buf *header, struct buf *annotations)
 {
-    const size_t annotations_at = annotations->len, header_at = header->len;
+    const size_t annotations_at = annotations->len;
     // As in RabbitMQ, only failed deliveries are carried to the next queue, and they stand for both counts.
     const uint32_t failures = message_earlier_failures(m->annotations) + death->delivery_count;
     put_annotations(annotations, m, death);
@@ -173,7 +174,7 @@ void message_record_death(const struct stored_message *m, const struct message_d
     const size_t shown_len = annotations->len - annotations_at;
     put_since_move(annotations, m, death);
     struct content_properties properties;
-    if (content_properties_read_checked(m->header, &properties) != RC_OK) {
+    if (content_properties_read_checked(header_properties(m->header), &properties) != RC_OK) {
         buf_span_bytes(header, m->header);
         return;
     }
@@ -188,6 +189,8 @@ void message_record_death(const struct stored_message *m, const struct message_d
     table_put_sorted(&sorted, buf_span(&joined), NULL, 0);
     properties.flags = (uint16_t)((properties.flags | PROPERTY_HEADERS) & ~PROPERTY_EXPIRATION);
     properties.headers = buf_span(&sorted);
+    header_put_start(header, m->header);
+    const size_t header_at = header->len;
     content_properties_put(header, &properties);
     if (death->header_bytes_max > 0 && header->len - header_at > death->header_bytes_max) {
         header->len = header_at;
@@ -203,11 +206,9 @@ void message_record_move(const struct stored_message *m, struct buf *header, str
     const char *const dropped[] = {count_headers[0], count_headers[1], SINCE_MOVE};
     table_put_sorted(annotations, m->annotations, dropped, 3);
     table_put_i64(annotations, SINCE_MOVE, 0);
-    struct span headers = {0};
-    (void)content_find_headers(m->header, &headers);  // Without the property the table stays empty.
     struct buf table = {0};
-    table_put_sorted(&table, headers, count_headers, 2);
-    content_put_with_headers(header, m->header, buf_span(&table));
+    table_put_sorted(&table, message_headers_of(m->header), count_headers, 2);
+    message_put_with_headers(header, m->header, buf_span(&table));
     buf_deinit(&table);
 }
 
@@ -246,13 +247,11 @@ struct span message_with_counts(struct span header, uint32_t acquired_count, uin
     if (acquired_count == 0 && delivery_count == 0) {
         return header;
     }
-    struct span headers = {0};
-    (void)content_find_headers(header, &headers);  // Without the property the table stays empty.
     out->len = scratch->len = 0;
-    table_put_sorted(out, headers, count_headers, 2);
+    table_put_sorted(out, message_headers_of(header), count_headers, 2);
     put_counts(out, acquired_count, delivery_count);
     table_put_sorted(scratch, buf_span(out), NULL, 0);
     out->len = 0;
-    content_put_with_headers(out, header, buf_span(scratch));
+    message_put_with_headers(out, header, buf_span(scratch));
     return buf_span(out);
 }

@@ -1,15 +1,77 @@
 // SPDX-License-Identifier: Apache-2.0
-// A message as queues store it, and the headers that the broker adds to it.
+// A message as queues store it, in any encoding, and the headers that the broker adds to it.
 //
-// The stored encoding is that of AMQP 0-9-1: raw properties (proto/amqp09/content.h) and a body. A message is
-// converted only when it leaves by another protocol. Beside the properties, a message can have annotations: a
-// field table that only the broker writes. Today they record the message's deaths. Clients can forge an
-// x-death header but not an annotation, so counting and cycle detection read only the annotations.
+// A message has a header and a body, and keeps the encoding in which it arrived. The header of an AMQP 0-9-1
+// message is its raw properties. Any other header has a tag that names the encoding, the protocol's own
+// header, and then the same properties, which were read from the message before it was enqueued
+// (docs/formats.md). The broker acts only on those properties, and records its own changes in them. The body
+// is converted when the message leaves by another protocol.
 //
-// Every function is pure and may run on any thread. Properties must have been checked when they were
-// published.
+// A message can also have annotations: a field table that only the broker writes. Today they record the
+// message's deaths. Clients can forge an x-death header but not an annotation, so counting and cycle
+// detection read only the annotations.
+//
+// Every function is pure and may run on any thread. Headers must have been checked when they were published.
 #pragma once
 #include "node/base/buf.h"
+#include "node/base/rc.h"
+#include "node/message/convert.h"
+#include "proto/properties.h"
+
+// ---- encodings ----
+
+// The tags of the encodings are stored in logs and backups, so a number is never reused.
+enum { MESSAGE_AMQP09 = 0, MESSAGE_AMQP10 = 1 };
+// A tagged header starts with the bytes 0 and 3, the tag, and the length of the protocol's own header (u32).
+enum { MESSAGE_TAG_BYTES = 7 };
+
+// To add an encoding, define one of these as NAME_encoding and add NAME to the list in encodings.c.
+struct message_encoding {
+    uint8_t tag;
+    // Converts a message to AMQP 0-9-1. `in->header` is the protocol's own header. `out` starts as a copy of
+    // `in`, and its header must be replaced, usually by message_properties_put into `buffers->header`. It
+    // cannot fail, and must accept any bytes, because a backup may hold any.
+    void (*convert)(const struct convert_message *in, struct convert_buffers *buffers,
+                    struct convert_message *out);
+};
+
+static inline uint8_t message_encoding_of(struct span header)
+{
+    const bool is_tagged = header.len >= MESSAGE_TAG_BYTES && header.ptr[1] == 3 && header.ptr[0] == 0;
+    return is_tagged ? header.ptr[2] : MESSAGE_AMQP09;
+}
+// Appends the start of a tagged header. The properties follow if the message is to be stored.
+void message_header_begin(struct buf *to, uint8_t encoding, struct span own_header);
+// The header as it was published in a tagged encoding. For AMQP 0-9-1 it is empty.
+struct span message_own_header(struct span header);
+// Checks a header from outside the cluster. RC_UNSUPPORTED: the encoding is unknown. RC_MALFORMED otherwise.
+MUST_USE enum rc message_header_check(struct span header);
+
+// Converts the message to AMQP 0-9-1, unless that is its encoding. The result may point into `buffers`.
+void message_convert(struct convert_message *m, struct convert_buffers *buffers);
+
+// ---- properties ----
+
+// Decodes and checks raw properties as a client sent them, so a tag is an error. RC_MALFORMED.
+MUST_USE enum rc message_properties_parse(struct span raw, struct content_properties *out);
+// Whether `raw`, whose header table is `headers`, is in the stored form: sorted and without unused flags.
+bool message_properties_are_normal(struct span raw, struct span headers);
+// Appends raw properties. They are a whole AMQP 0-9-1 header, or the end of a tagged one.
+void message_properties_put(struct buf *to, const struct content_properties *p);
+// The most bytes of properties that an AMQP 0-9-1 client with this frame_max can receive; 0: no limit.
+size_t message_properties_max(uint32_t frame_max);
+
+// These read a stored header of any encoding. What is absent or unreadable is empty.
+void message_properties_of(struct span header, struct content_properties *out);
+struct span message_headers_of(struct span header);  // A field table without its length.
+struct span message_id_of(struct span header);
+bool message_is_persistent(struct span header);
+bool message_find_priority(struct span header, uint8_t *priority);
+bool message_find_expiration(struct span header, struct span *expiration);
+// Appends the header with another header table. An empty table removes that property.
+void message_put_with_headers(struct buf *to, struct span header, struct span headers);
+
+// ---- what happens to a stored message ----
 
 // Why a message left its queue without an acknowledgement. The values are stored in logs.
 enum message_death_reason {
@@ -29,10 +91,13 @@ struct stored_message {
     const struct span *routing_keys;  // The published key, then those of CC and BCC.
     const bool *bcc;                  // Marks the keys that are hidden from consumers. May be NULL.
     uint32_t routing_keys_count;
-    struct span header;       // Raw properties: the flags and the properties that are present.
+    struct span header;       // In any encoding.
     struct span annotations;  // A field table without its length; may be empty.
     struct span body;
 };
+
+// The same message in AMQP 0-9-1. The result may point into `buffers`.
+struct stored_message message_converted(const struct stored_message *m, struct convert_buffers *buffers);
 
 struct message_death {
     enum message_death_reason reason;
@@ -44,7 +109,7 @@ struct message_death {
     size_t header_bytes_max;
 };
 
-// Records a death. Appends the message's new properties to `header` and its new annotations to `annotations`.
+// Records a death. Appends the message's new header to `header` and its new annotations to `annotations`.
 // The properties lose `expiration` and gain x-death, x-first-death-* and x-last-death-*.
 void message_record_death(const struct stored_message *m, const struct message_death *death,
                           struct buf *header, struct buf *annotations);
@@ -62,7 +127,7 @@ bool message_was_delivered(struct span annotations);
 // A delivery adds at most this many bytes to the stored properties: a header table with two counts.
 enum { MESSAGE_COUNTS_BYTES_MAX = 56 };
 
-// Returns the properties with x-acquired-count and x-delivery-count, each only if it is not zero. The result
-// is `header` itself if both are zero, and otherwise lies in `out`. Both buffers are overwritten.
+// Returns the header with x-acquired-count and x-delivery-count, each only if it is not zero. The result is
+// `header` itself if both are zero, and otherwise lies in `out`. Both buffers are overwritten.
 struct span message_with_counts(struct span header, uint32_t acquired_count, uint32_t delivery_count,
                                 struct buf *out, struct buf *scratch);

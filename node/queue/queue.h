@@ -44,11 +44,27 @@ struct queue_message {
     uint32_t delivery_count;  // Failed deliveries before (x-delivery-count).
     bool was_delivered;     // Redelivered too: it came back as QUEUE_UNSEEN, or was dead-lettered after a delivery.
     struct span exchange, routing_key;  // As first published (the first routing key).
-    struct span header;     // Raw content header payload behind class/weight/size: property flags and properties.
+    struct span header;     // In any encoding (message.h). A message from a stream has no properties until it is converted.
                             // It has x-death already; message_with_counts adds the counts if the queue's type shows them.
     struct span body;
     // All spans are borrowed for the call.
 };
+// Returns the message in AMQP 0-9-1. That is `m` itself, or else `storage`, which may point into `buffers`.
+static inline const struct queue_message *queue_message_converted(const struct queue_message *m, struct convert_buffers *buffers,
+                                                                  struct queue_message *storage)
+{
+    if (message_encoding_of(m->header) == MESSAGE_AMQP09) {
+        return m;
+    }
+    struct convert_message parts = {m->exchange, m->routing_key, m->header, .body = m->body};
+    message_convert(&parts, buffers);
+    *storage = *m;
+    storage->exchange = parts.exchange;
+    storage->routing_key = parts.routing_key;
+    storage->header = parts.header;
+    storage->body = parts.body;
+    return storage;
+}
 
 enum queue_settle {
     QUEUE_ACK,       // Done.
@@ -131,7 +147,7 @@ struct queue_publish {
     const struct span *routing_keys;  // First is the published one; bcc[i] marks those hidden from consumers.
     const bool *bcc;                  // May be NULL.
     uint32_t routing_keys_count;
-    struct span header;               // Property flags and properties, raw.
+    struct span header;               // In any encoding (message.h). A tag needs CLUSTER_LEVEL_FOURTH.
     struct span annotations;          // As in struct stored_message; empty for a client's message.
     struct span body;                 // May come in two pieces:
     struct span body_more;            // ... continued.

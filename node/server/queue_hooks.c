@@ -2,9 +2,8 @@
 // The hooks of a worker's queue service (queue_hooks.h).
 #include "node/server/queue_hooks.h"
 #include "node/session/dead_letter.h"
-#include "proto/amqp09/content.h"
 
-enum { QUORUM_CONSUMER_TIMEOUT_MS = 30 * 60 * 1000, FRAME_OVERHEAD_BYTES = 8, BARRIER_TIMEOUT_MS = 2000 };
+enum { QUORUM_CONSUMER_TIMEOUT_MS = 30 * 60 * 1000, BARRIER_TIMEOUT_MS = 2000 };
 
 // RabbitMQ 4.3 has no timeout for consumers of classic queues, so they get one only if the operator sets it.
 void queue_hooks_configure(const struct node_config *config, struct queue_service_config *out)
@@ -52,8 +51,7 @@ static void read_barrier(void *ctx)
 
 void queue_hooks_attach(struct node_worker *w)
 {
-    const uint32_t frame_max = w->node->config.frame_max;
-    const uint32_t reserved = FRAME_OVERHEAD_BYTES + CONTENT_HEADER_FIXED_BYTES + MESSAGE_COUNTS_BYTES_MAX;
+    const size_t most = message_properties_max(w->node->config.frame_max);
     const struct queue_hooks hooks = {
         .describe = describe,
         .unused = delete_unused,
@@ -62,7 +60,7 @@ void queue_hooks_attach(struct node_worker *w)
         .forwarder_close = dead_letter_close,
         .route = dead_letter_route,
         .read_barrier = read_barrier,
-        .header_bytes_max = frame_max > reserved ? frame_max - reserved : 0,
+        .header_bytes_max = most > MESSAGE_COUNTS_BYTES_MAX ? most - MESSAGE_COUNTS_BYTES_MAX : 0,
         .ctx = w,
     };
     queue_service_hooks(w->queues, &hooks);

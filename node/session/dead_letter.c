@@ -10,7 +10,6 @@
 #include "node/broker/vhosts.h"
 #include "node/session/publisher_parts.h"
 #include "node/session/reply.h"
-#include "proto/amqp09/content.h"
 #include <stdlib.h>
 
 enum {
@@ -139,8 +138,7 @@ static struct broker_route route(const struct forwarder *f, const struct stored_
     struct broker_vhost *v = broker_vhost_find(b, buf_span(&f->vhost));
     const struct broker_exchange *x = v ? broker_exchange_find(v, m->exchange) : NULL;
     struct broker_route found = {0};
-    *headers = (struct span){0};
-    (void)content_find_headers(m->header, headers);  // Without the property the table stays empty.
+    *headers = message_headers_of(m->header);
     if (x) {
         broker_route(b, v, x, m->routing_keys, m->routing_keys_count, *headers, m->header, &found);
     }

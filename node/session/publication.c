@@ -6,7 +6,6 @@
 #include "node/session/publisher.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
-#include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
 
@@ -147,9 +146,7 @@ static void stamp(struct draft *d)
 // RabbitMQ delivers headers sorted by key, without BCC, and with the unused flag bits clear.
 static struct span stored_properties(const struct draft *d, struct span raw)
 {
-    struct reader r = reader_of(raw);
-    const bool has_unused_bits = reader_u16be(&r) & PROPERTY_UNUSED;
-    if (!has_unused_bits && !d->is_changed && content_headers_are_sorted(d->properties.headers)) {
+    if (!d->is_changed && message_properties_are_normal(raw, d->properties.headers)) {
         return raw;
     }
     static const char *const hidden[] = {"BCC"};
@@ -158,7 +155,7 @@ static struct span stored_properties(const struct draft *d, struct span raw)
     table_put_sorted(&s->headers, d->properties.headers, hidden, 1);
     struct content_properties p = d->properties;
     p.headers = buf_span(&s->headers);
-    content_properties_put(&s->properties, &p);
+    message_properties_put(&s->properties, &p);
     return buf_span(&s->properties);
 }
 
@@ -170,7 +167,7 @@ bool publication_prepare(struct session_service *s, const struct client_message 
     d.keys_count = 0;
     d.expiry_ms = -1;
     d.is_changed = false;
-    if (content_properties_read(in->properties, &d.properties) != RC_OK) {
+    if (message_properties_parse(in->properties, &d.properties) != RC_OK) {
         return session_refuse(error, FRAME_ERROR, "cannot decode content properties");
     }
     const struct content_properties *p = &d.properties;
@@ -201,5 +198,27 @@ bool publication_prepare(struct session_service *s, const struct client_message 
                                             .has_priority = p->flags & PROPERTY_PRIORITY,
                                             .is_persistent = p->delivery_mode == 2},
                                 .headers = p->headers};
+    return true;
+}
+
+// A node of an earlier level would take a tag for broken properties, so until then the message is converted.
+bool publication_prepare_encoded(struct session_service *s, uint8_t encoding, const struct client_message *in,
+                                 struct publication *out, struct session_error *error)
+{
+    s->tagged.len = 0;
+    message_header_begin(&s->tagged, encoding, in->properties);
+    struct convert_message parts = {in->exchange, in->routing_key, buf_span(&s->tagged), .body = in->body};
+    message_convert(&parts, &s->converted);
+    struct client_message converted = *in;
+    converted.properties = parts.header;
+    converted.body = parts.body;
+    if (!publication_prepare(s, &converted, out, error)) {
+        return false;
+    }
+    if (session_service_has_level(s, CLUSTER_LEVEL_FOURTH)) {
+        buf_span_bytes(&s->tagged, out->message.header);
+        out->message.header = buf_span(&s->tagged);
+        out->message.body = in->body;
+    }
     return true;
 }

@@ -72,3 +72,7 @@ struct client_message {
 // of an error is 406, or 501 if the properties do not decode.
 MUST_USE bool publication_prepare(struct session_service *s, const struct client_message *in,
                                   struct publication *out, struct session_error *error);
+// The same for a message in another encoding (message.h). `in->properties` is the protocol's own header.
+MUST_USE bool publication_prepare_encoded(struct session_service *s, uint8_t encoding,
+                                          const struct client_message *in, struct publication *out,
+                                          struct session_error *error);

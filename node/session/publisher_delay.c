@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The header x-delay (docs/delayed-messages.md). It is looked at only if the route has a queue that delays.
 #include "node/session/publisher_parts.h"
-#include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 
 enum { PRECONDITION_FAILED = 406 };
@@ -98,8 +97,8 @@ bool publisher_find_delay(const struct publication *m, struct publisher_route *r
 // A negative x-delay tells consumers that the message was delayed, and keeps it from being delayed again.
 void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct buf *properties)
 {
-    struct span headers = {0}, key;
-    (void)content_find_headers(m->header, &headers);  // It is there, because it holds the delay.
+    const struct span headers = message_headers_of(m->header);
+    struct span key;
     struct buf table = {0};
     struct table_value v;
     for (struct table_reader entries = table_reader_of(headers); table_next(&entries, &key, &v);) {
@@ -110,7 +109,7 @@ void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct bu
         }
         table_put(&table, key, &v);
     }
-    content_put_with_headers(properties, m->header, buf_span(&table));
+    message_put_with_headers(properties, m->header, buf_span(&table));
     buf_deinit(&table);
     m->header = buf_span(properties);
     m->delay_ms = delay_ms;

@@ -38,7 +38,8 @@ struct session_service {
     struct list dying;      // publisher_queue.dying_link: to be closed or freed.
 
     // Scratch memory of the publication that was prepared last.
-    struct buf stamped, headers, properties;
+    struct buf stamped, headers, properties, tagged;
+    struct convert_buffers converted;
     struct span *keys;
     bool *bcc;
     uint32_t keys_cap;

@@ -9,22 +9,9 @@
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/reader.h"
+#include "proto/properties.h"
 
 enum {
-    PROPERTY_CONTENT_TYPE = 0x8000,
-    PROPERTY_CONTENT_ENCODING = 0x4000,
-    PROPERTY_HEADERS = 0x2000,
-    PROPERTY_DELIVERY_MODE = 0x1000,
-    PROPERTY_PRIORITY = 0x0800,
-    PROPERTY_CORRELATION_ID = 0x0400,
-    PROPERTY_REPLY_TO = 0x0200,
-    PROPERTY_EXPIRATION = 0x0100,
-    PROPERTY_MESSAGE_ID = 0x0080,
-    PROPERTY_TIMESTAMP = 0x0040,
-    PROPERTY_TYPE = 0x0020,
-    PROPERTY_USER_ID = 0x0010,
-    PROPERTY_APP_ID = 0x0008,
-    PROPERTY_CLUSTER_ID = 0x0004,
     PROPERTY_UNUSED = 0x0003,  // Ignored on reading; never written.
 
     CONTENT_CLASS_BASIC = 60,
@@ -40,15 +27,6 @@ struct content_header {
 // Splits a header frame's payload. RC_MALFORMED if it is too short. Properties are not looked at.
 MUST_USE enum rc content_header_read(struct span payload, struct content_header *out);
 
-struct content_properties {
-    uint16_t flags;  // Which of the following are present.
-    struct span content_type, content_encoding;
-    struct span headers;  // Field table, content without its length.
-    uint8_t delivery_mode, priority;
-    struct span correlation_id, reply_to, expiration, message_id;
-    uint64_t timestamp;
-    struct span type, user_id, app_id, cluster_id;
-};
 // Reads raw properties. RC_MALFORMED: truncated, trailing bytes, or a header table that does not decode.
 MUST_USE enum rc content_properties_read(struct span raw, struct content_properties *out);
 // The same for bytes that were checked before (by the call above, on publishing): the table is not walked

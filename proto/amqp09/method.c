@@ -4,6 +4,7 @@
 // Per field kind there is one macro for reading and one for writing; bits are gathered in a small state that
 // is closed by the next field of another kind, so that consecutive bits share octets, lowest first.
 #include "proto/amqp09/method.h"
+#include "node/base/utf8.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/table.h"
 
@@ -201,34 +202,4 @@ bool amqp_method_has_content(uint32_t id)
 {
     const struct method_facts *m = facts(id);
     return m && m->has_content;
-}
-
-bool utf8_is_valid(struct span text)
-{
-    size_t i = 0;
-    while (i < text.len) {
-        uint8_t c = text.ptr[i];
-        if (c < 0x80) {
-            i++;
-            continue;
-        }
-        uint32_t more = c >= 0xF0 ? 3 : c >= 0xE0 ? 2 : 1;
-        if (c < 0xC2 || c > 0xF4 || text.len - i <= more) {
-            return false;
-        }
-        uint32_t code = c & (0x3Fu >> more);
-        for (uint32_t k = 1; k <= more; k++) {
-            uint8_t d = text.ptr[i + k];
-            if ((d & 0xC0) != 0x80) {
-                return false;
-            }
-            code = (code << 6) | (d & 0x3Fu);
-        }
-        bool is_overlong = (more == 2 && code < 0x800) || (more == 3 && code < 0x10000);
-        if (is_overlong || code > 0x10FFFF || (code >= 0xD800 && code <= 0xDFFF)) {
-            return false;
-        }
-        i += more + 1;
-    }
-    return true;
 }

@@ -215,4 +215,3 @@ AMQP_METHODS(METHOD_SEND)
 const char *amqp_method_name(uint32_t id);
 bool amqp_method_is_from_client(uint32_t id);  // A client may send it.
 bool amqp_method_has_content(uint32_t id);
-bool utf8_is_valid(struct span text);  // RFC 3629.

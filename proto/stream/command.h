@@ -4,8 +4,8 @@
 //
 // Thread: any. Nothing is allocated except in the caller's buffer.
 #pragma once
-#include "proto/stream/entry.h"
 #include "proto/stream/frame.h"
+#include "proto/stream_entry.h"
 
 enum stream_offset_type {
     STREAM_OFFSET_NONE,  // Only in the answer to ConsumerUpdate: start where the subscription said.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/backup/backup_batch.h"
 #include "node/queue/queue_export.h"
-#include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 
 enum { KEY_HIDDEN = 0x8000, KEY_MAX = 0x7fff };
@@ -18,7 +17,9 @@ static uint8_t first_byte(const struct queue_scanned *m)
 
 void backup_message_put(struct buf *to, const struct queue_scanned *m, int version)
 {
-    const struct stored_message *stored = &m->message;
+    struct convert_buffers buffers = {0};  // Version 1 has no tags.
+    const struct stored_message message = version > 1 ? m->message : message_converted(&m->message, &buffers);
+    const struct stored_message *stored = &message;
     buf_u8(to, version > 1 ? first_byte(m) : (uint8_t)m->state);
     buf_u32(to, m->acquired_count);
     buf_u32(to, m->delivery_count);
@@ -34,6 +35,7 @@ void backup_message_put(struct buf *to, const struct queue_scanned *m, int versi
     buf_str32(to, stored->header);
     buf_str32(to, stored->annotations);
     buf_str32(to, stored->body);
+    convert_buffers_deinit(&buffers);
 }
 
 static void read_keys(struct reader *r, struct buf *keys, struct stored_message *out)
@@ -111,9 +113,7 @@ bool backup_batch_check(struct span batch, enum backup_content content, struct b
     bool is_valid = true;
     for (struct reader r = reader_of(batch); is_valid && reader_left(&r) > 0; counts->messages++) {
         struct queue_scanned m;
-        struct content_properties properties;
-        is_valid = backup_message_read(&r, &keys, &m) &&
-                   content_properties_read(m.message.header, &properties) == RC_OK &&
+        is_valid = backup_message_read(&r, &keys, &m) && message_header_check(m.message.header) == RC_OK &&
                    table_check(m.message.annotations) == RC_OK;
         counts->dead_letters += m.state == QUEUE_IS_DEAD_LETTER;
     }

@@ -5,7 +5,6 @@
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/messages/appender.h"
 #include "node/queue/queue_export.h"
-#include "proto/amqp09/content.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -91,7 +90,7 @@ static int64_t restored_ttl_ms(const struct queue_scanned *m)
     }
     struct span expiration;
     char text[32] = "-1";
-    if (content_find_expiration(m->message.header, &expiration)) {
+    if (message_find_expiration(m->message.header, &expiration)) {
         snprintf(text, sizeof(text), "%.*s", SPAN_TEXT(expiration));
     }
     const int64_t own_ms = strtoll(text, NULL, 10);
@@ -105,9 +104,13 @@ static void write_messages(struct mgmt_request *r, struct appender *a, struct sp
     const int64_t now_ms = host_wall_ms(r->mgmt->config.host);
     struct reader reader = reader_of(batch);
     struct buf keys = {0};
+    struct convert_buffers buffers = {0};
     for (struct queue_scanned m; reader_left(&reader) > 0 && backup_message_read(&reader, &keys, &m);) {
         if (m.state == QUEUE_IS_DEAD_LETTER ? skips_dead : skips_living) {
             continue;
+        }
+        if (!is_fourth_level) {
+            m.message = message_converted(&m.message, &buffers);
         }
         struct queue_publish p = queue_publish_of(&m.message);
         p.expiry_ms = restored_ttl_ms(&m);
@@ -116,6 +119,7 @@ static void write_messages(struct mgmt_request *r, struct appender *a, struct sp
         p.restored = is_fourth_level ? restored_as(&m) : QUEUE_NOT_RESTORED;
         appender_message(a, &p);
     }
+    convert_buffers_deinit(&buffers);
     buf_deinit(&keys);
 }
 

@@ -81,7 +81,8 @@ static void finish(struct step *s, enum rc rc)
 
 static void show(struct step *s, const struct queue_scanned *m)
 {
-    const struct stored_message *stored = &m->message;
+    struct convert_buffers buffers = {0};
+    const struct stored_message converted = message_converted(&m->message, &buffers), *stored = &converted;
     json_t *object =
         json_pack("{s:I, s:s, s:o, s:o, s:b, s:I, s:o, s:I}", "id", (json_int_t)m->id, "state",
                   message_state_name(m->state), "exchange", json_span(stored->exchange), "routing_key",
@@ -95,6 +96,7 @@ static void show(struct step *s, const struct queue_scanned *m)
     payload_to_json(object, stored->body, s->truncate_bytes, false);
     s->shown_bytes += stored->header.len + json_string_length(json_object_get(object, "payload"));
     json_array_append_new(s->messages, object);
+    convert_buffers_deinit(&buffers);
 }
 
 static bool has_enough(const struct step *s)

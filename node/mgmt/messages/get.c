@@ -90,6 +90,9 @@ static void on_timeout(void *ctx)
 
 static void add_message(struct get *g, const struct queue_message *m, uint64_t ready)
 {
+    struct convert_buffers buffers = {0};
+    struct queue_message converted;
+    m = queue_message_converted(m, &buffers, &converted);
     struct buf counted = {0}, scratch = {0};
     const struct span header =
         queue_type_traits(g->type)->has_delivery_counts
@@ -104,6 +107,7 @@ static void add_message(struct get *g, const struct queue_message *m, uint64_t r
     g->bytes += header.len + json_string_length(json_object_get(object, "payload"));
     g->first = g->first == 0 ? m->number : g->first;
     g->last = m->number;
+    convert_buffers_deinit(&buffers);
     buf_deinit(&counted);
     buf_deinit(&scratch);
 }

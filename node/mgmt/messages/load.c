@@ -11,7 +11,6 @@
 #include "node/mgmt/messages/load_record.h"
 #include "node/mgmt/streams/stream_request.h"
 #include "node/session/publisher.h"
-#include "proto/amqp09/content.h"
 #include <stdlib.h>
 
 struct load {
@@ -53,7 +52,7 @@ static void send_record(struct load *l, const struct load_record *m)
                                            .properties = m->properties,
                                            .body = m->body,
                                            .properties_max =
-                                               content_properties_max(config->settings->frame_max)};
+                                               message_properties_max(config->settings->frame_max)};
     struct publication p;
     struct session_error error;
     if (m->body.len > config->settings->max_message_size) {

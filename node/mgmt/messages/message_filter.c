@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/message_filter.h"
+#include "node/message/message.h"
 #include "node/mgmt/parse.h"
-#include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <stdlib.h>
 
@@ -128,10 +128,8 @@ static bool value_is(const struct table_value *value, struct span text)
 static bool has_header(const char *wanted, struct span properties)
 {
     const size_t name_len = strcspn(wanted, "=");
-    struct span headers;
     struct table_value value;
-    return content_find_headers(properties, &headers) &&
-           table_find_span(headers, span_of(wanted, name_len), &value) &&
+    return table_find_span(message_headers_of(properties), span_of(wanted, name_len), &value) &&
            (wanted[name_len] == '\0' || value_is(&value, span_str(wanted + name_len + 1)));
 }
 

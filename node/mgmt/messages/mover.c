@@ -3,7 +3,6 @@
 #include "node/base/escape.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/messages/appender.h"
-#include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -120,11 +119,11 @@ bool mover_send(struct mover *m, const struct queue_scanned *message)
     p.is_persistent |= !message->is_transient;
     struct span name = span_str(m->config.target ? m->config.target : ""), headers = {0}, death, key,
                 expiration;
-    if (content_find_expiration(p.header, &expiration)) {
+    if (message_find_expiration(p.header, &expiration)) {
         p.expiry_ms = message->ttl_ms;
     }
     if (!m->config.target) {
-        (void)content_find_headers(p.header, &headers);  // Without the property the table stays empty.
+        headers = message_headers_of(p.header);
         if (!(find_death(p.annotations, &death) ||
               (m->config.trusts_headers && find_death(headers, &death))) ||
             !table_find_string(death, "queue", &name)) {

@@ -7,7 +7,6 @@
 #include "node/base/mem.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include "node/queue/queue_peek.h"
-#include "proto/amqp09/content.h"
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -79,11 +78,12 @@ static json_t *keys_json(const struct stored_message *m)
 
 static json_t *message_json(const struct stored_message *m, uint32_t delivery_count)
 {
+    struct convert_buffers buffers = {0};
+    const struct stored_message converted = message_converted(m, &buffers);
+    m = &converted;
     struct content_properties p;
+    message_properties_of(m->header, &p);
     json_t *o = json_object();
-    if (content_properties_read(m->header, &p) != RC_OK) {
-        p = (struct content_properties){0};
-    }
     put_properties(o, &p);
     json_object_set_new(o, "routing_keys", keys_json(m));
     json_object_set_new(o, "exchange", json_span(m->exchange));
@@ -100,6 +100,7 @@ static json_t *message_json(const struct stored_message *m, uint32_t delivery_co
     }
     json_decref(headers);
     json_object_set_new(o, "header.x-delivery-count", json_integer(delivery_count));
+    convert_buffers_deinit(&buffers);
     return o;
 }
 

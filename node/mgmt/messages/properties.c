@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/properties.h"
+#include "node/message/message.h"
 #include "node/mgmt/base64.h"
 #include "node/mgmt/definitions/entry.h"
-#include "proto/amqp09/content.h"
 #include <stddef.h>
 
 enum property_kind { KIND_TEXT, KIND_OCTET, KIND_TIMESTAMP, KIND_TABLE };
@@ -53,9 +53,7 @@ json_t *properties_to_json(struct span raw)
 {
     json_t *object = json_object();
     struct content_properties all;
-    if (content_properties_read_checked(raw, &all) != RC_OK) {
-        return object;
-    }
+    message_properties_of(raw, &all);
     for (const struct property *p = properties; p < properties + PROPERTIES; p++) {
         if (all.flags & p->flag) {
             json_object_set_new(object, p->name, value_of(p, (const char *)&all + p->offset));
@@ -115,7 +113,7 @@ bool properties_from_json(json_t *object, struct buf *out, struct buf *why)
     }
     if (ok) {
         all.headers = buf_span(&headers);
-        content_properties_put(out, &all);
+        message_properties_put(out, &all);
     }
     buf_deinit(&headers);
     return ok;

@@ -7,7 +7,6 @@
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/messages/properties.h"
 #include "node/session/publisher.h"
-#include "proto/amqp09/content.h"
 #include <stdlib.h>
 
 struct publish {
@@ -122,7 +121,7 @@ static void publish_message(struct mgmt_request *r)
                                          .properties = buf_span(&properties),
                                          .body = buf_span(&payload),
                                          .properties_max =
-                                             content_properties_max(r->mgmt->config.settings->frame_max)};
+                                             message_properties_max(r->mgmt->config.settings->frame_max)};
         if (check_sizes(&r->mgmt->config, &message, &why)) {
             send_message(r, &message);
         }

@@ -2,7 +2,8 @@
 // Deliveries to consumers, and basic.get.
 //
 // A delivery goes from the queue's session into the output in one copy. Only a message that has come back has
-// its header table rewritten, with its counts. consume-ok is always written before the first delivery.
+// its header table rewritten, with its counts, and only one in another encoding is converted. consume-ok is
+// always written before the first delivery.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 
@@ -81,6 +82,9 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
         give_back(cq, consumer, m);
         return;
     }
+    const size_t stored_bytes = m->body.len;  // The queue's flow control counts these.
+    struct queue_message converted;
+    m = queue_message_converted(m, &channel_service(ch)->converted, &converted);
     struct span properties;
     if (!delivered_properties(cq, consumer, m, &properties)) {
         return;
@@ -95,7 +99,7 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
                                                          .exchange = m->exchange,
                                                          .routing_key = m->routing_key});
     connection_content(ch->connection, ch->number, properties, m->body);
-    connection_mark_delivery(ch->connection, ch, consumer, m->body.len);
+    connection_mark_delivery(ch->connection, ch, consumer, stored_bytes);
     count_delivery(cq, m, k->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER);
     if (ch->unacked.count >= CHANNEL_ALARM_UNACKED_MAX) {
         channel_check_unacked(ch);
@@ -165,6 +169,8 @@ void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, cons
         amqp_send_basic_get_empty(out, ch->number, &(struct amqp_basic_get_empty){});
         channel_count(ch, cq, METRIC_GET_EMPTY, 1);
     } else {
+        struct queue_message converted;
+        m = queue_message_converted(m, &channel_service(ch)->converted, &converted);
         struct span properties;
         if (!delivered_properties(cq, 0, m, &properties)) {
             return;

@@ -18,6 +18,8 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
     struct channel_reply *reply = container_of(base, struct channel_reply, base);
     struct channel *ch = reply->channel;
     struct connection *c = ch->connection;
+    struct queue_message converted;
+    m = queue_message_converted(m, &c->service->converted, &converted);
     if (connection_output_waiting(c) > REPLY_OUTPUT_BYTES ||
         (c->is_out_full && budget_is_spent(c->budget, BUDGET_OUTPUT)) ||
         !content_header_fits(m->header.len, c->frame_max)) {

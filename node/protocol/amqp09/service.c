@@ -4,6 +4,8 @@
 #include "node/protocol/amqp09/service.h"
 #include <stdlib.h>
 
+enum { CONVERTED_KEEP_BYTES = 64 << 10 };  // The buffer of a larger converted body is freed after the turn.
+
 struct amqp09 *amqp09_create(const struct amqp09_config *config)
 {
     struct amqp09 *s = mem_zalloc(sizeof(*s));
@@ -44,6 +46,7 @@ void amqp09_destroy(struct amqp09 *s)
     bury(s);
     buf_deinit(&s->scratch);
     buf_deinit(&s->scratch_more);
+    convert_buffers_deinit(&s->converted);
     free(s);
 }
 
@@ -126,6 +129,8 @@ static uint64_t channels_turn_end(struct amqp09 *s)
 
 uint64_t amqp09_turn_end(struct amqp09 *s)
 {
+    s->converted.body.len = 0;
+    buf_shrink(&s->converted.body, CONVERTED_KEEP_BYTES);
     if (s->has_held_partials && !budget_is_spent(s->shared->budget, BUDGET_PUBLISHES)) {
         // Messages from other nodes count too, and nothing announces that those have ended.
         s->has_held_partials = !list_is_empty(&s->partials) && has_too_many_partials(s);

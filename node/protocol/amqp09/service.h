@@ -43,6 +43,7 @@ struct amqp09 {
 
     struct buf scratch;       // Rewritten header tables.
     struct buf scratch_more;  // Rewritten properties.
+    struct convert_buffers converted;  // The message of another protocol that is being delivered.
 };
 
 static inline uint64_t amqp09_now(const struct amqp09 *s)

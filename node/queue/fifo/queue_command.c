@@ -6,7 +6,6 @@
 // costs the same for any body. Messages are taken apart only when they are delivered.
 #include "node/queue/fifo/queue_command.h"
 #include "node/base/block.h"
-#include "proto/amqp09/content.h"
 #include "proto/record.h"
 
 enum queue_stream queue_command_stream(uint8_t kind)
@@ -238,9 +237,8 @@ struct queue_publish queue_publish_of(const struct stored_message *m)
                               .body = m->body,
                               .expiry_ms = -1,
                               .skips_deduplication = true};
-    uint8_t mode;
-    p.is_persistent = content_find_delivery_mode(m->header, &mode) && mode == 2;
-    p.has_priority = content_find_priority(m->header, &p.priority);
+    p.is_persistent = message_is_persistent(m->header);
+    p.has_priority = message_find_priority(m->header, &p.priority);
     return p;
 }
 

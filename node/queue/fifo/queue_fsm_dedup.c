@@ -4,7 +4,6 @@
 // An id counts for as long as the present window covers the time when it was taken. Ids outside the window
 // are removed a few at a time, so that no command takes long, and lookups pass over those that are left.
 #include "node/queue/fifo/queue_fsm_parts.h"
-#include "proto/amqp09/content.h"
 
 enum { FORGET_PER_COMMAND = 64 };
 
@@ -45,9 +44,8 @@ void queue_dedup_forget(struct queue_fsm *f)
 enum queue_dedup_verdict queue_dedup_check(struct queue_fsm *f, const struct queue_command *c,
                                            struct queue_id *id)
 {
-    struct span message_id;
-    if ((c->fixed.flags & QUEUE_FLAG_SKIPS_DEDUPLICATION) ||
-        !content_find_message_id(c->enqueue.header, &message_id) || message_id.len == 0) {
+    const struct span message_id = message_id_of(c->enqueue.header);
+    if ((c->fixed.flags & QUEUE_FLAG_SKIPS_DEDUPLICATION) || message_id.len == 0) {
         return QUEUE_DEDUP_EXEMPT;
     }
     queue_dedup_forget(f);
@@ -68,9 +66,10 @@ enum queue_dedup_verdict queue_dedup_check(struct queue_fsm *f, const struct que
 void queue_fsm_prefetch(const struct queue_fsm *f, struct span payload)
 {
     struct queue_command c;
-    struct span message_id;
-    if (queue_command_decode(payload, &c) == RC_OK && c.fixed.kind == QUEUE_COMMAND_ENQUEUE &&
-        content_find_message_id(c.enqueue.header, &message_id)) {
+    const bool is_enqueue =
+        queue_command_decode(payload, &c) == RC_OK && c.fixed.kind == QUEUE_COMMAND_ENQUEUE;
+    const struct span message_id = is_enqueue ? message_id_of(c.enqueue.header) : (struct span){0};
+    if (message_id.len > 0) {
         uint64_t fingerprint[2];
         queue_id_fingerprint(message_id, fingerprint);
         queue_ids_prefetch(&queue_fsm_extra(f)->ids, fingerprint);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/queue/stream/stream_copy.h"
 #include "node/queue/stream/stream_tracking.h"
-#include "proto/stream/entry.h"
+#include "proto/stream_entry.h"
 
 // Unused offsets take one chunk for every 2^31, all in one turn, so their number is bounded.
 #define FIRST_OFFSET_MAX (UINT64_C(1) << 46)

@@ -43,15 +43,17 @@ static void on_deleted(void *ctx)
 void stream_publish_message(struct stream_publisher *publisher, uint64_t id, const struct queue_publish *p,
                             struct buf *head)
 {
-    const struct convert_message message = {
+    struct convert_message message = {
         .exchange = p->exchange,
         .routing_key = p->routing_keys_count > 0 ? p->routing_keys[0] : span_of(NULL, 0),
         .header = p->header,
         .body = p->body,
         .body_more = p->body_more,
     };
+    struct convert_buffers buffers = {0};
+    message_convert(&message, &buffers);
     head->len = 0;
-    struct stream_entry entry = {.id = id, .body_more = p->body};
+    struct stream_entry entry = {.id = id, .body_more = message.body};
     entry.has_filter = convert_to_amqp10(&message, head, &entry.filter);
     // An entry has two pieces, so the first piece of a body that has two joins the head.
     if (p->body_more.len > 0) {
@@ -60,6 +62,9 @@ void stream_publish_message(struct stream_publisher *publisher, uint64_t id, con
     }
     entry.body = buf_span(head);
     stream_publish(publisher, &entry);
+    if (buffers.header.ptr) {  // Only a conversion has used them.
+        convert_buffers_deinit(&buffers);
+    }
 }
 
 static uint64_t session_publish(struct queue_session *session, const struct queue_publish *p)
@@ -233,7 +238,7 @@ void stream_sessions_destroy(struct stream_sessions *all)
         session_free(list_entry(all->all.next, struct stream_session, link));
     }
     stream_unwatch(&all->watcher);
-    convert_buffers_deinit(&all->converted);
+    buf_deinit(&all->delivered_header);
     buf_deinit(&all->scratch);
     free(all);
 }
@@ -246,8 +251,6 @@ void stream_sessions_turn(struct stream_sessions *all)
     for (struct list *l; (l = list_pop(&due)) != NULL;) {
         session_run(list_entry(l, struct stream_session, due_link));
     }
-    all->converted.body.len = 0;
-    buf_shrink(&all->converted.body, STREAM_SESSION_BUFFER_KEEP_BYTES);
 }
 
 uint64_t stream_sessions_next(const struct stream_sessions *all)

@@ -4,7 +4,7 @@
 #include "node/base/log.h"
 #include "node/queue/stream/stream_session_arguments.h"
 #include "node/queue/stream/stream_session_parts.h"
-#include "proto/stream/entry.h"
+#include "proto/stream_entry.h"
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -208,14 +208,14 @@ static void deliver(struct stream_consumer *c)
         if (offset < c->first_offset) {
             continue;
         }
-        struct convert_message m;
-        convert_from_amqp10(stored, span_of(c->name, c->name_len), offset, &s->all->converted, &m);
+        struct buf *header = &s->all->delivered_header;
+        header->len = 0;
+        message_header_begin(header, MESSAGE_AMQP10, span_of(&offset, sizeof(offset)));
         const struct queue_message message = {.number = ++c->delivered,
-                                              .exchange = m.exchange,
-                                              .routing_key = m.routing_key,
-                                              .header = m.header,
-                                              .body = m.body};
-        c->unsent_bytes += m.body.len;
+                                              .routing_key = span_of(c->name, c->name_len),
+                                              .header = buf_span(header),
+                                              .body = stored};
+        c->unsent_bytes += stored.len;
         s->callbacks->deliver(s->head.ctx, stream_session_handle(s), c->id, &message);
     }
 }

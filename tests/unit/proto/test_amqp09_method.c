@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: proto/amqp09 node/base
 // Methods (data-plane §1.6) and frames (§1.4): wire bytes, every method both ways, hostile bytes.
+#include "node/base/utf8.h"
 #include "proto/amqp09/frame.h"
 #include "proto/amqp09/method.h"
 #include "proto/amqp09/table.h"

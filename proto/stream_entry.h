@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Entries, as they appear in Publish frames and in chunks. An entry is one message or a sub-batch.
+// Entries, as streams store them in chunks and as the stream protocol carries them. An entry is one message
+// or a sub-batch.
 //
 //   message:    0 (1 bit), length (31 bits), the message
 //   sub-batch:  1 (1 bit), compression (3 bits), 4 unused bits, message count (16 bits),
