@@ -192,10 +192,10 @@ static void exchange_declare_again(struct op *op)
     buf_deinit(&why);
 }
 
-void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                              const struct broker_exchange_declare *d, broker_done_fn *done, void *ctx)
 {
-    struct op *op = op_create(b, v, user, done, ctx);
+    struct op *op = op_create_for(b, v, user, done, ctx);
     op->name = op_copy_name(op, d->name);
     op->type = op_copy(op, d->type);
     op->arguments = op_copy(op, d->arguments);
@@ -248,10 +248,10 @@ static void exchange_deleted(struct op *op, const struct meta_result *r)
     }
 }
 
-void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
+void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user, struct span name,
                             bool if_unused, broker_done_fn *done, void *ctx)
 {
-    struct op *op = op_create(b, v, user, done, ctx);
+    struct op *op = op_create_for(b, v, user, done, ctx);
     op->name = op_copy_name(op, name);
     if (op->name.len == 0) {
         op_refuse(op, RC_DENIED, 403, "operation not permitted on the default exchange");
@@ -347,7 +347,7 @@ static bool check_binding(struct op *op, const struct exchange *source)
 static bool check_topic(struct op *op, const struct exchange *source)
 {
     if (!source || source->pub.type != EXCHANGE_TOPIC ||
-        broker_topic_allowed(op->broker, op->user, source->vhost, ACCESS_READ, op->source, op->key)) {
+        broker_topic_allowed(op->broker, op_caller(op), source->vhost, ACCESS_READ, op->source, op->key)) {
         return true;
     }
     op_refuse(op, RC_DENIED, 403, "read access to topic '%.*s' in exchange '%.*s' in vhost '%s' refused for user '%.*s'",
@@ -387,10 +387,10 @@ static void bind_again(struct op *op)
     bind_submit(op);
 }
 
-void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, const struct broker_bind *d,
+void broker_bind(struct broker *b, struct broker_vhost *v, struct broker_caller user, const struct broker_bind *d,
                  broker_done_fn *done, void *ctx)
 {
-    struct op *op = op_create(b, v, user, done, ctx);
+    struct op *op = op_create_for(b, v, user, done, ctx);
     op->source = op_copy_name(op, d->source);
     op->destination = op_copy_name(op, d->destination);
     op->key = op_copy(op, d->key);

@@ -56,15 +56,15 @@ struct broker_exchange_declare {
     bool is_passive, is_durable, is_auto_delete, is_internal;
     struct span arguments;
 };
-void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                              const struct broker_exchange_declare *d, broker_done_fn *done, void *ctx);
-void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
-                            bool if_unused, broker_done_fn *done, void *ctx);
+void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user,
+                            struct span name, bool if_unused, broker_done_fn *done, void *ctx);
 struct broker_bind {
     struct span source, destination, key, arguments;
     bool to_queue;
     bool is_unbind;
     uint64_t connection;  // Who asks (queues.h): only its owner may bind or unbind an exclusive queue.
 };
-void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, const struct broker_bind *d,
-                 broker_done_fn *done, void *ctx);
+void broker_bind(struct broker *b, struct broker_vhost *v, struct broker_caller user,
+                 const struct broker_bind *d, broker_done_fn *done, void *ctx);

@@ -25,6 +25,14 @@ struct op *op_create(struct broker *b, struct broker_vhost *v, struct span user,
     return &f->op;
 }
 
+struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker_caller user, broker_done_fn *done,
+                         void *ctx)
+{
+    struct op *op = op_create(b, v, user.name, done, ctx);
+    op->grants = grants_hold(user.grants);
+    return op;
+}
+
 struct span op_copy(struct op *op, struct span s)
 {
     struct op_full *f = container_of(op, struct op_full, op);
@@ -59,6 +67,7 @@ static void finish(void *arg)
     for (uint32_t i = 0; i < f->strings_count; i++) {
         free(f->strings[i]);
     }
+    grants_release(f->op.grants);
     free(f->op.vhost);
     free(f);
 }
@@ -155,7 +164,7 @@ bool op_allowed(struct op *op, enum broker_access access, const char *kind, stru
         return true;  // The system itself.
     }
     struct span checked = name.len == 0 ? span_str("amq.default") : name;
-    if (v && broker_allowed(op->broker, op->user, v, access, checked)) {
+    if (v && broker_allowed(op->broker, op_caller(op), v, access, checked)) {
         return true;
     }
     op_refuse(op, RC_DENIED, 403, "%s access to %s '%.*s' in vhost '%s' refused for user '%.*s'", words[access], kind,
@@ -167,7 +176,7 @@ bool op_allowed_to_look(struct op *op, const char *kind, struct span name)
 {
     struct broker_vhost *v = op_vhost(op);
     bool is_allowed = v && op->user.len > 0 &&
-                      (broker_allowed(op->broker, op->user, v, ACCESS_WRITE, name) ||
-                       broker_allowed(op->broker, op->user, v, ACCESS_READ, name));
+                      (broker_allowed(op->broker, op_caller(op), v, ACCESS_WRITE, name) ||
+                       broker_allowed(op->broker, op_caller(op), v, ACCESS_READ, name));
     return is_allowed || op_allowed(op, ACCESS_CONFIGURE, kind, name);
 }

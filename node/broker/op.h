@@ -15,6 +15,7 @@ struct op {
     uint32_t leader;      // Node that is to lead the queue being made, counted until the outcome is known; 0: none.
     // Strings asked with, copied behind the struct's life: freed by op_end.
     struct span user, name, type, source, destination, key, arguments;
+    struct grants *grants;  // Of `user`, held; may be NULL.
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
     bool is_above_limit;
     int64_t restored_at_ms;
@@ -28,6 +29,13 @@ struct op {
 enum { OP_DECLARE_MAX = 20 };
 
 struct op *op_create(struct broker *b, struct broker_vhost *v, struct span user, broker_done_fn *done, void *ctx);
+// The same for a caller who may have grants.
+struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker_caller user, broker_done_fn *done,
+                         void *ctx);
+static inline struct broker_caller op_caller(const struct op *op)
+{
+    return (struct broker_caller){op->user, op->grants};
+}
 struct span op_copy(struct op *op, struct span s);       // Freed with the op.
 struct span op_copy_name(struct op *op, struct span s);  // Without CR and LF (data-plane §1.10).
 struct broker_vhost *op_vhost(struct op *op);            // NULL: gone meanwhile.

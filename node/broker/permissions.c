@@ -104,29 +104,35 @@ void permissions_free(struct map *permissions)
 
 // ---- lookups ----
 
-bool broker_may_enter(struct broker *b, struct span user, struct broker_vhost *v)
+bool broker_may_enter(struct broker *b, struct broker_caller user, struct broker_vhost *v)
 {
-    (void)b;
-    return map_get_bytes(&v->permissions, user) != NULL;
+    return user.grants ? grants_open_vhost(user.grants, &b->matcher, span_str(v->name))
+                       : map_get_bytes(&v->permissions, user.name) != NULL;
 }
 
-bool broker_allowed(struct broker *b, struct span user, struct broker_vhost *v, enum broker_access access,
-                    struct span name)
+bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v,
+                    enum broker_access access, struct span name)
 {
-    struct permission *p = map_get_bytes(&v->permissions, user);
+    if (user.grants) {
+        return grants_allow(user.grants, &b->matcher, span_str(v->name), access, name, NULL);
+    }
+    struct permission *p = map_get_bytes(&v->permissions, user.name);
     // A name is empty only before the server has chosen it, and then "^$" must not match either.
     return p && strcmp(p->patterns[access].text, "^$") != 0 &&
            pattern_matches(&b->matcher, &p->patterns[access], name);
 }
 
-bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhost *v,
+bool broker_topic_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v,
                           enum broker_access access, struct span exchange, struct span key)
 {
+    if (user.grants) {
+        return grants_allow(user.grants, &b->matcher, span_str(v->name), access, exchange, &key);
+    }
     if (map_count(&v->topic_permissions) == 0) {
         return true;
     }
     struct topic_key storage;
-    struct permission *p = map_get_bytes(&v->topic_permissions, topic_key(&storage, user, exchange));
+    struct permission *p = map_get_bytes(&v->topic_permissions, topic_key(&storage, user.name, exchange));
     return !p || pattern_matches(&b->matcher, &p->patterns[access], key);
 }
 

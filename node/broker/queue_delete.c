@@ -136,10 +136,10 @@ static void delete_again(struct op *op)
     }
 }
 
-void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                          const struct broker_queue_delete *d, broker_done_fn *done, void *ctx)
 {
-    struct op *op = op_create(b, v, user, done, ctx);
+    struct op *op = op_create_for(b, v, user, done, ctx);
     op->name = op_copy_name(op, d->name);
     op->if_unused = d->if_unused;
     op->if_empty = d->if_empty;

@@ -394,10 +394,10 @@ static void declare_again(struct op *op)
     }
 }
 
-void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                           const struct broker_queue_declare *d, broker_done_fn *done, void *ctx)
 {
-    struct op *op = op_create(b, v, user, done, ctx);
+    struct op *op = op_create_for(b, v, user, done, ctx);
     op->name = op_copy_name(op, d->name);
     op->arguments = op_copy(op, d->arguments);
     op->is_passive = d->is_passive;

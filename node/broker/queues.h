@@ -43,7 +43,7 @@ struct broker_queue_declare {
     uint64_t connection;  // Owns the queue if it is exclusive.
 };
 // On success the queue is in the projection and its group has been asked to start.
-void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                           const struct broker_queue_declare *d, broker_done_fn *done, void *ctx);
 
 struct broker_queue_delete {
@@ -54,7 +54,7 @@ struct broker_queue_delete {
     uint64_t connection;
 };
 // Deleting a queue that does not exist succeeds.
-void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                          const struct broker_queue_delete *d, broker_done_fn *done, void *ctx);
 
 // Whether a connection may consume from, get from, purge or bind the queue now. Returns true and fills `why`

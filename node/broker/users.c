@@ -82,20 +82,6 @@ const struct broker_user_info *broker_user_info(struct broker *b, struct span us
     return u ? &u->info : NULL;
 }
 
-static uint8_t roles_of(const char *tag)
-{
-    if (strcmp(tag, "administrator") == 0) {
-        return USER_ADMINISTRATOR | USER_MONITORING | USER_POLICYMAKER | USER_MANAGEMENT;
-    }
-    if (strcmp(tag, "monitoring") == 0) {
-        return USER_MONITORING | USER_MANAGEMENT;
-    }
-    if (strcmp(tag, "policymaker") == 0) {
-        return USER_POLICYMAKER | USER_MANAGEMENT;
-    }
-    return strcmp(tag, "management") == 0 ? USER_MANAGEMENT : 0;
-}
-
 bool broker_user_find(struct broker *b, struct span user, struct broker_user *out)
 {
     const struct user *u = map_get_bytes(&b->users, user);
@@ -108,10 +94,6 @@ bool broker_user_find(struct broker *b, struct span user, struct broker_user *ou
                                 .max_channels = info->max_channels < 0 ? -1 : info->max_channels};
     static_assert(sizeof(found.name) > META_NAME_MAX, "a name that the store accepts fits");
     memcpy(found.name, user.ptr, user.len);
-    for (uint32_t i = 0; i < info->tags_count; i++) {
-        found.roles |= roles_of(info->tags[i]);
-        found.is_impersonator |= strcmp(info->tags[i], "impersonator") == 0;
-    }
     *out = found;
     return true;
 }

@@ -8,16 +8,11 @@
 // Rises whenever a user, a vhost, a permission or a limit changes, and only then.
 uint64_t broker_access_version(const struct broker *b);
 
-// What a user's tags allow in management. A higher role includes the bits of those it implies.
-enum { USER_MANAGEMENT = 1, USER_POLICYMAKER = 2, USER_MONITORING = 4, USER_ADMINISTRATOR = 8 };
-
-// What a session keeps of its user.
+// What node/auth needs of a stored user, besides the tags.
 struct broker_user {
     char name[256];
     uint64_t serial;  // On one worker, a user that is deleted and added again has another one.
     int64_t max_connections, max_channels;  // -1: no limit.
-    uint8_t roles;
-    bool is_impersonator;
 };
 MUST_USE bool broker_authenticate(struct broker *b, struct span user, struct span password,
                                   struct broker_user *out);
@@ -47,14 +42,14 @@ void broker_user_delete(struct broker *b, const char *name, broker_done_fn *done
 
 // ---- permissions ----
 
-enum broker_access { ACCESS_CONFIGURE, ACCESS_WRITE, ACCESS_READ, ACCESS_KINDS };
-bool broker_may_enter(struct broker *b, struct span user, struct broker_vhost *v);  // Has permissions there.
+// Whether the user has any permissions in the vhost.
+bool broker_may_enter(struct broker *b, struct broker_caller user, struct broker_vhost *v);
 // The `name` of the default exchange is "amq.default".
-MUST_USE bool broker_allowed(struct broker *b, struct span user, struct broker_vhost *v,
+MUST_USE bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v,
                              enum broker_access access, struct span name);
 // May the user publish (ACCESS_WRITE) or bind (ACCESS_READ) with this key on a topic exchange? Without a
 // topic permission for the exchange, every key is allowed.
-MUST_USE bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhost *v,
+MUST_USE bool broker_topic_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v,
                                    enum broker_access access, struct span exchange, struct span key);
 uint64_t broker_pattern_steps(const struct broker *b);  // The work of all such checks so far (pattern.h).
 bool broker_has_topic_permission(struct broker_vhost *v, struct span user, struct span exchange);

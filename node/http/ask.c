@@ -15,7 +15,7 @@ struct login {
     http_step_fn *next;
     struct buf credentials;  // "user:password"
     enum mgmt_login result;
-    struct broker_user user;
+    struct mgmt_user user;
 };
 
 static void refuse_login(struct http_request *r, const char *error, const char *reason)
@@ -31,6 +31,7 @@ static void on_login_checked(void *arg)
 {
     struct login *l = arg;
     struct http_request *r = l->request;
+    r->user.principal = l->user.principal;
     if (l->result == MGMT_LOGIN_NOT_READY) {
         http_fail(r, 503, "the node is not up yet");
     } else if (l->result == MGMT_LOGIN_REFUSED) {
@@ -48,15 +49,23 @@ static void on_login_checked(void *arg)
     free(l);
 }
 
+static void on_login_answer(void *ctx, enum mgmt_login result, const struct mgmt_user *user)
+{
+    struct login *l = ctx;
+    const struct http_config *config = l->request->server->config;
+    l->result = result;
+    l->user = *user;
+    config->post_to_http(config->ctx, on_login_checked, l);
+}
+
 static void check_login(void *arg)
 {
     struct login *l = arg;
     const struct http_config *config = l->request->server->config;
     const struct span all = buf_span(&l->credentials);
     const size_t name_len = (size_t)((const uint8_t *)memchr(all.ptr, ':', all.len) - all.ptr);
-    l->result = mgmt_login(config->mgmt, &l->request->peer, span_of(all.ptr, name_len),
-                           span_of(all.ptr + name_len + 1, all.len - name_len - 1), &l->user);
-    config->post_to_http(config->ctx, on_login_checked, l);
+    mgmt_login(config->mgmt, &l->request->peer, span_of(all.ptr, name_len),
+               span_of(all.ptr + name_len + 1, all.len - name_len - 1), on_login_answer, l);
 }
 
 void http_login(struct http_request *r, http_step_fn *next)
@@ -82,8 +91,9 @@ json_t *http_operation(const struct http_request *r, const char *verb)
     json_t *operation = json_pack("{s:s, s:[], s:{}, s:s}", "verb", verb, "args", "options", "style", "http");
     if (r->user.name[0] != '\0') {
         json_object_set_new(operation, "caller",
-                            json_pack("{s:o, s:s, s:s}", "user", json_text(r->user.name), "via", "HTTP",
-                                      "address", r->peer.peer_host));
+                            json_pack("{s:o, s:s, s:s, s:o*}", "user", json_text(r->user.name), "via", "HTTP",
+                                      "address", r->peer.peer_host, "principal",
+                                      json_deep_copy(r->user.principal)));
     }
     return operation;
 }

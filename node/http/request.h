@@ -35,7 +35,7 @@ struct http_request {
     uint64_t announced_bytes;  // The Content-Length, or HTTP_CHUNKED.
     uint64_t body_max_bytes;   // Set by the site. 0: the body is not needed, and is never kept.
     struct http_charges charges;
-    struct broker_user user;  // Its name is empty until http_login succeeds.
+    struct mgmt_user user;  // Its name is empty until http_login succeeds.
 
     // For the site's own use. The JSON values are released with the request.
     const struct http_route *route;

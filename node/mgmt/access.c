@@ -11,24 +11,22 @@ enum { AUDIT_VALUE_MAX_BYTES = 300 };
 
 bool request_has_access(struct mgmt_request *r, enum mgmt_access access)
 {
-    struct broker *b = r->mgmt->broker;
-    const struct span user = request_user(r);
-    if (user.len == 0 || access == MGMT_ANYONE) {
+    const struct principal *user = request_principal(r);
+    if (!user || access == MGMT_ANYONE) {
         return true;
     }
     static const uint8_t roles[] = {[MGMT_ADMINISTRATOR] = USER_ADMINISTRATOR,
                                     [MGMT_MONITORING] = USER_MONITORING,
                                     [MGMT_POLICYMAKER] = USER_POLICYMAKER,
                                     [MGMT_MANAGEMENT] = USER_MANAGEMENT};
-    struct broker_user found;
-    return b && broker_user_find(b, user, &found) && (found.roles & roles[access]);
+    return user->roles & roles[access];
 }
 
 bool request_may_see(struct mgmt_request *r, struct broker_vhost *v)
 {
     const bool is_reading = !(r->op->flags & MGMT_CHANGES) && r->op->access != MGMT_POLICYMAKER;
     return request_has_access(r, is_reading ? MGMT_MONITORING : MGMT_ADMINISTRATOR) ||
-           (v && broker_may_enter(r->mgmt->broker, request_user(r), v));
+           (v && broker_may_enter(r->mgmt->broker, request_caller(r), v));
 }
 
 bool access_check(struct mgmt_request *r)

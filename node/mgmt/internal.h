@@ -26,3 +26,8 @@ void remote_init(struct mgmt *c);
 void remote_deinit(struct mgmt *c);
 void remote_attach(struct mgmt *c);
 uint64_t remote_turn(struct mgmt *c, uint64_t now_ns);  // Returns when it wants to run again.
+
+// caller.c
+// Gives the "principal" of a request's caller, or NULL for a stored user.
+json_t *caller_principal_json(const struct principal *p);
+void caller_free(struct request_caller *caller);

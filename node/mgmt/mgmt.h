@@ -8,6 +8,7 @@
 // Thread: worker 0, unless a comment says otherwise.
 #pragma once
 #include "node/alarm/alarms.h"
+#include "node/auth/principal.h"
 #include "node/protocol/amqp09/amqp09.h"
 #include "node/broker/nodes.h"
 #include "node/broker/route.h"
@@ -120,8 +121,16 @@ void mgmt_parse_body(struct mgmt *c, json_t *request);
 // Any thread. The memory watermark as it is set now.
 uint64_t mgmt_watermark_bytes(const struct mgmt *c);
 
-// Checks a password for a front end, and logs why if it is refused. Fills in `user` on success.
+// The user of a front end. Any thread may own it.
+struct mgmt_user {
+    char name[256];
+    uint8_t roles;      // The USER_ bits of its tags.
+    json_t *principal;  // Owned. NULL for a stored user. Otherwise it goes into the caller of each request.
+};
+// Checks a password for a front end, and logs why if it is refused. `done` is called once, possibly before
+// mgmt_login returns. It takes `*user`, which is blank unless the result is MGMT_LOGIN_OK.
 struct client_peer;
 enum mgmt_login { MGMT_LOGIN_OK, MGMT_LOGIN_REFUSED, MGMT_LOGIN_REMOTE, MGMT_LOGIN_NOT_READY };
-MUST_USE enum mgmt_login mgmt_login(struct mgmt *c, const struct client_peer *peer, struct span name,
-                                    struct span password, struct broker_user *user);
+typedef void mgmt_login_fn(void *ctx, enum mgmt_login result, const struct mgmt_user *user);
+void mgmt_login(struct mgmt *c, const struct client_peer *peer, struct span name, struct span password,
+                mgmt_login_fn *done, void *ctx);

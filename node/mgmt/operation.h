@@ -9,6 +9,7 @@
 //
 // Thread: worker 0. Other workers may read a request that is passed to them with config.post.
 #pragma once
+#include "node/auth/auth.h"
 #include "node/base/timer_heap.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/mgmt.h"
@@ -49,6 +50,7 @@ struct mgmt_request {
     struct mgmt *mgmt;
     const struct mgmt_op *op;  // NULL until the request has been parsed.
     json_t *request;           // Owned.
+    struct request_caller *caller;  // NULL until request_principal is used.
     json_t *banner;            // NULL: the answer has its own, or none.
     mgmt_progress_fn *progress;
     mgmt_done_fn *done;  // NULL once the caller has been answered.
@@ -70,8 +72,11 @@ bool request_flag(struct mgmt_request *r, const char *name);
 struct span request_body(struct mgmt_request *r);
 // Gives that content as a JSON object, once. NULL, with the reason in `why`, if it is none or is too large.
 json_t *request_document(struct mgmt_request *r, struct buf *why);
-// The user on whose behalf the request runs, for the broker's own permission checks. Empty for an operator.
+// The name of the user on whose behalf the request runs. Empty for an operator.
 struct span request_user(struct mgmt_request *r);
+// That user's principal, which is NULL for an operator, and its form for the broker's permission checks.
+const struct principal *request_principal(struct mgmt_request *r);
+struct broker_caller request_caller(struct mgmt_request *r);
 // Whether the caller has a tag, or a stronger one.
 bool request_has_access(struct mgmt_request *r, enum mgmt_access access);
 // Whether the caller may run this operation in a vhost, which may be NULL for one that is gone. That takes

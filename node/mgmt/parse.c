@@ -84,7 +84,15 @@ static bool is_string(json_t *v)
 
 static bool is_caller(json_t *v)
 {
-    return is_text_object(v) && json_string_length(json_object_get(v, "user")) > 0;
+    const char *key;
+    json_t *value;
+    json_object_foreach(v, key, value)
+    {
+        if (strcmp(key, "principal") == 0 ? !json_is_object(value) : !is_text(value)) {
+            return false;
+        }
+    }
+    return json_string_length(json_object_get(v, "user")) > 0;
 }
 
 static bool is_columns(json_t *v)

@@ -183,7 +183,9 @@ void request_reply(struct mgmt_request *r, json_t *answer)
 
 static void on_timer_closed(uv_handle_t *timer)
 {
-    free(timer->data);
+    struct mgmt_request *r = timer->data;
+    caller_free(r->caller);
+    free(r);
 }
 
 void mgmt_answer(struct mgmt_request *r, json_t *answer)

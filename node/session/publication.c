@@ -103,7 +103,7 @@ static bool read_reply_to(struct draft *d, struct span address, struct session_e
     return true;
 }
 
-static bool check_user_id(const struct draft *d, const struct broker_user *user, struct session_error *error)
+static bool check_user_id(const struct draft *d, const struct principal *user, struct session_error *error)
 {
     if (!user || user->is_impersonator || span_equal(d->properties.user_id, span_str(user->name))) {
         return true;

@@ -17,12 +17,13 @@ static struct span copy_into(uint8_t *to, struct span s)
 
 struct publisher *publisher_create(struct session_service *s, const struct publisher_config *config)
 {
-    struct publisher *p = mem_zalloc(sizeof(*p) + config->vhost.len + config->user.len);
+    struct publisher *p = mem_zalloc(sizeof(*p) + config->vhost.len + config->user.name.len);
     uint8_t *strings = (uint8_t *)(p + 1);
     p->service = s;
     p->config = *config;
     p->config.vhost = copy_into(strings, config->vhost);
-    p->config.user = copy_into(strings + config->vhost.len, config->user);
+    p->config.user.name = copy_into(strings + config->vhost.len, config->user.name);
+    grants_hold(config->user.grants);
     p->extension = &publisher_plain;
     p->trim_at = PUBLISHER_QUEUES_MAX;
     p->routes_generation = 1;
@@ -59,6 +60,7 @@ void publisher_destroy(struct publisher *p)
 static void publisher_free(struct publisher *p)
 {
     shared_sender_deinit(&p->sender);
+    grants_release(p->config.user.grants);
     confirms_deinit(&p->confirms);
     buf_deinit(&p->outcomes);
     map_deinit(&p->queues_by_group);
@@ -85,7 +87,7 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
 {
     const uint64_t number =
         p->config.confirmed ? confirms_add(&p->confirms, route->shared ? 1 : route->count) : 0;
-    if (p->config.user.len > 0) {
+    if (p->config.user.name.len > 0) {
         count_message(p, m, route->count + route->replies);
     }
     if (route->replies > 0) {

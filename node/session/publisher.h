@@ -16,8 +16,8 @@ struct publisher;
 
 struct publisher_config {
     struct span vhost;  // Copied.
-    // Copied. Empty for the broker itself, which needs no permission and may publish to internal exchanges.
-    struct span user;
+    // The name is copied and the grants are held. The broker itself may also publish to internal exchanges.
+    struct broker_caller user;
     enum metrics_protocol protocol;  // Under which a user's messages are counted. The broker's own are not.
     // The message `number` has reached all its queues, or one of them refused it or lost touch with this node
     // (is_rejected). A queue that is deleted meanwhile counts as reached, and a message without a queue is
@@ -63,8 +63,8 @@ void publisher_flush(struct publisher *p);
 // A message as a client hands it in, with AMQP 0-9-1 properties (flags first).
 struct client_message {
     struct span exchange, routing_key, properties, body;
-    const struct broker_user *user;  // The user-id property must name this user. NULL: not checked.
-    struct span reply_address;       // Replaces the reply-to "amq.rabbitmq.reply-to"; empty if there is none.
+    const struct principal *user;  // The user-id property must name this user. NULL: not checked.
+    struct span reply_address;     // Replaces the reply-to "amq.rabbitmq.reply-to"; empty if there is none.
     size_t properties_max;  // Larger stored properties could not be delivered and are refused. 0: no limit.
 };
 // Checks the properties (expiration, user-id, CC, BCC, reply-to) and prepares the message for publishing.

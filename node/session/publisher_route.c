@@ -41,7 +41,8 @@ struct cached_route {
 
 static uint64_t generation_of(const struct publisher *p)
 {
-    return p->routes_generation + (p->is_sharing ? p->service->shared.owner->routes_generation : 0);
+    return p->routes_generation + (p->is_sharing ? p->service->shared.owner->routes_generation : 0) +
+           (p->config.user.grants ? p->config.user.grants->version : 0);
 }
 
 static void forget(struct cached_route *r)
@@ -130,7 +131,7 @@ static enum publish_status find_source(struct publisher *p, struct span exchange
                        SPAN_TEXT(vhost));
         return PUBLISH_NO_EXCHANGE;
     }
-    if (out->exchange->is_internal && p->config.user.len > 0) {
+    if (out->exchange->is_internal && p->config.user.name.len > 0) {
         session_refuse(error, ACCESS_REFUSED, "cannot publish to internal exchange '%.*s' in vhost '%.*s'",
                        SPAN_TEXT(exchange), SPAN_TEXT(vhost));
         return PUBLISH_REFUSED;
@@ -156,7 +157,7 @@ static bool refuse_keys(const struct queue_publish *m, const char *work, int ste
 static bool may_use_keys(struct publisher *p, const struct source *source, const struct queue_publish *m,
                          struct session_error *error)
 {
-    if (source->exchange->type != EXCHANGE_TOPIC || p->config.user.len == 0) {
+    if (source->exchange->type != EXCHANGE_TOPIC || p->config.user.name.len == 0) {
         return true;
     }
     const uint64_t steps_before = broker_pattern_steps(p->service->config.broker);
@@ -170,7 +171,7 @@ static bool may_use_keys(struct publisher *p, const struct source *source, const
                 error, ACCESS_REFUSED,
                 "write access to topic '%.*s' in exchange '%.*s' in vhost '%.*s' refused for user '%.*s'",
                 SPAN_TEXT(m->routing_keys[i]), SPAN_TEXT(m->exchange), SPAN_TEXT(p->config.vhost),
-                SPAN_TEXT(p->config.user));
+                SPAN_TEXT(p->config.user.name));
         }
     }
     return true;

@@ -16,6 +16,13 @@ struct session_service *session_service_create(const struct session_service_conf
     budget_init(&s->own_budget);
     s->budget = s->config.budget = config->budget ? config->budget : &s->own_budget;
     s->report_at = UINT64_MAX;
+    s->auth = auth_create(&(struct auth_config){.broker = config->broker,
+                                                .clock = config->clock,
+                                                .login = config->login,
+                                                .backends = config->auth_backends,
+                                                .worker = config->cluster.worker,
+                                                .post = config->cluster.post,
+                                                .ctx = config->cluster.ctx});
     courier_init(s);
     replies_init(&s->replies);
     list_init(&s->sessions);
@@ -31,6 +38,8 @@ void session_service_destroy(struct session_service *s)
 {
     assert(list_is_empty(&s->sessions));
     map_deinit(&s->by_id);
+    auth_destroy(s->auth);
+    timer_heap_deinit(&s->expiries);
     shared_sessions_deinit(s);
     replies_deinit(&s->replies);
     carrier_deinit(&s->courier.carrier);
@@ -48,6 +57,11 @@ void session_service_destroy(struct session_service *s)
 const struct session_service_config *session_service_config(const struct session_service *s)
 {
     return &s->config;
+}
+
+struct auth *session_service_auth(const struct session_service *s)
+{
+    return s->auth;
 }
 
 bool session_service_has_level(const struct session_service *s, enum cluster_level level)
@@ -75,6 +89,8 @@ void session_service_turn(struct session_service *s)
         return;
     }
     const uint64_t now = clock_mono_ns(s->config.clock);
+    auth_turn(s->auth);
+    timer_heap_fire(&s->expiries, now, session_expiry_due);
     replies_expire(&s->replies, now);
     if (now >= s->report_at) {
         quotas_report(s, now);
@@ -89,6 +105,9 @@ uint64_t session_service_next(const struct session_service *s)
     }
     uint64_t next = replies_next(&s->replies);
     next = s->report_at < next ? s->report_at : next;
+    const uint64_t login_at = auth_next(s->auth), expiry_at = timer_heap_next(&s->expiries);
+    next = login_at < next ? login_at : next;
+    next = expiry_at < next ? expiry_at : next;
     const uint64_t shared_at = shared_sessions_next(s);
     next = shared_at < next ? shared_at : next;
     const uint64_t retry_at =

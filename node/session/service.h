@@ -23,6 +23,8 @@ struct session_service {
     struct map by_id;          // The same sessions.
     uint64_t ids;              // Sessions numbered so far.
     uint32_t alarms;           // SESSION_ALARM_ bits.
+    struct auth *auth;
+    struct timer_heap expiries;  // session.expiry
     uint64_t access_version;   // Of the users and vhosts that the sessions were last checked against.
 
     struct shared_sessions shared;
@@ -51,12 +53,16 @@ bool session_refuse(struct session_error *error, uint16_t code, const char *form
     __attribute__((format(printf, 3, 4)));
 // session_require for a user without a session. `v` may be NULL: the vhost is gone.
 MUST_USE bool session_check_access(struct broker *b, struct broker_vhost *v, struct span vhost,
-                                   struct span user, enum broker_access access, const char *kind,
+                                   struct broker_caller user, enum broker_access access, const char *kind,
                                    struct span name, struct session_error *error);
 // Closes the session if its user or vhost has been deleted.
 void session_recheck(struct session *session);
 // Asks the protocol to close, once. Returns false if it has been asked before.
 bool session_close(struct session *session, const char *reason);
+
+// session_login.c: the callbacks of session.login and session.expiry.
+void session_login_answered(struct login_wait *w, enum login_result result, struct principal *user);
+void session_expiry_due(struct timer *t);
 
 // publisher.c: the publishers' part of the turn, and of the service's end.
 void publishers_turn(struct session_service *s);

@@ -30,7 +30,8 @@ void session_init(struct session *session, struct session_service *s, const stru
                                 .id = ++s->ids,
                                 .peer = *peer,
                                 .connected_at_ms = clock_wall_ms(s->config.clock),
-                                .mechanism = ""};
+                                .mechanism = "",
+                                .login.done = session_login_answered};
     snprintf(session->name, sizeof(session->name), "%s:%u -> %s:%u", peer->peer_host, peer->peer_port,
              peer->host, peer->port);
     list_add_tail(&s->sessions, &session->link);
@@ -44,6 +45,8 @@ void session_end(struct session *session)
     if (list_is_empty(&session->link)) {
         return;
     }
+    login_cancel(&session->login);
+    timer_cancel(&session->service->expiries, &session->expiry);
     if (session->is_open) {
         const struct broker_vhost *v = session_vhost(session);
         quota_give(session->service, QUOTA_VHOST_CONNECTIONS, session->vhost_name,
@@ -59,6 +62,7 @@ void session_end(struct session *session)
 void session_deinit(struct session *session)
 {
     session_end(session);
+    principal_deinit(&session->user);
     free((void *)session->vhost_name.ptr);
 }
 
@@ -70,48 +74,6 @@ bool session_close(struct session *session, const char *reason)
     session->is_closing = true;
     session->protocol->close(session, reason);
     return true;
-}
-
-// ---- logging in ---------------------------------------------------------------------------------
-
-static struct login_origin origin_of(const struct session *session)
-{
-    const struct client_tls *tls = session->peer.tls;
-    return (struct login_origin){.connection = session->name,
-                                 .is_loopback = session->peer.is_loopback,
-                                 .identity = span_str(tls && tls->login_name ? tls->login_name : "")};
-}
-
-bool session_offers(const struct session *session, enum login_mechanism m)
-{
-    const struct login_origin origin = origin_of(session);
-    return login_offers(&session->service->config.login, &origin, m);
-}
-
-enum login_result session_login(struct session *session, struct span mechanism, struct span response)
-{
-    const struct session_service_config *config = &session->service->config;
-    const struct login_origin origin = origin_of(session);
-    enum login_mechanism m;
-    if (login_mechanism_find(mechanism, &m)) {
-        session->mechanism = login_mechanism_name(m);
-    }
-    struct broker_user user;
-    const enum login_result result =
-        login_sasl(config->broker, &config->login, &origin, mechanism, response, &user);
-    if (result != LOGIN_OK) {
-        return result;
-    }
-    // A protocol may let a client present new credentials, but never those of another user.
-    if (session->is_logged_in && !span_equal(session->user_name, span_str(user.name))) {
-        log_warning("connection %s: login refused: the user cannot change from '%s' to '%s'", session->name,
-                    session->user.name, user.name);
-        return LOGIN_OTHER_USER;
-    }
-    session->user = user;
-    session->user_name = span_str(session->user.name);
-    session->is_logged_in = true;
-    return LOGIN_OK;
 }
 
 // ---- the vhost ----------------------------------------------------------------------------------
@@ -147,7 +109,7 @@ bool session_open(struct session *session, struct span vhost, struct session_err
     if (!v) {
         return session_refuse(error, NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
     }
-    if (!broker_may_enter(b, session->user_name, v)) {
+    if (!broker_may_enter(b, session_caller(session), v)) {
         return session_refuse(error, NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'",
                               SPAN_TEXT(vhost), session->user.name);
     }
@@ -178,21 +140,10 @@ bool session_refresh(struct session *session, struct session_error *error)
 {
     struct broker *b = session->service->config.broker;
     struct broker_vhost *v = session_vhost(session);
-    if (!v || !broker_user_exists(b, session->user_name) || !broker_may_enter(b, session->user_name, v)) {
+    if (!v || !auth_reload(session->service->auth, &session->user) ||
+        !broker_may_enter(b, session_caller(session), v)) {
         return session_refuse(error, NOT_ALLOWED, "New secret was refused by one of the backends");
     }
-    return true;
-}
-
-// Takes over new tags and limits. Returns false if the user was deleted, even if the name is in use again.
-static bool reload_user(struct session *session)
-{
-    struct broker_user user;
-    if (!broker_user_find(session->service->config.broker, session->user_name, &user) ||
-        user.serial != session->user.serial) {
-        return false;
-    }
-    session->user = user;
     return true;
 }
 
@@ -202,7 +153,7 @@ void session_recheck(struct session *session)
         return;
     }
     char reason[400];
-    if (!reload_user(session)) {
+    if (!auth_reload(session->service->auth, &session->user)) {
         snprintf(reason, sizeof(reason), "user '%s' is deleted", session->user.name);
         session_close(session, reason);
     } else if (session->is_open && !session_vhost(session)) {
@@ -251,21 +202,21 @@ void session_channel_remove(struct session *session)
 
 // ---- permissions --------------------------------------------------------------------------------
 
-bool session_check_access(struct broker *b, struct broker_vhost *v, struct span vhost, struct span user,
-                          enum broker_access access, const char *kind, struct span name,
-                          struct session_error *error)
+bool session_check_access(struct broker *b, struct broker_vhost *v, struct span vhost,
+                          struct broker_caller user, enum broker_access access, const char *kind,
+                          struct span name, struct session_error *error)
 {
     static const char *const names[] = {
         [ACCESS_CONFIGURE] = "configure", [ACCESS_WRITE] = "write", [ACCESS_READ] = "read"};
     if (!v) {
         return session_refuse(error, CONNECTION_FORCED, "vhost '%.*s' is deleted", SPAN_TEXT(vhost));
     }
-    if (user.len == 0 || broker_allowed(b, user, v, access, name)) {
+    if (user.name.len == 0 || broker_allowed(b, user, v, access, name)) {
         return true;
     }
     return session_refuse(error, ACCESS_REFUSED,
                           "%s access to %s '%.*s' in vhost '%.*s' refused for user '%.*s'", names[access],
-                          kind, SPAN_TEXT(name), SPAN_TEXT(vhost), SPAN_TEXT(user));
+                          kind, SPAN_TEXT(name), SPAN_TEXT(vhost), SPAN_TEXT(user.name));
 }
 
 bool session_require(struct session *session, enum broker_access access, const char *kind, struct span name,
@@ -273,7 +224,7 @@ bool session_require(struct session *session, enum broker_access access, const c
 {
     assert(session->is_open && session->user_name.len > 0);
     return session_check_access(session->service->config.broker, session_vhost(session), session->vhost_name,
-                                session->user_name, access, kind, name, error);
+                                session_caller(session), access, kind, name, error);
 }
 
 void session_audit(const struct session *session, const char *what, struct span name)

@@ -3,16 +3,19 @@
 // the user may do there. Each worker has one session service, which lists and closes its sessions.
 //
 // A protocol embeds a struct session in its connection and calls session_init, session_login, session_open
-// and finally session_deinit. The service closes sessions whose user or vhost is deleted.
+// and finally session_deinit. The service closes sessions whose user or vhost is deleted, and those whose
+// credentials expire.
 //
 // Thread: the worker's, for everything. Other threads post to the worker.
 #pragma once
+#include "node/auth/auth.h"
 #include "node/base/budget.h"
 #include "node/base/env.h"
 #include "node/base/level.h"
 #include "node/base/list.h"
+#include "node/base/timer_heap.h"
+#include "node/broker/users.h"
 #include "node/net/protocol.h"
-#include "node/session/login.h"
 
 struct frame;
 struct net;
@@ -60,6 +63,7 @@ struct session_service_config {
     struct session_quotas *quotas;
     int64_t channels_max;  // Of the node; negative: no limit.
     struct login_config login;
+    const struct auth_backend *const *auth_backends;  // As in struct auth_config.
     enum session_stamp timestamp;     // The timestamp property and the header timestamp_in_ms.
     enum session_stamp routing_node;  // The header x-routed-by.
     // Whether this worker's projection has everything that is known to be committed. NULL means always.
@@ -71,6 +75,7 @@ struct session_service *session_service_create(const struct session_service_conf
 // All sessions and publishers must be gone.
 void session_service_destroy(struct session_service *s);
 const struct session_service_config *session_service_config(const struct session_service *s);
+struct auth *session_service_auth(const struct session_service *s);
 // Whether every node of the cluster knows the features of that level.
 bool session_service_has_level(const struct session_service *s, enum cluster_level level);
 // Runs in every loop turn, after the queues and before the net and the sockets are written. It reports
@@ -124,6 +129,8 @@ struct session_protocol {
     void (*describe)(const struct session *session, struct session_details *out);
     // Tells the client `reason` and ends the connection.
     void (*close)(struct session *session, const char *reason);
+    // Ends a login that returned LOGIN_PENDING. The connection may have begun to close meanwhile.
+    void (*login_done)(struct session *session, enum login_result result);
     // Permissions may have changed since the session was opened. May be NULL.
     void (*access_changed)(struct session *session);
     // May be NULL.
@@ -140,7 +147,9 @@ struct session {
     struct client_peer peer;
     int64_t connected_at_ms;  // Since 1970.
     const char *mechanism;    // "" before the login.
-    struct broker_user user;
+    struct principal user;
+    struct login_wait login;
+    struct timer expiry;         // Set while `user` has an expiry.
     struct span user_name;       // Points into `user`; empty before the login.
     struct span vhost_name;      // Owned; empty before session_open.
     struct broker_vhost *vhost;  // Cached at `vhost_version`; use session_vhost.
@@ -148,7 +157,8 @@ struct session {
     uint64_t vhost_serial;  // Tells the open vhost from a later one of the same name.
     uint32_t channels;      // Counted by session_channel_add.
     bool is_logged_in, is_open;
-    bool is_closing;  // protocol->close was called.
+    bool is_closing;   // protocol->close was called.
+    bool has_expired;  // That was because the credentials expired.
 };
 
 // Registers the session. `peer` is copied.
@@ -159,8 +169,19 @@ void session_end(struct session *session);
 void session_deinit(struct session *session);
 
 bool session_offers(const struct session *session, enum login_mechanism m);
+// After LOGIN_PENDING the protocol handles no further frame of the client until `login_done`. A session that
+// is logged in may log in again as the same user, which replaces its tags, grants and expiry.
 MUST_USE enum login_result session_login(struct session *session, struct span mechanism,
                                          struct span response);
+// The same for a protocol without SASL.
+MUST_USE enum login_result session_login_password(struct session *session, struct span name,
+                                                  struct span password);
+// The same with a new secret alone. It is ignored, with LOGIN_OK, if the user's back end renews nothing.
+MUST_USE enum login_result session_renew(struct session *session, struct span secret);
+static inline struct broker_caller session_caller(const struct session *session)
+{
+    return (struct broker_caller){session->user_name, session->user.grants};
+}
 // Opens a vhost if it exists, the user has permissions in it and no connection limit is reached.
 MUST_USE bool session_open(struct session *session, struct span vhost, struct session_error *error);
 // Checks that the user may still use the open vhost, as connection.update-secret does.

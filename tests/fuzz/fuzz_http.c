@@ -37,13 +37,13 @@ uint64_t fuzz_watermark(const struct mgmt *c)
     return 300000000;
 }
 
-enum mgmt_login fuzz_login(struct mgmt *c, const struct client_peer *peer, struct span name,
-                           struct span password, struct broker_user *user) __asm__("__wrap_mgmt_login");
-enum mgmt_login fuzz_login(struct mgmt *c, const struct client_peer *peer, struct span name,
-                           struct span password, struct broker_user *user)
+void fuzz_login(struct mgmt *c, const struct client_peer *peer, struct span name, struct span password,
+                mgmt_login_fn *done, void *ctx) __asm__("__wrap_mgmt_login");
+void fuzz_login(struct mgmt *c, const struct client_peer *peer, struct span name, struct span password,
+                mgmt_login_fn *done, void *ctx)
 {
-    *user = (struct broker_user){.name = "guest", .roles = USER_ADMINISTRATOR | USER_MONITORING};
-    return span_equal(password, span_str("guest")) ? MGMT_LOGIN_OK : MGMT_LOGIN_REFUSED;
+    const struct mgmt_user user = {.name = "guest", .roles = USER_ADMINISTRATOR | USER_MONITORING};
+    done(ctx, span_equal(password, span_str("guest")) ? MGMT_LOGIN_OK : MGMT_LOGIN_REFUSED, &user);
 }
 
 void fuzz_collect(struct scrape *s, struct mgmt *c, void (*done)(void *ctx),

@@ -4,3 +4,4 @@
 #pragma once
 
 #define SAMPLE_QUEUE_TYPES(SHARED, DRIVEN) SHARED(latest) DRIVEN(echo)
+#define SAMPLE_BACKENDS(X) X(sample)

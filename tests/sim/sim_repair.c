@@ -369,7 +369,7 @@ static void declare(struct sim_node *n, struct broker_vhost *v, const struct wat
     }
     const struct broker_queue_declare what = {
         .name = span_str(w->name), .arguments = buf_span(&arguments), .is_durable = true};
-    broker_queue_declare(parts_of(n)->broker, v, span_str(""), &what, on_done, NULL);
+    broker_queue_declare(parts_of(n)->broker, v, BROKER_ITSELF, &what, on_done, NULL);
     buf_deinit(&arguments);
 }
 

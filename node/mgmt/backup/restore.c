@@ -40,9 +40,9 @@ static void restore_delete(struct mgmt_request *r)
     if (!entry_name(r->request, "queue", &what.name, &why)) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "%.*s", SPAN_TEXT(buf_span(&why)));
     } else if (strcmp(request_arg(r, 0), "exchange") == 0) {
-        broker_exchange_delete(b, request_vhost(r), request_user(r), what.name, false, mgmt_broker_done, r);
+        broker_exchange_delete(b, request_vhost(r), request_caller(r), what.name, false, mgmt_broker_done, r);
     } else {
-        broker_queue_delete(b, request_vhost(r), request_user(r), &what, mgmt_broker_done, r);
+        broker_queue_delete(b, request_vhost(r), request_caller(r), &what, mgmt_broker_done, r);
     }
     buf_deinit(&why);
 }

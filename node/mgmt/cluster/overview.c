@@ -245,13 +245,13 @@ static void overview(struct mgmt_request *r)
 
 static void whoami(struct mgmt_request *r)
 {
-    const struct broker_user_info *u = broker_user_info(r->mgmt->broker, request_user(r));
+    const struct principal *u = request_principal(r);
     json_t *tags = json_array();
     for (uint32_t i = 0; u && i < u->tags_count; i++) {
         json_array_append_new(tags, json_text(u->tags[i]));
     }
     mgmt_object(r, json_pack("{s:o, s:o, s:b}", "name", json_span(request_user(r)), "tags", tags,
-                             "is_internal_user", true));
+                             "is_internal_user", !u || auth_is_internal(u)));
 }
 
 static void cluster_name(struct mgmt_request *r)

@@ -29,11 +29,11 @@ json_t *entry_global_parameters(struct broker *b);
 // What to do with an entry.
 struct entry_put {
     struct broker *broker;
-    enum broker_put how;     // For users and vhosts.
-    struct span user;        // Whose permissions apply to exchanges, queues and bindings. Empty: nobody's.
-    bool is_import;          // The entry is part of a document, and does not count as a use of its queue.
-    int64_t restored_at_ms;  // The wall clock if the document is that of a backup; otherwise 0.
-    broker_done_fn *done;    // NULL: only check the entry.
+    enum broker_put how;        // For users and vhosts.
+    struct broker_caller user;  // Whose permissions apply to exchanges, queues and bindings.
+    bool is_import;             // The entry is part of a document, and does not count as a use of its queue.
+    int64_t restored_at_ms;     // The wall clock if the document is that of a backup; otherwise 0.
+    broker_done_fn *done;       // NULL: only check the entry.
     void *ctx;
     struct buf why;  // The caller frees it.
 };

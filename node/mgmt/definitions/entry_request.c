@@ -7,7 +7,7 @@ void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry,
                        int invalid_exit, broker_done_fn *done)
 {
     struct entry_put p = {
-        .broker = r->mgmt->broker, .how = how, .user = request_user(r), .done = done, .ctx = r};
+        .broker = r->mgmt->broker, .how = how, .user = request_caller(r), .done = done, .ctx = r};
     if (!put(&p, entry)) {
         mgmt_fail(r, RC_INVALID, invalid_exit, "Validation failed: %.*s", (int)p.why.len, (char *)p.why.ptr);
     }

@@ -195,7 +195,7 @@ static bool check_access(struct mgmt_request *r, enum broker_access access, cons
                          const char *name)
 {
     if (request_user(r).len == 0 ||
-        broker_allowed(r->mgmt->broker, request_user(r), request_vhost(r), access, span_str(name))) {
+        broker_allowed(r->mgmt->broker, request_caller(r), request_vhost(r), access, span_str(name))) {
         return true;
     }
     mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "%s access to %s '%s' refused",

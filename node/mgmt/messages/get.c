@@ -185,7 +185,7 @@ static const struct broker_queue *find_queue(struct mgmt_request *r, const char 
     struct broker_vhost *v = request_vhost(r);
     const struct broker_queue *q = broker_queue_find(v, span_str(name));
     struct broker_result refusal;
-    if (request_user(r).len > 0 && !broker_allowed(b, request_user(r), v, ACCESS_READ, span_str(name))) {
+    if (request_user(r).len > 0 && !broker_allowed(b, request_caller(r), v, ACCESS_READ, span_str(name))) {
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused", name);
     } else if (!q) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "no queue '%s'", name);

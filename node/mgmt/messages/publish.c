@@ -47,13 +47,12 @@ static void on_timeout(void *ctx)
 static void send_message(struct mgmt_request *r, struct client_message *message)
 {
     struct session_service *sessions = r->mgmt->config.sessions(r->mgmt->config.ctx, 0);
-    struct broker_user user;
-    message->user = broker_user_find(r->mgmt->broker, request_user(r), &user) ? &user : NULL;
+    message->user = request_principal(r);
     struct publish *p = mem_zalloc(sizeof(*p));
     p->request = r;
     p->publisher =
         publisher_create(sessions, &(struct publisher_config){.vhost = span_str(request_vhost_name(r)),
-                                                              .user = request_user(r),
+                                                              .user = request_caller(r),
                                                               .protocol = METRICS_HTTP,
                                                               .confirmed = on_confirmed,
                                                               .ctx = p});

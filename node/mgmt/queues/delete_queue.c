@@ -32,7 +32,7 @@ static void delete_queue(struct mgmt_request *r)
         return;  // The broker refuses all others itself, after it has checked their permissions.
     }
     if (q) {
-        broker_queue_delete(r->mgmt->broker, v, request_user(r), &what, on_deleted, r);
+        broker_queue_delete(r->mgmt->broker, v, request_caller(r), &what, on_deleted, r);
     } else {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_USAGE, "queue '%s' was not found in virtual host '%s'",
                   escape_name(what.name).text, vhost);

@@ -99,7 +99,7 @@ static void purge_queue(struct mgmt_request *r)
     }
     struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(request_option(r, "vhost", "/")));
     const struct span user = request_user(r);
-    if (user.len > 0 && !broker_allowed(r->mgmt->broker, user, v, ACCESS_READ, q->name)) {
+    if (user.len > 0 && !broker_allowed(r->mgmt->broker, request_caller(r), v, ACCESS_READ, q->name)) {
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused for user '%s'",
                   escape_name(q->name).text, escape_name(user).text);
     } else if (request_refuses_exclusive(r, q)) {

@@ -155,7 +155,7 @@ static void on_deleted(void *ctx, const struct broker_result *result)
 static struct super_stream_request super_stream_request_of(struct mgmt_request *r)
 {
     return (struct super_stream_request){.vhost = span_str(request_option(r, "vhost", "/")),
-                                         .user = request_user(r),
+                                         .user = request_caller(r),
                                          .name = span_str(request_arg(r, 0)),
                                          .partitions_max =
                                              stream_server_partitions_max(request_stream_server(r))};

@@ -10,7 +10,7 @@ static void delete_exchange(struct mgmt_request *r)
     struct broker_vhost *v = request_vhost(r);
     const struct span name = span_str(request_arg(r, 0));
     if (broker_exchange_find(v, name)) {
-        broker_exchange_delete(r->mgmt->broker, v, request_user(r), name, request_flag(r, "if-unused"),
+        broker_exchange_delete(r->mgmt->broker, v, request_caller(r), name, request_flag(r, "if-unused"),
                                mgmt_broker_done, r);
     } else {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "there is no exchange '%s'", request_arg(r, 0));
@@ -60,7 +60,7 @@ static void unbind_found(void *ctx)
     s->unbind.key = buf_span(&s->key);
     s->unbind.arguments = buf_span(&s->arguments);
     if (v && s->is_found) {
-        broker_bind(r->mgmt->broker, v, request_user(r), &s->unbind, mgmt_broker_done, r);
+        broker_bind(r->mgmt->broker, v, request_caller(r), &s->unbind, mgmt_broker_done, r);
     } else if (v) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "there is no such binding");
     }

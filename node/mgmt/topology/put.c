@@ -31,7 +31,7 @@ static bool vhost_exists(struct broker *b, struct broker_vhost *v, json_t *entry
 
 static bool permission_exists(struct broker *b, struct broker_vhost *v, json_t *entry)
 {
-    return broker_may_enter(b, text_of(entry, "user"), v);
+    return broker_may_enter(b, (struct broker_caller){.name = text_of(entry, "user")}, v);
 }
 
 static bool topic_permission_exists(struct broker *b, struct broker_vhost *v, json_t *entry)

@@ -243,7 +243,7 @@ static void fence_exchange(struct channel *ch, struct span body)
     op->done = exchange_fenced;
     op->is_external = true;
     struct broker_exchange_declare d = {.name = ch->publish.exchange, .is_passive = true};
-    broker_exchange_declare(s->shared->broker, session_vhost(&ch->connection->session), span_of(NULL, 0), &d,
+    broker_exchange_declare(s->shared->broker, session_vhost(&ch->connection->session), BROKER_ITSELF, &d,
                             operation_answered, op);
 }
 

@@ -204,7 +204,7 @@ void channel_queues_create(struct channel *ch)
                                                          .callbacks = &callbacks};
     const struct session *session = &ch->connection->session;
     ch->publisher = publisher_create(session->service, &(struct publisher_config){.vhost = session->vhost_name,
-                                                                                  .user = session->user_name,
+                                                                                  .user = session_caller(session),
                                                                                   .is_cumulative = true,
                                                                                   .full = set_publisher_full,
                                                                                   .ctx = ch});

@@ -113,7 +113,7 @@ void channel_with_queue(struct channel *ch, struct operation *op,
     op->done = queue_fenced;
     op->is_external = true;
     struct broker_queue_declare d = {.name = name_of(op), .is_passive = true};
-    broker_queue_declare(channel_service(ch)->shared->broker, v, span_of(NULL, 0), &d, operation_answered, op);
+    broker_queue_declare(channel_service(ch)->shared->broker, v, BROKER_ITSELF, &d, operation_answered, op);
 }
 
 // ---- exchanges ----------------------------------------------------------------------------------
@@ -151,7 +151,7 @@ void channel_exchange_declare(struct channel *ch, const struct amqp_exchange_dec
         .is_internal = m->internal,
         .arguments = m->arguments,
     };
-    broker_exchange_declare(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, &d,
+    broker_exchange_declare(channel_service(ch)->shared->broker, v, session_caller(&ch->connection->session), &d,
                             operation_answered, op);
 }
 
@@ -181,7 +181,7 @@ void channel_exchange_delete(struct channel *ch, const struct amqp_exchange_dele
     set_name(op, channel_strip(m->exchange, stripped));
     op->done = exchange_deleted;
     op->is_external = true;
-    broker_exchange_delete(channel_service(ch)->shared->broker, v, ch->connection->session.user_name,
+    broker_exchange_delete(channel_service(ch)->shared->broker, v, session_caller(&ch->connection->session),
                            name_of(op), m->if_unused, operation_answered, op);
 }
 
@@ -224,7 +224,7 @@ static void bind_start(struct channel *ch, const struct broker_bind *d, bool is_
     op->is_nowait = is_nowait;
     op->done = bound;
     op->is_external = true;
-    broker_bind(channel_service(ch)->shared->broker, v, ch->connection->session.user_name, d, operation_answered, op);
+    broker_bind(channel_service(ch)->shared->broker, v, session_caller(&ch->connection->session), d, operation_answered, op);
 }
 
 void channel_exchange_bind(struct channel *ch, const struct amqp_exchange_bind *m, uint32_t method)
@@ -307,7 +307,7 @@ static void declare_synced(struct operation *op)
         .connection = session->id,
     };
     op->is_external = true;
-    broker_queue_declare(channel_service(ch)->shared->broker, v, session->user_name, &d, operation_answered, op);
+    broker_queue_declare(channel_service(ch)->shared->broker, v, session_caller(session), &d, operation_answered, op);
 }
 
 void channel_queue_declare(struct channel *ch, const struct amqp_queue_declare *m)
@@ -368,7 +368,7 @@ static void delete_synced(struct operation *op)
                                           .connection = session->id};
     op->done = queue_deleted;
     op->is_external = true;
-    broker_queue_delete(channel_service(ch)->shared->broker, v, session->user_name, &d, operation_answered, op);
+    broker_queue_delete(channel_service(ch)->shared->broker, v, session_caller(session), &d, operation_answered, op);
 }
 
 void channel_queue_delete(struct channel *ch, const struct amqp_queue_delete *m)

@@ -52,6 +52,7 @@ static void access_changed(struct session *session)
 static const struct session_protocol protocol = {.name = "AMQP 0-9-1",
                                                  .describe = connection_describe,
                                                  .close = forced,
+                                                 .login_done = handshake_login_done,
                                                  .access_changed = access_changed,
                                                  .alarms_changed = alarms_changed};
 
@@ -198,17 +199,6 @@ static void fail_frame(struct connection *c, enum rc rc, const struct amqp_frame
 
 // ---- channel 0 ----------------------------------------------------------------------------------
 
-static void update_secret(struct connection *c)
-{
-    struct session_error error;
-    if (!session_refresh(&c->session, &error)) {
-        connection_fail(c, error.code, AMQP_CONNECTION_UPDATE_SECRET_ID, "%s", error.text);
-        return;
-    }
-    amqp_send_connection_update_secret_ok(connection_out(c), 0, &(struct amqp_connection_update_secret_ok){});
-    connection_out_done(c);
-}
-
 static void method_on_zero(struct connection *c, const struct amqp_method *m)
 {
     if (m->id == AMQP_CONNECTION_CLOSE_ID && c->state >= CONNECTION_TUNING) {
@@ -223,7 +213,7 @@ static void method_on_zero(struct connection *c, const struct amqp_method *m)
         break;
     case CONNECTION_RUNNING:
         if (m->id == AMQP_CONNECTION_UPDATE_SECRET_ID) {
-            update_secret(c);
+            handshake_login_done(&c->session, session_renew(&c->session, m->connection_update_secret.new_secret));
         } else {
             connection_fail(c, REPLY_CHANNEL_ERROR, m->id, "unexpected method in connection state running");
         }

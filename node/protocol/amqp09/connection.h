@@ -49,6 +49,7 @@ enum {
     PAUSE_BLOCKED = 2,  // A resource alarm (connection.blocked).
     PAUSE_PARTIAL = 4,  // Too many half-arrived bodies on this worker.
     PAUSE_WAITING = 8,  // Too many frames behind operations of its channels.
+    PAUSE_LOGIN = 16,   // A back end has not yet answered start-ok or update-secret.
 };
 
 // Deliveries in the output, in order, so that queues learn what the socket took. Neighbours of one consumer
@@ -235,6 +236,8 @@ void connection_watch_stall(struct connection *c);
 // connection_handshake.c: methods on channel 0 before the connection runs.
 void handshake_begin(struct connection *c);  // The header was ours: sends start.
 void handshake_method(struct connection *c, const struct amqp_method *m);
+// Answers start-ok or update-secret. It is also the session's `login_done`.
+void handshake_login_done(struct session *session, enum login_result result);
 // Drops the connection after the silent delay (data-plane §1.2).
 void handshake_release(struct connection *c);  // A pending connection.open is no longer answered.
 void handshake_drop(struct connection *c);

@@ -183,7 +183,7 @@ bool connection_hangup(struct connection *c, enum hangup how)
         return true;
     }
     if (c->state != CONNECTION_RUNNING) {
-        return how == HANGUP_UNREAD;
+        return how == HANGUP_UNREAD && !(c->pauses & PAUSE_LOGIN);
     }
     // A pause for the queues is short, and the rest of the input is read after it. An alarm may last for
     // hours, and a client that is gone will never take its output.

@@ -114,15 +114,14 @@ static void send_tune(struct connection *c)
     c->state = CONNECTION_TUNING;
 }
 
-static void start_ok(struct connection *c, const struct amqp_connection_start_ok *m)
+static void answer_start_ok(struct connection *c, enum login_result result)
 {
-    keep_client_properties(c, m->client_properties);
-    const enum login_result result = session_login(&c->session, m->mechanism, m->response);
     metrics_client(METRICS_AMQP091, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     switch (result) {
     case LOGIN_OK:
         send_tune(c);
         break;
+    case LOGIN_PENDING:
     case LOGIN_REFUSED:
     case LOGIN_OTHER_USER:
     case LOGIN_REFUSED_REMOTE:
@@ -133,6 +132,34 @@ static void start_ok(struct connection *c, const struct amqp_connection_start_ok
         handshake_drop(c);
         break;
     }
+}
+
+static void answer_update_secret(struct connection *c, enum login_result result)
+{
+    struct session_error error = {REPLY_NOT_ALLOWED, "New secret was refused by one of the backends"};
+    if (result != LOGIN_OK || !session_refresh(&c->session, &error)) {
+        connection_fail(c, error.code, AMQP_CONNECTION_UPDATE_SECRET_ID, "%s", error.text);
+        return;
+    }
+    amqp_send_connection_update_secret_ok(connection_out(c), 0, &(struct amqp_connection_update_secret_ok){});
+    connection_out_done(c);
+}
+
+void handshake_login_done(struct session *session, enum login_result result)
+{
+    struct connection *c = container_of(session, struct connection, session);
+    connection_set_pause(c, PAUSE_LOGIN, result == LOGIN_PENDING);
+    if (result != LOGIN_PENDING && c->state == CONNECTION_STARTING) {
+        answer_start_ok(c, result);
+    } else if (result != LOGIN_PENDING && c->state == CONNECTION_RUNNING) {
+        answer_update_secret(c, result);
+    }
+}
+
+static void start_ok(struct connection *c, const struct amqp_connection_start_ok *m)
+{
+    keep_client_properties(c, m->client_properties);
+    handshake_login_done(&c->session, session_login(&c->session, m->mechanism, m->response));
 }
 
 // ---- tune-ok ------------------------------------------------------------------------------------
@@ -223,7 +250,7 @@ static void open(struct connection *c, const struct amqp_connection_open *m)
 {
     struct broker *b = c->service->shared->broker;
     struct broker_vhost *v = broker_vhost_find(b, m->virtual_host);
-    if (v && broker_may_enter(b, c->session.user_name, v)) {
+    if (v && broker_may_enter(b, session_caller(&c->session), v)) {
         answer_open(c, m->virtual_host);
         return;
     }

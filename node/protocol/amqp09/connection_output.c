@@ -337,8 +337,9 @@ void connection_output_taken(struct connection *c, size_t n)
 bool connection_is_paused(const struct connection *c)
 {
     // Only a running connection owes anything to others; during close and handshake input is small and looked
-    // at.
-    return c->state == CONNECTION_RUNNING && (c->pauses != 0 || c->throttles > 0);
+    // at, unless the login is waiting.
+    return c->state == CONNECTION_RUNNING ? c->pauses != 0 || c->throttles > 0
+                                          : c->state == CONNECTION_STARTING && (c->pauses & PAUSE_LOGIN);
 }
 
 void connection_reading_changed(struct connection *c)

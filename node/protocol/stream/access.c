@@ -28,7 +28,8 @@ bool client_barrier_first(struct stream_client *c)
 bool client_may(struct stream_client *c, enum broker_access access, struct span name)
 {
     struct broker_vhost *vhost = session_vhost(&c->session);
-    return vhost && broker_allowed(c->server->config.broker, c->session.user_name, vhost, access, name);
+    return vhost &&
+           broker_allowed(c->server->config.broker, session_caller(&c->session), vhost, access, name);
 }
 
 bool client_require(struct stream_client *c, enum broker_access access, const char *kind, struct span name)

@@ -328,6 +328,7 @@ static const struct session_protocol SESSION_PROTOCOL = {
     .name = "Stream",
     .describe = on_describe,
     .close = on_forced_close,
+    .login_done = client_login_done,
     .access_changed = on_access_changed,
     .alarms_changed = on_alarms_changed,
 };

@@ -157,6 +157,7 @@ typedef void client_command_fn(struct stream_client *c, const struct stream_comm
 // handshake.c
 client_command_fn handle_peer_properties, handle_sasl_handshake, handle_sasl_authenticate, handle_tune,
     handle_open, handle_command_versions;
+void client_login_done(struct session *session, enum login_result result);
 
 // publishers.c
 client_command_fn handle_declare_publisher, handle_delete_publisher, handle_publish;

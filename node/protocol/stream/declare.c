@@ -156,8 +156,8 @@ void handle_create(struct stream_client *c, const struct stream_command *command
         lend(c, name, client_lookup(c, name) != 0 ? STREAM_CODE_STREAM_EXISTS : STREAM_CODE_OK);
         const struct broker_queue_declare declare = {
             .name = name, .is_durable = true, .arguments = buf_span(&arguments)};
-        broker_queue_declare(c->server->config.broker, session_vhost(&c->session), c->session.user_name,
-                             &declare, on_done, c);
+        broker_queue_declare(c->server->config.broker, session_vhost(&c->session),
+                             session_caller(&c->session), &declare, on_done, c);
     }
     buf_deinit(&stripped);
     buf_deinit(&arguments);
@@ -175,7 +175,7 @@ void handle_delete(struct stream_client *c, const struct stream_command *command
         return;
     }
     lend(c, command->name, STREAM_CODE_OK);
-    broker_queue_delete(c->server->config.broker, session_vhost(&c->session), c->session.user_name,
+    broker_queue_delete(c->server->config.broker, session_vhost(&c->session), session_caller(&c->session),
                         &(struct broker_queue_delete){.name = command->name}, on_done, c);
 }
 
@@ -210,7 +210,7 @@ void handle_create_super_stream(struct stream_client *c, const struct stream_com
     put_arguments(c, &command->properties, &arguments);
     const struct super_stream_request request = {
         .vhost = c->session.vhost_name,
-        .user = c->session.user_name,
+        .user = session_caller(&c->session),
         .name = strip_name(command->name, &stripped),
         .partitions = partitions,
         .partitions_count = command->names.count,
@@ -231,7 +231,7 @@ void handle_delete_super_stream(struct stream_client *c, const struct stream_com
         return;
     }
     const struct super_stream_request request = {
-        .vhost = c->session.vhost_name, .user = c->session.user_name, .name = command->name};
+        .vhost = c->session.vhost_name, .user = session_caller(&c->session), .name = command->name};
     struct broker_result refusal;
     const bool is_started = super_stream_delete(c->server->config.broker, &request, &refusal, on_done, c);
     respond_or_wait(c, request.name, is_started, &refusal);

@@ -65,16 +65,9 @@ static void refuse_login(struct stream_client *c, enum login_result result)
     client_disconnect(c, NULL);
 }
 
-// Clients log in again to renew a secret. The mechanism and the user must stay the same.
-static void authenticate_again(struct stream_client *c, const struct stream_command *command)
+static void answer_new_login(struct stream_client *c, enum login_result result)
 {
-    if (!span_equal(command->name, span_str(c->session.mechanism))) {
-        log_warning("connection %s: login refused: the mechanism cannot change", c->session.name);
-        client_refuse(c, STREAM_CODE_CANNOT_CHANGE_MECHANISM);
-        return;
-    }
     struct session_error error;
-    const enum login_result result = session_login(&c->session, command->name, command->opaque);
     if (result == LOGIN_OTHER_USER) {
         client_refuse(c, STREAM_CODE_CANNOT_CHANGE_USERNAME);
     } else if (result != LOGIN_OK) {
@@ -87,13 +80,8 @@ static void authenticate_again(struct stream_client *c, const struct stream_comm
     }
 }
 
-void handle_sasl_authenticate(struct stream_client *c, const struct stream_command *command)
+static void answer_first_login(struct stream_client *c, enum login_result result)
 {
-    if (c->state == CLIENT_OPEN) {
-        authenticate_again(c, command);
-        return;
-    }
-    const enum login_result result = session_login(&c->session, command->name, command->opaque);
     metrics_client(METRICS_STREAM, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     if (result != LOGIN_OK) {
         refuse_login(c, result);
@@ -105,6 +93,37 @@ void handle_sasl_authenticate(struct stream_client *c, const struct stream_comma
     buf_u32be(&c->output.frames, c->server->config.heartbeat_s);
     client_send(c, at);
     client_enter(c, CLIENT_AWAITS_TUNE);
+}
+
+static void answer_login(struct stream_client *c, enum login_result result)
+{
+    if (result == LOGIN_PENDING) {
+        c->wait = CLIENT_WAITS_FOR_ANSWER;
+    } else if (c->state == CLIENT_OPEN) {
+        answer_new_login(c, result);
+    } else if (c->state == CLIENT_AWAITS_LOGIN) {
+        answer_first_login(c, result);
+    }
+}
+
+void client_login_done(struct session *session, enum login_result result)
+{
+    struct stream_client *c = container_of(session, struct stream_client, session);
+    if (c->state <= CLIENT_OPEN) {
+        client_resume(c);
+        answer_login(c, result);
+    }
+}
+
+// Clients log in again to renew a secret. The mechanism and the user must stay the same.
+void handle_sasl_authenticate(struct stream_client *c, const struct stream_command *command)
+{
+    if (c->state == CLIENT_OPEN && !span_equal(command->name, span_str(c->session.mechanism))) {
+        log_warning("connection %s: login refused: the mechanism cannot change", c->session.name);
+        client_refuse(c, STREAM_CODE_CANNOT_CHANGE_MECHANISM);
+        return;
+    }
+    answer_login(c, session_login(&c->session, command->name, command->opaque));
 }
 
 static uint32_t lower_limit(uint32_t limit, uint32_t other_or_zero)

@@ -23,7 +23,7 @@ struct super_stream_partition {
 // Everything is copied. Deleting uses only the first three fields.
 struct super_stream_request {
     struct span vhost;
-    struct span user;  // Empty for an operator, who needs no permissions.
+    struct broker_caller user;
     struct span name;
     const struct super_stream_partition *partitions;
     uint32_t partitions_count, partitions_max;

@@ -98,7 +98,7 @@ static void on_declared(void *ctx, const struct broker_result *result)
 
 static void start_operation(struct change *c, struct broker_vhost *v, uint32_t i)
 {
-    const struct span system = span_of(NULL, 0);
+    const struct broker_caller system = BROKER_ITSELF;
     struct buf table = {0};
     switch (c->step) {
     case DECLARE_STREAMS:
@@ -194,7 +194,7 @@ static bool is_permitted(struct broker *b, const struct super_stream_request *r,
     if (!v) {
         return refuse(refusal, SUPER_STREAM_NOT_FOUND, "no vhost '%s'", escape_name(r->vhost).text);
     }
-    if (r->user.len == 0) {
+    if (r->user.name.len == 0) {
         return true;
     }
     // These are the permissions that declaring and binding would need.
@@ -204,8 +204,8 @@ static bool is_permitted(struct broker *b, const struct super_stream_request *r,
                      broker_allowed(b, r->user, v, ACCESS_CONFIGURE, r->partitions[i].stream) &&
                      broker_allowed(b, r->user, v, ACCESS_WRITE, r->partitions[i].stream);
     }
-    return is_allowed ||
-           refuse(refusal, SUPER_STREAM_REFUSED, "access refused for user '%s'", escape_name(r->user).text);
+    return is_allowed || refuse(refusal, SUPER_STREAM_REFUSED, "access refused for user '%s'",
+                                escape_name(r->user.name).text);
 }
 
 static bool are_partitions_valid(const struct super_stream_request *r, struct broker_result *refusal)

@@ -76,8 +76,10 @@ struct broker {
     const struct broker_queue *route[STUB_QUEUES];
     struct buf log;
     uint64_t now_ns;
+    int64_t wall_passed_ms;
     bool is_current;
     struct login_config login;
+    const struct auth_backend *const *auth_backends;
     struct session_service *sessions;
 };
 
@@ -113,7 +115,7 @@ static uint64_t stub_mono(void *ctx)
 static int64_t stub_wall(void *ctx)
 {
     (void)ctx;
-    return 1700000000000;
+    return 1700000000000 + stub.wall_passed_ms;
 }
 static const struct clock stub_clock = {.mono_ns = stub_mono, .wall_ms = stub_wall};
 
@@ -216,6 +218,7 @@ static inline struct session_service_config stub_sessions_config(void)
         .quotas = session_quotas_create(),
         .channels_max = stub.channels_max,
         .login = stub.login,
+        .auth_backends = stub.auth_backends,
         .is_current = stub_is_current,
         .level = stub_level};
 }
@@ -313,10 +316,16 @@ bool broker_user_find(struct broker *b, struct span user, struct broker_user *ou
 {
     *out = (struct broker_user){.serial = b->user_serial,
                                 .max_connections = b->user_max_connections,
-                                .max_channels = -1,
-                                .is_impersonator = span_equal(user, span_str("actor"))};
+                                .max_channels = -1};
     snprintf(out->name, sizeof(out->name), "%.*s", STUB_SPAN(user));
     return !span_equal(user, span_str("unknown"));
+}
+const struct broker_user_info *broker_user_info(struct broker *b, struct span user)
+{
+    (void)b;
+    static const char *const tags[] = {"impersonator"};
+    static const struct broker_user_info plain = {0}, actor = {.tags = tags, .tags_count = 1};
+    return span_equal(user, span_str("actor")) ? &actor : &plain;
 }
 const struct broker_vhost_info *broker_vhost_info(const struct broker_vhost *v)
 {
@@ -327,7 +336,7 @@ uint64_t broker_pattern_steps(const struct broker *b)
     (void)b;
     return 0;
 }
-bool broker_topic_allowed(struct broker *b, struct span user, struct broker_vhost *v, enum broker_access access,
+bool broker_topic_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v, enum broker_access access,
                           struct span exchange, struct span key)
 {
     (void)b;
@@ -347,19 +356,19 @@ void broker_read_barrier(struct broker *b, broker_done_fn *done, void *ctx)
     done(ctx, &(struct broker_result){.rc = RC_OK});
 }
 
-bool broker_may_enter(struct broker *b, struct span user, struct broker_vhost *v)
+bool broker_may_enter(struct broker *b, struct broker_caller user, struct broker_vhost *v)
 {
     (void)v;
-    return !b->is_refusing && !span_equal(user, span_str("outsider"));
+    return !b->is_refusing && !span_equal(user.name, span_str("outsider"));
 }
-bool broker_allowed(struct broker *b, struct span user, struct broker_vhost *v, enum broker_access access,
+bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v, enum broker_access access,
                     struct span name)
 {
     (void)b;
     (void)v;
     (void)access;
     (void)name;
-    return !span_equal(user, span_str("weak"));
+    return !span_equal(user.name, span_str("weak"));
 }
 // Default exchange: the queue of that name. "x": all queues. Each once.
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
@@ -410,7 +419,7 @@ static inline void stub_ok(void)
     stub_answer(RC_OK, 0, false, "");
 }
 
-void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                              const struct broker_exchange_declare *d, broker_done_fn *done, void *ctx)
 {
     (void)b;
@@ -420,7 +429,7 @@ void broker_exchange_declare(struct broker *b, struct broker_vhost *v, struct sp
              d->is_passive ? " passive" : "");
     stub_op_add(done, ctx);
 }
-void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct span user, struct span name,
+void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user, struct span name,
                             bool if_unused, broker_done_fn *done, void *ctx)
 {
     (void)b;
@@ -429,7 +438,7 @@ void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct spa
     stub_log("exchange.delete %.*s%s\n", STUB_SPAN(name), if_unused ? " if-unused" : "");
     stub_op_add(done, ctx);
 }
-void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                           const struct broker_queue_declare *d, broker_done_fn *done, void *ctx)
 {
     (void)b;
@@ -438,7 +447,7 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct span 
     stub_log("queue.declare %.*s%s\n", STUB_SPAN(d->name), d->is_passive ? " passive" : "");
     stub_op_add(done, ctx);
 }
-void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct span user,
+void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                          const struct broker_queue_delete *d, broker_done_fn *done, void *ctx)
 {
     (void)b;
@@ -480,7 +489,7 @@ void broker_queue_consumer_cancelled(struct broker *b, const struct broker_queue
     stub_log("auto-delete %.*s\n", STUB_SPAN(q->name));
     stub_op_add(done, ctx);
 }
-void broker_bind(struct broker *b, struct broker_vhost *v, struct span user, const struct broker_bind *d,
+void broker_bind(struct broker *b, struct broker_vhost *v, struct broker_caller user, const struct broker_bind *d,
                  broker_done_fn *done, void *ctx)
 {
     (void)b;

@@ -238,7 +238,8 @@ START_TEST(a_reset_drops_the_policies_users_and_permissions_that_it_does_not_tel
     ck_assert_int_eq(tell_version(), 2);
     sub->loaded(sub->ctx, index_now);
     ck_assert(!broker_user_exists(b, span_str("u")));
-    ck_assert(!broker_may_enter(b, span_str("u"), broker_vhost_find(b, root())));
+    ck_assert(
+        !broker_may_enter(b, (struct broker_caller){.name = span_str("u")}, broker_vhost_find(b, root())));
     ck_assert_ptr_null(broker_vhost_find(b, span_str("gone")));
     ck_assert_uint_eq(map_count(&b->records), 3);
 }

@@ -68,10 +68,10 @@ static void declare(bool is_queue)
     struct broker_vhost *v = broker_vhost_find(b, span_str("/"));
     if (is_queue) {
         const struct broker_queue_declare d = {.name = span_str("x"), .is_durable = true};
-        broker_queue_declare(b, v, span_str(""), &d, on_done, NULL);
+        broker_queue_declare(b, v, BROKER_ITSELF, &d, on_done, NULL);
     } else {
         const struct broker_exchange_declare d = {.name = span_str("x"), .type = span_str("direct"), .is_durable = true};
-        broker_exchange_declare(b, v, span_str(""), &d, on_done, NULL);
+        broker_exchange_declare(b, v, BROKER_ITSELF, &d, on_done, NULL);
     }
 }
 
@@ -167,7 +167,7 @@ START_TEST(what_is_not_known_here_is_unbound_only_when_the_store_says_so)
 {
     const struct broker_bind d = {
         .source = span_str("x"), .destination = span_str("q"), .key = span_str("k"), .to_queue = true, .is_unbind = true};
-    broker_bind(b, broker_vhost_find(b, span_str("/")), span_str(""), &d, on_done, NULL);
+    broker_bind(b, broker_vhost_find(b, span_str("/")), BROKER_ITSELF, &d, on_done, NULL);
     store_answers(_i ? RC_OK : RC_NO_QUORUM);
     ck_assert_uint_eq(answers, 1);
     ck_assert_int_eq(answered.rc, _i ? RC_OK : RC_NO_QUORUM);
@@ -193,7 +193,7 @@ START_TEST(what_is_bound_here_is_bound_only_if_nobody_has_unbound_it)
     tell_exchange("y", false);
     tell_binding(false);
     const struct broker_bind d = {.source = span_str("x"), .destination = span_str("y"), .key = span_str("k")};
-    broker_bind(b, broker_vhost_find(b, span_str("/")), span_str(""), &d, on_done, NULL);
+    broker_bind(b, broker_vhost_find(b, span_str("/")), BROKER_ITSELF, &d, on_done, NULL);
     ck_assert(world.has_write);  // The fence.
     if (_i) {
         tell_binding(true);
@@ -213,7 +213,7 @@ START_TEST(an_auto_delete_exchange_goes_with_its_last_binding)
 {
     const struct broker_exchange_declare d = {
         .name = span_str("x"), .type = span_str("direct"), .is_durable = true, .is_auto_delete = _i};
-    broker_exchange_declare(b, broker_vhost_find(b, span_str("/")), span_str(""), &d, on_done, NULL);
+    broker_exchange_declare(b, broker_vhost_find(b, span_str("/")), BROKER_ITSELF, &d, on_done, NULL);
     ck_assert_str_eq(world.kept, _i ? "x has children" : "");
     store_answers(RC_OK);
 }

@@ -67,7 +67,7 @@ static void declare_begin(struct declared *d)
     const struct broker_queue_declare asked = {.name = span_str(d->name),
                                                .is_durable = true,
                                                .arguments = buf_span(&arguments)};
-    broker_queue_declare(b, vhost(), span_str(""), &asked, on_done, NULL);
+    broker_queue_declare(b, vhost(), BROKER_ITSELF, &asked, on_done, NULL);
     buf_deinit(&arguments);
     ck_assert(world.has_write);
     world.has_write = false;

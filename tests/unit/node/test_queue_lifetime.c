@@ -84,7 +84,7 @@ static void declare(struct broker_queue_declare d)
 {
     d.name = span_str("q");
     d.connection = CONNECTION;
-    broker_queue_declare(b, broker_vhost_find(b, span_str("/")), span_str(""), &d, on_result, NULL);
+    broker_queue_declare(b, broker_vhost_find(b, span_str("/")), BROKER_ITSELF, &d, on_result, NULL);
     turn(0);
 }
 

@@ -1,16 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Each mechanism only extracts a user name and a password, or takes the name from the certificate. The same
 // checks then apply to all of them, so no mechanism is a way around a password or the loopback rule.
-#include "node/session/login.h"
+#include "node/auth/chain.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/reader.h"
 #include "proto/amqp09/table.h"
-
-struct credentials {
-    struct span name, password;
-    bool is_certified;  // TLS has proven the name; there is no password.
-};
 
 static const char *const mechanism_names[LOGIN_MECHANISMS] = {[LOGIN_AMQPLAIN] = "AMQPLAIN",
                                                               [LOGIN_ANONYMOUS] = "ANONYMOUS",
@@ -98,40 +93,10 @@ static bool read_credentials(const struct login_config *config, const struct log
     }
 }
 
-static bool is_loopback_user(const struct login_config *config, struct span name)
+enum login_result login_sasl(struct auth *a, const struct login_origin *origin, struct span mechanism,
+                             struct span response, struct login_wait *w, struct principal *user)
 {
-    for (uint32_t i = 0; i < config->loopback_users_count; i++) {
-        if (span_equal(name, span_str(config->loopback_users[i]))) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static enum login_result check(struct broker *b, const struct login_config *config,
-                               const struct login_origin *origin, const char *how,
-                               const struct credentials *c, struct broker_user *user)
-{
-    enum login_result result = LOGIN_REFUSED;
-    const char *why;
-    if (c->is_certified ? !broker_user_find(b, c->name, user)
-                        : !broker_authenticate(b, c->name, c->password, user)) {
-        why = broker_user_exists(b, c->name) ? "invalid credentials" : "no such user";
-    } else if (!origin->is_loopback && is_loopback_user(config, c->name)) {
-        result = LOGIN_REFUSED_REMOTE;
-        why = "this user can only connect via localhost (see loopback_users)";
-    } else {
-        return LOGIN_OK;
-    }
-    log_warning("connection %s: %s login refused: user '%s' - %s", origin->connection, how,
-                escape_name(c->name).text, why);
-    return result;
-}
-
-enum login_result login_sasl(struct broker *b, const struct login_config *config,
-                             const struct login_origin *origin, struct span mechanism, struct span response,
-                             struct broker_user *user)
-{
+    const struct login_config *config = chain_login_config(a);
     enum login_mechanism m;
     if (!login_mechanism_find(mechanism, &m)) {
         log_warning("connection %s: login refused: unknown authentication mechanism '%s'", origin->connection,
@@ -152,13 +117,22 @@ enum login_result login_sasl(struct broker *b, const struct login_config *config
                     mechanism_names[m]);
         return LOGIN_MALFORMED;
     }
-    return check(b, config, origin, mechanism_names[m], &c, user);
+    return chain_ask(a, origin, mechanism_names[m], &c, w, user);
 }
 
-enum login_result login_password(struct broker *b, const struct login_config *config,
-                                 const struct login_origin *origin, struct span name, struct span password,
-                                 struct broker_user *user)
+enum login_result login_password(struct auth *a, const struct login_origin *origin, struct span name,
+                                 struct span password, struct login_wait *w, struct principal *user)
 {
     const struct credentials c = {.name = name, .password = password};
-    return check(b, config, origin, "password", &c, user);
+    return chain_ask(a, origin, "password", &c, w, user);
+}
+
+enum login_result login_renew(struct auth *a, const struct login_origin *origin,
+                              const struct principal *current, struct span secret, struct login_wait *w,
+                              struct principal *user)
+{
+    assert(auth_renews(current));
+    const struct credentials c = {
+        .name = span_str(current->name), .password = secret, .only = current->backend};
+    return chain_ask(a, origin, "renewed", &c, w, user);
 }

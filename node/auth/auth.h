@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+// Logging in, for every protocol and the HTTP API: the SASL mechanisms PLAIN (RFC 4616), AMQPLAIN, ANONYMOUS
+// and EXTERNAL, and plain passwords. A login gives a principal. The caller does not know which back end
+// answers, and never blocks for it. The log says why a login failed; the client only learns that it did.
+//
+// Thread: the worker's. Each worker has its own service.
+#pragma once
+#include "node/auth/principal.h"
+#include "node/base/env.h"
+
+struct auth;
+struct auth_query;
+struct broker;
+
+enum login_mechanism { LOGIN_AMQPLAIN, LOGIN_ANONYMOUS, LOGIN_EXTERNAL, LOGIN_PLAIN, LOGIN_MECHANISMS };
+
+// Strings are borrowed for as long as the configuration is used.
+struct login_config {
+    uint32_t mechanisms;  // Bit n enables enum login_mechanism n; 0: all but EXTERNAL.
+    const char *anonymous_user, *anonymous_pass;  // The login that ANONYMOUS stands for; NULL turns it off.
+    const char *const *loopback_users;            // These users may log in from a loopback address only.
+    uint32_t loopback_users_count;
+};
+
+// Where a login comes from.
+struct login_origin {
+    const char *connection;  // Names the connection in the log.
+    bool is_loopback;        // The client's address is a loopback address.
+    struct span identity;    // The user name in the client's verified TLS certificate; empty without one.
+};
+
+enum login_result {
+    LOGIN_OK,
+    LOGIN_PENDING,            // A back end answers later.
+    LOGIN_REFUSED,            // No back end has accepted the credentials.
+    LOGIN_OTHER_USER,         // session_login only: the session is logged in as another user.
+    LOGIN_REFUSED_REMOTE,     // The credentials are right, but the user is a loopback user.
+    LOGIN_MALFORMED,          // The response does not have the mechanism's format.
+    LOGIN_UNKNOWN_MECHANISM,  // The mechanism does not exist or is not offered.
+};
+
+const char *login_mechanism_name(enum login_mechanism m);
+// Returns false if `name` is no mechanism.
+bool login_mechanism_find(struct span name, enum login_mechanism *out);
+// Whether a client from `origin` may use the mechanism. EXTERNAL needs a certificate.
+bool login_offers(const struct login_config *config, const struct login_origin *origin,
+                  enum login_mechanism m);
+
+// ---- the service ----
+
+struct auth_config {
+    struct broker *broker;
+    const struct clock *clock;
+    struct login_config login;
+    const struct auth_backend *const *backends;  // Up to a NULL. If this is NULL, those of backends.c.
+    uint32_t worker;
+    // Any thread. Runs fn on a worker, never inside the call. A back end's own threads answer through it.
+    void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
+    void *ctx;
+};
+struct auth *auth_create(const struct auth_config *config);
+// No login may be waiting.
+void auth_destroy(struct auth *a);
+// Reports answers and ends the waits that are overdue. It must run by auth_next, a monotonic time in ns.
+void auth_turn(struct auth *a);
+uint64_t auth_next(const struct auth *a);
+
+// ---- logging in ----
+
+// Owned by the caller, who sets `done`. It serves one login at a time.
+struct login_wait {
+    // Called once from auth_turn, after LOGIN_PENDING. With LOGIN_OK it takes `*user`.
+    void (*done)(struct login_wait *w, enum login_result result, struct principal *user);
+    struct auth_query *query;  // NULL unless a login is waiting.
+};
+// Gives up the login, if one is waiting. `done` is not called.
+void login_cancel(struct login_wait *w);
+
+// These give `*user` with LOGIN_OK, and log the reason for a refusal. Their arguments are copied.
+MUST_USE enum login_result login_sasl(struct auth *a, const struct login_origin *origin,
+                                      struct span mechanism, struct span response, struct login_wait *w,
+                                      struct principal *user);
+MUST_USE enum login_result login_password(struct auth *a, const struct login_origin *origin, struct span name,
+                                          struct span password, struct login_wait *w, struct principal *user);
+// Presents a new secret to the back end that accepted `current`, which must be one that renews.
+MUST_USE enum login_result login_renew(struct auth *a, const struct login_origin *origin,
+                                       const struct principal *current, struct span secret,
+                                       struct login_wait *w, struct principal *user);
+
+// ---- after the login ----
+
+bool auth_renews(const struct principal *user);  // Whether its back end takes new secrets.
+bool auth_is_internal(const struct principal *user);
+// Brings the tags and limits up to date. Returns false if the user was deleted, even if the name is in use
+// again.
+MUST_USE bool auth_reload(struct auth *a, struct principal *user);
+// Makes the principal of a stored user without a login, for a caller that is trusted to name it. If there is
+// no such user, it has the name but no tags.
+void auth_assume(struct broker *b, struct span name, struct principal *user);

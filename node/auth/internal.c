@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+// The back end for the users in the metadata store. It answers at once, from the worker's projection.
+#include "node/auth/backend.h"
+#include "node/broker/users.h"
+
+extern const struct auth_backend internal_backend;
+
+static void fill(struct broker *b, const struct broker_user *stored, struct principal *p)
+{
+    principal_deinit(p);
+    principal_set_name(p, span_str(stored->name));
+    p->backend = &internal_backend;
+    p->serial = stored->serial;
+    p->max_connections = stored->max_connections;
+    p->max_channels = stored->max_channels;
+    const struct broker_user_info *info = broker_user_info(b, span_str(stored->name));
+    for (uint32_t i = 0; i < info->tags_count; i++) {
+        principal_add_tag(p, span_str(info->tags[i]));
+    }
+}
+
+static enum auth_verdict check(void *state, struct auth_query *q)
+{
+    (void)state;
+    struct broker *b = q->config->broker;
+    struct broker_user stored;
+    if (q->is_certified ? !broker_user_find(b, q->name, &stored)
+                        : !broker_authenticate(b, q->name, q->secret, &stored)) {
+        return broker_user_exists(b, q->name) ? AUTH_REFUSED : AUTH_UNKNOWN_USER;
+    }
+    fill(b, &stored, &q->principal);
+    q->uses_stored_permissions = true;
+    return AUTH_ACCEPTED;
+}
+
+static bool reload(struct broker *b, struct principal *user)
+{
+    struct broker_user stored;
+    if (!broker_user_find(b, span_str(user->name), &stored) || stored.serial != user->serial) {
+        return false;
+    }
+    fill(b, &stored, user);
+    return true;
+}
+
+const struct auth_backend internal_backend = {.name = "internal", .check = check, .reload = reload};
+
+bool auth_is_internal(const struct principal *user)
+{
+    return user->backend == &internal_backend;
+}
+
+void auth_assume(struct broker *b, struct span name, struct principal *user)
+{
+    principal_init(user);
+    principal_set_name(user, name);
+    user->backend = &internal_backend;
+    struct broker_user stored;
+    if (b && broker_user_find(b, name, &stored)) {
+        fill(b, &stored, user);
+    }
+}

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+// The principal on whose behalf a request runs (docs/management-protocol.md).
+//
+// A request names a stored user and nothing more, so that each node applies the tags and permissions that it
+// knows at that moment. The principal of another back end travels in the request, because no node has a
+// record of it. Nodes of version 0.2 refuse such a caller as malformed.
+#include "node/base/mem.h"
+#include "node/mgmt/internal.h"
+#include <stdlib.h>
+
+struct request_caller {
+    struct principal principal;
+    const struct broker *broker;  // With the next field, what a stored user was read from.
+    uint64_t access_version;
+};
+
+json_t *caller_principal_json(const struct principal *p)
+{
+    if (auth_is_internal(p)) {
+        return NULL;
+    }
+    json_t *tags = json_array(), *grants = p->grants ? json_array() : NULL;
+    for (uint32_t i = 0; i < p->tags_count; i++) {
+        json_array_append_new(tags, json_text(p->tags[i]));
+    }
+    struct grant g;
+    for (size_t i = 0; p->grants && grants_at(p->grants, i, &g); i++) {
+        json_array_append_new(grants, json_pack("[i, s, s, s?]", g.access, g.vhost, g.name, g.key));
+    }
+    return json_pack("{s:o, s:o*}", "tags", tags, "grants", grants);
+}
+
+// A grant that cannot be read allows nothing.
+static void read_principal(json_t *object, struct span name, struct principal *p)
+{
+    principal_init(p);
+    principal_set_name(p, name);
+    json_t *item, *grants = json_object_get(object, "grants");
+    size_t i;
+    json_array_foreach(json_object_get(object, "tags"), i, item)
+    {
+        principal_add_tag(p, span_of(json_string_value(item), json_string_length(item)));
+    }
+    p->grants = grants ? grants_create() : NULL;
+    json_array_foreach(grants, i, item)
+    {
+        int access;
+        json_t *key;
+        struct grant g;
+        if (json_unpack(item, "[i, s, s, o]", &access, &g.vhost, &g.name, &key) == 0) {
+            g.access = (enum broker_access)access;
+            g.key = json_string_value(key);
+            (void)!principal_grant(p, &g);
+        }
+    }
+}
+
+const struct principal *request_principal(struct mgmt_request *r)
+{
+    const struct span name = request_user(r);
+    if (name.len == 0) {
+        return NULL;
+    }
+    struct broker *b = r->mgmt->broker;
+    const uint64_t version = b ? broker_access_version(b) : 0;
+    json_t *given = json_object_get(json_object_get(r->request, "caller"), "principal");
+    if (r->caller && (given || (r->caller->broker == b && r->caller->access_version == version))) {
+        return &r->caller->principal;
+    }
+    r->caller = r->caller ? r->caller : mem_zalloc(sizeof(*r->caller));
+    principal_deinit(&r->caller->principal);
+    r->caller->broker = b;
+    r->caller->access_version = version;
+    if (given) {
+        read_principal(given, name, &r->caller->principal);
+    } else {
+        auth_assume(b, name, &r->caller->principal);
+    }
+    return &r->caller->principal;
+}
+
+// The name comes from the request, so that one which no principal can have is not taken for an operator.
+struct broker_caller request_caller(struct mgmt_request *r)
+{
+    const struct principal *p = request_principal(r);
+    return (struct broker_caller){request_user(r), p ? p->grants : NULL};
+}
+
+void caller_free(struct request_caller *caller)
+{
+    if (caller) {
+        principal_deinit(&caller->principal);
+        free(caller);
+    }
+}
