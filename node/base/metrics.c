@@ -13,7 +13,6 @@ enum { NAME_MAX_BYTES = 255, KEY_MAX_BYTES = 1 + 2 * NAME_MAX_BYTES };
 
 const uint64_t metrics_size_limits[METRICS_SIZE_BUCKETS] = {100,      1000,     10000,     100000,    1000000,
                                                             10000000, 50000000, 100000000, UINT64_MAX};
-const char *const metrics_protocol_names[METRICS_PROTOCOLS] = {"amqp091", "stream", "http"};
 const char *const metrics_churn_names[METRICS_CHURN] = {
     "connection_created", "connection_closed", "channel_created", "channel_closed",
     "queue_declared",     "queue_created",     "queue_deleted"};

@@ -6,7 +6,8 @@
 #pragma once
 #include "node/base/span.h"
 
-enum metrics_protocol { METRICS_AMQP091, METRICS_STREAM, METRICS_HTTP, METRICS_PROTOCOLS };
+// A client protocol counts under its number in the registry (node/protocol/registry.h), below METRICS_HTTP.
+enum metrics_protocol { METRICS_HTTP = 8, METRICS_PROTOCOLS };
 enum { METRICS_QUEUE_TYPES = 6 };  // Room for the values of enum queue_type.
 enum { METRICS_SIZE_BUCKETS = 9 };
 
@@ -63,7 +64,6 @@ void metrics_add_own(struct metrics *sum);
 extern const uint64_t metrics_size_limits[METRICS_SIZE_BUCKETS];
 
 // The names that the HTTP API uses.
-extern const char *const metrics_protocol_names[METRICS_PROTOCOLS];
 extern const char *const metrics_churn_names[METRICS_CHURN];
 extern const char *const metrics_client_names[METRICS_CLIENT];
 extern const char *const metrics_flow_names[METRICS_FLOW];

@@ -65,3 +65,9 @@ bool broker_is_loaded(const struct broker *b)
 {
     return b->is_loaded;
 }
+
+uint64_t broker_stream_find(struct broker_vhost *v, struct span name)
+{
+    const struct broker_queue *q = broker_queue_find(v, name);
+    return q && queue_type_traits(q->type)->has_chunks ? q->target->group : 0;
+}

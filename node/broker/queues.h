@@ -21,6 +21,8 @@ struct broker_queue {
     const struct queue_target *target;  // Cut behind its last member; another one after a change of members.
 };
 const struct broker_queue *broker_queue_find(struct broker_vhost *v, struct span name);
+// Returns the id of the stream with that name, or 0 if there is none.
+uint64_t broker_stream_find(struct broker_vhost *v, struct span name);
 void broker_queue_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_queue *q),
                        void *ctx);
 // The record of a queue could not be read, or its replica here not started: a group that no queue names may

@@ -21,7 +21,7 @@ static void sort_settings(struct node_config *c)
 static enum rc refuse_unknown(struct loader *l, const struct config_setting *s)
 {
     struct buf nearest = {0};
-    const enum rc rc = key_nearest(s->key, &nearest)
+    const enum rc rc = key_nearest(&l->sections, s->key, &nearest)
                            ? loader_fail(l, s->origin, "unknown key '%s'; did you mean '%.*s'?", s->key,
                                          (int)nearest.len, (const char *)nearest.ptr)
                            : loader_fail(l, s->origin, "unknown key '%s'", s->key);
@@ -53,7 +53,7 @@ static enum rc apply(struct loader *l, struct config_setting *s)
         return apply_foreign(l, &comparison, s);
     }
     struct key_match m;
-    if (key_find(s->key, &m)) {
+    if (key_find(&l->sections, s->key, &m)) {
         return value_apply(l, &m, s);
     }
     const struct foreign_key *foreign = key_find_foreign(s->key);
@@ -61,16 +61,16 @@ static enum rc apply(struct loader *l, struct config_setting *s)
 }
 
 // A row gets its default only if no setting matches it, so that a configured list replaces the default one.
-static void apply_defaults(struct node_config *c)
+static void apply_defaults(struct node_config *c, const struct config_sections *all)
 {
     const uint32_t count = c->settings_count;
     struct key_match *matches = mem_zalloc((count + 1) * sizeof(*matches));
     for (uint32_t i = 0; i < count; i++) {
         if (!c->settings[i].is_ignored) {
-            key_find(c->settings[i].key, &matches[i]);
+            key_find(all, c->settings[i].key, &matches[i]);
         }
     }
-    for (const struct config_section *section = config_sections; section->keys; section++) {
+    for (const struct config_section *section = all->rows; section->keys; section++) {
         for (const struct config_key *k = section->keys; k->name; k++) {
             bool is_set = false;
             for (uint32_t i = 0; i < count; i++) {
@@ -111,6 +111,7 @@ static void rename_old_http_keys(struct node_config *c)
 enum rc loader_finish(struct loader *l)
 {
     struct node_config *c = l->config;
+    config_sections_init(&l->sections, l->sources->protocols);
     alarm_limits_default(&c->alarm_limits);
     config_list_add(c, &c->loopback_users, config_text(c, "guest"));
     rename_old_http_keys(c);
@@ -122,7 +123,7 @@ enum rc loader_finish(struct loader *l)
         }
         c->settings[i].is_ignored |= rc != RC_OK;
     }
-    apply_defaults(c);
+    apply_defaults(c, &l->sections);
     const enum rc rc = derive_all(l);
     sort_settings(c);
     return l->sources->is_lenient ? RC_OK : rc;

@@ -30,19 +30,20 @@ struct config_discovery {
 // The steps of moving the links between nodes to TLS. Neighbouring steps can talk to each other.
 enum cluster_tls_mode { CLUSTER_TLS_OFF, CLUSTER_TLS_ACCEPT, CLUSTER_TLS_PREFER, CLUSTER_TLS_REQUIRE };
 
-struct config_stream {
-    struct config_listeners listeners;
-    char *advertised_host;  // NULL: the host of the node name.
-    char *advertised_tls_host;
-    uint32_t advertised_port;  // 0: the port of the first listener.
-    uint32_t advertised_tls_port;
-    uint32_t frame_max;
-    uint32_t heartbeat_s;
-    uint32_t initial_credits;
-    uint32_t credits_for_unblocking;
-    uint32_t super_stream_partitions_max;
-    uint32_t sub_entry_bytes_max;
+// The keys of a client protocol. The protocol registry passes them in, so this folder knows no protocol.
+enum { CONFIG_PROTOCOLS_MAX = 8, CONFIG_PROTOCOL_BYTES = 256 };
+struct config_protocol {
+    // Of all its keys, with the final dot. The listener keys are mounted under it. NULL: it has no keys and no
+    // ports. Empty: its listeners are node_config.amqp, whose keys have no prefix.
+    const char *prefix;
+    const char *title;         // The heading in the reference.
+    const char *default_port;  // NULL: it listens only where it is configured to.
+    // Its other keys, or NULL. Their CONFIG_OWNER (key.h) has `bytes`, at most CONFIG_PROTOCOL_BYTES.
+    const struct config_key *keys;
+    size_t bytes;
 };
+// Returns NULL behind the last protocol.
+typedef const struct config_protocol *config_protocol_fn(uint32_t number);
 
 struct config_log {
     bool is_console_on;
@@ -90,8 +91,11 @@ struct node_config {
 
     // Client connections
     struct config_listeners amqp;
-    struct config_stream stream;
-    struct config_tls tls;  // Of AMQP and stream listeners.
+    struct config_protocol_values {
+        struct config_listeners listeners;
+        _Alignas(uint64_t) uint8_t own[CONFIG_PROTOCOL_BYTES];  // The struct that its keys fill.
+    } protocols[CONFIG_PROTOCOLS_MAX];                          // By number; zeroed without a prefix.
+    struct config_tls tls;                                      // Of the listeners of all client protocols.
     struct config_cert_login cert_login;
     uint32_t tls_handshake_timeout_ms;
     uint32_t handshake_timeout_ms;
@@ -176,6 +180,7 @@ struct config_sources {
     // For a tool that only looks for the node: settings that cannot be applied are skipped, since the tool
     // may lack the node's permissions and variables.
     bool is_lenient;
+    config_protocol_fn *protocols;  // May be NULL.
 };
 
 // Reads all sources and checks them. Changes nothing on disk. On an error, `error` names the file, the line
@@ -194,4 +199,4 @@ const char *config_setting_shown(const struct config_setting *s);
 // Returns NULL if the list is full. Only for use before other threads read the configuration.
 struct config_peer *node_config_add_peer(struct node_config *c, const char *name, const char *host);
 // Appends the reference of all keys, in Markdown.
-void node_config_reference(struct buf *out);
+void node_config_reference(config_protocol_fn *protocols, struct buf *out);

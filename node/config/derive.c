@@ -133,7 +133,7 @@ static enum rc derive_listeners(struct loader *l, struct config_listeners *liste
     struct node_config *c = l->config;
     listeners->tcp.count = listeners->is_tcp_off ? 0 : listeners->tcp.count;
     listeners->tls.count = listeners->is_tls_off ? 0 : listeners->tls.count;
-    if (listeners->tcp.count == 0 && !listeners->is_tcp_off) {
+    if (listeners->tcp.count == 0 && !listeners->is_tcp_off && default_port) {
         derived(c, config_text(c, "%slisteners.tcp.default", prefix), default_port);
         config_list_add(c, &listeners->tcp, value_address(c, default_port));
         listeners->is_tcp_default = true;
@@ -194,7 +194,10 @@ enum rc derive_all(struct loader *l)
     TRY(derive_cluster(l));
     TRY(derive_access(l));
     TRY(derive_listeners(l, &c->amqp, "", "5672"));
-    TRY(derive_listeners(l, &c->stream.listeners, "stream.", "5552"));
+    for (uint32_t i = 0; i < CONFIG_PROTOCOLS_MAX; i++) {
+        const struct config_protocol *p = config_protocol_with_keys(l->sources->protocols, i);
+        TRY(p ? derive_listeners(l, &c->protocols[i].listeners, p->prefix, p->default_port) : RC_OK);
+    }
     TRY(derive_http(l, &c->management, "management", 15672));
     return derive_http(l, &c->prometheus, "prometheus", 15692);
 }

@@ -8,15 +8,15 @@ enum { KEY_BYTES_MAX = 200 };  // No suggestion is made for a longer key.
 
 #define AT(field) offsetof(struct node_config, field)
 
-const struct config_section config_sections[] = {
+static const struct config_section before_protocols[] = {
     {"Node", "", 0, config_node_keys},
     {"Cluster", "", 0, config_cluster_keys},
     {NULL, "warren.cluster.tls.", 0, config_cluster_tls_keys},
     {"Client connections", "", AT(amqp), config_listener_keys},
     {NULL, "", 0, config_client_keys},
     {"TLS for AMQP and streams", "ssl_options.", AT(tls), config_tls_keys},
-    {"Stream protocol", "stream.", AT(stream.listeners), config_listener_keys},
-    {NULL, "stream.", 0, config_stream_keys},
+};
+static const struct config_section after_protocols[] = {
     {"Users and access", "", 0, config_access_keys},
     {"Queues", "", 0, config_queue_keys},
     {"Memory and disk", "", 0, config_resource_keys},
@@ -28,6 +28,35 @@ const struct config_section config_sections[] = {
     {NULL, "prometheus.ssl.", AT(prometheus.tls), config_tls_keys},
     {.keys = NULL},
 };
+
+const struct config_protocol *config_protocol_with_keys(config_protocol_fn *protocols, uint32_t number)
+{
+    const struct config_protocol *p = protocols ? protocols(number) : NULL;
+    return p && p->prefix && p->prefix[0] != '\0' ? p : NULL;
+}
+
+void config_sections_init(struct config_sections *all, config_protocol_fn *protocols)
+{
+    static_assert(sizeof(before_protocols) + sizeof(after_protocols) +
+                          sizeof(struct config_section) * 2 * CONFIG_PROTOCOLS_MAX <=
+                      sizeof(all->rows),
+                  "every table has a row");
+    memcpy(all->rows, before_protocols, sizeof(before_protocols));
+    struct config_section *row = all->rows + sizeof(before_protocols) / sizeof(*row);
+    for (uint32_t i = 0; i < CONFIG_PROTOCOLS_MAX; i++) {
+        const struct config_protocol *p = config_protocol_with_keys(protocols, i);
+        const size_t step = i * sizeof(struct config_protocol_values);
+        if (p) {
+            *row++ = (struct config_section){p->title, p->prefix, AT(protocols[0].listeners) + step,
+                                             config_listener_keys};
+        }
+        if (p && p->keys) {
+            assert(p->bytes <= CONFIG_PROTOCOL_BYTES);
+            *row++ = (struct config_section){NULL, p->prefix, AT(protocols[0].own) + step, p->keys};
+        }
+    }
+    memcpy(row, after_protocols, sizeof(after_protocols));
+}
 
 const char *key_canonical(const char *name)
 {
@@ -94,9 +123,9 @@ static const char *match(const char *pattern_text, const char *name)
     return wild ? wild : "";
 }
 
-bool key_find(const char *name, struct key_match *out)
+bool key_find(const struct config_sections *all, const char *name, struct key_match *out)
 {
-    for (const struct config_section *s = config_sections; s->keys; s++) {
+    for (const struct config_section *s = all->rows; s->keys; s++) {
         if (!span_starts_with(span_str(name), s->prefix)) {
             continue;
         }
@@ -162,13 +191,13 @@ static void consider(struct suggestion *s, const char *pattern_text)
     buf_deinit(&spelt);
 }
 
-bool key_nearest(const char *name, struct buf *out)
+bool key_nearest(const struct config_sections *all, const char *name, struct buf *out)
 {
     struct suggestion s = {.name = span_str(name), .distance = strlen(name) / 3 + 2};
     if (s.name.len > KEY_BYTES_MAX) {
         return false;
     }
-    for (const struct config_section *section = config_sections; section->keys; section++) {
+    for (const struct config_section *section = all->rows; section->keys; section++) {
         for (const struct config_key *k = section->keys; k->name; k++) {
             char whole[KEY_BYTES_MAX];
             snprintf(whole, sizeof(whole), "%s%s", section->prefix, k->name);

@@ -74,9 +74,16 @@ struct config_section {
     const struct config_key *keys;
 };
 
-extern const struct config_section config_sections[];  // Ends with a row whose `keys` is NULL.
+// All tables in the order of the reference. The rows end with one whose `keys` is NULL.
+struct config_sections {
+    struct config_section rows[24 + 2 * CONFIG_PROTOCOLS_MAX];
+};
+void config_sections_init(struct config_sections *all, config_protocol_fn *protocols);
+// The protocol with this number if it has keys under a prefix, and otherwise NULL. `protocols` may be NULL.
+const struct config_protocol *config_protocol_with_keys(config_protocol_fn *protocols, uint32_t number);
+
 extern const struct config_key config_node_keys[], config_cluster_keys[], config_resource_keys[];
-extern const struct config_key config_client_keys[], config_listener_keys[], config_stream_keys[];
+extern const struct config_key config_client_keys[], config_listener_keys[];
 extern const struct config_key config_access_keys[], config_queue_keys[], config_tls_keys[];
 extern const struct config_key config_log_keys[], config_operator_keys[], config_http_keys[];
 extern const struct config_key config_cluster_tls_keys[];
@@ -96,11 +103,11 @@ struct key_match {
     const char *rest;  // Points into the key that was looked up.
 };
 
-bool key_find(const char *name, struct key_match *out);
+bool key_find(const struct config_sections *all, const char *name, struct key_match *out);
 const struct foreign_key *key_find_foreign(const char *name);
 // The current name of a key that RabbitMQ also knows by an older one, or `name` itself.
 const char *key_canonical(const char *name);
 // Appends the known key that is closest to `name`. Returns false if none is close.
-bool key_nearest(const char *name, struct buf *out);
+bool key_nearest(const struct config_sections *all, const char *name, struct buf *out);
 // The position of `word` in a list separated by '|', or -1.
 int choice_index(struct span choices, struct span word);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The keys that clients notice: connections, streams, access and queues.
+// The keys that clients notice: connections, access and queues.
 #include "node/base/limits.h"
 #include "node/config/loader.h"
 
@@ -42,30 +42,6 @@ const struct config_key config_client_keys[] = {
      "client's."},
     {"message_interceptors.incoming.set_header_routing_node.overwrite", KEY_BOOL(overwrites_routing_node),
      NULL, "If set, published messages get the header `x-routed-by`. `true` replaces the client's."},
-    KEY_END,
-};
-
-const struct config_key config_stream_keys[] = {
-    {"advertised_host", KEY_TEXT(stream.advertised_host), NULL,
-     "The host that clients are told to connect to. The default is the host of the node name."},
-    {"advertised_port", KEY_U32(stream.advertised_port, 1, UINT16_MAX), NULL,
-     "The port that clients are told to connect to. The default is the listener's."},
-    {"advertised_tls_host", KEY_TEXT(stream.advertised_tls_host), NULL,
-     "The advertised host for TLS clients."},
-    {"advertised_tls_port", KEY_U32(stream.advertised_tls_port, 1, UINT16_MAX), NULL,
-     "The advertised port for TLS clients."},
-    {"frame_max", KEY_U32(stream.frame_max, 0, INT32_MAX), "1048576",
-     "The largest frame to propose. 0 means no limit."},
-    {"heartbeat", KEY_U32(stream.heartbeat_s, 0, INT32_MAX), "60",
-     "The heartbeat timeout in seconds to propose."},
-    {"initial_credits", KEY_U32(stream.initial_credits, 1, INT32_MAX), "50000",
-     "The unconfirmed messages at which a connection is no longer read."},
-    {"credits_required_for_unblocking", KEY_U32(stream.credits_for_unblocking, 0, INT32_MAX), "12500",
-     "The confirms after which it is read again."},
-    {"max_super_stream_partitions", KEY_LIMIT(stream.super_stream_partitions_max, 1), "1000",
-     "The most partitions of a super stream."},
-    {"max_uncompressed_sub_entry_batch_size", KEY_U32(stream.sub_entry_bytes_max, 1, INT32_MAX), "64MiB",
-     "The largest size of a compressed batch after unpacking."},
     KEY_END,
 };
 

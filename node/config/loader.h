@@ -14,6 +14,7 @@ struct loader {
     struct buf *warnings;
     struct buf *error;
     uint32_t include_depth;
+    struct config_sections sections;  // From loader_finish on.
 };
 
 // settings.c

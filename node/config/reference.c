@@ -23,22 +23,24 @@ static void put_row(struct buf *out, const struct config_section *section, const
 }
 
 // The first section that mounts the same table, which is `section` itself if there is no earlier one.
-static const struct config_section *first_mount(const struct config_section *section)
+static const struct config_section *first_mount(const struct config_sections *all,
+                                                const struct config_section *section)
 {
-    const struct config_section *s = config_sections;
+    const struct config_section *s = all->rows;
     while (s->keys != section->keys) {
         s++;
     }
     return s;
 }
 
-static void put_section(struct buf *out, const struct config_section *section)
+static void put_section(struct buf *out, const struct config_sections *all,
+                        const struct config_section *section)
 {
     if (section->title) {
         buf_printf(out, "\n### %s\n\n| Key | Value | Default | Meaning |\n|---|---|---|---|\n",
                    section->title);
     }
-    const struct config_section *first = first_mount(section);
+    const struct config_section *first = first_mount(all, section);
     if (first != section && first->prefix[0] != '\0') {
         buf_printf(out, "| `%s*` | | | The same keys as", section->prefix);
         for (const struct config_key *k = section->keys; k->name; k++) {
@@ -85,10 +87,12 @@ static void put_refused(struct buf *out)
     }
 }
 
-void node_config_reference(struct buf *out)
+void node_config_reference(config_protocol_fn *protocols, struct buf *out)
 {
-    for (const struct config_section *section = config_sections; section->keys; section++) {
-        put_section(out, section);
+    struct config_sections all;
+    config_sections_init(&all, protocols);
+    for (const struct config_section *section = all.rows; section->keys; section++) {
+        put_section(out, &all, section);
     }
     put_refused(out);
 }

@@ -5,6 +5,7 @@
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/mgmt/json.h"
+#include "node/protocol/registry.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -31,8 +32,11 @@ json_t *cli_error(int exit_code, const char *format, ...)
 
 static void load_config(struct node_config *config, const struct command *c, const char *name)
 {
-    const struct config_sources sources = {
-        .path = c->config, .node_name = name, .environment = environ, .is_lenient = true};
+    const struct config_sources sources = {.path = c->config,
+                                           .node_name = name,
+                                           .environment = environ,
+                                           .is_lenient = true,
+                                           .protocols = protocol_config_at};
     struct buf warnings = {0}, error = {0};
     if (node_config_load(config, &sources, &warnings, &error) != RC_OK && !c->socket) {
         fprintf(stderr, "Warning: %.*s\n", (int)error.len, (const char *)error.ptr);

@@ -14,9 +14,10 @@ void client_walk_begin(struct client_walk *w, struct session_service *sessions,
 bool client_walk_step(struct client_walk *w)
 {
     const struct client_visitor *f = &w->visitor;
-    if (amqp09_cursor_step(&w->amqp, f->channel, f->consumer, w->ctx)) {
+    if (w->protocol && w->protocol->cursor_step(&w->channels, f->channel, f->consumer, w->ctx)) {
         return true;
     }
+    w->protocol = NULL;
     struct session *session = map_cursor_next(&w->sessions);
     if (!session) {
         return false;
@@ -24,9 +25,12 @@ bool client_walk_step(struct client_walk *w)
     if (f->session) {
         f->session(w->ctx, session);
     }
-    if (f->channel || f->consumer) {
-        amqp09_cursor_open(&w->amqp, session);
+    if ((f->channel || f->consumer) && session->protocol->cursor_open) {
+        w->protocol = session->protocol;
+        w->protocol->cursor_open(&w->channels, session);
     }
-    stream_session_visit(session, &f->stream, w->ctx);
+    if (f->lag && session->protocol->each_lag) {
+        session->protocol->each_lag(session, f->lag, w->ctx);
+    }
     return true;
 }

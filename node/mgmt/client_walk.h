@@ -4,15 +4,14 @@
 // What exists during the whole walk is visited once. Thread: that worker. The walk must not move in memory,
 // and must be stepped to its end.
 #pragma once
-#include "node/protocol/amqp09/amqp09.h"
-#include "node/protocol/stream/server.h"
+#include "node/session/session.h"
 
 // Any function may be NULL.
 struct client_visitor {
     void (*session)(void *ctx, struct session *session);
-    amqp09_channel_fn *channel;
-    amqp09_consumer_fn *consumer;
-    struct stream_server_visitor stream;
+    channel_info_fn *channel;
+    consumer_info_fn *consumer;
+    consumer_lag_fn *lag;
 };
 
 // A zeroed walk is at its end.
@@ -20,7 +19,8 @@ struct client_walk {
     struct client_visitor visitor;
     void *ctx;
     struct map_cursor sessions;
-    struct amqp09_cursor amqp;
+    const struct session_protocol *protocol;  // Of the session that `channels` is in, or NULL.
+    struct channel_cursor channels;
 };
 
 // `sessions` may be NULL. The visitor is copied.

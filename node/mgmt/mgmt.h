@@ -9,11 +9,11 @@
 #pragma once
 #include "node/alarm/alarms.h"
 #include "node/auth/principal.h"
-#include "node/protocol/amqp09/amqp09.h"
 #include "node/broker/nodes.h"
 #include "node/broker/route.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
+#include "node/session/session.h"
 #include <jansson.h>
 #include <uv.h>
 
@@ -60,12 +60,12 @@ struct mgmt_config {
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     // A worker's client connections (NULL: not yet), to be used on that worker.
     struct session_service *(*sessions)(void *ctx, uint32_t worker);
+    void *(*protocol_service)(void *ctx, uint32_t worker, uint32_t protocol);  // Likewise, by its number.
     // Which worker owns a group; what a worker has (to be used on that worker).
     uint32_t (*worker_of)(void *ctx, uint64_t group);
     struct queue_service *(*queues)(void *ctx, uint32_t worker);
     struct host *(*host_of)(void *ctx, uint32_t worker);
     struct broker *(*broker_of)(void *ctx, uint32_t worker);
-    struct stream_server *(*stream_server_of)(void *ctx, uint32_t worker);
     void (*stop)(void *ctx);                // Ends the process in good order.
     // What the node waits for before it is up; NULL or "" when it is up.
     const char *(*waiting_for)(void *ctx);

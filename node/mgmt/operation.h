@@ -86,6 +86,7 @@ bool request_may_see(struct mgmt_request *r, struct broker_vhost *v);
 uint32_t request_left_ms(struct mgmt_request *r);
 // The deadline for an operation that waits for a condition. With "--timeout 0" it checks only once.
 uint64_t request_wait_deadline_ns(struct mgmt_request *r);
+void *request_protocol(struct mgmt_request *r, const char *name);  // Worker 0's service of that protocol.
 struct broker_vhost *request_vhost(struct mgmt_request *r);  // NULL: answered.
 // queues/queue_request.c: the queue that the first argument names. NULL: answered.
 const struct broker_queue *request_queue(struct mgmt_request *r);

@@ -4,6 +4,7 @@
 #include "node/mgmt/document.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/walk.h"
+#include "node/protocol/registry.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -76,6 +77,11 @@ void mgmt_parse_body(struct mgmt *c, json_t *request)
 struct span request_user(struct mgmt_request *r)
 {
     return span_of_json(json_object_get(json_object_get(r->request, "caller"), "user"));
+}
+
+void *request_protocol(struct mgmt_request *r, const char *name)
+{
+    return r->mgmt->config.protocol_service(r->mgmt->config.ctx, 0, protocol_number(name));
 }
 
 uint32_t request_left_ms(struct mgmt_request *r)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The list of subjects, and the reader of usage texts.
 #include "node/mgmt/table.h"
+#include "node/protocol/registry.h"
 
 enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
 
@@ -52,8 +53,6 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_rebalance_ops) \
     X(mgmt_recover_ops) \
     X(mgmt_stream_ops) \
-    X(mgmt_super_stream_ops) \
-    X(mgmt_stream_client_ops) \
     X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \
@@ -75,7 +74,18 @@ static const struct mgmt_subject *const subjects[] = {SUBJECTS(ADDRESS)};
 
 const struct mgmt_subject *mgmt_subject_at(size_t i)
 {
-    return i < sizeof(subjects) / sizeof(subjects[0]) ? subjects[i] : NULL;
+    size_t at = sizeof(subjects) / sizeof(subjects[0]);
+    if (i < at) {
+        return subjects[i];
+    }
+    for (uint32_t p = 0; protocol_at(p); p++) {
+        for (const struct mgmt_subject *const *own = protocol_at(p)->verbs; own && *own; own++) {
+            if (at++ == i) {
+                return *own;
+            }
+        }
+    }
+    return NULL;
 }
 
 const struct mgmt_op *mgmt_op_find(const char *name)

@@ -65,7 +65,8 @@ struct mgmt_subject {
 #define MGMT_SUBJECT(variable, title, ops)                                                                   \
     const struct mgmt_subject variable = {title, ops, sizeof(ops) / sizeof((ops)[0])}
 
-// Subjects in the order of the help; NULL after the last. A new one is added to the list in table.c.
+// Subjects in the order of the help; NULL after the last. A new one is added to the list in table.c, or to
+// the `verbs` of its protocol.
 const struct mgmt_subject *mgmt_subject_at(size_t i);
 const struct mgmt_op *mgmt_op_find(const char *name);  // NULL if there is none.
 uint32_t mgmt_op_timeout_s(const struct mgmt_op *op);

@@ -7,7 +7,7 @@
 #include "node/net/log_limit.h"
 #include "node/net/socket_pool.h"
 
-enum { POOL_PROTOCOLS_MAX = 8 };
+enum { POOL_PROTOCOLS_MAX = 12 };
 
 struct socket_pool {
     uv_loop_t *loop;
@@ -33,19 +33,22 @@ enum socket_phase {
     SOCKET_GONE,       // The handles are closing.
 };
 
-// What is only needed until the protocol's connection exists.
+// What is only needed until it is certain which protocol the connection belongs to.
 struct socket_opening {
     struct client_peer peer;
     struct buf proxy_header;  // As far as it has arrived.
     bool needs_proxy_header;
+    struct buf first_bytes;        // The input so far, if the protocol has guests.
+    const struct protocol *guest;  // It has recognized them.
 };
 
 struct client_socket {
     struct list link, flush_link;
     struct socket_pool *pool;
     const struct endpoint *endpoint;
+    const struct protocol *protocol;  // The endpoint's, unless the connection was passed on.
     void *connection;
-    struct socket_opening *opening;  // NULL after SOCKET_OPENING.
+    struct socket_opening *opening;  // NULL once the connection cannot be passed on.
     struct client_tls *tls;          // NULL on a plain socket.
     struct transport transport;
     uv_poll_t poll;

@@ -81,7 +81,18 @@ struct protocol {
     // Optional. Called once after a loop turn's writes. Returns the monotonic time in ns by which the worker
     // must take another turn: 0 for at once, UINT64_MAX for no need.
     uint64_t (*flushed)(void *service);
+
+    // For a protocol that is also spoken on the ports of another one: that one's `name`, and whether a
+    // connection that starts with these bytes is ours. See client_socket_pass_on.
+    const char *guest_of;
+    bool (*recognizes)(struct span first_bytes);
 };
+
+// Offers the connection to the guests of the protocol, from within input(). That is possible until an input()
+// has ended with CLIENT_FIRST_BYTES in all, and only if there has been no output. If it returns true, the
+// connection is destroyed when input() returns, and the guest's is given all input from the first byte.
+enum { CLIENT_FIRST_BYTES = 64 };
+bool client_socket_pass_on(struct client_socket *socket);
 
 // Has the kernel acknowledge the input now. Call it after a small request that gets no answer: a client that
 // uses Nagle's algorithm holds its next one back until the delayed acknowledgement comes, 40 ms later.

@@ -49,6 +49,7 @@ void socket_opening_free(struct client_socket *s)
 {
     if (s->opening) {
         buf_deinit(&s->opening->proxy_header);
+        buf_deinit(&s->opening->first_bytes);
         free(s->opening);
         s->opening = NULL;
     }

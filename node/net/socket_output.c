@@ -52,7 +52,7 @@ static void set_cork(struct client_socket *s, int is_on)
 
 bool socket_write_output(struct client_socket *s)
 {
-    const struct protocol *protocol = s->endpoint->protocol;
+    const struct protocol *protocol = s->protocol;
     struct output_part parts[OUTPUT_PARTS];
     const int count = limit_parts(parts, protocol->output(s->connection, parts, OUTPUT_PARTS));
     bool has_files = false;

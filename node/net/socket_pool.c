@@ -46,7 +46,7 @@ static void destroy_connection(struct client_socket *s, enum socket_phase next)
     s->phase = next;
     list_remove(&s->flush_link);
     if (s->connection) {
-        s->endpoint->protocol->destroy(s->connection);
+        s->protocol->destroy(s->connection);
         s->connection = NULL;
     }
     if (s->is_counted) {
@@ -94,6 +94,73 @@ void client_socket_close(struct client_socket *socket, bool is_abrupt)
     }
 }
 
+// ---- passing a connection on --------------------------------------------------------------------
+
+static void *service_of(const struct socket_pool *pool, const struct protocol *protocol)
+{
+    uint32_t i = 0;
+    while (pool->served[i].protocol != protocol) {
+        i++;
+        assert(i < pool->served_count);
+    }
+    return pool->served[i].service;
+}
+
+// Without `first_bytes`, any guest of the socket's protocol will do.
+static const struct protocol *find_guest(const struct client_socket *s, const struct buf *first_bytes)
+{
+    for (uint32_t i = 0; i < s->pool->served_count; i++) {
+        const struct protocol *p = s->pool->served[i].protocol;
+        if (p->guest_of && strcmp(p->guest_of, s->protocol->name) == 0 &&
+            (!first_bytes || p->recognizes(buf_span(first_bytes)))) {
+            return p;
+        }
+    }
+    return NULL;
+}
+
+bool client_socket_pass_on(struct client_socket *socket)
+{
+    if (!socket->opening || socket->phase != SOCKET_OPEN) {
+        return false;
+    }
+    socket->opening->guest = find_guest(socket, &socket->opening->first_bytes);
+    return socket->opening->guest != NULL;
+}
+
+// The socket keeps its TLS session and its unit of the port's connections. What the first protocol has asked
+// for no longer counts.
+static void change_protocol(struct client_socket *s)
+{
+    struct socket_opening *o = s->opening;
+    s->protocol->destroy(s->connection);
+    s->protocol = o->guest;
+    s->phase = SOCKET_OPEN;
+    s->wants_input = true;
+    s->is_abrupt = false;
+    s->connection = s->protocol->create(service_of(s->pool, s->protocol), s, &o->peer);
+    const struct buf first_bytes = o->first_bytes;
+    o->first_bytes = (struct buf){0};
+    socket_opening_free(s);
+    s->protocol->input(s->connection, buf_span(&first_bytes));
+    free(first_bytes.ptr);
+    client_socket_want_flush(s);
+}
+
+static void give_input(struct client_socket *s, struct span bytes)
+{
+    struct socket_opening *o = s->opening;
+    if (o) {
+        buf_span_bytes(&o->first_bytes, bytes);
+    }
+    s->protocol->input(s->connection, bytes);
+    if (o && o->guest) {
+        change_protocol(s);
+    } else if (o && o->first_bytes.len >= CLIENT_FIRST_BYTES) {
+        socket_opening_free(s);
+    }
+}
+
 // ---- events -------------------------------------------------------------------------------------
 
 static bool is_reading(const struct client_socket *s)
@@ -133,7 +200,7 @@ static void watch(struct client_socket *s)
 // A later deadline than the one armed for is noticed when the timer fires.
 static void arm(struct client_socket *s)
 {
-    const uint64_t at = s->phase == SOCKET_OPEN ? s->endpoint->protocol->deadline(s->connection) : UINT64_MAX;
+    const uint64_t at = s->phase == SOCKET_OPEN ? s->protocol->deadline(s->connection) : UINT64_MAX;
     if (at >= s->armed_at) {
         return;
     }
@@ -148,7 +215,7 @@ static void on_timer(uv_timer_t *timer)
     struct client_socket *s = timer->data;
     if (s->phase == SOCKET_OPEN) {
         s->armed_at = UINT64_MAX;
-        s->endpoint->protocol->tick(s->connection);
+        s->protocol->tick(s->connection);
         arm(s);
         return;
     }
@@ -162,7 +229,7 @@ static void on_timer(uv_timer_t *timer)
 
 static void hang_up(struct client_socket *s, enum hangup how)
 {
-    const struct protocol *protocol = s->endpoint->protocol;
+    const struct protocol *protocol = s->protocol;
     s->is_hangup_told = true;
     s->is_input_ended |= how == HANGUP_END_OF_INPUT;
     s->is_broken |= how == HANGUP_BROKEN;
@@ -187,7 +254,7 @@ static void read_input(struct client_socket *s)
     size_t got = 0;
     const enum rc rc = transport_read(&s->transport, s->pool->input, read_size(s->pool), &got);
     if (rc == RC_OK) {
-        s->endpoint->protocol->input(s->connection, span_of(s->pool->input, got));
+        give_input(s, span_of(s->pool->input, got));
         arm(s);
         if (transport_has_buffered(&s->transport)) {
             client_socket_want_flush(s);  // The descriptor will not announce these bytes.
@@ -205,19 +272,9 @@ static void discard_input(struct client_socket *s)
     }
 }
 
-static void *service_of(const struct socket_pool *pool, const struct protocol *protocol)
-{
-    uint32_t i = 0;
-    while (pool->served[i].protocol != protocol) {
-        i++;
-        assert(i < pool->served_count);
-    }
-    return pool->served[i].service;
-}
-
 static void open_further(struct client_socket *s)
 {
-    const struct protocol *protocol = s->endpoint->protocol;
+    const struct protocol *protocol = s->protocol;
     const enum rc rc = socket_opening_step(s);
     if (rc == RC_OK) {
         uv_timer_stop(&s->timer);
@@ -226,7 +283,9 @@ static void open_further(struct client_socket *s)
         s->opening->peer.is_over_limit = !s->is_counted;
         s->opening->peer.connections_max = s->endpoint->connections->max;
         s->connection = protocol->create(service_of(s->pool, protocol), s, &s->opening->peer);
-        socket_opening_free(s);
+        if (!find_guest(s, NULL)) {
+            socket_opening_free(s);
+        }
         client_socket_want_flush(s);
     } else if (rc == RC_PENDING) {
         watch(s);
@@ -241,7 +300,7 @@ static void on_error(struct client_socket *s)
     size_t got = 0;
     while (is_reading(s) &&
            transport_read(&s->transport, s->pool->input, LIMIT_CONNECTION_READ_BYTES, &got) == RC_OK) {
-        s->endpoint->protocol->input(s->connection, span_of(s->pool->input, got));
+        give_input(s, span_of(s->pool->input, got));
     }
     hang_up(s, HANGUP_BROKEN);
 }
@@ -376,6 +435,7 @@ void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint
     s->handles = 2;
     s->pool = pool;
     s->endpoint = endpoint;
+    s->protocol = endpoint->protocol;
     s->wants_input = true;
     s->armed_at = UINT64_MAX;
     list_init(&s->flush_link);

@@ -13,11 +13,20 @@ const char *tls_use_prefix(enum tls_use use)
     return prefixes[use];
 }
 
+static bool has_tls_clients(const struct node_config *c)
+{
+    uint32_t count = c->amqp.tls.count;
+    for (uint32_t i = 0; i < CONFIG_PROTOCOLS_MAX; i++) {
+        count += c->protocols[i].listeners.tls.count;
+    }
+    return count > 0;
+}
+
 static const struct config_tls *options_in_use(const struct node_config *c, enum tls_use use)
 {
     switch (use) {
     case TLS_FOR_CLIENTS:
-        return c->amqp.tls.count + c->stream.listeners.tls.count > 0 ? &c->tls : NULL;
+        return has_tls_clients(c) ? &c->tls : NULL;
     case TLS_FOR_CLUSTER:
         return c->cluster_tls_mode != CLUSTER_TLS_OFF ? &c->cluster_tls : NULL;
     case TLS_FOR_MANAGEMENT:

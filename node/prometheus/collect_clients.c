@@ -2,7 +2,6 @@
 // The rows about what this node's clients do: connections, channels, exchanges and the counters by protocol.
 #include "node/base/metrics.h"
 #include "node/prometheus/tables.h"
-#include "node/protocol/stream/server.h"
 #include <stdio.h>
 
 // Adds the pid by which listings know the connection, or its channel if `channel` is not 0. RabbitMQ names
@@ -37,7 +36,7 @@ static void add_connection(void *ctx, struct session *session)
     s->node[NODE_CONNECTIONS]++;
 }
 
-static void add_channel(void *ctx, const struct amqp09_channel_info *i)
+static void add_channel(void *ctx, const struct channel_info *i)
 {
     struct scrape *s = ctx;
     uint64_t values[CHANNEL_COLUMNS] = {
@@ -65,23 +64,30 @@ static void add_exchange(void *ctx, const struct metrics_exchange *x)
     rows_merge(t, &x->publish_in.total);
 }
 
-static void add_subscription(void *ctx, const struct stream_subscription_row *row)
+static void add_lag(void *ctx, const struct session *session, struct span queue, uint64_t offsets)
 {
     struct scrape *s = ctx;
-    if (scrape_shows_queue(s, row->session->vhost_name, row->stream)) {
-        label_queue(&s->tables[TABLE_CONSUMER_LAG], row->session->vhost_name, row->stream);
-        rows_merge(&s->tables[TABLE_CONSUMER_LAG], &row->offset_lag);
+    if (scrape_shows_queue(s, session->vhost_name, queue)) {
+        label_queue(&s->tables[TABLE_CONSUMER_LAG], session->vhost_name, queue);
+        rows_merge(&s->tables[TABLE_CONSUMER_LAG], &offsets);
     }
 }
 
-static void add_stream_server(struct scrape *s, struct stream_server *server)
+static void add_own_counters(struct scrape *s, uint32_t protocol)
 {
-    uint64_t counts[STREAM_CODE_NO_PUBLISHER + 1] = {0};
-    for (enum stream_code code = STREAM_CODE_OK; code <= STREAM_CODE_NO_PUBLISHER; code++) {
-        counts[code] = stream_server_code_count(server, code);
+    const struct mgmt_config *c = &s->mgmt->config;
+    const struct protocol_type *t = protocol_at(protocol);
+    const void *service = c->protocol_service(c->ctx, s->worker, protocol);
+    if (!service || t->counters_count == 0) {
+        return;
     }
-    rows_label(&s->tables[TABLE_STREAM_ERRORS], "protocol", span_str(metrics_protocol_names[METRICS_STREAM]));
-    rows_merge(&s->tables[TABLE_STREAM_ERRORS], counts);
+    struct buf counts = {0};
+    for (uint32_t i = 0; i < t->counters_count; i++) {
+        buf_u64(&counts, t->count(service, t->counters[i].id));
+    }
+    rows_label(&s->tables[TABLE_OWN_COUNTERS + protocol], "protocol", span_str(t->metrics_label));
+    rows_merge(&s->tables[TABLE_OWN_COUNTERS + protocol], (const uint64_t *)counts.ptr);
+    buf_deinit(&counts);
 }
 
 static void add_budget(struct scrape *s, const struct budget *budget)
@@ -100,18 +106,16 @@ static void add_budget(struct scrape *s, const struct budget *budget)
 void collect_clients(struct scrape *s)
 {
     const struct mgmt_config *c = &s->mgmt->config;
-    struct stream_server *streams = c->stream_server_of(c->ctx, s->worker);
     metrics_add_own(&s->counters);
     metrics_exchange_each(add_exchange, &s->tables[TABLE_EXCHANGES]);
     struct session_service *sessions = c->sessions(c->ctx, s->worker);
-    const struct client_visitor visitor = {
-        .session = add_connection, .channel = add_channel, .stream.subscription = add_subscription};
+    const struct client_visitor visitor = {.session = add_connection, .channel = add_channel, .lag = add_lag};
     client_walk_begin(&s->clients, sessions, &visitor, s);
     if (sessions) {
         add_budget(s, session_service_config(sessions)->budget);
     }
-    if (streams) {
-        add_stream_server(s, streams);
+    for (uint32_t p = 0; protocol_at(p); p++) {
+        add_own_counters(s, p);
     }
 }
 
@@ -121,7 +125,7 @@ static void add_deliveries(struct scrape *s, enum metrics_protocol protocol, enu
     uint64_t values[DELIVERY_COLUMNS] = {[DELIVERY_ALL] = flow[METRIC_DELIVER] + flow[METRIC_DELIVER_NO_ACK] +
                                                           flow[METRIC_GET] + flow[METRIC_GET_NO_ACK]};
     memcpy(values, flow, METRICS_FLOW * sizeof(*flow));
-    rows_label(&s->tables[TABLE_DELIVERIES], "protocol", span_str(metrics_protocol_names[protocol]));
+    rows_label(&s->tables[TABLE_DELIVERIES], "protocol", span_str(protocol_metrics_label(protocol)));
     rows_label(&s->tables[TABLE_DELIVERIES], "queue_type", span_str(queue_type_traits(type)->module));
     rows_add(&s->tables[TABLE_DELIVERIES], values);
     // Unlike a sum over the queues, this does not fall when one is deleted.
@@ -135,16 +139,20 @@ void collect_clients_end(struct scrape *s)
     const struct metrics *m = &s->counters;
     memcpy(s->node, m->churn, sizeof(m->churn));
     for (enum metrics_protocol p = 0; p < METRICS_PROTOCOLS; p++) {
+        if (!protocol_metrics_label(p)) {
+            continue;
+        }
         uint64_t values[PROTOCOL_COLUMNS];
         memcpy(values, m->client[p], sizeof(m->client[p]));
         values[PROTOCOL_AUTH_ATTEMPTS] = values[METRIC_AUTH_SUCCEEDED] + values[METRIC_AUTH_FAILED];
-        rows_label(&s->tables[TABLE_PROTOCOLS], "protocol", span_str(metrics_protocol_names[p]));
+        rows_label(&s->tables[TABLE_PROTOCOLS], "protocol", span_str(protocol_metrics_label(p)));
         rows_add(&s->tables[TABLE_PROTOCOLS], values);
-        add_buckets(&s->tables[TABLE_SIZE_BUCKETS], metrics_protocol_names[p], m->sizes[p],
+        add_buckets(&s->tables[TABLE_SIZE_BUCKETS], protocol_metrics_label(p), m->sizes[p],
                     metrics_size_limits, METRICS_SIZE_BUCKETS, false);
         s->node[NODE_CONSUMERS] += values[METRIC_CONSUMERS];
         for (enum queue_type type = 0; type < queue_type_count(); type++) {
-            if (p != METRICS_STREAM || queue_type_traits(type)->has_chunks) {
+            if (!protocol_at(p) || !protocol_at(p)->reaches_only_streams ||
+                queue_type_traits(type)->has_chunks) {
                 add_deliveries(s, p, type);
             }
         }

@@ -3,7 +3,6 @@
 // of its queues, so that a large scrape does not hold up messages.
 #include "node/base/mem.h"
 #include "node/prometheus/tables.h"
-#include "proto/stream/frame.h"
 #include <stdlib.h>
 
 static const struct {
@@ -20,7 +19,6 @@ static const struct {
     [TABLE_PROTOCOLS] = {PROTOCOL_COLUMNS},
     [TABLE_SIZE_BUCKETS] = {1},
     [TABLE_DELIVERIES] = {DELIVERY_COLUMNS},
-    [TABLE_STREAM_ERRORS] = {STREAM_CODE_NO_PUBLISHER + 1},
     [TABLE_DEAD_LETTERS] = {MESSAGE_DEATH_REASONS},
     [TABLE_DROPS] = {1},
     [TABLE_WAL] = {WAL_COLUMNS},
@@ -43,6 +41,15 @@ static const struct {
     [TABLE_BINDINGS] = {BINDINGS_COLUMNS},
 };
 
+static uint32_t width_of(enum table t)
+{
+    if (t < TABLE_OWN_COUNTERS) {
+        return shapes[t].width;
+    }
+    const struct protocol_type *protocol = protocol_at(t - TABLE_OWN_COUNTERS);
+    return protocol && protocol->counters_count > 0 ? protocol->counters_count : 1;
+}
+
 struct scrape *scrape_create(const struct scrape_options *options)
 {
     struct scrape *s = mem_zalloc(sizeof(*s));
@@ -51,10 +58,11 @@ struct scrape *scrape_create(const struct scrape_options *options)
     s->vhosts = json_deep_copy(options->vhosts);
     map_init_keyed(&s->flows);
     for (enum table t = 0; t < TABLES; t++) {
-        rows_init(&s->tables[t], shapes[t].width,
+        rows_init(&s->tables[t], width_of(t),
                   t == TABLE_NODE || (shapes[t].is_per_object && s->endpoint == SCRAPE_AGGREGATED));
         s->tables[t].keeps_max = shapes[t].keeps_max;
     }
+    series_add_protocols(s);
     size_t position = 0;
     for (const struct series *series; (series = series_next(s, &position));) {
         s->tables[series->table].is_wanted = true;
@@ -83,6 +91,7 @@ void scrape_destroy(struct scrape *s)
     }
     map_deinit(&s->flows);
     buf_deinit(&s->groups);
+    buf_deinit(&s->own_series);
     mgmt_pattern_destroy(s->pattern);
     free(s->pattern_text);
     json_decref(s->families);

@@ -2,7 +2,6 @@
 // Every series that is exported: its name, the column that it shows, and its families in /metrics/detailed.
 #include "node/mgmt/parse.h"
 #include "node/prometheus/tables.h"
-#include "proto/stream/frame.h"
 
 #define NO_FAMILY ""
 #define QUEUE_FAMILIES "queue_coarse_metrics queue_consumer_count queue_metrics"
@@ -18,9 +17,6 @@
     COUNTER("rabbitmq_global_messages_" name "_total", table, column, NO_FAMILY, help)
 #define DEAD_LETTERED(name, column) \
     GLOBAL("dead_lettered_" name, DEAD_LETTERS, column, "Messages that left their queue for the reason " name ".")
-#define STREAM_ERROR(name, code) \
-    COUNTER("rabbitmq_global_stream_error_" name "_total", STREAM_ERRORS, STREAM_CODE_##code, NO_FAMILY, \
-            "Times that a stream client was sent the code " name ".")
 #define QUEUE(name, column, families, help) GAUGE("rabbitmq_queue_" name, QUEUES, column, families, help)
 #define CHANNEL(name, column, help) GAUGE("rabbitmq_" name, CHANNELS, column, "channel_metrics", help)
 #define PUBLISHES(name, column, help) \
@@ -164,23 +160,6 @@ static const struct series all[] = {
     {"rabbitmq_message_size_bytes", "histogram", TABLE_SIZE_BUCKETS, 0, NO_FAMILY, "Sizes of published bodies."},
     {"rabbitmq_message_size_bytes_sum", NULL, TABLE_PROTOCOLS, METRIC_RECEIVED_BYTES, NO_FAMILY, NULL},
     {"rabbitmq_message_size_bytes_count", NULL, TABLE_PROTOCOLS, METRIC_RECEIVED, NO_FAMILY, NULL},
-    STREAM_ERROR("stream_does_not_exist", NO_STREAM),
-    STREAM_ERROR("subscription_id_already_exists", SUBSCRIPTION_EXISTS),
-    STREAM_ERROR("subscription_id_does_not_exist", NO_SUBSCRIPTION),
-    STREAM_ERROR("stream_already_exists", STREAM_EXISTS),
-    STREAM_ERROR("stream_not_available", NOT_AVAILABLE),
-    STREAM_ERROR("sasl_mechanism_not_supported", SASL_MECHANISM),
-    STREAM_ERROR("authentication_failure", AUTHENTICATION_FAILURE),
-    STREAM_ERROR("sasl_error", SASL_ERROR),
-    STREAM_ERROR("sasl_challenge", SASL_CHALLENGE),
-    STREAM_ERROR("sasl_authentication_failure_loopback", LOOPBACK_ONLY),
-    STREAM_ERROR("vhost_access_failure", VHOST_ACCESS),
-    STREAM_ERROR("unknown_frame", UNKNOWN_FRAME),
-    STREAM_ERROR("frame_too_large", FRAME_TOO_LARGE),
-    STREAM_ERROR("internal_error", INTERNAL_ERROR),
-    STREAM_ERROR("access_refused", ACCESS_REFUSED),
-    STREAM_ERROR("precondition_failed", PRECONDITION_FAILED),
-    STREAM_ERROR("publisher_does_not_exist", NO_PUBLISHER),
 
     // Queues
     GAUGE("rabbitmq_queue_info", QUEUE_INFO, 0, QUEUE_FAMILIES, "Names a replica's queue type and role."),
@@ -270,10 +249,25 @@ static bool is_shown(const struct scrape *s, const struct series *series)
            (s->endpoint == SCRAPE_PER_OBJECT || (s->endpoint == SCRAPE_AGGREGATED && has_total));
 }
 
+void series_add_protocols(struct scrape *s)
+{
+    const struct protocol_type *t;
+    for (uint32_t p = 0; (t = protocol_at(p)); p++) {
+        for (uint32_t i = 0; i < t->counters_count; i++) {
+            const struct series series = {t->counters[i].name, "counter",          TABLE_OWN_COUNTERS + p, i,
+                                          NO_FAMILY,           t->counters[i].help};
+            buf_bytes(&s->own_series, &series, sizeof(series));
+        }
+    }
+}
+
 const struct series *series_next(const struct scrape *s, size_t *position)
 {
-    while (*position < sizeof(all) / sizeof(all[0])) {
-        const struct series *series = &all[(*position)++];
+    const size_t fixed = sizeof(all) / sizeof(all[0]);
+    const struct series *own = (const struct series *)s->own_series.ptr;
+    while (*position < fixed + s->own_series.len / sizeof(*own)) {
+        const size_t at = (*position)++;
+        const struct series *series = at < fixed ? &all[at] : &own[at - fixed];
         if (is_shown(s, series)) {
             return series;
         }

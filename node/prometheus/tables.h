@@ -6,6 +6,7 @@
 #include "node/mgmt/walk.h"
 #include "node/prometheus/rows.h"
 #include "node/prometheus/scrape.h"
+#include "node/protocol/registry.h"
 
 // Each comment names the table's labels.
 enum table {
@@ -18,7 +19,6 @@ enum table {
     TABLE_PROTOCOLS,        // protocol
     TABLE_SIZE_BUCKETS,     // protocol, le
     TABLE_DELIVERIES,       // protocol, queue_type
-    TABLE_STREAM_ERRORS,    // protocol; a column for each enum stream_code
     TABLE_DEAD_LETTERS,     // queue_type, dead_letter_strategy; a column for each enum message_death_reason
     TABLE_DROPS,            // queue_type, reason
     TABLE_WAL,              // module, ra_system
@@ -39,7 +39,8 @@ enum table {
     TABLE_EXCHANGES,        // vhost, exchange
     TABLE_VHOSTS,           // vhost
     TABLE_BINDINGS,         // vhost, exchange, type
-    TABLES
+    TABLE_OWN_COUNTERS,     // protocol; one table for each protocol, with a column for each of its counters
+    TABLES = TABLE_OWN_COUNTERS + PROTOCOLS_MAX
 };
 
 // The first columns are those of enum metrics_churn.
@@ -131,7 +132,8 @@ struct scrape {
     char *pattern_text;
     struct mgmt_pattern *pattern;  // NULL if there is none.
     struct rows tables[TABLES];
-    uint64_t *node;  // The one row of TABLE_NODE.
+    struct buf own_series;  // struct series: the counters that single protocols have.
+    uint64_t *node;         // The one row of TABLE_NODE.
 
     // While the workers are being visited.
     struct mgmt *mgmt;
@@ -158,6 +160,7 @@ struct series {
     const char *families;  // Of /metrics/detailed, separated by spaces.
     const char *help;
 };
+void series_add_protocols(struct scrape *s);  // Fills own_series.
 // Returns the next series at or after *position that the scrape shows, or NULL.
 const struct series *series_next(const struct scrape *s, size_t *position);
 

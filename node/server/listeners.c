@@ -13,15 +13,6 @@
 // Descriptors that clients cannot take: for the log, segments, other nodes and warrenctl.
 enum { RESERVED_FILES_MIN = 128, RESERVED_FILES_SHARE = 8, RESERVED_FILES_MAX = 8192 };
 
-struct protocol_listeners {
-    const struct protocol *protocol;
-    const struct config_listeners *config;
-    struct quota *connections;
-    const char *names[2];  // Without and with TLS, as is the next.
-    const char *purposes[2];
-    bool is_default_optional;
-};
-
 static void share_descriptors(struct listeners *l, const struct node_config *config)
 {
     const uint64_t files = measure_files_max();
@@ -43,27 +34,40 @@ static bool has_ipv4_twin(const struct config_list *addresses, const char *addre
     return config_list_has(addresses, span_str(twin));
 }
 
-static void add(struct node *n, const struct protocol_listeners *p, bool is_tls)
+// The result is kept for the life of the process.
+static const char *joined(const char *text, const char *suffix)
+{
+    struct buf whole = {0};
+    buf_printf(&whole, "%s%s%c", text, suffix, '\0');
+    return (const char *)whole.ptr;
+}
+
+static void add(struct node *n, uint32_t protocol, bool is_tls)
 {
     struct listeners *l = &n->listeners;
-    const struct config_list *addresses = is_tls ? &p->config->tls : &p->config->tcp;
-    p->connections->max = p->config->connections_max;
+    const struct protocol_type *p = protocol_at(protocol);
+    const struct config_listeners *config = protocol_listeners(&n->config, protocol);
+    if (!config) {
+        return;
+    }
+    const struct config_list *addresses = is_tls ? &config->tls : &config->tcp;
+    l->connections[protocol].max = config->connections_max;
     for (uint32_t i = 0; i < addresses->count; i++) {
         l->all = mem_realloc(l->all, (l->count + 1) * sizeof(*l->all));
         l->all[l->count++] = (struct node_listener){
-            .endpoint = {.protocol = p->protocol,
+            .endpoint = {.protocol = p->wire,
                          .address = addresses->items[i],
                          .is_ipv6_only = has_ipv4_twin(addresses, addresses->items[i]),
-                         .options = p->config->options,
-                         .is_proxied = p->config->is_proxied,
+                         .options = config->options,
+                         .is_proxied = config->is_proxied,
                          .tls = is_tls ? n->tls.contexts[TLS_FOR_CLIENTS] : NULL,
                          .cert_login = &n->config.cert_login,
                          .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
                          .sockets = &l->sockets,
-                         .connections = p->connections},
-            .protocol_name = p->names[is_tls],
-            .purpose = p->purposes[is_tls],
-            .is_optional = p->is_default_optional && !is_tls && p->config->is_tcp_default,
+                         .connections = &l->connections[protocol]},
+            .protocol_name = is_tls ? joined(p->name, "/ssl") : p->name,
+            .purpose = is_tls ? joined(p->purpose, " over TLS") : p->purpose,
+            .is_optional = p->is_default_port_optional && !is_tls && config->is_tcp_default,
         };
     }
 }
@@ -117,24 +121,10 @@ static bool skip_if_optional(const struct node_listener *l, struct buf *error)
 enum rc listeners_prepare(struct node *n, struct buf *error)
 {
     struct listeners *l = &n->listeners;
-    const struct protocol_listeners protocols[] = {
-        {&amqp09_protocol,
-         &n->config.amqp,
-         &l->amqp_connections,
-         {"amqp", "amqp/ssl"},
-         {"AMQP 0-9-1", "AMQP 0-9-1 over TLS"},
-         false},
-        {&stream_protocol,
-         &n->config.stream.listeners,
-         &l->stream_connections,
-         {"stream", "stream/ssl"},
-         {"the stream protocol", "the stream protocol over TLS"},
-         true},
-    };
     share_descriptors(l, &n->config);
-    for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {
-        add(n, &protocols[i], false);
-        add(n, &protocols[i], true);
+    for (uint32_t i = 0; protocol_at(i); i++) {
+        add(n, i, false);
+        add(n, i, true);
     }
     const struct http_listeners sites[] = {
         {&http_api_protocol,

@@ -2,6 +2,7 @@
 // The node's client listeners. Worker 0 accepts, and hands the sockets to the workers in turn.
 #pragma once
 #include "node/net/listener.h"
+#include "node/protocol/registry.h"
 #include <jansson.h>
 
 struct node;
@@ -23,8 +24,7 @@ struct listeners {
     uint32_t reserved_files;  // Descriptors that clients cannot take.
     uint32_t next_worker;     // Worker 0's.
     struct quota sockets;
-    struct quota amqp_connections;
-    struct quota stream_connections;
+    struct quota connections[PROTOCOLS_MAX];  // On each protocol's ports, by its number.
     struct quota http_connections;
 };
 

@@ -486,7 +486,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .queues = queues_of,
         .host_of = host_of,
         .broker_of = broker_of,
-        .stream_server_of = stream_clients_server_of,
+        .protocol_service = protocols_service_of,
         .stop = request_stop,
         .app = app_change,
         .is_app_stopped = n->app.is_stopped,
@@ -504,7 +504,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .listeners = listeners_json,
         .settings = &n->config,
         .tls = &n->tls,
-        .amqp_connections = &n->listeners.amqp_connections,
+        .amqp_connections = &n->listeners.connections[protocol_number("amqp")],
         .ctx = n,
     };
     node_wait_for(&n->cluster, n->app.is_stopped ? "the application is stopped; start it with 'warrenctl start_app'" : "starting");

@@ -13,8 +13,6 @@
 #include "node/alarm/alarms.h"
 #include "node/alarm/measure.h"
 #include "node/alarm/monitor.h"
-#include "node/protocol/amqp09/amqp09.h"
-#include "node/protocol/amqp09/listener.h"
 #include "node/broker/nodes.h"
 #include "node/broker/route.h"
 #include "node/broker/users.h"
@@ -29,9 +27,9 @@
 #include "node/server/executor.h"
 #include "node/server/leader_log.h"
 #include "node/server/listeners.h"
+#include "node/server/protocols.h"
 #include "node/server/queue_drivers.h"
 #include "node/server/stalled_nodes.h"
-#include "node/server/stream_clients.h"
 #include "node/server/worker.h"
 #include <stdatomic.h>
 
@@ -72,8 +70,7 @@ struct node_worker {
     struct session_service *sessions;
     struct host_watcher courier_watcher;
     _Atomic(struct session_service *) shared_sessions;  // The same for other workers: release, acquire.
-    struct amqp09 *amqp;
-    struct stream_server *stream_server;
+    void *protocols[PROTOCOLS_MAX];  // Their services, by number.
     struct socket_pool *sockets;
     _Atomic bool shared_is_accepting;  // Worker 0 may hand it clients (relaxed; the worker checks again).
     _Atomic(struct queue_service *) shared_queues;  // The same, for the other workers (release, acquire).

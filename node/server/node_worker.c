@@ -219,32 +219,6 @@ static void make_sessions(struct node_worker *w)
     host_watch(w->host, &w->courier_watcher);
 }
 
-static void make_amqp(struct node_worker *w)
-{
-    struct node *n = w->node;
-    uint64_t seed;
-    env_system_random(&seed, sizeof(seed));
-    struct amqp09_config c = {
-        .sessions = w->sessions,
-        .rng_seed = seed,
-        .version = "4.3.6",
-        .max_message_size = n->config.max_message_size,
-        .channel_max = (uint16_t)n->config.channel_max,
-        .has_consumers_max = n->config.consumers_per_channel_max != CONFIG_UNLIMITED,
-        .consumers_max = n->config.consumers_per_channel_max,
-        .frame_max = n->config.frame_max,
-        .heartbeat_s = (uint16_t)n->config.heartbeat_s,
-        .handshake_timeout_ms = n->config.handshake_timeout_ms,
-    };
-    w->amqp = amqp09_create(&c);
-    if (w->number == 0 && config_list_has(&n->config.permitted_features, span_str("global_qos"))) {
-        log_warning("deprecated_features.permit.global_qos has no effect: a prefetch count always applies to each "
-                    "consumer by itself");
-    }
-    socket_pool_serve(w->sockets, &amqp09_protocol, w->amqp);
-    alarm_attach(w);
-}
-
 static void follow_watermark(struct node_worker *w)
 {
     const uint64_t watermark = atomic_load_explicit(&w->node->shared_watermark, memory_order_relaxed);
@@ -332,8 +306,8 @@ void node_worker_attach(struct node_worker *w)
     socket_pool_follow_budget(w->sockets, &w->budget);
     make_sessions(w);
     queue_hooks_attach(w);
-    make_amqp(w);
-    stream_clients_attach(w);
+    protocols_attach(w);
+    alarm_attach(w);
     net_share_listen(n->share, w->number, host_net_upcalls(w->host));
     net_share_own_links(n->share, w->number, worker_loop(w->worker));
 }
@@ -412,8 +386,7 @@ uint64_t node_worker_turn(void *ctx)
     }
     if (w->host) {
         follow_watermark(w);
-        amqp09_turn_begin(w->amqp);
-        stream_server_turn(w->stream_server);
+        protocols_turn_begin(w);
         turn_doing("finished log writes");
         for (struct wal_submission *s; (s = wal_thread_poll(n->wal, w->number)) != NULL;) {
             host_wal_done(w->host, s);
@@ -440,7 +413,7 @@ uint64_t node_worker_turn(void *ctx)
         } else {
             host_net(w->host)->flush(host_net(w->host));
         }
-        next = earlier(next, amqp09_turn_end(w->amqp));
+        next = earlier(next, protocols_turn_end(w));
         next = earlier(next, queue_service_next(w->queues));
         next = earlier(next, socket_pool_flush(w->sockets));
         next = earlier(next, session_service_next(w->sessions));
@@ -466,7 +439,7 @@ uint64_t node_worker_turn(void *ctx)
     }
     if (w->host) {
         next = earlier(next, queue_drivers_next(w->queues));
-        next = earlier(next, stream_server_next(w->stream_server));
+        next = earlier(next, protocols_next(w));
         host_forget_time(w->host);
     }
     return next;

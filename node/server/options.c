@@ -4,6 +4,7 @@
 #include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/net/trial_ca.h"
+#include "node/protocol/registry.h"
 #include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -52,7 +53,7 @@ _Noreturn static void print_and_exit(struct span text)
 _Noreturn static void print_reference(void)
 {
     static struct buf text;
-    node_config_reference(&text);
+    node_config_reference(protocol_config_at, &text);
     print_and_exit(buf_span(&text));
 }
 
@@ -171,7 +172,7 @@ static void open_log(const struct node_config *c)
 
 void options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)
 {
-    struct options o = {.sources = {.environment = environ}};
+    struct options o = {.sources = {.environment = environ, .protocols = protocol_config_at}};
     parse(argc, argv, &o);
     static struct buf warnings, error;
     if (node_config_load(c, &o.sources, &warnings, &error) != RC_OK ||

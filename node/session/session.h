@@ -16,6 +16,7 @@
 #include "node/base/timer_heap.h"
 #include "node/broker/users.h"
 #include "node/net/protocol.h"
+#include "node/session/listing.h"
 
 struct frame;
 struct net;
@@ -135,6 +136,14 @@ struct session_protocol {
     void (*access_changed)(struct session *session);
     // May be NULL.
     void (*alarms_changed)(struct session *session, uint32_t alarms);
+
+    // Both may be NULL, and then the session has no rows in list_channels and list_consumers.
+    void (*cursor_open)(struct channel_cursor *at, const struct session *session);
+    // Visits at most one channel or consumer, and returns false at the end. Either function may be NULL.
+    bool (*cursor_step)(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
+                        void *ctx);
+    // May be NULL.
+    void (*each_lag)(struct session *session, consumer_lag_fn *each, void *ctx);
 };
 
 // Fields are read by anyone on the worker and written by node/session only.

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/config node/alarm node/base
+// links: all
 // Any bytes as a configuration file: they load, or the error says why.
 #include "node/config/loader.h"
+#include "node/protocol/registry.h"
 #include "tests/fuzz/fuzz_main.h"
 
 // These make the loader read whatever path the input names.
@@ -29,6 +30,8 @@ static void check_loaded(const struct node_config *c)
 // more.
 static void spell_keys(struct span in, struct buf *out)
 {
+    struct config_sections sections;
+    config_sections_init(&sections, protocol_config_at);
     for (size_t i = 0; i < in.len; i++) {
         if (in.ptr[i] < 128 || (i > 0 && in.ptr[i - 1] != '\n')) {
             buf_u8(out, in.ptr[i]);
@@ -36,7 +39,7 @@ static void spell_keys(struct span in, struct buf *out)
         }
         uint32_t left = (in.ptr[i] - 128) * 2 + (i + 1 < in.len ? in.ptr[i + 1] % 2 : 0);
         i++;
-        for (const struct config_section *s = config_sections; s->keys; s++) {
+        for (const struct config_section *s = sections.rows; s->keys; s++) {
             for (const struct config_key *k = s->keys; k->name; k++) {
                 if (left-- == 0) {
                     const int stem_len = (int)strcspn(k->name, "*");
@@ -51,8 +54,10 @@ static void load(struct span text, bool is_lenient)
 {
     struct node_config config = {0};
     struct buf warnings = {0}, error = {0};
-    const struct config_sources sources = {
-        .environment = (char *[]){"A=1", "B=$(A)", "HOME=/nonexistent", NULL}, .is_lenient = is_lenient};
+    const struct config_sources sources = {.environment =
+                                               (char *[]){"A=1", "B=$(A)", "HOME=/nonexistent", NULL},
+                                           .is_lenient = is_lenient,
+                                           .protocols = protocol_config_at};
     struct loader l = {.config = &config, .sources = &sources, .warnings = &warnings, .error = &error};
     if (syntax_parse(&l, "fuzz.conf", text) != RC_OK || loader_finish(&l) != RC_OK) {
         assert(error.len > 0);

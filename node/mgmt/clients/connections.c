@@ -83,7 +83,7 @@ static void connection_rows(struct mgmt_rows *out)
     mgmt_rows_visit_clients(out, &(struct client_visitor){.session = add_connection});
 }
 
-json_t *channel_identity(const struct mgmt_rows *out, const struct amqp09_channel_info *i)
+json_t *channel_identity(const struct mgmt_rows *out, const struct channel_info *i)
 {
     const char *node = out->request->mgmt->config.node_name;
     return json_pack(
@@ -98,7 +98,7 @@ json_t *channel_identity(const struct mgmt_rows *out, const struct amqp09_channe
 }
 
 // Channels keep totals only, so these have no rates.
-static json_t *channel_stats(const struct amqp09_channel_counters *counters)
+static json_t *channel_stats(const struct channel_counters *counters)
 {
     json_t *stats = json_object();
     for (size_t i = 0; i < METRICS_FLOW; i++) {
@@ -110,7 +110,7 @@ static json_t *channel_stats(const struct amqp09_channel_counters *counters)
     return stats;
 }
 
-static void add_channel(void *ctx, const struct amqp09_channel_info *i)
+static void add_channel(void *ctx, const struct channel_info *i)
 {
     struct mgmt_rows *out = ctx;
     json_t *row = channel_identity(out, i);

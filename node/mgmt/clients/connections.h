@@ -8,4 +8,4 @@ json_t *connection_pid(const char *node, uint32_t worker, uint64_t id);
 // The columns of list_connections.
 json_t *connection_row(const struct mgmt_rows *out, const struct session *s);
 // A channel's pid, name, number, user and node, with its connection's name and peer address.
-json_t *channel_identity(const struct mgmt_rows *out, const struct amqp09_channel_info *info);
+json_t *channel_identity(const struct mgmt_rows *out, const struct channel_info *info);

@@ -31,7 +31,7 @@ static struct group_key group_key(uint64_t group)
 
 // ---- From the channels ----
 
-static json_int_t timeout_ms_of(const struct mgmt_rows *out, const struct amqp09_consumer_info *i)
+static json_int_t timeout_ms_of(const struct mgmt_rows *out, const struct consumer_info *i)
 {
     struct table_value value;
     int64_t own;
@@ -49,7 +49,7 @@ static json_int_t timeout_ms_of(const struct mgmt_rows *out, const struct amqp09
     return (json_int_t)queue_consumer_timeout_ms(c->queues(c->ctx, out->worker), &settings);
 }
 
-static void add_channel_consumer(void *ctx, const struct amqp09_consumer_info *i)
+static void add_channel_consumer(void *ctx, const struct consumer_info *i)
 {
     struct mgmt_rows *out = ctx;
     json_t *active =

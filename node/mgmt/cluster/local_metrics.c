@@ -4,6 +4,7 @@
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
 #include "node/mgmt/operation.h"
+#include "node/protocol/registry.h"
 #include <stdlib.h>
 
 static_assert((int)METRICS_QUEUE_TYPES == (int)QUEUE_TYPES_MAX, "every queue type has its counters");
@@ -49,7 +50,9 @@ static void answer_sums(void *ctx)
     struct sums *s = ctx;
     json_t *protocols = json_object();
     for (enum metrics_protocol p = 0; p < METRICS_PROTOCOLS; p++) {
-        json_object_set_new(protocols, metrics_protocol_names[p], protocol_json(&s->metrics, p));
+        if (protocol_metrics_label(p)) {
+            json_object_set_new(protocols, protocol_metrics_label(p), protocol_json(&s->metrics, p));
+        }
     }
     mgmt_object(s->request,
                 json_pack("{s:o, s:o, s:I}", "churn",

@@ -5,6 +5,7 @@
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/parse.h"
 #include "node/net/endpoint.h"
+#include "node/protocol/registry.h"
 #include <strings.h>
 
 // Takes `details`, which may be NULL, and `message`.
@@ -194,13 +195,14 @@ static void check_port_listener(struct mgmt_request *r)
     }
 }
 
+static bool is_called(const char *name, const char *aliases, const char *given)
+{
+    return strcasecmp(name, given) == 0 || (aliases && mgmt_has_word(aliases, given));
+}
+
 static void check_protocol_listener(struct mgmt_request *r)
 {
     static const char *const aliases[][2] = {
-        {"amqp", "amqp091 amqp0.9.1 amqp0-9-1 amqp0_9_1"},
-        {"amqp/ssl", "amqps amqp/tls amqp+ssl amqp+tls"},
-        {"stream", "streams"},
-        {"stream/ssl", "stream/tls stream+ssl stream+tls streams/ssl streams/tls"},
         {"http", "management management_ui ui http_api"},
         {"https", "management/ssl management/tls management+ssl management+tls"},
         {"http/prometheus", "prometheus"},
@@ -208,9 +210,19 @@ static void check_protocol_listener(struct mgmt_request *r)
     };
     const char *protocol = request_arg(r, 0);
     for (size_t i = 0; i < sizeof(aliases) / sizeof(aliases[0]); i++) {
-        if (strcasecmp(aliases[i][0], protocol) == 0 || mgmt_has_word(aliases[i][1], protocol)) {
+        if (is_called(aliases[i][0], aliases[i][1], protocol)) {
             protocol = aliases[i][0];
         }
+    }
+    char name[64];
+    const struct protocol_type *t;
+    for (uint32_t i = 0; (t = protocol_at(i)); i++) {
+        snprintf(name, sizeof(name), "%s/ssl", t->name);
+        if (is_called(name, t->tls_aliases, protocol)) {
+            protocol = name;
+            break;
+        }
+        protocol = is_called(t->name, t->aliases, protocol) ? t->name : protocol;
     }
     check_listener(r, "protocol", json_string(protocol), protocol);
 }

@@ -1,15 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/streams/stream_request.h"
-#include "node/protocol/stream/super_stream.h"
+#include "node/broker/queues.h"
 
 struct stream_service *request_streams(struct mgmt_request *r)
 {
     return stream_service_of(r->mgmt->queues);
-}
-
-struct stream_server *request_stream_server(struct mgmt_request *r)
-{
-    return r->mgmt->config.stream_server_of(r->mgmt->config.ctx, 0);
 }
 
 uint64_t request_stream(struct mgmt_request *r, const char *name)
@@ -18,7 +13,7 @@ uint64_t request_stream(struct mgmt_request *r, const char *name)
     if (!v) {
         return 0;
     }
-    const uint64_t stream = stream_id_find(v, span_str(name));
+    const uint64_t stream = broker_stream_find(v, span_str(name));
     const struct broker_queue *q = broker_queue_find(v, span_str(name));
     if (!q) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "stream '%s' was not found in virtual host '%s'", name,

@@ -2,12 +2,10 @@
 // What the operations on streams share. Thread: worker 0.
 #pragma once
 #include "node/mgmt/queues/queue_request.h"
-#include "node/protocol/stream/server.h"
 #include "node/queue/stream_admin.h"
 
-// Worker 0's services.
+// Worker 0's service.
 struct stream_service *request_streams(struct mgmt_request *r);
-struct stream_server *request_stream_server(struct mgmt_request *r);
 
 // The id of the stream with this name in the request's vhost. Returns 0 after answering if there is none.
 uint64_t request_stream(struct mgmt_request *r, const char *name);

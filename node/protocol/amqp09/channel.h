@@ -164,7 +164,7 @@ struct channel {
     uint8_t queue_len;
     bool has_queue;
 
-    struct amqp09_channel_counters counters;
+    struct channel_counters counters;
 };
 
 // Counts `n` deliveries or acknowledgements for the channel, the queue and the worker.
@@ -172,7 +172,7 @@ static inline void channel_count(struct channel *ch, const struct channel_queue 
                                  uint64_t n)
 {
     ch->counters.flow[event] += n;
-    metrics_flow(METRICS_AMQP091, cq->base.type, cq->base.group, event, n);
+    metrics_flow(ch->connection->metrics, cq->base.type, cq->base.group, event, n);
 }
 
 // ---- channel.c ----------------------------------------------------------------------------------

@@ -32,7 +32,7 @@ struct consumer *channel_consumer(struct channel *ch, uint32_t id)
 
 static void consumer_free(struct consumer *k)
 {
-    metrics_client(METRICS_AMQP091, METRIC_CONSUMERS, -1);
+    metrics_client(k->channel->connection->metrics, METRIC_CONSUMERS, -1);
     free((void *)k->tag.ptr);
     free((void *)k->arguments.ptr);
     free(k);
@@ -83,7 +83,7 @@ static struct consumer *consumer_create(struct channel *ch, struct channel_queue
     }
     list_add_tail(&cq->consumers, &k->link);
     cq->base.holds++;
-    metrics_client(METRICS_AMQP091, METRIC_CONSUMERS, 1);
+    metrics_client(k->channel->connection->metrics, METRIC_CONSUMERS, 1);
     return k;
 }
 

@@ -279,7 +279,7 @@ void channel_return(struct channel *ch, struct span exchange, struct span key, s
 {
     uint32_t frame_max = ch->connection->frame_max;
     ch->counters.unroutable_returned++;
-    metrics_client(METRICS_AMQP091, METRIC_UNROUTABLE_RETURNED, 1);
+    metrics_client(ch->connection->metrics, METRIC_UNROUTABLE_RETURNED, 1);
     struct buf *out = channel_out(ch);
     amqp_send_basic_return(out, ch->number,
                            &(struct amqp_basic_return){.reply_code = REPLY_NO_ROUTE,
@@ -382,7 +382,7 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
     ch->counters.flow[METRIC_PUBLISH]++;
     if (is_unroutable && !is_returned) {
         ch->counters.unroutable_dropped++;
-        metrics_client(METRICS_AMQP091, METRIC_UNROUTABLE_DROPPED, 1);
+        metrics_client(ch->connection->metrics, METRIC_UNROUTABLE_DROPPED, 1);
     }
     if (ch->tx) {
         channel_tx_publish(ch, &in, &route, is_returned);

@@ -205,6 +205,7 @@ void channel_queues_create(struct channel *ch)
     const struct session *session = &ch->connection->session;
     ch->publisher = publisher_create(session->service, &(struct publisher_config){.vhost = session->vhost_name,
                                                                                   .user = session_caller(session),
+                                                                                  .protocol = ch->connection->metrics,
                                                                                   .is_cumulative = true,
                                                                                   .full = set_publisher_full,
                                                                                   .ctx = ch});

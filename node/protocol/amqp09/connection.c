@@ -52,6 +52,8 @@ static void access_changed(struct session *session)
 static const struct session_protocol protocol = {.name = "AMQP 0-9-1",
                                                  .describe = connection_describe,
                                                  .close = forced,
+                                                 .cursor_open = connection_cursor_open,
+                                                 .cursor_step = connection_cursor_step,
                                                  .login_done = handshake_login_done,
                                                  .access_changed = access_changed,
                                                  .alarms_changed = alarms_changed};
@@ -62,6 +64,7 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
     struct connection *c = mem_zalloc(sizeof(*c));
     c->service = s;
     c->budget = s->shared->budget;
+    c->metrics = s->config.metrics;
     c->io = *io;
     session_init(&c->session, s->config.sessions, &protocol, peer);
     c->state = CONNECTION_HEADER;
@@ -378,6 +381,10 @@ void connection_replay(struct connection *c, uint16_t channel, struct span frame
 
 static void protocol_header(struct connection *c, const uint8_t *header)
 {
+    if (amqp_protocol_of(header) != AMQP_PROTOCOL_0_9_1 && c->io.pass_on && c->io.pass_on(c->io.ctx)) {
+        c->state = CONNECTION_CLOSED;
+        return;
+    }
     switch (amqp_protocol_of(header)) {
     case AMQP_PROTOCOL_0_9_1:
         handshake_begin(c);

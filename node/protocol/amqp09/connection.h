@@ -28,6 +28,7 @@ struct connection_io {
     void (*set_reading)(void *ctx, bool is_on);  // Stop reading the socket / go on.
     // No more will come: write what is left (unless is_abrupt), close the socket, destroy the connection.
     void (*close)(void *ctx, bool is_abrupt);
+    bool (*pass_on)(void *ctx);  // As client_socket_pass_on. May be NULL.
     void *ctx;
 };
 
@@ -77,6 +78,7 @@ struct connection {
     struct list starved_link;  // amqp09.starved
     struct amqp09 *service;
     struct budget *budget;  // The worker's.
+    enum metrics_protocol metrics;
     struct connection_io io;
     enum connection_state state;
 
@@ -211,8 +213,11 @@ void connection_forget_channel(struct connection *c, struct channel *ch);
 void connection_note_publish(struct connection *c);
 void connection_set_blocked(struct connection *c, uint32_t alarms);  // Alarms changed.
 const char *connection_state_name(const struct connection *c);
-// listing.c: the session's `describe`.
+// listing.c: the session's `describe`, `cursor_open` and `cursor_step`.
 void connection_describe(const struct session *session, struct session_details *out);
+void connection_cursor_open(struct channel_cursor *at, const struct session *session);
+bool connection_cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
+                            void *ctx);
 
 // connection_close.c
 // Closes the connection with an error: connection.close with "NAME - text", channels are gone at once.

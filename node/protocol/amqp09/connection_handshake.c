@@ -116,7 +116,7 @@ static void send_tune(struct connection *c)
 
 static void answer_start_ok(struct connection *c, enum login_result result)
 {
-    metrics_client(METRICS_AMQP091, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    metrics_client(c->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     switch (result) {
     case LOGIN_OK:
         send_tune(c);

@@ -21,10 +21,15 @@ static void close_socket(void *socket, bool is_abrupt)
     client_socket_close(socket, is_abrupt);
 }
 
+static bool pass_on(void *socket)
+{
+    return client_socket_pass_on(socket);
+}
+
 static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)
 {
     const struct connection_io io = {
-        .want_flush = want_flush, .set_reading = set_reading, .close = close_socket, .ctx = socket};
+        .want_flush = want_flush, .set_reading = set_reading, .close = close_socket, .pass_on = pass_on, .ctx = socket};
     return connection_create(service, &io, peer);
 }
 

@@ -21,10 +21,10 @@ void connection_describe(const struct session *session, struct session_details *
     };
 }
 
-static void channel_describe(const struct channel *ch, struct amqp09_channel_info *i)
+static void channel_describe(const struct channel *ch, struct channel_info *i)
 {
     const struct connection *c = ch->connection;
-    *i = (struct amqp09_channel_info){
+    *i = (struct channel_info){
         .session = &c->session,
         .counters = ch->counters,
         .connection_id = c->session.id,
@@ -46,15 +46,13 @@ static void channel_describe(const struct channel *ch, struct amqp09_channel_inf
     channel_tx_counts(ch, &i->messages_uncommitted, &i->acks_uncommitted);
 }
 
-void amqp09_cursor_open(struct amqp09_cursor *at, const struct session *session)
+void connection_cursor_open(struct channel_cursor *at, const struct session *session)
 {
-    if (session->protocol->describe == connection_describe) {
-        map_cursor_open(&at->channels, &container_of(session, struct connection, session)->channels);
-    }
+    map_cursor_open(&at->channels, &container_of(session, struct connection, session)->channels);
 }
 
 // Returns false if the cursor's channel has no further consumer, or has been closed.
-static bool visit_consumer(struct amqp09_cursor *at, amqp09_consumer_fn *visit, void *ctx)
+static bool visit_consumer(struct channel_cursor *at, consumer_info_fn *visit, void *ctx)
 {
     const struct channel *ch = at->channels.map ? map_get(at->channels.map, at->channel) : NULL;
     if (!ch || at->consumers.map != &ch->consumers) {
@@ -63,9 +61,9 @@ static bool visit_consumer(struct amqp09_cursor *at, amqp09_consumer_fn *visit, 
     }
     const struct consumer *k = map_cursor_next(&at->consumers);
     if (k) {
-        struct amqp09_channel_info channel;
+        struct channel_info channel;
         channel_describe(ch, &channel);
-        visit(ctx, &(struct amqp09_consumer_info){.channel = &channel,
+        visit(ctx, &(struct consumer_info){.channel = &channel,
                                                   .queue_name = k->queue->base.name,
                                                   .consumer_tag = k->tag,
                                                   .group = k->queue->base.group,
@@ -78,7 +76,7 @@ static bool visit_consumer(struct amqp09_cursor *at, amqp09_consumer_fn *visit, 
     return k != NULL;
 }
 
-bool amqp09_cursor_step(struct amqp09_cursor *at, amqp09_channel_fn *on_channel, amqp09_consumer_fn *on_consumer,
+bool connection_cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
                         void *ctx)
 {
     if (on_consumer && visit_consumer(at, on_consumer, ctx)) {
@@ -86,7 +84,7 @@ bool amqp09_cursor_step(struct amqp09_cursor *at, amqp09_channel_fn *on_channel,
     }
     const struct channel *ch = map_cursor_next(&at->channels);
     if (ch && on_channel) {
-        struct amqp09_channel_info info;
+        struct channel_info info;
         channel_describe(ch, &info);
         on_channel(ctx, &info);
     }

@@ -45,7 +45,7 @@ bool client_require(struct stream_client *c, enum broker_access access, const ch
 uint64_t client_lookup(struct stream_client *c, struct span name)
 {
     struct broker_vhost *vhost = session_vhost(&c->session);
-    return vhost ? stream_id_find(vhost, name) : 0;
+    return vhost ? broker_stream_find(vhost, name) : 0;
 }
 
 bool client_find_stream(struct stream_client *c, enum broker_access access, struct span name,

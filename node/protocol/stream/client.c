@@ -324,6 +324,23 @@ static void on_alarms_changed(struct session *session, uint32_t alarms)
     }
 }
 
+struct lag_visit {
+    consumer_lag_fn *each;
+    void *ctx;
+};
+
+static void tell_lag(void *ctx, const struct stream_subscription_row *row)
+{
+    const struct lag_visit *visit = ctx;
+    visit->each(visit->ctx, row->session, row->stream, row->offset_lag);
+}
+
+static void each_lag(struct session *session, consumer_lag_fn *each, void *ctx)
+{
+    stream_session_visit(session, &(struct stream_server_visitor){.subscription = tell_lag},
+                         &(struct lag_visit){each, ctx});
+}
+
 static const struct session_protocol SESSION_PROTOCOL = {
     .name = "Stream",
     .describe = on_describe,
@@ -331,6 +348,7 @@ static const struct session_protocol SESSION_PROTOCOL = {
     .login_done = client_login_done,
     .access_changed = on_access_changed,
     .alarms_changed = on_alarms_changed,
+    .each_lag = each_lag,
 };
 
 void stream_session_visit(struct session *session, const struct stream_server_visitor *visitor, void *ctx)

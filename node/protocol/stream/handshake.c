@@ -82,7 +82,8 @@ static void answer_new_login(struct stream_client *c, enum login_result result)
 
 static void answer_first_login(struct stream_client *c, enum login_result result)
 {
-    metrics_client(METRICS_STREAM, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    metrics_client(c->server->config.metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED,
+                   1);
     if (result != LOGIN_OK) {
         refuse_login(c, result);
         return;

@@ -64,7 +64,7 @@ static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
     }
     p->confirmed += count;
     c->unconfirmed -= count;
-    metrics_client(METRICS_STREAM, METRIC_CONFIRMED, count);
+    metrics_client(c->server->config.metrics, METRIC_CONFIRMED, count);
     resume_if_capacity(c);
     if (c->unconfirmed == 0) {
         buf_shrink(&c->input, CLIENT_INPUT_KEEP_BYTES);
@@ -112,7 +112,7 @@ static void publisher_create(struct stream_client *c, uint64_t stream, const str
         }
     }
     map_put(&c->publishers, p->id, p);
-    metrics_client(METRICS_STREAM, METRIC_PUBLISHERS, 1);
+    metrics_client(c->server->config.metrics, METRIC_PUBLISHERS, 1);
 }
 
 static void publisher_free(struct client_publisher *p)
@@ -121,7 +121,7 @@ static void publisher_free(struct client_publisher *p)
     map_remove(&c->publishers, p->id);
     stream_publisher_close(p->publisher);
     c->unconfirmed -= p->published - p->confirmed;
-    metrics_client(METRICS_STREAM, METRIC_PUBLISHERS, -1);
+    metrics_client(c->server->config.metrics, METRIC_PUBLISHERS, -1);
     free(p);
     // The frame that waits may be one of this publisher, and is then answered with errors.
     if (c->wait == CLIENT_WAITS_FOR_CAPACITY || c->wait == CLIENT_WAITS_FOR_ALARM) {
@@ -249,9 +249,9 @@ static uint32_t publish_valid(struct client_publisher *p, const struct stream_co
         records += m.entry.records;
     }
     if (records > 0) {
-        metrics_received(METRICS_STREAM, records, r->pos / records);
-        metrics_client(METRICS_STREAM, METRIC_RECEIVED_CONFIRM, count);
-        metrics_flow(METRICS_STREAM, QUEUE_STREAM, p->stream, METRIC_PUBLISH, records);
+        metrics_received(p->client->server->config.metrics, records, r->pos / records);
+        metrics_client(p->client->server->config.metrics, METRIC_RECEIVED_CONFIRM, count);
+        metrics_flow(p->client->server->config.metrics, QUEUE_STREAM, p->stream, METRIC_PUBLISH, records);
     }
     return count;
 }

@@ -13,6 +13,7 @@ struct stream_server;
 // Strings are borrowed for the server's life. The limits are those of the `stream.` configuration keys.
 struct stream_server_config {
     struct session_service *sessions;
+    enum metrics_protocol metrics;
     struct broker *broker;
     struct stream_service *streams;
     struct metastore *metastore;

@@ -67,7 +67,7 @@ static void subscription_free(struct subscription *s)
     if (s->update_until_ns != UINT64_MAX) {
         find_update_deadline(c);
     }
-    metrics_client(METRICS_STREAM, METRIC_CONSUMERS, -1);
+    metrics_client(c->server->config.metrics, METRIC_CONSUMERS, -1);
     free(s);
 }
 
@@ -109,7 +109,7 @@ static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
     s->consumed += chunk->records;
     s->next_offset = chunk->first_offset + chunk->records;
     s->committed_chunk_id = chunk->committed_chunk_id;
-    metrics_flow(METRICS_STREAM, QUEUE_STREAM, s->stream, METRIC_DELIVER, chunk->records);
+    metrics_flow(c->server->config.metrics, QUEUE_STREAM, s->stream, METRIC_DELIVER, chunk->records);
 }
 
 void subscriptions_deliver(struct stream_client *c)
@@ -277,7 +277,7 @@ static struct subscription *subscription_create(struct stream_client *c, uint64_
     }
     list_init(&s->link);
     map_put(&c->subscriptions, s->id, s);
-    metrics_client(METRICS_STREAM, METRIC_CONSUMERS, 1);
+    metrics_client(c->server->config.metrics, METRIC_CONSUMERS, 1);
     return s;
 }
 

@@ -16,12 +16,6 @@ struct search {
     struct buf found;  // struct ordered_partition
 };
 
-uint64_t stream_id_find(struct broker_vhost *v, struct span name)
-{
-    const struct broker_queue *q = broker_queue_find(v, name);
-    return q && queue_type_traits(q->type)->has_chunks ? q->target->group : 0;
-}
-
 bool stream_name_is_valid(struct span name)
 {
     return name.len > 0 && name.len <= UINT8_MAX && !span_starts_with(name, "amq.") &&
@@ -32,7 +26,7 @@ static void collect_partition(void *ctx, const struct broker_binding *binding)
 {
     struct search *search = ctx;
     if (!binding->to_queue || !span_equal(binding->source, search->exchange) ||
-        stream_id_find(search->vhost, binding->destination) == 0) {
+        broker_stream_find(search->vhost, binding->destination) == 0) {
         return;
     }
     struct ordered_partition partition = {.stream = binding->destination};

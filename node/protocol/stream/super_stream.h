@@ -4,10 +4,8 @@
 //
 // Thread: the broker's worker. Lookups are valid until the end of the loop turn.
 #pragma once
-#include "node/broker/broker.h"
+#include "node/broker/queues.h"
 
-// Returns the id of the stream with that name, or 0 if there is none.
-uint64_t stream_id_find(struct broker_vhost *v, struct span name);
 // Whether a client may give a stream or a super stream this name.
 bool stream_name_is_valid(struct span name);
 

@@ -62,9 +62,7 @@ void stream_publish_message(struct stream_publisher *publisher, uint64_t id, con
     }
     entry.body = buf_span(head);
     stream_publish(publisher, &entry);
-    if (buffers.header.ptr) {  // Only a conversion has used them.
-        convert_buffers_deinit(&buffers);
-    }
+    convert_buffers_deinit(&buffers);
 }
 
 static uint64_t session_publish(struct queue_session *session, const struct queue_publish *p)

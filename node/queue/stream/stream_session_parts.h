@@ -16,7 +16,7 @@ struct stream_sessions {
     struct list all;  // stream_session.link
     struct list due;  // stream_session.due_link
     struct stream_watcher watcher;
-    struct buf delivered_header;       // Of the message that is being delivered.
+    struct buf delivered_header;  // Of the message that is being delivered.
     struct buf scratch;
 };
 

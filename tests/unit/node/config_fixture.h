@@ -2,6 +2,7 @@
 // Loads configurations from files in a directory of the test's own.
 #pragma once
 #include "node/config/config.h"
+#include "node/protocol/registry.h"
 #include "tests/unit/suite.h"
 #include <ftw.h>
 #include <stdio.h>
@@ -17,7 +18,7 @@ static inline void config_setup(void)
 {
     strcpy(directory, "/tmp/warren-test-conf-XXXXXX");
     ck_assert_ptr_nonnull(mkdtemp(directory));
-    sources = (struct config_sources){.default_dir = directory};
+    sources = (struct config_sources){.default_dir = directory, .protocols = protocol_config_at};
 }
 
 static inline void done(void)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // rabbitmq.conf: what is taken, what is refused with file and line, what is accepted with a warning.
-// links: node/config node/alarm node/base
+// links: all
 #include "tests/unit/node/config_fixture.h"
 
 START_TEST(an_unknown_key_is_an_error_that_names_the_line)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/config node/alarm node/base
+// links: all
 // What RabbitMQ's keys do in Warren: each is implemented, ignored with a warning, or refused.
 #include "node/base/log.h"
 #include "node/config/key.h"
@@ -59,6 +59,8 @@ START_TEST(every_key_of_rabbitmqs_schema_has_a_verdict)
 {
     FILE *f = fopen("tests/unit/node/rabbitmq_keys.txt", "r");
     ck_assert_ptr_nonnull(f);
+    struct config_sections sections;
+    config_sections_init(&sections, protocol_config_at);
     uint32_t count = 0;
     for (char key[256]; fgets(key, sizeof(key), f);) {
         if (key[0] == '#') {
@@ -71,7 +73,7 @@ START_TEST(every_key_of_rabbitmqs_schema_has_a_verdict)
         const bool is_accepted = load(line) == RC_OK;
         ck_assert_msg(!strstr((char *)error.ptr, "unknown key"), "%s", (char *)error.ptr);
         struct key_match m;
-        if (key_find(key_canonical(key), &m) || !node_config_origin(&config, key)) {
+        if (key_find(&sections, key_canonical(key), &m) || !node_config_origin(&config, key)) {
             continue;
         }
         const char *said = (char *)(is_accepted ? warnings.ptr : error.ptr);

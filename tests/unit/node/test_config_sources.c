@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/config node/alarm node/base
+// links: all
 // The syntax of configuration files, which files are read, and the environment.
 #include "tests/unit/node/config_fixture.h"
 

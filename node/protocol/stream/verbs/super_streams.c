@@ -3,7 +3,12 @@
 #include "node/alarm/limits.h"
 #include "node/base/mem.h"
 #include "node/mgmt/parse.h"
+<<<<<<<< HEAD:node/mgmt/streams/super_streams.c
 #include "node/mgmt/streams/stream_request.h"
+========
+#include "node/mgmt/queues/stream_request.h"
+#include "node/protocol/stream/server.h"
+>>>>>>>> 173b0bd (Put the client protocols behind a registry):node/protocol/stream/verbs/super_streams.c
 #include "node/protocol/stream/super_stream.h"
 #include <ctype.h>
 #include <inttypes.h>
@@ -158,7 +163,7 @@ static struct super_stream_request super_stream_request_of(struct mgmt_request *
                                          .user = request_caller(r),
                                          .name = span_str(request_arg(r, 0)),
                                          .partitions_max =
-                                             stream_server_partitions_max(request_stream_server(r))};
+                                             stream_server_partitions_max(request_protocol(r, "stream"))};
 }
 
 static void verb_add_super_stream(struct mgmt_request *r)

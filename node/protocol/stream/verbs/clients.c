@@ -2,6 +2,7 @@
 // The clients of the stream protocol: connections, publishers, consumers and consumer groups.
 #include "node/mgmt/clients/connections.h"
 #include "node/mgmt/streams/stream_request.h"
+#include "node/protocol/stream/server.h"
 #include "proto/amqp09/table.h"
 
 // ---- connections, publishers and consumers ----
@@ -54,19 +55,34 @@ static void add_consumer(void *ctx, const struct stream_subscription_row *s)
                       "properties", properties_json(ctx, s->properties)));
 }
 
+static void add_connections(void *out, struct session *session)
+{
+    stream_session_visit(session, &(struct stream_server_visitor){.connection = add_connection}, out);
+}
+
 static void connection_rows(struct mgmt_rows *out)
 {
-    mgmt_rows_visit_clients(out, &(struct client_visitor){.stream.connection = add_connection});
+    mgmt_rows_visit_clients(out, &(struct client_visitor){.session = add_connections});
+}
+
+static void add_publishers(void *out, struct session *session)
+{
+    stream_session_visit(session, &(struct stream_server_visitor){.publisher = add_publisher}, out);
 }
 
 static void publisher_rows(struct mgmt_rows *out)
 {
-    mgmt_rows_visit_clients(out, &(struct client_visitor){.stream.publisher = add_publisher});
+    mgmt_rows_visit_clients(out, &(struct client_visitor){.session = add_publishers});
+}
+
+static void add_consumers(void *out, struct session *session)
+{
+    stream_session_visit(session, &(struct stream_server_visitor){.subscription = add_consumer}, out);
 }
 
 static void consumer_rows(struct mgmt_rows *out)
 {
-    mgmt_rows_visit_clients(out, &(struct client_visitor){.stream.subscription = add_consumer});
+    mgmt_rows_visit_clients(out, &(struct client_visitor){.session = add_consumers});
 }
 
 // ---- consumer groups ----
@@ -109,7 +125,7 @@ static void add_group_member(void *ctx, const struct group_member_row *m)
 
 static struct consumer_groups *request_groups(struct mgmt_request *r)
 {
-    return stream_server_groups(request_stream_server(r));
+    return stream_server_groups(request_protocol(r, "stream"));
 }
 
 static void group_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span vhost)

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/server/protocols.h"
+#include "node/server/node.h"
+#include <stdlib.h>
+
+// Returns 0 if the node has no such listener.
+static uint16_t first_port(const struct listeners *listeners, const struct protocol *wire, bool is_tls)
+{
+    for (uint32_t i = 0; i < listeners->count; i++) {
+        const struct node_listener *l = &listeners->all[i];
+        if (l->endpoint.protocol == wire && (l->endpoint.tls != NULL) == is_tls && !l->is_skipped) {
+            return (uint16_t)strtoul(strrchr(l->endpoint.address, ':') + 1, NULL, 10);
+        }
+    }
+    return 0;
+}
+
+void protocols_attach(struct node_worker *w)
+{
+    const struct node *n = w->node;
+    const struct protocol_type *t;
+    for (uint32_t i = 0; (t = protocol_at(i)); i++) {
+        w->protocols[i] =
+            t->start(&(struct protocol_setup){.settings = &n->config,
+                                              .own_settings = n->config.protocols[i].own,
+                                              .sessions = w->sessions,
+                                              .metastore = n->cluster.metastore,
+                                              .host = w->host,
+                                              .metrics = (enum metrics_protocol)i,
+                                              .port = first_port(&n->listeners, t->wire, false),
+                                              .tls_port = first_port(&n->listeners, t->wire, true)});
+        socket_pool_serve(w->sockets, t->wire, w->protocols[i]);
+    }
+}
+
+void protocols_turn_begin(struct node_worker *w)
+{
+    const struct protocol_type *t;
+    for (uint32_t i = 0; (t = protocol_at(i)); i++) {
+        if (t->turn_begin) {
+            t->turn_begin(w->protocols[i]);
+        }
+    }
+}
+
+uint64_t protocols_turn_end(struct node_worker *w)
+{
+    uint64_t next = UINT64_MAX;
+    const struct protocol_type *t;
+    for (uint32_t i = 0; (t = protocol_at(i)); i++) {
+        const uint64_t at = t->turn_end ? t->turn_end(w->protocols[i]) : UINT64_MAX;
+        next = at < next ? at : next;
+    }
+    return next;
+}
+
+uint64_t protocols_next(const struct node_worker *w)
+{
+    uint64_t next = UINT64_MAX;
+    const struct protocol_type *t;
+    for (uint32_t i = 0; (t = protocol_at(i)); i++) {
+        const uint64_t at = t->next ? t->next(w->protocols[i]) : UINT64_MAX;
+        next = at < next ? at : next;
+    }
+    return next;
+}
+
+void *protocols_service_of(void *node, uint32_t worker, uint32_t protocol)
+{
+    return ((struct node *)node)->workers[worker].protocols[protocol];
+}

@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+// The channels and consumers of a session, as listings and metrics show them. The names of the fields are
+// those of RabbitMQ's columns. Everything is borrowed for the call that it is passed to.
+#pragma once
+#include "node/base/map_cursor.h"
+#include "node/base/metrics.h"
+
+struct queue_session;
+struct session;
+
+// Messages since the channel was opened.
+struct channel_counters {
+    uint64_t flow[METRICS_FLOW];
+    uint64_t confirmed, unroutable_dropped, unroutable_returned;
+};
+
+struct channel_info {
+    const struct session *session;  // The channel's connection.
+    struct channel_counters counters;
+    uint64_t connection_id;
+    struct span connection_name;  // "peer:port -> host:port"; the channel's name is that and " (number)".
+    struct span user, vhost;
+    uint16_t number;
+    bool is_transactional, is_confirm;
+    uint32_t consumer_count, prefetch_count;
+    uint64_t messages_unacknowledged, messages_unconfirmed, messages_uncommitted, acks_uncommitted;
+    const char *state;  // running, flow, closing
+};
+typedef void channel_info_fn(void *ctx, const struct channel_info *info);
+
+struct consumer_info {
+    const struct channel_info *channel;
+    struct span queue_name, consumer_tag;
+    uint64_t group;                       // Of the queue.
+    const struct queue_session *session;  // NULL once it is closed.
+    bool is_ack_required, is_exclusive;
+    uint32_t prefetch_count;
+    struct span arguments;  // Field table, content.
+};
+typedef void consumer_info_fn(void *ctx, const struct consumer_info *info);
+
+// A place among the channels and consumers of one connection, which may change or end between two steps. It
+// starts zeroed, must not move, and must be stepped to its end.
+struct channel_cursor {
+    struct map_cursor channels, consumers;
+    uint16_t channel;  // The one that `consumers` is in.
+};
+
+// A consumer of the stream `queue` is `offsets` behind its end.
+typedef void consumer_lag_fn(void *ctx, const struct session *session, struct span queue, uint64_t offsets);
