@@ -20,7 +20,7 @@ struct broker_route {
     const struct broker_queue **queues;  // Each once. Borrowed until the next broker_route on this worker.
 };
 // All of an exchange graph, cycle safe, alternate exchange included. `headers` is the message's header table
-// and `properties` are its raw properties (proto/amqp09/content.h); both may be empty.
+// and `properties` is its header (node/message/message.h); both may be empty.
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
                   const struct span *keys, uint32_t keys_count, struct span headers, struct span properties,
                   struct broker_route *out);

@@ -25,7 +25,7 @@ struct session_service {
     uint32_t alarms;           // SESSION_ALARM_ bits.
     struct auth *auth;
     struct timer_heap expiries;  // session.expiry
-    uint64_t access_version;   // Of the users and vhosts that the sessions were last checked against.
+    uint64_t access_version;     // Of the users and vhosts that the sessions were last checked against.
 
     struct shared_sessions shared;
     uint32_t own_queues_count;  // Queue sessions that belong to one publisher.

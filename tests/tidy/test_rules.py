@@ -40,14 +40,17 @@ def complaints(tree, files):
     ("node/broker/new.c", "proto/amqp09/table.h", True),
 ])
 def test_who_may_include_a_codec_or_a_protocol(tmp_path, name, header, is_allowed):
-    assert complaints(tmp_path, {name: f'#include "{header}"'}) == ([] if is_allowed else [f"{name}: includes {header}"])
+    found = complaints(tmp_path, {name: f'#include "{header}"'})
+    assert found == ([] if is_allowed else [f"{name}: includes {header}"])
 
 
 def test_a_header_cannot_pass_a_codec_on(tmp_path):
-    files = {"node/message/leak.h": '#include "proto/amqp09/content.h"', "node/session/new.c": '#include "node/message/leak.h"'}
+    files = {"node/message/leak.h": '#include "proto/amqp09/content.h"',
+             "node/session/new.c": '#include "node/message/leak.h"'}
     assert complaints(tmp_path, files) == ["node/session/new.c: includes proto/amqp09/content.h"]
 
 
 @pytest.mark.parametrize("name", ["node/protocol/amqp09/new.c", "node/http/new.c"])
 def test_a_front_end_may_not_look_up_a_user(tmp_path, name):
-    assert complaints(tmp_path, {name: "broker_user_find(b, name, &user);"}) == [f"{name}: names broker_user_find"]
+    found = complaints(tmp_path, {name: "broker_user_find(b, name, &user);"})
+    assert found == [f"{name}: names broker_user_find"]

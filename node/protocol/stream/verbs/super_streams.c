@@ -3,12 +3,8 @@
 #include "node/alarm/limits.h"
 #include "node/base/mem.h"
 #include "node/mgmt/parse.h"
-<<<<<<<< HEAD:node/mgmt/streams/super_streams.c
 #include "node/mgmt/streams/stream_request.h"
-========
-#include "node/mgmt/queues/stream_request.h"
 #include "node/protocol/stream/server.h"
->>>>>>>> 173b0bd (Put the client protocols behind a registry):node/protocol/stream/verbs/super_streams.c
 #include "node/protocol/stream/super_stream.h"
 #include <ctype.h>
 #include <inttypes.h>
