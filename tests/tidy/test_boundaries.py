@@ -1,4 +1,4 @@
-"""The rules of `make tidy` on queue types and engines fail on each kind of violation, and on nothing else."""
+"""The rules of `make tidy` on interfaces fail on each kind of violation, and on nothing else."""
 import shutil
 import subprocess
 from pathlib import Path
@@ -8,6 +8,14 @@ import pytest
 TOP = Path(__file__).resolve().parents[2]
 TYPES = "nothing outside node/queue names a queue type"
 ENGINES = "nothing outside consensus/ names an engine's functions"
+CODECS = "only node/message, a protocol's folder and outbound clients include its codec"
+PROTOCOLS = "nothing outside a protocol's folder includes its headers"
+USERS = "no protocol looks up a user"
+
+
+def includes(path, header, rule):
+    return path, f'#include "{header}"', rule, f"includes {header}"
+
 
 # A file, its content, the rule that it breaks, and what the rule says about it.
 VIOLATIONS = [
@@ -26,8 +34,22 @@ VIOLATIONS = [
      "includes consensus/raft/raft.h"),
     ("node/queue/engine_table.c", "void *a = &solo_ops;", ENGINES, "names solo_ops"),
     ("metastore/engine_call.c", "void f(void) { raft_campaign(); }", ENGINES, "names raft_campaign"),
+    includes("node/session/codec.c", "proto/amqp09/content.h", CODECS),
+    includes("node/queue/fifo/codec.c", "proto/amqp10/value.h", CODECS),
+    includes("node/mgmt/codec.h", "proto/stream/frame.h", CODECS),
+    includes("node/protocol/stream/other_codec.c", "proto/amqp09/method.h", CODECS),
+    ("node/session/indirect.c", '#include "node/message/leak.h"', CODECS, "includes proto/amqp10/value.h"),
+    includes("node/server/protocol.c", "node/protocol/stream/server.h", PROTOCOLS),
+    includes("node/protocol/amqp09/other.c", "node/protocol/stream/server.h", PROTOCOLS),
+    ("node/protocol/amqp09/user.c", "void *a = broker_user_find;", USERS, "names broker_user_find"),
+    ("node/http/user.c", "void *a = broker_authenticate;", USERS, "names broker_authenticate"),
 ]
 ALLOWED = [
+    ("node/message/leak.h", '#include "proto/amqp10/value.h"'),
+    ("node/protocol/amqp09/own_codec.c", '#include "proto/amqp09/content.h"'),
+    ("node/protocol/stream/verbs/own.c", '#include "node/protocol/stream/server.h"'),
+    ("node/migrate/client.c", '#include "proto/amqp09/content.h"'),
+    ("node/broker/arguments.c", '#include "proto/amqp09/table.h"'),
     ("node/mgmt/prose.c", '// QUEUE_STREAM, "quorum" and raft_campaign\nchar *a = "not a quorum queue";'),
     ("node/protocol/stream/own_type.c", "int f(void) { stream_publish(); return QUEUE_STREAM; }"),
     ("node/queue/inside.c", "int a = QUEUE_CLASSIC;"),
@@ -54,7 +76,7 @@ def findings(tmp_path_factory):
     return found
 
 
-@pytest.mark.parametrize("rule", [TYPES, ENGINES])
+@pytest.mark.parametrize("rule", [TYPES, ENGINES, CODECS, PROTOCOLS, USERS])
 def test_a_rule_reports_exactly_its_violations(findings, rule):
     expected = {f"{path}: {finding}" for path, _, broken, finding in VIOLATIONS if broken == rule}
     assert findings.get(rule) == expected
