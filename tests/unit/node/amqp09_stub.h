@@ -389,9 +389,7 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
             b->route[n++] = &b->queues[i].pub;
         }
     }
-    out->count = n;
-    out->is_cacheable = !b->has_headers_exchange;
-    out->queues = b->route;
+    *out = (struct broker_route){.queues = b->route, .count = n, .is_cacheable = !b->has_headers_exchange};
 }
 
 static void stub_op_add(broker_done_fn *done, void *ctx)
