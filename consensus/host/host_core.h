@@ -47,6 +47,7 @@ enum {
 };
 #define HOST_CAMPAIGN_NS 20000ull              // this long for each that waits already.
 #define HOST_NEWS_NS (5 * 1000000ull)          // A commit that no append carried is announced after this.
+#define HOST_UNHURRIED_SEND_NS 1000000ull      // Unhurried entries that follow each other are sent at most this often.
 #define HOST_UNHURRIED_NS (5 * 1000000ull)     // Unhurried entries are synced once no other sync has run for this long.
 #define HOST_ROOM_NS (1000000ull)              // Between two looks at a lane that others have filled.
 #define HOST_RETRY_NS (250 * 1000000ull)       // After "unknown group", and for snapshots that could not start.
@@ -121,6 +122,7 @@ struct group_work {
     uint64_t timed_index;     // The one proposal whose commit latency is being measured (0: none),
     uint64_t timed_at;        // and when it was made.
     uint64_t unhurried_from;  // On the leader, all entries from this one on are unhurried. 0: the last one is not.
+    uint64_t unhurried_sent_at;  // When an unhurried entry was last sent at once.
     uint64_t news_due;
     uint64_t feeding;         // Peers (by slot) for which a cold read is under way.
     struct config *config_applied;  // Only while the newest config entry is not applied: the one before it.
@@ -397,6 +399,7 @@ void host_fragment_run(struct host *h, struct peer *p);  // Goes on with what is
 void host_fragment_end(struct peer *p);
 
 // host_send.c
+void host_send_later(struct group *g);  // Within HOST_NEWS_NS, unless something else sends it.
 void host_send_group(struct group *g, bool is_news_due);
 void host_send_fed(struct group *g, struct peer *p, uint64_t replica, struct glog_read *r);
 void host_send_down(struct group *g, struct peer *p);  // After the engine was told that the node is down.

@@ -82,6 +82,15 @@ static bool send_entries(struct group *g, struct peer *p, uint32_t i, struct con
     return false;
 }
 
+void host_send_later(struct group *g)
+{
+    struct group_work *w = group_work(g);
+    if (list_is_empty(&w->news)) {
+        w->news_due = host_now(g->host) + HOST_NEWS_NS;
+        list_add_tail(&g->host->news, &w->news);
+    }
+}
+
 // Everything the engine has for peer number `i`, as far as there is room.
 static void send_peer(struct group *g, struct peer *p, uint32_t i, bool is_news_due)
 {
@@ -118,11 +127,7 @@ static void send_peer(struct group *g, struct peer *p, uint32_t i, bool is_news_
                 return;
             }
         } else if (s.may_wait && !is_news_due && !(g->flags & GROUP_EAGER)) {
-            struct group_work *w = group_work(g);
-            if (list_is_empty(&w->news)) {
-                w->news_due = host_now(h) + HOST_NEWS_NS;
-                list_add_tail(&h->news, &w->news);
-            }
+            host_send_later(g);
             return;
         } else {
             s.msg.count = 0;

@@ -44,6 +44,20 @@ START_TEST(an_unhurried_entry_is_replicated_at_once_and_synced_later)
 }
 END_TEST
 
+START_TEST(unhurried_entries_that_are_held_back_are_committed_without_further_traffic)
+{
+    start_counting();
+    propose_unhurried();
+    run_ms(0);
+    const uint64_t first = status(1, 0).last;
+    propose_unhurried();
+    propose_unhurried();
+    run_ms(20);
+    ck_assert_uint_eq(status(2, 0).durable, first + 2);
+    ck_assert_uint_eq(machine(1, 0)->entries, 3);
+}
+END_TEST
+
 START_TEST(an_ordinary_entry_of_any_group_takes_it_along)
 {
     start_counting();
@@ -104,6 +118,7 @@ int main(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_set_timeout(t, 60);
     tcase_add_test(t, an_unhurried_entry_is_replicated_at_once_and_synced_later);
+    tcase_add_test(t, unhurried_entries_that_are_held_back_are_committed_without_further_traffic);
     tcase_add_loop_test(t, an_ordinary_entry_of_any_group_takes_it_along, 0, 2);
     tcase_add_loop_test(t, hurrying_reaches_the_followers, 0, 2);
     tcase_add_test(t, a_stream_of_unhurried_entries_does_not_put_off_the_first);
