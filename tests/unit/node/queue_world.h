@@ -258,6 +258,10 @@ enum rc group_propose_unhurried(struct group *g, const struct glog_part *parts, 
 {
     return group_propose(g, parts, count, is_reserved, index, term);
 }
+enum rc group_propose_unsynced(struct group *g, const struct glog_part *parts, uint32_t count, bool is_reserved, uint64_t *index, uint64_t *term)
+{
+    return group_propose(g, parts, count, is_reserved, index, term);
+}
 void group_hurry(struct group *g)
 {
 }
