@@ -1,13 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 // Regular expressions (pattern.h). PCRE2's own match limit starts again at each position of the name, so the
 // steps are counted in a callout that it makes before each item of the pattern.
+//
+// Callouts make the code about four times as large, and PCRE2 limits it to 64 KiB. A pattern that is too
+// large for them is cut into parts that are not. If it cannot be cut, each step counts as a pass over all its
+// code.
 #include "node/broker/pattern.h"
 #include "node/base/mem.h"
+#include "node/broker/pattern_split.h"
 #include <stdlib.h>
 
-enum { GROUPS_PER_STEP = 32, COMPARISONS_PER_STEP = 64, UNCOUNTED_STEPS_MAX = 5 * PATTERN_STEPS_MAX };
+enum {
+    GROUPS_PER_STEP = 32,
+    COMPARISONS_PER_STEP = 64,
+    SKIPPED_BYTES_PER_STEP = 16,
+    CODE_BYTES_PER_STEP = 8,
+    LARGE_STEPS_MAX = 5 * PATTERN_STEPS_MAX,  // For a pattern that was cut.
+    LIST_STEPS_PER_BYTE = 16,                 // These are free for such a pattern.
+    SPLIT_DEPTH_MAX = 5,
+};
 
 struct count {
+    struct span text;
     uint64_t steps, steps_max;
     uint32_t item_steps;        // Backtracking copies all groups, so an item costs more if there are many.
     size_t position, item_len;  // At the last callout.
@@ -18,8 +32,19 @@ void pattern_init(struct pattern *p, const char *text)
     *p = (struct pattern){.text = mem_strndup(text, strlen(text))};
 }
 
+static void drop_halves(struct pattern *p)
+{
+    if (p->halves) {
+        pattern_deinit(&p->halves[0]);
+        pattern_deinit(&p->halves[1]);
+        free(p->halves);
+        p->halves = NULL;
+    }
+}
+
 void pattern_deinit(struct pattern *p)
 {
+    drop_halves(p);
     free(p->text);
     pcre2_code_free(p->code);
 }
@@ -53,38 +78,100 @@ void matcher_deinit(struct matcher *m)
     pcre2_match_context_free(m->limits);
 }
 
-bool pattern_compile(struct pattern *p)
+static bool compile_with(struct pattern *p, uint32_t options)
 {
     int error;
     PCRE2_SIZE at;
-    const PCRE2_SPTR text = (PCRE2_SPTR)p->text;
-    p->code = pcre2_compile(text, PCRE2_ZERO_TERMINATED, p->options | PCRE2_AUTO_CALLOUT, &error, &at, NULL);
-    p->is_counted = p->code != NULL;
-    if (!p->code) {
-        p->code = pcre2_compile(text, PCRE2_ZERO_TERMINATED, p->options, &error, &at, NULL);
+    p->code =
+        pcre2_compile((PCRE2_SPTR)p->text, PCRE2_ZERO_TERMINATED, p->options | options, &error, &at, NULL);
+    p->is_counted = p->code && (options & PCRE2_AUTO_CALLOUT);
+    return p->code != NULL;
+}
+
+static bool compile_halves(struct pattern *p, unsigned depth)
+{
+    struct buf texts[2] = {0};
+    const enum pattern_split split =
+        depth < SPLIT_DEPTH_MAX && !(p->options & PCRE2_LITERAL) ? pattern_split(p->text, texts) : SPLIT_NONE;
+    if (split == SPLIT_NONE) {
+        return false;
+    }
+    p->needs_both = split == SPLIT_BOTH;
+    p->halves = mem_alloc(2 * sizeof(*p->halves));
+    bool ok = true;
+    for (int i = 0; i < 2; i++) {
+        struct pattern *half = &p->halves[i];
+        pattern_init(half, (const char *)texts[i].ptr);
+        buf_deinit(&texts[i]);
+        half->options = p->options;
+        ok = ok && (compile_with(half, PCRE2_AUTO_CALLOUT) || compile_halves(half, depth + 1));
+    }
+    if (!ok) {
+        drop_halves(p);
+    }
+    return ok;
+}
+
+bool pattern_compile(struct pattern *p)
+{
+    if (!compile_with(p, PCRE2_AUTO_CALLOUT) && compile_with(p, 0)) {
+        compile_halves(p, 0);
     }
     return p->code != NULL;
 }
 
-// One item, such as a repeated class, may have compared many bytes with many ranges.
+// One item, such as a repeated class, may have compared many bytes with many ranges. The end of an
+// alternative skips the later ones one by one.
 static int count_step(pcre2_callout_block *at, void *ctx)
 {
     struct count *c = ctx;
     const size_t moved = at->current_position > c->position ? at->current_position - c->position : 0;
     c->steps += c->item_steps + moved * c->item_len / COMPARISONS_PER_STEP;
+    if (at->pattern_position < c->text.len && c->text.ptr[at->pattern_position] == '|') {
+        c->steps += (c->text.len - at->pattern_position) / SKIPPED_BYTES_PER_STEP;
+    }
     c->position = at->current_position;
     c->item_len = at->next_item_length;
     return c->steps > c->steps_max ? PCRE2_ERROR_CALLOUT : 0;
 }
 
-// Without callouts the steps are divided among the starting positions.
-static uint32_t steps_per_position(const struct pattern *p, struct span name, const struct count *c)
+// PCRE2's limit counts only the points to which it can backtrack, and all the code may run between two of
+// them.
+static uint32_t limit_without_callouts(const struct pattern *p, struct span name, uint64_t steps)
 {
+    enum { CODE_MAX_BYTES = 64 << 10 };  // The real size depends on the build, and nodes must agree.
     uint32_t options = 0;
     pcre2_pattern_info(p->code, PCRE2_INFO_ALLOPTIONS, &options);
     const size_t positions = options & PCRE2_ANCHORED ? 1 : name.len + 1;
-    const size_t share = UNCOUNTED_STEPS_MAX / (positions * c->item_steps);
-    return (uint32_t)(share < c->steps_max ? share : c->steps_max);
+    return (uint32_t)(steps * CODE_BYTES_PER_STEP / (positions * CODE_MAX_BYTES));
+}
+
+static enum pattern_result run(struct matcher *m, const struct pattern *p, struct span name, struct count *c)
+{
+    if (p->halves) {
+        const enum pattern_result first = run(m, &p->halves[0], name, c);
+        const bool is_open = first == (p->needs_both ? PATTERN_MATCH : PATTERN_NO_MATCH);
+        return is_open ? run(m, &p->halves[1], name, c) : first;
+    }
+    uint32_t groups = 0;
+    pcre2_pattern_info(p->code, PCRE2_INFO_CAPTURECOUNT, &groups);
+    *c = (struct count){.text = span_str(p->text),
+                        .steps = p->is_counted ? c->steps : c->steps_max,
+                        .steps_max = c->steps_max,
+                        .item_steps = 1 + groups / GROUPS_PER_STEP};
+    pcre2_set_callout(m->limits, p->is_counted ? count_step : NULL, c);
+    pcre2_set_match_limit(m->limits,
+                          p->is_counted ? LARGE_STEPS_MAX : limit_without_callouts(p, name, c->steps_max));
+    const PCRE2_SPTR subject = name.len > 0 ? name.ptr : (PCRE2_SPTR) "";
+    const int found = pcre2_match(p->code, subject, name.len, 0, 0, m->data, m->limits);
+    const bool has_given_up = found == PCRE2_ERROR_CALLOUT || found == PCRE2_ERROR_MATCHLIMIT ||
+                              found == PCRE2_ERROR_HEAPLIMIT || found == PCRE2_ERROR_DEPTHLIMIT;
+    return has_given_up ? PATTERN_GAVE_UP : found >= 0 ? PATTERN_MATCH : PATTERN_NO_MATCH;
+}
+
+static uint64_t smaller(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
 }
 
 enum pattern_result pattern_match(struct matcher *m, struct pattern *p, struct span name, uint64_t *reserve)
@@ -95,21 +182,14 @@ enum pattern_result pattern_match(struct matcher *m, struct pattern *p, struct s
     if (!p->code && !pattern_compile(p)) {
         return PATTERN_NO_MATCH;
     }
-    uint32_t groups = 0;
-    pcre2_pattern_info(p->code, PCRE2_INFO_CAPTURECOUNT, &groups);
-    const uint64_t allowed = PATTERN_FREE_STEPS + *reserve;
-    struct count c = {.steps_max = allowed < PATTERN_STEPS_MAX ? allowed : PATTERN_STEPS_MAX,
-                      .item_steps = 1 + groups / GROUPS_PER_STEP};
-    pcre2_set_callout(m->limits, count_step, &c);
-    pcre2_set_match_limit(m->limits, p->is_counted ? UNCOUNTED_STEPS_MAX : steps_per_position(p, name, &c));
-    const PCRE2_SPTR subject = name.len > 0 ? name.ptr : (PCRE2_SPTR) "";
-    const int found = pcre2_match(p->code, subject, name.len, 0, 0, m->data, m->limits);
-    const bool has_given_up = found == PCRE2_ERROR_CALLOUT || found == PCRE2_ERROR_MATCHLIMIT ||
-                              found == PCRE2_ERROR_HEAPLIMIT || found == PCRE2_ERROR_DEPTHLIMIT;
-    const uint64_t steps = has_given_up ? c.steps_max : c.steps;
-    m->steps += p->is_counted || has_given_up ? steps : PATTERN_FREE_STEPS;
-    *reserve -= steps > PATTERN_FREE_STEPS ? steps - PATTERN_FREE_STEPS : 0;
-    return has_given_up ? PATTERN_GAVE_UP : found >= 0 ? PATTERN_MATCH : PATTERN_NO_MATCH;
+    const uint64_t most = p->halves ? LARGE_STEPS_MAX : PATTERN_STEPS_MAX;
+    const uint64_t free_steps = PATTERN_FREE_STEPS + (p->halves ? LIST_STEPS_PER_BYTE * strlen(p->text) : 0);
+    struct count c = {.steps_max = smaller(free_steps + *reserve, most)};
+    const enum pattern_result result = run(m, p, name, &c);
+    const uint64_t steps = result == PATTERN_GAVE_UP ? c.steps_max : c.steps;
+    m->steps += steps;
+    *reserve -= steps > free_steps ? steps - free_steps : 0;
+    return result;
 }
 
 bool pattern_matches(struct matcher *m, struct pattern *p, struct span name)

@@ -9,10 +9,12 @@
 #include <pcre2.h>
 
 struct pattern {
-    char *text;        // Owned.
-    pcre2_code *code;  // Compiled at the first match, because most workers never need most patterns.
-    uint32_t options;  // Of pcre2_compile.
-    bool is_counted;   // False if the pattern is too large to be compiled with callouts.
+    char *text;              // Owned.
+    pcre2_code *code;        // Compiled at the first match, because most workers never need most patterns.
+    uint32_t options;        // Of pcre2_compile.
+    bool is_counted;         // False if `code` has no callouts, because the pattern is too large for them.
+    bool needs_both;         // A name must match both halves, not just one.
+    struct pattern *halves;  // NULL, or two patterns that are matched in place of `code` (pattern_split.h).
 };
 void pattern_init(struct pattern *p, const char *text);
 void pattern_deinit(struct pattern *p);
@@ -23,7 +25,7 @@ MUST_USE bool pattern_check(const char *text, struct buf *why);
 struct matcher {
     pcre2_match_data *data;
     pcre2_match_context *limits;
-    uint64_t steps;  // Of all matches so far. One whose steps cannot be counted adds PATTERN_FREE_STEPS.
+    uint64_t steps;  // Of all matches so far. One whose steps cannot be counted adds the most it may take.
 };
 void matcher_init(struct matcher *m);
 void matcher_deinit(struct matcher *m);

@@ -7,7 +7,7 @@ import pytest
 from flood import IS_SANITIZED
 from http_api import Api
 from metrics import Scrape, fetch
-from turns import no_stall, now_ms
+from turns import TURN_MAX_MS, no_stall, now_ms
 from warren import WORKERS
 
 # A sanitizer makes costly patterns so slow that a policy for more names would time out.
@@ -33,6 +33,24 @@ def test_a_pattern_that_is_costly_at_every_position_is_refused(single, api):
         status, _, body = fetch(single.port("n1", "prometheus"), target)
         assert status == 400 and b"takes too long" in body
         assert api.request("GET", f"queues?page=1&use_regex=true&name={pattern}").status == 400
+
+
+@pytest.mark.parametrize("pattern", ["^(?:.?){14}" + r"\B" * 12000 + "[!#]",
+                                     "^(?:.?){9}(?:" + "a|" * 9000 + "b)[!#]",
+                                     "^(?:.?){9}(?:" + "|" * 5000 + ")[!#]"],
+                         ids=["assertions", "cut list", "empty alternatives"])
+def test_a_long_costly_pattern_is_given_up(single, api, pattern):
+    target = f"/metrics/detailed?family=queue_coarse_metrics&queue={quote(pattern)}"
+    api.put("vhosts/long")
+    api.put(f"queues/long/{'a' * 40}", {"durable": True, "arguments": {"x-queue-type": "classic"}})
+    with no_stall(single, 2 * TURN_MAX_MS):
+        status, _, body = fetch(single.port("n1", "prometheus"), target + "&vhost=long")
+        assert status == 400 and b"takes too long" in body
+        api.put("policies/long/p", {"pattern": pattern, "definition": {"max-length": 1}})
+        assert not api.get(f"queues/long/{'a' * 40}").get("policy")
+        api.expect(204, "PUT", "permissions/long/guest", {"configure": pattern, "write": ".*", "read": ".*"})
+        api.expect(401, "PUT", f"queues/long/{'a' * 41}", {"durable": True})
+    api.expect(204, "DELETE", "vhosts/long")
 
 
 def test_a_costly_policy_is_applied_in_slices(single, api):
