@@ -117,7 +117,11 @@ uint64_t http_budgets_turn(struct http_server *s)
             counted_bytes(s, budget == HTTP_BUDGET_LISTING ? listing_estimate(s, r->charges.listing_kind)
                                                            : r->charges.wanted_bytes);
         http_step_fn *next = r->charges.next;
-        if (fits(s, budget, bytes)) {
+        if (!r->client->bridge) {
+            // The daemon does not watch a suspended connection, so only an answer makes it let go.
+            http_fail(r, 503, "the client has gone");
+            has_moved = true;
+        } else if (fits(s, budget, bytes)) {
             stop_waiting(r);
             charge(r, budget, bytes);
             next(r);

@@ -6,6 +6,7 @@ import json
 import os
 import resource
 import socket
+import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -119,6 +120,21 @@ def test_many_large_requests_wait_for_each_other(node, api):
     with growth_below(node, 200 * MIB), ThreadPoolExecutor(48) as pool:
         answers = list(pool.map(lambda body: api.request("POST", PUBLISH, body).status, bodies * 24))
     assert answers == [200] * 48
+
+
+def test_a_waiting_request_ends_when_its_connection_is_reset(node, api):
+    descriptors = f"/proc/{node.pid('n1')}/fd"
+    head = (f"POST /api/{PUBLISH} HTTP/1.1\r\nHost: a\r\n{LOGIN}Expect: 100-continue\r\n"
+            "Content-Length: 20000000\r\n\r\n")
+    with open_with(api.port, head) as holder:  # The memory for bodies has no room for a second one.
+        assert status_of(holder) == 100
+        before = len(os.listdir(descriptors))
+        waiting = [open_with(api.port, head) for _ in range(100)]
+        api.get("overview")
+        for client in waiting:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            client.close()
+        wait_until(lambda: len(os.listdir(descriptors)) < before + 30, "the requests to end", limit_s=40)
 
 
 def test_a_chunked_body_is_bounded_too(api):
