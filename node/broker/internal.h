@@ -199,8 +199,6 @@ void policies_deinit(struct broker_vhost *v);
 void policy_told(struct broker_vhost *v, struct span name, bool is_operator, const struct meta_change *c);
 void policy_version_told(struct broker_vhost *v, const struct meta_change *c);
 void exchange_find_alternate(struct exchange *x);
-// The policy that ranks next after one with the name and priority of `previous`; the first if that is NULL.
-const struct broker_policy *policy_after(struct broker_vhost *v, bool is_operator, const struct broker_policy *previous);
 
 // paths.c
 struct meta_path path_node(struct span name);

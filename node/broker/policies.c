@@ -171,17 +171,6 @@ void broker_policy_each(struct broker_vhost *v, bool is_operator, broker_policy_
     }
 }
 
-const struct broker_policy *policy_after(struct broker_vhost *v, bool is_operator,
-                                         const struct broker_policy *previous)
-{
-    const struct policy_list *ranking = &v->policies.ranked[is_operator];
-    uint32_t at = previous ? rank_of(ranking, previous) : 0;
-    if (previous && at < ranking->count && strcmp(ranking->items[at]->name, previous->name) == 0) {
-        at++;
-    }
-    return at < ranking->count ? &ranking->items[at]->pub : NULL;
-}
-
 void broker_policy_each_matching(struct broker_vhost *v, const struct broker_queue *q,
                                  const struct broker_exchange *x, broker_policy_fn *each, void *ctx)
 {

@@ -4,7 +4,6 @@
 #include "node/broker/walk.h"
 #include "node/base/map_cursor.h"
 #include "node/broker/internal.h"
-#include <stdio.h>
 #include <stdlib.h>
 
 enum stage {
@@ -28,9 +27,10 @@ struct broker_walk {
     struct map_cursor vhosts, objects, bindings;
     struct broker_vhost *vhost;
     struct map_cursor in_vhost;  // It is never advanced, and stays open as long as `vhost` exists.
-    // The policy that was visited last. Policies are in order of rank, so the walk continues behind this one.
-    struct broker_policy policy;
-    char policy_name[META_NAME_MAX + 1];
+    // The names of the policies when their stage began, each with a NUL. A change moves a policy in the
+    // ranking, so no position there is safe to continue from.
+    struct buf policy_names;
+    size_t policy_at;
 };
 
 struct broker_walk *broker_walk_create(struct broker *b, const struct broker_visitor *visitor, void *ctx)
@@ -50,6 +50,7 @@ void broker_walk_destroy(struct broker_walk *w)
     map_cursor_close(&w->objects);
     map_cursor_close(&w->bindings);
     map_cursor_close(&w->in_vhost);
+    buf_deinit(&w->policy_names);
     free(w);
 }
 
@@ -58,16 +59,24 @@ static bool wants_bindings_of(struct broker_walk *w, const struct exchange *x)
     return w->visitor.binding && (!w->visitor.source || w->visitor.source(w->ctx, &x->pub));
 }
 
+static void note_policy(void *ctx, const struct broker_policy *p)
+{
+    buf_bytes(ctx, p->name, strlen(p->name) + 1);
+}
+
 static void begin_stage(struct broker_walk *w, enum stage stage)
 {
     const struct broker_visitor *f = &w->visitor;
     struct broker_vhost *v = w->vhost;
     w->stage = stage;
-    w->policy.name = NULL;
+    w->policy_names.len = w->policy_at = 0;
     if (stage == STAGE_PERMISSIONS && f->permission) {
         map_cursor_open(&w->objects, &v->permissions);
     } else if (stage == STAGE_TOPIC_PERMISSIONS && f->topic_permission) {
         map_cursor_open(&w->objects, &v->topic_permissions);
+    } else if ((stage == STAGE_POLICIES && f->policy) ||
+               (stage == STAGE_OPERATOR_POLICIES && f->operator_policy)) {
+        broker_policy_each(v, stage == STAGE_OPERATOR_POLICIES, note_policy, &w->policy_names);
     } else if (stage == STAGE_EXCHANGES && f->exchange) {
         f->exchange(w->ctx, &v->default_exchange->pub);
         map_cursor_open(&w->objects, &v->exchanges);
@@ -81,15 +90,16 @@ static void begin_stage(struct broker_walk *w, enum stage stage)
 
 static bool visit_policy(struct broker_walk *w, bool is_operator)
 {
-    broker_policy_fn *visit = is_operator ? w->visitor.operator_policy : w->visitor.policy;
-    const struct broker_policy *p =
-        visit ? policy_after(w->vhost, is_operator, w->policy.name ? &w->policy : NULL) : NULL;
-    if (p) {
-        snprintf(w->policy_name, sizeof(w->policy_name), "%s", p->name);
-        w->policy = (struct broker_policy){.name = w->policy_name, .priority = p->priority};
-        visit(w->ctx, p);
+    if (w->policy_at == w->policy_names.len) {
+        return false;
     }
-    return p != NULL;
+    const struct span name = span_str((const char *)w->policy_names.ptr + w->policy_at);
+    w->policy_at += name.len + 1;
+    const struct broker_policy *p = broker_policy_find(w->vhost, name, is_operator);
+    if (p) {
+        (is_operator ? w->visitor.operator_policy : w->visitor.policy)(w->ctx, p);
+    }
+    return true;
 }
 
 static bool visit_binding(struct broker_walk *w)

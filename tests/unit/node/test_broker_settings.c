@@ -4,6 +4,7 @@
 #include "node/broker/parameters.h"
 #include "node/broker/policies.h"
 #include "node/broker/record.h"
+#include "node/broker/walk.h"
 #include "tests/unit/node/broker_world.h"
 #include "tests/unit/suite.h"
 
@@ -221,6 +222,42 @@ START_TEST(only_the_queues_that_a_change_touches_get_settings_and_each_time_a_hi
 }
 END_TEST
 
+static void tell_priority(const char *leaf, int32_t priority)
+{
+    Warren__PolicyRecord r = WARREN__POLICY_RECORD__INIT;
+    r.pattern = record_text("");
+    r.apply_to = "all";
+    r.priority = priority;
+    tell_record(path_in_vhost(root(), span_str(leaf)), false, &r.base);
+}
+
+static void note_policy(void *ctx, const struct broker_policy *p)
+{
+    buf_printf(ctx, "%s", p->name);
+}
+
+START_TEST(a_walk_visits_each_policy_once_although_priorities_change)
+{
+    tell_priority("policy:a", 4);
+    tell_priority("policy:b", 3);
+    tell_priority("policy:c", 2);
+    tell_priority("policy:d", 1);
+    struct buf seen = {0};
+    struct broker_walk *w = broker_walk_create(b, &(struct broker_visitor){.policy = note_policy}, &seen);
+    while (seen.len == 0) {
+        ck_assert(broker_walk_step(w));
+    }
+    tell_priority("policy:a", 0);
+    tell_priority("policy:d", 9);
+    tell(path_in_vhost(root(), span_str("policy:b")), span_str(""), true);
+    while (broker_walk_step(w)) {
+    }
+    ck_assert(span_equal(buf_span(&seen), span_str("acd")));
+    broker_walk_destroy(w);
+    buf_deinit(&seen);
+}
+END_TEST
+
 START_TEST(a_reset_drops_the_policies_users_and_permissions_that_it_does_not_tell_again)
 {
     tell_queue("q");
@@ -342,6 +379,7 @@ int main(void)
     tcase_add_test(t, an_edit_that_lost_a_race_is_made_again_on_the_winner);
     tcase_add_test(t, a_user_has_another_serial_only_if_it_was_deleted_in_between);
     tcase_add_test(t, only_the_queues_that_a_change_touches_get_settings_and_each_time_a_higher_version);
+    tcase_add_test(t, a_walk_visits_each_policy_once_although_priorities_change);
     tcase_add_test(t, a_reset_drops_the_policies_users_and_permissions_that_it_does_not_tell_again);
     tcase_add_test(t, the_consistent_hash_follows_the_weight_of_the_first_binding_of_each_queue);
     tcase_add_test(t, a_new_queue_takes_keys_from_the_others_and_no_other_key_moves);
