@@ -9,6 +9,7 @@
 #include "node/mgmt/internal.h"
 #include "node/mgmt/walk.h"
 #include "proto/cluster_admin.pb-c.h"
+#include "proto/parts.h"
 #include <stdlib.h>
 
 enum {
@@ -37,7 +38,7 @@ struct call {
     void *ctx;
     uint64_t deadline_ns;
     const char *failure;  // Why the request was not sent; NULL if it was.
-    struct buf parts;
+    struct assembly parts;
     json_t *answer;
 };
 
@@ -139,7 +140,7 @@ static void finish(void *ctx)
 {
     struct call *call = ctx;
     call->done(call->ctx, call->answer);
-    buf_deinit(&call->parts);
+    assembly_reset(&call->parts);
     free(call);
 }
 
@@ -147,10 +148,9 @@ static void finish(void *ctx)
 static void parse_answer(void *ctx)
 {
     struct call *call = ctx;
-    json_t *answer = parse(buf_span(&call->parts));
+    json_t *answer = parse(assembly_span(&call->parts));
     call->answer = answer ? answer : error_answer(RC_OK, EXIT_SOFTWARE, "the node's answer is not JSON");
-    buf_deinit(&call->parts);
-    call->parts = (struct buf){0};
+    assembly_reset(&call->parts);
 }
 
 static void parse_and_finish(void *call)
@@ -162,21 +162,25 @@ static void parse_and_finish(void *call)
 static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader *h, struct span text)
 {
     struct call *call = map_get(&c->remote->calls, h->request);
-    if (!call || call->node_id != node_id || h->offset != call->parts.len || h->total > ANSWER_MAX_BYTES) {
+    if (!call || call->node_id != node_id || h->total > ANSWER_MAX_BYTES) {
         return;
     }
-    buf_span_bytes(&call->parts, text);
-    if (call->parts.len < h->total && text.len > 0) {
+    // An answer in one frame announces no total.
+    const enum rc rc = assembly_add(&call->parts, h->offset, h->total > 0 ? h->total : text.len, text);
+    if (rc == RC_MALFORMED) {
+        return;
+    }
+    if (rc == RC_MORE && text.len > 0) {
         Warren__AdminHeader next = WARREN__ADMIN_HEADER__INIT;
         next.request = call->id;
-        next.offset = call->parts.len;
+        next.offset = call->parts.offset;
         const uint64_t renewed = after_ms(c, PART_TIMEOUT_MS);
         call->deadline_ns = renewed > call->deadline_ns ? renewed : call->deadline_ns;
         send_frame(c, node_id, FRAME_ADMIN, &next, span_str("{}"));
         return;
     }
     map_remove(&c->remote->calls, call->id);
-    if (call->parts.len > PART_BYTES) {
+    if (call->parts.offset > PART_BYTES) {
         mgmt_offload(c, "another node's answer", parse_answer, finish, call);
     } else {
         slice_defer("another node's answer", parse_and_finish, call);
