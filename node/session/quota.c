@@ -19,7 +19,8 @@ static const uint64_t REPORT_GAP_NS = 5000;
 struct quota {
     uint32_t count;
     uint16_t key_len;
-    uint8_t key[];  // An enum quota_kind, then the name.
+    bool is_limited;  // One of them was taken under a limit, which for a back end's user is stored nowhere.
+    uint8_t key[];    // An enum quota_kind, then the name.
 };
 
 struct report {
@@ -122,6 +123,7 @@ bool quota_take(struct session_service *s, enum quota_kind kind, struct span nam
     }
     if (is_free) {
         own->count++;
+        own->is_limited |= limit >= 0;
     }
     pthread_mutex_unlock(&q->mutex);
     if (is_free && limit >= 0) {
@@ -157,8 +159,10 @@ static bool has_limit(struct broker *b, const struct quota *own)
         return v && broker_vhost_info(v)->max_connections >= 0;
     }
     struct broker_user user;
-    return own->key[0] != QUOTA_NODE_CHANNELS && broker_user_find(b, name, &user) &&
-           (own->key[0] == QUOTA_USER_CHANNELS ? user.max_channels : user.max_connections) >= 0;
+    return own->key[0] != QUOTA_NODE_CHANNELS &&
+           (own->is_limited ||
+            (broker_user_find(b, name, &user) &&
+             (own->key[0] == QUOTA_USER_CHANNELS ? user.max_channels : user.max_connections) >= 0));
 }
 
 struct broadcast {

@@ -10,6 +10,8 @@
 //   later    accepts in a later turn, as a back end with a thread of its own would
 //   silent   never answers, and asks for a short timeout
 //   broken   fails in a later turn
+//
+// The user "ext-single" may have one connection.
 #include "node/auth/backend.h"
 #include "node/base/list.h"
 #include "node/base/mem.h"
@@ -48,6 +50,7 @@ static bool give_rights(struct auth_query *q, const char *pattern, const char *t
 {
     const int64_t ttl_ms = strtoll(ttl, NULL, 10);
     q->principal.expires_at_ms = ttl_ms != 0 ? clock_wall_ms(q->config->clock) + ttl_ms : 0;
+    q->principal.max_connections = span_equal(q->name, span_str("ext-single")) ? 1 : -1;
     principal_add_tag(&q->principal, span_str("management"));
     bool is_valid = true;
     for (enum broker_access access = 0; is_valid && access < ACCESS_KINDS; access++) {

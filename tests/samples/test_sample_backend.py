@@ -110,3 +110,27 @@ def test_an_idle_connection_is_closed_when_its_credentials_expire(nodes):
     assert renew(client, "now .* 1500") == "connection.update-secret-ok"
     assert "CONNECTION_FORCED - credential expired" in str(client.until("connection.close").values)
     client.drop()
+
+
+def test_a_client_that_leaves_while_its_renewal_waits_is_forgotten(nodes):
+    def is_listed():
+        return "ext-gone" in [row["user"] for row in nodes.json("n1", "list_connections", "user")]
+
+    client = raw_client.login(nodes, response=b"\0ext-gone\0now .* 0")
+    client.send(0, "connection.update-secret", new_secret="held .* 0", reason="renewal")
+    assert is_listed()
+    client.drop()
+    wait_until(lambda: not is_listed(), "the connection to go", limit_s=25)
+    connect(nodes, "ext-b", "release ^b 0").close()
+
+
+def test_the_connection_limit_of_a_principal_holds_for_the_cluster(nodes):
+    def is_refused():
+        try:
+            connect(nodes, "ext-single", "now .* 0", "n2").close()
+            return False
+        except pika.exceptions.AMQPConnectionError as error:
+            return "user connection limit (1) is reached" in repr(error)
+
+    with connect(nodes, "ext-single", "now .* 0"):
+        wait_until(is_refused, "n2 to count the connection on n1")

@@ -186,8 +186,8 @@ bool connection_hangup(struct connection *c, enum hangup how)
         return how == HANGUP_UNREAD && !(c->pauses & PAUSE_LOGIN);
     }
     // A pause for the queues is short, and the rest of the input is read after it. An alarm may last for
-    // hours, and a client that is gone will never take its output.
-    if (how == HANGUP_UNREAD && !(c->pauses & (PAUSE_BLOCKED | PAUSE_OUTPUT))) {
+    // hours, a back end may be slow to renew a secret, and a client that is gone will never take its output.
+    if (how == HANGUP_UNREAD && !(c->pauses & (PAUSE_BLOCKED | PAUSE_OUTPUT | PAUSE_LOGIN))) {
         c->is_hung_up = true;
         return true;
     }
