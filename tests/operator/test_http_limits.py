@@ -134,7 +134,10 @@ def test_a_waiting_request_ends_when_its_connection_is_reset(node, api):
         for client in waiting:
             client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             client.close()
-        wait_until(lambda: len(os.listdir(descriptors)) < before + 30, "the requests to end", limit_s=40)
+        wait_until(lambda: len(os.listdir(descriptors)) < before + 30, "the requests to end")
+        # They have ended before any timeout, since the holder's would have come first.
+        holder.sendall((MESSAGE + b"}").ljust(20_000_000))
+        assert status_of(holder) == 200
 
 
 def test_a_chunked_body_is_bounded_too(api):

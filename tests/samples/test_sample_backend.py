@@ -120,7 +120,7 @@ def test_a_client_that_leaves_while_its_renewal_waits_is_forgotten(nodes):
     client.send(0, "connection.update-secret", new_secret="held .* 0", reason="renewal")
     assert is_listed()
     client.drop()
-    wait_until(lambda: not is_listed(), "the connection to go", limit_s=25)
+    wait_until(lambda: not is_listed(), "the connection to go")
     connect(nodes, "ext-b", "release ^b 0").close()
 
 

@@ -460,6 +460,19 @@ START_TEST(update_secret_is_answered)
 }
 END_TEST
 
+START_TEST(a_client_that_hangs_up_during_a_renewal_is_not_waited_for)
+{
+    begin(_i);
+    client_open(t, "u");
+    handshake_login_done(&t->connection->session, LOGIN_PENDING);
+    ck_assert(connection_hangup(t->connection, HANGUP_UNREAD));
+    ck_assert_int_ne(t->connection->state, CONNECTION_RUNNING);
+    pass(1000);
+    ck_assert(t->is_closed);
+    end();
+}
+END_TEST
+
 // ---- heartbeats ---------------------------------------------------------------------------------
 
 START_TEST(heartbeats_go_out_every_half_interval_of_silence)
@@ -639,6 +652,7 @@ int main(void)
     tcase_add_loop_test(c, close_by_the_client_is_answered_last, 0, 2);
     tcase_add_loop_test(c, channel_max_bounds_the_number_of_channels, 0, 2);
     tcase_add_loop_test(c, update_secret_is_answered, 0, 2);
+    tcase_add_loop_test(c, a_client_that_hangs_up_during_a_renewal_is_not_waited_for, 0, 2);
     tcase_add_loop_test(c, heartbeats_go_out_every_half_interval_of_silence, 0, 2);
     tcase_add_loop_test(c, two_intervals_without_input_drop_the_connection, 0, 2);
     tcase_add_loop_test(c, heartbeat_zero_switches_both_off, 0, 2);
