@@ -6,7 +6,8 @@ import time
 
 import pytest
 
-from dead_letters import AT_LEAST_ONCE, declare, declare_with_target, publish, ready, take_all, wait_for_ready
+from dead_letters import (AT_LEAST_ONCE, counters, declare, declare_with_target, publish, ready, route_to,
+                          take_all, wait_for_ready)
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, build, compile_injector, release_build
 
@@ -137,6 +138,22 @@ def fail_once(cluster, node, name):
         publish(channel, name, b"1", b"2", b"3", expiration="1")
         channel.basic_reject(channel.basic_get(name)[0].delivery_tag, requeue=False)
         assert channel.basic_get(name)[0]
+
+
+def test_a_classic_queue_still_counts_a_lost_letter_after_a_restart():
+    """The count follows when the letter has left, so the queue is empty by then."""
+    with Cluster(1) as cluster:
+        cluster.declare("n1", "full", {"x-queue-type": "classic", "x-max-length": 0,
+                                       "x-overflow": "reject-publish"})
+        cluster.declare("n1", "q", {"x-queue-type": "classic", "x-message-ttl": 0,
+                                    **{f"x-{key}": value for key, value in route_to("full").items()}})
+        with cluster.connect("n1") as connection:
+            publish(connection.channel(), "q", b"lost")
+        wait_until(lambda: counters(cluster, "n1", "q") == {"dead_letter_lost": 1}, "the count")
+        for verb in ("stop", "start", "await"):
+            cluster.do(verb, "n1")
+        wait_until(lambda: counters(cluster, "n1", "q", "dead_lettered") == {"expired": 1}, "the queue")
+        assert counters(cluster, "n1", "q") == {"dead_letter_lost": 1}
 
 
 def test_old_and_new_replicas_agree_and_expiry_starts_when_all_are_new():

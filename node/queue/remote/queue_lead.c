@@ -60,6 +60,7 @@ struct queue_title queue_lead_title(const struct queue_replica *r)
 
 // Whether a crash may take the command back. That is so in a classic queue as long as no persistent message is affected,
 // because a restart ends all of its sessions and drops its transient messages anyway.
+// The count of lost dead letters may follow after the persistent messages that it counts have left.
 static bool is_lazy(const struct queue_replica *r, const struct queue_command_wire *command)
 {
     if (r->is_volatile || r->is_switching || group_can_replicate(r->handle) || !queue_replica_is_single(r) ||
@@ -68,6 +69,9 @@ static bool is_lazy(const struct queue_replica *r, const struct queue_command_wi
     }
     if (command->kind == QUEUE_COMMAND_ENQUEUE) {
         return !(command->flags & QUEUE_FLAG_PERSISTENT);
+    }
+    if (command->kind == QUEUE_COMMAND_FORWARDED && queue_fsm_live_count(queue_replica_state(r)) == 0) {
+        return false;
     }
     return r->leading->synced_index <= r->applied && queue_fsm_persistent_count(queue_replica_state(r)) == 0;
 }
