@@ -93,6 +93,8 @@ START_TEST(a_stream_of_unhurried_entries_does_not_put_off_the_first)
     }
     ck_assert_uint_ge(machine(1, 0)->entries, 5);
     expect_syncs(1);
+    run_ms(20);
+    ck_assert_uint_eq(machine(1, 0)->entries, 7);
 }
 END_TEST
 

@@ -377,6 +377,7 @@ START_TEST(a_backlog_that_died_just_before_the_crash_is_let_go_of_after_the_star
     ck_assert_uint_gt(glog_bytes_in_segments(group(3, 0)->log, &entries), 8000 * 1000);
     run_ms(5000);
     ck_assert_uint_lt(glog_bytes_in_segments(group(3, 0)->log, &entries), 1 << 10);
+    run_ms(10000);  // A read that began while the cold thread was slow must end, or it counts as a leak.
 }
 END_TEST
 
