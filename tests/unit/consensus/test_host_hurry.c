@@ -48,10 +48,12 @@ START_TEST(unhurried_entries_that_are_held_back_are_committed_without_further_tr
 {
     start_counting();
     propose_unhurried();
-    run_ms(0);
+    sim_run_until(s, s->now + 400 * SIM_US);
     const uint64_t first = status(1, 0).last;
     propose_unhurried();
     propose_unhurried();
+    sim_run_until(s, s->now + 400 * SIM_US);
+    ck_assert_uint_eq(status(2, 0).last, first);
     run_ms(20);
     ck_assert_uint_eq(status(2, 0).durable, first + 2);
     ck_assert_uint_eq(machine(1, 0)->entries, 3);
