@@ -1,4 +1,4 @@
-"""Maintenance mode: rabbitmq-upgrade drain and revive (operator-plane §5.6; RabbitMQ 4.3's texts and order of things).
+"""Maintenance mode: rabbitmq-upgrade drain and revive, with RabbitMQ 4.3's texts and order of steps.
 
 The tests that share the cluster are steps of one story, and run in this order.
 """

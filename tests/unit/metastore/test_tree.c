@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: metastore node/base proto consensus consensus/raft consensus/solo gen
-// The tree: operations and conditions, keep-while and cascades (a test for each known way to get them wrong,
-// engine-notes §4.1), deduplication, replay.
+// The tree: operations and conditions, keep-while and cascades (a test for each known way to get them wrong),
+// deduplication, replay.
 #include "tree_fixture.h"
 #include <time.h>
 
