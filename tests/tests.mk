@@ -40,7 +40,7 @@ test-programs: $(B)/warren-ledger
 # ---- a server with the samples of the manual (tests/samples) -----------------------------------------------------
 # These files are compiled again with the samples in their lists, and take the place of the archives' members.
 SAMPLE_REGISTRIES += node/auth/backends.c node/message/encodings.c node/protocol/registry.c
-SAMPLE_REGISTRIES += node/queue/queue_type.c node/queue/queue_node.c
+SAMPLE_REGISTRIES += node/http/protocol_routes.c node/queue/queue_type.c node/queue/queue_node.c
 SAMPLE_O := $(patsubst %.c,$(B)/obj/%.o,$(shell find tests/samples -name '*.c')) $(SAMPLE_REGISTRIES:%.c=$(B)/obj/samples/%.o)
 $(B)/obj/samples/%.o: %.c | $(PB_H)
 	@mkdir -p $(@D)

@@ -56,7 +56,7 @@ static enum rc apply(struct loader *l, struct config_setting *s)
     if (key_find(&l->sections, s->key, &m)) {
         return value_apply(l, &m, s);
     }
-    const struct foreign_key *foreign = key_find_foreign(s->key);
+    const struct foreign_key *foreign = key_find_foreign(&l->sections, s->key);
     return foreign ? apply_foreign(l, foreign, s) : refuse_unknown(l, s);
 }
 

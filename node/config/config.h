@@ -41,6 +41,8 @@ struct config_protocol {
     // Its other keys, or NULL. Their CONFIG_OWNER (key.h) has `bytes`, at most CONFIG_PROTOCOL_BYTES.
     const struct config_key *keys;
     size_t bytes;
+    // RabbitMQ's keys under the prefix that it does not implement (key.h), or NULL. Their names omit the prefix.
+    const struct foreign_key *foreign_keys;
 };
 // Returns NULL behind the last protocol.
 typedef const struct config_protocol *config_protocol_fn(uint32_t number);

@@ -4,9 +4,10 @@
 // A key that bears on access, durability or cluster membership stops the start, unless its value asks for
 // what Warren does anyway. Any other gets a warning. A key that has a row in a keys_*.c table is never looked
 // up here. In families that Warren implements in part, the keys are spelt out so that typos are caught.
+// A client protocol has the keys under its prefix in its own folder.
 #include "node/config/key.h"
 
-static const char erlang[] = "it tunes the Erlang runtime or RabbitMQ's internals";
+static const char erlang[] = FOREIGN_ERLANG;
 static const char plugin[] = "Warren does not have that plugin or protocol";
 static const char removed[] = "RabbitMQ 4.3 no longer uses it either";
 static const char logging[] = "Warren logs to the console and to one file, in a fixed format";
@@ -18,19 +19,14 @@ static const char internal_only[] = "Warren checks users against its internal da
 static const char inline_key[] = "keys and certificates must be given as PEM files";
 static const char old_listener[] = "management.tcp.* or management.ssl.* says the same, and counts";
 
-// clang-format off
-#define IGNORED(name, reason) {name, false, reason, NULL}
-#define IGNORED_UNLESS(name, agreed, reason) {name, false, reason, agreed}
-#define REFUSED(name, reason) {name, true, reason, NULL}
-#define REFUSED_UNLESS(name, agreed, reason) {name, true, reason, agreed}
-// clang-format on
+#define IGNORED FOREIGN_IGNORED
+#define IGNORED_UNLESS FOREIGN_IGNORED_UNLESS
+#define REFUSED FOREIGN_REFUSED
+#define REFUSED_UNLESS FOREIGN_REFUSED_UNLESS
 
 #define INTERNAL "internal|rabbit_auth_backend_internal"
 #define LOG_OUTPUTS "log.console|file|exchange|syslog."
 #define LOG_CATEGORIES "log.connection|channel|mirroring|queue|federation|upgrade|user|ra|default."
-#define TCP_OPTIONS                                                                                          \
-    "tcp_listen_options.buffer|delay_send|dontroute|exit_on_close|fd|high_msgq_watermark|high_watermark|"    \
-    "low_msgq_watermark|low_watermark|port|priority|send_timeout|send_timeout_close|tos"
 #define TLS_TUNING                                                                                           \
     "honor_ecc_order|reuse_sessions|secure_renegotiate|client_renegotiation|log_alert|log_level|"            \
     "bypass_pem_cache"
@@ -84,8 +80,6 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("management|prometheus.ssl." TLS_TUNING, tls_fixed),
     IGNORED_UNLESS("ssl_allow_poodle_attack", "false", "Warren never offers SSL 3"),
     IGNORED_UNLESS("ssl_options|tcp_listen_options", "none", "it takes no other value than none"),
-    IGNORED_UNLESS("stream.tcp_listen_options", "none", "it takes no other value than none"),
-    IGNORED_UNLESS("stream.ssl_cert_login", "false", "certificate logins use the EXTERNAL mechanism"),
     REFUSED_UNLESS("management.listener.ssl", "true|false", "it must be true or false"),
     REFUSED("management.ssl.cert|dh|psk_identity", inline_key),
     REFUSED("management.ssl.key.*", inline_key),
@@ -95,7 +89,7 @@ const struct foreign_key foreign_keys[] = {
     // Durability and membership
     REFUSED_UNLESS("prevent_startup_if_node_was_reset", "false",
                    "a node that lost its data rejoins its cluster as a new member"),
-    REFUSED("raft|stream.data_dir", "all data is kept in warren.data_dir; mount or link its subdirectories"),
+    REFUSED("raft.data_dir", "all data is kept in warren.data_dir; mount or link its subdirectories"),
     IGNORED("cluster_partition_handling", "the side of a partition that has a majority always goes on"),
     IGNORED("cluster_partition_handling.**", "the side of a partition that has a majority always goes on"),
     IGNORED_UNLESS("cluster_formation.node_type", "disc|disk", "every node keeps its data on disk"),
@@ -116,7 +110,6 @@ const struct foreign_key foreign_keys[] = {
             "replicas on forgotten nodes are always removed"),
     IGNORED("quorum_queue.compute_checksums|wal_compute_checksums|segment_compute_checksums",
             "Warren always computes checksums"),
-    IGNORED("stream.replication.**", "streams replicate over the cluster port"),
 
     // Logging
     IGNORED_UNLESS("log.exchange|journald|syslog", "false", logging),
@@ -154,19 +147,14 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("channel_tx_message_max", "a transaction is limited by its size in memory"),
     IGNORED("listeners.startup_delay", "listeners open as soon as the node is ready"),
     IGNORED("initial_frame_max", "the frame limit before negotiation is fixed"),
-    IGNORED("stream.initial_frame_max", "the frame limit before negotiation is fixed"),
     IGNORED("net_ticktime|cluster_keepalive_interval", "Warren's failure detector has fixed timing"),
 
     // Erlang and RabbitMQ's internals
     IGNORED("num_acceptors|socket_writer|erlang|sysmon_handler|credentials_obfuscation|raft|metadata_store|"
             "classic_queue.**",
             erlang),
-    IGNORED(TCP_OPTIONS, erlang),
-    IGNORED("stream." TCP_OPTIONS, erlang),
+    IGNORED(FOREIGN_TCP_OPTIONS, erlang),
     IGNORED("tcp_listen_options.linger.on|timeout", erlang),
-    IGNORED("stream.tcp_listen_options.linger.on|timeout", erlang),
-    IGNORED("stream.num_acceptors.tcp|ssl", erlang),
-    IGNORED("stream.read_ahead|read_ahead_limit", erlang),
     IGNORED("management.delegate_count|db_cache_multiplier", erlang),
     IGNORED(
         "quorum_queue.commands_soft_limit|max_append_entries_rpc_batch_size|compress_mem_tables|"

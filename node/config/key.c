@@ -2,7 +2,6 @@
 // Looking up a key in the tables, and finding the nearest one for a misspelt key.
 #include "node/config/key.h"
 #include "node/base/edit_distance.h"
-#include <stdio.h>
 
 enum { KEY_BYTES_MAX = 200 };  // No suggestion is made for a longer key.
 
@@ -43,6 +42,7 @@ void config_sections_init(struct config_sections *all, config_protocol_fn *proto
                   "every table has a row");
     memcpy(all->rows, before_protocols, sizeof(before_protocols));
     struct config_section *row = all->rows + sizeof(before_protocols) / sizeof(*row);
+    struct foreign_section *foreign = all->foreign;
     for (uint32_t i = 0; i < CONFIG_PROTOCOLS_MAX; i++) {
         const struct config_protocol *p = config_protocol_with_keys(protocols, i);
         const size_t step = i * sizeof(struct config_protocol_values);
@@ -54,8 +54,13 @@ void config_sections_init(struct config_sections *all, config_protocol_fn *proto
             assert(p->bytes <= CONFIG_PROTOCOL_BYTES);
             *row++ = (struct config_section){NULL, p->prefix, AT(protocols[0].own) + step, p->keys};
         }
+        if (p && p->foreign_keys) {
+            *foreign++ = (struct foreign_section){p->prefix, p->foreign_keys};
+        }
     }
     memcpy(row, after_protocols, sizeof(after_protocols));
+    foreign[0] = (struct foreign_section){"", foreign_keys};
+    foreign[1] = (struct foreign_section){0};
 }
 
 const char *key_canonical(const char *name)
@@ -140,11 +145,16 @@ bool key_find(const struct config_sections *all, const char *name, struct key_ma
     return false;
 }
 
-const struct foreign_key *key_find_foreign(const char *name)
+const struct foreign_key *key_find_foreign(const struct config_sections *all, const char *name)
 {
-    for (const struct foreign_key *k = foreign_keys; k->name; k++) {
-        if (match(k->name, name)) {
-            return k;
+    for (const struct foreign_section *s = all->foreign; s->keys; s++) {
+        if (!span_starts_with(span_str(name), s->prefix)) {
+            continue;
+        }
+        for (const struct foreign_key *k = s->keys; k->name; k++) {
+            if (match(k->name, name + strlen(s->prefix))) {
+                return k;
+            }
         }
     }
     return NULL;
@@ -166,10 +176,12 @@ struct suggestion {
     size_t distance;
 };
 
-// Spells `pattern` as closely to the misspelt name as it allows, and keeps it if it is the best so far.
-static void consider(struct suggestion *s, const char *pattern_text)
+// Spells a key's pattern as closely to the misspelt name as it allows, and keeps it if it is the best so far.
+static void consider(struct suggestion *s, const char *prefix, const char *name)
 {
-    struct span pattern = span_str(pattern_text);
+    struct buf whole = {0};
+    buf_printf(&whole, "%s%s", prefix, name);
+    struct span pattern = buf_span(&whole);
     struct span rest = s->name;
     struct buf spelt = {0};
     while (pattern.len > 0) {
@@ -189,6 +201,7 @@ static void consider(struct suggestion *s, const char *pattern_text)
         buf_span_bytes(&s->best, buf_span(&spelt));
     }
     buf_deinit(&spelt);
+    buf_deinit(&whole);
 }
 
 bool key_nearest(const struct config_sections *all, const char *name, struct buf *out)
@@ -199,13 +212,13 @@ bool key_nearest(const struct config_sections *all, const char *name, struct buf
     }
     for (const struct config_section *section = all->rows; section->keys; section++) {
         for (const struct config_key *k = section->keys; k->name; k++) {
-            char whole[KEY_BYTES_MAX];
-            snprintf(whole, sizeof(whole), "%s%s", section->prefix, k->name);
-            consider(&s, whole);
+            consider(&s, section->prefix, k->name);
         }
     }
-    for (const struct foreign_key *k = foreign_keys; k->name; k++) {
-        consider(&s, k->name);
+    for (const struct foreign_section *section = all->foreign; section->keys; section++) {
+        for (const struct foreign_key *k = section->keys; k->name; k++) {
+            consider(&s, section->prefix, k->name);
+        }
     }
     const bool is_found = s.best.len > 0;
     buf_span_bytes(out, buf_span(&s.best));

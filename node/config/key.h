@@ -77,6 +77,11 @@ struct config_section {
 // All tables in the order of the reference. The rows end with one whose `keys` is NULL.
 struct config_sections {
     struct config_section rows[24 + 2 * CONFIG_PROTOCOLS_MAX];
+    // The tables of foreign keys in the order in which they are searched, up to one whose `keys` is NULL.
+    struct foreign_section {
+        const char *prefix;
+        const struct foreign_key *keys;
+    } foreign[CONFIG_PROTOCOLS_MAX + 2];
 };
 void config_sections_init(struct config_sections *all, config_protocol_fn *protocols);
 // The protocol with this number if it has keys under a prefix, and otherwise NULL. `protocols` may be NULL.
@@ -97,6 +102,18 @@ struct foreign_key {
 };
 extern const struct foreign_key foreign_keys[];  // The first match counts. Ends with a NULL name.
 
+// clang-format off
+#define FOREIGN_IGNORED(name, reason) {name, false, reason, NULL}
+#define FOREIGN_IGNORED_UNLESS(name, agreed, reason) {name, false, reason, agreed}
+#define FOREIGN_REFUSED(name, reason) {name, true, reason, NULL}
+#define FOREIGN_REFUSED_UNLESS(name, agreed, reason) {name, true, reason, agreed}
+// clang-format on
+#define FOREIGN_ERLANG "it tunes the Erlang runtime or RabbitMQ's internals"
+// RabbitMQ's options for the sockets of a listener, which several protocols have.
+#define FOREIGN_TCP_OPTIONS                                                                                  \
+    "tcp_listen_options.buffer|delay_send|dontroute|exit_on_close|fd|high_msgq_watermark|high_watermark|"    \
+    "low_msgq_watermark|low_watermark|port|priority|send_timeout|send_timeout_close|tos"
+
 struct key_match {
     const struct config_section *section;
     const struct config_key *key;
@@ -104,7 +121,7 @@ struct key_match {
 };
 
 bool key_find(const struct config_sections *all, const char *name, struct key_match *out);
-const struct foreign_key *key_find_foreign(const char *name);
+const struct foreign_key *key_find_foreign(const struct config_sections *all, const char *name);
 // The current name of a key that RabbitMQ also knows by an older one, or `name` itself.
 const char *key_canonical(const char *name);
 // Appends the known key that is closest to `name`. Returns false if none is close.

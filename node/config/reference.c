@@ -70,14 +70,13 @@ static void put_pattern(struct buf *out, const char *pattern)
     }
 }
 
-static void put_refused(struct buf *out)
+static void put_refused(struct buf *out, const struct foreign_section *section)
 {
-    buf_printf(out, "\n### Keys that stop the start\n\n| Key | Accepted value | Reason |\n|---|---|---|\n");
-    for (const struct foreign_key *k = foreign_keys; k->name; k++) {
+    for (const struct foreign_key *k = section->keys; k->name; k++) {
         if (!k->is_refused) {
             continue;
         }
-        buf_printf(out, "| `");
+        buf_printf(out, "| `%s", section->prefix);
         put_pattern(out, k->name);
         buf_printf(out, "` |");
         if (k->agreed) {
@@ -94,5 +93,8 @@ void node_config_reference(config_protocol_fn *protocols, struct buf *out)
     for (const struct config_section *section = all.rows; section->keys; section++) {
         put_section(out, &all, section);
     }
-    put_refused(out);
+    buf_printf(out, "\n### Keys that stop the start\n\n| Key | Accepted value | Reason |\n|---|---|---|\n");
+    for (const struct foreign_section *section = all.foreign; section->keys; section++) {
+        put_refused(out, section);
+    }
 }

@@ -27,6 +27,8 @@ struct http_route {
 // Each table ends with an empty row. The first matching route is taken.
 extern const struct http_route http_node_routes[], http_access_routes[], http_topology_routes[],
     http_client_routes[], http_health_routes[], http_definition_routes[], http_message_routes[];
+// The tables of the client protocols, up to a NULL. They are searched after those above.
+extern const struct http_route *const http_protocol_routes[];
 
 const char *route_param(const struct http_request *r, const char *name);  // NULL if the route has none.
 // The route's operation with its vhost and inputs. NULL if an input is missing or wrong (answered).
@@ -41,6 +43,7 @@ void route_add_body(struct http_request *r, json_t *operation);
 void route_change(struct http_request *r);  // Answers with the route's status and no body.
 void route_put(struct http_request *r);     // Passes the body on. Answers 201 or 204.
 void route_object(struct http_request *r);  // Answers with the operation's object.
+http_step_fn route_close;  // routes_client.c: closes connections, with the reason from the header X-Reason.
 http_answer_fn route_changed;               // The second half of route_change.
 
 // body.c. The user is logged in: accepts the request once its body may be read, or refuses it.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routes for connections, channels and consumers, of AMQP and of the stream protocol.
+// Routes for connections, channels and consumers.
 #include "node/http/route.h"
 
-static void close_connections(struct http_request *r)
+void route_close(struct http_request *r)
 {
     const char *reason = http_header(r, "X-Reason");
     json_t *operation = route_operation(r);
@@ -49,9 +49,9 @@ const struct http_route http_client_routes[] = {
     {"GET", "connections", route_list, .verb = "list_connections"},
     {"GET", "vhosts/:vhost/connections", route_list, "list_connections", .where = "vhost"},
     {"GET", "connections/:name", route_one, .verb = "list_connections"},
-    {"DELETE", "connections/:name", close_connections, "close_connection", .inputs = "name"},
+    {"DELETE", "connections/:name", route_close, "close_connection", .inputs = "name"},
     {"GET", "connections/username/:user", route_list, "list_connections", .where = "user"},
-    {"DELETE", "connections/username/:user", close_connections, "close_all_user_connections",
+    {"DELETE", "connections/username/:user", route_close, "close_all_user_connections",
      .inputs = "user"},
     {"GET", "connections/:name/channels", channels_of_connection, .verb = "list_connections"},
     {"GET", "channels", route_list, .verb = "list_channels"},
@@ -59,12 +59,6 @@ const struct http_route http_client_routes[] = {
     {"GET", "channels/:name", get_channel, .verb = "list_channels"},
     {"GET", "consumers", route_list, .verb = "list_consumers"},
     {"GET", "consumers/:vhost", route_list, .verb = "list_consumers"},
-
-    {"GET", "stream/connections", route_list, "list_connections", .where = "protocol=Stream"},
-    {"GET", "stream/connections/:vhost", route_list, "list_connections", .where = "protocol=Stream vhost"},
-    {"GET", "stream/connections/:vhost/:name", route_one, "list_connections",
-     .where = "protocol=Stream vhost"},
-    {"DELETE", "stream/connections/:vhost/:name", close_connections, "close_connection", .inputs = "name"},
     {0},
 };
 // clang-format on

@@ -1,23 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// The list of client protocols (registry.h).
+// The table of client protocols (registry.h).
 #include "node/protocol/registry.h"
-
-#ifndef SAMPLE_PROTOCOLS  // The test server has more (tests/samples).
-#define SAMPLE_PROTOCOLS(X)
-#endif
-
-// One protocol per line, in the order of listings.
-// clang-format off
-#define PROTOCOLS(X) \
-    X(amqp09) \
-    X(stream) \
-    SAMPLE_PROTOCOLS(X)
-// clang-format on
+#include "node/protocol/protocol_list.h"
 
 #define DECLARE(name) extern const struct protocol_type name##_protocol_type;
-PROTOCOLS(DECLARE)
+PROTOCOL_LIST(DECLARE, DECLARE)
 #define ADDRESS(name) &name##_protocol_type,
-static const struct protocol_type *const types[] = {PROTOCOLS(ADDRESS)};
+static const struct protocol_type *const types[] = {PROTOCOL_LIST(ADDRESS, ADDRESS)};
 
 enum { COUNT = sizeof(types) / sizeof(types[0]) };
 static_assert((int)COUNT <= (int)PROTOCOLS_MAX, "every protocol has room for its settings");

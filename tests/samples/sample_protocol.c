@@ -3,6 +3,7 @@
 // have the numbers of that page's steps.
 #include "node/base/mem.h"
 #include "node/config/key.h"
+#include "node/http/route.h"
 #include "node/protocol/registry.h"
 #include "node/session/publisher.h"
 #include "tests/samples/sample_codec.h"
@@ -447,6 +448,17 @@ static const struct config_key keys[] = {
     KEY_END,
 };
 
+static const struct foreign_key foreign[] = {
+    FOREIGN_IGNORED("num_acceptors.tcp|ssl", "every worker accepts connections"),
+    FOREIGN_REFUSED_UNLESS("allow_anonymous", "false", "every client must log in"),
+    {.name = NULL},
+};
+
+const struct http_route sample_http_routes[] = {
+    {"GET", "sample/connections", route_list, "list_connections", .where = "protocol=Sample"},
+    {0},
+};
+
 static void *start(const struct protocol_setup *setup)
 {
     struct service *s = mem_zalloc(sizeof(*s));
@@ -489,6 +501,7 @@ const struct protocol_type sample_protocol_type = {
     .config = {.prefix = "sample.",
                .title = "Sample protocol",
                .keys = keys,
+               .foreign_keys = foreign,
                .bytes = sizeof(struct sample_settings)},
     .wire = &wire,
     .start = start,

@@ -5,5 +5,5 @@
 
 #define SAMPLE_QUEUE_TYPES(SHARED, DRIVEN) SHARED(latest) DRIVEN(echo)
 #define SAMPLE_BACKENDS(X) X(sample)
-#define SAMPLE_PROTOCOLS(X) X(sample)
+#define SAMPLE_PROTOCOLS(PLAIN, WITH_ROUTES) WITH_ROUTES(sample)
 #define SAMPLE_ENCODINGS(X) X(sample)

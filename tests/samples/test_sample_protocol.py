@@ -112,6 +112,26 @@ def test_its_keys_are_checked_and_documented(tmp_path):
     assert "`sample.prefetch`" in subprocess.check_output([server, "--config-reference"], text=True)
 
 
+@pytest.mark.parametrize("line, is_accepted, said", [
+    ("sample.num_acceptors.tcp = 4", True, "no effect in Warren, because every worker accepts"),
+    ("sample.allow_anonymous = true", False, "cannot be honoured, because every client must log in"),
+    ("sample.allow_anonymus = true", False, "did you mean 'sample.allow_anonymous'"),
+    ("allow_anonymous = true", False, "unknown key"),
+])
+def test_it_brings_its_foreign_keys(tmp_path, line, is_accepted, said):
+    conf = tmp_path / "warren.conf"
+    conf.write_text(line + "\n")
+    command = [os.path.join(SAMPLES, "warren"), "--check-config", "--config", conf]
+    checked = subprocess.run(command, capture_output=True, text=True)
+    assert (checked.returncode == 0, said in checked.stderr) == (is_accepted, True), checked.stderr
+
+
+def test_it_brings_its_routes(own):
+    alone(own)
+    with own.connect("n1"), logged_in(own.sample_port):
+        assert [row["protocol"] for row in Api(own).get("sample/connections")] == ["Sample"]
+
+
 @pytest.mark.parametrize("login, answer", [
     ("guest / guest", "OK"),
     ("ext-a / later .* 0", "OK"),

@@ -42,6 +42,19 @@ static const struct config_key keys[] = {
     KEY_END,
 };
 
+static const struct foreign_key foreign[] = {
+    FOREIGN_IGNORED_UNLESS("tcp_listen_options", "none", "it takes no other value than none"),
+    FOREIGN_IGNORED_UNLESS("ssl_cert_login", "false", "certificate logins use the EXTERNAL mechanism"),
+    FOREIGN_REFUSED("data_dir", "all data is kept in warren.data_dir; mount or link its subdirectories"),
+    FOREIGN_IGNORED("replication.**", "streams replicate over the cluster port"),
+    FOREIGN_IGNORED("initial_frame_max", "the frame limit before negotiation is fixed"),
+    FOREIGN_IGNORED(FOREIGN_TCP_OPTIONS, FOREIGN_ERLANG),
+    FOREIGN_IGNORED("tcp_listen_options.linger.on|timeout", FOREIGN_ERLANG),
+    FOREIGN_IGNORED("num_acceptors.tcp|ssl", FOREIGN_ERLANG),
+    FOREIGN_IGNORED("read_ahead|read_ahead_limit", FOREIGN_ERLANG),
+    {.name = NULL},
+};
+
 // clang-format off
 #define ERROR_COUNTER(name, code) \
     {"rabbitmq_global_stream_error_" name "_total", "Times that a stream client was sent the code " name ".", \
@@ -136,6 +149,7 @@ const struct protocol_type stream_protocol_type = {
                .title = "Stream protocol",
                .default_port = "5552",
                .keys = keys,
+               .foreign_keys = foreign,
                .bytes = sizeof(struct stream_settings)},
     .is_default_port_optional = true,
     .reaches_only_streams = true,
