@@ -47,6 +47,10 @@ struct config_protocol {
 // Returns NULL behind the last protocol.
 typedef const struct config_protocol *config_protocol_fn(uint32_t number);
 
+// Gives the name of the queue type that `text` means, or of the usual default for NULL. If there is no such
+// type, it returns NULL and appends the valid names. The registry of types passes it in.
+typedef const char *config_queue_type_fn(const char *text, struct buf *names);
+
 struct config_log {
     bool is_console_on;
     char *console_formatter;  // "plaintext" or "json".
@@ -183,6 +187,7 @@ struct config_sources {
     // may lack the node's permissions and variables.
     bool is_lenient;
     config_protocol_fn *protocols;  // May be NULL.
+    config_queue_type_fn *queue_types;  // NULL: default_queue_type is neither checked nor given a default.
 };
 
 // Reads all sources and checks them. Changes nothing on disk. On an error, `error` names the file, the line

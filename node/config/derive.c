@@ -185,6 +185,24 @@ static enum rc derive_access(struct loader *l)
     return RC_OK;
 }
 
+static enum rc derive_queue_type(struct loader *l)
+{
+    static const char key[] = "default_queue_type";
+    struct node_config *c = l->config;
+    const char *given = c->default_queue_type;
+    struct buf names = {0};
+    const char *name = l->sources->queue_types(given, &names);
+    enum rc rc = RC_OK;
+    if (name) {
+        c->default_queue_type = given ? config_text(c, "%s", name) : derived(c, key, name);
+    } else {
+        rc = loader_fail(l, node_config_origin(c, key), "the value '%s' of '%s' is not valid (expected %.*s)",
+                         given, key, SPAN_TEXT(buf_span(&names)));
+    }
+    buf_deinit(&names);
+    return rc;
+}
+
 enum rc derive_all(struct loader *l)
 {
     struct node_config *c = l->config;
@@ -193,6 +211,7 @@ enum rc derive_all(struct loader *l)
     derive_log(c);
     TRY(derive_cluster(l));
     TRY(derive_access(l));
+    TRY(l->sources->queue_types ? derive_queue_type(l) : RC_OK);
     TRY(derive_listeners(l, &c->amqp, "", "5672"));
     for (uint32_t i = 0; i < CONFIG_PROTOCOLS_MAX; i++) {
         const struct config_protocol *p = config_protocol_with_keys(l->sources->protocols, i);

@@ -113,24 +113,20 @@ static bool set_leader_locator(struct node_config *c, const char *rest, const ch
     return c->is_leader_balanced || strcmp(value, "client-local") == 0;
 }
 
+// derive.c checks the value against the registry of types.
 static bool set_queue_type(struct node_config *c, const char *rest, const char *value)
 {
-    static const char *const types[] = {"classic", "quorum", "stream"};
     (void)rest;
-    for (size_t i = 0; i < sizeof(types) / sizeof(types[0]); i++) {
-        if (strcmp(value, types[i]) == 0 || strcmp(value, config_text(c, "rabbit_%s_queue", types[i])) == 0) {
-            c->default_queue_type = config_text(c, "%s", types[i]);
-            return true;
-        }
-    }
-    return false;
+    c->default_queue_type = config_text(c, "%s", value);
+    return true;
 }
 
 #define RECONCILIATION "quorum_queue.continuous_membership_reconciliation."
 
 const struct config_key config_queue_keys[] = {
-    {"default_queue_type", KEY_CALL(set_queue_type, "classic, quorum or stream"), "classic",
-     "The type of a queue that is declared without one, unless its virtual host has a default."},
+    {"default_queue_type", KEY_CALL(set_queue_type, "the name of a queue type"), NULL,
+     "The type of a queue that is declared without one, unless its virtual host has a default. If it is not "
+     "set, that is a classic queue."},
     {"deprecated_features.permit.*", KEY_NAMES(permitted_features), NULL,
      "Permits the deprecated feature NAME, such as `transient_nonexcl_queues`."},
     {"consumer_timeout", KEY_LIMIT(consumer_timeout_ms, 1), NULL,

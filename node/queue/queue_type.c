@@ -49,6 +49,18 @@ enum queue_type queue_type_fallback(void)
     return QUEUE_CLASSIC;
 }
 
+const char *queue_type_setting(const char *text, struct buf *names)
+{
+    enum queue_type type = queue_type_fallback();
+    if (!text || queue_type_parse(span_str(text), &type)) {
+        return queue_type_name(type);
+    }
+    for (int i = 0; i < TYPES; i++) {
+        buf_printf(names, "%s%s", i == 0 ? "" : i == TYPES - 1 ? " or " : ", ", types[i]->name);
+    }
+    return NULL;
+}
+
 static bool knows_consumer_argument(const struct queue_traits *traits, const char *name)
 {
     for (const char *const *known = traits->consumer_arguments; *known; known++) {

@@ -75,6 +75,8 @@ const char *queue_type_name(enum queue_type type);
 bool queue_type_parse(struct span name, enum queue_type *out);
 // The type of a temporary queue that is declared without x-queue-type, and of any queue if no default is set.
 enum queue_type queue_type_fallback(void);
+// Checks the setting default_queue_type. It is a config_queue_type_fn (node/config/config.h).
+const char *queue_type_setting(const char *text, struct buf *names);
 // Returns the first consumer argument that `has` finds and that only other types know, or NULL.
 const char *queue_type_foreign_consumer_argument(enum queue_type type,
                                                  bool (*has)(void *ctx, const char *name), void *ctx);

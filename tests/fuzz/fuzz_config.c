@@ -3,6 +3,7 @@
 // Any bytes as a configuration file: they load, or the error says why.
 #include "node/config/loader.h"
 #include "node/protocol/registry.h"
+#include "node/queue/queue_type.h"
 #include "tests/fuzz/fuzz_main.h"
 
 // These make the loader read whatever path the input names.
@@ -57,7 +58,7 @@ static void load(struct span text, bool is_lenient)
     const struct config_sources sources = {.environment =
                                                (char *[]){"A=1", "B=$(A)", "HOME=/nonexistent", NULL},
                                            .is_lenient = is_lenient,
-                                           .protocols = protocol_config_at};
+                                           .protocols = protocol_config_at, .queue_types = queue_type_setting};
     struct loader l = {.config = &config, .sources = &sources, .warnings = &warnings, .error = &error};
     if (syntax_parse(&l, "fuzz.conf", text) != RC_OK || loader_finish(&l) != RC_OK) {
         assert(error.len > 0);

@@ -7,6 +7,7 @@ from pathlib import Path
 import pika
 import pytest
 
+from http_api import Api
 from waiting import wait_until
 from warren import Cluster
 
@@ -16,7 +17,7 @@ BUILD = Path(os.environ.get("WARREN_BUILD", TOP / "build"))
 
 @pytest.fixture(scope="module")
 def node():
-    with Cluster(1, env={"WARREN_BUILD": str(BUILD / "samples")}) as running:
+    with Cluster(1, conf="default_queue_type = warren_latest_queue", env={"WARREN_BUILD": str(BUILD / "samples")}) as running:
         yield running
 
 
@@ -73,6 +74,15 @@ def test_a_sample_queue_lives_through_a_restart_until_it_is_deleted(node, kind):
     channel.queue_delete(kind)
     wait_until(lambda: kind not in listed(node) and f'queue="{kind}"' not in scrape(node), "the queue to go")
     channel.connection.close()
+
+
+def test_a_sample_type_can_be_the_default_and_is_offered_to_the_console(node):
+    with node.connect("n1") as connection:
+        connection.channel().queue_declare("untyped", durable=True)
+    assert node.queue_row("n1", "untyped", "type")["type"] == "latest"
+    overview = Api(node).get("overview")
+    assert overview["default_queue_type"] == "latest"
+    assert [t["name"] for t in overview["queue_types"]] == ["quorum", "classic", "stream", "latest", "echo"]
 
 
 def test_a_shared_type_has_its_own_rule_and_stores_its_messages(node):

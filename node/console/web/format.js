@@ -55,3 +55,6 @@ export function shortNodeNames(names) {
     const parts = [0, 1].map((i) => names.map((name) => name.split("@")[i]?.split(".")[0]));
     return (names.length > 1 && parts.find((part) => new Set(part).size === names.length)) || names;
 }
+
+/** @param {string} text */
+export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);

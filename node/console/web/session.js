@@ -15,6 +15,12 @@ export const SessionContext = createContext(/** @type {Session | null} */ (null)
 
 export const useSession = () => /** @type {Session} */ (useContext(SessionContext));
 
+/** The queue types that the node has. */
+export const useQueueTypes = () => useSession().overview.queue_types;
+
+/** @param {string | undefined} name */
+export const useQueueType = (name) => useQueueTypes().find((type) => type.name === name);
+
 /** @param {string[]} tags @param {Tag} wanted */
 export const hasTag = (tags, wanted) =>
     wanted === "management" || tags.includes(wanted) || tags.includes("administrator");

@@ -31,6 +31,17 @@ interface Finding {
     fix: string;
 }
 
+interface QueueType {
+    name: string;
+    plural: string;
+    apply_to: string;
+    replicated: boolean;
+    log: boolean;
+    stream_protocol: boolean;
+    temporary: boolean;
+    conditional_delete: boolean;
+}
+
 interface Overview {
     has_majority: boolean;
     uncounted_queues: number;
@@ -41,6 +52,7 @@ interface Overview {
     queue_totals: QueueTotals;
     object_totals: Counts;
     vhost_totals: Record<string, Flow | undefined>;
+    queue_types: QueueType[];
     exchange_types: { name: string }[];
     listeners: { node: string; protocol: string; ip_address: string; port: number }[];
 }

@@ -213,6 +213,21 @@ static json_t *exchange_types(void)
     return types;
 }
 
+// What a front end needs to know to offer a type and its actions without naming it.
+static json_t *queue_types(void)
+{
+    json_t *types = json_array();
+    for (unsigned type = 0; type < queue_type_count(); type++) {
+        const struct queue_traits *t = queue_type_traits(type);
+        json_array_append_new(
+            types, json_pack("{s:s, s:s, s:s, s:b, s:b, s:b, s:b, s:b}", "name", t->name, "plural", t->plural,
+                             "apply_to", t->apply_to, "replicated", t->size_argument != NULL, "log", t->is_log,
+                             "stream_protocol", t->has_chunks, "temporary", t->can_be_temporary,
+                             "conditional_delete", t->delete_flags == QUEUE_DELETE_FLAGS_CHECKED));
+    }
+    return types;
+}
+
 static void overview(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
@@ -231,6 +246,7 @@ static void overview(struct mgmt_request *r)
         "is_op_policy_updating_enabled", true, "statistics_db_event_queue", 0, "listeners", "contexts",
         "message_stats", "churn_rates", "queue_totals", "messages", 0, "messages_ready", 0,
         "messages_unacknowledged", 0, "object_totals", "connections", 0, "channels", 0, "vhost_totals");
+    json_object_set_new(o->object, "queue_types", queue_types());
     if (request_has_access(r, MGMT_MONITORING)) {
         ask_nodes(o, "local_totals", on_node_totals);
         ask_nodes(o, "listeners", on_node_listeners);

@@ -3,6 +3,7 @@
 #pragma once
 #include "node/config/config.h"
 #include "node/protocol/registry.h"
+#include "node/queue/queue_type.h"
 #include "tests/unit/suite.h"
 #include <ftw.h>
 #include <stdio.h>
@@ -18,7 +19,7 @@ static inline void config_setup(void)
 {
     strcpy(directory, "/tmp/warren-test-conf-XXXXXX");
     ck_assert_ptr_nonnull(mkdtemp(directory));
-    sources = (struct config_sources){.default_dir = directory, .protocols = protocol_config_at};
+    sources = (struct config_sources){.default_dir = directory, .protocols = protocol_config_at, .queue_types = queue_type_setting};
 }
 
 static inline void done(void)

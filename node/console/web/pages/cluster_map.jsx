@@ -1,14 +1,13 @@
 // Who leads what, and what the loss of each node would stop. The server works both out.
 import { change } from "../api.js";
-import { count, plural, sum } from "../format.js";
+import { capitalized, count, plural, sum } from "../format.js";
 import { usePoll } from "../poll.js";
 import { href } from "../router.js";
-import { useSession } from "../session.js";
+import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
 import { Card, Heading, Loaded, Notice } from "../ui/layout.jsx";
 import { NodeState } from "./nodes.jsx";
 
-const KINDS = { quorum: "Quorum queues", stream: "Streams", classic: "Classic queues" };
 const SQUARES_MAX = 60;
 
 /** @param {{set: QueueSet}} props */
@@ -32,12 +31,12 @@ function QueueLinks({ set }) {
  * @param {{node: MapNode, scale: number}} props
  */
 function Squares({ node, scale }) {
-    const squares = Object.keys(KINDS).flatMap((kind) => {
+    const squares = useQueueTypes().flatMap(({ name: kind }, i) => {
         const leads = node.leads[kind] ?? 0;
         const follows = (node.replicas[kind] ?? 0) - leads;
         return [
-            ...Array(Math.ceil(leads / scale)).fill(`${kind} leads`),
-            ...Array(Math.ceil(follows / scale)).fill(kind),
+            ...Array(Math.ceil(leads / scale)).fill(`kind-${i} leads`),
+            ...Array(Math.ceil(follows / scale)).fill(`kind-${i}`),
         ];
     });
     return (
@@ -101,6 +100,7 @@ function ZoneCard({ zone }) {
 
 /** @param {{node: MapNode, scale: number}} props */
 function NodeCard({ node, scale }) {
+    const types = useQueueTypes();
     return (
         <Card title={node.name} action={<NodeState node={node} />}>
             <Squares node={node} scale={scale} />
@@ -113,11 +113,11 @@ function NodeCard({ node, scale }) {
                     </tr>
                 </thead>
                 <tbody>
-                    {Object.entries(KINDS).map(([kind, label]) => (
+                    {types.map(({ name: kind, plural: label }, i) => (
                         <tr key={kind}>
                             <th scope="row">
-                                <i className={`${kind} leads`} />
-                                {label}
+                                <i className={`kind-${i} leads`} />
+                                {capitalized(label)}
                             </th>
                             <td className="number">{count(node.leads[kind] ?? 0)}</td>
                             <td className="number">{count(node.replicas[kind] ?? 0)}</td>

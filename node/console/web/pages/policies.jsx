@@ -1,14 +1,12 @@
 // Policies and operator policies.
 import { change, inVhost, path, requireUnused } from "../api.js";
 import { usePoll } from "../poll.js";
-import { useSession } from "../session.js";
+import { useQueueTypes, useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
 import { Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded, pairs } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 import { POLICY_KEYS } from "./known_keys.js";
-
-const QUEUE_KINDS = ["queues", "classic_queues", "quorum_queues", "streams"];
 
 /** @typedef {{list: string, noun: string, title: string, tag: Tag, targets: string[]}} Kind */
 
@@ -19,14 +17,14 @@ const KINDS = [
         noun: "policy",
         title: "Policies",
         tag: "policymaker",
-        targets: ["all", "exchanges", ...QUEUE_KINDS],
+        targets: ["all", "exchanges", "queues"],
     },
     {
         list: "operator-policies",
         noun: "operator policy",
         title: "Operator policies",
         tag: "administrator",
-        targets: QUEUE_KINDS,
+        targets: ["queues"],
     },
 ];
 
@@ -47,7 +45,8 @@ function EditPolicy({ kind, policy }) {
         });
         return `Saved ${name}.`;
     }
-    const targets = [...new Set([...kind.targets, policy?.["apply-to"] ?? "queues"])];
+    const ofTypes = useQueueTypes().map((type) => type.apply_to);
+    const targets = [...new Set([...kind.targets, ...ofTypes, policy?.["apply-to"] ?? "queues"])];
     return (
         <Action
             label={policy ? "Edit" : `Add ${kind.noun}`}

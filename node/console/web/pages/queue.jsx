@@ -4,6 +4,7 @@ import { change, path } from "../api.js";
 import { bytes, count, flagged } from "../format.js";
 import { useHistory, usePoll } from "../poll.js";
 import { go } from "../router.js";
+import { useQueueType } from "../session.js";
 import { Action } from "../ui/action.jsx";
 import { FlowCharts } from "../ui/chart.jsx";
 import { Check } from "../ui/form.jsx";
@@ -27,6 +28,7 @@ function Purge({ queue: { vhost, name, messages_ready: ready } }) {
 
 /** @param {{queue: Queue}} props */
 function DeleteQueue({ queue: { vhost, name, type, messages } }) {
+    const hasConditions = useQueueType(type)?.conditional_delete;
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
         const conditions = ["if-empty", "if-unused"].filter((c) => form.has(c)).map((c) => [c, "true"]);
@@ -37,8 +39,8 @@ function DeleteQueue({ queue: { vhost, name, type, messages } }) {
     return (
         <Action label="Delete" title={`Delete ${name}?`} tone="danger" run={run}>
             <p>This discards its messages (now {count(messages)}) and its bindings. It cannot be undone.</p>
-            {type === "classic" && <Check label="Only if it is empty" name="if-empty" />}
-            {type === "classic" && <Check label="Only if it has no consumers" name="if-unused" />}
+            {hasConditions && <Check label="Only if it is empty" name="if-empty" />}
+            {hasConditions && <Check label="Only if it has no consumers" name="if-unused" />}
         </Action>
     );
 }
@@ -94,6 +96,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
     const history = useHistory(polled.data);
     const [messages, setMessages] = useState(/** @type {Message[] | null} */ (null));
     const known = polled.data;
+    const isLog = useQueueType(known?.type)?.log;
     const note = known && (
         <>
             <Badge>{known.type}</Badge> <State state={known.state} /> in vhost {vhost}
@@ -103,8 +106,8 @@ export function QueuePage({ names: [vhost, name = ""] }) {
         <>
             <Heading title={name} back={["queues", "Queues and streams"]} note={note}>
                 {known && <Publish vhost={vhost} exchange="" queue={name} />}
-                {known && known.type !== "stream" && <GetMessages queue={known} onMessages={setMessages} />}
-                {known && known.type !== "stream" && <Purge queue={known} />}
+                {known && !isLog && <GetMessages queue={known} onMessages={setMessages} />}
+                {known && !isLog && <Purge queue={known} />}
                 {known && <DeleteQueue queue={known} />}
             </Heading>
             {messages && <Messages messages={messages} onClose={() => setMessages(null)} />}
@@ -126,7 +129,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                             ]}
                         />
                         <FlowCharts history={history} />
-                        {queue.type !== "stream" && <Browse vhost={vhost} name={name} />}
+                        {!isLog && <Browse vhost={vhost} name={name} />}
                         <Replicas queue={queue} />
                         <div className="columns">
                             <Settings queue={queue} />

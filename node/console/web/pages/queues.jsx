@@ -1,7 +1,7 @@
 import { change, inVhost, path } from "../api.js";
-import { count, perSecond, shortNodeNames } from "../format.js";
+import { capitalized, count, perSecond, shortNodeNames } from "../format.js";
 import { href } from "../router.js";
-import { useSession } from "../session.js";
+import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
 import { Check, Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Badge, Heading, State } from "../ui/layout.jsx";
@@ -41,7 +41,15 @@ export function ReplicaBadges({ queue: { members, online, leader, replicas_behin
     );
 }
 
+/** @param {QueueType} type */
+function describe({ name, replicated, log }) {
+    const where = !replicated ? "on one node" : log ? "a replicated log" : "replicated";
+    return `${capitalized(name)}: ${where}`;
+}
+
 function AddQueue() {
+    const types = useQueueTypes();
+    const temporary = types.filter((t) => t.temporary).map((t) => t.name);
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
         const type = form.text("type");
@@ -61,12 +69,10 @@ function AddQueue() {
                 name="type"
                 options={{
                     "": "The virtual host's default",
-                    "quorum": "Quorum: replicated",
-                    "stream": "Stream: a replicated log",
-                    "classic": "Classic: on one node",
+                    ...Object.fromEntries(types.map((t) => [t.name, describe(t)])),
                 }}
             />
-            <Check label="Delete it when its last consumer leaves (classic only)" name="auto_delete" />
+            <Check label={`Delete it when its last consumer leaves (${temporary.join(", ")} only)`} name="auto_delete" />
             <Pairs label="Arguments" name="arguments" known={QUEUE_ARGUMENTS} />
         </Action>
     );

@@ -2,6 +2,7 @@
 import { path } from "../api.js";
 import { count } from "../format.js";
 import { usePoll } from "../poll.js";
+import { useQueueType } from "../session.js";
 import { Card, Loaded, State } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 
@@ -58,7 +59,7 @@ function ReplicaTable({ replicas, isStream }) {
 
 /** @param {{queue: Queue}} props */
 export function Replicas({ queue: { vhost, name, type, engine, members } }) {
-    const isStream = type === "stream";
+    const isStream = useQueueType(type)?.stream_protocol ?? false;
     const kind = isStream ? "stream" : "quorum";
     /** @type {import("../poll.js").Polled<Table[]>} */
     const status = usePoll(engine === "solo" ? null : path`queues/${kind}/${vhost}/${name}/status`);

@@ -1,16 +1,15 @@
 import { change, path, requireUnused } from "../api.js";
 import { count } from "../format.js";
-import { useSession } from "../session.js";
+import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
 import { Check, Field, Select } from "../ui/form.jsx";
 import { Badge, Badges, Heading } from "../ui/layout.jsx";
 import { PagedTable } from "../ui/table.jsx";
 
-const QUEUE_TYPES = ["classic", "quorum", "stream"];
-
 /** Adds a vhost, or edits the given one. @param {{vhost?: Vhost}} props */
 function EditVhost({ vhost }) {
-    const type = QUEUE_TYPES.find((t) => t === vhost?.default_queue_type);
+    const types = useQueueTypes().map((t) => t.name);
+    const type = types.find((t) => t === vhost?.default_queue_type);
     /** @param {import("../ui/form.jsx").Form} form */
     async function run(form) {
         const name = vhost?.name ?? form.text("name");
@@ -21,7 +20,7 @@ function EditVhost({ vhost }) {
             description: form.text("description"),
             tags: form.words("tags"),
             protected_from_deletion: form.has("protected"),
-            ...(QUEUE_TYPES.includes(form.text("type")) && { default_queue_type: form.text("type") }),
+            ...(types.includes(form.text("type")) && { default_queue_type: form.text("type") }),
         });
         return `Saved ${name}.`;
     }
@@ -45,7 +44,7 @@ function EditVhost({ vhost }) {
                 label="Default queue type"
                 name="type"
                 initial={type}
-                options={type ? QUEUE_TYPES : ["as configured on the node", ...QUEUE_TYPES]}
+                options={type ? types : ["as configured on the node", ...types]}
             />
             <Check
                 label="Protect it from deletion"
@@ -77,7 +76,7 @@ function DeleteVhost({ name }) {
 export function VhostsPage() {
     const {
         may,
-        overview: { vhost_totals: totals },
+        overview: { vhost_totals: totals, queue_types: types },
     } = useSession();
     /** @type {import("../ui/table.jsx").Column<Vhost>[]} */
     const columns = [
@@ -92,7 +91,7 @@ export function VhostsPage() {
         },
         { label: "Description", cell: (v) => v.description },
         { label: "Tags", cell: (v) => <Badges words={v.tags ?? []} /> },
-        { label: "Default type", cell: (v) => QUEUE_TYPES.find((t) => t === v.default_queue_type) },
+        { label: "Default type", cell: (v) => types.find((t) => t.name === v.default_queue_type)?.name },
         { label: "Messages", isNumber: true, cell: (v) => count(totals[v.name]?.messages) },
         {
             label: "",
