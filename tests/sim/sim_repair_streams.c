@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Every start counts as one after a power loss, so each replica has to prove again that it is complete.
 #include "tests/sim/sim_repair_streams.h"
-#include "consensus/chunklog/chunk_boot.h"
 #include "metastore/metastore.h"
 #include "node/broker/nodes.h"
 #include "node/broker/queue_grant.h"
@@ -14,8 +13,7 @@ struct sim_streams {
     struct sim_node *node;
     struct metastore *metastore;
     struct broker *broker;
-    struct stream_driver driver;  // Its service is NULL once the node has stopped.
-    struct host_watcher watcher;
+    struct stream_driver *driver;  // Its service is NULL once the node has stopped.
     struct list grants;  // Those that are being written.
     bool is_awaiting_barrier, is_started;
 };
@@ -32,11 +30,11 @@ static uint32_t worker_of(void *ctx, uint64_t stream)
     return 0;
 }
 
-static struct stream_node describe_node(void *ctx, uint32_t node_id)
+static struct queue_peer describe_node(void *ctx, uint32_t node_id)
 {
     const struct sim_streams *s = ctx;
     const bool is_retired = broker_node_is_retired(s->broker, node_id);
-    return (struct stream_node){.is_retired = is_retired,
+    return (struct queue_peer){.is_retired = is_retired,
                                 .is_alive = !is_retired && host_node_is_alive(s->node->host, node_id)};
 }
 
@@ -55,54 +53,14 @@ static void on_granted(void *ctx, const struct broker_result *result)
     free(w);
 }
 
-static void write_grant(void *ctx, const struct stream_record *record, void (*done)(void *arg, enum rc rc),
-                        void *arg)
+static void grant(void *ctx, const struct queue_record *record, void (*done)(void *arg, enum rc rc), void *arg)
 {
     struct sim_streams *s = ctx;
-    const struct stream_grant *g = record->grant;
-    struct queue_target target = {
-        .group = record->stream, .members_count = g->members_count, .type = QUEUE_STREAM};
-    memcpy(target.members, g->members, g->members_count * sizeof(g->members[0]));
-    const struct queue_epoch epoch = {.epoch = g->epoch,
-                                      .leader_incarnation = g->leader_incarnation,
-                                      .leader_node = g->leader_node,
-                                      .preferred_node = g->preferred_node,
-                                      .is_forced = g->is_forced};
-    const struct queue_record queue = {.vhost = record->vhost,
-                                       .name = record->name,
-                                       .target = &target,
-                                       .version = record->version,
-                                       .epoch = epoch};
     struct grant_write *w = mem_alloc(sizeof(*w));
     *w = (struct grant_write){.done = done, .arg = arg};
     list_add_tail(&s->grants, &w->link);
-    broker_queue_grant(s->broker, &queue, on_granted, w);
+    broker_queue_grant(s->broker, record, on_granted, w);
     sim_node_wake(s->node, 0);
-}
-
-static void on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct frame *f)
-{
-    (void)lane;
-    stream_service_frame(ctx, node, f);
-}
-
-static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, uint64_t incarnation)
-{
-    (void)incarnation;
-    stream_service_node_state(ctx, node, verdict == NODE_ALIVE);
-}
-
-static void on_lane_reset(void *ctx, uint32_t node, enum net_lane lane)
-{
-    if (lane == LANE_BULK) {
-        stream_service_lane_reset(ctx, node);
-    }
-}
-
-static void on_lane_writable(void *ctx, uint32_t node, enum net_lane lane)
-{
-    (void)node, (void)lane;
-    stream_service_lane_writable(ctx);
 }
 
 struct sim_streams *sim_streams_create(struct sim_node *n, struct metastore *metastore,
@@ -112,36 +70,30 @@ struct sim_streams *sim_streams_create(struct sim_node *n, struct metastore *met
     *s = (struct sim_streams){.node = n, .metastore = metastore, .broker = broker};
     list_init(&s->grants);
     struct disk *disk = sim_disk_base(n->disk);
-    const uint64_t generation =
-        chunk_boot_begin(disk, span_of(&n->incarnation, sizeof(n->incarnation)), rng_next(&n->rng));
-    const struct stream_service_config config = {.node_id = n->id,
-                                                 .incarnation = n->incarnation,
-                                                 .workers = 1,
-                                                 .rng_seed = rng_next(&n->rng),
-                                                 .net = &n->net.base,
-                                                 .store = {.disk = disk,
-                                                           .clock = &n->sim->clock,
-                                                           .write = &n->cold.base,
-                                                           .sync = &n->cold.base,
-                                                           .read = &n->cold.base,
-                                                           .background = &n->removal.base,
-                                                           .generation = generation,
-                                                           .used = chunk_used_read(disk),
-                                                           .open_logs_max = 2},
-                                                 .worker_of = worker_of,
-                                                 .node = describe_node,
-                                                 .is_fourth_level = is_fourth_level,
-                                                 .write_grant = write_grant,
-                                                 .ctx = s};
-    struct stream_service *service = s->driver.service = stream_service_create(&config);
-    s->driver.sessions = stream_sessions_create(service, &n->sim->clock);
-    queue_driver_plug(queues, QUEUE_STREAM, &stream_queue_driver, &s->driver);
-    s->watcher = (struct host_watcher){.node_state = on_node_state,
-                                       .lane_reset = on_lane_reset,
-                                       .lane_writable = on_lane_writable,
-                                       .ctx = service};
-    host_watch(n->host, &s->watcher);
-    host_on_frames(n->host, FRAME_STREAM, FRAME_STREAM, on_frame, service);
+    struct stream_shared *shared = stream_shared_create(&(struct stream_shared_config){
+        .disk = disk,
+        .boot_id = span_of(&n->incarnation, sizeof(n->incarnation)),
+        .rng_seed = rng_next(&n->rng),
+        .workers = 1,
+        .open_logs_max = 2});
+    const struct queue_driver_env env = {.node_id = n->id,
+                                         .incarnation = n->incarnation,
+                                         .workers = 1,
+                                         .rng_seed = rng_next(&n->rng),
+                                         .host = n->host,
+                                         .clock = &n->sim->clock,
+                                         .disk = disk,
+                                         .write = &n->cold.base,
+                                         .sync = &n->cold.base,
+                                         .read = &n->cold.base,
+                                         .background = &n->removal.base,
+                                         .worker_of = worker_of,
+                                         .node = describe_node,
+                                         .is_fourth_level = is_fourth_level,
+                                         .grant = grant,
+                                         .ctx = s};
+    s->driver = stream_driver_create(QUEUE_STREAM, &env, shared);
+    queue_driver_plug(queues, QUEUE_STREAM, &stream_queue_driver, s->driver);
     return s;
 }
 
@@ -149,9 +101,9 @@ static void on_barrier(void *ctx, const struct meta_result *result)
 {
     struct sim_streams *s = ctx;
     s->is_awaiting_barrier = false;
-    if (result->rc == RC_OK && s->driver.service != NULL) {
+    if (result->rc == RC_OK && s->driver->service != NULL) {
         s->is_started = true;
-        stream_service_start(s->driver.service, true);
+        stream_service_start(s->driver->service, true);
     }
 }
 
@@ -162,11 +114,8 @@ uint64_t sim_streams_turn(struct sim_streams *s)
         metastore_fence(s->metastore, 0, 1000, on_barrier, s);
         sim_node_wake(s->node, 0);
     }
-    stream_service_turn(s->driver.service);
-    stream_sessions_turn(s->driver.sessions);
-    const uint64_t service = stream_service_next(s->driver.service);
-    const uint64_t sessions = stream_sessions_next(s->driver.sessions);
-    return service < sessions ? service : sessions;
+    stream_driver_turn(s->driver);
+    return stream_driver_next(s->driver);
 }
 
 void sim_streams_stop(struct sim_streams *s)
@@ -177,10 +126,10 @@ void sim_streams_stop(struct sim_streams *s)
         w->done(w->arg, RC_SHUTDOWN);
         w->done = NULL;
     }
-    list_remove(&s->watcher.link);
-    stream_sessions_destroy(s->driver.sessions);
-    stream_service_destroy(s->driver.service);
-    s->driver.service = NULL;
+    list_remove(&s->driver->watcher.link);
+    stream_sessions_destroy(s->driver->sessions);
+    stream_service_destroy(s->driver->service);
+    s->driver->service = NULL;
 }
 
 void sim_streams_destroy(struct sim_streams *s)
@@ -188,12 +137,14 @@ void sim_streams_destroy(struct sim_streams *s)
     for (struct list *item; (item = list_pop(&s->grants)) != NULL;) {
         free(list_entry(item, struct grant_write, link));
     }
+    free(s->driver->shared);
+    free(s->driver);
     free(s);
 }
 
 bool sim_streams_view(const struct sim_streams *s, uint64_t stream, struct sim_replica_view *out)
 {
-    const struct stream *st = map_get(&s->driver.service->streams, stream);
+    const struct stream *st = map_get(&s->driver->service->streams, stream);
     if (st == NULL || st->replica == NULL || st->replica->engine == NULL) {
         return false;
     }

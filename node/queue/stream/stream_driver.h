@@ -21,6 +21,18 @@ static inline struct stream_service *stream_driver_service(void *driver)
 
 extern const struct queue_driver stream_queue_driver;
 
+// What stream_node_start takes from the host or fixes. The simulator chooses its own.
+struct stream_shared_config {
+    struct disk *disk;
+    struct span boot_id;  // Changes when the host loses power (consensus/chunklog/chunk_boot.h).
+    uint64_t rng_seed;
+    uint32_t workers;
+    uint32_t open_logs_max;  // Of the node.
+    uint32_t cache_bytes;    // Of each worker's chunk store.
+};
+// Gives the `shared` of stream_driver_create, which is one allocation.
+struct stream_shared *stream_shared_create(const struct stream_shared_config *config);
+
 // The members of struct queue_driver that other files implement.
 // stream_node.c
 void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed);

@@ -18,18 +18,31 @@ struct stream_shared {
     uint64_t generation;  // See chunk_boot.h.
     uint64_t used;        // See chunk_used.h.
     uint32_t workers;
+    uint32_t open_logs_max, cache_bytes;  // Of each worker.
     _Atomic(struct stream_service *) shared_services[];  // Each worker publishes its own (release, acquire).
 };
+
+struct stream_shared *stream_shared_create(const struct stream_shared_config *config)
+{
+    struct stream_shared *n = mem_zalloc(sizeof(*n) + config->workers * sizeof(n->shared_services[0]));
+    n->disk = config->disk;
+    n->workers = config->workers;
+    n->open_logs_max = config->open_logs_max / config->workers;
+    n->cache_bytes = config->cache_bytes;
+    n->generation = chunk_boot_begin(n->disk, config->boot_id, config->rng_seed);
+    n->used = chunk_used_read(n->disk);
+    return n;
+}
 
 void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed)
 {
     char boot_id[ENV_BOOT_ID_BYTES];
-    struct stream_shared *n = mem_zalloc(sizeof(*n) + workers * sizeof(n->shared_services[0]));
-    n->disk = disk;
-    n->workers = workers;
-    n->generation = chunk_boot_begin(disk, span_of(boot_id, env_system_boot_id(boot_id)), rng_seed);
-    n->used = chunk_used_read(disk);
-    return n;
+    return stream_shared_create(&(struct stream_shared_config){.disk = disk,
+                                                               .boot_id = span_of(boot_id, env_system_boot_id(boot_id)),
+                                                               .rng_seed = rng_seed,
+                                                               .workers = workers,
+                                                               .open_logs_max = OPEN_LOGS,
+                                                               .cache_bytes = CACHE_BYTES});
 }
 
 // A log that was not opened in this run may hold unsynced chunks of an earlier one.
@@ -156,8 +169,8 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
                   .background = env->background,
                   .generation = d->shared->generation,
                   .used = d->shared->used,
-                  .open_logs_max = OPEN_LOGS / env->workers,
-                  .cache_bytes = CACHE_BYTES},
+                  .open_logs_max = d->shared->open_logs_max,
+                  .cache_bytes = d->shared->cache_bytes},
         .worker_of = worker_of,
         .post = post,
         .peer = peer,
