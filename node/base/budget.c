@@ -25,6 +25,7 @@ static const struct {
     [BUDGET_STREAM_READS] = {"stream_reads", 8, 0},
     [BUDGET_INPUT] = {"input", 6, 0},
     [BUDGET_OUTPUT] = {"output", 14, 0},
+    [BUDGET_MANAGEMENT] = {"management", 5, 0},
 };
 
 void budget_init(struct budget *b)

@@ -23,6 +23,7 @@ enum budget_kind {
     BUDGET_STREAM_READS,  // Chunks that are read for consumers of streams.
     BUDGET_INPUT,         // Bytes from clients that are not handled yet.
     BUDGET_OUTPUT,        // Bytes that clients have not taken yet.
+    BUDGET_MANAGEMENT,    // Management requests and answers between nodes. Only worker 0 has any.
     BUDGET_KINDS
 };
 

@@ -50,6 +50,7 @@ struct carrier_link *carrier_link(struct carrier *c, uint32_t node)
     *link = (struct carrier_link){.carrier = c, .node = node, .next_run = 1};
     list_init(&link->packets);
     list_init(&link->runs);
+    list_init(&link->paused);
     for (uint32_t i = 0; i < FRAME_WORKERS_MAX; i++) {
         list_init(&link->inflows[i].runs);
         link->inflows[i].packet.headroom = c->service->headroom;

@@ -8,6 +8,9 @@
 // yield to ordinary packets, and at most CARRIER_RUN_WINDOW_BYTES of them are unacknowledged, because the
 // sockets between two nodes hold megabytes and small packets must not wait behind those.
 //
+// Management requests use only the sending half (carrier_service.put_envelope). They share their lane with
+// heartbeats, so the receiver asks for each further part of a run instead of acknowledging a window.
+//
 // Delivery is at most once. What is under way when a connection breaks is lost, and the service recovers.
 //
 // Owner thread: the worker's.
@@ -49,9 +52,10 @@ struct carrier_packet {
 };
 
 struct carrier_run {
-    struct list link;     // carrier_link.runs
+    struct list link;     // carrier_link.runs or carrier_link.paused
     struct list packets;  // Never empty.
     uint64_t id, offset;
+    size_t part_bytes;  // CARRIER_RUN_PART_BYTES, unless the service changes it before the first flush.
 };
 
 // A whole packet from another node. Everything is borrowed for the call.
@@ -86,6 +90,10 @@ struct carrier_service {
     bool (*receive)(struct carrier *c, const struct carrier_arrival *a);
     // Only with a `legacy_type`: whether the cluster has reached CLUSTER_LEVEL_FOURTH.
     bool (*is_fourth_level)(struct carrier *c);
+    // Only for a service that has an envelope of its own and receives its frames itself. Appends the envelope
+    // of the part that starts at `p->sent`. Each run of such a service pauses after every part until
+    // carrier_run_resume, and only its runs wait for `lane_bytes_max`.
+    void (*put_envelope)(const struct carrier_packet *p, struct buf *out);
 
     // The rest is only for a service that uses runs.
     void (*run_ended)(struct carrier_run *r);  // It was sent or dropped, and may be freed.
@@ -111,6 +119,7 @@ struct carrier_link {
     struct carrier *carrier;
     uint32_t node;
     struct list packets, runs;
+    struct list paused;              // Runs that wait for carrier_run_resume.
     size_t packet_bytes, run_bytes;  // Not sent yet.
     bool is_blocked;                 // The lane was full at the last flush.
     uint64_t next_run;
@@ -150,6 +159,10 @@ void carrier_run_start(struct carrier_link *link, struct carrier_run *r, struct 
 void carrier_run_add(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p);
 // The service has appended `bytes` to a packet of a run, of which nothing has been sent.
 void carrier_run_grow(struct carrier_link *link, struct carrier_packet *p, size_t bytes);
+// The receiver has asked for the next part of a run (carrier_service.put_envelope).
+void carrier_run_resume(struct carrier_link *link, struct carrier_run *r);
+// Drops a packet that is not sent completely. `r` is its run, which must have no other packet, or NULL.
+void carrier_cancel(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p);
 
 // Hands the net what it has room for. `now_ns` is only compared with the packets' `expires_ns`.
 void carrier_flush_link(struct carrier_link *link, uint64_t now_ns);

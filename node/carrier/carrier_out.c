@@ -15,7 +15,7 @@ void carrier_send(struct carrier_link *link, struct carrier_packet *p)
 
 void carrier_run_start(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *first)
 {
-    *r = (struct carrier_run){.id = link->next_run++};
+    *r = (struct carrier_run){.id = link->next_run++, .part_bytes = CARRIER_RUN_PART_BYTES};
     list_init(&r->packets);
     list_add_tail(&link->runs, &r->link);
     carrier_run_add(link, r, first);
@@ -48,8 +48,28 @@ static void run_end(struct carrier *c, struct carrier_run *r)
     c->service->run_ended(r);
 }
 
+void carrier_run_resume(struct carrier_link *link, struct carrier_run *r)
+{
+    assert(!list_is_empty(&r->packets));
+    list_remove(&r->link);
+    list_add_tail(&link->runs, &r->link);
+}
+
+void carrier_cancel(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p)
+{
+    if (r == NULL) {
+        link->packet_bytes -= p->bytes - p->sent;
+        retire(link->carrier, p);
+        return;
+    }
+    assert(r->packets.next == &p->link && p->link.next == &r->packets);
+    link->run_bytes -= p->bytes - p->sent;
+    run_end(link->carrier, r);
+}
+
 void carrier_disconnected(struct carrier_link *link, uint64_t now_ns)
 {
+    list_splice(&link->runs, &link->paused);
     list_each(item, &link->runs)
     {
         run_end(link->carrier, list_entry(item, struct carrier_run, link));
@@ -103,12 +123,15 @@ static void envelope_init(const struct carrier *c, struct carrier_envelope *e)
     e->frame.version = c->service->version;
 }
 
-static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e, bool is_legacy,
+// `p` is NULL for an acknowledgement.
+static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e, const struct carrier_packet *p,
                           const struct iovec *raw, int count)
 {
     struct carrier *c = link->carrier;
     c->scratch.len = 0;
-    if (is_legacy) {
+    if (c->service->put_envelope != NULL) {
+        c->service->put_envelope(p, &c->scratch);
+    } else if (p != NULL && p->is_legacy) {
         e->type = c->service->legacy_type;
         carrier_legacy_encode(e, raw, &count, &c->scratch);
     } else {
@@ -145,7 +168,7 @@ static bool must_yield(const struct carrier_link *link)
 static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struct carrier_packet *p)
 {
     struct carrier *c = link->carrier;
-    if (must_yield(link)) {
+    if ((r != NULL || c->service->put_envelope == NULL) && must_yield(link)) {
         return RC_FULL;
     }
     struct carrier_envelope e;
@@ -153,7 +176,7 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
     envelope_init(c, &e);
     int count = c->service->describe(p, &e, raw);
     assert(count <= CARRIER_RANGES_MAX);
-    const size_t most = r != NULL ? CARRIER_RUN_PART_BYTES : c->service->part_bytes;
+    const size_t most = r != NULL ? r->part_bytes : c->service->part_bytes;
     const size_t len = parts_cut(raw, count, p->sent, most, raw, &count);
     assert(len == most || p->sent + len == p->bytes);
     if (r != NULL) {
@@ -166,7 +189,7 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
         e.frame.total = len < p->bytes ? p->bytes : 0;
         p->is_legacy = p->sent == 0 ? needs_legacy(link) : p->is_legacy;
     }
-    TRY(send_frame(link, &e, p->is_legacy, raw, count));
+    TRY(send_frame(link, &e, p, raw, count));
     if (r != NULL) {
         r->offset += len;
         link->run_sent += len;
@@ -183,7 +206,8 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
 
 static bool is_window_full(const struct carrier_link *link)
 {
-    return link->run_sent - link->run_taken >= CARRIER_RUN_WINDOW_BYTES &&
+    return link->carrier->service->put_envelope == NULL &&
+           link->run_sent - link->run_taken >= CARRIER_RUN_WINDOW_BYTES &&
            peer_has_level(link, NET_LEVEL_SESSION_TAKEN);
 }
 
@@ -199,11 +223,11 @@ static enum rc send_all(struct carrier_link *link)
             run_end(link->carrier, r);
         } else {
             list_remove(&r->link);
-            list_add_tail(&link->runs, &r->link);
+            list_add_tail(link->carrier->service->put_envelope != NULL ? &link->paused : &link->runs, &r->link);
         }
     }
     assert(link->packet_bytes == 0);
-    assert(list_is_empty(&link->runs) == (link->run_bytes == 0));
+    assert((list_is_empty(&link->runs) && list_is_empty(&link->paused)) == (link->run_bytes == 0));
     return RC_OK;
 }
 
@@ -228,7 +252,7 @@ static void send_answers(struct carrier_link *link)
             e.frame.run = in->connection << 32;
             e.frame.sent = in->taken;
             e.frame.worker = worker;
-            in->owes_answer = send_frame(link, &e, false, NULL, 0) == RC_FULL;
+            in->owes_answer = send_frame(link, &e, NULL, NULL, 0) == RC_FULL;
             link->carrier->owes_answers |= in->owes_answer;
         }
     }

@@ -17,6 +17,7 @@
 #include <jansson.h>
 #include <uv.h>
 
+struct budget;
 struct exec;
 struct mgmt;
 struct monitor;
@@ -51,6 +52,7 @@ struct mgmt_config {
     uv_loop_t *loop;              // Worker 0's.
     struct exec *thread;          // The management thread, as worker 0 sees it.
     const struct alarms *alarms;  // Worker 0's.
+    struct budget *budget;        // Worker 0's.
     struct monitor *monitor;
     struct wal_thread *wal;
     uint64_t (*stream_stall_ns)(void *ctx);  // How long the disk has held up this node's streams.

@@ -1,33 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 // Requests between nodes (FRAME_ADMIN and FRAME_ADMIN_REPLY).
 //
-// They share the control lane with heartbeats and votes, so a long answer is not sent at once. The answering
-// node keeps it, and the asking node fetches one part after another. Nodes of the first release do not ask
-// for parts and cannot receive more than one frame. A long answer is encoded and parsed on the management
-// thread.
+// remote_out.h sends the frames. The asking node fetches a long answer in parts. Nodes of the first release
+// do not ask for parts and cannot receive more than one frame. A long answer is encoded and parsed on the
+// management thread.
 #include "node/base/mem.h"
 #include "node/mgmt/internal.h"
+#include "node/mgmt/remote_out.h"
 #include "node/mgmt/walk.h"
-#include "proto/cluster_admin.pb-c.h"
-#include "proto/parts.h"
 #include <stdlib.h>
 
 enum {
-    FRAME_JSON_MAX = 1 << 20,
-    PART_BYTES = 128 << 10,
-    LONG_FRAME_BYTES = 16 << 10,  // Such a frame waits while the lane has this much unsent.
     ANSWER_MAX_BYTES = 1 << 30,
+    SHORT_REQUEST_BYTES = 16 << 10,  // Such a request is sent even when memory is short.
     PART_TIMEOUT_MS = 5000,  // Each part that arrives buys the next one this much time.
-    KEEP_MS = 15000,  // An answer that nobody fetches, or a frame that cannot be sent, is then dropped.
-    RETRY_MS = 5,
 };
 #define NS_PER_MS UINT64_C(1000000)
 
 struct remote {
     struct map calls;  // Request id -> struct call.
     uint64_t next_id;
-    struct list kept;    // struct kept: long answers that are being fetched.
-    struct list unsent;  // struct kept: frames for which the lane had no capacity.
+    struct remote_out out;  // Its net is set once the node is a member.
+    struct list waiting;    // struct asker: requests that wait for memory, the oldest first.
 };
 
 // A request of this node that waits for its answer.
@@ -39,16 +33,9 @@ struct call {
     uint64_t deadline_ns;
     const char *failure;  // Why the request was not sent; NULL if it was.
     struct assembly parts;
+    uint64_t charged;  // For `parts`.
+    struct budget *budget;
     json_t *answer;
-};
-
-struct kept {
-    struct list link;
-    uint32_t node_id;
-    enum frame_type type;
-    Warren__AdminHeader header;
-    struct buf text;
-    uint64_t until_ns;
 };
 
 static uint64_t after_ms(struct mgmt *c, uint32_t ms)
@@ -56,38 +43,10 @@ static uint64_t after_ms(struct mgmt *c, uint32_t ms)
     return host_now(c->config.host) + ms * NS_PER_MS;
 }
 
-static void kept_free(struct kept *k)
+// Takes the content of `text`.
+static void send_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader *h, struct buf *text)
 {
-    list_remove(&k->link);
-    buf_deinit(&k->text);
-    free(k);
-}
-
-static enum rc try_send(struct mgmt *c, uint32_t node_id, enum frame_type type, const Warren__AdminHeader *h,
-                        struct span text)
-{
-    uint8_t envelope[64];
-    const size_t n = warren__admin_header__pack(h, envelope);
-    const struct iovec raw = {.iov_base = (void *)text.ptr, .iov_len = text.len};
-    struct net *net = host_net(c->config.host);
-    if (text.len > LONG_FRAME_BYTES && net->queued(net, node_id, LANE_CONTROL) > LONG_FRAME_BYTES) {
-        return RC_FULL;
-    }
-    const enum rc rc = net->send(net, node_id, LANE_CONTROL, type, span_of(envelope, n), &raw, 1, true);
-    net->flush(net);  // `text` is borrowed until then.
-    return rc;
-}
-
-// A frame that is lost with its link is a request without an answer: the asking side times out.
-static void send_frame(struct mgmt *c, uint32_t node_id, enum frame_type type, const Warren__AdminHeader *h,
-                       struct span text)
-{
-    if (try_send(c, node_id, type, h, text) == RC_FULL) {
-        struct kept *k = mem_alloc(sizeof(*k));
-        *k = (struct kept){.node_id = node_id, .type = type, .header = *h, .until_ns = after_ms(c, KEEP_MS)};
-        buf_span_bytes(&k->text, text);
-        list_add_tail(&c->remote->unsent, &k->link);
-    }
+    remote_out_send(&c->remote->out, node_id, FRAME_ADMIN, h, text, false, host_now(c->config.host));
 }
 
 // Names and messages of clients may contain any byte. A node of the first release sends no newline.
@@ -113,10 +72,10 @@ void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeou
         return;
     }
     struct call *call = mem_alloc(sizeof(*call));
-    *call = (struct call){.id = ++c->remote->next_id, .node_id = node_id, .done = done, .ctx = ctx};
+    *call = (struct call){.id = ++c->remote->next_id, .node_id = node_id, .done = done, .ctx = ctx, .budget = c->config.budget};
     map_put(&c->remote->calls, call->id, call);
     struct buf text = {0};
-    const bool has_long_body = json_string_length(json_object_get(request, "body")) > FRAME_JSON_MAX;
+    const bool has_long_body = json_string_length(json_object_get(request, "body")) > REMOTE_FRAME_BYTES_MAX;
     if (!has_long_body) {
         json_append_line(&text, request);
     }
@@ -124,14 +83,16 @@ void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeou
     // A failure is reported in the next turn, because the deadline stays 0.
     if (!host_node_is_alive(c->config.host, node_id)) {
         call->failure = "the node did not answer: it is down or unreachable";
-    } else if (has_long_body || text.len > FRAME_JSON_MAX) {
+    } else if (has_long_body || text.len > REMOTE_FRAME_BYTES_MAX) {
         call->failure = "the request is too large to pass to another node: send it to that node directly";
+    } else if (text.len > SHORT_REQUEST_BYTES && remote_out_is_full(&c->remote->out, node_id)) {
+        call->failure = "the request was not sent, because the node has not taken earlier ones: try again";
     } else {
         Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
         h.request = call->id;
         h.accepts_parts = true;
         call->deadline_ns = after_ms(c, timeout_ms);
-        send_frame(c, node_id, FRAME_ADMIN, &h, buf_span(&text));
+        send_request(c, node_id, &h, &text);
     }
     buf_deinit(&text);
 }
@@ -139,6 +100,7 @@ void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeou
 static void finish(void *ctx)
 {
     struct call *call = ctx;
+    budget_release(call->budget, BUDGET_MANAGEMENT, call->charged);
     call->done(call->ctx, call->answer);
     assembly_reset(&call->parts);
     free(call);
@@ -170,17 +132,20 @@ static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader
     if (rc == RC_MALFORMED) {
         return;
     }
+    budget_set(call->budget, BUDGET_MANAGEMENT, &call->charged, call->parts.offset);
     if (rc == RC_MORE && text.len > 0) {
         Warren__AdminHeader next = WARREN__ADMIN_HEADER__INIT;
         next.request = call->id;
         next.offset = call->parts.offset;
         const uint64_t renewed = after_ms(c, PART_TIMEOUT_MS);
         call->deadline_ns = renewed > call->deadline_ns ? renewed : call->deadline_ns;
-        send_frame(c, node_id, FRAME_ADMIN, &next, span_str("{}"));
+        struct buf empty = {0};
+        buf_printf(&empty, "{}");
+        send_request(c, node_id, &next, &empty);
         return;
     }
     map_remove(&c->remote->calls, call->id);
-    if (call->parts.offset > PART_BYTES) {
+    if (call->parts.offset > CARRIER_RUN_PART_BYTES) {
         mgmt_offload(c, "another node's answer", parse_answer, finish, call);
     } else {
         slice_defer("another node's answer", parse_and_finish, call);
@@ -190,6 +155,8 @@ static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader
 // ---- The answering side ----
 
 struct asker {
+    struct list link;   // remote.waiting
+    uint64_t until_ns;  // While it waits, it is dropped at this time.
     struct mgmt *mgmt;
     uint32_t node_id;
     uint64_t id;
@@ -197,17 +164,6 @@ struct asker {
     json_t *answer;
     struct buf text;  // The request, and later the answer.
 };
-
-static void send_part(struct mgmt *c, struct kept *k, uint64_t offset)
-{
-    const size_t left = k->text.len - offset, n = left < PART_BYTES ? left : PART_BYTES;
-    k->header.offset = offset;
-    k->until_ns = after_ms(c, KEEP_MS);
-    send_frame(c, k->node_id, FRAME_ADMIN_REPLY, &k->header, span_of(k->text.ptr + offset, n));
-    if (n == left) {
-        kept_free(k);
-    }
-}
 
 // Any thread.
 static void encode_answer(void *ctx)
@@ -224,20 +180,12 @@ static void send_answer(void *ctx)
     Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
     h.request = to->id;
     struct buf text = to->text;
-    if (text.len > (to->accepts_parts ? ANSWER_MAX_BYTES : FRAME_JSON_MAX)) {
+    if (text.len > (to->accepts_parts ? ANSWER_MAX_BYTES : REMOTE_FRAME_BYTES_MAX)) {
         text.len = 0;
         buf_printf(&text, "{\"exit\":70,\"error\":\"the answer is too large to be sent between nodes\"}");
     }
-    if (to->accepts_parts && text.len > PART_BYTES) {
-        h.total = text.len;
-        struct kept *k = mem_alloc(sizeof(*k));
-        *k = (struct kept){.node_id = to->node_id, .header = h, .text = text};
-        list_add_tail(&c->remote->kept, &k->link);
-        send_part(c, k, 0);
-    } else {
-        send_frame(c, to->node_id, FRAME_ADMIN_REPLY, &h, buf_span(&text));
-        buf_deinit(&text);
-    }
+    remote_out_send(&c->remote->out, to->node_id, FRAME_ADMIN_REPLY, &h, &text, to->accepts_parts,
+                    host_now(c->config.host));
     free(to);
 }
 
@@ -253,10 +201,17 @@ static void answer_asker(void *ctx, json_t *answer)
     }
 }
 
+// When memory is short a request waits, rather than its answer being dropped, because an answer may hold
+// messages that are no longer in their queue.
 static void run_request(void *ctx)
 {
     struct asker *to = ctx;
     struct mgmt *c = to->mgmt;
+    if (remote_out_is_full(&c->remote->out, to->node_id)) {
+        list_add_tail(&c->remote->waiting, &to->link);
+        return;
+    }
+    budget_release(c->config.budget, BUDGET_MANAGEMENT, to->text.len);
     json_t *request = parse(buf_span(&to->text));
     to->text.len = 0;
     json_object_del(request, "node");
@@ -270,19 +225,14 @@ static void run_request(void *ctx)
 static void on_request(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader *h, struct span text)
 {
     if (h->offset > 0) {
-        list_each(l, &c->remote->kept)
-        {
-            struct kept *k = list_entry(l, struct kept, link);
-            if (k->node_id == node_id && k->header.request == h->request && h->offset < k->text.len) {
-                send_part(c, k, h->offset);
-                break;
-            }
-        }
+        remote_out_fetch(&c->remote->out, node_id, h->request, h->offset, host_now(c->config.host));
         return;
     }
     struct asker *to = mem_alloc(sizeof(*to));
     *to = (struct asker){.mgmt = c, .node_id = node_id, .id = h->request, .accepts_parts = h->accepts_parts};
     buf_span_bytes(&to->text, text);
+    to->until_ns = after_ms(c, REMOTE_KEEP_MS);
+    budget_charge(c->config.budget, BUDGET_MANAGEMENT, to->text.len);
     slice_defer("another node's request", run_request, to);
 }
 
@@ -328,29 +278,38 @@ static uint64_t expire_call(struct mgmt *c, uint64_t now_ns)
     return next;
 }
 
-uint64_t remote_turn(struct mgmt *c, uint64_t now_ns)
+static void drop_waiting(struct asker *to)
 {
-    uint64_t next = map_count(&c->remote->calls) > 0 ? expire_call(c, now_ns) : UINT64_MAX;
-    list_each(l, &c->remote->kept)
+    budget_release(to->mgmt->config.budget, BUDGET_MANAGEMENT, to->text.len);
+    list_remove(&to->link);
+    buf_deinit(&to->text);
+    free(to);
+}
+
+static uint64_t resume_waiting(struct mgmt *c, uint64_t now_ns)
+{
+    uint64_t next = UINT64_MAX;
+    list_each(l, &c->remote->waiting)
     {
-        struct kept *k = list_entry(l, struct kept, link);
-        if (k->until_ns <= now_ns) {
-            kept_free(k);
+        struct asker *to = list_entry(l, struct asker, link);
+        if (to->until_ns <= now_ns) {
+            drop_waiting(to);
+        } else if (remote_out_is_full(&c->remote->out, to->node_id)) {
+            next = earlier(next, to->until_ns);
         } else {
-            next = earlier(next, k->until_ns);
-        }
-    }
-    list_each(l, &c->remote->unsent)
-    {
-        struct kept *k = list_entry(l, struct kept, link);
-        if (k->until_ns <= now_ns ||
-            try_send(c, k->node_id, k->type, &k->header, buf_span(&k->text)) != RC_FULL) {
-            kept_free(k);
-        } else {
-            next = earlier(next, now_ns + RETRY_MS * NS_PER_MS);
+            list_remove(&to->link);
+            slice_defer("another node's request", run_request, to);
+            next = now_ns;
         }
     }
     return next;
+}
+
+uint64_t remote_turn(struct mgmt *c, uint64_t now_ns)
+{
+    uint64_t next = map_count(&c->remote->calls) > 0 ? expire_call(c, now_ns) : UINT64_MAX;
+    next = earlier(next, remote_out_turn(&c->remote->out, now_ns));
+    return earlier(next, resume_waiting(c, now_ns));
 }
 
 void remote_init(struct mgmt *c)
@@ -358,25 +317,23 @@ void remote_init(struct mgmt *c)
     c->remote = mem_zalloc(sizeof(*c->remote));
     c->remote->next_id = c->started_ns;  // A late answer to the previous process must not match a new call.
     map_init_u64(&c->remote->calls);
-    list_init(&c->remote->kept);
-    list_init(&c->remote->unsent);
+    remote_out_init(&c->remote->out, NULL, c->config.budget);
+    list_init(&c->remote->waiting);
 }
 
 void remote_attach(struct mgmt *c)
 {
+    c->remote->out.carrier.net = host_net(c->config.host);
     host_on_frames(c->config.host, FRAME_ADMIN, FRAME_ADMIN_REPLY, on_frame, c);
 }
 
 void remote_deinit(struct mgmt *c)
 {
-    list_each(l, &c->remote->kept)
+    list_each(l, &c->remote->waiting)
     {
-        kept_free(list_entry(l, struct kept, link));
+        drop_waiting(list_entry(l, struct asker, link));
     }
-    list_each(l, &c->remote->unsent)
-    {
-        kept_free(list_entry(l, struct kept, link));
-    }
+    remote_out_deinit(&c->remote->out);
     map_deinit(&c->remote->calls);
     free(c->remote);
 }

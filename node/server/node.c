@@ -504,6 +504,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .listeners = listeners_json,
         .settings = &n->config,
         .tls = &n->tls,
+        .budget = &n->workers[0].budget,
         .amqp_connections = &n->listeners.connections[protocol_number("amqp")],
         .ctx = n,
     };
