@@ -18,6 +18,9 @@ struct convert_message {
 // copied. The properties must have been checked. Returns true, and sets `filter_value`, if the message has
 // the header x-stream-filter-value.
 bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value);
+// The same, with the annotation CONVERT_ORIGINAL unless `original` is empty.
+bool convert_to_amqp10_with(const struct convert_message *m, struct span original, struct buf *head,
+                            struct span *filter_value);
 
 // Holds the result of a conversion until the next one. It starts zeroed.
 struct convert_buffers {

@@ -73,7 +73,7 @@ static void take_annotation(struct conversion *c, struct span key, const struct 
     } else if (span_equal(key, span_str("x-opt-deaths"))) {
         convert_put_table_deaths(c->table, v);
     } else if (span_starts_with(key, "x-") && !span_starts_with(key, "x-basic-") &&
-               !span_equal(key, span_str("x-death"))) {
+               !span_equal(key, span_str("x-death")) && !span_equal(key, span_str(CONVERT_ORIGINAL))) {
         convert_put_table_entry(c->table, key, v);
     }
 }

@@ -35,14 +35,19 @@ static uint32_t put_text_annotation(struct buf *to, const char *key, struct span
     return 1;
 }
 
-// Returns whether the header became an annotation.
-static bool put_header_annotation(struct buf *to, struct span key, const struct table_value *value)
+uint32_t convert_put_route_annotations(struct buf *to, const struct convert_message *m)
+{
+    const uint32_t pairs = put_text_annotation(to, "x-routing-key", m->routing_key);
+    return pairs + put_text_annotation(to, "x-exchange", m->exchange);
+}
+
+bool convert_put_header_annotation(struct buf *to, struct span key, const struct table_value *value)
 {
     if (span_equal(key, span_str("CC")) && value->type == TABLE_ARRAY) {
         key = span_str("x-cc");
     }
     if (!span_starts_with(key, "x-") || span_equal(key, span_str("x-exchange")) ||
-        span_equal(key, span_str("x-routing-key"))) {
+        span_equal(key, span_str("x-routing-key")) || span_equal(key, span_str(CONVERT_ORIGINAL))) {
         return false;
     }
     if (!span_equal(key, span_str("x-death")) || !convert_put_amqp10_deaths(to, value)) {
@@ -53,12 +58,16 @@ static bool put_header_annotation(struct buf *to, struct span key, const struct 
 }
 
 static void put_annotations(struct buf *to, const struct convert_message *m,
-                            const struct content_properties *p)
+                            const struct content_properties *p, struct span original)
 {
     amqp10_put_descriptor(to, AMQP10_MESSAGE_ANNOTATIONS);
     const size_t at = amqp10_begin(to);
-    uint32_t pairs = put_text_annotation(to, "x-routing-key", m->routing_key);
-    pairs += put_text_annotation(to, "x-exchange", m->exchange);
+    uint32_t pairs = convert_put_route_annotations(to, m);
+    if (original.len > 0) {
+        amqp10_put_symbol(to, CONVERT_ORIGINAL);
+        amqp10_put(to, amqp10_bytes(AMQP10_BINARY, original));
+        pairs++;
+    }
     if (p->flags & PROPERTY_TYPE) {
         pairs += put_text_annotation(to, "x-basic-type", p->type);
     }
@@ -66,7 +75,7 @@ static void put_annotations(struct buf *to, const struct convert_message *m,
     struct span key;
     struct table_value value;
     while (table_next(&headers, &key, &value)) {
-        pairs += put_header_annotation(to, key, &value);
+        pairs += convert_put_header_annotation(to, key, &value);
     }
     amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
 }
@@ -168,11 +177,17 @@ static bool has_encoded_body(const struct convert_message *m, const struct conte
 
 bool convert_to_amqp10(const struct convert_message *m, struct buf *head, struct span *filter_value)
 {
+    return convert_to_amqp10_with(m, span_of(NULL, 0), head, filter_value);
+}
+
+bool convert_to_amqp10_with(const struct convert_message *m, struct span original, struct buf *head,
+                            struct span *filter_value)
+{
     struct content_properties p = {0};
     const enum rc rc = content_properties_read_checked(m->header, &p);
     assert(rc == RC_OK);
     put_header(head, &p);
-    put_annotations(head, m, &p);
+    put_annotations(head, m, &p, original);
     if (p.flags & ~(PROPERTY_HEADERS | PROPERTY_DELIVERY_MODE)) {
         put_properties(head, &p);
     }

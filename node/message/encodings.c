@@ -17,7 +17,7 @@ ENCODINGS(DECLARE)
 #define ADDRESS(name) &name##_encoding,
 static const struct message_encoding *const encodings[] = {ENCODINGS(ADDRESS)};
 
-static const struct message_encoding *find(uint8_t tag)
+const struct message_encoding *encoding_find(uint8_t tag)
 {
     for (size_t i = 0; i < sizeof(encodings) / sizeof(encodings[0]); i++) {
         if (encodings[i]->tag == tag) {
@@ -30,7 +30,7 @@ static const struct message_encoding *find(uint8_t tag)
 enum rc message_header_check(struct span header)
 {
     const uint8_t tag = message_encoding_of(header);
-    if (tag != MESSAGE_AMQP09 && !find(tag)) {
+    if (tag != MESSAGE_AMQP09 && !encoding_find(tag)) {
         return RC_UNSUPPORTED;
     }
     struct content_properties properties;
@@ -49,7 +49,7 @@ void message_convert(struct convert_message *m, struct convert_buffers *buffers)
     struct convert_message in = *m;
     in.header = message_own_header(m->header);
     m->header = span_of("\0\0", 2);  // No properties.
-    const struct message_encoding *encoding = find(tag);
+    const struct message_encoding *encoding = encoding_find(tag);
     if (encoding) {
         buffers->header.len = buffers->body.len = buffers->table.len = 0;
         encoding->convert(&in, buffers, m);

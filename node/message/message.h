@@ -33,6 +33,9 @@ struct message_encoding {
     // cannot fail, and must accept any bytes, because a backup may hold any.
     void (*convert)(const struct convert_message *in, struct convert_buffers *buffers,
                     struct convert_message *out);
+    // Whether the protocol could have published this own header and body. Any client can write what a stream
+    // keeps of them, so they are checked before they are sent as they are. NULL: they are always converted.
+    bool (*is_valid)(struct span own_header, struct span body);
 };
 
 static inline uint8_t message_encoding_of(struct span header)
@@ -49,6 +52,22 @@ MUST_USE enum rc message_header_check(struct span header);
 
 // Converts the message to AMQP 0-9-1, unless that is its encoding. The result may point into `buffers`.
 void message_convert(struct convert_message *m, struct convert_buffers *buffers);
+// Finds the own header and the body with which a delivered message was published. Returns false unless it was
+// published in this tagged encoding. For AMQP 1.0 it is also true of every message from a stream.
+bool message_find_original(struct span header, struct span body, uint8_t encoding, struct span *own_header,
+                           struct span *own_body);
+
+// What follows `head` in the AMQP 1.0 message that a stream stores, and the message's filter value.
+struct message_stream_form {
+    struct span body, body_more;
+    struct span filter;
+    bool has_filter;
+};
+// Appends the start of that message to `head`. An AMQP 1.0 message only gains annotations. Any other is
+// converted, because stream clients read the stored bytes, and a tagged one keeps its original in an
+// annotation. The result may point into `buffers`.
+void message_put_for_stream(const struct convert_message *m, struct convert_buffers *buffers, struct buf *head,
+                            struct message_stream_form *out);
 
 // ---- properties ----
 

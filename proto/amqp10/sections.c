@@ -70,8 +70,12 @@ enum rc amqp10_sections_read(struct span message, struct amqp10_sections *out)
         if (!take_section(out, section, &value)) {
             return RC_MALFORMED;
         }
+        const struct span rest = reader_span(&start, reader_left(&start));
+        if (section >= AMQP10_PROPERTIES && out->bare.len == 0) {
+            out->bare = rest;
+        }
         if (section >= AMQP10_DATA && section <= AMQP10_VALUE && out->body.len == 0) {
-            out->body = reader_span(&start, reader_left(&start));
+            out->body = rest;
         }
         has_other_body |= section == AMQP10_SEQUENCE || section == AMQP10_VALUE;
     }

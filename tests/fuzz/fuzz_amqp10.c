@@ -2,7 +2,7 @@
 // links: node/message proto/amqp10 proto/amqp09 node/base
 // Any bytes as a message in a stream, and as AMQP 0-9-1 properties. Converting either must give something
 // valid in the other format, and converting that back must keep the body.
-#include "node/message/convert.h"
+#include "node/message/message.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/sections.h"
@@ -44,8 +44,32 @@ static void round_trip(const struct convert_message *m)
     buf_deinit(&stored);
 }
 
+// An AMQP 1.0 message stays one in a stream, and keeps its bare message.
+static void store_tagged(struct span message)
+{
+    struct buf header = {0}, stored = {0};
+    struct convert_buffers buffers = {0};
+    struct message_stream_form form;
+    message_header_begin(&header, MESSAGE_AMQP10, span_of(NULL, 0));
+    message_put_for_stream(&(struct convert_message){.header = buf_span(&header), .body = message}, &buffers,
+                           &stored, &form);
+    buf_span_bytes(&stored, form.body);
+    struct amqp10_sections before, after;
+    if (amqp10_sections_read(message, &before) == RC_OK) {
+        const enum rc rc = amqp10_sections_read(buf_span(&stored), &after);
+        assert(rc == RC_OK && span_equal(before.bare, after.bare));
+    }
+    struct span own_header, own_body;
+    const bool is_found = message_find_original(buf_span(&header), message, UINT8_MAX, &own_header, &own_body);
+    assert(!is_found);
+    convert_buffers_deinit(&buffers);
+    buf_deinit(&header);
+    buf_deinit(&stored);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
+    store_tagged(span_of(data, size));
     struct convert_buffers buffers = {0};
     struct convert_message m;
     read_checked(span_of(data, size), &buffers, &m);

@@ -16,4 +16,11 @@ static void convert(const struct convert_message *in, struct convert_buffers *bu
     out->body = buf_span(&buffers->body);
 }
 
-const struct message_encoding sample_encoding = {.tag = SAMPLE_TAG, .convert = convert};
+static bool is_valid(struct span id, struct span body)
+{
+    struct span words = id, lines = id;
+    return sample_take(&words, ' ').len == id.len && sample_take(&lines, '\n').len == id.len &&
+           sample_hex_read(body, NULL);
+}
+
+const struct message_encoding sample_encoding = {.tag = SAMPLE_TAG, .convert = convert, .is_valid = is_valid};

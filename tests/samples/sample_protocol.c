@@ -123,8 +123,9 @@ static void on_deliver(void *ctx, struct queue_session *queue, uint32_t consumer
     c->delivered = m->number;
     c->untaken_bytes += m->body.len;
     buf_printf(&c->out, "MESSAGE %llu ", (unsigned long long)m->number);
-    if (message_encoding_of(m->header) == SAMPLE_TAG) {
-        buf_printf(&c->out, "%.*s %.*s", SPAN_TEXT(message_own_header(m->header)), SPAN_TEXT(m->body));
+    struct span id, hex;
+    if (message_find_original(m->header, m->body, SAMPLE_TAG, &id, &hex)) {
+        buf_printf(&c->out, "%.*s %.*s", SPAN_TEXT(id), SPAN_TEXT(hex));
     } else {
         struct queue_message storage;
         m = queue_message_converted(m, &c->service->converted, &storage);

@@ -2,6 +2,7 @@
 import os
 import re
 import socket
+import struct
 import subprocess
 from pathlib import Path
 
@@ -11,8 +12,10 @@ import pytest
 import sandbox
 from http_api import Api
 from metrics import Scrape
+from stream_client import simple_entry
+from stream_testing import connect
 from waiting import wait_until
-from warren import Cluster, build
+from warren import Cluster, build, release_build
 
 SAMPLES = os.path.join(build, "samples")
 TOP = Path(sandbox.TOP)
@@ -191,13 +194,67 @@ def test_a_message_is_converted_only_when_it_leaves_by_another_protocol(nodes, q
         channel.queue_declare(queue_type, passive=True)
         assert client.ask("SUBSCRIBE " + queue_type) == "OK"
         client.send(f"PUT {queue_type} own 4A4b")
-        kept = "4a4b" if queue_type == "stream" else "4A4b"  # A stream stores everything as AMQP 1.0.
-        assert {client.read(), client.read()} == {"CONFIRMED", f"MESSAGE 1 own {kept}"}
+        assert {client.read(), client.read()} == {"CONFIRMED", "MESSAGE 1 own 4A4b"}
         channel.basic_publish("", queue_type, b"JK", pika.BasicProperties(message_id="other"))
         assert client.read() == "MESSAGE 2 other 4a4b"
         client.send("ACK 2")
     properties, body = first_delivery(nodes, queue_type, "n2")
     assert (properties.message_id, properties.delivery_mode, body) == ("own", 2, b"JK")
+    assert set(properties.headers or {}) <= {"x-stream-offset"}
+
+
+def test_an_original_that_a_stream_client_made_up_is_checked(own):
+    def message(own_header, own_body):
+        original = struct.pack("<BI", 240, len(own_header)) + own_header + b"\1" + own_body
+        annotation = b"\xa3\x15x-opt-warren-original\xa0" + bytes([len(original)]) + original
+        return b"\x00\x53\x72\xc1" + bytes([len(annotation) + 1, 2]) + annotation + b"\x00\x53\x75\xa0\x02JK"
+
+    alone(own)
+    own.declare("n1", "made-up", {"x-queue-type": "stream"})
+    with logged_in(own.sample_port) as client, connect(own, "n1") as publisher:
+        assert client.ask("SUBSCRIBE made-up") == "OK"
+        publisher.declare_publisher(1, "made-up")
+        entries = [simple_entry(message(own_header, b"4A4B")) for own_header in (b"good", b"a\nERROR")]
+        publisher.publish_entries(1, list(enumerate(entries)))
+        assert [client.read(), client.read()] == ["MESSAGE 1 good 4A4B", "MESSAGE 2  4a4b"]
+
+
+def test_below_level_4_a_message_is_converted_when_it_is_published_or_restored(own, tmp_path):
+    """A node of release 0.2.0 would take a tag for broken properties."""
+    alone(own)
+    await_tags(own)
+    own.declare("n1", "saved")
+    with logged_in(own.sample_port) as client:
+        assert client.ask("PUT saved own 4A4b") == "CONFIRMED"
+    own.ctl("n1", "backup", tmp_path / "backup")
+    new, kinds = {"WARREN_BUILD": SAMPLES}, ("classic", "quorum", "stream")
+
+    def upgrade(node):
+        mixed.do("stop", node)
+        mixed.do("start", node, env=new)
+        mixed.do("await", node, env=new)
+
+    with Cluster(2, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
+        upgrade("n1")
+        for kind in kinds:
+            mixed.declare("n2", kind, {"x-queue-type": kind})
+            mixed.queue_row("n1", kind)
+            with logged_in(mixed.port("n1")) as client:
+                assert client.ask("SUBSCRIBE " + kind) == "OK"
+                client.send(f"PUT {kind} own 4A4b")
+                assert {client.read(), client.read()} == {"CONFIRMED", "MESSAGE 1 own 4a4b"}
+        mixed.do("ctl", "n1", "restore", tmp_path / "backup", "--keep-existing", env=new)
+        for queue in (*kinds, "saved"):
+            properties, body = first_delivery(mixed, queue, "n2")
+            assert (properties.message_id, properties.delivery_mode, body) == ("own", 2, b"JK")
+
+        upgrade("n2")
+        mixed.env.update(new)
+        await_tags(mixed)
+        with logged_in(mixed.port("n1")) as client:
+            assert client.ask("PUT quorum own 4A4b") == "CONFIRMED"
+            assert client.ask("SUBSCRIBE quorum") == "OK"
+            assert {client.read().split(" ", 2)[2] for _ in range(2)} == {"own 4a4b", "own 4A4b"}
 
 
 def test_it_keeps_its_encoding_through_deduplication_dead_lettering_a_backup_and_a_restart(own, tmp_path):

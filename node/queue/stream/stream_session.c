@@ -51,14 +51,14 @@ void stream_publish_message(struct stream_publisher *publisher, uint64_t id, con
         .body_more = p->body_more,
     };
     struct convert_buffers buffers = {0};
-    message_convert(&message, &buffers);
+    struct message_stream_form form;
     head->len = 0;
-    struct stream_entry entry = {.id = id, .body_more = message.body};
-    entry.has_filter = convert_to_amqp10(&message, head, &entry.filter);
+    message_put_for_stream(&message, &buffers, head, &form);
+    struct stream_entry entry = {.id = id, .body_more = form.body, .filter = form.filter, .has_filter = form.has_filter};
     // An entry has two pieces, so the first piece of a body that has two joins the head.
-    if (p->body_more.len > 0) {
-        buf_span_bytes(head, p->body);
-        entry.body_more = p->body_more;
+    if (form.body_more.len > 0) {
+        buf_span_bytes(head, form.body);
+        entry.body_more = form.body_more;
     }
     entry.body = buf_span(head);
     stream_publish(publisher, &entry);

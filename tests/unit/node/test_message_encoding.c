@@ -3,6 +3,7 @@
 // Tagged headers: their layout, what the broker reads and changes in them, and conversion.
 #include "node/message/message.h"
 #include "proto/amqp09/table.h"
+#include "proto/amqp10/sections.h"
 #include "tests/unit/suite.h"
 
 enum { UNKNOWN_TAG = 200 };
@@ -110,6 +111,71 @@ START_TEST(a_message_from_a_stream_gets_its_properties_from_its_body)
 }
 END_TEST
 
+// Gives what a stream stores.
+static struct buf stream_form(struct span tagged_header, struct span body, struct message_stream_form *form)
+{
+    struct buf stored = {0};
+    const struct convert_message m = {span_str("ex"), span_str("key"), tagged_header, .body = body};
+    message_put_for_stream(&m, &buffers, &stored, form);
+    buf_span_bytes(&stored, form->body);
+    return stored;
+}
+
+START_TEST(a_stream_keeps_what_only_amqp_1_0_can_hold)
+{
+    // A header with a ttl; delivery annotations; message annotations with a char, a filter value and a routing
+    // key; and a bare message with a subject and a body that is a value.
+#define BARE "\x00\x53\x73\xc0\x07\x04\x40\x40\x40\xa1\x01s\x00\x53\x77\x52\x09"
+#define CHAR_PAIR "\xa3\x03x-z\x73\x00\x00\x00!"
+    static const char encoded[] = "\x00\x53\x70\xc0\x05\x03\x41\x40\x52\x05"
+                                  "\x00\x53\x71\xc1\x07\x02\xa3\x03hop\x41"
+                                  "\x00\x53\x72\xc1\x37\x06" CHAR_PAIR "\xa3\x15x-stream-filter-value\xa1\x01v"
+                                  "\xa3\x0dx-routing-key\xa1\x01?" BARE;
+    const struct span body = span_of(encoded, sizeof(encoded) - 1), key = span_str("key");
+    const bool has_died = _i;
+    message_header_begin(&header, MESSAGE_AMQP10, span_of(NULL, 0));
+    struct convert_message published = {.header = buf_span(&header), .body = body};
+    message_convert(&published, &buffers);
+    buf_span_bytes(&header, published.header);
+    struct buf dead = {0}, annotations = {0};
+    message_record_death(
+        &(struct stored_message){.routing_keys = &key, .routing_keys_count = 1, .header = buf_span(&header)},
+        &(struct message_death){.reason = MESSAGE_EXPIRED, .queue = span_str("q")}, &dead, &annotations);
+
+    struct message_stream_form form;
+    struct buf stored = stream_form(buf_span(has_died ? &dead : &header), body, &form);
+    ck_assert(form.has_filter && span_equal(form.filter, span_str("v")));
+    struct amqp10_sections s;
+    ck_assert_int_eq(amqp10_sections_read(buf_span(&stored), &s), RC_OK);
+    ck_assert(span_equal(s.bare, span_of(BARE, sizeof(BARE) - 1)));
+    ck_assert_ptr_nonnull(memmem(stored.ptr, stored.len, CHAR_PAIR, sizeof(CHAR_PAIR) - 1));
+    ck_assert_ptr_null(memmem(stored.ptr, stored.len, "hop", 3));
+    ck_assert(span_equal(amqp10_find(&s.annotations, "x-routing-key").bytes, key));
+    ck_assert_int_eq(amqp10_find(&s.annotations, "x-opt-deaths").type, has_died ? AMQP10_ARRAY : AMQP10_NULL);
+    ck_assert_uint_eq(s.annotations.count, 2 * (has_died ? 4 + 7 : 4));
+    struct amqp10_value fields[AMQP10_HEADER_FIELDS];
+    amqp10_fields_read(&s.header, fields, AMQP10_HEADER_FIELDS);
+    ck_assert(fields[AMQP10_DURABLE].number == 1 && fields[AMQP10_TTL].number == (has_died ? 0 : 5));
+    buf_deinit(&stored);
+    buf_deinit(&dead);
+    buf_deinit(&annotations);
+}
+END_TEST
+
+START_TEST(an_original_has_the_documented_layout_and_no_second_copy_of_the_same_body)
+{
+    static const uint8_t expected[] = {UNKNOWN_TAG, 3, 0, 0, 0, 'o', 'w', 'n', 0};
+    struct message_stream_form form;
+    struct buf stored = stream_form(tagged(UNKNOWN_TAG), span_str("body"), &form);
+    struct amqp10_sections s;
+    ck_assert_int_eq(amqp10_sections_read(buf_span(&stored), &s), RC_OK);
+    ck_assert(span_equal(s.data, span_str("body")));
+    ck_assert(span_equal(amqp10_find(&s.annotations, "x-opt-warren-original").bytes,
+                         span_of(expected, sizeof(expected))));
+    buf_deinit(&stored);
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("all");
@@ -119,5 +185,7 @@ int main(void)
     tcase_add_test(c, a_header_that_is_cut_short_or_of_an_unknown_encoding_is_refused);
     tcase_add_test(c, a_death_changes_only_the_properties_and_survives_conversion);
     tcase_add_test(c, a_message_from_a_stream_gets_its_properties_from_its_body);
+    tcase_add_loop_test(c, a_stream_keeps_what_only_amqp_1_0_can_hold, 0, 2);
+    tcase_add_test(c, an_original_has_the_documented_layout_and_no_second_copy_of_the_same_body);
     return suite_run("message_encoding", c);
 }

@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: Apache-2.0
+// How a stream stores a message of any encoding, and how a protocol gets its own back (docs/formats.md).
+//
+// Clients of the stream protocol receive chunks as they lie on disk, so every stored message is AMQP 1.0.
+#include "node/base/limits.h"
+#include "node/message/convert_values.h"
+#include "node/message/header.h"
+#include "proto/amqp10/sections.h"
+
+// ---- AMQP 1.0 ----
+
+// The header section. `has_ttl` is false once the broker has removed the expiration.
+static void put_header(struct buf *to, const struct amqp10_value *header, bool has_ttl)
+{
+    struct amqp10_value fields[AMQP10_HEADER_FIELDS];
+    amqp10_fields_read(header, fields, AMQP10_HEADER_FIELDS);
+    for (int i = 0; i < AMQP10_HEADER_FIELDS; i++) {
+        if (fields[i].type > AMQP10_UINT || (i == AMQP10_TTL && !has_ttl)) {
+            fields[i] = amqp10_number(AMQP10_NULL, 0);
+        }
+    }
+    amqp10_fields_put(to, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
+}
+
+// Appends an annotation for each header that the broker has added or changed, and returns their number.
+static uint32_t put_changes(struct buf *to, struct span published, struct span now)
+{
+    uint32_t pairs = 0;
+    struct table_reader headers = table_reader_of(now);
+    struct span key;
+    struct table_value value, before;
+    while (table_next(&headers, &key, &value)) {
+        if (table_find_span(published, key, &before) && table_value_equivalent(&before, &value)) {
+            continue;
+        }
+        if (span_equal(key, span_str("timestamp_in_ms")) && value.type == TABLE_I64) {
+            amqp10_put_symbol(to, "x-opt-rabbitmq-received-time");
+            amqp10_put(to, amqp10_number(AMQP10_TIMESTAMP, (uint64_t)value.i));
+            pairs++;
+        } else {
+            pairs += convert_put_header_annotation(to, key, &value);
+        }
+    }
+    return pairs;
+}
+
+static bool has_key(const struct amqp10_value *map, struct span wanted)
+{
+    struct amqp10_items items = amqp10_items_of(map);
+    for (struct amqp10_value key, value; amqp10_next(&items, &key) && amqp10_next(&items, &value);) {
+        if (span_equal(key.bytes, wanted)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// The broker's annotations, and then the publisher's other ones as they were encoded.
+static void put_annotations(struct buf *to, const struct convert_message *m, const struct amqp10_value *own,
+                            struct span published_headers, struct span headers)
+{
+    struct buf added = {0};
+    uint32_t pairs = convert_put_route_annotations(&added, m);
+    pairs += put_changes(&added, published_headers, headers);
+    const struct amqp10_value brokers = {.type = AMQP10_MAP, .count = 2 * pairs, .bytes = buf_span(&added)};
+    amqp10_put_descriptor(to, AMQP10_MESSAGE_ANNOTATIONS);
+    const size_t at = amqp10_begin(to);
+    buf_span_bytes(to, brokers.bytes);
+    struct amqp10_items items = amqp10_items_of(own);
+    struct reader start = items.r;
+    for (struct amqp10_value key, value; amqp10_next(&items, &key) && amqp10_next(&items, &value);) {
+        const struct span pair = reader_span(&start, reader_left(&start) - reader_left(&items.r));
+        if (!has_key(&brokers, key.bytes)) {
+            buf_span_bytes(to, pair);
+            pairs++;
+        }
+    }
+    amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
+    buf_deinit(&added);
+}
+
+// Delivery annotations are meant for one hop only, and are left out. Bytes that are no message stay as they
+// are, like those of a stream client.
+static void put_amqp10(const struct convert_message *m, struct convert_buffers *buffers, struct buf *head,
+                       struct message_stream_form *out)
+{
+    struct amqp10_sections sections;
+    *out = (struct message_stream_form){.body = m->body};
+    if (amqp10_sections_read(m->body, &sections) != RC_OK) {
+        return;
+    }
+    const struct span stored = header_properties(m->header);
+    struct convert_message published = *m;
+    published.header = span_of(m->header.ptr, m->header.len - stored.len);
+    message_convert(&published, buffers);
+    struct content_properties now;
+    message_properties_of(stored.len > 0 ? stored : published.header, &now);
+    put_header(head, &sections.header, now.flags & PROPERTY_EXPIRATION);
+    put_annotations(head, m, &sections.annotations, message_headers_of(published.header), now.headers);
+    out->body = sections.bare;
+    out->has_filter = table_find_string(now.headers, "x-stream-filter-value", &out->filter);
+}
+
+// ---- other encodings ----
+
+// The value of CONVERT_ORIGINAL. The body is left out if the data section has the same bytes. A message that
+// would become too large with a second body keeps no original.
+static void put_original(struct buf *to, const struct convert_message *m, const struct convert_message *converted)
+{
+    struct content_properties p;
+    message_properties_of(converted->header, &p);
+    const bool has_body = !span_equal(m->body, converted->body) || span_equal(p.type, span_str(CONVERT_ENCODED_TYPE));
+    if (has_body && m->body.len + converted->body.len > LIMIT_MESSAGE_BYTES_MAX) {
+        return;
+    }
+    buf_u8(to, message_encoding_of(m->header));
+    buf_str32(to, message_own_header(m->header));
+    buf_u8(to, has_body);
+    buf_span_bytes(to, has_body ? m->body : span_of(NULL, 0));
+}
+
+void message_put_for_stream(const struct convert_message *m, struct convert_buffers *buffers, struct buf *head,
+                            struct message_stream_form *out)
+{
+    const uint8_t encoding = message_encoding_of(m->header);
+    if (encoding == MESSAGE_AMQP09) {
+        *out = (struct message_stream_form){.body = m->body, .body_more = m->body_more};
+        out->has_filter = convert_to_amqp10(m, head, &out->filter);
+        return;
+    }
+    if (encoding == MESSAGE_AMQP10) {
+        put_amqp10(m, buffers, head, out);
+        return;
+    }
+    struct convert_message converted = *m;
+    message_convert(&converted, buffers);
+    struct buf original = {0};
+    put_original(&original, m, &converted);
+    *out = (struct message_stream_form){.body = converted.body};
+    out->has_filter = convert_to_amqp10_with(&converted, buf_span(&original), head, &out->filter);
+    buf_deinit(&original);
+}
+
+bool message_find_original(struct span header, struct span body, uint8_t encoding, struct span *own_header,
+                           struct span *own_body)
+{
+    assert(encoding != MESSAGE_AMQP09);
+    if (message_encoding_of(header) == encoding) {
+        *own_header = message_own_header(header);
+        *own_body = body;
+        return true;
+    }
+    struct amqp10_sections sections;
+    if (message_encoding_of(header) != MESSAGE_AMQP10 || amqp10_sections_read(body, &sections) != RC_OK) {
+        return false;
+    }
+    const struct amqp10_value original = amqp10_find(&sections.annotations, CONVERT_ORIGINAL);
+    struct reader r = reader_of(original.bytes);
+    const uint8_t tag = reader_u8(&r);
+    *own_header = reader_str32(&r);
+    *own_body = reader_u8(&r) ? reader_span(&r, reader_left(&r)) : sections.data;
+    const struct message_encoding *e = encoding_find(encoding);
+    return !r.is_bad && tag == encoding && e && e->is_valid && e->is_valid(*own_header, *own_body);
+}
