@@ -124,8 +124,8 @@ static void envelope_init(const struct carrier *c, struct carrier_envelope *e)
 }
 
 // `p` is NULL for an acknowledgement.
-static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e, const struct carrier_packet *p,
-                          const struct iovec *raw, int count)
+static enum rc send_frame(struct carrier_link *link, struct carrier_envelope *e,
+                          const struct carrier_packet *p, const struct iovec *raw, int count)
 {
     struct carrier *c = link->carrier;
     c->scratch.len = 0;
@@ -223,7 +223,8 @@ static enum rc send_all(struct carrier_link *link)
             run_end(link->carrier, r);
         } else {
             list_remove(&r->link);
-            list_add_tail(link->carrier->service->put_envelope != NULL ? &link->paused : &link->runs, &r->link);
+            list_add_tail(link->carrier->service->put_envelope != NULL ? &link->paused : &link->runs,
+                          &r->link);
         }
     }
     assert(link->packet_bytes == 0);

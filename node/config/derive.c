@@ -197,7 +197,7 @@ static enum rc derive_queue_type(struct loader *l)
         c->default_queue_type = given ? config_text(c, "%s", name) : derived(c, key, name);
     } else {
         rc = loader_fail(l, node_config_origin(c, key), "the value '%s' of '%s' is not valid (expected %.*s)",
-                         given, key, SPAN_TEXT(buf_span(&names)));
+                         given, key, (int)names.len, (const char *)names.ptr);
     }
     buf_deinit(&names);
     return rc;

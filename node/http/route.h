@@ -44,7 +44,7 @@ void route_change(struct http_request *r);  // Answers with the route's status a
 void route_put(struct http_request *r);     // Passes the body on. Answers 201 or 204.
 void route_object(struct http_request *r);  // Answers with the operation's object.
 http_step_fn route_close;  // routes_client.c: closes connections, with the reason from the header X-Reason.
-http_answer_fn route_changed;               // The second half of route_change.
+http_answer_fn route_changed;  // The second half of route_change.
 
 // body.c. The user is logged in: accepts the request once its body may be read, or refuses it.
 void body_admit(struct http_request *r);

@@ -11,7 +11,7 @@ enum { CONVERT_SHORT_STRING_MAX = 255, CONVERT_MS_PER_S = 1000 };
 #define CONVERT_QUEUE_ADDRESS "/queues/"
 #define CONVERT_UUID_URN "urn:uuid:"
 #define CONVERT_ORIGINAL "x-opt-warren-original"  // See stream_form.c.
-#define CONVERT_ENCODED_TYPE "amqp-1.0"  // The type of a message whose body is AMQP 1.0 sections.
+#define CONVERT_ENCODED_TYPE "amqp-1.0"           // The type of a message whose body is AMQP 1.0 sections.
 
 // Whether the text form of a uuid has a dash before this byte (RFC 4122).
 static inline bool convert_uuid_has_dash_before(size_t byte)

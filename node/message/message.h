@@ -66,8 +66,8 @@ struct message_stream_form {
 // Appends the start of that message to `head`. An AMQP 1.0 message only gains annotations. Any other is
 // converted, because stream clients read the stored bytes, and a tagged one keeps its original in an
 // annotation. The result may point into `buffers`.
-void message_put_for_stream(const struct convert_message *m, struct convert_buffers *buffers, struct buf *head,
-                            struct message_stream_form *out);
+void message_put_for_stream(const struct convert_message *m, struct convert_buffers *buffers,
+                            struct buf *head, struct message_stream_form *out);
 
 // ---- properties ----
 

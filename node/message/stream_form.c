@@ -105,11 +105,13 @@ static void put_amqp10(const struct convert_message *m, struct convert_buffers *
 
 // The value of CONVERT_ORIGINAL. The body is left out if the data section has the same bytes. A message that
 // would become too large with a second body keeps no original.
-static void put_original(struct buf *to, const struct convert_message *m, const struct convert_message *converted)
+static void put_original(struct buf *to, const struct convert_message *m,
+                         const struct convert_message *converted)
 {
     struct content_properties p;
     message_properties_of(converted->header, &p);
-    const bool has_body = !span_equal(m->body, converted->body) || span_equal(p.type, span_str(CONVERT_ENCODED_TYPE));
+    const bool has_body =
+        !span_equal(m->body, converted->body) || span_equal(p.type, span_str(CONVERT_ENCODED_TYPE));
     if (has_body && m->body.len + converted->body.len > LIMIT_MESSAGE_BYTES_MAX) {
         return;
     }
@@ -119,8 +121,8 @@ static void put_original(struct buf *to, const struct convert_message *m, const 
     buf_span_bytes(to, has_body ? m->body : span_of(NULL, 0));
 }
 
-void message_put_for_stream(const struct convert_message *m, struct convert_buffers *buffers, struct buf *head,
-                            struct message_stream_form *out)
+void message_put_for_stream(const struct convert_message *m, struct convert_buffers *buffers,
+                            struct buf *head, struct message_stream_form *out)
 {
     const uint8_t encoding = message_encoding_of(m->header);
     if (encoding == MESSAGE_AMQP09) {

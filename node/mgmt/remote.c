@@ -13,7 +13,7 @@
 enum {
     ANSWER_MAX_BYTES = 1 << 30,
     SHORT_REQUEST_BYTES = 16 << 10,  // Such a request is sent even when memory is short.
-    PART_TIMEOUT_MS = 5000,  // Each part that arrives buys the next one this much time.
+    PART_TIMEOUT_MS = 5000,          // Each part that arrives buys the next one this much time.
 };
 #define NS_PER_MS UINT64_C(1000000)
 
@@ -72,7 +72,8 @@ void mgmt_ask(struct mgmt *c, uint32_t node_id, json_t *request, uint32_t timeou
         return;
     }
     struct call *call = mem_alloc(sizeof(*call));
-    *call = (struct call){.id = ++c->remote->next_id, .node_id = node_id, .done = done, .ctx = ctx, .budget = c->config.budget};
+    *call = (struct call){
+        .id = ++c->remote->next_id, .node_id = node_id, .done = done, .ctx = ctx, .budget = c->config.budget};
     map_put(&c->remote->calls, call->id, call);
     struct buf text = {0};
     const bool has_long_body = json_string_length(json_object_get(request, "body")) > REMOTE_FRAME_BYTES_MAX;

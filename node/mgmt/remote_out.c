@@ -86,8 +86,8 @@ static void flush(struct remote_out *out, uint64_t now_ns)
     carrier_recycle(&out->carrier);
 }
 
-void remote_out_send(struct remote_out *out, uint32_t node_id, enum frame_type type, const Warren__AdminHeader *h,
-                     struct buf *text, bool may_split, uint64_t now_ns)
+void remote_out_send(struct remote_out *out, uint32_t node_id, enum frame_type type,
+                     const Warren__AdminHeader *h, struct buf *text, bool may_split, uint64_t now_ns)
 {
     assert(text->len > 0);
     assert(may_split || text->len <= REMOTE_FRAME_BYTES_MAX);
@@ -110,7 +110,8 @@ void remote_out_send(struct remote_out *out, uint32_t node_id, enum frame_type t
     flush(out, now_ns);
 }
 
-void remote_out_fetch(struct remote_out *out, uint32_t node_id, uint64_t request, uint64_t offset, uint64_t now_ns)
+void remote_out_fetch(struct remote_out *out, uint32_t node_id, uint64_t request, uint64_t offset,
+                      uint64_t now_ns)
 {
     assert(offset > 0);
     list_each(item, &out->frames)

@@ -2,9 +2,9 @@
 // The frames of management requests and answers that are on their way to other nodes. The carrier queues and
 // splits them. They are charged to BUDGET_MANAGEMENT until they have been sent or dropped.
 //
-// They share the control lane with heartbeats and votes, so a long frame waits while the lane is busy, and the
-// asking node fetches a long answer one part after another. What makes no progress for REMOTE_KEEP_MS, or is
-// lost with its connection, is dropped, and the asking side times out.
+// They share the control lane with heartbeats and votes, so a long frame waits while the lane is busy, and
+// the asking node fetches a long answer one part after another. What makes no progress for REMOTE_KEEP_MS, or
+// is lost with its connection, is dropped, and the asking side times out.
 //
 // Thread: worker 0.
 #pragma once
@@ -21,12 +21,13 @@ struct remote_out {
 void remote_out_init(struct remote_out *out, struct net *net, struct budget *budget);
 void remote_out_deinit(struct remote_out *out);
 
-// Sends a FRAME_ADMIN or FRAME_ADMIN_REPLY, and takes the content of `text`. Only with `may_split` may that be
-// longer than REMOTE_FRAME_BYTES_MAX.
-void remote_out_send(struct remote_out *out, uint32_t node_id, enum frame_type type, const Warren__AdminHeader *h,
-                     struct buf *text, bool may_split, uint64_t now_ns);
+// Sends a FRAME_ADMIN or FRAME_ADMIN_REPLY, and takes the content of `text`. Only with `may_split` may that
+// be longer than REMOTE_FRAME_BYTES_MAX.
+void remote_out_send(struct remote_out *out, uint32_t node_id, enum frame_type type,
+                     const Warren__AdminHeader *h, struct buf *text, bool may_split, uint64_t now_ns);
 // The node asks for the part at `offset` of the answer to its request.
-void remote_out_fetch(struct remote_out *out, uint32_t node_id, uint64_t request, uint64_t offset, uint64_t now_ns);
+void remote_out_fetch(struct remote_out *out, uint32_t node_id, uint64_t request, uint64_t offset,
+                      uint64_t now_ns);
 // Whether the budget is spent and this node has not taken what is held for it. Nothing new should be started
 // for it then. A node for which nothing is held is always served, so a dead one cannot stop the others.
 bool remote_out_is_full(const struct remote_out *out, uint32_t node_id);

@@ -173,7 +173,9 @@ static void open_log(const struct node_config *c)
 
 void options_apply(int argc, char **argv, struct node_config *c, struct tls_set *tls)
 {
-    struct options o = {.sources = {.environment = environ, .protocols = protocol_config_at, .queue_types = queue_type_setting}};
+    struct options o = {.sources = {.environment = environ,
+                                    .protocols = protocol_config_at,
+                                    .queue_types = queue_type_setting}};
     parse(argc, argv, &o);
     static struct buf warnings, error;
     if (node_config_load(c, &o.sources, &warnings, &error) != RC_OK ||

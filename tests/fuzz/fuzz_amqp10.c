@@ -60,7 +60,8 @@ static void store_tagged(struct span message)
         assert(rc == RC_OK && span_equal(before.bare, after.bare));
     }
     struct span own_header, own_body;
-    const bool is_found = message_find_original(buf_span(&header), message, UINT8_MAX, &own_header, &own_body);
+    const bool is_found =
+        message_find_original(buf_span(&header), message, UINT8_MAX, &own_header, &own_body);
     assert(!is_found);
     convert_buffers_deinit(&buffers);
     buf_deinit(&header);

@@ -58,7 +58,8 @@ static void load(struct span text, bool is_lenient)
     const struct config_sources sources = {.environment =
                                                (char *[]){"A=1", "B=$(A)", "HOME=/nonexistent", NULL},
                                            .is_lenient = is_lenient,
-                                           .protocols = protocol_config_at, .queue_types = queue_type_setting};
+                                           .protocols = protocol_config_at,
+                                           .queue_types = queue_type_setting};
     struct loader l = {.config = &config, .sources = &sources, .warnings = &warnings, .error = &error};
     if (syntax_parse(&l, "fuzz.conf", text) != RC_OK || loader_finish(&l) != RC_OK) {
         assert(error.len > 0);

@@ -14,7 +14,7 @@ struct sim_streams {
     struct metastore *metastore;
     struct broker *broker;
     struct stream_driver *driver;  // Its service is NULL once the node has stopped.
-    struct list grants;  // Those that are being written.
+    struct list grants;            // Those that are being written.
     bool is_awaiting_barrier, is_started;
 };
 
@@ -35,7 +35,7 @@ static struct queue_peer describe_node(void *ctx, uint32_t node_id)
     const struct sim_streams *s = ctx;
     const bool is_retired = broker_node_is_retired(s->broker, node_id);
     return (struct queue_peer){.is_retired = is_retired,
-                                .is_alive = !is_retired && host_node_is_alive(s->node->host, node_id)};
+                               .is_alive = !is_retired && host_node_is_alive(s->node->host, node_id)};
 }
 
 static bool is_fourth_level(void *ctx)
@@ -53,7 +53,8 @@ static void on_granted(void *ctx, const struct broker_result *result)
     free(w);
 }
 
-static void grant(void *ctx, const struct queue_record *record, void (*done)(void *arg, enum rc rc), void *arg)
+static void grant(void *ctx, const struct queue_record *record, void (*done)(void *arg, enum rc rc),
+                  void *arg)
 {
     struct sim_streams *s = ctx;
     struct grant_write *w = mem_alloc(sizeof(*w));
@@ -70,12 +71,12 @@ struct sim_streams *sim_streams_create(struct sim_node *n, struct metastore *met
     *s = (struct sim_streams){.node = n, .metastore = metastore, .broker = broker};
     list_init(&s->grants);
     struct disk *disk = sim_disk_base(n->disk);
-    struct stream_shared *shared = stream_shared_create(&(struct stream_shared_config){
-        .disk = disk,
-        .boot_id = span_of(&n->incarnation, sizeof(n->incarnation)),
-        .rng_seed = rng_next(&n->rng),
-        .workers = 1,
-        .open_logs_max = 2});
+    struct stream_shared *shared = stream_shared_create(
+        &(struct stream_shared_config){.disk = disk,
+                                       .boot_id = span_of(&n->incarnation, sizeof(n->incarnation)),
+                                       .rng_seed = rng_next(&n->rng),
+                                       .workers = 1,
+                                       .open_logs_max = 2});
     const struct queue_driver_env env = {.node_id = n->id,
                                          .incarnation = n->incarnation,
                                          .workers = 1,

@@ -18,7 +18,7 @@ struct stream_shared {
     uint64_t generation;  // See chunk_boot.h.
     uint64_t used;        // See chunk_used.h.
     uint32_t workers;
-    uint32_t open_logs_max, cache_bytes;  // Of each worker.
+    uint32_t open_logs_max, cache_bytes;                 // Of each worker.
     _Atomic(struct stream_service *) shared_services[];  // Each worker publishes its own (release, acquire).
 };
 
@@ -37,12 +37,13 @@ struct stream_shared *stream_shared_create(const struct stream_shared_config *co
 void *stream_node_start(struct disk *disk, uint32_t workers, uint64_t rng_seed)
 {
     char boot_id[ENV_BOOT_ID_BYTES];
-    return stream_shared_create(&(struct stream_shared_config){.disk = disk,
-                                                               .boot_id = span_of(boot_id, env_system_boot_id(boot_id)),
-                                                               .rng_seed = rng_seed,
-                                                               .workers = workers,
-                                                               .open_logs_max = OPEN_LOGS,
-                                                               .cache_bytes = CACHE_BYTES});
+    return stream_shared_create(
+        &(struct stream_shared_config){.disk = disk,
+                                       .boot_id = span_of(boot_id, env_system_boot_id(boot_id)),
+                                       .rng_seed = rng_seed,
+                                       .workers = workers,
+                                       .open_logs_max = OPEN_LOGS,
+                                       .cache_bytes = CACHE_BYTES});
 }
 
 // A log that was not opened in this run may hold unsynced chunks of an earlier one.

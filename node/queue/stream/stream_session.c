@@ -54,7 +54,8 @@ void stream_publish_message(struct stream_publisher *publisher, uint64_t id, con
     struct message_stream_form form;
     head->len = 0;
     message_put_for_stream(&message, &buffers, head, &form);
-    struct stream_entry entry = {.id = id, .body_more = form.body, .filter = form.filter, .has_filter = form.has_filter};
+    struct stream_entry entry = {
+        .id = id, .body_more = form.body, .filter = form.filter, .has_filter = form.has_filter};
     // An entry has two pieces, so the first piece of a body that has two joins the head.
     if (form.body_more.len > 0) {
         buf_span_bytes(head, form.body);

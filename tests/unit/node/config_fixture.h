@@ -19,7 +19,8 @@ static inline void config_setup(void)
 {
     strcpy(directory, "/tmp/warren-test-conf-XXXXXX");
     ck_assert_ptr_nonnull(mkdtemp(directory));
-    sources = (struct config_sources){.default_dir = directory, .protocols = protocol_config_at, .queue_types = queue_type_setting};
+    sources = (struct config_sources){
+        .default_dir = directory, .protocols = protocol_config_at, .queue_types = queue_type_setting};
 }
 
 static inline void done(void)

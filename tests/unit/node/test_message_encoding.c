@@ -123,14 +123,15 @@ static struct buf stream_form(struct span tagged_header, struct span body, struc
 
 START_TEST(a_stream_keeps_what_only_amqp_1_0_can_hold)
 {
-    // A header with a ttl; delivery annotations; message annotations with a char, a filter value and a routing
-    // key; and a bare message with a subject and a body that is a value.
+    // A header with a ttl; delivery annotations; message annotations with a char, a filter value and a
+    // routing key; and a bare message with a subject and a body that is a value.
 #define BARE "\x00\x53\x73\xc0\x07\x04\x40\x40\x40\xa1\x01s\x00\x53\x77\x52\x09"
 #define CHAR_PAIR "\xa3\x03x-z\x73\x00\x00\x00!"
-    static const char encoded[] = "\x00\x53\x70\xc0\x05\x03\x41\x40\x52\x05"
-                                  "\x00\x53\x71\xc1\x07\x02\xa3\x03hop\x41"
-                                  "\x00\x53\x72\xc1\x37\x06" CHAR_PAIR "\xa3\x15x-stream-filter-value\xa1\x01v"
-                                  "\xa3\x0dx-routing-key\xa1\x01?" BARE;
+    static const char encoded[] =
+        "\x00\x53\x70\xc0\x05\x03\x41\x40\x52\x05"
+        "\x00\x53\x71\xc1\x07\x02\xa3\x03hop\x41"
+        "\x00\x53\x72\xc1\x37\x06" CHAR_PAIR "\xa3\x15x-stream-filter-value\xa1\x01v"
+        "\xa3\x0dx-routing-key\xa1\x01?" BARE;
     const struct span body = span_of(encoded, sizeof(encoded) - 1), key = span_str("key");
     const bool has_died = _i;
     message_header_begin(&header, MESSAGE_AMQP10, span_of(NULL, 0));

@@ -53,7 +53,8 @@ static uint64_t charged(void)
 static void setup(void)
 {
     memset(&wire, 0, sizeof(wire));
-    wire.net = (struct net){.send = wire_send, .queued = wire_queued, .is_connected = wire_is_connected, .flush = wire_flush};
+    wire.net = (struct net){
+        .send = wire_send, .queued = wire_queued, .is_connected = wire_is_connected, .flush = wire_flush};
     budget_init(&budget);
     remote_out_init(&out, &wire.net, &budget);
 }
