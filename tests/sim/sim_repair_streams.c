@@ -115,7 +115,9 @@ uint64_t sim_streams_turn(struct sim_streams *s)
         metastore_fence(s->metastore, 0, 1000, on_barrier, s);
         sim_node_wake(s->node, 0);
     }
-    stream_driver_turn(s->driver);
+    // Not stream_driver_turn, which ends the process when the disk fails, as it does here at a power loss.
+    stream_service_turn(s->driver->service);
+    stream_sessions_turn(s->driver->sessions);
     return stream_driver_next(s->driver);
 }
 
