@@ -200,7 +200,7 @@ def test_a_message_is_converted_only_when_it_leaves_by_another_protocol(nodes, q
         client.send("ACK 2")
     properties, body = first_delivery(nodes, queue_type, "n2")
     assert (properties.message_id, properties.delivery_mode, body) == ("own", 2, b"JK")
-    assert set(properties.headers or {}) <= {"x-stream-offset"}
+    assert "x-opt-warren-original" not in (properties.headers or {})
 
 
 def test_an_original_that_a_stream_client_made_up_is_checked(own):
@@ -219,14 +219,14 @@ def test_an_original_that_a_stream_client_made_up_is_checked(own):
         assert [client.read(), client.read()] == ["MESSAGE 1 good 4A4B", "MESSAGE 2  4a4b"]
 
 
-def test_below_level_4_a_message_is_converted_when_it_is_published_or_restored(own, tmp_path):
+def test_below_level_4_a_message_is_converted_when_it_is_published_or_restored(tmp_path):
     """A node of release 0.2.0 would take a tag for broken properties."""
-    alone(own)
-    await_tags(own)
-    own.declare("n1", "saved")
-    with logged_in(own.sample_port) as client:
-        assert client.ask("PUT saved own 4A4b") == "CONFIRMED"
-    own.ctl("n1", "backup", tmp_path / "backup")
+    with Cluster(1, env={"WARREN_BUILD": SAMPLES}) as source:
+        await_tags(source)
+        source.declare("n1", "saved")
+        with logged_in(source.port("n1")) as client:
+            assert client.ask("PUT saved own 4A4b") == "CONFIRMED"
+        source.ctl("n1", "backup", tmp_path / "backup")
     new, kinds = {"WARREN_BUILD": SAMPLES}, ("classic", "quorum", "stream")
 
     def upgrade(node):

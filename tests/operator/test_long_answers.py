@@ -1,0 +1,39 @@
+"""Management answers that need many frames, between this version and release 0.2.0."""
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+
+from http_api import Api
+from metrics import Scrape
+from waiting import wait_until
+from warren import Cluster, build, release_build
+
+CONSUMERS, PADDING = 20, "x" * 100_000  # Each node's answer is larger than its smallest share of memory.
+
+
+def test_long_answers_arrive_whole_in_both_directions_when_memory_is_short():
+    with Cluster(2, env={"WARREN_BUILD": release_build("98634b1")}) as mixed, ExitStack() as stack:
+        mixed.do("stop", "n1")
+        for verb in ("start", "await"):
+            mixed.do(verb, "n1", env={"WARREN_BUILD": build})
+        for node in ("n1", "n2"):
+            channel = stack.enter_context(mixed.connect(node, heartbeat=0)).channel()
+            queue = channel.queue_declare("", exclusive=True).method.queue
+            for _ in range(CONSUMERS):
+                channel.basic_consume(queue, print, arguments={"padding": PADDING})
+        mixed.ctl("n1", "set_vm_memory_high_watermark", "absolute", "1MB")
+
+        def paddings(node):
+            rows = Api(mixed, node).get("consumers?columns=arguments")
+            return [row["arguments"].get("padding") for row in rows].count(PADDING)
+
+        def whole(node):  # On a busy machine a listing may give up on the other node.
+            return wait_until(lambda: paddings(node) == 2 * CONSUMERS, f"all consumers through {node}")
+
+        with ThreadPoolExecutor() as pool:
+            assert all(pool.map(whole, ["n1", "n2", "n2", "n2"]))
+
+        def held():
+            scrape = Scrape(mixed.port("n1", "prometheus"))
+            return set(scrape.values("warren_memory_share_used_bytes", kind="management"))
+
+        wait_until(lambda: held() == {0}, "the answers to be released")
