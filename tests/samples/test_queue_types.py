@@ -17,7 +17,8 @@ BUILD = Path(os.environ.get("WARREN_BUILD", TOP / "build"))
 
 @pytest.fixture(scope="module")
 def node():
-    with Cluster(1, conf="default_queue_type = warren_latest_queue", env={"WARREN_BUILD": str(BUILD / "samples")}) as running:
+    conf = "default_queue_type = warren_latest_queue"
+    with Cluster(1, conf=conf, env={"WARREN_BUILD": str(BUILD / "samples")}) as running:
         yield running
 
 
