@@ -149,7 +149,8 @@ struct chunklog_read {
     enum chunklog_read_kind kind;
     uint64_t from;
     uint32_t max_bytes;  // At least one chunk is read, whatever its size.
-    bool may_lend_file;  // Large chunks may be given as ranges of a file (see struct chunk_buf).
+    // Up to this many bytes of large chunks may be given as ranges of a file instead (see struct chunk_buf).
+    uint32_t lend_bytes;
 };
 
 struct chunklog_result {

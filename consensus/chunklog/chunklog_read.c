@@ -11,6 +11,8 @@ enum {
     READ_CHUNKS_MAX = 1024,
     // Below this average size, a system call per chunk costs more than the copy that sendfile saves.
     LEND_CHUNK_BYTES_MIN = 32 << 10,
+    VERIFY_BYTES =
+        256 << 10,  // Chunks that stay in the file are verified in pieces that fit the CPU's cache.
 };
 
 // ---- from memory ----
@@ -71,22 +73,6 @@ struct read_job {
     max_align_t ctx[];
 };
 
-// Replaces the chunks by their heads, and gives the buffer the segment's descriptor.
-static struct chunk_buf *lend_file(struct open_segment *s, struct chunk_buf *whole, uint64_t position)
-{
-    struct chunk_buf *heads = chunk_buf_create(CHUNK_HEAD_MAX);
-    struct chunk c;
-    for (size_t at = 0; chunk_decode_head(span_of(whole->bytes + at, whole->len - at), &c) == RC_OK;
-         at += c.size) {
-        memcpy(chunk_buf_extend(&heads, chunk_head_bytes(&c)), whole->bytes + at, chunk_head_bytes(&c));
-    }
-    chunk_buf_release(whole);
-    heads->file = s->data;
-    heads->file_position = position;
-    s->data = NULL;
-    return heads;
-}
-
 // Returns how many of the chunks in `buf` are intact, and ends the buffer behind them.
 static uint32_t verify(struct chunk_buf *buf, uint64_t first, const struct index_record *records,
                        uint32_t count)
@@ -105,45 +91,110 @@ static uint32_t verify(struct chunk_buf *buf, uint64_t first, const struct index
     return good;
 }
 
+// Consecutive chunks of one segment.
+struct chunk_run {
+    uint64_t first, position;
+    const struct index_record *records;
+    uint32_t count;
+    size_t bytes;
+};
+
+// The longest beginning of `run` that has at most `max_bytes`, but at least one chunk.
+static struct chunk_run run_prefix(struct chunk_run run, size_t max_bytes)
+{
+    const uint32_t count = run.count;
+    run.bytes = run.records[0].size;
+    for (run.count = 1; run.count < count && run.bytes + run.records[run.count].size <= max_bytes;) {
+        run.bytes += run.records[run.count++].size;
+    }
+    return run;
+}
+
+// Fills `buf` with the chunks up to the first that is damaged, and returns their number.
+static uint32_t read_run(struct open_segment *s, struct chunk_run run, struct chunk_buf *buf)
+{
+    assert(buf->cap >= run.bytes);
+    if (s->disk->read(s->data, run.position, buf->bytes, run.bytes, &buf->len) != RC_OK) {
+        buf->len = 0;
+    }
+    return verify(buf, run.first, run.records, run.count);
+}
+
+// Like read_run, but keeps only the chunks' heads, in a new buffer that takes the segment's descriptor.
+static uint32_t lend_run(struct open_segment *s, struct chunk_run run, struct chunk_buf **out)
+{
+    struct chunk_buf *heads = chunk_buf_create(CHUNK_HEAD_MAX), *scratch = chunk_buf_create(VERIFY_BYTES);
+    struct chunk_run rest = run;
+    for (bool is_intact = true; is_intact && rest.count > 0;) {
+        const struct chunk_run piece = run_prefix(rest, VERIFY_BYTES);
+        scratch->len = 0;
+        chunk_buf_extend(&scratch, piece.bytes);
+        const uint32_t good = read_run(s, piece, scratch);
+        struct chunk c;
+        for (size_t at = 0; chunk_decode_head(span_of(scratch->bytes + at, scratch->len - at), &c) == RC_OK;
+             at += c.size) {
+            memcpy(chunk_buf_extend(&heads, chunk_head_bytes(&c)), scratch->bytes + at, chunk_head_bytes(&c));
+        }
+        is_intact = good == piece.count;
+        rest.first += good;
+        rest.records += good;
+        rest.count -= good;
+        rest.position += scratch->len;
+    }
+    chunk_buf_release(scratch);
+    heads->file = s->data;
+    heads->file_position = run.position;
+    s->data = NULL;
+    *out = heads;
+    return run.count - rest.count;
+}
+
+// Reads the index records of the chunks from `run->first` on, until they cover `bytes`.
+static enum rc load_records(struct open_segment *s, size_t bytes, struct index_record *records,
+                            struct chunk_run *run)
+{
+    while (run->count < READ_CHUNKS_MAX && run->first + run->count <= s->last_index &&
+           (run->count == 0 || run->bytes < bytes)) {
+        const uint64_t left = s->last_index + 1 - run->first - run->count;
+        const uint32_t step = run->count == 0 ? 32 : run->count;
+        const uint32_t end = run->count + (left < step ? (uint32_t)left : step);
+        TRY(segment_records(s, run->first + run->count, end - run->count, records + run->count));
+        while (run->count < end) {
+            run->bytes += records[run->count++].size;
+        }
+    }
+    run->records = records;
+    run->position = records[0].position;
+    return RC_OK;
+}
+
 static enum rc read_chunks(struct read_job *j, struct open_segment *s)
 {
-    uint64_t first = j->read.from;
-    if (j->read.kind == CHUNKLOG_READ_OFFSET) {
-        TRY(segment_search(s, s->first_index, INDEX_BY_OFFSET, j->read.from, &first));
+    const struct chunklog_read *read = &j->read;
+    struct chunk_run run = {.first = read->from};
+    if (read->kind == CHUNKLOG_READ_OFFSET) {
+        TRY(segment_search(s, s->first_index, INDEX_BY_OFFSET, read->from, &run.first));
     }
-    if (first > s->last_index) {
+    if (run.first > s->last_index) {
         return RC_STALE;
     }
     struct index_record records[READ_CHUNKS_MAX];
-    uint32_t known = 0, count = 0;
-    size_t bytes = 0;
-    for (; count < READ_CHUNKS_MAX && first + count <= s->last_index; bytes += records[count++].size) {
-        if (count == known) {
-            const uint64_t left = s->last_index + 1 - first - known;
-            const uint32_t step = known == 0 ? 32 : known;
-            known += left < step ? (uint32_t)left : step;
-            TRY(segment_records(s, first + count, known - count, records + count));
-        }
-        if (count > 0 && bytes + records[count].size > j->read.max_bytes) {
-            break;
-        }
+    TRY(load_records(s, read->lend_bytes > read->max_bytes ? read->lend_bytes : read->max_bytes, records,
+                     &run));
+    const struct chunk_run lent = run_prefix(run, read->lend_bytes);
+    uint32_t count;
+    if (read->lend_bytes > 0 && lent.bytes / lent.count >= LEND_CHUNK_BYTES_MIN) {
+        count = lend_run(s, lent, &j->result.buf);
+    } else {
+        run = run_prefix(run, read->max_bytes);
+        j->result.buf = chunk_buf_create(run.bytes);
+        count = read_run(s, run, j->result.buf);
     }
-    struct chunk_buf *buf = j->result.buf = chunk_buf_create(bytes);
-    if (s->disk->read(s->data, records[0].position, buf->bytes, bytes, &buf->len) != RC_OK) {
-        chunk_buf_release(buf);
-        j->result.buf = NULL;
-        j->result.damaged_index = first;
-        return RC_CORRUPT;
-    }
-    count = verify(buf, first, records, count);
     if (count == 0) {
-        j->result.damaged_index = first;
+        j->result.damaged_index = run.first;
         return RC_CORRUPT;
     }
-    j->result.last_index = first + count - 1;
-    if (j->read.may_lend_file && buf->len / count >= LEND_CHUNK_BYTES_MIN) {
-        j->result.buf = lend_file(s, buf, records[0].position);
-    }
+    j->result.last_index = run.first + count - 1;
     return RC_OK;
 }
 

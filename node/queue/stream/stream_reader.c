@@ -16,7 +16,7 @@ struct stream_hold {
     struct list link;
     struct stream_service *service;
     struct stream_packet *packet;
-    size_t bytes;  // Of its chunks, wherever they are.
+    size_t bytes;  // What it counts towards AHEAD_BYTES.
     uint32_t refs;
 };
 
@@ -258,9 +258,12 @@ static void take_chunks(struct stream_reader *r, struct stream_packet *p)
     for (struct chunk c; next_chunk(p, &cursor, &c) != NULL;) {
         r->next_offset = c.first_offset + c.records;
     }
+    // Chunks in a file take no memory, so one more such reply is read ahead however large they are.
+    const bool is_in_file = p->slices_count > 0 && p->slices[0].buf->file != NULL;
+    const size_t bytes =
+        is_in_file && cursor.file_skipped > AHEAD_BYTES / 2 ? AHEAD_BYTES / 2 : cursor.file_skipped;
     struct stream_hold *hold = mem_alloc(sizeof(*hold));
-    *hold = (struct stream_hold){
-        .service = r->client.service, .packet = p, .bytes = cursor.file_skipped, .refs = 1};
+    *hold = (struct stream_hold){.service = r->client.service, .packet = p, .bytes = bytes, .refs = 1};
     list_add_tail(&r->holds, &hold->link);
     r->held_bytes += hold->bytes;
     budget_charge(r->client.service->config.budget, BUDGET_STREAM_READS, p->bytes);

@@ -20,6 +20,7 @@ static struct {
     uint64_t now, boot;
     enum chunklog_sync sync;
     bool is_alone;
+    size_t data_bytes;  // Of each new chunk.
     enum rc open_rc;
     struct term_run runs[8];
     uint32_t runs_count;
@@ -109,6 +110,7 @@ static inline void set_up(enum chunklog_sync sync, uint64_t seed)
     fx.disk = sim_disk_create();
     fx.sync = sync;
     fx.now = 1;
+    fx.data_bytes = DATA_BYTES;
     rng_seed(&fx.rng, seed);
     start(true);
 }
@@ -133,8 +135,8 @@ static inline void restart(bool loses_power)
 
 static inline struct chunk_slice make_chunk(uint64_t index, uint64_t epoch, struct chunk *c)
 {
-    struct chunk_buf *buf = chunk_begin(DATA_BYTES);
-    memset(chunk_buf_extend(&buf, DATA_BYTES), (int)index, DATA_BYTES);
+    struct chunk_buf *buf = chunk_begin(fx.data_bytes);
+    memset(chunk_buf_extend(&buf, fx.data_bytes), (int)index, fx.data_bytes);
     *c = (struct chunk){.index = index,
                         .epoch = epoch,
                         .first_offset = 10 * (index - 1),
