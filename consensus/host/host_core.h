@@ -47,7 +47,7 @@ enum {
 };
 #define HOST_CAMPAIGN_NS 20000ull              // this long for each that waits already.
 #define HOST_NEWS_NS (5 * 1000000ull)          // A commit that no append carried is announced after this.
-#define HOST_UNHURRIED_SEND_NS 1000000ull      // Unhurried entries that follow each other are sent at most this often.
+#define HOST_UNHURRIED_SEND_NS (4 * 1000000ull)  // Unhurried entries that follow each other are sent at most this often.
 #define HOST_UNHURRIED_NS (5 * 1000000ull)     // Unhurried entries are synced once no other sync has run for this long.
 #define HOST_ROOM_NS (1000000ull)              // Between two looks at a lane that others have filled.
 #define HOST_RETRY_NS (250 * 1000000ull)       // After "unknown group", and for snapshots that could not start.

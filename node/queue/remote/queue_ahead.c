@@ -5,7 +5,7 @@
 // It applies what it has proposed to a preview of the state, and passes the preview's assignments to the
 // consumers' lists of early deliveries. An assignment is passed on only while the messages that have left
 // the preview's ready list, and not yet the real one, are within the committed `ahead_max`. Otherwise the
-// preview waits at that entry. The leader raises `ahead_max` when consumers are held back by it, and lowers
+// preview waits at that entry. The leader raises `ahead_max` when half of it is in use, and lowers
 // it when it is not needed, because that many messages are marked as redelivered after a crash.
 #include "node/queue/fifo/queue_preview.h"
 #include "node/queue/remote/queue_leader.h"
@@ -149,8 +149,8 @@ bool queue_ahead_can_wait(const struct queue_replica *r, struct span settle)
     }
     const struct queue_fsm *f = queue_replica_state(r);
     const struct queue_ahead *a = ahead_of(r);
-    return f->ready_count == 0 || (a && a->has_preview && !a->is_waiting &&
-                                   distance(r, a->departed) < queue_fsm_ahead_max(f) / AHEAD_FACTOR);
+    return f->ready_count == 0 ||
+           (a && a->has_preview && !a->is_waiting && distance(r, a->departed) < queue_fsm_ahead_max(f) / 2);
 }
 
 static void drop_preview(struct queue_ahead *a)
@@ -309,14 +309,15 @@ static void advance(struct queue_replica *r, struct queue_ahead *a)
     while (a->is_waiting || apply_next(r, a)) {
         const uint32_t needed = a->index > r->applied ? distance(r, a->preview.fsm.busy->departed) : 0;
         a->peak = needed > a->peak ? needed : a->peak;
+        a->misses += needed > bound && !a->is_waiting;
+        // From half of the bound on, every acknowledgement starts a sync (queue_ahead_can_wait).
+        if (needed > bound / 2 && a->misses >= MISSES_BEFORE && bound < LIMIT_EARLY_DELIVERIES &&
+            a->bound_index <= r->applied) {
+            (void)propose_bound(r, a, bound_for(needed));  // The next entry tries again.
+        }
         if (needed > bound) {
-            a->misses += !a->is_waiting;
             a->is_waiting = true;
             group_hurry(r->handle);
-            if (a->misses >= MISSES_BEFORE && bound < LIMIT_EARLY_DELIVERIES &&
-                a->bound_index <= r->applied) {
-                (void)propose_bound(r, a, bound_for(needed));  // The next miss tries again.
-            }
             return;
         }
         a->is_waiting = false;

@@ -93,7 +93,7 @@ START_TEST(a_stream_of_unhurried_entries_does_not_put_off_the_first)
         propose_unhurried();
         run_ms(1);
     }
-    ck_assert_uint_ge(machine(1, 0)->entries, 5);
+    ck_assert_uint_ge(machine(1, 0)->entries, 4);
     expect_syncs(1);
     run_ms(20);
     ck_assert_uint_eq(machine(1, 0)->entries, 7);
