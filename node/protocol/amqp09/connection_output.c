@@ -21,7 +21,8 @@
 #include <stdlib.h>
 
 enum {
-    OUTPUT_KEEP_BYTES = 1 << 20,  // While busy; an idle connection gives it back at its next heartbeat.
+    // A full window and the message that went beyond it. An idle connection gives it back at its next heartbeat.
+    OUTPUT_KEEP_BYTES = 2 * LIMIT_CONNECTION_OUTPUT_BYTES,
     OUTPUT_WINDOW_MIN = 32 << 10,
     STUCK_CHECK_MS = 1000,
     STUCK_SECONDS_MAX = 30,
