@@ -100,6 +100,26 @@ def test_a_transactional_channel_waits_for_the_log(cluster, kind):
         assert syncs(cluster) - before >= 10  # Our own node's disk need not be part of each majority.
 
 
+@BOTH_TYPES
+def test_a_backup_holds_what_was_sent_early_and_not_acknowledged(cluster, kind, tmp_path):
+    queue = f"backup-{kind}"
+    fill(cluster, queue, kind, 100)
+    with slow_syncs(cluster, NODES, SYNC_S), cluster.connect("n2") as connection:
+        channel = connection.channel()
+        messages = consume(channel, queue)
+        take(channel, messages, 60)
+        assert next(messages)[0] == 60
+        cluster.ctl("n1", "backup", tmp_path / "backup")
+    for row in cluster.json("n1", "list_queues", "name"):
+        cluster.ctl("n1", "delete_queue", row["name"])
+    cluster.ctl("n1", "restore", tmp_path / "backup")
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        count = channel.queue_declare(queue, passive=True).method.message_count
+        restored = [number for number, _ in take(channel, consume(channel, queue), count)]
+    assert count >= 40 and restored == list(range(100 - count, 100))
+
+
 def test_a_transfer_of_the_lead_repeats_nothing(cluster):
     fill(cluster, "transfer", "quorum", 300)
     with slow_syncs(cluster, NODES, SYNC_S / 5), cluster.connect("n3") as connection:

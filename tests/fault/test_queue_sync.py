@@ -2,6 +2,7 @@
 import contextlib
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pika
 import pytest
@@ -132,6 +133,21 @@ def test_a_dead_letter_waits_for_its_sync(cluster):
         assert connection.recv(QUIET_S) is None
         assert listed(cluster, "letters", "messages") == before
     wait_until(lambda: counts(watcher, "letters")[0] == before + 1, "the dead letter")
+
+
+def test_a_moved_message_stays_in_its_source_until_it_is_synced(cluster):
+    for queue in ("source", "target"):
+        cluster.declare("n1", queue, INTERVAL)
+        await_early_confirms(cluster, queue)
+    total = sum(counts(login(cluster), queue)[0] for queue in ("source", "target"))
+    before = listed(cluster, "source", "messages")
+    with ThreadPoolExecutor() as pool:
+        with stalled_syncs(cluster):
+            moving = pool.submit(cluster.ctl, "n1", "move_messages", "source", "target", "--all")
+            assert not wait([moving], timeout=3 * QUIET_S).done
+            assert listed(cluster, "source", "messages") == before > 0
+        moving.result()
+    assert len(take_all(cluster, "target")) == total
 
 
 def test_an_orderly_stop_loses_nothing_and_marks_nothing(cluster):
