@@ -721,6 +721,7 @@ struct host *host_create(const struct host_config *config)
         .damaged = hook_damaged,
         .outlives_damage = hook_outlives_damage,
         .removal = config->removal,
+        .reads = config->reads,
         .ctx = h,
     };
     h->store = store_worker_bind(config->store, config->worker, config->cold, &hooks);

@@ -211,7 +211,7 @@ struct removing {
     uint64_t submitted;    // As of the beginning of the rest.
 };
 
-// Owner thread: the worker's, but for `cold` (jobs).
+// Owner thread: the worker's, but for `cold` and `reader` (jobs).
 struct store_worker {
     struct store *store;
     uint32_t index;
@@ -231,6 +231,7 @@ struct store_worker {
     uint64_t completed;        // Everything of the turns up to this one has come back.
     bool has_failed;     // A submission failed: nothing is planned, published or deleted any more.
     struct cold cold;
+    struct cold reader;  // For the jobs on hooks.reads.
     // Retirement.
     struct list closed;          // struct closed_file, ascending.
     uint64_t closed_seq;         // Highest told.

@@ -47,6 +47,13 @@ static void barrier_done(struct job *job)
     container_of(job, struct leaving, job)->is_barrier_done = true;
 }
 
+// Snapshots are read on the cold executor and entries on the other, so the barrier passes through both.
+static void cold_barrier_done(struct job *job)
+{
+    job->done = barrier_done;
+    exec_submit(container_of(job, struct leaving, job)->worker->hooks.reads, job);
+}
+
 void leave_begin(struct store_worker *w, uint64_t seq)
 {
     struct leaving *l = mem_zalloc(sizeof(*l));
@@ -65,7 +72,7 @@ void leave_begin(struct store_worker *w, uint64_t seq)
     }
     plan_begin(w, &l->plan, leaving_free);
     list_add_tail(&w->leaving, &l->link);
-    l->job = (struct job){.run = barrier_run, .done = barrier_done};
+    l->job = (struct job){.run = barrier_run, .done = cold_barrier_done};
     exec_submit(w->exec, &l->job);
 }
 

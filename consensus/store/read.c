@@ -4,7 +4,7 @@
 // is never returned (P12).
 //
 // A file that a planned read refers to stays until the read has run: segments are held by count, WAL files
-// leave only after a barrier behind them in the executor's order (leave.c).
+// leave only after a barrier behind them in the executors' order (leave.c).
 #include "consensus/store/read.h"
 
 static bool plan_item(struct read_plan *p, struct glog *g, uint64_t index, const struct run **last_run)
@@ -83,9 +83,9 @@ static enum rc item_find(struct cold *cold, struct cold_file f, uint64_t positio
     return large > room ? RC_MORE : RC_OK;
 }
 
-static enum rc item_record(struct read_plan *p, const struct read_item *item, uint64_t room, struct span *record)
+static enum rc item_record(struct read_plan *p, struct cold *cold, const struct read_item *item, uint64_t room,
+                           struct span *record)
 {
-    struct cold *cold = &p->worker->cold;
     struct record_disk r;
     uint64_t position = item->at, size = 0;
     switch (item->kind) {
@@ -117,12 +117,11 @@ static enum rc item_record(struct read_plan *p, const struct read_item *item, ui
 
 // Appends a sound record that stands for a damaged entry. In a segment even one without a header can be replaced,
 // because its run knows its term.
-static enum rc put_damaged(struct read_plan *p, const struct read_item *item, struct buf *to)
+static enum rc put_damaged(struct read_plan *p, struct cold *cold, const struct read_item *item, struct buf *to)
 {
     if (item->kind != READ_WAL && item->kind != READ_RUN) {
         return RC_CORRUPT;
     }
-    struct cold *cold = &p->worker->cold;
     const struct run *run = item->kind == READ_RUN ? (const struct run *)(const void *)p->runs.ptr + item->at : NULL;
     const struct cold_file f = {.seq = run ? run->segment->seq : item->seq, .is_segment = run != NULL};
     uint64_t position = item->at;
@@ -138,7 +137,7 @@ static enum rc put_damaged(struct read_plan *p, const struct read_item *item, st
     return RC_OK;
 }
 
-enum rc read_plan_execute(struct read_plan *p, size_t bytes_max, struct buf *to)
+enum rc read_plan_execute(struct read_plan *p, struct cold *cold, size_t bytes_max, struct buf *to)
 {
     enum rc rc = RC_OK;
     for (p->read_count = 0; p->read_count < p->items_count; p->read_count++) {
@@ -147,9 +146,9 @@ enum rc read_plan_execute(struct read_plan *p, size_t bytes_max, struct buf *to)
             break;
         }
         // What has no room is not read for nothing if it is large (cold.h): it may be 128 MiB.
-        rc = item_record(p, &p->items[p->read_count], to->len > 0 ? bytes_max - to->len : UINT64_MAX, &record);
+        rc = item_record(p, cold, &p->items[p->read_count], to->len > 0 ? bytes_max - to->len : UINT64_MAX, &record);
         if (rc == RC_CORRUPT && p->takes_damaged) {
-            rc = put_damaged(p, &p->items[p->read_count], to);
+            rc = put_damaged(p, cold, &p->items[p->read_count], to);
             if (rc == RC_OK) {
                 continue;
             }
@@ -158,11 +157,11 @@ enum rc read_plan_execute(struct read_plan *p, size_t bytes_max, struct buf *to)
             rc = rc == RC_MORE ? RC_OK : rc;
             break;
         }
-        if (!cold_take(&p->worker->cold, record, to)) {
+        if (!cold_take(cold, record, to)) {
             buf_span_bytes(to, record);
         }
     }
-    cold_end(&p->worker->cold);
+    cold_end(cold);
     return rc;
 }
 
@@ -192,7 +191,7 @@ static void read_run(struct job *job)
 {
     struct glog_read *r = container_of(job, struct glog_read, job);
     struct glog_read_job *j = r->plan;
-    r->rc = read_plan_execute(&j->read, r->bytes_max, &r->bytes);
+    r->rc = read_plan_execute(&j->read, &j->read.worker->reader, r->bytes_max, &r->bytes);
     r->read_count = j->read.read_count;
 }
 
@@ -207,7 +206,7 @@ static void read_done(struct job *job)
         read_plan_end(&j->read);
         plan_request(j, g);
         r->bytes.len = 0;
-        exec_submit(w->exec, &r->job);
+        exec_submit(w->hooks.reads, &r->job);
         return;
     }
     plan_end(w, &j->plan);
@@ -235,5 +234,5 @@ void glog_read_start(struct glog *g, struct glog_read *r)
     buf_init(&r->bytes);
     r->job.run = read_run;
     r->job.done = read_done;
-    exec_submit(g->worker->exec, &r->job);
+    exec_submit(g->worker->hooks.reads, &r->job);
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reading entries by index from disk: planned on the worker (where is what), executed on the cold thread.
+// Reading entries by index from disk: planned on the worker (where is what), executed in a job.
 #pragma once
 #include "consensus/store/core.h"
 
@@ -26,5 +26,5 @@ struct read_plan {
 // Worker. Stops behind the first index that is nowhere.
 void read_plan_begin(struct read_plan *p, struct glog *g, const uint64_t *indexes, uint32_t count);
 void read_plan_end(struct read_plan *p);
-// Cold thread: appends records to `to` until it holds `bytes_max` (at least one).
-MUST_USE enum rc read_plan_execute(struct read_plan *p, size_t bytes_max, struct buf *to);
+// In a job, with the `cold` of its executor: appends records to `to` until it holds `bytes_max` (at least one).
+MUST_USE enum rc read_plan_execute(struct read_plan *p, struct cold *cold, size_t bytes_max, struct buf *to);

@@ -72,6 +72,7 @@ static struct store *store_create(const struct store_config *config)
         list_init(&w->doomed);
         list_init(&w->handed);
         cold_init(&w->cold, config->disk);
+        cold_init(&w->reader, config->disk);
         compaction_init(w);
     }
     return s;

@@ -138,7 +138,7 @@ static void sending_run(struct job *job)
         return;
     }
     if (s->has_entries) {
-        r->rc = read_plan_execute(&s->entries, r->bytes_max, &r->bytes);
+        r->rc = read_plan_execute(&s->entries, cold, r->bytes_max, &r->bytes);
         if (r->rc == RC_OK) {
             assert(s->entries.read_count > 0);
             r->position = s->entries.items[s->entries.read_count - 1].index + 1;

@@ -46,6 +46,7 @@ struct store_worker *store_worker_bind(struct store *s, uint32_t worker, struct 
     w->exec = cold;
     w->hooks = *hooks;
     w->hooks.removal = hooks->removal != NULL ? hooks->removal : cold;
+    w->hooks.reads = hooks->reads != NULL ? hooks->reads : cold;
     // Left from before the start: the last few may wait until a new file is closed (their groups may be able
     // to take snapshots by then); a node that is restarted over and over must not gather them.
     for (uint32_t i = 0; i + RECOVERED_FILES_KEPT < s->recovered_count; i++) {
@@ -423,6 +424,7 @@ static void worker_close(struct store_worker *w)
     map_deinit(&w->receives);
     arena_deinit(&w->arena);
     cold_deinit(&w->cold);
+    cold_deinit(&w->reader);
 }
 
 void store_close(struct store *s)

@@ -129,6 +129,9 @@ struct store_hooks {
     // Segments nobody refers to any more are removed there: to remove a large file can take a disk a tenth of a second, for
     // which reads need not wait. NULL: on the cold executor.
     struct exec *removal;
+    // Entries are read there, so that a consumer does not wait while a segment is written and synced. NULL: on the cold
+    // executor.
+    struct exec *reads;
     void *ctx;
 };
 struct store_worker *store_worker_bind(struct store *s, uint32_t worker, struct exec *cold,

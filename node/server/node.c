@@ -275,6 +275,8 @@ static enum rc start_threads(struct node *n)
     TRY(wal_thread_start(&wal, store_wal(n->cluster.store), &n->wal));
     struct executor_config cold = {.name = "cold", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&cold, &n->cold));
+    struct executor_config reads = {.name = "read", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
+    TRY(executor_start(&reads, &n->reads));
     struct executor_config removal = {.name = "removal", .submitters = n->workers_count, .give_back = give_back, .ctx = n};
     TRY(executor_start(&removal, &n->removal));
     TRY(drivers_start(n, give_back));
@@ -546,6 +548,7 @@ void node_stop(struct node *n)
     }
     wal_thread_stop(n->wal);
     executor_stop(n->cold);
+    executor_stop(n->reads);
     executor_stop(n->removal);
     drivers_stop(n);
     metastore_stop_waiting();

@@ -92,7 +92,7 @@ struct node {
     struct listeners listeners;
     uint32_t discovered_count;      // Peers that DNS listed at start-up. Main thread.
     struct wal_thread *wal;
-    struct executor *cold, *removal, *meta;
+    struct executor *cold, *reads, *removal, *meta;
     struct node_drivers drivers;
     struct session_quotas *quotas;
     struct net_share *share;        // All workers' way to `peers`.

@@ -6,7 +6,7 @@
 #include "node/server/node.h"
 #include <stdlib.h>
 
-#define COLD_JOB_NS UINT64_C(4000000000)  // The cold thread also has long jobs of queues, which are no stall.
+#define COLD_JOB_NS UINT64_C(4000000000)  // The cold and read threads have long jobs, which are no stall.
 #define NO_SPACE_NS UINT64_C(6000000000)  // A write that found no space is repeated within this time.
 
 enum rc drivers_start(struct node *n, void (*give_back)(void *ctx, uint32_t worker, struct job *job))
@@ -38,7 +38,8 @@ uint64_t drivers_stall_age_ns(const struct node *n)
         }
     }
     const uint64_t write = executor_job_age_ns(n->drivers.write), sync = executor_job_age_ns(n->drivers.sync);
-    const uint64_t cold = executor_job_age_ns(n->cold), longer = write > sync ? write : sync;
+    const uint64_t segments = executor_job_age_ns(n->cold), reads = executor_job_age_ns(n->reads);
+    const uint64_t cold = segments > reads ? segments : reads, longer = write > sync ? write : sync;
     return cold > longer + COLD_JOB_NS ? cold - COLD_JOB_NS : longer;
 }
 
@@ -109,7 +110,7 @@ void drivers_attach(struct node_worker *w)
         .disk = n->cluster.disk,
         .write = executor_port(n->drivers.write, w->number),
         .sync = executor_port(n->drivers.sync, w->number),
-        .read = executor_port(n->cold, w->number),
+        .read = executor_port(n->reads, w->number),
         .background = executor_port(n->removal, w->number),
         .worker_of = worker_of,
         .post = post,

@@ -140,7 +140,7 @@ struct sim_node {
     uint64_t incarnation;
     struct sim_disk *disk;
     struct rng rng;
-    struct sim_exec cold, removal;
+    struct sim_exec cold, reads, removal;
     struct sim_net net;
     struct store *store;
     struct host *host;

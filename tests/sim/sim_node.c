@@ -523,6 +523,7 @@ void sim_node_start(struct sim_node *n)
     n->wal_tries = 0;
     n->is_wal_busy = n->is_paused = false;
     exec_start(&n->cold, n);
+    exec_start(&n->reads, n);
     exec_start(&n->removal, n);
     list_init(&n->wal_done);
     memset(n->commit_seen, 0, sizeof(n->commit_seen));
@@ -545,6 +546,7 @@ void sim_node_start(struct sim_node *n)
             .store = n->store,
             .net = &n->net.base,
             .cold = &n->cold.base,
+            .reads = &n->reads.base,
             .removal = &n->removal.base,
             .wal_submit = wal_submit_hook,
             .wal_submit_ctx = n,

@@ -3,9 +3,9 @@
 //
 // Each attached consumer has a cursor: the number of the last delivery sent. The pump sends what is unsettled above it,
 // as long as the window (bytes sent and not taken) and the lane allow; the same loop serves new deliveries, repeats after
-// an attach and those that waited. Bodies come from the log: in memory, or read ahead on the cold thread, in reads of at
+// an attach and those that waited. Bodies come from the log: in memory, or read ahead on the read thread, in reads of at
 // most QUEUE_COLD_BYTES and less the more consumers have some. While few have, a consumer has two: the second is under way
-// while the first is sent, else the disk, the cold thread and this one would take turns; and one that is alone is read what
+// while the first is sent, else the disk, the read thread and this one would take turns; and one that is alone is read what
 // it will get next, too: else each read would wait until what came before is settled, and a window of one message would be
 // a read a message. Where many have some it is not: they would hold it as long as they work on their messages. Deliveries
 // of a consumer never overtake one another.

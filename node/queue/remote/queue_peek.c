@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The message is read where it lies: in memory, or in the log's files on the cold thread.
+// The message is read where it lies: in memory, or in the log's files on the read thread.
 #include "node/queue/queue_peek.h"
 #include "node/base/mem.h"
 #include "node/queue/fifo/queue_command.h"

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reads the log entries of dead letters for a queue's leader: from memory, or in batches on the cold thread.
+// Reads the log entries of dead letters for a queue's leader: from memory, or in batches on the read thread.
 // Thread: the service's worker.
 #pragma once
 #include "node/queue/remote/queue_parts.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Scans on the leader (queue_scan.h): a read barrier, a view of the state, and then the log entries of one
-// batch after another, from memory or on the cold thread.
+// batch after another, from memory or on the read thread.
 #include "node/queue/fifo/queue_view.h"
 #include "node/queue/remote/queue_leader.h"
 #include "proto/record.h"
@@ -22,7 +22,7 @@ struct queue_scan {
     uint64_t end, position, removed, damaged;
     uint64_t removal_index;   // Of the removal that is not applied yet; 0: none.
     int64_t now_ms, wall_ms;  // The queue's time and the wall clock when the view was made.
-    bool is_waiting;          // For the barrier or the cold thread, which then frees a closed scan.
+    bool is_waiting;          // For the barrier or the read thread, which then frees a closed scan.
     bool is_closed, is_drained;
     struct glog_read read;
     struct buf keys;

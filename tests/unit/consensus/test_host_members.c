@@ -100,12 +100,12 @@ START_TEST(a_snapshot_that_failed_is_sent_again_whatever_waits_for_another_node_
 }
 END_TEST
 
-static void cold_goes_on(struct sim_node *n)
+static void executor_goes_on(struct sim_exec *x)
 {
-    n->cold.is_busy = false;
-    struct list *first = list_pop(&n->cold.jobs);
+    x->is_busy = false;
+    struct list *first = list_pop(&x->jobs);
     if (first) {
-        n->cold.base.submit(&n->cold.base, list_entry(first, struct job, link));
+        x->base.submit(&x->base, list_entry(first, struct job, link));
     }
 }
 
@@ -144,7 +144,7 @@ START_TEST(a_slow_learner_holds_the_leaders_log_up_to_a_bound)
     }
     ck_assert_uint_gt(status(1, 0).snapshot, sent);  // but not for 80 MB.
     ck_assert_uint_lt(grown, bound + (4 << 20));  // Until the next log file is retired.
-    cold_goes_on(n);
+    executor_goes_on(&n->cold);
     run_ms(70000);
     ck_assert_uint_eq(machine(3, 0)->entries, 11000);
     ck_assert_uint_eq(machine(3, 0)->chain, machine(1, 0)->chain);
@@ -182,15 +182,15 @@ START_TEST(groups_that_are_behind_on_one_node_are_fed_from_disk_a_window_at_a_ti
     }
     run_ms(300);
     struct sim_node *n = &s->nodes[0];
-    n->cold.is_busy = true;  // They pile up.
+    n->reads.is_busy = true;  // They pile up.
     restart(3);
     run_ms(1000);
     uint32_t waiting = 0;
-    list_each (l, &n->cold.jobs) {
+    list_each (l, &n->reads.jobs) {
         waiting++;
     }
     ck_assert_uint_eq(waiting, FEEDS);
-    cold_goes_on(n);
+    executor_goes_on(&n->reads);
     run_ms(5000);
     for (uint32_t slot = 0; slot < GROUPS; slot++) {
         ck_assert_uint_eq(machine(3, slot)->entries, 30);

@@ -558,6 +558,74 @@ START_TEST(a_read_under_way_holds_the_wal_file_it_refers_to)
 }
 END_TEST
 
+static struct test_exec reads;
+
+static void run_reads(void)
+{
+    for (struct list *item; (item = list_pop(&reads.waiting)) != NULL;) {
+        struct job *job = list_entry(item, struct job, link);
+        job->run(job);
+        job->done(job);
+    }
+}
+
+// Leaves group 1 with entries that are only in a closed WAL file, and gives reads an executor of their own.
+static void close_a_file_with_cold_entries(void)
+{
+    fx.models[1].snapshots_refused = true;
+    append_many(&fx, 1, 1, 1000, 20);
+    fixture_close(&fx);
+    sim_disk_kill(fx.disk);
+    fixture_open(&fx);
+    reads.base.submit = on_exec;
+    list_init(&reads.waiting);
+    fx.workers[0]->hooks.reads = &reads.base;
+    while (fx.closed_count == 0) {
+        append(&fx, GROUPS_MAX, 1, 4000);
+        flush(&fx);
+        (void)pump_wal(&fx);
+        tell_done(&fx);
+    }
+    tell_closed(&fx);
+    flush(&fx);
+}
+
+START_TEST(a_read_does_not_wait_for_a_flush)
+{
+    close_a_file_with_cold_entries();
+    ck_assert(!list_is_empty(&fx.execs[0].waiting));
+    uint64_t index = 3;
+    bool is_done = false;
+    struct glog_read r = {
+        .indexes = &index, .indexes_count = 1, .bytes_max = 1, .done = on_read_done, .owner = &is_done};
+    glog_read_start(log_of(&fx, 1), &r);
+    run_reads();
+    ck_assert(is_done);
+    ck_assert_int_eq(r.rc, RC_OK);
+    ck_assert_uint_eq(r.read_count, 1);
+    buf_deinit(&r.bytes);
+}
+END_TEST
+
+START_TEST(a_flush_that_overtakes_a_read_leaves_it_its_wal_file)
+{
+    close_a_file_with_cold_entries();
+    uint64_t index = 3;
+    bool is_done = false;
+    struct glog_read r = {
+        .indexes = &index, .indexes_count = 1, .bytes_max = 1, .done = on_read_done, .owner = &is_done};
+    glog_read_start(log_of(&fx, 1), &r);
+    settle(&fx);
+    ck_assert(!is_done);
+    ck_assert_uint_eq(fx.retired_count, 0);
+    run_reads();
+    settle(&fx);
+    ck_assert_int_eq(r.rc, RC_OK);
+    ck_assert_uint_gt(fx.retired_count, 0);
+    buf_deinit(&r.bytes);
+}
+END_TEST
+
 START_TEST(every_worker_must_be_through_with_a_file_before_it_goes)
 {
     fixture_deinit(&fx);
@@ -672,6 +740,8 @@ int main(void)
     tcase_add_test(t, a_replica_of_which_nothing_was_left_stays_amnesiac);
     tcase_add_test(t, a_full_disk_delays_retirement_and_loses_nothing);
     tcase_add_test(t, a_read_under_way_holds_the_wal_file_it_refers_to);
+    tcase_add_test(t, a_read_does_not_wait_for_a_flush);
+    tcase_add_test(t, a_flush_that_overtakes_a_read_leaves_it_its_wal_file);
     tcase_add_test(t, every_worker_must_be_through_with_a_file_before_it_goes);
     tcase_add_test(t, a_crash_at_any_disk_operation_loses_nothing);
     tcase_add_test(t, a_killed_process_at_any_disk_operation_loses_nothing);
