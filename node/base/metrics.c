@@ -9,7 +9,6 @@
 #include <stdlib.h>
 
 enum { NAME_MAX_BYTES = 255, KEY_MAX_BYTES = 1 + 2 * NAME_MAX_BYTES };
-#define SAMPLE_NS UINT64_C(5000000000)
 
 const uint64_t metrics_size_limits[METRICS_SIZE_BUCKETS] = {100,      1000,     10000,     100000,    1000000,
                                                             10000000, 50000000, 100000000, UINT64_MAX};
@@ -36,7 +35,6 @@ struct objects {
     struct map exchanges;  // exchange_key -> struct metrics_exchange, followed by that key.
     struct metrics_queue *last_queue;
     struct metrics_exchange *last_exchange;
-    uint64_t sampled_ns;
 };
 
 _Thread_local struct metrics metrics_own;
@@ -93,7 +91,8 @@ void metrics_flow(enum metrics_protocol protocol, unsigned queue_type, uint64_t 
     if (!own.last_queue || own.last_queue->group != group) {
         own.last_queue = queue_of(group);
     }
-    own.last_queue->flow[event].total += n;
+    series_touch(&own.last_queue->series, SERIES_DAY, own.last_queue->flow, METRICS_FLOW);
+    own.last_queue->flow[event] += n;
     metrics_own.flow[protocol][queue_type][event] += n;
 }
 
@@ -110,9 +109,17 @@ void metrics_queue_each(void (*each)(void *ctx, const struct metrics_queue *q), 
     }
 }
 
+static void free_queue(struct metrics_queue *q)
+{
+    if (q) {
+        series_deinit(&q->series);
+        slab_free(q, sizeof(*q));
+    }
+}
+
 void metrics_queue_forget(uint64_t group)
 {
-    slab_free(map_remove(&objects()->queues, group), sizeof(struct metrics_queue));
+    free_queue(map_remove(&objects()->queues, group));
     own.last_queue = NULL;
 }
 
@@ -153,8 +160,16 @@ void metrics_exchange_publish(struct span vhost, struct span name, uint32_t queu
     if (!x || !span_equal(x->name, name) || !span_equal(x->vhost, vhost)) {
         x = own.last_exchange = exchange_of(vhost, name);
     }
-    x->publish_in.total++;
-    x->publish_out.total += queues;
+    series_touch(&x->series, SERIES_DAY, x->totals, METRICS_ROUTING);
+    x->totals[METRIC_PUBLISH_IN]++;
+    x->totals[METRIC_PUBLISH_OUT] += queues;
+}
+
+const struct metrics_exchange *metrics_exchange_find(struct span vhost, struct span name)
+{
+    uint8_t key[KEY_MAX_BYTES];
+    const bool fits = vhost.len <= NAME_MAX_BYTES && name.len <= NAME_MAX_BYTES;
+    return fits ? map_get_bytes(&objects()->exchanges, exchange_key(key, vhost, name)) : NULL;
 }
 
 void metrics_exchange_each(void (*each)(void *ctx, const struct metrics_exchange *x), void *ctx)
@@ -165,51 +180,32 @@ void metrics_exchange_each(void (*each)(void *ctx, const struct metrics_exchange
     }
 }
 
+static void free_exchange(struct metrics_exchange *x)
+{
+    if (x) {
+        series_deinit(&x->series);
+        free(x);
+    }
+}
+
 void metrics_exchange_forget(struct span vhost, struct span name)
 {
     uint8_t key[KEY_MAX_BYTES];
-    free(map_remove_bytes(&objects()->exchanges, exchange_key(key, vhost, name)));
+    free_exchange(map_remove_bytes(&objects()->exchanges, exchange_key(key, vhost, name)));
     own.last_exchange = NULL;
 }
 
 // ---- All objects ----
 
-static void sample_count(struct metrics_count *c, float seconds)
-{
-    c->rate = (float)((uint32_t)c->total - c->sampled) / seconds;
-    c->sampled = (uint32_t)c->total;
-}
-
-// A worker that sleeps misses samples, but counts nothing meanwhile either.
-void metrics_sample(uint64_t now_ns)
-{
-    if (now_ns < own.sampled_ns + SAMPLE_NS) {
-        return;
-    }
-    const float seconds = (float)(now_ns - own.sampled_ns) / 1e9f;
-    own.sampled_ns = now_ns;
-    uint32_t pos = 0;
-    for (struct metrics_queue *q; (q = map_next(&objects()->queues, &pos, NULL, NULL));) {
-        for (size_t i = 0; i < METRICS_FLOW; i++) {
-            sample_count(&q->flow[i], seconds);
-        }
-    }
-    pos = 0;
-    for (struct metrics_exchange *x; (x = map_next(&own.exchanges, &pos, NULL, NULL));) {
-        sample_count(&x->publish_in, seconds);
-        sample_count(&x->publish_out, seconds);
-    }
-}
-
 void metrics_release(void)
 {
     uint32_t pos = 0;
     for (struct metrics_queue *q; (q = map_next(&objects()->queues, &pos, NULL, NULL));) {
-        slab_free(q, sizeof(*q));
+        free_queue(q);
     }
     pos = 0;
     for (struct metrics_exchange *x; (x = map_next(&own.exchanges, &pos, NULL, NULL));) {
-        free(x);
+        free_exchange(x);
     }
     map_deinit(&own.queues);
     map_deinit(&own.exchanges);

@@ -4,7 +4,7 @@
 // Each thread counts in its own copy, without locks or atomics, and node/mgmt visits the workers to add them
 // up. Counters of a single queue or exchange are made on first use, so an idle object costs nothing.
 #pragma once
-#include "node/base/span.h"
+#include "node/base/series.h"
 
 // A client protocol counts under its number in the registry (node/protocol/registry.h), below METRICS_HTTP.
 enum metrics_protocol { METRICS_HTTP = 8, METRICS_PROTOCOLS };
@@ -51,8 +51,12 @@ enum metrics_flow {
     METRICS_FLOW
 };
 
+// Messages of classic and quorum queues that a leader reads from disk to deliver, or stores durably.
+enum metrics_disk { METRIC_DISK_READS, METRIC_DISK_WRITES, METRICS_DISK };
+
 struct metrics {
     uint64_t churn[METRICS_CHURN];
+    uint64_t disk[METRICS_DISK];
     int64_t client[METRICS_PROTOCOLS][METRICS_CLIENT];
     uint64_t sizes[METRICS_PROTOCOLS][METRICS_SIZE_BUCKETS];  // Not cumulative; see metrics_size_limits.
     uint64_t flow[METRICS_PROTOCOLS][METRICS_QUEUE_TYPES][METRICS_FLOW];
@@ -85,30 +89,26 @@ void metrics_received(enum metrics_protocol protocol, uint64_t count, uint64_t b
 void metrics_flow(enum metrics_protocol protocol, unsigned queue_type, uint64_t group,
                   enum metrics_flow event, uint64_t n);
 
-// A counter of one object.
-struct metrics_count {
-    uint64_t total;
-    uint32_t sampled;  // The low bits of `total` at the last sample.
-    float rate;        // Per second, between the last two samples.
-};
-// Updates this thread's rates if five seconds have passed since it last did. Call it in every loop turn.
-void metrics_sample(uint64_t now_ns);
-
 struct metrics_queue {
     uint64_t group;
-    struct metrics_count flow[METRICS_FLOW];
+    struct time_series series;
+    uint64_t flow[METRICS_FLOW];
 };
 // Returns NULL if this thread has counted nothing for the queue.
 const struct metrics_queue *metrics_queue_find(uint64_t group);
 void metrics_queue_each(void (*each)(void *ctx, const struct metrics_queue *q), void *ctx);
 void metrics_queue_forget(uint64_t group);  // The queue was deleted.
 
+enum metrics_routing { METRIC_PUBLISH_IN, METRIC_PUBLISH_OUT, METRICS_ROUTING };
 struct metrics_exchange {
     struct span vhost, name;  // Owned.
-    struct metrics_count publish_in, publish_out;
+    struct time_series series;
+    uint64_t totals[METRICS_ROUTING];
 };
 // Counts one message that was published to an exchange and reached `queues` queues.
 void metrics_exchange_publish(struct span vhost, struct span name, uint32_t queues);
+// Returns NULL if this thread has counted nothing for the exchange.
+const struct metrics_exchange *metrics_exchange_find(struct span vhost, struct span name);
 void metrics_exchange_each(void (*each)(void *ctx, const struct metrics_exchange *x), void *ctx);
 void metrics_exchange_forget(struct span vhost, struct span name);  // The exchange was deleted.
 

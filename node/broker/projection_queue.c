@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queues of the projection. On the worker that owns a queue's group, the queue's record also starts and ends the local
 // replica: that is the only way replicas come and go (law 3).
-#include "node/base/metrics.h"
+#include "node/base/history.h"
 #include "node/broker/membership.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
@@ -393,6 +393,7 @@ void queue_remove(struct broker_vhost *v, struct queue *q)
     engine_change_queue_gone(b, q);
     reaper_queue_removed(b, q);
     metrics_queue_forget(q->pub.target->group);
+    history_queue_forget(q->pub.target->group);
     // Every worker of every node sees the deletion, whatever caused it. One of them counts it.
     if (!b->is_closing && b->config.worker == 0 && q->pub.target->members[0].node_id == b->config.node_id) {
         metrics_churn(METRIC_QUEUE_DELETED);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Virtual hosts: their projection and changes to them.
+#include "node/base/history.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
 
@@ -25,6 +26,7 @@ void vhost_free(struct broker_vhost *v)
         queue_remove(v, q);
     }
     map_deinit(&v->queues);
+    history_vhost_forget(span_str(v->name));
     exchanges_deinit(v);
     policies_deinit(v);
     permissions_free(&v->permissions);

@@ -156,15 +156,15 @@ static void begin(struct http_request *r)
 
 void route_run(struct http_request *r)
 {
-    if (http_query(r, "lengths_age") || http_query(r, "msg_rates_age") || http_query(r, "data_rates_age") ||
-        http_query(r, "node_stats_age")) {
-        http_set_header(r, "X-Warren-Note", "no history is kept, so this has current rates and no samples");
+    if (!samples_check(r)) {
+        return;
     }
     // A health check is small, and must be answered while listings wait.
     const bool is_check = r->route->is_public || span_starts_with(span_str(r->route->path), "health");
     const bool takes_messages = r->route->verb && strcmp(r->route->verb, "get_messages") == 0;
     if (takes_messages || (strcmp(r->method, "GET") == 0 && !is_check)) {
-        http_reserve_listing(r, (uintptr_t)r->route + (http_query(r, "page") != NULL), r->route->run);
+        const unsigned form = (http_query(r, "page") != NULL) + 2U * samples_are_wanted(r);
+        http_reserve_listing(r, (uintptr_t)r->route + form, r->route->run);
     } else {
         r->route->run(r);
     }

@@ -46,9 +46,49 @@ static json_t *select_columns(json_t *value, const char *columns)
     return selected;
 }
 
+static void respond_kept(struct http_request *r)
+{
+    const char *columns = http_query(r, "columns");
+    json_t *items = json_object_get(r->kept, "items");
+    if (items) {
+        json_object_set_new(r->kept, "items", select_columns(json_incref(items), columns));
+    }
+    http_respond_json(r, 200, items ? json_incref(r->kept) : select_columns(json_incref(r->kept), columns));
+}
+
+// Takes `answer`, which is `objects` itself or a page with them as its "items".
+static void respond_with_samples(struct http_request *r, json_t *answer, json_t *objects)
+{
+    json_decref(r->kept);
+    r->kept = answer;
+    if (samples_are_wanted(r)) {
+        samples_add(r, objects, respond_kept);
+    } else {
+        respond_kept(r);
+    }
+}
+
 void listing_respond(struct http_request *r, json_t *value)
 {
-    http_respond_json(r, 200, select_columns(value, http_query(r, "columns")));
+    respond_with_samples(r, value, value);
+}
+
+// Samples need to know the object, and the current value that belongs to each K_details.
+static void add_sampled_columns(json_t *wanted, const char *known)
+{
+    for (size_t i = json_array_size(wanted); i-- > 0;) {
+        const char *column = json_string_value(json_array_get(wanted, i)),
+                   *suffix = strstr(column, "_details");
+        char *name = suffix ? mem_strndup(column, (size_t)(suffix - column)) : NULL;
+        if (name && mgmt_has_word(known, name)) {
+            json_array_append_new(wanted, json_string(name));
+        }
+        free(name);
+    }
+    json_array_append_new(wanted, json_string("name"));
+    if (mgmt_has_word(known, "vhost")) {
+        json_array_append_new(wanted, json_string("vhost"));
+    }
 }
 
 // Asks only for the columns that are wanted. Those that Warren lacks are left out, as RabbitMQ does.
@@ -63,6 +103,9 @@ static void narrow_columns(const struct http_request *r, json_t *operation, cons
         free(name);
         column += strcspn(column, ",");
         column += *column == ',';
+    }
+    if (json_array_size(wanted) > 0 && samples_are_wanted(r)) {
+        add_sampled_columns(wanted, known);
     }
     if (json_array_size(wanted) > 0) {
         json_object_set(operation, "columns", wanted);
@@ -196,12 +239,11 @@ static void respond_page(struct http_request *r, json_t *answer, json_t *items)
     json_t *page = json_pack("{s:O, s:I, s:I, s:O, s:I, s:I, s:o}", "total_count",
                              json_object_get(answer, "total_count"), "filtered_count", filtered, "item_count",
                              (json_int_t)count, "page", json_object_get(r->kept, "page"), "page_size", size,
-                             "page_count", (filtered + size - 1) / size, "items",
-                             select_columns(items, http_query(r, "columns")));
+                             "page_count", (filtered + size - 1) / size, "items", items);
     if (json_object_get(answer, "missing_nodes")) {
         json_object_set(page, "missing_nodes", json_object_get(answer, "missing_nodes"));
     }
-    http_respond_json(r, 200, page);
+    respond_with_samples(r, page, items);
 }
 
 static void on_list(struct http_request *r, json_t *answer)

@@ -39,7 +39,7 @@ struct http_request {
 
     // For the site's own use. The JSON values are released with the request.
     const struct http_route *route;
-    json_t *params, *json, *kept;
+    json_t *params, *json, *kept, *sampled;
     void (*next)(struct http_request *r);
 
     enum http_stage stage;

@@ -56,6 +56,13 @@ void route_run(struct http_request *r);
 // console_files.c: answers a request outside /api. `prefix` has been dropped from its path.
 void route_console(struct http_request *r, const char *prefix);
 
+// samples.c: the parameters *_age and *_incr.
+MUST_USE bool samples_check(struct http_request *r);  // False if one is not valid (answered).
+bool samples_are_wanted(const struct http_request *r);
+// Adds samples to an object or an array of objects, which it borrows, and calls `next`. Or refuses the
+// request.
+void samples_add(struct http_request *r, json_t *value, http_step_fn *next);
+
 // listing.c
 void route_list(struct http_request *r);  // All rows that `where` keeps, or one page of them.
 void route_one(struct http_request *r);   // The first such row, or 404.

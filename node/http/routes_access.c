@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for vhosts, users, permissions, limits, policies and parameters.
 #include "node/http/route.h"
+#include "node/mgmt/history/vhost_totals.h"
 #include <stdlib.h>
 
 // The path has the limit's name, and the body its value.
@@ -105,9 +106,15 @@ static void on_vhost_totals(struct http_request *r, json_t *answer)
     listing_respond(r, json_incref(r->kept));
 }
 
+// The row lacks the totals while the cluster may have nodes of version 0.2. The overview then adds up the
+// queues.
 static void add_vhost_totals(struct http_request *r)
 {
-    http_ask(r, http_operation(r, "overview"), on_vhost_totals);
+    if (json_object_get(r->kept, "messages")) {
+        listing_respond(r, json_incref(r->kept));
+    } else {
+        http_ask(r, http_operation(r, "overview"), on_vhost_totals);
+    }
 }
 
 static void get_vhost(struct http_request *r)
@@ -223,7 +230,7 @@ static void delete_vhost(struct http_request *r)
 
 // clang-format off
 const struct http_route http_access_routes[] = {
-    {"GET", "vhosts", route_list, .verb = "list_vhosts"},
+    {"GET", "vhosts", route_list, "list_vhosts", .stateless_columns = VHOST_COLUMNS},
     {"GET", "vhosts/:name", get_vhost, .verb = "list_vhosts"},
     {"PUT", "vhosts/:name", put_vhost, .verb = "put_vhost"},
     {"DELETE", "vhosts/:name", delete_vhost, "delete_vhost", .inputs = "name"},

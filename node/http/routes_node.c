@@ -79,6 +79,17 @@ static void auth_attempts(struct http_request *r)
     http_ask(r, operation, on_metrics);
 }
 
+static void reset_statistics(struct http_request *r)
+{
+    json_t *operation = route_operation(r);
+    if (route_param(r, "node")) {
+        json_object_set_new(operation, "node", json_string(route_param(r, "node")));
+    } else {
+        operation_set(operation, "all", "true");
+    }
+    http_ask(r, operation, route_changed);
+}
+
 const struct http_route http_node_routes[] = {
     {"GET", "overview", route_object, .verb = "overview"},
     {"GET", "whoami", route_object, .verb = "whoami"},
@@ -86,6 +97,8 @@ const struct http_route http_node_routes[] = {
     {"GET", "extensions", extensions, .verb = NULL},
     {"GET", "cluster-name", route_object, .verb = "cluster_name"},
     {"PUT", "cluster-name", route_change, "set_cluster_name", .inputs = "name"},
+    {"DELETE", "reset", reset_statistics, .verb = "reset_stats_db"},
+    {"DELETE", "reset/:node", reset_statistics, .verb = "reset_stats_db"},
     {"GET", "cluster-map", route_object, .verb = "cluster_map"},
     {"GET", "nodes", route_list, .verb = "list_nodes"},
     {"GET", "nodes/:name", route_one, .verb = "list_nodes"},

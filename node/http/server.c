@@ -203,7 +203,8 @@ static void on_completed(void *ctx, struct MHD_Connection *c, void **state,
     for (size_t i = 0; i < r->segments_count; i++) {
         free(r->segments[i]);
     }
-    json_t *owned[] = {r->query, r->params, r->json, r->kept, r->response_headers, r->user.principal};
+    json_t *owned[] = {r->query,   r->params,           r->json,          r->kept,
+                       r->sampled, r->response_headers, r->user.principal};
     for (size_t i = 0; i < sizeof(owned) / sizeof(owned[0]); i++) {
         json_decref(owned[i]);
     }

@@ -16,6 +16,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_decommission_ops) \
     X(mgmt_forget_ops) \
     X(mgmt_feature_ops) \
+    X(mgmt_local_history_ops) \
     X(mgmt_cli_node_ops) \
     X(mgmt_alarm_ops) \
     X(mgmt_doctor_ops) \
@@ -64,6 +65,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_queue_stats_ops) \
     X(mgmt_metrics_ops) \
     X(mgmt_totals_ops) \
+    X(mgmt_history_ops) \
     X(mgmt_listing_ops)
 // clang-format on
 

@@ -40,9 +40,9 @@ static void add_channel(void *ctx, const struct channel_info *i)
 {
     struct scrape *s = ctx;
     uint64_t values[CHANNEL_COLUMNS] = {
-        [CHANNEL_CONFIRMED] = i->counters.confirmed,
-        [CHANNEL_RETURNED] = i->counters.unroutable_returned,
-        [CHANNEL_DROPPED] = i->counters.unroutable_dropped,
+        [CHANNEL_CONFIRMED] = i->messages->totals[HISTORY_CONFIRM],
+        [CHANNEL_RETURNED] = i->messages->totals[HISTORY_RETURN],
+        [CHANNEL_DROPPED] = i->messages->totals[HISTORY_DROP],
         [CHANNEL_CONSUMERS] = i->consumer_count,
         [CHANNEL_UNACKED] = i->messages_unacknowledged,
         [CHANNEL_UNCONFIRMED] = i->messages_unconfirmed,
@@ -50,7 +50,7 @@ static void add_channel(void *ctx, const struct channel_info *i)
         [CHANNEL_ACKS_UNCOMMITTED] = i->acks_uncommitted,
         [CHANNEL_PREFETCH] = i->prefetch_count,
     };
-    memcpy(values, i->counters.flow, sizeof(i->counters.flow));
+    memcpy(values, i->messages->totals, METRICS_FLOW * sizeof(*values));
     label_pid(s, &s->tables[TABLE_CHANNELS], i->connection_id, i->number);
     rows_add(&s->tables[TABLE_CHANNELS], values);
     s->node[NODE_CHANNELS]++;
@@ -61,7 +61,7 @@ static void add_exchange(void *ctx, const struct metrics_exchange *x)
     struct rows *t = ctx;
     rows_label(t, "vhost", x->vhost);
     rows_label(t, "exchange", x->name);
-    rows_merge(t, &x->publish_in.total);
+    rows_merge(t, &x->totals[METRIC_PUBLISH_IN]);
 }
 
 static void add_lag(void *ctx, const struct session *session, struct span queue, uint64_t offsets)

@@ -200,7 +200,7 @@ static void add_flow(void *ctx, const struct metrics_queue *q)
         map_put(&s->flows, q->group, sum);
     }
     for (size_t i = 0; i < METRICS_FLOW; i++) {
-        sum->flow[i].total += q->flow[i].total;
+        sum->flow[i] += q->flow[i];
     }
 }
 
@@ -271,7 +271,7 @@ void collect_queue_flow(void *ctx, const struct broker_queue *q)
     broker_queue_describe(q, &n.vhost, &n.name);
     uint64_t values[METRICS_FLOW];
     for (size_t i = 0; i < METRICS_FLOW; i++) {
-        values[i] = sum->flow[i].total;
+        values[i] = sum->flow[i];
     }
     if (scrape_shows_queue(s, n.vhost, n.name)) {
         add_row(s, TABLE_QUEUE_FLOWS, &n, values);

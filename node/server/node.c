@@ -5,6 +5,7 @@
 #include "node/base/turn.h"
 #include "node/server/http_thread.h"
 #include "node/alarm/volumes.h"
+#include "node/base/history.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
@@ -228,6 +229,7 @@ static void on_worker_started(void *ctx)
 {
     struct node_worker *w = ctx;
     turn_watch(worker_name(w->worker), env_system_clock(), env_system_cpu_ns);
+    history_start(env_system_clock(), SERIES_BYTES_MAX);
     if (w->number == 0 && !w->node->app.is_stopped) {
         cluster_link_start(w->node);
     }
@@ -237,6 +239,7 @@ static void on_worker_stopping(void *ctx)
 {
     struct node_worker *w = ctx;
     metrics_release();
+    history_stop();
     listeners_close(w);
     if (w->host) {
         net_share_stop(w->node->share, w->number);

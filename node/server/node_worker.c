@@ -5,7 +5,7 @@
 // was applied makes replies and deliveries) -> confirms -> sockets. Nothing waits for the next turn that this
 // one made ready.
 #include "node/base/log.h"
-#include "node/base/metrics.h"
+#include "node/base/series.h"
 #include "node/base/turn.h"
 #include "node/server/node.h"
 #include "node/server/queue_hooks.h"
@@ -387,6 +387,7 @@ uint64_t node_worker_turn(void *ctx)
     }
     if (w->host) {
         follow_watermark(w);
+        next = earlier(next, series_turn(host_now(w->host)));
         protocols_turn_begin(w);
         turn_doing("finished log writes");
         for (struct wal_submission *s; (s = wal_thread_poll(n->wal, w->number)) != NULL;) {
@@ -421,7 +422,6 @@ uint64_t node_worker_turn(void *ctx)
         atomic_store_explicit(&w->shared_leading, queue_leading_count(w->queues) + queue_drivers_leading(w->queues),
                               memory_order_relaxed);
         next = earlier(next, leader_log_turn(&w->leader_log, host_now(w->host)));
-        metrics_sample(host_now(w->host));
         open_when_ready(w);
         next = earlier(next, drain_turn(w, clock_mono_ns(env_system_clock())));
         if (host_is_failed(w->host)) {

@@ -2,21 +2,15 @@
 // The channels and consumers of a session, as listings and metrics show them. The names of the fields are
 // those of RabbitMQ's columns. Everything is borrowed for the call that it is passed to.
 #pragma once
+#include "node/base/history.h"
 #include "node/base/map_cursor.h"
-#include "node/base/metrics.h"
 
 struct queue_session;
 struct session;
 
-// Messages since the channel was opened.
-struct channel_counters {
-    uint64_t flow[METRICS_FLOW];
-    uint64_t confirmed, unroutable_dropped, unroutable_returned;
-};
-
 struct channel_info {
-    const struct session *session;  // The channel's connection.
-    struct channel_counters counters;
+    const struct session *session;            // The channel's connection.
+    const struct history_messages *messages;  // Since the channel was opened.
     uint64_t connection_id;
     struct span connection_name;  // "peer:port -> host:port"; the channel's name is that and " (number)".
     struct span user, vhost;

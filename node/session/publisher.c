@@ -61,6 +61,7 @@ static void publisher_free(struct publisher *p)
 {
     shared_sender_deinit(&p->sender);
     grants_release(p->config.user.grants);
+    history_vhost_release(p->history);
     confirms_deinit(&p->confirms);
     buf_deinit(&p->outcomes);
     map_deinit(&p->queues_by_group);
@@ -74,12 +75,14 @@ static void count_message(struct publisher *p, const struct queue_publish *m, ui
     const enum metrics_protocol protocol = p->config.protocol;
     if (!p->has_published) {
         p->has_published = true;
+        p->history = history_vhost_hold(p->config.vhost);
         metrics_client(protocol, METRIC_PUBLISHERS, 1);
     }
     metrics_received(protocol, 1, m->body.len);
     metrics_client(protocol, METRIC_RECEIVED_CONFIRM, p->config.confirmed != NULL);
     metrics_client(protocol, METRIC_ROUTED, routed);
     metrics_exchange_publish(p->config.vhost, m->exchange, routed);
+    history_vhost_count(p->history, METRIC_PUBLISH, 1);
 }
 
 uint64_t publisher_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
@@ -165,8 +168,9 @@ void publisher_flush(struct publisher *p)
         const uint64_t before = confirms_open(&p->confirms);
         confirms_flush(&p->confirms, p->config.is_cumulative, &p->outcomes);
         if (p->has_published) {
-            metrics_client(p->config.protocol, METRIC_CONFIRMED,
-                           (int64_t)(before - confirms_open(&p->confirms)));
+            const uint64_t confirmed = before - confirms_open(&p->confirms);
+            metrics_client(p->config.protocol, METRIC_CONFIRMED, (int64_t)confirmed);
+            history_vhost_count(p->history, HISTORY_CONFIRM, confirmed);
         }
     }
     while (!p->is_destroyed && p->outcomes_pos < p->outcomes.len) {

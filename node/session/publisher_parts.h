@@ -13,8 +13,9 @@ struct publisher {
     struct publisher_config config;  // Its strings lie behind this struct.
     const struct publisher_extension *extension;
     bool is_destroyed;
-    bool has_published;  // Counted in METRIC_PUBLISHERS.
-    bool is_sharing;     // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
+    bool has_published;             // Counted in METRIC_PUBLISHERS.
+    struct history_vhost *history;  // Held once `has_published` is set.
+    bool is_sharing;  // Its routes lead over the worker's sessions (publisher_shared.h). It never ends.
     struct shared_sender sender;
 
     struct confirms confirms;

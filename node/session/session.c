@@ -63,6 +63,8 @@ void session_deinit(struct session *session)
 {
     session_end(session);
     principal_deinit(&session->user);
+    series_deinit(&session->bytes.series);
+    history_vhost_release(session->history);
     free((void *)session->vhost_name.ptr);
 }
 
@@ -118,6 +120,10 @@ bool session_open(struct session *session, struct span vhost, struct session_err
     }
     session->vhost_name = span_of(mem_strndup(vhost.ptr, vhost.len), vhost.len);
     session->vhost_serial = broker_vhost_info(v)->serial;
+    session->history = history_vhost_hold(vhost);
+    for (enum history_direction d = 0; d < HISTORY_DIRECTIONS; d++) {
+        history_count_bytes(&session->history->bytes, SERIES_TOTAL, d, session->bytes.totals[d]);
+    }
     session->is_open = true;
     log_info("connection %s: user '%s' authenticated and granted access to vhost '%.*s'", session->name,
              session->user.name, SPAN_TEXT(vhost));

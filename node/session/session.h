@@ -163,8 +163,10 @@ struct session {
     struct span vhost_name;      // Owned; empty before session_open.
     struct broker_vhost *vhost;  // Cached at `vhost_version`; use session_vhost.
     uint64_t vhost_version;
-    uint64_t vhost_serial;  // Tells the open vhost from a later one of the same name.
-    uint32_t channels;      // Counted by session_channel_add.
+    uint64_t vhost_serial;          // Tells the open vhost from a later one of the same name.
+    struct history_vhost *history;  // Of the open vhost; NULL before session_open.
+    struct history_bytes bytes;
+    uint32_t channels;  // Counted by session_channel_add.
     bool is_logged_in, is_open;
     bool is_closing;   // protocol->close was called.
     bool has_expired;  // That was because the credentials expired.
@@ -176,6 +178,15 @@ void session_init(struct session *session, struct session_service *s, const stru
 // The client has closed the connection: it is no longer listed or counted. session_deinit includes this.
 void session_end(struct session *session);
 void session_deinit(struct session *session);
+
+// Counts bytes of the connection, for its own rates and its vhost's.
+static inline void session_count_bytes(struct session *session, enum history_direction direction, uint64_t n)
+{
+    history_count_bytes(&session->bytes, SERIES_HOUR, direction, n);
+    if (session->history) {
+        history_count_bytes(&session->history->bytes, SERIES_TOTAL, direction, n);
+    }
+}
 
 bool session_offers(const struct session *session, enum login_mechanism m);
 // After LOGIN_PENDING the protocol handles no further frame of the client until `login_done`. A session that

@@ -18,10 +18,6 @@ SUBJECTS = sorted({re.split("[/?]", target)[0] for target in READS})
 
 # Not built yet. Each pattern is searched in "METHOD target path".
 PENDING = [
-    # Rates and samples.
-    r"_details\.(rate|avg|samples)|message_stats|sample_retention_policies",
-    r"^GET vhosts(/\{v\})?(\?\S*)? \S*(messages|_oct)",
-
     # The stream routes, and consumers of the stream protocol among all consumers.
     r" stream/\S+ status$",
     r"^GET consumers|/native consumer_details",

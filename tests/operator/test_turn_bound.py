@@ -94,6 +94,8 @@ list_bindings --sort routing_key
 list_connections name client_properties
 list_channels name connection_details message_stats
 list_consumers queue_name channel_details
+list_vhosts name messages message_stats
+? history_samples queues
 ? close_connection none test
 publish_message < {"exchange": "", "routing_key": "new", "properties": {}, "payload": "a", \
     "payload_encoding": "string"}
@@ -150,7 +152,10 @@ ELSEWHERE = {
 LISTINGS = ["overview", "nodes", "vhosts", "users", "permissions", "exchanges", "queues",
             "queues?page=2&sort=name", "queues/%2F/q0", "queues/%2F/q0/bindings", "bindings",
             "exchanges/%2F/wide/bindings/source", "connections", "channels", "consumers", "definitions",
-            "cluster-map", "health/findings"]
+            "cluster-map", "health/findings",
+            "overview?lengths_age=600&lengths_incr=5&msg_rates_age=600&msg_rates_incr=5",
+            "queues?page=1&lengths_age=600&lengths_incr=5",
+            "channels?page=1&msg_rates_age=60&msg_rates_incr=5"]
 FAMILIES = ["queue_coarse_metrics", "queue_delivery_metrics", "ra_metrics", "channel_metrics",
             "exchange_bindings", "exchange_names", "vhost_status", "connection_metrics"]
 SCRAPES = ["/metrics", "/metrics/per-object", "/metrics/memory-breakdown",

@@ -2,6 +2,8 @@
 // Verbs about virtual hosts and their limits.
 #include "node/broker/nodes.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/history/vhost_totals.h"
+#include "node/mgmt/parse.h"
 
 // An entry for the vhost that the first argument names, with the fields that the options set.
 static json_t *entry_of_request(struct mgmt_request *r)
@@ -114,7 +116,6 @@ static void add_node_state(void *ctx, const struct broker_node *n)
 
 static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
 {
-    (void)name;
     struct node_states states = {out->request->mgmt, json_object()};
     if (mgmt_rows_wants(out, "cluster_state")) {
         broker_node_each(states.mgmt->broker, add_node_state, &states);
@@ -123,7 +124,34 @@ static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct spa
                             "cluster_state", states.object);
     json_object_update_new(row, entry_of_vhost(v));
     json_object_update(row, json_object_get(row, "metadata"));
+    json_t *totals = json_object_get(out->request->request, "context");
+    json_object_update(row, json_object_getn(totals, (const char *)name.ptr, name.len));
     mgmt_rows_add(out, row);
+}
+
+static void on_totals(void *ctx, json_t *totals)
+{
+    struct mgmt_request *r = ctx;
+    json_object_set_new(r->request, "context", totals);
+    mgmt_listing_run(r);
+}
+
+static void list_vhosts(struct mgmt_request *r)
+{
+    json_t *columns = mgmt_parse_columns(r->op, r->request), *query = json_object_get(r->request, "query");
+    const char *sort = json_string_value(json_object_get(query, "sort"));
+    bool wants_totals = sort && !mgmt_has_word(VHOST_COLUMNS, sort);
+    for (size_t i = 0; i < json_array_size(columns); i++) {
+        wants_totals |= mgmt_has_word(VHOST_TOTALS_COLUMNS, json_string_value(json_array_get(columns, i)));
+    }
+    json_decref(columns);
+    if (wants_totals && vhost_totals_are_kept(r->mgmt)) {
+        const bool is_exact = json_is_true(json_object_get(query, "exact"));
+        vhost_totals_collect(r, is_exact ? json_string_value(json_object_get(query, "name")) : NULL,
+                             on_totals, r);
+    } else {
+        mgmt_listing_run(r);
+    }
 }
 
 static json_t *limits_of(const struct broker_vhost *v)
@@ -157,10 +185,7 @@ static void list_vhost_limits(struct mgmt_request *r)
 }
 
 static const struct mgmt_listing vhosts = {
-    .columns =
-        "name description tags default_queue_type protected_from_deletion tracing cluster_state metadata",
-    .defaults = "name",
-    .vhost_rows = vhost_rows};
+    .columns = VHOST_COLUMNS " " VHOST_TOTALS_COLUMNS, .defaults = "name", .vhost_rows = vhost_rows};
 static const struct mgmt_listing limits = {
     .columns = "vhost limits value", .defaults = "vhost limits", .vhost_rows = limits_rows};
 
@@ -206,6 +231,7 @@ static const struct mgmt_op ops[] = {
      .banner = "Deleting vhost \"{0}\" ...",
      .flags = MGMT_WRITES_METADATA},
     {.name = "list_vhosts",
+     .run = list_vhosts,
      .listing = &vhosts,
      .usage = "[COLUMN...]",
      .help = "Lists the virtual hosts.",

@@ -3,6 +3,7 @@
 #include "node/mgmt/clients/connections.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
+#include "node/mgmt/history/fields.h"
 #include "node/mgmt/parse.h"
 #include "node/session/session.h"
 #include <stdio.h>
@@ -64,6 +65,12 @@ json_t *connection_row(const struct mgmt_rows *out, const struct session *s)
     set_number(row, "send_cnt", d.send_cnt);
     set_number(row, "send_pend", d.send_pend);
     set_number(row, "connected_at", (uint64_t)s->connected_at_ms);
+    if (mgmt_rows_wants(out, "recv_oct_details") || mgmt_rows_wants(out, "send_oct_details")) {
+        double rates[HISTORY_DIRECTIONS];
+        series_rates(&s->bytes.series, s->bytes.totals, HISTORY_DIRECTIONS, rates);
+        json_object_set_new(row, "recv_oct_details", details_of_rate(rates[HISTORY_RECEIVED]));
+        json_object_set_new(row, "send_oct_details", details_of_rate(rates[HISTORY_SENT]));
+    }
     if (d.client_name.len > 0) {
         json_object_set_new(row, "user_provided_name", json_span(d.client_name));
     }
@@ -97,16 +104,12 @@ json_t *channel_identity(const struct mgmt_rows *out, const struct channel_info 
         i->session->peer.peer_port);
 }
 
-// Channels keep totals only, so these have no rates.
-static json_t *channel_stats(const struct channel_counters *counters)
+static json_t *channel_stats(const struct history_messages *m)
 {
+    double rates[HISTORY_MESSAGE_FIELDS];
+    series_rates(&m->series, m->totals, HISTORY_MESSAGE_FIELDS, rates);
     json_t *stats = json_object();
-    for (size_t i = 0; i < METRICS_FLOW; i++) {
-        set_number(stats, metrics_flow_names[i], counters->flow[i]);
-    }
-    set_number(stats, "confirm", counters->confirmed);
-    set_number(stats, "drop_unroutable", counters->unroutable_dropped);
-    set_number(stats, "return_unroutable", counters->unroutable_returned);
+    details_set_all(stats, &history_message_fields, HISTORY_MESSAGE_FIELDS, m->totals, rates);
     return stats;
 }
 
@@ -124,7 +127,7 @@ static void add_channel(void *ctx, const struct channel_info *i)
     json_object_set_new(row, "confirm", json_boolean(i->is_confirm));
     set_text(row, "state", i->state);
     if (mgmt_rows_wants(out, "message_stats")) {
-        json_object_set_new(row, "message_stats", channel_stats(&i->counters));
+        json_object_set_new(row, "message_stats", channel_stats(i->messages));
     }
     set_number(row, "consumer_count", i->consumer_count);
     set_number(row, "messages_unacknowledged", i->messages_unacknowledged);
@@ -338,7 +341,8 @@ static const struct mgmt_listing connections = {
         "pid name node type port host peer_port peer_host ssl ssl_protocol ssl_key_exchange ssl_cipher "
         "ssl_hash peer_cert_subject peer_cert_issuer peer_cert_serial_number peer_cert_validity state "
         "channels protocol auth_mechanism user vhost container_id timeout frame_max channel_max "
-        "client_properties user_provided_name recv_oct recv_cnt send_oct send_cnt send_pend connected_at",
+        "client_properties user_provided_name recv_oct recv_cnt send_oct send_cnt send_pend connected_at "
+        "recv_oct_details send_oct_details",
     .defaults = "user peer_host peer_port state",
     .worker_rows = connection_rows,
     .released_verb = "local_connections"};

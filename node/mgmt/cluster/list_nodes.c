@@ -65,6 +65,7 @@ static void add_status(json_t *row, json_t *status, struct span name)
     };
     json_object_update(row, status);  // Most fields have the same name. The listing drops the others.
     json_object_update(row, json_object_get(status, "churn_rates"));
+    json_object_update(row, json_object_get(status, "resources"));
     for (size_t i = 0; i < sizeof(copied) / sizeof(copied[0]); i++) {
         json_object_set(row, copied[i][0], json_object_get(status, copied[i][1]));
     }
@@ -115,7 +116,7 @@ static const struct mgmt_listing nodes = {
     .columns =
         "name type running being_drained partitions os_pid uptime processors mem_used mem_limit mem_alarm "
         "mem_calculation_strategy memory disk_free disk_free_limit disk_free_alarm fd_used fd_total "
-        "sockets_used "
+        "sockets_used mem_used_details fd_used_details sockets_used_details disk_free_details "
         "db_dir config_files log_files warren_version rabbitmq_version erlang_version crypto_lib_version "
         "message_stats connection_created connection_created_details connection_closed "
         "connection_closed_details "

@@ -1,18 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
+// A timer takes a sample just after each tick has begun. A request that comes before the timer takes it
+// instead, so that it never sees a tick without a sample.
 #include "node/mgmt/cluster/node_totals.h"
+#include "node/alarm/monitor.h"
 #include "node/base/mem.h"
-#include "node/base/metrics.h"
 #include <math.h>
-#include <stdio.h>
 #include <stdlib.h>
 
-enum { SAMPLE_MS = 5000 };
+enum { MESSAGES, DISK, CHURN, RESOURCES, SERIES_COUNT };
+static const struct history_fields *const fields[SERIES_COUNT] = {[MESSAGES] = &history_message_fields,
+                                                                  [DISK] = &history_disk_fields,
+                                                                  [CHURN] = &history_churn_fields,
+                                                                  [RESOURCES] = &history_resource_fields};
 
 struct node_totals {
-    struct mgmt *mgmt;
     struct mgmt_timer timer;
-    json_t *older, *newer;  // The last two samples, or NULL.
-    uint64_t older_ns, newer_ns;
+    struct time_series series[SERIES_COUNT];
+    uint64_t values[SERIES_COUNT][SERIES_FIELDS_MAX];  // As they were last read.
 };
 
 void totals_add(json_t *to, json_t *from)
@@ -36,125 +40,134 @@ void totals_add(json_t *to, json_t *from)
     }
 }
 
-void totals_count(json_t *to, const char *key, json_int_t total, double rate)
-{
-    char details[64];
-    snprintf(details, sizeof(details), "%s_details", key);
-    json_t *counter = json_pack("{s:I, s:{s:f}}", key, total, details, "rate", rate);
-    totals_add(to, counter);
-    json_decref(counter);
-}
-
-// Turns the answer of "local_metrics" into counters without rates.
-static json_t *counters_of(json_t *answer)
-{
-    json_t *metrics = json_object_get(answer, "object"), *clients = json_object(), *stats = json_object(),
-           *value;
-    const char *key;
-    json_object_foreach(json_object_get(metrics, "protocols"), key, value)
-    {
-        totals_add(clients, value);
-    }
-    json_object_foreach(json_object_get(clients, "queue_types"), key, value)
-    {
-        totals_add(stats, value);
-    }
-    static const char *const deliveries[] = {"deliver", "deliver_no_ack", "get", "get_no_ack"};
-    json_int_t delivered = 0;
-    for (size_t i = 0; i < sizeof(deliveries) / sizeof(deliveries[0]); i++) {
-        delivered += json_integer_value(json_object_get(stats, deliveries[i]));
-    }
-    json_object_set_new(stats, "deliver_get", json_integer(delivered));
-    json_object_set(stats, "publish", json_object_get(clients, metrics_client_names[METRIC_RECEIVED]));
-    json_object_set(stats, "confirm", json_object_get(clients, metrics_client_names[METRIC_CONFIRMED]));
-    json_object_set(stats, "drop_unroutable",
-                    json_object_get(clients, metrics_client_names[METRIC_UNROUTABLE_DROPPED]));
-    json_object_set(stats, "return_unroutable",
-                    json_object_get(clients, metrics_client_names[METRIC_UNROUTABLE_RETURNED]));
-    json_t *counters =
-        json_pack("{s:o, s:O}", "message_stats", stats, "churn_rates", json_object_get(metrics, "churn"));
-    json_decref(clients);
-    json_decref(answer);
-    return counters;
-}
-
-static void ask_metrics(struct mgmt *c, mgmt_done_fn *done, void *ctx)
-{
-    json_t *request = json_pack("{s:s}", "verb", "local_metrics");
-    mgmt_run(c, request, done, ctx);
-    json_decref(request);
-}
-
 // ---- Sampling ----
 
-static void sample(void *ctx);
+struct reading {
+    struct mgmt *mgmt;
+    struct metrics sum;
+    void (*done)(void *ctx);
+    void *ctx;
+};
 
-static void on_sample(void *ctx, json_t *answer)
+static void add_worker(void *ctx, uint32_t worker)
 {
-    struct node_totals *t = ctx;
-    json_decref(t->older);
-    t->older = t->newer;
-    t->older_ns = t->newer_ns;
-    t->newer = counters_of(answer);
-    t->newer_ns = clock_mono_ns(env_system_clock());
-    mgmt_after(t->mgmt, SAMPLE_MS, sample, t, &t->timer);
+    (void)worker;
+    metrics_add_own(&((struct reading *)ctx)->sum);
 }
 
-static void sample(void *ctx)
+static void read_messages(const struct metrics *m, uint64_t *to)
 {
-    struct node_totals *t = ctx;
-    ask_metrics(t->mgmt, on_sample, t);
+    memset(to, 0, HISTORY_MESSAGE_FIELDS * sizeof(*to));
+    for (size_t p = 0; p < METRICS_PROTOCOLS; p++) {
+        for (size_t type = 0; type < METRICS_QUEUE_TYPES; type++) {
+            for (size_t i = 0; i < METRICS_FLOW; i++) {
+                to[i] += i == METRIC_PUBLISH ? 0 : m->flow[p][type][i];
+            }
+        }
+        to[METRIC_PUBLISH] +=
+            (uint64_t)m->client[p][METRIC_RECEIVED];  // Once, however many queues it reached.
+        to[HISTORY_CONFIRM] += (uint64_t)m->client[p][METRIC_CONFIRMED];
+        to[HISTORY_RETURN] += (uint64_t)m->client[p][METRIC_UNROUTABLE_RETURNED];
+        to[HISTORY_DROP] += (uint64_t)m->client[p][METRIC_UNROUTABLE_DROPPED];
+    }
+}
+
+static void read_resources(const struct reading *r, uint64_t *to)
+{
+    const struct monitor *monitor = r->mgmt->config.monitor;
+    const uint64_t *churn = r->sum.churn, disk_free = monitor_view(monitor)->disk_free;
+    to[HISTORY_MEMORY_USED] = monitor_view(monitor)->memory_used;
+    to[HISTORY_FILES_USED] = monitor_files_open(monitor);
+    to[HISTORY_SOCKETS_USED] = churn[METRIC_CONNECTION_CREATED] - churn[METRIC_CONNECTION_CLOSED];
+    to[HISTORY_DISK_FREE] = disk_free == UINT64_MAX ? to[HISTORY_DISK_FREE] : disk_free;
+}
+
+// The values are set before the point is added, so that they count for the start of this tick.
+static void on_workers_read(void *ctx)
+{
+    struct reading *r = ctx;
+    struct node_totals *t = r->mgmt->totals;
+    read_messages(&r->sum, t->values[MESSAGES]);
+    memcpy(t->values[DISK], r->sum.disk, sizeof(r->sum.disk));
+    memcpy(t->values[CHURN], r->sum.churn, sizeof(r->sum.churn));
+    read_resources(r, t->values[RESOURCES]);
+    series_now_ms();
+    for (size_t i = 0; i < SERIES_COUNT; i++) {
+        series_touch(&t->series[i], SERIES_TOTAL, t->values[i], fields[i]->count);
+    }
+    r->done(r->ctx);
+    free(r);
+}
+
+void node_totals_sample(struct mgmt *c, void (*done)(void *ctx), void *ctx)
+{
+    struct reading *r = mem_alloc(sizeof(*r));
+    *r = (struct reading){.mgmt = c, .done = done, .ctx = ctx};
+    mgmt_visit_workers(c, add_worker, on_workers_read, r);
+}
+
+static void on_timer(void *ctx);
+
+static void wait_for_tick(void *ctx)
+{
+    struct mgmt *c = ctx;
+    const int64_t into_tick_ms = series_now_ms() % SERIES_TICK_MS;
+    mgmt_after(c, (uint32_t)(SERIES_TICK_MS - into_tick_ms + 1), on_timer, c, &c->totals->timer);
+}
+
+static void on_timer(void *ctx)
+{
+    node_totals_sample(ctx, wait_for_tick, ctx);
 }
 
 void node_totals_start(struct mgmt *c)
 {
     c->totals = mem_zalloc(sizeof(*c->totals));
-    c->totals->mgmt = c;
-    mgmt_after(c, 0, sample, c->totals, &c->totals->timer);
+    mgmt_after(c, 0, on_timer, c, &c->totals->timer);
 }
 
 void node_totals_stop(struct mgmt *c)
 {
-    if (c->totals) {
-        json_decref(c->totals->older);
-        json_decref(c->totals->newer);
-        free(c->totals);
+    for (size_t i = 0; c->totals && i < SERIES_COUNT; i++) {
+        series_deinit(&c->totals->series[i]);
     }
+    free(c->totals);
 }
 
 // ---- Answering ----
 
-static double rate_of(const struct node_totals *t, const char *group, const char *key)
+void node_totals_each(struct mgmt *c, node_series_fn *each, void *ctx)
 {
-    if (!t->older) {
-        return 0;
+    for (size_t i = 0; i < SERIES_COUNT; i++) {
+        each(ctx, fields[i], &c->totals->series[i], c->totals->values[i]);
     }
-    const json_int_t events = json_integer_value(json_object_get(json_object_get(t->newer, group), key)) -
-                              json_integer_value(json_object_get(json_object_get(t->older, group), key));
-    return (double)events * 1e9 / (double)(t->newer_ns - t->older_ns);
 }
 
-static void on_current(void *ctx, json_t *answer)
+static json_t *with_rates(const struct node_totals *t, size_t i)
+{
+    double rates[SERIES_FIELDS_MAX];
+    series_rates(&t->series[i], t->values[i], fields[i]->count, rates);
+    json_t *object = json_object();
+    details_set_all(object, fields[i], fields[i]->count, t->values[i], rates);
+    return object;
+}
+
+static void answer_totals(void *ctx)
 {
     struct mgmt_request *r = ctx;
-    json_t *counters = counters_of(answer), *totals = json_object(), *group, *value;
-    const char *name, *key;
-    json_object_foreach(counters, name, group)
-    {
-        json_object_set_new(totals, name, json_object());
-        json_object_foreach(group, key, value)
-        {
-            totals_count(json_object_get(totals, name), key, json_integer_value(value),
-                         rate_of(r->mgmt->totals, name, key));
-        }
+    const struct node_totals *t = r->mgmt->totals;
+    json_t *resources = with_rates(t, RESOURCES), *stats = with_rates(t, MESSAGES);
+    json_object_update_new(stats, with_rates(t, DISK));
+    for (size_t i = 0; i < HISTORY_RESOURCES; i++) {
+        json_object_del(resources, history_resource_fields.names[i]);  // "status" has the values.
     }
-    json_decref(counters);
-    mgmt_object(r, totals);
+    mgmt_object(r, json_pack("{s:o, s:o, s:o}", "message_stats", stats, "churn_rates", with_rates(t, CHURN),
+                             "resources", resources));
 }
 
 static void local_totals(struct mgmt_request *r)
 {
-    ask_metrics(r->mgmt, on_current, r);
+    node_totals_sample(r->mgmt, answer_totals, r);
 }
 
 static const struct mgmt_op ops[] = {{.name = "local_totals", .run = local_totals, .flags = MGMT_INTERNAL}};

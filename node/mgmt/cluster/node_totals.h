@@ -1,14 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// This node's counters under the names of the HTTP API, with their rates over the last five seconds.
+// This node's counters and resources under the names of the HTTP API, sampled at the start of every tick.
 //
-// The internal verb "local_totals" answers with them: {"message_stats": {...}, "churn_rates": {...}}, where
-// each counter K has a K_details with its rate. Thread: worker 0.
+// The internal verb "local_totals" answers with {"message_stats": {...}, "churn_rates": {...}}, where each
+// counter K has a K_details with its rate, and with the K_details of the "resources". Thread: worker 0.
 #pragma once
+#include "node/mgmt/history/fields.h"
 #include "node/mgmt/operation.h"
 
 void node_totals_start(struct mgmt *c);  // Once the node is a member.
 void node_totals_stop(struct mgmt *c);   // After the workers have ended.
+// Calls `done` later, when the current tick has its sample.
+void node_totals_sample(struct mgmt *c, void (*done)(void *ctx), void *ctx);
+typedef void node_series_fn(void *ctx, const struct history_fields *fields, const struct time_series *s,
+                            const uint64_t *values);
+void node_totals_each(struct mgmt *c, node_series_fn *each, void *ctx);
+
 // Adds every number in `from` to the one at the same place in `to`, which gains what it lacks.
 void totals_add(json_t *to, json_t *from);
-// Adds to a counter and its rate.
-void totals_count(json_t *to, const char *key, json_int_t total, double rate);

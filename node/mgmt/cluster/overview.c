@@ -11,6 +11,8 @@
 #include "node/config/config.h"
 #include "node/mgmt/cluster/node_totals.h"
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/history/range.h"
+#include "node/mgmt/history/vhost_totals.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/queues/queue_stats.h"
 #include <stdlib.h>
@@ -18,11 +20,13 @@
 struct overview {
     struct mgmt_request *request;
     json_t *object, *missing;
+    json_t *vhosts;  // From vhost_totals_collect, or NULL.
     struct queue_stats_table *stats;
     uint64_t sums[QUEUE_STATS];  // Of the vhost that is being walked.
     json_int_t queues, exchanges, consumers;
     json_int_t uncounted;  // Queues without a leader, whose messages and consumers are in no total.
     uint32_t waiting;
+    bool has_vhosts;  // The vhosts keep their own totals.
 };
 
 static void finish(void *ctx)
@@ -62,18 +66,30 @@ static void add_exchange(void *ctx, const struct broker_exchange *x)
     ((struct overview *)ctx)->exchanges++;
 }
 
+// Only while vhosts keep no totals of their own.
 static json_t *flows_of(const uint64_t *sums)
 {
-    json_t *stats = json_object();
+    double rates[METRICS_FLOW];
     for (size_t i = 0; i < METRICS_FLOW; i++) {
-        const json_int_t total = (json_int_t)sums[STAT_FLOW + i];
-        const double rate = (double)sums[STAT_FLOW_RATE + i] / 1000;
-        totals_count(stats, metrics_flow_names[i], total, rate);
-        if (i >= METRIC_DELIVER && i <= METRIC_GET_NO_ACK) {
-            totals_count(stats, "deliver_get", total, rate);
-        }
+        rates[i] = (double)sums[STAT_FLOW_RATE + i] / 1000;
     }
+    json_t *stats = json_object();
+    details_set_all(stats, &history_message_fields, METRICS_FLOW, sums + STAT_FLOW, rates);
     return stats;
+}
+
+// The counts of a vhost come from its queues, so that they agree with uncounted_queues.
+static void add_rates(const struct overview *o, struct span name, json_t *totals)
+{
+    static const char *const details[] = {"messages_details", "messages_ready_details",
+                                          "messages_unacknowledged_details"};
+    json_t *kept = json_object_getn(o->vhosts, (const char *)name.ptr, name.len);
+    for (size_t i = 0; kept && i < sizeof(details) / sizeof(details[0]); i++) {
+        json_object_set_new(totals, details[i], json_deep_copy(json_object_get(kept, details[i])));
+    }
+    totals_add(json_object_get(o->object, "queue_totals"), totals);
+    json_object_set_new(totals, "message_stats",
+                        kept ? json_deep_copy(json_object_get(kept, "message_stats")) : flows_of(o->sums));
 }
 
 static bool enter_vhost(void *ctx, struct broker_vhost *v, struct span name)
@@ -93,8 +109,7 @@ static void add_vhost(void *ctx, struct broker_vhost *v, struct span name)
     const json_int_t waiting = (json_int_t)o->sums[STAT_DELAYED] + (json_int_t)o->sums[STAT_DEAD_LETTERS];
     json_t *totals = json_pack("{s:I, s:I, s:I}", "messages", ready + unacked + waiting, "messages_ready",
                                ready, "messages_unacknowledged", unacked);
-    totals_add(json_object_get(o->object, "queue_totals"), totals);
-    json_object_set_new(totals, "message_stats", flows_of(o->sums));
+    add_rates(o, name, totals);
     if (!request_has_access(o->request, MGMT_MONITORING)) {
         totals_add(json_object_get(o->object, "message_stats"), json_object_get(totals, "message_stats"));
     }
@@ -107,19 +122,33 @@ static void on_walked(void *ctx)
     struct overview *o = ctx;
     json_array_extend(o->missing, queue_stats_missing_nodes(o->stats));
     queue_stats_destroy(o->stats);
+    mgmt_release(o->request->mgmt, o->vhosts);
     json_object_update_new(json_object_get(o->object, "object_totals"),
                            json_pack("{s:I, s:I, s:I}", "queues", o->queues, "exchanges", o->exchanges,
                                      "consumers", o->consumers));
     finish(o);
 }
 
-static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
+static void walk_when_collected(struct overview *o)
 {
-    struct overview *o = ctx;
-    o->stats = stats;
+    if (!o->stats || (o->has_vhosts && !o->vhosts)) {
+        return;
+    }
     const struct broker_visitor visitor = {
         .vhost = enter_vhost, .exchange = add_exchange, .queue = add_queue, .vhost_end = add_vhost};
     mgmt_walk(o->request->mgmt, "overview", &visitor, on_walked, o);
+}
+
+static void on_queue_stats(void *ctx, struct queue_stats_table *stats)
+{
+    ((struct overview *)ctx)->stats = stats;
+    walk_when_collected(ctx);
+}
+
+static void on_vhost_totals(void *ctx, json_t *totals)
+{
+    ((struct overview *)ctx)->vhosts = totals;
+    walk_when_collected(ctx);
 }
 
 // ---- Nodes, for a monitoring user ----
@@ -134,6 +163,7 @@ static void on_node_totals(void *ctx, uint32_t node_id, json_t *answer)
 {
     (void)node_id;
     struct overview *o = ctx;
+    json_object_del(json_object_get(answer, "object"), "resources");
     totals_add(o->object, json_object_get(answer, "object"));
     json_t *churn = json_object_get(o->object, "churn_rates");
     json_object_update_new(json_object_get(o->object, "object_totals"),
@@ -254,8 +284,14 @@ static void overview(struct mgmt_request *r)
         count_own(o, "list_connections", on_own_connections);
         count_own(o, "list_channels", on_own_channels);
     }
-    const struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 3) | STAT_BITS(STAT_DELAYED, 2) |
-                                                      STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW)};
+    json_object_set_new(o->object, "sample_retention_policies", history_retention_json());
+    struct queue_stats_wanted wanted = {.mask = STAT_BITS(STAT_READY, 3) | STAT_BITS(STAT_DELAYED, 2)};
+    o->has_vhosts = vhost_totals_are_kept(c);
+    if (o->has_vhosts) {
+        vhost_totals_collect(r, NULL, on_vhost_totals, o);
+    } else {
+        wanted.mask |= STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW);
+    }
     queue_stats_collect(r, &wanted, on_queue_stats, o);
 }
 

@@ -121,6 +121,9 @@ static void on_message(void *ctx, struct queue_session *session, uint64_t token,
         return;
     }
     metrics_flow(METRICS_HTTP, g->type, g->group, m ? METRIC_GET : METRIC_GET_EMPTY, 1);
+    struct history_vhost *history = history_vhost_hold(span_str(request_option(g->request, "vhost", "/")));
+    history_vhost_count(history, m ? METRIC_GET : METRIC_GET_EMPTY, 1);
+    history_vhost_release(history);
     if (m) {
         add_message(g, m, ready);
     }

@@ -5,8 +5,8 @@
 #include "node/broker/nodes.h"
 #include "node/broker/policies.h"
 #include "node/mgmt/clients/connections.h"
+#include "node/mgmt/history/fields.h"
 #include "node/queue/policy.h"
-#include <stdio.h>
 
 struct queue_column {
     const char *name;
@@ -202,32 +202,24 @@ static json_t *by_reason(const struct queue_row *row, uint64_t stats)
     return reasons;
 }
 
-void message_stats_add(json_t *message_stats, const char *key, uint64_t total, double rate)
-{
-    char details[64];
-    snprintf(details, sizeof(details), "%s_details", key);
-    if (total > 0) {
-        json_object_set_new(message_stats, key, json_integer((json_int_t)total));
-        json_object_set_new(message_stats, details,
-                            json_pack("{s:f}", "rate", (double)(int64_t)(rate * 10 + 0.5) / 10));
-    }
-}
-
 static json_t *message_stats(const struct queue_row *row, uint64_t stats)
 {
     (void)stats;
-    const uint64_t *totals = row->stats.values + STAT_FLOW, *rates = row->stats.values + STAT_FLOW_RATE;
-    json_t *all = json_object();
-    uint64_t delivered = 0, delivery_rate = 0;
+    double rates[METRICS_FLOW];
     for (size_t i = 0; i < METRICS_FLOW; i++) {
-        message_stats_add(all, metrics_flow_names[i], totals[i], (double)rates[i] / 1000);
-        if (i >= METRIC_DELIVER && i <= METRIC_GET_NO_ACK) {
-            delivered += totals[i];
-            delivery_rate += rates[i];
-        }
+        rates[i] = (double)row->stats.values[STAT_FLOW_RATE + i] / 1000;
     }
-    message_stats_add(all, "deliver_get", delivered, (double)delivery_rate / 1000);
-    return all;
+    return message_stats_of(row->stats.values + STAT_FLOW, rates, METRICS_FLOW);
+}
+
+// The sum of the column's rates.
+static json_t *length_details(const struct queue_row *row, uint64_t stats)
+{
+    uint64_t sum = 0;
+    for (; stats != 0; stats &= stats - 1) {
+        sum += row->stats.values[__builtin_ctzll(stats)];
+    }
+    return row->stats.leader_node ? details_of_rate((double)(int64_t)sum / 1000) : NULL;
 }
 
 // ---- Columns of RabbitMQ that describe its internals ----
@@ -273,6 +265,9 @@ static json_t *zero(const struct queue_row *row, uint64_t stats)
     X(dropped, by_reason, STAT_BITS(STAT_DROPPED, QUEUE_DROPS)) \
     X(dead_lettered, by_reason, STAT_BITS(STAT_DEAD_LETTERED, MESSAGE_DEATH_REASONS)) \
     X(message_stats, message_stats, STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW)) \
+    X(messages_details, length_details, STAT_BITS(STAT_LENGTH_RATE, HISTORY_LENGTHS)) \
+    X(messages_ready_details, length_details, BIT(STAT_LENGTH_RATE + HISTORY_READY)) \
+    X(messages_unacknowledged_details, length_details, BIT(STAT_LENGTH_RATE + HISTORY_UNACKED)) \
     X(term, raft_count, BIT(STAT_TERM)) \
     X(last_index, raft_count, BIT(STAT_LAST_INDEX)) \
     X(commit_index, raft_count, BIT(STAT_COMMIT_INDEX)) \

@@ -17,6 +17,3 @@ const struct queue_column *queue_column_find(const char *name);  // `name` must 
 // The statistics that the column needs. Any bit also means that it needs the leader.
 uint64_t queue_column_stats(const struct queue_column *column);
 json_t *queue_column_value(const struct queue_column *column, const struct queue_row *row);
-
-// Adds RabbitMQ's pair of fields for a counter to `message_stats`, unless the counter is 0.
-void message_stats_add(json_t *message_stats, const char *name, uint64_t total, double rate);

@@ -10,6 +10,7 @@
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/listing.h"
+#include <math.h>
 #include <openssl/evp.h>
 #include <stdlib.h>
 
@@ -113,6 +114,7 @@ struct local_stats {
     struct buf records;
     struct buf led,
         used;  // uint64_t: the groups that the worker leads, and has counters for, and are still to do.
+    struct buf changed;  // Likewise, those whose length has changed lately.
 };
 
 static void add_led(void *ctx, void *owner)
@@ -142,11 +144,34 @@ static void add_flow(void *ctx, const struct metrics_queue *q)
 {
     struct local_stats *l = ctx;
     uint64_t values[QUEUE_STATS] = {0};
+    double rates[METRICS_FLOW];
+    series_rates(&q->series, q->flow, METRICS_FLOW, rates);
     for (size_t i = 0; i < METRICS_FLOW; i++) {
-        values[STAT_FLOW + i] = q->flow[i].total;
-        values[STAT_FLOW_RATE + i] = (uint64_t)(q->flow[i].rate * 1000);
+        values[STAT_FLOW + i] = q->flow[i];
+        values[STAT_FLOW_RATE + i] = (uint64_t)llround(rates[i] * 1000);
     }
     put_record(&l->records, q->group, false, values, l->mask);
+}
+
+// These go into a record of their own, because a stream's leader has no other.
+static void add_length_rates(struct local_stats *l, const struct history_queue *q)
+{
+    if (q && q->values[HISTORY_ROLE] == HISTORY_LEADER) {
+        uint64_t values[QUEUE_STATS] = {0};
+        double rates[HISTORY_QUEUE_FIELDS];
+        series_rates(&q->series, q->values, HISTORY_QUEUE_FIELDS, rates);
+        for (size_t i = 0; i < HISTORY_LENGTHS; i++) {
+            values[STAT_LENGTH_RATE + i] = (uint64_t)llround(rates[i] * 1000);
+        }
+        put_record(&l->records, q->group, false, values, l->mask);
+    }
+}
+
+static void note_changed(void *ctx, const struct history_queue *q)
+{
+    if (q->series.tick + 1 >= series_tick) {
+        buf_u64(ctx, q->group);
+    }
 }
 
 static void note_led(void *ctx, void *owner)
@@ -165,7 +190,7 @@ static void begin_worker(void *ctx, uint32_t worker)
     const struct mgmt_config *c = &l->request->mgmt->config;
     l->queues = c->queues(c->ctx, worker);
     const bool wants_flow = (l->mask & wire_mask(STAT_BITS(STAT_FLOW, 2 * METRICS_FLOW))) != 0;
-    metrics_sample(host_now(c->host_of(c->ctx, worker)));
+    const bool wants_rates = (l->mask & wire_mask(STAT_BITS(STAT_LENGTH_RATE, HISTORY_LENGTHS))) != 0;
     if (l->group != 0) {
         buf_u64(&l->led, l->group);
     } else {
@@ -175,6 +200,11 @@ static void begin_worker(void *ctx, uint32_t worker)
         buf_u64(&l->used, l->group);
     } else if (wants_flow) {
         metrics_queue_each(note_used, &l->used);
+    }
+    if (wants_rates && l->group != 0) {
+        buf_u64(&l->changed, l->group);
+    } else if (wants_rates) {
+        history_queue_each(note_changed, &l->changed);
     }
 }
 
@@ -198,7 +228,10 @@ static bool add_next(void *ctx)
     if (take_group(&l->used, &group) && metrics_queue_find(group)) {
         add_flow(l, metrics_queue_find(group));
     }
-    return l->led.len > 0 || l->used.len > 0;
+    if (take_group(&l->changed, &group)) {
+        add_length_rates(l, history_queue_find(group));
+    }
+    return l->led.len > 0 || l->used.len > 0 || l->changed.len > 0;
 }
 
 static void answer_local_stats(void *ctx)
@@ -213,6 +246,7 @@ static void answer_local_stats(void *ctx)
     buf_deinit(&l->records);
     buf_deinit(&l->led);
     buf_deinit(&l->used);
+    buf_deinit(&l->changed);
     free(l);
 }
 

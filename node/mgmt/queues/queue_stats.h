@@ -5,7 +5,7 @@
 // for which no node answers as leader are then asked one by one: streams, queues in an election, and those
 // led by a node of the first release.
 #pragma once
-#include "node/base/metrics.h"
+#include "node/base/history.h"
 #include "node/mgmt/operation.h"
 
 enum queue_stat {
@@ -26,7 +26,8 @@ enum queue_stat {
     STAT_DEAD_LETTERED = STAT_DROPPED + QUEUE_DROPS,
     STAT_FLOW = STAT_DEAD_LETTERED + MESSAGE_DEATH_REASONS,  // One for each enum metrics_flow.
     STAT_FLOW_RATE = STAT_FLOW + METRICS_FLOW,               // The same, in thousandths per second.
-    QUEUE_STATS = STAT_FLOW_RATE + METRICS_FLOW,
+    STAT_LENGTH_RATE = STAT_FLOW_RATE + METRICS_FLOW,  // Likewise for each enum history_length, but signed.
+    QUEUE_STATS = STAT_LENGTH_RATE + HISTORY_LENGTHS,
 };
 static_assert(QUEUE_STATS <= 62, "a set of statistics is a mask, and travels as a JSON integer");
 #define STAT_BITS(first, count) (((UINT64_C(1) << (count)) - 1) << (first))

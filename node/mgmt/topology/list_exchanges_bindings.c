@@ -4,9 +4,9 @@
 #include "node/base/mem.h"
 #include "node/broker/policies.h"
 #include "node/mgmt/topology/binding_key.h"
+#include "node/mgmt/history/fields.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
-#include "node/mgmt/queues/queue_columns.h"
 #include <stdlib.h>
 
 enum { SUM_IN, SUM_OUT, SUM_IN_RATE, SUM_OUT_RATE, SUMS };
@@ -38,9 +38,11 @@ static void add_sums(json_t *all, struct span vhost, struct span name, json_t *v
 
 static void add_counters(void *ctx, const struct metrics_exchange *x)
 {
+    double rates[METRICS_ROUTING];
+    series_rates(&x->series, x->totals, METRICS_ROUTING, rates);
     add_sums(ctx, x->vhost, x->name,
-             json_pack("[f, f, f, f]", (double)x->publish_in.total, (double)x->publish_out.total, (double)x->publish_in.rate,
-                       (double)x->publish_out.rate));
+             json_pack("[f, f, f, f]", (double)x->totals[METRIC_PUBLISH_IN], (double)x->totals[METRIC_PUBLISH_OUT],
+                       rates[METRIC_PUBLISH_IN], rates[METRIC_PUBLISH_OUT]));
 }
 
 struct local_counters {
@@ -51,8 +53,7 @@ struct local_counters {
 static void visit_worker(void *ctx, uint32_t worker)
 {
     struct local_counters *l = ctx;
-    const struct mgmt_config *c = &l->request->mgmt->config;
-    metrics_sample(host_now(c->host_of(c->ctx, worker)));
+    (void)worker;
     metrics_exchange_each(add_counters, l->sums);
 }
 
@@ -93,7 +94,9 @@ static void run_listing(void *ctx)
 static void list_exchanges(struct mgmt_request *r)
 {
     json_t *columns = mgmt_parse_columns(r->op, r->request);
-    const bool wants_stats = mgmt_rows_wants(&(struct mgmt_rows){.columns = columns}, "message_stats");
+    const char *sort = json_string_value(json_object_get(json_object_get(r->request, "query"), "sort"));
+    const bool wants_stats = mgmt_rows_wants(&(struct mgmt_rows){.columns = columns}, "message_stats") ||
+                             (sort && span_starts_with(span_str(sort), "message_stats"));
     json_decref(columns);
     if (!wants_stats) {
         mgmt_listing_run(r);
@@ -110,10 +113,13 @@ static json_t *message_stats(const struct mgmt_rows *out, struct span name)
 {
     json_t *sums = member_of(member_of(json_object_get(out->request->request, "context"), out->vhost_name), name);
     json_t *stats = json_object();
-    message_stats_add(stats, "publish_in", (uint64_t)json_number_value(json_array_get(sums, SUM_IN)),
-                      json_number_value(json_array_get(sums, SUM_IN_RATE)));
-    message_stats_add(stats, "publish_out", (uint64_t)json_number_value(json_array_get(sums, SUM_OUT)),
-                      json_number_value(json_array_get(sums, SUM_OUT_RATE)));
+    for (size_t i = 0; i < METRICS_ROUTING; i++) {
+        const uint64_t total = (uint64_t)json_number_value(json_array_get(sums, SUM_IN + i));
+        if (total > 0) {
+            details_set(stats, history_routing_fields.names[i], total,
+                        json_number_value(json_array_get(sums, SUM_IN_RATE + i)));
+        }
+    }
     return stats;
 }
 

@@ -67,6 +67,7 @@ void channel_free(struct channel *ch)
     list_remove(&ch->link);
     map_deinit(&ch->consumers_by_tag);
     map_deinit(&ch->consumers);
+    series_deinit(&ch->messages.series);
     free(ch);
 }
 

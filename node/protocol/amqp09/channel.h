@@ -164,14 +164,23 @@ struct channel {
     uint8_t queue_len;
     bool has_queue;
 
-    struct channel_counters counters;
+    struct history_messages messages;
 };
+
+// Counts messages for the channel and its vhost. The publisher counts a vhost's publishes and confirms.
+static inline void channel_count_own(struct channel *ch, unsigned field, uint64_t n)
+{
+    history_count_messages(&ch->messages, SERIES_HOUR, field, n);
+    if (field != METRIC_PUBLISH && field != HISTORY_CONFIRM) {
+        history_vhost_count(ch->connection->session.history, field, n);
+    }
+}
 
 // Counts `n` deliveries or acknowledgements for the channel, the queue and the worker.
 static inline void channel_count(struct channel *ch, const struct channel_queue *cq, enum metrics_flow event,
                                  uint64_t n)
 {
-    ch->counters.flow[event] += n;
+    channel_count_own(ch, event, n);
     metrics_flow(ch->connection->metrics, cq->base.type, cq->base.group, event, n);
 }
 

@@ -278,7 +278,7 @@ void channel_return(struct channel *ch, struct span exchange, struct span key, s
                     struct span body)
 {
     uint32_t frame_max = ch->connection->frame_max;
-    ch->counters.unroutable_returned++;
+    channel_count_own(ch, HISTORY_RETURN, 1);
     metrics_client(ch->connection->metrics, METRIC_UNROUTABLE_RETURNED, 1);
     struct buf *out = channel_out(ch);
     amqp_send_basic_return(out, ch->number,
@@ -295,6 +295,10 @@ static void confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_reje
     struct channel *ch = ctx;
     if (!channel_is_open(ch)) {
         return;
+    }
+    const uint64_t answered = ch->numbered - publisher_unconfirmed(ch->publisher);
+    if (answered > ch->messages.totals[HISTORY_CONFIRM]) {
+        channel_count_own(ch, HISTORY_CONFIRM, answered - ch->messages.totals[HISTORY_CONFIRM]);
     }
     if (is_rejected) {
         // `requeue` means nothing to a publisher, but RabbitMQ sets it.
@@ -379,9 +383,9 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
         return;
     }
     const bool is_returned = is_unroutable && ch->publish.mandatory;
-    ch->counters.flow[METRIC_PUBLISH]++;
+    channel_count_own(ch, METRIC_PUBLISH, 1);
     if (is_unroutable && !is_returned) {
-        ch->counters.unroutable_dropped++;
+        channel_count_own(ch, HISTORY_DROP, 1);
         metrics_client(ch->connection->metrics, METRIC_UNROUTABLE_DROPPED, 1);
     }
     if (ch->tx) {

@@ -32,7 +32,7 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
                                                          .routing_key = m->routing_key});
     connection_content(c, ch->number, m->header, m->body);
     c->out_deliveries = connection_output_waiting(c);
-    ch->counters.flow[METRIC_DELIVER_NO_ACK]++;
+    channel_count_own(ch, METRIC_DELIVER_NO_ACK, 1);
     channel_out_done(ch);
     return true;
 }

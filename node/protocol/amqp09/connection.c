@@ -491,6 +491,7 @@ void connection_input(struct connection *c, struct span in)
 {
     assert(!c->is_parsing);
     c->recv_oct += in.len;
+    session_count_bytes(&c->session, HISTORY_RECEIVED, in.len);
     c->recv_cnt++;
     if (is_deaf(c)) {
         return;

@@ -310,6 +310,7 @@ void connection_output_taken(struct connection *c, size_t n)
 {
     assert(n <= connection_output_waiting(c));
     c->send_oct += n;
+    session_count_bytes(&c->session, HISTORY_SENT, n);
     c->send_cnt++;
     pass_over(c, n);
     if (c->out_pos == c->out.len) {

@@ -26,7 +26,7 @@ static void channel_describe(const struct channel *ch, struct channel_info *i)
     const struct connection *c = ch->connection;
     *i = (struct channel_info){
         .session = &c->session,
-        .counters = ch->counters,
+        .messages = &ch->messages,
         .connection_id = c->session.id,
         .connection_name = span_str(c->session.name),
         .user = c->session.user_name,
@@ -42,7 +42,6 @@ static void channel_describe(const struct channel *ch, struct channel_info *i)
                  : c->pauses || c->throttles  ? "flow"
                                               : "running",
     };
-    i->counters.confirmed = ch->is_confirming ? ch->numbered - i->messages_unconfirmed : 0;
     channel_tx_counts(ch, &i->messages_uncommitted, &i->acks_uncommitted);
 }
 

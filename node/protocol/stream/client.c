@@ -202,7 +202,7 @@ static void on_input(void *connection, struct span bytes)
 {
     struct stream_client *c = connection;
     c->received_ns = client_now(c);
-    c->received_bytes += bytes.len;
+    session_count_bytes(&c->session, HISTORY_RECEIVED, bytes.len);
     struct reader r = reader_of(bytes);
     while (c->input.len > 0 && reader_left(&r) > 0 && takes_frames(c)) {
         const size_t missing = missing_bytes(c);
@@ -294,9 +294,9 @@ static void on_describe(const struct session *session, struct session_details *o
         .state = state_name(c),
         .frame_max = c->frame_max,
         .heartbeat_s = c->heartbeat_s,
-        .recv_oct = c->received_bytes,
+        .recv_oct = c->session.bytes.totals[HISTORY_RECEIVED],
         .recv_cnt = c->received_frames,
-        .send_oct = c->sent_bytes,
+        .send_oct = c->session.bytes.totals[HISTORY_SENT],
         .send_cnt = c->writes,
         .send_pend = stream_output_bytes(&c->output),
         .client_properties = buf_span(&c->properties),
@@ -429,7 +429,7 @@ static void on_output_taken(void *connection, size_t bytes)
     struct stream_client *c = connection;
     stream_output_taken(&c->output, bytes);
     c->sent_ns = client_now(c);
-    c->sent_bytes += bytes;
+    session_count_bytes(&c->session, HISTORY_SENT, bytes);
     c->writes++;
     if (c->wait == CLIENT_WAITS_FOR_OUTPUT) {
         client_resume(c);

@@ -91,7 +91,7 @@ struct stream_client {
     uint64_t wait_until_ns;    // The wait ends or fails; UINT64_MAX if it has no limit.
     uint64_t update_until_ns;  // The oldest unanswered ConsumerUpdate is overdue; UINT64_MAX without one.
     uint64_t received_ns, sent_ns;
-    uint64_t received_bytes, received_frames, sent_bytes, writes;
+    uint64_t received_frames, writes;
 
     struct map publishers;      // By id.
     uint64_t unconfirmed;       // Entries of all publishers.

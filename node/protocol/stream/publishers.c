@@ -65,6 +65,7 @@ static void on_confirmed(void *ctx, const uint64_t *ids, uint32_t count)
     p->confirmed += count;
     c->unconfirmed -= count;
     metrics_client(c->server->config.metrics, METRIC_CONFIRMED, count);
+    history_vhost_count(c->session.history, HISTORY_CONFIRM, count);
     resume_if_capacity(c);
     if (c->unconfirmed == 0) {
         buf_shrink(&c->input, CLIENT_INPUT_KEEP_BYTES);
@@ -252,6 +253,7 @@ static uint32_t publish_valid(struct client_publisher *p, const struct stream_co
         metrics_received(p->client->server->config.metrics, records, r->pos / records);
         metrics_client(p->client->server->config.metrics, METRIC_RECEIVED_CONFIRM, count);
         metrics_flow(p->client->server->config.metrics, QUEUE_STREAM, p->stream, METRIC_PUBLISH, records);
+        history_vhost_count(p->client->session.history, METRIC_PUBLISH, records);
     }
     return count;
 }

@@ -110,6 +110,7 @@ static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
     s->next_offset = chunk->first_offset + chunk->records;
     s->committed_chunk_id = chunk->committed_chunk_id;
     metrics_flow(c->server->config.metrics, QUEUE_STREAM, s->stream, METRIC_DELIVER, chunk->records);
+    history_vhost_count(c->session.history, METRIC_DELIVER, chunk->records);
 }
 
 void subscriptions_deliver(struct stream_client *c)

@@ -75,6 +75,7 @@ static void cold_done(struct glog_read *read)
     struct queue_cold *cold = read->owner;
     struct queue_server_consumer *c = cold->owner;
     cold->is_done = true;
+    metrics_own.disk[METRIC_DISK_READS] += read->read_count;
     if (!c) {
         cold_free(cold);
         return;

@@ -121,6 +121,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
         r->handle, parts, payload.len > sizeof(fixed) ? 2 : 1, is_reserved, index, &term);
     if (rc == RC_OK && !lazy && fixed.kind == QUEUE_COMMAND_ENQUEUE) {
         r->leading->synced_index = *index;
+        metrics_own.disk[METRIC_DISK_WRITES]++;
     }
     if (rc == RC_OK) {
         r->leading->awaits_sync = !lazy && !is_unsynced;
@@ -373,6 +374,7 @@ void queue_replica_turn(struct queue_replica *r, uint64_t now)
 void queue_replica_lead_start(struct queue_replica *r)
 {
     assert(!r->leading);
+    queue_lengths_set_role(r, true);
     struct queue_leading *l = slab_zalloc(sizeof(*l));
     list_init(&l->dirty);
     list_add_tail(&r->service->leading, &l->in_service);
@@ -401,6 +403,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     timer_cancel(&r->service->timers, &l->timer);
     queue_ahead_free(r);
     free(l->duties);
+    queue_lengths_set_role(r, false);
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.
     queue_doubts_lead_stop(r);
     queue_scans_lead_stop(r);

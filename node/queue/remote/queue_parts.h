@@ -3,6 +3,7 @@
 //
 // Thread: all of it belongs to the service's worker.
 #pragma once
+#include "node/base/history.h"
 #include "node/base/timer_heap.h"
 #include "node/queue/fifo/queue_fsm.h"
 #include "node/queue/queue_driver.h"
@@ -367,6 +368,12 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
 void queue_replica_discard(struct queue_replica *r);  // Frees one that `is_deleted`, with its log.
 void queue_replica_lane_reset(struct queue_replica *r, uint32_t node);  // While leading.
 
+// queue_lengths.c
+void queue_lengths_apply_begin(const struct queue_replica *r);
+void queue_lengths_apply_end(const struct queue_replica *r);
+// Call it before `leading` changes, and after a snapshot has been loaded.
+void queue_lengths_set_role(const struct queue_replica *r, bool leads);
+
 // queue_doubt.c: a session that was open and is not in the state. True: proven, it has ended. False: not proven (yet), it is
 // to attach again.
 bool queue_doubt_is_ended(struct queue_replica *r, struct queue_session_id id);
@@ -442,6 +449,8 @@ struct queue_service {
     struct list scans;       // queue_scan.c
     struct list doubts;      // queue_doubt.c
     struct queue_effects effects;
+    const struct queue_replica *applying;     // queue_lengths.c: the replica whose apply is running, or NULL,
+    struct history_lengths applying_lengths;  // and its lengths as they were last reported.
     struct buf scratch;
     struct buf ranges;
     uint64_t next_counter, next_token;

@@ -167,6 +167,7 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
     }
     struct queue_effects *fx = &r->service->effects;
     struct queue_counters before = queue_fsm_extra(queue_replica_state(r))->counters;
+    queue_lengths_apply_begin(r);
     for (uint32_t i = 0; i < n; i++) {
         const struct entry *e = &entries[i];
         r->applied = e->index;
@@ -206,6 +207,7 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
             queue_replica_lead_start(r);
         }
     }
+    queue_lengths_apply_end(r);
     settle(r);
     if (r->leading) {
         count_since(r, &before);
@@ -287,6 +289,7 @@ static enum rc restore_end(void *ctx, uint64_t index)
     free(restore);
     r->is_restoring = false;
     r->applied = index;
+    queue_lengths_set_role(r, false);
     check_wanted(r);
     settle(r);
     return rc;
@@ -434,6 +437,7 @@ static void end(struct queue_replica *r, bool is_queue_deleted, bool is_data_del
     queue_replica_lead_stop(r, 0, is_queue_deleted);
     queue_forward_applied(r, NULL);
     r->is_leader = false;
+    history_queue_set(r->group, NULL, HISTORY_GONE);
     if (is_kept) {
         r->is_deleted = true;
         r->owner = NULL;

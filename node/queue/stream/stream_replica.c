@@ -5,6 +5,7 @@
 // read barrier. A grant names the run of the node that may lead, so a leader that restarts, and may have lost
 // chunks that it had sent, never continues its epoch.
 #include "node/queue/stream/stream_replica.h"
+#include "node/base/history.h"
 #include "node/base/log.h"
 #include "node/queue/queue_engine.h"
 #include <inttypes.h>
@@ -63,6 +64,40 @@ bool replica_is_ready_leader(const struct stream_replica *r)
     return status.is_ready;
 }
 
+// ---- history ----
+
+static struct span vhost_of(const struct stream_replica *r)
+{
+    return span_of(r->stream->names, r->stream->vhost_len);
+}
+
+// A leader's length is part of its vhost's total.
+static void report_role(const struct stream_replica *r, bool leads)
+{
+    const struct history_lengths length = {{[HISTORY_READY] = r->reported_length}};
+    history_vhost_lengths(vhost_of(r), leads ? NULL : &length, leads ? &length : NULL);
+    history_queue_set(r->stream->id, NULL, leads ? HISTORY_LEADER : HISTORY_FOLLOWER);
+}
+
+static void report_length(struct stream_replica *r)
+{
+    const struct chunklog_status *log = chunklog_status(r->log);
+    const uint64_t first = log->base.end_offset, end = log->committed.end_offset;
+    const uint64_t length = end > first ? end - first : 0;
+    if (length == r->reported_length) {
+        return;
+    }
+    const struct history_lengths before = {{[HISTORY_READY] = r->reported_length}},
+                                 after = {{[HISTORY_READY] = length}};
+    if (r->feeds != NULL) {
+        history_vhost_lengths(vhost_of(r), &before, &after);
+    }
+    history_queue_changed(r->stream->id, &before, &after,
+                          r->feeds != NULL ? HISTORY_LEADER : HISTORY_FOLLOWER,
+                          length < r->reported_length ? INT64_MAX : log->last_timestamp_ms);
+    r->reported_length = length;
+}
+
 // ---- roles ----
 
 static void stop_leading(struct stream_replica *r)
@@ -71,6 +106,7 @@ static void stop_leading(struct stream_replica *r)
         return;
     }
     assert(r->service->leading > 0);
+    report_role(r, false);
     writer_destroy(r);
     for (uint32_t i = 0; i < r->feeds_count; i++) {
         chunk_buf_release(r->feeds[i].chunks);
@@ -90,6 +126,7 @@ static void start_leading(struct stream_replica *r)
     r->feeds_count = (uint8_t)g->members_count;
     r->feeds = mem_zalloc(g->members_count * sizeof(*r->feeds));
     r->service->leading++;
+    report_role(r, true);
     r->must_check_members = true;
     r->move_at_ns = 0;
     writer_open_epoch(r);
@@ -363,6 +400,7 @@ void replica_run(struct stream_replica *r)
     follow_grant(r);
     reconcile(r);
     retain(r);
+    report_length(r);
     if (r->feeds != NULL) {
         run_leader(r);
     }
@@ -465,6 +503,7 @@ void replica_create(struct stream *st, uint64_t id, bool is_new)
 void replica_destroy(struct stream_replica *r)
 {
     replica_suspend(r);
+    history_queue_set(r->stream->id, NULL, HISTORY_GONE);
     election_destroy(r);
     serve_drop_readers(r, 0);
     list_remove(&r->in_ready);

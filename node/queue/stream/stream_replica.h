@@ -49,6 +49,7 @@ struct stream_replica {
     uint64_t failing_ns, failed_ns;       // The first and last of a series of failed reads for other members.
     uint64_t lost_chunks, lost_messages;  // Given up since the replica started.
     uint64_t scrubbed, scrub_until;       // Chunk indexes of the current pass.
+    uint64_t reported_length;             // What the history was last told (node/base/history.h).
     struct list in_scrub;
     struct list in_ready;
     struct stream_timer timer;

@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/mgmt/history/vhost_totals.h"
+#include "metastore/metastore.h"
+#include "node/base/mem.h"
+#include "node/mgmt/history/collect.h"
+#include "node/mgmt/walk.h"
+#include <stdlib.h>
+
+struct vhost_totals {
+    struct mgmt_request *request;
+    const char *only;
+    json_t *keys, *names;  // The same vhosts twice, since the request to the nodes takes the first.
+    json_t *objects, *totals;
+    size_t next;
+    vhost_totals_fn *done;
+    void *ctx;
+};
+
+bool vhost_totals_are_kept(struct mgmt *c)
+{
+    return metastore_level(c->metastore, 0) >= CLUSTER_LEVEL_FOURTH;
+}
+
+static uint64_t read_counter(json_t *object, const char *name, double *rate)
+{
+    json_t *samples = json_object_get(object, name);
+    const json_int_t change = json_integer_value(json_array_get(samples, HISTORY_TICK_END)) -
+                              json_integer_value(json_array_get(samples, HISTORY_TICK_START));
+    *rate = (double)change * 1000 / SERIES_TICK_MS;
+    return (uint64_t)json_integer_value(json_array_get(samples, HISTORY_NOW));
+}
+
+static json_t *totals_of(json_t *object)
+{
+    const struct history_fields *lengths = &history_length_fields;
+    const char *const names[] = {lengths->sum_name, lengths->names[HISTORY_READY],
+                                 lengths->names[HISTORY_UNACKED], history_byte_fields.names[HISTORY_RECEIVED],
+                                 history_byte_fields.names[HISTORY_SENT]};
+    json_t *row = json_object();
+    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
+        double rate;
+        const uint64_t total = read_counter(object, names[i], &rate);
+        details_set(row, names[i], total, rate);
+    }
+    uint64_t totals[HISTORY_MESSAGE_FIELDS];
+    double rates[HISTORY_MESSAGE_FIELDS];
+    for (size_t i = 0; i < HISTORY_MESSAGE_FIELDS; i++) {
+        totals[i] = read_counter(object, history_message_fields.names[i], &rates[i]);
+    }
+    json_object_set_new(row, "message_stats", message_stats_of(totals, rates, HISTORY_MESSAGE_FIELDS));
+    return row;
+}
+
+static bool add_next(void *ctx)
+{
+    struct vhost_totals *t = ctx;
+    json_t *name = json_array_get(t->names, t->next);
+    if (name) {
+        json_object_set_new(t->totals, json_string_value(name),
+                            totals_of(json_array_get(t->objects, t->next++)));
+    }
+    return name != NULL;
+}
+
+static void finish(void *ctx)
+{
+    struct vhost_totals *t = ctx;
+    mgmt_release(t->request->mgmt, t->names);
+    mgmt_release(t->request->mgmt, t->objects);
+    t->done(t->ctx, t->totals);
+    free(t);
+}
+
+static void on_collected(void *ctx, json_t *objects, json_t *missing)
+{
+    struct vhost_totals *t = ctx;
+    json_decref(missing);
+    t->objects = objects;
+    t->totals = json_object();
+    slice_start("vhost totals", add_next, finish, t);
+}
+
+static bool note_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    struct vhost_totals *t = ctx;
+    if ((!t->only || span_equal(name, span_str(t->only))) && request_may_see(t->request, v)) {
+        json_array_append_new(t->keys, json_span(name));
+        json_array_append_new(t->names, json_span(name));
+    }
+    return false;
+}
+
+static void ask_nodes(void *ctx)
+{
+    struct vhost_totals *t = ctx;
+    history_collect(t->request, HISTORY_OF_VHOSTS, t->keys, NULL, on_collected, t);
+}
+
+void vhost_totals_collect(struct mgmt_request *r, const char *only, vhost_totals_fn *done, void *ctx)
+{
+    struct vhost_totals *t = mem_alloc(sizeof(*t));
+    *t = (struct vhost_totals){
+        .request = r, .only = only, .keys = json_array(), .names = json_array(), .done = done, .ctx = ctx};
+    mgmt_walk(r->mgmt, "vhost totals", &(struct broker_visitor){.vhost = note_vhost}, ask_nodes, t);
+}
