@@ -39,7 +39,7 @@ enum rc identity_write(struct disk *disk, const struct identity *id)
     return rc;
 }
 
-static enum rc identity_decode(struct span bytes, struct identity *out)
+enum rc identity_decode(struct span bytes, struct identity *out)
 {
     if (bytes.len < IDENTITY_FIXED_BYTES + 2 + 4) {
         return RC_CORRUPT;
@@ -125,6 +125,24 @@ enum rc identity_open(struct disk *disk, const char *name, void (*random)(void *
     }
     out->incarnation++;
     return identity_write(disk, out);
+}
+
+enum rc identity_rename_blank(struct disk *disk, const char *name, void (*random)(void *to, uint64_t bytes))
+{
+    assert(strlen(name) <= IDENTITY_NAME_MAX);
+    uint8_t *bytes = NULL;
+    size_t len = 0;
+    struct identity id;
+    const bool is_known = disk_read_all(disk, "identity", IDENTITY_FILE_MAX, &bytes, &len) == RC_OK &&
+                          identity_decode(span_of(bytes, len), &id) == RC_OK;
+    free(bytes);
+    if (!is_known || !identity_is_blank(&id) || strcmp(id.name, name) == 0) {
+        return RC_OK;
+    }
+    log_notice("node %s has never been in a cluster, so its data directory passes to %s", id.name, name);
+    random(id.store_id, STORE_ID_BYTES);  // Other nodes may have heard the old one under the old name.
+    memcpy(id.name, name, strlen(name) + 1);
+    return identity_write(disk, &id);
 }
 
 enum rc identity_make(struct disk *disk, const char *name, const uint8_t *store_id, uint64_t incarnation)

@@ -34,6 +34,11 @@ static inline bool identity_is_blank(const struct identity *id)
 // Disk errors as they are. RC_NO_SPACE: the file is as it was, and the same may be tried again.
 MUST_USE enum rc identity_open(struct disk *disk, const char *name, void (*random)(void *to, uint64_t bytes),
                                struct identity *out);
+// Gives a blank directory that has another name this one, with a new store id. Any other directory is left for
+// identity_open to judge. Disk errors as they are.
+MUST_USE enum rc identity_rename_blank(struct disk *disk, const char *name, void (*random)(void *to, uint64_t bytes));
+// Reads the content of the file. RC_CORRUPT and RC_UNSUPPORTED mean the same as for identity_open.
+MUST_USE enum rc identity_decode(struct span bytes, struct identity *out);
 // Writes the file of a blank directory whose store id is known to others already, with the last incarnation
 // used with it. Before identity_open, which raises that. On disk when it returns RC_OK; disk errors as they are.
 MUST_USE enum rc identity_make(struct disk *disk, const char *name, const uint8_t *store_id, uint64_t incarnation);

@@ -2,83 +2,11 @@
 // Defaults that depend on the host or on other keys, and checks that involve several keys.
 #include "node/base/log.h"
 #include "node/config/loader.h"
-#include <libgen.h>
-#include <sys/stat.h>
-#include <unistd.h>
-
-static const char data_root[] = "/var/lib/warren";
 
 char *derived(struct node_config *c, const char *key, const char *value)
 {
     const char *origin = node_config_origin(c, key);
     return setting_put(c, key, value, origin ? origin : "default")->value;
-}
-
-static bool has_data(struct node_config *c, const char *node_name)
-{
-    return access(config_text(c, "%s/%s", data_root, node_name), F_OK) == 0;
-}
-
-static enum rc derive_name(struct loader *l)
-{
-    struct node_config *c = l->config;
-    char host[256] = "localhost";
-    gethostname(host, sizeof(host) - 1);
-    if (!c->node_name) {
-        // The name selects the data directory, so a node that has data under its short name keeps that name.
-        const char *short_name = config_text(c, "warren@%.*s", (int)strcspn(host, "."), host);
-        const char *use_long = environment_text(l, "RABBITMQ_USE_LONGNAME");
-        const bool is_long = use_long && strcmp(use_long, "true") == 0 && !has_data(c, short_name);
-        c->node_name = derived(c, "nodename", is_long ? config_text(c, "warren@%s", host) : short_name);
-    } else if (!strchr(c->node_name, '@')) {
-        c->node_name = derived(c, "nodename", config_text(c, "%s@%s", c->node_name, host));
-    }
-    if (strlen(c->node_name) > UINT8_MAX) {
-        return loader_fail(l, node_config_origin(c, "nodename"),
-                           "the node name '%s' is longer than 255 bytes", c->node_name);
-    }
-    if (!c->cluster_name) {
-        c->cluster_name = derived(c, "cluster_name", c->node_name);
-    }
-    return RC_OK;
-}
-
-// The image names the directory where RabbitMQ's image keeps its data. If a volume is mounted there, or on
-// its parent, the data must go there too: anywhere else it would be lost with the container.
-static const char *mounted_volume(struct loader *l)
-{
-    const char *path = environment_text(l, "WARREN_OPTIONAL_VOLUME");
-    struct stat root, volume;
-    const bool is_found =
-        path && stat("/", &root) == 0 &&
-        (stat(path, &volume) == 0 || stat(dirname(config_text(l->config, "%s", path)), &volume) == 0);
-    return is_found && volume.st_dev != root.st_dev ? path : NULL;
-}
-
-// RabbitMQ's variables only replace the default, and never hide data that is already there.
-static void derive_paths(struct loader *l)
-{
-    struct node_config *c = l->config;
-    if (!c->data_dir) {
-        const char *dir = environment_text(l, "RABBITMQ_MNESIA_DIR");
-        const char *base = environment_text(l, "RABBITMQ_MNESIA_BASE");
-        const char *origin =
-            dir ? "environment variable RABBITMQ_MNESIA_DIR" : "environment variable RABBITMQ_MNESIA_BASE";
-        if (!dir && !base) {
-            base = mounted_volume(l);
-            origin = "environment variable WARREN_OPTIONAL_VOLUME";
-        }
-        if ((dir || base) && has_data(c, c->node_name)) {
-            loader_warn(l, origin, "it has no effect, because this node has data in %s", data_root);
-            dir = base = NULL;
-        }
-        const char *path = dir ? dir : config_text(c, "%s/%s", base ? base : data_root, c->node_name);
-        c->data_dir = setting_put(c, "warren.data_dir", path, dir || base ? origin : "default")->value;
-    }
-    if (!c->control_socket) {
-        c->control_socket =
-            derived(c, "warren.control_socket", config_text(c, "%s/control.sock", c->data_dir));
-    }
 }
 
 // RabbitMQ has `alert` and `emergency` between `critical` and `none`.

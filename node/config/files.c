@@ -17,8 +17,7 @@ enum {
     INCLUDE_DEPTH_MAX = 8,  // Deeper nesting is taken for a circle.
 };
 
-// Returns 0 or the system's error number.
-static int read_whole(const char *path, struct buf *out)
+int files_read_whole(const char *path, struct buf *out)
 {
     FILE *f = fopen(path, "re");
     if (!f) {
@@ -36,7 +35,7 @@ static int read_whole(const char *path, struct buf *out)
 char *files_read_secret(struct node_config *c, const char *path)
 {
     struct buf text = {0};
-    const int failure = read_whole(path, &text);
+    const int failure = files_read_whole(path, &text);
     buf_u8(&text, 0);
     const char *line = (const char *)text.ptr;
     char *secret = failure ? NULL : config_text(c, "%.*s", (int)strcspn(line, "\r\n"), line);
@@ -57,7 +56,7 @@ static enum rc fail_to_read(struct loader *l, const char *origin, const char *pa
 static enum rc read_file(struct loader *l, const char *path, const char *origin)
 {
     struct buf text = {0};
-    const int failure = read_whole(path, &text);
+    const int failure = files_read_whole(path, &text);
     config_list_add(l->config, &l->config->files, config_text(l->config, "%s", path));
     const enum rc rc =
         failure ? fail_to_read(l, origin, path, failure) : syntax_parse(l, path, buf_span(&text));

@@ -6,7 +6,8 @@
 
 const struct config_key config_node_keys[] = {
     {"nodename", KEY_TEXT(node_name), NULL,
-     "The node's name, NAME@HOST. The default is `warren@` and the short host name."},
+     "The node's name, NAME@HOST. The default is the name that its data or the list of peers has for this "
+     "host, or else `warren@` and the short host name."},
     {"warren.data_dir", KEY_TEXT(data_dir), NULL,
      "The data directory. The default is `/var/lib/warren/` and the node name."},
     {"warren.control_socket", KEY_TEXT(control_socket), NULL,

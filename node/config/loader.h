@@ -43,6 +43,8 @@ MUST_USE enum rc syntax_expand(struct loader *l, struct config_setting *s);
 MUST_USE enum rc files_read_all(struct loader *l);
 // Reads the files that match `pattern`, which is relative to the directory of the file `from`.
 MUST_USE enum rc files_include(struct loader *l, const char *from, const char *pattern, const char *origin);
+// Appends a file of at most 4 MiB. Returns 0 or the system's error number.
+int files_read_whole(const char *path, struct buf *out);
 // Reads the first line of a file that holds a secret. Returns NULL, with errno set, if it cannot.
 char *files_read_secret(struct node_config *c, const char *path);
 
@@ -64,6 +66,10 @@ char *value_address(struct node_config *c, const char *value);
 // config.c
 // Applies the collected settings and the defaults, then derives the rest.
 MUST_USE enum rc loader_finish(struct loader *l);
+
+// node_name.c
+MUST_USE enum rc derive_name(struct loader *l);
+void derive_paths(struct loader *l);  // The data directory and the command socket.
 
 // derive.c, derive_cluster.c
 MUST_USE enum rc derive_all(struct loader *l);

@@ -188,6 +188,7 @@ static bool start_tls(struct client *c, const struct node_config *config, const 
 bool client_open_cluster(struct client *c, const struct node_config *config, const char *name,
                          const char *address, uint64_t deadline_ms, struct buf *error)
 {
+    c->is_other_node = false;
     if (!client_open_tcp(c, address, deadline_ms, error)) {
         return false;
     }
@@ -220,6 +221,7 @@ bool client_open_cluster(struct client *c, const struct node_config *config, con
     } else if (rc != RC_OK) {
         buf_printf(error, "the handshake failed: %s", h.text[0] != '\0' ? h.text : rc_text(rc));
     }
+    c->is_other_node = h.refusal == REFUSED_NAME;
     handshake_deinit(&h);
     buf_deinit(&out);
     if (rc != RC_OK) {

@@ -150,6 +150,13 @@ static json_t *across_restart(struct target *t)
     return target_ask_patiently(t, t->command->request, command_timeout_ms(t->command));
 }
 
+static json_t *join_cluster(struct target *t)
+{
+    json_array_set_new(json_object_get(t->command->request, "args"), 0,
+                       target_real_name(t, command_arg(t->command, 0)));
+    return across_restart(t);
+}
+
 // ---- force_boot ----
 
 // A node that waits names its data directory. For one that does not run, the socket lies in it unless the
@@ -336,7 +343,7 @@ json_t *local_verbs_run(struct target *t)
         {"stop", stop},
         {"shutdown", shut_down},
         {"wait", wait_for_process},
-        {"join_cluster", across_restart},
+        {"join_cluster", join_cluster},
         {"stop_app", across_restart},
         {"start_app", across_restart},
         {"force_boot", force_boot},

@@ -4,6 +4,7 @@
 #include "node/ctl/target.h"
 #include "node/base/escape.h"
 #include "node/base/mem.h"
+#include "node/config/node_name.h"
 #include "node/mgmt/json.h"
 #include "node/protocol/registry.h"
 #include <stdarg.h>
@@ -45,19 +46,52 @@ static void load_config(struct node_config *config, const struct command *c, con
     buf_deinit(&error);
 }
 
-static char *address_of(const struct node_config *config)
+static const struct config_peer *peer_named(const struct node_config *config, const char *name)
 {
-    struct buf address = {0};
-    for (uint32_t i = 0; i < config->peers_count && address.len == 0; i++) {
-        if (strcmp(config->peers[i].name, config->node_name) == 0) {
-            buf_printf(&address, "%s", config->peers[i].address);
+    for (uint32_t i = 0; i < config->peers_count; i++) {
+        if (strcmp(config->peers[i].name, name) == 0) {
+            return &config->peers[i];
         }
     }
-    if (address.len == 0) {
+    return NULL;
+}
+
+static char *address_of(const struct node_config *config)
+{
+    const struct config_peer *peer = peer_named(config, config->node_name);
+    struct buf address = {0};
+    if (peer) {
+        buf_printf(&address, "%s", peer->address);
+    } else {
         buf_printf(&address, "%s:%u", strchr(config->node_name, '@') + 1, config->cluster_port);
     }
     buf_u8(&address, '\0');
     return (char *)address.ptr;
+}
+
+// Scripts for RabbitMQ call the node of this host rabbit, whatever its name is here. That does not hold if
+// the host has another node that really is called so.
+static void prefer_local_node(struct target *t)
+{
+    const bool is_bare = strcmp(t->name, "rabbit") == 0;
+    if (!is_bare && !(span_starts_with(span_str(t->name), "rabbit@") && node_name_is_on_this_host(t->name))) {
+        return;
+    }
+    struct node_config local;
+    load_config(&local, t->command, NULL);
+    const struct node_config *named = &t->config;
+    if (!local.data_dir || !named->data_dir || peer_named(named, named->node_name) ||
+        (strcmp(local.data_dir, named->data_dir) != 0 && access(named->data_dir, F_OK) == 0)) {
+        node_config_deinit(&local);
+        return;
+    }
+    node_config_deinit(&t->config);
+    t->config = local;
+    t->is_alias = true;
+    if (is_bare) {
+        free(t->name);
+        t->name = NULL;
+    }
 }
 
 void target_init(struct target *t, const struct command *c)
@@ -69,6 +103,9 @@ void target_init(struct target *t, const struct command *c)
     const char *equals = c->node ? strchr(c->node, '=') : NULL;
     t->name = c->node ? mem_strndup(c->node, strcspn(c->node, "=")) : NULL;
     load_config(&t->config, c, t->name);
+    if (t->name && !equals) {
+        prefer_local_node(t);
+    }
     if (c->secret) {
         t->config.cluster_secret = (char *)c->secret;
     }
@@ -181,20 +218,71 @@ static json_t *ask_socket(struct target *t, const char *path, json_t *request, u
     return answer;
 }
 
+// If a node of another name answers for rabbit@HOST, it may be warren@HOST. `name` is left as the one that
+// was reached.
+static bool open_cluster(struct target *t, struct client *client, struct node_name *name, const char *address,
+                         uint64_t deadline_ms, struct buf *tried)
+{
+    if (client_open_cluster(client, &t->config, name->text, address, connect_deadline(deadline_ms), tried)) {
+        return true;
+    }
+    struct node_name own;
+    if (!client->is_other_node || !node_name_from_rabbitmq(name->text, &own)) {
+        return false;
+    }
+    *name = own;
+    buf_printf(tried, "; as %s: ", own.text);
+    return client_open_cluster(client, &t->config, name->text, address, connect_deadline(deadline_ms), tried);
+}
+
+static bool has_secret(const struct target *t)
+{
+    return t->config.cluster_secret && t->config.cluster_secret[0] != '\0';
+}
+
 static json_t *ask_cluster_port(struct target *t, json_t *request, uint64_t deadline_ms, struct buf *tried)
 {
     struct client client;
+    struct node_name name;
+    snprintf(name.text, sizeof(name.text), "%s", target_name(t));
     buf_printf(tried, " * cluster port: %s\n * reason: ", t->address);
-    if (!t->config.cluster_secret || t->config.cluster_secret[0] == '\0') {
+    if (!has_secret(t)) {
         buf_printf(tried, "not tried, because no cluster secret was found; give --config, --erlang-cookie or "
                           "WARREN_CLUSTER_SECRET");
-    } else if (client_open_cluster(&client, &t->config, target_name(t), t->address,
-                                   connect_deadline(deadline_ms), tried)) {
+    } else if (open_cluster(t, &client, &name, t->address, deadline_ms, tried)) {
         t->is_local = false;
+        if (t->name) {
+            json_object_set_new(request, "node", json_text(name.text));
+        }
         return exchange(t, &client, request, deadline_ms);
     }
     buf_u8(tried, '\n');
     return NULL;
+}
+
+json_t *target_real_name(struct target *t, const char *node)
+{
+    struct node_name name, own;
+    const char *equals = strchr(node, '=');
+    snprintf(name.text, sizeof(name.text), "%.*s", (int)strcspn(node, "="), node);
+    if (!node_name_from_rabbitmq(name.text, &own) || peer_named(&t->config, name.text) || !has_secret(t)) {
+        return json_string(node);
+    }
+    const struct config_peer *peer = peer_named(&t->config, own.text);
+    char address[2 * sizeof(name)];
+    snprintf(address, sizeof(address), "%s%s",
+             equals ? equals + 1
+             : peer ? peer->address
+                    : strchr(name.text, '@') + 1,
+             equals || peer ? "" : ":25672");
+    struct client client;
+    struct buf tried = {0};
+    const bool is_open = open_cluster(t, &client, &name, address, client_now_ms() + CONNECT_MS, &tried);
+    buf_deinit(&tried);
+    if (is_open) {
+        client_close(&client);
+    }
+    return is_open ? json_sprintf("%s%s", name.text, equals ? equals : "") : json_string(node);
 }
 
 static json_t *ask_local_node(struct target *t, json_t *request, uint64_t deadline_ms, struct buf *tried)
@@ -216,12 +304,17 @@ json_t *target_ask(struct target *t, json_t *request, uint64_t timeout_ms)
     json_object_set_new(request, "progress", json_boolean(!t->command->is_quiet));
     struct buf tried = {0};
     json_t *answer = t->socket ? ask_socket(t, t->socket, request, deadline_ms, &tried) : NULL;
+    if (!answer && t->is_alias && t->name && t->is_local) {  // No member really has that name.
+        json_object_del(request, "node");
+        tried.len = 0;
+        answer = ask_socket(t, t->socket, request, deadline_ms, &tried);
+    }
     const bool is_named = t->name || getenv("WARREN_NODENAME") || getenv("RABBITMQ_NODENAME");
     const bool is_socket_derived = t->socket && t->socket == t->config.control_socket;
     if (!answer && is_named && t->address && (is_socket_derived || !t->socket || t->is_local)) {
         answer = ask_cluster_port(t, request, deadline_ms, &tried);
     }
-    if (!answer && t->name && is_socket_derived) {
+    if (!answer && t->name && is_socket_derived && !t->is_alias) {
         answer = ask_local_node(t, request, deadline_ms, &tried);
     }
     if (!answer) {
@@ -268,6 +361,12 @@ json_t *target_ask_patiently(struct target *t, json_t *request, uint64_t timeout
         }
         json_object_set_new(request, "repeated", json_true());
         may_be_down = true;
+        if (!t->name && t->socket == t->config.control_socket && access(t->socket, F_OK) != 0) {
+            // A node that was reset may come back under its listed name, with another socket.
+            const struct command *c = t->command;
+            target_deinit(t);
+            target_init(t, c);
+        }
         client_pause_ms(RETRY_MS);
     }
 }

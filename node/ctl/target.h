@@ -10,6 +10,7 @@ struct target {
     char *name;                 // As given with -n or in the environment; NULL means the local node.
     const char *socket;
     char *address;        // Of its cluster port.
+    bool is_alias;        // -n gave RabbitMQ's name for the local node, which `config` is for.
     bool is_local;        // The last answer came through a command socket.
     bool shows_progress;  // A line of progress stands on the terminal.
     uint64_t progress_at_ms;
@@ -21,6 +22,9 @@ void target_deinit(struct target *t);
 const char *target_name(const struct target *t);
 // What a message calls a node that has not answered: its name, or its socket if only that was given.
 const char *target_label(const struct target *t);
+// Gives `node`, which is NAME@HOST or NAME@HOST=ADDRESS:PORT, with warren in place of rabbit if that is the name
+// of the node that answers there.
+json_t *target_real_name(struct target *t, const char *node);
 // Gives the answer to `request`, after `timeout_ms` and a little more at the latest. The answer has
 // "unreachable" if the request was never sent.
 json_t *target_ask(struct target *t, json_t *request, uint64_t timeout_ms);

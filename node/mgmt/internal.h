@@ -13,6 +13,10 @@ json_t *unknown_outcome_answer(const char *why);
 // A name without a host stands for the node whose name has that part before the '@'.
 bool mgmt_is_name_of(const char *given, struct span node);
 
+// node_alias.c. Puts the members' real names into a request's "node" and into the arguments and options that
+// the usage text calls NODE. `op` may be NULL.
+void node_aliases_resolve(struct mgmt *c, const struct mgmt_op *op, json_t *request);
+
 // access.c. Returns false if it has refused and answered the request.
 bool access_check(struct mgmt_request *r);
 // Writes the audit line of a change.

@@ -215,8 +215,9 @@ void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progres
         return;
     }
     const char *verb = json_string_value(json_object_get(request, "verb"));
-    const char *node = json_string_value(json_object_get(request, "node"));
     const struct mgmt_op *op = mgmt_op_find(verb);
+    node_aliases_resolve(c, op, request);
+    const char *node = json_string_value(json_object_get(request, "node"));
     if (node && !mgmt_is_name_of(node, span_str(c->config.node_name))) {
         forward(r, op, node);
     } else if (!op || (op->flags & MGMT_IN_CLI)) {

@@ -362,7 +362,8 @@ static enum rc prepare(struct node *n, struct buf *error)
 
 static enum rc open_identity(struct node *n, struct buf *error)
 {
-    enum rc rc = identity_open(n->cluster.disk, n->config.node_name, env_system_random, &n->cluster.identity);
+    enum rc rc = n->cluster.is_rejoining ? RC_OK : identity_rename_blank(n->cluster.disk, n->config.node_name, env_system_random);
+    rc = rc == RC_OK ? identity_open(n->cluster.disk, n->config.node_name, env_system_random, &n->cluster.identity) : rc;
     if (rc != RC_OK) {
         buf_printf(error, "the identity file in %s cannot be used: %s", n->config.data_dir,
                    rc == RC_CONFLICT ? "the directory belongs to a node of another name" : why_not(rc));

@@ -1,0 +1,242 @@
+// SPDX-License-Identifier: Apache-2.0
+// The node's name, and the data directory that depends on it (docs/configuration.md, "The node's name").
+//
+// A node that is not given a whole name takes the one that the list of peers has for its host. Since the name
+// selects the default data directory, a node that changed it would come up empty. So a name that has data on
+// this host always comes first.
+#include "node/config/node_name.h"
+#include "consensus/peer/identity.h"
+#include "node/config/loader.h"
+#include <errno.h>
+#include <libgen.h>
+#include <stdio.h>
+#include <strings.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+static const char data_root[] = "/var/lib/warren";
+
+// ---- Hosts ----
+
+// In rising order of certainty.
+enum host_match { HOST_OTHER, HOST_LOCALHOST, HOST_SHORT_NAME, HOST_SAME };
+
+static struct node_name own_host(void)
+{
+    struct node_name host = {"localhost"};
+    gethostname(host.text, sizeof(host.text) - 1);
+    return host;
+}
+
+static enum host_match match_host(const char *name)
+{
+    const struct node_name own = own_host();
+    const char *host = strchr(name, '@') ? strchr(name, '@') + 1 : "";
+    const size_t len = strcspn(host, ".");
+    if (strcasecmp(host, own.text) == 0) {
+        return HOST_SAME;
+    }
+    if (len == strcspn(own.text, ".") && strncasecmp(host, own.text, len) == 0 &&
+        (host[len] == '\0' || own.text[len] == '\0')) {
+        return HOST_SHORT_NAME;
+    }
+    return strcmp(host, "localhost") == 0 ? HOST_LOCALHOST : HOST_OTHER;
+}
+
+bool node_name_is_on_this_host(const char *name)
+{
+    return match_host(name) != HOST_OTHER;
+}
+
+bool node_name_from_rabbitmq(const char *name, struct node_name *out)
+{
+    return span_starts_with(span_str(name), "rabbit@") &&
+           (size_t)snprintf(out->text, sizeof(out->text), "warren%s", strchr(name, '@')) < sizeof(out->text);
+}
+
+// The one peer on this host whose name starts with `prefix`. NULL if there is none, or more than one.
+static const char *listed_name(const struct node_config *c, const char *prefix)
+{
+    const char *found = NULL;
+    enum host_match best = HOST_OTHER;
+    for (uint32_t i = 0; i < c->peers_count; i++) {
+        const char *name = c->peers[i].name;
+        const enum host_match match =
+            span_starts_with(span_str(name), prefix) ? match_host(name) : HOST_OTHER;
+        if (match >= best) {
+            found = match > best ? name : NULL;
+            best = match;
+        }
+    }
+    return found;
+}
+
+// ---- Data directories ----
+
+static bool exists(struct node_config *c, const char *dir, const char *name)
+{
+    return access(config_text(c, "%s/%s", dir, name), F_OK) == 0;
+}
+
+// The image names the directory where RabbitMQ's image keeps its data. If a volume is mounted there, or on
+// its parent, the data must go there too: anywhere else it would be lost with the container.
+static const char *mounted_volume(struct loader *l)
+{
+    const char *path = environment_text(l, "WARREN_OPTIONAL_VOLUME");
+    struct stat root, volume;
+    const bool is_found =
+        path && stat("/", &root) == 0 &&
+        (stat(path, &volume) == 0 || stat(dirname(config_text(l->config, "%s", path)), &volume) == 0);
+    return is_found && volume.st_dev != root.st_dev ? path : NULL;
+}
+
+struct data_place {
+    const char *path;
+    const char *origin;
+    const char *overruled;  // The origin of a variable that has no effect, or NULL.
+    bool depends_on_name;
+};
+
+// RabbitMQ's variables only replace the default, and never hide data that is already there.
+static struct data_place place_of(struct loader *l, const char *name)
+{
+    struct node_config *c = l->config;
+    if (c->data_dir) {
+        return (struct data_place){.path = c->data_dir};
+    }
+    const char *dir = environment_text(l, "RABBITMQ_MNESIA_DIR");
+    const char *base = environment_text(l, "RABBITMQ_MNESIA_BASE");
+    const char *origin =
+        dir ? "environment variable RABBITMQ_MNESIA_DIR" : "environment variable RABBITMQ_MNESIA_BASE";
+    if (!dir && !base) {
+        base = mounted_volume(l);
+        origin = "environment variable WARREN_OPTIONAL_VOLUME";
+    }
+    if ((!dir && !base) || exists(c, data_root, name)) {
+        return (struct data_place){config_text(c, "%s/%s", data_root, name), "default",
+                                   dir || base ? origin : NULL, true};
+    }
+    return (struct data_place){dir ? dir : config_text(c, "%s/%s", base, name), origin, NULL, !dir};
+}
+
+// The name of the node whose data is where a node called `name` would keep it, or NULL. A node that has never
+// been a member of a cluster has no data, unless it is on its way into one.
+static const char *owner_of_data(struct loader *l, const char *name)
+{
+    struct node_config *c = l->config;
+    const struct data_place place = place_of(l, name);
+    struct buf bytes = {0};
+    struct identity id;
+    const int failure = files_read_whole(config_text(c, "%s/identity", place.path), &bytes);
+    const bool is_known = failure == 0 && identity_decode(buf_span(&bytes), &id) == RC_OK;
+    buf_deinit(&bytes);
+    if (is_known) {
+        return !identity_is_blank(&id) || exists(c, place.path, "rejoin") ? config_text(c, "%s", id.name)
+                                                                          : NULL;
+    }
+    // A damaged directory must be reported, not left behind.
+    const bool is_used = failure == ENOENT ? exists(c, place.path, "rejoin") : exists(c, place.path, ".");
+    return is_used && place.depends_on_name ? name : NULL;
+}
+
+// ---- The name ----
+
+// The name that the node has if neither its data nor the list of peers says otherwise.
+static const char *usual_name(struct loader *l)
+{
+    struct node_config *c = l->config;
+    const struct node_name host = own_host();
+    if (c->node_name) {
+        return config_text(c, "%s@%s", c->node_name, host.text);
+    }
+    const char *short_name = config_text(c, "warren@%.*s", (int)strcspn(host.text, "."), host.text);
+    const char *use_long = environment_text(l, "RABBITMQ_USE_LONGNAME");
+    const bool is_long = use_long && strcmp(use_long, "true") == 0 && !exists(c, data_root, short_name);
+    return is_long ? config_text(c, "warren@%s", host.text) : short_name;
+}
+
+static bool has_socket(struct loader *l, const char *name)
+{
+    return name && exists(l->config, place_of(l, name).path, "control.sock");
+}
+
+static void complete_name(struct loader *l)
+{
+    struct node_config *c = l->config;
+    const struct node_name host = own_host();
+    const char *prefix = c->node_name ? config_text(c, "%s@", c->node_name) : "";
+    const char *usual = usual_name(l), *listed = listed_name(c, prefix);
+    // The last two find a node that took its name from a list of peers which has since been removed.
+    const char *former = c->node_name ? prefix : "rabbit@";
+    const char *candidates[] = {usual, listed,
+                                config_text(c, "%s%.*s", former, (int)strcspn(host.text, "."), host.text),
+                                config_text(c, "%s%s", former, host.text)};
+    enum { CANDIDATES = sizeof(candidates) / sizeof(candidates[0]) };
+    const char *name = NULL;
+    for (size_t i = 0; !name && i < CANDIDATES; i++) {
+        name = candidates[i] ? owner_of_data(l, candidates[i]) : NULL;
+        name =
+            name && span_starts_with(span_str(name), prefix) && node_name_is_on_this_host(name) ? name : NULL;
+    }
+    const char *origin = name ? "the data directory" : "the list of peers";
+    name = name ? name : listed ? listed : usual;
+    // A node that has just been reset still runs under its old name, where a tool must find it.
+    for (size_t i = 0; l->sources->is_lenient && !has_socket(l, name) && i < CANDIDATES; i++) {
+        name = has_socket(l, candidates[i]) ? candidates[i] : name;
+    }
+    c->node_name = c->node_name || strcmp(name, usual) == 0 ? derived(c, "nodename", name)
+                                                            : setting_put(c, "nodename", name, origin)->value;
+}
+
+// A node that is not listed can join the listed ones, but they cannot form their cluster with it.
+static void warn_if_unlisted(struct loader *l)
+{
+    const struct node_config *c = l->config;
+    const char *other = NULL;
+    for (uint32_t i = 0; i < c->peers_count; i++) {
+        if (strcmp(c->peers[i].name, c->node_name) == 0) {
+            return;
+        }
+        other = node_name_is_on_this_host(c->peers[i].name) ? c->peers[i].name : other;
+    }
+    const char *origin = node_config_origin_under(c, "cluster_formation.classic_config.nodes.");
+    if (other && origin) {
+        loader_warn(l, origin,
+                    "the list of peers has %s on this host, but not this node, which is %s; it cannot help "
+                    "to form that cluster",
+                    other, c->node_name);
+    }
+}
+
+enum rc derive_name(struct loader *l)
+{
+    struct node_config *c = l->config;
+    if (!c->node_name || !strchr(c->node_name, '@')) {
+        complete_name(l);
+    }
+    if (strlen(c->node_name) > UINT8_MAX) {
+        return loader_fail(l, node_config_origin(c, "nodename"),
+                           "the node name '%s' is longer than 255 bytes", c->node_name);
+    }
+    warn_if_unlisted(l);
+    if (!c->cluster_name) {
+        c->cluster_name = derived(c, "cluster_name", c->node_name);
+    }
+    return RC_OK;
+}
+
+void derive_paths(struct loader *l)
+{
+    struct node_config *c = l->config;
+    if (!c->data_dir) {
+        const struct data_place place = place_of(l, c->node_name);
+        if (place.overruled) {
+            loader_warn(l, place.overruled, "it has no effect, because this node has data in %s", data_root);
+        }
+        c->data_dir = setting_put(c, "warren.data_dir", place.path, place.origin)->value;
+    }
+    if (!c->control_socket) {
+        c->control_socket =
+            derived(c, "warren.control_socket", config_text(c, "%s/control.sock", c->data_dir));
+    }
+}
