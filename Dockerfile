@@ -24,7 +24,7 @@ VOLUME /var/lib/warren
 EXPOSE 5671 5672 5551 5552 15671 15672 15692 25672
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["warrenctl", "-q", "check_ready"]
-ENTRYPOINT ["warren"]
+ENTRYPOINT ["docker-entrypoint.sh"]
 
 FROM node AS migrate
 COPY --from=build /image-migrate/ /

@@ -7,7 +7,7 @@ STRIP   ?= strip
 VERSION := $(shell sed -n 's/^\#define WARREN_VERSION "\(.*\)"/\1/p' node/base/version.h)
 TO       = $(DESTDIR)$(PREFIX)
 UNIT_DIR ?= $(PREFIX)/lib/systemd/system
-RABBITMQ_TOOLS := rabbitmqctl rabbitmq-diagnostics rabbitmq-queues rabbitmq-streams rabbitmq-upgrade
+RABBITMQ_TOOLS := rabbitmqctl rabbitmq-diagnostics rabbitmq-queues rabbitmq-streams rabbitmq-upgrade rabbitmq-plugins
 
 .PHONY: install uninstall deb config-reference
 
@@ -22,6 +22,7 @@ install: all
 	  "$(TO)/share/bash-completion/completions" "$(TO)/share/zsh/site-functions" \
 	  "$(TO)/share/fish/vendor_completions.d"
 	for tool in $(RABBITMQ_TOOLS); do ln -sf ../../../bin/warrenctl "$(TO)/lib/warren/bin/$$tool"; done
+	ln -sf ../../../bin/warren "$(TO)/lib/warren/bin/rabbitmq-server"
 	install -m644 -Dt "$(TO)/share/doc/warren" deploy/warren.conf $(wildcard docs/*.md)
 	install -m644 $(B)/console/licenses.txt "$(TO)/share/doc/warren/console-licenses.txt"
 	install -m644 -D deploy/systemd/warren.sysusers "$(TO)/lib/sysusers.d/warren.conf"

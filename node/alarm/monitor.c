@@ -158,7 +158,7 @@ static void look_at_disk(struct monitor *m)
     }
     m->is_disk_silent = false;
     v->disk_free = free_bytes;
-    const bool was = m->bits & ALARM_DISK, is = free_bytes < v->disk_limit;
+    const bool was = m->bits & ALARM_DISK, is = free_bytes < v->disk_limit && !v->limits.is_disk_unwatched;
     m->bits = is ? m->bits | ALARM_DISK : m->bits & ~(uint32_t)ALARM_DISK;
     if (was != is) {
         log_notice("Free disk space is %s. Free bytes: %llu. Limit: %llu. Path: %s", is ? "insufficient" : "sufficient",

@@ -43,6 +43,8 @@ struct broker_config {
     // What the store recovered of a group at start-up, for the replica that the group's record names here; NULL:
     // nothing, and nothing was lost. Read at once.
     const struct store_group *(*recovered)(void *ctx, uint64_t group, uint64_t replica_id);
+    // Names the disabled plugin without which no exchange of this type may be made, or returns NULL. May be NULL.
+    const char *(*missing_plugin)(void *ctx, struct span exchange_type);
     // A node record appeared, changed or went (is_known false). Worker 0 only.
     void (*node_changed)(void *ctx, struct span name, uint32_t node_id, struct span store_id,
                          struct span address, bool is_known);

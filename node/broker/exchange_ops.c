@@ -164,6 +164,13 @@ static void exchange_declare_again(struct op *op)
         }
         return;
     }
+    const struct broker_config *config = &op->broker->config;
+    const char *plugin = config->missing_plugin ? config->missing_plugin(config->ctx, op->type) : NULL;
+    if (plugin) {
+        op_refuse(op, RC_UNSUPPORTED, 406, "unknown exchange type '%.*s': the plugin %s is disabled on node %s",
+                  SPAN_ARGS(op->type), plugin, config->node_name);
+        return;
+    }
     struct table_value alternate;
     if (table_find(op->arguments, "alternate-exchange", &alternate)) {
         if (alternate.type != TABLE_STRING) {

@@ -142,5 +142,8 @@ enum rc node_config_load(struct node_config *c, const struct config_sources *sou
     if (sources->data_dir) {
         setting_put(c, "warren.data_dir", sources->data_dir, "command line");
     }
+    if (sources->has_no_console) {
+        setting_put(c, "log.console", "false", "command line");
+    }
     return loader_finish(&l);
 }

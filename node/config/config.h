@@ -94,6 +94,9 @@ struct node_config {
     struct config_tls cluster_tls;
     int cluster_tls_mode;  // enum cluster_tls_mode
     uint32_t workers;      // 0: chosen from the number of cores.
+    char *pid_file;        // NULL: none.
+    char *enabled_plugins_file;
+    char *enabled_plugins;  // Names separated by commas, or NULL. node/plugin reads both.
 
     // Client connections
     struct config_listeners amqp;
@@ -186,6 +189,7 @@ struct config_sources {
     // For a tool that only looks for the node: settings that cannot be applied are skipped, since the tool
     // may lack the node's permissions and variables.
     bool is_lenient;
+    bool has_no_console;  // The node runs detached, so it logs to a file.
     config_protocol_fn *protocols;  // May be NULL.
     config_queue_type_fn *queue_types;  // NULL: default_queue_type is neither checked nor given a default.
 };

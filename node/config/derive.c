@@ -136,6 +136,10 @@ enum rc derive_all(struct loader *l)
     struct node_config *c = l->config;
     TRY(derive_name(l));
     derive_paths(l);
+    if (!c->enabled_plugins_file) {
+        const char *path = config_text(c, "%s/enabled_plugins", l->directory ? l->directory : "/etc/warren");
+        c->enabled_plugins_file = derived(c, "warren.enabled_plugins_file", path);
+    }
     derive_log(c);
     TRY(derive_cluster(l));
     TRY(derive_access(l));

@@ -15,6 +15,9 @@ static const char *const variable_keys[][2] = {
     {"RABBITMQ_DEFAULT_VHOST", "default_vhost"},
     {"RABBITMQ_DIST_PORT", "distribution.listener.port_range.min"},
     {"RABBITMQ_LOG_BASE", "log.dir"},
+    {"RABBITMQ_PID_FILE", "warren.pid_file"},
+    {"RABBITMQ_ENABLED_PLUGINS_FILE", "warren.enabled_plugins_file"},
+    {"RABBITMQ_ENABLED_PLUGINS", "warren.enabled_plugins"},
 };
 
 // RabbitMQ's Docker image refuses to start with these too. Ignoring them would leave guest or plain text.
@@ -28,8 +31,7 @@ static const char *const removed_variables[][2] = {
 static const char removed_tls_endings[] = "CACERTFILE|CERTFILE|DEPTH|FAIL_IF_NO_PEER_CERT|KEYFILE|VERIFY";
 
 static const char *const ignored_variables[] = {
-    "RABBITMQ_ADVANCED_CONFIG_FILE", "RABBITMQ_CONF_ENV_FILE", "RABBITMQ_ENABLED_PLUGINS",
-    "RABBITMQ_ENABLED_PLUGINS_FILE", "RABBITMQ_FEATURE_FLAGS", "RABBITMQ_PID_FILE",
+    "RABBITMQ_ADVANCED_CONFIG_FILE", "RABBITMQ_CONF_ENV_FILE", "RABBITMQ_FEATURE_FLAGS",
     "RABBITMQ_QUORUM_DIR",           "RABBITMQ_STREAM_DIR",    "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
     "RABBITMQ_SERVER_ERL_ARGS",
 };

@@ -193,6 +193,7 @@ enum rc files_read_all(struct loader *l)
         TRY(is_absent(theirs) ? RC_OK : read_file(l, theirs, NULL));
         TRY(is_absent(ours) ? RC_OK : read_file(l, ours, NULL));
     }
+    l->directory = dir ? dir : main_file;
     if (dir) {
         warn_of_unread_files(l, dir);
     }

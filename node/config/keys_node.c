@@ -12,6 +12,13 @@ const struct config_key config_node_keys[] = {
      "The data directory. The default is `/var/lib/warren/` and the node name."},
     {"warren.control_socket", KEY_TEXT(control_socket), NULL,
      "The Unix socket for warrenctl. The default is `control.sock` in the data directory."},
+    {"warren.pid_file", KEY_TEXT(pid_file), NULL,
+     "A file that holds the process id while the node runs, for `warrenctl wait` and `stop`."},
+    {"warren.enabled_plugins_file", KEY_TEXT(enabled_plugins_file), NULL,
+     "A list of plugins to enable, in RabbitMQ's format. The default is `enabled_plugins` beside the main "
+     "configuration file."},
+    {"warren.enabled_plugins", KEY_TEXT(enabled_plugins), NULL,
+     "Further plugins to enable, separated by commas."},
     {"warren.workers", KEY_U32(workers, 0, 16), "0",
      "The number of worker threads. 0 means one less than the usable cores, and at least one."},
     KEY_END,

@@ -14,6 +14,7 @@ struct loader {
     struct buf *warnings;
     struct buf *error;
     uint32_t include_depth;
+    const char *directory;            // Of the main file, once the files have been read.
     struct config_sections sections;  // From loader_finish on.
 };
 

@@ -159,20 +159,14 @@ static json_t *join_cluster(struct target *t)
 
 // ---- force_boot ----
 
-// A node that waits names its data directory. For one that does not run, the socket lies in it unless the
-// configuration says otherwise. Returns an error, or NULL.
+// A node that waits names its data directory. Returns an error, or NULL.
 static json_t *find_data_dir(struct target *t, char *out, size_t size)
 {
     json_t *status = target_ask_verb(t, "status", command_timeout_ms(t->command));
     const char *dir = json_string_value(field_of(status, "data_directory"));
     json_t *error = NULL;
-    if (json_object_get(status, "unreachable") && t->socket) {
-        const char *slash = strrchr(t->socket, '/');
-        if (t->socket == t->config.control_socket) {
-            snprintf(out, size, "%s", t->config.data_dir);
-        } else {
-            snprintf(out, size, "%.*s", slash ? (int)(slash - t->socket) : 1, slash ? t->socket : ".");
-        }
+    if (json_object_get(status, "unreachable") && target_data_dir(t, out, size)) {
+        error = NULL;
     } else if (!is_on_this_host(t, status)) {
         error = cli_error(EXIT_UNAVAILABLE, "this command must be run on the node's own host");
     } else if (!dir || json_string_length(field_of(status, "waiting_for")) == 0) {
@@ -350,6 +344,12 @@ json_t *local_verbs_run(struct target *t)
         {"check_port_connectivity", check_port_connectivity},
         {"log_tail", log_tail},
         {"hash_password", hash_password},
+        {"list", plugins_run},
+        {"enable", plugins_run},
+        {"disable", plugins_run},
+        {"set", plugins_run},
+        {"is_enabled", plugins_run},
+        {"directories", plugins_run},
         {"backup", backup_run},
         {"restore", restore_run},
     };

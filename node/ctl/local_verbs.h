@@ -5,3 +5,6 @@
 
 // Runs the command and gives its answer. Any other verb is simply sent to the node.
 json_t *local_verbs_run(struct target *t);
+
+// The verbs that have files of their own. Each gives the answer that is left to print.
+json_t *plugins_run(struct target *t);  // offline_plugins.c

@@ -271,6 +271,10 @@ int print_answer(const struct command *c, json_t *answer)
     if (banner && (c->is_rabbitmq_name || !mgmt_has_word(verbs_without_banner, c->verb))) {
         print_remark(c, banner);
     }
+    json_t *remarks = json_object_get(answer, "remarks");
+    for (size_t i = 0; i < json_array_size(remarks); i++) {
+        print_remark(c, json_string_value(json_array_get(remarks, i)));
+    }
     struct buf out = {0}, complaints = {0};
     const bool is_json = c->formatter == FORMAT_JSON || c->formatter == FORMAT_JSON_STREAM;
     (is_json ? put_json : put_text)(&out, c, answer);

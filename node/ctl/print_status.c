@@ -159,6 +159,11 @@ static void put_status(struct buf *out, const struct command *c, json_t *o)
     if (json_string_length(json_object_get(o, "waiting_for")) > 0) {
         put_line(out, "Not serving clients: %", o, "waiting_for");
     }
+    if (json_object_get(o, "active_plugins")) {
+        put_heading(out, "Plugins");
+        put_line(out, "Enabled plugin file: %", o, "enabled_plugin_file");
+        put_names(out, "Enabled plugins:", " * ", json_object_get(o, "active_plugins"));
+    }
     put_heading(out, "Data directory");
     put_line(out, "Node data directory: %", o, "data_directory");
     put_names(out, "Config files", " * ", json_object_get(o, "config_files"));

@@ -80,7 +80,8 @@ static void prefer_local_node(struct target *t)
     struct node_config local;
     load_config(&local, t->command, NULL);
     const struct node_config *named = &t->config;
-    if (!local.data_dir || !named->data_dir || peer_named(named, named->node_name) ||
+    if (!local.data_dir || !named->data_dir ||
+        (peer_named(named, named->node_name) && peer_named(&local, local.node_name)) ||
         (strcmp(local.data_dir, named->data_dir) != 0 && access(named->data_dir, F_OK) == 0)) {
         node_config_deinit(&local);
         return;
@@ -134,6 +135,17 @@ const char *target_name(const struct target *t)
 const char *target_label(const struct target *t)
 {
     return t->socket && t->socket != t->config.control_socket && !t->name ? t->socket : target_name(t);
+}
+
+bool target_data_dir(const struct target *t, char *out, size_t size)
+{
+    const char *slash = t->socket ? strrchr(t->socket, '/') : NULL;
+    if (t->socket && t->socket == t->config.control_socket) {
+        snprintf(out, size, "%s", t->config.data_dir);
+    } else if (t->socket) {
+        snprintf(out, size, "%.*s", slash ? (int)(slash - t->socket) : 1, slash ? t->socket : ".");
+    }
+    return t->socket != NULL;
 }
 
 // ---- One attempt ----

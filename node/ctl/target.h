@@ -22,6 +22,9 @@ void target_deinit(struct target *t);
 const char *target_name(const struct target *t);
 // What a message calls a node that has not answered: its name, or its socket if only that was given.
 const char *target_label(const struct target *t);
+// The data directory of a node that does not answer: the configured one, or that of a socket that was named.
+// Returns false if the node is not on this host.
+bool target_data_dir(const struct target *t, char *out, size_t size);
 // Gives `node`, which is NAME@HOST or NAME@HOST=ADDRESS:PORT, with warren in place of rabbit if that is the name
 // of the node that answers there.
 json_t *target_real_name(struct target *t, const char *node);

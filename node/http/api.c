@@ -138,6 +138,12 @@ static void begin(struct http_request *r)
         route_console(r, prefix);
         return;
     }
+    const plugin_set plugins = mgmt_plugins(r->server->config->mgmt);
+    const char *plugin = r->segments_count > 0 ? plugin_missing_for_api(plugins, r->segments[0]) : NULL;
+    if (plugin) {
+        http_fail(r, 404, "the plugin %s is disabled on this node", plugin);
+        return;
+    }
     struct buf allowed = {0};
     find_route(r, &allowed);
     if (!r->route) {

@@ -276,6 +276,11 @@ uint64_t mgmt_watermark_bytes(const struct mgmt *c)
     return monitor_watermark_bytes(c->config.monitor);
 }
 
+plugin_set mgmt_plugins(const struct mgmt *c)
+{
+    return c->config.switches->plugins(c->config.ctx);
+}
+
 const char *node_name_of(struct mgmt *c, uint32_t node_id)
 {
     const struct broker_node *n = broker_node_by_id(c->broker, node_id);

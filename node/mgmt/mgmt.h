@@ -13,6 +13,7 @@
 #include "node/broker/route.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
+#include "node/plugin/plugin.h"
 #include "node/session/session.h"
 #include <jansson.h>
 #include <uv.h>
@@ -37,7 +38,20 @@ struct mgmt_peer {
 enum mgmt_app_change { MGMT_APP_STOP, MGMT_APP_START, MGMT_APP_RESET, MGMT_APP_FORCE_RESET };
 typedef void mgmt_result_fn(void *arg, enum rc rc, const char *text);
 
+// What an operator can switch on and off in a running node. The `ctx` is that of struct mgmt_config.
+struct mgmt_switches {
+    plugin_set (*plugins)(void *ctx);  // Any thread: those that run.
+    // Any thread. Fails, with a sentence in `why`, if a port that these plugins need is taken.
+    enum rc (*probe_plugins)(void *ctx, plugin_set plugins, struct buf *why);
+    // These two call `done` once, when the listeners have followed.
+    void (*run_plugins)(void *ctx, plugin_set plugins, mgmt_result_fn *done, void *arg);
+    void (*suspend)(void *ctx, bool is_on, mgmt_result_fn *done, void *arg);  // The client listeners.
+    bool (*is_suspended)(void *ctx);
+};
+
 struct mgmt_config {
+    const struct mgmt_switches *switches;
+    char *const *argv;  // Of the process, up to a NULL.
     // `done` is called once. RC_PENDING means that the process restarts, and is to be asked again.
     void (*app)(void *ctx, enum mgmt_app_change change, mgmt_result_fn *done, void *arg);
     bool is_app_stopped;  // This process only waits for start_app or reset.
@@ -122,6 +136,9 @@ void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progres
 void mgmt_parse_body(struct mgmt *c, json_t *request);
 // Any thread. The memory watermark as it is set now.
 uint64_t mgmt_watermark_bytes(const struct mgmt *c);
+
+// Any thread. The plugins that run.
+plugin_set mgmt_plugins(const struct mgmt *c);
 
 // The user of a front end. Any thread may own it.
 struct mgmt_user {

@@ -453,6 +453,16 @@ void socket_pool_drop_all(struct socket_pool *pool)
     }
 }
 
+void socket_pool_drop_endpoint(struct socket_pool *pool, const struct endpoint *endpoint)
+{
+    for (struct list *item = pool->sockets.next; item != &pool->sockets; item = item->next) {
+        struct client_socket *s = list_entry(item, struct client_socket, link);
+        if (s->endpoint == endpoint) {
+            end(s);
+        }
+    }
+}
+
 void socket_pool_destroy(struct socket_pool *pool)
 {
     socket_pool_drop_all(pool);

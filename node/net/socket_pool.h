@@ -26,3 +26,5 @@ void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint
 uint64_t socket_pool_flush(struct socket_pool *pool);
 // Closes all sockets at once, without writing what is left.
 void socket_pool_drop_all(struct socket_pool *pool);
+// The same for the sockets that came through one endpoint.
+void socket_pool_drop_endpoint(struct socket_pool *pool, const struct endpoint *endpoint);

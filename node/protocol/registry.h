@@ -14,6 +14,7 @@
 struct host;
 struct metastore;
 struct mgmt_subject;
+struct plugin;
 struct session_service;
 
 enum { PROTOCOLS_MAX = CONFIG_PROTOCOLS_MAX };
@@ -55,6 +56,10 @@ struct protocol_type {
     // These return the monotonic time in ns by which the next turn must run, or UINT64_MAX.
     uint64_t (*turn_end)(void *service);    // After confirms and deliveries, before the sockets are written.
     uint64_t (*next)(const void *service);  // After everything else.
+
+    // Its rows in the table of plugins (node/plugin/plugin.h), up to an empty one. Its listeners are open only
+    // while the first of them runs.
+    const struct plugin *plugins;
 
     const struct protocol_counter *counters;
     uint32_t counters_count;

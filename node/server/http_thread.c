@@ -30,7 +30,19 @@ static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
 static void started(void *ctx)
 {
     struct http_thread *t = ctx;
-    listeners_open_http(t->node, worker_loop(t->loop), on_accepted, t);
+    atomic_store(&t->node->shared_http, t);  // First, so that it misses no change of the plugins.
+    listeners_update_http(t->node, worker_loop(t->loop), on_accepted, t, NULL);
+}
+
+void http_thread_post(struct http_thread *t, void (*fn)(void *arg), void *arg)
+{
+    post_to_http(t, fn, arg);
+}
+
+void http_thread_follow_plugins(struct http_thread *t, struct buf *error)
+{
+    listeners_update_http(t->node, worker_loop(t->loop), on_accepted, t, error);
+    listeners_drop_disabled(t->node, t->pool);
 }
 
 static uint64_t turn(void *ctx)

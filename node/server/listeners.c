@@ -67,6 +67,7 @@ static void add(struct node *n, uint32_t protocol, bool is_tls)
                          .connections = &l->connections[protocol]},
             .protocol_name = is_tls ? joined(p->name, "/ssl") : p->name,
             .purpose = is_tls ? joined(p->purpose, " over TLS") : p->purpose,
+            .plugin = plugin_of_protocol(protocol),
             .is_optional = p->is_default_port_optional && !is_tls && config->is_tcp_default,
         };
     }
@@ -78,6 +79,7 @@ struct http_listeners {
     enum tls_use tls;
     const char *names[2];  // Without and with TLS, as is the next.
     const char *purposes[2];
+    const char *plugin;
 };
 
 static void add_http(struct node *n, const struct http_listeners *p, bool is_tls)
@@ -102,9 +104,20 @@ static void add_http(struct node *n, const struct http_listeners *p, bool is_tls
                      .connections = &l->http_connections},
         .protocol_name = p->names[is_tls],
         .purpose = p->purposes[is_tls],
+        .plugin = plugin_named(span_str(p->plugin)),
         .is_http = true,
         .is_optional = !is_tls && p->config->is_port_default,
     };
+}
+
+static bool is_enabled(const struct listeners *all, const struct node_listener *l)
+{
+    return l->plugin == 0 || (l->plugin & atomic_load(&all->shared_plugins));
+}
+
+static bool is_wanted(const struct listeners *all, const struct node_listener *l)
+{
+    return !l->is_skipped && is_enabled(all, l) && (l->is_http || !atomic_load(&all->shared_is_suspended));
 }
 
 // Returns whether the node can go on after the error, which is then cleared.
@@ -131,12 +144,14 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
          &n->config.management,
          TLS_FOR_MANAGEMENT,
          {"http", "https"},
-         {"HTTP API", "HTTP API over TLS (HTTPS)"}},
+         {"HTTP API", "HTTP API over TLS (HTTPS)"},
+         "rabbitmq_management"},
         {&http_metrics_protocol,
          &n->config.prometheus,
          TLS_FOR_PROMETHEUS,
          {"http/prometheus", "https/prometheus"},
-         {"Prometheus exporter API over HTTP", "Prometheus exporter API over TLS (HTTPS)"}},
+         {"Prometheus exporter API over HTTP", "Prometheus exporter API over TLS (HTTPS)"},
+         "rabbitmq_prometheus"},
     };
     l->http_connections.max = UINT32_MAX;  // Each site keeps its own limit (node/http/bridge.c).
     for (size_t i = 0; i < sizeof(sites) / sizeof(sites[0]); i++) {
@@ -144,11 +159,22 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
         add_http(n, &sites[i], true);
     }
     for (uint32_t i = 0; i < l->count; i++) {
-        const enum rc rc = net_listener_probe(&l->all[i].endpoint, error);
+        const enum rc rc = is_enabled(l, &l->all[i]) ? net_listener_probe(&l->all[i].endpoint, error) : RC_OK;
         l->all[i].is_skipped = rc != RC_OK;
         if (rc != RC_OK && !skip_if_optional(&l->all[i], error)) {
             return rc;
         }
+    }
+    return RC_OK;
+}
+
+enum rc listeners_probe(void *node, plugin_set plugins, struct buf *error)
+{
+    const struct listeners *all = &((struct node *)node)->listeners;
+    for (uint32_t i = 0; i < all->count; i++) {
+        const struct node_listener *l = &all->all[i];
+        const bool starts = !l->is_skipped && !is_enabled(all, l) && (l->plugin & plugins);
+        TRY(starts ? net_listener_probe(&l->endpoint, error) : RC_OK);
     }
     return RC_OK;
 }
@@ -168,7 +194,7 @@ json_t *listeners_json(void *node)
     describe(all, n->config.cluster_address, "clustering", "inter-node and CLI tool communication");
     for (uint32_t i = 0; i < n->listeners.count; i++) {
         const struct node_listener *l = &n->listeners.all[i];
-        if (!l->is_skipped) {
+        if (is_wanted(&n->listeners, l)) {
             describe(all, l->endpoint.address, l->protocol_name, l->purpose);
         }
     }
@@ -210,23 +236,31 @@ static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
     worker_post(w->worker, adopt, h);
 }
 
-static void open_all(struct node *n, bool is_http, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx)
+static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx,
+                       struct buf *error)
 {
-    struct buf error = {0};
+    struct buf why = {0};
     for (uint32_t i = 0; i < n->listeners.count; i++) {
         struct node_listener *l = &n->listeners.all[i];
-        if (l->is_http != is_http || l->is_skipped || l->open) {
+        if (l->is_http != is_http || is_wanted(&n->listeners, l) == (l->open != NULL)) {
             continue;
         }
-        if (net_listener_open(loop, &l->endpoint, accepted, ctx, &l->open, &error) == RC_OK) {
+        if (l->open) {
+            net_listener_close(l->open);
+            l->open = NULL;
+            log_notice("no longer listening for %s on %s", l->purpose, l->endpoint.address);
+        } else if (net_listener_open(loop, &l->endpoint, accepted, ctx, &l->open, &why) == RC_OK) {
             log_notice("listening for %s on %s", l->purpose, l->endpoint.address);
-        } else if (!skip_if_optional(l, &error)) {
-            log_critical("%.*s", (int)error.len, (const char *)error.ptr);
+        } else if (error) {
+            buf_printf(error, "%s%.*s", error->len > 0 ? "; " : "", (int)why.len, (const char *)why.ptr);
+            why.len = 0;
+        } else if (!skip_if_optional(l, &why)) {
+            log_critical("%.*s", (int)why.len, (const char *)why.ptr);
             node_fail(n);
             break;
         }
     }
-    buf_deinit(&error);
+    buf_deinit(&why);
 }
 
 static void close_all(struct listeners *l, bool is_http)
@@ -239,9 +273,26 @@ static void close_all(struct listeners *l, bool is_http)
     }
 }
 
-void listeners_open_http(struct node *n, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx)
+void listeners_drop_disabled(struct node *n, struct socket_pool *pool)
 {
-    open_all(n, true, loop, accepted, ctx);
+    for (uint32_t i = 0; i < n->listeners.count; i++) {
+        if (!is_enabled(&n->listeners, &n->listeners.all[i])) {
+            socket_pool_drop_endpoint(pool, &n->listeners.all[i].endpoint);
+        }
+    }
+}
+
+void listeners_update_http(struct node *n, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx,
+                           struct buf *error)
+{
+    update_all(n, true, loop, accepted, ctx, error);
+}
+
+void listeners_update(struct node *n, struct buf *error)
+{
+    if (is_accepting(&n->workers[0])) {
+        update_all(n, false, worker_loop(n->workers[0].worker), on_accepted, n, error);
+    }
 }
 
 void listeners_stop_http(struct node *n)
@@ -253,7 +304,7 @@ void listeners_open(struct node_worker *w)
 {
     atomic_store_explicit(&w->shared_is_accepting, true, memory_order_relaxed);
     if (w->number == 0) {
-        open_all(w->node, false, worker_loop(w->worker), on_accepted, w->node);
+        listeners_update(w->node, NULL);
     }
 }
 

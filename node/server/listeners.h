@@ -2,6 +2,8 @@
 // The node's client listeners. Worker 0 accepts, and hands the sockets to the workers in turn.
 #pragma once
 #include "node/net/listener.h"
+#include "node/net/socket_pool.h"
+#include "node/plugin/plugin.h"
 #include "node/protocol/registry.h"
 #include <jansson.h>
 
@@ -12,6 +14,7 @@ struct node_listener {
     struct endpoint endpoint;
     const char *protocol_name;  // As RabbitMQ lists it: "amqp", "amqp/ssl", "stream".
     const char *purpose;
+    plugin_set plugin;          // It is open only while that runs. Empty: always.
     bool is_http;               // The HTTP thread has it, and not worker 0.
     bool is_optional;           // Nobody configured it, so the node goes on if its port is taken.
     bool is_skipped;            // That has happened.
@@ -23,6 +26,9 @@ struct listeners {
     uint32_t count;
     uint32_t reserved_files;  // Descriptors that clients cannot take.
     uint32_t next_worker;     // Worker 0's.
+    // Worker 0 writes these two, and then has each thread follow them (switches.c). Sequentially consistent.
+    _Atomic plugin_set shared_plugins;  // Those that run.
+    _Atomic bool shared_is_suspended;   // Only the HTTP listeners are open.
     struct quota sockets;
     struct quota connections[PROTOCOLS_MAX];  // On each protocol's ports, by its number.
     struct quota http_connections;
@@ -33,9 +39,19 @@ MUST_USE enum rc listeners_prepare(struct node *n, struct buf *error);
 // Any thread. A new reference: [{"protocol", "interface", "port", "purpose"}].
 json_t *listeners_json(void *node);
 
-// These run on the HTTP thread.
-void listeners_open_http(struct node *n, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx);
+// Any thread. Fails if a port is taken that is closed now and would be open with these plugins.
+MUST_USE enum rc listeners_probe(void *node, plugin_set plugins, struct buf *error);
+// On the pool's thread: closes the connections of plugins that do not run.
+void listeners_drop_disabled(struct node *n, struct socket_pool *pool);
+
+// These run on the HTTP thread. The first opens and closes listeners as the plugins say. Without `error`, the
+// node stops if that fails.
+void listeners_update_http(struct node *n, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx,
+                           struct buf *error);
 void listeners_stop_http(struct node *n);
+
+// Worker 0. Opens and closes the client listeners as the plugins and the suspension say.
+void listeners_update(struct node *n, struct buf *error);
 
 // These run on the worker.
 void listeners_open(struct node_worker *w);   // It takes clients from now on.

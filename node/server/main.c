@@ -2,6 +2,7 @@
 // The program: command line, configuration, start, signals.
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/server/daemon.h"
 #include "node/server/discovery.h"
 #include "node/server/node.h"
 #include "node/server/options.h"
@@ -179,6 +180,7 @@ int main(int argc, char **argv)
     block_hangups();
     pthread_setname_np(pthread_self(), "warren");  // After a start of its own it is named for the link it was started through.
     struct node *n = mem_zalloc(sizeof(*n));
+    n->argv = argv;
     app_recall(&n->app);
     options_apply(argc, argv, &n->config, &n->tls);
     configure_memory();
@@ -206,6 +208,9 @@ int main(int argc, char **argv)
     log_notice("starting node %s on %s", n->config.node_name, n->config.data_dir);
     struct buf error = {0};
     enum rc rc = node_create(n, &error);
+    if (rc == RC_OK) {
+        daemon_write_pid_file(&n->config);  // Only now is it certain that no other node has the directory.
+    }
     if (rc == RC_OK && discovery_is_by_dns(n)) {
         rc = discovery_run(n);
     }
@@ -234,5 +239,6 @@ int main(int argc, char **argv)
         log_critical("cannot start again; start the node by hand");
         return 71;
     }
+    daemon_remove_pid_file(&n->config);
     return atomic_load_explicit(&n->shared_has_failed, memory_order_acquire) && !is_told_to_end ? 69 : 0;
 }

@@ -469,6 +469,7 @@ static void on_admin_started(void *ctx, uv_loop_t *loop)
 
 enum rc node_start(struct node *n, struct buf *error)
 {
+    TRY(switches_load(n, error));
     TRY(n->app.is_stopped ? RC_OK : listeners_prepare(n, error));
     alarm_create(n);
     enum rc rc = create_workers(n);
@@ -508,6 +509,8 @@ enum rc node_start(struct node *n, struct buf *error)
         .cluster = &n->cluster,
         .cluster_id = n->cluster.identity.cluster_id,
         .listeners = listeners_json,
+        .switches = &node_switches,
+        .argv = n->argv,
         .settings = &n->config,
         .tls = &n->tls,
         .budget = &n->workers[0].budget,

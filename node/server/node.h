@@ -30,6 +30,7 @@
 #include "node/server/protocols.h"
 #include "node/server/queue_drivers.h"
 #include "node/server/stalled_nodes.h"
+#include "node/server/switches.h"
 #include "node/server/worker.h"
 #include <stdatomic.h>
 
@@ -86,6 +87,7 @@ struct node_worker {
 
 struct node {
     struct node_config config;
+    char *const *argv;
     struct cluster cluster;
     struct tls_set tls;
     struct peer_tls peer_tls;
@@ -97,6 +99,7 @@ struct node {
     struct session_quotas *quotas;
     struct net_share *share;        // All workers' way to `peers`.
     struct http_thread *http;
+    _Atomic(struct http_thread *) shared_http;  // The same, once its loop runs. Sequentially consistent.
     struct mgmt *mgmt;              // Worker 0.
     struct executor *mgmt_thread;   // Parses, encodes and sorts for it.
     struct ctl_socket *ctl;

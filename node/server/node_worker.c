@@ -296,6 +296,7 @@ void node_worker_attach(struct node_worker *w)
         .worker_of = node_worker_of,
         .post = node_post,
         .recovered = node_memory,
+        .missing_plugin = switches_missing_plugin,
         .node_changed = on_node_changed,
         .ctx = n,
     };

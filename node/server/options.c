@@ -6,6 +6,8 @@
 #include "node/net/trial_ca.h"
 #include "node/protocol/registry.h"
 #include "node/queue/queue_type.h"
+#include "node/server/daemon.h"
+#include "node/server/switches.h"
 #include <getopt.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -21,6 +23,7 @@ static const char usage_text[] =
     "                      The default is /etc/warren/warren.conf and /etc/warren/conf.d.\n"
     "  --data-dir DIR      Keep the node's data in DIR.\n"
     "  --node NAME@HOST    Name the node.\n"
+    "  -detached           Run in the background and log to a file, as rabbitmq-server does.\n"
     "  --check-config      Check the configuration, print the effective values and exit.\n"
     "  --config-reference  Print the reference of all configuration keys and exit.\n"
     "  --trial-certificates DIR HOST...\n"
@@ -33,6 +36,7 @@ enum option_id {
     CONFIG = 1,
     DATA_DIR,
     NODE,
+    DETACHED,
     CHECK_CONFIG,
     CONFIG_REFERENCE,
     TRIAL_CERTIFICATES,
@@ -81,6 +85,7 @@ static void parse(int argc, char **argv, struct options *o)
         {"config", required_argument, NULL, CONFIG},
         {"data-dir", required_argument, NULL, DATA_DIR},
         {"node", required_argument, NULL, NODE},
+        {"detached", no_argument, NULL, DETACHED},
         {"check-config", no_argument, NULL, CHECK_CONFIG},
         {"config-reference", no_argument, NULL, CONFIG_REFERENCE},
         {"trial-certificates", required_argument, NULL, TRIAL_CERTIFICATES},
@@ -90,10 +95,12 @@ static void parse(int argc, char **argv, struct options *o)
     };
     opterr = 0;
     // The leading '-' keeps argv in its order, which the process needs when it restarts itself.
-    for (int id, at = optind; (id = getopt_long(argc, argv, "-", known, NULL)) != -1; at = optind) {
+    for (int id, at = optind; (id = getopt_long_only(argc, argv, "-", known, NULL)) != -1; at = optind) {
         const bool is_operand = id == 1 && optarg == argv[at];
         if (is_operand && o->is_check && !o->sources.path) {
             o->sources.path = optarg;
+        } else if (is_operand && at == 1 && strcmp(optarg, "rabbitmq-server") == 0) {
+            continue;  // The command of a container whose entry point is this program.
         } else if (is_operand || id == '?') {
             fail_usage(argv[at]);
         } else if (id == CONFIG) {
@@ -102,6 +109,8 @@ static void parse(int argc, char **argv, struct options *o)
             o->sources.data_dir = optarg;
         } else if (id == NODE) {
             o->sources.node_name = optarg;
+        } else if (id == DETACHED) {
+            o->sources.has_no_console = true;
         } else if (id == CHECK_CONFIG) {
             o->is_check = true;
         } else if (id == CONFIG_REFERENCE) {
@@ -183,6 +192,11 @@ void options_apply(int argc, char **argv, struct node_config *c, struct tls_set 
         report(&o, LOG_CRITICAL, buf_span(&error));
         exit(EX_CONFIG);
     }
+    switches_check_config(c, &warnings);
+    const bool is_detached = o.sources.has_no_console && !o.is_check;
+    if (is_detached) {
+        daemon_detach();
+    }
     if (!o.is_check) {
         open_log(c);
     }
@@ -191,6 +205,9 @@ void options_apply(int argc, char **argv, struct node_config *c, struct tls_set 
     }
     report(&o, LOG_WARNING, buf_span(&warnings));
     buf_deinit(&warnings);
+    if (is_detached) {
+        daemon_close_console();
+    }
     if (o.is_check) {
         print_settings(c);
     }

@@ -77,11 +77,13 @@ static void add_status(json_t *row, json_t *status, struct span name)
     if (!json_is_integer(json_object_get(row, "disk_free"))) {
         json_object_del(row, "disk_free");
     }
-    // Tools look for these plugins before they use a feature. Here all of them are built in.
+    json_t *plugins = json_object_get(status, "active_plugins");
+    // A node of 0.2 does not say, and always runs these.
     json_object_set_new(row, "enabled_plugins",
-                        json_pack("[s, s, s, s, s]", "rabbitmq_consistent_hash_exchange",
-                                  "rabbitmq_management", "rabbitmq_prometheus", "rabbitmq_random_exchange",
-                                  "rabbitmq_stream"));
+                        plugins ? json_incref(plugins)
+                                : json_pack("[s, s, s, s, s]", "rabbitmq_consistent_hash_exchange",
+                                            "rabbitmq_management", "rabbitmq_prometheus",
+                                            "rabbitmq_random_exchange", "rabbitmq_stream"));
     // Clients insist on the fields about Erlang processes, of which there are none.
     json_object_update_new(
         row, json_pack("{s:o, s:I, s:b, s:b, s:s, s:i, s:i, s:i, s:[], s:[]}", "os_pid",

@@ -169,9 +169,34 @@ static void verb_drain(struct mgmt_request *r)
     maintenance_set(r, true);
 }
 
+static void on_resumed_to_revive(void *arg, enum rc rc, const char *text)
+{
+    if (rc == RC_OK) {
+        maintenance_set(arg, false);
+    } else {
+        changed(arg, rc, text);
+    }
+}
+
+// As in RabbitMQ, this also ends suspend_listeners.
 static void verb_revive(struct mgmt_request *r)
 {
-    maintenance_set(r, false);
+    r->mgmt->config.switches->suspend(r->mgmt->config.ctx, false, on_resumed_to_revive, r);
+}
+
+static void verb_suspend_listeners(struct mgmt_request *r)
+{
+    r->mgmt->config.switches->suspend(r->mgmt->config.ctx, true, changed, r);
+}
+
+static void verb_resume_listeners(struct mgmt_request *r)
+{
+    const struct mgmt_config *c = &r->mgmt->config;
+    if (c->is_draining(c->ctx)) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "node %s is in maintenance mode; revive opens its listeners", c->node_name);
+    } else {
+        c->switches->suspend(c->ctx, false, changed, r);
+    }
 }
 
 static void verb_stop(struct mgmt_request *r)
@@ -217,6 +242,17 @@ static const struct mgmt_op ops[] = {
      .help = "Ends maintenance mode.",
      .flags = MGMT_CHANGES,
      .timeout_s = 120},
+    {.name = "suspend_listeners",
+     .run = verb_suspend_listeners,
+     .help = "Closes the node's client ports until resume_listeners, revive or a restart. Open connections go on, and "
+             "the HTTP API and the metrics stay reachable.",
+     .banner = "Will suspend client connection listeners on node {node}. The node will no longer accept client connections!",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
+    {.name = "resume_listeners",
+     .run = verb_resume_listeners,
+     .help = "Opens the client ports again after suspend_listeners.",
+     .banner = "Will resume client connection listeners on node {node}. The node will now accept client connections",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
     {.name = "stop",
      .banner = "Stopping and halting node {node} ...",
      .run = verb_stop,

@@ -10,6 +10,7 @@
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
+#include "node/mgmt/cluster/plugin_request.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/parse.h"
 #include "node/session/session.h"
@@ -228,6 +229,8 @@ static void answer_status(struct status *s)
     }
     json_object_set(o, "raft_data_directory", json_object_get(o, "data_directory"));
     json_object_set_new(o, "config_files", files);
+    json_object_set_new(o, "active_plugins", plugins_json(mgmt_plugins(c)));
+    json_object_set_new(o, "enabled_plugin_file", json_text(c->config.settings->enabled_plugins_file));
     json_object_set_new(o, "log_files", log_files(c->config.settings));
     const struct monitor_view *resources = monitor_view(c->config.monitor);
     json_object_set_new(o, "memory_used", json_integer((json_int_t)resources->memory_used));

@@ -91,6 +91,8 @@ static void check_ready(struct mgmt_request *r)
     const char *why = node_not_running(r->mgmt);
     if (!why && r->mgmt->config.is_draining(r->mgmt->config.ctx)) {
         why = "it is in maintenance mode";
+    } else if (!why && r->mgmt->config.switches->is_suspended(r->mgmt->config.ctx)) {
+        why = "its listeners are suspended";
     } else if (!why && !cluster_has_majority(&view)) {
         why = "it cannot reach a majority of the cluster";
     }
@@ -244,8 +246,8 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_BEFORE_READY},
     {.name = "check_ready",
      .run = check_ready,
-     .help = "Fails unless the node runs, reaches a majority and is not in maintenance mode. This suits a "
-             "readiness probe.",
+     .help = "Fails unless the node runs, reaches a majority, is not in maintenance mode and has not "
+             "suspended its listeners. This suits a readiness probe.",
      .access = MGMT_ANYONE,
      .flags = MGMT_BEFORE_READY},
     {.name = "check_in_service",

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The stream protocol in the registry of protocols: its keys, its counters and its start on a worker.
 #include "node/config/key.h"
+#include "node/plugin/plugin.h"
 #include "node/protocol/registry.h"
 #include "node/protocol/stream/server.h"
 #include <stdio.h>
@@ -139,6 +140,16 @@ static uint64_t next(const void *service)
 extern const struct mgmt_subject mgmt_super_stream_ops, mgmt_stream_client_ops;
 static const struct mgmt_subject *const verbs[] = {&mgmt_super_stream_ops, &mgmt_stream_client_ops, NULL};
 
+static const struct plugin plugins[] = {
+    {"rabbitmq_stream", "The stream protocol", .is_on_by_default = true},
+    {"rabbitmq_stream_management",
+     "The routes of the HTTP API about stream clients",
+     {"rabbitmq_management", "rabbitmq_stream"},
+     .is_on_by_default = true,
+     .api_path = "stream"},
+    {0},
+};
+
 const struct protocol_type stream_protocol_type = {
     .name = "stream",
     .purpose = "the stream protocol",
@@ -157,6 +168,7 @@ const struct protocol_type stream_protocol_type = {
     .start = start,
     .turn_begin = turn_begin,
     .next = next,
+    .plugins = plugins,
     .counters = counters,
     .counters_count = sizeof(counters) / sizeof(counters[0]),
     .count = count,

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+// The verbs of rabbitmq-plugins on a running node (docs/plugins.md).
+//
+// The management thread reads and writes the files, one request after another. A change is on disk before it
+// takes effect.
+#include "node/base/mem.h"
+#include "node/mgmt/cluster/plugin_request.h"
+#include "node/mgmt/walk.h"
+#include <stdlib.h>
+
+struct task {
+    struct mgmt_request *request;
+    struct plugin_request work;
+    json_t *answer;
+};
+
+static void work_on_files(void *ctx)
+{
+    struct task *t = ctx;
+    t->answer = plugin_request_run(&t->work);
+}
+
+static void finish(void *arg, enum rc rc, const char *text)
+{
+    struct task *t = arg;
+    if (rc == RC_OK) {
+        mgmt_answer(t->request, t->answer);
+    } else {
+        json_decref(t->answer);
+        mgmt_error(t->request, EXIT_UNAVAILABLE,
+                   "the change is remembered, but has not taken full effect: %s", text);
+    }
+    json_decref(t->work.request);
+    free(t);
+}
+
+static void on_files_done(void *ctx)
+{
+    struct task *t = ctx;
+    if (t->work.is_written) {
+        t->work.switches->run_plugins(t->work.ctx, t->work.to_run, finish, t);
+    } else {
+        finish(t, RC_OK, NULL);
+    }
+}
+
+static void run(struct mgmt_request *r)
+{
+    const struct mgmt_config *c = &r->mgmt->config;
+    struct task *t = mem_alloc(sizeof(*t));
+    *t = (struct task){.request = r,
+                       .work = {.request = json_deep_copy(r->request),
+                                .config = c->settings,
+                                .data_dir = c->data_dir,
+                                .switches = c->switches,
+                                .ctx = c->ctx}};
+    mgmt_offload(r->mgmt, r->op->name, work_on_files, on_files_done, t);
+}
+
+static const struct mgmt_op ops[] = {
+    {.name = "list",
+     .run = run,
+     .usage = "[PATTERN] [-v|--verbose] [-m|--minimal] [-E|--enabled] [-e|--implicitly-enabled] [--online] "
+              "[--offline]",
+     .help =
+         "Lists the plugins that Warren has. E marks those that were enabled by name, e those that are on "
+         "by default or needed, and * those that run. -E lists only the first kind and -e both.",
+     .access = MGMT_MONITORING,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "enable",
+     .run = run,
+     .usage = "[PLUGIN...] [--all] [--online] [--offline]",
+     .help =
+         "Enables plugins on one node, which remembers that. It fails for a plugin that Warren lacks. With "
+         "--offline, or if the node is stopped, it only changes the node's files.",
+     .banner = "Enabling plugins on node {node}:",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
+     .timeout_s = 60},
+    {.name = "disable",
+     .run = run,
+     .usage = "[PLUGIN...] [--all] [--online] [--offline]",
+     .help = "Disables plugins, and those that need them, on one node. Their listeners and connections are "
+             "closed.",
+     .banner = "Disabling plugins on node {node}:",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
+     .timeout_s = 60},
+    {.name = "set",
+     .run = run,
+     .usage = "[PLUGIN...] [--online] [--offline]",
+     .help = "Enables these plugins and disables all others, also those that are on by default.",
+     .banner = "Enabling plugins on node {node}:",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES,
+     .timeout_s = 60},
+    {.name = "is_enabled",
+     .run = run,
+     .usage = "PLUGIN... [--online] [--offline]",
+     .help = "Fails unless all these plugins run on the node.",
+     .banner = "Asking node {node} if these plugins are enabled ...",
+     .access = MGMT_MONITORING,
+     .flags = MGMT_BEFORE_READY},
+    {.name = "directories",
+     .run = run,
+     .usage = "[--online] [--offline]",
+     .help = "Prints the paths of the files that say which plugins are enabled.",
+     .banner = "Listing plugin directories used by node {node}",
+     .access = MGMT_MONITORING,
+     .flags = MGMT_BEFORE_READY},
+};
+MGMT_SUBJECT(mgmt_plugin_ops, "Plugins", ops);

@@ -1,0 +1,170 @@
+// SPDX-License-Identifier: Apache-2.0
+// The table of plugins (plugin.h): the rows here, and then those of each protocol.
+#include "node/plugin/plugin.h"
+#include "node/protocol/registry.h"
+
+static const char *needs_certificate_logins(const struct node_config *config)
+{
+    return config_list_has(&config->auth_mechanisms, span_str("EXTERNAL")) ? "auth_mechanisms" : NULL;
+}
+
+static const char *needs_kubernetes(const struct node_config *config)
+{
+    const char *backend = config->discovery.backend;
+    return backend && strcmp(backend, "k8s") == 0 ? "cluster_formation.peer_discovery_backend" : NULL;
+}
+
+static const struct plugin own_plugins[] = {
+    {"rabbitmq_auth_mechanism_ssl", "Logins with a client certificate, if auth_mechanisms has EXTERNAL",
+     .needed_by = needs_certificate_logins},
+    {"rabbitmq_consistent_hash_exchange", "The exchange type x-consistent-hash", .is_on_by_default = true,
+     .exchange_type = "x-consistent-hash"},
+    {"rabbitmq_delayed_message_exchange", "The exchange type x-delayed-message", .is_on_by_default = true,
+     .exchange_type = "x-delayed-message"},
+    {"rabbitmq_management",
+     "The HTTP API and the web console",
+     {"rabbitmq_management_agent", "rabbitmq_web_dispatch"},
+     .is_on_by_default = true},
+    {.name = "rabbitmq_management_agent", .description = "A part of the HTTP API and of the metrics"},
+    {.name = "rabbitmq_peer_discovery_common", .description = "A part of peer discovery"},
+    {"rabbitmq_peer_discovery_k8s",
+     "Peer discovery in a Kubernetes StatefulSet, if it is the configured backend",
+     {"rabbitmq_peer_discovery_common"},
+     .needed_by = needs_kubernetes},
+    {"rabbitmq_prometheus",
+     "Metrics for Prometheus",
+     {"rabbitmq_management_agent", "rabbitmq_web_dispatch"},
+     .is_on_by_default = true},
+    {"rabbitmq_random_exchange", "The exchange type x-random", .is_on_by_default = true,
+     .exchange_type = "x-random"},
+    {.name = "rabbitmq_web_dispatch", .description = "The HTTP server"},
+    {0},
+};
+
+static plugin_set bit(uint32_t number)
+{
+    assert(number < 8 * sizeof(plugin_set));
+    return (plugin_set)1 << number;
+}
+
+const struct plugin *plugin_at(uint32_t number)
+{
+    const struct plugin *rows = own_plugins;
+    for (uint32_t protocol = 0;; rows = protocol_at(protocol++)->plugins) {
+        for (; rows && rows->name; rows++) {
+            if (number-- == 0) {
+                return rows;
+            }
+        }
+        if (!protocol_at(protocol)) {
+            return NULL;
+        }
+    }
+}
+
+plugin_set plugin_named(struct span name)
+{
+    for (uint32_t i = 0; plugin_at(i); i++) {
+        if (span_equal(name, span_str(plugin_at(i)->name))) {
+            return bit(i);
+        }
+    }
+    return 0;
+}
+
+plugin_set plugins_all(void)
+{
+    plugin_set all = 0;
+    for (uint32_t i = 0; plugin_at(i); i++) {
+        all |= bit(i);
+    }
+    return all;
+}
+
+plugin_set plugin_of_protocol(uint32_t protocol)
+{
+    const struct plugin *rows = protocol_at(protocol)->plugins;
+    return rows ? plugin_named(span_str(rows->name)) : 0;
+}
+
+plugin_set plugins_with_needs(plugin_set set)
+{
+    plugin_set needs = 0;
+    const struct plugin *p;
+    for (uint32_t i = 0; (p = plugin_at(i)); i++) {
+        for (size_t k = 0; (set & bit(i)) && k < sizeof(p->needs) / sizeof(p->needs[0]) && p->needs[k]; k++) {
+            needs |= plugin_named(span_str(p->needs[k]));
+        }
+    }
+    return needs & ~set ? plugins_with_needs(set | needs) : set;
+}
+
+plugin_set plugins_with_dependants(plugin_set set)
+{
+    plugin_set dependants = 0;
+    for (uint32_t i = 0; plugin_at(i); i++) {
+        dependants |= plugins_with_needs(bit(i)) & set ? bit(i) : 0;
+    }
+    return dependants;
+}
+
+void plugins_put_names(struct buf *out, plugin_set set)
+{
+    for (uint32_t i = 0; plugin_at(i); i++) {
+        if (set & bit(i)) {
+            buf_printf(out, "%s%s", set & (bit(i) - 1) ? ", " : "", plugin_at(i)->name);
+        }
+    }
+}
+
+struct plugin_choice plugin_choice_merge(struct plugin_choice earlier, struct plugin_choice later)
+{
+    const plugin_set disabled = (earlier.disabled & ~plugins_with_needs(later.enabled)) | later.disabled;
+    return (struct plugin_choice){(earlier.enabled | later.enabled) & ~plugins_with_dependants(disabled),
+                                  disabled};
+}
+
+// A protocol that is off by default also runs if the configuration gives it a listener.
+static plugin_set with_configured_listeners(const struct node_config *config)
+{
+    plugin_set set = 0;
+    for (uint32_t i = 0; protocol_at(i); i++) {
+        const struct config_listeners *l = protocol_listeners(config, i);
+        set |=
+            l && (l->tls.count > 0 || (l->tcp.count > 0 && !l->is_tcp_default)) ? plugin_of_protocol(i) : 0;
+    }
+    return set;
+}
+
+plugin_set plugins_to_run(const struct node_config *config, struct plugin_choice choice)
+{
+    plugin_set wanted = choice.enabled | with_configured_listeners(config), needed = 0;
+    const struct plugin *p;
+    for (uint32_t i = 0; (p = plugin_at(i)); i++) {
+        wanted |= p->is_on_by_default ? bit(i) : 0;
+        needed |= p->needed_by && p->needed_by(config) ? bit(i) : 0;
+    }
+    return plugins_with_needs((wanted & ~plugins_with_dependants(choice.disabled)) | needed);
+}
+
+const char *plugin_missing_for_exchange(plugin_set running, struct span type)
+{
+    const struct plugin *p;
+    for (uint32_t i = 0; (p = plugin_at(i)); i++) {
+        if (!(running & bit(i)) && p->exchange_type && span_equal(type, span_str(p->exchange_type))) {
+            return p->name;
+        }
+    }
+    return NULL;
+}
+
+const char *plugin_missing_for_api(plugin_set running, const char *path)
+{
+    const struct plugin *p;
+    for (uint32_t i = 0; (p = plugin_at(i)); i++) {
+        if (!(running & bit(i)) && p->api_path && strcmp(path, p->api_path) == 0) {
+            return p->name;
+        }
+    }
+    return NULL;
+}

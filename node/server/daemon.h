@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+// What scripts for rabbitmq-server expect of the process: -detached, and a pid file. Main thread.
+#pragma once
+#include "node/config/config.h"
+
+// Goes on in the background, in a session of its own. Only the new process returns. Call it before any thread
+// has been started. A process that has restarted itself is detached already.
+void daemon_detach(void);
+// Lets go of the terminal's input and output.
+void daemon_close_console(void);
+
+// These do nothing without warren.pid_file. A failure is logged, and the node goes on.
+void daemon_write_pid_file(const struct node_config *config);
+void daemon_remove_pid_file(const struct node_config *config);
