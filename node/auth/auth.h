@@ -11,6 +11,7 @@
 struct auth;
 struct auth_query;
 struct broker;
+struct login_sources;
 
 enum login_mechanism { LOGIN_AMQPLAIN, LOGIN_ANONYMOUS, LOGIN_EXTERNAL, LOGIN_PLAIN, LOGIN_MECHANISMS };
 
@@ -27,6 +28,8 @@ struct login_origin {
     const char *connection;  // Names the connection in the log.
     bool is_loopback;        // The client's address is a loopback address.
     struct span identity;    // The user name in the client's verified TLS certificate; empty without one.
+    const char *protocol;    // Static. With the next it names the source in node/auth/sources.h. May be NULL.
+    const char *address;     // The client's.
 };
 
 enum login_result {
@@ -64,6 +67,8 @@ void auth_destroy(struct auth *a);
 // Reports answers and ends the waits that are overdue. It must run by auth_next, a monotonic time in ns.
 void auth_turn(struct auth *a);
 uint64_t auth_next(const struct auth *a);
+
+struct login_sources *auth_sources(struct auth *a);
 
 // ---- logging in ----
 

@@ -5,6 +5,7 @@
 // that. So the caller is only ever called back from auth_turn, whatever the back end was doing.
 #include "node/auth/chain.h"
 #include "node/auth/backend.h"
+#include "node/auth/sources.h"
 #include "node/base/escape.h"
 #include "node/base/list.h"
 #include "node/base/log.h"
@@ -18,6 +19,7 @@ struct auth {
     struct auth_config config;
     void *states[BACKENDS_MAX];  // Of config.backends.
     struct timer_heap timers;    // login.timer
+    struct login_sources sources;
 };
 
 struct login {
@@ -30,9 +32,10 @@ struct login {
     enum auth_verdict verdict;        // Its answer; AUTH_LATER until there is one.
     enum auth_verdict refusal;        // The most telling answer of those before it.
     const char *how;
+    const char *protocol, *address;  // As in struct login_origin. The address is in `text`.
     bool is_loopback;
     size_t text_bytes;
-    char text[];  // The connection's name with its NUL, the user's name and the secret.
+    char text[];  // The connection's name and the address with their NULs, the user's name and the secret.
 };
 
 struct auth *auth_create(const struct auth_config *config)
@@ -57,12 +60,18 @@ void auth_destroy(struct auth *a)
         }
     }
     timer_heap_deinit(&a->timers);
+    login_sources_clear(&a->sources);
     free(a);
 }
 
 const struct login_config *chain_login_config(const struct auth *a)
 {
     return &a->config.login;
+}
+
+struct login_sources *auth_sources(struct auth *a)
+{
+    return &a->sources;
 }
 
 bool auth_renews(const struct principal *user)
@@ -95,6 +104,7 @@ static enum login_result refuse(const struct login *l, enum login_result result,
 {
     log_warning("connection %s: %s login refused: user '%s' - %s", l->text, l->how, escape_name(name).text,
                 why);
+    login_sources_count(&l->auth->sources, l->protocol, l->address, name, false);
     return result;
 }
 
@@ -129,6 +139,7 @@ static enum login_result admit(struct login *l, struct principal *user)
     } else if (!p->grants) {
         p->grants = grants_create();
     }
+    login_sources_count(&l->auth->sources, l->protocol, l->address, span_str(p->name), true);
     p->backend = backend_of(l);
     *user = *p;
     principal_init(p);
@@ -186,14 +197,18 @@ enum login_result chain_ask(struct auth *a, const struct login_origin *origin, c
 {
     assert(!w->query);
     const struct span connection = span_of(origin->connection, strlen(origin->connection) + 1);
-    struct login *l = mem_alloc(sizeof(*l) + connection.len + c->name.len + c->password.len);
+    const char *host = origin->address ? origin->address : "";
+    const struct span address = span_of(host, strlen(host) + 1);
+    struct login *l = mem_alloc(sizeof(*l) + connection.len + address.len + c->name.len + c->password.len);
     *l = (struct login){.query = {.is_certified = c->is_certified, .config = &a->config},
                         .auth = a,
                         .wait = w,
                         .only = c->only,
                         .how = how,
+                        .protocol = origin->protocol,
                         .is_loopback = origin->is_loopback};
     keep(l, connection);
+    l->address = (const char *)keep(l, address).ptr;
     l->query.name = keep(l, c->name);
     l->query.secret = keep(l, c->password);
     ask_backend(l);

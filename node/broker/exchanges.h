@@ -51,6 +51,11 @@ struct broker_binding {
 void broker_binding_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_binding *x),
                          void *ctx);
 
+// Visits the destinations of a consistent-hash exchange, each with the weight that counts for it.
+void broker_exchange_weights_each(struct broker_vhost *v, struct span exchange,
+                                  void (*each)(void *ctx, struct span destination, bool is_queue, uint32_t weight),
+                                  void *ctx);
+
 struct broker_exchange_declare {
     struct span name, type;
     bool is_passive, is_durable, is_auto_delete, is_internal;

@@ -21,7 +21,7 @@ static const struct common_option common[] = {
     {"[--table-headers]", "Prints the table header, which is the default.", false},
     {"[--printer stdio|file]", "With file, writes the output to the path that --file gives.", false},
     {"[--file PATH]", "The path for --printer file.", false},
-    {"[--dry-run]", "Checks the command and prints its banner, without running it.", false},
+    {"[--dry-run]", "Changes nothing. Checks the command, and counts what it would delete, move or close.", false},
     {"[--as USER]", "Runs the command with only that user's tags and permissions.", false},
     {"[--socket PATH]", "The node's command socket.", false},
     {"[--config PATH]", "The node's configuration, from which the socket and the secret are taken.", false},

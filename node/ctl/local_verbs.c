@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/ctl/local_verbs.h"
+#include "node/base/escape.h"
 #include "node/broker/password.h"
 #include "node/ctl/backup.h"
+#include "node/mgmt/cluster/host_network.h"
 #include "node/mgmt/json.h"
 #include "node/mgmt/parse.h"
 #include <errno.h>
@@ -12,7 +14,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-enum { POLL_MS = 20, TAIL_LINES = 50, TAIL_BYTES_MAX = 16 << 20 };
+enum { POLL_MS = 20 };
 
 static json_t *ok_answer(const struct target *t, json_t *message)
 {
@@ -150,6 +152,15 @@ static json_t *across_restart(struct target *t)
     return target_ask_patiently(t, t->command->request, command_timeout_ms(t->command));
 }
 
+// A node of 0.2 would ignore the option, so a dry run goes under a name that it refuses.
+static json_t *rebalance(struct target *t)
+{
+    if (command_has_flag(t->command, "dry-run")) {
+        json_object_set_new(t->command->request, "verb", json_string("plan_rebalance"));
+    }
+    return ask(t);
+}
+
 static json_t *join_cluster(struct target *t)
 {
     json_array_set_new(json_object_get(t->command->request, "args"), 0,
@@ -166,8 +177,10 @@ static json_t *find_data_dir(struct target *t, char *out, size_t size)
     const char *dir = json_string_value(field_of(status, "data_directory"));
     json_t *error = NULL;
     if (json_object_get(status, "unreachable") && target_data_dir(t, out, size)) {
-        error = NULL;
-    } else if (!is_on_this_host(t, status)) {
+        json_decref(status);
+        return NULL;
+    }
+    if (!is_on_this_host(t, status)) {
         error = cli_error(EXIT_UNAVAILABLE, "this command must be run on the node's own host");
     } else if (!dir || json_string_length(field_of(status, "waiting_for")) == 0) {
         error = cli_error(EXIT_UNAVAILABLE,
@@ -264,53 +277,25 @@ static json_t *check_port_connectivity(struct target *t)
     return answer;
 }
 
-static json_t *last_lines(FILE *f, uint64_t count)
+static json_t *resolve_hostname(struct target *t)
 {
-    if (fseek(f, -TAIL_BYTES_MAX, SEEK_END) != 0) {
-        rewind(f);
-    }
-    json_t *rows = json_array();
-    char *line = NULL;
-    size_t capacity = 0;
-    while (getline(&line, &capacity, f) > 0) {
-        line[strcspn(line, "\n")] = '\0';
-        json_array_append_new(rows, json_pack("[o]", json_text(line)));
-        if (json_array_size(rows) > count) {
-            json_array_remove(rows, 0);
-        }
-    }
-    free(line);
-    return rows;
+    return command_has_flag(t->command, "offline") ? host_resolve_name(t->command->request) : ask(t);
 }
 
-static json_t *log_tail(struct target *t)
+static json_t *list_network_interfaces(struct target *t)
 {
-    const char *number = command_option(t->command, "number");
-    uint64_t count = TAIL_LINES;
-    if (number && !mgmt_parse_number(number, 10000, &count)) {
-        return cli_error(EXIT_USAGE, "Error (argument validation): --number takes a number up to 10000");
-    }
-    json_t *status = target_ask_verb(t, "status", command_timeout_ms(t->command));
-    if (!is_ok(status)) {
-        return status;
-    }
-    const char *path = json_string_value(json_array_get(field_of(status, "log_files"), 0));
-    json_t *answer;
-    FILE *f;
-    if (!is_on_this_host(t, status)) {
-        answer = cli_error(EXIT_UNAVAILABLE, "this command must be run on the node's own host");
-    } else if (!path || path[0] == '<') {
-        answer = cli_error(EXIT_UNAVAILABLE, "the node logs to standard error only; set log.file for a file");
-    } else if (!(f = fopen(path, "r"))) {
-        answer = cli_error(EXIT_UNAVAILABLE, "cannot read %s: %s", path, strerror(errno));
-    } else {
-        json_t *rows = last_lines(f, count);
-        answer = json_pack("{s:i, s:b, s:[], s:O, s:{s:s, s:o}}", "exit", EXIT_OK, "is_result", true,
-                           "columns", "rows", rows, "object", "result", "ok", "value", rows);
-        fclose(f);
-    }
-    json_decref(status);
-    return answer;
+    return command_has_flag(t->command, "offline") ? host_list_interfaces(t->command->request) : ask(t);
+}
+
+static json_t *cookie_sources(struct target *t)
+{
+    const char *origin = t->command->secret ? "the option --erlang-cookie"
+                                            : node_config_origin(&t->config, "warren.cluster_secret");
+    json_t *text = origin ? json_sprintf("The cluster secret comes from: %s", escape_name(span_str(origin)).text)
+                          : json_string("No cluster secret was found. It is taken from --erlang-cookie, "
+                                        "WARREN_CLUSTER_SECRET, RABBITMQ_ERLANG_COOKIE, the configuration or, in a "
+                                        "cluster, $HOME/.erlang.cookie.");
+    return json_pack("{s:i, s:{s:s, s:o}}", "exit", EXIT_OK, "object", "result", "ok", "value", text);
 }
 
 static json_t *hash_password(struct target *t)
@@ -338,11 +323,18 @@ json_t *local_verbs_run(struct target *t)
         {"shutdown", shut_down},
         {"wait", wait_for_process},
         {"join_cluster", join_cluster},
+        {"rebalance", rebalance},
         {"stop_app", across_restart},
         {"start_app", across_restart},
         {"force_boot", force_boot},
         {"check_port_connectivity", check_port_connectivity},
-        {"log_tail", log_tail},
+        {"force_standalone_khepri_boot", force_boot},
+        {"log_tail", log_tail_run},
+        {"log_tail_stream", log_tail_stream_run},
+        {"report", report_run},
+        {"resolve_hostname", resolve_hostname},
+        {"list_network_interfaces", list_network_interfaces},
+        {"erlang_cookie_sources", cookie_sources},
         {"hash_password", hash_password},
         {"list", plugins_run},
         {"enable", plugins_run},

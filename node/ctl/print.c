@@ -265,7 +265,7 @@ int print_answer(const struct command *c, json_t *answer)
     const int exit_code = (int)json_integer_value(json_object_get(answer, "exit"));
     const char *banner = json_string_value(json_object_get(answer, "banner"));
     // Scripts skip a fixed number of lines before the rows.
-    if (c->is_rabbitmq_name && command_is_chatty(c) && strcmp(c->verb, "list_queues") == 0) {
+    if (c->is_rabbitmq_name && command_is_chatty(c) && c->op && strcmp(c->verb, "list_queues") == 0) {
         printf("Timeout: %.1f seconds ...\n", (double)command_timeout_ms(c) / 1000);
     }
     if (banner && (c->is_rabbitmq_name || !mgmt_has_word(verbs_without_banner, c->verb))) {

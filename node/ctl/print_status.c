@@ -238,6 +238,8 @@ void print_object_text(struct buf *out, const struct command *c, json_t *object)
         put_status(out, c, object);
     } else if (strcmp(c->verb, "cluster_status") == 0) {
         put_cluster_status(out, object);
+    } else if (strcmp(c->verb, "cluster_map") == 0) {
+        print_cluster_map(out, object);
     } else if (strcmp(c->verb, "memory_breakdown") == 0) {
         put_categories(out, c, object);
     } else if (json_object_get(object, "result") && json_object_get(object, "value")) {

@@ -3,6 +3,7 @@
 // standard input or a file, asks the node, prints its answer and exits with a code of sysexits.h.
 #include "node/base/escape.h"
 #include "node/base/version.h"
+#include "node/ctl/absent_verbs.h"
 #include "node/ctl/help.h"
 #include "node/ctl/local_verbs.h"
 #include "node/ctl/password_prompt.h"
@@ -52,6 +53,12 @@ static int fail_usage(const struct command *c, struct buf *why)
 
 static int fail_unknown_verb(const struct command *c, const char *verb)
 {
+    if (absent_verb_reason(verb)) {
+        json_t *answer = cli_error(EXIT_UNAVAILABLE, "Warren does not have '%s'. %s", verb, absent_verb_reason(verb));
+        const int exit_code = print_answer(c, answer);
+        json_decref(answer);
+        return exit_code;
+    }
     const char *suggestion = help_suggestion(verb);
     fprintf(stderr, "Error: Command '%s' not found.\n", escape_name(span_str(verb)).text);
     if (suggestion) {
@@ -73,6 +80,9 @@ static int print_help(const struct command *c, const char *verb)
     }
     if (command_option(c, "markdown")) {
         help_reference(&text);
+        absent_verbs_reference(&text);
+    } else if (command_option(c, "list-commands")) {
+        help_complete(&text, NULL, 0);
     } else if (op) {
         help_verb(&text, c->program, op);
     } else {
@@ -215,11 +225,7 @@ static json_t *run_on_node(struct command *c)
     struct target t;
     target_init(&t, c);
     if (c->is_dry_run) {
-        struct buf banner = {0};
-        mgmt_banner_render(c->op, c->request, target_name(&t), &banner);
-        answer = json_pack("{s:i, s:s, s:o*, s:s}", "exit", EXIT_OK, "result", "ok", "banner",
-                           banner.len > 0 ? json_span(buf_span(&banner)) : NULL, "message", "Dry run: nothing was sent.");
-        buf_deinit(&banner);
+        answer = dry_run(&t);
     } else {
         answer = local_verbs_run(&t);
         answer = c->op->flags & MGMT_WRITES_FILE ? save_object(c, &t, answer) : answer;
@@ -299,7 +305,14 @@ int main(int argc, char **argv)
     signal(SIGPIPE, SIG_IGN);
     struct command c;
     struct buf error = {0};
-    int exit_code = command_parse(&c, argc, argv, &error) ? run(&c, argv) : fail_usage(&c, &error);
+    const bool is_parsed = command_parse(&c, argc, argv, &error);
+    int exit_code;
+    if (!is_parsed && c.verb && absent_verb_reason(c.verb)) {  // Its options are unknown too.
+        buf_deinit(&error);
+        exit_code = fail_unknown_verb(&c, c.verb);
+    } else {
+        exit_code = is_parsed ? run(&c, argv) : fail_usage(&c, &error);
+    }
     command_deinit(&c);
     // A reader that has had enough, such as head, is no failure; a full disk is.
     if ((fflush(stdout) != 0 || ferror(stdout)) && errno != EPIPE && exit_code == EXIT_OK) {

@@ -49,6 +49,13 @@ static void relative_memory(struct http_request *r)
     listing_find(r, respond_relative_memory);
 }
 
+static void ask_node(struct http_request *r, json_t *operation, http_answer_fn *next)
+{
+    json_object_set_new(operation, "node", json_string(route_param(r, "node")));
+    http_ask(r, operation, next);
+}
+
+// A node of 0.2 knows no verb for this, but has the counters.
 static void on_metrics(struct http_request *r, json_t *answer)
 {
     if (http_fail_with(r, answer)) {
@@ -63,8 +70,7 @@ static void on_metrics(struct http_request *r, json_t *answer)
         const json_int_t bad =
             json_integer_value(json_object_get(counters, metrics_client_names[METRIC_AUTH_FAILED]));
         if (good + bad > 0) {
-            json_array_append_new(attempts, json_pack("{s:s, s:I, s:I, s:I}", "protocol",
-                                                      strcmp(protocol, "amqp091") == 0 ? "amqp" : protocol,
+            json_array_append_new(attempts, json_pack("{s:s, s:I, s:I, s:I}", "protocol", protocol,
                                                       "auth_attempts", good + bad, "auth_attempts_failed",
                                                       bad, "auth_attempts_succeeded", good));
         }
@@ -74,9 +80,26 @@ static void on_metrics(struct http_request *r, json_t *answer)
 
 static void auth_attempts(struct http_request *r)
 {
+    ask_node(r, route_operation(r), on_metrics);
+}
+
+static void on_sources(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        listing_respond(r, json_incref(json_object_get(json_object_get(answer, "object"), "attempts")));
+    }
+}
+
+static void attempts_by_source(struct http_request *r)
+{
     json_t *operation = route_operation(r);
-    json_object_set_new(operation, "node", json_string(route_param(r, "node")));
-    http_ask(r, operation, on_metrics);
+    json_object_set_new(json_object_get(operation, "options"), "by-source", json_string("true"));
+    ask_node(r, operation, on_sources);
+}
+
+static void reset_auth_attempts(struct http_request *r)
+{
+    ask_node(r, route_operation(r), route_changed);
 }
 
 static void reset_statistics(struct http_request *r)
@@ -105,6 +128,9 @@ const struct http_route http_node_routes[] = {
     {"GET", "nodes/:name/memory", memory, .verb = "list_nodes"},
     {"GET", "nodes/:name/memory/relative", relative_memory, .verb = "list_nodes"},
     {"GET", "auth/attempts/:node", auth_attempts, .verb = "local_metrics"},
+    {"GET", "auth/attempts/:node/source", attempts_by_source, .verb = "list_node_auth_attempt_stats"},
+    {"DELETE", "auth/attempts/:node", reset_auth_attempts, .verb = "reset_node_auth_attempt_metrics"},
+    {"DELETE", "auth/attempts/:node/source", reset_auth_attempts, .verb = "reset_node_auth_attempt_metrics"},
     {"GET", "feature-flags", route_list, .verb = "list_feature_flags"},
     {"PUT", "feature-flags/:name/enable", route_change, "enable_feature_flag", .inputs = "name"},
     {"GET", "deprecated-features", route_list, .verb = "list_deprecated_features"},

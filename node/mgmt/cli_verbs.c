@@ -18,6 +18,11 @@ static const struct mgmt_op node_ops[] = {
      .help = "Lets a node start alone with the data it has, after the rest of its cluster is lost for good. "
              "It takes effect at the next start, and confirmed messages may be missing.",
      .flags = MGMT_IN_CLI},
+    {.name = "force_standalone_khepri_boot", .help = "Is another name for force_boot.", .flags = MGMT_IN_CLI},
+    {.name = "log_tail_stream",
+     .usage = "[-d|--duration SECONDS]",
+     .help = "Prints the lines that are added to the node's log file, for that long or until it is interrupted.",
+     .flags = MGMT_IN_CLI},
     {.name = "log_tail",
      .usage = "[-N|--number LINES]",
      .help = "Prints the last 50 lines of the node's log file.",
@@ -33,6 +38,17 @@ static const struct mgmt_op check_ops[] = {
      .timeout_s = 30},
 };
 MGMT_SUBJECT(mgmt_cli_check_ops, "Health checks", check_ops);
+
+static const struct mgmt_op diagnostic_ops[] = {
+    {.name = "report",
+     .help = "Prints the status, settings, clients and the contents of every vhost, for a request for support. "
+             "It has no passwords and no messages.",
+     .flags = MGMT_IN_CLI},
+    {.name = "erlang_cookie_sources",
+     .help = "Says where this program finds the cluster secret.",
+     .flags = MGMT_IN_CLI},
+};
+MGMT_SUBJECT(mgmt_cli_diagnostic_ops, "Diagnostics", diagnostic_ops);
 
 static const struct mgmt_op migrate_ops[] = {
     {.name = "migrate",
@@ -50,7 +66,7 @@ MGMT_SUBJECT(mgmt_cli_migrate_ops, "Definitions", migrate_ops);
 
 static const struct mgmt_op own_ops[] = {
     {.name = "help",
-     .usage = "[VERB] [--markdown]",
+     .usage = "[VERB] [--markdown] [--list-commands]",
      .help = "Lists all verbs, or explains one. With --markdown it prints this reference.",
      .flags = MGMT_IN_CLI},
     {.name = "version",

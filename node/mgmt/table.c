@@ -17,6 +17,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_forget_ops) \
     X(mgmt_feature_ops) \
     X(mgmt_local_history_ops) \
+    X(mgmt_deprecated_ops) \
     X(mgmt_cli_node_ops) \
     X(mgmt_alarm_ops) \
     X(mgmt_doctor_ops) \
@@ -41,6 +42,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_exchange_ops) \
     X(mgmt_unbind_ops) \
     X(mgmt_queue_list_ops) \
+    X(mgmt_unresponsive_ops) \
     X(mgmt_delete_queue_ops) \
     X(mgmt_purge_ops) \
     X(mgmt_queue_ops) \
@@ -55,6 +57,13 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_rebalance_ops) \
     X(mgmt_recover_ops) \
     X(mgmt_stream_ops) \
+    X(mgmt_cli_diagnostic_ops) \
+    X(mgmt_process_ops) \
+    X(mgmt_host_network_ops) \
+    X(mgmt_message_size_ops) \
+    X(mgmt_login_attempt_ops) \
+    X(mgmt_hash_weight_ops) \
+    X(mgmt_old_script_ops) \
     X(mgmt_cli_own_ops) \
     X(mgmt_member_change_ops) \
     X(mgmt_leaders_ops) \

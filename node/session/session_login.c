@@ -10,7 +10,9 @@ static struct login_origin origin_of(const struct session *session)
     const struct client_tls *tls = session->peer.tls;
     return (struct login_origin){.connection = session->name,
                                  .is_loopback = session->peer.is_loopback,
-                                 .identity = span_str(tls && tls->login_name ? tls->login_name : "")};
+                                 .identity = span_str(tls && tls->login_name ? tls->login_name : ""),
+                                 .protocol = session->protocol->name,
+                                 .address = session->peer.peer_host};
 }
 
 bool session_offers(const struct session *session, enum login_mechanism m)

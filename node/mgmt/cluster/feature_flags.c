@@ -1,27 +1,62 @@
 // SPDX-License-Identifier: Apache-2.0
 // Feature flags, for tools that list or enable them. Warren has cluster levels instead (node/base/level.h),
 // which rise by themselves once every node knows them. Each flag shows whether the level it needs is reached.
-#include "node/broker/queues.h"
-#include "node/config/config.h"
 #include "node/mgmt/listing.h"
 
+// How RabbitMQ 4.3 classes a flag. A required one cannot be off there.
+enum demand { OPTIONAL, SOFT, HARD };
+
+// RabbitMQ's own flags, except those of plugins that Warren lacks. Many mark a change inside RabbitMQ that has
+// no counterpart here; they are always enabled, so that scripts which enable them succeed.
+static const char internal[] = "A step in the history of RabbitMQ's internals; it changes nothing in Warren";
+static const char upgrades[] = "Marks a release of RabbitMQ whose behaviour Warren has";
 static const struct flag {
     const char *name;
     enum cluster_level level;
+    enum demand demand;
     const char *description;
+    const char *plugin;  // NULL for one of the broker itself.
 } flags[] = {
-    {"implicit_default_bindings", CLUSTER_LEVEL_FIRST,
-     "Queues are bound to the default exchange by their names"},
-    {"maintenance_mode_status", CLUSTER_LEVEL_FIRST, "Maintenance mode"},
-    {"quorum_queue", CLUSTER_LEVEL_FIRST, "Quorum queues"},
-    {"quorum_queue_non_voters", CLUSTER_LEVEL_FIRST, "New replicas vote once they have caught up"},
-    {"stream_filtering", CLUSTER_LEVEL_THIRD, "Filtering in streams"},
-    {"stream_queue", CLUSTER_LEVEL_THIRD, "Streams"},
-    {"user_limits", CLUSTER_LEVEL_THIRD, "Limits on a user's connections and channels"},
-    {"virtual_host_metadata", CLUSTER_LEVEL_THIRD, "Descriptions and tags of virtual hosts"},
-    {"warren_level_2", CLUSTER_LEVEL_SECOND, "Cluster level 2"},
-    {"warren_level_3", CLUSTER_LEVEL_THIRD, "Cluster level 3: classic queues, streams, policies and vhosts"},
-    {"warren_level_4", CLUSTER_LEVEL_FOURTH, "Cluster level 4"},
+#define ALWAYS CLUSTER_LEVEL_FIRST
+    {"classic_mirrored_queue_version", ALWAYS, HARD, internal, NULL},
+    {"classic_queue_type_delivery_support", ALWAYS, HARD, internal, NULL},
+    {"detailed_queues_endpoint", ALWAYS, SOFT, "The route /api/queues/detailed", "rabbitmq_management"},
+    {"direct_exchange_routing_v2", ALWAYS, HARD, internal, NULL},
+    {"drop_unroutable_metric", ALWAYS, HARD, "Unroutable messages are counted", "rabbitmq_management_agent"},
+    {"empty_basic_get_metric", ALWAYS, HARD, "Gets from an empty queue are counted",
+     "rabbitmq_management_agent"},
+    {"feature_flags_v2", ALWAYS, HARD, internal, NULL},
+    {"implicit_default_bindings", ALWAYS, HARD, "Queues are bound to the default exchange by their names", NULL},
+    {"khepri_db", ALWAYS, SOFT, "Metadata is replicated with Raft", NULL},
+    {"listener_records_in_ets", ALWAYS, HARD, internal, NULL},
+    {"maintenance_mode_status", ALWAYS, HARD, "Maintenance mode", NULL},
+    {"message_containers", ALWAYS, HARD, internal, NULL},
+    {"message_containers_deaths_v2", ALWAYS, SOFT, internal, NULL},
+    {"quorum_queue", ALWAYS, HARD, "Quorum queues", NULL},
+    {"quorum_queue_non_voters", ALWAYS, SOFT, "New replicas vote once they have caught up", NULL},
+    {"rabbit_exchange_type_local_random", CLUSTER_LEVEL_THIRD, SOFT, "The exchange type x-local-random", NULL},
+    {"rabbitmq_4.0.0", ALWAYS, SOFT, upgrades, NULL},
+    {"rabbitmq_4.1.0", ALWAYS, SOFT, upgrades, NULL},
+    {"rabbitmq_4.2.0", ALWAYS, SOFT, upgrades, NULL},
+    {"rabbitmq_4.3.0", ALWAYS, OPTIONAL, upgrades, NULL},
+    {"restart_streams", CLUSTER_LEVEL_THIRD, HARD, "Restarting a stream with a preferred leader", NULL},
+    {"stream_filtering", CLUSTER_LEVEL_THIRD, HARD, "Filtering in streams", NULL},
+    {"stream_queue", CLUSTER_LEVEL_THIRD, HARD, "Streams", NULL},
+    {"stream_sac_coordinator_unblock_group", ALWAYS, HARD, internal, NULL},
+    {"stream_single_active_consumer", CLUSTER_LEVEL_THIRD, HARD, "Single active consumers of streams", NULL},
+    {"stream_update_config_command", CLUSTER_LEVEL_THIRD, HARD, "Policies change streams that exist", NULL},
+    {"tie_binding_to_dest_with_keep_while_cond", ALWAYS, OPTIONAL, internal, NULL},
+    {"topic_binding_projection_v4", ALWAYS, OPTIONAL, internal, NULL},
+    {"topic_binding_projection_v5", ALWAYS, OPTIONAL, internal, NULL},
+    {"track_qq_members_uids", ALWAYS, OPTIONAL, internal, NULL},
+    {"tracking_records_in_ets", ALWAYS, HARD, internal, NULL},
+    {"user_limits", CLUSTER_LEVEL_THIRD, HARD, "Limits on a user's connections and channels", NULL},
+    {"virtual_host_metadata", CLUSTER_LEVEL_THIRD, HARD, "Descriptions and tags of virtual hosts", NULL},
+    {"warren_level_2", CLUSTER_LEVEL_SECOND, OPTIONAL, "Cluster level 2", "warren"},
+    {"warren_level_3", CLUSTER_LEVEL_THIRD, OPTIONAL,
+     "Cluster level 3: classic queues, streams, policies and vhosts", "warren"},
+    {"warren_level_4", CLUSTER_LEVEL_FOURTH, OPTIONAL, "Cluster level 4", "warren"},
+#undef ALWAYS
 };
 enum { FLAGS = sizeof(flags) / sizeof(flags[0]) };
 
@@ -32,9 +67,12 @@ static bool is_enabled(struct mgmt *c, const struct flag *f)
 
 static json_t *flag_json(struct mgmt *c, const struct flag *f)
 {
-    return json_pack("{s:s, s:s, s:s, s:s, s:s, s:s}", "name", f->name, "state",
-                     is_enabled(c, f) ? "enabled" : "disabled", "stability", "stable", "provided_by",
-                     "warren", "desc", f->description, "doc_url", "");
+    static const char *const demands[] = {[OPTIONAL] = "none", [SOFT] = "soft", [HARD] = "hard"};
+    return json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:[]}", "name", f->name, "state",
+                     is_enabled(c, f) ? "enabled" : "disabled", "stability",
+                     f->demand == OPTIONAL ? "stable" : "required", "provided_by",
+                     f->plugin ? f->plugin : "rabbit", "desc", f->description, "doc_url", "", "require_level",
+                     demands[f->demand], "experiment_level", "supported", "callbacks");
 }
 
 json_t *feature_flags_json(struct mgmt *c)
@@ -69,8 +107,8 @@ static void enable_feature_flag(struct mgmt_request *r)
         }
     }
     if (!is_known) {
-        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "This feature flag is not supported by node %s",
-                  r->mgmt->config.node_name);
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "This feature flag is not supported by node %s: %.200s",
+                  r->mgmt->config.node_name, request_arg(r, 0));
     } else if (is_pending && !is_all) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
                   "this flag is enabled by itself once every node is upgraded and running");
@@ -82,48 +120,10 @@ static void enable_feature_flag(struct mgmt_request *r)
     }
 }
 
-enum { USES_MASTER_LOCATOR = 1, USES_TRANSIENT_QUEUES = 2 };  // In the order of the rows.
-
-static void note_uses(void *ctx, const struct broker_queue *q)
-{
-    struct table_value value;
-    *(unsigned *)ctx |=
-        (table_find(q->arguments, "x-queue-master-locator", &value) ? USES_MASTER_LOCATOR : 0) |
-        (!q->is_durable && !q->is_exclusive ? USES_TRANSIENT_QUEUES : 0);
-}
-
-static void note_uses_in(void *ctx, struct broker_vhost *v, struct span name)
-{
-    (void)name;
-    broker_queue_each(v, note_uses, ctx);
-}
-
-// RabbitMQ's deprecated features that Warren can permit.
-static void deprecated_rows(struct mgmt_rows *out)
-{
-    static const char *const features[][2] = {
-        {"queue_master_locator", "The queue argument x-queue-master-locator"},
-        {"transient_nonexcl_queues", "Queues that are neither durable nor exclusive"},
-    };
-    unsigned uses = 0;
-    broker_vhost_each(out->request->mgmt->broker, note_uses_in, &uses);
-    const struct config_list *permitted = &out->request->mgmt->config.settings->permitted_features;
-    for (size_t i = 0; i < sizeof(features) / sizeof(features[0]); i++) {
-        mgmt_rows_add(out,
-                      json_pack("{s:s, s:s, s:s, s:s, s:s, s:s, s:s}", "name", features[i][0], "usage",
-                                uses >> i & 1 ? "used" : "unused", "deprecation_phase", "denied_by_default",
-                                "state",
-                                config_list_has(permitted, span_str(features[i][0])) ? "permitted" : "denied",
-                                "provided_by", "warren", "desc", features[i][1], "doc_url", ""));
-    }
-}
-
-static const struct mgmt_listing deprecated_features = {
-    .columns = "name deprecation_phase state usage provided_by desc doc_url",
-    .defaults = "name deprecation_phase state",
-    .rows = deprecated_rows};
 static const struct mgmt_listing feature_flags = {
-    .columns = "name state stability provided_by desc doc_url", .defaults = "name state", .rows = flag_rows};
+    .columns = "name state stability provided_by desc doc_url require_level experiment_level callbacks",
+    .defaults = "name state",
+    .rows = flag_rows};
 
 static const struct mgmt_op ops[] = {
     {.name = "list_feature_flags",
@@ -131,12 +131,6 @@ static const struct mgmt_op ops[] = {
      .usage = "[COLUMN...]",
      .help = "Lists the feature flags and whether the cluster has enabled them.",
      .banner = "Listing feature flags ...",
-     .access = MGMT_MANAGEMENT},
-    {.name = "list_deprecated_features",
-     .listing = &deprecated_features,
-     .usage = "[COLUMN...]",
-     .help = "Lists the deprecated features, and whether this node's configuration permits them.",
-     .banner = "Listing deprecated features ...",
      .access = MGMT_MANAGEMENT},
     {.name = "enable_feature_flag",
      .run = enable_feature_flag,

@@ -194,6 +194,16 @@ static void verb_set_vm_memory_high_watermark(struct mgmt_request *r)
     set_limits(r, &limits, s);
 }
 
+static void verb_switch_disk_monitoring(struct mgmt_request *r)
+{
+    struct alarm_limits limits = monitor_view(r->mgmt->config.monitor)->limits;
+    limits.is_disk_unwatched = span_starts_with(span_str(r->op->name), "deactivate");
+    struct setting *s = mem_zalloc(sizeof(*s));
+    snprintf(s->message, sizeof(s->message), "%s free disk space monitoring on node %s...",
+             limits.is_disk_unwatched ? "Deactivating" : "[Re-]activating", r->mgmt->config.node_name);
+    set_limits(r, &limits, s);
+}
+
 static const struct mgmt_op ops[] = {
     {.name = "alarms",
      .run = verb_alarms,
@@ -215,6 +225,15 @@ static const struct mgmt_op ops[] = {
      .usage = "SIZE|mem_relative [FRACTION]",
      .help = "Sets the free disk space below which publishers are blocked, until the next restart. Give a "
              "size such as 2GB, or mem_relative and a multiple of the memory.",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
+    {.name = "deactivate_free_disk_space_monitoring",
+     .run = verb_switch_disk_monitoring,
+     .help = "Stops applying the limit of free disk space, until the next restart. A disk that is really full "
+             "still raises the alarm.",
+     .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
+    {.name = "activate_free_disk_space_monitoring",
+     .run = verb_switch_disk_monitoring,
+     .help = "Applies the limit of free disk space again.",
      .flags = MGMT_BEFORE_READY | MGMT_CHANGES},
     {.name = "set_vm_memory_high_watermark",
      .run = verb_set_vm_memory_high_watermark,

@@ -290,7 +290,10 @@ static void sweep_pump(struct sweep *s)
 static void on_chosen(void *ctx, bool ok)
 {
     struct sweep *s = ctx;
-    if (ok) {
+    if (ok && (s->request->op->flags & MGMT_INTERNAL)) {  // One of the plan_ verbs, which serve --dry-run.
+        mgmt_answer(s->request, json_pack("{s:i, s:{s:i}}", "exit", EXIT_OK, "counts", "replicas", (int)s->count));
+        sweep_free(s);
+    } else if (ok) {
         s->rows = mem_zalloc((s->count + 1) * sizeof(json_t *));
         sweep_pump(s);
     } else {
@@ -411,5 +414,8 @@ static const struct mgmt_op ops[] = {
              "queues that it leaves short; decommission moves replicas instead.",
      .flags = MGMT_CHANGES,
      .timeout_s = 3600},
+    {.name = "plan_grow", .run = verb_grow, .usage = "NODE all|even", .flags = MGMT_INTERNAL},
+    {.name = "plan_grow_to_count", .run = verb_grow_to_count, .usage = "COUNT all|even", .flags = MGMT_INTERNAL},
+    {.name = "plan_shrink", .run = verb_shrink, .usage = "NODE", .flags = MGMT_INTERNAL},
 };
 MGMT_SUBJECT(mgmt_member_ops, "Replicas", ops);

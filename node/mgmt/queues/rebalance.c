@@ -35,6 +35,7 @@ struct rebalance {
     struct node_count *nodes;
     uint32_t nodes_count;
     uint32_t next, in_flight, moved, round;
+    bool is_exclusive;  // It moves leaders, so no other run may.
     bool is_pumping, has_type[QUEUE_TYPES_MAX];
     struct mgmt_timer timer;
 };
@@ -73,6 +74,14 @@ static uint32_t leads_shown(const struct node_count *n, enum queue_type column)
     return leads;
 }
 
+static void release(struct rebalance *b)
+{
+    map_deinit(&b->by_group);
+    free(b->items);
+    free(b->nodes);
+    free(b);
+}
+
 static void end(struct rebalance *b)
 {
     json_t *columns = json_pack("[s]", "Node name"), *rows = json_array(), *value = json_array();
@@ -106,10 +115,7 @@ static void end(struct rebalance *b)
     mgmt_answer(b->request, json_pack("{s:i, s:s, s:o, s:o, s:{s:s, s:o, s:s}}", "exit", EXIT_OK, "banner",
                                      banner, "columns", columns, "rows", rows, "object", "node",
                                      b->mgmt->config.node_name, "value", value, "result", "ok"));
-    map_deinit(&b->by_group);
-    free(b->items);
-    free(b->nodes);
-    free(b);
+    release(b);
 }
 
 // The member that a queue should be led from instead; 0: none.
@@ -204,6 +210,14 @@ static void all_told(void *ctx)
             n->leads[b->items[i].target.type]++;
         }
     }
+    if (request_flag(b->request, "dry-run")) {
+        const uint32_t moves = plan(b);
+        mgmt_answer(b->request, json_pack("{s:i, s:s, s:o, s:{s:i}}", "exit", EXIT_OK, "result", "ok", "message",
+                                          json_sprintf("Dry run: no leader was moved. This would move %u of %u.", moves, b->items_count),
+                                          "counts", "leaders", (int)moves));
+        release(b);
+        return;
+    }
     struct node_count *counts = mem_alloc((b->nodes_count + 1) * sizeof(*counts));
     memcpy(counts, b->nodes, b->nodes_count * sizeof(*counts));
     const bool is_over = b->round++ >= ROUNDS || plan(b) == 0;
@@ -268,16 +282,15 @@ static void on_chosen(void *ctx, bool ok)
         ask_leaders(b);
         return;
     }
-    b->mgmt->is_rebalancing = false;
-    map_deinit(&b->by_group);
-    free(b->items);
-    free(b);
+    b->mgmt->is_rebalancing &= !b->is_exclusive;
+    release(b);
 }
 
 static void start(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
-    if (c->is_rebalancing) {
+    const bool is_exclusive = !request_flag(r, "dry-run");
+    if (c->is_rebalancing && is_exclusive) {
         mgmt_error(r, EXIT_UNAVAILABLE, "rebalance_in_progress");
         return;
     }
@@ -285,7 +298,8 @@ static void start(struct mgmt_request *r)
     b->request = r;
     b->mgmt = c;
     map_init_u64(&b->by_group);
-    c->is_rebalancing = true;
+    b->is_exclusive = is_exclusive;
+    c->is_rebalancing |= is_exclusive;
     request_queues(r, type_of(r), add_item, on_chosen, b);
 }
 
@@ -308,7 +322,7 @@ static void verb_rebalance(struct mgmt_request *r)
         return;
     }
     if (request_flag(r, "dry-run")) {
-        mgmt_ok(r, "Dry run: no leader was moved.");
+        start(r);
         return;
     }
     struct consensus_status s;
@@ -321,9 +335,19 @@ static void verb_rebalance(struct mgmt_request *r)
     } else {
         json_t *request = json_deep_copy(r->request);
         json_object_del(request, "node");
+        json_object_update_new(request, json_pack("{s:s, s:[s]}", "verb", "rebalance", "args", type));  // Older nodes know only this.
         json_object_set_new(json_object_get(request, "options"), "forwarded", json_string("true"));
         mgmt_ask(c, s.leader_node, request, 120000, on_forwarded, r);
     }
+}
+
+// A node of 0.2 would ignore --dry-run and move the leaders, so warrenctl asks for a plan by this name.
+static void verb_plan_rebalance(struct mgmt_request *r)
+{
+    json_t *options = json_pack("{s:s}", "dry-run", "true");
+    json_object_update_missing(options, json_object_get(r->request, "options"));
+    json_object_set_new(r->request, "options", options);
+    verb_rebalance(r);
 }
 
 static const struct mgmt_op ops[] = {
@@ -331,8 +355,15 @@ static const struct mgmt_op ops[] = {
      .run = verb_rebalance,
      .usage = "[all|quorum|stream] [--replicas] [--dry-run] [--vhost-pattern REGEX] [--queue-pattern REGEX]",
      .help = "Spreads the leaders of matching queues evenly over the nodes. With --replicas it first moves "
-             "replicas from full nodes to emptier ones, which fills a new node; --dry-run then prints the plan.",
+             "replicas from full nodes to emptier ones, which fills a new node. --dry-run counts the leaders "
+             "that would move, or prints the plan for the replicas.",
      .flags = MGMT_CHANGES,
      .timeout_s = 86400},
+    {.name = "post_upgrade",
+     .run = verb_rebalance,
+     .help = "Spreads the leaders of all queues and streams evenly again, after the last node has been upgraded.",
+     .flags = MGMT_CHANGES,
+     .timeout_s = 86400},
+    {.name = "plan_rebalance", .run = verb_plan_rebalance, .usage = "[all|quorum|stream]", .flags = MGMT_INTERNAL, .timeout_s = 600},
 };
 MGMT_SUBJECT(mgmt_rebalance_ops, "Replicas", ops);
