@@ -223,14 +223,16 @@ static bool keep_weighted(struct choices *kept, struct choice *next)
 }
 
 void broker_exchange_weights_each(struct broker_vhost *v, struct span exchange,
-                                  void (*each)(void *ctx, struct span destination, bool is_queue, uint32_t weight),
+                                  void (*each)(void *ctx, struct span destination, bool is_queue,
+                                               uint32_t weight),
                                   void *ctx)
 {
     struct exchange *x = vhost_exchange(v, exchange);
     assert(x && x->pub.type == EXCHANGE_CONSISTENT_HASH);
     const struct choices *all = choices_of(x, keep_weighted);
     for (uint32_t i = 0; all && i < all->count; i++) {
-        each(ctx, all->items[i].binding->destination, all->items[i].binding->is_to_queue, all->items[i].weight);
+        each(ctx, all->items[i].binding->destination, all->items[i].binding->is_to_queue,
+             all->items[i].weight);
     }
 }
 

@@ -53,7 +53,8 @@ void broker_binding_each(struct broker_vhost *v, void (*each)(void *ctx, const s
 
 // Visits the destinations of a consistent-hash exchange, each with the weight that counts for it.
 void broker_exchange_weights_each(struct broker_vhost *v, struct span exchange,
-                                  void (*each)(void *ctx, struct span destination, bool is_queue, uint32_t weight),
+                                  void (*each)(void *ctx, struct span destination, bool is_queue,
+                                               uint32_t weight),
                                   void *ctx);
 
 struct broker_exchange_declare {

@@ -291,10 +291,11 @@ static json_t *cookie_sources(struct target *t)
 {
     const char *origin = t->command->secret ? "the option --erlang-cookie"
                                             : node_config_origin(&t->config, "warren.cluster_secret");
-    json_t *text = origin ? json_sprintf("The cluster secret comes from: %s", escape_name(span_str(origin)).text)
-                          : json_string("No cluster secret was found. It is taken from --erlang-cookie, "
-                                        "WARREN_CLUSTER_SECRET, RABBITMQ_ERLANG_COOKIE, the configuration or, in a "
-                                        "cluster, $HOME/.erlang.cookie.");
+    json_t *text =
+        origin ? json_sprintf("The cluster secret comes from: %s", escape_name(span_str(origin)).text)
+               : json_string("No cluster secret was found. It is taken from --erlang-cookie, "
+                             "WARREN_CLUSTER_SECRET, RABBITMQ_ERLANG_COOKIE, the configuration or, in a "
+                             "cluster, $HOME/.erlang.cookie.");
     return json_pack("{s:i, s:{s:s, s:o}}", "exit", EXIT_OK, "object", "result", "ok", "value", text);
 }
 

@@ -21,7 +21,8 @@ static const struct mgmt_op node_ops[] = {
     {.name = "force_standalone_khepri_boot", .help = "Is another name for force_boot.", .flags = MGMT_IN_CLI},
     {.name = "log_tail_stream",
      .usage = "[-d|--duration SECONDS]",
-     .help = "Prints the lines that are added to the node's log file, for that long or until it is interrupted.",
+     .help =
+         "Prints the lines that are added to the node's log file, for that long or until it is interrupted.",
      .flags = MGMT_IN_CLI},
     {.name = "log_tail",
      .usage = "[-N|--number LINES]",
@@ -41,8 +42,9 @@ MGMT_SUBJECT(mgmt_cli_check_ops, "Health checks", check_ops);
 
 static const struct mgmt_op diagnostic_ops[] = {
     {.name = "report",
-     .help = "Prints the status, settings, clients and the contents of every vhost, for a request for support. "
-             "It has no passwords and no messages.",
+     .help =
+         "Prints the status, settings, clients and the contents of every vhost, for a request for support. "
+         "It has no passwords and no messages.",
      .flags = MGMT_IN_CLI},
     {.name = "erlang_cookie_sources",
      .help = "Says where this program finds the cluster secret.",

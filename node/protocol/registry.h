@@ -57,8 +57,8 @@ struct protocol_type {
     uint64_t (*turn_end)(void *service);    // After confirms and deliveries, before the sockets are written.
     uint64_t (*next)(const void *service);  // After everything else.
 
-    // Its rows in the table of plugins (node/plugin/plugin.h), up to an empty one. Its listeners are open only
-    // while the first of them runs.
+    // Its rows in the table of plugins (node/plugin/plugin.h), up to an empty one. Its listeners are open
+    // only while the first of them runs.
     const struct plugin *plugins;
 
     const struct protocol_counter *counters;

@@ -14,5 +14,6 @@ MUST_USE enum rc http_thread_start(struct node *n, struct http_thread **out);
 void http_thread_stop(struct http_thread *t);
 // Any thread. Runs fn on the HTTP thread.
 void http_thread_post(struct http_thread *t, void (*fn)(void *arg), void *arg);
-// The HTTP thread. Opens and closes its listeners and connections as the plugins say, and appends any failure.
+// The HTTP thread. Opens and closes its listeners and connections as the plugins say, and appends any
+// failure.
 void http_thread_follow_plugins(struct http_thread *t, struct buf *error);

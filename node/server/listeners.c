@@ -236,8 +236,8 @@ static void on_accepted(void *ctx, const struct endpoint *endpoint, int fd)
     worker_post(w->worker, adopt, h);
 }
 
-static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_accepted_fn *accepted, void *ctx,
-                       struct buf *error)
+static void update_all(struct node *n, bool is_http, uv_loop_t *loop, listener_accepted_fn *accepted,
+                       void *ctx, struct buf *error)
 {
     struct buf why = {0};
     for (uint32_t i = 0; i < n->listeners.count; i++) {

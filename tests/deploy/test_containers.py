@@ -45,12 +45,17 @@ def test_the_migrate_image_can_run_its_further_program(tmp_path):
     assert "warrenctl migrate --from URL" in done.stderr
 
 
-def test_the_image_follows_the_conventions_of_rabbitmqs(image, box):
+@pytest.mark.parametrize("arguments", [[], ["rabbitmq-server"]])
+def test_the_image_follows_the_conventions_of_rabbitmqs(image, box, arguments):
     variables = re.findall(r"^ENV (\S+)$", read("Dockerfile"), re.M)
     mounts = with_mounts({"/proc": image / "proc", "/dev": image / "dev"})
     volume = ["sh", "-c", f'mount -t tmpfs tmpfs {image}/var/lib/rabbitmq && exec "$@"', "sh"]
     chroot = ["/usr/sbin/chroot", *(["--userspec=999:999"] if os.geteuid() == 0 else []), image]
-    command = ["env", *variables, "RABBITMQ_DEFAULT_VHOST=app", *chroot, "/usr/bin/warren"]
+    entry_point = re.search(r'^ENTRYPOINT \["(.*)"\]', read("Dockerfile"), re.M)[1]
+    command = ["env", *variables, "RABBITMQ_DEFAULT_VHOST=app", *chroot, f"/usr/bin/{entry_point}"]
+    # As an image that is built on this one does.
+    run(*mounts, *command, "rabbitmq-plugins", "enable", "--offline", "rabbitmq_management")
+    command += arguments
     with Node(box) as node:
         (image / "etc/rabbitmq/rabbitmq.conf").write_text(re.sub(r"warren.data_dir.*\n", "", node.basics))
         node.command = lambda: [*mounts, *volume, *command]
@@ -68,6 +73,7 @@ def test_the_image_follows_the_conventions_of_rabbitmqs(image, box):
         settings = execute("rabbitmqctl -s environment key value")
         assert f"warren.data_dir\t/var/lib/rabbitmq/mnesia/{node.name}\n" in settings
         assert "loopback_users.guest\tfalse\n" in settings
+        assert execute("rabbitmq-plugins -q list -E -m") == "rabbitmq_management\n"
         assert node.stop() == 0
 
 

@@ -25,6 +25,8 @@ def test_the_installed_programs_print_the_version(prefix):
     assert version in run(prefix / "bin/warrenctl", "--version")
     assert version in run(prefix / "bin/warren-perf", "--version")
     assert "list_queues" in run(prefix / "lib/warren/bin/rabbitmqctl", "help")
+    assert version in run(prefix / "lib/warren/bin/rabbitmq-server", "--version")
+    assert "--offline" in run(prefix / "lib/warren/bin/rabbitmq-plugins", "help", "enable")
     run(prefix / "bin/warren", "--check-config", prefix / "share/doc/warren/warren.conf")
 
 

@@ -135,8 +135,7 @@ def set_up(hosts, root):
         hosts.shell(host, example("tls.md", "install -d"))
         etc = hosts.scratch / host / "etc/warren"
         (etc / "conf.d/tls.conf").write_text(example("tls.md", "warren.cluster.tls.cacertfile"))
-        cluster = example("clustering.md", "classic_config")
-        (etc / "warren.conf").write_text(re.sub("nodename = .*", f"nodename = warren@{host}", cluster))
+        (etc / "warren.conf").write_text(example("clustering.md", "classic_config"))
         hosts.shell(host, "warren --check-config")
         hosts.start(host)
     wait_until(lambda: subprocess.run(hosts.command("host1", "warrenctl -q await_online_nodes 3 -t 5"),
@@ -180,5 +179,6 @@ def test_three_hosts_form_a_tls_cluster_and_lose_nothing_with_the_leader(clean_d
                 server.kill()
                 server.wait()
     if install is install_package:
-        in_root(scratch / "host2", "dpkg --purge warren")
+        in_root(scratch / "host2", "rabbitmq-server --version && rabbitmqctl version && dpkg --purge warren")
+        assert not list((scratch / "host2/usr/sbin").glob("rabbitmq*"))
         assert (scratch / "host2/var/lib/warren/warren@host2/identity").exists()

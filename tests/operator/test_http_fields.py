@@ -22,8 +22,6 @@ PENDING = [
     r" stream/\S+ status$",
     r"^GET consumers|/native consumer_details",
 
-    # Feature flags and login attempts.
-    r"^GET (feature-flags|auth/attempts)",
 
     # Queues, clients, nodes and the remaining routes.
     r"^GET (queues|exchanges|channels|connections|stream/connections)",

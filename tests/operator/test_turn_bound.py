@@ -39,6 +39,19 @@ check_protocol_listener amqp
 ? check_if_new_quorum_queue_replicas_have_finished_initial_sync
 ? doctor
 ? reload_certificates
+enable rabbitmq_management
+disable rabbitmq_peer_discovery_k8s
+is_enabled rabbitmq_management
+? set rabbitmq_absent
+suspend_listeners
+resume_listeners
+deactivate_free_disk_space_monitoring
+activate_free_disk_space_monitoring
+resolve_hostname 127.0.0.1
+rename_cluster_node old new
+update_cluster_nodes NODE
+list_unresponsive_queues --queue-timeout 0
+? consistent_hash_exchange_ring_state wide
 add_user ann secret
 change_password ann other
 authenticate_user ann other
@@ -116,6 +129,9 @@ quorum_status new
 ? shrink NODE --queue-pattern ^new$
 grow NODE all
 grow_to_count 1 all
+grow NODE all --dry-run
+grow_to_count 1 all --dry-run
+shrink NODE --dry-run
 rebalance --dry-run
 rebalance all
 rebalance --replicas --dry-run
@@ -142,8 +158,9 @@ LAST_COMMANDS = """
 ELSEWHERE = {
     "are sent with the large file": "import_definitions restore_definitions plan_import backup_definitions",
     "do not ask a worker": "help version hash_password completion autocomplete wait log_tail force_boot "
-                           "check_port_connectivity",
-    "are made of other verbs": "backup restore migrate",
+                           "check_port_connectivity log_tail_stream force_standalone_khepri_boot",
+    "are sent for a dry run": "plan_rebalance plan_grow plan_grow_to_count plan_shrink",
+    "are made of other verbs": "backup restore migrate report",
     "concern the messages of one queue": "backup_read restore_probe restore_delete restore_write "
                                          "load_messages load_position",
     "take a node out of service": "stop shutdown stop_app start_app reset force_reset join_cluster "

@@ -41,7 +41,10 @@ void mgmt_login(struct mgmt *c, const struct client_peer *peer, struct span name
     }
     char connection[CLIENT_HOST_BYTES + 32];
     snprintf(connection, sizeof(connection), "%s:%u (HTTP)", peer->peer_host, peer->peer_port);
-    const struct login_origin origin = {.connection = connection, .is_loopback = peer->is_loopback, .protocol = "http", .address = peer->peer_host};
+    const struct login_origin origin = {.connection = connection,
+                                        .is_loopback = peer->is_loopback,
+                                        .protocol = "http",
+                                        .address = peer->peer_host};
     struct login *l = mem_alloc(sizeof(*l));
     *l = (struct login){.wait.done = on_answer, .done = done, .ctx = ctx};
     struct auth *auth = session_service_auth(c->config.sessions(c->config.ctx, 0));

@@ -6,8 +6,8 @@
 // How RabbitMQ 4.3 classes a flag. A required one cannot be off there.
 enum demand { OPTIONAL, SOFT, HARD };
 
-// RabbitMQ's own flags, except those of plugins that Warren lacks. Many mark a change inside RabbitMQ that has
-// no counterpart here; they are always enabled, so that scripts which enable them succeed.
+// RabbitMQ's own flags, except those of plugins that Warren lacks. Many mark a change inside RabbitMQ that
+// has no counterpart here; they are always enabled, so that scripts which enable them succeed.
 static const char internal[] = "A step in the history of RabbitMQ's internals; it changes nothing in Warren";
 static const char upgrades[] = "Marks a release of RabbitMQ whose behaviour Warren has";
 static const struct flag {
@@ -26,7 +26,8 @@ static const struct flag {
     {"empty_basic_get_metric", ALWAYS, HARD, "Gets from an empty queue are counted",
      "rabbitmq_management_agent"},
     {"feature_flags_v2", ALWAYS, HARD, internal, NULL},
-    {"implicit_default_bindings", ALWAYS, HARD, "Queues are bound to the default exchange by their names", NULL},
+    {"implicit_default_bindings", ALWAYS, HARD, "Queues are bound to the default exchange by their names",
+     NULL},
     {"khepri_db", ALWAYS, SOFT, "Metadata is replicated with Raft", NULL},
     {"listener_records_in_ets", ALWAYS, HARD, internal, NULL},
     {"maintenance_mode_status", ALWAYS, HARD, "Maintenance mode", NULL},
@@ -34,7 +35,8 @@ static const struct flag {
     {"message_containers_deaths_v2", ALWAYS, SOFT, internal, NULL},
     {"quorum_queue", ALWAYS, HARD, "Quorum queues", NULL},
     {"quorum_queue_non_voters", ALWAYS, SOFT, "New replicas vote once they have caught up", NULL},
-    {"rabbit_exchange_type_local_random", CLUSTER_LEVEL_THIRD, SOFT, "The exchange type x-local-random", NULL},
+    {"rabbit_exchange_type_local_random", CLUSTER_LEVEL_THIRD, SOFT, "The exchange type x-local-random",
+     NULL},
     {"rabbitmq_4.0.0", ALWAYS, SOFT, upgrades, NULL},
     {"rabbitmq_4.1.0", ALWAYS, SOFT, upgrades, NULL},
     {"rabbitmq_4.2.0", ALWAYS, SOFT, upgrades, NULL},

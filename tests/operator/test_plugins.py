@@ -1,0 +1,186 @@
+"""rabbitmq-plugins: what Warren has can be switched on and off for good, and the rest fails by name."""
+import json
+import re
+import socket
+import urllib.error
+import urllib.request
+from pathlib import Path
+
+import pika
+import pytest
+
+from lone_node import Node
+from rabbitmq_tools import Tools
+from waiting import LIMIT_S, wait_until
+
+
+class PluginNode(Node):
+    def __init__(self, box, conf="", env=None):
+        super().__init__(box, conf, env=env)
+        self.tools = Tools(self.directory, self.conf, env)
+        self.file = Path(self.directory, "enabled_plugins")
+        keys = {"rabbitmq_stream": "stream.listeners.tcp.1", "rabbitmq_management": "management.tcp.port",
+                "rabbitmq_prometheus": "prometheus.tcp.port"}
+        self.ports = {name: int(re.search(rf"^{key} = .*?(\d+)$", self.basics, re.M)[1])
+                      for name, key in keys.items()}
+
+    def plugins(self, *args, exit_code=0):
+        return self.tools.run("rabbitmq-plugins", *args, exit_code=exit_code)
+
+    def listed(self, *options):
+        return self.plugins("-q", "list", "-m", *options).stdout.split()
+
+    def dial(self, plugin):
+        return socket.create_connection(("127.0.0.1", self.ports[plugin]), LIMIT_S)
+
+    def open_ports(self):
+        found = set()
+        for plugin in self.ports:
+            try:
+                self.dial(plugin).close()
+                found.add(plugin.removeprefix("rabbitmq_"))
+            except ConnectionRefusedError:
+                pass
+        return found
+
+    def await_ports(self, *wanted):
+        wait_until(lambda: self.open_ports() == set(wanted), f"the ports of {wanted}")
+
+    def get(self, path):
+        request = urllib.request.Request(f"http://127.0.0.1:{self.ports['rabbitmq_management']}/api/{path}",
+                                         headers={"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q="})
+        with urllib.request.urlopen(request, timeout=LIMIT_S) as response:
+            return json.load(response)
+
+
+@pytest.fixture
+def node(box):
+    with PluginNode(box) as made:
+        yield made
+
+
+def test_an_enabled_plugin_is_remembered(node):
+    assert node.start().listed("-E") == [] and "rabbitmq_management" in node.listed("-e")
+    done = node.plugins("enable", "rabbitmq_management")
+    assert "have been enabled:\n  rabbitmq_management\n" in done.stdout
+    assert "Plugin configuration unchanged." in node.plugins("enable", "rabbitmq_management").stdout
+    node.stop()
+    lines = node.start().plugins("list").stdout.splitlines()
+    assert lines[2] == " | Status: * = running on solo@localhost"
+    marks = {line[5:].split()[0]: line[:4] for line in lines[4:]}
+    assert [marks[f"rabbitmq_{name}"] for name in ("management", "stream", "peer_discovery_k8s")] == [
+        "[E*]", "[e*]", "[  ]"]
+    assert json.loads(node.plugins("list", "management$", "-E", "--formatter", "json").stdout) == {
+        "status": "running", "format": "normal",
+        "plugins": [{"name": "rabbitmq_management", "version": "4.3.6", "running_version": "4.3.6",
+                     "enabled": "enabled", "running": True}]}
+    node.plugins("is_enabled", "rabbitmq_management", "rabbitmq_prometheus")
+
+
+def test_a_plugin_that_warren_lacks_fails_by_name_and_changes_nothing(node):
+    node.start()
+    for verb, exit_code in (("enable", 70), ("set", 65), ("is_enabled", 69)):
+        done = node.plugins(verb, "rabbitmq_management", "rabbitmq_top", exit_code=exit_code)
+        assert "rabbitmq_top" in done.stderr and "rabbitmq_management" not in done.stderr
+    assert "rabbitmq_top" in node.plugins("disable", "rabbitmq_top").stderr
+    for wrong in (["enable"], ["disable", "--all", "x"], ["list", "("], ["list", "--online", "--offline"]):
+        node.plugins(*wrong, exit_code=64)
+    assert node.ctl("set", check=False).returncode == 64
+    assert node.listed("-E") == []
+    node.await_ports("stream", "management", "prometheus")
+
+
+@pytest.mark.parametrize("name", ["stream", "management", "prometheus"])
+def test_disabling_closes_the_port_and_its_connections_until_it_is_enabled(node, name):
+    plugin, everything = f"rabbitmq_{name}", {"stream", "management", "prometheus"}
+    node.start().await_ports(*everything)
+    with node.dial(plugin) as client, node.connect() as amqp:
+        node.plugins("disable", plugin)
+        assert node.open_ports() == everything - {name}
+        try:
+            assert client.recv(1) == b""
+        except ConnectionResetError:
+            pass
+        amqp.channel().close()
+    node.plugins("is_enabled", plugin, exit_code=69)
+    assert f"port: {node.ports[plugin]}," not in node.ctl("listeners").stdout
+    node.stop()
+    with socket.create_server(("127.0.0.1", node.ports[plugin])):  # Another program may have the port now.
+        node.start()
+        assert "Nothing was changed" in node.plugins("enable", plugin, exit_code=69).stderr
+    node.await_ports(*everything - {name})
+    node.plugins("enable", plugin)
+    assert node.open_ports() == everything
+
+
+def test_set_disables_the_rest_and_exchanges_that_exist_go_on(node):
+    with node.start().connect() as connection:
+        channel = connection.channel()
+        channel.exchange_declare("old", "x-consistent-hash", durable=True)
+        node.plugins("set", "rabbitmq_management")
+        assert node.open_ports() == {"management"}
+        running = ["rabbitmq_management", "rabbitmq_management_agent", "rabbitmq_web_dispatch"]
+        assert node.listed("-e") == node.get("nodes")[0]["enabled_plugins"] == running
+        with pytest.raises(urllib.error.HTTPError, match="404"):
+            node.get("stream/connections")
+        channel.exchange_declare("old", "x-consistent-hash", durable=True)
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="rabbitmq_consistent_hash_exchange"):
+            channel.exchange_declare("new", "x-consistent-hash", durable=True)
+        node.plugins("enable", "--all")
+        connection.channel().exchange_declare("new", "x-consistent-hash", durable=True)
+    assert node.get("stream/connections") == []
+    node.plugins("disable", "rabbitmq_web_dispatch")
+    assert node.open_ports() == {"stream"}
+
+
+def test_a_plugin_that_a_setting_needs_is_not_disabled(node):
+    node.configure("auth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = EXTERNAL\n")
+    node.start().plugins("is_enabled", "rabbitmq_auth_mechanism_ssl")
+    for command in (["disable", "rabbitmq_auth_mechanism_ssl"], ["disable", "--all"], ["set"]):
+        assert "auth_mechanisms" in node.plugins(*command, exit_code=69).stderr
+    node.await_ports("stream", "management", "prometheus")
+
+
+def test_the_file_of_rabbitmq_adds_plugins_and_turns_none_off(box):
+    with PluginNode(box, env={"RABBITMQ_ENABLED_PLUGINS": "rabbitmq_random_exchange"}) as node:
+        node.file.write_text("%% Managed elsewhere\n[ rabbitmq_management,\n 'rabbitmq_top' % why not\n].\n")
+        node.start().await_log("the plugin rabbitmq_top, which Warren does not have")
+        assert node.listed("-E") == ["rabbitmq_management", "rabbitmq_random_exchange"]
+        node.await_ports("stream", "management", "prometheus")
+        node.plugins("disable", "rabbitmq_management")
+        node.stop()
+        node.start().await_log("rabbitmq-plugins has disabled them: rabbitmq_management")
+        node.await_ports("stream", "prometheus")
+
+
+@pytest.mark.parametrize("text", ["[a,].", "[a]", "a.", "[a b].", "['a].", "[a]. b", "[a].\0", "[" * 70000])
+def test_a_file_that_is_no_list_gets_a_warning_and_is_not_overwritten(node, text):
+    node.file.write_text(text)
+    done = node.run("--check-config")
+    assert done.returncode == 0 and f"{node.file} is not a list of plugins" in done.stderr
+    node.plugins("enable", "--offline", "rabbitmq_management", exit_code=65)
+    assert node.file.read_text() == text
+
+
+def test_offline_changes_before_the_first_start_and_after_it(node):
+    node.file.write_text("[rabbitmq_top].")
+    node.plugins("enable", "--offline", "rabbitmq_management")
+    assert node.file.read_text() == "[rabbitmq_management, rabbitmq_top].\n"
+    node.plugins("disable", "--offline", "rabbitmq_stream", "rabbitmq_top")
+    node.plugins("enable", "--online", "rabbitmq_stream", exit_code=69)
+    node.start().await_ports("management", "prometheus")
+    assert "rabbitmq_top" not in node.file.read_text()
+    node.stop()
+    assert "next start" in node.plugins("enable", "rabbitmq_stream").stderr
+    node.plugins("is_enabled", "--offline", "rabbitmq_stream")
+    node.start().await_ports("stream", "management", "prometheus")
+    assert node.listed("-E") == ["rabbitmq_management", "rabbitmq_stream"]
+
+
+def test_a_damaged_record_of_changes_stops_the_start_rather_than_opening_a_port(node):
+    node.start().plugins("disable", "rabbitmq_management")
+    path = json.loads(node.plugins("directories", "--formatter", "json").stdout)["plugin_changes_file"]
+    node.stop()
+    Path(path).write_text("[rabbit")
+    done = node.run()
+    assert done.returncode == 69 and path in done.stderr
