@@ -518,6 +518,19 @@ void glog_publish_snapshot(struct glog *g, struct snapshot *s, uint64_t bytes_be
 
 // ---- reading from memory ------------------------------------------------------------------------
 
+// Entries are mostly taken in order, and by then they have left the CPU's cache. Their sizes differ, so the
+// hardware cannot guess where the next headers are.
+static void prefetch_after(const struct glog *g, uint64_t index)
+{
+    enum { ENTRIES_AHEAD = 4, LINE_BYTES = 64, LINES = 3 };
+    const uint64_t next = index + ENTRIES_AHEAD;
+    const uint64_t ref = next - g->window_first < g->window_count ? glog_window_ref(g, next) : REF_NONE;
+    const uint8_t *p = ref != REF_NONE ? arena_ptr(&g->worker->arena, ref) : NULL;
+    for (uintptr_t line = 0; p != NULL && line < LINES; line++) {
+        __builtin_prefetch((const void *)((uintptr_t)p + line * LINE_BYTES));
+    }
+}
+
 enum rc glog_get(struct glog *g, uint64_t index, struct entry *out)
 {
     uint64_t ref = 0;
@@ -530,6 +543,7 @@ enum rc glog_get(struct glog *g, uint64_t index, struct entry *out)
     if (p == NULL) {
         return RC_COLD;
     }
+    prefetch_after(g, index);
     struct record_disk r;
     memcpy(&r, p, sizeof(r));
     assert(r.index == index);
@@ -565,6 +579,7 @@ enum rc glog_ranges(struct glog *g, uint64_t from, uint64_t to, size_t bytes_max
         if (p == NULL) {
             break;
         }
+        prefetch_after(g, i);
         struct record_disk r;
         memcpy(&r, p, sizeof(r));
         assert(r.index == i);
