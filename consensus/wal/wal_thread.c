@@ -42,6 +42,8 @@ enum {
     FILL_BATCH_MAX = 32 << 10,  // Beside longer batches a sync is paid for by many, and the disk has enough to do;
     FILL_SYNC_MAX_NS = 1000000,  // so it has where a sync takes longer.
     OVERLAP_SYNC_MIN_NS = 1000000,  // Overlapping shorter syncs costs more CPU time than it saves waiting.
+    TRANSFER_NS_PER_BYTE = 2,       // This much of a batch's time goes to its bytes, which no overlap saves.
+    QUICK_BATCHES_MAX = 1,          // Of the last 16. More show that the disk is busy rather than far away.
 };
 
 struct retirement {
@@ -80,6 +82,7 @@ struct wal_thread {
     uint32_t tries;     // In vain, of the composed batch,
     uint64_t retry_ns;  // which is written again then; 0: at once.
     uint64_t sync_ns;   // How long a batch takes, averaged over the last eight or so.
+    uint16_t quick;     // A bit for each of the last batches: it took less than OVERLAP_SYNC_MIN_NS beside its bytes.
     bool wants_fill;    // A new file may have places that were never written.
     uint64_t start_ns;  // When the last batch was started.
     uint64_t looked_ns; // When a runner last looked whether one may start.
@@ -386,7 +389,8 @@ static uint64_t next_start_ns(struct wal_thread *t)
     if (running == 0) {
         return is_stopping(t) ? 0 : t->retry_ns;
     }
-    const bool overlaps = running < WAL_SYNCS_MAX && t->sync_ns >= OVERLAP_SYNC_MIN_NS && !t->wal->batch.is_composed;
+    const bool is_far = t->sync_ns >= OVERLAP_SYNC_MIN_NS && __builtin_popcount(t->quick) <= QUICK_BATCHES_MAX;
+    const bool overlaps = running < WAL_SYNCS_MAX && is_far && !t->wal->batch.is_composed;
     return overlaps && !is_stopping(t) ? t->start_ns + t->sync_ns / WAL_SYNCS_MAX : UINT64_MAX;
 }
 
@@ -461,6 +465,7 @@ static void write_batch(struct runner *r)
     const uint64_t took_ns = t->busy_ns - start;
     if (has_records) {
         t->sync_ns = t->sync_ns - t->sync_ns / 8 + took_ns / 8;
+        t->quick = (uint16_t)(t->quick << 1 | (took_ns < OVERLAP_SYNC_MIN_NS + bytes * TRANSFER_NS_PER_BYTE));
     }
     if (has_records || has_slice) {
         count_sync(t, took_ns / 1000, bytes);
