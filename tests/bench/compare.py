@@ -197,6 +197,8 @@ def compare(args: argparse.Namespace) -> None:
         ours = Broker(*args.warren) if args.warren else stack.enter_context(local_warren())
         brokers = [ours, Broker(*args.rabbitmq)] if args.rabbitmq else [ours]
         meters = [stack.enter_context(contextlib.closing(Meter(broker, args.seconds))) for broker in brokers]
+        for meter in meters:
+            meter.measure(LOADS[0])  # A broker's first run pays for new files, and is about half as fast.
         slow_loads = [load for load in args.only if load.on_slow_disk]
         if "slow" in args.parts and slow_loads:
             files = [SLOW_FILE, args.rabbitmq_slow_file][:len(meters)]
