@@ -199,7 +199,8 @@ static enum rc read_conditional(struct reader *r, struct command_op *op)
     const uint8_t condition = reader_u8(r);
     op->version = reader_u64(r);
     TRY(path_decode(r, &op->path));
-    if (condition > META_IF_NO_CHILDREN || op->path.depth < 1) {
+    const uint8_t last = op->kind == COMMAND_REQUIRE ? META_IF_TOTAL_MAX : META_IF_NO_CHILDREN;
+    if (condition > last || op->path.depth < 1 || (condition == META_IF_TOTAL_MAX && op->path.depth != 2)) {
         return RC_INVALID;
     }
     op->condition = (enum meta_if)condition;

@@ -45,6 +45,10 @@ enum meta_if {
     META_IF_PRESENT,      // Fails with RC_NOT_FOUND.
     META_IF_VERSION,      // Payload version equals `version`, else RC_CONFLICT (RC_NOT_FOUND if absent).
     META_IF_NO_CHILDREN,  // RC_CONFLICT.
+    // These two are for meta_require, fail with RC_CONFLICT, and need CLUSTER_LEVEL_FOURTH.
+    META_IF_CHILDREN_MAX,  // The node has at most `version` children.
+    // The path is {A, B}. The nodes A/X/B, for every X, together have at most `version` children.
+    META_IF_TOTAL_MAX,
 };
 // "Present" means: has a payload. Parents that were only made on the way count as absent, as subscribers
 // never hear of them.

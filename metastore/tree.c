@@ -104,8 +104,34 @@ static enum rc check(const struct node_place *at, const struct meta_path *p, enu
         return !is_present ? RC_NOT_FOUND : at->row.version == version ? RC_OK : RC_CONFLICT;
     case META_IF_NO_CHILDREN:
         return is_node && at->row.child_count > 0 ? RC_CONFLICT : RC_OK;
+    case META_IF_CHILDREN_MAX:
+        return is_node && at->row.child_count > version ? RC_CONFLICT : RC_OK;
+    case META_IF_TOTAL_MAX:
+        break;
     }
     return RC_INVALID;
+}
+
+static enum rc check_total(struct tree *t, const struct command_op *op)
+{
+    struct node_row top, row;
+    if (!node_get(t, 0, op->path.names[0], &top)) {
+        return RC_OK;
+    }
+    uint64_t total = 0;
+    struct tree_key last = key_id(top.id);
+    struct span key, body;
+    // The first search must not skip a child whose name is empty.
+    for (bool is_after = false;
+         row_next(t, KV_NODE, key_span(&last), is_after, &key, &body) && key_read_u64(key.ptr) == top.id;
+         is_after = true) {
+        last = key_node(top.id, span_of(key.ptr + 8, key.len - 8));
+        if (node_get(t, top.id, span_of(last.bytes + 8, last.len - 8), &row) &&
+            node_get(t, row.id, op->path.names[1], &row)) {
+            total += row.child_count;
+        }
+    }
+    return total > op->version ? RC_CONFLICT : RC_OK;
 }
 
 // Copies a put's payload and writes the numbers it asked for into it.
@@ -228,6 +254,9 @@ static enum rc run_op(struct tree *t, const struct command_op *op, struct tree_r
         }
         return RC_OK;
     case COMMAND_REQUIRE:
+        if (op->condition == META_IF_TOTAL_MAX) {
+            return check_total(t, op);
+        }
         node_find(t, &op->path, &at);
         return check(&at, &op->path, op->condition, op->version);
     case COMMAND_RAISE_LEVEL:

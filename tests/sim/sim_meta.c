@@ -166,6 +166,8 @@ static enum rc model_check(struct tree_copy *t, const char *path, enum meta_if c
     case META_IF_NO_CHILDREN:
         return has_children(t, path) ? RC_CONFLICT : RC_OK;
     case META_IF_ANY:
+    case META_IF_CHILDREN_MAX:  // The model's commands have no such conditions.
+    case META_IF_TOTAL_MAX:
         break;
     }
     return RC_OK;

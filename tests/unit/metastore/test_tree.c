@@ -103,6 +103,34 @@ START_TEST(conditions_answer_as_the_header_says)
 }
 END_TEST
 
+static enum rc put_within(const char *path, const char *counted, enum meta_if condition, uint64_t max)
+{
+    const struct meta_path new_node = path_text(path), parent = path_text(counted);
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_put(&c, &new_node, span_str("1"), META_IF_ABSENT, 0);
+    meta_require(&c, &parent, condition, max);
+    return bench_run(&b, &c);
+}
+
+START_TEST(a_put_beyond_a_bound_on_children_is_taken_back)
+{
+    ck_assert_int_eq(put_within("v/a/q/1", "v/a/q", META_IF_CHILDREN_MAX, 0), RC_CONFLICT);
+    ck_assert_int_eq(put_within("v/a/q/1", "v/a/q", META_IF_CHILDREN_MAX, 1), RC_OK);
+    ck_assert_int_eq(put_within("v/a/q/2", "v/a/q", META_IF_CHILDREN_MAX, 1), RC_CONFLICT);
+
+    // Other folders, deeper nodes and other trees do not count towards the total.
+    bench_put(&b, "v/a/q/1/deep", "1", META_IF_ANY);
+    bench_put(&b, "v/b/x/1", "1", META_IF_ANY);
+    bench_put(&b, "w/a/q/1", "1", META_IF_ANY);
+    ck_assert_int_eq(put_within("v/c/q/1", "v/q", META_IF_TOTAL_MAX, 2), RC_OK);
+    ck_assert_int_eq(put_within("v/b/q/1", "v/q", META_IF_TOTAL_MAX, 2), RC_CONFLICT);
+    ck_assert_int_eq(bench_delete(&b, "v/a", META_IF_ANY), RC_OK);
+    ck_assert_int_eq(put_within("v/b/q/1", "v/q", META_IF_TOTAL_MAX, 2), RC_OK);
+    ck_assert_int_eq(put_within("other", "none/q", META_IF_TOTAL_MAX, 0), RC_OK);
+}
+END_TEST
+
 START_TEST(a_parent_without_payload_counts_as_absent)
 {
     bench_put(&b, "a/b", "1", META_IF_ANY);
@@ -603,6 +631,7 @@ int main(void)
     tcase_add_test(t, versions_rise_by_one_per_change);
     tcase_add_test(t, conditions_answer_as_the_header_says);
     tcase_add_test(t, a_parent_without_payload_counts_as_absent);
+    tcase_add_test(t, a_put_beyond_a_bound_on_children_is_taken_back);
     tcase_add_test(t, one_failing_condition_takes_the_whole_command_back);
     tcase_add_test(t, operations_of_one_command_see_each_other);
     tcase_add_test(t, allocated_numbers_are_consecutive_and_never_given_twice);

@@ -102,6 +102,9 @@ static enum rc model_check(const struct model *m, uint32_t i, enum meta_if condi
         return !is_present ? RC_NOT_FOUND : n->version == version ? RC_OK : RC_CONFLICT;
     case META_IF_NO_CHILDREN:
         return n->exists && children_of(m, i, NULL) > 0 ? RC_CONFLICT : RC_OK;
+    case META_IF_CHILDREN_MAX:  // The model's commands have no such conditions.
+    case META_IF_TOTAL_MAX:
+        break;
     }
     return RC_BUG;
 }
