@@ -73,6 +73,7 @@ enum queue_settle {
     QUEUE_DISCARD,   // basic.nack without requeue: dead-lettered or dropped.
     QUEUE_UNSEEN,    // No client can have seen the delivery: it goes back to its place and no count changes.
     QUEUE_REJECT,    // basic.reject without requeue: as QUEUE_DISCARD, and the dead letter shows a failed delivery.
+    QUEUE_WITHHELD,  // As QUEUE_UNSEEN, and it is not marked as redelivered. Only for queue_credit.h.
 };
 
 enum { QUEUE_LARGE_DELIVERY_BYTES = 128 << 10 };
@@ -106,6 +107,9 @@ struct queue_callbacks {
     // messages from QUEUE_LARGE_DELIVERY_BYTES on. A refused delivery is offered again when the pause ends, so an owner
     // that refuses must have paused the session. NULL: it takes everything.
     bool (*takes)(void *ctx, struct queue_session *s, uint64_t bytes);
+    // Whether a consumer that acknowledges may have another delivery. If not, the session gives back all that the queue has
+    // set aside for it, and it gets no more except by queue_credit.h. NULL: it always may.
+    bool (*admits)(void *ctx, struct queue_session *s, uint32_t consumer);
 };
 
 struct queue_session *queue_session_open(struct queue_service *q, const struct queue_target *t,

@@ -59,9 +59,10 @@ struct queue_traits {
     // Consuming. A log keeps messages after delivery: it has no basic.get and no purge, and its consumers
     // must set a prefetch count and acknowledge.
     bool is_log;
-    bool has_exclusive_consumers;           // Otherwise the exclusive flag of basic.consume has no effect.
-    bool has_get_beside_single_active;      // Otherwise x-single-active-consumer rules out basic.get.
-    bool has_delivery_counts;               // Redeliveries carry x-delivery-count and x-acquired-count.
+    bool has_exclusive_consumers;       // Otherwise the exclusive flag of basic.consume has no effect.
+    bool has_get_beside_single_active;  // Otherwise x-single-active-consumer rules out basic.get.
+    bool has_shared_prefetch;           // A channel's consumers can share a prefetch count (queue_credit.h).
+    bool has_delivery_counts;           // Redeliveries carry x-delivery-count and x-acquired-count.
     const char *const *consumer_arguments;  // The arguments of basic.consume that it knows; ends with NULL.
     // Checks their values. Returns the name of the first invalid one and appends why, or returns NULL.
     // The function itself may be NULL.

@@ -20,6 +20,7 @@ struct amqp09_config {
     uint32_t frame_max;                           // 0: no limit, else >= 8192.
     uint16_t heartbeat_s;                         // Suggested to clients.
     uint32_t handshake_timeout_ms;                // 0: 10,000.
+    bool permits_global_qos;                      // deprecated_features.permit.global_qos
     bool has_consumers_max;                       // Whether the next field applies.
     uint32_t consumers_max;                       // Per channel.
     uint64_t partial_bytes_max;                   // Bodies still arriving, all connections of this worker; 0:

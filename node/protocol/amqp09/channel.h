@@ -58,6 +58,11 @@ struct consumer {
     bool is_no_ack, is_exclusive;
     bool is_told;  // consume-ok was sent (or suppressed by nowait).
     bool is_nowait;
+    // shared_prefetch.c
+    struct list turn_link;  // shared_prefetch.turns, while the consumer gets only what it is granted.
+    uint32_t granted;       // Messages that were granted and have not arrived.
+    uint32_t idle_checks;   // Checks since it was granted or delivered something.
+    bool was_pending;       // At the last check, the queue had not applied the grant.
 };
 
 // A queue that this channel uses. Each consumer, unsettled delivery and unanswered request holds it.
@@ -66,6 +71,7 @@ struct channel_queue {
     struct list consumers;  // consumer.link; initialised only while consumers_count is above zero.
     uint32_t consumers_count;
     bool is_auto_delete;    // Set by channel_queue_open.
+    bool can_share_prefetch;  // Likewise.
     bool is_paused;         // Deliveries are paused.
     bool has_silent_loss;   // The queue took a consumer away and the client could not be told.
 };
@@ -112,7 +118,8 @@ struct operation {
     uint64_t group;                               // Of the queue that it waits for there.
 };
 
-struct transaction;  // channel_tx.c
+struct transaction;      // channel_tx.c
+struct shared_prefetch;  // shared_prefetch.c
 
 struct channel {
     struct list link;             // connection.channel_list, or amqp09.graves
@@ -157,6 +164,8 @@ struct channel {
     struct channel_reply *reply;     // May be NULL.
     uint32_t consumer_ids;
     uint32_t prefetch;  // For consumers created from now on; 0: unlimited.
+    struct shared_prefetch *shared_prefetch;  // NULL unless basic.qos has set one.
+    uint32_t shared_unacked;                  // Unsettled deliveries that count, or would count, towards it.
     struct unacked unacked;
     bool has_too_many_unacked;  // Its deliveries are paused for that reason.
     uint64_t tokens;  // gets and purges numbered so far
@@ -311,6 +320,21 @@ void channel_consumer_tell(struct channel *ch, struct consumer *k);
 bool channel_consumer_revoke(struct channel *ch, struct consumer *k);
 // Appends, each as by buf_str8, the names of the auto-delete queues that the channel consumes from.
 void channel_auto_delete_queues(struct channel *ch, struct buf *names);
+
+// ---- shared_prefetch.c --------------------------------------------------------------------------
+
+// Sets the prefetch count that all the channel's consumers share. 0 removes it.
+void shared_prefetch_set(struct channel *ch, uint32_t count);
+void shared_prefetch_free(struct channel *ch);  // The consumers are being freed.
+// The prefetch count with which a consumer runs, given its own.
+uint32_t shared_prefetch_window(const struct channel *ch, uint32_t own);
+// The rest are for a channel that has a shared_prefetch.
+bool shared_prefetch_admits(struct consumer *k);  // As queue_callbacks.admits.
+void shared_prefetch_delivered(struct consumer *k);
+void shared_prefetch_consumer_gone(struct consumer *k);
+void shared_prefetch_grant(struct channel *ch);  // Hands out the room that settles have made.
+// Takes back grants that are not used. Returns when it wants to run again.
+uint64_t shared_prefetch_turn(struct amqp09 *s);
 
 // ---- channel_deliver.c --------------------------------------------------------------------------
 

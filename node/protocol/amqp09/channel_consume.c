@@ -14,8 +14,12 @@ void channel_qos(struct channel *ch, const struct amqp_basic_qos *m)
         channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_QOS_ID, "prefetch_size!=0 (%u)", m->prefetch_size);
         return;
     }
-    // global=true means the same as false (data-plane §1.12): per consumer, for consumers to come.
-    ch->prefetch = m->prefetch_count;
+    // Unless it is permitted and every node can do it, `global` is ignored. As in RabbitMQ, a count for each
+    // consumer removes the shared one.
+    const bool is_shared = m->global && channel_service(ch)->config.permits_global_qos &&
+                           session_service_has_level(ch->connection->session.service, CLUSTER_LEVEL_FOURTH);
+    shared_prefetch_set(ch, is_shared ? m->prefetch_count : 0);
+    ch->prefetch = is_shared ? ch->prefetch : m->prefetch_count;
     amqp_send_basic_qos_ok(channel_out(ch), ch->number, &(struct amqp_basic_qos_ok){});
     channel_out_done(ch);
 }
@@ -45,6 +49,9 @@ static void consumer_remove(struct channel *ch, struct consumer *k)
     (void)map_remove_bytes(&ch->consumers_by_tag, k->tag);
     (void)map_remove(&ch->consumers, k->id);
     list_remove(&k->link);
+    if (ch->shared_prefetch) {
+        shared_prefetch_consumer_gone(k);
+    }
     consumer_free(k);
     assert(cq->consumers_count > 0);
     cq->consumers_count--;
@@ -61,6 +68,7 @@ void channel_consumers_free(struct channel *ch)
         consumer_free(k);
     }
     ch->consumer_last = NULL;
+    shared_prefetch_free(ch);
 }
 
 static struct consumer *consumer_create(struct channel *ch, struct channel_queue *cq,
@@ -76,6 +84,7 @@ static struct consumer *consumer_create(struct channel *ch, struct channel_queue
     k->is_no_ack = op->is_no_ack;
     k->is_exclusive = op->is_exclusive;
     k->is_nowait = op->is_nowait;
+    list_init(&k->turn_link);
     map_put(&ch->consumers, k->id, k);
     map_put_bytes(&ch->consumers_by_tag, k->tag, k);
     if (cq->consumers_count++ == 0) {
@@ -221,6 +230,13 @@ static void consume_found(struct operation *op, const struct broker_queue *q)
     if (!read_arguments(ch, q, &c) || (queue_type_traits(q->type)->is_log && !check_log_consumer(ch, q, &c))) {
         return;  // The operation went with the channel.
     }
+    if (ch->shared_prefetch && !queue_type_traits(q->type)->has_shared_prefetch) {
+        channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_CONSUME_ID,
+                     "queue '%.*s' in vhost '%.*s' does not support global qos", SPAN_TEXT(q->name),
+                     SPAN_TEXT(ch->connection->session.vhost_name));
+        return;
+    }
+    c.prefetch = op->is_no_ack ? c.prefetch : shared_prefetch_window(ch, c.prefetch);
     struct channel_queue *cq = channel_queue_open(ch, q);
     op->consumer = c.consumer = consumer_create(ch, cq, op)->id;
     operation_ask(op, cq);

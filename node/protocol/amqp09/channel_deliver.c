@@ -51,6 +51,7 @@ static uint64_t give_tag(struct channel *ch, struct channel_queue *cq, uint32_t 
         return unacked_skip(&ch->unacked);
     }
     cq->base.holds++;
+    ch->shared_unacked += consumer != 0 && cq->can_share_prefetch;
     const struct connection *c = ch->connection;
     return unacked_add(&ch->unacked, cq, consumer, number,
                        (uint32_t)(c->send_oct + connection_output_waiting(c)));
@@ -101,6 +102,9 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
     connection_content(ch->connection, ch->number, properties, m->body);
     connection_mark_delivery(ch->connection, ch, consumer, stored_bytes);
     count_delivery(cq, m, k->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER);
+    if (ch->shared_prefetch) {
+        shared_prefetch_delivered(k);
+    }
     if (ch->unacked.count >= CHANNEL_ALARM_UNACKED_MAX) {
         channel_check_unacked(ch);
     }

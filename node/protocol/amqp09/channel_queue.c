@@ -67,6 +67,14 @@ static bool takes(void *ctx, struct queue_session *s, uint64_t bytes)
     return !channel_of(cq) || connection_takes(channel_of(cq)->connection, bytes) || !cq->is_paused;
 }
 
+static bool admits(void *ctx, struct queue_session *s, uint32_t consumer)
+{
+    struct channel *ch = channel_of(ctx);
+    (void)s;
+    struct consumer *k = ch && ch->shared_prefetch ? channel_consumer(ch, consumer) : NULL;
+    return !k || shared_prefetch_admits(k);
+}
+
 static void consume_done(void *ctx, struct queue_session *s, uint32_t consumer, enum rc rc)
 {
     struct channel_queue *cq = ctx;
@@ -174,6 +182,7 @@ static const struct queue_callbacks callbacks = {
     .settled = publisher_queue_settled,
     .deliver = deliver,
     .takes = takes,
+    .admits = admits,
     .consume_done = consume_done,
     .cancel_done = cancel_done,
     .get_done = get_done,
@@ -222,6 +231,7 @@ struct channel_queue *channel_queue_open(struct channel *ch, const struct broker
 {
     struct channel_queue *cq = container_of(publisher_queue_open(ch->publisher, q), struct channel_queue, base);
     cq->is_auto_delete = q->is_auto_delete;
+    cq->can_share_prefetch = queue_type_traits(q->type)->has_shared_prefetch;
     if (ch->tx && publisher_queue_is_open(&cq->base)) {
         queue_session_set_transactional(cq->base.session);
     }

@@ -8,6 +8,7 @@
 
 // A range being gathered.
 struct run {
+    struct channel *channel;
     struct channel_queue *queue;  // NULL: none.
     uint32_t consumer;
     uint64_t first, last;
@@ -27,7 +28,17 @@ static void run_end(struct run *r)
         }
     }
     r->queue = NULL;
+    r->channel->shared_unacked -= r->consumer != 0 && cq->can_share_prefetch ? (uint32_t)(r->last - r->first + 1) : 0;
     publisher_queue_release(&cq->base, (uint32_t)(r->last - r->first + 1));
+}
+
+// After the last range of a method.
+static void runs_finish(struct run *r)
+{
+    run_end(r);
+    if (r->channel->shared_prefetch) {
+        shared_prefetch_grant(r->channel);
+    }
 }
 
 static void run_add(struct run *r, const struct unacked_entry *e)
@@ -55,7 +66,7 @@ static void settle_tags(struct channel *ch, uint64_t tag, bool is_multiple, enum
                         uint32_t method)
 {
     struct unacked_entry e;
-    struct run r = {.how = how};
+    struct run r = {.channel = ch, .how = how};
     if (tag == 0 && is_multiple) {
         tag = UINT64_MAX;  // All; none is fine too.
     } else if (!unacked_has(&ch->unacked, tag)) {
@@ -71,7 +82,7 @@ static void settle_tags(struct channel *ch, uint64_t tag, bool is_multiple, enum
     while (is_multiple && unacked_take_first(&ch->unacked, tag, &e)) {
         settle(ch, &r, &e);
     }
-    run_end(&r);
+    runs_finish(&r);
     if (ch->has_too_many_unacked) {
         channel_check_unacked(ch);
     }
@@ -80,8 +91,7 @@ static void settle_tags(struct channel *ch, uint64_t tag, bool is_multiple, enum
 void channel_settle_entries(struct channel *ch, const struct unacked_entry *entries,
                             const enum queue_settle *how, uint32_t count)
 {
-    struct run r = {0};
-    (void)ch;
+    struct run r = {.channel = ch};
     for (uint32_t i = 0; i < count; i++) {
         if (r.how != how[i]) {
             run_end(&r);
@@ -89,7 +99,7 @@ void channel_settle_entries(struct channel *ch, const struct unacked_entry *entr
         }
         run_add(&r, &entries[i]);
     }
-    run_end(&r);
+    runs_finish(&r);
 }
 
 void channel_ack(struct channel *ch, const struct amqp_basic_ack *m)
@@ -112,7 +122,7 @@ void channel_return_unsent(struct channel *ch)
 {
     const struct connection *c = ch->connection;
     struct unacked_entry e;
-    struct run r = {.how = QUEUE_UNSEEN};
+    struct run r = {.channel = ch, .how = QUEUE_UNSEEN};
     while (unacked_take_last(&ch->unacked, (uint32_t)c->send_oct, connection_output_waiting(c), &e)) {
         if (r.queue == e.queue && r.consumer == e.consumer && e.number + 1 == r.first) {
             r.first = e.number;
@@ -130,11 +140,11 @@ void channel_recover(struct channel *ch, bool is_requeue, uint32_t method)
         return;
     }
     struct unacked_entry e;
-    struct run r = {.how = QUEUE_RELEASE};
+    struct run r = {.channel = ch, .how = QUEUE_RELEASE};
     while (unacked_take_first(&ch->unacked, UINT64_MAX, &e)) {
         run_add(&r, &e);
     }
-    run_end(&r);
+    runs_finish(&r);
     channel_check_unacked(ch);
     if (method == AMQP_BASIC_RECOVER_ID) {
         amqp_send_basic_recover_ok(channel_out(ch), ch->number, &(struct amqp_basic_recover_ok){});

@@ -27,6 +27,7 @@ struct amqp09 *amqp09_create(const struct amqp09_config *config)
     list_init(&s->graves);
     list_init(&s->unroutable);
     list_init(&s->asked);
+    list_init(&s->granting);
     list_init(&s->partials);
     list_init(&s->starved);
     return s;
@@ -138,7 +139,9 @@ uint64_t amqp09_turn_end(struct amqp09 *s)
     }
     const uint64_t starved_at = list_is_empty(&s->starved) ? UINT64_MAX : connections_feed_starved(s);
     const uint64_t channels_at = channels_turn_end(s);
-    return starved_at < channels_at ? starved_at : channels_at;
+    const uint64_t grants_at = shared_prefetch_turn(s);
+    const uint64_t due = starved_at < channels_at ? starved_at : channels_at;
+    return grants_at < due ? grants_at : due;
 }
 
 void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to)

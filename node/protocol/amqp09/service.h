@@ -35,6 +35,9 @@ struct amqp09 {
     struct list asked;  // operation.link: queues are to answer.
     uint64_t look_at;   // When to look for those that do not.
 
+    struct list granting;      // shared_prefetch.c: channels with grants that have not been used yet.
+    uint64_t grants_check_at;
+
     struct list partials;  // connection.partial_link, oldest first.
     bool has_held_partials;  // They were paused because a budget was spent.
 

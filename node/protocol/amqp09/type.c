@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // AMQP 0-9-1 in the registry of protocols. Its keys have no prefix and are the node's own.
-#include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/protocol/amqp09/amqp09.h"
 #include "node/protocol/amqp09/listener.h"
@@ -16,6 +15,7 @@ static void *start(const struct protocol_setup *setup)
         .version = RABBITMQ_VERSION,
         .max_message_size = settings->max_message_size,
         .channel_max = (uint16_t)settings->channel_max,
+        .permits_global_qos = config_list_has(&settings->permitted_features, span_str("global_qos")),
         .has_consumers_max = settings->consumers_per_channel_max != CONFIG_UNLIMITED,
         .consumers_max = settings->consumers_per_channel_max,
         .frame_max = settings->frame_max,
@@ -23,12 +23,6 @@ static void *start(const struct protocol_setup *setup)
         .handshake_timeout_ms = settings->handshake_timeout_ms,
     };
     shared->random(&config.rng_seed, sizeof(config.rng_seed));
-    if (shared->cluster.worker == 0 &&
-        config_list_has(&settings->permitted_features, span_str("global_qos"))) {
-        log_warning(
-            "deprecated_features.permit.global_qos has no effect: a prefetch count always applies to each "
-            "consumer by itself");
-    }
     return amqp09_create(&config);
 }
 

@@ -31,6 +31,7 @@ const struct queue_traits classic_traits = {
     .can_be_temporary = true,
     .delete_flags = QUEUE_DELETE_FLAGS_CHECKED,
     .has_exclusive_consumers = true,
+    .has_shared_prefetch = true,
     .has_get_beside_single_active = true,
     .consumer_arguments = consumer_arguments,
 };

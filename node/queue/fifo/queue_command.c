@@ -68,6 +68,18 @@ static enum rc decode_configure(struct reader *r, struct queue_settings *s)
     return reject <= 1 && single <= 1 ? reader_end(r) : RC_MALFORMED;
 }
 
+static enum rc decode_credit(struct reader *r, struct queue_command *out)
+{
+    out->window.consumer = out->credit.consumer = reader_u32(r);
+    out->window.credit = out->credit.add = reader_u32(r);
+    out->window.is_set = reader_left(r) > 0;
+    if (!out->window.is_set) {
+        return reader_end(r);
+    }
+    out->window.prefetch = reader_u32(r);
+    return decode_settle(r, out);
+}
+
 static enum rc decode_forwarded(struct reader *r, struct queue_command *out)
 {
     out->forwarded.lost = reader_u32(r);
@@ -92,9 +104,7 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
     case QUEUE_COMMAND_CHECKOUT:
         return decode_checkout(r, out);
     case QUEUE_COMMAND_CREDIT:
-        out->credit.consumer = reader_u32(r);
-        out->credit.add = reader_u32(r);
-        return reader_end(r);
+        return decode_credit(r, out);
     case QUEUE_COMMAND_SETTLE:
         return decode_settle(r, out);
     case QUEUE_COMMAND_CANCEL:

@@ -16,7 +16,8 @@ enum queue_command_kind {
     QUEUE_COMMAND_END = 3,       // Channel closed: held messages return with a failure. From CLUSTER_LEVEL_THIRD on the body
                                  // of a SETTLE may follow, which is applied first.
     QUEUE_COMMAND_CHECKOUT = 4,  // Attaches a consumer.
-    QUEUE_COMMAND_CREDIT = 5,
+    QUEUE_COMMAND_CREDIT = 5,    // u32 consumer, u32 more credit. From CLUSTER_LEVEL_FOURTH on a u32 prefetch count and the
+                                 // body of a SETTLE may follow. The count and the credit then replace the consumer's.
     QUEUE_COMMAND_SETTLE = 6,
     QUEUE_COMMAND_CANCEL = 7,    // u32 consumer. From CLUSTER_LEVEL_FOURTH on the body of a SETTLE may follow, which is
                                  // applied before any other consumer gets a message.
@@ -121,6 +122,10 @@ struct queue_command {
     struct queue_command_wire fixed;
     struct queue_session_id session;
     uint32_t cancel_consumer;  // A CANCEL has `settle` too.
+    struct {                   // Of a CREDIT. If it is set, the command has `settle` in place of `credit`.
+        bool is_set;
+        uint32_t consumer, prefetch, credit;
+    } window;
     union {
         struct {
             struct queue_enqueue_wire fixed;

@@ -122,10 +122,22 @@ static void apply_settle(struct queue_fsm *f, const struct queue_command *c, str
         struct queue_settle_wire w;
         memcpy(&w, c->settle.ranges.ptr + i * sizeof(w), sizeof(w));
         struct queue_fsm_consumer *consumer = queue_fsm_consumer_find(s, w.consumer);
-        if (consumer && w.how <= QUEUE_REJECT) {
+        if (consumer && w.how <= (f->is_fourth_level ? QUEUE_WITHHELD : QUEUE_REJECT)) {
             queue_consumer_settle(f, consumer, &w, fx);
         }
     }
+}
+
+static void apply_window(struct queue_fsm *f, const struct queue_command *c, struct queue_fsm_session *s,
+                         struct queue_effects *fx)
+{
+    struct queue_fsm_consumer *consumer = queue_fsm_consumer_find(s, c->window.consumer);
+    if (consumer) {
+        consumer->prefetch = c->window.prefetch;
+        consumer->credit = c->window.prefetch == 0 ? c->window.credit : 0;
+        queue_consumer_refresh(f, consumer);
+    }
+    apply_settle(f, c, s, fx);
 }
 
 static void apply_get(struct queue_fsm *f, struct queue_fsm_session *s, struct queue_effects *fx)
@@ -160,6 +172,10 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
         queue_consumer_attach(f, s, c);
         return;
     case QUEUE_COMMAND_CREDIT:
+        if (c->window.is_set) {
+            apply_window(f, c, s, fx);
+            return;
+        }
         consumer = queue_fsm_consumer_find(s, c->credit.consumer);
         if (consumer && consumer->prefetch == 0) {
             uint64_t credit = (uint64_t)consumer->credit + c->credit.add;

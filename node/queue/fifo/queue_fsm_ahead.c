@@ -19,9 +19,14 @@ void queue_fsm_set_ahead_max(struct queue_fsm *f, uint32_t count)
     }
 }
 
-// Messages outside the buckets have come back before, so they carry the flag already.
+// Messages outside the buckets have come back before, so they carry the flag already unless they were
+// withheld.
 static void mark_as_sent(struct queue_fsm *f, uint32_t count)
 {
+    const struct queue_heap *requeued = &queue_fsm_extra(f)->requeued;
+    for (uint32_t i = 0; i < requeued->count; i++) {
+        requeued->items[i].message.terms.was_unseen |= requeued->items[i].message.acquired == 0;
+    }
     for (; count > 0 && f->ready.top > 0; count--) {
         const uint32_t level = f->ready.top;
         uint64_t deadline;

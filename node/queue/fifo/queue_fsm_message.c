@@ -343,8 +343,10 @@ void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_s
 {
     assert(how != QUEUE_ACK);
     const struct queue_settings *s = &f->settings;
-    const bool is_seen = how != QUEUE_UNSEEN, is_failed = how == QUEUE_RETURN || how == QUEUE_REJECT;
-    m.terms.was_unseen |= !is_seen;
+    const bool is_seen = how != QUEUE_UNSEEN && how != QUEUE_WITHHELD;
+    const bool is_failed = how == QUEUE_RETURN || how == QUEUE_REJECT;
+    // A message without a known priority cannot go back to its place.
+    m.terms.was_unseen |= how == QUEUE_UNSEEN || (how == QUEUE_WITHHELD && m.terms.level == 0);
     m.acquired += is_seen;
     m.failed += is_failed;
     if (how == QUEUE_DISCARD || how == QUEUE_REJECT) {

@@ -96,6 +96,8 @@ static bool would_deliver(const struct queue_server *v, const struct queue_comma
         return f->ready_count == 0 && queue_fsm_has_consumers(f) && queue_ahead_sends_unsynced(v->replica);
     case QUEUE_COMMAND_SETTLE:
         return f->ready_count > 0 && v->takes_early && frees_prefetch(v, c);
+    case QUEUE_COMMAND_CREDIT:  // A small amount is a grant (queue_credit.h), for which the consumer waits.
+        return f->ready_count > 0 && v->takes_early && !c->window.is_set && c->credit.add < QUEUE_CREDIT_STEP;
     case QUEUE_COMMAND_GET:
         return f->ready_count > 0 && v->takes_early;
     default:

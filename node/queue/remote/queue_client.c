@@ -180,6 +180,11 @@ static uint64_t push_control(struct queue_session *s, enum queue_command_kind ki
     return seq;
 }
 
+uint64_t queue_client_push_control(struct queue_session *s, enum queue_command_kind kind, uint32_t aux, struct span body)
+{
+    return push_control(s, kind, 0, aux, body);
+}
+
 static struct queue_client_consumer *consumer_add(struct queue_session *s, uint32_t id)
 {
     struct queue_client_consumer *c = mem_zalloc(sizeof(*c));
@@ -537,6 +542,9 @@ static void flow_control(struct queue_session *s)
         }
         if (c->taken - c->told >= QUEUE_TAKEN_STEP_BYTES) {
             send_taken(s, c);
+        }
+        if (c->unsent_grant > 0) {
+            queue_credit_send_grant(s, c);
         }
         if (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP && !c->is_cancelling) {
             uint32_t body[2] = {c->id, c->uncredited};

@@ -155,6 +155,8 @@ static void controls_applied(struct queue_session *s, uint64_t through)
             consume_done(s, item.aux);
         } else if (item.kind == QUEUE_COMMAND_CANCEL) {
             cancel_done(s, item.aux);
+        } else if (item.kind == QUEUE_COMMAND_CREDIT) {
+            queue_credit_applied(s, item.aux, s->applied[QUEUE_STREAM_CONTROL]);
         } else if (item.kind == QUEUE_COMMAND_SETTLE && item.aux != 0 && !s->is_closing) {
             queue_client_hand_over(s, map_get(&s->consumers, item.aux), 0);
         }
@@ -408,6 +410,13 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
     s->recent = c;
     if (m->number <= c->last) {
         s->service->metrics.deliveries_repeated++;
+        return;
+    }
+    if (c->withheld_seq != 0) {
+        return;
+    }
+    if (consumer != 0 && !c->is_no_ack && s->cb.admits && !s->cb.admits(s->head.ctx, s, consumer)) {
+        queue_credit_withhold(s, c);
         return;
     }
     if (c->prefetch > 0 && c->held >= c->prefetch) {

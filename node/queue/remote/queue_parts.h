@@ -88,6 +88,9 @@ struct queue_client_consumer {
     uint64_t waiting;      // Bytes delivered and not taken.
     uint64_t carry;        // Bytes taken that do not make up the front message yet.
     uint32_t uncredited;   // Messages taken since the last credit command.
+    uint32_t unsent_grant; // queue_credit.c: messages granted in this turn.
+    uint64_t granted_seq;  // Of the command with the latest grant.
+    uint64_t withheld_seq; // Unless 0, no delivery is passed on until this command is applied.
     uint32_t *sizes;       // Ring: bytes of the messages that make up `waiting`.
     uint32_t sizes_head, sizes_count, sizes_cap;
 };
@@ -214,6 +217,14 @@ void queue_client_hand_over(struct queue_session *s, struct queue_client_consume
 void queue_session_end_waits(struct queue_session *s);  // Those whose commands are applied; all once the session has ended.
 void queue_client_publishes_applied(struct queue_session *s, uint64_t through, const struct queue_seq_range *rejected, uint32_t count);
 void queue_client_tell_ended(struct queue_session *s, bool is_deleted);  // Calls consumer_lost and ended.
+
+// Hands in a control command without flags, and returns its seq.
+uint64_t queue_client_push_control(struct queue_session *s, enum queue_command_kind kind, uint32_t aux, struct span body);
+
+// queue_credit.c
+void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer *c);  // `admits` has refused a delivery.
+void queue_credit_applied(struct queue_session *s, uint32_t consumer, uint64_t seq);   // Of a QUEUE_COMMAND_CREDIT.
+void queue_credit_send_grant(struct queue_session *s, struct queue_client_consumer *c);
 
 // queue_home.c
 bool queue_home_is_down(const struct queue_link *l);        // Always false for a replicated queue.

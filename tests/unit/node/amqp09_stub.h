@@ -11,6 +11,7 @@
 #include "node/broker/parameters.h"
 #include "node/broker/route.h"
 #include "node/broker/vhosts.h"
+#include "node/queue/queue_credit.h"
 #include "proto/amqp09/table.h"
 #include <stdarg.h>
 #include <stdio.h>
@@ -650,6 +651,19 @@ void queue_session_set_transactional(struct queue_session *s)
 void queue_session_pause(struct queue_session *s, bool is_paused)
 {
     s->is_paused = is_paused;
+}
+// The stub's configuration does not permit global_qos.
+void queue_session_set_prefetch(struct queue_session *s, uint32_t consumer, uint32_t prefetch)
+{
+    abort();
+}
+void queue_session_grant(struct queue_session *s, uint32_t consumer, uint32_t count)
+{
+    abort();
+}
+struct queue_credit_status queue_session_credit(const struct queue_session *s, uint32_t consumer)
+{
+    abort();
 }
 uint64_t queue_service_next(const struct queue_service *q)
 {

@@ -28,6 +28,25 @@ static void set_bound(uint32_t count)
     kit_apply(&k);
 }
 
+// As a session does it when its channel has no room for the delivery after `last`.
+static void withhold(struct queue_session_id id, uint32_t consumer, uint64_t last)
+{
+    const uint32_t window[] = {consumer, 0, 0, 1};
+    const struct queue_settle_wire rest = {last + 1, UINT64_MAX, consumer, QUEUE_WITHHELD};
+    k.cmd.len = 0;
+    queue_command_head(&k.cmd, QUEUE_COMMAND_CREDIT, QUEUE_FLAG_FOURTH_LEVEL, id,
+                       kit_seq(&k, id, QUEUE_STREAM_CONTROL), 0);
+    buf_bytes(&k.cmd, window, sizeof(window));
+    buf_bytes(&k.cmd, &rest, sizeof(rest));
+    kit_apply(&k);
+}
+
+static void grant(struct queue_session_id id, uint32_t consumer, uint32_t count)
+{
+    const uint32_t credit[] = {consumer, count};
+    kit_control(&k, QUEUE_COMMAND_CREDIT, id, credit, sizeof(credit));
+}
+
 static void start(struct queue_settings settings)
 {
     kit_init(&k, settings);
@@ -75,8 +94,12 @@ static void apply_any(bool has_priorities)
                                            .priority = (uint8_t)draw(6),
                                            .expiry_ms = draw(20) ? -1 : (int64_t)draw(100),
                                            .delay_ms = draw(40) ? 0 : 300});
-    } else if (kind < 90) {
+    } else if (kind < 86) {
         settle_oldest(id);
+    } else if (kind < 87) {
+        withhold(id, consumer, draw(20));
+    } else if (kind < 90) {
+        grant(id, consumer, 1 + draw(8));
     } else if (kind < 94) {
         kit_control(&k, QUEUE_COMMAND_GET, id, NULL, 0);
     } else if (kind < 97 && !kit_consumer(&k, id, consumer)) {
@@ -164,6 +187,41 @@ START_TEST(a_new_term_marks_the_next_messages_and_counts_no_delivery)
 }
 END_TEST
 
+START_TEST(withheld_messages_keep_their_order_and_are_marked_only_by_a_new_term)
+{
+    struct queue_settings settings = kit_settings();
+    settings.is_classic = true;
+    start(settings);
+    kit_consume(&k, session(0), 1, 4, 0);
+    uint64_t indexes[5];
+    for (size_t i = 0; i < 5; i++) {
+        indexes[i] = kit_publish(&k, session(0), -1, "m");
+    }
+    withhold(session(0), 1, 1);
+    kit_settle(&k, session(0), 1, 1, 1, QUEUE_ACK);
+    ck_assert_uint_eq(k.fsm.ready_count, 4);
+    struct buf snapshot = {0};
+    kit_snapshot(&k.fsm, &snapshot);
+    ck_assert_int_eq(kit_restore(&k.fsm, buf_span(&snapshot)), RC_OK);
+    buf_deinit(&snapshot);
+
+    for (size_t i = 1; i < 5; i++) {
+        if (i == 3) {
+            set_bound(1);
+            queue_fsm_new_term(&k.fsm);
+        }
+        grant(session(0), 1, 1);
+        ck_assert_uint_eq(k.fsm.unacked_count, 1);
+        const struct queue_unsettled u = *kit_held(&k, session(0), 1, 0);
+        ck_assert_uint_eq(queue_ref_index(u.ref), indexes[i]);
+        ck_assert_uint_eq(u.terms.was_unseen, i >= 3);
+        ck_assert_uint_eq(u.acquired, 0);
+        kit_settle(&k, session(0), 1, u.number, u.number, QUEUE_ACK);
+    }
+    kit_deinit(&k);
+}
+END_TEST
+
 START_TEST(the_bound_ends_with_the_last_consumer)
 {
     start(kit_settings());
@@ -214,6 +272,7 @@ int main(void)
     tcase_set_timeout(t, 60);
     tcase_add_loop_test(t, an_exact_preview_assigns_what_the_state_assigns, 0, 60);
     tcase_add_test(t, a_new_term_marks_the_next_messages_and_counts_no_delivery);
+    tcase_add_test(t, withheld_messages_keep_their_order_and_are_marked_only_by_a_new_term);
     tcase_add_test(t, the_bound_ends_with_the_last_consumer);
     tcase_add_test(t, a_preview_does_not_pass_a_lower_bound);
     tcase_add_test(t, a_get_that_was_answered_early_takes_nothing_when_it_is_sent_again);

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+// Queue sessions, client side: consumers whose channel decides how much they get (queue_credit.h).
+//
+// One command takes a consumer's credit away and gives back what lies behind its last delivery, so the queue
+// keeps its order. Deliveries are dropped until that command is applied, because they may be among those that
+// went back. The session then asks the leader to go on behind the last one.
+#include "node/queue/queue_credit.h"
+#include "node/queue/remote/queue_parts.h"
+
+// Returns NULL if the consumer takes no more commands.
+static struct queue_client_consumer *find_running(const struct queue_session *s, uint32_t consumer)
+{
+    struct queue_client_consumer *c = map_get(&s->consumers, consumer);
+    return c && !c->is_cancelling && !s->is_closing && s->state != SESSION_ENDED ? c : NULL;
+}
+
+static uint64_t push_window(struct queue_session *s, struct queue_client_consumer *c, uint32_t prefetch,
+                            uint32_t credit, const struct queue_settle_wire *returned)
+{
+    struct buf body = {0};
+    buf_u32(&body, c->id);
+    buf_u32(&body, credit);
+    buf_u32(&body, prefetch);
+    buf_u32(&body, returned != NULL);
+    if (returned) {
+        buf_bytes(&body, returned, sizeof(*returned));
+    }
+    const uint64_t seq = queue_client_push_control(s, QUEUE_COMMAND_CREDIT, c->id, buf_span(&body));
+    buf_deinit(&body);
+    c->has_credit = credit > 0;
+    c->uncredited = c->unsent_grant = 0;
+    return seq;
+}
+
+void queue_session_set_prefetch(struct queue_session *s, uint32_t consumer, uint32_t prefetch)
+{
+    struct queue_client_consumer *c = find_running(s, consumer);
+    if (!c) {
+        return;
+    }
+    push_window(s, c, prefetch, prefetch == 0 ? LIMIT_PREFETCH_UNLIMITED : 0, NULL);
+    c->prefetch = prefetch;
+    if (c->awaits_room) {
+        c->awaits_room = false;
+        c->wants_resume = true;
+        queue_session_mark_consumer(s, c);
+    }
+}
+
+void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer *c)
+{
+    const struct queue_settle_wire behind_last = {
+        .first = c->last + 1, .last = UINT64_MAX, .consumer = c->id, .how = QUEUE_WITHHELD};
+    c->withheld_seq = push_window(s, c, 0, 0, &behind_last);
+}
+
+void queue_credit_applied(struct queue_session *s, uint32_t consumer, uint64_t seq)
+{
+    struct queue_client_consumer *c = map_get(&s->consumers, consumer);
+    if (c && c->withheld_seq == seq) {
+        c->withheld_seq = 0;
+        c->wants_resume = true;
+        queue_session_mark_consumer(s, c);
+    }
+}
+
+void queue_session_grant(struct queue_session *s, uint32_t consumer, uint32_t count)
+{
+    struct queue_client_consumer *c = find_running(s, consumer);
+    if (c) {
+        c->unsent_grant += count;
+        queue_session_mark_consumer(s, c);
+    }
+}
+
+void queue_credit_send_grant(struct queue_session *s, struct queue_client_consumer *c)
+{
+    const uint32_t body[2] = {c->id, c->unsent_grant};
+    c->unsent_grant = 0;
+    if (find_running(s, c->id)) {
+        c->granted_seq =
+            queue_client_push_control(s, QUEUE_COMMAND_CREDIT, c->id, span_of(body, sizeof(body)));
+    }
+}
+
+struct queue_credit_status queue_session_credit(const struct queue_session *s, uint32_t consumer)
+{
+    const struct queue_client_consumer *c = find_running(s, consumer);
+    return (struct queue_credit_status){
+        .held = c ? c->held : 0,
+        .is_pending = c && (c->unsent_grant > 0 || c->granted_seq > s->applied[QUEUE_STREAM_CONTROL])};
+}
