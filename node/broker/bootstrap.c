@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a new cluster starts with, written in one command by its first node.
-#include "node/broker/record.h"
+#include "node/broker/rules_internal.h"
 
 enum { BOOTSTRAP_TIMEOUT_MS = 10000 };
 
 static void put_defaults(struct broker *b, const struct broker_founding *f, struct meta_command *c)
 {
-    vhost_record_put(c, f->vhost, "Default virtual host");
+    vhost_record_put(b, c, f->vhost, "Default virtual host");
     user_record_put(c, &(struct broker_user_info){
                            .name = f->user,
                            .password = password_hash(b->config.password_algorithm, span_str(f->password)),
@@ -15,6 +15,7 @@ static void put_defaults(struct broker *b, const struct broker_founding *f, stru
     permission_record_put(c, &(struct broker_permission){.user = f->user,
                                                          .vhost = f->vhost,
                                                          .patterns = {f->configure, f->write, f->read}});
+    defaults_put(b, c, f->vhost, f->user);
 }
 
 void broker_found(struct broker *b, const struct broker_founding *f, meta_done_fn *done, void *ctx)

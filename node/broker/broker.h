@@ -16,6 +16,7 @@
 #include "proto/amqp09/table.h"
 
 struct broker;
+struct config_rules;
 
 struct broker_config {
     uint32_t worker;
@@ -23,6 +24,7 @@ struct broker_config {
     const char *node_name;
     const char *cluster_name;  // Unless the parameter cluster_name is set.
     enum password_algorithm password_algorithm;  // For new passwords.
+    const struct config_rules *rules;            // Borrowed. NULL: there are none (rules.h).
     struct metastore *metastore;
     struct queue_service *queues;
     struct host *host;

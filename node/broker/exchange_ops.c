@@ -90,7 +90,7 @@ static void exchange_committed(struct op *op, const struct meta_result *r)
 {
     if (r->rc == RC_OK) {
         op_ok(op);
-    } else if (r->rc == RC_EXISTS && ++op->declared < OP_DECLARE_MAX) {
+    } else if ((r->rc == RC_EXISTS || r->rc == RC_CONFLICT) && ++op->declared < OP_DECLARE_MAX) {
         // Somebody was faster: compare with theirs, if it is still there.
         op->has_fenced = true;  // What was there then has been told here.
         exchange_declare_again(op);
@@ -101,6 +101,9 @@ static void exchange_committed(struct op *op, const struct meta_result *r)
 
 static void exchange_create_submit(struct op *op)
 {
+    if (!op_exchange_fits(op)) {
+        return;
+    }
     char type[64];
     snprintf(type, sizeof(type), "%.*s", SPAN_ARGS(op->type));
     Warren__ExchangeRecord r = WARREN__EXCHANGE_RECORD__INIT;
@@ -121,6 +124,7 @@ static void exchange_create_submit(struct op *op)
     if (op->is_auto_delete) {
         meta_keep_while(&c, &path, true);  // It goes with its last binding, in the same command.
     }
+    op_require_exchange_fits(op, &c);
     buf_deinit(&payload);
     op->committed = exchange_committed;
     op_submit(op, &c);

@@ -117,6 +117,7 @@ struct broker {
     struct reaper *reaper;
     struct engine_changes *engine_changes;
     struct map foreign_records;  // group -> struct buf: the record of a queue, if it names an engine or has unknown fields
+    uint32_t spread_count;  // Queues that were placed with is_spread.
     uint64_t route_number;
     const struct broker_queue **route;  // Result of the last broker_route.
     uint32_t route_count, route_cap;
@@ -179,7 +180,7 @@ void node_record_put(struct broker *b, struct meta_command *c, struct span name,
 // vhosts.c, users.c, permissions.c, parameters.c. The *_record_put functions are for the first command.
 void vhost_told(struct broker *b, struct span name, const struct meta_change *c);
 void vhost_free(struct broker_vhost *v);
-void vhost_record_put(struct meta_command *c, const char *name, const char *description);
+void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description);
 void user_told(struct broker *b, struct span name, const struct meta_change *c);
 void users_deinit(struct broker *b);
 void user_record_put(struct meta_command *c, const struct broker_user_info *u);

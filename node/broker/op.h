@@ -17,7 +17,7 @@ struct op {
     struct span user, name, type, source, destination, key, arguments;
     struct grants *grants;  // Of `user`, held; may be NULL.
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
-    bool is_above_limit;
+    bool is_above_limit, is_spread;
     int64_t restored_at_ms;
     bool is_server_named, wants_counts, if_unused, if_empty, is_operator;  // As in queues.h.
     uint64_t connection;
@@ -62,9 +62,14 @@ MUST_USE bool op_allowed(struct op *op, enum broker_access access, const char *k
 // If the queue, which may be NULL, is exclusive to another connection: answers 405 and returns true.
 bool op_is_locked_out(struct op *op, const struct queue *q);
 
-// vhosts.c
-// Whether the vhost's max-queues allows another queue. If not, it has answered or will run op->again.
+// limits.c
+// Whether the limits of the vhost and the cluster allow another queue, or exchange. If not, they have answered or
+// will run op->again.
 MUST_USE bool op_queue_fits(struct op *op);
+MUST_USE bool op_exchange_fits(struct op *op);
+// These end a command that creates the object. It fails with RC_CONFLICT if others have reached a limit first.
+void op_require_queue_fits(struct op *op, struct meta_command *c);
+void op_require_exchange_fits(struct op *op, struct meta_command *c);
 
 // exchange_ops.c
 // True if the user has any permission on it: enough for a passive declaration.

@@ -29,12 +29,14 @@ struct topic_key {
 };
 static struct span topic_key(struct topic_key *storage, struct span user, struct span exchange)
 {
-    if (user.len == 0 || exchange.len == 0 || user.len > META_NAME_MAX || exchange.len > META_NAME_MAX) {
+    if (user.len == 0 || user.len > META_NAME_MAX || exchange.len > META_NAME_MAX) {
         return span_str("");
     }
     storage->bytes[0] = (uint8_t)user.len;
     memcpy(storage->bytes + 1, user.ptr, user.len);
-    memcpy(storage->bytes + 1 + user.len, exchange.ptr, exchange.len);
+    if (exchange.len > 0) {
+        memcpy(storage->bytes + 1 + user.len, exchange.ptr, exchange.len);
+    }
     return span_of(storage->bytes, 1 + user.len + exchange.len);
 }
 
@@ -215,8 +217,12 @@ void broker_permission_put(struct broker *b, const struct broker_permission *p, 
     const Warren__PermissionRecord r = record_of(p);
     struct record_edit edit = edit_of(p, p->exchange != NULL);
     edit.fields = &r.base;
-    if (p->exchange) {
+    if (p->exchange && p->exchange[0] != '\0') {
         edit.needs[2] = path_exchange(span_str(p->vhost), span_str(p->exchange));
+    } else if (p->exchange) {
+        // The default exchange has no record. Version 0.2 would mix up such permissions of different users.
+        edit.feature = "topic permissions on the default exchange";
+        edit.is_of_fourth_level = true;
     }
     record_edit(b, &edit, done, ctx);
 }

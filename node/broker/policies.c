@@ -13,7 +13,7 @@
 #include "node/base/map_cursor.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
-#include "node/broker/record.h"
+#include "node/broker/rules_internal.h"
 #include "node/queue/policy.h"
 #include <stdlib.h>
 
@@ -424,11 +424,42 @@ bool broker_policy_check(const struct broker_policy *p, struct buf *why)
            policy_check_sync_reach(targets_named(p->apply_to), p->definition, why);
 }
 
-static void raise_version(struct meta_command *c, const struct meta_path *policy, bool is_new)
+static void raise_version(struct broker *b, struct meta_command *c, const struct meta_path *policy,
+                          bool is_new)
 {
+    (void)b;
     (void)is_new;
     const struct meta_path path = path_in_vhost(policy->names[1], span_str(PATH_POLICY_VERSION));
     meta_put(c, &path, span_str(""), META_IF_ANY, 0);
+}
+
+// The result points into `leaf`.
+static struct meta_path path_policy(const char *vhost, const char *name, bool is_operator, struct buf *leaf)
+{
+    buf_printf(leaf, "%s%s", is_operator ? PATH_OPERATOR_POLICY : PATH_POLICY, name);
+    return path_in_vhost(span_str(vhost), buf_span(leaf));
+}
+
+static Warren__PolicyRecord record_of(const struct broker_policy *p)
+{
+    Warren__PolicyRecord r = WARREN__POLICY_RECORD__INIT;
+    r.pattern = record_text(p->pattern);
+    r.apply_to = record_text(p->apply_to);
+    r.priority = p->priority;
+    r.definition = record_bytes(p->definition);
+    return r;
+}
+
+void policy_record_put(struct meta_command *c, const char *vhost, const struct broker_policy *p)
+{
+    const Warren__PolicyRecord r = record_of(p);
+    struct buf leaf = {0}, payload = {0};
+    record_pack(&payload, &r.base);
+    const struct meta_path path = path_policy(vhost, p->name, p->is_operator, &leaf);
+    meta_put(c, &path, buf_span(&payload), META_IF_ANY, 0);
+    raise_version(NULL, c, &path, true);
+    buf_deinit(&leaf);
+    buf_deinit(&payload);
 }
 
 static void edit_policy(struct broker *b, const char *vhost, const char *name, bool is_operator,
@@ -441,8 +472,7 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
                           : strcmp(new_key, POLICY_SYNC) == 0 ? "policies with " POLICY_SYNC
                                                               : "policies with " POLICY_ENGINE;
     struct buf leaf = {0};
-    buf_printf(&leaf, "%s%s", is_operator ? PATH_OPERATOR_POLICY : PATH_POLICY, name);
-    const struct record_edit edit = {.path = path_in_vhost(span_str(vhost), buf_span(&leaf)),
+    const struct record_edit edit = {.path = path_policy(vhost, name, is_operator, &leaf),
                                      .fields = fields,
                                      .how = fields ? PUT_ANY : PUT_EXISTING,
                                      .needs = {path_vhost(span_str(vhost))},
@@ -461,11 +491,7 @@ void broker_policy_put(struct broker *b, const char *vhost, const struct broker_
         record_refuse(b, &why, done, ctx);
         return;
     }
-    Warren__PolicyRecord r = WARREN__POLICY_RECORD__INIT;
-    r.pattern = record_text(p->pattern);
-    r.apply_to = record_text(p->apply_to);
-    r.priority = p->priority;
-    r.definition = record_bytes(p->definition);
+    const Warren__PolicyRecord r = record_of(p);
     edit_policy(b, vhost, p->name, p->is_operator, &r, done, ctx);
 }
 

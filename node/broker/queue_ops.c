@@ -319,6 +319,9 @@ static void submit_record(struct op *op, Warren__QueueRecord *r, const struct qu
     }
     meta_put(&c, &path, buf_span(&payload), META_IF_ABSENT, 0);
     meta_allocate_ids(&c, 0, 1 + (uint32_t)r->n_member_nodes);
+    if (!ended) {
+        op_require_queue_fits(op, &c);
+    }
     buf_deinit(&payload);
     op->committed = created;
     op->leader = r->member_nodes[0];
@@ -338,7 +341,7 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     engine_record_fill(&state, &engine);
     r.engine = state.engine != queue_type_traits(type)->default_engine ? &engine : NULL;
     settings.engine = (uint8_t)state.engine;
-    r.n_member_nodes = queue_place(b, type, &settings, op->is_exclusive, nodes);
+    r.n_member_nodes = queue_place(b, type, &settings, op->is_exclusive, op->is_spread, nodes);
     r.member_nodes = nodes;
     if (r.n_member_nodes == 0) {
         op_fail(op, RC_NO_QUORUM, 541, true,
@@ -367,7 +370,7 @@ static void declare_new(struct op *op, const struct queue *ended)
     const struct queue_traits *traits = queue_type_traits(type);
     if (check_server_name(op, traits) && check_dead_letter_access(op) && check_arguments(op, type) &&
         check_properties(op, traits) && (op->restored_at_ms != 0 || check_deprecated(op)) && check_level(op, type) &&
-        (ended || op->is_above_limit || op_queue_fits(op))) {
+        (ended || op_queue_fits(op))) {
         create(op, type, ended);
     }
 }
@@ -406,6 +409,7 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broke
     op->is_auto_delete = d->is_auto_delete;
     op->is_server_named = d->is_server_named;
     op->is_above_limit = d->is_above_limit;
+    op->is_spread = d->is_spread;
     op->restored_at_ms = d->restored_at_ms;
     op->wants_counts = d->wants_counts;
     op->connection = d->connection;

@@ -3,21 +3,24 @@
 //
 // The planner chooses the members of a replicated queue. Its first leader is the local node or, with the
 // "balanced" locator, the member that leads the fewest queues. A queue that is not replicated goes where such
-// a leader would go if every node were a member.
+// a leader would go if every node were a member, or to the next node in turn if it is restored or migrated.
 #include "node/base/mem.h"
 #include "node/broker/queue_parts.h"
 #include "node/broker/repair.h"
 #include <stdlib.h>
+
+static int usability(const struct planner_node *n)
+{
+    return n->is_up + (n->is_up && !n->is_draining && !n->is_leaving);
+}
 
 // Whether `a` leads a new queue in preference to `b`. A node that is down, in maintenance mode or leaving is
 // chosen only if there is no other.
 static bool leads_rather(struct broker *broker, const struct planner_node *a, const struct planner_node *b,
                          bool is_balanced)
 {
-    const int a_use = a->is_up + (a->is_up && !a->is_draining && !a->is_leaving);
-    const int b_use = b->is_up + (b->is_up && !b->is_draining && !b->is_leaving);
-    if (a_use != b_use) {
-        return a_use > b_use;
+    if (usability(a) != usability(b)) {
+        return usability(a) > usability(b);
     }
     const int64_t more = is_balanced ? node_lead_count(broker, a->id) - node_lead_count(broker, b->id) : 0;
     if (more != 0) {
@@ -37,6 +40,19 @@ static uint32_t place_single(struct broker *b, const struct planner_cluster *c, 
         best = leads_rather(b, n, best, is_balanced) ? n : best;
     }
     return best->id;
+}
+
+// The number of leaders would be a poor guide here: it includes the replicated queues of the same import, and
+// can send all of these queues to one node.
+static uint32_t place_in_turn(struct broker *b, const struct planner_cluster *c)
+{
+    const int best = usability(planner_find(c, place_single(b, c, false)));
+    for (;;) {
+        const struct planner_node *n = &c->nodes[b->spread_count++ % c->count];
+        if (usability(n) == best) {
+            return n->id;
+        }
+    }
 }
 
 static uint32_t place_members(struct broker *b, const struct planner_cluster *c, uint32_t size,
@@ -66,7 +82,7 @@ static uint32_t initial_size(const struct broker *b, const struct planner_cluste
 }
 
 uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_settings *settings,
-                     bool is_exclusive, uint32_t nodes[LIMIT_VOTERS])
+                     bool is_exclusive, bool is_spread, uint32_t nodes[LIMIT_VOTERS])
 {
     const bool is_balanced = settings->leader_locator == QUEUE_LOCATOR_DEFAULT
                                  ? b->config.is_leader_balanced
@@ -76,7 +92,9 @@ uint32_t queue_place(struct broker *b, enum queue_type type, const struct queue_
     uint32_t count = 1;
     if (c.count > 0 &&
         !queue_is_replicated(&(struct queue_target){.type = type, .engine = settings->engine})) {
-        nodes[0] = is_exclusive ? b->config.node_id : place_single(b, &c, is_balanced);
+        nodes[0] = is_exclusive ? b->config.node_id
+                   : is_spread  ? place_in_turn(b, &c)
+                                : place_single(b, &c, is_balanced);
     } else {
         count = place_members(b, &c, initial_size(b, &c, type, settings), is_balanced, nodes);
     }

@@ -162,7 +162,7 @@ bool record_check_name(const char *what, const char *name, size_t bytes_max, str
 struct editing {
     struct record_edit edit;  // Its paths point into `keys`, and its `fields` are in `packed`.
     struct buf keys[1 + RECORD_NEEDS_MAX];
-    struct buf packed;
+    struct buf packed, initial;
     bool is_deletion;
     uint32_t needs_count, attempts;
     broker_done_fn *done;
@@ -177,6 +177,7 @@ static void on_edited(void *ctx, const struct broker_result *r)
         buf_deinit(&e->keys[i]);
     }
     buf_deinit(&e->packed);
+    buf_deinit(&e->initial);
     free(e);
 }
 
@@ -208,7 +209,7 @@ static bool add_change(const struct editing *e, const struct record *old, struct
         meta_delete(c, path, e->edit.how == PUT_ANY ? META_IF_ANY : unchanged, version);
         return true;
     }
-    const struct span before = old ? span_of(old->bytes, old->len) : span_of(NULL, 0);
+    const struct span before = old ? span_of(old->bytes, old->len) : buf_span(&e->initial);
     struct buf after = {0};
     copy_fields_outside(&after, before, e->edit.mask);
     buf_span_bytes(&after, buf_span(&e->packed));
@@ -227,6 +228,18 @@ static bool add_change(const struct editing *e, const struct record *old, struct
     }
     buf_deinit(&after);
     return is_change;
+}
+
+// Returns false if it has answered, or will run op->again.
+static bool check_fits(struct op *op, const struct record_edit *edit)
+{
+    struct buf why = {0};
+    const bool fits = !edit->fits || edit->fits(op->broker, &edit->path, &why);
+    if (!fits && !op_fence_first(op)) {
+        op_refuse(op, RC_FULL, 406, "%.*s", SPAN_ARGS(why));
+    }
+    buf_deinit(&why);
+    return fits;
 }
 
 static void attempt(struct op *op)
@@ -254,13 +267,16 @@ static void attempt(struct op *op)
         }
         return;
     }
+    if (!old && !check_fits(op, edit)) {
+        return;
+    }
     struct meta_command c;
     meta_command_init(&c);
     for (uint32_t i = 0; i < e->needs_count; i++) {
         meta_require(&c, &edit->needs[i], META_IF_PRESENT, 0);
     }
     if (add_change(e, old, &c) && edit->extend) {
-        edit->extend(&c, &edit->path, !old);
+        edit->extend(op->broker, &c, &edit->path, !old);
     }
     op_submit(op, &c);
 }
@@ -294,6 +310,10 @@ void record_edit(struct broker *b, const struct record_edit *edit, broker_done_f
     keep_path(&e->edit.path, &e->keys[0]);
     for (; e->needs_count < RECORD_NEEDS_MAX && edit->needs[e->needs_count].depth > 0; e->needs_count++) {
         keep_path(&e->edit.needs[e->needs_count], &e->keys[1 + e->needs_count]);
+    }
+    if (edit->initial) {
+        record_pack(&e->initial, edit->initial);
+        e->edit.initial = NULL;
     }
     if (edit->fields) {
         record_pack(&e->packed, edit->fields);

@@ -32,12 +32,15 @@ struct record_edit {
     // Users, vhosts or exchanges that must exist; depth 0 ends the list. A record that is written is deleted
     // together with any of them.
     struct meta_path needs[RECORD_NEEDS_MAX];
-    const char *feature;      // Names what must wait for CLUSTER_LEVEL_THIRD; NULL if nothing must.
-    bool is_of_fourth_level;  // The feature must wait for CLUSTER_LEVEL_FOURTH instead.
+    const char *feature;              // Names what must wait for CLUSTER_LEVEL_THIRD; NULL if nothing must.
+    bool is_of_fourth_level;          // The feature must wait for CLUSTER_LEVEL_FOURTH instead.
+    const ProtobufCMessage *initial;  // What a new record has before the edit. May be NULL.
+    // Whether a limit allows the record, which does not exist, to be created. May be NULL.
+    bool (*fits)(struct broker *b, const struct meta_path *path, struct buf *why);
     // Both may be NULL. `refusal` says why the record, which exists, may not be changed, or returns NULL.
     // `extend` adds operations to the command, unless the edit changes nothing.
     const char *(*refusal)(struct broker *b, const struct meta_path *path);
-    void (*extend)(struct meta_command *c, const struct meta_path *path, bool is_new);
+    void (*extend)(struct broker *b, struct meta_command *c, const struct meta_path *path, bool is_new);
 };
 // Copies the edit and answers like any operation of the broker.
 void record_edit(struct broker *b, const struct record_edit *edit, broker_done_fn *done, void *ctx);

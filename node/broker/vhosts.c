@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Virtual hosts: their projection and changes to them.
 #include "node/base/history.h"
-#include "node/broker/record.h"
+#include "node/broker/rules_internal.h"
 #include <stdlib.h>
 
 static struct broker_vhost *vhost_create(struct broker *b, struct span name)
@@ -104,20 +104,6 @@ uint32_t broker_vhost_queue_count(const struct broker_vhost *v)
     return map_count(&v->queues);
 }
 
-bool op_queue_fits(struct op *op)
-{
-    const struct broker_vhost *v = op_vhost(op);
-    if (!v || v->info.max_queues < 0 || map_count(&v->queues) < v->info.max_queues) {
-        return true;
-    }
-    if (!op_fence_first(op)) {  // A queue may have been deleted through another node a moment ago.
-        op_refuse(op, RC_FULL, 406,
-                  "cannot declare queue '%.*s': queue limit in vhost '%s' (%lld) is reached",
-                  SPAN_ARGS(op->name), op->vhost, (long long)v->info.max_queues);
-    }
-    return false;
-}
-
 // ---- changes ----
 
 static const struct {
@@ -130,6 +116,9 @@ static const struct {
     {"amq.match", EXCHANGE_HEADERS, false}, {"amq.rabbitmq.trace", EXCHANGE_TOPIC, true},
 };
 
+static_assert(sizeof(exchanges) / sizeof(exchanges[0]) + 1 == VHOST_FIRST_EXCHANGES,
+              "with the default exchange");
+
 bool broker_is_predeclared(struct span name, enum exchange_type *type)
 {
     for (size_t i = 0; i < sizeof(exchanges) / sizeof(exchanges[0]); i++) {
@@ -141,9 +130,9 @@ bool broker_is_predeclared(struct span name, enum exchange_type *type)
     return false;
 }
 
-static void predeclare_exchanges(struct meta_command *c, const struct meta_path *vhost, bool is_new)
+static void predeclare_exchanges(struct meta_command *c, const struct meta_path *vhost)
 {
-    for (size_t i = 0; is_new && i < sizeof(exchanges) / sizeof(exchanges[0]); i++) {
+    for (size_t i = 0; i < sizeof(exchanges) / sizeof(exchanges[0]); i++) {
         Warren__ExchangeRecord r = WARREN__EXCHANGE_RECORD__INIT;
         r.type = record_text(exchange_type_name(exchanges[i].type));
         r.durable = true;
@@ -156,16 +145,30 @@ static void predeclare_exchanges(struct meta_command *c, const struct meta_path 
     }
 }
 
-void vhost_record_put(struct meta_command *c, const char *name, const char *description)
+static void set_up_if_new(struct broker *b, struct meta_command *c, const struct meta_path *vhost,
+                          bool is_new)
+{
+    if (is_new) {
+        char *name = mem_strndup(vhost->names[1].ptr, vhost->names[1].len);
+        predeclare_exchanges(c, vhost);
+        defaults_put(b, c, name, NULL);
+        vhost_require_fits(b, c);
+        free(name);
+    }
+}
+
+void vhost_record_put(struct broker *b, struct meta_command *c, const char *name, const char *description)
 {
     Warren__VhostRecord r = WARREN__VHOST_RECORD__INIT;
+    Warren__Limit limits[2];
+    defaults_fill_limits(b, span_str(name), &r, limits);
     r.description = record_text(description);
     struct buf payload = {0};
     record_pack(&payload, &r.base);
     const struct meta_path path = path_vhost(span_str(name));
     meta_put(c, &path, buf_span(&payload), META_IF_ABSENT, 0);
     buf_deinit(&payload);
-    predeclare_exchanges(c, &path, true);
+    predeclare_exchanges(c, &path);
 }
 
 bool broker_vhost_check(const struct broker_vhost_info *info, struct buf *why)
@@ -205,13 +208,18 @@ void broker_vhost_put(struct broker *b, const struct broker_vhost_info *info, ui
     r.max_connections =
         parts & VHOST_MAX_CONNECTIONS ? record_limit(&limits[0], info->max_connections) : NULL;
     r.max_queues = parts & VHOST_MAX_QUEUES ? record_limit(&limits[1], info->max_queues) : NULL;
+    Warren__VhostRecord initial = WARREN__VHOST_RECORD__INIT;
+    Warren__Limit default_limits[2];
+    defaults_fill_limits(b, span_str(info->name), &initial, default_limits);
     // The bit of each part is that of its field. No field has the number 0.
     const struct record_edit edit = {.path = path_vhost(span_str(info->name)),
                                      .fields = &r.base,
                                      .mask = parts | RECORD_FIELD(0),
                                      .how = how,
                                      .feature = "changes to virtual hosts",
-                                     .extend = predeclare_exchanges};
+                                     .initial = &initial.base,
+                                     .fits = vhost_fits,
+                                     .extend = set_up_if_new};
     record_edit(b, &edit, done, ctx);
 }
 

@@ -23,7 +23,8 @@ const char *broker_queue_type(const struct broker *b);
 const char *broker_vhost_queue_type(const struct broker_vhost *v);
 uint32_t broker_vhost_queue_count(const struct broker_vhost *v);
 
-// Sets these parts of a vhost and leaves the others as they are. A new vhost gets the predeclared exchanges.
+// Sets these parts of a vhost and leaves the others as they are. A new vhost gets the predeclared exchanges
+// and the configured defaults, or is refused with RC_FULL (rules.h).
 enum {
     VHOST_DESCRIPTION = 1 << 1,
     VHOST_QUEUE_TYPE = 1 << 2,

@@ -9,7 +9,7 @@
 #include "node/alarm/limits.h"
 #include "node/base/buf.h"
 #include "node/base/rc.h"
-#include "node/config/types.h"
+#include "node/config/rules.h"
 
 enum { CONFIG_PEERS_MAX = 64 };
 
@@ -135,6 +135,8 @@ struct node_config {
     char *default_read;
     char *load_definitions;  // A file or directory; NULL: none.
     bool is_unchanged_definitions_skipped;
+
+    struct config_rules rules;
 
     // Queues
     char *default_queue_type;

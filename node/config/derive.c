@@ -144,6 +144,7 @@ enum rc derive_all(struct loader *l)
     TRY(derive_cluster(l));
     TRY(derive_access(l));
     TRY(l->sources->queue_types ? derive_queue_type(l) : RC_OK);
+    TRY(derive_rules(l));
     TRY(derive_listeners(l, &c->amqp, "", "5672"));
     for (uint32_t i = 0; i < CONFIG_PROTOCOLS_MAX; i++) {
         const struct config_protocol *p = config_protocol_with_keys(l->sources->protocols, i);

@@ -8,23 +8,30 @@ enum { KEY_BYTES_MAX = 200 };  // No suggestion is made for a longer key.
 #define AT(field) offsetof(struct node_config, field)
 
 static const struct config_section before_protocols[] = {
-    {"Node", "", 0, config_node_keys},
-    {"Cluster", "", 0, config_cluster_keys},
-    {NULL, "warren.cluster.tls.", 0, config_cluster_tls_keys},
-    {"Client connections", "", AT(amqp), config_listener_keys},
-    {NULL, "", 0, config_client_keys},
-    {"TLS for AMQP and streams", "ssl_options.", AT(tls), config_tls_keys},
+    {"Node", "", 0, .keys = config_node_keys},
+    {"Cluster", "", 0, .keys = config_cluster_keys},
+    {NULL, "warren.cluster.tls.", 0, .keys = config_cluster_tls_keys},
+    {"Client connections", "", AT(amqp), .keys = config_listener_keys},
+    {NULL, "", 0, .keys = config_client_keys},
+    {"TLS for AMQP and streams", "ssl_options.", AT(tls), .keys = config_tls_keys},
 };
 static const struct config_section after_protocols[] = {
-    {"Users and access", "", 0, config_access_keys},
-    {"Queues", "", 0, config_queue_keys},
-    {"Memory and disk", "", 0, config_resource_keys},
-    {"Logging", "log.", 0, config_log_keys},
-    {"HTTP API and Prometheus", "", 0, config_operator_keys},
-    {NULL, "management.", AT(management), config_http_keys},
-    {NULL, "management.ssl.", AT(management.tls), config_tls_keys},
-    {NULL, "prometheus.", AT(prometheus), config_http_keys},
-    {NULL, "prometheus.ssl.", AT(prometheus.tls), config_tls_keys},
+    {"Users and access", "", 0, .keys = config_access_keys},
+    {"Cluster limits and password rules", "", AT(rules), .keys = config_rule_keys},
+    {"Defaults for new virtual hosts", "default_users.", AT(rules.users), config_default_user_keys,
+     sizeof(struct config_default_user)},
+    {NULL, "default_policies.operator.", AT(rules.policies), config_default_policy_keys,
+     sizeof(struct config_default_policy)},
+    {NULL, "default_limits.vhosts.", AT(rules.limits), config_default_limits_keys,
+     sizeof(struct config_default_limits)},
+    {"Queues", "", 0, .keys = config_queue_keys},
+    {"Memory and disk", "", 0, .keys = config_resource_keys},
+    {"Logging", "log.", 0, .keys = config_log_keys},
+    {"HTTP API and Prometheus", "", 0, .keys = config_operator_keys},
+    {NULL, "management.", AT(management), .keys = config_http_keys},
+    {NULL, "management.ssl.", AT(management.tls), .keys = config_tls_keys},
+    {NULL, "prometheus.", AT(prometheus), .keys = config_http_keys},
+    {NULL, "prometheus.ssl.", AT(prometheus.tls), .keys = config_tls_keys},
     {.keys = NULL},
 };
 
@@ -48,11 +55,11 @@ void config_sections_init(struct config_sections *all, config_protocol_fn *proto
         const size_t step = i * sizeof(struct config_protocol_values);
         if (p) {
             *row++ = (struct config_section){p->title, p->prefix, AT(protocols[0].listeners) + step,
-                                             config_listener_keys};
+                                             .keys = config_listener_keys};
         }
         if (p && p->keys) {
             assert(p->bytes <= CONFIG_PROTOCOL_BYTES);
-            *row++ = (struct config_section){NULL, p->prefix, AT(protocols[0].own) + step, p->keys};
+            *row++ = (struct config_section){NULL, p->prefix, AT(protocols[0].own) + step, .keys = p->keys};
         }
         if (p && p->foreign_keys) {
             *foreign++ = (struct foreign_section){p->prefix, p->foreign_keys};

@@ -18,6 +18,10 @@ enum config_kind {
     CONFIG_U32,       // uint32_t from `min` to `max`
     CONFIG_U64,       // uint64_t from `min` to `max`
     CONFIG_LIMIT,     // uint32_t from `min`, or `infinity`
+    CONFIG_INTEGER,   // config_integer, which may be negative
+    CONFIG_DURATION,  // config_integer in ms, written as in "1h30m"
+    CONFIG_BYTES,     // config_integer; KB, MB and GB are binary units
+    CONFIG_WORDS,     // config_list of the words of one value, which commas or spaces separate
     CONFIG_LIST,      // config_list of the values, ordered by key; limited to `choices` if there are any
     CONFIG_NAMES,     // config_list of the last segments of those keys whose value is true
     CONFIG_LISTENER,  // config_list of "host:port"
@@ -59,6 +63,10 @@ struct config_key {
 #define KEY_U32(f, low, high) {CONFIG_U32, KEY_AT(uint32_t, f), .min = (low), .max = (high)}
 #define KEY_U64(f, low, high) {CONFIG_U64, KEY_AT(uint64_t, f), .min = (low), .max = (high)}
 #define KEY_LIMIT(f, low) {CONFIG_LIMIT, KEY_AT(uint32_t, f), .min = (low), .max = UINT64_MAX}
+#define KEY_INTEGER(f) {CONFIG_INTEGER, KEY_AT(struct config_integer, f)}
+#define KEY_DURATION(f) {CONFIG_DURATION, KEY_AT(struct config_integer, f)}
+#define KEY_BYTES(f) {CONFIG_BYTES, KEY_AT(struct config_integer, f)}
+#define KEY_WORDS(f) {CONFIG_WORDS, KEY_AT(struct config_list, f)}
 #define KEY_LIST(f, words) {CONFIG_LIST, KEY_AT(struct config_list, f), .choices = (words)}
 #define KEY_NAMES(f) {CONFIG_NAMES, KEY_AT(struct config_list, f), .choices = "false|true"}
 #define KEY_LISTENER(f) {CONFIG_LISTENER, KEY_AT(struct config_list, f)}
@@ -72,11 +80,14 @@ struct config_section {
     const char *prefix;  // Put before every name, with its final dot.
     size_t offset;       // Of the table's CONFIG_OWNER in struct node_config.
     const struct config_key *keys;
+    // Unless 0, `offset` is that of a struct config_groups. The keys then start with a wildcard, and each
+    // name that it matches gets a CONFIG_OWNER of this size.
+    size_t group_bytes;
 };
 
 // All tables in the order of the reference. The rows end with one whose `keys` is NULL.
 struct config_sections {
-    struct config_section rows[24 + 2 * CONFIG_PROTOCOLS_MAX];
+    struct config_section rows[28 + 2 * CONFIG_PROTOCOLS_MAX];
     // The tables of foreign keys in the order in which they are searched, up to one whose `keys` is NULL.
     struct foreign_section {
         const char *prefix;
@@ -92,6 +103,8 @@ extern const struct config_key config_client_keys[], config_listener_keys[];
 extern const struct config_key config_access_keys[], config_queue_keys[], config_tls_keys[];
 extern const struct config_key config_log_keys[], config_operator_keys[], config_http_keys[];
 extern const struct config_key config_cluster_tls_keys[];
+extern const struct config_key config_rule_keys[], config_default_user_keys[], config_default_policy_keys[];
+extern const struct config_key config_default_limits_keys[];
 
 // A key of RabbitMQ that Warren does not implement.
 struct foreign_key {

@@ -24,6 +24,8 @@ char *config_text(struct node_config *c, const char *format, ...) __attribute__(
 // Appends `item`, which is not copied, unless the list has it already.
 void config_list_add(struct node_config *c, struct config_list *list, char *item);
 void config_list_remove(struct config_list *list, const char *item);
+// The group with this name. A new one has `bytes` and is zeroed but for the name, which is not copied.
+void *config_group_named(struct node_config *c, struct config_groups *groups, char *name, size_t bytes);
 struct config_setting *setting_find(const struct node_config *c, const char *key);
 // Copies its arguments. The result is valid until the next call.
 struct config_setting *setting_put(struct node_config *c, const char *key, const char *value,
@@ -64,6 +66,10 @@ void value_describe(const struct config_type *type, struct buf *out);
 // Turns "5672", "host:5672", "::1:5672" or "[::1]:5672" into "host:port". Returns NULL if it is none of them.
 char *value_address(struct node_config *c, const char *value);
 
+// quantity.c
+// Returns false if the text is not valid. `kind` is CONFIG_INTEGER, CONFIG_DURATION or CONFIG_BYTES.
+MUST_USE bool quantity_parse(enum config_kind kind, const char *text, int64_t *out);
+
 // config.c
 // Applies the collected settings and the defaults, then derives the rest.
 MUST_USE enum rc loader_finish(struct loader *l);
@@ -72,9 +78,10 @@ MUST_USE enum rc loader_finish(struct loader *l);
 MUST_USE enum rc derive_name(struct loader *l);
 void derive_paths(struct loader *l);  // The data directory and the command socket.
 
-// derive.c, derive_cluster.c
+// derive.c, derive_cluster.c, keys_rules.c
 MUST_USE enum rc derive_all(struct loader *l);
 MUST_USE enum rc derive_cluster(struct loader *l);
+MUST_USE enum rc derive_rules(struct loader *l);
 // Records a value that was worked out, and returns the configuration's copy of it.
 char *derived(struct node_config *c, const char *key, const char *value);
 // Checks that the options under `prefix` are complete. `origin` is the setting that asks for TLS.

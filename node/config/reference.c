@@ -5,7 +5,8 @@
 static void put_name(struct buf *out, const char *prefix, const char *name)
 {
     const int stem_len = (int)strcspn(name, "*");
-    buf_printf(out, "`%s%.*s%s`", prefix, stem_len, name, name[stem_len] ? "NAME" : "");
+    const char *star = name + stem_len;
+    buf_printf(out, "`%s%.*s%s%s`", prefix, stem_len, name, *star ? "NAME" : "", star + strspn(star, "*"));
 }
 
 static void put_row(struct buf *out, const struct config_section *section, const struct config_key *k)

@@ -67,6 +67,25 @@ void config_list_remove(struct config_list *list, const char *item)
     list->count = kept;
 }
 
+void *config_group_named(struct node_config *c, struct config_groups *groups, char *name, size_t bytes)
+{
+    for (uint32_t i = groups->count; i > 0; i--) {
+        if (strcmp(*(char **)groups->items[i - 1], name) == 0) {
+            return groups->items[i - 1];
+        }
+    }
+    if (is_full(groups->count)) {
+        void **items = own(c, (2 * groups->count + 1) * sizeof(void *));
+        for (uint32_t i = 0; i < groups->count; i++) {
+            items[i] = groups->items[i];
+        }
+        groups->items = items;
+    }
+    char **group = memset(own(c, bytes), 0, bytes);
+    *group = name;
+    return groups->items[groups->count++] = group;
+}
+
 struct config_setting *setting_find(const struct node_config *c, const char *key)
 {
     for (uint32_t i = 0; i < c->settings_count; i++) {

@@ -68,16 +68,37 @@ static bool store_number(struct node_config *c, const struct config_type *type, 
     return true;
 }
 
+static void store_words(struct node_config *c, const char *value, struct config_list *list)
+{
+    static const char separators[] = ", \t[]\"";
+    for (size_t n; *(value += strspn(value, separators)); value += n) {
+        n = strcspn(value, separators);
+        config_list_add(c, list, config_text(c, "%.*s", (int)n, value));
+    }
+}
+
+// The struct that has the key's field.
+static char *owner_of(struct node_config *c, const struct key_match *m)
+{
+    char *at = (char *)c + m->section->offset;
+    if (m->section->group_bytes == 0) {
+        return at;
+    }
+    const int name_len = (int)(strlen(m->rest) - strlen(m->key->name + 1));
+    char *name = unescaped(c, config_text(c, "%.*s", name_len, m->rest));
+    return config_group_named(c, (void *)at, name, m->section->group_bytes);
+}
+
 // `value` belongs to the configuration. Returns false if it is not valid.
 static bool store(struct node_config *c, const struct key_match *m, char *value)
 {
     const struct config_type *type = &m->key->type;
-    void *field = (char *)c + m->section->offset + type->offset;
+    void *field = owner_of(c, m) + type->offset;
     if (type->kind == CONFIG_CALL) {
         return type->call(c, unescaped(c, m->rest), value);
     }
     const int choice = type->choices ? choice_index(span_str(type->choices), span_str(value)) : 0;
-    if (choice < 0 || (value[0] == '\0' && type->kind != CONFIG_PATTERN)) {
+    if (choice < 0 || (value[0] == '\0' && type->kind != CONFIG_PATTERN && type->kind != CONFIG_WORDS)) {
         return false;
     }
     switch (type->kind) {
@@ -92,6 +113,14 @@ static bool store(struct node_config *c, const struct key_match *m, char *value)
     case CONFIG_U64:
     case CONFIG_LIMIT:
         return store_number(c, type, value, field);
+    case CONFIG_INTEGER:
+    case CONFIG_DURATION:
+    case CONFIG_BYTES:
+        ((struct config_integer *)field)->is_set = true;
+        return quantity_parse(type->kind, value, &((struct config_integer *)field)->value);
+    case CONFIG_WORDS:
+        store_words(c, value, field);
+        return true;
     case CONFIG_NAMES:
         if (choice == 1) {
             config_list_add(c, field, unescaped(c, m->rest));
@@ -126,9 +155,14 @@ void value_describe(const struct config_type *type, struct buf *out)
             buf_span_bytes(out, *at != '|' ? span_of(at, 1) : span_str(at == last ? " or " : ", "));
         }
     } else {
-        buf_printf(out, type->kind == CONFIG_FILE      ? "a path"
-                        : type->kind == CONFIG_PATTERN ? "a regular expression"
-                                                       : "text");
+        static const char *const names[CONFIG_CALL] = {[CONFIG_FILE] = "a path",
+                                                       [CONFIG_PATTERN] = "a regular expression",
+                                                       [CONFIG_INTEGER] = "a whole number",
+                                                       [CONFIG_DURATION] =
+                                                           "a time in ms, or such as 30s, 1h30m or 7d",
+                                                       [CONFIG_BYTES] = "a size in bytes, KB, MB or GB",
+                                                       [CONFIG_WORDS] = "words with commas between them"};
+        buf_printf(out, "%s", names[type->kind] ? names[type->kind] : "text");
     }
 }
 

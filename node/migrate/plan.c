@@ -206,8 +206,8 @@ static json_t *plan_and_import(struct migration *m, json_t *document, json_t **r
         report_imports(m, json_object_get(plan, "document"));
     }
     if (!m->command->is_dry_run && !*refusal) {
-        json_t *imported =
-            ask_with_document(m, "import_definitions", json_object(), json_object_get(plan, "document"));
+        json_t *imported = ask_with_document(m, "import_definitions", json_pack("{s:s}", "spread", "true"),
+                                             json_object_get(plan, "document"));
         report_warnings(m, json_object_get(imported, "warnings"));
         error = answer_is_ok(imported) ? NULL : json_incref(imported);
         json_decref(imported);

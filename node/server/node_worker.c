@@ -301,6 +301,7 @@ void node_worker_attach(struct node_worker *w)
         .ctx = n,
     };
     b.cluster_name = n->config.cluster_name;
+    b.rules = &n->config.rules;
     password_algorithm_parse(n->config.password_hashing_module, &b.password_algorithm);
     w->broker = broker_create(&b);
     metastore_subscribe(n->cluster.metastore, w->number, broker_subscriber(w->broker));

@@ -3,9 +3,11 @@
 //
 // It goes through the entries in the order of the import and notes what each would add, so that a later entry
 // is checked against the cluster as it will be by then. A max-queues that the document itself sets applies
-// only to queues that are declared later, because a limit can be set below what a vhost already has.
+// only to queues that are declared later, because a limit can be set below what a vhost already has. The
+// configured limits of the whole cluster apply to every document, a backup's too.
 #include "node/base/map.h"
 #include "node/base/slice.h"
+#include "node/broker/rules.h"
 #include "node/mgmt/definitions/definitions.h"
 #include <stdlib.h>
 
@@ -20,9 +22,10 @@ struct planned_vhost {
 struct plan {
     struct definitions_check check;
     enum definitions_section section;
-    size_t next;        // In the section.
-    struct map users;   // The names in the document.
-    struct map vhosts;  // name -> struct planned_vhost, made on first use.
+    size_t next;                  // In the section.
+    struct map users;             // The names in the document.
+    struct map vhosts;            // name -> struct planned_vhost, made on first use.
+    int64_t room[COUNTED_KINDS];  // What the limits of the cluster still allow.
     struct buf arguments, why;
 };
 
@@ -43,8 +46,10 @@ static struct planned_vhost *plan_vhost(struct plan *p, const char *name, bool m
     struct broker_vhost *now = broker_vhost_find(p->check.broker, span_str(name));
     if (!v && (now || may_be_new)) {
         v = mem_alloc(sizeof(*v));
-        *v = (struct planned_vhost){
-            .max_queues = now && !p->check.is_backup ? broker_vhost_info(now)->max_queues : BROKER_NO_LIMIT};
+        *v = (struct planned_vhost){.max_queues =
+                                        p->check.is_backup ? BROKER_NO_LIMIT
+                                        : now              ? broker_vhost_info(now)->max_queues
+                                              : broker_default_max_queues(p->check.broker, span_str(name))};
         set_queue_type(v, now ? broker_vhost_queue_type(now) : broker_queue_type(p->check.broker));
         map_init_bytes(&v->exchanges);
         map_init_bytes(&v->queues);
@@ -91,8 +96,36 @@ static bool find_queue(const struct planned_vhost *v, struct span name, enum que
 
 // ---- one function per section ----
 
-static void note_vhost(struct plan *p, json_t *entry)
+static bool has_room(struct plan *p, enum broker_counted kind, int64_t count)
 {
+    if (p->room[kind] < count) {
+        broker_explain_limit(p->check.broker, kind, &p->why);
+    }
+    return p->room[kind] >= count;
+}
+
+static void note_user(void *ctx, const char *name)
+{
+    struct plan *p = ctx;
+    map_put_bytes(&p->users, span_str(name), p);
+}
+
+static bool check_new_vhost(struct plan *p, const char *name)
+{
+    if (!has_room(p, COUNTED_VHOSTS, 1) || !has_room(p, COUNTED_EXCHANGES, VHOST_FIRST_EXCHANGES)) {
+        return false;
+    }
+    p->room[COUNTED_VHOSTS]--;
+    p->room[COUNTED_EXCHANGES] -= VHOST_FIRST_EXCHANGES;
+    broker_default_user_each(p->check.broker, span_str(name), note_user, p);
+    return true;
+}
+
+static bool check_vhost(struct plan *p, json_t *entry)
+{
+    if (!plan_vhost(p, text_of(entry, "name"), false) && !check_new_vhost(p, text_of(entry, "name"))) {
+        return false;
+    }
     struct planned_vhost *v = plan_vhost(p, text_of(entry, "name"), true);
     const char *type = text_of(entry_field(entry, "metadata"), "default_queue_type");
     type = type ? type : text_of(entry, "default_queue_type");
@@ -104,6 +137,7 @@ static void note_vhost(struct plan *p, json_t *entry)
     if (json_object_get(entry_field(entry, "limits"), "max-queues")) {
         v->max_queues = BROKER_NO_LIMIT;
     }
+    return true;
 }
 
 static bool check_permission(struct plan *p, struct planned_vhost *v, json_t *entry, bool is_topic)
@@ -112,8 +146,8 @@ static bool check_permission(struct plan *p, struct planned_vhost *v, json_t *en
     enum exchange_type type;
     if (!map_get_bytes(&p->users, user) && !broker_user_exists(p->check.broker, user)) {
         buf_printf(&p->why, "the user is neither in the definitions nor in the cluster");
-    } else if (is_topic && (text_of(entry, "exchange")[0] == '\0' ||
-                            !find_exchange(v, span_str(text_of(entry, "exchange")), &type))) {
+    } else if (is_topic && text_of(entry, "exchange")[0] != '\0' &&
+               !find_exchange(v, span_str(text_of(entry, "exchange")), &type)) {
         buf_printf(&p->why, "the exchange '%s' is neither in the definitions nor in the cluster",
                    text_of(entry, "exchange"));
     }
@@ -127,9 +161,14 @@ static bool check_exchange(struct plan *p, struct planned_vhost *v, json_t *entr
     if (!entry_read_exchange(entry, &d, &type, &p->arguments, &p->why)) {
         return false;
     }
-    if (!find_exchange(v, d.name, &existing)) {
-        map_put_bytes(&v->exchanges, d.name, (void *)(uintptr_t)(1 + type));
+    if (find_exchange(v, d.name, &existing)) {
+        return true;
     }
+    if (!has_room(p, COUNTED_EXCHANGES, 1)) {
+        return false;
+    }
+    p->room[COUNTED_EXCHANGES]--;
+    map_put_bytes(&v->exchanges, d.name, (void *)(uintptr_t)(1 + type));
     return true;
 }
 
@@ -143,12 +182,16 @@ static bool check_queue(struct plan *p, struct planned_vhost *v, json_t *entry)
     if (find_queue(v, d.name, &existing)) {
         return true;
     }
-    map_put_bytes(&v->queues, d.name, (void *)(uintptr_t)(1 + type));
     const int64_t count = (int64_t)map_count(&v->queues) + (v->now ? broker_vhost_queue_count(v->now) : 0);
-    if (v->max_queues >= 0 && count > v->max_queues) {
+    if (v->max_queues >= 0 && count >= v->max_queues) {
         buf_printf(&p->why, "it would exceed the vhost's limit of %lld queues", (long long)v->max_queues);
         return false;
     }
+    if (!has_room(p, COUNTED_QUEUES, 1)) {
+        return false;
+    }
+    p->room[COUNTED_QUEUES]--;
+    map_put_bytes(&v->queues, d.name, (void *)(uintptr_t)(1 + type));
     return true;
 }
 
@@ -218,11 +261,9 @@ static bool check_entry(struct plan *p, enum definitions_section s, json_t *entr
         return false;
     }
     if (s == SECTION_USERS) {
-        map_put_bytes(&p->users, span_str(text_of(entry, "name")), entry);
-    } else if (s == SECTION_VHOSTS) {
-        note_vhost(p, entry);
+        note_user(p, text_of(entry, "name"));
     }
-    return true;
+    return s != SECTION_VHOSTS || check_vhost(p, entry);
 }
 
 static void end_check(void *ctx)
@@ -271,6 +312,9 @@ void definitions_check(const struct definitions_check *check)
 {
     struct plan *p = mem_alloc(sizeof(*p));
     *p = (struct plan){.check = *check};
+    for (enum broker_counted kind = 0; kind < COUNTED_KINDS; kind++) {
+        p->room[kind] = broker_room(check->broker, kind);
+    }
     map_init_bytes(&p->users);
     map_init_bytes(&p->vhosts);
     slice_start("checking definitions", check_next, end_check, p);

@@ -104,6 +104,19 @@ static bool has_default_password(json_t *user)
     return hash.len > 0 && password_matches(&hash, span_str("guest"));
 }
 
+// A vhost may have got default limits when it was created. An import leaves those that it does not name.
+static bool has_same_limits(json_t *wanted, json_t *existing)
+{
+    json_t *after = json_pack("{s:o}", "limits", json_deep_copy(json_object_get(existing, "limits")));
+    json_object_update(json_object_get(after, "limits"), json_object_get(wanted, "limits"));
+    json_t *a = normalized(after, "limits"), *b = normalized(existing, "limits");
+    const bool is_equal = a == b || json_equal(a, b);
+    json_decref(a);
+    json_decref(b);
+    json_decref(after);
+    return is_equal;
+}
+
 static bool is_same(json_t *wanted, json_t *existing, const char *field)
 {
     json_t *given = json_field_at(wanted, span_str(field));
@@ -126,7 +139,9 @@ static bool is_same(json_t *wanted, json_t *existing, const char *field)
 const char *definitions_difference(enum definitions_section section, json_t *wanted, json_t *existing)
 {
     const char *const *field = fields[section].values;
-    while (*field && is_same(wanted, existing, *field)) {
+    while (*field &&
+           (section == SECTION_VHOSTS && strcmp(*field, "limits") == 0 ? has_same_limits(wanted, existing)
+                                                                       : is_same(wanted, existing, *field))) {
         field++;
     }
     return *field;

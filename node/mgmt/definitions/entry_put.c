@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checking entries and writing them to the broker (entry.h).
 #include "node/broker/parameters.h"
+#include "node/broker/rules.h"
 #include "node/mgmt/definitions/entry.h"
 #include <errno.h>
 #include <openssl/evp.h>
@@ -81,6 +82,11 @@ static bool read_password(struct entry_put *put, json_t *entry, struct password_
     if (entry_field(entry, "password") || entry_field(entry, "password_hash")) {
         *parts |= USER_PASSWORD;
     }
+    const bool is_plain =
+        password[0] || (entry_field(entry, "password") && !entry_field(entry, "password_hash"));
+    if (is_plain && !broker_password_check(put->broker, span_str(password), &put->why)) {
+        return false;
+    }
     if (password[0]) {
         *out = password_hash(out->algorithm, span_str(password));
         return true;
@@ -95,8 +101,23 @@ static bool read_password(struct entry_put *put, json_t *entry, struct password_
     return true;
 }
 
+// Early versions of RabbitMQ had a flag in place of tags, which it still reads if there are none.
+static bool read_administrator(json_t *entry, struct buf *why)
+{
+    bool is_administrator = false;
+    if (entry_field(entry, "tags") || !entry_field(entry, "administrator")) {
+        return true;
+    }
+    const bool ok = entry_flag(entry, "administrator", &is_administrator, why);
+    json_object_set_new(entry, "tags", json_string(is_administrator ? "administrator" : ""));
+    return ok;
+}
+
 bool entry_put_user(struct entry_put *put, json_t *entry)
 {
+    if (!read_administrator(entry, &put->why)) {
+        return false;
+    }
     struct broker_user_info u = {0};
     const struct limit_key limits[] = {{"max-connections", USER_MAX_CONNECTIONS, &u.max_connections},
                                        {"max-channels", USER_MAX_CHANNELS, &u.max_channels}};

@@ -161,6 +161,7 @@ static void write_next(struct import *im)
     struct write *w = mem_alloc(sizeof(*w));
     *w = (struct write){im, index};
     struct entry_put put = {.broker = im->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
+    put.is_spread = im->failures || request_flag(im->request, "spread");
     put.restored_at_ms = im->failures ? host_wall_ms(im->mgmt->config.host) : 0;
     if (definitions_sections[im->section].put(&put, entry)) {
         im->in_flight++;
@@ -304,11 +305,11 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_WRITES_FILE},
     {.name = "import_definitions",
      .run = import_definitions,
-     .usage = "[FILE] [--format FORMAT] [--skip-if-unchanged]",
+     .usage = "[FILE] [--format FORMAT] [--skip-if-unchanged] [--spread]",
      .help =
          "Creates or updates what a definitions file describes. The whole file is checked first, and "
          "nothing is deleted. Without FILE it reads standard input. With -p it imports the definitions of "
-         "one vhost into that vhost.",
+         "one vhost into that vhost. With --spread, new classic queues take turns among the nodes.",
      .flags = MGMT_WRITES_METADATA | MGMT_READS_FILE | MGMT_READS_DEFINITIONS,
      .timeout_s = 600},
     {.name = "restore_definitions",

@@ -99,8 +99,10 @@ static enum stream_code code_of(const struct stream_client *c, const struct brok
     case SUPER_STREAM_EXISTS:
         return STREAM_CODE_STREAM_EXISTS;
     default:
-        return rc_category(result->rc) == RC_CATEGORY_CLIENT ? STREAM_CODE_PRECONDITION_FAILED
-                                                             : STREAM_CODE_INTERNAL_ERROR;
+        // RC_FULL: a limit on the number of queues or exchanges is reached.
+        return rc_category(result->rc) == RC_CATEGORY_CLIENT || result->rc == RC_FULL
+                   ? STREAM_CODE_PRECONDITION_FAILED
+                   : STREAM_CODE_INTERNAL_ERROR;
     }
 }
 

@@ -214,6 +214,43 @@ START_TEST(pods_of_a_statefulset_list_each_other_by_ordinal)
 }
 END_TEST
 
+static enum rc load_policy_key(const char *key, const char *value)
+{
+    char text[128];
+    snprintf(text, sizeof(text), "default_policies.operator.p.%s = %s\n", key, value);
+    return load(text);
+}
+
+START_TEST(a_default_policy_has_durations_and_binary_sizes)
+{
+    static const struct {
+        const char *text;
+        int64_t value;
+    } times[] = {{"1500", 1500},     {"20ms", 20},       {"1m", 60000},
+                 {"1h30m", 5400000}, {"0.5d", 43200000}, {"2w", 1209600000}},
+      sizes[] = {{"100", 100}, {"2KB", 2048}, {"3mb", 3 << 20}, {"4GB", INT64_C(4) << 30}};
+    for (size_t i = 0; i < sizeof(times) / sizeof(times[0]); i++) {
+        ck_assert_int_eq(load_policy_key("expires", times[i].text), RC_OK);
+        const struct config_default_policy *p = config.rules.policies.items[0];
+        ck_assert_int_eq(p->expires_ms.value, times[i].value);
+        ck_assert(p->expires_ms.is_set && !p->message_ttl_ms.is_set);
+    }
+    for (size_t i = 0; i < sizeof(sizes) / sizeof(sizes[0]); i++) {
+        ck_assert_int_eq(load_policy_key("max_length_bytes", sizes[i].text), RC_OK);
+        const struct config_default_policy *p = config.rules.policies.items[0];
+        ck_assert_int_eq(p->max_length_bytes.value, sizes[i].value);
+    }
+    static const char *const wrong[][2] = {
+        {"expires", "1M"},         {"expires", "1h30"},  {"expires", "-1s"},
+        {"expires", "1e3s"},       {"expires", "1.5"},   {"expires", "99999999999999999w"},
+        {"max_length", "1,000"},   {"max_length", "1k"}, {"max_length_bytes", "9999999999999GB"},
+        {"max_length_bytes", "MB"}};
+    for (size_t i = 0; i < sizeof(wrong) / sizeof(wrong[0]); i++) {
+        ck_assert_msg(load_policy_key(wrong[i][0], wrong[i][1]) != RC_OK, "accepted %s", wrong[i][1]);
+    }
+}
+END_TEST
+
 START_TEST(secrets_are_never_shown)
 {
     write_file("secret", "hidden-1\n");
@@ -246,6 +283,7 @@ int main(void)
     tcase_add_test(t, the_older_keys_of_the_http_listener_work);
     tcase_add_test(t, the_file_level_applies_to_the_console_while_there_is_no_file);
     tcase_add_test(t, pods_of_a_statefulset_list_each_other_by_ordinal);
+    tcase_add_test(t, a_default_policy_has_durations_and_binary_sizes);
     tcase_add_test(t, secrets_are_never_shown);
     return suite_run("config_keys", t);
 }

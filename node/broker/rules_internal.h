@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the files behind rules.h share with the other files of node/broker.
+#pragma once
+#include "node/broker/policies.h"
+#include "node/broker/record.h"
+#include "node/broker/rules.h"
+#include "node/config/rules.h"
+
+// limits.c. The same as op_queue_fits and op_require_queue_fits, for struct record_edit.
+MUST_USE bool vhost_fits(struct broker *b, const struct meta_path *vhost, struct buf *why);
+void vhost_require_fits(struct broker *b, struct meta_command *c);
+
+// vhost_defaults.c
+// Sets the limits of a new vhost's record. `storage` is for the record.
+void defaults_fill_limits(struct broker *b, struct span vhost, Warren__VhostRecord *r,
+                          Warren__Limit storage[2]);
+// Adds the users, permissions and operator policies of a new vhost to the command that creates it. The user
+// `except` is left out; it may be NULL.
+void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except);
+// The result points into `d` and into `definition`, which must start empty.
+struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition);
+
+// policies.c. Like the other *_record_put functions, for a vhost that the same command creates.
+void policy_record_put(struct meta_command *c, const char *vhost, const struct broker_policy *p);

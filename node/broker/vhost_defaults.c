@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: Apache-2.0
+// The users, operator policies and limits with which a new vhost starts.
+//
+// They are written by the command that creates the vhost, so no client ever finds it without them. Afterwards
+// they are ordinary objects, which operators may change or delete.
+#include "node/broker/rules_internal.h"
+
+static const char *or_all(const char *pattern)
+{
+    return pattern ? pattern : ".*";
+}
+
+static bool matches(struct broker *b, const char *text, struct span vhost)
+{
+    struct pattern pattern;
+    pattern_init(&pattern, or_all(text));
+    const bool is_match = pattern_matches(&b->matcher, &pattern, vhost);
+    pattern_deinit(&pattern);
+    return is_match;
+}
+
+// ---- limits ----
+
+static const struct config_default_limits *find_limits(struct broker *b, struct span vhost)
+{
+    const struct config_default_limits *first = NULL;
+    for (uint32_t i = 0; b->config.rules && i < b->config.rules->limits.count; i++) {
+        const struct config_default_limits *d = b->config.rules->limits.items[i];
+        if ((!first || strcmp(d->name, first->name) < 0) && matches(b, d->pattern, vhost)) {
+            first = d;
+        }
+    }
+    return first;
+}
+
+static int64_t limit_of(struct config_integer setting)
+{
+    return setting.is_set ? setting.value : BROKER_NO_LIMIT;
+}
+
+int64_t broker_default_max_queues(struct broker *b, struct span vhost)
+{
+    const struct config_default_limits *d = find_limits(b, vhost);
+    return d ? limit_of(d->max_queues) : BROKER_NO_LIMIT;
+}
+
+void defaults_fill_limits(struct broker *b, struct span vhost, Warren__VhostRecord *r,
+                          Warren__Limit storage[2])
+{
+    const struct config_default_limits *d = find_limits(b, vhost);
+    if (d) {
+        r->max_connections = record_limit(&storage[0], limit_of(d->max_connections));
+        r->max_queues = record_limit(&storage[1], limit_of(d->max_queues));
+    }
+}
+
+// ---- policies ----
+
+struct broker_policy defaults_policy(const struct config_default_policy *d, struct buf *definition)
+{
+    const struct {
+        const char *key;
+        struct config_integer setting;
+    } keys[] = {
+        {"delivery-limit", d->delivery_limit},
+        {"expires", d->expires_ms},
+        {"max-in-memory-bytes", d->max_in_memory_bytes},
+        {"max-in-memory-length", d->max_in_memory_length},
+        {"max-length", d->max_length},
+        {"max-length-bytes", d->max_length_bytes},
+        {"message-ttl", d->message_ttl_ms},
+        {"queue-version", d->queue_version},
+    };
+    for (size_t i = 0; i < sizeof(keys) / sizeof(keys[0]); i++) {
+        if (keys[i].setting.is_set) {
+            table_put_i64(definition, keys[i].key, keys[i].setting.value);
+        }
+    }
+    return (struct broker_policy){.name = d->name,
+                                  .pattern = or_all(d->queue_pattern),
+                                  .apply_to = d->apply_to ? d->apply_to : "all",
+                                  .definition = buf_span(definition),
+                                  .is_operator = true};
+}
+
+static void put_policy(struct meta_command *c, const char *vhost, const struct config_default_policy *d)
+{
+    struct buf definition = {0};
+    const struct broker_policy policy = defaults_policy(d, &definition);
+    policy_record_put(c, vhost, &policy);
+    buf_deinit(&definition);
+}
+
+// ---- users ----
+
+void broker_default_user_each(struct broker *b, struct span vhost, void (*each)(void *ctx, const char *user),
+                              void *ctx)
+{
+    for (uint32_t i = 0; b->config.rules && i < b->config.rules->users.count; i++) {
+        const struct config_default_user *d = b->config.rules->users.items[i];
+        if (matches(b, d->vhost_pattern, vhost)) {
+            each(ctx, d->name);
+        }
+    }
+}
+
+// A user that exists keeps its password and tags. The command fails if that has changed meanwhile.
+static void put_user(struct broker *b, struct meta_command *c, const char *vhost,
+                     const struct config_default_user *d)
+{
+    if (!broker_user_exists(b, span_str(d->name))) {
+        struct broker_user_info user = {.name = d->name,
+                                        .password.algorithm = b->config.password_algorithm,
+                                        .tags = (const char *const *)d->tags.items,
+                                        .tags_count = d->tags.count};
+        if (d->password) {
+            user.password = password_hash(b->config.password_algorithm, span_str(d->password));
+        }
+        user_record_put(c, &user);
+    }
+    const struct broker_permission permission = {
+        .user = d->name,
+        .vhost = vhost,
+        .patterns = {or_all(d->configure), or_all(d->write), or_all(d->read)}};
+    permission_record_put(c, &permission);
+}
+
+void defaults_put(struct broker *b, struct meta_command *c, const char *vhost, const char *except)
+{
+    const struct config_rules *rules = b->config.rules;
+    for (uint32_t i = 0; rules && i < rules->policies.count; i++) {
+        const struct config_default_policy *d = rules->policies.items[i];
+        if (matches(b, d->vhost_pattern, span_str(vhost))) {
+            put_policy(c, vhost, d);
+        }
+    }
+    for (uint32_t i = 0; rules && i < rules->users.count; i++) {
+        const struct config_default_user *d = rules->users.items[i];
+        if (!(except && strcmp(d->name, except) == 0) && matches(b, d->vhost_pattern, span_str(vhost))) {
+            put_user(b, c, vhost, d);
+        }
+    }
+}
