@@ -6,6 +6,7 @@
 // configuration allows that origin.
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
+#include "node/mgmt/parse.h"
 #include <strings.h>
 
 static const struct http_route *const tables[] = {
@@ -67,8 +68,8 @@ static json_t *match(const struct http_request *r, const char *pattern)
     for (; *pattern != '\0' && i < r->segments_count; i++) {
         const size_t len = strcspn(pattern, "/");
         if (*pattern == ':') {
-            json_object_setn_new(params, pattern + 1, len - 1, json_string(r->segments[i]));
-        } else if (!span_equal(span_of(pattern, len), span_str(r->segments[i]))) {
+            json_object_setn_new(params, pattern + 1, len - 1, json_span(r->segments[i]));
+        } else if (!span_equal(span_of(pattern, len), r->segments[i])) {
             break;
         }
         pattern += len + (pattern[len] == '/');
@@ -104,6 +105,25 @@ static void find_route(struct http_request *r, struct buf *allowed)
             json_decref(params);
         }
     }
+}
+
+// An AMQP client can put a NUL into the name of a queue or an exchange. No other name can have one.
+static bool has_stray_nul(const struct http_request *r)
+{
+    const struct span subject = r->segments[0];
+    const bool is_topology = span_equal(subject, span_str("queues")) ||
+                             span_equal(subject, span_str("exchanges")) ||
+                             span_equal(subject, span_str("bindings"));
+    const char *key;
+    json_t *value;
+    json_object_foreach(r->params, key, value)
+    {
+        if (strlen(json_string_value(value)) < json_string_length(value) &&
+            !(is_topology && mgmt_has_word("name queue exchange source destination", key))) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static void answer_without_route(struct http_request *r, struct buf *allowed)
@@ -148,6 +168,8 @@ static void begin(struct http_request *r)
     find_route(r, &allowed);
     if (!r->route) {
         answer_without_route(r, &allowed);
+    } else if (has_stray_nul(r)) {
+        http_fail(r, 400, "only the name of a queue or an exchange may contain a NUL");
     } else if (strcmp(r->method, "GET") != 0 && is_foreign(r) && !is_preflighted_for_all(r)) {
         http_fail(r, 403, "a page from another origin may change nothing; see management.cors.allow_origins");
     } else if (r->route->is_public) {

@@ -3,10 +3,10 @@
 //
 // Nothing large is read before the user's permission is known, and nothing is parsed before it has been
 // measured. The parsed document goes to worker 0 as it is.
+#include "node/http/form.h"
 #include "node/http/route.h"
 #include "node/mgmt/document.h"
 #include "node/mgmt/json.h"
-#include <microhttpd.h>
 
 enum {
     JSON_DEPTH_MAX = 64,
@@ -51,31 +51,26 @@ void body_admit(struct http_request *r)
 
 // ---- After it has arrived ----
 
-static enum MHD_Result add_field(void *ctx, enum MHD_ValueKind kind, const char *key, const char *file_name,
-                                 const char *type, const char *encoding, const char *bytes, uint64_t offset,
-                                 size_t len)
+// Leaves the field "file" of a form as the body, within the same memory. Returns false if it has answered.
+static bool unwrap_form(struct http_request *r)
 {
-    (void)kind;
-    (void)file_name;
-    (void)type;
-    (void)encoding;
-    (void)offset;
-    if (key && strcmp(key, "file") == 0) {
-        buf_bytes(ctx, bytes, len);
+    const char *type = http_header(r, "Content-Type");
+    struct span file = buf_span(&r->body);
+    struct buf why = {0};
+    if (!form_is_multipart(type)) {
+        if (span_starts_with(file, "--")) {
+            buf_printf(&why, "the body is a form, but its Content-Type is not multipart/form-data");
+        }
+    } else if (form_find(type, buf_span(&r->body), "file", &file, &why)) {
+        memmove(r->body.ptr, file.ptr, file.len);
+        r->body.len = file.len;
     }
-    return MHD_YES;
-}
-
-static void unwrap_form(struct http_request *r)
-{
-    struct buf file = {0};
-    struct MHD_PostProcessor *form = MHD_create_post_processor(r->connection, 64 << 10, add_field, &file);
-    if (form) {
-        MHD_post_process(form, (const char *)r->body.ptr, r->body.len);
-        MHD_destroy_post_processor(form);
+    const bool ok = why.len == 0;
+    if (!ok) {
+        http_fail(r, 400, "nothing was imported: %.*s", SPAN_TEXT(buf_span(&why)));
     }
-    buf_deinit(&r->body);
-    r->body = file;
+    buf_deinit(&why);
+    return ok;
 }
 
 static void parse_definitions(struct http_request *r)
@@ -119,9 +114,8 @@ static void parse(struct http_request *r)
 void body_parse(struct http_request *r)
 {
     const bool is_definitions = r->route->reads_definitions;
-    const char *type = http_header(r, "Content-Type");
-    if (is_definitions && type && span_starts_with(span_str(type), "multipart/form-data")) {
-        unwrap_form(r);
+    if (is_definitions && !unwrap_form(r)) {
+        return;
     }
     struct buf why = {0};
     const struct document_size size = document_measure(buf_span(&r->body));

@@ -54,8 +54,10 @@ void route_console(struct http_request *r, const char *prefix)
 {
     struct console_file file;
     const bool is_folder = r->segments_count == 0;
-    if (r->segments_count > 1 || (!is_folder && r->has_trailing_slash) ||
-        !console_file_find(is_folder ? "index.html" : r->segments[0], &file)) {
+    const char *name = is_folder ? "index.html" : (const char *)r->segments[0].ptr;
+    if (r->segments_count > 1 ||
+        (!is_folder && (r->has_trailing_slash || strlen(name) < r->segments[0].len)) ||
+        !console_file_find(name, &file)) {
         http_not_found(r);
     } else if (strcmp(r->method, "GET") != 0) {
         http_set_header(r, "Allow", "GET, HEAD");

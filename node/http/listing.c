@@ -130,8 +130,7 @@ static json_t *conditions_of(const struct http_request *r, const char *where)
         if (len == column_len || wanted.ptr[0] == ':') {  // A path parameter.
             const struct span name =
                 len == column_len ? span_of(where, len) : span_of(wanted.ptr + 1, wanted.len - 1);
-            wanted =
-                span_str(json_string_value(json_object_getn(r->params, (const char *)name.ptr, name.len)));
+            wanted = json_bytes(json_object_getn(r->params, (const char *)name.ptr, name.len));
         }
         json_object_setn_new(conditions, where, column_len, json_span(wanted));
         where += len + (where[len] == ' ');
@@ -321,7 +320,7 @@ void listing_find(struct http_request *r, http_step_fn *next)
     json_t *operation = listing_operation(r, r->route->verb);
     if (route_param(r, "name")) {
         json_object_set_new(operation, "query",
-                            json_pack("{s:s, s:b}", "name", route_param(r, "name"), "exact", true));
+                            json_pack("{s:o, s:b}", "name", json_span(route_name(r, "name")), "exact", true));
     }
     r->next = next;
     http_ask(r, operation, on_found);

@@ -124,7 +124,7 @@ static void on_memory(struct http_request *r, json_t *breakdown)
 
 static bool is_endpoint(const struct http_request *r, const char *name)
 {
-    return r->segments_count == 1 && strcmp(r->segments[0], name) == 0;
+    return r->segments_count == 1 && span_equal(r->segments[0], span_str(name));
 }
 
 static void choose_endpoint(struct http_request *r)

@@ -29,13 +29,13 @@ bool http_strip_prefix(struct http_request *r, const char *prefix)
     size_t matched = 0;
     while (*(prefix += strspn(prefix, "/")) != '\0') {
         const struct span segment = span_of(prefix, strcspn(prefix, "/"));
-        if (matched == r->segments_count || !span_equal(segment, span_str(r->segments[matched++]))) {
+        if (matched == r->segments_count || !span_equal(segment, r->segments[matched++])) {
             return false;
         }
         prefix += segment.len;
     }
     for (size_t i = 0; i < matched; i++) {
-        free(r->segments[i]);
+        free((void *)r->segments[i].ptr);
     }
     r->segments_count -= matched;
     memmove(r->segments, r->segments + matched, r->segments_count * sizeof(r->segments[0]));

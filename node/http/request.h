@@ -26,8 +26,9 @@ struct http_request {
     struct MHD_Connection *connection;
     struct http_client *client;
     struct client_peer peer;
-    const char *method;                 // HEAD is given as GET.
-    char *segments[HTTP_SEGMENTS_MAX];  // Of the path, decoded; valid UTF-8 without NUL.
+    const char *method;  // HEAD is given as GET.
+    struct span
+        segments[HTTP_SEGMENTS_MAX];  // Of the path, decoded; valid UTF-8. Owned, and a NUL follows each.
     size_t segments_count;
     bool has_trailing_slash;
     json_t *query;  // The decoded query parameters, as an object of strings.

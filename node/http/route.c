@@ -8,6 +8,11 @@ const char *route_param(const struct http_request *r, const char *name)
     return json_string_value(json_object_get(r->params, name));
 }
 
+struct span route_name(const struct http_request *r, const char *name)
+{
+    return json_bytes(json_object_get(r->params, name));
+}
+
 static json_t *find_input(const struct http_request *r, struct span name)
 {
     json_t *sources[] = {r->params, r->json, r->query};

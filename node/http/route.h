@@ -31,6 +31,8 @@ extern const struct http_route http_node_routes[], http_access_routes[], http_to
 extern const struct http_route *const http_protocol_routes[];
 
 const char *route_param(const struct http_request *r, const char *name);  // NULL if the route has none.
+// The same for the name of a queue or an exchange, which may contain a NUL. Empty if the route has none.
+struct span route_name(const struct http_request *r, const char *name);
 // The route's operation with its vhost and inputs. NULL if an input is missing or wrong (answered).
 json_t *route_operation(struct http_request *r);
 // Runs route_operation and passes on its answer.

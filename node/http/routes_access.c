@@ -28,12 +28,54 @@ static void put_limit(struct http_request *r)
     http_ask(r, operation, route_changed);
 }
 
+// r->kept has the permissions that are still to be set, by vhost.
+static void put_next_permission(struct http_request *r, json_t *answer)
+{
+    void *next = json_object_iter(r->kept);
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    if (!next) {
+        http_respond(r, 201, NULL, NULL);
+        return;
+    }
+    json_t *operation = http_operation(r, "put_permission"),
+           *entry = json_deep_copy(json_object_iter_value(next));
+    operation_set(operation, "vhost", json_object_iter_key(next));
+    json_object_set_new(entry, "user", json_string(route_param(r, "name")));
+    json_object_set_new(operation, "document", entry);
+    json_object_del(r->kept, json_object_iter_key(next));
+    http_ask(r, operation, put_next_permission);
+}
+
+static void on_user_put(struct http_request *r, json_t *answer)
+{
+    (json_is_true(json_object_get(answer, "created")) ? put_next_permission : route_changed)(r, answer);
+}
+
+static bool is_object_of_objects(json_t *value)
+{
+    for (void *at = json_object_iter(value); at; at = json_object_iter_next(value, at)) {
+        if (!json_is_object(json_object_iter_value(at))) {
+            return false;
+        }
+    }
+    return json_is_object(value);
+}
+
+// As in RabbitMQ, a new user also gets the "permissions" of the body.
 static void put_user(struct http_request *r)
 {
-    if (json_object_get(r->json, "tags")) {
-        route_put(r);
-    } else {
+    json_t *permissions = json_object_get(r->json, "permissions");
+    if (!json_object_get(r->json, "tags") && !json_object_get(r->json, "administrator")) {
         http_fail(r, 400, "'tags' is missing");
+    } else if (permissions && !json_is_null(permissions) && !is_object_of_objects(permissions)) {
+        http_fail(r, 400, "'permissions' must have an object with configure, write and read for each vhost");
+    } else {
+        r->kept = json_deep_copy(permissions);
+        json_t *operation = route_operation(r);
+        route_add_body(r, operation);
+        http_ask(r, operation, on_user_put);
     }
 }
 
@@ -94,6 +136,10 @@ static void on_vhost_put(struct http_request *r, json_t *answer)
 
 static void put_vhost(struct http_request *r)
 {
+    json_t *old_spelling = json_object_get(r->json, "defaultqueuetype");  // That of RabbitMQ 3.11.
+    if (old_spelling && !json_object_get(r->json, "default_queue_type")) {
+        json_object_set(r->json, "default_queue_type", old_spelling);
+    }
     json_t *operation = route_operation(r);
     route_add_body(r, operation);
     http_ask(r, operation, on_vhost_put);

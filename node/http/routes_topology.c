@@ -20,8 +20,7 @@ static void resolve_default_exchange(struct http_request *r)
 {
     static const char *const keys[] = {"name", "source", "exchange"};
     for (size_t i = 0; i < sizeof(keys) / sizeof(keys[0]); i++) {
-        const char *name = route_param(r, keys[i]);
-        if (name && strcmp(name, "amq.default") == 0) {
+        if (span_equal(route_name(r, keys[i]), span_str("amq.default"))) {
             json_object_set_new(r->params, keys[i], json_string(""));
         }
     }
@@ -141,9 +140,8 @@ static void on_bound(struct http_request *r, json_t *answer)
     }
     struct buf arguments = {0}, key = {0}, location = {0};
     if (entry_table(r->kept, "arguments", &arguments, &key)) {
-        binding_key_put(&key, span_str(json_string_value(json_object_get(r->kept, "routing_key"))),
-                        buf_span(&arguments));
-        http_percent_encode(&location, span_str(route_param(r, "destination")));
+        binding_key_put(&key, json_bytes(json_object_get(r->kept, "routing_key")), buf_span(&arguments));
+        http_percent_encode(&location, route_name(r, "destination"));
         buf_u8(&location, '/');
         http_percent_encode(&location, buf_span(&key));
         buf_u8(&location, '\0');

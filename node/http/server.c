@@ -13,14 +13,19 @@ enum { HEADERS_MAX_BYTES = 64 << 10 };  // The request line and headers together
 
 // ---- Reading the target ----
 
-// Returns NULL unless the decoded text is UTF-8 without NUL.
-static json_t *decode(const char *text, size_t len)
+// Returns NULL unless the decoded text is UTF-8.
+static json_t *decode_name(const char *text, size_t len)
 {
     char *copy = mem_strndup(text, len);
-    const size_t decoded_len = MHD_http_unescape(copy);
-    json_t *value = strlen(copy) == decoded_len ? json_string(copy) : NULL;
+    json_t *value = json_stringn(copy, MHD_http_unescape(copy));
     free(copy);
     return value;
+}
+
+// Also returns NULL if the text has a NUL.
+static json_t *decode(const char *text, size_t len)
+{
+    return memmem(text, len, "%00", 3) ? NULL : decode_name(text, len);
 }
 
 // The daemon must not decode the path, because "%2F" in a name is not a separator.
@@ -67,14 +72,14 @@ static void read_path(struct http_request *r, const char *path)
             r->has_trailing_slash = true;
             return;
         }
-        json_t *segment = decode(path, len);
+        json_t *segment = decode_name(path, len);
         if (!segment) {
             http_fail(r, 400, "a name in the path is not valid UTF-8");
         } else if (r->segments_count == HTTP_SEGMENTS_MAX) {
             http_not_found(r);
         } else {
-            r->segments[r->segments_count++] =
-                mem_strndup(json_string_value(segment), json_string_length(segment));
+            const size_t bytes = json_string_length(segment);
+            r->segments[r->segments_count++] = span_of(mem_strndup(json_string_value(segment), bytes), bytes);
         }
         json_decref(segment);
         path += len;
@@ -201,7 +206,7 @@ static void on_completed(void *ctx, struct MHD_Connection *c, void **state,
         http_release(r, budget);
     }
     for (size_t i = 0; i < r->segments_count; i++) {
-        free(r->segments[i]);
+        free((void *)r->segments[i].ptr);
     }
     json_t *owned[] = {r->query,   r->params,           r->json,          r->kept,
                        r->sampled, r->response_headers, r->user.principal};

@@ -25,6 +25,12 @@ json_t *json_span(struct span s)
     return json_base64(s);
 }
 
+struct span json_bytes(const json_t *string)
+{
+    return json_is_string(string) ? span_of(json_string_value(string), json_string_length(string))
+                                  : span_str("");
+}
+
 json_t *json_text(const char *text)
 {
     size_t n = strlen(text);

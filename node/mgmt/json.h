@@ -6,6 +6,7 @@
 
 // Bytes that are not UTF-8 become base64, as in RabbitMQ's output.
 json_t *json_span(struct span s);
+struct span json_bytes(const json_t *string);  // Borrowed; it may contain a NUL. Empty for any other value.
 json_t *json_base64(struct span s);
 json_t *json_unsigned(uint64_t n);  // A string of digits above the largest signed integer.
 // For messages. A character that was cut off at the end is dropped; other invalid bytes become '?'.

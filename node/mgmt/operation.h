@@ -65,6 +65,7 @@ struct mgmt_request {
 
 size_t request_args_count(struct mgmt_request *r);
 const char *request_arg(struct mgmt_request *r, size_t i);  // NULL if absent.
+struct span request_name(struct mgmt_request *r, size_t i);  // The whole of it; see MGMT_WHOLE_NAMES.
 // Options are named as in the usage text, without the dashes.
 const char *request_option(struct mgmt_request *r, const char *name, const char *otherwise);
 bool request_flag(struct mgmt_request *r, const char *name);

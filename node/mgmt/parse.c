@@ -100,6 +100,24 @@ static bool is_columns(json_t *v)
     return is_text_array(v) || (is_text(v) && strcmp(json_string_value(v), "*") == 0);
 }
 
+static bool has_valid_args(json_t *request)
+{
+    json_t *args = json_object_get(request, "args");
+    if (!args || is_text_array(args)) {
+        return true;
+    }
+    const struct mgmt_op *op = mgmt_op_find(json_string_value(json_object_get(request, "verb")));
+    bool ok = json_is_array(args) && op && (op->flags & MGMT_WHOLE_NAMES);
+    for (size_t i = 0; ok && i < json_array_size(args); i++) {
+        const struct span word = mgmt_usage_arg(op->usage, i);
+        const bool is_name = span_equal(word, span_str("QUEUE")) || span_equal(word, span_str("EXCHANGE")) ||
+                             span_equal(word, span_str("SOURCE")) ||
+                             span_equal(word, span_str("DESTINATION"));
+        ok = (is_name ? is_string : is_text)(json_array_get(args, i));
+    }
+    return ok;
+}
+
 bool mgmt_parse_shape(json_t *request, struct buf *error)
 {
     static const struct {
@@ -108,7 +126,6 @@ bool mgmt_parse_shape(json_t *request, struct buf *error)
         const char *complaint;
     } fields[] = {
         {"verb", is_text, "the verb is not a text"},
-        {"args", is_text_array, "an argument is not a text"},
         {"options", is_text_object, "an option is not a text"},
         {"node", is_text, "the node's name is not a text"},
         {"style", is_text, "the style is not a text"},
@@ -126,6 +143,10 @@ bool mgmt_parse_shape(json_t *request, struct buf *error)
             buf_printf(error, "%s", fields[i].complaint);
             return false;
         }
+    }
+    if (!has_valid_args(request)) {
+        buf_printf(error, "an argument is not a text");
+        return false;
     }
     const char *timeout = json_string_value(json_object_get(json_object_get(request, "options"), "timeout"));
     uint64_t ms;

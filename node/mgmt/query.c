@@ -38,6 +38,7 @@ bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r)
     q->page = (size_t)page;
     q->page_size = (size_t)page_size;
     q->is_exact = q->name && is_exact;
+    q->exact_name = json_bytes(json_object_get(query, "name"));
     if (q->name && !q->is_exact) {
         q->pattern = request_pattern(r, q->name, is_regex ? MGMT_MATCH_REGEX_ANY_CASE : MGMT_MATCH_SUBSTRING);
     }
@@ -57,8 +58,8 @@ json_t *mgmt_query_key(const struct mgmt_query *q, json_t *value)
 
 bool mgmt_query_admits(struct mgmt_query *q, struct span name)
 {
-    const bool is_match = q->is_exact ? span_equal(name, span_str(q->name))
-                                      : !q->pattern || mgmt_pattern_matches(q->pattern, name);
+    const bool is_match =
+        q->is_exact ? span_equal(name, q->exact_name) : !q->pattern || mgmt_pattern_matches(q->pattern, name);
     q->total++;
     q->filtered += is_match;
     return is_match;

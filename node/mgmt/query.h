@@ -4,8 +4,9 @@
 #include "node/mgmt/operation.h"
 
 struct mgmt_query {
-    const char *name;  // Borrowed from the request; NULL means no filter.
-    bool is_exact;     // The name must be equal, not merely match.
+    const char *name;        // Borrowed from the request; NULL means no filter.
+    bool is_exact;           // The name must be equal, not merely match.
+    struct span exact_name;  // The whole of `name`, which may contain a NUL.
     struct mgmt_pattern *pattern;
     const char *sort;        // A column, or NULL for the listing's own order. Borrowed.
     const char *sort_field;  // The rest of a dotted sort, which names a field inside that column; or NULL.

@@ -33,15 +33,14 @@ bool request_flag(struct mgmt_request *r, const char *name)
     return strcmp(request_option(r, name, "false"), "true") == 0;
 }
 
-static struct span span_of_json(json_t *string)
+struct span request_name(struct mgmt_request *r, size_t i)
 {
-    return json_is_string(string) ? span_of(json_string_value(string), json_string_length(string))
-                                  : span_str("");
+    return json_bytes(json_array_get(json_object_get(r->request, "args"), i));
 }
 
 struct span request_body(struct mgmt_request *r)
 {
-    return span_of_json(json_object_get(r->request, "body"));
+    return json_bytes(json_object_get(r->request, "body"));
 }
 
 json_t *request_document(struct mgmt_request *r, struct buf *why)
@@ -53,7 +52,7 @@ json_t *request_document(struct mgmt_request *r, struct buf *why)
                                  mgmt_watermark_bytes(r->mgmt));
     }
     if (!json_is_object(document)) {
-        buf_span_bytes(why, span_of_json(document));
+        buf_span_bytes(why, json_bytes(document));
         json_decref(document);
         return NULL;
     }
@@ -68,7 +67,7 @@ void mgmt_parse_body(struct mgmt *c, json_t *request)
     if (op && (op->flags & (MGMT_READS_FILE | MGMT_READS_DEFINITIONS)) && json_object_get(request, "body") &&
         (!node || mgmt_is_name_of(node, span_str(c->config.node_name)))) {
         json_object_set_new(request, "document",
-                            document_read(span_of_json(json_object_get(request, "body")),
+                            document_read(json_bytes(json_object_get(request, "body")),
                                           op->flags & MGMT_READS_DEFINITIONS, mgmt_watermark_bytes(c)));
         json_object_del(request, "body");
     }
@@ -76,7 +75,7 @@ void mgmt_parse_body(struct mgmt *c, json_t *request)
 
 struct span request_user(struct mgmt_request *r)
 {
-    return span_of_json(json_object_get(json_object_get(r->request, "caller"), "user"));
+    return json_bytes(json_object_get(json_object_get(r->request, "caller"), "user"));
 }
 
 void *request_protocol(struct mgmt_request *r, const char *name)
@@ -257,6 +256,10 @@ void mgmt_broker_done(void *ctx, const struct broker_result *result)
     const enum rc rc = result->rc;
     if (rc == RC_OK) {
         mgmt_ok(ctx, NULL);
+        return;
+    }
+    if (rc == RC_FULL && result->code == 406) {
+        mgmt_fail(ctx, RC_INVALID, EXIT_UNAVAILABLE, "%s", result->text);  // A limit is reached.
         return;
     }
     const int exit_code = rc == RC_NOT_FOUND || rc == RC_INVALID   ? EXIT_DATAERR

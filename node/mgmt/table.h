@@ -36,6 +36,9 @@ enum mgmt_flag {
     MGMT_IN_CLI = 1 << 7,
     // Its body is a definitions file, which has higher limits than other JSON (document.h).
     MGMT_READS_DEFINITIONS = 1 << 15,
+    // It reads the arguments QUEUE, EXCHANGE, SOURCE and DESTINATION with request_name, so they may contain a
+    // NUL.
+    MGMT_WHOLE_NAMES = 1 << 20,
 };
 
 struct mgmt_op {

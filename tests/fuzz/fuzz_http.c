@@ -99,6 +99,9 @@ static void spell_request(struct span in, struct buf *out)
     }
     buf_printf(out, "%.*s HTTP/1.1\r\nHost: h\r\n%.*s%s", SPAN_TEXT(lines[0]), SPAN_TEXT(lines[1]),
                lines[1].len > 0 ? "\r\n" : "");
+    if (span_starts_with(rest, "--")) {
+        buf_printf(out, "Content-Type: multipart/form-data; boundary=cut\r\n");
+    }
     const size_t padding = in.ptr[0] > 240 ? HTTP_SMALL_BODY_BYTES : 0;
     buf_printf(out, "Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\nContent-Length: %zu\r\n\r\n%*s",
                rest.len + padding, (int)padding, "");
@@ -172,6 +175,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 #ifndef FUZZ_ENGINE
 static void fuzz_valid(struct buf *to, struct rng *rng)
 {
+    if (rng_below(rng, 8) == 0) {
+        static const char form[] =
+            "--cut\r\nContent-Disposition: form-data; name=\"a\"\r\n\r\n\r\n"
+            "--cut\r\nContent-Disposition: form-data; name=file; filename=\"f\"\r\n\r\n"
+            "{\"users\":[]}\r\n--cut--\r\n";
+        buf_printf(to,
+                   "POST /api/definitions HTTP/1.1\r\nHost: h\r\nAuthorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n"
+                   "Content-Type: multipart/form-data; boundary=cut\r\nContent-Length: %zu\r\n\r\n%s",
+                   strlen(form), form);
+        return;
+    }
     buf_u8(to, (uint8_t)(128 + rng_below(rng, 128)));
     buf_u8(to, (uint8_t)rng_below(rng, 60));
     buf_printf(to, "?page=1&columns=name,a.b\nX-Reason: "

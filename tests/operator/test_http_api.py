@@ -173,7 +173,7 @@ def test_a_bad_body_is_refused_with_its_cause(api, body, cause):
 
 
 def test_bad_requests_harm_no_other(cluster, api):
-    for target in ("queues/%2F/%ff", "queues/%2F/a%00b", "queues?name=%ff"):
+    for target in ("queues/%2F/%ff", "queues/%2F%00/a", "queues?name=%ff"):
         api.expect(400, "GET", target)
     api.expect(404, "GET", "a/" * 50)
     api.expect(405, "POST", "overview")

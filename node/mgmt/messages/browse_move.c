@@ -3,7 +3,9 @@
 //
 // The asking node checks the request and then has the queue's leader do one step after another
 // (browse_step.c). The first step fixes the highest id, so messages that arrive later are left alone.
+#include "node/base/escape.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/message_filter.h"
 #include "node/mgmt/queues/ask_leader.h"
 #include <stdio.h>
@@ -192,21 +194,21 @@ static void step(struct task *t)
 // ---- checks; each returns false or NULL after answering ----
 
 static bool check_access(struct mgmt_request *r, enum broker_access access, const char *kind,
-                         const char *name)
+                         struct span name)
 {
     if (request_user(r).len == 0 ||
-        broker_allowed(r->mgmt->broker, request_caller(r), request_vhost(r), access, span_str(name))) {
+        broker_allowed(r->mgmt->broker, request_caller(r), request_vhost(r), access, name)) {
         return true;
     }
     mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "%s access to %s '%s' refused",
-              access == ACCESS_READ ? "read" : "write", kind, name);
+              access == ACCESS_READ ? "read" : "write", kind, escape_name(name).text);
     return false;
 }
 
 static const struct broker_queue *find_source(struct mgmt_request *r)
 {
-    const struct broker_queue *q =
-        check_access(r, ACCESS_READ, "queue", request_arg(r, 0)) ? request_queue(r) : NULL;
+    const struct broker_queue *q = listed_queue(request_vhost(r), request_name(r, 0));
+    q = check_access(r, ACCESS_READ, "queue", q ? q->name : request_name(r, 0)) ? request_queue(r) : NULL;
     struct broker_result refusal;
     if (q && queue_type_traits(q->type)->has_driver) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'%s' is a %s; read it with a consumer", request_arg(r, 0),
@@ -224,7 +226,7 @@ static const struct broker_queue *find_source(struct mgmt_request *r)
 static bool check_removal(struct mgmt_request *r, const struct task *t, bool is_selective)
 {
     const char *target = request_arg(r, 1);
-    if (is_moving(t) && !check_access(r, ACCESS_WRITE, "exchange", "amq.default")) {
+    if (is_moving(t) && !check_access(r, ACCESS_WRITE, "exchange", span_str("amq.default"))) {
         return false;
     }
     if (!broker_is_at_third_level(r->mgmt->broker)) {
@@ -235,7 +237,7 @@ static bool check_removal(struct mgmt_request *r, const struct task *t, bool is_
             r, RC_INVALID, EXIT_USAGE,
             "Error (argument validation): choose messages by ids, header, routing-key or state, or else "
             "say all");
-    } else if (target && strcmp(target, request_arg(r, 0)) == 0) {
+    } else if (target && span_equal(span_str(target), request_name(r, 0))) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "the target is the queue that holds the messages");
     } else if (target && !broker_queue_find(request_vhost(r), span_str(target))) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "the target queue '%s' was not found", target);
@@ -297,13 +299,13 @@ static const struct mgmt_op ops[] = {
      .help = "Lists messages of a quorum or classic queue, oldest first, without taking them. A page has 100 "
              "unless --limit says otherwise, and --after gives the next. JSON output has the properties too.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST},
     {.name = "delete_messages",
      .run = delete_messages,
      .usage = "QUEUE " MESSAGE_FILTER_USAGE " [--all]",
      .help = "Deletes the chosen ready or delayed messages of a queue. They are not dead-lettered.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
      .timeout_s = 3600},
     {.name = "move_messages",
      .run = move_messages,
@@ -311,7 +313,7 @@ static const struct mgmt_op ops[] = {
      .help = "Moves the chosen ready or delayed messages to another queue. Each is removed only after the "
              "target has confirmed it.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
      .timeout_s = 3600},
     {.name = "redrive",
      .run = move_messages,
@@ -319,7 +321,7 @@ static const struct mgmt_op ops[] = {
      .help = "Moves dead letters back to the queues in which they died. With --trust-headers, an x-death "
              "header that came from a client or another broker counts too.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES,
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES,
      .timeout_s = 3600},
 };
 MGMT_SUBJECT(mgmt_browse_ops, "Queues", ops);

@@ -2,11 +2,13 @@
 // Takes some messages from a queue with basic.get, and settles them all as the caller asked.
 //
 // Nothing is settled before the last message has been read, so a failure returns all of them to the queue.
+#include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
 #include "node/broker/queues.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/properties.h"
 #include "node/session/session.h"
 #include <stdlib.h>
@@ -182,16 +184,18 @@ static bool read_options(json_t *body, struct get *g, struct buf *why)
 }
 
 // Returns NULL if the caller cannot get messages from it (answered).
-static const struct broker_queue *find_queue(struct mgmt_request *r, const char *name)
+static const struct broker_queue *find_queue(struct mgmt_request *r, struct span name)
 {
     struct broker *b = r->mgmt->broker;
     struct broker_vhost *v = request_vhost(r);
-    const struct broker_queue *q = broker_queue_find(v, span_str(name));
+    const struct broker_queue *q = listed_queue(v, name);
     struct broker_result refusal;
-    if (request_user(r).len > 0 && !broker_allowed(b, request_caller(r), v, ACCESS_READ, span_str(name))) {
-        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused", name);
+    if (request_user(r).len > 0 &&
+        !broker_allowed(b, request_caller(r), v, ACCESS_READ, q ? q->name : name)) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused",
+                  escape_name(name).text);
     } else if (!q) {
-        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "no queue '%s'", name);
+        mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "no queue '%s'", escape_name(name).text);
     } else if (broker_queue_refuses(b, q, 0, &refusal) || broker_queue_refuses_get(b, q, &refusal)) {
         mgmt_fail(r, refusal.code == 404 ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
                   refusal.text);
@@ -223,9 +227,9 @@ static void get_messages(struct mgmt_request *r)
 {
     struct get options = {.request = r};
     struct buf why = {0};
-    const char *name = NULL;
+    struct span name;
     json_t *body = request_document(r, &why);
-    if (body && entry_text(body, "queue", &name, &why) && read_options(body, &options, &why)) {
+    if (body && entry_name(body, "queue", &name, &why) && read_options(body, &options, &why)) {
         const struct broker_queue *q = find_queue(r, name);
         if (q) {
             start(memcpy(mem_alloc(sizeof(options)), &options, sizeof(options)), q);

@@ -92,9 +92,7 @@ static bool read_payload(json_t *body, struct buf *out, struct buf *why)
 
 static bool check_sizes(const struct mgmt_config *config, const struct client_message *m, struct buf *why)
 {
-    if (m->routing_key.len > UINT8_MAX || m->exchange.len > UINT8_MAX) {
-        buf_printf(why, "a routing key or an exchange's name has at most 255 bytes");
-    } else if (m->body.len > config->settings->max_message_size) {
+    if (m->body.len > config->settings->max_message_size) {
         buf_printf(why, "message size %zu is larger than configured max size %llu", m->body.len,
                    (unsigned long long)config->settings->max_message_size);
     }
@@ -107,16 +105,16 @@ static void publish_message(struct mgmt_request *r)
         mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "publishing is blocked by a memory or disk alarm");
         return;
     }
-    const char *exchange = NULL, *key = NULL;
+    struct span exchange, key;
     struct buf properties = {0}, payload = {0}, why = {0};
     json_t *body = request_document(r, &why);
     json_t *given =
         entry_field(body, "properties") ? entry_field(body, "properties") : entry_field(body, "props");
-    if (body && entry_text(body, "exchange", &exchange, &why) &&
-        entry_text(body, "routing_key", &key, &why) && properties_from_json(given, &properties, &why) &&
+    if (body && entry_name(body, "exchange", &exchange, &why) &&
+        entry_name(body, "routing_key", &key, &why) && properties_from_json(given, &properties, &why) &&
         read_payload(body, &payload, &why)) {
-        struct client_message message = {.exchange = span_str(exchange),
-                                         .routing_key = span_str(key),
+        struct client_message message = {.exchange = exchange,
+                                         .routing_key = key,
                                          .properties = buf_span(&properties),
                                          .body = buf_span(&payload),
                                          .properties_max =

@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/queues/queue_request.h"
 #include <stdio.h>
 
@@ -22,12 +23,12 @@ static void delete_queue(struct mgmt_request *r)
 {
     const char *vhost = request_option(r, "vhost", "/");
     struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(vhost));
-    const struct broker_queue_delete what = {.name = span_str(request_arg(r, 0)),
+    const struct broker_queue *q = listed_queue(v, request_name(r, 0));
+    const struct broker_queue_delete what = {.name = q ? q->name : request_name(r, 0),
                                              .if_empty = request_flag(r, "if-empty"),
                                              .if_unused = request_flag(r, "if-unused"),
                                              .wants_counts = true,
                                              .is_operator = request_has_access(r, MGMT_ADMINISTRATOR)};
-    const struct broker_queue *q = broker_queue_find(v, what.name);
     if (q && request_has_access(r, MGMT_ADMINISTRATOR) && request_refuses_exclusive(r, q)) {
         return;  // The broker refuses all others itself, after it has checked their permissions.
     }
@@ -47,6 +48,6 @@ static const struct mgmt_op ops[] = {
              "node is down, so --force changes nothing.",
      .banner = "Deleting queue '{0}' on vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
 };
 MGMT_SUBJECT(mgmt_delete_queue_ops, "Queues", ops);

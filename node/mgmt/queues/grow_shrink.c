@@ -2,6 +2,7 @@
 // Verbs that change who is a member of queues: add_member, delete_member, grow, grow_to_count, shrink (operator-plane §1.5).
 // Texts and exit codes as RabbitMQ 4.3.6 has them where it has them.
 #include "node/base/mem.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/queues/queue_request.h"
 #include "node/mgmt/queues/replica_plan.h"
 #include <stdio.h>
@@ -53,7 +54,7 @@ static void change_one(struct mgmt_request *r, bool is_removal)
     if (!v) {
         return;  // It was answered, and is gone.
     }
-    const struct broker_queue *q = broker_queue_find(v, span_str(request_arg(r, 0)));
+    const struct broker_queue *q = listed_queue(v, request_name(r, 0));
     struct broker_member_change what = {.is_removal = is_removal};
     char banner[700];
     snprintf(banner, sizeof(banner),
@@ -386,12 +387,12 @@ static const struct mgmt_op ops[] = {
      .usage = "QUEUE NODE [--membership promotable|voter|non_voter]",
      .help = "Adds a replica of a quorum queue on NODE. A promotable replica starts to vote once it has "
              "caught up; with voter the command waits for that.",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES},
     {.name = "delete_member",
      .run = verb_delete_member,
      .usage = "QUEUE NODE",
      .help = "Removes the replica of a quorum queue from NODE. The last replica cannot be removed.",
-     .flags = MGMT_IN_VHOST | MGMT_CHANGES},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_CHANGES},
     {.name = "grow",
      .run = verb_grow,
      .usage = "NODE all|even [--vhost-pattern REGEX] [--queue-pattern REGEX] [--type all|quorum|stream]"

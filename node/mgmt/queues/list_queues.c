@@ -5,6 +5,7 @@
 #include "node/base/mem.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include "node/mgmt/query.h"
@@ -138,7 +139,7 @@ static void consider_queue(void *ctx, const struct broker_queue *q)
             return;
         }
     }
-    if (mgmt_query_admits(&l->query, q->name)) {
+    if (mgmt_query_admits(&l->query, l->query.is_exact ? l->query.exact_name : q->name)) {
         buf_span_bytes(&l->names, l->vhost);
         json_t *value = l->sort ? queue_column_value(l->sort, &row) : NULL;
         json_t *key = json_incref(mgmt_query_key(&l->query, value));
@@ -156,8 +157,9 @@ static bool consider_vhost(void *ctx, struct broker_vhost *v, struct span name)
         return false;
     }
     l->vhost = name;
-    if (l->query.is_exact && broker_queue_find(v, span_str(l->query.name))) {
-        consider_queue(l, broker_queue_find(v, span_str(l->query.name)));
+    const struct broker_queue *q = l->query.is_exact ? listed_queue(v, l->query.exact_name) : NULL;
+    if (q) {
+        consider_queue(l, q);
     }
     return !l->query.is_exact;
 }
@@ -213,7 +215,7 @@ static uint64_t only_group(const struct queue_list *l)
         return 0;
     }
     struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(request_option(r, "vhost", "/")));
-    const struct broker_queue *q = broker_queue_find(v, span_str(l->query.name));
+    const struct broker_queue *q = listed_queue(v, l->query.exact_name);
     return q ? q->target->group : UINT64_MAX;
 }
 

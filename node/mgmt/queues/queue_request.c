@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/queues/queue_request.h"
+#include "node/base/escape.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/listing.h"
 
 const struct broker_queue *request_queue(struct mgmt_request *r)
@@ -8,10 +10,10 @@ const struct broker_queue *request_queue(struct mgmt_request *r)
     if (!v) {
         return NULL;
     }
-    const struct broker_queue *q = broker_queue_find(v, span_str(request_arg(r, 0)));
+    const struct broker_queue *q = listed_queue(v, request_name(r, 0));
     if (!q) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "queue '%s' was not found in virtual host '%s'",
-                  request_arg(r, 0), request_option(r, "vhost", "/"));
+                  escape_name(request_name(r, 0)).text, request_option(r, "vhost", "/"));
     }
     return q;
 }
@@ -20,7 +22,7 @@ const struct broker_queue *request_quorum_queue(struct mgmt_request *r, const ch
 {
     const char *vhost = request_option(r, "vhost", "/");
     struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(vhost));
-    const struct broker_queue *q = v ? broker_queue_find(v, span_str(request_arg(r, 0))) : NULL;
+    const struct broker_queue *q = v ? listed_queue(v, request_name(r, 0)) : NULL;
     if (!q) {
         mgmt_error(r, EXIT_UNAVAILABLE, "Target queue was not found in virtual host '%s'", vhost);
     } else if (!queue_has_raft_members(q->target)) {

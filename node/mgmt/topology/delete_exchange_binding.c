@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Deleting exchanges and bindings. Unlike their AMQP methods, these fail for an object that does not exist.
 #include "node/broker/exchanges.h"
+#include "node/mgmt/listed_name.h"
 #include "node/mgmt/topology/binding_key.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
@@ -8,9 +9,9 @@
 static void delete_exchange(struct mgmt_request *r)
 {
     struct broker_vhost *v = request_vhost(r);
-    const struct span name = span_str(request_arg(r, 0));
-    if (broker_exchange_find(v, name)) {
-        broker_exchange_delete(r->mgmt->broker, v, request_caller(r), name, request_flag(r, "if-unused"),
+    const struct broker_exchange *x = listed_exchange(v, request_name(r, 0));
+    if (x) {
+        broker_exchange_delete(r->mgmt->broker, v, request_caller(r), x->name, request_flag(r, "if-unused"),
                                mgmt_broker_done, r);
     } else {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "there is no exchange '%s'", request_arg(r, 0));
@@ -79,9 +80,9 @@ static void delete_binding(struct mgmt_request *r)
     }
     struct search *s = mem_alloc(sizeof(*s));
     *s = (struct search){.request = r,
-                         .unbind = {.source = span_str(request_arg(r, 0)),
+                         .unbind = {.source = request_name(r, 0),
                                     .to_queue = kind[0] == 'q',
-                                    .destination = span_str(request_arg(r, 2)),
+                                    .destination = request_name(r, 2),
                                     .is_unbind = true}};
     const struct broker_visitor visitor = {
         .vhost = is_own_vhost, .source = is_source, .binding = match_binding};
@@ -95,12 +96,12 @@ static const struct mgmt_op ops[] = {
      .help = "Deletes an exchange with its bindings.",
      .banner = "Deleting exchange '{0}' on vhost '{vhost}' ...",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "delete_binding",
      .run = delete_binding,
      .usage = "SOURCE queue|exchange DESTINATION KEY",
      .help = "Deletes a binding. KEY is its properties_key column in list_bindings.",
      .access = MGMT_MANAGEMENT,
-     .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
+     .flags = MGMT_WHOLE_NAMES | MGMT_IN_VHOST | MGMT_WRITES_METADATA},
 };
 MGMT_SUBJECT(mgmt_unbind_ops, "Exchanges", ops);

@@ -85,8 +85,6 @@ static void answer(struct mgmt_request *r, const struct broker_result *result, b
 {
     if (result->rc == RC_OK) {
         mgmt_answer(r, json_pack("{s:i, s:s, s:b}", "exit", EXIT_OK, "result", "ok", "created", is_created));
-    } else if (result->code == 406 && result->rc == RC_FULL) {
-        mgmt_fail(r, RC_INVALID, EXIT_UNAVAILABLE, "%s", result->text);  // A limit is reached.
     } else {
         mgmt_broker_done(r, result);
     }
