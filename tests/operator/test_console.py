@@ -119,6 +119,60 @@ def test_messages_are_browsed_moved_and_deleted_one_by_one(page, api):
     assert [(m["payload"], m["redelivered"]) for m in left] == [(f"plain {i}", False) for i in range(20)]
 
 
+def test_the_queue_list_shows_policies_and_features(page, api):
+    arguments = {"x-queue-type": "classic", "x-message-ttl": 0, "x-single-active-consumer": False}
+    api.put("queues/%2F/featured", {"durable": True, "auto_delete": True, "arguments": arguments})
+    policy = {"pattern": "^featured$", "definition": {"dead-letter-exchange": ""}}
+    api.put(path("policies", "/", MARKUP), policy)
+    api.put("operator-policies/%2F/cap", policy | {"definition": {"max-length": 7}})
+    page.open("queues")
+    page.find(f'{row("featured")}//*[@title="Policy key max-length: 7"]')
+    features = page.find(f'{row("featured")}/td[@data-label="Features"]').text.split("\n")
+    assert features == ["auto-delete", "TTL", "length limit", "DLX"]
+    policies = page.find(f'{row("featured")}/td[@data-label="Policy"]').get_attribute("textContent")
+    assert policies == MARKUP + "cap" and page.texts("main img") == []
+    for target in ("queues/%2F/featured", path("policies", "/", MARKUP), "operator-policies/%2F/cap"):
+        api.expect(204, "DELETE", target)
+
+
+def test_dead_letters_show_their_history_and_are_all_redriven(page, api):
+    work = f"work {MARKUP}"
+    declare(api, "dead")
+    api.put(path("queues", "/", work), {"durable": True, "arguments": {
+        "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}})
+    for number in range(25):
+        headers = {"tenant": "ab"[number % 2], "trace": {"hops": [{MARKUP: MARKUP}]}}
+        api.publish(work, str(number), properties={"headers": headers, "timestamp": 86400})
+    assert len(api.take(work, count=25, ackmode="reject_requeue_false")) == 25
+    wait_until(lambda: api.get("queues/%2F/dead")["messages_ready"] == 25)
+    forged = ["text", [7], [{"queue": "q", "reason": "constructor", "time": 1e99, "count": {}, "exchange": []}]]
+    for value in forged:
+        api.publish("dead", "forged", properties={"headers": {"x-death": value}})
+
+    page.open("queues", "/", "dead")
+    page.click("Browse")
+    page.see(f"rejected in {work}", "summary")
+    page.find("//summary").click()
+    page.see("timestamp: 1970-01-02 00:00:00 UTC")
+    page.see(f"hops:\n[0]:\n{MARKUP}: {MARKUP}", "details[open]")
+    queue, reason, times, time, exchange, keys = page.texts("details[open] .deaths td")
+    assert (queue, reason, times, exchange, keys) == (work, "rejected", "1", "(default)", work)
+    assert re.fullmatch(r"20\d\d-\d\d-\d\d \d\d:\d\d:\d\d UTC", time)
+    assert page.texts("main img") == []
+
+    page.fill(by_header="tenant=b\n")
+    page.wait(lambda: len(page.texts("summary")) == 12, "the matches")
+    page.act("Redrive all")
+    page.see("Redrove 12 messages.", ".toasts")
+    page.fill(by_header="\n")
+    page.see("constructor in q", "summary")
+    page.act("Redrive all")
+    page.see("Redrove 13 messages. Left 3 messages", ".toasts")
+    assert sorted(int(m["payload"]) for m in api.take(work, count=30)) == list(range(25))
+    for name in (work, "dead"):
+        api.expect(204, "DELETE", path("queues", "/", name))
+
+
 def test_a_name_that_a_browser_would_resolve_is_refused(page):
     page.open("queues")
     page.act("Add queue", name=".", refusal="cannot address")

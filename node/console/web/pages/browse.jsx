@@ -1,11 +1,12 @@
-// Looks through a queue without consuming from it, and deletes or moves the messages that are ticked.
+// Looks through a queue without consuming from it, and deletes, moves or redrives its messages.
 import { useState } from "react";
 import { change, path } from "../api.js";
 import { plural } from "../format.js";
 import { IntervalContext, usePoll } from "../poll.js";
 import { Action } from "../ui/action.jsx";
-import { Field, Form, Select } from "../ui/form.jsx";
+import { Check, Field, Form, Select } from "../ui/form.jsx";
 import { Badge, Card, Loaded } from "../ui/layout.jsx";
+import { LastDeath } from "./headers.jsx";
 import { MessageView, SHOWN_BYTES } from "./messages.jsx";
 
 const PAGE_SIZE = 20;
@@ -61,6 +62,28 @@ function Changes({ target, ids, onDone }) {
     );
 }
 
+/** `filter` is that of the latest search. @param {{target: string, name: string, filter: string}} props */
+function RedriveAll({ target, name, filter }) {
+    /** @param {Form} form */
+    async function run(form) {
+        const query = form.has("only_matches") ? `?${filter.slice(1)}` : "";
+        const body = { trust_headers: form.has("trust_headers") };
+        const { removed, skipped } = await (await change("POST", `${target}/redrive${query}`, body)).json();
+        const rest = skipped > 0 ? ` Left ${plural(skipped, "message")} with no known queue to go back to.` : "";
+        return `Redrove ${plural(removed, "message")}.${rest}`;
+    }
+    return (
+        <Action label="Redrive all" title={`Redrive the dead letters in ${name}?`} verb="Redrive" run={run}>
+            <p>
+                Each goes back to the queue that dead-lettered it last. Other messages, and those that a
+                consumer holds, stay here.
+            </p>
+            {filter && <Check label="Only those that match the search" name="only_matches" defaultChecked />}
+            <Check label="Trust the x-death of messages that came from another broker" name="trust_headers" />
+        </Action>
+    );
+}
+
 /** Each parameter in `filter` starts with "&". @param {{target: string, filter: string}} props */
 function Results({ target, filter }) {
     const [cursors, setCursors] = useState(/** @type {number[]} */ ([]));
@@ -94,7 +117,8 @@ function Results({ target, filter }) {
                             />
                             <details>
                                 <summary>
-                                    <Badge>{message.state.replace("_", " ")}</Badge>{" "}
+                                    <Badge>{message.state.replace("_", " ")}</Badge>
+                                    <LastDeath message={message} />{" "}
                                     <code>{message.payload.slice(0, PREVIEW_CHARACTERS)}</code>
                                 </summary>
                                 <MessageView message={message} />
@@ -125,6 +149,7 @@ function Results({ target, filter }) {
 /** A search reads the whole queue at worst, so it is not repeated at intervals. @param {Named} queue */
 export function Browse({ vhost, name }) {
     const [search, setSearch] = useState({ number: 0, filter: "" });
+    const target = path`queues/${vhost}/${name}/messages`;
 
     /** @param {React.FormEvent<HTMLFormElement>} event */
     function submit(event) {
@@ -138,7 +163,10 @@ export function Browse({ vhost, name }) {
     }
 
     return (
-        <Card title="Browse without consuming">
+        <Card
+            title="Browse without consuming"
+            action={<RedriveAll target={target} name={name} filter={search.filter} />}
+        >
             <form className="search" onSubmit={submit}>
                 <Field label="Routing key" name="by_routing_key" />
                 <Field label="Header" name="by_header" placeholder="name=value" />
@@ -146,13 +174,7 @@ export function Browse({ vhost, name }) {
                 <button>Browse</button>
             </form>
             <IntervalContext.Provider value={0}>
-                {search.number > 0 && (
-                    <Results
-                        key={search.number}
-                        target={path`queues/${vhost}/${name}/messages`}
-                        filter={search.filter}
-                    />
-                )}
+                {search.number > 0 && <Results key={search.number} target={target} filter={search.filter} />}
             </IntervalContext.Provider>
         </Card>
     );

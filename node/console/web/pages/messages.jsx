@@ -4,6 +4,7 @@ import { bytes, exchangeName, plural } from "../format.js";
 import { Action } from "../ui/action.jsx";
 import { Check, Field, Pairs, Select } from "../ui/form.jsx";
 import { Card, Facts, pairs } from "../ui/layout.jsx";
+import { Deaths, headerList, timeOf } from "./headers.jsx";
 import { MESSAGE_PROPERTIES } from "./known_keys.js";
 
 export const SHOWN_BYTES = 50000;
@@ -84,6 +85,9 @@ export function GetMessages({ queue: { vhost, name }, onMessages }) {
 
 /** @param {{message: Message}} props */
 export function MessageView({ message }) {
+    const properties = Object.entries(message.properties)
+        .filter(([key]) => key !== "headers")
+        .map(([key, value]) => [key, key === "timestamp" ? timeOf(value) : value]);
     return (
         <article className="message">
             <Facts
@@ -94,9 +98,11 @@ export function MessageView({ message }) {
                     "Size": bytes(message.payload_bytes),
                     "Shown": message.payload_bytes > SHOWN_BYTES && `the first ${bytes(SHOWN_BYTES)}`,
                     "Encoding": message.payload_encoding === "base64" && "base64",
-                    "Properties": pairs(message.properties),
+                    "Properties": pairs(Object.fromEntries(properties)),
+                    "Headers": headerList(message),
                 }}
             />
+            <Deaths message={message} />
             <pre tabIndex={0}>{message.payload}</pre>
         </article>
     );
