@@ -16,6 +16,10 @@ FROM scratch AS node
 COPY --from=build /image/ /
 COPY --from=build --chown=999:999 /empty/ /var/lib/warren/
 COPY --from=build --chown=999:999 /empty/ /var/lib/rabbitmq/
+# A new volume takes the owner of the folder that it covers, and belongs to root if the image has none.
+COPY --from=build --chown=999:999 /empty/ /var/lib/rabbitmq/mnesia/
+COPY --from=build --chown=999:999 /empty/ /var/log/warren/
+COPY --from=build --chown=999:999 /empty/ /var/log/rabbitmq/
 ENV WARREN_DEFAULTS_FILE=/usr/share/warren/defaults.conf
 ENV WARREN_OPTIONAL_VOLUME=/var/lib/rabbitmq/mnesia
 ENV HOME=/var/lib/rabbitmq

@@ -14,7 +14,6 @@ x-confined: &confined
 x-node: &node
   <<: *confined
   image: ${WARREN_IMAGE:-warren}
-  build: .
   stop_grace_period: 30s
 
 x-environment: &environment
@@ -25,6 +24,8 @@ x-environment: &environment
 services:
   n1:
     <<: *node
+    # Only this service builds the image. Several builds of one tag at the same time can fail.
+    build: .
     hostname: n1
     environment:
       <<: *environment
@@ -38,6 +39,7 @@ services:
       - ./deploy/compose/stream.conf:/etc/warren/conf.d/stream.conf:ro
   n2:
     <<: *node
+    pull_policy: never
     hostname: n2
     environment:
       <<: *environment
@@ -51,6 +53,7 @@ services:
       - ./deploy/compose/stream.conf:/etc/warren/conf.d/stream.conf:ro
   n3:
     <<: *node
+    pull_policy: never
     hostname: n3
     environment:
       <<: *environment

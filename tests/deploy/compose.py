@@ -13,13 +13,13 @@ import contextlib, glob, json, os, re, shutil, signal, socket, subprocess, tempf
 import pika
 import pytest
 
+from base_image import NoBase, base_tar
 from waiting import wait_until
-from warren import Cluster, Consumer, Publisher, build, check_deliveries, report_time, top
+from warren import Cluster, Consumer, Publisher, check_deliveries, report_time, top
 
 IMAGE, BASE, NODES = "warren-compose-test", "warren-compose-test-base", ("n1", "n2", "n3")
 IMAGE_BYTES_MAX = 23 * 1000 * 1000  # 20 MB on top of the C library and the shell.
 pytestmark = pytest.mark.timeout(3600)
-BASE_TAR = os.path.join(build, "compose-base.tar")
 
 
 class NoEngine(Exception):
@@ -138,33 +138,12 @@ class Engine:
         ways = (("image", "inspect"), ("pull",))
         if not self.is_ours and any(run("docker", *way, slim, check=False, timeout=600).returncode == 0 for way in ways):
             return slim
-        if not os.path.exists(BASE_TAR):
-            make_base()
-        with open(BASE_TAR) as tar:
+        with open(base_tar()) as tar:
             subprocess.run(["docker", "import", "-", BASE], check=True, stdin=tar, stdout=subprocess.DEVNULL)
         p = run("docker", "run", "--rm", "--network", "none", BASE, "true", check=False)
         if p.returncode:
             raise NoEngine("the engine runs no container: " + p.stderr.strip().splitlines()[-1])
         return BASE
-
-
-def make_base():
-    if os.geteuid() != 0 or not has("debootstrap"):
-        raise NoEngine("no base image: no registry is reached, and making one takes root and debootstrap (apt-get install debootstrap)")
-    sites = run("apt-get", "indextargets", "--format", "$(SITE)").stdout.split()
-    mirror = next((s for s in sites if s.endswith("/debian")), None)
-    if not mirror:
-        raise NoEngine("no base image: apt names no Debian mirror to make one from")
-    folder = tempfile.mkdtemp(prefix="warren-base-", dir="/var/tmp")
-    try:
-        # In namespaces of its own: what it mounts in there and what it starts ends with it, also when we are interrupted.
-        run("unshare", "--mount", "--pid", "--fork", "--kill-child", "debootstrap", "--variant=minbase", "bookworm", folder, mirror, timeout=1200)
-        run("chroot", folder, "apt-get", "clean")
-        os.makedirs(build, exist_ok=True)
-        run("tar", "-C", folder, "-cf", BASE_TAR + ".part", ".", timeout=300)
-        os.rename(BASE_TAR + ".part", BASE_TAR)
-    finally:
-        shutil.rmtree(folder, ignore_errors=True)
 
 
 # ---- the cluster -----------------------------------------------------------------------------------------------------
@@ -251,7 +230,7 @@ def cluster():
             c = Compose()
             stack.callback(c.compose, "down", "-v", "-t", "5", check=False, timeout=180)
             base = engine.base()
-        except NoEngine as reason:
+        except (NoEngine, NoBase) as reason:
             pytest.skip(str(reason))
         # With the host's network the build reaches the package mirror that the host reaches; an engine of our own has no other.
         run("docker", "build", "--network", "host", "--build-arg", f"BASE={base}", "-t", IMAGE, ".", timeout=1800)

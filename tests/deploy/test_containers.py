@@ -1,6 +1,6 @@
 """The image's files, run in a chroot, and the compose and Kubernetes files, checked against the programs.
 
-No container engine is used here; compose.py beside this file runs one.
+No container engine is used here. Beside this file, test_image.py builds the image and compose.py runs an engine.
 """
 import os
 import re
@@ -77,6 +77,20 @@ def test_the_image_follows_the_conventions_of_rabbitmqs(image, box, arguments):
         assert node.stop() == 0
 
 
+def test_the_image_has_every_folder_that_a_volume_may_cover():
+    """A volume on a folder that the image lacks belongs to root. test_image.py starts a node on one."""
+    owned = re.findall(r"^COPY .*--chown=999:999 /empty/ (\S+)/$", read("Dockerfile"), re.M)
+    named = re.findall(r"^(?:VOLUME |ENV WARREN_OPTIONAL_VOLUME=|ENV HOME=)(\S+)$", read("Dockerfile"), re.M)
+    assert len(named) == 3 and {*named, "/var/log/rabbitmq", "/var/log/warren"} <= set(owned)
+
+
+def test_one_service_of_the_compose_file_builds_the_image_for_all_nodes():
+    services = yaml.safe_load(read("docker-compose.yaml"))["services"].values()
+    builder, *others = [service for service in services if "WARREN_IMAGE" in service["image"]]
+    assert [service for service in services if "build" in service] == [builder]
+    assert [service["pull_policy"] for service in others] == ["never", "never"]
+
+
 def test_every_node_of_the_compose_file_has_a_valid_configuration(tmp_path):
     services = yaml.safe_load(re.sub(r"\$\{\w+:-([^}]*)\}", r"\1", read("docker-compose.yaml")))["services"]
     ports = [port.split(":")[1] for service in services.values() for port in service["ports"]]
@@ -87,7 +101,7 @@ def test_every_node_of_the_compose_file_has_a_valid_configuration(tmp_path):
             text = read(source)
             if target.startswith("/etc/warren/"):
                 (tmp_path / target.removeprefix("/etc/warren/")).write_text(text)
-        if "build" in service:
+        if "hostname" in service:
             env = {key: str(value) for key, value in service["environment"].items()}
             values = run(WARREN, "--check-config", tmp_path / "warren.conf", env=env)
             assert f"= warren@{service['hostname']} " in values

@@ -1,0 +1,33 @@
+"""A Debian 12 root file system to build the image on, for machines that reach no image registry."""
+import os
+import shutil
+import tempfile
+
+from commands import debian_mirror, run
+from warren import build
+
+BASE_TAR = os.path.join(build, "compose-base.tar")
+
+
+class NoBase(Exception):
+    """Why this machine cannot make one."""
+
+
+def base_tar() -> str:
+    """Makes it with debootstrap from this machine's package mirror, and keeps it for the next run."""
+    if os.path.exists(BASE_TAR):
+        return BASE_TAR
+    if os.geteuid() != 0 or not shutil.which("debootstrap"):
+        raise NoBase("making a base image takes root and debootstrap (apt-get install debootstrap)")
+    folder = tempfile.mkdtemp(prefix="warren-base-", dir="/var/tmp")
+    try:
+        # In namespaces of its own, whatever it mounts or starts ends with it, also after an interruption.
+        run("unshare", "--mount", "--pid", "--fork", "--kill-child",
+            "debootstrap", "--variant=minbase", "bookworm", folder, debian_mirror(), timeout=1200)
+        run("chroot", folder, "apt-get", "clean")
+        os.makedirs(build, exist_ok=True)
+        run("tar", "-C", folder, "-cf", BASE_TAR + ".part", ".", timeout=300)
+        os.rename(BASE_TAR + ".part", BASE_TAR)
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)
+    return BASE_TAR
