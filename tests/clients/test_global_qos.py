@@ -1,4 +1,4 @@
-"""basic.qos with `global`, where the deprecated feature global_qos is permitted. It behaves as in RabbitMQ 4.3."""
+"""basic.qos with `global`, where the deprecated feature global_qos is permitted, as in RabbitMQ 4.3."""
 import random
 
 import pika
@@ -26,8 +26,9 @@ class Client:
         self.held, self.seen, self.published = [], {}, {}
 
     def declare(self, queue, count, node="n1", **arguments):
+        arguments = {"x-queue-type": "classic", **arguments}
         with self.cluster.connect(node, virtual_host=self.vhost) as connection:
-            connection.channel().queue_declare(queue, durable=True, arguments={"x-queue-type": "classic", **arguments})
+            connection.channel().queue_declare(queue, durable=True, arguments=arguments)
         self.seen[queue], self.published[queue] = [], 0
         self.other.queue_declare(queue, passive=True)
         self.publish(queue, count)
@@ -49,12 +50,18 @@ class Client:
     def ack(self, position=0):
         self.channel.basic_ack(self.held.pop(position))
 
+    def await_message(self):
+        def has_message():
+            self.connection.process_data_events(0 if self.held else 0.5)
+            return self.held
+        wait_until(has_message, step_s=0)
+
     def expect(self, held):
         """Waits until the client holds that many, and the queues have set no others aside for it."""
         def is_settled():
             self.connection.process_data_events(0.02)
             assert len(self.held) <= held
-            rows = self.api.get(path("queues", self.vhost) + "?columns=messages_unacknowledged,messages_ready")
+            rows = self.api.get(path("queues", self.vhost))
             unseen = sum(self.published.values()) - sum(map(len, self.seen.values()))
             counts = [sum(row[key] for row in rows) for key in ("messages_unacknowledged", "messages_ready")]
             return len(self.held) == held and counts == [held, unseen]
@@ -164,14 +171,10 @@ def test_busy_queues_take_turns_and_keep_their_order(client, count):
     client.channel.basic_qos(prefetch_count=count, global_qos=True)
     client.consume(*client.seen)
 
-    def has_message():
-        client.connection.process_data_events(0 if client.held else 0.5)
-        return client.held
-
     for step in range(310):
         if step % 30 == 0 and step < 300:
             client.publish("rare", 1)
-        wait_until(has_message, step_s=0)
+        client.await_message()
         assert len(client.held) <= count
         # No queue is finished before the others have had a turn.
         assert all(client.seen[q] for q in "abc") or all(len(client.seen[q]) < 100 for q in "abc")
@@ -197,7 +200,7 @@ def test_nothing_is_lost_or_repeated_unmarked_when_leaders_die(cluster, client):
     numbers = lambda queue: {int(str(n).split()[0]) for n in client.seen[queue]}  # noqa: E731
     acks = 0
     while len(numbers("a")) + len(numbers("b")) < 120:
-        wait_until(lambda: client.connection.process_data_events(0 if client.held else 0.5) or client.held, step_s=0)
+        client.await_message()
         assert len(client.held) <= 3
         client.ack()
         acks += 1

@@ -1,6 +1,6 @@
 """The image's files, run in a chroot, and the compose and Kubernetes files, checked against the programs.
 
-No container engine is used here. Beside this file, test_image.py builds the image and compose.py runs an engine.
+No container engine is used here. test_image.py builds the image, and compose.py runs an engine.
 """
 import os
 import re

@@ -52,7 +52,7 @@ class Container:
         self.log, self.process = scratch / "output.log", None
 
     def start(self, *command):
-        # An engine gives a new volume the owner and content of the folder that it covers, or else to root.
+        # A new volume gets the owner and content of the image's folder. Otherwise root owns it.
         self.volume.mkdir()
         setup = (f"ip link set lo up && mount -t tmpfs -o mode=755 tmpfs {self.volume} && "
                  f'{{ [ ! -d {self.covered} ] || cp -a {self.covered}/. {self.volume}; }} && exec "$@"')

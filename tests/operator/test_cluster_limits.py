@@ -2,11 +2,10 @@
 
 The error texts are those of RabbitMQ 4.3.
 """
-import json
 from concurrent.futures import ThreadPoolExecutor
 
-import pika
 import pytest
+from pika.exceptions import ChannelClosedByBroker
 
 from http_api import Api, path
 from stream_client import Code, StreamClient
@@ -51,16 +50,17 @@ def test_the_queue_limit_counts_all_vhosts_and_types(cluster, api):
     reached = rf"queue limit in cluster \({QUEUES}\) is reached"
     with cluster.connect("n2", virtual_host="v") as connection:
         connection.channel().queue_declare("last", exclusive=True)
-        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match=f"406.*declare queue 'more': {reached}"):
+        with pytest.raises(ChannelClosedByBroker, match=f"406.*declare queue 'more': {reached}"):
             connection.channel().queue_declare("more", durable=True)
-        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match=reached):
+        with pytest.raises(ChannelClosedByBroker, match=reached):
             connection.channel().queue_declare("", exclusive=True)
         connection.channel().queue_declare("last", exclusive=True)
 
         assert "queue limit in cluster" in api.expect(400, "PUT", "queues/v/more", CLASSIC)["reason"]
         with StreamClient(cluster.port("n3", "stream"), vhost="v") as client:
             assert client.create("more") == Code.PRECONDITION_FAILED
-        assert "queue limit in cluster" in cluster.ctl("n3", "add_super_stream", "-p", "v", "s", check=False).stderr
+        done = cluster.ctl("n3", "add_super_stream", "-p", "v", "s", check=False)
+        assert "queue limit in cluster" in done.stderr
         api.expect(204, "DELETE", "queues/w/stream")
         connection.channel().queue_declare("more", durable=True)
 
@@ -75,7 +75,7 @@ def test_the_exchange_limit_counts_the_predeclared_ones(cluster, api):
     reached = f"cannot declare exchange 'more' in vhost 'v': exchange limit of {EXCHANGES} is reached"
     with cluster.connect("n3", virtual_host="v") as connection:
         connection.channel().exchange_declare("x0")
-        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match=f"406.*{reached}"):
+        with pytest.raises(ChannelClosedByBroker, match=f"406.*{reached}"):
             connection.channel().exchange_declare("more")
     assert api.expect(400, "PUT", "exchanges/v/more", {})["reason"] == reached
     with StreamClient(cluster.port("n1", "stream"), vhost="v") as client:
@@ -100,8 +100,9 @@ def test_the_vhost_limit_lets_existing_ones_change(cluster, api):
 def test_clients_that_race_on_all_nodes_get_exactly_the_room(cluster, api, target, body, vhost_limit, room):
     for node in NODES:
         Api(cluster, node).expect(204, "PUT", "vhosts/v", {"limits": {"max-queues": vhost_limit}})
+    clients = [Api(cluster, node) for node in NODES * 8]
     with ThreadPoolExecutor(24) as pool:
-        answers = pool.map(lambda i: Api(cluster, NODES[i % 3]).request("PUT", target.format(i), body), range(24))
+        answers = pool.map(lambda i: clients[i].request("PUT", target.format(i), body), range(24))
         assert sorted(answer.status for answer in answers) == [201] * room + [400] * (24 - room)
 
 
@@ -135,9 +136,10 @@ def test_a_restore_brings_back_what_fits_and_names_the_rest(cluster, api, tmp_pa
 
 
 def test_a_migration_above_a_limit_stops_before_it_imports(cluster, api, single):
-    Api(single).expect(204, "POST", "definitions", {"vhosts": [{"name": "m"}], "queues": queues(*"abcde", vhost="m")})
+    document = {"vhosts": [{"name": "m"}], "queues": queues(*"abcde", vhost="m")}
+    Api(single).expect(204, "POST", "definitions", document)
     url = f"http://guest:guest@127.0.0.1:{single.port('n1', 'http')}"
     done = cluster.ctl("n2", "migrate", "--from", url, "-p", "m", "--formatter", "json", check=False)
     assert done.returncode == 65
-    assert ["queue limit in cluster (4)" in json.dumps(row) for row in json.loads(done.stdout)].count(True) == 1
+    assert done.stdout.count("queue limit in cluster (4)") == 1
     assert names(api, "vhosts") == ["/", "v"]

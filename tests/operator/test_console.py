@@ -145,8 +145,8 @@ def test_dead_letters_show_their_history_and_are_all_redriven(page, api):
         api.publish(work, str(number), properties={"headers": headers, "timestamp": 86400})
     assert len(api.take(work, count=25, ackmode="reject_requeue_false")) == 25
     wait_until(lambda: api.get("queues/%2F/dead")["messages_ready"] == 25)
-    forged = ["text", [7], [{"queue": "q", "reason": "constructor", "time": 1e99, "count": {}, "exchange": []}]]
-    for value in forged:
+    odd = {"queue": "q", "reason": "constructor", "time": 1e99, "count": {}, "exchange": []}
+    for value in ("text", [7], [odd]):
         api.publish("dead", "forged", properties={"headers": {"x-death": value}})
 
     page.open("queues", "/", "dead")

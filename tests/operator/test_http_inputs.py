@@ -21,14 +21,16 @@ def api(cluster):
 
 
 def field(disposition='form-data; name="file"; filename="d.json"', content=TEXT, boundary="cut"):
-    return f"--{boundary}\r\nContent-Disposition: {disposition}\r\nContent-Type: text/plain\r\n\r\n{content}\r\n"
+    head = f"Content-Disposition: {disposition}\r\nContent-Type: text/plain\r\n"
+    return f"--{boundary}\r\n{head}\r\n{content}\r\n"
 
 
 def form(*fields, boundary="cut"):
     return "".join(fields or [field(boundary=boundary)]) + f"--{boundary}--\r\n"
 
 
-@pytest.mark.parametrize("padding, options", [(0, []), (2 << 20, []), (0, ["-H", "Transfer-Encoding: chunked"])])
+@pytest.mark.parametrize("padding, options",
+                         [(0, []), (2 << 20, []), (0, ["-H", "Transfer-Encoding: chunked"])])
 def test_curl_uploads_definitions(api, tmp_path, padding, options):
     (tmp_path / "definitions.json").write_text(TEXT.replace('"name"', " " * padding + '"vhost": "v", "name"'))
     command = ["curl", "-s", "--noproxy", "*", "-u", "guest:guest", "-w", "%{http_code}", *options,
@@ -72,7 +74,8 @@ WRONG_FORMS = {
 @pytest.mark.parametrize("cause", WRONG_FORMS)
 def test_a_wrong_form_is_refused_with_its_cause(api, cause):
     content_type, body = WRONG_FORMS[cause]
-    assert cause in api.expect(400, "POST", "definitions/v", body.encode(), {"Content-Type": content_type})["reason"]
+    refusal = api.expect(400, "POST", "definitions/v", body.encode(), {"Content-Type": content_type})
+    assert cause in refusal["reason"]
     assert api.get("queues/v") == []
 
 
@@ -80,7 +83,8 @@ def test_topic_permissions_may_name_the_default_exchange(cluster, api, single):
     wanted = [{"user": user, "vhost": "t", "exchange": "", "write": user, "read": ""} for user in ("a", "b")]
     users = [{"name": user, "password_hash": "", "tags": []} for user in ("a", "b")]
     source = Api(single)
-    source.expect(204, "POST", "definitions", {"users": users, "vhosts": [{"name": "t"}], "topic_permissions": wanted})
+    document = {"users": users, "vhosts": [{"name": "t"}], "topic_permissions": wanted}
+    source.expect(204, "POST", "definitions", document)
     cluster.ctl("n1", "migrate", "--from", f"http://guest:guest@127.0.0.1:{source.port}", "-p", "t")
     assert sorted(api.get("definitions")["topic_permissions"], key=lambda p: p["user"]) == wanted
     cluster.ctl("n1", "set_topic_permissions", "-p", "t", "guest", "", "x", "y")

@@ -160,7 +160,8 @@ def test_a_password_must_match_the_pattern(box):
     ("default_policies.operator.p.expires = 1 day", "such as 30s"),
     ("default_policies.operator.p.classic_queues.ha_mode = all", "not mirrored"),
     ("default_policies.operator.p.max_lenght = 1", "did you mean 'default_policies.operator.p.max_length'"),
-    ("credential_validator.validation_backend = rabbit_credential_validator_password_regexp", "needs a pattern"),
+    ("credential_validator.validation_backend = rabbit_credential_validator_password_regexp",
+     "needs a pattern"),
     ("default_users.a.password = abc\n"
      "credential_validator.validation_backend = rabbit_credential_validator_min_password_length",
      "'default_users.a.password' is not valid: minimum required password length is 5"),

@@ -162,9 +162,8 @@ static uint16_t control_flags(const struct queue_session *s)
     return s->head.is_transactional ? QUEUE_FLAG_TRANSACTIONAL : 0;
 }
 
-// Encodes a control command at the end of its sequence. `body` follows the fixed part.
-static uint64_t push_control(struct queue_session *s, enum queue_command_kind kind, uint16_t flags,
-                             uint32_t aux, struct span body)
+uint64_t queue_client_push(struct queue_session *s, enum queue_command_kind kind, uint16_t flags,
+                           uint32_t aux, struct span body)
 {
     struct queue_pending *pending = &s->pending[QUEUE_STREAM_CONTROL];
     uint64_t seq = queue_pending_last(pending) + 1;
@@ -178,11 +177,6 @@ static uint64_t push_control(struct queue_session *s, enum queue_command_kind ki
     }
     queue_session_mark(s);
     return seq;
-}
-
-uint64_t queue_client_push_control(struct queue_session *s, enum queue_command_kind kind, uint32_t aux, struct span body)
-{
-    return push_control(s, kind, 0, aux, body);
 }
 
 static struct queue_client_consumer *consumer_add(struct queue_session *s, uint32_t id)
@@ -216,7 +210,7 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     queue_command_checkout(&body, &known);
     uint16_t flags = (uint16_t)((c->is_no_ack ? QUEUE_FLAG_NO_ACK : 0) | (c->is_exclusive ? QUEUE_FLAG_EXCLUSIVE : 0) |
                                 (known.has_timeout ? QUEUE_FLAG_HAS_TIMEOUT : 0));
-    push_control(s, QUEUE_COMMAND_CHECKOUT, flags, c->consumer, buf_span(&body));
+    queue_client_push(s, QUEUE_COMMAND_CHECKOUT, flags, c->consumer, buf_span(&body));
     buf_deinit(&body);
 }
 
@@ -231,7 +225,7 @@ void queue_client_hand_over(struct queue_session *s, struct queue_client_consume
     buf_u32(&body, c->id);
     buf_u32(&body, sizeof(ranges) / sizeof(ranges[0]));
     buf_bytes(&body, ranges, sizeof(ranges));
-    push_control(s, QUEUE_COMMAND_CANCEL, 0, c->id, buf_span(&body));
+    queue_client_push(s, QUEUE_COMMAND_CANCEL, 0, c->id, buf_span(&body));
     buf_deinit(&body);
 }
 
@@ -245,10 +239,10 @@ static void session_cancel(struct queue_session *s, uint32_t consumer)
     if (c->is_single_active && c->is_ready && queue_service_is_fourth_level(s->service)) {
         // The deliveries that are on their way arrive before the answer to this empty settle. The hand-over follows it.
         const uint32_t ranges = 0;
-        push_control(s, QUEUE_COMMAND_SETTLE, 0, consumer, span_of(&ranges, sizeof(ranges)));
+        queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, consumer, span_of(&ranges, sizeof(ranges)));
         return;
     }
-    push_control(s, QUEUE_COMMAND_CANCEL, 0, consumer, span_of(&consumer, sizeof(consumer)));
+    queue_client_push(s, QUEUE_COMMAND_CANCEL, 0, consumer, span_of(&consumer, sizeof(consumer)));
 }
 
 static void query_add(struct queue_session *s, uint8_t kind, uint64_t token, bool is_no_ack)
@@ -373,7 +367,7 @@ static void give_up_questions(struct queue_session *s)
         if (item->kind == QUEUE_COMMAND_CHECKOUT || item->kind == QUEUE_COMMAND_GET ||
             item->kind == QUEUE_COMMAND_PURGE) {
             const uint32_t ranges = 0;
-            push_control(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
+            queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
         } else {
             assert(!item->block);
             memcpy(queue_pending_push(&s->pending[QUEUE_STREAM_CONTROL], item->len, item->kind, item->aux), item->ptr,
@@ -393,7 +387,7 @@ static void session_close(struct queue_session *s)
         // The end waits for the acknowledgements, and the leader does not hurry those by itself.
         const uint32_t ranges = 0;
         push_settles(s);
-        push_control(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
+        queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
     }
     queue_session_mark(s);
 }
@@ -543,14 +537,7 @@ static void flow_control(struct queue_session *s)
         if (c->taken - c->told >= QUEUE_TAKEN_STEP_BYTES) {
             send_taken(s, c);
         }
-        if (c->unsent_grant > 0) {
-            queue_credit_send_grant(s, c);
-        }
-        if (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP && !c->is_cancelling) {
-            uint32_t body[2] = {c->id, c->uncredited};
-            c->uncredited = 0;
-            push_control(s, QUEUE_COMMAND_CREDIT, 0, c->id, span_of(body, sizeof(body)));
-        }
+        queue_credit_send(s, c);
     }
     if (s->is_pause_dirty) {
         send_pause(s);
@@ -569,7 +556,7 @@ static void push_query(struct queue_session *s)
         if (y->kind == QUEUE_COMMAND_GET && !map_get(&s->consumers, 0)) {
             consumer_add(s, 0)->is_ready = true;
         }
-        y->seq = push_control(s, y->kind, y->is_no_ack ? QUEUE_FLAG_NO_ACK : 0, 0, (struct span){0});
+        y->seq = queue_client_push(s, y->kind, y->is_no_ack ? QUEUE_FLAG_NO_ACK : 0, 0, (struct span){0});
     }
 }
 
@@ -594,7 +581,7 @@ static void push_end(struct queue_session *s)
         }
     }
     s->is_end_sent = true;
-    push_control(s, QUEUE_COMMAND_END, 0, 0, buf_span(&body));
+    queue_client_push(s, QUEUE_COMMAND_END, 0, 0, buf_span(&body));
     buf_deinit(&body);
 }
 

@@ -25,7 +25,7 @@ static uint64_t push_window(struct queue_session *s, struct queue_client_consume
     if (returned) {
         buf_bytes(&body, returned, sizeof(*returned));
     }
-    const uint64_t seq = queue_client_push_control(s, QUEUE_COMMAND_CREDIT, c->id, buf_span(&body));
+    const uint64_t seq = queue_client_push(s, QUEUE_COMMAND_CREDIT, 0, c->id, buf_span(&body));
     buf_deinit(&body);
     c->has_credit = credit > 0;
     c->uncredited = c->unsent_grant = 0;
@@ -73,13 +73,22 @@ void queue_session_grant(struct queue_session *s, uint32_t consumer, uint32_t co
     }
 }
 
-void queue_credit_send_grant(struct queue_session *s, struct queue_client_consumer *c)
+static uint64_t push_credit(struct queue_session *s, const struct queue_client_consumer *c, uint32_t count)
 {
-    const uint32_t body[2] = {c->id, c->unsent_grant};
+    const uint32_t body[2] = {c->id, count};
+    return queue_client_push(s, QUEUE_COMMAND_CREDIT, 0, c->id, span_of(body, sizeof(body)));
+}
+
+// A consumer without a prefetch count has its credit topped up as its socket takes the deliveries.
+void queue_credit_send(struct queue_session *s, struct queue_client_consumer *c)
+{
+    if (c->unsent_grant > 0 && find_running(s, c->id)) {
+        c->granted_seq = push_credit(s, c, c->unsent_grant);
+    }
     c->unsent_grant = 0;
-    if (find_running(s, c->id)) {
-        c->granted_seq =
-            queue_client_push_control(s, QUEUE_COMMAND_CREDIT, c->id, span_of(body, sizeof(body)));
+    if (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP && !c->is_cancelling) {
+        push_credit(s, c, c->uncredited);
+        c->uncredited = 0;
     }
 }
 

@@ -218,13 +218,13 @@ void queue_session_end_waits(struct queue_session *s);  // Those whose commands 
 void queue_client_publishes_applied(struct queue_session *s, uint64_t through, const struct queue_seq_range *rejected, uint32_t count);
 void queue_client_tell_ended(struct queue_session *s, bool is_deleted);  // Calls consumer_lost and ended.
 
-// Hands in a control command without flags, and returns its seq.
-uint64_t queue_client_push_control(struct queue_session *s, enum queue_command_kind kind, uint32_t aux, struct span body);
+// Encodes a control command at the end of its sequence, and returns its seq. `body` follows the fixed part.
+uint64_t queue_client_push(struct queue_session *s, enum queue_command_kind kind, uint16_t flags, uint32_t aux, struct span body);
 
 // queue_credit.c
 void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer *c);  // `admits` has refused a delivery.
 void queue_credit_applied(struct queue_session *s, uint32_t consumer, uint64_t seq);   // Of a QUEUE_COMMAND_CREDIT.
-void queue_credit_send_grant(struct queue_session *s, struct queue_client_consumer *c);
+void queue_credit_send(struct queue_session *s, struct queue_client_consumer *c);      // The credit that is due, if any.
 
 // queue_home.c
 bool queue_home_is_down(const struct queue_link *l);        // Always false for a replicated queue.

@@ -69,7 +69,8 @@ function RedriveAll({ target, name, filter }) {
         const query = form.has("only_matches") ? `?${filter.slice(1)}` : "";
         const body = { trust_headers: form.has("trust_headers") };
         const { removed, skipped } = await (await change("POST", `${target}/redrive${query}`, body)).json();
-        const rest = skipped > 0 ? ` Left ${plural(skipped, "message")} with no known queue to go back to.` : "";
+        const rest =
+            skipped > 0 ? ` Left ${plural(skipped, "message")} with no known queue to go back to.` : "";
         return `Redrove ${plural(removed, "message")}.${rest}`;
     }
     return (

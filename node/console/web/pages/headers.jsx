@@ -25,7 +25,7 @@ export function timeOf(seconds) {
 /** @param {Message} message */
 const headersOf = ({ properties: { headers } }) => (isTable(headers) ? headers : {});
 
-/** The latest comes first. Empty unless x-death has the form that a broker gives it. @param {Message} message */
+/** The latest first. Empty unless x-death has the form that a broker gives it. @param {Message} message */
 function deathsOf(message) {
     const deaths = headersOf(message)["x-death"];
     const isDeath = (/** @type {unknown} */ d) =>
@@ -46,7 +46,8 @@ function Value({ value, depth }) {
         <ul className="pairs">
             {entries.map(([key, inner]) => (
                 <li key={key}>
-                    <span>{isTable(value) ? key : `[${key}]`}:</span> <Value value={inner} depth={depth + 1} />
+                    <span>{isTable(value) ? key : `[${key}]`}:</span>{" "}
+                    <Value value={inner} depth={depth + 1} />
                 </li>
             ))}
         </ul>

@@ -20,9 +20,10 @@ const FEATURES = {
     "max age": ["max-age"],
 };
 
-/** One line for each argument or policy key that turns a feature on. @param {Queue} queue @param {string} key */
+/** The argument and the policy key, if they turn it on. @param {Queue} queue @param {string} key */
 function sourcesOf({ arguments: given = {}, effective_policy_definition: policy = {} }, key) {
-    const isOn = (/** @type {unknown} */ value) => value !== undefined && value !== false && value !== "disabled";
+    const isOn = (/** @type {unknown} */ value) =>
+        value !== undefined && value !== false && value !== "disabled";
     return [
         ...(isOn(given[`x-${key}`]) ? [`Argument x-${key}: ${text(given[`x-${key}`])}`] : []),
         ...(isOn(policy[key]) ? [`Policy key ${key}: ${text(policy[key])}`] : []),
