@@ -48,7 +48,7 @@ class Container:
         self.name, self.volume = run(*BUILDAH, "from", image).strip(), scratch / "volume"
         self.config = json.loads(run(*BUILDAH, "inspect", self.name))["Docker"]["config"]
         self.covered = run(*BUILDAH, "mount", self.name).strip() + folder
-        self.run = [*BUILDAH, "run", "--isolation", "chroot", "-v", f"{self.volume}:{folder}", self.name, "--"]
+        self.run = [*BUILDAH, "run", "--isolation", "chroot", f"-v={self.volume}:{folder}", self.name, "--"]
         self.log, self.process = scratch / "output.log", None
 
     def start(self, *command):

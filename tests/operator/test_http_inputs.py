@@ -113,7 +113,8 @@ def test_names_with_a_nul_are_used_whole(cluster, api, kind):
     name, arguments = "a\0b", {"durable": True, "arguments": {"x-queue-type": kind}}
     for queue in ("a", name):
         api.put(path("queues", "v", queue), arguments | {"node": "n2@localhost"})
-        api.publish(queue, queue, "v")
+        # n1 learns of the queue a moment after n2 has declared it.
+        wait_until(lambda: api.publish(queue, queue, "v")["routed"])
     for exchange in ("x", "x\0y"):
         api.put(path("exchanges", "v", exchange), {})
     target, bindings = path("queues", "v", name), path("bindings", "v", "e", "x\0y", "q", name)
