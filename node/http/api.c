@@ -159,7 +159,8 @@ static void begin(struct http_request *r)
         return;
     }
     const plugin_set plugins = mgmt_plugins(r->server->config->mgmt);
-    const char *plugin = r->segments_count > 0 ? plugin_missing_for_api(plugins, r->segments[0]) : NULL;
+    const char *plugin =
+        r->segments_count > 0 ? plugin_missing_for_api(plugins, (const char *)r->segments[0].ptr) : NULL;
     if (plugin) {
         http_fail(r, 404, "the plugin %s is disabled on this node", plugin);
         return;
