@@ -2,12 +2,14 @@
 import gzip
 import json
 import re
+import time
 
 import pika
 import pytest
 from selenium.webdriver.common.keys import Keys
 
 from browser import Browser
+from history import next_sample
 from http_api import Api, path
 from waiting import wait_until
 from warren import Cluster
@@ -171,6 +173,78 @@ def test_dead_letters_show_their_history_and_are_all_redriven(page, api):
     assert sorted(int(m["payload"]) for m in api.take(work, count=30)) == list(range(25))
     for name in (work, "dead"):
         api.expect(204, "DELETE", path("queues", "/", name))
+
+
+# The share of a chart's width between the first and the last place where one of its lines is above zero.
+RAISED_SHARE = """
+const [canvas, line] = arguments;
+const hex = getComputedStyle(canvas).getPropertyValue(`--series-${line}`).trim();
+const color = [1, 3, 5].map((at) => parseInt(hex.slice(at, at + 2), 16));
+const { data, width } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+const drawn = [];
+for (let i = 0; i < data.length; i += 4) {
+    if (data[i + 3] > 200 && color.every((part, k) => Math.abs(data[i + k] - part) < 12)) {
+        drawn.push({ x: (i / 4) % width, y: Math.floor(i / 4 / width) });
+    }
+}
+const extent = (pixels) => Math.max(...pixels.map((p) => p.x)) - Math.min(...pixels.map((p) => p.x));
+const raised = drawn.filter((p) => p.y < drawn.at(-1).y - 4);
+return raised.length > 0 ? extent(raised) / extent(drawn) : 0;
+"""
+
+
+def raised_share(page, title, line=0):
+    """Waits until the line of the chart has been drawn above zero."""
+    def share():
+        return page.driver.execute_script(RAISED_SHARE, page.find(f"{card(title)}//canvas"), line)
+
+    return page.wait(share, f"a line in {title}")
+
+
+@pytest.mark.parametrize("seconds", [12, pytest.param(120, marks=pytest.mark.long)])
+def test_charts_open_with_the_traffic_that_came_before(page, api, cluster, seconds):
+    vhost = f"charted {seconds}"
+    api.put(path("vhosts", vhost))
+    declare(api, "busy", vhost=vhost)
+    page.open("definitions")
+    with cluster.connect("n2", virtual_host=vhost, heartbeat=0) as connection:
+        channel = connection.channel()
+        began = time.monotonic()
+        while time.monotonic() < began + seconds:
+            channel.basic_publish("", "busy", b"x")
+            channel.basic_publish("amq.direct", "nowhere", b"x")
+            connection.sleep(0.1)
+        channel.queue_declare("busy", passive=True)
+        took = time.monotonic() - began
+        next_sample(api)
+
+        page.open("queues", vhost, "busy")
+        page.see("10 min", "[aria-pressed=true]")
+        assert seconds - 10 <= raised_share(page, "Messages per second") * 600 <= took + 15
+        assert raised_share(page, "Queued messages") * 600 >= seconds - 10
+
+        page.open("vhosts")
+        page.click(vhost)
+        assert raised_share(page, "Redelivered or unroutable", line=2)
+        page.open("")
+        assert raised_share(page, "Redelivered or unroutable", line=2)
+        page.open("exchanges", vhost, "amq.direct")
+        assert raised_share(page, "Messages per second")
+        (name,) = [c["name"] for c in api.get(path("vhosts", vhost, "connections"))]
+        page.open("connections", name)
+        assert raised_share(page, "Bytes per second")
+        page.click(f"{name} (1)")
+        assert raised_share(page, "Redelivered or unroutable", line=2)
+
+        page.open("queues", vhost, "busy")
+        page.click("1 day")
+        page.see("One point every 30 min")
+        assert raised_share(page, "Queued messages")
+        page.open("connections", name)
+        page.see("1 h", "[aria-pressed=true]")
+        page.click("10 min")
+        page.open("")
+    api.expect(204, "DELETE", path("vhosts", vhost))
 
 
 def test_a_name_that_a_browser_would_resolve_is_refused(page):

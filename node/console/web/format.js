@@ -8,14 +8,12 @@ export const count = (n) => n?.toLocaleString("en", { maximumFractionDigits: n <
 /** @param {number} n @param {string} noun */
 export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
 
-/** @param {MessageStats | undefined} stats @param {string} key */
-export function rate(stats, key) {
-    const details = stats?.[`${key}_details`];
-    return typeof details === "object" ? details.rate : 0;
-}
+/** @param {object | undefined} owner @param {string} key */
+export const details = (owner, key) =>
+    /** @type {Record<string, Details | undefined> | undefined} */ (owner)?.[`${key}_details`];
 
-/** @param {MessageStats | undefined} stats @param {string} key */
-export const perSecond = (stats, key) => `${count(rate(stats, key))}/s`;
+/** @param {object | undefined} owner @param {string} key */
+export const perSecond = (owner, key, format = count) => `${format(details(owner, key)?.rate ?? 0)}/s`;
 
 /** @param {number | undefined} n */
 export function bytes(n) {

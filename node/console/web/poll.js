@@ -1,10 +1,11 @@
-// Keeps answers of the API fresh, and samples them for charts because the API has no history.
+// Keeps answers of the API fresh.
 import { createContext, useContext, useEffect, useState } from "react";
 import { events, request } from "./api.js";
-import { rate } from "./format.js";
 
-export const HISTORY_MS = 10 * 60 * 1000;
 const TIMEOUT_MS = 30 * 1000;
+
+/** When the node gave an answer, by its own clock and to the second. @type {WeakMap<object, number>} */
+export const answerTimes = new WeakMap();
 
 /** The seconds between two requests. 0 pauses. */
 export const IntervalContext = createContext(5);
@@ -68,29 +69,10 @@ async function fetchState(target, signal) {
     try {
         const response = await request("GET", target, { signal });
         const missing = response.headers.get("X-Warren-Missing-Nodes")?.split(", ") ?? [];
-        return { data: await response.json(), missing };
+        const data = await response.json();
+        answerTimes.set(Object(data), Date.parse(response.headers.get("Date") ?? ""));
+        return { data, missing };
     } catch (error) {
         return { error: /** @type {import("./api.js").ApiError} */ (error), missing: [] };
     }
-}
-
-/** @typedef {{time: number, values: Record<string, number | undefined>}} Sample */
-
-/** Records a sample whenever `flow` is a new object. @param {Flow | undefined} flow */
-export function useHistory(flow) {
-    const [history, setHistory] = useState(/** @type {Sample[]} */ ([]));
-    useEffect(() => {
-        if (flow) {
-            const time = Date.now();
-            const values = {
-                ready: flow.messages_ready,
-                unacked: flow.messages_unacknowledged,
-                publish: rate(flow.message_stats, "publish"),
-                deliver: rate(flow.message_stats, "deliver_get"),
-                ack: rate(flow.message_stats, "ack"),
-            };
-            setHistory((old) => [...old.filter((s) => s.time > time - HISTORY_MS), { time, values }]);
-        }
-    }, [flow]);
-    return history;
 }

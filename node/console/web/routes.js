@@ -12,7 +12,7 @@ import { PoliciesPage } from "./pages/policies.jsx";
 import { QueuePage } from "./pages/queue.jsx";
 import { QueuesPage } from "./pages/queues.jsx";
 import { UsersPage } from "./pages/users.jsx";
-import { VhostsPage } from "./pages/vhosts.jsx";
+import { VhostPage, VhostsPage } from "./pages/vhosts.jsx";
 
 /**
  * @typedef {object} Route
@@ -41,7 +41,7 @@ export const MENU = {
         { id: "consumers", label: "Consumers", page: ConsumersPage },
     ],
     Administration: [
-        { id: "vhosts", label: "Virtual hosts", page: VhostsPage },
+        { id: "vhosts", label: "Virtual hosts", page: VhostsPage, detail: VhostPage },
         { id: "users", label: "Users", tag: "administrator", page: UsersPage },
         { id: "permissions", label: "Permissions", tag: "administrator", page: PermissionsPage },
         { id: "limits", label: "Limits", page: LimitsPage },

@@ -7,8 +7,7 @@ import { createContext, useContext } from "react";
  * @property {(tag: Tag) => boolean} may Whether the user has this tag or a stronger one.
  * @property {string} vhost The one chosen in the header; "" means all.
  * @property {string[]} vhosts
- * @property {Overview} overview
- * @property {import("./poll.js").Sample[]} history Of the overview, since the login.
+ * @property {Overview} overview It has samples while the overview page is open.
  */
 
 export const SessionContext = createContext(/** @type {Session | null} */ (null));

@@ -1,7 +1,8 @@
 // The frame around every page: the menu, the header and the notices about the cluster as a whole.
-import { useEffect, useMemo, useRef, useState } from "react";
+import { useEffect, useRef, useState } from "react";
 import { logOut } from "./api.js";
-import { IntervalContext, useHistory, usePoll } from "./poll.js";
+import { rangeQuery, useRange } from "./history.js";
+import { IntervalContext, usePoll } from "./poll.js";
 import { href, useRoute, useVisit } from "./router.js";
 import { MENU } from "./routes.js";
 import { hasTag, SessionContext, useSession } from "./session.js";
@@ -34,20 +35,12 @@ export function Shell() {
 function Frame({ chooser }) {
     /** @type {import("./poll.js").Polled<User>} */
     const me = usePoll("whoami");
+    const range = useRange();
+    const hasCharts = useRoute()[0] === "";
     /** @type {import("./poll.js").Polled<Overview>} */
-    const { data: overview, error, missing } = usePoll("overview");
+    const { data: overview, error, missing } = usePoll(hasCharts ? `overview?${rangeQuery(range)}` : "overview");
     /** @type {import("./poll.js").Polled<Vhost[]>} */
     const listed = usePoll("vhosts?columns=name");
-    const history = useHistory(
-        useMemo(
-            () =>
-                overview && {
-                    ...(overview.uncounted_queues === 0 && overview.queue_totals),
-                    message_stats: overview.message_stats,
-                },
-            [overview],
-        ),
-    );
     const [chosen, setChosen] = useState(() => sessionStorage.getItem("warren.vhost") ?? "");
     useEffect(() => sessionStorage.setItem("warren.vhost", chosen), [chosen]);
     const theme = useTheme();
@@ -60,7 +53,7 @@ function Frame({ chooser }) {
     const vhost = vhosts.includes(chosen) ? chosen : "";
     const may = (/** @type {Tag} */ tag) => hasTag(tags, tag);
     return (
-        <SessionContext.Provider value={{ user, may, vhost, vhosts, overview, history }}>
+        <SessionContext.Provider value={{ user, may, vhost, vhosts, overview }}>
             <div className="shell">
                 <button className="skip" onClick={() => document.querySelector("main")?.focus()}>
                     Skip to content

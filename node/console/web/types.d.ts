@@ -2,8 +2,13 @@
 
 type Table = Record<string, unknown>;
 type Counts = Record<string, number>;
-type MessageStats = Record<string, number | { rate: number } | undefined>;
+type MessageStats = Record<string, number | Details | undefined>;
 type Tag = "management" | "policymaker" | "monitoring" | "administrator";
+
+interface Details {
+    rate: number;
+    samples?: { sample: number; timestamp: number }[];
+}
 
 interface Page<Row> {
     items: Row[];
@@ -187,7 +192,7 @@ interface Channel extends Named {
     prefetch_count: number;
     messages_unacknowledged: number;
     messages_unconfirmed: number;
-    message_stats?: Counts;
+    message_stats?: MessageStats;
     connection_details?: { name: string };
     consumer_details?: Consumer[];
 }
@@ -214,7 +219,7 @@ interface Permission {
     write: string;
     read: string;
 }
-interface Vhost {
+interface Vhost extends Flow {
     name: string;
     description?: string;
     tags?: string[];

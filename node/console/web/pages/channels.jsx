@@ -1,22 +1,18 @@
 // Channels, and the consumers on them.
 import { inVhost, path } from "../api.js";
 import { count, flagged } from "../format.js";
-import { usePoll } from "../poll.js";
+import { CLIENT_RANGES, useSampled } from "../history.js";
 import { href } from "../router.js";
 import { useSession } from "../session.js";
+import { ChannelCharts } from "../ui/chart.jsx";
 import { Badge, Badges, Card, Facts, Heading, Loaded, State } from "../ui/layout.jsx";
-import { PagedTable, Table } from "../ui/table.jsx";
+import { PagedTable, rateColumn, Table } from "../ui/table.jsx";
 
 /** @param {number} n */
 const prefetch = (n) => (n > 0 ? count(n) : "no limit");
 
-/** @param {Channel} channel */
-const delivered = ({ message_stats: stats = {} }) =>
-    ["deliver", "deliver_no_ack", "get", "get_no_ack"].reduce((total, key) => total + (stats[key] ?? 0), 0);
-
 /** @type {import("../ui/table.jsx").Column<Channel>[]} */
-export const CHANNEL_COLUMNS = [
-    { label: "Name", sort: "name", cell: (c) => <a href={href("channels", c.name)}>{c.name}</a> },
+const FACT_COLUMNS = [
     { label: "User", sort: "user", cell: (c) => c.user },
     { label: "Vhost", sort: "vhost", cell: (c) => c.vhost },
     { label: "Mode", cell: (c) => <Badge>{c.confirm ? "confirm" : c.transactional ? "tx" : "plain"}</Badge> },
@@ -33,13 +29,15 @@ export const CHANNEL_COLUMNS = [
         isNumber: true,
         cell: (c) => count(c.messages_unconfirmed),
     },
-    {
-        label: "Published",
-        sort: "message_stats.publish",
-        isNumber: true,
-        cell: (c) => count(c.message_stats?.publish ?? 0),
-    },
-    { label: "Delivered", isNumber: true, cell: (c) => count(delivered(c)) },
+];
+
+/** @type {import("../ui/table.jsx").Column<Channel>[]} */
+export const CHANNEL_COLUMNS = [
+    { label: "Name", sort: "name", cell: (c) => <a href={href("channels", c.name)}>{c.name}</a> },
+    ...FACT_COLUMNS,
+    rateColumn("Publish", "message_stats.publish"),
+    rateColumn("Deliver", "message_stats.deliver_get"),
+    rateColumn("Ack", "message_stats.ack"),
 ];
 
 /** @type {import("../ui/table.jsx").Column<Consumer>[]} */
@@ -121,7 +119,7 @@ export function ChannelsPage() {
 /** @param {{names: string[]}} props */
 export function ChannelPage({ names: [name] }) {
     /** @type {import("../poll.js").Polled<Channel>} */
-    const polled = usePoll(path`channels/${name}`);
+    const polled = useSampled(path`channels/${name}`, CLIENT_RANGES);
     const connection = polled.data?.connection_details?.name;
     return (
         <>
@@ -129,6 +127,7 @@ export function ChannelPage({ names: [name] }) {
             <Loaded from={polled}>
                 {(channel) => (
                     <>
+                        <ChannelCharts channel={channel} />
                         <Card title="Details">
                             <Facts
                                 of={{
@@ -139,8 +138,10 @@ export function ChannelPage({ names: [name] }) {
                                     Node: channel.node,
                                     Prefetch: prefetch(channel.prefetch_count),
                                     ...Object.fromEntries(
-                                        CHANNEL_COLUMNS.slice(1).map((c) => [c.label, c.cell(channel)]),
+                                        FACT_COLUMNS.map((c) => [c.label, c.cell(channel)]),
                                     ),
+                                    Published: count(Number(channel.message_stats?.publish ?? 0)),
+                                    Delivered: count(Number(channel.message_stats?.deliver_get ?? 0)),
                                 }}
                             />
                         </Card>

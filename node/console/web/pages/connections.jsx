@@ -1,14 +1,17 @@
 import { change, path } from "../api.js";
 import { bytes, count, duration } from "../format.js";
+import { CLIENT_RANGES, useSampled } from "../history.js";
 import { usePoll } from "../poll.js";
 import { go, href } from "../router.js";
 import { useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
+import { ConnectionCharts } from "../ui/chart.jsx";
 import { Badge, Card, Facts, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
-import { PagedTable, Table } from "../ui/table.jsx";
+import { PagedTable, rateColumn, Table } from "../ui/table.jsx";
 import { CHANNEL_COLUMNS } from "./channels.jsx";
 
-const FIELDS = "name,user_provided_name,vhost,user,node,state,protocol,ssl,channels,recv_oct,send_oct";
+const FIELDS = "name,user_provided_name,vhost,user,node,state,protocol,ssl,channels," +
+    "recv_oct_details,send_oct_details";
 
 /** @type {import("../ui/table.jsx").Column<Connection>[]} */
 const COLUMNS = [
@@ -37,8 +40,8 @@ const COLUMNS = [
         ),
     },
     { label: "Channels", sort: "channels", isNumber: true, cell: (c) => count(c.channels) },
-    { label: "Received", sort: "recv_oct", isNumber: true, cell: (c) => bytes(c.recv_oct) },
-    { label: "Sent", sort: "send_oct", isNumber: true, cell: (c) => bytes(c.send_oct) },
+    rateColumn("Received", "recv_oct", bytes),
+    rateColumn("Sent", "send_oct", bytes),
 ];
 
 export function ConnectionsPage() {
@@ -77,7 +80,7 @@ export function ConnectionPage({ names: [name] }) {
     const { user, may } = useSession();
     const target = path`connections/${name}`;
     /** @type {import("../poll.js").Polled<Connection>} */
-    const polled = usePoll(target);
+    const polled = useSampled(target, CLIENT_RANGES);
     /** @type {import("../poll.js").Polled<Channel[]>} */
     const channels = usePoll(`${target}/channels`);
     const known = polled.data;
@@ -89,6 +92,7 @@ export function ConnectionPage({ names: [name] }) {
             <Loaded from={polled}>
                 {(c) => (
                     <>
+                        <ConnectionCharts connection={c} />
                         <div className="columns">
                             <Card title="Details">
                                 <Facts

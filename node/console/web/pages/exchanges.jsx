@@ -1,12 +1,13 @@
 import { change, exchangeSegment, inVhost, path } from "../api.js";
-import { exchangeName, flagged, perSecond } from "../format.js";
-import { usePoll } from "../poll.js";
+import { exchangeName, flagged } from "../format.js";
+import { useSampled } from "../history.js";
 import { go, href } from "../router.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
+import { ExchangeCharts } from "../ui/chart.jsx";
 import { Check, Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Badge, Badges, Card, Facts, Heading, Loaded, pairs } from "../ui/layout.jsx";
-import { PagedTable } from "../ui/table.jsx";
+import { PagedTable, rateColumn } from "../ui/table.jsx";
 import { Bindings } from "./bindings.jsx";
 import { EXCHANGE_ARGUMENTS } from "./known_keys.js";
 import { Publish } from "./messages.jsx";
@@ -61,18 +62,8 @@ export function ExchangesPage() {
         { label: "Type", sort: "type", cell: (x) => x.type },
         { label: "Features", cell: features },
         { label: "Policy", sort: "policy", cell: (x) => x.policy },
-        {
-            label: "In",
-            sort: "message_stats.publish_in_details.rate",
-            isNumber: true,
-            cell: (x) => perSecond(x.message_stats, "publish_in"),
-        },
-        {
-            label: "Out",
-            sort: "message_stats.publish_out_details.rate",
-            isNumber: true,
-            cell: (x) => perSecond(x.message_stats, "publish_out"),
-        },
+        rateColumn("In", "message_stats.publish_in"),
+        rateColumn("Out", "message_stats.publish_out"),
     ];
     return (
         <>
@@ -93,7 +84,7 @@ export function ExchangesPage() {
 export function ExchangePage({ names: [vhost, name = ""] }) {
     const target = path`exchanges/${vhost}/${exchangeSegment(name)}`;
     /** @type {import("../poll.js").Polled<Exchange>} */
-    const polled = usePoll(target);
+    const polled = useSampled(target);
     const known = polled.data;
     const isBuiltIn = name === "" || name.startsWith("amq.");
     return (
@@ -119,6 +110,7 @@ export function ExchangePage({ names: [vhost, name = ""] }) {
             <Loaded from={polled}>
                 {(exchange) => (
                     <>
+                        <ExchangeCharts exchange={exchange} />
                         <Card title="Details">
                             <Facts
                                 of={{
@@ -126,8 +118,6 @@ export function ExchangePage({ names: [vhost, name = ""] }) {
                                     "Features": features(exchange),
                                     "Arguments": pairs(exchange.arguments),
                                     "Policy": exchange.policy || "none",
-                                    "Messages in": perSecond(exchange.message_stats, "publish_in"),
-                                    "Messages out": perSecond(exchange.message_stats, "publish_out"),
                                 }}
                             />
                         </Card>

@@ -1,7 +1,7 @@
 import { count, UNKNOWN } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
-import { FlowCharts } from "../ui/chart.jsx";
+import { OverviewCharts } from "../ui/chart.jsx";
 import { Card, Heading, Loaded, Tiles } from "../ui/layout.jsx";
 import { Findings } from "./findings.jsx";
 import { NodeTable } from "./nodes.jsx";
@@ -9,7 +9,7 @@ import { NodeTable } from "./nodes.jsx";
 const TOTALS = ["Queues", "Exchanges", "Connections", "Channels"];
 
 export function OverviewPage() {
-    const { overview, history, may } = useSession();
+    const { overview, may } = useSession();
     /** @type {import("../poll.js").Polled<ClusterNode[]>} */
     const nodes = usePoll(may("monitoring") ? "nodes" : null);
     const scope = may("monitoring") ? "The whole cluster" : "Your virtual hosts";
@@ -33,7 +33,7 @@ export function OverviewPage() {
                 ]}
             />
             <Findings />
-            <FlowCharts history={history} />
+            <OverviewCharts overview={overview} />
             {may("monitoring") && (
                 <Card title="Nodes">
                     <Loaded from={nodes}>{(rows) => <NodeTable nodes={rows} />}</Loaded>

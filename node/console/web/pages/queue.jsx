@@ -2,11 +2,11 @@
 import { useState } from "react";
 import { change, path } from "../api.js";
 import { bytes, count, flagged } from "../format.js";
-import { useHistory, usePoll } from "../poll.js";
+import { useSampled } from "../history.js";
 import { go } from "../router.js";
 import { useQueueType } from "../session.js";
 import { Action } from "../ui/action.jsx";
-import { FlowCharts } from "../ui/chart.jsx";
+import { QueueCharts } from "../ui/chart.jsx";
 import { Check } from "../ui/form.jsx";
 import { Badge, Badges, Card, Facts, Heading, Loaded, Notice, pairs, State, Tiles } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
@@ -92,8 +92,7 @@ function Settings({ queue }) {
 /** @param {{names: string[]}} props */
 export function QueuePage({ names: [vhost, name = ""] }) {
     /** @type {import("../poll.js").Polled<Queue>} */
-    const polled = usePoll(path`queues/${vhost}/${name}`);
-    const history = useHistory(polled.data);
+    const polled = useSampled(path`queues/${vhost}/${name}`);
     const [messages, setMessages] = useState(/** @type {Message[] | null} */ (null));
     const known = polled.data;
     const isLog = useQueueType(known?.type)?.log;
@@ -128,7 +127,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                                 ["Consumers", count(queue.consumers)],
                             ]}
                         />
-                        <FlowCharts history={history} />
+                        <QueueCharts queue={queue} />
                         {!isLog && <Browse vhost={vhost} name={name} />}
                         <Replicas queue={queue} />
                         <div className="columns">

@@ -1,10 +1,13 @@
 import { change, path, requireUnused } from "../api.js";
 import { count } from "../format.js";
+import { useSampled } from "../history.js";
+import { href } from "../router.js";
 import { useQueueTypes, useSession } from "../session.js";
 import { Action } from "../ui/action.jsx";
+import { VhostCharts } from "../ui/chart.jsx";
 import { Check, Field, Select } from "../ui/form.jsx";
-import { Badge, Badges, Heading } from "../ui/layout.jsx";
-import { PagedTable } from "../ui/table.jsx";
+import { Badge, Badges, Heading, Loaded, Tiles } from "../ui/layout.jsx";
+import { PagedTable, rateColumn } from "../ui/table.jsx";
 
 /** Adds a vhost, or edits the given one. @param {{vhost?: Vhost}} props */
 function EditVhost({ vhost }) {
@@ -85,7 +88,7 @@ export function VhostsPage() {
             sort: "name",
             cell: (v) => (
                 <>
-                    <b>{v.name}</b> {v.protected_from_deletion && <Badge>protected</Badge>}
+                    <a href={href("vhosts", v.name)}>{v.name}</a> {v.protected_from_deletion && <Badge>protected</Badge>}
                 </>
             ),
         },
@@ -93,6 +96,8 @@ export function VhostsPage() {
         { label: "Tags", cell: (v) => <Badges words={v.tags ?? []} /> },
         { label: "Default type", cell: (v) => types.find((t) => t.name === v.default_queue_type)?.name },
         { label: "Messages", isNumber: true, cell: (v) => count(totals[v.name]?.messages) },
+        rateColumn("Publish", "message_stats.publish"),
+        rateColumn("Deliver", "message_stats.deliver_get"),
         {
             label: "",
             isHidden: !may("administrator"),
@@ -113,6 +118,31 @@ export function VhostsPage() {
                 identify={(v) => [v.name]}
                 empty="You have access to no virtual host."
             />
+        </>
+    );
+}
+
+/** @param {{names: string[]}} props */
+export function VhostPage({ names: [name] }) {
+    /** @type {import("../poll.js").Polled<Vhost>} */
+    const polled = useSampled(path`vhosts/${name}`);
+    return (
+        <>
+            <Heading title={name} back={["vhosts", "Virtual hosts"]} note={polled.data?.description} />
+            <Loaded from={polled}>
+                {(vhost) => (
+                    <>
+                        <Tiles
+                            of={[
+                                ["Messages", count(vhost.messages)],
+                                ["Ready", count(vhost.messages_ready)],
+                                ["Unacknowledged", count(vhost.messages_unacknowledged)],
+                            ]}
+                        />
+                        <VhostCharts vhost={vhost} />
+                    </>
+                )}
+            </Loaded>
         </>
     );
 }

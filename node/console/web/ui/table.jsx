@@ -1,6 +1,6 @@
 // Tables. The server pages, filters and sorts a PagedTable. A Table has all its rows already.
 import { useEffect, useState } from "react";
-import { count } from "../format.js";
+import { count, perSecond } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useQuery } from "../router.js";
 import { Card, Loaded } from "./layout.jsx";
@@ -211,4 +211,19 @@ export function PagedTable({ source, fields = "", sort = "name", columns, identi
             </Loaded>
         </Card>
     );
+}
+
+/**
+ * A column with the rate of a counter, which may be one of the row's message_stats.
+ * @param {string} label @param {string} field
+ * @returns {Column<{name: string, message_stats?: MessageStats}>}
+ */
+export function rateColumn(label, field, format = count) {
+    const key = field.replace("message_stats.", "");
+    return {
+        label,
+        sort: `${field}_details.rate`,
+        isNumber: true,
+        cell: (row) => perSecond(key === field ? row : row.message_stats, key, format),
+    };
 }
