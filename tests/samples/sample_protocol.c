@@ -4,6 +4,7 @@
 #include "node/base/mem.h"
 #include "node/config/key.h"
 #include "node/http/route.h"
+#include "node/plugin/plugin.h"
 #include "node/protocol/registry.h"
 #include "node/session/publisher.h"
 #include "tests/samples/sample_codec.h"
@@ -495,6 +496,11 @@ static uint64_t count(const void *service, uint32_t id)
 static const struct protocol_counter counters[] = {
     {"warren_sample_errors_total", "Connections that ended with an error.", 0}};
 
+static const struct plugin plugins[] = {
+    {.name = "warren_sample", .description = "The sample protocol's own ports"},
+    {0},
+};
+
 const struct protocol_type sample_protocol_type = {
     .name = "sample",
     .purpose = "the sample protocol",
@@ -508,6 +514,7 @@ const struct protocol_type sample_protocol_type = {
     .start = start,
     .turn_begin = turn_begin,
     .next = next,
+    .plugins = plugins,
     .counters = counters,
     .counters_count = 1,
     .count = count,

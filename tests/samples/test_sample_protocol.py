@@ -302,3 +302,15 @@ def test_the_page_names_only_what_the_sample_or_the_interfaces_have():
     prefixes = "session|publi|queue_|client_socket|broker|metrics|budget|message"
     called = set(re.findall(rf"\b((?:{prefixes})\w+)\(", sample))
     assert sorted(called - names) == []
+
+
+def test_its_plugin_runs_where_a_listener_is_configured_and_can_be_disabled(nodes, own):
+    assert nodes.ctl("n1", "is_enabled", "warren_sample", check=False).returncode == 69
+    own.ctl("n1", "is_enabled", "warren_sample")
+    own.ctl("n1", "disable", "warren_sample")
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", own.sample_port))
+    own.ctl("n1", "enable", "warren_sample")
+    alone(own)
+    with logged_in(own.sample_port):
+        pass
