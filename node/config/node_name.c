@@ -7,7 +7,9 @@
 #include "node/config/node_name.h"
 #include "consensus/peer/identity.h"
 #include "node/config/loader.h"
+#include <arpa/inet.h>
 #include <errno.h>
+#include <ifaddrs.h>
 #include <libgen.h>
 #include <stdio.h>
 #include <strings.h>
@@ -19,7 +21,7 @@ static const char data_root[] = "/var/lib/warren";
 // ---- Hosts ----
 
 // In rising order of certainty.
-enum host_match { HOST_OTHER, HOST_LOCALHOST, HOST_SHORT_NAME, HOST_SAME };
+enum host_match { HOST_OTHER, HOST_LOCALHOST, HOST_ADDRESS, HOST_SHORT_NAME, HOST_SAME };
 
 static struct node_name own_host(void)
 {
@@ -28,6 +30,21 @@ static struct node_name own_host(void)
     return host;
 }
 
+static enum host_match match_address(struct in_addr address)
+{
+    struct ifaddrs *all = NULL;
+    bool is_own = false;
+    for (const struct ifaddrs *a = getifaddrs(&all) == 0 ? all : NULL; a; a = a->ifa_next) {
+        is_own |= a->ifa_addr && a->ifa_addr->sa_family == AF_INET &&
+                  ((const struct sockaddr_in *)(const void *)a->ifa_addr)->sin_addr.s_addr == address.s_addr;
+    }
+    if (all) {
+        freeifaddrs(all);
+    }
+    return !is_own ? HOST_OTHER : address.s_addr == htonl(INADDR_LOOPBACK) ? HOST_LOCALHOST : HOST_ADDRESS;
+}
+
+// No name is looked up: a node must come to the same name at every start, whatever DNS says then.
 static enum host_match match_host(const char *name)
 {
     const struct node_name own = own_host();
@@ -35,6 +52,10 @@ static enum host_match match_host(const char *name)
     const size_t len = strcspn(host, ".");
     if (strcasecmp(host, own.text) == 0) {
         return HOST_SAME;
+    }
+    struct in_addr address;
+    if (inet_pton(AF_INET, host, &address) == 1) {
+        return match_address(address);
     }
     if (len == strcspn(own.text, ".") && strncasecmp(host, own.text, len) == 0 &&
         (host[len] == '\0' || own.text[len] == '\0')) {
@@ -188,23 +209,23 @@ static void complete_name(struct loader *l)
                                                             : setting_put(c, "nodename", name, origin)->value;
 }
 
-// A node that is not listed can join the listed ones, but they cannot form their cluster with it.
+// A node that is not listed may be meant to join the others. If its host is listed, a mistake is more likely.
 static void warn_if_unlisted(struct loader *l)
 {
     const struct node_config *c = l->config;
-    const char *other = NULL;
+    bool is_host_listed = false;
     for (uint32_t i = 0; i < c->peers_count; i++) {
         if (strcmp(c->peers[i].name, c->node_name) == 0) {
             return;
         }
-        other = node_name_is_on_this_host(c->peers[i].name) ? c->peers[i].name : other;
+        is_host_listed |= node_name_is_on_this_host(c->peers[i].name);
     }
     const char *origin = node_config_origin_under(c, "cluster_formation.classic_config.nodes.");
-    if (other && origin) {
+    if (origin && is_host_listed) {
         loader_warn(l, origin,
-                    "the list of peers has %s on this host, but not this node, which is %s; it cannot help "
-                    "to form that cluster",
-                    other, c->node_name);
+                    "this node is %s, which is not in the list of peers; it can join their cluster, but not "
+                    "form it with them",
+                    c->node_name);
     }
 }
 

@@ -8,7 +8,8 @@ struct node_name {
     char text[UINT8_MAX + 1];
 };
 
-// Whether the part of NAME@HOST behind the @ is this host, by its short or full name, or localhost.
+// Whether the part of NAME@HOST behind the @ is this host, by its short or full name, as
+// localhost, or by one of its IPv4 addresses.
 bool node_name_is_on_this_host(const char *name);
 // A node that nobody has named is rabbit@HOST in RabbitMQ and warren@HOST here. Given the first, this gives
 // the second. It returns false for any other name.

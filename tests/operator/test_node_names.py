@@ -64,6 +64,7 @@ def test_one_file_that_lists_rabbit_at_each_host_forms_the_cluster(box):
     ("h1.a.com", None, "rabbit@h1.b.com rabbit@h1.a.com", "rabbit@h1.a.com"),
     ("h1.example.com", "rabbit", "rabbit@h1 hare@h1", "rabbit@h1"),
     ("h1", None, "rabbit@localhost", "rabbit@localhost"),
+    ("h1", None, "rabbit@127.0.0.1 rabbit@h2", "rabbit@127.0.0.1"),
     ("h4", None, "rabbit@h1 rabbit@h2", None),
     ("h1", None, "a@h1 b@h1", None),
 ])
@@ -74,7 +75,7 @@ def test_the_listed_name_must_be_the_only_one_for_the_host(box, host, nodename, 
     done = node.run("--check-config")
     assert done.returncode == 0
     assert re.findall(r"^nodename = (\S+)", done.stdout, re.M) == [taken] * bool(taken)
-    assert ("but not this node, which is warren@h1" in done.stderr) == (listed == "a@h1 b@h1")
+    assert ("this node is warren@h1, which is not in the list" in done.stderr) == (listed == "a@h1 b@h1")
 
 
 @pytest.mark.parametrize("has_data_dir", [False, True])
@@ -149,6 +150,12 @@ def test_a_script_clusters_unnamed_nodes_by_the_names_of_rabbitmq(box):
                                      check=False).returncode == 0, "the transfer")
         socket = f"{first.data}/warren@host1/control.sock"
         assert first.json("--socket", socket, "-n", "rabbit@host2", "status")["node"] == "warren@host2"
+
+
+def test_the_server_takes_the_command_of_a_container_as_its_first_argument(box):
+    node = Node(box)
+    program, *options = node.command("--check-config")
+    subprocess.run([program, "rabbitmq-server", *options], check=True, capture_output=True, timeout=60)
 
 
 def test_rabbitmq_server_detaches_and_writes_its_pid_file(box):
