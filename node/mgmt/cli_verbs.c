@@ -44,7 +44,7 @@ static const struct mgmt_op diagnostic_ops[] = {
     {.name = "report",
      .help =
          "Prints the status, settings, clients and the contents of every vhost, for a request for support. "
-         "It has no passwords and no messages.",
+         "Secret settings are hidden, and it has no messages.",
      .flags = MGMT_IN_CLI},
     {.name = "erlang_cookie_sources",
      .help = "Says where this program finds the cluster secret.",

@@ -61,5 +61,6 @@ def test_a_dry_run_counts_and_changes_nothing(box, tmp_path, release):
         plan = json.loads(dry(f"import_definitions {path}").stdout)
         assert release or plan["counts"]["vhosts"] == 2
         assert node.ctl("rebalance", "--dry-run", check=False).returncode == (64 if release else 0)
-        assert state() == before and "rebalance" not in node.log()
+        wait_until(lambda: state() == before, "the same state as before")
+        assert "rebalance" not in node.log()
         second.channel()

@@ -120,7 +120,8 @@ def test_set_disables_the_rest_and_exchanges_that_exist_go_on(node):
         node.plugins("set", "rabbitmq_management")
         assert node.open_ports() == {"management"}
         running = ["rabbitmq_management", "rabbitmq_management_agent", "rabbitmq_web_dispatch"]
-        assert node.listed("-e") == node.get("nodes")[0]["enabled_plugins"] == running
+        assert node.listed("-e") == running
+        wait_until(lambda: node.get("nodes")[0].get("enabled_plugins") == running, "the node's row")
         with pytest.raises(urllib.error.HTTPError, match="404"):
             node.get("stream/connections")
         channel.exchange_declare("old", "x-consistent-hash", durable=True)
