@@ -101,6 +101,21 @@ static struct span text_at(json_t *row, size_t at)
     return span_of(json_string_value(v), json_string_length(v));
 }
 
+// The request's "where" is applied here too, so that pages count only the rows that it keeps.
+static bool is_wanted(struct listing_run *l, json_t *row)
+{
+    const char *column;
+    json_t *wanted;
+    json_object_foreach(json_object_get(l->out.request->request, "where"), column, wanted)
+    {
+        json_t *value = json_array_get(row, position_of(l->out.columns, column));
+        if (value && !json_equal(value, wanted)) {
+            return false;
+        }
+    }
+    return true;
+}
+
 // Whether a worker's row belongs in the answer.
 static bool is_visible(struct listing_run *l, json_t *row, bool sees_all)
 {
@@ -108,6 +123,9 @@ static bool is_visible(struct listing_run *l, json_t *row, bool sees_all)
     const bool is_of_one_vhost = (r->op->flags & MGMT_IN_VHOST) && !request_flag(r, "global");
     if (is_of_one_vhost && l->vhost_at != SIZE_MAX &&
         !span_equal(text_at(row, l->vhost_at), span_str(request_option(r, "vhost", "/")))) {
+        return false;
+    }
+    if (!is_wanted(l, row)) {
         return false;
     }
     if (sees_all) {
@@ -311,6 +329,7 @@ void mgmt_listing_run(struct mgmt_request *r)
     l->shown = json_array_size(l->out.columns);
     char *first = mem_strndup(l->listing->columns, strcspn(l->listing->columns, " "));
     const char *name = mgmt_has_word(l->listing->columns, "name") ? "name" : first;
+    name = l->listing->name_column ? l->listing->name_column : name;
     l->name_at = need_column(l, l->query.name ? name : NULL);
     l->sort_at = need_column(l, l->query.sort ? l->query.sort : l->query.page > 0 ? name : NULL);
     free(first);

@@ -107,7 +107,8 @@ struct stream_reader_options {
     const struct span *filters;  // Chunks that certainly hold none of these values are skipped.
     uint32_t filters_count;      // 0: every chunk is delivered.
     bool match_unfiltered;       // With filters: also deliver chunks that hold messages without a value.
-    bool can_sendfile;           // The caller accepts chunks whose data is given as a range of a file.
+    bool measures_lag;  // While it is behind, it asks now and then where the stream ends (stream_reader_lag).
+    bool can_sendfile;  // The caller accepts chunks whose data is given as a range of a file.
 };
 
 struct stream_hold;  // Keeps the memory or the descriptor of a chunk alive.
@@ -146,6 +147,8 @@ struct stream_reader_callbacks {
 struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stream,
                                          const struct stream_reader_options *options,
                                          const struct stream_reader_callbacks *callbacks, void *ctx);
+// The committed offsets from the next chunk on. With `measures_lag` the figure is at most a few seconds old.
+uint64_t stream_reader_lag(struct stream_reader *r);
 void stream_reader_close(struct stream_reader *r);
 // Returns the next chunk, or NULL if there is none yet. It stays valid until advance or close. A reader that
 // is not advanced reads at most about 2 MiB ahead, so not calling advance is the flow control.

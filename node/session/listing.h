@@ -28,6 +28,8 @@ struct consumer_info {
     uint64_t group;                       // Of the queue.
     const struct queue_session *session;  // NULL once it is closed.
     bool is_ack_required, is_exclusive;
+    const char
+        *activity;  // "up", "single_active" or "waiting" if the protocol decides that. NULL: the queue does.
     uint32_t prefetch_count;
     struct span arguments;  // Field table, content.
 };

@@ -56,7 +56,8 @@ static void add_channel_consumer(void *ctx, const struct consumer_info *i)
         json_object_get(json_object_get(out->request->request, "context"), group_key(i->group).text);
     json_t *own = consumer_key(out->request->mgmt->config.node_id,
                                i->session ? queue_session_number(i->session) : 0, i->consumer_tag);
-    const bool is_active = !active || json_equal(active, own);
+    const char *at_leader = !active ? "up" : json_equal(active, own) ? "single_active" : "waiting";
+    const char *activity = i->activity ? i->activity : at_leader;
     json_decref(own);
     json_t *channel = channel_identity(out, i->channel);
     json_t *row =
@@ -65,13 +66,13 @@ static void add_channel_consumer(void *ctx, const struct consumer_info *i)
                   json_span(i->queue_name), "vhost", json_span(i->channel->vhost), "channel_pid",
                   json_object_get(channel, "pid"), "consumer_tag", json_span(i->consumer_tag), "ack_required",
                   i->is_ack_required, "exclusive", i->is_exclusive, "prefetch_count",
-                  (json_int_t)i->prefetch_count, "active", is_active, "activity_status",
-                  !active     ? "up"
-                  : is_active ? "single_active"
-                              : "waiting",
-                  "arguments", mgmt_rows_table(out, i->arguments));
+                  (json_int_t)i->prefetch_count, "active", strcmp(activity, "waiting") != 0,
+                  "activity_status", activity, "arguments", mgmt_rows_table(out, i->arguments));
     json_object_set_new(row, "consumer_timeout", json_integer(timeout_ms_of(out, i)));
     json_object_del(channel, "pid");
+    if (i->channel->number == 0) {  // The protocol has no channels.
+        json_object_set_new(channel, "name", json_string(""));
+    }
     json_object_set_new(row, "channel_details", channel);
     mgmt_rows_add(out, row);
 }
@@ -203,7 +204,7 @@ static const struct mgmt_op ops[] = {
      .run = list_consumers,
      .listing = &consumers,
      .usage = "[COLUMN...] [--global]",
-     .help = "Lists the AMQP consumers in a vhost, or with --global in all vhosts.",
+     .help = "Lists the consumers of all protocols in a vhost, or with --global in all vhosts.",
      .banner = "Listing consumers for vhost {vhost} ...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_IN_VHOST},

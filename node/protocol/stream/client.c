@@ -341,6 +341,11 @@ static void each_lag(struct session *session, consumer_lag_fn *each, void *ctx)
                          &(struct lag_visit){each, ctx});
 }
 
+static void cursor_open(struct channel_cursor *at, const struct session *session)
+{
+    map_cursor_open(&at->consumers, &container_of(session, struct stream_client, session)->subscriptions);
+}
+
 static const struct session_protocol SESSION_PROTOCOL = {
     .name = "Stream",
     .describe = on_describe,
@@ -348,6 +353,8 @@ static const struct session_protocol SESSION_PROTOCOL = {
     .login_done = client_login_done,
     .access_changed = on_access_changed,
     .alarms_changed = on_alarms_changed,
+    .cursor_open = cursor_open,
+    .cursor_step = subscriptions_cursor_step,
     .each_lag = each_lag,
 };
 

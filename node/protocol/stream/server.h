@@ -56,9 +56,10 @@ struct stream_subscription_row {
     uint8_t id;
     uint64_t consumed;    // Messages.
     uint64_t offset;      // Of the last message sent.
-    uint64_t offset_lag;  // Offsets between there and the newest committed chunk.
+    uint64_t offset_lag;  // From the next message to the end of the stream. 0 while it is not active.
     uint32_t credit;
-    bool is_active, is_single_active;
+    bool is_active;
+    const char *activity;  // "up", "single_active" or "waiting".
     const struct stream_items *properties;
 };
 

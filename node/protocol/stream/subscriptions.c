@@ -22,8 +22,7 @@ struct subscription {
     uint64_t update_until_ns;  // When the unanswered ConsumerUpdate is overdue; UINT64_MAX without one.
     uint64_t consumed;         // Messages.
     uint64_t next_offset;      // Behind the last chunk sent.
-    uint64_t committed_chunk_id;
-    bool is_answered;  // Subscribe was answered.
+    bool is_answered;          // Subscribe was answered.
     bool is_active;
     uint8_t id;
     struct span name;  // It points into `texts`, as do the properties.
@@ -108,7 +107,6 @@ static void send_chunk(struct subscription *s, const struct stream_chunk *chunk)
     s->credit--;
     s->consumed += chunk->records;
     s->next_offset = chunk->first_offset + chunk->records;
-    s->committed_chunk_id = chunk->committed_chunk_id;
     metrics_flow(c->server->config.metrics, QUEUE_STREAM, s->stream, METRIC_DELIVER, chunk->records);
     history_vhost_count(c->session.history, METRIC_DELIVER, chunk->records);
 }
@@ -193,6 +191,7 @@ static void open_reader(struct subscription *s, struct stream_start start)
         .filters = (const struct span *)filters.ptr,
         .filters_count = (uint32_t)(filters.len / sizeof(struct span)),
         .match_unfiltered = is_true(&s->properties, "match-unfiltered"),
+        .measures_lag = true,
         .can_sendfile = s->client->session.peer.tls == NULL,
     };
     s->reader = stream_reader_open(s->client->server->config.streams, s->stream, &options, &CALLBACKS, s);
@@ -351,27 +350,55 @@ void subscriptions_check_access(struct stream_client *c)
     }
 }
 
+static const char *activity_of(const struct subscription *s)
+{
+    return !s->member ? "up" : s->is_active ? "single_active" : "waiting";
+}
+
 void subscriptions_visit(struct stream_client *c, const struct stream_server_visitor *visitor, void *ctx)
 {
     uint32_t at = 0;
     for (struct subscription *s; (s = map_next(&c->subscriptions, &at, NULL, NULL));) {
-        const struct stream_chunk *waiting =
-            s->reader && s->is_answered ? stream_reader_peek(s->reader) : NULL;
-        const uint64_t committed = waiting ? waiting->committed_chunk_id : s->committed_chunk_id;
-        const uint64_t offset = s->next_offset > 0 ? s->next_offset - 1 : 0;
         visitor->subscription(ctx, &(struct stream_subscription_row){
                                        .session = &c->session,
                                        .stream = s->name,
                                        .id = s->id,
                                        .consumed = s->consumed,
-                                       .offset = offset,
-                                       .offset_lag = committed > offset ? committed - offset : 0,
+                                       .offset = s->next_offset > 0 ? s->next_offset - 1 : 0,
+                                       .offset_lag = s->reader ? stream_reader_lag(s->reader) : 0,
                                        .credit = s->credit,
                                        .is_active = s->is_active,
-                                       .is_single_active = s->member != NULL,
+                                       .activity = activity_of(s),
                                        .properties = &s->properties,
                                    });
-        mark_deliverable(s);
-        client_mark_due(c);
     }
+}
+
+// As in RabbitMQ, a subscription is listed as a consumer on channel 0 whose arguments are its properties.
+bool subscriptions_cursor_step(struct channel_cursor *at, channel_info_fn *on_channel,
+                               consumer_info_fn *on_consumer, void *ctx)
+{
+    (void)on_channel;
+    const struct subscription *s = map_cursor_next(&at->consumers);
+    if (!s || !on_consumer) {
+        return s != NULL;
+    }
+    const struct session *session = &s->client->session;
+    const struct channel_info channel = {.session = session,
+                                         .connection_id = session->id,
+                                         .connection_name = span_str(session->name),
+                                         .user = session->user_name,
+                                         .vhost = session->vhost_name};
+    struct buf tag = {0}, arguments = {0};
+    buf_printf(&tag, "stream.subid-%u", s->id);
+    stream_items_put_table(&s->properties, &arguments);
+    on_consumer(ctx, &(struct consumer_info){.channel = &channel,
+                                             .queue_name = s->name,
+                                             .consumer_tag = buf_span(&tag),
+                                             .group = s->stream,
+                                             .activity = activity_of(s),
+                                             .arguments = buf_span(&arguments)});
+    buf_deinit(&tag);
+    buf_deinit(&arguments);
+    return true;
 }

@@ -9,6 +9,7 @@
 enum {
     AHEAD_BYTES = 1 << 20,  // The next request is made while less than this waits to be consumed.
     DAMAGED_ROUNDS = 8,     // A reader ends after every replica has reported the damage this many times.
+    END_QUERY_MS = 2000,    // Between two questions of a reader that is too far behind to ask for chunks.
 };
 
 // One reply.
@@ -31,13 +32,15 @@ struct stream_reader {
     struct stream_client client;
     const struct stream_reader_callbacks *callbacks;  // NULL once it has ended.
     void *ctx;
-    struct stream_query *start_query;
+    struct stream_query *start_query, *end_query;
     enum rc failure;
     uint64_t next_offset;  // To ask for.
     uint64_t sequence;     // Of the last request.
     uint64_t ask_at_ns;
-    uint32_t known_at;        // The node whose replica counts this reader, or 0.
-    uint32_t avoid, damaged;  // Members, by position, that refused the request and that reported damage.
+    uint64_t known_end;        // The offsets below it are committed.
+    uint64_t end_query_at_ns;  // UINT64_MAX unless it measures its lag.
+    uint32_t known_at;         // The node whose replica counts this reader, or 0.
+    uint32_t avoid, damaged;   // Members, by position, that refused the request and that reported damage.
     uint32_t damaged_rounds;
     struct list holds;  // Replies that are not consumed yet.
     size_t held_bytes;
@@ -166,7 +169,39 @@ void stream_reader_advance(struct stream_reader *r)
     find_chunk(r);
 }
 
+uint64_t stream_reader_lag(struct stream_reader *r)
+{
+    const uint64_t end = r->known_end > r->next_offset ? r->known_end : r->next_offset;
+    return end - (find_chunk(r) ? r->chunk.first_offset : r->next_offset);
+}
+
 // ---- asking ----
+
+static void note_end(struct stream_reader *r, uint64_t end)
+{
+    r->known_end = end > r->known_end ? end : r->known_end;
+}
+
+static void on_end(void *ctx, enum rc rc, const struct stream_stats *stats)
+{
+    struct stream_reader *r = ctx;
+    r->end_query = NULL;
+    note_end(r, rc == RC_OK ? stats->committed_end : 0);
+    stream_client_wake(&r->client);
+}
+
+// Replies say how far the stream has grown, but a reader whose consumer has stopped gets no more of them.
+static void ask_for_end(struct stream_reader *r)
+{
+    struct stream_client *c = &r->client;
+    if (c->service->now_ns < r->end_query_at_ns) {
+        stream_timer_set(c->service, &c->timer, r->end_query_at_ns);
+        return;
+    }
+    r->end_query_at_ns = c->service->now_ns + END_QUERY_MS * UINT64_C(1000000);
+    r->end_query = stream_query_stats(c->service, c->stream->id, stream_reachable_member(c->stream, 0),
+                                      END_QUERY_MS, on_end, r);
+}
 
 static void leave_replica(struct stream_reader *r)
 {
@@ -245,6 +280,8 @@ static void run(struct stream_client *c)
         } else {
             stream_timer_set(c->service, &c->timer, r->ask_at_ns);
         }
+    } else if (r->held_bytes >= ahead_bytes && r->end_query == NULL && r->end_query_at_ns != UINT64_MAX) {
+        ask_for_end(r);
     }
     if (is_readable) {
         r->is_starved = false;
@@ -262,6 +299,7 @@ static void take_chunks(struct stream_reader *r, struct stream_packet *p)
     const bool is_in_file = p->slices_count > 0 && p->slices[0].buf->file != NULL;
     const size_t bytes =
         is_in_file && cursor.file_skipped > AHEAD_BYTES / 2 ? AHEAD_BYTES / 2 : cursor.file_skipped;
+    note_end(r, p->head.value + 1);  // The newest committed chunk has at least one offset.
     struct stream_hold *hold = mem_alloc(sizeof(*hold));
     *hold = (struct stream_hold){.service = r->client.service, .packet = p, .bytes = bytes, .refs = 1};
     list_add_tail(&r->holds, &hold->link);
@@ -324,6 +362,7 @@ struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stre
     r->callbacks = callbacks;
     r->ctx = ctx;
     r->can_sendfile = options->can_sendfile && s->config.store.disk->descriptor != NULL;
+    r->end_query_at_ns = options->measures_lag ? 0 : UINT64_MAX;
     list_init(&r->holds);
     for (uint32_t i = 0; i < options->filters_count; i++) {
         r->hashes[r->hashes_count++] = chunk_filter_hash(options->filters[i]);
@@ -339,6 +378,9 @@ void stream_reader_close(struct stream_reader *r)
 {
     if (r->start_query != NULL) {
         stream_query_cancel(r->start_query);
+    }
+    if (r->end_query != NULL) {
+        stream_query_cancel(r->end_query);
     }
     leave_replica(r);
     r->is_closed = true;

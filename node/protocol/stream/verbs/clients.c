@@ -46,12 +46,11 @@ static json_t *properties_json(const struct mgmt_rows *out, const struct stream_
 
 static void add_consumer(void *ctx, const struct stream_subscription_row *s)
 {
-    const char *activity = !s->is_single_active ? "up" : s->is_active ? "single_active" : "waiting";
     add_row(ctx, s->session,
             json_pack("{s:i, s:o, s:I, s:I, s:I, s:I, s:b, s:s, s:o}", "subscription_id", s->id, "stream",
                       json_span(s->stream), "messages_consumed", (json_int_t)s->consumed, "offset",
                       (json_int_t)s->offset, "offset_lag", (json_int_t)s->offset_lag, "credits",
-                      (json_int_t)s->credit, "active", s->is_active, "activity_status", activity,
+                      (json_int_t)s->credit, "active", s->is_active, "activity_status", s->activity,
                       "properties", properties_json(ctx, s->properties)));
 }
 
@@ -178,18 +177,22 @@ static void verb_activate_consumer(struct mgmt_request *r)
 #define CONSUMER_COLUMNS                                                                                     \
     "connection_pid node subscription_id stream messages_consumed offset offset_lag credits active "         \
     "activity_status properties"
+#define OF_CONNECTION " conn_name user vhost peer_host peer_port"
 #define GROUP_COLUMNS "stream reference partition_index consumers"
 
 static const struct mgmt_listing connections = {
     .columns = "conn_name pid node port peer_port host peer_host user vhost subscriptions ssl ssl_protocol "
                "ssl_key_exchange ssl_cipher ssl_hash peer_cert_subject peer_cert_issuer peer_cert_validity "
+               "peer_cert_serial_number "
                "connection_state auth_mechanism heartbeat frame_max client_properties connected_at",
     .defaults = "node conn_name",
     .worker_rows = connection_rows};
-static const struct mgmt_listing publishers = {.columns = PUBLISHER_COLUMNS " conn_name user vhost",
+static const struct mgmt_listing publishers = {.columns = PUBLISHER_COLUMNS OF_CONNECTION,
+                                               .name_column = "stream",
                                                .defaults = PUBLISHER_COLUMNS,
                                                .worker_rows = publisher_rows};
-static const struct mgmt_listing consumers = {.columns = CONSUMER_COLUMNS " conn_name user vhost",
+static const struct mgmt_listing consumers = {.columns = CONSUMER_COLUMNS OF_CONNECTION,
+                                              .name_column = "stream",
                                               .defaults = CONSUMER_COLUMNS,
                                               .worker_rows = consumer_rows};
 static const struct mgmt_listing groups = {
