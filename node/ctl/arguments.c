@@ -270,6 +270,16 @@ static bool check_printer(struct command *c, struct buf *error)
     return true;
 }
 
+// The grow and shrink of rabbitmq-streams must not touch queues.
+static void apply_tool_scope(struct command *c)
+{
+    json_t *options = member_of(c->request, "options");
+    if (strcmp(c->program, "rabbitmq-streams") == 0 && c->op && mgmt_has_word("grow shrink", c->op->name) &&
+        !json_object_get(options, "type")) {
+        json_object_set_new(options, "type", json_string("stream"));
+    }
+}
+
 bool command_parse(struct command *c, int argc, char *const *argv, struct buf *error)
 {
     const char *slash = argc > 0 ? strrchr(argv[0], '/') : NULL;
@@ -298,6 +308,7 @@ bool command_parse(struct command *c, int argc, char *const *argv, struct buf *e
             return false;
         }
     }
+    apply_tool_scope(c);
     c->is_quiet |= c->is_silent;
     c->has_no_headers |= c->is_silent;
     return check_printer(c, error) && (!c->verb || mgmt_parse_shape(c->request, error));

@@ -1,9 +1,14 @@
 """The verbs of rabbitmq-streams in warrenctl."""
+import json
+import os
+import subprocess
+
 import pytest
 
 from stream_client import Chunk, Code, ConsumerUpdate
 from stream_testing import connect, leader_of, new_stream
 from waiting import wait_until
+from warren import build
 
 
 @pytest.fixture
@@ -71,6 +76,22 @@ def test_grow_and_shrink_cover_streams(cluster, client):
     wait_until(lambda: roles(cluster, stream) == {"n2": "writer"})
 
 
+def test_rabbitmq_streams_grows_and_shrinks_only_streams(cluster, client, tmp_path):
+    stream = new_stream(client, {"initial-cluster-size": 1})
+    cluster.declare("n2", f"{stream}-queue", {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1})
+    cluster.declare("n2", f"{stream}-wide")
+    (tmp_path / "rabbitmq-streams").symlink_to(os.path.join(build, "warrenctl"))
+    socket = os.path.join(cluster.root, "n2", "control.sock")
+
+    def changed(*words):
+        command = [tmp_path / "rabbitmq-streams", "--socket", socket, *words, "--queue-pattern", f"^{stream}(-|$)"]
+        return [row["name"] for row in json.loads(subprocess.check_output([*command, "--formatter", "json"]))]
+
+    assert changed("grow", "n1@localhost", "all") == [stream]
+    wait_until(lambda: client.metadata(stream)[stream].replicas)
+    assert changed("shrink", "n1@localhost") == [stream]
+
+
 def test_the_leader_moves_without_disturbing_clients(cluster, client):
     stream = new_stream(client)
     client.subscribe(0, stream)
@@ -131,6 +152,9 @@ def test_a_super_stream_is_added_with_its_options_and_deleted(cluster, client):
                 "--max-length-bytes", "20gb")
     assert client.partitions("sales") == (Code.OK, ["sales-east", "sales-west"])
     assert client.route("west", "sales") == (Code.OK, ["sales-west"])
+    assert sorted(cluster.json("n1", "list_super_streams"), key=lambda row: row["order"]) == [
+        {"name": "sales", "order": order, "stream": f"sales-{key}", "binding_key": key}
+        for order, key in enumerate(("east", "west"))]
     [arguments] = [queue["arguments"] for queue in cluster.json("n1", "list_queues", "name", "arguments")
                    if queue["name"] == "sales-east"]
     assert ["x-max-age", "longstr", "86460s"] in arguments

@@ -4,45 +4,11 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/broker/queues.h"
+#include "node/protocol/stream/arguments.h"
 #include "node/protocol/stream/client.h"
 #include "node/protocol/stream/super_stream.h"
 #include "proto/amqp09/table.h"
-#include <errno.h>
 #include <stdlib.h>
-
-// The queue arguments that Create knows. Clients send them without the "x-", and every value as a string.
-static const struct {
-    const char *name;
-    bool is_number;
-} ARGUMENTS[] = {
-    {"x-max-length-bytes", true},
-    {"x-max-age", false},
-    {"x-initial-cluster-size", true},
-    {"x-queue-leader-locator", false},
-    {"x-stream-filter-size-bytes", true},
-    {"x-stream-max-segment-size-bytes", true},
-    {"x-stream-sync", false},
-};
-enum { ARGUMENTS_COUNT = sizeof(ARGUMENTS) / sizeof(ARGUMENTS[0]) };
-
-static const char *protocol_key(size_t argument)
-{
-    return ARGUMENTS[argument].name + strlen("x-");
-}
-
-// A value that should be a number but is none stays a string, which the broker then refuses.
-static void put_argument(struct buf *table, size_t argument, struct span value)
-{
-    char *text = mem_strndup(value.ptr, value.len), *end;
-    errno = 0;
-    const long long number = strtoll(text, &end, 10);
-    if (ARGUMENTS[argument].is_number && value.len > 0 && end == text + value.len && errno == 0) {
-        table_put_i64(table, ARGUMENTS[argument].name, number);
-    } else {
-        table_put_string(table, ARGUMENTS[argument].name, value);
-    }
-    free(text);
-}
 
 // Applications in the wild send keys that RabbitMQ ignores, so an unknown key gets a warning, not a refusal.
 static void warn_of_unknown_key(struct stream_client *c, const struct stream_items *arguments)
@@ -51,11 +17,7 @@ static void warn_of_unknown_key(struct stream_client *c, const struct stream_ite
     for (uint32_t i = 0; i < arguments->count; i++) {
         const struct span key = stream_frame_read_string(&r);
         stream_frame_read_string(&r);
-        size_t known = 0;
-        while (known < ARGUMENTS_COUNT && !span_equal(key, span_str(protocol_key(known)))) {
-            known++;
-        }
-        if (known == ARGUMENTS_COUNT) {
+        if (!stream_argument_find(key)) {
             log_warning("connection %s: the stream argument '%s' is unknown and has no effect",
                         c->session.name, escape_name(key).text);
             return;
@@ -68,9 +30,10 @@ static void put_arguments(struct stream_client *c, const struct stream_items *ar
     warn_of_unknown_key(c, arguments);
     table_put_text(table, "x-queue-type", "stream");
     struct span value;
-    for (size_t i = 0; i < ARGUMENTS_COUNT; i++) {
-        if (stream_items_find(arguments, protocol_key(i), &value)) {
-            put_argument(table, i, value);
+    const char *name;
+    for (size_t i = 0; (name = stream_argument_at(i)); i++) {
+        if (stream_items_find(arguments, name + strlen("x-"), &value)) {
+            stream_argument_put(table, name, value);
         }
     }
 }

@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// add_super_stream and delete_super_stream.
+// add_super_stream, delete_super_stream and list_super_streams.
 #include "node/alarm/limits.h"
 #include "node/base/mem.h"
+#include "node/broker/exchanges.h"
+#include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include "node/mgmt/streams/stream_request.h"
+#include "node/protocol/stream/arguments.h"
 #include "node/protocol/stream/server.h"
 #include "node/protocol/stream/super_stream.h"
 #include <ctype.h>
@@ -11,7 +14,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-enum { DAY_S = 86400, DURATION_NUMBER_MAX = 1000000000 };
+enum { DAY_S = 86400, DURATION_NUMBER_MAX = 1000000000, ARGUMENTS_BYTES_MAX = 4096 };
 
 // ---- options ----
 
@@ -54,6 +57,46 @@ static bool put_size(struct mgmt_request *r, const char *option, const char *arg
     return true;
 }
 
+// One member of --arguments. Its key may have the "x-" of a queue argument.
+static bool put_member(struct mgmt_request *r, const char *key, json_t *value, struct buf *table)
+{
+    const char *name =
+        stream_argument_find(span_str(span_starts_with(span_str(key), "x-") ? key + strlen("x-") : key));
+    struct table_value earlier;
+    const char *problem = !name                                         ? "is unknown"
+                          : table_find(buf_span(table), name, &earlier) ? "is given twice"
+                          : !json_is_string(value) && !json_is_integer(value)
+                              ? "must be a string or a whole number"
+                              : NULL;
+    if (problem) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "The stream argument '%s' %s", key, problem);
+    } else if (json_is_integer(value)) {
+        table_put_i64(table, name, json_integer_value(value));
+    } else {
+        stream_argument_put(table, name, span_str(json_string_value(value)));
+    }
+    return !problem;
+}
+
+static bool put_members(struct mgmt_request *r, struct buf *table)
+{
+    const char *text = request_option(r, "arguments", "{}");
+    json_t *object = strlen(text) <= ARGUMENTS_BYTES_MAX ? json_loads(text, 0, NULL) : NULL;
+    bool is_valid = json_is_object(object);
+    if (!is_valid) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "The arguments must be a JSON object of at most %d bytes",
+                  ARGUMENTS_BYTES_MAX);
+    }
+    const char *key;
+    json_t *value;
+    json_object_foreach(object, key, value)
+    {
+        is_valid = is_valid && put_member(r, key, value, table);
+    }
+    json_decref(object);
+    return is_valid;
+}
+
 // Returns false after answering if an option is not valid.
 static bool put_arguments(struct mgmt_request *r, struct buf *table)
 {
@@ -84,7 +127,8 @@ static bool put_arguments(struct mgmt_request *r, struct buf *table)
         table_put_text(table, "x-queue-leader-locator", locator);
     }
     return put_size(r, "max-length-bytes", "x-max-length-bytes", table) &&
-           put_size(r, "stream-max-segment-size-bytes", "x-stream-max-segment-size-bytes", table);
+           put_size(r, "stream-max-segment-size-bytes", "x-stream-max-segment-size-bytes", table) &&
+           put_members(r, table);
 }
 
 // Appends the binding keys, separated by commas. Returns false after answering if the options are not valid.
@@ -93,6 +137,14 @@ static bool put_keys(struct mgmt_request *r, uint32_t partitions_max, struct buf
     const char *listed = request_option(r, "binding-keys", request_option(r, "routing-keys", NULL));
     if (listed && request_option(r, "partitions", NULL)) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Specify --partitions or --binding-keys, not both.");
+        return false;
+    }
+    if (!listed && !request_option(r, "partitions", NULL) && request_is_http(r)) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "Must specify partitions or binding keys");
+        return false;
+    }
+    if (listed && strlen(listed) / (UINT8_MAX + 2) >= partitions_max) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "The binding keys are too many or too long");
         return false;
     }
     if (listed) {
@@ -194,16 +246,50 @@ static void verb_delete_super_stream(struct mgmt_request *r)
     }
 }
 
+// ---- the listing ----
+
+// A super stream that a client made with AMQP may lack either the exchange's argument or the order.
+static void add_partition(void *ctx, const struct broker_binding *b)
+{
+    struct mgmt_rows *out = ctx;
+    if (!b->to_queue || b->source.len == 0 || mgmt_rows_excludes(out, "name", b->source) ||
+        broker_stream_find(out->vhost, b->destination) == 0) {
+        return;
+    }
+    struct table_value value;
+    int64_t order = 0;
+    const bool is_ordered =
+        table_find(b->arguments, "x-stream-partition-order", &value) && table_value_integer(&value, &order);
+    const struct broker_exchange *x = broker_exchange_find(out->vhost, b->source);
+    if (is_ordered || (x && table_find(x->arguments, "x-super-stream", &value))) {
+        mgmt_rows_add(out,
+                      json_pack("{s:o, s:o, s:o*, s:o, s:o}", "name", json_span(b->source), "vhost",
+                                json_span(out->vhost_name), "order", is_ordered ? json_integer(order) : NULL,
+                                "stream", json_span(b->destination), "binding_key", json_span(b->key)));
+    }
+}
+
+static const struct mgmt_listing super_streams = {.columns = "name order stream binding_key vhost",
+                                                  .defaults = "name order stream binding_key",
+                                                  .objects = {.binding = add_partition}};
+
 static const struct mgmt_op ops[] = {
+    {.name = "list_super_streams",
+     .listing = &super_streams,
+     .usage = "[COLUMN...] [--global]",
+     .help = "Lists the super streams of a vhost, with a row for each partition.",
+     .banner = "Listing super streams ...",
+     .access = MGMT_MANAGEMENT,
+     .flags = MGMT_IN_VHOST},
     {.name = "add_super_stream",
      .run = verb_add_super_stream,
      .usage = "NAME [--partitions N] [--binding-keys KEYS] [--routing-keys KEYS] [--max-length-bytes SIZE]"
               " [--max-age DURATION] [--stream-max-segment-size-bytes SIZE]"
-              " [--leader-locator client-local|balanced] [--initial-cluster-size N]",
+              " [--leader-locator client-local|balanced] [--initial-cluster-size N] [--arguments JSON]",
      .help =
          "Creates a super stream with three partitions, with N, or with one for each of the comma-separated "
          "KEYS. DURATION has the form of ISO 8601, such as P7D. --routing-keys is the older name of "
-         "--binding-keys.",
+         "--binding-keys. JSON is an object of further stream arguments, such as stream-filter-size-bytes.",
      .banner = "Adding a super stream...",
      .access = MGMT_MANAGEMENT,
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA,
