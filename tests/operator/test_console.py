@@ -11,11 +11,14 @@ from selenium.webdriver.common.keys import Keys
 from browser import Browser
 from history import next_sample
 from http_api import Api, path
+from stream_client import Chunk
+from stream_testing import connect
 from waiting import wait_until
 from warren import Cluster
 
 MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "connections", "channels", "consumers",
+         "super-streams", "stream-publishers", "stream-consumers",
          "vhosts", "users", "permissions", "limits", "definitions"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
@@ -93,6 +96,40 @@ def test_a_queue_is_declared_used_and_deleted_and_its_name_stays_text(page, api)
     page.act("Delete")
     page.see("Queues and streams", "h1")
     api.expect(404, "GET", target)
+
+
+def test_a_super_stream_is_added_and_its_clients_are_shown(page, api, cluster):
+    page.expected = [400, 404]
+    stream = f"sales-{MARKUP}"
+    page.open("super-streams")
+    page.act("Add super stream", name="sales", refusal="Must specify partitions")
+    page.act("Add super stream", name="sales", keys=f"east, {MARKUP}")
+    with connect(cluster, "n2") as client:
+        client.declare_publisher(1, stream, "till")
+        for number in range(8):
+            client.write(1, number, [b"sale"])
+        client.subscribe(2, stream, credit=1, properties={"note": MARKUP})
+        client.wait(Chunk)
+        client.store_offset("ledger", stream, 0)  # It takes up an offset behind the seven waiting messages.
+
+        page.click("sales")
+        page.find(f'{row(stream)}/td[@data-label="Largest lag"][.="8"]')
+        page.click(stream)
+        page.see("Segments", ".tiles")
+        page.find(f'{card("Stream publishers")}{row("till")}/td[@data-label="Confirmed"][.="8"]')
+        page.find(f'{card("Tracking")}{row("ledger")}')
+        page.find(f'{card("Stream consumers")}//td[@data-label="Lag"][.="8"]')
+        page.find(f'{card("Stream consumers")}//a').click()
+        page.see("Client properties")
+        page.find(f'{card("Stream consumers")}{row(stream)}')
+        for name in ("stream-publishers", "stream-consumers", "consumers"):
+            page.open(name)
+            page.find(row(stream))
+            assert page.texts("main img") == []
+    page.open("super-streams", "/", "sales")
+    page.act("Delete")
+    page.see("There are no super streams")
+    api.expect(404, "GET", path("queues", "/", stream))
 
 
 def test_messages_are_browsed_moved_and_deleted_one_by_one(page, api):

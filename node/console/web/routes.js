@@ -11,6 +11,8 @@ import { PermissionsPage } from "./pages/permissions.jsx";
 import { PoliciesPage } from "./pages/policies.jsx";
 import { QueuePage } from "./pages/queue.jsx";
 import { QueuesPage } from "./pages/queues.jsx";
+import { StreamConsumersPage, StreamPublishersPage } from "./pages/stream_clients.jsx";
+import { SuperStreamPage, SuperStreamsPage } from "./pages/super_streams.jsx";
 import { UsersPage } from "./pages/users.jsx";
 import { VhostPage, VhostsPage } from "./pages/vhosts.jsx";
 
@@ -32,6 +34,7 @@ export const MENU = {
     ],
     Messaging: [
         { id: "queues", label: "Queues and streams", page: QueuesPage, detail: QueuePage },
+        { id: "super-streams", label: "Super streams", page: SuperStreamsPage, detail: SuperStreamPage },
         { id: "exchanges", label: "Exchanges", page: ExchangesPage, detail: ExchangePage },
         { id: "policies", label: "Policies", page: PoliciesPage },
     ],
@@ -39,6 +42,8 @@ export const MENU = {
         { id: "connections", label: "Connections", page: ConnectionsPage, detail: ConnectionPage },
         { id: "channels", label: "Channels", page: ChannelsPage, detail: ChannelPage },
         { id: "consumers", label: "Consumers", page: ConsumersPage },
+        { id: "stream-publishers", label: "Stream publishers", page: StreamPublishersPage },
+        { id: "stream-consumers", label: "Stream consumers", page: StreamConsumersPage },
     ],
     Administration: [
         { id: "vhosts", label: "Virtual hosts", page: VhostsPage, detail: VhostPage },

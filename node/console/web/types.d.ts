@@ -122,6 +122,7 @@ interface Queue extends Named, Flow {
     members: string[];
     online: string[];
     replicas_behind?: number;
+    segments?: number;
     consumers?: number;
     message_bytes?: number;
     messages_delayed?: number;
@@ -200,11 +201,39 @@ interface Channel extends Named {
 interface Consumer {
     consumer_tag: string;
     queue: Named;
-    channel_details?: { name: string };
+    channel_details?: { name: string; connection_name: string };
     ack_required: boolean;
     exclusive: boolean;
     active: boolean;
     prefetch_count: number;
+}
+
+interface StreamClient {
+    queue: Named;
+    connection_details: { name: string; node: string; user: string };
+}
+interface StreamPublisher extends StreamClient {
+    publisher_id: number;
+    reference: string;
+    published: number;
+    confirmed: number;
+    errored: number;
+}
+interface StreamConsumer extends StreamClient {
+    subscription_id: number;
+    consumed: number;
+    credits: number;
+    offset: number;
+    offset_lag: number;
+    active: boolean;
+    properties: Table;
+}
+interface Tracking {
+    offsets: Counts;
+    writers: Counts;
+}
+interface SuperStream extends Named {
+    partitions: { name: string; binding_key: string }[];
 }
 
 interface User {

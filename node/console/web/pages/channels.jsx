@@ -50,7 +50,7 @@ const CONSUMER_COLUMNS = [
     { label: "Tag", sort: "consumer_tag", cell: (c) => c.consumer_tag },
     {
         label: "Channel",
-        cell: ({ channel_details: on }) => on && <a href={href("channels", on.name)}>{on.name}</a>,
+        cell: ({ channel_details: on }) => on && (<a href={on.name ? href("channels", on.name) : href("connections", on.connection_name)}>{on.name || on.connection_name}</a>),
     },
     { label: "State", sort: "active", cell: (c) => <State state={c.active ? "active" : "waiting"} /> },
     {
@@ -68,7 +68,7 @@ const CONSUMER_COLUMNS = [
 ];
 
 /** @param {Consumer} c */
-const identifyConsumer = (c) => [c.channel_details?.name, c.queue, c.consumer_tag];
+const identifyConsumer = (c) => [c.channel_details, c.queue, c.consumer_tag];
 
 /** @param {{rows: Consumer[]}} props */
 export function Consumers({ rows }) {
@@ -94,7 +94,7 @@ export function ConsumersPage() {
                 sort="queue_name"
                 columns={CONSUMER_COLUMNS}
                 identify={identifyConsumer}
-                empty="There are no AMQP consumers."
+                empty="There are no consumers."
             />
         </>
     );

@@ -9,6 +9,7 @@ import { ConnectionCharts } from "../ui/chart.jsx";
 import { Badge, Card, Facts, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { PagedTable, rateColumn, Table } from "../ui/table.jsx";
 import { CHANNEL_COLUMNS } from "./channels.jsx";
+import { ClientsOfConnection } from "./stream_clients.jsx";
 
 const FIELDS = "name,user_provided_name,vhost,user,node,state,protocol,ssl,channels," +
     "recv_oct_details,send_oct_details";
@@ -117,7 +118,7 @@ export function ConnectionPage({ names: [name] }) {
                                 </div>
                             </Card>
                         </div>
-                        <Card title="Channels">
+                        {c.protocol === "Stream" && c.vhost ? <ClientsOfConnection connection={c} /> : (<Card title="Channels">
                             <Loaded from={channels}>
                                 {(rows) => (
                                     <Table
@@ -128,7 +129,7 @@ export function ConnectionPage({ names: [name] }) {
                                     />
                                 )}
                             </Loaded>
-                        </Card>
+                        </Card>)}
                     </>
                 )}
             </Loaded>

@@ -15,6 +15,7 @@ import { Browse } from "./browse.jsx";
 import { Consumers } from "./channels.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
 import { Replicas } from "./replicas.jsx";
+import { ClientsOfStream } from "./stream_clients.jsx";
 
 /** @param {{queue: Queue}} props */
 function Purge({ queue: { vhost, name, messages_ready: ready } }) {
@@ -95,7 +96,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
     const polled = useSampled(path`queues/${vhost}/${name}`);
     const [messages, setMessages] = useState(/** @type {Message[] | null} */ (null));
     const known = polled.data;
-    const isLog = useQueueType(known?.type)?.log;
+    const { log: isLog, stream_protocol: isStream } = useQueueType(known?.type) ?? {};
     const note = known && (
         <>
             <Badge>{known.type}</Badge> <State state={known.state} /> in vhost {vhost}
@@ -122,7 +123,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                             of={[
                                 ["Ready", count(queue.messages_ready)],
                                 ["Unacknowledged", count(queue.messages_unacknowledged)],
-                                ["Delayed", count(queue.messages_delayed)],
+                                isStream ? ["Segments", count(queue.segments)] : ["Delayed", count(queue.messages_delayed)],
                                 ["Size", bytes(queue.message_bytes)],
                                 ["Consumers", count(queue.consumers)],
                             ]}
@@ -134,7 +135,8 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                             <Settings queue={queue} />
                             <Drops queue={queue} />
                         </div>
-                        <Consumers rows={queue.consumer_details ?? []} />
+                        {isStream && <ClientsOfStream stream={queue} />}
+<Consumers rows={(queue.consumer_details ?? []).filter((c) => !isStream || c.channel_details?.name !== "")} />
                         <Bindings vhost={vhost} name={name} side="queue" />
                     </>
                 )}

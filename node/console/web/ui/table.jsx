@@ -154,14 +154,16 @@ function Filter({ query, update }) {
  * @param {object} props
  * @param {string} props.source The list's path.
  * @param {string} [props.fields] Those to ask for, separated by commas; all by default.
- * @param {string} [props.sort] The first order. Only a list that is ordered by name has a filter.
+ * @param {string} [props.sort] The first order.
+ * @param {boolean} [props.hasFilter] By default, only a list that is ordered by name has one.
  * @param {Column<Row>[]} props.columns
  * @param {(row: Row) => unknown[]} props.identify
  * @param {string} props.empty
  */
-export function PagedTable({ source, fields = "", sort = "name", columns, identify, empty }) {
+export function PagedTable({ source, fields = "", sort = "name", hasFilter = sort === "name", columns, identify, empty }) {
     const [query, update] = useQuery();
     const search = new URLSearchParams({
+        pagination: "true",
         page: "1",
         sort,
         ...query,
@@ -186,7 +188,7 @@ export function PagedTable({ source, fields = "", sort = "name", columns, identi
     return (
         <Card>
             <div className="toolbar">
-                {sort === "name" && <Filter query={query} update={update} />}
+                {hasFilter && <Filter query={query} update={update} />}
                 <span className="muted" role="status">
                     {filtered === total ? `${count(total)} in all` : `${count(filtered)} of ${count(total)}`}
                 </span>
