@@ -251,7 +251,7 @@ static void on_list(struct http_request *r, json_t *answer)
     if (error && strcmp(error, "page_out_of_range") == 0) {
         http_fail_as(r, 400, error, "Page out of range");
     } else if (!http_fail_with(r, answer)) {
-        json_t *items = listing_objects(r, answer, r->route->where);
+        json_t *items = fields_objects(r->route->fields, listing_objects(r, answer, r->route->where));
         if (json_object_get(r->kept, "page")) {
             respond_page(r, answer, items);
         } else {
@@ -275,20 +275,28 @@ static bool add_page(const struct http_request *r, json_t *query)
     return copy_number(r, "page", query) && copy_number(r, "page_size", query);
 }
 
+static bool has_pages(const struct http_request *r)
+{
+    const enum route_paging paging = r->route->paging;
+    return paging == ROUTE_PAGED_ON_DEMAND ? http_query_is_true(r, "pagination")
+                                           : paging == ROUTE_PAGED || !r->route->where;
+}
+
 void route_list(struct http_request *r)
 {
     const char *known = mgmt_op_find(r->route->verb)->listing->columns, *sort = http_query(r, "sort");
     r->kept = json_pack("{s:b}", "reverse", http_query_is_true(r, "sort_reverse"));
     if ((sort && *sort != '\0') || mgmt_has_word(known, "name")) {
-        json_object_set_new(r->kept, "sort", json_string(sort && *sort != '\0' ? sort : "name"));
+        json_object_set_new(r->kept, "sort",
+                            fields_sort_key(r->route->fields, sort && *sort != '\0' ? sort : "name"));
     }
-    if (!r->route->where && !add_page(r, r->kept)) {
+    if (has_pages(r) && !add_page(r, r->kept)) {
         http_fail(r, 400, "Pagination parameters are invalid");
         return;
     }
     json_t *operation = listing_operation(r, r->route->verb);
     json_object_set_new(operation, "query", json_deep_copy(r->kept));
-    if (!r->route->where) {
+    if (!r->route->where && !r->route->fields) {
         narrow_columns(r, operation, known);
     }
     if (r->route->stateless_columns && http_query_is_true(r, "disable_stats") && !http_query(r, "columns") &&

@@ -5,6 +5,13 @@
 #pragma once
 #include "node/http/request.h"
 
+// When a listing answers with a page instead of an array.
+enum route_paging {
+    ROUTE_PAGED_UNLESS_FILTERED,  // When the query names a page, unless the route has `where`.
+    ROUTE_PAGED,                  // When the query names a page. Its `where` needs a listing of worker rows.
+    ROUTE_PAGED_ON_DEMAND,        // Likewise, but only with pagination=true. RabbitMQ has no pages there.
+};
+
 struct http_route {
     const char *method;
     // Below /api. A segment that starts with ":" is a parameter. ":vhost" becomes the operation's vhost.
@@ -19,9 +26,13 @@ struct http_route {
     const char *where;
     const char *columns;            // For listings: the columns, separated by spaces. NULL means all.
     const char *stateless_columns;  // The columns under disable_stats=true, if they are fewer.
-    unsigned status;                // Of a success, for route_change; 0 means 204.
-    bool reads_definitions;         // Its body is a definitions file, which has higher limits.
-    bool is_public;                 // Needs no login. A body is ignored.
+    // For route_list, if the API's objects differ from the rows: words "field=column", or "column" for a
+    // field of that name. A field may be "object.member". Other columns are left out.
+    const char *fields;
+    enum route_paging paging;
+    unsigned status;         // Of a success, for route_change; 0 means 204.
+    bool reads_definitions;  // Its body is a definitions file, which has higher limits.
+    bool is_public;          // Needs no login. A body is ignored.
 };
 
 // Each table ends with an empty row. The first matching route is taken.
@@ -64,6 +75,11 @@ bool samples_are_wanted(const struct http_request *r);
 // Adds samples to an object or an array of objects, which it borrows, and calls `next`. Or refuses the
 // request.
 void samples_add(struct http_request *r, json_t *value, http_step_fn *next);
+
+// fields.c: the `fields` of a route. NULL fields change nothing.
+// Takes an array of rows as objects, and gives one of the API's objects.
+json_t *fields_objects(const char *fields, json_t *rows);
+json_t *fields_sort_key(const char *fields, const char *field);  // Gives the column for a field.
 
 // listing.c
 void route_list(struct http_request *r);  // All rows that `where` keeps, or one page of them.

@@ -29,7 +29,8 @@ RULES = [
     (r"\w+ (exchanges|queues|bindings|connections|channels|consumers|stream/)", ANY),
     (r"", ADMINISTRATOR),
 ]
-SOURCES = "".join(p.read_text() for p in sorted(Path(sandbox.TOP, "node/http").glob("routes_*.c")))
+SOURCES = "".join(p.read_text() for pattern in ("http/routes_*.c", "protocol/*/http/*.c")
+                  for p in sorted(Path(sandbox.TOP, "node").glob(pattern)))
 PREFIXES = {"": "", "CHECKS": "health/checks/",
             "LEADERLESS": "health/checks/quorum-queues-without-elected-leaders/"}
 ROUTES = [(method, PREFIXES[prefix] + route)

@@ -18,12 +18,8 @@ SUBJECTS = sorted({re.split("[/?]", target)[0] for target in READS})
 
 # Not built yet. Each pattern is searched in "METHOD target path".
 PENDING = [
-    # The stream routes, and consumers of the stream protocol among all consumers.
-    r" stream/\S+ status$",
-    r"^GET consumers|/native consumer_details",
-
-
     # Queues, clients, nodes and the remaining routes.
+    r"^GET consumers.*activity_status",
     r"^GET (queues|exchanges|channels|connections|stream/connections)",
     r"^GET (vhosts|nodes|overview|definitions|health)",
     r" (auth/hash\S+|config/effective|global-parameters/[ic]\w+|login|\S+/queues|\S+/start/\S+) ",

@@ -84,7 +84,8 @@ def test_rabbitmq_streams_grows_and_shrinks_only_streams(cluster, client, tmp_pa
     socket = os.path.join(cluster.root, "n2", "control.sock")
 
     def changed(*words):
-        command = [tmp_path / "rabbitmq-streams", "--socket", socket, *words, "--queue-pattern", f"^{stream}(-|$)"]
+        command = [tmp_path / "rabbitmq-streams", "--socket", socket, *words,
+                   "--queue-pattern", f"^{stream}(-|$)"]
         return [row["name"] for row in json.loads(subprocess.check_output([*command, "--formatter", "json"]))]
 
     assert changed("grow", "n1@localhost", "all") == [stream]
