@@ -71,9 +71,13 @@ static bool store_number(struct node_config *c, const struct config_type *type, 
 static void store_words(struct node_config *c, const char *value, struct config_list *list)
 {
     static const char separators[] = ", \t[]\"";
-    for (size_t n; *(value += strspn(value, separators)); value += n) {
-        n = strcspn(value, separators);
-        config_list_add(c, list, config_text(c, "%.*s", (int)n, value));
+    char *text = config_text(c, "%s", value);
+    for (char *at; (at = strstr(text, "\xC2\xA0"));) {
+        at[0] = at[1] = ' ';  // A no-break space comes with text that is copied from web pages.
+    }
+    for (size_t n; *(text += strspn(text, separators)); text += n) {
+        n = strcspn(text, separators);
+        config_list_add(c, list, config_text(c, "%.*s", (int)n, text));
     }
 }
 
@@ -210,6 +214,10 @@ enum rc value_apply(struct loader *l, const struct key_match *m, struct config_s
                                        s->value, s->key, (int)expected.len, (const char *)expected.ptr);
         buf_deinit(&expected);
         return rc;
+    }
+    if (type->kind == CONFIG_PATTERN && s->is_bare && s->value[0] == '"') {
+        loader_warn(l, s->origin, "the double quotes are part of the pattern '%s'; use single quotes",
+                    s->key);
     }
     if (type->kind == CONFIG_FILE && access(s->value, R_OK) != 0) {
         return loader_fail(l, s->origin, "cannot read %s, the value of '%s': %s (running as uid %u)",

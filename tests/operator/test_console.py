@@ -165,11 +165,10 @@ def test_the_queue_list_shows_policies_and_features(page, api):
     api.put(path("policies", "/", MARKUP), policy)
     api.put("operator-policies/%2F/cap", policy | {"definition": {"max-length": 7}})
     page.open("queues")
-    page.find(f'{row("featured")}//*[@title="Policy key max-length: 7"]')
-    features = page.find(f'{row("featured")}/td[@data-label="Features"]').text.split("\n")
-    assert features == ["auto-delete", "TTL", "length limit", "DLX"]
-    policies = page.find(f'{row("featured")}/td[@data-label="Policy"]').get_attribute("textContent")
-    assert policies == MARKUP + "cap" and page.texts("main img") == []
+    cell = page.find('//td[a="featured"][.//*[@title="Policy key max-length: 7"]]')
+    assert cell.text.split("\n") == ["featured", f"policy {MARKUP}", "operator policy cap",
+                                     "auto-delete", "TTL", "length limit", "DLX"]
+    assert page.texts("main img") == []
     for target in ("queues/%2F/featured", path("policies", "/", MARKUP), "operator-policies/%2F/cap"):
         api.expect(204, "DELETE", target)
 

@@ -3,6 +3,7 @@ import base64
 import json
 import subprocess
 
+import pika
 import pytest
 
 from http_api import Api, path
@@ -142,6 +143,9 @@ def test_a_name_that_is_not_utf8_is_addressed_as_it_is_listed(cluster, api):
     entry = {"name": listed, "name_is_base64": True}
     api.expect(204, "POST", "definitions/v", {"queues": [entry], "exchanges": [entry | {"type": "direct"}]})
     assert [q["name"] for q in api.get("queues/v")] == [listed]
+    with cluster.connect("n1", virtual_host="v") as connection:
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="404"):
+            connection.channel().queue_declare(listed, passive=True)  # That is not its real name.
     assert api.get(path("queues", "v", listed))["name"] == listed
     assert api.take(listed, "v") == []
     cluster.ctl("n1", "purge_queue", "-p", "v", listed)

@@ -251,6 +251,15 @@ START_TEST(a_default_policy_has_durations_and_binary_sizes)
 }
 END_TEST
 
+START_TEST(tags_and_patterns_that_were_pasted_are_not_misread_silently)
+{
+    accepted("default_users.a.tags = [monitoring,\xC2\xA0ops]\ndefault_users.a.vhost_pattern = \"^a\"\n");
+    const struct config_default_user *user = config.rules.users.items[0];
+    ck_assert_str_eq(joined(&user->tags), "monitoring ops");
+    ck_assert_ptr_nonnull(strstr((char *)warnings.ptr, "line 2: the double quotes are part of the pattern"));
+}
+END_TEST
+
 START_TEST(secrets_are_never_shown)
 {
     write_file("secret", "hidden-1\n");
@@ -284,6 +293,7 @@ int main(void)
     tcase_add_test(t, the_file_level_applies_to_the_console_while_there_is_no_file);
     tcase_add_test(t, pods_of_a_statefulset_list_each_other_by_ordinal);
     tcase_add_test(t, a_default_policy_has_durations_and_binary_sizes);
+    tcase_add_test(t, tags_and_patterns_that_were_pasted_are_not_misread_silently);
     tcase_add_test(t, secrets_are_never_shown);
     return suite_run("config_keys", t);
 }

@@ -42,29 +42,21 @@ export function Features({ queue }) {
         .filter(([, sources]) => sources);
     return (
         <span className="features">
+            {queue.policy && (
+                <Badge tone="accent" title={`Policy ${queue.policy}`}>
+                    policy <bdi>{queue.policy}</bdi>
+                </Badge>
+            )}
+            {queue.operator_policy && (
+                <Badge tone="accent" title={`Operator policy ${queue.operator_policy}`}>
+                    operator policy <bdi>{queue.operator_policy}</bdi>
+                </Badge>
+            )}
             {[...flags.map((flag) => [flag]), ...features].map(([label, sources]) => (
                 <Badge key={label} title={sources}>
                     {label}
                 </Badge>
             ))}
-        </span>
-    );
-}
-
-/** @param {{queue: Queue}} props */
-export function Policies({ queue: { policy, operator_policy: operator } }) {
-    return (
-        <span className="features">
-            {policy && (
-                <Badge tone="accent" title={`Policy ${policy}`}>
-                    {policy}
-                </Badge>
-            )}
-            {operator && (
-                <Badge tone="warn" title={`Operator policy ${operator}`}>
-                    {operator}
-                </Badge>
-            )}
         </span>
     );
 }

@@ -7,7 +7,7 @@ import { Check, Field, Pairs, Select, VhostSelect } from "../ui/form.jsx";
 import { Badge, Heading, State } from "../ui/layout.jsx";
 import { PagedTable } from "../ui/table.jsx";
 import { QUEUE_ARGUMENTS } from "./known_keys.js";
-import { FEATURE_FIELDS, Features, Policies } from "./queue_features.jsx";
+import { FEATURE_FIELDS, Features } from "./queue_features.jsx";
 
 const FIELDS =
     "name,vhost,type,engine,state,leader,members,online,replicas_behind,consumers,messages_ready," +
@@ -83,12 +83,19 @@ export function QueuesPage() {
     const { vhost, vhosts } = useSession();
     /** @type {import("../ui/table.jsx").Column<Queue>[]} */
     const columns = [
-        { label: "Name", sort: "name", cell: (q) => <a href={href("queues", q.vhost, q.name)}>{q.name}</a> },
+        {
+            label: "Name",
+            sort: "name",
+            cell: (q) => (
+                <>
+                    <a href={href("queues", q.vhost, q.name)}>{q.name}</a>
+                    <Features queue={q} />
+                </>
+            ),
+        },
         { label: "Vhost", sort: "vhost", isHidden: vhost !== "" || vhosts.length < 2, cell: (q) => q.vhost },
         { label: "Type", sort: "type", cell: (q) => <Badge>{q.type}</Badge> },
         { label: "Engine", sort: "engine", cell: (q) => q.engine },
-        { label: "Features", cell: (q) => <Features queue={q} /> },
-        { label: "Policy", sort: "policy", cell: (q) => <Policies queue={q} /> },
         { label: "State", sort: "state", cell: (q) => <State state={q.state} /> },
         { label: "Replicas", sort: "leader", cell: (q) => <ReplicaBadges queue={q} /> },
         { label: "Ready", sort: "messages_ready", isNumber: true, cell: (q) => count(q.messages_ready) },
