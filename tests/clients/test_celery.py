@@ -65,10 +65,12 @@ def events_of_a_task(app):
 
 
 # Celery's defaults need classic queues for its reply and control queues, and work with either type for tasks.
-@pytest.mark.parametrize("default_queue_type", ["classic", "quorum"])
-def test_tasks_events_and_remote_control(tmp_path, default_queue_type):
+# It asks for a shared prefetch count, which only classic queues support where it is permitted.
+@pytest.mark.parametrize("default_queue_type, global_qos", [("classic", "true"), ("quorum", "false")])
+def test_tasks_events_and_remote_control(tmp_path, default_queue_type, global_qos):
+    conf = f"default_queue_type = {default_queue_type}\ndeprecated_features.permit.global_qos = {global_qos}"
     with (
-        Cluster(3, conf=f"default_queue_type = {default_queue_type}\n") as cluster,
+        Cluster(3, conf=conf + "\n") as cluster,
         worker(cluster, tmp_path / "worker.log", "n1") as process,
         celery_app.make_app(urls(cluster, "n2")) as app,
     ):

@@ -37,6 +37,12 @@ uint64_t fuzz_watermark(const struct mgmt *c)
     return 300000000;
 }
 
+plugin_set fuzz_plugins(const struct mgmt *c) __asm__("__wrap_mgmt_plugins");
+plugin_set fuzz_plugins(const struct mgmt *c)
+{
+    return plugins_all();
+}
+
 void fuzz_login(struct mgmt *c, const struct client_peer *peer, struct span name, struct span password,
                 mgmt_login_fn *done, void *ctx) __asm__("__wrap_mgmt_login");
 void fuzz_login(struct mgmt *c, const struct client_peer *peer, struct span name, struct span password,
