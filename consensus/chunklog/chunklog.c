@@ -44,6 +44,16 @@ struct cached_chunk *chunklog_cached(const struct chunklog *log, uint64_t index)
     return &log->cache[(log->cache_head + log->cache_count - 1 - back) & (log->cache_cap - 1)];
 }
 
+uint64_t chunklog_memory(const struct chunklog *log)
+{
+    uint64_t bytes = sizeof(*log) + log->status.segments * sizeof(log->segments[0]) +
+                     log->cache_cap * sizeof(log->cache[0]);
+    for (uint32_t i = 0; i < log->cache_count; i++) {
+        bytes += chunklog_cached(log, log->status.last.index - i)->record.size;
+    }
+    return bytes;
+}
+
 static struct cached_chunk *cache_push(struct chunklog *log)
 {
     if (log->cache_count == log->cache_cap) {

@@ -123,6 +123,7 @@ void chunklog_reset(struct chunklog *log, const struct chunklog_base *base);
 // The same, but drops only what the files no longer hold intact, as the start of a node would.
 void chunklog_reopen(struct chunklog *log);
 const struct chunklog_status *chunklog_status(const struct chunklog *log);
+uint64_t chunklog_memory(const struct chunklog *log);  // In bytes, with the chunks that it holds.
 
 // Appends the verified chunk `c`, which follows the last one and whose bytes are `slice` (borrowed).
 void chunklog_append(struct chunklog *log, const struct chunk *c, struct chunk_slice slice);

@@ -617,6 +617,11 @@ enum rc group_entry(struct group *g, uint64_t index, struct entry *out)
     return glog_get(g->log, index, out);
 }
 
+uint64_t group_memory(const struct group *g, uint64_t *cached_from)
+{
+    return sizeof(*g) + glog_memory(g->log, cached_from);
+}
+
 void group_entry_read(struct group *g, struct glog_read *r)
 {
     g->host->metrics.cold_reads++;

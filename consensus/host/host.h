@@ -121,6 +121,8 @@ void group_applied(struct group *g, uint64_t index);
 // may have RECORD_FLAG_DAMAGED.
 MUST_USE enum rc group_entry(struct group *g, uint64_t index, struct entry *out);
 void group_entry_read(struct group *g, struct glog_read *r);
+// The bytes that the group and the index of its log take. No entry below *cached_from is in memory.
+uint64_t group_memory(const struct group *g, uint64_t *cached_from);
 
 // ---- the driver's calls ----------------------------------------------------------------------------------------
 

@@ -558,6 +558,14 @@ enum rc glog_get(struct glog *g, uint64_t index, struct entry *out)
     return RC_OK;
 }
 
+uint64_t glog_memory(const struct glog *g, uint64_t *cached_from)
+{
+    *cached_from = g->window_count > 0 ? g->window_first : UINT64_MAX;
+    return sizeof(*g) + g->runs_count * sizeof(struct run) +
+           (g->window ? sizeof(*g->window) + g->window->cap * sizeof(g->window->refs[0]) : 0) +
+           (g->snapshot ? sizeof(*g->snapshot) + g->snapshot->live_count * sizeof(struct live_range) : 0);
+}
+
 enum rc glog_ranges(struct glog *g, uint64_t from, uint64_t to, size_t bytes_max, struct iovec *iov,
                     int iov_max, int *iov_count, uint32_t *entries, struct term_run *runs, uint8_t runs_max,
                     uint8_t *runs_count)

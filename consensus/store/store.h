@@ -251,6 +251,8 @@ struct glog_read {
     void *plan;               // For the store.
 };
 void glog_read_start(struct glog *g, struct glog_read *r);
+// The bytes that the log takes without its entries. No entry below *cached_from is in memory.
+uint64_t glog_memory(const struct glog *g, uint64_t *cached_from);
 
 // ---- snapshots -------------------------------------------------------------------------------------------------
 

@@ -117,8 +117,9 @@ static void narrow_columns(const struct http_request *r, json_t *operation, cons
 
 // Other columns are left out where they do not apply, because typed clients refuse null for a number.
 static const char nullable[] =
-    "policy operator_policy exclusive_consumer_tag head_message_timestamp ssl_protocol "
-    "ssl_key_exchange ssl_cipher ssl_hash peer_cert_subject peer_cert_issuer peer_cert_validity";
+    "policy operator_policy exclusive_consumer_tag single_active_consumer_tag head_message_timestamp "
+    "ssl_protocol ssl_key_exchange ssl_cipher ssl_hash peer_cert_subject peer_cert_issuer peer_cert_validity "
+    "peer_cert_serial_number";
 
 // A route's conditions, as an object of columns and the values that they must have.
 static json_t *conditions_of(const struct http_request *r, const char *where)

@@ -92,5 +92,10 @@ json_t *listing_objects(struct http_request *r, json_t *answer, const char *wher
 void listing_note_missing(struct http_request *r, json_t *answer);
 // Looks for the object as route_one does, and stores it in r->kept before it calls `next`.
 void listing_find(struct http_request *r, http_step_fn *next);
+// Adds the two lists that RabbitMQ fills only with rates_mode = detailed, and otherwise leaves empty.
+static inline void listing_add_detailed_rates(json_t *object, const char *in, const char *out)
+{
+    json_object_update_new(object, json_pack("{s:[], s:[]}", in, out));
+}
 // Answers with an object or an array of objects, which it takes, cut down to the query's "columns".
 void listing_respond(struct http_request *r, json_t *value);

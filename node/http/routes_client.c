@@ -14,6 +14,7 @@ static void on_consumers(struct http_request *r, json_t *answer)
 {
     json_object_set_new(r->kept, "consumer_details",
                         listing_objects(r, answer, "channel_details.name=:name"));
+    listing_add_detailed_rates(r->kept, "publishes", "deliveries");
     listing_respond(r, json_incref(r->kept));
 }
 

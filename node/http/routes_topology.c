@@ -26,10 +26,16 @@ static void resolve_default_exchange(struct http_request *r)
     }
 }
 
+static void respond_exchange(struct http_request *r)
+{
+    listing_add_detailed_rates(r->kept, "incoming", "outgoing");
+    listing_respond(r, json_incref(r->kept));
+}
+
 static void get_exchange(struct http_request *r)
 {
     resolve_default_exchange(r);
-    route_one(r);
+    listing_find(r, respond_exchange);
 }
 
 static void put_exchange(struct http_request *r)
@@ -56,10 +62,27 @@ static void pass_body(struct http_request *r)
 
 // ---- Queues ----
 
+static void on_owner(struct http_request *r, json_t *answer)
+{
+    json_t *owners = listing_objects(r, answer, "pid=:owner"), *owner = json_array_get(owners, 0);
+    json_object_del(owner, "pid");
+    json_object_set(r->kept, "owner_pid_details", owner);
+    json_decref(owners);
+    listing_respond(r, json_incref(r->kept));
+}
+
 static void on_consumers(struct http_request *r, json_t *answer)
 {
     json_object_set_new(r->kept, "consumer_details", listing_objects(r, answer, "queue.name=:name"));
-    listing_respond(r, json_incref(r->kept));
+    listing_add_detailed_rates(r->kept, "incoming", "deliveries");
+    if (json_object_set(r->params, "owner", json_object_get(r->kept, "owner_pid")) != 0) {
+        listing_respond(r, json_incref(r->kept));
+        return;
+    }
+    json_t *operation = listing_operation(r, "list_connections");
+    json_object_set_new(operation, "columns",
+                        json_pack("[s, s, s, s]", "pid", "name", "peer_host", "peer_port"));
+    http_ask(r, operation, on_owner);
 }
 
 static void add_consumers(struct http_request *r)
@@ -174,7 +197,8 @@ static void unbind_destination(struct http_request *r)
 #define QUEUES                                                                                               \
     "list_queues", .stateless_columns =                                                                      \
                        "name vhost type durable auto_delete exclusive arguments policy "                     \
-                       "operator_policy effective_policy_definition members engine queue_sync"
+                       "operator_policy effective_policy_definition members engine queue_sync "              \
+                       "online node leader state delivery_limit internal internal_owner"
 #define BINDINGS                                                                                             \
     "list_bindings",                                                                                         \
         .columns = "source vhost destination destination_type routing_key arguments properties_key"

@@ -6,6 +6,7 @@
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <time.h>
 
 json_t *json_base64(struct span s)
 {
@@ -54,6 +55,16 @@ json_t *json_text(const char *text)
 static json_t *json_double(double d)
 {
     return isfinite(d) ? json_real(d) : json_string(isnan(d) ? "NaN" : d > 0 ? "Infinity" : "-Infinity");
+}
+
+json_t *json_time(int64_t ms)
+{
+    const time_t seconds = (time_t)(ms / 1000);
+    struct tm utc = {0};
+    char text[40];
+    gmtime_r(&seconds, &utc);
+    strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%S", &utc);
+    return json_sprintf("%s.%03d+00:00", text, (int)(ms % 1000));
 }
 
 json_t *json_unsigned(uint64_t n)

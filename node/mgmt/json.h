@@ -9,6 +9,7 @@ json_t *json_span(struct span s);
 struct span json_bytes(const json_t *string);  // Borrowed; it may contain a NUL. Empty for any other value.
 json_t *json_base64(struct span s);
 json_t *json_unsigned(uint64_t n);  // A string of digits above the largest signed integer.
+json_t *json_time(int64_t ms);      // Since 1970, as RFC 3339 text in UTC.
 // For messages. A character that was cut off at the end is dropped; other invalid bytes become '?'.
 json_t *json_text(const char *text);
 // An AMQP field table as an array of [key, type, value], as rabbitmqctl's JSON has it.

@@ -10,6 +10,7 @@
 #pragma once
 #include "node/queue/queue_admin.h"
 #include "node/queue/queue_export.h"
+#include "node/queue/queue_measure.h"
 #include "node/queue/queue_node.h"
 #include "node/queue/queue_report.h"
 
@@ -117,6 +118,8 @@ struct queue_driver {
     // As in queue_report.h. `count` adds to the sum.
     void (*report)(void *driver_ctx, queue_report_fn *each, void *ctx);
     void (*count)(void *driver_ctx, struct queue_storage_counters *sum);
+    // As queue_measure. `out` is empty.
+    enum rc (*measure)(void *driver_ctx, uint64_t group, uint64_t wanted, struct queue_measures *out);
 
     const struct queue_export_ops *export;
 };

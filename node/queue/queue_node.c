@@ -124,6 +124,18 @@ void queue_report_each(struct queue_service *q, queue_report_fn *each, void *ctx
     }
 }
 
+enum rc queue_measure(struct queue_service *q, enum queue_type type, uint64_t group, uint64_t wanted,
+                      struct queue_measures *out)
+{
+    out->known = out->parts_count = 0;
+    out->consumer_tag = span_str("");
+    if (!queue_type_traits(type)->has_driver) {
+        return queue_replica_measure(q, group, wanted, out);
+    }
+    return drivers[type]->measure ? drivers[type]->measure(queue_driver_ctx(q, type), group, wanted, out)
+                                  : RC_OK;
+}
+
 void queue_storage_counters(struct queue_service *q, struct queue_storage_counters *out)
 {
     *out = (struct queue_storage_counters){0};

@@ -26,6 +26,7 @@ QUEUES = {kind: {"x-queue-type": kind} for kind in TYPES} | {
     "limited": {"x-queue-type": "quorum", "x-delivery-limit": 7},
     "unlimited": {"x-queue-type": "quorum", "x-delivery-limit": -1},
     "ruled": {"x-queue-type": "quorum"},
+    "retrying": {"x-queue-type": "quorum", "x-delayed-retry-type": "all", "x-delayed-retry-min": 3_600_000},
     "priorities": {"x-queue-type": "classic", "x-max-priority": 3},
 }
 LENGTHS = "lengths_age=60&lengths_incr=5&msg_rates_age=60&msg_rates_incr=5"
@@ -197,6 +198,8 @@ class Scenario:
             consumer.basic_reject(consumer.basic_get(queue)[0].delivery_tag)
             consumer.basic_ack(wait_until(lambda queue=queue: consumer.basic_get(queue)[0]).delivery_tag)
         consumer.basic_get("idle-classic")
+        publisher.basic_publish("", "retrying", bytes(10))
+        consumer.basic_reject(consumer.basic_get("retrying")[0].delivery_tag)
         consumer.queue_declare("exclusive", exclusive=True)
         got = []
         consumer.basic_qos(prefetch_count=3)

@@ -28,7 +28,7 @@ UNFIXED_FIELDS = re.compile(r"""(^|\.)(\w+_details\.(rate|avg|avg_rate|samples.*
     |\w+_version|product_name|original_cluster_name|explanation|password_hash|token\.value|connected_at|idle_since
     |(recv|send)_\w+|memory|reductions|\w+_ram|(members|online)\[\]|(open_files|readers)\..*
     |client_properties\.(version|platform|information)|(single_active_consumer_)?pid|first_timestamp
-    |disk_(reads|writes)|consumer_(capacity|utilisation))$""", re.X)
+    |\w+_delayed_at    |disk_(reads|writes)|consumer_(capacity|utilisation))$""", re.X)
 # Objects whose members are Erlang's own.
 OPAQUE = re.compile(r"(garbage_collection|metrics_gc_queue_length|socket_opts)$")
 

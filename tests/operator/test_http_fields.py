@@ -19,8 +19,7 @@ SUBJECTS = sorted({re.split("[/?]", target)[0] for target in READS})
 # Not built yet. Each pattern is searched in "METHOD target path".
 PENDING = [
     # Queues, clients, nodes and the remaining routes.
-    r"^GET consumers.*activity_status",
-    r"^GET (queues|exchanges|channels|connections|stream/connections)",
+    r"^GET (exchanges|channels|connections|stream/connections)",
     r"^GET (vhosts|nodes|overview|definitions|health)",
     r" (auth/hash\S+|config/effective|global-parameters/[ic]\w+|login|\S+/queues|\S+/start/\S+) ",
 ]

@@ -123,6 +123,9 @@ interface Queue extends Named, Flow {
     online: string[];
     replicas_behind?: number;
     segments?: number;
+    memory?: number;
+    oldest_message_age_ms?: number;
+    delivery_limit?: number | "unlimited";
     consumers?: number;
     message_bytes?: number;
     messages_delayed?: number;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // list_queues, for any number of queues. The statistics that the columns need are collected first. Then one
-// pass filters the queues and sorts them by a single value each. Full rows are made only for the page, and
-// all of this runs in slices or on the management thread.
+// pass filters the queues and sorts them by a single value each. Measures are fetched and full rows are made
+// only for the page, unless a measure is sorted by. All of this runs in slices or on the management thread.
 #include "node/base/mem.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
@@ -28,9 +28,13 @@ struct queue_list {
     const struct queue_column **columns, *sort;
     bool only_online, only_offline, only_local;
     struct queue_stats_table *stats;  // NULL if no column needs it.
-    struct span vhost;                // The one being walked.
+    uint64_t wanted_measures;
+    struct measure_table *measures;  // NULL until they are fetched.
+    json_t *exclusive_channels;      // As in struct queue_row.
+    struct span vhost;               // The one being walked.
     struct buf names, items;
     size_t next, end;  // The part of the page that has no rows yet.
+    size_t at;         // The next item of a pass before that.
 };
 
 static size_t items_count(const struct queue_list *l)
@@ -63,6 +67,8 @@ static void list_free(struct queue_list *l)
     if (l->stats) {
         queue_stats_destroy(l->stats);
     }
+    measure_table_destroy(l->measures);
+    json_decref(l->exclusive_channels);
     mgmt_query_deinit(&l->query);
     json_decref(l->column_names);
     json_decref(l->rows);
@@ -75,23 +81,55 @@ static void list_free(struct queue_list *l)
 static void row_init(struct queue_row *row, const struct queue_list *l, struct span vhost,
                      const struct broker_queue *q)
 {
-    *row = (struct queue_row){.request = l->request, .vhost = vhost, .queue = q};
+    row->request = l->request;  // Field by field, because `measures` is large.
+    row->vhost = vhost;
+    row->queue = q;
+    row->exclusive_channels = l->exclusive_channels;
+    row->stats = (struct queue_stats){0};
     if (l->stats) {
         queue_stats_get(l->stats, q->target->group, &row->stats);
     }
+    measure_table_get(l->measures, q->target->group, &row->measures);
+}
+
+// Returns false if the queue has been deleted.
+static bool row_of(struct queue_row *row, const struct queue_list *l, const struct item *item)
+{
+    struct broker_vhost *v = broker_vhost_find(l->request->mgmt->broker, vhost_of(l, item));
+    const struct broker_queue *q = v ? broker_queue_find(v, name_of(l, item)) : NULL;
+    if (q) {
+        row_init(row, l, vhost_of(l, item), q);
+    }
+    return q != NULL;
+}
+
+// Positions count in the order of the answer.
+static struct item *item_at(const struct queue_list *l, size_t position)
+{
+    return (struct item *)l->items.ptr + (l->query.is_reversed ? items_count(l) - 1 - position : position);
+}
+
+static json_t *key_of(const struct queue_list *l, const struct queue_row *row)
+{
+    json_t *value = queue_column_value(l->sort, row);
+    json_t *key = json_incref(mgmt_query_key(&l->query, value));
+    json_decref(value);
+    return key;
+}
+
+static bool sorts_by_measure(const struct queue_list *l)
+{
+    return l->sort && queue_column_measures(l->sort) != 0;
 }
 
 // ---- Rows ----
 
 static void add_row(struct queue_list *l, const struct item *item)
 {
-    struct broker_vhost *v = broker_vhost_find(l->request->mgmt->broker, vhost_of(l, item));
-    const struct broker_queue *q = v ? broker_queue_find(v, name_of(l, item)) : NULL;
-    if (!q) {
+    struct queue_row row;
+    if (!row_of(&row, l, item)) {
         return;
     }
-    struct queue_row row;
-    row_init(&row, l, vhost_of(l, item), q);
     json_t *values = json_array();
     for (size_t i = 0; i < json_array_size(l->column_names); i++) {
         json_array_append_new(values, queue_column_value(l->columns[i], &row));
@@ -105,9 +143,7 @@ static bool add_next_row(void *ctx)
     if (l->next == l->end || !l->request->done) {
         return false;
     }
-    const struct item *items = (const struct item *)l->items.ptr;
-    add_row(l, &items[l->query.is_reversed ? items_count(l) - 1 - l->next : l->next]);
-    l->next++;
+    add_row(l, item_at(l, l->next++));
     return true;
 }
 
@@ -141,9 +177,7 @@ static void consider_queue(void *ctx, const struct broker_queue *q)
     }
     if (mgmt_query_admits(&l->query, l->query.is_exact ? l->query.exact_name : q->name)) {
         buf_span_bytes(&l->names, l->vhost);
-        json_t *value = l->sort ? queue_column_value(l->sort, &row) : NULL;
-        json_t *key = json_incref(mgmt_query_key(&l->query, value));
-        json_decref(value);
+        json_t *key = l->sort && !sorts_by_measure(l) ? key_of(l, &row) : NULL;
         const struct item item = {key, l->names.len, (uint8_t)l->vhost.len, (uint8_t)q->name.len};
         buf_span_bytes(&l->names, q->name);
         buf_bytes(&l->items, &item, sizeof(item));
@@ -186,16 +220,79 @@ static void add_rows(void *ctx)
     slice_start("list_queues", add_next_row, answer_rows, ctx);
 }
 
+static bool want_next_measures(void *ctx)
+{
+    struct queue_list *l = ctx;
+    struct queue_row row;
+    if (l->at == (sorts_by_measure(l) ? items_count(l) : l->end)) {
+        return false;
+    }
+    if (row_of(&row, l, item_at(l, l->at++)) && row.stats.leader_node != 0) {
+        measure_table_add(l->measures, row.queue, row.stats.leader_node);
+    }
+    return true;
+}
+
+static void fetch_for_page(void *ctx)
+{
+    measure_table_fetch(((struct queue_list *)ctx)->measures, add_rows, ctx);
+}
+
+static void on_sorted(void *ctx)
+{
+    struct queue_list *l = ctx;
+    if (l->wanted_measures == 0 || l->measures) {
+        add_rows(l);
+        return;
+    }
+    l->measures = measure_table_create(l->request, l->wanted_measures);
+    l->at = l->next;
+    slice_start("list_queues", want_next_measures, fetch_for_page, l);
+}
+
+static void start_sorting(void *ctx)
+{
+    struct queue_list *l = ctx;
+    if (items_count(l) > SORTED_HERE_MAX) {
+        mgmt_offload(l->request->mgmt, "list_queues", sort_items, on_sorted, l);
+    } else {
+        sort_items(l);
+        on_sorted(l);
+    }
+}
+
+static bool set_next_key(void *ctx)
+{
+    struct queue_list *l = ctx;
+    struct queue_row row;
+    if (l->at == 0) {
+        return false;
+    }
+    struct item *item = item_at(l, --l->at);
+    item->key = row_of(&row, l, item) ? key_of(l, &row) : NULL;
+    return true;
+}
+
+static void set_keys(void *ctx)
+{
+    slice_start("list_queues", set_next_key, start_sorting, ctx);
+}
+
+static void fetch_for_keys(void *ctx)
+{
+    measure_table_fetch(((struct queue_list *)ctx)->measures, set_keys, ctx);
+}
+
 static void on_considered(void *ctx)
 {
     struct queue_list *l = ctx;
     if (!mgmt_query_range(&l->query, l->request, &l->next, &l->end)) {
         list_free(l);
-    } else if (items_count(l) > SORTED_HERE_MAX) {
-        mgmt_offload(l->request->mgmt, "list_queues", sort_items, add_rows, l);
+    } else if (sorts_by_measure(l)) {
+        l->measures = measure_table_create(l->request, l->wanted_measures);
+        slice_start("list_queues", want_next_measures, fetch_for_keys, l);
     } else {
-        sort_items(l);
-        add_rows(l);
+        start_sorting(l);
     }
 }
 
@@ -219,6 +316,51 @@ static uint64_t only_group(const struct queue_list *l)
     return q ? q->target->group : UINT64_MAX;
 }
 
+static void collect_stats(struct queue_list *l)
+{
+    struct queue_stats_wanted wanted = {
+        .mask = l->sort ? queue_column_stats(l->sort) : 0, .group = only_group(l), .is_local = l->only_local};
+    l->wanted_measures = l->sort ? queue_column_measures(l->sort) : 0;
+    for (size_t i = 0; i < json_array_size(l->column_names); i++) {
+        wanted.mask |= queue_column_stats(l->columns[i]);
+        l->wanted_measures |= queue_column_measures(l->columns[i]);
+    }
+    if (wanted.mask != 0 || l->only_online || l->only_offline || l->only_local) {
+        queue_stats_collect(l->request, &wanted, choose_page, l);
+    } else {
+        choose_page(l, NULL);
+    }
+}
+
+static void on_consumers(void *ctx, json_t *answer)
+{
+    struct queue_list *l = ctx;
+    json_t *rows = json_object_get(answer, "rows");
+    l->exclusive_channels = json_object();
+    for (size_t i = json_array_size(rows);
+         i > 0 && json_is_true(json_array_get(json_array_get(rows, i - 1), 0));) {
+        const char *vhost = "", *name = "", *pid = "";
+        int is_exclusive;
+        json_unpack(json_array_get(rows, --i), "[b, s, s, s]", &is_exclusive, &vhost, &name, &pid);
+        json_t *entry = json_pack("{s:{s:s}}", vhost, name, pid);
+        json_object_update_recursive(l->exclusive_channels, entry);
+        json_decref(entry);
+    }
+    mgmt_release(l->request->mgmt, answer);
+    collect_stats(l);
+}
+
+// A queue's leader does not know the channels of its consumers. The exclusive ones are sorted to the end.
+static void ask_consumers(struct queue_list *l)
+{
+    struct mgmt_request *r = l->request;
+    json_t *request = json_pack("{s:s, s:[s, s, s, s], s:{s:s}, s:{s:s}}", "verb", "list_consumers",
+                                "columns", "exclusive", "vhost", "queue_name", "channel_pid", "options",
+                                "global", "true", "query", "sort", "exclusive");
+    mgmt_run(r->mgmt, request, on_consumers, l);
+    json_decref(request);
+}
+
 static void list_queues(struct mgmt_request *r)
 {
     struct queue_list *l = mem_alloc(sizeof(*l));
@@ -237,16 +379,16 @@ static void list_queues(struct mgmt_request *r)
     l->rows = json_array();
     l->columns = mem_alloc(json_array_size(l->column_names) * sizeof(*l->columns));
     l->sort = l->query.sort && strcmp(l->query.sort, "name") != 0 ? queue_column_find(l->query.sort) : NULL;
-    struct queue_stats_wanted wanted = {
-        .mask = l->sort ? queue_column_stats(l->sort) : 0, .group = only_group(l), .is_local = l->only_local};
+    bool wants_channels = false;
     for (size_t i = 0; i < json_array_size(l->column_names); i++) {
-        l->columns[i] = queue_column_find(json_string_value(json_array_get(l->column_names, i)));
-        wanted.mask |= queue_column_stats(l->columns[i]);
+        const char *name = json_string_value(json_array_get(l->column_names, i));
+        l->columns[i] = queue_column_find(name);
+        wants_channels |= strcmp(name, "exclusive_consumer_pid") == 0;
     }
-    if (wanted.mask != 0 || l->only_online || l->only_offline || l->only_local) {
-        queue_stats_collect(r, &wanted, choose_page, l);
+    if (wants_channels && !request_is_http(r)) {  // The HTTP API has no pids of consumers.
+        ask_consumers(l);
     } else {
-        choose_page(l, NULL);
+        collect_stats(l);
     }
 }
 

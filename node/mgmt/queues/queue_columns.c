@@ -12,6 +12,7 @@ struct queue_column {
     const char *name;
     json_t *(*value)(const struct queue_row *row, uint64_t stats);
     uint64_t stats;
+    uint64_t measures;  // If there are any, `value` is given these instead.
 };
 
 #define BIT(stat) STAT_BITS(stat, 1)
@@ -125,6 +126,48 @@ static json_t *queue_sync(const struct queue_row *row, uint64_t stats)
     return json_string(engine == QUEUE_ENGINE_SOLO && settings.syncs_at_interval ? "interval" : "commit");
 }
 
+static json_t *delivery_limit(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    if (!queue_type_traits(row->queue->type)->has_delivery_counts) {
+        return NULL;
+    }
+    struct queue_settings s;
+    broker_queue_settings(row->queue, &s);
+    return s.delivery_limit < 0 ? json_string("unlimited") : json_integer(s.delivery_limit);
+}
+
+static json_t *delayed_retry(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    static const char *const kinds[] = {
+        [QUEUE_RETRY_FAILED] = "failed", [QUEUE_RETRY_RETURNED] = "returned", [QUEUE_RETRY_ALL] = "all"};
+    if (!queue_type_traits(row->queue->type)->has_delivery_counts) {
+        return NULL;
+    }
+    struct queue_settings s;
+    broker_queue_settings(row->queue, &s);
+    return s.retry == QUEUE_RETRY_DISABLED
+               ? json_string("disabled")
+               : json_sprintf("%s (min: %lldms, max: %lldms)", kinds[s.retry], (long long)s.retry_min_ms,
+                              (long long)(s.retry_max_ms > 0 ? s.retry_max_ms : s.retry_min_ms));
+}
+
+// RabbitMQ marks the queues that its plugins own. Here every queue is a client's.
+static json_t *is_internal(const struct queue_row *row, uint64_t stats)
+{
+    (void)row;
+    (void)stats;
+    return json_false();
+}
+
+static json_t *exclusive_channel(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    json_t *queues = json_object_getn(row->exclusive_channels, (const char *)row->vhost.ptr, row->vhost.len);
+    return json_deep_copy(json_object_getn(queues, (const char *)row->queue->name.ptr, row->queue->name.len));
+}
+
 static json_t *nodes_of(const struct queue_row *row, bool only_online)
 {
     struct mgmt *c = row->request->mgmt;
@@ -222,13 +265,47 @@ static json_t *length_details(const struct queue_row *row, uint64_t stats)
     return row->stats.leader_node ? details_of_rate((double)(int64_t)sum / 1000) : NULL;
 }
 
-// ---- Columns of RabbitMQ that describe its internals ----
+// ---- From the leader's measures, all of which are known ----
 
-static json_t *zero(const struct queue_row *row, uint64_t stats)
+static json_t *measured_sum(const struct queue_row *row, uint64_t measures)
 {
-    (void)row;
-    (void)stats;
-    return json_integer(0);
+    uint64_t sum = 0;
+    for (; measures != 0; measures &= measures - 1) {
+        sum += row->measures.values[__builtin_ctzll(measures)];
+    }
+    return json_unsigned(sum);
+}
+
+static json_t *measured_time(const struct queue_row *row, uint64_t measure)
+{
+    return json_time((int64_t)row->measures.values[__builtin_ctzll(measure)]);
+}
+
+// Without consumers RabbitMQ has the integer 0.
+static json_t *measured_share(const struct queue_row *row, uint64_t measure)
+{
+    const uint64_t share = row->measures.values[__builtin_ctzll(measure)];
+    return share == QUEUE_CAPACITY_NONE ? json_integer(0) : json_real((double)share / QUEUE_CAPACITY_FULL);
+}
+
+static json_t *measured_tag(const struct queue_row *row, uint64_t measure)
+{
+    (void)measure;
+    return json_span(row->measures.consumer_tag);
+}
+
+static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
+{
+    json_t *parts = json_object();
+    for (uint32_t i = 0; i < row->measures.parts_count; i++) {
+        const struct queue_measure_part *part = &row->measures.parts[i];
+        char number[24];
+        snprintf(number, sizeof(number), "%llu", (unsigned long long)part->key);
+        const bool is_node = measure == MEASURE_BIT(MEASURE_READERS);
+        json_object_set_new(parts, is_node ? node_name_of(row->request->mgmt, (uint32_t)part->key) : number,
+                            json_unsigned(part->count));
+    }
+    return parts;
 }
 
 // clang-format off
@@ -274,26 +351,47 @@ static json_t *zero(const struct queue_row *row, uint64_t stats)
     X(applied_index, raft_count, BIT(STAT_APPLIED_INDEX)) \
     X(snapshot_index, raft_count, BIT(STAT_SNAPSHOT_INDEX)) \
     X(replicas_behind, raft_count, BIT(STAT_BEHIND)) \
-    X(memory, zero, 0) \
-    X(messages_ram, zero, 0) \
-    X(message_bytes_ram, zero, 0) \
-    X(messages_ready_ram, NULL, 0) \
-    X(messages_unacknowledged_ram, NULL, 0) \
-    X(messages_persistent, NULL, 0) \
-    X(message_bytes_persistent, NULL, 0) \
-    X(exclusive_consumer_pid, NULL, 0) \
-    X(exclusive_consumer_tag, NULL, 0) \
-    X(head_message_timestamp, NULL, 0) \
-    X(disk_reads, NULL, 0) \
-    X(disk_writes, NULL, 0) \
-    X(consumer_utilisation, NULL, 0) \
-    X(consumer_capacity, NULL, 0)
+    X(delivery_limit, delivery_limit, 0) \
+    X(delayed_retry, delayed_retry, 0) \
+    X(internal, is_internal, 0) \
+    X(internal_owner, is_internal, 0) \
+    X(exclusive_consumer_pid, exclusive_channel, 0)
+
+#define HAS(measure) MEASURE_BIT(MEASURE_##measure)
+#define MEASURED_COLUMNS(X) \
+    X(memory, measured_sum, HAS(MEMORY)) \
+    X(messages_ram, measured_sum, HAS(READY_IN_MEMORY) | HAS(UNACKED_IN_MEMORY)) \
+    X(messages_ready_ram, measured_sum, HAS(READY_IN_MEMORY)) \
+    X(messages_unacknowledged_ram, measured_sum, HAS(UNACKED_IN_MEMORY)) \
+    X(message_bytes_ram, measured_sum, HAS(BYTES_IN_MEMORY)) \
+    X(messages_persistent, measured_sum, HAS(PERSISTENT)) \
+    X(message_bytes_persistent, measured_sum, HAS(PERSISTENT_BYTES)) \
+    X(message_bytes_dlx, measured_sum, HAS(DEAD_LETTER_BYTES)) \
+    X(messages_ready_returned, measured_sum, HAS(RETURNED)) \
+    X(messages_active_priorities, measured_sum, HAS(PRIORITIES)) \
+    X(messages_by_priority, measured_parts, HAS(PRIORITIES)) \
+    X(next_delayed_at, measured_sum, HAS(NEXT_DUE)) \
+    X(last_delayed_at, measured_sum, HAS(LAST_DUE)) \
+    X(head_message_timestamp, measured_sum, HAS(HEAD_TIMESTAMP)) \
+    X(oldest_message_age_ms, measured_sum, HAS(OLDEST_AGE_MS)) \
+    X(idle_since, measured_time, HAS(IDLE_SINCE)) \
+    X(disk_reads, measured_sum, HAS(DISK_READS)) \
+    X(disk_writes, measured_sum, HAS(DISK_WRITES)) \
+    X(publishers, measured_sum, HAS(PUBLISHERS)) \
+    X(consumer_utilisation, measured_share, HAS(CAPACITY)) \
+    X(consumer_capacity, measured_share, HAS(CAPACITY)) \
+    X(single_active_consumer_tag, measured_tag, HAS(SINGLE_ACTIVE)) \
+    X(exclusive_consumer_tag, measured_tag, HAS(EXCLUSIVE)) \
+    X(segments, measured_sum, HAS(SEGMENTS)) \
+    X(first_timestamp, measured_sum, HAS(FIRST_TIMESTAMP)) \
+    X(readers, measured_parts, HAS(READERS))
 // clang-format on
 
 #define WORD(column, function, stats) #column " "
-const char queue_column_names[] = COLUMNS(WORD);
-#define ROW(column, function, stats) {#column, function, stats},
-static const struct queue_column columns[] = {COLUMNS(ROW)};
+const char queue_column_names[] = COLUMNS(WORD) MEASURED_COLUMNS(WORD);
+#define ROW(column, function, stats) {#column, function, stats, 0},
+#define MEASURED_ROW(column, function, measures) {#column, function, LEADER, measures},
+static const struct queue_column columns[] = {COLUMNS(ROW) MEASURED_COLUMNS(MEASURED_ROW)};
 
 const struct queue_column *queue_column_find(const char *column)
 {
@@ -310,8 +408,14 @@ uint64_t queue_column_stats(const struct queue_column *column)
     return column->stats;
 }
 
+uint64_t queue_column_measures(const struct queue_column *column)
+{
+    return column->measures;
+}
+
 json_t *queue_column_value(const struct queue_column *column, const struct queue_row *row)
 {
-    json_t *value = column->value ? column->value(row, column->stats) : NULL;
+    const bool is_known = (row->measures.known & column->measures) == column->measures;
+    json_t *value = is_known ? column->value(row, column->measures ? column->measures : column->stats) : NULL;
     return value ? value : request_no_value(row->request);
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The columns of list_queues, and how each gets its value.
 #pragma once
+#include "node/mgmt/queues/measure_table.h"
 #include "node/mgmt/queues/queue_stats.h"
 
 // Valid within one loop turn.
@@ -9,6 +10,9 @@ struct queue_row {
     struct span vhost;
     const struct broker_queue *queue;
     struct queue_stats stats;
+    struct queue_measures measures;
+    json_t
+        *exclusive_channels;  // By vhost and queue: the pid of the exclusive consumer's channel. May be NULL.
 };
 
 struct queue_column;
@@ -16,4 +20,5 @@ extern const char queue_column_names[];                          // Separated by
 const struct queue_column *queue_column_find(const char *name);  // `name` must be one of those.
 // The statistics that the column needs. Any bit also means that it needs the leader.
 uint64_t queue_column_stats(const struct queue_column *column);
+uint64_t queue_column_measures(const struct queue_column *column);  // Bits of enum queue_measure.
 json_t *queue_column_value(const struct queue_column *column, const struct queue_row *row);

@@ -5,11 +5,11 @@
 // the records as they came and decodes them on demand.
 #include "node/mgmt/queues/queue_stats.h"
 #include "node/base/mem.h"
-#include "node/base/reader.h"
 #include "node/broker/nodes.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/listing.h"
+#include "node/mgmt/varint.h"
 #include <math.h>
 #include <openssl/evp.h>
 #include <stdlib.h>
@@ -21,27 +21,6 @@ enum {
 };
 
 // ---- Records ----
-
-static void put_varint(struct buf *out, uint64_t n)
-{
-    for (; n >= 0x80; n >>= 7) {
-        buf_u8(out, (uint8_t)(n | 0x80));
-    }
-    buf_u8(out, (uint8_t)n);
-}
-
-static uint64_t read_varint(struct reader *r)
-{
-    uint64_t n = 0;
-    for (unsigned shift = 0; shift < 64; shift += 7) {
-        const uint8_t byte = reader_u8(r);
-        n |= (uint64_t)(byte & 0x7f) << shift;
-        if (byte < 0x80) {
-            break;
-        }
-    }
-    return n;
-}
 
 // The bit of a statistic in a mask between nodes. Version 0.2 does not count damaged messages, so they come
 // last.

@@ -389,6 +389,7 @@ void queue_fsm_check(const struct queue_fsm *f)
     assert(extra->dead.count == 0 || extra->window_count == QUEUE_DEAD_WINDOW);
     assert(queue_dead_is_consistent(f));
     assert(f->transient_count <= queue_fsm_live_count(f));
+    assert(f->transient_count > 0 || f->transient_bytes == 0);
     assert(count == f->ready_count);
     assert(f->ready_count > 0 || f->ready_bytes == 0);
     uint32_t sessions = 0, consumers = 0, attached = 0;

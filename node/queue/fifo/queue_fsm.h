@@ -163,7 +163,8 @@ struct queue_fsm {
     struct queue_busy *busy;
     struct queue_fsm_node *nodes;
     struct queue_extra *extra;          // May be NULL; read it through queue_fsm_extra.
-    uint64_t transient_count;           // Live messages with QUEUE_REF_TRANSIENT.
+    uint64_t transient_count;           // Live messages with QUEUE_REF_TRANSIENT,
+    uint64_t transient_bytes;           // and their sizes.
     int64_t stamp_ms;                   // The queue's time.
     uint32_t nodes_count;
     bool is_rejecting;                  // Over the limit under reject-publish, until at 80 %.
@@ -176,7 +177,7 @@ struct queue_fsm {
     bool is_fourth_level;               // The same for CLUSTER_LEVEL_FOURTH.
     uint32_t ignored;                   // Not state: commands that did not decode.
 };
-static_assert(sizeof(struct queue_fsm) <= 320, "an idle queue is small");
+static_assert(sizeof(struct queue_fsm) <= 328, "an idle queue is small");
 
 enum queue_effect_kind {
     QUEUE_EFFECT_APPLIED,   // session->seq moved, or a repeat wants the answer again. Once per round and session.
@@ -246,6 +247,7 @@ struct queue_fsm_session *queue_fsm_session_find(const struct queue_fsm *f, stru
 struct queue_fsm_consumer *queue_fsm_consumer_find(struct queue_fsm_session *s, uint32_t consumer);
 // The first unsettled delivery with a number above `number`; NULL if none.
 const struct queue_unsettled *queue_fsm_next(const struct queue_fsm_consumer *c, uint64_t number);
+bool queue_fsm_is_requeued_next(const struct queue_fsm *f);  // Once `returns` is empty, the heap comes before the buckets.
 // The ready message at `position`, 1 being the next to be delivered. False: there are fewer.
 bool queue_fsm_peek(const struct queue_fsm *f, uint64_t position, struct queue_returned *out);
 uint64_t queue_fsm_size(const struct queue_fsm *f, queue_ref ref);  // Of a message in this queue, in bytes.

@@ -52,7 +52,10 @@ uint64_t queue_fsm_size(const struct queue_fsm *f, queue_ref ref)
 
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref)
 {
-    f->transient_count -= (ref & QUEUE_REF_TRANSIENT) != 0;
+    if (ref & QUEUE_REF_TRANSIENT) {
+        f->transient_count--;
+        f->transient_bytes -= queue_fsm_size(f, ref);
+    }
     if (queue_ref_size(ref) == QUEUE_REF_SIZE_MAX && f->big) {
         map_remove(f->big, queue_ref_index(ref));
         if (map_count(f->big) == 0) {
@@ -176,6 +179,7 @@ static queue_ref admit(struct queue_fsm *f, uint64_t index, const struct queue_c
     }
     const bool is_transient = f->settings.is_classic && !(c->fixed.flags & QUEUE_FLAG_PERSISTENT);
     f->transient_count += is_transient;
+    f->transient_bytes += is_transient ? size : 0;
     return queue_ref_make(index, size) | (is_transient ? QUEUE_REF_TRANSIENT : 0);
 }
 

@@ -21,7 +21,6 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
 // Puts a message at the end of its priority and starts its TTL. `ttl_ms` is its own, or -1.
 void queue_fsm_make_ready(struct queue_fsm *f, queue_ref ref, uint32_t priority, int64_t ttl_ms, struct queue_effects *fx);
 bool queue_fsm_pop_head(struct queue_fsm *f, struct queue_returned *out);  // Off the ready list, in delivery order.
-bool queue_fsm_is_requeued_next(const struct queue_fsm *f);  // Once `returns` is empty, the heap comes before the buckets.
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref);                   // The message is gone for good.
 void queue_fsm_return(struct queue_fsm *f, struct queue_returned m, enum queue_settle how, struct queue_effects *fx);
 void queue_fsm_push_returned(struct queue_fsm *f, struct queue_returned m);   // Behind the other returned ones.

@@ -597,6 +597,14 @@ static enum rc restore_busy(struct queue_fsm *f, struct reader *in)
     return rc == RC_OK ? reader_end(in) : rc;
 }
 
+static void count_transient(struct queue_fsm *f, queue_ref ref)
+{
+    if (ref & QUEUE_REF_TRANSIENT) {
+        f->transient_count++;
+        f->transient_bytes += queue_fsm_size(f, ref);
+    }
+}
+
 // Sizes are known only now that the side table is there.
 static void count_messages(struct queue_fsm *f)
 {
@@ -610,7 +618,7 @@ static void count_messages(struct queue_fsm *f)
         uint64_t *bytes = run.priority == DEAD_LETTERS ? &f->extra->dead_bytes : &f->ready_bytes;
         for (uint32_t i = run.from; i < run.to; i++) {
             *bytes += queue_fsm_size(f, run.chunk->items[i]);
-            f->transient_count += (run.chunk->items[i] & QUEUE_REF_TRANSIENT) != 0;
+            count_transient(f, run.chunk->items[i]);
         }
     }
     queue_runs_release(&runs);
@@ -620,11 +628,11 @@ static void count_messages(struct queue_fsm *f)
     for (size_t i = 0; i < extra->schedule.count; i++) {
         const queue_ref ref = extra->schedule.items[i].ref;
         f->extra->schedule.bytes += queue_fsm_size(f, ref);
-        f->transient_count += (ref & QUEUE_REF_TRANSIENT) != 0;
+        count_transient(f, ref);
     }
     collect_refs(f, &others);
     for (struct reader refs = reader_of(buf_span(&others)); reader_left(&refs) > 0;) {
-        f->transient_count += (reader_u64(&refs) & QUEUE_REF_TRANSIENT) != 0;
+        count_transient(f, reader_u64(&refs));
     }
     buf_deinit(&others);
 }

@@ -86,6 +86,7 @@ static void cold_done(struct glog_read *read)
         cold->block = block_adopt(&read->bytes);
     }
     struct queue_replica *r = c->server->replica;
+    r->leading->disk_reads += read->read_count;
     if (read->rc != RC_OK && read->rc != RC_NOT_FOUND) {
         log_error("queue group %llu: reading messages for a consumer failed: %s", (unsigned long long)r->group, rc_text(read->rc));
         c->retry_at = queue_service_now(r->service) + COLD_RETRY_NS;

@@ -122,6 +122,7 @@ enum rc queue_replica_propose(struct queue_replica *r, struct span payload, bool
     if (rc == RC_OK && !lazy && fixed.kind == QUEUE_COMMAND_ENQUEUE) {
         r->leading->synced_index = *index;
         metrics_own.disk[METRIC_DISK_WRITES]++;
+        r->leading->disk_writes++;
     }
     if (rc == RC_OK) {
         r->leading->awaits_sync = !lazy && !is_unsynced;
@@ -406,6 +407,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     queue_lengths_set_role(r, false);
     r->leading = NULL;  // Sessions that look for the leader now do not come back here.
     queue_doubts_lead_stop(r);
+    queue_heads_forget(r);
     queue_scans_lead_stop(r);
     const bool has_answered_all = r->service->stop_step == QUEUE_STOP_CLOSE && !r->is_leader && r->handle && !group_can_replicate(r->handle);
     struct queue_serving *serving = l->serving;

@@ -112,6 +112,24 @@ void queue_forward_disown(
 void queue_forward_retired_turn(struct queue_service *q, uint64_t now);
 void queue_forward_close_retired(struct queue_service *q);  // At once, whatever they still owe.
 
+// queue_capacity.c
+void queue_capacity_note(struct queue_replica *r);    // In each turn of a leader that has `serving`.
+uint64_t queue_capacity_of(struct queue_replica *r);  // As MEASURE_CAPACITY.
+
+// queue_heads.c
+enum { QUEUE_HEADS = 3 };
+struct queue_head {
+    uint64_t index;
+    int64_t stamp_ms;    // Of its enqueue; 0 if that is not known.
+    uint64_t timestamp;  // The property, if has_timestamp.
+    bool has_timestamp;
+};
+// Finds the times of these messages. A reference may be 0, and the first one is only if the queue is empty.
+// RC_PENDING and RC_BUSY as in queue_measure: some of `out` are zeroed.
+MUST_USE enum rc queue_heads_get(struct queue_replica *r, const queue_ref refs[QUEUE_HEADS],
+                                 struct queue_head out[QUEUE_HEADS]);
+void queue_heads_forget(const struct queue_replica *r);
+
 // queue_recovery.c
 void queue_recovery_end_sessions(struct queue_replica *r);
 

@@ -296,6 +296,12 @@ struct queue_server {
     struct list consumers;
 };
 
+struct queue_capacity {  // queue_capacity.c
+    uint64_t began_at, changed_at;
+    double share;                   // Up to changed_at.
+    enum { CAPACITY_NO_CONSUMER, CAPACITY_FREE, CAPACITY_USED_UP } state;
+};
+
 struct queue_serving {  // What a leader needs for sessions.
     struct list servers;
     struct list opening;            // Those of servers whose session is not in the state yet.
@@ -305,6 +311,7 @@ struct queue_serving {  // What a leader needs for sessions.
     struct queue_pending held;      // Publishes that found the group full.
     uint64_t timeouts_at;           // When to look for consumers that have timed out.
     uint64_t timeouts_version;      // Of the settings, at the last look.
+    struct queue_capacity capacity;
 };
 
 struct queue_leading {
@@ -320,6 +327,8 @@ struct queue_leading {
     uint64_t synced_index;          // Of the last enqueue that was not proposed lazily.
     uint64_t down_index;            // A NODE_DOWN is.
     struct timer timer;             // In service->timers, while it waits for something.
+    uint64_t disk_reads;            // Messages that it has read from disk for consumers,
+    uint64_t disk_writes;           // and messages that it has had written at once.
     bool awaits_sync;               // The last command was not proposed lazily.
     bool awaits_barrier;            // It gets a turn when the next read barrier has passed (queue_barrier.c).
 };
@@ -455,6 +464,8 @@ struct queue_service {
     struct map restores;     // group -> struct queue_restore, of those that load a snapshot.
     struct map nodes;        // node id -> struct queue_node.
     struct map deleted;      // group -> itself, oldest first.
+    struct map heads;        // group -> struct queue_heads (queue_heads.c),
+    uint64_t head_reading_bytes;  // and what is being read for them.
     struct list dirty_sessions, seeking, questions;
     struct list dirty_leads, leading;
     struct list scans;       // queue_scan.c

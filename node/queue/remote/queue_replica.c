@@ -744,6 +744,7 @@ void queue_replica_flush(struct queue_replica *r)
         }
     }
     queue_ahead_advance(r);
+    queue_capacity_note(r);
     list_splice(&round, &l->dirty_consumers);
     while ((item = list_pop(&round)) != NULL) {
         queue_deliver_pump(list_entry(item, struct queue_server_consumer, dirty));

@@ -525,7 +525,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .delayed = queue_fsm_extra(f)->delayed.count + queue_fsm_extra(f)->schedule.count,
         .dead_letters = queue_fsm_dead_count(f),
         .counters = queue_fsm_extra(f)->counters,
-        .ready_bytes = f->ready_bytes,
+        .ready_bytes = f->ready_bytes + queue_fsm_extra(f)->delayed_bytes,  // As in RabbitMQ.
         .unacked_bytes = f->unacked_bytes,
     };
     if (status) {

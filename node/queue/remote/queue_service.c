@@ -207,6 +207,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     map_init_u64(&q->restores);
     map_init_u64(&q->nodes);
     map_init_u64(&q->deleted);
+    map_init_u64(&q->heads);
     list_init(&q->dirty_sessions);
     list_init(&q->seeking);
     list_init(&q->questions);
@@ -265,6 +266,7 @@ void queue_service_destroy(struct queue_service *q)
     map_deinit(&q->restores);
     map_deinit(&q->nodes);
     map_deinit(&q->deleted);
+    map_deinit(&q->heads);
     queue_effects_deinit(&q->effects);
     buf_deinit(&q->scratch);
     buf_deinit(&q->ranges);

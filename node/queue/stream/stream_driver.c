@@ -171,5 +171,6 @@ const struct queue_driver stream_queue_driver = {
     .leader = leader,
     .report = stream_driver_report,
     .count = stream_driver_count,
+    .measure = stream_driver_measure,
     .export = &stream_export_ops,
 };

@@ -43,6 +43,8 @@ uint64_t stream_driver_next(void *driver);
 // stream_report.c
 void stream_driver_report(void *driver, queue_report_fn *each, void *ctx);
 void stream_driver_count(void *driver, struct queue_storage_counters *sum);
+// stream_measure.c
+enum rc stream_driver_measure(void *driver, uint64_t group, uint64_t wanted, struct queue_measures *out);
 // stream_export.c
 extern const struct queue_export_ops stream_export_ops;
 // stream_import.c

@@ -89,7 +89,8 @@ struct stream_service {
     } scrub;
     uint64_t now_ns, timers_at_ns, store_at_ns;
     uint64_t last_client_id;
-    uint32_t feed_reads;  // Reads for followers that are under way.
+    uint32_t feed_reads;     // Reads for followers that are under way.
+    uint32_t measure_reads;  // The same for listings.
     uint32_t leading;
     bool is_started, has_output, was_store_full;
 };

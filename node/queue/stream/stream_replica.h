@@ -50,12 +50,16 @@ struct stream_replica {
     uint64_t lost_chunks, lost_messages;  // Given up since the replica started.
     uint64_t scrubbed, scrub_until;       // Chunk indexes of the current pass.
     uint64_t reported_length;             // What the history was last told (node/base/history.h).
+    struct {                              // stream_measure.c
+        uint64_t known_end;               // The offset of a message plus 1, or 0,
+        int64_t timestamp_ms;             // and its time.
+    } first;
     struct list in_scrub;
     struct list in_ready;
     struct stream_timer timer;
     uint8_t feeds_count;
     bool is_founder;  // It saw the stream being declared, so it may lead epoch 1.
-    bool must_check_members, must_tell_readers;
+    bool must_check_members, must_tell_readers, is_reading_first;
 };
 
 // The context of a disk read. It finds the replica again, or NULL if that has been deleted meanwhile.
@@ -113,6 +117,7 @@ void writer_open_epoch(struct stream_replica *r);
 void writer_start_segment(struct stream_replica *r);
 void writer_barrier_passed(struct stream_replica *r, uint64_t id);
 void writer_run(struct stream_replica *r);
+uint64_t writer_memory(const struct stream_replica *r);  // In bytes.
 void writer_destroy(struct stream_replica *r);
 
 // stream_serve.c

@@ -521,6 +521,12 @@ void writer_run(struct stream_replica *r)
 }
 
 // Clients are not told. They see the new grant too, and then ask its leader.
+uint64_t writer_memory(const struct stream_replica *r)
+{
+    const struct stream_writer *w = r->writer;
+    return w ? sizeof(*w) + w->tracking.bytes + (w->open ? w->open->cap : 0) : 0;
+}
+
 void writer_destroy(struct stream_replica *r)
 {
     struct stream_writer *w = r->writer;

@@ -1,7 +1,7 @@
 // One queue or stream.
 import { useState } from "react";
 import { change, path } from "../api.js";
-import { bytes, count, flagged } from "../format.js";
+import { bytes, count, duration, flagged } from "../format.js";
 import { useSampled } from "../history.js";
 import { go } from "../router.js";
 import { useQueueType } from "../session.js";
@@ -80,6 +80,7 @@ function Settings({ queue }) {
                 of={{
                     "Features": <Badges words={features} />,
                     "Engine": queue.engine,
+                    "Delivery limit": queue.delivery_limit,
                     "Arguments": pairs(queue.arguments),
                     "Policy": queue.policy || "none",
                     "Operator policy": queue.operator_policy,
@@ -125,6 +126,8 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                                 ["Unacknowledged", count(queue.messages_unacknowledged)],
                                 isStream ? ["Segments", count(queue.segments)] : ["Delayed", count(queue.messages_delayed)],
                                 ["Size", bytes(queue.message_bytes)],
+                                ["Oldest message", duration(queue.oldest_message_age_ms)],
+                                ["Memory", bytes(queue.memory)],
                                 ["Consumers", count(queue.consumers)],
                             ]}
                         />
