@@ -5,6 +5,7 @@
 // moved to the front. The buffer grows with the load and shrinks when the link is quiet. Before the proof a link may
 // hold PEER_GREETING_MAX bytes, afterwards one frame of FRAME_TOTAL_MAX. Whatever does not decode ends the link.
 #include "consensus/peer/peer_internal.h"
+#include "consensus/peer/traffic.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include <errno.h>
@@ -536,6 +537,9 @@ static void link_read(struct link *l)
         l->in_len += got;
         total += got;
         l->net->metrics.bytes_in += got;
+        if (l->peer) {
+            traffic_count(l->peer->node_id, got, 0);
+        }
         l->read_at = l->net->is_closing ? 0 : net_now(l->net);
         link_parse(l);
         if (l->state == LINK_CLOSED) {

@@ -8,6 +8,7 @@
 //
 // A net belongs to one loop, worker 0's, and so do all calls; net_share.c lets other workers send.
 #include "consensus/peer/peer_internal.h"
+#include "consensus/peer/traffic.h"
 #include "node/base/limits.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
@@ -91,6 +92,7 @@ void lane_flush(struct lane *l)
     uint64_t before = l->output.taken;
     enum rc rc = output_flush(&l->output, &k->transport);
     l->peer->net->metrics.bytes_out += l->output.taken - before;
+    traffic_count(l->peer->node_id, 0, l->output.taken - before);
     if (rc == RC_NOT_CONNECTED) {
         link_lost(k);
         return;

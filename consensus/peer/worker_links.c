@@ -3,6 +3,7 @@
 // quiet link holds no memory.
 #include "consensus/peer/worker_links.h"
 #include "consensus/peer/output.h"
+#include "consensus/peer/traffic.h"
 #include "node/base/limits.h"
 #include "node/base/list.h"
 #include "node/base/log.h"
@@ -118,7 +119,10 @@ size_t worker_link_queued(const struct worker_link *l)
 static void flush_link(struct worker_link *l)
 {
     list_remove(&l->dirty);
-    if (output_flush(&l->output, &l->lent.transport) == RC_NOT_CONNECTED) {
+    const uint64_t before = l->output.taken;
+    const enum rc rc = output_flush(&l->output, &l->lent.transport);
+    traffic_count(l->lent.node, 0, l->output.taken - before);
+    if (rc == RC_NOT_CONNECTED) {
         lose_link(l);
         return;
     }
@@ -184,6 +188,7 @@ static size_t read_once(struct worker_link *l)
         }
         return 0;
     }
+    traffic_count(l->lent.node, got, 0);
     if (is_completing) {
         l->partial.len += got;
         if (deliver(l, buf_span(&l->partial)).len == 0) {

@@ -178,6 +178,39 @@ uint64_t measure_files_open(void)
     return stat("/proc/self/fd", &s) == 0 ? (uint64_t)s.st_size : 0;
 }
 
+static bool is_runnable(const char *thread)
+{
+    char path[64], text[128] = "";
+    snprintf(path, sizeof(path), "/proc/self/task/%.20s/stat", thread);
+    FILE *file = fopen(path, "re");
+    if (!file) {
+        return false;
+    }
+    const char *name_end = fgets(text, sizeof(text), file) ? strrchr(text, ')') : NULL;
+    fclose(file);
+    return name_end && strncmp(name_end, ") R", 3) == 0;
+}
+
+struct measured_threads measure_threads(void)
+{
+    enum { KERNEL_THREADS_MAX = 1 << 22 };
+    struct rlimit limit;
+    const bool is_limited = getrlimit(RLIMIT_NPROC, &limit) == 0 && limit.rlim_cur < KERNEL_THREADS_MAX;
+    struct measured_threads threads = {.max = is_limited ? limit.rlim_cur : KERNEL_THREADS_MAX};
+    DIR *dir = opendir("/proc/self/task");
+    for (const struct dirent *entry; dir && (entry = readdir(dir));) {
+        if (entry->d_name[0] != '.') {
+            threads.count++;
+            threads.runnable += is_runnable(entry->d_name);
+        }
+    }
+    if (dir) {
+        closedir(dir);
+    }
+    threads.runnable -= threads.runnable > 0;
+    return threads;
+}
+
 uint64_t measure_files_listed(void)
 {
     DIR *dir = opendir("/proc/self/fd");

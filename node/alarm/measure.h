@@ -24,6 +24,11 @@ uint64_t measure_files_open(void);
 uint64_t measure_files_max(void);
 // Counts the open descriptors one by one, which works on any kernel but takes about a microsecond for each.
 uint64_t measure_files_listed(void);
+struct measured_threads {
+    uint64_t count, max;
+    uint64_t runnable;  // Those that run or wait for a core, without the caller.
+};
+struct measured_threads measure_threads(void);  // Of this process. It never waits for a disk.
 
 // For tests: the parts that read text. Control group files are looked for below `root`.
 uint64_t measure_group_limit(const char *root, const char *groups_text, char *source, uint64_t source_size);

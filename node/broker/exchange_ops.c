@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one command each.
 #include "node/broker/exchange_type.h"
+#include "node/broker/record.h"
 #include "node/broker/op.h"
 #include "proto/broker.pb-c.h"
 #include <stdio.h>
@@ -113,6 +114,7 @@ static void exchange_create_submit(struct op *op)
     r.internal = op->is_internal;
     r.arguments.data = (uint8_t *)(uintptr_t)op->arguments.ptr;
     r.arguments.len = op->arguments.len;
+    r.declared_by = record_bytes(op_declarer(op));
     struct buf payload = {0};
     warren__exchange_record__pack(&r, buf_extend(&payload, warren__exchange_record__get_packed_size(&r)));
     struct meta_path vhost = path_vhost(span_str(op->vhost));

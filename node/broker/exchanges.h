@@ -36,8 +36,9 @@ struct broker_exchange {
     struct span name;         // "" is the default exchange.
     enum exchange_type type;  // How it routes.
     bool is_durable, is_auto_delete, is_internal;
-    bool is_delaying;       // It was declared as EXCHANGE_DELAYED_NAME.
-    struct span arguments;  // Field table, encoded, without its length.
+    bool is_delaying;         // It was declared as EXCHANGE_DELAYED_NAME.
+    struct span arguments;    // Field table, encoded, without its length.
+    struct span declared_by;  // A user's name; empty if it is not known.
 };
 const char *broker_exchange_type_name(const struct broker_exchange *x);  // As it was declared.
 const struct broker_exchange *broker_exchange_find(struct broker_vhost *v, struct span name);

@@ -46,7 +46,7 @@ struct queue {
     uint64_t visited;
     uint64_t version;                   // Of the record.
     uint32_t told;                      // As in the other structs, cut.
-    uint8_t founders_count;
+    uint8_t founders_count, declarer_len;
     bool is_doomed;                     // This worker is deleting it (queue_reaper.c).
     bool has_founders;                  // Nodes of the founding members are not those of pub.target: they stand behind it.
     struct change *change;              // Its members are not as they should be and this worker leads it
@@ -54,7 +54,7 @@ struct queue {
     struct telling *telling;            // Its replica here is lost, and the record does not say so yet; else NULL
                                         // (membership_lost.c).
     uint64_t tail[];                    // The first pub.target, pub.name, pub.arguments and, unless it
-                                        // is durable, a struct queue_origin.
+                                        // is durable, a struct queue_origin. Then the name of its declarer.
 };
 static_assert(sizeof(struct queue) <= 112, "an idle queue costs one small struct (engine-notes 7.9)");
 

@@ -33,6 +33,13 @@ struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker
     return op;
 }
 
+struct span op_declarer(const struct op *op)
+{
+    const struct broker *b = op->broker;
+    const bool is_stored = metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH;
+    return is_stored && op->user.len <= UINT8_MAX ? op->user : span_str("");
+}
+
 struct span op_copy(struct op *op, struct span s)
 {
     struct op_full *f = container_of(op, struct op_full, op);

@@ -36,6 +36,8 @@ static inline struct broker_caller op_caller(const struct op *op)
 {
     return (struct broker_caller){op->user, op->grants};
 }
+// Who a new record names as its declarer: nobody for an operator, and before CLUSTER_LEVEL_FOURTH.
+struct span op_declarer(const struct op *op);
 struct span op_copy(struct op *op, struct span s);       // Freed with the op.
 struct span op_copy_name(struct op *op, struct span s);  // Without CR and LF (data-plane §1.10).
 struct broker_vhost *op_vhost(struct op *op);            // NULL: gone meanwhile.

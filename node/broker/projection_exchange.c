@@ -161,6 +161,7 @@ static struct exchange *exchange_create(struct broker_vhost *v, const struct bro
     x->pub = *declared;
     x->pub.name = copy_span(declared->name);
     x->pub.arguments = copy_span(declared->arguments);
+    x->pub.declared_by = declared->declared_by.len > 0 ? copy_span(declared->declared_by) : span_of(NULL, 0);
     list_init(&x->bindings);
     list_init(&x->incoming);
     list_init(&x->in_idle);
@@ -182,6 +183,7 @@ static void exchange_remove(struct exchange *x)
     map_deinit(&x->by_leaf);
     free_span(x->pub.name);
     free_span(x->pub.arguments);
+    free_span(x->pub.declared_by);
     free(x);
 }
 
@@ -222,13 +224,15 @@ void exchange_told(struct broker_vhost *v, struct span name, const struct meta_c
     struct buf why = {0};
     if (r &&
         exchange_type_resolve(span_str(r->type), span_of(r->arguments.data, r->arguments.len), &type, &why)) {
-        exchange_put(v, &(struct broker_exchange){.name = name,
-                                                  .type = type,
-                                                  .is_durable = r->durable,
-                                                  .is_auto_delete = r->auto_delete,
-                                                  .is_internal = r->internal,
-                                                  .is_delaying = strcmp(r->type, EXCHANGE_DELAYED_NAME) == 0,
-                                                  .arguments = span_of(r->arguments.data, r->arguments.len)});
+        exchange_put(
+            v, &(struct broker_exchange){.name = name,
+                                         .type = type,
+                                         .is_durable = r->durable,
+                                         .is_auto_delete = r->auto_delete,
+                                         .is_internal = r->internal,
+                                         .declared_by = span_of(r->declared_by.data, r->declared_by.len),
+                                         .is_delaying = strcmp(r->type, EXCHANGE_DELAYED_NAME) == 0,
+                                         .arguments = span_of(r->arguments.data, r->arguments.len)});
     }
     buf_deinit(&why);
     warren__exchange_record__free_unpacked(r, NULL);

@@ -91,6 +91,12 @@ struct queue_origin queue_origin_of(const struct queue *q)
     return origin;
 }
 
+struct span broker_queue_declarer(const struct broker_queue *q)
+{
+    const uint8_t *at = q->arguments.ptr + q->arguments.len + (q->is_durable ? 0 : sizeof(struct queue_origin));
+    return span_of(at, container_of(q, const struct queue, pub)->declarer_len);
+}
+
 static size_t target_size(uint32_t members, uint32_t founders)
 {
     return offsetof(struct queue_target, members) + members * sizeof(struct member) + founders * sizeof(uint32_t);
@@ -301,7 +307,13 @@ static struct queue *queue_make(struct broker *b, struct span name, const struct
         return NULL;
     }
     const size_t target = record_target_size(r), arguments = r->arguments.len;
-    struct queue *q = slab_zalloc(queue_size(target, name.len, arguments, r->durable));
+    const size_t size = queue_size(target, name.len, arguments, r->durable);
+    const uint8_t declarer_len = r->declared_by.len <= UINT8_MAX ? (uint8_t)r->declared_by.len : 0;
+    struct queue *q = slab_zalloc(size + declarer_len);
+    if (declarer_len > 0) {
+        memcpy((uint8_t *)q + size, r->declared_by.data, declarer_len);
+    }
+    q->declarer_len = declarer_len;
     uint64_t group;
     memcpy(&group, c->payload.ptr, 8);
     q->pub.type = type;
@@ -383,7 +395,7 @@ static void queue_free(struct queue *q)
 {
     forget_destination(&q->incoming);
     target_free(q);
-    slab_free(q, queue_size(first_target_size(q), q->pub.name.len, q->pub.arguments.len, q->pub.is_durable));
+    slab_free(q, queue_size(first_target_size(q), q->pub.name.len, q->pub.arguments.len, q->pub.is_durable) + q->declarer_len);
 }
 
 void queue_remove(struct broker_vhost *v, struct queue *q)

@@ -6,6 +6,7 @@
 // clients see which of several faults is reported. What differs between types comes from their traits
 // (queue_type.h) and from the table of arguments (policy.h).
 #include "node/base/metrics.h"
+#include "node/broker/record.h"
 #include "node/broker/engine_change.h"
 #include "node/queue/policy.h"
 #include "node/queue/queue_driver.h"
@@ -353,6 +354,7 @@ static void create(struct op *op, enum queue_type type, const struct queue *ende
     r.auto_delete = op->is_auto_delete;
     r.arguments.data = (uint8_t *)(uintptr_t)op->arguments.ptr;
     r.arguments.len = op->arguments.len;
+    r.declared_by = record_bytes(op_declarer(op));
     r.incarnation = op->is_durable ? 0 : queue_node_incarnation(b->config.queues, nodes[0]);
     r.owner = op->is_exclusive ? queue_owner_id(b, op->connection) : 0;
     if (queue_type_traits(type)->has_driver && metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_FOURTH) {

@@ -6,6 +6,7 @@
 // The same goes for a record with a restored_at_ms.
 #include "node/base/mem.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/record.h"
 #include <stdlib.h>
 
 enum { ANNOUNCED_ID_TAG = 6 << 3 | PROTOBUF_C_WIRE_TYPE_64BIT };
@@ -81,6 +82,7 @@ void queue_record_encode(const struct queue *q, const struct queue_target *found
     r.durable = q->pub.is_durable;
     r.arguments.data = (uint8_t *)(uintptr_t)q->pub.arguments.ptr;
     r.arguments.len = q->pub.arguments.len;
+    r.declared_by = record_bytes(broker_queue_declarer(&q->pub));
     r.n_member_nodes = founding->members_count;
     r.member_nodes = founders;
     r.n_members = members_count;

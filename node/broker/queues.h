@@ -20,6 +20,7 @@ struct broker_queue {
     struct span arguments;
     const struct queue_target *target;  // Cut behind its last member; another one after a change of members.
 };
+struct span broker_queue_declarer(const struct broker_queue *q);  // A user's name; empty if it is not known.
 const struct broker_queue *broker_queue_find(struct broker_vhost *v, struct span name);
 // Returns the id of the stream with that name, or 0 if there is none.
 uint64_t broker_stream_find(struct broker_vhost *v, struct span name);

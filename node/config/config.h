@@ -82,6 +82,7 @@ struct node_config {
     char *data_dir;
     char *control_socket;
     char *cluster_name;
+    struct config_list cluster_tags, node_tags;  // Each name is followed by its value.
     char *cluster_secret;      // NULL: none.
     char *cluster_secret_file;  // Already read into cluster_secret.
     char *cluster_address;     // Where this node listens for other nodes: "host:port".

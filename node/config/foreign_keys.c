@@ -131,7 +131,6 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("mqtt|stomp|web_mqtt|web_stomp|shovel|federation|event_exchange|tracing|aws.**", plugin),
     IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),
     IGNORED("session_max_per_connection|link_max_per_session", plugin),
-    IGNORED("cluster_tags|node_tags.*", "Warren does not tag nodes or clusters"),
     IGNORED("product.name|version", "Warren's product name and banner are fixed"),
     IGNORED("motd_file", "Warren's product name and banner are fixed"),
     IGNORED_UNLESS("reverse_dns_lookups", "false", "Warren shows clients by their numeric address"),

@@ -73,9 +73,30 @@ static bool set_backend(struct node_config *c, const char *rest, const char *val
     return false;
 }
 
+static bool add_tag(struct node_config *c, struct config_list *tags, const char *name, const char *value)
+{
+    config_list_add(c, tags, config_text(c, "%s", name));
+    config_list_add(c, tags, config_text(c, "%s", value));
+    return true;
+}
+
+static bool add_cluster_tag(struct node_config *c, const char *rest, const char *value)
+{
+    return add_tag(c, &c->cluster_tags, rest, value);
+}
+
+static bool add_node_tag(struct node_config *c, const char *rest, const char *value)
+{
+    return add_tag(c, &c->node_tags, rest, value);
+}
+
 const struct config_key config_cluster_keys[] = {
     {"cluster_name", KEY_TEXT(cluster_name), NULL,
      "The name shown to clients. The default is the node name."},
+    {"cluster_tags.*", KEY_CALL(add_cluster_tag, "text"), NULL,
+     "A label of the cluster, shown by `cluster_status` and the HTTP API. Set it alike on all nodes."},
+    {"node_tags.*", KEY_CALL(add_node_tag, "text"), NULL,
+     "A label of the node, shown by `status` and the HTTP API."},
     {"warren.zone", KEY_TEXT(zone), NULL,
      "The node's rack or availability zone. Replicas are spread over the zones."},
     {"warren.replica_copies_max", KEY_U32(replica_copies_max, 1, 1024), "16",

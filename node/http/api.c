@@ -11,7 +11,7 @@
 
 static const struct http_route *const tables[] = {
     http_node_routes,   http_access_routes,     http_topology_routes, http_client_routes,
-    http_health_routes, http_definition_routes, http_message_routes};
+    http_health_routes, http_definition_routes, http_message_routes,  http_login_routes};
 
 // ---- Origins ----
 
@@ -174,6 +174,7 @@ static void begin(struct http_request *r)
     } else if (strcmp(r->method, "GET") != 0 && is_foreign(r) && !is_preflighted_for_all(r)) {
         http_fail(r, 403, "a page from another origin may change nothing; see management.cors.allow_origins");
     } else if (r->route->is_public) {
+        r->body_max_bytes = r->route->reads_login ? HTTP_SMALL_BODY_BYTES : 0;
         http_accept(r);
     } else {
         http_login(r, body_admit);

@@ -79,8 +79,13 @@ void http_login(struct http_request *r, http_step_fn *next)
         refuse_login(r, "not_authorized", "Not_Authorized");
         return;
     }
+    http_login_as(r, &credentials, next);
+}
+
+void http_login_as(struct http_request *r, struct buf *credentials, http_step_fn *next)
+{
     struct login *l = mem_alloc(sizeof(*l));
-    *l = (struct login){.request = r, .next = next, .credentials = credentials};
+    *l = (struct login){.request = r, .next = next, .credentials = *credentials};
     r->server->config->post_to_mgmt(r->server->config->ctx, check_login, l);
 }
 

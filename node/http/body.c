@@ -113,6 +113,10 @@ static void parse(struct http_request *r)
 
 void body_parse(struct http_request *r)
 {
+    if (r->route->reads_login) {
+        route_run(r);
+        return;
+    }
     const bool is_definitions = r->route->reads_definitions;
     if (is_definitions && !unwrap_form(r)) {
         return;

@@ -307,6 +307,16 @@ void route_list(struct http_request *r)
     http_ask(r, operation, on_list);
 }
 
+json_t *listing_sorted_operation(struct http_request *r, const char *verb)
+{
+    const char *sort = http_query(r, "sort");
+    json_t *operation = listing_operation(r, verb);
+    json_object_set_new(operation, "query",
+                        json_pack("{s:s*, s:b}", "sort", sort && *sort != '\0' ? sort : NULL, "reverse",
+                                  http_query_is_true(r, "sort_reverse")));
+    return operation;
+}
+
 // ---- One object ----
 
 static void on_found(struct http_request *r, json_t *answer)

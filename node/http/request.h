@@ -66,6 +66,8 @@ typedef void http_step_fn(struct http_request *r);
 void http_accept(struct http_request *r);
 // Checks the Authorization header, and calls `next` for a user with a management tag. Otherwise answers 401.
 void http_login(struct http_request *r, http_step_fn *next);
+// The same for "user:password", which it takes.
+void http_login_as(struct http_request *r, struct buf *credentials, http_step_fn *next);
 
 // A management request (docs/management-protocol.md) on behalf of the request's user, without arguments yet.
 json_t *http_operation(const struct http_request *r, const char *verb);

@@ -33,11 +33,13 @@ struct http_route {
     unsigned status;         // Of a success, for route_change; 0 means 204.
     bool reads_definitions;  // Its body is a definitions file, which has higher limits.
     bool is_public;          // Needs no login. A body is ignored.
+    bool reads_login;        // Although it is public, it gets its small body, unparsed.
 };
 
 // Each table ends with an empty row. The first matching route is taken.
 extern const struct http_route http_node_routes[], http_access_routes[], http_topology_routes[],
-    http_client_routes[], http_health_routes[], http_definition_routes[], http_message_routes[];
+    http_client_routes[], http_health_routes[], http_definition_routes[], http_message_routes[],
+    http_login_routes[];
 // The tables of the client protocols, up to a NULL. They are searched after those above.
 extern const struct http_route *const http_protocol_routes[];
 
@@ -86,6 +88,8 @@ void route_list(struct http_request *r);  // All rows that `where` keeps, or one
 void route_one(struct http_request *r);   // The first such row, or 404.
 // A listing operation for all columns. A route without ":vhost" lists all vhosts.
 json_t *listing_operation(struct http_request *r, const char *verb);
+// The same in the order that the query asks for.
+json_t *listing_sorted_operation(struct http_request *r, const char *verb);
 // The rows of a successful listing as an array of objects, filtered by `where`, which may be NULL.
 json_t *listing_objects(struct http_request *r, json_t *answer, const char *where);
 // Names the nodes that did not answer in a header of the response.

@@ -234,7 +234,7 @@ static void on_users(struct http_request *r, json_t *answer)
 
 static void list_users_without_permissions(struct http_request *r)
 {
-    http_ask(r, listing_operation(r, r->route->verb), on_users);
+    http_ask(r, listing_sorted_operation(r, r->route->verb), on_users);
 }
 
 static void on_some_rows(struct http_request *r, json_t *answer)
@@ -254,7 +254,7 @@ static void on_some_rows(struct http_request *r, json_t *answer)
 // A list that does not exist if it is empty.
 static void list_some(struct http_request *r)
 {
-    http_ask(r, listing_operation(r, r->route->verb), on_some_rows);
+    http_ask(r, listing_sorted_operation(r, r->route->verb), on_some_rows);
 }
 
 static void on_vhost_deleted(struct http_request *r, json_t *answer)
@@ -272,6 +272,37 @@ static void delete_vhost(struct http_request *r)
     route_ask(r, on_vhost_deleted);
 }
 
+static bool refuse_unless_administrator(struct http_request *r)
+{
+    const bool is_refused = !(r->user.roles & USER_ADMINISTRATOR);
+    if (is_refused) {
+        http_fail(r, 401, "Not administrator user");
+    }
+    return is_refused;
+}
+
+static void check_vhosts_of_node(struct http_request *r)
+{
+    json_t *operation = http_operation(r, "check_virtual_hosts");
+    json_object_set_new(operation, "node", json_string(route_param(r, "node")));
+    http_ask(r, operation, route_changed);
+}
+
+// A vhost has no process that could stop. It runs on every node that does.
+static void start_vhost(struct http_request *r)
+{
+    if (!refuse_unless_administrator(r)) {
+        listing_find(r, check_vhosts_of_node);
+    }
+}
+
+static void list_queues_of_user(struct http_request *r)
+{
+    if (!refuse_unless_administrator(r)) {
+        route_list(r);
+    }
+}
+
 #define USERS "list_users", .columns = "name password_hash hashing_algorithm tags limits"
 
 // clang-format off
@@ -284,6 +315,7 @@ const struct http_route http_access_routes[] = {
      "enable_vhost_deletion_protection", .inputs = "name"},
     {"DELETE", "vhosts/:name/deletion/protection", route_change,
      "disable_vhost_deletion_protection", .inputs = "name"},
+    {"POST", "vhosts/:name/start/:node", start_vhost, .verb = "list_vhosts"},
     {"GET", "vhosts/:vhost/permissions", route_list, .verb = "list_permissions"},
     {"GET", "vhosts/:vhost/topic-permissions", route_list, .verb = "list_topic_permissions"},
 
@@ -293,6 +325,8 @@ const struct http_route http_access_routes[] = {
     {"GET", "users/:name", route_one, USERS},
     {"PUT", "users/:name", put_user, .verb = "put_user"},
     {"DELETE", "users/:name", route_change, "delete_user", .inputs = "name"},
+    {"GET", "users/:user/queues", list_queues_of_user, "list_queues", .where = "declared_by=:user",
+     .paging = ROUTE_PAGED},
     {"GET", "users/:user/permissions", route_list, "list_user_permissions", .inputs = "user"},
     {"GET", "users/:user/topic-permissions", route_list, "list_user_topic_permissions", .inputs = "user"},
 

@@ -37,12 +37,22 @@ static void on_channels(struct http_request *r, json_t *answer)
 
 static void list_channels(struct http_request *r)
 {
-    http_ask(r, listing_operation(r, "list_channels"), on_channels);
+    http_ask(r, listing_sorted_operation(r, "list_channels"), on_channels);
 }
 
 static void channels_of_connection(struct http_request *r)
 {
     listing_find(r, list_channels);
+}
+
+static void refuse_sessions(struct http_request *r)
+{
+    http_fail(r, 400, "only a connection of AMQP 1.0 has sessions");
+}
+
+static void sessions_of_connection(struct http_request *r)
+{
+    listing_find(r, refuse_sessions);
 }
 
 // clang-format off
@@ -51,10 +61,12 @@ const struct http_route http_client_routes[] = {
     {"GET", "vhosts/:vhost/connections", route_list, "list_connections", .where = "vhost"},
     {"GET", "connections/:name", route_one, .verb = "list_connections"},
     {"DELETE", "connections/:name", route_close, "close_connection", .inputs = "name"},
-    {"GET", "connections/username/:user", route_list, "list_connections", .where = "user"},
+    {"GET", "connections/username/:user", route_list, "list_connections", .where = "user",
+     .paging = ROUTE_PAGED},
     {"DELETE", "connections/username/:user", route_close, "close_all_user_connections",
      .inputs = "user"},
     {"GET", "connections/:name/channels", channels_of_connection, .verb = "list_connections"},
+    {"GET", "connections/:name/sessions", sessions_of_connection, .verb = "list_connections"},
     {"GET", "channels", route_list, .verb = "list_channels"},
     {"GET", "vhosts/:vhost/channels", route_list, "list_channels", .where = "vhost"},
     {"GET", "channels/:name", get_channel, .verb = "list_channels"},

@@ -28,7 +28,7 @@ static void on_checked(struct http_request *r, json_t *answer)
     json_t *object = json_object_get(answer, "object");
     json_t *body = json_pack("{s:s}", "status", has_passed ? "ok" : "failed");
     for (size_t i = 0; i < sizeof(details) / sizeof(details[0]); i++) {
-        if (!has_passed || strcmp(details[i], "port") == 0) {
+        if (!has_passed || strcmp(details[i], "port") == 0 || strcmp(details[i], "protocols") == 0) {
             json_object_set(body, details[i], json_object_get(object, details[i]));
         }
     }
@@ -46,6 +46,13 @@ static void on_checked(struct http_request *r, json_t *answer)
 static void check(struct http_request *r)
 {
     route_ask(r, on_checked);
+}
+
+static void check_on_node(struct http_request *r)
+{
+    json_t *operation = route_operation(r);
+    json_object_set_new(operation, "node", json_string(route_param(r, "node")));
+    http_ask(r, operation, on_checked);
 }
 
 // Checks the protocols of a comma-separated list in turn, until one is missing.
@@ -119,6 +126,7 @@ const struct http_route http_health_routes[] = {
     {"GET", "health/findings", findings, .verb = "doctor"},
     {"GET", "aliveness-test/:vhost", check, .verb = "check_running"},
     {"GET", "healthchecks/node", check, .verb = "check_running"},
+    {"GET", "healthchecks/node/:node", check_on_node, .verb = "check_running"},
     {0},
 };
 // clang-format on

@@ -113,6 +113,26 @@ static void reset_statistics(struct http_request *r)
     http_ask(r, operation, route_changed);
 }
 
+static void on_settings(struct http_request *r, json_t *answer)
+{
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    struct buf text = {0};
+    json_t *rows = json_object_get(answer, "rows");
+    for (size_t i = 0; i < json_array_size(rows); i++) {
+        const char *key = "", *value = "";
+        json_unpack(json_array_get(rows, i), "[s, s]", &key, &value);
+        buf_printf(&text, "%s = %s\n", key, value);
+    }
+    http_respond(r, 200, "text/plain; charset=utf-8", &text);
+}
+
+static void effective_settings(struct http_request *r)
+{
+    http_ask(r, listing_operation(r, r->route->verb), on_settings);
+}
+
 const struct http_route http_node_routes[] = {
     {"GET", "overview", route_object, .verb = "overview"},
     {"GET", "whoami", route_object, .verb = "whoami"},
@@ -122,6 +142,7 @@ const struct http_route http_node_routes[] = {
     {"PUT", "cluster-name", route_change, "set_cluster_name", .inputs = "name"},
     {"DELETE", "reset", reset_statistics, .verb = "reset_stats_db"},
     {"DELETE", "reset/:node", reset_statistics, .verb = "reset_stats_db"},
+    {"GET", "config/effective", effective_settings, "environment", .columns = "key value"},
     {"GET", "cluster-map", route_object, .verb = "cluster_map"},
     {"GET", "nodes", route_list, .verb = "list_nodes"},
     {"GET", "nodes/:name", route_one, .verb = "list_nodes"},

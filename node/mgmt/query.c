@@ -2,6 +2,7 @@
 #include "node/mgmt/query.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
+#include "node/mgmt/sort_key.h"
 #include <stdio.h>
 
 enum { PAGE_SIZE_DEFAULT = 100, PAGE_SIZE_MAX = 500 };
@@ -24,14 +25,15 @@ bool mgmt_query_init(struct mgmt_query *q, struct mgmt_request *r)
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "pages count from 1 and hold 1 to %d rows", PAGE_SIZE_MAX);
         return false;
     }
-    const char *dot = q->sort ? strchr(q->sort, '.') : NULL;
+    const char *key = q->sort, *dot = q->sort ? strchr(q->sort, '.') : NULL;
     if (dot) {
         snprintf(q->sort_column, sizeof(q->sort_column), "%.*s", (int)(dot - q->sort), q->sort);
         q->sort = q->sort_column;
         q->sort_field = dot + 1;
     }
-    if (q->sort && !mgmt_has_word(r->op->listing->columns, q->sort)) {
-        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "cannot sort by '%.100s': it is not a column", q->sort);
+    if (key && (!mgmt_has_word(r->op->listing->columns, q->sort) ||
+                (dot && !sort_key_has_field(r->op, q->sort, q->sort_field)))) {
+        mgmt_fail(r, RC_INVALID, EXIT_USAGE, "cannot sort by '%.100s': there is no such field", key);
         return false;
     }
     q->is_reversed = is_reversed;

@@ -16,12 +16,14 @@ enum { CLIENT_HOST_BYTES = 64 };
 // What a completed TLS handshake established. The certificate fields are NULL unless the client presented a
 // certificate that was verified.
 struct client_tls {
-    const char *protocol;  // "tlsv1.2" or "tlsv1.3".
-    const char *cipher;    // The IANA name of the cipher suite.
-    char *subject;         // RFC 4514 form.
-    char *issuer;          // RFC 4514 form.
-    char *validity;        // "2026-01-01T00:00:00Z - 2027-01-01T00:00:00Z".
-    char *login_name;      // The user for SASL EXTERNAL, per ssl_cert_login_from; NULL if there is none.
+    const char *protocol;            // "tlsv1.2" or "tlsv1.3".
+    const char *cipher;              // The IANA name of the cipher suite.
+    char key_exchange[16], hash[8];  // Its parts, such as "ecdhe_rsa" and "aead".
+    char *serial;                    // Of the certificate, in decimal.
+    char *subject;                   // RFC 4514 form.
+    char *issuer;                    // RFC 4514 form.
+    char *validity;                  // "2026-01-01T00:00:00Z - 2027-01-01T00:00:00Z".
+    char *login_name;  // The user for SASL EXTERNAL, per ssl_cert_login_from; NULL if there is none.
 };
 
 // The two ends of a connection. Behind a proxy these are the addresses from the PROXY header.

@@ -3,6 +3,7 @@
 #include "node/base/mem.h"
 #include "node/net/proxy_header.h"
 #include "node/net/tls_internal.h"
+#include <ctype.h>
 #include <openssl/x509v3.h>
 #include <time.h>
 
@@ -119,12 +120,31 @@ static char *login_name(X509 *certificate, const struct config_cert_login *login
                                                    : alternative_name(certificate, login);
 }
 
+static void copy_in_lower_case(char *to, size_t size, const char *from, size_t len)
+{
+    for (size_t i = 0; i < len && i + 1 < size; i++) {
+        to[i] = (char)tolower((unsigned char)from[i]);
+    }
+}
+
+// A suite of TLS 1.2 is named TLS_EXCHANGE_WITH_CIPHER_HASH. One of TLS 1.3 works with any key exchange.
+static void describe_cipher(const SSL_CIPHER *cipher, struct client_tls *out)
+{
+    out->cipher = SSL_CIPHER_standard_name(cipher);
+    const char *name = out->cipher ? out->cipher : "TLS_", *with = strstr(name, "_WITH_");
+    const char *exchange = with && with > name + 4 ? name + 4 : "any";
+    const char *hash = SSL_CIPHER_is_aead(cipher) ? "aead" : strrchr(name, '_') + 1;
+    copy_in_lower_case(out->key_exchange, sizeof(out->key_exchange), exchange,
+                       exchange == name + 4 ? (size_t)(with - exchange) : strlen(exchange));
+    copy_in_lower_case(out->hash, sizeof(out->hash), hash, strlen(hash));
+}
+
 struct client_tls *tls_client_describe(const struct transport *t, const struct config_cert_login *login)
 {
     const SSL *ssl = tls_ssl_of(t);
     struct client_tls *out = mem_zalloc(sizeof(*out));
     out->protocol = SSL_version(ssl) == TLS1_3_VERSION ? "tlsv1.3" : "tlsv1.2";
-    out->cipher = SSL_CIPHER_standard_name(SSL_get_current_cipher(ssl));
+    describe_cipher(SSL_get_current_cipher(ssl), out);
     X509 *certificate = SSL_get0_peer_certificate(ssl);
     if (!certificate || SSL_get_verify_result(ssl) != X509_V_OK) {
         return out;
@@ -133,6 +153,9 @@ struct client_tls *tls_client_describe(const struct transport *t, const struct c
     tls_format_time(tls_time_seconds(X509_get0_notBefore(certificate)), from);
     tls_format_time(tls_time_seconds(X509_get0_notAfter(certificate)), to);
     out->validity = mem_strndup(validity, (size_t)snprintf(validity, sizeof(validity), "%s - %s", from, to));
+    BIGNUM *serial = ASN1_INTEGER_to_BN(X509_get0_serialNumber(certificate), NULL);
+    out->serial = serial ? BN_bn2dec(serial) : NULL;
+    BN_free(serial);
     out->subject = tls_name_text(X509_get_subject_name(certificate));
     out->issuer = tls_name_text(X509_get_issuer_name(certificate));
     out->login_name = login ? login_name(certificate, login) : NULL;
@@ -142,6 +165,7 @@ struct client_tls *tls_client_describe(const struct transport *t, const struct c
 void tls_client_free(struct client_tls *tls)
 {
     if (tls) {
+        OPENSSL_free(tls->serial);
         free(tls->subject);
         free(tls->issuer);
         free(tls->validity);

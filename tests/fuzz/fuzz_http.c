@@ -86,7 +86,7 @@ static void spell_request(struct span in, struct buf *out)
 {
     static const struct http_route *const tables[] = {
         http_node_routes,   http_access_routes,     http_topology_routes, http_client_routes,
-        http_health_routes, http_definition_routes, http_message_routes};
+        http_health_routes, http_definition_routes, http_message_routes,  http_login_routes};
     const struct http_route *route = tables[in.ptr[0] % (sizeof(tables) / sizeof(tables[0]))];
     for (uint8_t left = in.ptr[1]; left > 0 && route[1].path; left--) {
         route++;
@@ -116,7 +116,9 @@ static void spell_request(struct span in, struct buf *out)
 
 static struct http_server *server_for(const struct http_site *site)
 {
-    static struct node_config node = {.http_body_max_bytes = 20000, .prometheus_path = "/metrics"};
+    static struct node_config node = {.http_body_max_bytes = 20000,
+                                      .prometheus_path = "/metrics",
+                                      .password_hashing_module = "rabbit_password_hashing_sha256"};
     static struct http_config config;
     static struct http_server *servers[2];
     struct http_server **server = &servers[site == &http_metrics_site];

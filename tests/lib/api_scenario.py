@@ -98,6 +98,8 @@ class Scenario:
 
     def __exit__(self, *_):
         with self.stack:
+            self.change("POST", "vhosts/{v}/deletion/protection")
+            self.change("DELETE", "vhosts/{v}/deletion/protection")
             self.change("PUT", "stream/super-streams/{v}/super", {"partitions": 2})
 
     def fill(self, target):
@@ -165,8 +167,6 @@ class Scenario:
                {"count": 1, "ackmode": "ack_requeue_true", "encoding": "auto"})
         change("DELETE", "queues/{v}/brief/contents")
         change("DELETE", "queues/{v}/brief")
-        change("POST", "vhosts/{v}/deletion/protection")
-        change("DELETE", "vhosts/{v}/deletion/protection")
         change("POST", "vhosts/{v}/start/{node}")
         self.changes["POST login"] = self.api.request(
             "POST", "login", f"username={NAME}&password={NAME}".encode(),

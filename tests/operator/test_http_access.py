@@ -19,6 +19,9 @@ ADMINISTRATOR = {"administrator"}
 
 # The first match counts.
 RULES = [
+    (r"POST login", set()),  # It reads a form, and not the header.
+    (r"DELETE login", PUBLIC),
+    (r"GET auth/hash_password", ANY),
     (r"GET (version|health/checks/(is-in-service|below-node|ready-to|reached-target))", PUBLIC),
     (r"GET (nodes|cluster-map|auth|health/checks/quorum-queues-without)", MONITORING),
     (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),

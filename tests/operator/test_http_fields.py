@@ -16,21 +16,12 @@ ABSENT = api_shapes.documented("Absent fields")
 DIFFERENT = api_shapes.documented("Fields with another value")
 SUBJECTS = sorted({re.split("[/?]", target)[0] for target in READS})
 
-# Not built yet. Each pattern is searched in "METHOD target path".
-PENDING = [
-    # Queues, clients, nodes and the remaining routes.
-    r"^GET (exchanges|channels|connections|stream/connections)",
-    r"^GET (vhosts|nodes|overview|definitions|health)",
-    r" (auth/hash\S+|config/effective|global-parameters/[ic]\w+|login|\S+/queues|\S+/start/\S+) ",
-]
-
 
 def unexplained(request, answer, scenario):
     shape = api_shapes.shape_of(request, answer, scenario.generalise)
     found = api_shapes.differences(RECORDED[request], shape)
     return [f"{request} {path}: {how}" for path, how in found.items()
-            if not api_shapes.is_listed(ABSENT if how == "absent" else DIFFERENT, request, path)
-            and not any(re.search(pattern, f"{request} {path}") for pattern in PENDING)]
+            if not api_shapes.is_listed(ABSENT if how == "absent" else DIFFERENT, request, path)]
 
 
 @pytest.fixture(scope="module")

@@ -79,10 +79,13 @@ def test_pipelined_messages_arrive_in_order_at_a_slow_consumer(mutual, ca):
 
 
 def test_the_listing_shows_the_verified_certificate(mutual, ca):
-    with connect(mutual, ca.client_context(ca.issue("listed"))):
-        columns = ("ssl", "ssl_protocol", "peer_cert_subject", "peer_cert_issuer")
+    identity = ca.issue("listed")
+    with connect(mutual, ca.client_context(identity)):
+        columns = ("ssl", "ssl_protocol", "peer_cert_subject", "peer_cert_issuer", "peer_cert_serial_number",
+                   "ssl_key_exchange", "ssl_hash")
         rows = json.loads(mutual.ctl("list_connections", *columns, "--formatter", "json").stdout)
-        assert dict(zip(columns, (True, "tlsv1.3", "CN=listed,O=Tests", "CN=ca,O=Tests"))) in rows
+        values = (True, "tlsv1.3", "CN=listed,O=Tests", "CN=ca,O=Tests", str(identity.serial), "any", "aead")
+        assert dict(zip(columns, values)) in rows
 
 
 @pytest.mark.parametrize("kind, reason", [

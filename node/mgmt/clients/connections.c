@@ -34,6 +34,9 @@ static void set_tls(json_t *row, const struct client_tls *tls)
     if (tls) {
         set_text(row, "ssl_protocol", tls->protocol);
         set_text(row, "ssl_cipher", tls->cipher);
+        set_text(row, "ssl_key_exchange", tls->key_exchange);
+        set_text(row, "ssl_hash", tls->hash);
+        set_text(row, "peer_cert_serial_number", tls->serial);
         set_text(row, "peer_cert_subject", tls->subject);
         set_text(row, "peer_cert_issuer", tls->issuer);
         set_text(row, "peer_cert_validity", tls->validity);
@@ -49,6 +52,7 @@ json_t *connection_row(const struct mgmt_rows *out, const struct session *s)
         json_pack("{s:o, s:o, s:o, s:s, s:s, s:s, s:s, s:s}", "pid", connection_pid(node, out->worker, s->id),
                   "user", json_span(s->user_name), "vhost", json_span(s->vhost_name), "node", node, "type",
                   "network", "state", d.state, "protocol", s->protocol->name, "auth_mechanism", s->mechanism);
+    json_object_set(row, "user_who_performed_action", json_object_get(row, "user"));
     set_text(row, "name", s->name);
     set_text(row, "host", s->peer.host);
     set_text(row, "peer_host", s->peer.peer_host);
@@ -113,6 +117,18 @@ static json_t *channel_stats(const struct history_messages *m)
     return stats;
 }
 
+// The end of the last five seconds in which a counter of the channel changed, or NULL if they are not over.
+static json_t *channel_idle_since(const struct channel_info *i)
+{
+    const int64_t now_ms = series_now_ms();
+    const uint32_t tick = i->messages->series.tick;
+    if (tick == 0) {
+        return json_time(i->session->connected_at_ms);
+    }
+    const int64_t idle_ms = now_ms % SERIES_TICK_MS + ((int64_t)series_tick - tick - 1) * SERIES_TICK_MS;
+    return tick < series_tick ? json_time(now_ms - idle_ms) : NULL;
+}
+
 static void add_channel(void *ctx, const struct channel_info *i)
 {
     struct mgmt_rows *out = ctx;
@@ -125,7 +141,11 @@ static void add_channel(void *ctx, const struct channel_info *i)
     json_object_set_new(row, "vhost", json_span(i->vhost));
     json_object_set_new(row, "transactional", json_boolean(i->is_transactional));
     json_object_set_new(row, "confirm", json_boolean(i->is_confirm));
+    json_object_set(row, "user_who_performed_action", json_object_get(row, "user"));
     set_text(row, "state", i->state);
+    if (mgmt_rows_wants(out, "idle_since")) {
+        json_object_set_new(row, "idle_since", channel_idle_since(i));
+    }
     if (mgmt_rows_wants(out, "message_stats")) {
         json_object_set_new(row, "message_stats", channel_stats(i->messages));
     }
@@ -342,14 +362,14 @@ static const struct mgmt_listing connections = {
         "ssl_hash peer_cert_subject peer_cert_issuer peer_cert_serial_number peer_cert_validity state "
         "channels protocol auth_mechanism user vhost container_id timeout frame_max channel_max "
         "client_properties user_provided_name recv_oct recv_cnt send_oct send_cnt send_pend connected_at "
-        "recv_oct_details send_oct_details",
+        "recv_oct_details send_oct_details user_who_performed_action",
     .defaults = "user peer_host peer_port state",
     .worker_rows = connection_rows,
     .released_verb = "local_connections"};
 static const struct mgmt_listing channels = {
     .columns = "pid connection connection_details name number node user vhost state transactional confirm "
                "consumer_count messages_unacknowledged messages_uncommitted acks_uncommitted "
-               "messages_unconfirmed prefetch_count message_stats",
+               "messages_unconfirmed prefetch_count message_stats idle_since user_who_performed_action",
     .defaults = "pid user consumer_count messages_unacknowledged",
     .worker_rows = channel_rows,
     .released_verb = "local_channels"};

@@ -22,7 +22,8 @@ static void on_answer(void *ctx, uint32_t node_id, json_t *answer)
 static void ask(struct mgmt_request *r, const char *verb, void (*done)(void *ctx))
 {
     const uint32_t timeout_ms = request_node_timeout_ms(r);
-    mgmt_ask_all(r->mgmt, json_pack("{s:s, s:[], s:{}}", "verb", verb, "args", "options"),
+    mgmt_ask_all(r->mgmt,
+                 json_pack("{s:s, s:[], s:{}, s:s}", "verb", verb, "args", "options", "style", "http"),
                  timeout_ms < NODE_TIMEOUT_MS ? timeout_ms : NODE_TIMEOUT_MS, on_answer, done, r);
 }
 
@@ -84,14 +85,16 @@ static void add_status(json_t *row, json_t *status, struct span name)
                                 : json_pack("[s, s, s, s, s]", "rabbitmq_consistent_hash_exchange",
                                             "rabbitmq_management", "rabbitmq_prometheus",
                                             "rabbitmq_random_exchange", "rabbitmq_stream"));
-    // Clients insist on the fields about Erlang processes, of which there are none.
+    json_object_set(row, "sockets_total", json_object_get(descriptors, "total_limit"));
     json_object_update_new(
-        row, json_pack("{s:o, s:I, s:b, s:b, s:s, s:i, s:i, s:i, s:[], s:[]}", "os_pid",
+        row, json_pack("{s:o, s:I, s:b, s:b, s:s, s:s, s:[]}", "os_pid",
                        json_sprintf("%lld", (long long)json_integer_value(json_object_get(status, "pid"))),
                        "uptime", json_integer_value(json_object_get(status, "uptime")) * 1000, "mem_alarm",
                        has_alarm(status, name, "memory"), "disk_free_alarm", has_alarm(status, name, "disk"),
-                       "rates_mode", "basic", "run_queue", 0, "proc_used", 0, "proc_total", 0, "applications",
-                       "cluster_links"));
+                       "rates_mode", "basic", "erlang_full_version", "", "applications"));
+    // Version 0.2 does not measure these, and clients insist on them.
+    json_object_update_missing_new(row, json_pack("{s:i, s:i, s:i, s:[]}", "run_queue", 0, "proc_used", 0,
+                                                  "proc_total", 0, "cluster_links"));
 }
 
 static void add_node(void *ctx, const struct broker_node *n)
@@ -124,7 +127,10 @@ static const struct mgmt_listing nodes = {
         "connection_closed_details "
         "channel_created channel_created_details channel_closed channel_closed_details queue_declared "
         "queue_declared_details queue_created queue_created_details queue_deleted queue_deleted_details "
-        "rates_mode run_queue proc_used proc_total enabled_plugins applications cluster_links",
+        "rates_mode run_queue proc_used proc_total enabled_plugins applications cluster_links contexts "
+        "auth_mechanisms exchange_types erlang_full_version sockets_total io_read_count io_write_count "
+        "io_write_bytes "
+        "io_sync_count io_sync_avg_time",
     .defaults = "name running warren_version mem_used disk_free",
     .rows = node_rows};
 

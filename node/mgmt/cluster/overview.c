@@ -9,12 +9,14 @@
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
+#include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/cluster/node_totals.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/history/range.h"
 #include "node/mgmt/history/vhost_totals.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/queues/queue_stats.h"
+#include <openssl/crypto.h>
 #include <stdlib.h>
 
 struct overview {
@@ -178,6 +180,9 @@ static void on_node_listeners(void *ctx, uint32_t node_id, json_t *answer)
     (void)node_id;
     struct overview *o = ctx;
     json_t *listeners = json_object_get(json_object_get(answer, "object"), "listeners");
+    json_t *contexts = node_facts_contexts(o->request->mgmt, listeners);
+    json_array_extend(json_object_get(o->object, "contexts"), contexts);
+    json_decref(contexts);
     for (size_t i = 0; i < json_array_size(listeners); i++) {
         const char *node = "", *protocol = "", *interface = "";
         int port = 0;
@@ -231,18 +236,6 @@ static void count_own(struct overview *o, const char *verb, mgmt_done_fn *done)
 
 // ---- The verbs ----
 
-static json_t *exchange_types(void)
-{
-    json_t *types = json_array();
-    for (int t = 0; t <= EXCHANGE_TYPES; t++) {
-        const char *name =
-            t < EXCHANGE_TYPES ? exchange_type_name((enum exchange_type)t) : EXCHANGE_DELAYED_NAME;
-        json_array_append_new(types, json_pack("{s:s, s:s+, s:b}", "name", name, "description", name,
-                                               " exchange", "enabled", true));
-    }
-    return types;
-}
-
 // What a front end needs to know to offer a type and its actions without naming it.
 static json_t *queue_types(void)
 {
@@ -271,12 +264,18 @@ static void overview(struct mgmt_request *r)
         RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION, "warren_version", WARREN_VERSION,
         "erlang_version", "", "erlang_full_version", "", "node", json_text(c->config.node_name),
         "cluster_name", json_span(broker_cluster_name(c->broker)), "default_queue_type",
-        c->config.settings->default_queue_type, "rates_mode", "basic", "exchange_types", exchange_types(),
-        "cluster_tags", "node_tags", "disable_stats", false, "enable_queue_totals", false,
-        "is_op_policy_updating_enabled", true, "statistics_db_event_queue", 0, "listeners", "contexts",
-        "message_stats", "churn_rates", "queue_totals", "messages", 0, "messages_ready", 0,
-        "messages_unacknowledged", 0, "object_totals", "connections", 0, "channels", 0, "vhost_totals");
+        c->config.settings->default_queue_type, "rates_mode", "basic", "exchange_types",
+        node_facts_exchange_types(), "cluster_tags", "node_tags", "disable_stats", false,
+        "enable_queue_totals", false, "is_op_policy_updating_enabled", true, "statistics_db_event_queue", 0,
+        "listeners", "contexts", "message_stats", "churn_rates", "queue_totals", "messages", 0,
+        "messages_ready", 0, "messages_unacknowledged", 0, "object_totals", "connections", 0, "channels", 0,
+        "vhost_totals");
     json_object_set_new(o->object, "queue_types", queue_types());
+    json_object_update_new(json_object_get(o->object, "cluster_tags"), node_facts_cluster_tags(c));
+    json_object_update_new(json_object_get(o->object, "node_tags"), node_facts_tags(c));
+    json_object_update_new(o->object,
+                           json_pack("{s:s, s:b}", "crypto_lib_version", OpenSSL_version(OPENSSL_VERSION),
+                                     "require_definition_json_extension", false));
     if (request_has_access(r, MGMT_MONITORING)) {
         ask_nodes(o, "local_totals", on_node_totals);
         ask_nodes(o, "listeners", on_node_listeners);

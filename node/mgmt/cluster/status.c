@@ -10,8 +10,10 @@
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
+#include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/cluster/plugin_request.h"
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include "node/session/session.h"
 #include <openssl/crypto.h>
@@ -216,13 +218,13 @@ static void answer_status(struct status *s)
     const char *waiting = node_not_running(c);
     const uint64_t uptime_s = (clock_mono_ns(env_system_clock()) - c->started_ns) / 1000000000u;
     json_t *o = json_pack(
-        "{s:o, s:s, s:i, s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:I, s:b, s:[], s:o, s:o, s:i}", "node",
+        "{s:o, s:s, s:i, s:s, s:s, s:s, s:s, s:s, s:s, s:s, s:I, s:b, s:o, s:o, s:i}", "node",
         json_text(c->config.node_name), "os", "Linux", "pid", (int)getpid(), "product_name", "RabbitMQ",
         "product_version", RABBITMQ_VERSION, "rabbitmq_version", RABBITMQ_VERSION, "platform", "Warren",
         "warren_version", WARREN_VERSION, "erlang_version", "", "crypto_lib_version",
         OpenSSL_version(OPENSSL_VERSION), "uptime", (json_int_t)uptime_s, "is_under_maintenance",
-        c->config.is_draining(c->config.ctx), "tags", "data_directory", json_text(c->config.data_dir),
-        "waiting_for", json_text(waiting ? waiting : ""), "processors", (int)uv_available_parallelism());
+        c->config.is_draining(c->config.ctx), "data_directory", json_text(c->config.data_dir), "waiting_for",
+        json_text(waiting ? waiting : ""), "processors", (int)uv_available_parallelism());
     json_t *files = json_array();
     for (uint32_t i = 0; i < c->config.settings->files.count; i++) {
         json_array_append_new(files, json_text(c->config.settings->files.items[i]));
@@ -255,7 +257,12 @@ static void answer_status(struct status *s)
     json_object_set_new(o, "totals",
                         json_pack("{s:I, s:I, s:I}", "virtual_host_count", totals.vhosts, "queue_count",
                                   totals.queues, "connection_count", (json_int_t)s->connections));
-    mgmt_object(s->request, o);
+    json_object_set_new(o, "tags", node_facts_tags_or_array(node_facts_tags(c)));
+    if (request_is_http(s->request)) {
+        node_facts_answer(s->request, o);
+    } else {
+        mgmt_object(s->request, o);
+    }
 }
 
 static void status(struct mgmt_request *r)
@@ -302,14 +309,14 @@ static void answer_cluster_status(void *ctx)
     cluster_view_get(c, &view);
     json_t *running = cluster_node_names(c, NODES_UP);
     // The first release's warrenctl takes the first of the listeners to be the node that it asked.
-    json_t *o =
-        json_pack("{s:o, s:[], s:o, s:o, s:o, s:{}, s:{}, s:{}, s:o, s:{}, s:{s:[]}, s:o, s:I}",
-                  "cluster_name", json_span(broker_cluster_name(c->broker)), "cluster_tags", "disk_nodes",
-                  cluster_node_names(c, NODES_ALL), "running_nodes", running, "alarms", alarms_json(c),
-                  "maintenance_status", "partitions", "versions", "feature_flags", feature_flags_json(c),
-                  "cpu_cores", "listeners", c->config.node_name, "metadata_leader",
-                  json_text(view.leader_node ? node_name_of(c, view.leader_node) : ""), "cluster_level",
-                  (json_int_t)metastore_level(c->metastore, 0));
+    json_t *o = json_pack(
+        "{s:o, s:o, s:o, s:o, s:o, s:{}, s:{}, s:{}, s:o, s:{}, s:{s:[]}, s:o, s:I}", "cluster_name",
+        json_span(broker_cluster_name(c->broker)), "cluster_tags",
+        node_facts_tags_or_array(node_facts_cluster_tags(c)), "disk_nodes", cluster_node_names(c, NODES_ALL),
+        "running_nodes", running, "alarms", alarms_json(c), "maintenance_status", "partitions", "versions",
+        "feature_flags", feature_flags_json(c), "cpu_cores", "listeners", c->config.node_name,
+        "metadata_leader", json_text(view.leader_node ? node_name_of(c, view.leader_node) : ""),
+        "cluster_level", (json_int_t)metastore_level(c->metastore, 0));
     for (size_t i = 0; i < json_array_size(running); i++) {
         const char *name = json_string_value(json_array_get(running, i));
         add_running_node(c, o, name, json_object_get(s->statuses, name));

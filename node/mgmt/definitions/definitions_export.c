@@ -174,6 +174,9 @@ static json_t *heading(struct broker *b, json_t *only_vhost)
         json_pack("{s:s, s:s, s:s, s:s, s:s}", "rabbit_version", RABBITMQ_VERSION, "rabbitmq_version",
                   RABBITMQ_VERSION, "product_name", "Warren", "product_version", WARREN_VERSION,
                   "rabbitmq_definition_format", only_vhost ? "single_virtual_host" : "cluster");
+    json_object_set_new(
+        document, "explanation",
+        json_string(only_vhost ? "Definitions of a virtual host" : "Definitions of a cluster"));
     if (only_vhost) {
         json_t *metadata = json_object_get(only_vhost, "metadata");
         json_object_set(document, "original_vhost_name", json_object_get(only_vhost, "name"));

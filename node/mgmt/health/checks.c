@@ -3,6 +3,7 @@
 // search for. In JSON a check gives "result", "message" and the details that the HTTP API needs.
 #include "node/config/config.h"
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/listing.h"
 #include "node/mgmt/parse.h"
 #include "node/net/endpoint.h"
 #include "node/protocol/registry.h"
@@ -172,7 +173,8 @@ static void check_listener(struct mgmt_request *r, const char *key, json_t *want
     buf_u8(&list, '\0');
     const bool is_port = json_is_integer(wanted);
     conclude(r, is_open,
-             is_open ? json_pack("{s:O}", key, wanted)
+             is_open ? json_pack("{s:O, s:O*}", key, wanted, "protocols",
+                                 is_port || !request_is_http(r) ? NULL : found)
                      : json_pack("{s:O, s:O, s:O}", "missing", wanted, is_port ? "ports" : "protocols", found,
                                  "listeners", all),
              is_open ? json_sprintf("A listener for %s %s is running on node %s.", key, what, node_of(r))

@@ -167,6 +167,10 @@ static void consider_queue(void *ctx, const struct broker_queue *q)
 {
     struct queue_list *l = ctx;
     struct queue_row row;
+    if (mgmt_rows_excludes(&(struct mgmt_rows){.request = l->request}, "declared_by",
+                           broker_queue_declarer(q))) {
+        return;
+    }
     if (l->sort || l->only_online || l->only_offline || l->only_local) {
         row_init(&row, l, l->vhost, q);
         const uint32_t leader = row.stats.leader_node;

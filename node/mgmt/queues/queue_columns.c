@@ -82,6 +82,13 @@ static json_t *owner_pid(const struct queue_row *row, uint64_t stats)
     return connection != 0 ? connection_pid(node, worker, connection) : NULL;
 }
 
+static json_t *declared_by(const struct queue_row *row, uint64_t stats)
+{
+    (void)stats;
+    const struct span user = broker_queue_declarer(row->queue);
+    return user.len > 0 ? json_span(user) : NULL;
+}
+
 static json_t *policy(const struct queue_row *row, uint64_t stats)
 {
     (void)stats;
@@ -351,6 +358,7 @@ static json_t *measured_parts(const struct queue_row *row, uint64_t measure)
     X(applied_index, raft_count, BIT(STAT_APPLIED_INDEX)) \
     X(snapshot_index, raft_count, BIT(STAT_SNAPSHOT_INDEX)) \
     X(replicas_behind, raft_count, BIT(STAT_BEHIND)) \
+    X(declared_by, declared_by, 0) \
     X(delivery_limit, delivery_limit, 0) \
     X(delayed_retry, delayed_retry, 0) \
     X(internal, is_internal, 0) \

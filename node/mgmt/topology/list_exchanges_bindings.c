@@ -127,11 +127,12 @@ static void add_exchange(void *ctx, const struct broker_exchange *x)
 {
     struct mgmt_rows *out = ctx;
     const struct broker_policy *policy = broker_exchange_policy(x);
-    mgmt_rows_add(out, json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o, s:s*, s:o}", "name", json_span(x->name), "vhost",
+    mgmt_rows_add(out, json_pack("{s:o, s:o, s:s, s:b, s:b, s:b, s:o, s:s*, s:o, s:o}", "name", json_span(x->name), "vhost",
                                     json_span(out->vhost_name), "type", broker_exchange_type_name(x), "durable", x->is_durable,
                                     "auto_delete", x->is_auto_delete, "internal", x->is_internal, "arguments",
                                     mgmt_rows_table(out, x->arguments), "policy", policy ? policy->name : NULL,
-                                    "message_stats", message_stats(out, x->name)));
+                                    "message_stats", message_stats(out, x->name), "user_who_performed_action",
+                                    json_span(x->declared_by.len > 0 ? x->declared_by : span_str("rmq-internal"))));
 }
 
 static bool is_wanted_source(void *ctx, const struct broker_exchange *x)
@@ -160,7 +161,8 @@ static void add_binding(void *ctx, const struct broker_binding *b)
 }
 
 #define BINDING_COLUMNS "source_name source_kind destination_name destination_kind routing_key arguments"
-static const struct mgmt_listing exchanges = {.columns = "name type durable auto_delete internal arguments policy vhost message_stats",
+static const struct mgmt_listing exchanges = {.columns = "name type durable auto_delete internal arguments policy vhost message_stats "
+                                                         "user_who_performed_action",
                                               .defaults = "name type",
                                               .objects = {.exchange = add_exchange}};
 static const struct mgmt_listing bindings = {.columns = BINDING_COLUMNS

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about policies, operator policies, runtime parameters and global parameters.
 #include "node/broker/parameters.h"
+#include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/definitions/entry_request.h"
 
 // rabbitmqctl ends with 69 for a wrong or missing policy or parameter.
@@ -158,7 +159,11 @@ static void parameter_rows(struct mgmt_rows *out, struct broker_vhost *v, struct
 
 static void global_parameter_rows(struct mgmt_rows *out)
 {
-    add_parameter_rows(out, entry_global_parameters(out->request->mgmt->broker));
+    json_t *parameters = entry_global_parameters(out->request->mgmt->broker);
+    if (request_is_http(out->request)) {
+        node_facts_add_parameters(out->request->mgmt, parameters);
+    }
+    add_parameter_rows(out, parameters);
 }
 
 #define POLICY_COLUMNS "vhost name pattern apply-to definition priority"
