@@ -178,9 +178,11 @@ static void dial_failed(struct lane *l, bool is_refused, uint64_t begun_at)
     p->addr_next = (p->addr_next + 1) % p->addrs_len;
     p->addr_tried++;
     bool is_round_over = p->addr_tried >= p->addrs_len;
-    if (is_refused && l->id == LANE_CONTROL && (is_known_good || (is_round_over && p->is_round_refused))) {
+    const bool is_same_address = memcmp(&p->dialled_at, &p->reached_at, sizeof(p->reached_at)) == 0;
+    if (is_refused && l->id == LANE_CONTROL &&
+        (is_same_address || is_known_good || (is_round_over && p->is_round_refused))) {
         struct liveness_out out;
-        liveness_refused(&p->liveness, net_now(p->net), begun_at, &out);
+        liveness_refused(&p->liveness, net_now(p->net), begun_at, is_same_address, &out);
         peer_verdicts(p, &out);
         if (p->is_removed) {
             return;
@@ -224,6 +226,9 @@ void lane_dial(struct lane *l)
         }
     }
     const struct sockaddr *to = (const struct sockaddr *)&p->addrs[p->addr_next];
+    if (l->id == LANE_CONTROL) {
+        p->dialled_at = p->addrs[p->addr_next];
+    }
     n->metrics.dials++;
     uint64_t begun_at = net_now(n);
     int fd = socket(to->sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);

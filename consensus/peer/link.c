@@ -242,6 +242,7 @@ static void opened(struct link *l)
         }
         lane->backoff_ns = 0;
         lane->progress_at = now;
+        p->reached_at = l->lane == LANE_CONTROL ? p->dialled_at : p->reached_at;
         p->addr_tried = 0;
         p->is_round_refused = true;
     } else {

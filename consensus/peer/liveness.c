@@ -13,6 +13,8 @@
 //   suspect   alive        dead            -                    -            dead (of the old one)
 //   alive     -            dead            suspect              suspect      dead (of the old one)
 //   dead      alive        -               -                    -            -
+// A refusal counts at once after the close. A later one counts only with both control lanes closed, and only at the
+// address where this incarnation was reached: later redials also try addresses on which it may never have listened.
 // A whole beat: both control lanes are greeted and it echoes a beat of ours sent since the last of them was lost.
 //
 // Invariants: alive implies incarnation > 0; echo <= beat_sent; echo_floor <= beat_sent.
@@ -67,7 +69,7 @@ enum rc liveness_hello(struct liveness *l, uint64_t now, uint64_t incarnation, c
     }
     l->incarnation = incarnation;
     memcpy(l->store_id, store_id, STORE_ID_BYTES);
-    l->is_in_open = l->is_out_open = l->is_closed = false;
+    l->is_in_open = l->is_out_open = l->was_out_open = l->is_closed = false;
     l->beat_heard = 0;
     l->echo = 0;
     links_forget(l);
@@ -79,7 +81,7 @@ void liveness_opened(struct liveness *l, uint64_t now, bool is_out, struct liven
     assert(l->incarnation > 0);
     *out = (struct liveness_out){.changes_len = 0};
     if (is_out) {
-        l->is_out_open = true;
+        l->is_out_open = l->was_out_open = true;
         out->is_beat_due = true;
     } else {
         l->is_in_open = true;
@@ -101,16 +103,17 @@ void liveness_closed(struct liveness *l, uint64_t now, bool is_out, struct liven
     l->closed_at = now;
 }
 
-void liveness_refused(struct liveness *l, uint64_t now, uint64_t begun_at, struct liveness_out *out)
+void liveness_refused(struct liveness *l, uint64_t now, uint64_t begun_at, bool is_same_address,
+                      struct liveness_out *out)
 {
     *out = (struct liveness_out){.changes_len = 0};
     assert(begun_at <= now);
     // The close of the second lane may be noticed after the redial of the first has begun.
     uint64_t apart = begun_at > l->closed_at ? begun_at - l->closed_at : l->closed_at - begun_at;
-    if (!l->is_closed || l->is_out_open || apart > LIVENESS_REFUSED_NS) {
-        return;
+    const bool is_gone = is_same_address && l->was_out_open && !l->is_in_open;
+    if (l->is_closed && !l->is_out_open && (is_gone || apart <= LIVENESS_REFUSED_NS)) {
+        verdict_set(l, NODE_DEAD, out);
     }
-    verdict_set(l, NODE_DEAD, out);
 }
 
 void liveness_beat(struct liveness *l, uint64_t now, uint64_t incarnation, uint64_t number, uint64_t echo,

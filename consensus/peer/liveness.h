@@ -10,7 +10,7 @@
 #include <stdint.h>
 
 #define LIVENESS_BEAT_NS 100000000ull      // A beat is due this long after the last one.
-#define LIVENESS_REFUSED_NS 20000000ull    // A redial begun this soon after a close and refused means dead.
+#define LIVENESS_REFUSED_NS 20000000ull    // A redial begun this soon after a close may be refused at any address.
 #define LIVENESS_RESET_NS 150000000ull     // Closed, not refused, not back: suspect.
 #define LIVENESS_SILENT_NS 1000000000ull   // No beat, or no new echo of ours: suspect.
 
@@ -25,6 +25,7 @@ struct liveness {
     enum node_verdict verdict;         // NODE_SUSPECT until it has been alive once.
     bool is_in_open;                   // Its control lane to us is greeted.
     bool is_out_open;                  // Ours to it is greeted.
+    bool was_out_open;                 // It has been, in this incarnation.
     bool is_closed;                    // A greeted control lane was lost and the peer not been heard whole since.
     uint64_t closed_at;                // When, if is_closed.
     uint64_t heard_at;                 // Last beat.
@@ -57,8 +58,10 @@ MUST_USE enum rc liveness_hello(struct liveness *l, uint64_t now, uint64_t incar
 // A control lane has been greeted / lost after that. `is_out`: the one we dialled.
 void liveness_opened(struct liveness *l, uint64_t now, bool is_out, struct liveness_out *out);
 void liveness_closed(struct liveness *l, uint64_t now, bool is_out, struct liveness_out *out);
-// A redial of the control lane, begun at `begun_at`, was refused by the peer's host.
-void liveness_refused(struct liveness *l, uint64_t now, uint64_t begun_at, struct liveness_out *out);
+// A redial of the control lane, begun at `begun_at`, was refused. `is_same_address`: that happened at the address
+// where the lane was last greeted.
+void liveness_refused(struct liveness *l, uint64_t now, uint64_t begun_at, bool is_same_address,
+                      struct liveness_out *out);
 // A beat arrived. One of another incarnation than the greeted one is ignored.
 void liveness_beat(struct liveness *l, uint64_t now, uint64_t incarnation, uint64_t number, uint64_t echo,
                    struct liveness_out *out);

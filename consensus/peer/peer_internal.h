@@ -100,6 +100,7 @@ struct peer {
     struct lane lanes[PEER_LANES];
     struct sockaddr_in6 addrs[LOOKUP_ADDRS_MAX];  // Big enough for either family.
     uint32_t addrs_len, addr_next, addr_tried;  // Round over the addresses; addr_next is where the last success was.
+    struct sockaddr_in6 dialled_at, reached_at;  // Of the control lane: its last dial, and the last that was greeted.
     bool is_own_address;    // The address in `hello` is to be looked up, not `address`.
     bool is_round_refused;  // Every address of this round refused so far.
     struct resolve *resolving;

@@ -127,7 +127,7 @@ START_TEST(closed_and_refused_within_20_ms_is_dead_at_once)
     t += 50 * MS;
     liveness_closed(&l, t, true, &out);
     expect_nothing();
-    liveness_refused(&l, t + 21 * MS, t + 20 * MS, &out);
+    liveness_refused(&l, t + 21 * MS, t + 20 * MS, false, &out);
     expect_verdict(NODE_DEAD, 7);
 }
 END_TEST
@@ -136,7 +136,7 @@ START_TEST(refused_by_a_redial_begun_later_is_not_dead_but_suspect_at_150_ms)
 {
     make_alive();
     liveness_closed(&l, t, true, &out);
-    liveness_refused(&l, t + 22 * MS, t + 20 * MS + 1, &out);
+    liveness_refused(&l, t + 22 * MS, t + 20 * MS + 1, false, &out);
     expect_nothing();
     ck_assert_uint_eq(liveness_deadline(&l), t + 150 * MS);
     t += 150 * MS - 1;
@@ -148,13 +148,43 @@ START_TEST(refused_by_a_redial_begun_later_is_not_dead_but_suspect_at_150_ms)
 }
 END_TEST
 
+START_TEST(refused_later_where_it_was_reached_is_dead_once_both_lanes_are_closed)
+{
+    make_alive();
+    liveness_closed(&l, t, true, &out);
+    t += 500 * MS;
+    liveness_refused(&l, t, t, true, &out);
+    expect_nothing();
+    liveness_closed(&l, t, false, &out);
+    t += 500 * MS;
+    liveness_refused(&l, t, t, false, &out);
+    expect_nothing();
+    liveness_refused(&l, t, t, true, &out);
+    expect_verdict(NODE_DEAD, 7);
+}
+END_TEST
+
+START_TEST(refused_later_where_an_earlier_incarnation_was_reached_says_nothing)
+{
+    greet();
+    t += 2000 * MS;
+    ck_assert_int_eq(liveness_hello(&l, t, 8, store_a, &out), RC_OK);
+    l.verdict = NODE_SUSPECT;
+    liveness_opened(&l, t, false, &out);
+    liveness_closed(&l, t, false, &out);
+    t += 500 * MS;
+    liveness_refused(&l, t, t, true, &out);
+    expect_nothing();
+}
+END_TEST
+
 START_TEST(refused_without_a_close_says_nothing)
 {
     make_alive();
-    liveness_refused(&l, t, t, &out);
+    liveness_refused(&l, t, t, false, &out);
     expect_nothing();
     liveness_init(&l);
-    liveness_refused(&l, t, t, &out);
+    liveness_refused(&l, t, t, false, &out);
     expect_nothing();
 }
 END_TEST
@@ -164,7 +194,7 @@ START_TEST(refused_just_before_the_other_lane_is_seen_closed_counts)
     make_alive();
     liveness_closed(&l, t, true, &out);
     liveness_closed(&l, t + MS, false, &out);
-    liveness_refused(&l, t + 2 * MS, t, &out);
+    liveness_refused(&l, t + 2 * MS, t, false, &out);
     expect_verdict(NODE_DEAD, 7);
 }
 END_TEST
@@ -177,7 +207,7 @@ START_TEST(a_suspect_that_closes_and_refuses_is_dead)
     expect_verdict(NODE_SUSPECT, 7);
     t += 3000 * MS;
     liveness_closed(&l, t, true, &out);
-    liveness_refused(&l, t, t, &out);
+    liveness_refused(&l, t, t, false, &out);
     expect_verdict(NODE_DEAD, 7);
 }
 END_TEST
@@ -298,7 +328,7 @@ START_TEST(a_restart_after_death_is_not_told_twice)
     make_alive();
     liveness_closed(&l, t, true, &out);
     liveness_closed(&l, t, false, &out);
-    liveness_refused(&l, t, t, &out);
+    liveness_refused(&l, t, t, false, &out);
     expect_verdict(NODE_DEAD, 7);
     ck_assert_int_eq(liveness_hello(&l, t, 8, store_a, &out), RC_OK);
     expect_nothing();
@@ -344,7 +374,7 @@ static void apply(int input, uint64_t *number)
     case 1: liveness_opened(&l, t, false, &out); break;
     case 2: liveness_closed(&l, t, true, &out); break;
     case 3: liveness_closed(&l, t, false, &out); break;
-    case 4: liveness_refused(&l, t, t, &out); break;
+    case 4: liveness_refused(&l, t, t, true, &out); break;
     case 5: exchange(++*number); break;
     case 6: t += 160 * MS; tick(); break;
     default: t += 1000 * MS; tick(); break;
@@ -398,6 +428,8 @@ int main(void)
     tcase_add_test(c, beats_before_life_are_answered_at_once_and_then_no_more);
     tcase_add_test(c, closed_and_refused_within_20_ms_is_dead_at_once);
     tcase_add_test(c, refused_by_a_redial_begun_later_is_not_dead_but_suspect_at_150_ms);
+    tcase_add_test(c, refused_later_where_it_was_reached_is_dead_once_both_lanes_are_closed);
+    tcase_add_test(c, refused_later_where_an_earlier_incarnation_was_reached_says_nothing);
     tcase_add_test(c, refused_without_a_close_says_nothing);
     tcase_add_test(c, refused_just_before_the_other_lane_is_seen_closed_counts);
     tcase_add_test(c, a_suspect_that_closes_and_refuses_is_dead);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: node/base proto consensus/peer gen
 // Links between nodes against strangers, peers that know the secret and misbehave, and ones that die or stand still.
+#include "consensus/peer/peer_internal.h"
 #include "tests/unit/consensus/peer_fixture.h"
 #include <sys/resource.h>
 
@@ -311,6 +312,59 @@ START_TEST(a_port_that_takes_one_more_connection_before_it_refuses_is_dead_too)
 }
 END_TEST
 
+static bool is_close_long_past(void)
+{
+    const struct liveness *l = &peer_find(nodes[0].net, "n2@localhost")->liveness;
+    return l->is_closed && nodes_now_ns(NULL) > l->closed_at + 5 * LIVENESS_REFUSED_NS;
+}
+
+static bool is_fake_control_greeted(void)
+{
+    fake_pump();
+    return peer_find(nodes[0].net, "n2@localhost")->liveness.is_out_open;
+}
+
+// The listener stays, so the first redials are accepted, as they are for a process that is slow to end.
+static void fake_drop_links_long_ago(void)
+{
+    fake_start();
+    ck_assert(run_until(is_fake_control_greeted, PATIENCE_MS));
+    fake_drop_links();
+    ck_assert(run_until(is_close_long_past, PATIENCE_MS));
+    ck_assert(!is_1_dead());
+}
+
+START_TEST(a_port_that_refuses_long_after_the_close_is_dead_too)
+{
+    fake_drop_links_long_ago();
+    close(fake.listener);
+    ck_assert(run_until(is_1_dead, PATIENCE_MS));
+    fake_stop();
+}
+END_TEST
+
+// A name may have an address on which the node never listened.
+START_TEST(a_late_refusal_at_another_address_is_no_death)
+{
+    fake_drop_links_long_ago();
+    const int refusing = socket(AF_INET, SOCK_STREAM, 0);
+    struct sockaddr_in a = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
+    socklen_t len = sizeof(a);
+    ck_assert_int_eq(bind(refusing, (struct sockaddr *)&a, len), 0);
+    ck_assert_int_eq(getsockname(refusing, (struct sockaddr *)&a, &len), 0);
+    char address[64];
+    snprintf(address, sizeof(address), "127.0.0.1:%u", ntohs(a.sin_port));
+    ck_assert_int_eq(peer_net_add(nodes[0].net, "n2@localhost", address, 2, NULL), RC_OK);
+    close(fake.listener);
+    const uint64_t dials = metrics_of(0).dials;
+    while (metrics_of(0).dials < dials + 3) {
+        ck_assert(!run_until(is_1_dead, 100));
+    }
+    close(refusing);
+    fake_stop();
+}
+END_TEST
+
 START_TEST(a_lane_whose_output_stands_still_for_2_s_is_reopened)
 {
     fake_start();
@@ -512,6 +566,8 @@ int main(void)
     tcase_add_test(c, ten_thousand_connections_with_random_bytes_do_no_harm);
     tcase_add_test(c, garbage_from_a_proven_peer_closes_that_link_and_no_other);
     tcase_add_test(c, a_port_that_takes_one_more_connection_before_it_refuses_is_dead_too);
+    tcase_add_test(c, a_port_that_refuses_long_after_the_close_is_dead_too);
+    tcase_add_test(c, a_late_refusal_at_another_address_is_no_death);
     tcase_add_test(c, a_lane_whose_output_stands_still_for_2_s_is_reopened);
     tcase_add_test(c, silent_connections_are_bounded_and_closed_in_time);
     tcase_add_test(c, a_loop_that_stood_still_suspects_nobody);
