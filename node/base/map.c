@@ -126,9 +126,10 @@ static void index_insert(struct map *m, uint32_t hash, uint32_t pos)
     m->index[i] = pos + 1;
 }
 
+// The low bits of hash_u64 choose a group's worker, so they are the same for many keys of a worker's maps.
 static uint32_t key_hash(const struct map *m, uint64_t key)
 {
-    return (uint32_t)(m->has_bytes ? key >> 32 : hash_u64(key));
+    return (uint32_t)((m->has_bytes ? key : hash_u64(key)) >> 32);
 }
 
 static uint32_t live_between(const struct map *m, uint32_t from, uint32_t to)
