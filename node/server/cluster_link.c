@@ -49,7 +49,7 @@ static void attach_worker(void *arg)
 static void open_metadata(void *ctx)
 {
     struct node *n = ctx;
-    enum rc rc = node_open_metastore(n);
+    enum rc rc = n->cluster.metastore ? RC_OK : node_open_metastore(n);
     if (rc == RC_NO_SPACE) {
         n->cluster.membership = MEMBERSHIP_OPENING;
         n->cluster.open_at_ns = clock_mono_ns(env_system_clock()) + OPEN_RETRY_MS * 1000000ull;

@@ -467,6 +467,15 @@ static void on_admin_started(void *ctx, uv_loop_t *loop)
     monitor_begin(((struct node *)ctx)->monitor, loop);
 }
 
+// Opening reads and checks the whole store, so a member does it before its workers run. If that fails, worker 0
+// tries again, and reports why or waits for room.
+static void open_metastore_early(struct node *n)
+{
+    if (!identity_is_blank(&n->cluster.identity) && node_open_metastore(n) != RC_OK) {
+        assert(n->cluster.metastore == NULL);
+    }
+}
+
 enum rc node_start(struct node *n, struct buf *error)
 {
     TRY(switches_load(n, error));
@@ -475,6 +484,9 @@ enum rc node_start(struct node *n, struct buf *error)
     enum rc rc = create_workers(n);
     if (rc == RC_OK && !n->app.is_stopped) {
         rc = start_threads(n);
+    }
+    if (rc == RC_OK && !n->app.is_stopped) {
+        open_metastore_early(n);
     }
     if (rc == RC_OK) {
         const struct executor_config thread = {.name = "mgmt", .submitters = 1, .give_back = give_back, .ctx = n};

@@ -76,7 +76,8 @@ struct node_worker {
     _Atomic bool shared_is_accepting;  // Worker 0 may hand it clients (relaxed; the worker checks again).
     _Atomic(struct queue_service *) shared_queues;  // The same, for the other workers (release, acquire).
     _Atomic bool shared_is_fenced;  // The projection has been proven fresh once: listeners are open. Worker 0 looks.
-    bool is_fencing;
+    bool is_fencing;        // It waits for its read barrier, or drops deleted replicas after that.
+    uint32_t recovered_at;  // Its position in cluster.recovered meanwhile.
     uint32_t level;                 // The cluster's, as the queues were last told.
     _Atomic uint64_t shared_turns;  // Loop turns, for the beat (relaxed).
     _Atomic uint32_t shared_leading;  // Queues led here, as of the last turn, for the beat (relaxed).
@@ -137,7 +138,8 @@ void node_stop(struct node *n);
 void node_fail(struct node *n);
 // The most that the metadata store may hold: 16 GiB, or less under a limit on the address space.
 uint64_t node_map_bytes(void);
-// The node id is known: opens the metadata store. Worker 0, before the workers' parts are made.
+// The node id is known: opens the metadata store. Worker 0 before the workers' parts are made, or the main thread
+// before the workers run.
 MUST_USE enum rc node_open_metastore(struct node *n);
 
 // node_worker.c

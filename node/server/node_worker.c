@@ -6,6 +6,7 @@
 // one made ready.
 #include "node/base/log.h"
 #include "node/base/series.h"
+#include "node/base/slice.h"
 #include "node/base/turn.h"
 #include "node/server/node.h"
 #include "node/server/queue_hooks.h"
@@ -320,41 +321,50 @@ void node_worker_attach(struct node_worker *w)
 // Groups found on disk that no queue record names were deleted while this node was away: known from the store as a
 // majority proved it, never from absence alone (law 3). A record that this program cannot read (a later
 // version's, say) may name any of them: then all stay. Their ids are never given again.
-static void drop_deleted_groups(struct node_worker *w)
+static bool drop_deleted_group(void *ctx)
 {
+    struct node_worker *w = ctx;
     struct node *n = w->node;
-    uint32_t pos = 0;
     uint64_t id;
-    const bool is_kept = broker_has_unread(w->broker);
-    for (struct recovered *r; (r = map_next(&n->cluster.recovered, &pos, &id, NULL));) {
-        if (id == META_GROUP_ID || node_worker_of(n, id) != w->number || r->is_taken) {
-            continue;  // A group that took it owns the log, and may have been deleted with it since this node started.
-        }
-        if (is_kept) {
-            log_warning("group %llu belongs to no queue that this node knows; its data stays, for not every "
-                        "record could be read",
-                        (unsigned long long)id);
-        } else {
-            log_notice("group %llu was deleted, or left this node, while it was away: its data goes",
-                       (unsigned long long)id);
-            glog_delete(r->group.log);
-            r->is_taken = true;  // The queue may get a replica here again.
-        }
+    struct recovered *r = map_next(&n->cluster.recovered, &w->recovered_at, &id, NULL);
+    if (!r || id == META_GROUP_ID || node_worker_of(n, id) != w->number || r->is_taken) {
+        return r != NULL;  // A group that took it owns the log, and may have been deleted with it since this node started.
     }
+    if (broker_has_unread(w->broker)) {
+        log_warning("group %llu belongs to no queue that this node knows; its data stays, for not every "
+                    "record could be read",
+                    (unsigned long long)id);
+    } else {
+        log_notice("group %llu was deleted, or left this node, while it was away: its data goes",
+                   (unsigned long long)id);
+        glog_delete(r->group.log);
+        r->is_taken = true;  // The queue may get a replica here again.
+    }
+    return true;
+}
+
+static void open_to_clients(void *ctx)
+{
+    struct node_worker *w = ctx;
+    w->is_fencing = false;
+    if (w->drain.phase != DRAIN_NONE) {
+        return;
+    }
+    queue_drivers_start(w->queues, !broker_has_unread(w->broker));
+    listeners_open(w);
+    atomic_store_explicit(&w->shared_is_fenced, true, memory_order_relaxed);  // Now it is up, as far as this worker goes.
 }
 
 static void on_fenced(void *ctx, const struct meta_result *r)
 {
     struct node_worker *w = ctx;
-    w->is_fencing = false;
     if (r->rc != RC_OK || w->drain.phase != DRAIN_NONE) {
+        w->is_fencing = false;
         return;  // The turn tries again, unless the node is stopping.
     }
     queue_service_metadata_is_current(w->queues);
-    drop_deleted_groups(w);
-    queue_drivers_start(w->queues, !broker_has_unread(w->broker));
-    listeners_open(w);
-    atomic_store_explicit(&w->shared_is_fenced, true, memory_order_relaxed);  // Now it is up, as far as this worker goes.
+    w->recovered_at = 0;
+    slice_start("dropping deleted replicas", drop_deleted_group, open_to_clients, w);
 }
 
 // Listeners open once the projection is loaded and a majority has proven it fresh. A new cluster has its first user
