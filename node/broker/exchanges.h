@@ -49,8 +49,11 @@ struct broker_binding {
     struct span source, destination, key, arguments;
     bool to_queue;  // Else to an exchange.
 };
-void broker_binding_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_binding *x),
-                         void *ctx);
+struct broker_queue;
+// Calls `each` once for every binding from this exchange to a queue, with the binding's arguments. The implicit
+// bindings of the default exchange are left out.
+typedef void broker_bound_queue_fn(void *ctx, const struct broker_queue *q, struct span arguments);
+void broker_bound_queue_each(const struct broker_exchange *x, broker_bound_queue_fn *each, void *ctx);
 
 // Visits the destinations of a consistent-hash exchange, each with the weight that counts for it.
 void broker_exchange_weights_each(struct broker_vhost *v, struct span exchange,

@@ -95,6 +95,11 @@ struct node {
     uint32_t zone_number;  // As in struct planner_node.
 };
 
+// How far the search for what a reset did not tell again has come, as positions for map_next.
+struct sweep {
+    uint32_t vhost, exchange, binding, queue, record;
+};
+
 struct broker {
     struct broker_config config;
     struct meta_subscriber subscriber;
@@ -111,6 +116,7 @@ struct broker {
     bool is_loaded, is_closing;
     bool has_unread;  // broker_has_unread.
     bool is_resetting;  // Everything is being told again.
+    struct sweep sweep;
     struct membership *membership;
     struct repair *repair;
     struct map plans;  // group -> struct queue_plan, if the record has any of it
@@ -136,7 +142,8 @@ void free_span(struct span s);
 // projection_exchange.c
 void exchanges_init(struct broker_vhost *v);
 void exchanges_deinit(struct broker_vhost *v);
-void exchanges_sweep(struct broker_vhost *v);  // Drops what a reset did not tell again.
+// Drops the next binding or exchange if a reset did not tell it again. Returns false if there was none left.
+bool exchanges_sweep_step(struct broker_vhost *v, struct sweep *s);
 void exchange_told(struct broker_vhost *v, struct span name, const struct meta_change *c);
 void binding_told(struct broker_vhost *v, const struct meta_change *c);
 struct exchange *vhost_exchange(struct broker_vhost *v, struct span name);

@@ -22,26 +22,12 @@ void broker_queue_each(struct broker_vhost *v, void (*each)(void *ctx, const str
     }
 }
 
-void broker_binding_each(struct broker_vhost *v, void (*each)(void *ctx, const struct broker_binding *x), void *ctx)
+void broker_bound_queue_each(const struct broker_exchange *x, broker_bound_queue_fn *each, void *ctx)
 {
-    uint32_t pos = 0;
-    for (struct queue *q; (q = map_next(&v->queues, &pos, NULL, NULL));) {
-        struct broker_binding implicit = {.source = span_str(""),
-                                          .destination = q->pub.name,
-                                          .key = q->pub.name,
-                                          .to_queue = true};
-        each(ctx, &implicit);
-    }
-    pos = 0;
-    for (struct exchange *x; (x = map_next(&v->exchanges, &pos, NULL, NULL));) {
-        list_each(item, &x->bindings) {
-            struct binding *b = list_entry(item, struct binding, in_source);
-            struct broker_binding out = {.source = x->pub.name,
-                                         .destination = b->destination,
-                                         .key = b->key,
-                                         .arguments = b->arguments,
-                                         .to_queue = b->is_to_queue};
-            each(ctx, &out);
+    list_each(item, &container_of(x, struct exchange, pub)->bindings) {
+        const struct binding *b = list_entry(item, struct binding, in_source);
+        if (b->to_queue) {
+            each(ctx, &b->to_queue->pub, b->arguments);
         }
     }
 }

@@ -5,6 +5,7 @@
 // This file passes each change on to the file of its subject.
 #include "node/broker/record.h"
 #include "node/base/mem.h"
+#include "node/base/turn.h"
 #include <stdlib.h>
 
 struct queue *vhost_queue(struct broker_vhost *v, struct span name)
@@ -110,29 +111,55 @@ static void on_change(void *ctx, const struct meta_change *c)
     }
 }
 
-// Drops what a reset did not tell again.
-static void sweep(struct broker *b)
+// ---- dropping what a reset did not tell again ----
+//
+// Later changes wait until this is over, so nothing is added to the maps and positions in them stay valid.
+
+static bool sweep_queue(struct broker_vhost *v, uint32_t *at)
 {
-    records_sweep(b, on_change);
-    uint32_t pos = 0;
-    for (struct broker_vhost *v; (v = map_next(&b->vhosts, &pos, NULL, NULL));) {
-        exchanges_sweep(v);
-        uint32_t at = 0;
-        for (struct queue *q; (q = map_next(&v->queues, &at, NULL, NULL));) {
-            if (q->told != (uint32_t)b->generation) {
-                queue_remove(v, q);
-            }
+    struct queue *q = map_next(&v->queues, at, NULL, NULL);
+    if (q && q->told != (uint32_t)v->broker->generation) {
+        queue_remove(v, q);
+    }
+    return q != NULL;
+}
+
+// Looks at one object, and returns whether there are more. A vhost is emptied before its record goes.
+static bool sweep_step(struct broker *b)
+{
+    struct sweep *s = &b->sweep;
+    struct broker_vhost *v = map_next(&b->vhosts, &s->vhost, NULL, NULL);
+    if (!v) {
+        return records_sweep_step(b, &s->record, on_change);
+    }
+    if (exchanges_sweep_step(v, s) || sweep_queue(v, &s->queue)) {
+        s->vhost--;  // The next step finds the same one.
+    } else {
+        *s = (struct sweep){.vhost = s->vhost};
+    }
+    return true;
+}
+
+static bool is_busy(void *ctx)
+{
+    struct broker *b = ctx;
+    while (b->is_resetting && sweep_step(b)) {
+        if (!turn_has_time()) {
+            return true;
         }
     }
-    nodes_sweep(b);
+    return policies_hold_back(b);
 }
 
 static void on_loaded(void *ctx, uint64_t index)
 {
     struct broker *b = ctx;
     (void)index;
-    if (b->generation > 0) {
-        sweep(b);
+    if (b->is_resetting) {
+        while (sweep_step(b)) {
+            // Nothing is left, unless the teller has not waited for is_busy.
+        }
+        nodes_sweep(b);
     }
     b->is_loaded = true;
     b->is_resetting = false;
@@ -146,6 +173,7 @@ static void on_reset(void *ctx)
 {
     struct broker *b = ctx;
     b->is_resetting = true;
+    b->sweep = (struct sweep){0};
     b->generation++;
     b->version++;
 }
@@ -171,7 +199,7 @@ struct broker *broker_create(const struct broker_config *config)
     map_init_u64(&b->coming_by_node);
     matcher_init(&b->matcher);
     list_init(&b->policy_changes);
-    b->subscriber.is_busy = policies_hold_back;
+    b->subscriber.is_busy = is_busy;
     rng_seed(&b->rng, (uint64_t)config->node_id << 32 | config->worker);
     membership_init(b);
     return b;

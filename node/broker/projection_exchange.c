@@ -238,22 +238,23 @@ void exchange_told(struct broker_vhost *v, struct span name, const struct meta_c
     warren__exchange_record__free_unpacked(r, NULL);
 }
 
-void exchanges_sweep(struct broker_vhost *v)
+bool exchanges_sweep_step(struct broker_vhost *v, struct sweep *s)
 {
-    uint32_t pos = 0;
-    for (struct exchange *x; (x = map_next(&v->exchanges, &pos, NULL, NULL));) {
-        if (x->told != v->broker->generation) {
-            exchange_remove(x);
-            continue;
+    struct exchange *x = map_next(&v->exchanges, &s->exchange, NULL, NULL);
+    struct span id;
+    const struct binding *b = x ? map_next(&x->by_leaf, &s->binding, NULL, &id) : NULL;
+    if (b) {
+        if (b->told != v->broker->generation) {
+            binding_free(map_remove_bytes(&x->by_leaf, id));
         }
-        uint32_t at = 0;
-        struct span id;
-        for (struct binding *b; (b = map_next(&x->by_leaf, &at, NULL, &id));) {
-            if (b->told != v->broker->generation) {
-                binding_free(map_remove_bytes(&x->by_leaf, id));
-            }
-        }
+        s->exchange--;  // The next step finds the same one.
+        return true;
     }
+    s->binding = 0;
+    if (x && x->told != v->broker->generation) {
+        exchange_remove(x);
+    }
+    return x != NULL;
 }
 
 void exchanges_init(struct broker_vhost *v)

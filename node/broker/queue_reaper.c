@@ -16,6 +16,7 @@
 #include "node/base/mem.h"
 #include "node/broker/membership.h"
 #include "node/broker/queue_parts.h"
+#include "node/broker/walk.h"
 #include <stdlib.h>
 
 enum {
@@ -45,6 +46,7 @@ struct task {
 struct reaper {
     struct map owners, tasks;
     struct list due;
+    struct broker_walk *scan;  // Over all queues; NULL between scans.
     uint32_t running;
     bool is_posted;     // run_due is about to run.
     uint64_t retry_at;  // No command starts before this time.
@@ -345,15 +347,9 @@ void reaper_nodes_changed(struct broker *b)
     r->scan_at = b->config.worker == 0 ? 0 : UINT64_MAX;
 }
 
-static void scan(struct broker *b)
+static void scan_queue(void *broker, const struct broker_queue *q)
 {
-    uint32_t pos = 0;
-    for (struct broker_vhost *v; (v = map_next(&b->vhosts, &pos, NULL, NULL));) {
-        uint32_t at = 0;
-        for (struct queue *q; (q = map_next(&v->queues, &at, NULL, NULL));) {
-            look_at(b, q);
-        }
-    }
+    look_at(broker, container_of(q, struct queue, pub));
 }
 
 uint64_t reaper_turn(struct broker *b, uint64_t now)
@@ -362,18 +358,20 @@ uint64_t reaper_turn(struct broker *b, uint64_t now)
     if (!b->is_loaded || b->is_resetting) {
         return UINT64_MAX;  // The end of loading asks for a scan.
     }
-    if (now >= r->scan_at) {
+    if (!r->scan && now >= r->scan_at) {
         r->scan_at = UINT64_MAX;
-        scan(b);
+        r->scan = broker_walk_create(b, &(struct broker_visitor){.queue = scan_queue}, b);
     }
+    broker_walk_turn(&r->scan);
+    const uint64_t scan_at = r->scan ? 0 : r->scan_at;
     if (list_is_empty(&r->due) || r->running == COMMANDS_AT_ONCE) {
-        return r->scan_at;
+        return scan_at;
     }
     if (now >= r->retry_at) {
         run_soon(b);
-        return r->scan_at;
+        return scan_at;
     }
-    return r->retry_at < r->scan_at ? r->retry_at : r->scan_at;
+    return r->retry_at < scan_at ? r->retry_at : scan_at;
 }
 
 void reaper_init(struct broker *b)
@@ -399,6 +397,7 @@ void reaper_deinit(struct broker *b)
     for (struct task *t; (t = map_next(&r->tasks, &pos, NULL, NULL));) {
         task_free(t);
     }
+    broker_walk_destroy(r->scan);
     map_deinit(&r->owners);
     map_deinit(&r->tasks);
     free(r);

@@ -45,18 +45,17 @@ void records_note(struct broker *b, const struct meta_change *c)
     buf_deinit(&key);
 }
 
-void records_sweep(struct broker *b, void (*change)(void *ctx, const struct meta_change *c))
+bool records_sweep_step(struct broker *b, uint32_t *at, void (*change)(void *ctx, const struct meta_change *c))
 {
-    uint32_t pos = 0;
     struct span key;
-    for (struct record *r; (r = map_next(&b->records, &pos, NULL, &key));) {
-        if (r->told != b->generation) {
-            const struct span copy = copy_span(key);
-            const struct meta_path path = path_unpack(copy);
-            change(b, &(struct meta_change){.path = &path, .is_deleted = true});
-            free_span(copy);
-        }
+    const struct record *r = map_next(&b->records, at, NULL, &key);
+    if (r && r->told != b->generation) {
+        const struct span copy = copy_span(key);
+        const struct meta_path path = path_unpack(copy);
+        change(b, &(struct meta_change){.path = &path, .is_deleted = true});
+        free_span(copy);
     }
+    return r != NULL;
 }
 
 void records_deinit(struct broker *b)

@@ -9,6 +9,7 @@
 #include "node/base/mem.h"
 #include "node/broker/membership.h"
 #include "node/broker/op.h"
+#include "node/broker/walk.h"
 #include <stdlib.h>
 
 enum {
@@ -46,6 +47,9 @@ struct repair {
     struct list due, throttled, writing;
     uint32_t writes;
     bool is_planning;
+    struct broker_walk *scan;               // Over all queues; NULL between scans.
+    bool scan_reconciles;                   // The queues that it finds may grow to the configured target.
+    const struct planner_cluster *cluster;  // Borrowed while the scan takes steps.
     uint64_t scan_at, reconcile_at, retry_at, review_at;  // UINT64_MAX: not wanted.
 };
 
@@ -311,6 +315,8 @@ static bool may_plan(struct broker *b)
 
 static void drop_tasks(struct repair *r)
 {
+    broker_walk_destroy(r->scan);
+    r->scan = NULL;
     uint32_t pos = 0;
     for (struct task *t; (t = map_next(&r->tasks, &pos, NULL, NULL));) {
         if (!t->is_writing) {
@@ -335,29 +341,36 @@ static bool may_need_repair(struct broker *b, const struct planner_cluster *c, c
     return !is_plain || map_get(&b->repair->moves, q->pub.target->group) != NULL;
 }
 
-static void scan(struct broker *b, const struct planner_cluster *c, bool is_reconciling)
+static void scan_queue(void *ctx, const struct broker_queue *scanned)
 {
-    uint32_t pos = 0;
-    for (struct broker_vhost *v; (v = map_next(&b->vhosts, &pos, NULL, NULL));) {
-        uint32_t at = 0;
-        for (struct queue *q; (q = map_next(&v->queues, &at, NULL, NULL));) {
-            if (queue_is_replicated(q->pub.target) && (is_reconciling || may_need_repair(b, c, q))) {
-                task_add(b, q)->is_reconciling |= is_reconciling;
-            }
-        }
+    struct broker *b = ctx;
+    const struct repair *r = b->repair;
+    struct queue *q = container_of(scanned, struct queue, pub);
+    if (queue_is_replicated(q->pub.target) && (r->scan_reconciles || may_need_repair(b, r->cluster, q))) {
+        task_add(b, q)->is_reconciling |= r->scan_reconciles;
     }
+}
+
+// A scan that is asked for during another one follows it, so every queue is seen after every change of nodes.
+static void scan_turn(struct broker *b, const struct planner_cluster *c, uint64_t now)
+{
+    struct repair *r = b->repair;
+    if (r->scan == NULL && now >= earlier(r->scan_at, r->reconcile_at)) {
+        r->scan_reconciles = now >= r->reconcile_at;
+        r->scan_at = UINT64_MAX;
+        r->reconcile_at =
+            r->scan_reconciles ? now + b->config.reconcile_interval_ms * NS_PER_MS : r->reconcile_at;
+        r->scan = broker_walk_create(b, &(struct broker_visitor){.queue = scan_queue}, b);
+    }
+    r->cluster = c;
+    broker_walk_turn(&r->scan);
+    r->cluster = NULL;
 }
 
 static void run_timers(struct broker *b, struct planner_cluster *c, uint64_t now)
 {
     struct repair *r = b->repair;
-    if (now >= earlier(r->scan_at, r->reconcile_at)) {
-        const bool is_reconciling = now >= r->reconcile_at;
-        r->scan_at = UINT64_MAX;
-        r->reconcile_at =
-            is_reconciling ? now + b->config.reconcile_interval_ms * NS_PER_MS : r->reconcile_at;
-        scan(b, c, is_reconciling);
-    }
+    scan_turn(b, c, now);
     if (now >= r->review_at) {
         r->review_at = UINT64_MAX;
         r->retry_at = now;
@@ -378,7 +391,7 @@ static void run_timers(struct broker *b, struct planner_cluster *c, uint64_t now
 
 static uint64_t next_turn(const struct repair *r)
 {
-    if (!list_is_empty(&r->due) && r->writes < WRITES_AT_ONCE) {
+    if (r->scan != NULL || (!list_is_empty(&r->due) && r->writes < WRITES_AT_ONCE)) {
         return 0;
     }
     return earlier(earlier(r->scan_at, r->reconcile_at), earlier(r->retry_at, r->review_at));
@@ -430,6 +443,7 @@ void repair_deinit(struct broker *b)
     for (struct list *item; (item = list_pop(&r->writing));) {
         free(list_entry(item, struct task, link));
     }
+    broker_walk_destroy(r->scan);
     map_deinit(&r->tasks);
     map_deinit(&r->moves);
     free(r);

@@ -6,6 +6,8 @@
 #include "node/broker/internal.h"
 #include <stdlib.h>
 
+enum { STEPS_PER_TURN = 1024 };
+
 enum stage {
     STAGE_USERS,
     STAGE_VHOST,
@@ -46,6 +48,9 @@ struct broker_walk *broker_walk_create(struct broker *b, const struct broker_vis
 
 void broker_walk_destroy(struct broker_walk *w)
 {
+    if (!w) {
+        return;
+    }
     map_cursor_close(&w->vhosts);
     map_cursor_close(&w->objects);
     map_cursor_close(&w->bindings);
@@ -182,4 +187,14 @@ bool broker_walk_step(struct broker_walk *w)
         begin_stage(w, w->stage + 1);
     }
     return true;
+}
+
+void broker_walk_turn(struct broker_walk **w)
+{
+    for (uint32_t i = 0; *w && i < STEPS_PER_TURN; i++) {
+        if (!broker_walk_step(*w)) {
+            broker_walk_destroy(*w);
+            *w = NULL;
+        }
+    }
 }

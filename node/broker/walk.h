@@ -30,4 +30,6 @@ struct broker_walk *broker_walk_create(struct broker *b, const struct broker_vis
                                        void *ctx);  // Copies.
 // Visits at most one object. Returns false when the walk is over.
 bool broker_walk_step(struct broker_walk *w);
-void broker_walk_destroy(struct broker_walk *w);
+// Takes as many steps as fit into a loop turn. At the end it destroys the walk and sets *w to NULL.
+void broker_walk_turn(struct broker_walk **w);
+void broker_walk_destroy(struct broker_walk *w);  // Accepts NULL.

@@ -10,32 +10,24 @@ struct ordered_partition {
     struct span stream;
 };
 
-struct search {
-    struct broker_vhost *vhost;
-    struct span exchange;
-    struct buf found;  // struct ordered_partition
-};
-
 bool stream_name_is_valid(struct span name)
 {
     return name.len > 0 && name.len <= UINT8_MAX && !span_starts_with(name, "amq.") &&
            !memchr(name.ptr, '\r', name.len) && !memchr(name.ptr, '\n', name.len);
 }
 
-static void collect_partition(void *ctx, const struct broker_binding *binding)
+static void collect_partition(void *found, const struct broker_queue *q, struct span arguments)
 {
-    struct search *search = ctx;
-    if (!binding->to_queue || !span_equal(binding->source, search->exchange) ||
-        broker_stream_find(search->vhost, binding->destination) == 0) {
+    if (!queue_type_traits(q->type)->has_chunks) {
         return;
     }
-    struct ordered_partition partition = {.stream = binding->destination};
+    struct ordered_partition partition = {.stream = q->name};
     struct table_value order;
-    if (!table_find(binding->arguments, "x-stream-partition-order", &order) ||
+    if (!table_find(arguments, "x-stream-partition-order", &order) ||
         !table_value_integer(&order, &partition.order)) {
         partition.order = INT64_MAX;
     }
-    buf_bytes(&search->found, &partition, sizeof(partition));
+    buf_bytes(found, &partition, sizeof(partition));
 }
 
 // Names break ties, so that every node gives the same order.
@@ -48,20 +40,21 @@ static int compare_partitions(const void *left, const void *right)
 
 bool super_stream_partitions(struct broker_vhost *v, struct span name, struct buf *streams)
 {
-    if (name.len == 0 || !broker_exchange_find(v, name)) {
+    const struct broker_exchange *exchange = name.len > 0 ? broker_exchange_find(v, name) : NULL;
+    if (!exchange) {
         return false;
     }
-    struct search search = {.vhost = v, .exchange = name};
-    broker_binding_each(v, collect_partition, &search);
-    struct ordered_partition *found = (struct ordered_partition *)search.found.ptr;
-    const size_t count = search.found.len / sizeof(*found);
+    struct buf partitions = {0};
+    broker_bound_queue_each(exchange, collect_partition, &partitions);
+    struct ordered_partition *found = (struct ordered_partition *)partitions.ptr;
+    const size_t count = partitions.len / sizeof(*found);
     if (count > 0) {
         qsort(found, count, sizeof(*found), compare_partitions);
     }
     for (size_t i = 0; i < count; i++) {
         buf_bytes(streams, &found[i].stream, sizeof(struct span));
     }
-    buf_deinit(&search.found);
+    buf_deinit(&partitions);
     return true;
 }
 

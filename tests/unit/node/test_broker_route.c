@@ -2,6 +2,7 @@
 // Routing over the projection (data-plane §1.10, §2), fed by changes as the metadata store tells them.
 // links: node/broker proto/amqp09 gen node/base
 #include "tests/unit/node/broker_world.h"
+#include "node/base/turn.h"
 #include <stdio.h>
 
 // ---- fixture -----------------------------------------------------------------------------------------------------
@@ -319,6 +320,49 @@ START_TEST(after_a_reset_what_is_not_told_again_goes_and_the_rest_stays_undistur
 }
 END_TEST
 
+// Every reading is a whole slice later.
+static uint64_t read_fast_clock(void *ctx)
+{
+    static uint64_t now_ns;
+    return now_ns += TURN_SLICE_MS * UINT64_C(1000000);
+}
+
+static uint64_t read_no_cpu(void)
+{
+    return 0;
+}
+
+START_TEST(a_reset_drops_one_object_at_a_time_when_the_turn_is_over)
+{
+    static const struct clock clock = {.mono_ns = read_fast_clock};
+    queue("b");
+    queue("c");
+    queue("a");
+    exchange("gone", "fanout", NULL);
+    bind_key("gone", "a", "");
+    exchange("x", "fanout", NULL);
+    bind_key("x", "b", "");
+    bind_key("x", "a", "");
+    bind_key("x", "c", "");
+    sub->reset(sub->ctx);
+    tell(path_vhost(span_str("/")), span_str(""), false);
+    exchange("x", "fanout", NULL);
+    group_now -= 10;
+    queue("a");
+    bind_key("x", "a", "");
+    turn_watch("worker", &clock, read_no_cpu);
+    for (uint32_t deleted = 0; sub->is_busy(sub->ctx); deleted = world.deleted) {
+        ck_assert_uint_le(world.deleted, deleted + 1);
+        ck_assert_ptr_nonnull(strchr(ROUTED("x", ""), 'a'));
+    }
+    ck_assert_uint_eq(world.deleted, 2);
+    ck_assert_ptr_null(broker_exchange_find(vhost(), span_str("gone")));
+    sub->loaded(sub->ctx, index_now);
+    ck_assert_str_eq(ROUTED("x", ""), "a");
+    ck_assert_uint_eq(world.deleted, 2);
+}
+END_TEST
+
 START_TEST(a_queue_made_anew_under_its_name_is_another_queue)
 {
     queue("a");
@@ -434,6 +478,7 @@ int main(void)
     tcase_add_test(t, bindings_and_destinations_may_come_and_go_in_either_order);
     tcase_add_test(t, after_a_reset_what_is_not_told_again_goes_and_the_rest_stays_undisturbed);
     tcase_add_loop_test(t, an_exchange_made_anew_with_other_flags_has_those, 0, 3);
+    tcase_add_test(t, a_reset_drops_one_object_at_a_time_when_the_turn_is_over);
     tcase_add_test(t, a_queue_made_anew_under_its_name_is_another_queue);
     tcase_add_test(t, a_retired_node_id_leads_to_the_node_that_took_its_place);
     tcase_add_test(t, maintenance_mode_is_known_whichever_record_is_told_first);
