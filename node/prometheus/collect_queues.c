@@ -241,13 +241,16 @@ void collect_queues_begin(struct scrape *s)
     if (s->tables[TABLE_QUEUE_FLOWS].is_wanted && s->endpoint != SCRAPE_AGGREGATED) {
         metrics_queue_each(add_flow, s);
     }
-    queue_report_each(queues, add_reported, s);
+    s->reported = (struct queue_report_walk){0};
     host_group_each(host, note_group, &s->groups);
 }
 
 bool collect_queues_step(struct scrape *s)
 {
     struct queue_service *queues = s->mgmt->config.queues(s->mgmt->config.ctx, s->worker);
+    if (queues && s->endpoint != SCRAPE_MEMORY && queue_report_step(queues, &s->reported, add_reported, s)) {
+        return true;
+    }
     const uint64_t *groups = (const uint64_t *)s->groups.ptr;
     const size_t count = s->groups.len / sizeof(*groups);
     if (s->groups_done < count) {

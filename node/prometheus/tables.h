@@ -7,6 +7,7 @@
 #include "node/prometheus/rows.h"
 #include "node/prometheus/scrape.h"
 #include "node/protocol/registry.h"
+#include "node/queue/queue_report.h"
 
 // Each comment names the table's labels.
 enum table {
@@ -141,6 +142,7 @@ struct scrape {
     struct client_walk clients;
     struct buf groups;  // uint64_t: the ids of the worker's replicas.
     size_t groups_done;
+    struct queue_report_walk reported;  // Over its replicas of the types that have a driver.
     struct broker_vhost *vhost;  // The one being walked on worker 0, after the workers.
     struct metrics counters;     // The sum of the workers' counters.
     struct map flows;            // Group id -> struct metrics_queue, added up over the workers.

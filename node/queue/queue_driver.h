@@ -115,8 +115,9 @@ struct queue_driver {
                            queue_done_fn *done, void *ctx);
     uint32_t (*leader)(void *driver_ctx, uint64_t group);
 
-    // As in queue_report.h. `count` adds to the sum.
-    void (*report)(void *driver_ctx, queue_report_fn *each, void *ctx);
+    // As in queue_report.h. `report` opens `at` on its queues if that is closed, looks at the next one, and
+    // returns false if there was none. `count` adds to the sum.
+    bool (*report)(void *driver_ctx, struct map_cursor *at, queue_report_fn *each, void *ctx);
     void (*count)(void *driver_ctx, struct queue_storage_counters *sum);
     // As queue_measure. `out` is empty.
     enum rc (*measure)(void *driver_ctx, uint64_t group, uint64_t wanted, struct queue_measures *out);

@@ -115,13 +115,15 @@ uint32_t queue_drivers_leading(struct queue_service *q)
     return count;
 }
 
-void queue_report_each(struct queue_service *q, queue_report_fn *each, void *ctx)
+bool queue_report_step(struct queue_service *q, struct queue_report_walk *w, queue_report_fn *each, void *ctx)
 {
-    for (unsigned type = 0; type < TYPES; type++) {
-        if (drivers[type]->report) {
-            drivers[type]->report(queue_driver_ctx(q, type), each, ctx);
+    for (; w->type < TYPES; w->type++) {
+        const struct queue_driver *driver = drivers[w->type];
+        if (driver->report && driver->report(queue_driver_ctx(q, w->type), &w->at, each, ctx)) {
+            return true;
         }
     }
+    return false;
 }
 
 enum rc queue_measure(struct queue_service *q, enum queue_type type, uint64_t group, uint64_t wanted,

@@ -2,6 +2,7 @@
 // The state of one worker's replicas of the types that have a driver, for monitoring. It asks nobody.
 // Thread: the worker's.
 #pragma once
+#include "node/base/map_cursor.h"
 #include "node/queue/queue.h"
 
 struct queue_report {
@@ -30,4 +31,10 @@ struct queue_storage_counters {
 void queue_storage_counters(struct queue_service *q, struct queue_storage_counters *out);
 
 typedef void queue_report_fn(void *ctx, const struct queue_report *report);
-void queue_report_each(struct queue_service *q, queue_report_fn *each, void *ctx);
+// A walk over a worker's replicas. It begins zeroed, and must be taken to its end.
+struct queue_report_walk {
+    unsigned type;
+    struct map_cursor at;
+};
+// Reports at most one replica, and returns false when the walk is over.
+bool queue_report_step(struct queue_service *q, struct queue_report_walk *w, queue_report_fn *each, void *ctx);

@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/cluster/cluster.h"
 #include "node/mgmt/health/doctor.h"
+#include "node/mgmt/walk.h"
 #include "node/net/tls_set.h"
 #include "node/queue/queue_report.h"
 #include <stdlib.h>
@@ -54,6 +55,8 @@ struct health {
     json_t *stalled_path;  // Where the probe has been waiting for `stalled_ms`, or NULL.
     uint64_t stalled_ms;
     struct mgmt_timer timer;
+    struct queue_service *queues;  // Of the worker that is being visited.
+    struct queue_report_walk replicas;
 };
 
 static void name_if(struct named *set, const struct queue_report *s, bool applies)
@@ -78,10 +81,18 @@ static void add_replica(void *ctx, const struct queue_report *s)
     name_if(&h->not_voting, s, !s->is_open || s->cannot_vote);
 }
 
-static void add_worker(void *ctx, uint32_t worker)
+static void begin_worker(void *ctx, uint32_t worker)
 {
-    const struct mgmt_config *c = &((struct health *)ctx)->request->mgmt->config;
-    queue_report_each(c->queues(c->ctx, worker), add_replica, ctx);
+    struct health *h = ctx;
+    const struct mgmt_config *c = &h->request->mgmt->config;
+    h->queues = c->queues(c->ctx, worker);
+    h->replicas = (struct queue_report_walk){0};
+}
+
+static bool continue_worker(void *ctx)
+{
+    struct health *h = ctx;
+    return queue_report_step(h->queues, &h->replicas, add_replica, h);
 }
 
 static void answer(void *ctx)
@@ -116,7 +127,7 @@ static void await_probe(void *ctx)
         mgmt_after(m, PROBE_POLL_MS, await_probe, h, &h->timer);
         return;
     }
-    mgmt_visit_workers(m, add_worker, answer, h);
+    mgmt_walk_workers(m, "local_health", begin_worker, continue_worker, answer, h);
 }
 
 static void local_health(struct mgmt_request *r)

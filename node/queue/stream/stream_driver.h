@@ -41,7 +41,7 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
 void stream_driver_turn(void *driver);
 uint64_t stream_driver_next(void *driver);
 // stream_report.c
-void stream_driver_report(void *driver, queue_report_fn *each, void *ctx);
+bool stream_driver_report(void *driver, struct map_cursor *at, queue_report_fn *each, void *ctx);
 void stream_driver_count(void *driver, struct queue_storage_counters *sum);
 // stream_measure.c
 enum rc stream_driver_measure(void *driver, uint64_t group, uint64_t wanted, struct queue_measures *out);

@@ -26,30 +26,35 @@ static void add_log(const struct stream_replica *r, struct queue_report *out)
     }
 }
 
-void stream_driver_report(void *driver, queue_report_fn *each, void *ctx)
+static void report_replica(const struct stream_replica *r, queue_report_fn *each, void *ctx)
 {
-    struct stream_service *s = stream_driver_service(driver);
-    uint32_t position = 0;
-    for (const struct stream *st; (st = map_next(&s->streams, &position, NULL, NULL));) {
-        const struct stream_replica *r = st->replica;
-        if (!r) {
-            continue;
-        }
-        struct queue_report report = {.type = QUEUE_STREAM,
-                                      .vhost = span_of(st->names, st->vhost_len),
-                                      .name = span_of(st->names + st->vhost_len, st->name_len),
-                                      .is_leader = r->engine && replica_is_ready_leader(r),
-                                      .has_leader = stream_reachable_leader(st) != 0,
-                                      .epoch = st->grant.epoch,
-                                      .readers = r->readers_count};
-        for (uint32_t i = 0; i < st->grant.members_count; i++) {
-            report.is_degraded |= !stream_node(s, st->grant.members[i].node_id).is_alive;
-        }
-        if (r->engine) {
-            add_log(r, &report);
-        }
-        each(ctx, &report);
+    const struct stream *st = r->stream;
+    struct queue_report report = {.type = QUEUE_STREAM,
+                                  .vhost = span_of(st->names, st->vhost_len),
+                                  .name = span_of(st->names + st->vhost_len, st->name_len),
+                                  .is_leader = r->engine && replica_is_ready_leader(r),
+                                  .has_leader = stream_reachable_leader(st) != 0,
+                                  .epoch = st->grant.epoch,
+                                  .readers = r->readers_count};
+    for (uint32_t i = 0; i < st->grant.members_count; i++) {
+        report.is_degraded |= !stream_node(r->service, st->grant.members[i].node_id).is_alive;
     }
+    if (r->engine) {
+        add_log(r, &report);
+    }
+    each(ctx, &report);
+}
+
+bool stream_driver_report(void *driver, struct map_cursor *at, queue_report_fn *each, void *ctx)
+{
+    if (!at->map) {
+        map_cursor_open(at, &stream_driver_service(driver)->streams);
+    }
+    const struct stream *st = map_cursor_next(at);
+    if (st && st->replica) {
+        report_replica(st->replica, each, ctx);
+    }
+    return st != NULL;
 }
 
 void stream_driver_count(void *driver, struct queue_storage_counters *sum)

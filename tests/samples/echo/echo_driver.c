@@ -19,6 +19,7 @@ struct echo_driver {
 };
 
 struct echo_queue {
+    uint64_t group;
     struct buf vhost, name;
     uint32_t home_node;
 };
@@ -266,6 +267,7 @@ static void changed(void *driver, const struct queue_record *record)
     struct echo_queue *q = map_get(&d->queues, record->target->group);
     if (!q) {
         q = mem_zalloc(sizeof(*q));
+        q->group = record->target->group;
         buf_span_bytes(&q->vhost, record->vhost);
         buf_span_bytes(&q->name, record->name);
         map_put(&d->queues, record->target->group, q);
@@ -292,21 +294,22 @@ static void deleted(void *driver, uint64_t group)
 }
 
 // Every worker knows every queue, but only one of them reports it.
-static void report(void *driver, queue_report_fn *each, void *ctx)
+static bool report(void *driver, struct map_cursor *at, queue_report_fn *each, void *ctx)
 {
     struct echo_driver *d = driver;
-    uint32_t position = 0;
-    uint64_t group;
-    for (const struct echo_queue *q; (q = map_next(&d->queues, &position, &group, NULL));) {
-        if (q->home_node == d->env.node_id && d->env.worker_of(d->env.ctx, group) == d->env.worker) {
-            each(ctx, &(struct queue_report){.type = d->type,
-                                             .vhost = buf_span(&q->vhost),
-                                             .name = buf_span(&q->name),
-                                             .is_leader = true,
-                                             .has_leader = true,
-                                             .is_open = true});
-        }
+    if (!at->map) {
+        map_cursor_open(at, &d->queues);
     }
+    const struct echo_queue *q = map_cursor_next(at);
+    if (q && q->home_node == d->env.node_id && d->env.worker_of(d->env.ctx, q->group) == d->env.worker) {
+        each(ctx, &(struct queue_report){.type = d->type,
+                                         .vhost = buf_span(&q->vhost),
+                                         .name = buf_span(&q->name),
+                                         .is_leader = true,
+                                         .has_leader = true,
+                                         .is_open = true});
+    }
+    return q != NULL;
 }
 
 const struct queue_driver echo_queue_driver = {.create = create,
