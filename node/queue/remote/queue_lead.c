@@ -251,6 +251,17 @@ void queue_replica_session_opened(struct queue_replica *r, struct queue_session_
     }
 }
 
+// Once for all queues of the worker.
+static void log_node_down(struct queue_service *q, struct queue_session_id id)
+{
+    struct queue_node *n = queue_service_node(q, id.node);
+    if (n->logged_down != id.incarnation) {
+        n->logged_down = id.incarnation;
+        log_info("node %u (incarnation %llu) is down, its consumers' messages return", id.node,
+                 (unsigned long long)id.incarnation);
+    }
+}
+
 static void look_at_nodes(struct queue_replica *r, uint64_t now)
 {
     struct queue_leading *l = r->leading;
@@ -285,8 +296,7 @@ static void look_at_nodes(struct queue_replica *r, uint64_t now)
         buf_u64(&body, id.incarnation);
         if (queue_lead_propose(r, QUEUE_COMMAND_NODE_DOWN, buf_span(&body), &l->down_index) == RC_OK) {
             r->service->metrics.node_downs++;
-            log_info("queue group %llu: node %u (incarnation %llu) is down, its consumers' messages return",
-                     (unsigned long long)r->group, id.node, (unsigned long long)id.incarnation);
+            log_node_down(r->service, id);
         } else {
             l->down_index = 0;
         }

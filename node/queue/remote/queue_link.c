@@ -32,6 +32,7 @@ void queue_link_put(struct queue_link *l)
         assert(list_is_empty(&l->sessions));
         assert(l->seekers == 0);
         list_remove(&l->seeking);
+        timer_cancel(&l->service->retries, &l->retry);
         map_remove(&l->service->links, l->group);
         free(l);
     }
@@ -39,12 +40,29 @@ void queue_link_put(struct queue_link *l)
 
 void queue_link_seek(struct queue_link *l, uint64_t at)
 {
-    l->service->wants_turn = true;
-    if (list_is_empty(&l->seeking)) {
-        list_add_tail(&l->service->seeking, &l->seeking);
-        l->retry_at = at;
-    } else if (at < l->retry_at) {
-        l->retry_at = at;
+    struct queue_service *q = l->service;
+    q->wants_turn = true;
+    if (!list_is_empty(&l->seeking)) {
+        return;
+    }
+    if (at > queue_service_now(q)) {
+        timer_set_if_earlier(&q->retries, &l->retry, at);
+    } else {
+        timer_cancel(&q->retries, &l->retry);
+        list_add_tail(&q->seeking, &l->seeking);
+    }
+}
+
+void queue_link_due(struct timer *retry)
+{
+    queue_link_seek(container_of(retry, struct queue_link, retry), 0);
+}
+
+void queue_links_hurry(struct queue_service *q)
+{
+    q->paced_retry_at = 0;
+    for (struct timer *t; (t = timer_heap_first_due(&q->retries, UINT64_MAX)) != NULL;) {
+        queue_link_due(t);
     }
 }
 
@@ -122,10 +140,10 @@ static struct list *oldest_seeker(struct queue_link *l)
     return item;
 }
 
-bool queue_link_turn(struct queue_link *l, uint64_t now)
+void queue_link_turn(struct queue_link *l, uint64_t now)
 {
     if (l->seekers == 0) {
-        return true;
+        return;
     }
     struct queue_place place;
     const bool is_down = queue_home_is_down(l);
@@ -134,8 +152,9 @@ bool queue_link_turn(struct queue_link *l, uint64_t now)
     }
     if (is_down || !queue_link_place(l, &place)) {
         back_off(l);
-        l->retry_at = now + l->retry_ns;
-        return false;
+        list_remove(&l->seeking);
+        timer_set(&l->service->retries, &l->retry, now + l->retry_ns);
+        return;
     }
     for (struct list *item = oldest_seeker(l), *next; item != &l->sessions; item = next) {
         next = item->next;
@@ -144,7 +163,6 @@ bool queue_link_turn(struct queue_link *l, uint64_t now)
             queue_session_attach(s, &place);
         }
     }
-    return true;
 }
 
 static void all_seek(struct queue_link *l, uint32_t node, bool only_there)
@@ -155,6 +173,14 @@ static void all_seek(struct queue_link *l, uint32_t node, bool only_there)
             queue_session_seek(s);
         }
     }
+}
+
+// An election of many queues takes time in proportion to their number. If each asked again at its own pace
+// meanwhile, the attaches would grow with the square of it.
+static uint64_t paced(struct queue_service *q, uint64_t now, uint64_t wait_ns)
+{
+    q->paced_retry_at = (q->paced_retry_at > now ? q->paced_retry_at : now) + QUEUE_RETRY_STEP_NS;
+    return q->paced_retry_at > now + wait_ns ? q->paced_retry_at : now + wait_ns;
 }
 
 void queue_link_failed(struct queue_link *l, uint32_t node, uint32_t hint)
@@ -169,7 +195,7 @@ void queue_link_failed(struct queue_link *l, uint32_t node, uint32_t hint)
     }
     if (!is_news || l->retry_ns > 0) {
         back_off(l);
-        at += l->retry_ns;
+        at = paced(l->service, at, l->retry_ns);
     } else {
         l->retry_ns = 1;  // A hint is followed at once, but only one in a row.
     }

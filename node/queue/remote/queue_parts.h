@@ -4,6 +4,7 @@
 // Thread: all of it belongs to the service's worker.
 #pragma once
 #include "node/base/history.h"
+#include "node/base/map_cursor.h"
 #include "node/base/timer_heap.h"
 #include "node/queue/fifo/queue_fsm.h"
 #include "node/queue/queue_driver.h"
@@ -15,6 +16,8 @@ enum {
     QUEUE_ATTACH_TIMEOUT_NS = 200000000,   // No answer to an attach: try elsewhere.
     QUEUE_RETRY_MIN_NS = 2000000,          // Between tries to find a leader; doubles,
     QUEUE_RETRY_MAX_NS = 100000000,        // up to this.
+    QUEUE_RETRY_STEP_NS = 50000,           // Between two attaches of a worker that follow failed ones.
+    QUEUE_TURN_BATCH = 1024,               // Links, sessions or leaders that are served in one go.
     QUEUE_POLL_NS = 1000000,               // Something full is looked at again.
     QUEUE_HELD_BYTES = 8 << 20,            // Publishes of other nodes a group holds while it is full.
     QUEUE_COLD_BYTES = 256 << 10,          // One cold read-ahead of a consumer,
@@ -54,9 +57,9 @@ struct queue_link {
     uint32_t users;             // Sessions and questions.
     uint32_t leader_node;       // Believed; 0 unknown.
     uint32_t next_member;       // Round robin when nothing is known.
-    uint64_t retry_at;          // While in service->seeking.
+    struct timer retry;         // In service->retries while it waits for its next try.
     uint64_t retry_ns;
-    struct list seeking;
+    struct list seeking;        // In service->seeking while a try is due. It is never in both.
 };
 
 // Where to talk to: a leader on this worker, or a lane.
@@ -246,7 +249,9 @@ void queue_session_destroy(struct queue_session *s);   // At once, silently.
 struct queue_link *queue_link_get(struct queue_service *q, const struct queue_target *t);  // One more user.
 void queue_link_put(struct queue_link *l);
 void queue_link_seek(struct queue_link *l, uint64_t at);
-bool queue_link_turn(struct queue_link *l, uint64_t now);  // True: found, or nobody asks; leaves the seeking list.
+void queue_link_turn(struct queue_link *l, uint64_t now);  // Tries to find the leader, and sets the timer if it cannot.
+void queue_link_due(struct timer *retry);
+void queue_links_hurry(struct queue_service *q);  // Those that wait for their next try make it now.
 bool queue_link_place(struct queue_link *l, struct queue_place *out);
 void queue_link_failed(struct queue_link *l, uint32_t node, uint32_t hint);
 void queue_link_leader(struct queue_service *q, uint64_t group, uint32_t leader_node);  // The local replica knows.
@@ -442,6 +447,7 @@ struct queue_node {
     bool is_stalled;         // See queue_node_set_stalled.
     uint64_t incarnation;    // Of the verdict.
     uint64_t since;
+    uint64_t logged_down;    // The last incarnation whose end was logged.
 };
 
 // The read barriers of the metadata store that a worker's leaders share (queue_barrier.c).
@@ -467,6 +473,12 @@ struct queue_service {
     struct map heads;        // group -> struct queue_heads (queue_heads.c),
     uint64_t head_reading_bytes;  // and what is being read for them.
     struct list dirty_sessions, seeking, questions;
+    // What was taken from seeking, dirty_sessions and dirty_leads, and did not fit into the last turn.
+    struct list overdue_links, overdue_sessions, overdue_leads;
+    struct timer_heap retries;   // Of struct queue_link.
+    uint64_t paced_retry_at;     // The last time that was given to a link whose attach had failed.
+    struct map_cursor checked;   // Over the sessions, while their clocks are looked at.
+    bool has_waiting_session;    // Among those that `checked` has passed.
     struct list dirty_leads, leading;
     struct list scans;       // queue_scan.c
     struct list doubts;      // queue_doubt.c

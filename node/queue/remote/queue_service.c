@@ -6,6 +6,8 @@
 // other nodes nor those of this worker starve the others of a full group. What is still in the lists after
 // that waits for room and is polled. Applies happen in host_turn; what they caused leaves in the next turn,
 // all at once, which queue_service_next asks for.
+//
+// A start or a fail-over puts every queue on these lists at once, so each list is served QUEUE_TURN_BATCH at a time.
 #include "node/base/log.h"
 #include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
@@ -128,9 +130,7 @@ static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, u
     n->verdict = verdict;
     n->incarnation = incarnation;
     if (verdict == NODE_ALIVE) {
-        list_each (l, &q->seeking) {
-            list_entry(l, struct queue_link, seeking)->retry_at = 0;
-        }
+        queue_links_hurry(q);
     } else {
         queue_link_node_lost(q, node, true);
     }
@@ -145,9 +145,7 @@ static void on_node_state(void *ctx, uint32_t node, enum node_verdict verdict, u
 static void attach_again(struct queue_service *q, uint32_t node)
 {
     queue_link_node_lost(q, node, false);
-    list_each (l, &q->seeking) {
-        list_entry(l, struct queue_link, seeking)->retry_at = 0;
-    }
+    queue_links_hurry(q);
     q->wants_turn = true;
 }
 
@@ -210,6 +208,9 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     map_init_u64(&q->heads);
     list_init(&q->dirty_sessions);
     list_init(&q->seeking);
+    list_init(&q->overdue_links);
+    list_init(&q->overdue_sessions);
+    list_init(&q->overdue_leads);
     list_init(&q->questions);
     list_init(&q->dirty_leads);
     list_init(&q->leading);
@@ -271,6 +272,7 @@ void queue_service_destroy(struct queue_service *q)
     buf_deinit(&q->scratch);
     buf_deinit(&q->ranges);
     timer_heap_deinit(&q->timers);
+    timer_heap_deinit(&q->retries);
     queue_lanes_deinit(&q->lanes);
     free(q);
 }
@@ -283,64 +285,67 @@ void queue_service_metrics(const struct queue_service *q, struct queue_metrics *
 
 // ---- turns ---------------------------------------------------------------------------------------------------------
 
+// Those that are overdue are served first. Whoever asks meanwhile waits until they all have been.
+static struct list *batch_of(struct list *overdue, struct list *asking)
+{
+    if (list_is_empty(overdue)) {
+        list_splice(overdue, asking);
+    }
+    return overdue;
+}
+
+static bool is_overdue(const struct queue_service *q)
+{
+    return !list_is_empty(&q->overdue_links) || !list_is_empty(&q->overdue_sessions) || !list_is_empty(&q->overdue_leads);
+}
+
 static void turn_links(struct queue_service *q, uint64_t now)
 {
-    struct list due;
-    list_init(&due);
-    list_each (item, &q->seeking) {
-        if (list_entry(item, struct queue_link, seeking)->retry_at <= now) {
-            list_remove(item);
-            list_add_tail(&due, item);
-        }
-    }
-    struct list *item;
-    while ((item = list_pop(&due)) != NULL) {
-        struct queue_link *l = list_entry(item, struct queue_link, seeking);
-        if (!queue_link_turn(l, now) && list_is_empty(&l->seeking)) {
-            list_add_tail(&q->seeking, &l->seeking);
-        }
+    struct list *batch = batch_of(&q->overdue_links, &q->seeking);
+    for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
+        queue_link_turn(list_entry(list_pop(batch), struct queue_link, seeking), now);
     }
 }
 
 static void turn_replicas(struct queue_service *q, uint64_t now)
 {
-    struct list round;
-    list_init(&round);
-    list_splice(&round, &q->dirty_leads);
-    struct list *item;
-    while ((item = list_pop(&round)) != NULL) {
-        queue_replica_turn(list_entry(item, struct queue_leading, dirty)->replica, now);
+    struct list *batch = batch_of(&q->overdue_leads, &q->dirty_leads);
+    for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
+        queue_replica_turn(list_entry(list_pop(batch), struct queue_leading, dirty)->replica, now);
     }
 }
 
 static void turn_sessions(struct queue_service *q)
 {
-    struct list round;
-    list_init(&round);
-    list_splice(&round, &q->dirty_sessions);
-    struct list *item;
-    while ((item = list_pop(&round)) != NULL) {
-        queue_session_turn(list_entry(item, struct queue_session, dirty));
+    struct list *batch = batch_of(&q->overdue_sessions, &q->dirty_sessions);
+    for (int i = 0; i < QUEUE_TURN_BATCH && !list_is_empty(batch); i++) {
+        queue_session_turn(list_entry(list_pop(batch), struct queue_session, dirty));
     }
 }
 
 static void check_clocks(struct queue_service *q, uint64_t now)
 {
-    if (now < q->check_at) {
-        return;
+    if (!q->checked.map) {
+        if (now < q->check_at) {
+            return;
+        }
+        map_cursor_open(&q->checked, &q->sessions);
+        q->check_at = UINT64_MAX;
+        q->has_waiting_session = false;
     }
-    bool is_any = false;
-    uint32_t pos = 0;
     struct queue_session *s;
-    while ((s = map_next(&q->sessions, &pos, NULL, NULL)) != NULL) {
+    for (int i = 0; i < QUEUE_TURN_BATCH && (s = map_cursor_next(&q->checked)) != NULL; i++) {
         queue_home_check_stall(s, now);
         queue_session_check(s, now);
-        is_any = is_any || queue_session_waits(s);
+        q->has_waiting_session |= queue_session_waits(s);
+    }
+    if (q->checked.map || (!q->has_waiting_session && q->check_at == UINT64_MAX)) {
+        return;
     }
     // Very many sessions are walked less often, so that the walks take a small and constant share of the time.
     enum { SESSIONS_PER_PERIOD = 1000, PERIODS_MAX = 10 };
     const uint64_t periods = 1 + map_count(&q->sessions) / SESSIONS_PER_PERIOD;
-    q->check_at = is_any ? now + QUEUE_CHECK_NS * (periods < PERIODS_MAX ? periods : PERIODS_MAX) : UINT64_MAX;
+    q->check_at = now + QUEUE_CHECK_NS * (periods < PERIODS_MAX ? periods : PERIODS_MAX);
 }
 
 // The lane begins anew as if its connection had: sessions attach again on either side, and send what is owed.
@@ -364,6 +369,7 @@ uint64_t queue_service_turn(struct queue_service *q)
     check_lanes(q, now);
     check_clocks(q, now);
     timer_heap_fire(&q->timers, now, on_leader_timer);
+    timer_heap_fire(&q->retries, now, queue_link_due);
     q->is_held_first = !q->is_held_first;
     for (int i = 0; i < TURN_ROUNDS; i++) {
         q->wants_turn = false;
@@ -376,7 +382,7 @@ uint64_t queue_service_turn(struct queue_service *q)
         queue_deliver_wake(q);
         queue_forward_retired_turn(q, now);
         queue_questions_turn(q, now);
-        if (!q->wants_turn) {
+        if (!q->wants_turn || is_overdue(q)) {
             break;
         }
     }
@@ -395,17 +401,15 @@ static void sooner(uint64_t *at, uint64_t other)
 
 uint64_t queue_service_next(const struct queue_service *q)
 {
-    if (q->wants_turn) {
+    if (q->wants_turn || is_overdue(q) || q->checked.map) {
         return 0;
     }
     uint64_t at = UINT64_MAX, now = queue_service_now(q);
-    if (!list_is_empty(&q->dirty_sessions) || !list_is_empty(&q->dirty_leads) || queue_lanes_have_work(&q->lanes)) {
+    if (!list_is_empty(&q->dirty_sessions) || !list_is_empty(&q->dirty_leads) || !list_is_empty(&q->seeking) ||
+        queue_lanes_have_work(&q->lanes)) {
         at = now + QUEUE_POLL_NS;
     }
-    list_each (l, &q->seeking) {
-        uint64_t retry_at = list_entry(l, struct queue_link, seeking)->retry_at;
-        sooner(&at, retry_at > now ? retry_at : now + QUEUE_POLL_NS);
-    }
+    sooner(&at, timer_heap_next(&q->retries));
     sooner(&at, q->check_at);
     sooner(&at, q->retired_at);
     sooner(&at, timer_heap_next(&q->timers));
