@@ -27,6 +27,7 @@ struct group_work *group_work(struct group *g)
     list_init(&w->news);
     list_init(&w->reads);
     list_init(&w->wake);
+    list_init(&w->snap_wait);
     g->work = w;
     return w;
 }
@@ -51,7 +52,7 @@ void group_rest(struct group *g)
         return;
     }
     const bool is_listed = !list_is_empty(&w->dirty) || !list_is_empty(&w->news) || !list_is_empty(&w->reads) ||
-                           !list_is_empty(&w->wake);
+                           !list_is_empty(&w->wake) || !list_is_empty(&w->snap_wait);
     const bool is_sending = w->notes > 0 || w->gated_first || w->blocked || w->feeding != 0;
     if (!is_listed && !is_sending && w->uncommitted == 0 && !w->config_applied) {
         work_free(g);
@@ -532,6 +533,7 @@ static void work_cancel(struct group *g)
     list_remove(&w->dirty);
     list_remove(&w->news);
     list_remove(&w->wake);
+    list_remove(&w->snap_wait);
     while (w->gated_first) {
         struct gated *m = w->gated_first;
         w->gated_first = m->next;

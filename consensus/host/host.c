@@ -359,7 +359,7 @@ static void delayed_run(struct host *h)
         list_remove(&w->news);
         group_ready(w->group, GROUP_SEND | GROUP_NEWS);
     }
-    while (!list_is_empty(&h->retries)) {
+    for (int n = 0; n < HOST_TIMER_BATCH && !list_is_empty(&h->retries); n++) {
         struct retry *r = list_entry(h->retries.next, struct retry, link);
         if (r->due > h->now) {
             break;
@@ -508,6 +508,7 @@ uint64_t host_turn(struct host *h)
     bool is_more = host_liveness_turn(h);
     delayed_run(h);
     const uint64_t snapshots_due = host_snapshot_turn(h);
+    host_snapshot_waiters_run(h);
     ready_run(h);
     host_wakes_run(h);
     host_read_answer(h);
@@ -533,7 +534,7 @@ uint64_t host_turn(struct host *h)
     garbage_free(h);
 
     const uint64_t tidy_due = store_worker_tidy(h->store, h->now);
-    const uint64_t due = next_due(h, is_more, snapshots_due < tidy_due ? snapshots_due : tidy_due);
+    const uint64_t due = next_due(h, is_more || host_snapshot_has_place(h), snapshots_due < tidy_due ? snapshots_due : tidy_due);
     h->is_now_known = false;
     return due;
 }
@@ -702,7 +703,7 @@ struct host *host_create(const struct host_config *config)
         .frame = on_frame, .reset = on_reset, .writable = on_writable, .node_state = on_node_state, .ctx = h};
     struct list *lists[] = {&h->groups,     &h->ready,      &h->dirty,         &h->news,  &h->no_leader, &h->retries,
                             &h->reads_done, &h->snap_sends, &h->snap_receives, &h->peers, &h->note_pool, &h->work_pool,
-                            &h->watchers,   &h->wakes,     &h->wakes_asked};
+                            &h->watchers,   &h->wakes,     &h->wakes_asked,   &h->snap_waiters};
     for (size_t i = 0; i < sizeof(lists) / sizeof(lists[0]); i++) {
         list_init(lists[i]);
     }

@@ -32,7 +32,7 @@ enum {
     HOST_HANDLERS = 16,
     HOST_FEED_SLOTS = 64,             // Bits of group.feeding; with more peers several share one.
     HOST_SNAPSHOT_PIECE = 512 << 10,
-    HOST_SNAPSHOT_SENDS = 8,          // Transfers at a time; the others wait for the next retry.
+    HOST_SNAPSHOT_SENDS = 8,          // Transfers at a time; the others wait in order.
     HOST_SNAPSHOT_MIN_BYTES = 16 << 20,
     HOST_HOLD_BYTES = 32 << 20,       // For a transfer the log may grow by this and twice what the group has in segments.
     HOST_FEEDS_MAX = LIMIT_PEER_IN_FLIGHT_BYTES / LIMIT_FRAME_BYTES,  // Cold reads for one peer at a time.
@@ -116,6 +116,7 @@ struct group_work {
     struct list news;         // host.news, by news_due.
     struct list reads;        // struct read: outstanding barriers.
     struct list wake;         // host.wakes or host.wakes_asked: it is asleep, and to be woken.
+    struct list snap_wait;    // host.snap_waiters.
     struct blocked *blocked;
     uint64_t uncommitted;     // Bytes proposed here and not applied yet,
     uint64_t proposed_first;  // from this index on. UINT64_MAX: none.
@@ -292,6 +293,7 @@ struct host {
     struct map retry_map;  // Group, peer and kind (host.c) -> struct retry.
     struct list reads_done;
     struct list snap_sends;     // struct snap_send.
+    struct list snap_waiters;   // struct group_work: it has a snapshot to send when another transfer has ended.
     struct list snap_receives;  // struct snap_receive.
     uint32_t snap_sends_count;
     struct list wakes_asked;    // Groups whose machine is to be woken because somebody waits for it (group_work.wake),
@@ -429,6 +431,11 @@ void host_snapshot_link(struct host *h, uint32_t node, bool is_dead);
 void host_snapshot_role(struct group *g, uint64_t leader);
 void host_snapshot_group_gone(struct group *g);
 void host_snapshot_destroy(struct host *h);
+
+// host_snapshot_wait.c
+void host_snapshot_put_off(struct group *g, uint32_t node, uint64_t replica);  // It cannot be sent now.
+void host_snapshot_waiters_run(struct host *h);
+bool host_snapshot_has_place(const struct host *h);  // For a group that waits.
 
 // host_snapshot_local.c
 bool host_snapshot_begin(struct group *g, struct store_snapshot_source *out);

@@ -302,7 +302,7 @@ bool host_snapshot_send(struct group *g, uint32_t node, uint64_t replica)
     send_supersede(g, node, replica);
     if (h->snap_sends_count >= HOST_SNAPSHOT_SENDS || !net->is_connected(net, node, LANE_BULK) ||
         glog_snapshot_info(g->log, &info) != RC_OK) {
-        host_retry_add(g, node, replica, true);
+        host_snapshot_put_off(g, node, replica);
         return false;
     }
     struct consensus_status st;

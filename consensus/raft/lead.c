@@ -373,7 +373,9 @@ void raft_append_reply(struct replica *r, const struct consensus_msg *m, struct 
         reply_accepted(r, p, m);
         raft_advance(r);
     }
-    if (p->retry_at == RAFT_NEVER) {
+    // A peer that waits for the host to begin its snapshot owes no answer, and asking again would change nothing.
+    const bool awaits_host = p->state == PEER_PROBE && !p->is_paused && needs_snapshot(r, p);
+    if (p->retry_at == RAFT_NEVER && !awaits_host) {
         p->retry_at = resend_at(p, lead->now);
     }
 }

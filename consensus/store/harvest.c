@@ -22,7 +22,7 @@
 #include <stdio.h>
 
 enum {
-    GROUPS_MAX = 4096,  // Of one harvest: 1 to 4 ms to plan, as much to publish.
+    GROUPS_MAX = 2048,  // Of one harvest: 1 to 8 ms to plan, as much to publish.
     FILES_A_STEP = 4,   // Closed files that wait, for each slice more that is written at once,
     HASTE_MAX = 4,      // up to so many.
 };

@@ -34,6 +34,46 @@ START_TEST(a_replica_that_takes_the_place_of_another_gets_the_snapshot)
 }
 END_TEST
 
+// Node 1 leads them all, and node 3 needs a snapshot of each.
+static void make_many_groups_behind(void)
+{
+    for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
+        if (i >= s->groups_count) {
+            s->groups[i].id = 100 + i;
+            map_init_u64(&s->groups[i].leaders);
+        }
+        s->groups[i].initial.count = 3;
+        for (uint32_t k = 0; k < 3; k++) {
+            s->groups[i].initial.members[k] =
+                (struct member){.replica_id = i * 10 + k + 1, .node_id = k + 1, .is_voter = true};
+        }
+    }
+    s->groups_count = SIM_GROUPS_MAX;
+    start();
+    crash(3);
+    for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
+        ck_assert_int_eq(propose(1, i, 100), RC_OK);
+    }
+    run_ms(300);
+    for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
+        glog_snapshot_request(s->nodes[0].groups[i]->log);
+    }
+    sim_node_wake(&s->nodes[0], 0);
+    run_ms(300);
+}
+
+START_TEST(more_snapshots_than_are_sent_at_a_time_follow_each_other_without_a_pause)
+{
+    make_many_groups_behind();
+    restart(3);
+    run_ms(1000);
+    for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
+        ck_assert_uint_gt(status(3, i).snapshot, 0);
+        ck_assert_uint_eq(status(3, i).commit, status(1, i).commit);
+    }
+}
+END_TEST
+
 // Node 1 lives and says nothing; 3 holds it for its leader. 2 comes back and asks 3, which asks node 1 in turn.
 START_TEST(a_leader_that_is_gone_from_a_living_node_does_not_keep_the_others_from_electing)
 {
@@ -407,6 +447,7 @@ int main(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_set_timeout(t, 60);
     tcase_add_test(t, a_replica_that_takes_the_place_of_another_gets_the_snapshot);
+    tcase_add_test(t, more_snapshots_than_are_sent_at_a_time_follow_each_other_without_a_pause);
     tcase_add_test(t, a_leader_that_is_gone_from_a_living_node_does_not_keep_the_others_from_electing);
     tcase_add_test(t, a_snapshot_that_failed_is_sent_again_whatever_waits_for_another_node_of_its_slot);
     tcase_add_test(t, damage_that_was_found_before_a_replica_is_added_costs_it_its_memory);
