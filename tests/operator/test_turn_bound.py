@@ -260,6 +260,17 @@ class Tour:
         changes = (self.cluster.ctl(node, "set_cluster_name", node, check=False) for node in self.nodes)
         return all(change.returncode == 0 for change in changes)
 
+    def start(self, node):
+        self.cluster.do("start", node)
+        self.nodes = sorted({*self.nodes, node})
+        wait_until(self.has_caught_up, f"the start of {node}", TIMEOUT_S, 0.5)
+
+    def restart(self):
+        self.cluster.do("stop", self.node, timeout=TIMEOUT_S)
+        self.start(self.node)
+        self.ask(self.node, "list_queues")
+        self.check("a restart")
+
     def run(self, definitions, consumers):
         first, last = command_lines()
         self.load(definitions)
@@ -268,6 +279,7 @@ class Tour:
         self.read_over_http()
         for line in first:
             self.command(line)
+        self.restart()
         for line in last:
             self.command(line)
             wait_until(self.has_caught_up, f"the end of {line}", TIMEOUT_S, 0.5)
@@ -278,12 +290,59 @@ class Tour:
         return self.stalls
 
 
-def assert_no_stalls(cluster, directory, queues, bindings):
+class NodeTour(Tour):
+    """Takes three nodes through a fail-over, a rejoin, a replacement and a return to an empty cluster."""
+
+    def await_queues(self, what, is_done, enough=None):
+        """Waits until is_done(leader, members, online) holds for all replicated queues, or for enough."""
+        def are_done():
+            rows = self.ask("n1", "list_queues", args=["type", "leader", "members", "online"])["rows"]
+            done = [bool(is_done(*row[1:])) for row in rows if row[0] != "classic"]
+            return all(done) or (enough and sum(done) >= enough)
+
+        wait_until(are_done, what, TIMEOUT_S, 0.5)
+        self.check(what)
+
+    def have_all_votes(self):
+        return [row["Membership"] for row in self.cluster.json("n1", "metadata_store_status")] == ["voter"] * 3
+
+    def kill(self, node):
+        self.cluster.do("kill", node)
+        self.nodes.remove(node)
+
+    def run(self, definitions, consumers):
+        self.ask("n3", "import_definitions", body=json.dumps(definitions))  # So n3 leads the queues.
+        connections = open_consumers(self.cluster, "n1", consumers)
+        self.check("import_definitions")
+        lost = "n3@localhost"
+        self.kill("n3")
+        self.await_queues("a fail-over", lambda leader, members, online: leader and leader != lost)
+        self.start("n3")
+        self.await_queues("a rejoin", lambda leader, members, online: lost in online)
+        self.kill("n3")
+        wait_until(lambda: self.cluster.ctl("n1", "forget_cluster_node", lost, check=False).returncode == 0,
+                   "n3 to be forgotten", TIMEOUT_S, 0.5)
+        self.await_queues("a removal", lambda leader, members, online: leader and lost not in members)
+        self.cluster.do("wipe", "n3")
+        self.start("n3")
+        self.await_queues("a repair", lambda leader, members, online: lost in online, enough=300)
+        wait_until(self.have_all_votes, "n3 to vote", TIMEOUT_S, 0.5)
+        self.kill("n2")
+        self.cluster.ctl("n1", "delete_vhost", "/", check=False, timeout=TIMEOUT_S)  # As in LAST_COMMANDS.
+        self.start("n2")
+        wait_until(lambda: self.ask("n2", "list_vhosts")["rows"] == [], "the vhost to go", TIMEOUT_S, 0.5)
+        self.check("a return after all queues were deleted")
+        for connection in connections:
+            connection.drop()
+        return self.stalls
+
+
+def assert_no_stalls(cluster, directory, queues, bindings, tour=Tour):
     """A busy machine can inflate the CPU time of a turn, but not that of the same step in every attempt."""
     definitions = large_definitions(queues, bindings)
     stalls = None
     for _ in range(ATTEMPTS):
-        found = Tour(cluster, directory).run(definitions, consumers=queues // 5)
+        found = tour(cluster, directory).run(definitions, consumers=queues // 5)
         stalls = {step: found[step] for step in found if stalls is None or step in stalls}
         if not stalls:
             break
@@ -293,6 +352,18 @@ def assert_no_stalls(cluster, directory, queues, bindings):
 def test_no_operation_stalls_a_worker(tmp_path):
     with Cluster(2) as cluster:
         assert_no_stalls(cluster, tmp_path, 2000, 16000)
+
+
+def test_no_change_of_nodes_stalls_a_worker(tmp_path):
+    with Cluster(3) as cluster:
+        assert_no_stalls(cluster, tmp_path, 500, 500, NodeTour)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(3600)
+def test_no_change_of_nodes_stalls_a_worker_with_50000_queues(tmp_path):
+    with Cluster(3, "warren.workers = 1\n") as cluster:
+        assert_no_stalls(cluster, tmp_path, 50000, 200000, NodeTour)
 
 
 @pytest.mark.long
