@@ -50,8 +50,8 @@ struct broker_binding {
     bool to_queue;  // Else to an exchange.
 };
 struct broker_queue;
-// Calls `each` once for every binding from this exchange to a queue, with the binding's arguments. The implicit
-// bindings of the default exchange are left out.
+// Calls `each` once for every binding from this exchange to a queue, with the binding's arguments. The
+// implicit bindings of the default exchange are left out.
 typedef void broker_bound_queue_fn(void *ctx, const struct broker_queue *q, struct span arguments);
 void broker_bound_queue_each(const struct broker_exchange *x, broker_bound_queue_fn *each, void *ctx);
 

@@ -45,7 +45,8 @@ void records_note(struct broker *b, const struct meta_change *c)
     buf_deinit(&key);
 }
 
-bool records_sweep_step(struct broker *b, uint32_t *at, void (*change)(void *ctx, const struct meta_change *c))
+bool records_sweep_step(struct broker *b, uint32_t *at,
+                        void (*change)(void *ctx, const struct meta_change *c))
 {
     struct span key;
     const struct record *r = map_next(&b->records, at, NULL, &key);

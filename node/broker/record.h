@@ -11,9 +11,10 @@
 
 // Keeps or forgets the record that a change tells of.
 void records_note(struct broker *b, const struct meta_change *c);
-// After a reset: tells `change` of a deletion if the record at this position was not told again, and moves on.
-// Returns false if there was none left.
-bool records_sweep_step(struct broker *b, uint32_t *at, void (*change)(void *ctx, const struct meta_change *c));
+// After a reset: tells `change` of a deletion if the record at this position was not told again, and moves
+// on. Returns false if there was none left.
+bool records_sweep_step(struct broker *b, uint32_t *at,
+                        void (*change)(void *ctx, const struct meta_change *c));
 void records_deinit(struct broker *b);
 // The bytes of a record; empty if there is none.
 struct span record_find(struct broker *b, const struct meta_path *path);

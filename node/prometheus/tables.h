@@ -143,9 +143,9 @@ struct scrape {
     struct buf groups;  // uint64_t: the ids of the worker's replicas.
     size_t groups_done;
     struct queue_report_walk reported;  // Over its replicas of the types that have a driver.
-    struct broker_vhost *vhost;  // The one being walked on worker 0, after the workers.
-    struct metrics counters;     // The sum of the workers' counters.
-    struct map flows;            // Group id -> struct metrics_queue, added up over the workers.
+    struct broker_vhost *vhost;         // The one being walked on worker 0, after the workers.
+    struct metrics counters;            // The sum of the workers' counters.
+    struct map flows;                   // Group id -> struct metrics_queue, added up over the workers.
     uint64_t commit_latency_us;
     void (*done)(void *ctx);
     void *ctx;

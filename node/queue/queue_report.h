@@ -37,4 +37,5 @@ struct queue_report_walk {
     struct map_cursor at;
 };
 // Reports at most one replica, and returns false when the walk is over.
-bool queue_report_step(struct queue_service *q, struct queue_report_walk *w, queue_report_fn *each, void *ctx);
+bool queue_report_step(struct queue_service *q, struct queue_report_walk *w, queue_report_fn *each,
+                       void *ctx);

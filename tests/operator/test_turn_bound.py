@@ -304,7 +304,8 @@ class NodeTour(Tour):
         self.check(what)
 
     def have_all_votes(self):
-        return [row["Membership"] for row in self.cluster.json("n1", "metadata_store_status")] == ["voter"] * 3
+        rows = self.cluster.json("n1", "metadata_store_status")
+        return [row["Membership"] for row in rows] == ["voter"] * 3
 
     def kill(self, node):
         self.cluster.do("kill", node)
