@@ -25,6 +25,8 @@ struct chunk_store_config {
     uint64_t used;            // From chunk_used_read.
     uint32_t open_logs_max;   // Logs that keep their two descriptors between writes.
     uint64_t cache_bytes;     // Committed chunks kept in memory for readers and followers.
+    // How many descriptors reads have lent, counted for all stores of the node (relaxed). NULL: no bound.
+    _Atomic uint32_t *shared_lent_files;
 };
 
 struct chunk_store *chunk_store_create(const struct chunk_store_config *config);
@@ -150,7 +152,8 @@ struct chunklog_read {
     enum chunklog_read_kind kind;
     uint64_t from;
     uint32_t max_bytes;  // At least one chunk is read, whatever its size.
-    // Up to this many bytes of large chunks may be given as ranges of a file instead (see struct chunk_buf).
+    // Up to this many bytes of large chunks may be given as ranges of a file instead (see struct chunk_buf),
+    // unless the node has lent too many descriptors.
     uint32_t lend_bytes;
 };
 

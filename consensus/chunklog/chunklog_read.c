@@ -2,8 +2,8 @@
 // Reading a log, from its ring or from its files.
 //
 // A read from the files opens the segment, verifies every chunk that it returns, and closes the segment
-// again, so readers keep no descriptor and no memory between reads. A damaged chunk ends the result before
-// it, and is reported only by a read that starts at it.
+// again, unless the result is a range of it. A damaged chunk ends the result before it, and is reported only
+// by a read that starts at it.
 #include "consensus/chunklog/chunklog_parts.h"
 #include <stdlib.h>
 
@@ -11,8 +11,8 @@ enum {
     READ_CHUNKS_MAX = 1024,
     // Below this average size, a system call per chunk costs more than the copy that sendfile saves.
     LEND_CHUNK_BYTES_MIN = 32 << 10,
-    VERIFY_BYTES =
-        256 << 10,  // Chunks that stay in the file are verified in pieces that fit the CPU's cache.
+    // Chunks that stay in the file are verified in pieces that fit the CPU's cache.
+    VERIFY_BYTES = 256 << 10,
 };
 
 // ---- from memory ----
@@ -183,7 +183,8 @@ static enum rc read_chunks(struct read_job *j, struct open_segment *s)
                      &run));
     const struct chunk_run lent = run_prefix(run, read->lend_bytes);
     uint32_t count;
-    if (read->lend_bytes > 0 && lent.bytes / lent.count >= LEND_CHUNK_BYTES_MIN) {
+    if (read->lend_bytes > 0 && lent.bytes / lent.count >= LEND_CHUNK_BYTES_MIN &&
+        chunk_store_count_lent(j->head.store)) {
         count = lend_run(s, lent, &j->result.buf);
     } else {
         run = run_prefix(run, read->max_bytes);
@@ -300,7 +301,7 @@ static void read_dispose(struct chunk_job *job)
 {
     struct disk_file *file = chunk_buf_release(((struct read_job *)job)->result.buf);
     if (file != NULL) {
-        job->disk->close(file);
+        chunk_store_close_lent(job->store, file);
     }
 }
 
