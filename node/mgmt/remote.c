@@ -122,10 +122,25 @@ static void parse_and_finish(void *call)
     finish(call);
 }
 
+static void fetch_part(struct mgmt *c, uint32_t node_id, uint64_t request, uint64_t offset)
+{
+    Warren__AdminHeader h = WARREN__ADMIN_HEADER__INIT;
+    h.request = request;
+    h.offset = offset;
+    struct buf empty = {0};
+    buf_printf(&empty, "{}");
+    send_request(c, node_id, &h, &empty);
+}
+
 static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader *h, struct span text)
 {
     struct call *call = map_get(&c->remote->calls, h->request);
     if (!call || call->node_id != node_id || h->total > ANSWER_MAX_BYTES) {
+        // The other node is told to drop the rest. While it keeps that, our next requests may wait there for
+        // memory until they time out too, and leave further answers that nobody fetches.
+        if (h->total > h->offset + text.len) {
+            fetch_part(c, node_id, h->request, h->total);
+        }
         return;
     }
     // An answer in one frame announces no total.
@@ -135,14 +150,9 @@ static void on_reply(struct mgmt *c, uint32_t node_id, const Warren__AdminHeader
     }
     budget_set(call->budget, BUDGET_MANAGEMENT, &call->charged, call->parts.offset);
     if (rc == RC_MORE && text.len > 0) {
-        Warren__AdminHeader next = WARREN__ADMIN_HEADER__INIT;
-        next.request = call->id;
-        next.offset = call->parts.offset;
         const uint64_t renewed = after_ms(c, PART_TIMEOUT_MS);
         call->deadline_ns = renewed > call->deadline_ns ? renewed : call->deadline_ns;
-        struct buf empty = {0};
-        buf_printf(&empty, "{}");
-        send_request(c, node_id, &next, &empty);
+        fetch_part(c, node_id, call->id, call->parts.offset);
         return;
     }
     map_remove(&c->remote->calls, call->id);

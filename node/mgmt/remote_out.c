@@ -117,12 +117,17 @@ void remote_out_fetch(struct remote_out *out, uint32_t node_id, uint64_t request
     list_each(item, &out->frames)
     {
         struct outgoing *o = list_entry(item, struct outgoing, link);
-        if (o->to->node == node_id && o->header.request == request && o->packet.sent == offset) {
+        if (o->to->node != node_id || o->header.request != request || o->packet.sent == 0) {
+            continue;
+        }
+        if (offset == o->packet.sent) {
             o->until_ns = now_ns + REMOTE_KEEP_MS * NS_PER_MS;
             carrier_run_resume(o->to, &o->run);
-            flush(out, now_ns);
-            return;
+        } else if (offset == o->packet.bytes) {
+            carrier_cancel(o->to, &o->run, &o->packet);
         }
+        flush(out, now_ns);
+        return;
     }
 }
 

@@ -25,7 +25,8 @@ void remote_out_deinit(struct remote_out *out);
 // be longer than REMOTE_FRAME_BYTES_MAX.
 void remote_out_send(struct remote_out *out, uint32_t node_id, enum frame_type type,
                      const Warren__AdminHeader *h, struct buf *text, bool may_split, uint64_t now_ns);
-// The node asks for the part at `offset` of the answer to its request.
+// The node asks for the part at `offset` of the answer to its request. By asking for the end of the answer,
+// it says that it no longer waits for the rest.
 void remote_out_fetch(struct remote_out *out, uint32_t node_id, uint64_t request, uint64_t offset,
                       uint64_t now_ns);
 // Whether the budget is spent and this node has not taken what is held for it. Nothing new should be started

@@ -85,7 +85,7 @@ START_TEST(each_further_part_waits_until_it_is_asked_for)
         remote_out_turn(&out, 0);
         remote_out_fetch(&out, OTHER_NODE, 7, sent * PART, 0);
         remote_out_fetch(&out, NODE, 8, sent * PART, 0);
-        remote_out_fetch(&out, NODE, 7, sent * PART + 1, 0);
+        remote_out_fetch(&out, NODE, 7, sent * PART - 1, 0);
         ck_assert_uint_eq(wire.count, sent);
         ck_assert_uint_ge(charged(), BYTES);
         remote_out_fetch(&out, NODE, 7, sent * PART, 0);
@@ -98,6 +98,18 @@ START_TEST(each_further_part_waits_until_it_is_asked_for)
         same++;
     }
     ck_assert_uint_eq(same, BYTES);
+}
+END_TEST
+
+START_TEST(asking_for_the_end_drops_the_rest)
+{
+    answer(7, 3 * PART, true);
+    budget.accounts[BUDGET_MANAGEMENT].limit = PART;
+    remote_out_fetch(&out, OTHER_NODE, 7, 3 * PART, 0);
+    remote_out_fetch(&out, NODE, 8, 3 * PART, 0);
+    ck_assert(remote_out_is_full(&out, NODE));
+    remote_out_fetch(&out, NODE, 7, 3 * PART, 0);
+    ck_assert(wire.count == 1 && charged() == 0 && !remote_out_is_full(&out, NODE));
 }
 END_TEST
 
@@ -142,6 +154,7 @@ int main(void)
     tcase_set_timeout(c, 60);
     tcase_add_checked_fixture(c, setup, teardown);
     tcase_add_test(c, each_further_part_waits_until_it_is_asked_for);
+    tcase_add_test(c, asking_for_the_end_drops_the_rest);
     tcase_add_loop_test(c, a_single_frame_announces_no_total, 0, 2);
     tcase_add_test(c, a_short_frame_passes_a_long_one_on_a_busy_lane);
     tcase_add_loop_test(c, what_is_not_taken_holds_back_only_its_node_and_is_dropped, 0, 2);
