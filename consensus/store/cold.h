@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reading records from WAL files and segments, verified, with read-ahead. One per worker; used only inside
-// jobs, which the executor runs in order, so it belongs to the cold thread of the moment.
+// Reading records from WAL files and segments, verified, with read-ahead. A worker has one for the cold
+// executor and one for that of reads. Each is used only inside the jobs of its executor, which run in order.
 #pragma once
 #include "consensus/store/segment.h"
 #include "consensus/wal/wal.h"

@@ -233,7 +233,7 @@ MUST_USE enum rc glog_ranges(struct glog *g, uint64_t from, uint64_t to, size_t 
                              int iov_max, int *iov_count, uint32_t *entries, struct term_run *runs,
                              uint8_t runs_max, uint8_t *runs_count);
 
-// Reads entries from disk on the cold thread, verified. The records lie back to back in `bytes`.
+// Reads entries from disk on the read thread, verified. The records lie back to back in `bytes`.
 struct glog_read {
     struct job job;
     uint64_t group;
