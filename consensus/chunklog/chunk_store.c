@@ -8,7 +8,8 @@
 enum {
     UNWRITTEN_BYTES_MAX = 32 << 20,  // Above this, leaders and followers stop taking chunks.
     CHECKPOINTS_MAX = 2,             // The background executor has other users, which must not starve.
-    // Of the node. A client decides how long one stays open, and the WAL stops the node if it finds none free.
+    // Of the node. A client decides how long one stays open, and the WAL stops the node if it finds none
+    // free.
     LENT_FILES_MAX = 64,
 };
 #define TICK_NS (CHUNKLOG_SECOND_NS / 4)

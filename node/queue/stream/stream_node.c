@@ -18,7 +18,7 @@ struct stream_shared {
     uint64_t generation;  // See chunk_boot.h.
     uint64_t used;        // See chunk_used.h.
     uint32_t workers;
-    uint32_t open_logs_max, cache_bytes;                 // Of each worker.
+    uint32_t open_logs_max, cache_bytes;  // Of each worker.
     _Atomic uint32_t shared_lent_files;
     _Atomic(struct stream_service *) shared_services[];  // Each worker publishes its own (release, acquire).
 };
