@@ -118,7 +118,7 @@ def test_a_super_stream_is_added_and_its_clients_are_shown(page, api, cluster):
         page.click("sales")
         page.find(f'{row(stream)}/td[@data-label="Largest lag"][.="8"]')
         page.click(stream)
-        page.see("Segments", ".tiles")
+        page.see("Segments\n1", ".tiles")
         page.find(f'{card("Stream publishers")}{row("till")}/td[@data-label="Confirmed"][.="8"]')
         page.find(f'{card("Tracking")}{row("ledger")}')
         page.find(f'{card("Stream consumers")}//td[@data-label="Lag"][.="8"]')
