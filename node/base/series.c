@@ -5,6 +5,10 @@
 // fields that differ from that point, and those differences in zigzag form. The first point is compared with
 // zeros. Cutting bytes off the end loses only the oldest points, because an incomplete one is ignored.
 //
+// The lowest bit of the first varint says that the series was changing up to the point before, and that the
+// points in between have been dropped. Values in such a gap are interpolated, so that a steady rate does not
+// turn into spikes. Lengths of a queue are not, because one of their fields is a role.
+//
 // Adding a point never thins a series out, since one message to a fanout exchange may touch thousands. A
 // sweep does that, a few series in each turn. While the process is near its bound, the sweep also lowers the
 // size that one series may have. A larger series first loses detail, and only then its oldest points.
@@ -94,13 +98,14 @@ static uint64_t read_varint(struct reader *r)
 }
 
 // Writes at most POINT_BYTES_MAX, and returns their end.
-static uint8_t *put_point(uint8_t *to, uint32_t ticks_older, const uint64_t *values, const uint64_t *newer)
+static uint8_t *put_point(uint8_t *to, uint32_t ticks_older, bool is_thinned, const uint64_t *values,
+                          const uint64_t *newer)
 {
     uint32_t mask = 0;
     for (unsigned i = 0; i < SERIES_FIELDS_MAX; i++) {
         mask |= (uint32_t)(values[i] != newer[i]) << i;
     }
-    to = put_varint(put_varint(to, ticks_older), mask);
+    to = put_varint(put_varint(to, (uint64_t)ticks_older << 1 | is_thinned), mask);
     for (; mask != 0; mask &= mask - 1) {
         const uint64_t difference = values[__builtin_ctz(mask)] - newer[__builtin_ctz(mask)];
         to = put_varint(to, difference << 1 ^ (0 - (difference >> 63)));
@@ -111,7 +116,10 @@ static uint8_t *put_point(uint8_t *to, uint32_t ticks_older, const uint64_t *val
 // Turns the cursor's next point into the one after it.
 static void read_point(struct series_cursor *c)
 {
-    c->older_tick -= (uint32_t)read_varint(&c->rest);
+    const uint64_t gap = read_varint(&c->rest);
+    c->tick = c->older_tick;
+    c->older_tick -= (uint32_t)(gap >> 1);
+    c->is_thinned = gap & 1;
     for (uint64_t mask = read_varint(&c->rest); mask != 0; mask &= mask - 1) {
         const uint64_t zigzag = read_varint(&c->rest);
         c->older[__builtin_ctzll(mask)] += zigzag >> 1 ^ (0 - (zigzag & 1));
@@ -147,7 +155,15 @@ const uint64_t *series_cursor_at(struct series_cursor *c, uint32_t tick)
     while (c->older_tick != 0 && c->older_tick >= tick) {
         cursor_step(c);
     }
-    return c->values;
+    if (!c->is_thinned || c->older_tick == 0) {
+        return c->values;
+    }
+    const int64_t gap = c->tick - c->older_tick, before = c->tick - tick;
+    for (unsigned i = 0; i < SERIES_FIELDS_MAX; i++) {
+        const int64_t change = (int64_t)(c->values[i] - c->older[i]);
+        c->estimate[i] = c->values[i] - (uint64_t)(change / gap * before + change % gap * before / gap);
+    }
+    return c->estimate;
 }
 
 void series_rates(const struct time_series *s, const uint64_t *values, unsigned count, double *rates)
@@ -214,10 +230,10 @@ void series_add_point(struct time_series *s, enum series_kind kind, const uint64
     }
     struct series_cursor c;
     series_cursor_open(&c, s, values, count);
-    uint8_t head[2 * POINT_BYTES_MAX], *end = put_point(head, 0, c.values, zeros);
+    uint8_t head[2 * POINT_BYTES_MAX], *end = put_point(head, 0, false, c.values, zeros);
     size_t rest = 0;
     if (c.older_tick != 0) {
-        end = put_point(end, series_tick - c.older_tick, c.older, c.values);
+        end = put_point(end, series_tick - c.older_tick, false, c.older, c.values);
         rest = reader_left(&c.rest);
     }
     const size_t head_len = (size_t)(end - head), wanted = head_len + rest;
@@ -263,18 +279,20 @@ static size_t select_points(const struct series_points *p, unsigned halvings)
     uint64_t newer[SERIES_FIELDS_MAX] = {0};
     uint32_t newer_tick = c.older_tick;
     size_t kept = 0, head_len = 0;
+    bool was_changing = false;  // Just before the point that was kept last.
     own.scratch.len = 0;
     while (!has_expired(p, c.older_tick)) {
         const uint32_t tick = c.older_tick;
         cursor_step(&c);
         if (kept == 0 || c.older_tick == 0 || is_needed(tick, c.older_tick, halvings)) {
             buf_reserve(&own.scratch, POINT_BYTES_MAX);
-            const uint8_t *end =
-                put_point(own.scratch.ptr + own.scratch.len, newer_tick - tick, c.values, newer);
+            const uint8_t *end = put_point(own.scratch.ptr + own.scratch.len, newer_tick - tick,
+                                           was_changing && newer_tick - tick > 1, c.values, newer);
             own.scratch.len = (size_t)(end - own.scratch.ptr);
             head_len = ++kept <= 2 ? own.scratch.len : head_len;
             memcpy(newer, c.values, sizeof(newer));
             newer_tick = tick;
+            was_changing = p->kind != SERIES_WATCHED && (c.is_thinned || c.older_tick + 1 == tick);
         }
     }
     return head_len;

@@ -16,7 +16,7 @@ enum {
     SERIES_TICK_MS = 5000,
     SERIES_FIELDS_MAX = 12,
     SERIES_AGE_MAX_S = 24 * 3600,
-    SERIES_BYTES_MAX = 32 << 20,
+    SERIES_BYTES_MAX = 30 << 20,
 };
 
 enum series_kind {
@@ -60,14 +60,17 @@ static inline void series_touch(struct time_series *s, enum series_kind kind, co
 // Reads a series from the present to the past. It is valid until the series changes or the turn ends.
 struct series_cursor {
     struct reader rest;
-    uint64_t values[SERIES_FIELDS_MAX];
-    uint64_t older[SERIES_FIELDS_MAX];  // The next point,
-    uint32_t older_tick;                // and its tick, which is 0 if there is none.
+    uint64_t values[SERIES_FIELDS_MAX],
+        older[SERIES_FIELDS_MAX];  // The point that was reached, and the next.
+    uint64_t estimate[SERIES_FIELDS_MAX];
+    uint32_t tick, older_tick;  // The latter is 0 if there is no next point.
+    bool is_thinned;            // Points between the two have been dropped.
 };
 void series_cursor_open(struct series_cursor *c, const struct time_series *s, const uint64_t *values,
                         unsigned count);
 // The values when `tick` began, which must not be later than in the last call. A future tick has the current
-// values, and a tick before the oldest point has that point's.
+// values, and a tick before the oldest point has that point's. Where points were thinned out, the result is
+// an estimate.
 const uint64_t *series_cursor_at(struct series_cursor *c, uint32_t tick);
 
 // The change per second of each value during the last complete tick.

@@ -149,6 +149,20 @@ START_TEST(every_range_up_to_a_day_agrees_with_a_full_record)
 }
 END_TEST
 
+START_TEST(a_steady_rate_stays_steady_where_it_was_thinned_out)
+{
+    const uint32_t first = series_tick;
+    for (uint32_t now = 0; now < 10 * HOUR; now++, pass(1)) {
+        add(&one, SERIES_DAY, 0, 35);
+    }
+    struct series_cursor cursor;
+    series_cursor_open(&cursor, &one.series, one.values, FIELDS);
+    for (uint32_t at = 10 * HOUR; at-- > 0;) {
+        ck_assert_uint_eq(series_cursor_at(&cursor, first + at)[0], (uint64_t)at * 35);
+    }
+}
+END_TEST
+
 START_TEST(a_series_that_stops_changing_gives_its_memory_back)
 {
     struct counters brief = {0};
@@ -294,6 +308,7 @@ int main(void)
     tcase_add_checked_fixture(tests, setup, teardown);
     tcase_add_test(tests, a_rate_is_that_of_the_last_complete_tick);
     tcase_add_loop_test(tests, every_range_up_to_a_day_agrees_with_a_full_record, 0, 3);
+    tcase_add_test(tests, a_steady_rate_stays_steady_where_it_was_thinned_out);
     tcase_add_test(tests, a_series_that_stops_changing_gives_its_memory_back);
     tcase_add_loop_test(tests, many_series_stay_within_the_bound_and_keep_their_rates, 0, 2);
     tcase_add_test(tests, a_sweep_of_many_series_takes_many_turns);
