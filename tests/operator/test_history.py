@@ -145,7 +145,7 @@ def test_exchanges_channels_and_connections_have_samples(cluster, story):
 
 def test_a_node_has_samples_of_its_resources_and_its_churn(cluster, story):
     for node in get(cluster, "nodes"):
-        for name in ("mem_used", "fd_used", "disk_free"):
+        for name in ("mem_used", "fd_used", "disk_free", "io_sync_count", "io_write_bytes"):
             assert min(values_at(node, name, story.times[1:])) > 0, name
         if node["name"].startswith("n1@"):
             assert samples(node, "queue_created")[story.times[-1]] >= 3

@@ -125,7 +125,8 @@ static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct spa
     json_object_update_new(row, entry_of_vhost(v));
     json_object_update(row, json_object_get(row, "metadata"));
     json_t *totals = json_object_get(out->request->request, "context");
-    json_object_update(row, json_object_getn(totals, (const char *)name.ptr, name.len));
+    // A copy, since the HTTP thread adds samples to the answer while this one releases the request.
+    json_object_update_new(row, json_deep_copy(json_object_getn(totals, (const char *)name.ptr, name.len)));
     mgmt_rows_add(out, row);
 }
 

@@ -104,7 +104,10 @@ static void add_node(void *ctx, const struct broker_node *n)
                                       (const char *)n->name.ptr, n->name.len);
     json_t *row = json_object();
     if (status) {
+        // A copy, since the HTTP thread adds samples to the answer while this one releases the request.
+        status = json_deep_copy(status);
         add_status(row, status, n->name);
+        json_decref(status);
     }
     json_object_update_new(row, json_pack("{s:o, s:s, s:b, s:b, s:[]}", "name", json_span(n->name), "type",
                                           "disc", "running", status != NULL, "being_drained", n->is_draining,
@@ -129,8 +132,8 @@ static const struct mgmt_listing nodes = {
         "queue_declared_details queue_created queue_created_details queue_deleted queue_deleted_details "
         "rates_mode run_queue proc_used proc_total enabled_plugins applications cluster_links contexts "
         "auth_mechanisms exchange_types erlang_full_version sockets_total io_read_count io_write_count "
-        "io_write_bytes "
-        "io_sync_count io_sync_avg_time",
+        "io_write_bytes io_sync_count io_sync_avg_time io_write_count_details "
+        "io_write_bytes_details io_sync_count_details",
     .defaults = "name running warren_version mem_used disk_free",
     .rows = node_rows};
 

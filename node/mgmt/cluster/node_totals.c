@@ -2,6 +2,7 @@
 // A timer takes a sample just after each tick has begun. A request that comes before the timer takes it
 // instead, so that it never sees a tick without a sample.
 #include "node/mgmt/cluster/node_totals.h"
+#include "consensus/wal/wal.h"
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
 #include <math.h>
@@ -80,6 +81,14 @@ static void read_resources(const struct reading *r, uint64_t *to)
     to[HISTORY_FILES_USED] = monitor_files_open(monitor);
     to[HISTORY_SOCKETS_USED] = churn[METRIC_CONNECTION_CREATED] - churn[METRIC_CONNECTION_CLOSED];
     to[HISTORY_DISK_FREE] = disk_free == UINT64_MAX ? to[HISTORY_DISK_FREE] : disk_free;
+    struct wal_metrics wal;
+    wal_thread_metrics(r->mgmt->config.wal, &wal);
+    uint64_t syncs = 0;
+    for (size_t i = 0; i < WAL_SYNC_BUCKETS; i++) {
+        syncs += wal.syncs[i];
+    }
+    to[HISTORY_IO_WRITES] = to[HISTORY_IO_SYNCS] = syncs;
+    to[HISTORY_IO_WRITTEN_BYTES] = wal.bytes;
 }
 
 // The values are set before the point is added, so that they count for the start of this tick.

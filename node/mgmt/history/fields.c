@@ -53,12 +53,16 @@ const struct history_fields history_churn_fields = {
               [METRIC_QUEUE_DECLARED] = "queue_declared",
               [METRIC_QUEUE_CREATED] = "queue_created",
               [METRIC_QUEUE_DELETED] = "queue_deleted"}};
-const struct history_fields history_resource_fields = {.group = HISTORY_GROUP_RESOURCES,
-                                                       .count = HISTORY_RESOURCES,
-                                                       .names = {[HISTORY_MEMORY_USED] = "mem_used",
-                                                                 [HISTORY_FILES_USED] = "fd_used",
-                                                                 [HISTORY_SOCKETS_USED] = "sockets_used",
-                                                                 [HISTORY_DISK_FREE] = "disk_free"}};
+const struct history_fields history_resource_fields = {
+    .group = HISTORY_GROUP_RESOURCES,
+    .count = HISTORY_RESOURCES,
+    .names = {[HISTORY_MEMORY_USED] = "mem_used",
+              [HISTORY_FILES_USED] = "fd_used",
+              [HISTORY_SOCKETS_USED] = "sockets_used",
+              [HISTORY_DISK_FREE] = "disk_free",
+              [HISTORY_IO_WRITES] = "io_write_count",
+              [HISTORY_IO_WRITTEN_BYTES] = "io_write_bytes",
+              [HISTORY_IO_SYNCS] = "io_sync_count"}};
 
 enum history_group history_group_of(struct span name)
 {
