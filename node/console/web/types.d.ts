@@ -125,6 +125,7 @@ interface Queue extends Named, Flow {
     segments?: number;
     memory?: number;
     oldest_message_age_ms?: number;
+    consumer_capacity?: number;
     delivery_limit?: number | "unlimited";
     consumers?: number;
     message_bytes?: number;

@@ -1,7 +1,7 @@
 // One queue or stream.
 import { useState } from "react";
 import { change, path } from "../api.js";
-import { bytes, count, duration, flagged } from "../format.js";
+import { bytes, count, duration, flagged, UNKNOWN } from "../format.js";
 import { useSampled } from "../history.js";
 import { go } from "../router.js";
 import { useQueueType } from "../session.js";
@@ -16,6 +16,10 @@ import { Consumers } from "./channels.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
 import { Replicas } from "./replicas.jsx";
 import { ClientsOfStream } from "./stream_clients.jsx";
+
+/** @param {Queue} queue */
+const capacity = ({ consumers, consumer_capacity: share }) =>
+    consumers && share !== undefined ? `${Math.round(share * 100)} %` : UNKNOWN;
 
 /** @param {{queue: Queue}} props */
 function Purge({ queue: { vhost, name, messages_ready: ready } }) {
@@ -125,10 +129,15 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                                 ["Ready", count(queue.messages_ready)],
                                 ["Unacknowledged", count(queue.messages_unacknowledged)],
                                 isStream ? ["Segments", count(queue.segments)] : ["Delayed", count(queue.messages_delayed)],
+                                ["Consumers", count(queue.consumers)],
+                            ]}
+                        />
+                        <Tiles
+                            of={[
                                 ["Size", bytes(queue.message_bytes)],
                                 ["Oldest message", duration(queue.oldest_message_age_ms)],
                                 ["Memory", bytes(queue.memory)],
-                                ["Consumers", count(queue.consumers)],
+                                ["Consumer capacity", capacity(queue)],
                             ]}
                         />
                         <QueueCharts queue={queue} />
