@@ -16,6 +16,7 @@ import pytest
 from http_api import Api
 from large_topology import large_definitions, open_consumers
 from metrics import fetch
+from stream_client import Code, StreamClient
 from turns import TURN_MAX_MS, now_ms
 from waiting import wait_until
 from warren import Cluster, build, top
@@ -256,6 +257,11 @@ class Tour:
             assert fetch(self.cluster.port("n1", "prometheus"), target)[0] == 200
             self.check(f"GET {target}")
 
+    def ask_for_partitions(self):
+        with StreamClient(self.cluster.port("n1", "stream"), timeout=TIMEOUT_S) as client:
+            assert client.partitions("wide") == (Code.OK, [])  # None of its many queues is a stream.
+        self.check("the partitions of a super stream")
+
     def has_caught_up(self):
         changes = (self.cluster.ctl(node, "set_cluster_name", node, check=False) for node in self.nodes)
         return all(change.returncode == 0 for change in changes)
@@ -277,6 +283,7 @@ class Tour:
         connections = open_consumers(self.cluster, "n1", consumers)
         self.check("opening consumers")
         self.read_over_http()
+        self.ask_for_partitions()
         for line in first:
             self.command(line)
         self.restart()
