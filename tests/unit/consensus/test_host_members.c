@@ -66,7 +66,10 @@ START_TEST(more_snapshots_than_are_sent_at_a_time_follow_each_other_without_a_pa
 {
     make_many_groups_behind();
     restart(3);
-    run_ms(1000);
+    for (int ms = 0; ms < 5000 && s->nodes[0].host->snap_sends_count == 0; ms++) {
+        run_ms(1);
+    }
+    run_ms(150);  // Less than any timer that would repeat an offer.
     for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
         ck_assert_uint_gt(status(3, i).snapshot, 0);
         ck_assert_uint_eq(status(3, i).commit, status(1, i).commit);
