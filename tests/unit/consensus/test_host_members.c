@@ -62,14 +62,15 @@ static void make_many_groups_behind(void)
     run_ms(300);
 }
 
-START_TEST(more_snapshots_than_are_sent_at_a_time_follow_each_other_without_a_pause)
+START_TEST(more_snapshots_than_are_sent_at_a_time_wait_without_polling)
 {
     make_many_groups_behind();
     restart(3);
     for (int ms = 0; ms < 5000 && s->nodes[0].host->snap_sends_count == 0; ms++) {
         run_ms(1);
     }
-    run_ms(150);  // Less than any timer that would repeat an offer.
+    ck_assert_uint_le(map_count(&s->nodes[0].host->retry_map), HOST_SNAPSHOT_SENDS);
+    run_ms(1000);
     for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
         ck_assert_uint_gt(status(3, i).snapshot, 0);
         ck_assert_uint_eq(status(3, i).commit, status(1, i).commit);
@@ -450,7 +451,7 @@ int main(void)
     tcase_add_checked_fixture(t, setup, teardown);
     tcase_set_timeout(t, 60);
     tcase_add_test(t, a_replica_that_takes_the_place_of_another_gets_the_snapshot);
-    tcase_add_test(t, more_snapshots_than_are_sent_at_a_time_follow_each_other_without_a_pause);
+    tcase_add_test(t, more_snapshots_than_are_sent_at_a_time_wait_without_polling);
     tcase_add_test(t, a_leader_that_is_gone_from_a_living_node_does_not_keep_the_others_from_electing);
     tcase_add_test(t, a_snapshot_that_failed_is_sent_again_whatever_waits_for_another_node_of_its_slot);
     tcase_add_test(t, damage_that_was_found_before_a_replica_is_added_costs_it_its_memory);
