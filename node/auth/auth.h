@@ -87,6 +87,9 @@ MUST_USE enum login_result login_sasl(struct auth *a, const struct login_origin 
                                       struct principal *user);
 MUST_USE enum login_result login_password(struct auth *a, const struct login_origin *origin, struct span name,
                                           struct span password, struct login_wait *w, struct principal *user);
+// As EXTERNAL, whether or not that is offered. `origin` must have an identity.
+MUST_USE enum login_result login_certificate(struct auth *a, const struct login_origin *origin,
+                                             struct login_wait *w, struct principal *user);
 // Presents a new secret to the back end that accepted `current`, which must be one that renews.
 MUST_USE enum login_result login_renew(struct auth *a, const struct login_origin *origin,
                                        const struct principal *current, struct span secret,

@@ -127,6 +127,13 @@ enum login_result login_password(struct auth *a, const struct login_origin *orig
     return chain_ask(a, origin, "password", &c, w, user);
 }
 
+enum login_result login_certificate(struct auth *a, const struct login_origin *origin, struct login_wait *w,
+                                    struct principal *user)
+{
+    const struct credentials c = {.name = origin->identity, .is_certified = true};
+    return chain_ask(a, origin, mechanism_names[LOGIN_EXTERNAL], &c, w, user);
+}
+
 enum login_result login_renew(struct auth *a, const struct login_origin *origin,
                               const struct principal *current, struct span secret, struct login_wait *w,
                               struct principal *user)

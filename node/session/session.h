@@ -196,6 +196,8 @@ MUST_USE enum login_result session_login(struct session *session, struct span me
 // The same for a protocol without SASL.
 MUST_USE enum login_result session_login_password(struct session *session, struct span name,
                                                   struct span password);
+// The same by the client's certificate alone. `peer.tls` must have a login_name.
+MUST_USE enum login_result session_login_certificate(struct session *session);
 // The same with a new secret alone. It is ignored, with LOGIN_OK, if the user's back end renews nothing.
 MUST_USE enum login_result session_renew(struct session *session, struct span secret);
 static inline struct broker_caller session_caller(const struct session *session)

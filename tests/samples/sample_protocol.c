@@ -7,10 +7,12 @@
 #include "node/plugin/plugin.h"
 #include "node/protocol/registry.h"
 #include "node/session/publisher.h"
+#include "node/session/subscription.h"
+#include "node/session/topology.h"
 #include "tests/samples/sample_codec.h"
 #include <stdio.h>
 
-enum { HANDSHAKE_TIMEOUT_S = 60, OUTPUT_BYTES_MAX = 64 << 10, CONSUMER_ID = 1 };
+enum { HANDSHAKE_TIMEOUT_S = 60, OUTPUT_BYTES_MAX = 64 << 10 };
 
 struct sample_settings {
     uint32_t prefetch;
@@ -31,16 +33,14 @@ struct client {
     struct service *service;
     struct client_socket *socket;
     struct list due_link;
-    struct buf in, out, vhost, queue_name;
+    struct buf in, out, vhost;
     uint64_t in_charged, out_charged;
     uint64_t deadline_ns;
     struct publisher *publisher;  // NULL until the vhost is open.
-    struct queue_session *queue;  // NULL without a subscription.
-    struct map consumers;         // The subscription, for listings.
-    uint64_t group;
+    struct subscription subscription;
+    struct map consumers;    // The subscription, for listings.
     uint64_t delivered;      // The number of the last delivery.
     uint64_t untaken_bytes;  // Of the deliveries in `out`.
-    enum queue_type queue_type;
     bool is_greeted, is_logging_in, is_full, is_closed;
 };
 
@@ -113,12 +113,16 @@ static void put(struct client *c, struct span rest)
 
 // ---- 6. consuming ----
 
-static void on_deliver(void *ctx, struct queue_session *queue, uint32_t consumer,
-                       const struct queue_message *m)
+static struct client *subscriber_of(struct subscription *s)
 {
-    struct client *c = ctx;
+    return container_of(s, struct client, subscription);
+}
+
+static void on_deliver(struct subscription *s, const struct queue_message *m)
+{
+    struct client *c = subscriber_of(s);
     if (c->is_closed) {
-        queue_session_settle(queue, consumer, m->number, m->number, QUEUE_UNSEEN);
+        subscription_settle(s, m->number, m->number, QUEUE_UNSEEN);
         return;
     }
     c->delivered = m->number;
@@ -134,61 +138,34 @@ static void on_deliver(void *ctx, struct queue_session *queue, uint32_t consumer
         sample_hex_put(&c->out, m->body);
     }
     say(c, "", "");
-    metrics_flow(c->service->metrics, c->queue_type, c->group, METRIC_DELIVER, 1);
 }
 
-static void on_consume_done(void *ctx, struct queue_session *queue, uint32_t consumer, enum rc rc)
+static void on_started(struct subscription *s)
 {
-    (void)queue;
-    (void)consumer;
-    if (rc == RC_OK) {
-        say(ctx, "OK", "");
-    } else {
-        fail(ctx, rc_text(rc));
-    }
+    say(subscriber_of(s), "OK", "");
 }
 
-static void on_consumer_lost(void *ctx, struct queue_session *queue, uint32_t consumer)
+static void on_lost(struct subscription *s, const struct session_error *why)
 {
-    (void)queue;
-    (void)consumer;
-    fail(ctx, "the subscription has ended");
-}
-
-static void on_ended(void *ctx, struct queue_session *queue, bool is_deleted)
-{
-    (void)is_deleted;
-    on_consumer_lost(ctx, queue, CONSUMER_ID);
+    fail(subscriber_of(s), s->is_started ? "the subscription has ended" : why->text);
 }
 
 static void subscribe(struct client *c, struct span name)
 {
-    static const struct queue_callbacks callbacks = {.deliver = on_deliver,
-                                                     .consume_done = on_consume_done,
-                                                     .consumer_lost = on_consumer_lost,
-                                                     .ended = on_ended};
+    static const struct subscription_callbacks callbacks = {
+        .started = on_started, .deliver = on_deliver, .lost = on_lost};
+    const struct subscription_config config = {
+        .callbacks = &callbacks,
+        .protocol = c->service->metrics,
+        .consume = {.prefetch = c->service->settings.prefetch, .tag = span_str("sample")}};
     struct session_error error;
-    if (!session_require(&c->session, ACCESS_READ, "queue", name, &error)) {
+    const bool may_read = session_require(&c->session, ACCESS_READ, "queue", name, &error);
+    const struct broker_queue *q = may_read ? topology_queue_find(&c->session, name, &error) : NULL;
+    if (!q || !subscription_start(&c->subscription, &c->session, q, &config, &error)) {
         fail(c, error.text);
         return;
     }
-    const struct broker_queue *q = broker_queue_find(session_vhost(&c->session), name);
-    struct broker_result why = {.text = "there is no such queue"};
-    if (!q || broker_queue_refuses(c->service->shared->broker, q, c->session.id, &why)) {
-        fail(c, why.text);
-        return;
-    }
-    buf_span_bytes(&c->queue_name, name);
-    c->group = q->target->group;
-    c->queue_type = q->type;
-    c->queue = queue_session_open(c->service->shared->queues, q->target, &callbacks, c);
-    queue_session_consume(c->queue, &(struct queue_consume){.consumer = CONSUMER_ID,
-                                                            .prefetch = c->service->settings.prefetch,
-                                                            .is_single_active = q->is_single_active,
-                                                            .tag = span_str("sample"),
-                                                            .queue_name = name});
-    map_put(&c->consumers, CONSUMER_ID, c);
-    metrics_client(c->service->metrics, METRIC_CONSUMERS, 1);
+    map_put(&c->consumers, SUBSCRIPTION_CONSUMER, c);
 }
 
 static void acknowledge(struct client *c, struct span text)
@@ -200,7 +177,7 @@ static void acknowledge(struct client *c, struct span text)
         fail(c, "there is no such delivery");
         return;
     }
-    queue_session_settle(c->queue, CONSUMER_ID, number, number, QUEUE_ACK);
+    subscription_settle(&c->subscription, number, number, QUEUE_ACK);
 }
 
 // ---- 4. the session ----
@@ -253,7 +230,7 @@ static void access_changed(struct session *session)
 {
     struct client *c = client_of(session);
     struct session_error error;
-    if (c->queue && !session_require(session, ACCESS_READ, "queue", buf_span(&c->queue_name), &error)) {
+    if (!subscription_is_allowed(&c->subscription, &error)) {
         fail(c, error.text);
     }
 }
@@ -274,19 +251,8 @@ static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, 
 {
     (void)on_channel;
     const struct client *c = map_cursor_next(&at->consumers);
-    if (c && on_consumer) {
-        const struct channel_info channel = {.session = &c->session,
-                                             .connection_id = c->session.id,
-                                             .connection_name = span_str(c->session.name),
-                                             .user = c->session.user_name,
-                                             .vhost = c->session.vhost_name};
-        on_consumer(ctx, &(struct consumer_info){.channel = &channel,
-                                                 .queue_name = buf_span(&c->queue_name),
-                                                 .consumer_tag = span_str("sample"),
-                                                 .group = c->group,
-                                                 .session = c->queue,
-                                                 .is_ack_required = true,
-                                                 .prefetch_count = c->service->settings.prefetch});
+    if (c) {
+        subscription_list(&c->subscription, NULL, on_consumer, ctx);
     }
     return c != NULL;
 }
@@ -311,9 +277,9 @@ static void handle(struct client *c, struct span line)
         login(c, line);
     } else if (c->publisher && span_equal(command, span_str("PUT"))) {
         put(c, line);
-    } else if (c->publisher && !c->queue && span_equal(command, span_str("SUBSCRIBE"))) {
+    } else if (c->publisher && !c->subscription.queue && span_equal(command, span_str("SUBSCRIBE"))) {
         subscribe(c, line);
-    } else if (c->queue && span_equal(command, span_str("ACK"))) {
+    } else if (c->subscription.queue && span_equal(command, span_str("ACK"))) {
         acknowledge(c, line);
     } else {
         fail(c, "unexpected command");
@@ -361,10 +327,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
 static void destroy(void *connection)
 {
     struct client *c = connection;
-    if (c->queue) {
-        queue_session_close(c->queue);
-        metrics_client(c->service->metrics, METRIC_CONSUMERS, -1);
-    }
+    subscription_end(&c->subscription, NULL);
     if (c->publisher) {
         publisher_destroy(c->publisher);
     }
@@ -376,7 +339,6 @@ static void destroy(void *connection)
     buf_deinit(&c->in);
     buf_deinit(&c->out);
     buf_deinit(&c->vhost);
-    buf_deinit(&c->queue_name);
     free(c);
 }
 
@@ -400,7 +362,7 @@ static void output_taken(void *connection, size_t bytes)
     struct client *c = connection;
     buf_consume(&c->out, bytes);
     if (c->out.len == 0 && c->untaken_bytes > 0) {
-        queue_session_taken(c->queue, CONSUMER_ID, c->untaken_bytes);
+        subscription_taken(&c->subscription, c->untaken_bytes);
         c->untaken_bytes = 0;
     }
     go_on_later(c);

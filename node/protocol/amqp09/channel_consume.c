@@ -3,7 +3,7 @@
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
-#include "proto/amqp09/table.h"
+#include "node/session/subscription.h"
 #include <stdlib.h>
 
 // ---- qos ----------------------------------------------------------------------------------------
@@ -124,110 +124,17 @@ void channel_auto_delete_queues(struct channel *ch, struct buf *names)
 
 // ---- consume ------------------------------------------------------------------------------------
 
-static void fail_argument(struct channel *ch, const char *name, struct span queue, const char *reason)
-{
-    struct span vhost = ch->connection->session.vhost_name;
-    channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_CONSUME_ID,
-                 "invalid arg '%s' for queue '%.*s' in vhost '%.*s'%s", name, (int)queue.len,
-                 (const char *)queue.ptr, (int)vhost.len, (const char *)vhost.ptr, reason);
-}
-
-static bool has_argument(void *ctx, const char *name)
-{
-    struct table_value v;
-    return table_find(*(const struct span *)ctx, name, &v);
-}
-
-// Leaves *out alone if the argument is absent. False: the channel has failed.
-static bool read_integer(struct channel *ch, struct span arguments, struct span queue, const char *name,
-                         int64_t *out)
-{
-    struct table_value v;
-    if (!table_find(arguments, name, &v) || table_value_integer(&v, out)) {
-        return true;
-    }
-    char reason[64];
-    snprintf(reason, sizeof(reason), ": \"expected integer, got %s\"", table_type_name(v.type));
-    fail_argument(ch, name, queue, reason);
-    return false;
-}
-
-// The arguments that only the queue's type understands. False: the channel has failed.
-static bool check_own_arguments(struct channel *ch, const struct broker_queue *q, struct span arguments)
-{
-    const struct queue_traits *traits = queue_type_traits(q->type);
-    struct buf reason = {0};
-    buf_printf(&reason, ": ");
-    const char *name = traits->check_consumer_arguments ? traits->check_consumer_arguments(arguments, &reason) : NULL;
-    if (name) {
-        buf_u8(&reason, 0);
-        fail_argument(ch, name, q->name, (const char *)reason.ptr);
-    }
-    buf_deinit(&reason);
-    return name == NULL;
-}
-
-// False: the channel has failed.
-static bool read_arguments(struct channel *ch, const struct broker_queue *q, struct queue_consume *c)
-{
-    char reason[64];
-    const char *foreign = queue_type_foreign_consumer_argument(q->type, has_argument, &c->arguments);
-    if (foreign) {
-        snprintf(reason, sizeof(reason), " of queue type %s", queue_type_traits(q->type)->module);
-        fail_argument(ch, foreign, q->name, reason);
-        return false;
-    }
-    int64_t priority = 0, timeout_ms = 0;
-    if (!check_own_arguments(ch, q, c->arguments) ||
-        !read_integer(ch, c->arguments, q->name, "x-priority", &priority) ||
-        !read_integer(ch, c->arguments, q->name, "x-consumer-timeout", &timeout_ms)) {
-        return false;
-    }
-    if (timeout_ms < 0) {
-        snprintf(reason, sizeof(reason), ": {value_negative,%lld}", (long long)timeout_ms);
-        fail_argument(ch, "x-consumer-timeout", q->name, reason);
-        return false;
-    }
-    c->priority = (int32_t)(priority > INT32_MAX ? INT32_MAX : priority < INT32_MIN ? INT32_MIN : priority);
-    c->has_timeout = has_argument(&c->arguments, "x-consumer-timeout");
-    c->timeout_ms = (uint64_t)timeout_ms;
-    if (c->has_timeout && !session_service_has_level(ch->connection->session.service, CLUSTER_LEVEL_THIRD)) {
-        channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_CONSUME_ID,
-                     "consumer argument 'x-consumer-timeout' is not available until every node of the cluster "
-                     "runs this version of Warren");
-        return false;
-    }
-    return true;
-}
-
-// A log has no end, so its consumers must set the pace. False: the channel has failed.
-static bool check_log_consumer(struct channel *ch, const struct broker_queue *q, const struct queue_consume *c)
-{
-    const struct span vhost = ch->connection->session.vhost_name;
-    const char *type = queue_type_name(q->type);
-    if (c->prefetch == 0) {
-        channel_fail(ch, REPLY_PRECONDITION_FAILED, AMQP_BASIC_CONSUME_ID,
-                     "consumer prefetch count is not set for %s queue '%.*s' in vhost '%.*s'", type,
-                     SPAN_TEXT(q->name), SPAN_TEXT(vhost));
-    } else if (c->is_no_ack) {
-        channel_fail(ch, REPLY_NOT_IMPLEMENTED, AMQP_BASIC_CONSUME_ID,
-                     "automatic acknowledgement not supported by %s queue '%.*s' in vhost '%.*s'", type,
-                     SPAN_TEXT(q->name), SPAN_TEXT(vhost));
-    }
-    return channel_is_open(ch);
-}
-
 static void consume_found(struct operation *op, const struct broker_queue *q)
 {
     struct channel *ch = op->channel;
-    struct queue_consume c = {.queue_name = q->name,
-                              .prefetch = ch->prefetch,
+    struct queue_consume c = {.prefetch = ch->prefetch,
                               .is_no_ack = op->is_no_ack,
                               .is_exclusive = op->is_exclusive,
-                              .is_single_active = q->is_single_active,
                               .tag = buf_span(&op->more),
                               .arguments = buf_span(&op->arguments)};
-    if (!read_arguments(ch, q, &c) || (queue_type_traits(q->type)->is_log && !check_log_consumer(ch, q, &c))) {
+    struct session_error error;
+    if (!consumer_prepare(&ch->connection->session, q, &c, &error)) {
+        channel_fail_error(ch, AMQP_BASIC_CONSUME_ID, &error);
         return;  // The operation went with the channel.
     }
     if (ch->shared_prefetch && !queue_type_traits(q->type)->has_shared_prefetch) {
@@ -289,23 +196,6 @@ void channel_consume(struct channel *ch, const struct amqp_basic_consume *m)
     channel_with_queue(ch, op, consume_found);
 }
 
-static void fail_consume(struct channel *ch, const struct channel_queue *cq, enum rc rc)
-{
-    const uint32_t method = AMQP_BASIC_CONSUME_ID;
-    struct span vhost = ch->connection->session.vhost_name;
-    if (rc == RC_DENIED || rc == RC_CONFLICT || rc == RC_EXISTS || rc == RC_BUSY) {
-        channel_fail(ch, REPLY_ACCESS_REFUSED, method, "queue '%.*s' in vhost '%.*s' in exclusive use",
-                     (int)cq->base.name.len, (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
-    } else if (rc == RC_NOT_FOUND) {
-        channel_fail(ch, REPLY_NOT_FOUND, method, "no queue '%.*s' in vhost '%.*s'", (int)cq->base.name.len,
-                     (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr);
-    } else {
-        channel_fail(ch, REPLY_INTERNAL_ERROR, method, "consume on queue '%.*s' in vhost '%.*s': %s",
-                     (int)cq->base.name.len, (const char *)cq->base.name.ptr, (int)vhost.len, (const char *)vhost.ptr,
-                     rc_text(rc));
-    }
-}
-
 void channel_consume_done(struct channel_queue *cq, uint32_t consumer, enum rc rc)
 {
     struct channel *ch = channel_of(cq);
@@ -315,7 +205,9 @@ void channel_consume_done(struct channel_queue *cq, uint32_t consumer, enum rc r
         return;
     }
     if (rc != RC_OK) {
-        fail_consume(ch, cq, rc);
+        struct session_error error;
+        consumer_explain(&ch->connection->session, cq->base.name, rc, &error);
+        channel_fail_error(ch, AMQP_BASIC_CONSUME_ID, &error);
         return;
     }
     channel_consumer_tell(ch, k);

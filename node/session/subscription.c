@@ -1,0 +1,230 @@
+// SPDX-License-Identifier: Apache-2.0
+// One consumer on a queue session of its own (subscription.h).
+#include "node/session/subscription.h"
+#include "node/session/service.h"
+#include <stdlib.h>
+
+static bool is_usable(const struct subscription *s)
+{
+    return s->queue && !s->is_queue_gone;
+}
+
+static void count(struct subscription *s, enum metrics_flow event, uint64_t n)
+{
+    metrics_flow(s->protocol, s->type, s->group, event, n);
+    history_vhost_count(s->session->history, event, n);
+}
+
+static void lose(struct subscription *s, const struct session_error *why)
+{
+    if (!s->is_lost) {
+        s->is_lost = true;
+        s->callbacks->lost(s, why);
+    }
+}
+
+// The subscription that is being told of its start, or NULL once that callback has ended it.
+static _Thread_local struct subscription *starting;
+
+// Returns false if the owner has ended the subscription, which may then be freed.
+static bool tell_started(struct subscription *s)
+{
+    if (s->is_started) {
+        return true;
+    }
+    s->is_started = true;
+    starting = s;
+    s->callbacks->started(s);
+    return starting == s;
+}
+
+static void on_deliver(void *ctx, struct queue_session *queue, uint32_t consumer,
+                       const struct queue_message *m)
+{
+    struct subscription *s = ctx;
+    if (s->is_lost) {
+        queue_session_settle(queue, consumer, m->number, m->number, QUEUE_UNSEEN);
+    } else if (tell_started(s)) {
+        count(s, s->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER, 1);
+        if (m->acquired_count > 0 || m->was_delivered) {
+            count(s, METRIC_REDELIVER, 1);
+        }
+        s->callbacks->deliver(s, m);
+    }
+}
+
+static bool on_takes(void *ctx, struct queue_session *queue, uint64_t bytes)
+{
+    struct subscription *s = ctx;
+    (void)queue;
+    return !s->callbacks->takes || s->is_lost || s->callbacks->takes(s, bytes);
+}
+
+static void on_consume_done(void *ctx, struct queue_session *queue, uint32_t consumer, enum rc rc)
+{
+    struct subscription *s = ctx;
+    (void)queue;
+    (void)consumer;
+    if (rc != RC_OK) {
+        struct session_error why;
+        consumer_explain(s->session, s->queue_name, rc, &why);
+        lose(s, &why);
+    } else if (!s->is_lost) {
+        tell_started(s);
+    }
+}
+
+static void on_cancel_done(void *ctx, struct queue_session *queue, uint32_t consumer)
+{
+    (void)ctx;
+    (void)queue;
+    (void)consumer;
+}
+
+static void on_consumer_lost(void *ctx, struct queue_session *queue, uint32_t consumer)
+{
+    struct subscription *s = ctx;
+    (void)queue;
+    (void)consumer;
+    struct session_error why;
+    session_refuse(&why, 404, "queue '%.*s' in vhost '%.*s' has been deleted or is unavailable",
+                   SPAN_TEXT(s->queue_name), SPAN_TEXT(s->session->vhost_name));
+    lose(s, &why);
+}
+
+static void on_timed_out(void *ctx, struct queue_session *queue, uint32_t consumer, uint64_t timeout_ms)
+{
+    struct subscription *s = ctx;
+    (void)queue;
+    (void)consumer;
+    struct session_error why;
+    session_refuse(
+        &why, 406, "a delivery from queue '%.*s' in vhost '%.*s' was not acknowledged within %llu ms",
+        SPAN_TEXT(s->queue_name), SPAN_TEXT(s->session->vhost_name), (unsigned long long)timeout_ms);
+    lose(s, &why);
+}
+
+static void on_ended(void *ctx, struct queue_session *queue, bool is_deleted)
+{
+    (void)is_deleted;
+    ((struct subscription *)ctx)->is_queue_gone = true;
+    on_consumer_lost(ctx, queue, SUBSCRIPTION_CONSUMER);
+}
+
+static const struct queue_callbacks callbacks = {.deliver = on_deliver,
+                                                 .takes = on_takes,
+                                                 .consume_done = on_consume_done,
+                                                 .cancel_done = on_cancel_done,
+                                                 .consumer_lost = on_consumer_lost,
+                                                 .consumer_timed_out = on_timed_out,
+                                                 .ended = on_ended};
+
+// Copies `from` to `*at` and moves that on.
+static struct span keep(uint8_t **at, struct span from)
+{
+    const struct span kept = span_of(*at, from.len);
+    if (from.len > 0) {
+        memcpy(*at, from.ptr, from.len);
+    }
+    *at += from.len;
+    return kept;
+}
+
+bool subscription_start(struct subscription *s, struct session *session, const struct broker_queue *q,
+                        const struct subscription_config *config, struct session_error *error)
+{
+    struct queue_consume c = config->consume;
+    c.consumer = SUBSCRIPTION_CONSUMER;
+    if (!session_require(session, ACCESS_READ, "queue", q->name, error) ||
+        !consumer_prepare(session, q, &c, error)) {
+        return false;
+    }
+    *s = (struct subscription){.session = session,
+                               .callbacks = config->callbacks,
+                               .group = q->target->group,
+                               .prefetch = c.prefetch,
+                               .type = q->type,
+                               .protocol = config->protocol,
+                               .is_no_ack = c.is_no_ack,
+                               .is_exclusive = c.is_exclusive};
+    uint8_t *at = mem_alloc(q->name.len + c.tag.len + c.arguments.len + 1);
+    s->queue_name = keep(&at, q->name);
+    s->tag = keep(&at, c.tag);
+    s->arguments = keep(&at, c.arguments);
+    s->queue = queue_session_open(session->service->config.queues, q->target, &callbacks, s);
+    queue_session_consume(s->queue, &c);
+    metrics_client(s->protocol, METRIC_CONSUMERS, 1);
+    return true;
+}
+
+bool subscription_end(struct subscription *s, struct queue_wait *w)
+{
+    if (!s->queue) {
+        return false;
+    }
+    bool is_waiting = false;
+    if (w && is_usable(s) && queue_session_is_led(s->queue)) {
+        is_waiting = queue_session_close_then(s->queue, w);
+    } else {
+        queue_session_close(s->queue);
+    }
+    if (starting == s) {
+        starting = NULL;
+    }
+    metrics_client(s->protocol, METRIC_CONSUMERS, -1);
+    free((void *)s->queue_name.ptr);
+    s->queue_name = s->tag = s->arguments = (struct span){0};
+    s->queue = NULL;
+    return is_waiting;
+}
+
+void subscription_settle(struct subscription *s, uint64_t first, uint64_t last, enum queue_settle how)
+{
+    if (is_usable(s)) {
+        queue_session_settle(s->queue, SUBSCRIPTION_CONSUMER, first, last, how);
+        if (how == QUEUE_ACK) {
+            count(s, METRIC_ACK, last - first + 1);
+        }
+    }
+}
+
+void subscription_taken(struct subscription *s, uint64_t bytes)
+{
+    if (is_usable(s)) {
+        queue_session_taken(s->queue, SUBSCRIPTION_CONSUMER, bytes);
+    }
+}
+
+void subscription_pause(struct subscription *s, bool is_paused)
+{
+    if (is_usable(s)) {
+        queue_session_pause(s->queue, is_paused);
+    }
+}
+
+bool subscription_is_allowed(struct subscription *s, struct session_error *error)
+{
+    return !s->queue || session_require(s->session, ACCESS_READ, "queue", s->queue_name, error);
+}
+
+void subscription_list(const struct subscription *s, const struct channel_info *channel,
+                       consumer_info_fn *on_consumer, void *ctx)
+{
+    if (!s->queue || !on_consumer) {
+        return;
+    }
+    const struct channel_info own = {.session = s->session,
+                                     .connection_id = s->session->id,
+                                     .connection_name = span_str(s->session->name),
+                                     .user = s->session->user_name,
+                                     .vhost = s->session->vhost_name};
+    on_consumer(ctx, &(struct consumer_info){.channel = channel ? channel : &own,
+                                             .queue_name = s->queue_name,
+                                             .consumer_tag = s->tag,
+                                             .group = s->group,
+                                             .session = s->queue,
+                                             .is_ack_required = !s->is_no_ack,
+                                             .is_exclusive = s->is_exclusive,
+                                             .prefetch_count = s->prefetch,
+                                             .arguments = s->arguments});
+}

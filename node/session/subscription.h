@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+// A subscription is one consumer of a session, on a queue session of its own. It checks the permission and
+// the consumer's arguments, counts deliveries and acknowledgements, and shows itself in listings.
+//
+// Thread: the worker's. No callback runs inside a call. Any callback may end and free the subscription.
+#pragma once
+#include "node/base/metrics.h"
+#include "node/broker/queues.h"
+#include "node/session/session.h"
+
+struct subscription;
+
+enum { SUBSCRIPTION_CONSUMER = 1 };  // The consumer's number in `queue`, for what this header lacks.
+
+struct subscription_callbacks {
+    void (*started)(struct subscription *s);  // Once, and before the first delivery.
+    // `m` is as stored (queue_message_converted). The owner must pass the length of its body to
+    // subscription_taken sooner or later.
+    void (*deliver)(struct subscription *s, const struct queue_message *m);
+    // The queue has refused the consumer or taken it away. No callback follows. Call subscription_end.
+    void (*lost)(struct subscription *s, const struct session_error *why);
+    bool (*takes)(struct subscription *s, uint64_t bytes);  // As in struct queue_callbacks. May be NULL.
+};
+
+struct subscription_config {
+    const struct subscription_callbacks *callbacks;
+    enum metrics_protocol protocol;
+    // The owner sets prefetch, is_no_ack, is_exclusive, tag and arguments. Spans are copied.
+    struct queue_consume consume;
+};
+
+// Embedded in its owner and zeroed at first. The owner may read the fields.
+struct subscription {
+    struct session *session;
+    struct queue_session *queue;  // NULL before the start and after the end.
+    const struct subscription_callbacks *callbacks;
+    struct span queue_name, tag, arguments;  // In one allocation.
+    uint64_t group;
+    uint32_t prefetch;
+    enum queue_type type : 8;
+    enum metrics_protocol protocol : 8;
+    bool is_no_ack : 1, is_exclusive : 1;
+    bool is_started : 1, is_lost : 1;
+    bool is_queue_gone : 1;  // `queue` takes no more commands.
+};
+
+// Starts consuming from `q`, as found by topology_queue_find. If it returns false, nothing is to be ended.
+MUST_USE bool subscription_start(struct subscription *s, struct session *session,
+                                 const struct broker_queue *q, const struct subscription_config *config,
+                                 struct session_error *error);
+// Gives back what is unsettled. No callback follows. Harmless if it has not started or has ended. With `w` it
+// is like queue_session_close_then, but does not wait for a queue without a leader. Otherwise it returns
+// false.
+bool subscription_end(struct subscription *s, struct queue_wait *w);
+
+// These do nothing once the queue is gone or the subscription has ended. See queue.h.
+void subscription_settle(struct subscription *s, uint64_t first, uint64_t last, enum queue_settle how);
+void subscription_taken(struct subscription *s, uint64_t bytes);
+void subscription_pause(struct subscription *s, bool is_paused);
+
+// For `access_changed`: whether the user may still read the queue.
+MUST_USE bool subscription_is_allowed(struct subscription *s, struct session_error *error);
+// For `cursor_step`. `channel` may be NULL for a protocol without channels.
+void subscription_list(const struct subscription *s, const struct channel_info *channel,
+                       consumer_info_fn *on_consumer, void *ctx);
+
+// consumer_arguments.c: checks that `q` can have this consumer, and fills in the fields of `c` that come from
+// the queue and from `c->arguments`. subscription_start includes it.
+MUST_USE bool consumer_prepare(const struct session *session, const struct broker_queue *q,
+                               struct queue_consume *c, struct session_error *error);
+// Explains why a queue has answered a consume with `rc`.
+void consumer_explain(const struct session *session, struct span queue, enum rc rc,
+                      struct session_error *error);

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// Finding, declaring, deleting and binding queues and exchanges on behalf of a session.
+//
+// The broker checks names, permissions, limits, equivalence and exclusive ownership. These functions add the
+// session's vhost, user and connection, and let the connection end while the answer is outstanding.
+//
+// Thread: the worker's. `done` runs once, and never inside the call. Names and arguments are copied.
+#pragma once
+#include "node/broker/exchanges.h"
+#include "node/broker/queues.h"
+#include "node/session/session.h"
+
+struct topology_call;
+
+// On failure `r->rc` is not RC_OK, and `r->code` and `r->text` are AMQP 0-9-1's reply code and an
+// explanation. The callback may start the next request with the same call.
+typedef void topology_done_fn(struct topology_call *call, const struct broker_result *r);
+
+// Embedded in its owner and zeroed at first. It carries one request at a time and must not move meanwhile.
+struct topology_call {
+    struct topology_request *request;  // NULL if there is none.
+};
+
+static inline bool topology_is_waiting(const struct topology_call *call)
+{
+    return call->request != NULL;
+}
+// `done` will not be called. The request may still take effect. Harmless if there is none.
+void topology_abandon(struct topology_call *call);
+
+// These fill in the field `connection` themselves.
+void topology_queue_declare(struct topology_call *call, struct session *session,
+                            struct broker_queue_declare d, topology_done_fn *done);
+void topology_queue_delete(struct topology_call *call, struct session *session, struct broker_queue_delete d,
+                           topology_done_fn *done);
+void topology_bind(struct topology_call *call, struct session *session, struct broker_bind d,
+                   topology_done_fn *done);
+
+// Succeeds once this worker knows all that was committed before the call. A queue or exchange may just have
+// been declared through another node, so wait for this and look again before you report that there is none.
+void topology_read_barrier(struct topology_call *call, struct session *session, topology_done_fn *done);
+// Returns the queue if the session may use it now. Otherwise the code of the error is 404, or 405 if another
+// connection owns the queue. It checks no permission.
+const struct broker_queue *topology_queue_find(struct session *session, struct span name,
+                                               struct session_error *error);
+
+// Call it when an auto-delete queue has applied the end of a subscription. It succeeds once the queue is
+// gone, or is known to stay.
+void topology_await_auto_delete(struct topology_call *call, struct session *session,
+                                const struct broker_queue *q, topology_done_fn *done);
+// Deletes the session's exclusive queues. Call it when the connection ends, however it ends. Returns true if
+// `done` will tell when they are gone. `call` and `done` may be NULL.
+bool topology_release(struct topology_call *call, struct session *session, topology_done_fn *done);
