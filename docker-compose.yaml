@@ -33,6 +33,8 @@ services:
     ports:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_PORT_N1:-5672}:5672"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STREAM_PORT_N1:-5552}:5552"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STOMP_PORT_N1:-61613}:61613"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N1:-15681}:15674"
     volumes:
       - n1:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro
@@ -47,6 +49,8 @@ services:
     ports:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_PORT_N2:-5673}:5672"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STREAM_PORT_N2:-5553}:5552"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STOMP_PORT_N2:-61614}:61613"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N2:-15682}:15674"
     volumes:
       - n2:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro
@@ -61,6 +65,8 @@ services:
     ports:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_PORT_N3:-5674}:5672"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STREAM_PORT_N3:-5554}:5552"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STOMP_PORT_N3:-61615}:61613"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N3:-15683}:15674"
     volumes:
       - n3:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro

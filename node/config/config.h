@@ -43,6 +43,13 @@ struct config_protocol {
     size_t bytes;
     // RabbitMQ's keys under the prefix that it does not implement (key.h), or NULL. Their names omit the prefix.
     const struct foreign_key *foreign_keys;
+    // For a protocol that is also served over WebSocket. Its `prefix` is NULL otherwise.
+    struct {
+        const char *prefix, *tls_prefix;  // Such as "web_stomp." and "web_stomp.ssl.".
+        const char *title;
+        uint16_t default_port;
+        bool has_text;  // It has the key ws_frame.
+    } websocket;
 };
 // Returns NULL behind the last protocol.
 typedef const struct config_protocol *config_protocol_fn(uint32_t number);
@@ -103,6 +110,7 @@ struct node_config {
     struct config_listeners amqp;
     struct config_protocol_values {
         struct config_listeners listeners;
+        struct config_websocket websocket;
         _Alignas(uint64_t) uint8_t own[CONFIG_PROTOCOL_BYTES];  // The struct that its keys fill.
     } protocols[CONFIG_PROTOCOLS_MAX];                          // By number; zeroed without a prefix.
     struct config_tls tls;                                      // Of the listeners of all client protocols.

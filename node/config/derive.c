@@ -92,6 +92,33 @@ static enum rc derive_http(struct loader *l, struct config_http *http, const cha
                             node_config_origin(c, config_text(c, "%s.ssl.port", name)));
 }
 
+static const char *listener_address(struct node_config *c, const char *ip, uint32_t port)
+{
+    return value_address(c, ip ? config_text(c, "%s:%u", ip, port) : config_text(c, "%u", port));
+}
+
+static enum rc derive_websocket(struct loader *l, struct config_websocket *w, const struct config_protocol *p)
+{
+    struct node_config *c = l->config;
+    const char *name = config_text(c, "%.*s", (int)strlen(p->websocket.prefix) - 1, p->websocket.prefix);
+    w->tls_prefix = config_text(c, "%s.ssl", name);
+    TRY(derive_http(l, &w->ports, name, p->websocket.default_port));
+    const bool has_plain = w->listener ? strcmp(w->listener, "none") != 0 : w->ports.port != 0;
+    if (has_plain) {
+        w->addresses[0] =
+            w->listener ? value_address(c, w->listener) : listener_address(c, w->ports.ip, w->ports.port);
+    }
+    if (w->ports.tls_port != 0) {
+        w->addresses[1] = listener_address(c, w->ports.tls_ip, w->ports.tls_port);
+    }
+    const char *bad = has_plain && !w->addresses[0]                ? w->listener ? "tcp.listener" : "tcp.ip"
+                      : w->ports.tls_port != 0 && !w->addresses[1] ? "ssl.ip"
+                      : w->path[0] != '/'                          ? "ws_path"
+                                                                   : NULL;
+    const char *key = bad ? config_text(c, "%s.%s", name, bad) : NULL;
+    return key ? loader_fail(l, node_config_origin(c, key), "the value of '%s' is not valid", key) : RC_OK;
+}
+
 static enum rc derive_access(struct loader *l)
 {
     struct node_config *c = l->config;
@@ -149,6 +176,8 @@ enum rc derive_all(struct loader *l)
     for (uint32_t i = 0; i < CONFIG_PROTOCOLS_MAX; i++) {
         const struct config_protocol *p = config_protocol_with_keys(l->sources->protocols, i);
         TRY(p ? derive_listeners(l, &c->protocols[i].listeners, p->prefix, p->default_port) : RC_OK);
+        p = l->sources->protocols ? l->sources->protocols(i) : NULL;
+        TRY(p && p->websocket.prefix ? derive_websocket(l, &c->protocols[i].websocket, p) : RC_OK);
     }
     TRY(derive_http(l, &c->management, "management", 15672));
     return derive_http(l, &c->prometheus, "prometheus", 15692);

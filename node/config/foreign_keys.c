@@ -34,6 +34,23 @@ static const char old_listener[] = "management.tcp.* or management.ssl.* says th
     "backlog|max_connections|compress|idle_timeout|inactivity_timeout|request_timeout|shutdown_timeout|"     \
     "max_keepalive"
 
+const struct foreign_key foreign_websocket_keys[] = {
+    REFUSED_UNLESS("use_http_auth", "false", "clients log in inside the protocol"),
+    REFUSED_UNLESS("allow_origins", "none", "each origin is set with allow_origins.NAME"),
+    REFUSED("port", "the port is set with tcp.port"),
+    REFUSED("ssl.listener", "the TLS listener is set with ssl.port and ssl.ip"),
+    REFUSED("ssl.cert|dh|psk_identity", inline_key),
+    REFUSED("ssl.key.*", inline_key),
+    REFUSED_UNLESS("ssl.crl_check", "false", "Warren reads revocation lists from ssl.crlfile"),
+    IGNORED("ssl." TLS_TUNING, tls_fixed),
+    IGNORED_UNLESS("ws_opts.compress", "false", "Warren does not compress WebSocket messages"),
+    IGNORED("cowboy_opts|hsts.*", http_tuning),
+    IGNORED("tcp|ssl.backlog", http_tuning),
+    IGNORED("num_acceptors.tcp|ssl", erlang),
+    IGNORED("use_file_handle_cache", erlang),
+    {.name = NULL},
+};
+
 const struct foreign_key foreign_keys[] = {
     // Access
     REFUSED_UNLESS("auth_backends.**", INTERNAL, internal_only),
@@ -128,7 +145,7 @@ const struct foreign_key foreign_keys[] = {
             "Warren has no separate metrics collector"),
 
     // Features that Warren does not have
-    IGNORED("mqtt|stomp|web_mqtt|web_stomp|shovel|federation|event_exchange|tracing|aws.**", plugin),
+    IGNORED("mqtt|web_mqtt|shovel|federation|event_exchange|tracing|aws.**", plugin),
     IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),
     IGNORED("session_max_per_connection|link_max_per_session", plugin),
     IGNORED("product.name|version", "Warren's product name and banner are fixed"),

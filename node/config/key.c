@@ -44,7 +44,7 @@ const struct config_protocol *config_protocol_with_keys(config_protocol_fn *prot
 void config_sections_init(struct config_sections *all, config_protocol_fn *protocols)
 {
     static_assert(sizeof(before_protocols) + sizeof(after_protocols) +
-                          sizeof(struct config_section) * 2 * CONFIG_PROTOCOLS_MAX <=
+                          sizeof(struct config_section) * 5 * CONFIG_PROTOCOLS_MAX <=
                       sizeof(all->rows),
                   "every table has a row");
     memcpy(all->rows, before_protocols, sizeof(before_protocols));
@@ -63,6 +63,20 @@ void config_sections_init(struct config_sections *all, config_protocol_fn *proto
         }
         if (p && p->foreign_keys) {
             *foreign++ = (struct foreign_section){p->prefix, p->foreign_keys};
+        }
+        p = protocols ? protocols(i) : NULL;
+        if (p && p->websocket.prefix) {
+            const size_t at = AT(protocols[0].websocket) + step;
+            *row++ = (struct config_section){p->websocket.title, p->websocket.prefix, at,
+                                             .keys = config_websocket_keys};
+            if (p->websocket.has_text) {
+                *row++ = (struct config_section){NULL, p->websocket.prefix, at,
+                                                 .keys = config_websocket_text_keys};
+            }
+            *row++ =
+                (struct config_section){NULL, p->websocket.tls_prefix,
+                                        AT(protocols[0].websocket.ports.tls) + step, .keys = config_tls_keys};
+            *foreign++ = (struct foreign_section){p->websocket.prefix, foreign_websocket_keys};
         }
     }
     memcpy(row, after_protocols, sizeof(after_protocols));

@@ -87,12 +87,12 @@ struct config_section {
 
 // All tables in the order of the reference. The rows end with one whose `keys` is NULL.
 struct config_sections {
-    struct config_section rows[28 + 2 * CONFIG_PROTOCOLS_MAX];
+    struct config_section rows[28 + 5 * CONFIG_PROTOCOLS_MAX];
     // The tables of foreign keys in the order in which they are searched, up to one whose `keys` is NULL.
     struct foreign_section {
         const char *prefix;
         const struct foreign_key *keys;
-    } foreign[CONFIG_PROTOCOLS_MAX + 2];
+    } foreign[2 * CONFIG_PROTOCOLS_MAX + 2];
 };
 void config_sections_init(struct config_sections *all, config_protocol_fn *protocols);
 // The protocol with this number if it has keys under a prefix, and otherwise NULL. `protocols` may be NULL.
@@ -102,7 +102,8 @@ extern const struct config_key config_node_keys[], config_cluster_keys[], config
 extern const struct config_key config_client_keys[], config_listener_keys[];
 extern const struct config_key config_access_keys[], config_queue_keys[], config_tls_keys[];
 extern const struct config_key config_log_keys[], config_operator_keys[], config_http_keys[];
-extern const struct config_key config_cluster_tls_keys[];
+extern const struct config_key config_cluster_tls_keys[], config_websocket_keys[],
+    config_websocket_text_keys[];
 extern const struct config_key config_rule_keys[], config_default_user_keys[], config_default_policy_keys[];
 extern const struct config_key config_default_limits_keys[];
 
@@ -113,7 +114,8 @@ struct foreign_key {
     const char *reason;  // Completes "... because ".
     const char *agreed;  // Values that ask for what Warren does anyway, separated by '|'; or NULL.
 };
-extern const struct foreign_key foreign_keys[];  // The first match counts. Ends with a NULL name.
+extern const struct foreign_key foreign_keys[];            // The first match counts. Ends with a NULL name.
+extern const struct foreign_key foreign_websocket_keys[];  // Likewise, under each WebSocket prefix.
 
 // clang-format off
 #define FOREIGN_IGNORED(name, reason) {name, false, reason, NULL}

@@ -6,8 +6,8 @@
 
 const struct config_key config_listener_keys[] = {
     {"listeners.tcp.**", KEY_LISTENER(tcp), NULL,
-     "A plain listener. A port alone means all IPv4 and IPv6 addresses. The default is 5672 for AMQP and "
-     "5552 for streams."},
+     "A plain listener. A port alone means all IPv4 and IPv6 addresses. The default is the protocol's usual "
+     "port, such as 5672 for AMQP and 5552 for streams."},
     {"listeners.tcp", KEY_NONE(is_tcp_off), NULL, "Turns the plain listeners off."},
     {"listeners.ssl.**", KEY_LISTENER(tls), NULL, "A TLS listener, which uses `ssl_options`."},
     {"listeners.ssl", KEY_NONE(is_tls_off), NULL, "Turns the TLS listeners off."},
@@ -36,6 +36,36 @@ const struct config_key config_http_keys[] = {
     {"tcp.ip", KEY_TEXT(ip), NULL, "The address of the plain listener. The default is all addresses."},
     {"ssl.port", KEY_U32(tls_port, 1, UINT16_MAX), NULL, "The TLS port."},
     {"ssl.ip", KEY_TEXT(tls_ip), NULL, "The address of the TLS listener. The default is all addresses."},
+    KEY_END,
+};
+
+#undef CONFIG_OWNER
+#define CONFIG_OWNER struct config_websocket
+
+const struct config_key config_websocket_keys[] = {
+    {"tcp.port", KEY_U32(ports.port, 1, UINT16_MAX), NULL,
+     "The plain port. Unless a TLS port is set, the default is the protocol's usual one."},
+    {"tcp.ip", KEY_TEXT(ports.ip), NULL, "The address of the plain listener. The default is all addresses."},
+    {"tcp.listener", KEY_TEXT(listener), NULL, "The plain listener as `ADDRESS:PORT`, or `none`."},
+    {"ssl.port", KEY_U32(ports.tls_port, 1, UINT16_MAX), NULL, "The TLS port."},
+    {"ssl.ip", KEY_TEXT(ports.tls_ip), NULL,
+     "The address of the TLS listener. The default is all addresses."},
+    {"ws_path", KEY_TEXT(path), "/ws", "The path that clients connect to."},
+    {"allow_origins.*", KEY_LIST(origins, NULL), NULL,
+     "An origin whose pages may connect, such as `https://example.com`. Without this key all may."},
+    {"proxy_protocol", KEY_BOOL(is_proxied), "false",
+     "Requires a PROXY header, version 1 or 2, on every connection."},
+    {"max_connections", KEY_LIMIT(connections_max, 0), "infinity", "The most connections on these ports."},
+    {"ws_opts.idle_timeout", KEY_LIMIT(idle_timeout_ms, 1), "infinity",
+     "Closes a connection that has sent nothing for so many ms."},
+    {"ws_opts.max_frame_size", KEY_LIMIT(frame_bytes_max, 1), "infinity",
+     "The largest WebSocket message from a client. The protocol's own limits apply too."},
+    KEY_END,
+};
+
+const struct config_key config_websocket_text_keys[] = {
+    {"ws_frame", KEY_SWITCH(is_binary, "text|binary"), "text",
+     "The type of the messages to clients. What is not valid UTF-8 is always sent as binary."},
     KEY_END,
 };
 

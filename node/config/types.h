@@ -73,3 +73,17 @@ struct config_http {
     uint32_t tls_port;  // 0: no TLS listener.
     struct config_tls tls;
 };
+
+// The WebSocket listeners of one client protocol.
+struct config_websocket {
+    struct config_http ports;
+    char *listener;            // tcp.listener: an address, or "none".
+    const char *addresses[2];  // Derived: without and with TLS; NULL where it does not listen.
+    const char *tls_prefix;    // Derived: such as "web_stomp.ssl".
+    char *path;
+    struct config_list origins;  // Empty: every origin is allowed.
+    bool is_proxied;
+    bool is_binary;                             // No text messages are sent.
+    uint32_t connections_max;                   // Of this node, or CONFIG_UNLIMITED.
+    uint32_t idle_timeout_ms, frame_bytes_max;  // Or CONFIG_UNLIMITED.
+};

@@ -18,7 +18,6 @@ static const struct {
      "Warren publishes no internal events, and lacks the plugin rabbitmq_event_exchange."},
     {"list_mqtt_connections", "Warren lacks the plugin rabbitmq_mqtt."},
     {"list_web_mqtt_connections", "Warren lacks the plugin rabbitmq_web_mqtt."},
-    {"list_stomp_connections", "Warren lacks the plugin rabbitmq_stomp."},
     {"shovel_status restart_shovel delete_shovel", "Warren lacks the plugin rabbitmq_shovel."},
     {"federation_status restart_federation_link", "Warren lacks the plugin rabbitmq_federation."},
     {"add_signing_key add_uaa_key", "Warren lacks the plugin rabbitmq_auth_backend_oauth2."},

@@ -12,7 +12,7 @@ enum { POOL_PROTOCOLS_MAX = 12 };
 struct socket_pool {
     uv_loop_t *loop;
     const struct clock *clock;
-    const struct budget *budget;  // May be NULL.
+    struct budget *budget;  // May be NULL.
     struct {
         const struct protocol *protocol;
         void *service;
@@ -46,7 +46,7 @@ struct client_socket {
     struct list link, flush_link;
     struct socket_pool *pool;
     const struct endpoint *endpoint;
-    const struct protocol *protocol;  // The endpoint's, unless the connection was passed on.
+    const struct protocol *protocol;  // The endpoint's, unless it is in WebSocket or was passed on.
     void *connection;
     struct socket_opening *opening;  // NULL once the connection cannot be passed on.
     struct client_tls *tls;          // NULL on a plain socket.

@@ -6,7 +6,9 @@
 #include "node/net/protocol.h"
 #include <stdatomic.h>
 
+struct config_websocket;
 struct tls_context;
+struct websocket_profile;
 
 // A bound on something that several threads take and give back.
 struct quota {
@@ -37,6 +39,8 @@ struct endpoint {
     struct tls_context *tls;                     // NULL for plain connections.
     const struct config_cert_login *cert_login;  // NULL if no user is taken from certificates.
     uint32_t handshake_timeout_ms;               // For the PROXY header and the TLS handshake together.
-    struct quota *sockets;                       // Of the node. Beyond it, a socket is closed at once.
-    struct quota *connections;                   // Of the protocol. Beyond it, the protocol refuses.
+    const struct websocket_profile *websocket;   // NULL unless the protocol is carried by WebSocket.
+    const struct config_websocket *websocket_config;
+    struct quota *sockets;      // Of the node. Beyond it, a socket is closed at once.
+    struct quota *connections;  // Of the protocol. Beyond it, the protocol refuses.
 };

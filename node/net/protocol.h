@@ -33,6 +33,7 @@ struct client_peer {
     uint16_t port;
     uint16_t peer_port;
     bool is_loopback;              // The client's address is a loopback address.
+    bool is_websocket;             // The bytes travel in WebSocket messages.
     bool is_over_limit;            // The protocol's connection limit is reached; refuse this client.
     uint32_t connections_max;      // That limit.
     const struct client_tls *tls;  // NULL on a plain connection. Valid until destroy().

@@ -11,6 +11,7 @@
 #include "node/base/limits.h"
 #include "node/net/client_socket.h"
 #include "node/net/tls.h"
+#include "node/net/websocket.h"
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -282,7 +283,7 @@ static void open_further(struct client_socket *s)
         s->is_counted = quota_take(s->endpoint->connections);
         s->opening->peer.is_over_limit = !s->is_counted;
         s->opening->peer.connections_max = s->endpoint->connections->max;
-        s->connection = protocol->create(service_of(s->pool, protocol), s, &s->opening->peer);
+        s->connection = protocol->create(service_of(s->pool, s->endpoint->protocol), s, &s->opening->peer);
         if (!find_guest(s, NULL)) {
             socket_opening_free(s);
         }
@@ -408,7 +409,7 @@ struct socket_pool *socket_pool_create(uv_loop_t *loop, const struct clock *cloc
     return pool;
 }
 
-void socket_pool_follow_budget(struct socket_pool *pool, const struct budget *budget)
+void socket_pool_follow_budget(struct socket_pool *pool, struct budget *budget)
 {
     pool->budget = budget;
 }
@@ -435,7 +436,7 @@ void socket_pool_adopt(struct socket_pool *pool, const struct endpoint *endpoint
     s->handles = 2;
     s->pool = pool;
     s->endpoint = endpoint;
-    s->protocol = endpoint->protocol;
+    s->protocol = endpoint->websocket ? &websocket_protocol : endpoint->protocol;
     s->wants_input = true;
     s->armed_at = UINT64_MAX;
     list_init(&s->flush_link);

@@ -15,7 +15,7 @@ struct socket_pool *socket_pool_create(uv_loop_t *loop, const struct clock *cloc
 void socket_pool_destroy(struct socket_pool *pool);
 // Makes reads smaller while the connections hold much input (BUDGET_INPUT), because one that is paused keeps
 // the rest of its last read.
-void socket_pool_follow_budget(struct socket_pool *pool, const struct budget *budget);
+void socket_pool_follow_budget(struct socket_pool *pool, struct budget *budget);
 // Names the service that is passed to the protocol's create() and flushed().
 void socket_pool_serve(struct socket_pool *pool, const struct protocol *protocol, void *service);
 

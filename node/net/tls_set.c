@@ -6,11 +6,12 @@
 
 enum { EXPIRY_WARNING_S = 30 * 86400 };
 
-const char *tls_use_prefix(enum tls_use use)
+const char *tls_use_prefix(const struct tls_set *set, enum tls_use use)
 {
     static const char *const prefixes[TLS_USES] = {"ssl_options", "warren.cluster.tls", "management.ssl",
                                                    "prometheus.ssl"};
-    return prefixes[use];
+    return use < TLS_FOR_WEBSOCKET ? prefixes[use]
+                                   : set->config->protocols[use - TLS_FOR_WEBSOCKET].websocket.tls_prefix;
 }
 
 static bool has_tls_clients(const struct node_config *c)
@@ -31,15 +32,19 @@ static const struct config_tls *options_in_use(const struct node_config *c, enum
         return c->cluster_tls_mode != CLUSTER_TLS_OFF ? &c->cluster_tls : NULL;
     case TLS_FOR_MANAGEMENT:
         return c->management.tls_port ? &c->management.tls : NULL;
-    default:
+    case TLS_FOR_PROMETHEUS:
         return c->prometheus.tls_port ? &c->prometheus.tls : NULL;
+    default:
+        break;
     }
+    const struct config_http *ports = &c->protocols[use - TLS_FOR_WEBSOCKET].websocket.ports;
+    return ports->tls_port ? &ports->tls : NULL;
 }
 
 static void explain(const struct tls_set *set, enum tls_use use, const struct tls_error *why, struct buf *out)
 {
     char key[128];
-    snprintf(key, sizeof(key), "%s.%s", tls_use_prefix(use), why->option);
+    snprintf(key, sizeof(key), "%s.%s", tls_use_prefix(set, use), why->option);
     const char *origin = node_config_origin_under(set->config, key);
     buf_printf(out, "%s: %s: %s", origin ? origin : "default", key, why->text);
 }
@@ -78,10 +83,10 @@ enum rc tls_set_reload(struct tls_set *set, bool is_only_changed, struct buf *er
             continue;
         }
         if (tls_context_reload(context, &why) == RC_OK) {
-            log_notice("reloaded the certificates of %s", tls_use_prefix(use));
+            log_notice("reloaded the certificates of %s", tls_use_prefix(set, use));
             continue;
         }
-        log_error("keeping the old certificates of %s: %s", tls_use_prefix(use), why.text);
+        log_error("keeping the old certificates of %s: %s", tls_use_prefix(set, use), why.text);
         buf_bytes(error, "\n", rc != RC_OK);
         explain(set, use, &why, error);
         rc = RC_INVALID;

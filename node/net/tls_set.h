@@ -4,7 +4,14 @@
 #include "node/config/config.h"
 #include "node/net/tls.h"
 
-enum tls_use { TLS_FOR_CLIENTS, TLS_FOR_CLUSTER, TLS_FOR_MANAGEMENT, TLS_FOR_PROMETHEUS, TLS_USES };
+enum tls_use {
+    TLS_FOR_CLIENTS,
+    TLS_FOR_CLUSTER,
+    TLS_FOR_MANAGEMENT,
+    TLS_FOR_PROMETHEUS,
+    TLS_FOR_WEBSOCKET,  // Plus the number of the protocol.
+    TLS_USES = TLS_FOR_WEBSOCKET + CONFIG_PROTOCOLS_MAX
+};
 
 struct tls_set {
     const struct node_config *config;
@@ -14,8 +21,8 @@ struct tls_set {
 // Loads the certificates. An error names the file and line of the setting at fault.
 MUST_USE enum rc tls_set_init(struct tls_set *set, const struct node_config *config, struct buf *error);
 bool tls_set_is_empty(const struct tls_set *set);
-// "ssl_options", "warren.cluster.tls", "management.ssl" or "prometheus.ssl".
-const char *tls_use_prefix(enum tls_use use);
+// The prefix of its keys, such as "ssl_options" or "management.ssl".
+const char *tls_use_prefix(const struct tls_set *set, enum tls_use use);
 
 // Reads the files again, and logs the result. A context whose files are bad keeps its old certificates and
 // adds a line to `error`. Blocks on the disk.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The table of plugins (plugin.h): the rows here, and then those of each protocol.
 #include "node/plugin/plugin.h"
+#include "node/net/websocket.h"
 #include "node/protocol/registry.h"
 
 static const char *needs_certificate_logins(const struct node_config *config)
@@ -132,6 +133,10 @@ static plugin_set with_configured_listeners(const struct node_config *config)
         const struct config_listeners *l = protocol_listeners(config, i);
         set |=
             l && (l->tls.count > 0 || (l->tcp.count > 0 && !l->is_tcp_default)) ? plugin_of_protocol(i) : 0;
+        const struct config_websocket *w = &config->protocols[i].websocket;
+        if (w->addresses[1] || (w->addresses[0] && !w->ports.is_port_default)) {
+            set |= plugin_named(span_str(protocol_at(i)->websocket->plugin));
+        }
     }
     return set;
 }

@@ -15,5 +15,6 @@
 #define PROTOCOL_LIST(PLAIN, WITH_ROUTES) \
     PLAIN(amqp09) \
     WITH_ROUTES(stream) \
+    PLAIN(stomp) \
     SAMPLE_PROTOCOLS(PLAIN, WITH_ROUTES)
 // clang-format on

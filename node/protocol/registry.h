@@ -16,6 +16,7 @@ struct metastore;
 struct mgmt_subject;
 struct plugin;
 struct session_service;
+struct websocket_profile;
 
 enum { PROTOCOLS_MAX = CONFIG_PROTOCOLS_MAX };
 
@@ -46,6 +47,7 @@ struct protocol_type {
     bool is_default_port_optional;  // The node starts even if another program has the default port.
     bool reaches_only_streams;      // Its metrics have no rows for the other queue types.
     const struct protocol *wire;
+    const struct websocket_profile *websocket;  // Set if config.websocket is (node/net/websocket.h).
 
     // Returns the service of one worker, which lives as long as the process. It is called in the loop turn in
     // which the broker subscribes to the metadata store.

@@ -5,6 +5,7 @@
 #include "node/alarm/measure.h"
 #include "node/base/log.h"
 #include "node/http/http.h"
+#include "node/net/websocket.h"
 #include "node/server/node.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -73,6 +74,34 @@ static void add(struct node *n, uint32_t protocol, bool is_tls)
     }
 }
 
+static void add_websocket(struct node *n, uint32_t protocol, bool is_tls)
+{
+    struct listeners *l = &n->listeners;
+    const struct protocol_type *p = protocol_at(protocol);
+    const struct config_websocket *config = &n->config.protocols[protocol].websocket;
+    if (!config->addresses[is_tls]) {
+        return;
+    }
+    l->websocket_connections[protocol].max = config->connections_max;
+    l->all = mem_realloc(l->all, (l->count + 1) * sizeof(*l->all));
+    l->all[l->count++] = (struct node_listener){
+        .endpoint = {.protocol = p->wire,
+                     .address = config->addresses[is_tls],
+                     .options = n->config.amqp.options,
+                     .is_proxied = config->is_proxied,
+                     .tls = is_tls ? n->tls.contexts[TLS_FOR_WEBSOCKET + protocol] : NULL,
+                     .cert_login = &n->config.cert_login,
+                     .handshake_timeout_ms = n->config.tls_handshake_timeout_ms,
+                     .websocket = p->websocket,
+                     .websocket_config = config,
+                     .sockets = &l->sockets,
+                     .connections = &l->websocket_connections[protocol]},
+        .protocol_name = joined(is_tls ? "https/web-" : "http/web-", p->name),
+        .purpose = joined(p->purpose, is_tls ? " over WebSocket with TLS" : " over WebSocket"),
+        .plugin = plugin_named(span_str(p->websocket->plugin)),
+    };
+}
+
 struct http_listeners {
     const struct protocol *protocol;
     const struct config_http *config;
@@ -138,6 +167,8 @@ enum rc listeners_prepare(struct node *n, struct buf *error)
     for (uint32_t i = 0; protocol_at(i); i++) {
         add(n, i, false);
         add(n, i, true);
+        add_websocket(n, i, false);
+        add_websocket(n, i, true);
     }
     const struct http_listeners sites[] = {
         {&http_api_protocol,

@@ -31,6 +31,7 @@ struct listeners {
     _Atomic bool shared_is_suspended;   // Only the HTTP listeners are open.
     struct quota sockets;
     struct quota connections[PROTOCOLS_MAX];  // On each protocol's ports, by its number.
+    struct quota websocket_connections[PROTOCOLS_MAX];
     struct quota http_connections;
 };
 

@@ -9,8 +9,8 @@ BUILD = os.path.abspath(os.environ.get("WARREN_BUILD", os.path.join(TOP, "build"
 BLOCK = 200
 # These ranges avoid the broker's default ports and the kernel's ephemeral ones.
 BASES = [*range(16000, 25400, BLOCK), *range(26000, 32600, BLOCK), *range(10000, 15400, BLOCK)]
-# The order matches `port` in deploy/local-cluster, which takes the first 50 ports of a block.
-KINDS = ("amqp", "stream", "http", "prometheus", "cluster")
+# The order matches `port` in deploy/local-cluster, which takes the first 90 ports of a block.
+KINDS = ("amqp", "stream", "http", "prometheus", "cluster", "stomp", "mqtt", "web_stomp", "web_mqtt")
 
 
 def is_unused(port):
@@ -55,7 +55,7 @@ class Sandbox:
     def spare_port(self):
         """Returns the next port of the block that deploy/local-cluster does not use."""
         self.spares_given += 1
-        return self.base + 50 + self.spares_given % (BLOCK - 50)
+        return self.base + 10 * len(KINDS) + self.spares_given % (BLOCK - 10 * len(KINDS))
 
     def release(self):
         self.is_taken = False

@@ -114,6 +114,7 @@ def test_disabling_closes_the_port_and_its_connections_until_it_is_enabled(node,
 
 
 def test_set_disables_the_rest_and_exchanges_that_exist_go_on(node):
+    node.configure("stomp.listeners.tcp = none\nweb_stomp.tcp.listener = none\n")  # Not the default ports.
     with node.start().connect() as connection:
         channel = connection.channel()
         channel.exchange_declare("old", "x-consistent-hash", durable=True)

@@ -21,6 +21,7 @@ static void setting_rows(struct mgmt_rows *out)
 
 struct certificate_visit {
     json_t *rows;
+    const struct tls_set *set;
     enum tls_use use;
     int64_t before_s;  // Only certificates that expire before this are listed.
 };
@@ -34,16 +35,16 @@ static void add_certificate(void *ctx, const struct tls_certificate *c)
     if (c->not_after_s < visit->before_s) {
         json_array_append_new(
             visit->rows,
-            json_pack("{s:s, s:o, s:o, s:o, s:s, s:s}", "used_for", tls_use_prefix(visit->use), "file",
-                      json_span(span_str(c->file)), "subject", json_span(span_str(c->subject)), "issuer",
-                      json_span(span_str(c->issuer)), "valid_from", from, "expires_on", to));
+            json_pack("{s:s, s:o, s:o, s:o, s:s, s:s}", "used_for", tls_use_prefix(visit->set, visit->use),
+                      "file", json_span(span_str(c->file)), "subject", json_span(span_str(c->subject)),
+                      "issuer", json_span(span_str(c->issuer)), "valid_from", from, "expires_on", to));
     }
 }
 
 // Returns a new array.
 static json_t *certificates_expiring(struct mgmt *c, int64_t before_s)
 {
-    struct certificate_visit visit = {.rows = json_array(), .before_s = before_s};
+    struct certificate_visit visit = {.rows = json_array(), .set = c->config.tls, .before_s = before_s};
     for (; visit.use < TLS_USES; visit.use++) {
         if (c->config.tls->contexts[visit.use]) {
             tls_context_each_certificate(c->config.tls->contexts[visit.use], add_certificate, &visit);

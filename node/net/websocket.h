@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: Apache-2.0
+// WebSocket as a layer between a client socket and any protocol (docs/websocket.md).
+//
+// The protocol's connection is created after the upgrade, and works as on a plain socket. It sees the payload
+// of the client's messages as one stream of bytes. Its output must be memory, not ranges of files.
+//
+// Thread: the worker that the socket was given to.
+#pragma once
+#include "node/net/protocol.h"
+
+// How one protocol uses WebSocket.
+struct websocket_profile {
+    const char *plugin;               // The listeners are open while it runs.
+    const char *const *subprotocols;  // The preferred one first, up to a NULL.
+    bool needs_subprotocol;           // A client that offers none of them gets 400.
+    // The length of the first frame in the protocol's output, which then travels in a message of its own, as
+    // text if possible. NULL: the protocol is binary, its output is cut anywhere, and text is refused.
+    size_t (*frame_bytes)(struct span output);
+};
+
+// The socket pool puts this in the place of the protocol of an endpoint that has a profile.
+extern const struct protocol websocket_protocol;

@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+// The opening handshake of WebSocket (websocket_upgrade.h).
+#include "node/net/websocket_upgrade.h"
+#include <openssl/evp.h>
+#include <openssl/sha.h>
+#include <strings.h>
+
+enum { KEY_CHARS = 24 };  // 16 bytes in base64.
+
+// Removes the text up to the next separator from `rest`, and returns it without surrounding white space.
+static struct span take(struct span *rest, char separator)
+{
+    const uint8_t *end = rest->len > 0 ? memchr(rest->ptr, separator, rest->len) : NULL;
+    struct span part = span_of(rest->ptr, end ? (size_t)(end - rest->ptr) : rest->len);
+    *rest = span_of(end ? end + 1 : rest->ptr, end ? rest->len - part.len - 1 : 0);
+    while (part.len > 0 && part.ptr[0] <= ' ') {
+        part = span_of(part.ptr + 1, part.len - 1);
+    }
+    while (part.len > 0 && part.ptr[part.len - 1] <= ' ') {
+        part.len--;
+    }
+    return part;
+}
+
+static bool is_word(struct span text, const char *word)
+{
+    return text.len == strlen(word) && strncasecmp((const char *)text.ptr, word, text.len) == 0;
+}
+
+static bool has_token(struct span list, const char *token)
+{
+    while (list.len > 0) {
+        if (is_word(take(&list, ','), token)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// Only a subprotocol that we prefer replaces the one chosen so far. Their names are case-sensitive.
+static void choose(struct span offered, const char *const *ours, const char **chosen)
+{
+    while (offered.len > 0) {
+        const struct span name = take(&offered, ',');
+        for (const char *const *p = ours; *p && *p != *chosen; p++) {
+            if (span_equal(name, span_str(*p))) {
+                *chosen = *p;
+                break;
+            }
+        }
+    }
+}
+
+int websocket_upgrade_read(struct span request, const char *const *subprotocols,
+                           struct websocket_upgrade *out)
+{
+    *out = (struct websocket_upgrade){0};
+    struct span line = take(&request, '\n');
+    const struct span method = take(&line, ' ');
+    struct span target = take(&line, ' ');
+    out->path = take(&target, '?');
+    if (!span_equal(line, span_str("HTTP/1.1"))) {
+        return 400;
+    }
+    if (!span_equal(method, span_str("GET"))) {
+        return 405;
+    }
+    bool is_upgrade = false, is_websocket = false, has_version = false;
+    while ((line = take(&request, '\n')).len > 0) {
+        const struct span name = take(&line, ':'), value = take(&line, '\n');
+        is_upgrade |= is_word(name, "Connection") && has_token(value, "upgrade");
+        is_websocket |= is_word(name, "Upgrade") && has_token(value, "websocket");
+        has_version |= is_word(name, "Sec-WebSocket-Version") && is_word(value, "13");
+        if (is_word(name, "Sec-WebSocket-Key")) {
+            out->key = value;
+        } else if (is_word(name, "Sec-WebSocket-Protocol")) {
+            choose(value, subprotocols, &out->subprotocol);
+        } else if (is_word(name, "Origin")) {
+            if (out->origin.ptr) {
+                return 400;
+            }
+            out->origin = value;
+        }
+    }
+    if (!is_upgrade || !is_websocket || !has_version) {
+        return 426;
+    }
+    return out->key.len == KEY_CHARS ? 101 : 400;
+}
+
+void websocket_upgrade_accept(struct buf *to, const struct websocket_upgrade *u)
+{
+    static const char guid[] = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+    uint8_t text[KEY_CHARS + sizeof(guid)], digest[SHA_DIGEST_LENGTH], accept[32];
+    memcpy(text, u->key.ptr, KEY_CHARS);
+    memcpy(text + KEY_CHARS, guid, sizeof(guid));
+    SHA1(text, sizeof(text) - 1, digest);
+    EVP_EncodeBlock(accept, digest, sizeof(digest));
+    buf_printf(to,
+               "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+               "Sec-WebSocket-Accept: %s\r\n",
+               (const char *)accept);
+    if (u->subprotocol) {
+        buf_printf(to, "Sec-WebSocket-Protocol: %s\r\n", u->subprotocol);
+    }
+    buf_printf(to, "\r\n");
+}
+
+void websocket_upgrade_refuse(struct buf *to, int status, const char *why)
+{
+    buf_printf(to, "HTTP/1.1 %d Refused\r\nConnection: close\r\nContent-Type: text/plain\r\n", status);
+    if (status == 426) {
+        buf_printf(to, "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n");
+    } else if (status == 405) {
+        buf_printf(to, "Allow: GET\r\n");
+    }
+    buf_printf(to, "Content-Length: %zu\r\n\r\n%s\n", strlen(why) + 1, why);
+}

@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: Apache-2.0
+// The opening handshake of WebSocket (RFC 6455, section 4.2). Any thread.
+#pragma once
+#include "node/base/buf.h"
+
+// Spans point into the request.
+struct websocket_upgrade {
+    struct span path;  // Without the query.
+    struct span key;
+    struct span origin;       // `ptr` is NULL without that header.
+    const char *subprotocol;  // The first of ours that the client offers, or NULL.
+};
+
+// Reads a request up to and including its empty line. `subprotocols` ends with NULL. Returns the HTTP status
+// of the answer: 101, 400, 405 or 426.
+int websocket_upgrade_read(struct span request, const char *const *subprotocols,
+                           struct websocket_upgrade *out);
+void websocket_upgrade_accept(struct buf *to, const struct websocket_upgrade *u);
+void websocket_upgrade_refuse(struct buf *to, int status, const char *why);

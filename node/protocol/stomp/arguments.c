@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: Apache-2.0
+// Headers as the typed arguments of queues and consumers. The broker checks their ranges.
+#include "node/base/escape.h"
+#include "node/protocol/stomp/client.h"
+#include "node/queue/policy_keys.h"
+#include <strings.h>
+
+static bool refuse(struct stomp_client *c, const char *name, struct span value, const char *expected)
+{
+    stomp_fail(c, "Invalid header", "'%s' must be %s, and not '%s'", name, expected, escape_name(value).text);
+    return false;
+}
+
+static bool is_word_in_any_case(struct span text, const char *word)
+{
+    return text.len == strlen(word) && strncasecmp((const char *)text.ptr, word, text.len) == 0;
+}
+
+bool stomp_flag(struct stomp_client *c, const struct stomp_frame *f, const char *name, bool *value)
+{
+    const struct span text = stomp_header(f, name);
+    if (!text.ptr) {
+        return true;
+    }
+    *value = is_word_in_any_case(text, "true");
+    return *value || is_word_in_any_case(text, "false") || refuse(c, name, text, "true or false");
+}
+
+bool stomp_is_durable(struct stomp_client *c, const struct stomp_frame *f, bool *value)
+{
+    return stomp_flag(c, f, "persistent", value) && stomp_flag(c, f, "durable", value);
+}
+
+static bool put_argument(struct stomp_client *c, const struct stomp_frame *f, const char *name,
+                         enum key_kind kind, struct buf *table)
+{
+    const struct span text = stomp_header(f, name);
+    if (!text.ptr) {
+        return true;
+    }
+    if (kind == KEY_FLAG) {
+        bool value = false;
+        const bool is_valid = stomp_flag(c, f, name, &value);
+        table_put_bool(table, name, value);
+        return is_valid;
+    }
+    if (kind != KEY_INTEGER) {
+        table_put_string(table, name, text);
+        return true;
+    }
+    const size_t sign = span_starts_with(text, "-");
+    uint64_t number;
+    if (!stomp_number(span_of(text.ptr + sign, text.len - sign), INT64_MAX, &number)) {
+        return refuse(c, name, text, "an integer");
+    }
+    table_put_i64(table, name, sign ? -(int64_t)number : (int64_t)number);
+    return true;
+}
+
+bool stomp_queue_arguments(struct stomp_client *c, const struct stomp_frame *f, struct buf *table)
+{
+    table->len = 0;
+    for (const struct policy_key *k = policy_keys; k->argument; k++) {
+        const bool is_of_consumer = strcmp(k->argument, "x-consumer-timeout") == 0;
+        if (!k->is_policy_only && !is_of_consumer && !put_argument(c, f, k->argument, k->kind, table)) {
+            return false;
+        }
+    }
+    struct table_value v;
+    return table_find(buf_span(table), "x-queue-type", &v) ||
+           put_argument(c, f, "x-queue-type", KEY_NAME, table);
+}
+
+// Any other text is a name such as "first", or an age, which the queue checks.
+static bool put_offset(struct stomp_client *c, struct span text, struct buf *table)
+{
+    static const char name[] = "x-stream-offset";
+    const bool is_time = span_starts_with(text, "timestamp=");
+    if (!is_time && !span_starts_with(text, "offset=")) {
+        table_put_string(table, name, text);
+        return true;
+    }
+    const size_t skipped = strlen(is_time ? "timestamp=" : "offset=");
+    uint64_t number;
+    if (!stomp_number(span_of(text.ptr + skipped, text.len - skipped), INT64_MAX, &number)) {
+        return refuse(c, name, text, "first, last, next, offset=N or timestamp=SECONDS");
+    }
+    if (is_time) {
+        table_put_timestamp(table, name, number);
+    } else {
+        table_put_i64(table, name, (int64_t)number);
+    }
+    return true;
+}
+
+static void put_filters(struct span list, struct buf *table)
+{
+    const size_t at = table_begin_array(table, "x-stream-filter");
+    for (const uint8_t *comma; (comma = memchr(list.ptr, ',', list.len));) {
+        array_put_string(table, span_of(list.ptr, (size_t)(comma - list.ptr)));
+        list = span_of(comma + 1, list.len - (size_t)(comma - list.ptr) - 1);
+    }
+    array_put_string(table, list);
+    table_end(table, at);
+}
+
+bool stomp_consumer_arguments(struct stomp_client *c, const struct stomp_frame *f, struct buf *table)
+{
+    enum { ARGUMENTS_BYTES_MAX = 64 << 10 };
+    const struct span offset = stomp_header(f, "x-stream-offset"),
+                      filters = stomp_header(f, "x-stream-filter");
+    table->len = 0;
+    if (filters.len > ARGUMENTS_BYTES_MAX) {
+        return refuse(c, "x-stream-filter", filters, "at most 64 KiB");
+    }
+    if (filters.ptr) {
+        put_filters(filters, table);
+    }
+    return (!offset.ptr || put_offset(c, offset, table)) &&
+           put_argument(c, f, "x-priority", KEY_INTEGER, table) &&
+           put_argument(c, f, "x-consumer-timeout", KEY_INTEGER, table) &&
+           put_argument(c, f, "x-stream-match-unfiltered", KEY_FLAG, table);
+}

@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the files of the STOMP server share. Owner thread: the worker's.
+#pragma once
+#include "node/session/publisher.h"
+#include "node/session/subscription.h"
+#include "node/session/topology.h"
+#include "proto/stomp/frame.h"
+
+enum {
+    STOMP_NAME_MAX = 255,          // Of a queue, an exchange or a routing key.
+    STOMP_ID_MAX = 253,            // Of a subscription or a transaction. A consumer tag has two bytes more.
+    STOMP_RECEIPT_MAX = 4096,      // Of the header `receipt`.
+    STOMP_QUEUE_WAIT_MS = 10000,   // For a queue to start or end a subscription.
+    STOMP_BUFFER_KEPT = 64 << 10,  // A larger buffer is freed when it is empty.
+};
+
+struct stomp_settings {
+    char *default_user, *default_pass;
+    char *default_vhost;  // NULL: the node's.
+    char *topic_exchange;
+    uint32_t frame_bytes_max, unauthenticated_bytes_max;
+    uint32_t login_timeout_ms;
+    bool has_cert_login, has_implicit_connect, hides_server, requeues_by_default;
+};
+
+struct stomp_service {
+    struct session_service *sessions;
+    const struct session_service_config *shared;
+    const struct node_config *node;
+    const struct stomp_settings *settings;
+    enum metrics_protocol metrics;
+    struct list due;       // stomp_client.due_link: they may go on with their input.
+    struct list partials;  // stomp_client.partial_link: they hold a large unfinished frame, the oldest first.
+    // Scratch memory.
+    struct buf unescaped, table, properties, text;
+    struct convert_buffers converted;
+};
+
+enum stomp_state {
+    STOMP_STARTING,
+    STOMP_RUNNING,
+    STOMP_FAILING,  // Its ERROR waits for the receipts of earlier frames.
+    STOMP_CLOSED,
+};
+
+enum stomp_ack { STOMP_ACK_AUTO, STOMP_ACK_CUMULATIVE, STOMP_ACK_INDIVIDUAL };
+
+struct stomp_subscription {
+    struct subscription base;
+    struct stomp_client *client;
+    struct list link;  // stomp_client.untaken, or stomp_client.ending once it has ended.
+    struct queue_wait ending;
+    uint64_t tag_base;   // A message id has the delivery's number plus this, so an old id never fits again.
+    uint64_t delivered;  // The number of the last delivery.
+    uint64_t settled;    // With STOMP_ACK_CUMULATIVE: all up to this number are.
+    struct map open;     // With STOMP_ACK_INDIVIDUAL: the numbers that are not settled.
+    uint64_t untaken_bytes;
+    enum stomp_ack ack;
+    bool has_own_queue;  // Its destination is a topic or an exchange.
+};
+
+// The receipts that wait for confirms.
+struct stomp_receipts {
+    struct buf waiting;  // For each: the first and the last number of its frame's messages, and the id.
+    size_t pos;
+    uint64_t published;  // The number of the last message.
+    uint64_t confirmed;  // All up to this number are.
+    struct map ahead;    // Later numbers that are confirmed too.
+    uint64_t rejected;   // The lowest number that a queue has refused, or 0.
+};
+
+struct stomp_client {
+    struct session session;
+    struct stomp_service *service;
+    struct client_socket *socket;
+    struct list due_link, partial_link;
+    enum stomp_state state;
+    enum stomp_version version;
+    char session_id[32];
+    struct buf vhost;  // Until it is opened.
+
+    struct buf in;
+    size_t in_pos;
+    struct stomp_scan scan;
+    uint64_t in_charged, partial_charged, received_count;
+    bool is_reading, is_held_for_memory;
+    bool is_hung_up, is_input_ended, is_broken;
+
+    // The frame that is being handled.
+    uint32_t step;  // 0 at first. The rest is up to its handler.
+    struct topology_call call;
+    bool is_logging_in;
+    struct buf receipt_id;
+    bool has_receipt;
+    uint64_t published_before;
+    struct buf queue_name;
+    struct stomp_subscription *starting;  // Its queue has not answered yet.
+    struct list ending;  // Subscriptions whose queues have not taken their messages back yet.
+
+    struct buf out, error_frame;
+    size_t out_pos;
+    uint64_t out_charged, sent_count;
+    struct list untaken;     // Subscriptions with deliveries in `out`.
+    size_t delivered_bytes;  // Of MESSAGE frames, since `out` was last empty.
+    bool is_output_full, is_starved, is_paused;
+
+    struct publisher *publisher;  // NULL unless it is running or failing.
+    bool is_publisher_full, is_blocked;
+    struct stomp_receipts receipts;
+    struct map declared;       // The names of queues that a SEND has declared.
+    struct map subscriptions;  // By consumer tag.
+    uint64_t deliveries, unacked;
+
+    struct map transactions;  // By id.
+    struct stomp_transaction *committing;
+
+    // Monotonic ns.
+    uint64_t deadline_at;  // For the login, a queue's answer or the last receipts. UINT64_MAX: none.
+    uint64_t received_at, sent_at, progress_at, check_at;
+    uint32_t beat_send_ms, beat_receive_ms;  // 0: none.
+};
+
+// A handler returns false if its frame must be handled again later. One that has failed may return either.
+typedef bool stomp_handler(struct stomp_client *c, const struct stomp_frame *f);
+
+static inline bool stomp_is_word(struct span text, const char *word)
+{
+    return span_equal(text, span_str(word));
+}
+
+static inline bool stomp_is_open(const struct stomp_client *c)
+{
+    return c->state <= STOMP_RUNNING;
+}
+
+// ---- connection.c ----
+extern const struct protocol stomp_protocol;
+void stomp_go_on(struct stomp_client *c);  // In the next turn.
+void stomp_turn(void *service);
+void stomp_answered(struct topology_call *call, const struct broker_result *r);  // Goes on, or fails.
+
+// ---- timers.c ----
+uint64_t stomp_now(const struct stomp_client *c);
+void stomp_set_deadline(struct stomp_client *c, uint32_t ms);
+void stomp_watch(struct stomp_client *c);  // It has begun to wait for something that no event may end.
+uint64_t stomp_deadline(const void *connection);
+void stomp_tick(void *connection);
+
+// ---- output.c ----
+static inline size_t stomp_output_waiting(const struct stomp_client *c)
+{
+    return c->out.len - c->out_pos;
+}
+void stomp_put(const struct stomp_client *c, struct buf *to, const char *name, struct span value);
+void stomp_output_added(struct stomp_client *c);
+void stomp_output_taken(void *connection, size_t bytes);
+// Owes the receipt that the current frame asks for, if any.
+void stomp_receipt(struct stomp_client *c);
+bool stomp_receipts_are_full(const struct stomp_client *c);
+void stomp_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected);
+// These send ERROR and close. The first two answer the current frame, and the third does not.
+void stomp_fail(struct stomp_client *c, const char *message, const char *format, ...)
+    __attribute__((format(printf, 3, 4)));
+void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text);  // With AMQP 0-9-1's reply code.
+void stomp_abort(struct stomp_client *c, const char *message, const char *text);
+void stomp_close(struct stomp_client *c);  // After the ERROR that waits, if there is one.
+
+// ---- connect.c ----
+extern const struct session_protocol stomp_sessions[2][STOMP_1_2 + 1];  // By is_websocket and version.
+stomp_handler stomp_connect, stomp_disconnect;
+bool stomp_connect_implicitly(struct stomp_client *c);
+
+// ---- destination.c ----
+enum stomp_destination_kind {
+    STOMP_QUEUE,           // It is declared.
+    STOMP_EXISTING_QUEUE,  // /amq/queue/ and /reply-queue/
+    STOMP_EXCHANGE,        // /exchange/ and /topic/
+};
+struct stomp_destination {
+    enum stomp_destination_kind kind;
+    struct span exchange, key;  // A queue's name is the key. They point into the struct.
+    uint8_t exchange_bytes[STOMP_NAME_MAX], key_bytes[STOMP_NAME_MAX];
+};
+// The functions that return a bool have failed the connection if it is false.
+bool stomp_destination_read(struct stomp_client *c, const struct stomp_frame *f,
+                            struct stomp_destination *out);
+void stomp_destination_put(const struct stomp_service *s, struct span exchange, struct span key,
+                           struct buf *to);
+bool stomp_is_destination(struct span text);
+void stomp_random_name(const struct stomp_service *s, const char *prefix, struct buf *to);
+// Starts to declare the queue that a frame asks for, and leaves its name in `queue_name`.
+void stomp_declare(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d);
+
+// ---- arguments.c ----
+// Leaves `*value` alone if the header is absent.
+bool stomp_flag(struct stomp_client *c, const struct stomp_frame *f, const char *name, bool *value);
+bool stomp_is_durable(struct stomp_client *c, const struct stomp_frame *f, bool *value);  // Likewise.
+// These overwrite `table`.
+bool stomp_queue_arguments(struct stomp_client *c, const struct stomp_frame *f, struct buf *table);
+bool stomp_consumer_arguments(struct stomp_client *c, const struct stomp_frame *f, struct buf *table);
+
+// ---- properties.c ----
+// The result lies in the service's scratch memory. `reply_queue` replaces reply-to, unless it is empty.
+bool stomp_properties_read(struct stomp_client *c, const struct stomp_frame *f, struct span reply_queue,
+                           struct span *out);
+void stomp_properties_put(struct stomp_client *c, struct span header);
+
+// ---- send.c ----
+stomp_handler stomp_send;
+
+// ---- subscribe.c ----
+stomp_handler stomp_subscribe, stomp_unsubscribe;
+struct stomp_subscription *stomp_subscription_find(struct stomp_client *c, const char *prefix,
+                                                   struct span id);
+// Starts the private subscription to `queue_name` for a /temp-queue/ destination.
+void stomp_subscribe_to_replies(struct stomp_client *c, struct span destination);
+// If `waits`, those that their queues have not caught up with go to the list `ending`.
+void stomp_subscriptions_end(struct stomp_client *c, bool waits);
+void stomp_subscriptions_stop_waiting(struct stomp_client *c);
+
+// ---- deliver.c ----
+stomp_handler stomp_acknowledge;
+void stomp_deliver(struct subscription *base, const struct queue_message *m);
+bool stomp_takes(struct subscription *base, uint64_t bytes);
+void stomp_deliveries_taken(struct stomp_client *c);
+void stomp_update_pause(struct stomp_client *c);  // Pauses or resumes the subscriptions.
+
+// ---- transaction.c ----
+stomp_handler stomp_begin, stomp_commit, stomp_roll_back;
+// Keeps a frame that has the header `transaction` until the commit.
+void stomp_transaction_add(struct stomp_client *c, const struct stomp_frame *f, struct span bytes);
+// The next frame of the transaction that is being committed. It is empty at the end.
+struct span stomp_commit_peek(const struct stomp_client *c);
+void stomp_commit_advance(struct stomp_client *c);
+void stomp_commit_end(struct stomp_client *c);
+void stomp_transactions_free(struct stomp_client *c);

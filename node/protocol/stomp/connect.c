@@ -1,0 +1,255 @@
+// SPDX-License-Identifier: Apache-2.0
+// CONNECT and DISCONNECT, and what node/session asks of a STOMP connection.
+#include "node/base/version.h"
+#include "node/config/config.h"
+#include "node/protocol/stomp/client.h"
+#include <stdio.h>
+
+static const char *const version_names[] = {"1.0", "1.1", "1.2"};
+
+static struct stomp_client *client_of(const struct session *session)
+{
+    return container_of(session, struct stomp_client, session);
+}
+
+// ---- logging in ----
+
+static struct span take_item(struct span *list)
+{
+    const uint8_t *comma = memchr(list->ptr, ',', list->len);
+    struct span item = span_of(list->ptr, comma ? (size_t)(comma - list->ptr) : list->len);
+    *list = span_of(comma ? comma + 1 : list->ptr, comma ? list->len - item.len - 1 : 0);
+    while (item.len > 0 && item.ptr[0] == ' ') {
+        item = span_of(item.ptr + 1, item.len - 1);
+    }
+    return item;
+}
+
+static bool choose_version(struct stomp_client *c, struct span offered)
+{
+    int best = offered.ptr ? -1 : STOMP_1_0;
+    while (offered.len > 0) {
+        const struct span name = take_item(&offered);
+        for (int v = best + 1; v <= STOMP_1_2; v++) {
+            best = stomp_is_word(name, version_names[v]) ? v : best;
+        }
+    }
+    if (best < 0) {
+        stomp_fail(c, "Version mismatch", "the supported versions are 1.0, 1.1 and 1.2");
+        return false;
+    }
+    c->version = (enum stomp_version)best;
+    c->session.protocol = &stomp_sessions[c->session.peer.is_websocket][best];
+    return true;
+}
+
+static uint32_t whole_seconds(uint64_t ms)
+{
+    return ms == 0 ? 0 : ms < 1000 ? 1000 : (uint32_t)(ms - ms % 1000);
+}
+
+static bool read_heartbeats(struct stomp_client *c, struct span text, uint32_t *send_ms, uint32_t *receive_ms)
+{
+    uint64_t sends = 0, expects = 0;
+    if (text.ptr && (!stomp_number(take_item(&text), UINT32_MAX, &sends) ||
+                     !stomp_number(take_item(&text), UINT32_MAX, &expects) || text.len > 0)) {
+        stomp_fail(c, "Invalid header", "'heart-beat' must be two numbers with a comma between them");
+        return false;
+    }
+    *send_ms = whole_seconds(expects);
+    *receive_ms = whole_seconds(sends);
+    return true;
+}
+
+static void on_full(void *ctx, bool is_full)
+{
+    struct stomp_client *c = ctx;
+    c->is_publisher_full = is_full;
+    if (!is_full) {
+        stomp_go_on(c);
+    }
+}
+
+static void login_done(struct session *session, enum login_result result)
+{
+    struct stomp_client *c = client_of(session);
+    c->is_logging_in = result == LOGIN_PENDING;
+    if (c->is_logging_in || !stomp_is_open(c)) {
+        return;
+    }
+    metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    struct session_error error = {.text = "the login was refused; the server's log has the reason"};
+    if (result != LOGIN_OK || !session_open(session, buf_span(&c->vhost), &error)) {
+        stomp_fail(c, "Bad CONNECT", "%s", error.text);
+        return;
+    }
+    buf_deinit(&c->vhost);
+    c->publisher =
+        publisher_create(session->service, &(struct publisher_config){.vhost = session->vhost_name,
+                                                                      .user = session_caller(session),
+                                                                      .protocol = c->service->metrics,
+                                                                      .confirmed = stomp_confirmed,
+                                                                      .full = on_full,
+                                                                      .ctx = c});
+    struct buf id = {0};
+    stomp_random_name(c->service, "session-", &id);
+    snprintf(c->session_id, sizeof(c->session_id), "%.*s", SPAN_TEXT(buf_span(&id)));
+    buf_deinit(&id);
+    c->state = STOMP_RUNNING;
+    c->deadline_at = UINT64_MAX;
+    stomp_go_on(c);
+}
+
+// The spans have no `ptr` where the client has named nothing.
+static void log_in(struct stomp_client *c, struct span vhost, struct span user, struct span password)
+{
+    const struct stomp_settings *settings = c->service->settings;
+    const struct client_peer *peer = &c->session.peer;
+    if (peer->is_over_limit) {
+        stomp_fail(c, "Bad CONNECT", "the limit of %u connections on this port is reached",
+                   peer->connections_max);
+        return;
+    }
+    const char *fallback =
+        settings->default_vhost ? settings->default_vhost : c->service->node->default_vhost;
+    buf_span_bytes(&c->vhost, vhost.ptr ? vhost : span_str(fallback));
+    if (!user.ptr && settings->has_cert_login && peer->tls && peer->tls->login_name) {
+        login_done(&c->session, session_login_certificate(&c->session));
+        return;
+    }
+    // The default password goes with the default user only.
+    password = password.ptr ? password : span_str(user.ptr ? "" : settings->default_pass);
+    user = user.ptr ? user : span_str(settings->default_user);
+    login_done(&c->session, session_login_password(&c->session, user, password));
+}
+
+bool stomp_connect_implicitly(struct stomp_client *c)
+{
+    if (c->service->settings->has_implicit_connect) {
+        log_in(c, (struct span){0}, (struct span){0}, (struct span){0});
+    } else {
+        stomp_fail(c, "Illegal command", "the first frame must be CONNECT");
+    }
+    return c->state == STOMP_RUNNING;
+}
+
+bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
+{
+    uint32_t send_ms, receive_ms;
+    if (c->step == 0 && c->state != STOMP_STARTING) {
+        stomp_fail(c, "Bad CONNECT", "the client is connected already");
+        return true;
+    }
+    if (!choose_version(c, stomp_header(f, "accept-version")) ||
+        !read_heartbeats(c, stomp_header(f, "heart-beat"), &send_ms, &receive_ms)) {
+        return true;
+    }
+    if (c->step++ == 0) {
+        log_in(c, stomp_header(f, "host"), stomp_header(f, "login"), stomp_header(f, "passcode"));
+    }
+    if (c->state != STOMP_RUNNING) {
+        return false;
+    }
+    c->beat_send_ms = send_ms;
+    c->beat_receive_ms = receive_ms;
+    stomp_put_command(&c->out, "CONNECTED");
+    if (!c->service->settings->hides_server) {
+        buf_printf(&c->out, "server:RabbitMQ/%s\n", RABBITMQ_VERSION);
+    }
+    buf_printf(&c->out, "session:%s\nheart-beat:%u,%u\nversion:%s\n", c->session_id, send_ms, receive_ms,
+               version_names[c->version]);
+    stomp_put_body(&c->out, (struct span){0});
+    stomp_output_added(c);
+    return true;
+}
+
+// The receipt says that all earlier frames have taken effect, and that the exclusive queues are gone.
+bool stomp_disconnect(struct stomp_client *c, const struct stomp_frame *f)
+{
+    (void)f;
+    if (c->step == 0) {
+        c->step++;
+        stomp_subscriptions_end(c, true);
+    }
+    if (!list_is_empty(&c->ending) || c->receipts.confirmed < c->receipts.published) {
+        return false;
+    }
+    if (c->step++ == 1 && topology_release(&c->call, &c->session, stomp_answered)) {
+        return false;
+    }
+    stomp_receipt(c);
+    stomp_close(c);
+    return true;
+}
+
+// ---- the session ----
+
+static void describe(const struct session *session, struct session_details *out)
+{
+    const struct stomp_client *c = client_of(session);
+    out->state = c->state == STOMP_STARTING ? "starting"
+                 : !stomp_is_open(c)        ? "closing"
+                 : c->is_blocked            ? "blocked"
+                 : c->is_publisher_full     ? "flow"
+                                            : "running";
+    out->frame_max = c->service->settings->frame_bytes_max;
+    out->heartbeat_s = c->beat_receive_ms / 1000;
+    out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
+    out->send_oct = session->bytes.totals[HISTORY_SENT];
+    out->recv_cnt = c->received_count;
+    out->send_cnt = c->sent_count;
+    out->send_pend = stomp_output_waiting(c);
+}
+
+static void close_session(struct session *session, const char *reason)
+{
+    stomp_abort(client_of(session), "connection_forced", reason);
+    stomp_close(client_of(session));
+}
+
+static void access_changed(struct session *session)
+{
+    struct stomp_client *c = client_of(session);
+    struct session_error error;
+    struct stomp_subscription *s;
+    for (uint32_t pos = 0; (s = map_next(&c->subscriptions, &pos, NULL, NULL));) {
+        if (!subscription_is_allowed(&s->base, &error)) {
+            stomp_abort(c, "access_refused", error.text);
+            return;
+        }
+    }
+}
+
+static void alarms_changed(struct session *session, uint32_t alarms)
+{
+    (void)alarms;
+    stomp_update_pause(client_of(session));
+    stomp_go_on(client_of(session));
+}
+
+static void cursor_open(struct channel_cursor *at, const struct session *session)
+{
+    map_cursor_open(&at->consumers, &client_of(session)->subscriptions);
+}
+
+static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
+                        void *ctx)
+{
+    (void)on_channel;
+    const struct stomp_subscription *s = map_cursor_next(&at->consumers);
+    if (s) {
+        subscription_list(&s->base, NULL, on_consumer, ctx);
+    }
+    return s != NULL;
+}
+
+// clang-format off
+#define SESSION(title) \
+    {.name = (title), .describe = describe, .close = close_session, .login_done = login_done, \
+     .access_changed = access_changed, .alarms_changed = alarms_changed, .cursor_open = cursor_open, \
+     .cursor_step = cursor_step}
+// clang-format on
+const struct session_protocol stomp_sessions[2][STOMP_1_2 + 1] = {
+    {SESSION("STOMP 1.0"), SESSION("STOMP 1.1"), SESSION("STOMP 1.2")},
+    {SESSION("Web STOMP 1.0"), SESSION("Web STOMP 1.1"), SESSION("Web STOMP 1.2")},
+};

@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+// MESSAGE, ACK and NACK. A message's id is "TAG@@SESSION@@NUMBER", with the consumer tag of its subscription.
+#include "node/base/escape.h"
+#include "node/protocol/stomp/client.h"
+#include <inttypes.h>
+
+enum { ALARM_UNACKED_MAX = 10000 };  // During a memory alarm, a connection with so many gets no more.
+
+void stomp_update_pause(struct stomp_client *c)
+{
+    const bool has_too_many = c->unacked >= ALARM_UNACKED_MAX &&
+                              (session_service_alarms(c->service->sessions) & SESSION_ALARM_MEMORY);
+    const bool is_paused = c->is_output_full || c->is_starved || c->is_hung_up || has_too_many;
+    if (is_paused != c->is_paused) {
+        c->is_paused = is_paused;
+        struct stomp_subscription *s;
+        for (uint32_t pos = 0; (s = map_next(&c->subscriptions, &pos, NULL, NULL));) {
+            subscription_pause(&s->base, is_paused);
+        }
+    }
+}
+
+bool stomp_takes(struct subscription *base, uint64_t bytes)
+{
+    struct stomp_client *c = container_of(base, struct stomp_subscription, base)->client;
+    const uint64_t left = budget_left(c->service->shared->budget, BUDGET_OUTPUT);
+    if (bytes >= QUEUE_LARGE_DELIVERY_BYTES && left == 0) {
+        c->is_starved = true;
+        stomp_update_pause(c);
+        stomp_watch(c);
+        return false;
+    }
+    return !c->is_hung_up && (!c->is_output_full || stomp_output_waiting(c) < left);
+}
+
+void stomp_deliveries_taken(struct stomp_client *c)
+{
+    c->delivered_bytes = 0;
+    for (struct list *item; (item = list_pop(&c->untaken));) {
+        struct stomp_subscription *s = list_entry(item, struct stomp_subscription, link);
+        subscription_taken(&s->base, s->untaken_bytes);
+        s->untaken_bytes = 0;
+    }
+}
+
+static void put_delivery_headers(struct stomp_subscription *s, const struct queue_message *m)
+{
+    struct stomp_client *c = s->client;
+    const struct span tag = s->base.tag;
+    struct buf *text = &c->service->text;
+    if (!span_starts_with(tag, "Q_")) {
+        stomp_put(c, &c->out, "subscription", span_of(tag.ptr + 2, tag.len - 2));
+    }
+    text->len = 0;
+    stomp_destination_put(c->service, m->exchange, m->routing_key, text);
+    stomp_put(c, &c->out, "destination", buf_span(text));
+    text->len = 0;
+    buf_span_bytes(text, tag);
+    buf_printf(text, "@@%s@@%" PRIu64, c->session_id, s->tag_base + m->number);
+    stomp_put(c, &c->out, "message-id", buf_span(text));
+    if (c->version == STOMP_1_2 && s->ack != STOMP_ACK_AUTO) {
+        stomp_put(c, &c->out, "ack", buf_span(text));
+    }
+    stomp_put(c, &c->out, "redelivered",
+              span_str(m->acquired_count > 0 || m->was_delivered ? "true" : "false"));
+}
+
+void stomp_deliver(struct subscription *base, const struct queue_message *m)
+{
+    struct stomp_subscription *s = container_of(base, struct stomp_subscription, base);
+    struct stomp_client *c = s->client;
+    struct stomp_service *service = c->service;
+    s->delivered = m->number;
+    s->untaken_bytes += m->body.len;
+    if (list_is_empty(&s->link)) {
+        list_add_tail(&c->untaken, &s->link);
+    }
+    if (s->ack == STOMP_ACK_INDIVIDUAL) {
+        map_put(&s->open, m->number, s);
+    }
+    c->deliveries++;
+    c->unacked += s->ack != STOMP_ACK_AUTO;
+    struct queue_message converted;
+    m = queue_message_converted(m, &service->converted, &converted);
+    const bool has_counts = queue_type_traits(base->type)->has_delivery_counts;
+    const size_t before = c->out.len;
+    stomp_put_command(&c->out, "MESSAGE");
+    put_delivery_headers(s, m);
+    stomp_properties_put(c, has_counts ? message_with_counts(m->header, m->acquired_count, m->delivery_count,
+                                                             &service->table, &service->properties)
+                                       : m->header);
+    stomp_put_body(&c->out, m->body);
+    c->delivered_bytes += c->out.len - before;
+    stomp_output_added(c);
+    if (c->unacked >= ALARM_UNACKED_MAX) {
+        stomp_update_pause(c);
+    }
+}
+
+// ---- ACK and NACK ----
+
+// Returns NULL unless the id is that of a delivery on this connection whose subscription still exists.
+static struct stomp_subscription *find_delivery(struct stomp_client *c, struct span id, uint64_t *number)
+{
+    const uint8_t *last_at = memrchr(id.ptr, '@', id.len);
+    const size_t digits_at = last_at ? (size_t)(last_at - id.ptr) + 1 : 0,
+                 session_len = strlen(c->session_id);
+    if (digits_at < session_len + 4) {
+        return NULL;
+    }
+    const size_t tag_len = digits_at - session_len - 4;
+    struct stomp_subscription *s = map_get_bytes(&c->subscriptions, span_of(id.ptr, tag_len));
+    if (!s || memcmp(id.ptr + tag_len + 2, c->session_id, session_len) != 0 ||
+        !stomp_number(span_of(id.ptr + digits_at, id.len - digits_at), s->tag_base + s->delivered, number) ||
+        *number <= s->tag_base) {
+        return NULL;
+    }
+    *number -= s->tag_base;
+    return s;
+}
+
+static bool settle(struct stomp_subscription *s, uint64_t number, enum queue_settle how)
+{
+    uint64_t first = number;
+    if (s->ack == STOMP_ACK_CUMULATIVE && number > s->settled) {
+        first = s->settled + 1;
+        s->settled = number;
+    } else if (!map_remove(&s->open, number)) {
+        return false;
+    }
+    s->client->unacked -= number - first + 1;
+    subscription_settle(&s->base, first, number, how);
+    stomp_update_pause(s->client);
+    return true;
+}
+
+bool stomp_acknowledge(struct stomp_client *c, const struct stomp_frame *f)
+{
+    const char *name = c->version == STOMP_1_2 ? "id" : "message-id";
+    const struct span id = stomp_header(f, name);
+    bool requeues = c->service->settings->requeues_by_default;
+    if (!id.ptr) {
+        stomp_fail(c, "Missing header", "%.*s must have the header '%s'", SPAN_TEXT(f->command), name);
+    } else if (stomp_flag(c, f, "requeue", &requeues)) {
+        const enum queue_settle how = stomp_is_word(f->command, "ACK") ? QUEUE_ACK
+                                      : requeues                       ? QUEUE_RELEASE
+                                                                       : QUEUE_DISCARD;
+        uint64_t number;
+        struct stomp_subscription *s = find_delivery(c, id, &number);
+        if (!s || !settle(s, number, how)) {
+            stomp_fail(c, "precondition_failed", "no message '%s' waits for an acknowledgement",
+                       escape_name(id).text);
+        }
+    }
+    return true;
+}

@@ -1,0 +1,217 @@
+// SPDX-License-Identifier: Apache-2.0
+// Destinations, and the queues that SEND and SUBSCRIBE declare for them.
+#include "node/base/escape.h"
+#include "node/base/utf8.h"
+#include "node/protocol/stomp/client.h"
+#include <openssl/evp.h>
+
+static const char SUBSCRIPTION_PREFIX[] = "stomp-subscription-";
+enum { NAME_BITS_BYTES = 16 };  // Of an MD5, and of a random name.
+
+static bool cut_prefix(struct span *text, const char *prefix)
+{
+    const bool has_it = span_starts_with(*text, prefix);
+    if (has_it) {
+        *text = span_of(text->ptr + strlen(prefix), text->len - strlen(prefix));
+    }
+    return has_it;
+}
+
+// A slash in a name is written %2F.
+static bool read_name(struct span text, uint8_t to[STOMP_NAME_MAX], struct span *out)
+{
+    size_t len = 0;
+    while (text.len > 0) {
+        if (len == STOMP_NAME_MAX || text.ptr[0] == '/') {
+            return false;
+        }
+        if (text.ptr[0] == '%' && cut_prefix(&text, "%2F")) {
+            to[len++] = '/';
+        } else {
+            to[len++] = text.ptr[0];
+            text = span_of(text.ptr + 1, text.len - 1);
+        }
+    }
+    *out = span_of(to, len);
+    return true;
+}
+
+static bool read_exchange(struct span text, struct stomp_destination *out)
+{
+    const uint8_t *slash = memchr(text.ptr, '/', text.len);
+    const size_t len = slash ? (size_t)(slash - text.ptr) : text.len;
+    return read_name(span_of(text.ptr, len), out->exchange_bytes, &out->exchange) && len > 0 &&
+           (!slash || read_name(span_of(slash + 1, text.len - len - 1), out->key_bytes, &out->key));
+}
+
+static bool parse(const struct stomp_service *s, struct span text, struct stomp_destination *out)
+{
+    out->exchange = out->key = span_str("");
+    out->kind = STOMP_EXCHANGE;
+    if (cut_prefix(&text, "/exchange/")) {
+        return read_exchange(text, out);
+    }
+    if (cut_prefix(&text, "/reply-queue/")) {  // The name is a reply-to property, slashes and all.
+        out->kind = STOMP_EXISTING_QUEUE;
+        out->key = text;
+        return text.len > 0 && text.len <= STOMP_NAME_MAX;
+    }
+    if (cut_prefix(&text, "/topic/")) {
+        out->exchange = span_str(s->settings->topic_exchange);
+    } else if (cut_prefix(&text, "/amq/queue/")) {
+        out->kind = STOMP_EXISTING_QUEUE;
+    } else {
+        out->kind = STOMP_QUEUE;
+        cut_prefix(&text, "/queue/");
+    }
+    return text.len > 0 && read_name(text, out->key_bytes, &out->key);
+}
+
+bool stomp_destination_read(struct stomp_client *c, const struct stomp_frame *f,
+                            struct stomp_destination *out)
+{
+    const struct span text = stomp_header(f, "destination");
+    if (!text.ptr) {
+        stomp_fail(c, "Missing destination", "%.*s must have the header 'destination'",
+                   SPAN_TEXT(f->command));
+    } else if (!parse(c->service, text, out)) {
+        stomp_fail(
+            c, "Invalid destination",
+            "'%s' is not /queue/Q, /amq/queue/Q, /reply-queue/Q, /topic/K, /exchange/X or /exchange/X/K "
+            "with names of at most 255 bytes, in which a slash is written %%2F",
+            escape_name(text).text);
+    }
+    return stomp_is_open(c);
+}
+
+bool stomp_is_destination(struct span text)
+{
+    static const char *const prefixes[] = {"/queue/", "/topic/", "/exchange/", "/amq/queue/",
+                                           "/reply-queue/"};
+    for (size_t i = 0; i < sizeof(prefixes) / sizeof(prefixes[0]); i++) {
+        if (span_starts_with(text, prefixes[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void put_name(struct buf *to, struct span name)
+{
+    buf_u8(to, '/');
+    for (size_t i = 0; i < name.len; i++) {
+        if (name.ptr[i] == '/') {
+            buf_span_bytes(to, span_str("%2F"));
+        } else {
+            buf_u8(to, name.ptr[i]);
+        }
+    }
+}
+
+void stomp_destination_put(const struct stomp_service *s, struct span exchange, struct span key,
+                           struct buf *to)
+{
+    if (exchange.len == 0 || stomp_is_word(exchange, s->settings->topic_exchange)) {
+        buf_span_bytes(to, span_str(exchange.len == 0 ? "/queue" : "/topic"));
+        put_name(to, key);
+        return;
+    }
+    buf_span_bytes(to, span_str("/exchange"));
+    put_name(to, exchange);
+    if (key.len > 0) {
+        put_name(to, key);
+    }
+}
+
+// ---- the names of queues ----
+
+// In base64url without padding.
+static void put_encoded(struct buf *to, const char *prefix, const uint8_t bits[NAME_BITS_BYTES])
+{
+    uint8_t text[32];
+    EVP_EncodeBlock(text, bits, NAME_BITS_BYTES);
+    buf_span_bytes(to, span_str(prefix));
+    for (const uint8_t *at = text; *at != '='; at++) {
+        buf_u8(to, *at == '+' ? '-' : *at == '/' ? '_' : *at);
+    }
+}
+
+void stomp_random_name(const struct stomp_service *s, const char *prefix, struct buf *to)
+{
+    uint8_t bits[NAME_BITS_BYTES];
+    s->shared->random(bits, sizeof(bits));
+    put_encoded(to, prefix, bits);
+}
+
+static void put_erlang_string(struct buf *to, struct span text)
+{
+    buf_u8(to, text.len > 0 ? 0x6b : 0x6a);
+    if (text.len > 0) {
+        buf_u16be(to, (uint16_t)text.len);
+        buf_span_bytes(to, text);
+    }
+}
+
+// RabbitMQ's name, so that imported definitions fit: the MD5 of the pair in Erlang's external term format.
+static void put_durable_name(struct buf *to, struct span key, struct span id)
+{
+    struct buf term = {0};
+    buf_bytes(&term, "\x83\x68\x02", 3);
+    put_erlang_string(&term, key);
+    put_erlang_string(&term, id);
+    uint8_t digest[EVP_MAX_MD_SIZE];
+    const int is_done = EVP_Digest(term.ptr, term.len, digest, NULL, EVP_md5(), NULL);
+    buf_deinit(&term);
+    if (is_done) {
+        put_encoded(to, SUBSCRIPTION_PREFIX, digest);
+    }
+}
+
+static bool name_queue(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d,
+                       bool is_durable)
+{
+    const struct span chosen = stomp_header(f, "x-queue-name"), id = stomp_header(f, "id");
+    c->queue_name.len = 0;
+    if (d->kind == STOMP_QUEUE) {
+        buf_span_bytes(&c->queue_name, d->key);
+    } else if (is_durable && !id.ptr) {
+        stomp_fail(c, "Missing header", "a durable subscription must have the header 'id'");
+    } else if (chosen.ptr) {
+        buf_span_bytes(&c->queue_name, chosen);
+    } else if (is_durable) {
+        put_durable_name(&c->queue_name, d->key, id);
+    } else {
+        stomp_random_name(c->service, SUBSCRIPTION_PREFIX, &c->queue_name);
+    }
+    const struct span name = buf_span(&c->queue_name);
+    if (name.len == 0 || name.len > STOMP_NAME_MAX || !utf8_is_valid(name)) {
+        stomp_fail(c, "Invalid header", "the name of a queue must have 1 to 255 bytes of UTF-8");
+    }
+    return stomp_is_open(c);
+}
+
+void stomp_declare(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d)
+{
+    const bool is_own = d->kind == STOMP_EXCHANGE;
+    struct broker_queue_declare q = {.is_durable = !is_own, .is_auto_delete = is_own};
+    // On SEND, `persistent` is about the message alone.
+    const bool is_read = stomp_is_word(f->command, "SEND") ? stomp_flag(c, f, "durable", &q.is_durable)
+                                                           : stomp_is_durable(c, f, &q.is_durable);
+    if (!is_read || !name_queue(c, f, d, q.is_durable)) {
+        return;
+    }
+    q.is_exclusive = is_own && !q.is_durable;
+    if (!stomp_flag(c, f, "auto-delete", &q.is_auto_delete) ||
+        !stomp_flag(c, f, "exclusive", &q.is_exclusive) || !stomp_queue_arguments(c, f, &c->service->table)) {
+        return;
+    }
+    const struct span type_name = stomp_header(f, "x-queue-type");
+    enum queue_type type;
+    if (type_name.ptr && queue_type_parse(type_name, &type) && !queue_type_traits(type)->can_be_temporary) {
+        q.is_durable = true;
+        q.is_exclusive = false;
+    }
+    q.name = buf_span(&c->queue_name);
+    q.arguments = buf_span(&c->service->table);
+    topology_queue_declare(&c->call, &c->session, q, stomp_answered);
+}

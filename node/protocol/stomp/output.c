@@ -1,0 +1,252 @@
+// SPDX-License-Identifier: Apache-2.0
+// What goes to a STOMP client: the output buffer with its flow control, receipts, and the final ERROR.
+#include "node/base/escape.h"
+#include "node/base/limits.h"
+#include "node/base/log.h"
+#include "node/base/reader.h"
+#include "node/protocol/stomp/client.h"
+#include <stdarg.h>
+#include <stdio.h>
+
+enum {
+    RECEIPTS_BYTES_MAX = 1 << 20,  // Waiting for confirms, and likewise waiting for the client to read them.
+    CONFIRMS_AHEAD_MAX = 16384,
+    ERROR_WAIT_MS = 5000,
+};
+
+void stomp_put(const struct stomp_client *c, struct buf *to, const char *name, struct span value)
+{
+    stomp_put_header(to, c->version, span_str(name), value);
+}
+
+// ---- the buffer ----
+
+static size_t window(const struct stomp_client *c)
+{
+    const uint64_t share =
+        budget_window(c->service->shared->budget, BUDGET_OUTPUT, LIMIT_CONNECTION_OUTPUT_BYTES);
+    return share > BUDGET_WINDOW_MIN ? share : BUDGET_WINDOW_MIN;
+}
+
+static void charge(struct stomp_client *c)
+{
+    budget_set(c->service->shared->budget, BUDGET_OUTPUT, &c->out_charged,
+               c->out.cap + c->receipts.waiting.cap);
+}
+
+void stomp_output_added(struct stomp_client *c)
+{
+    if (c->is_broken) {
+        c->out.len = c->out_pos = 0;
+    }
+    charge(c);
+    client_socket_want_flush(c->socket);
+    if (!c->is_output_full && stomp_output_waiting(c) >= window(c)) {
+        c->is_output_full = true;
+        c->sent_at = stomp_now(c);  // From now on the client must read.
+        stomp_update_pause(c);
+        stomp_watch(c);
+    }
+}
+
+void stomp_output_taken(void *connection, size_t bytes)
+{
+    struct stomp_client *c = connection;
+    c->out_pos += bytes;
+    c->sent_count++;
+    c->sent_at = stomp_now(c);
+    session_count_bytes(&c->session, HISTORY_SENT, bytes);
+    if (c->out_pos >= stomp_output_waiting(c)) {
+        buf_consume(&c->out, c->out_pos);
+        c->out_pos = 0;
+    }
+    if (c->out.len > 0) {
+        return;
+    }
+    const bool is_tight = budget_is_tight(c->service->shared->budget, BUDGET_OUTPUT);
+    buf_shrink(&c->out, is_tight ? 0 : STOMP_BUFFER_KEPT);
+    charge(c);
+    c->is_output_full = false;
+    stomp_deliveries_taken(c);
+    stomp_update_pause(c);
+    if (!c->is_reading) {
+        stomp_go_on(c);
+    }
+}
+
+// ---- errors ----
+
+static void put_error(struct stomp_client *c, const char *message, const char *text, struct span receipt_id)
+{
+    struct buf *to = &c->error_frame;
+    to->len = 0;
+    stomp_put_command(to, "ERROR");
+    stomp_put(c, to, "message", span_str(message));
+    if (receipt_id.ptr) {
+        stomp_put(c, to, "receipt-id", receipt_id);
+    }
+    stomp_put(c, to, "content-type", span_str("text/plain"));
+    stomp_put(c, to, "version", span_str("1.0,1.1,1.2"));
+    stomp_put_body(to, span_str(text));
+    log_info("connection %s: closing: %s: %s", c->session.name, message, escape_name(span_str(text)).text);
+}
+
+static void stop_work(struct stomp_client *c)
+{
+    topology_abandon(&c->call);
+    stomp_subscriptions_end(c, false);
+    stomp_go_on(c);  // Frees the input.
+}
+
+void stomp_close(struct stomp_client *c)
+{
+    if (c->state != STOMP_CLOSED) {
+        c->state = STOMP_CLOSED;
+        stop_work(c);
+        session_end(&c->session);
+        buf_span_bytes(&c->out, buf_span(&c->error_frame));
+        stomp_output_added(c);
+        client_socket_close(c->socket, false);
+    }
+}
+
+// The receipts of earlier frames still go out, so that the client knows which of its messages were taken.
+static void fail(struct stomp_client *c, const char *message, const char *text, struct span receipt_id)
+{
+    if (!stomp_is_open(c)) {
+        return;
+    }
+    put_error(c, message, text, receipt_id);
+    if (c->receipts.waiting.len == 0) {
+        stomp_close(c);
+        return;
+    }
+    c->state = STOMP_FAILING;
+    stop_work(c);
+    stomp_set_deadline(c, ERROR_WAIT_MS);
+}
+
+void stomp_fail(struct stomp_client *c, const char *message, const char *format, ...)
+{
+    char text[1200];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof(text), format, args);
+    va_end(args);
+    const struct span id = c->receipt_id.len > 0 ? buf_span(&c->receipt_id) : span_str("");
+    fail(c, message, text, c->has_receipt ? id : (struct span){0});
+}
+
+void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text)
+{
+    static const struct {
+        uint16_t code;
+        const char *name;
+    } names[] = {{320, "connection_forced"}, {403, "access_refused"},      {404, "not_found"},
+                 {405, "resource_locked"},   {406, "precondition_failed"}, {503, "command_invalid"},
+                 {506, "resource_error"},    {530, "not_allowed"},         {540, "not_implemented"}};
+    const char *name = "internal_error";
+    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
+        name = names[i].code == code ? names[i].name : name;
+    }
+    stomp_fail(c, name, "%s", text);
+}
+
+void stomp_abort(struct stomp_client *c, const char *message, const char *text)
+{
+    fail(c, message, text, (struct span){0});
+}
+
+// ---- receipts ----
+
+static void put_receipt(struct stomp_client *c, struct span id)
+{
+    stomp_put_command(&c->out, "RECEIPT");
+    stomp_put(c, &c->out, "receipt-id", id);
+    stomp_put_body(&c->out, (struct span){0});
+}
+
+void stomp_receipt(struct stomp_client *c)
+{
+    struct stomp_receipts *r = &c->receipts;
+    if (!c->has_receipt || !stomp_is_open(c)) {
+        return;
+    }
+    c->has_receipt = false;
+    if (r->confirmed == r->published) {
+        put_receipt(c, buf_span(&c->receipt_id));
+        stomp_output_added(c);
+        return;
+    }
+    buf_u64(&r->waiting, c->published_before + 1);
+    buf_u64(&r->waiting, r->published);
+    buf_str16(&r->waiting, buf_span(&c->receipt_id));
+    charge(c);
+}
+
+// Deliveries stop when the output is full, so only receipts can take it far beyond that.
+bool stomp_receipts_are_full(const struct stomp_client *c)
+{
+    const struct stomp_receipts *r = &c->receipts;
+    const bool is_spent = budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT);
+    const size_t most = is_spent ? BUDGET_WINDOW_MIN : RECEIPTS_BYTES_MAX;
+    return r->waiting.len - r->pos > most || map_count(&r->ahead) > CONFIRMS_AHEAD_MAX ||
+           stomp_output_waiting(c) > c->delivered_bytes + most;
+}
+
+// Sends the receipts that are due. Returns the id of the one that the next unconfirmed message belongs to.
+static struct span send_receipts(struct stomp_client *c)
+{
+    struct stomp_receipts *r = &c->receipts;
+    if (r->pos >= r->waiting.len - r->pos && r->pos > 0) {
+        buf_consume(&r->waiting, r->pos);
+        r->pos = 0;
+    }
+    while (r->pos < r->waiting.len) {
+        struct reader entry = reader_of(span_of(r->waiting.ptr + r->pos, r->waiting.len - r->pos));
+        const uint64_t first = reader_u64(&entry), last = reader_u64(&entry);
+        const struct span id = reader_str16(&entry);
+        if (last > r->confirmed) {
+            return first <= r->confirmed + 1 ? id : (struct span){0};
+        }
+        put_receipt(c, id);
+        r->pos += entry.pos;
+    }
+    r->waiting.len = r->pos = 0;
+    buf_shrink(&r->waiting, STOMP_BUFFER_KEPT);
+    const bool is_of_commit = c->committing && c->has_receipt && r->confirmed >= c->published_before;
+    return is_of_commit ? buf_span(&c->receipt_id) : (struct span){0};
+}
+
+void stomp_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
+{
+    struct stomp_client *c = ctx;
+    struct stomp_receipts *r = &c->receipts;
+    (void)is_multiple;
+    if (c->state == STOMP_CLOSED) {
+        return;
+    }
+    if (is_rejected) {
+        r->rejected = r->rejected == 0 || number < r->rejected ? number : r->rejected;
+    } else if (number != r->confirmed + 1) {
+        map_put(&r->ahead, number, c);
+    } else {
+        do {
+            r->confirmed++;
+        } while (map_count(&r->ahead) > 0 && map_remove(&r->ahead, r->confirmed + 1));
+    }
+    const size_t before = c->out.len;
+    const struct span next_id = send_receipts(c);
+    if (r->rejected == r->confirmed + 1) {
+        put_error(c, "Message refused", "a queue is full or unavailable, and has not taken the message",
+                  next_id);
+        stomp_close(c);
+    } else if (c->state == STOMP_FAILING && r->waiting.len == 0) {
+        stomp_close(c);
+    } else if (c->out.len > before) {
+        stomp_output_added(c);
+    }
+    if (!c->is_reading || c->is_input_ended) {
+        stomp_go_on(c);
+    }
+}

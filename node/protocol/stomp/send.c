@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+// SEND. Every message is confirmed, whether or not it asks for a receipt.
+#include "node/config/config.h"
+#include "node/protocol/stomp/client.h"
+#include "node/session/publisher_queue.h"
+
+enum { DECLARED_MAX = 1024 };  // Beyond that the names are forgotten, and the queues are declared again.
+
+// Bits of `step`, for what has been asked of the broker.
+enum { HAS_DECLARED = 1, HAS_REPLY_QUEUE = 2, HAS_BARRIER = 4 };
+
+static bool is_first(struct stomp_client *c, uint32_t step)
+{
+    const bool was_done = c->step & step;
+    c->step |= step;
+    return !was_done;
+}
+
+// A queue that has been deleted is declared again, so that no message is dropped for lack of it.
+static bool has_queue(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d)
+{
+    struct broker_vhost *v = session_vhost(&c->session);
+    if ((c->step & HAS_DECLARED) ||
+        (v && map_get_bytes(&c->declared, d->key) && broker_queue_find(v, d->key))) {
+        return true;
+    }
+    if (map_count(&c->declared) >= DECLARED_MAX) {
+        map_deinit(&c->declared);
+        map_init_bytes(&c->declared);
+    }
+    c->step |= HAS_DECLARED;
+    map_put_bytes(&c->declared, d->key, c);
+    stomp_declare(c, f, d);
+    return false;
+}
+
+// Makes the private queue that a reply-to of the form /temp-queue/N stands for.
+static bool has_reply_queue(struct stomp_client *c, struct span reply_to, struct span *name)
+{
+    if (!span_starts_with(reply_to, "/temp-queue/")) {
+        return true;
+    }
+    const struct stomp_subscription *s = stomp_subscription_find(c, "R_", reply_to);
+    if (s) {
+        *name = s->base.queue_name;
+        return true;
+    }
+    if (reply_to.len > STOMP_ID_MAX) {
+        stomp_fail(c, "Invalid header", "'reply-to' may have at most %d bytes", STOMP_ID_MAX);
+    } else if (is_first(c, HAS_REPLY_QUEUE)) {
+        c->queue_name.len = 0;
+        stomp_random_name(c->service, "amq.gen-", &c->queue_name);
+        const struct broker_queue_declare d = {.name = buf_span(&c->queue_name),
+                                               .is_exclusive = true,
+                                               .is_auto_delete = true,
+                                               .is_server_named = true};
+        topology_queue_declare(&c->call, &c->session, d, stomp_answered);
+    } else {
+        stomp_subscribe_to_replies(c, reply_to);
+    }
+    return false;
+}
+
+static bool publish(struct stomp_client *c, const struct client_message *in)
+{
+    const struct session_service_config *shared = c->service->shared;
+    struct publication m;
+    struct publisher_route route;
+    struct session_error error;
+    if (!publication_prepare(c->service->sessions, in, &m, &error)) {
+        stomp_refuse(c, error.code, error.text);
+        return true;
+    }
+    const enum publish_status status = publisher_route(c->publisher, &m, &route, &error);
+    const bool is_unroutable = status == PUBLISH_OK && route.count + route.replies == 0;
+    // The exchange, the queue or a binding may just have been made through another node.
+    const bool may_be_behind = status == PUBLISH_NO_EXCHANGE ||
+                               (is_unroutable && (in->exchange.len == 0 ||
+                                                  (shared->is_current && !shared->is_current(shared->ctx))));
+    if (may_be_behind && is_first(c, HAS_BARRIER)) {
+        topology_read_barrier(&c->call, &c->session, stomp_answered);
+        return false;
+    }
+    if (status != PUBLISH_OK) {
+        stomp_refuse(c, error.code, error.text);
+        return true;
+    }
+    if (is_unroutable) {
+        metrics_client(c->service->metrics, METRIC_UNROUTABLE_DROPPED, 1);
+        history_vhost_count(c->session.history, HISTORY_DROP, 1);
+    }
+    c->receipts.published = publisher_send(c->publisher, &route, &m.message, NULL);
+    return true;
+}
+
+bool stomp_send(struct stomp_client *c, const struct stomp_frame *f)
+{
+    const struct node_config *node = c->service->node;
+    c->is_blocked = session_service_alarms(c->service->sessions) != 0;
+    if (c->is_blocked || c->is_publisher_full) {
+        return false;
+    }
+    if (f->body.len > node->max_message_size) {
+        stomp_fail(c, "precondition_failed", "message size %zu is larger than configured max size %llu",
+                   f->body.len, (unsigned long long)node->max_message_size);
+        return true;
+    }
+    struct stomp_destination d;
+    struct span reply_queue = {0};
+    struct client_message in = {
+        .body = f->body, .user = &c->session.user, .properties_max = message_properties_max(node->frame_max)};
+    if (!stomp_destination_read(c, f, &d) || (d.kind == STOMP_QUEUE && !has_queue(c, f, &d)) ||
+        !has_reply_queue(c, stomp_header(f, "reply-to"), &reply_queue) ||
+        !stomp_properties_read(c, f, reply_queue, &in.properties)) {
+        return false;
+    }
+    in.exchange = d.exchange;
+    in.routing_key = d.key;
+    return publish(c, &in);
+}

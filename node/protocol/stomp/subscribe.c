@@ -1,0 +1,291 @@
+// SPDX-License-Identifier: Apache-2.0
+// SUBSCRIBE and UNSUBSCRIBE.
+//
+// A subscription's consumer tag is a prefix and a name: "T_" and its id, "Q_" and its destination if it has
+// no id, or "R_" and the /temp-queue/ destination whose replies it gets.
+#include "node/base/escape.h"
+#include "node/config/config.h"
+#include "node/protocol/stomp/client.h"
+#include <stdlib.h>
+
+enum { TAG_BYTES_MAX = STOMP_ID_MAX + 2 };
+
+static struct span make_tag(uint8_t to[TAG_BYTES_MAX], const char *prefix, struct span id)
+{
+    assert(id.len <= STOMP_ID_MAX);
+    memcpy(to, prefix, 2);
+    memcpy(to + 2, id.ptr, id.len);
+    return span_of(to, id.len + 2);
+}
+
+struct stomp_subscription *stomp_subscription_find(struct stomp_client *c, const char *prefix, struct span id)
+{
+    uint8_t tag[TAG_BYTES_MAX];
+    return id.len <= STOMP_ID_MAX ? map_get_bytes(&c->subscriptions, make_tag(tag, prefix, id)) : NULL;
+}
+
+// ---- ending ----
+
+static void subscription_free(struct stomp_subscription *s)
+{
+    list_remove(&s->link);
+    list_remove(&s->ending.link);
+    map_deinit(&s->open);
+    free(s);
+}
+
+static void on_caught_up(struct queue_wait *w)
+{
+    struct stomp_subscription *s = container_of(w, struct stomp_subscription, ending);
+    struct stomp_client *c = s->client;
+    subscription_free(s);
+    if (list_is_empty(&c->ending)) {
+        c->deadline_at = UINT64_MAX;
+        stomp_go_on(c);
+    }
+}
+
+static void end(struct stomp_subscription *s, bool waits)
+{
+    struct stomp_client *c = s->client;
+    (void)map_remove_bytes(&c->subscriptions, s->base.tag);  // The value is `s`.
+    c->unacked -= s->ack == STOMP_ACK_CUMULATIVE ? s->delivered - s->settled : map_count(&s->open);
+    c->starting = c->starting == s ? NULL : c->starting;
+    list_remove(&s->link);
+    if (subscription_end(&s->base, waits ? &s->ending : NULL)) {
+        list_add_tail(&c->ending, &s->link);
+        stomp_set_deadline(c, STOMP_QUEUE_WAIT_MS);
+    } else {
+        subscription_free(s);
+    }
+}
+
+void stomp_subscriptions_stop_waiting(struct stomp_client *c)
+{
+    for (struct list *item; (item = list_pop(&c->ending));) {
+        subscription_free(list_entry(item, struct stomp_subscription, link));
+    }
+}
+
+void stomp_subscriptions_end(struct stomp_client *c, bool waits)
+{
+    stomp_subscriptions_stop_waiting(c);
+    struct stomp_subscription *s;
+    for (uint32_t pos = 0; (s = map_next(&c->subscriptions, &pos, NULL, NULL));) {
+        end(s, waits);
+    }
+}
+
+// ---- starting ----
+
+static void on_started(struct subscription *base)
+{
+    struct stomp_subscription *s = container_of(base, struct stomp_subscription, base);
+    struct stomp_client *c = s->client;
+    c->starting = NULL;
+    c->deadline_at = UINT64_MAX;
+    if (!span_starts_with(base->tag, "R_")) {
+        stomp_receipt(c);  // Clients expect it before the first message.
+    }
+    stomp_go_on(c);
+}
+
+static void on_lost(struct subscription *base, const struct session_error *why)
+{
+    struct stomp_client *c = container_of(base, struct stomp_subscription, base)->client;
+    if (base->is_started) {
+        stomp_abort(c, "Server cancelled subscription", why->text);
+    } else {
+        stomp_refuse(c, why->code, why->text);
+    }
+}
+
+// Starts to consume from `queue_name`. Returns NULL if the connection has failed.
+static struct stomp_subscription *start(struct stomp_client *c, const char *prefix, struct span id,
+                                        enum stomp_ack ack, struct queue_consume consume)
+{
+    static const struct subscription_callbacks callbacks = {
+        .started = on_started, .deliver = stomp_deliver, .lost = on_lost, .takes = stomp_takes};
+    uint8_t tag[TAG_BYTES_MAX];
+    consume.tag = make_tag(tag, prefix, id);
+    consume.is_no_ack = ack == STOMP_ACK_AUTO;
+    const struct subscription_config config = {&callbacks, c->service->metrics, consume};
+    struct stomp_subscription *s = mem_alloc(sizeof(*s));
+    *s = (struct stomp_subscription){
+        .client = c, .ending.done = on_caught_up, .tag_base = c->deliveries, .ack = ack};
+    list_init(&s->link);
+    list_init(&s->ending.link);
+    map_init_u64(&s->open);
+    struct session_error error;
+    const struct broker_queue *q = topology_queue_find(&c->session, buf_span(&c->queue_name), &error);
+    if (!q || !subscription_start(&s->base, &c->session, q, &config, &error)) {
+        subscription_free(s);
+        stomp_refuse(c, error.code, error.text);
+        return NULL;
+    }
+    map_put_bytes(&c->subscriptions, consume.tag, s);
+    if (c->is_paused) {
+        subscription_pause(&s->base, true);
+    }
+    c->starting = s;
+    stomp_set_deadline(c, STOMP_QUEUE_WAIT_MS);
+    return s;
+}
+
+void stomp_subscribe_to_replies(struct stomp_client *c, struct span destination)
+{
+    start(c, "R_", destination, STOMP_ACK_AUTO, (struct queue_consume){0});
+}
+
+struct request {
+    struct stomp_destination destination;
+    const char *prefix;
+    struct span id;
+    enum stomp_ack ack;
+    uint64_t prefetch;
+};
+
+static void read_id(const struct stomp_frame *f, const char **prefix, struct span *id)
+{
+    *id = stomp_header(f, "id");
+    *prefix = id->ptr ? "T_" : "Q_";
+    *id = id->ptr ? *id : stomp_header(f, "destination");
+}
+
+static bool read_request(struct stomp_client *c, const struct stomp_frame *f, struct request *r)
+{
+    const struct span ack = stomp_header(f, "ack"), prefetch = stomp_header(f, "prefetch-count");
+    const uint32_t most = c->service->node->consumers_per_channel_max;
+    if (!stomp_destination_read(c, f, &r->destination)) {
+        return false;
+    }
+    read_id(f, &r->prefix, &r->id);
+    r->prefetch = 0;
+    r->ack = stomp_is_word(ack, "client")              ? STOMP_ACK_CUMULATIVE
+             : stomp_is_word(ack, "client-individual") ? STOMP_ACK_INDIVIDUAL
+                                                       : STOMP_ACK_AUTO;
+    if (ack.ptr && r->ack == STOMP_ACK_AUTO && !stomp_is_word(ack, "auto")) {
+        stomp_fail(c, "Invalid header", "'ack' must be auto, client or client-individual");
+    } else if (prefetch.ptr && !stomp_number(prefetch, UINT16_MAX, &r->prefetch)) {
+        stomp_fail(c, "Invalid header", "'prefetch-count' must be a number from 0 to 65535");
+    } else if (r->id.len > STOMP_ID_MAX) {
+        stomp_fail(c, "Invalid header", "a subscription needs an 'id' of at most %d bytes", STOMP_ID_MAX);
+    } else if (stomp_subscription_find(c, r->prefix, r->id)) {
+        stomp_fail(c, "Duplicated subscription identifier", "there is a subscription '%s' already",
+                   escape_name(r->id).text);
+    } else if (map_count(&c->subscriptions) >= most) {
+        stomp_fail(c, "not_allowed", "reached maximum (%u) of consumers per channel", most);
+    }
+    return stomp_is_open(c) && stomp_consumer_arguments(c, f, &c->service->table);
+}
+
+// Whether what the destination names is known here. It is true for a queue that is going to be declared.
+static bool exists(struct stomp_client *c, const struct stomp_destination *d)
+{
+    struct broker_vhost *v = session_vhost(&c->session);
+    return d->kind == STOMP_QUEUE ||
+           (v && (d->kind == STOMP_EXCHANGE ? broker_exchange_find(v, d->exchange) != NULL
+                                            : broker_queue_find(v, d->key) != NULL));
+}
+
+static bool may_read(struct stomp_client *c, const struct stomp_destination *d)
+{
+    const bool is_exchange = d->kind == STOMP_EXCHANGE;
+    struct session_error error;
+    if (!session_require(&c->session, ACCESS_READ, is_exchange ? "exchange" : "queue",
+                         is_exchange ? d->exchange : d->key, &error)) {
+        stomp_refuse(c, error.code, error.text);
+    }
+    return stomp_is_open(c);
+}
+
+enum { STEP_LOOK, STEP_DECLARE, STEP_BIND, STEP_CONSUME, STEP_STARTED };
+
+// Each step may start a request to the broker. The exchange is checked first, so that no queue is left
+// behind.
+static void take_step(struct stomp_client *c, const struct stomp_frame *f, const struct request *r)
+{
+    const struct stomp_destination *d = &r->destination;
+    const uint32_t step = c->step++;
+    if (step == STEP_LOOK && may_read(c, d) && !exists(c, d)) {
+        topology_read_barrier(&c->call, &c->session, stomp_answered);
+    } else if (step == STEP_DECLARE && d->kind == STOMP_EXISTING_QUEUE) {
+        c->queue_name.len = 0;
+        buf_span_bytes(&c->queue_name, d->key);
+    } else if (step == STEP_DECLARE && !exists(c, d)) {
+        stomp_fail(c, "not_found", "no exchange '%.*s' in vhost '%.*s'", SPAN_TEXT(d->exchange),
+                   SPAN_TEXT(c->session.vhost_name));
+    } else if (step == STEP_DECLARE) {
+        stomp_declare(c, f, d);
+    } else if (step == STEP_BIND && d->kind == STOMP_EXCHANGE) {
+        const struct broker_bind binding = {
+            .source = d->exchange, .destination = buf_span(&c->queue_name), .key = d->key, .to_queue = true};
+        topology_bind(&c->call, &c->session, binding, stomp_answered);
+    } else if (step == STEP_CONSUME) {
+        const struct queue_consume consume = {.prefetch = (uint32_t)r->prefetch,
+                                              .arguments = buf_span(&c->service->table)};
+        struct stomp_subscription *s = start(c, r->prefix, r->id, r->ack, consume);
+        if (s) {
+            s->has_own_queue = d->kind == STOMP_EXCHANGE;
+        }
+    }
+}
+
+bool stomp_subscribe(struct stomp_client *c, const struct stomp_frame *f)
+{
+    if (c->step == STEP_STARTED) {
+        c->has_receipt = false;  // on_started has seen to it.
+        return true;
+    }
+    struct request r;
+    while (c->step < STEP_STARTED && stomp_is_open(c) && !topology_is_waiting(&c->call) &&
+           read_request(c, f, &r)) {
+        take_step(c, f, &r);
+    }
+    return false;
+}
+
+// ---- UNSUBSCRIBE ----
+
+enum { STEP_END, STEP_DELETE, STEP_AWAIT_AUTO_DELETE, STEP_ENDED };
+
+static void begin_unsubscribe(struct stomp_client *c, const struct stomp_frame *f)
+{
+    const char *prefix;
+    struct span id;
+    read_id(f, &prefix, &id);
+    struct stomp_subscription *s = id.ptr ? stomp_subscription_find(c, prefix, id) : NULL;
+    bool is_durable = false;
+    if (!id.ptr) {
+        stomp_fail(c, "Missing destination or id", "UNSUBSCRIBE must have the header 'id'");
+    } else if (!s) {
+        stomp_fail(c, "No subscription found", "there is no subscription '%s'", escape_name(id).text);
+    } else if (stomp_is_durable(c, f, &is_durable)) {
+        c->step = is_durable && s->has_own_queue ? STEP_DELETE : STEP_AWAIT_AUTO_DELETE;
+        c->queue_name.len = 0;
+        buf_span_bytes(&c->queue_name, s->base.queue_name);
+        end(s, true);
+        stomp_update_pause(c);
+    }
+}
+
+// It waits until unacknowledged messages are back, and until a queue that ends with the subscription is gone.
+bool stomp_unsubscribe(struct stomp_client *c, const struct stomp_frame *f)
+{
+    if (c->step == STEP_END) {
+        begin_unsubscribe(c, f);
+    }
+    if (!stomp_is_open(c) || !list_is_empty(&c->ending)) {
+        return false;
+    }
+    struct session_error error;
+    const struct broker_queue *q = topology_queue_find(&c->session, buf_span(&c->queue_name), &error);
+    if (c->step == STEP_DELETE) {
+        topology_queue_delete(&c->call, &c->session,
+                              (struct broker_queue_delete){.name = buf_span(&c->queue_name)}, stomp_answered);
+    } else if (c->step == STEP_AWAIT_AUTO_DELETE && q && q->is_auto_delete) {
+        topology_await_auto_delete(&c->call, &c->session, q, stomp_answered);
+    }
+    c->step = STEP_ENDED;
+    return !topology_is_waiting(&c->call);
+}

@@ -1,0 +1,240 @@
+"""WebSocket with STOMP in it (docs/websocket.md), and the settings of STOMP's listeners."""
+import json
+from pathlib import Path
+
+import pytest
+
+from browser import Browser
+from certificates import Identity
+from http_api import Api
+from lone_node import Node
+from stomp_raw import BINARY, CLOSE, CONTINUATION, PING, PONG, PROTOCOLS, TEXT, Client, Tcp, WebSocket
+from waiting import LIMIT_S, wait_until
+from warren import Cluster, top
+
+
+@pytest.fixture(scope="module")
+def node():
+    conf = "stomp.max_frame_size = 300000\nweb_stomp.ws_opts.max_frame_size = 400000\n"
+    with Cluster(1, conf=conf, env=PROTOCOLS) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def port(node):
+    return node.port("n1", "web_stomp")
+
+
+def test_stompjs_works_in_a_browser(node, port, tmp_path):
+    script = """
+        const [url, done] = arguments, got = [];
+        const client = new StompJs.Client({brokerURL: url, reconnectDelay: 0});
+        client.connectHeaders = {login: "guest", passcode: "guest"};
+        client.onStompError = frame => done(frame.body);
+        client.onWebSocketClose = event => done(`closed with ${event.code}`);
+        client.onConnect = () => {
+            client.subscribe("/topic/browser", message => {
+                message.ack();
+                got.push(message.headers.kind === "text" ? message.body: [...message.binaryBody]);
+                if (got.length === 2) done([client.webSocket.protocol, ...got]);
+            }, {ack: "client"});
+            client.publish({destination: "/topic/browser", body: "grüße", headers: {kind: "text"}});
+            client.publish({destination: "/topic/browser", binaryBody: new Uint8Array([0, 255, 128])});
+        };
+        client.activate();"""
+    # Any page will do that has no security policy.
+    driver = Browser(node.port("n1", "prometheus"), tmp_path, "/metrics").driver
+    try:
+        driver.set_script_timeout(LIMIT_S)
+        library = Path(top, "tests/node_modules/@stomp/stompjs/bundles/stomp.umd.js").read_text()
+        assert driver.execute_async_script(library + script, f"ws://127.0.0.1:{port}/ws") == [
+            "v12.stomp",
+            "grüße",
+            [0, 255, 128],
+        ]
+    finally:
+        driver.quit()
+
+
+@pytest.mark.parametrize(
+    "offered, chosen",
+    [("v10.stomp, v11.stomp", "v11.stomp"), ("v12.stomp,v10.stomp", "v12.stomp"), ("chat", None)],
+)
+def test_the_highest_offered_subprotocol_is_named(port, offered, chosen):
+    link = WebSocket(
+        port, "/ws?a=b", {"Sec-WebSocket-Protocol": offered, "Sec-WebSocket-Extensions": "permessage-deflate"}
+    )
+    assert (link.status, link.headers.get("Sec-WebSocket-Protocol")) == (101, chosen)
+    assert "Sec-WebSocket-Extensions" not in link.headers
+    Client(link).connect().close()
+
+
+@pytest.mark.parametrize(
+    "path, headers, status",
+    [
+        ("/other", {}, 404),
+        ("/ws", {"Upgrade": "h2c"}, 426),
+        ("/ws", {"Sec-WebSocket-Version": "8"}, 426),
+        ("/ws", {"Sec-WebSocket-Key": "short"}, 400),
+        ("/ws", {"Cookie": "c" * 40000}, 431),
+    ],
+)
+def test_a_bad_upgrade_is_refused(port, path, headers, status):
+    assert WebSocket(port, path, headers).status == status
+
+
+def test_messages_form_one_stream_and_each_frame_leaves_in_its_own(node, port):
+    link = WebSocket(port)
+    with Client(link).connect() as client:
+        client.call("SUBSCRIBE", destination="/topic/cut", id=1)
+        data = client.encode("SEND", "é€".encode(), destination="/topic/cut")
+        for i in range(len(data)):
+            link.write(data[i: i + 1], CONTINUATION if i else TEXT, is_final=i == len(data) - 1)
+        bodies = [b"\xff" * 200000, b"a" * 1000]
+        link.write(b"".join(client.encode("SEND", body, destination="/topic/cut") for body in bodies))
+        assert [client.expect("MESSAGE").body for _ in range(3)] == ["é€".encode(), *bodies]
+        assert link.opcodes[-3:] == [TEXT, BINARY, TEXT]
+        link.write(b"there?", PING)
+        assert link.message() == (PONG, b"there?")
+        assert "Web STOMP 1.2" in [c["protocol"] for c in Api(node).get("connections")]
+        link.write(client.encode("SEND", b"last", destination="/queue/closing", receipt="last"))
+        link.write(b"\x03\xe8", CLOSE)
+        client.expect("RECEIPT")
+        assert (client.read(), link.close_status) == (None, 1000)
+
+
+def test_an_error_precedes_the_close_frame(port):
+    with Client(WebSocket(port)).connect() as client:
+        assert client.refused("SUBSCRIBE", destination="/exchange/missing", id=1) == "not_found"
+        assert client.link.close_status == 1000
+    with Client(WebSocket(port)).connect() as client:
+        for piece in [b"SEND\n\n"] + [b"x" * 1000] * 300:
+            client.link.write(piece)
+        assert client.error().headers["message"] == "Frame too large"
+
+
+@pytest.mark.parametrize(
+    "data, status",
+    [
+        (b"\x82\x01a", 1002),
+        (b"\xc2\x80mask", 1002),
+        (b"\x83\x80mask", 1002),
+        (b"\x80\x80mask", 1002),
+        (b"\x09\x80mask", 1002),
+        (b"\x89\xfe\x01\x00mask", 1002),
+        (b"\x02\x80mask\x82\x80mask", 1002),
+        (b"\x88\x82\0\0\0\0\x03\xed", 1002),
+        (b"\x81\x82\0\0\0\0\xc0\x80", 1007),
+        (b"\x81\x81\0\0\0\0\xc3", 1007),
+        (b"\x82\xff\0\0\0\x01\0\0\0\0mask", 1009),
+    ],
+)
+def test_a_bad_websocket_frame_closes_with_its_status(port, data, status):
+    with Client(WebSocket(port)).connect() as client:
+        client.link.socket.sendall(data)
+        assert (client.read(), client.link.close_status) == (None, status)
+
+
+# ---- settings ----
+
+
+def listeners(node):
+    return {row["protocol"] for row in json_of(node.ctl("listeners", "--formatter", "json"))["listeners"]}
+
+
+def json_of(done):
+    return json.loads(done.stdout)
+
+
+def test_tls_certificates_proxies_and_origins(box):
+    ca = Identity(box.directory, "stomp-ca")
+    server, guest = ca.issue("stomp-server"), ca.issue("guest")
+    tls, web_tls = box.spare_port(), box.spare_port()
+    conf = (
+        f"stomp.listeners.tcp = none\nstomp.listeners.ssl.1 = 127.0.0.1:{tls}\n"
+        "stomp.proxy_protocol = true\n"
+        f"{server.options('ssl_options')}ssl_options.verify = verify_peer\n"
+        "ssl_cert_login_from = common_name\n"
+        "stomp.ssl_cert_login = true\nstomp.default_user = nobody\n"
+        "stomp.hide_server_info = true\nloopback_users = none\n"
+        f"web_stomp.ssl.ip = 127.0.0.1\nweb_stomp.ssl.port = {web_tls}\n"
+        f"{server.options('web_stomp.ssl')}"
+        "web_stomp.proxy_protocol = true\nweb_stomp.ws_path = /stomp\nweb_stomp.ws_frame = binary\n"
+        "web_stomp.allow_origins.1 = https://app.example.com\n"
+    )
+    proxy = b"PROXY TCP4 192.0.2.7 192.0.2.1 4711 61613\r\n"
+
+    def upgrade(origin):
+        return WebSocket(
+            web_tls, "/stomp", {"Origin": origin} if origin else {}, tls=ca.client_context(), prefix=proxy
+        )
+
+    with Node(box, conf).start() as node:
+        assert {name for name in listeners(node) if "stomp" in name} == {"stomp/ssl", "https/web-stomp"}
+        certified = Client(Tcp(tls, ca.client_context(guest), proxy)).connect(login=None, passcode=None)
+        assert "server" not in certified.connected
+        assert Client(Tcp(tls, ca.client_context(), proxy)).refused("CONNECT") == "Bad CONNECT"
+        assert [upgrade(o).status for o in ("https://app.example.com.example.org", "null", None)] == [
+            403,
+            403,
+            101,
+        ]
+        web = Client(upgrade("https://app.example.com")).connect()
+        assert web.link.opcodes == [BINARY]
+        rows = json_of(
+            node.ctl(
+                "list_stomp_connections",
+                "protocol",
+                "peer_host",
+                "ssl",
+                "auth_mechanism",
+                "--formatter",
+                "json",
+            )
+        )
+        for protocol, mechanism in ("STOMP 1.2", "EXTERNAL"), ("Web STOMP 1.2", "PLAIN"):
+            assert {
+                "protocol": protocol,
+                "peer_host": "192.0.2.7",
+                "ssl": True,
+                "auth_mechanism": mechanism,
+            } in rows
+
+
+def test_defaults_limits_timeouts_and_the_plugins(box):
+    plain, web = box.spare_port(), box.spare_port()
+    conf = (
+        f"stomp.listeners.tcp.1 = 127.0.0.1:{plain}\n"
+        f"web_stomp.tcp.ip = 127.0.0.1\nweb_stomp.tcp.port = {web}\n"
+        "stomp.implicit_connect = true\nstomp.default_topic_exchange = amq.fanout\n"
+        "stomp.default_nack_requeue = false\n"
+        "stomp.login_timeout = 3000\nweb_stomp.max_connections = 0\n"
+    )
+    with Node(box, conf).start() as node:
+        silent = [Client(plain), Client(WebSocket(web))]
+        with Client(plain, "1.0") as client:
+            client.call("SUBSCRIBE", destination="/topic/a", ack="client", prefetch_count=1)
+            for body in b"1", b"2":
+                client.call("SEND", body, destination="/exchange/amq.fanout/b")
+                message = client.expect("MESSAGE")
+                assert (message.headers["destination"], message.body) == ("/topic/b", body)
+                client.call("NACK", message_id=message.headers["message-id"])
+            client.call("UNSUBSCRIBE", destination="/topic/a")
+        assert Client(WebSocket(web)).refused("CONNECT") == "Bad CONNECT"
+        assert [c.error().headers["message"] for c in silent] == ["Login timeout"] * 2
+        node.ctl("disable", "rabbitmq_stomp")
+        wait_until(lambda: not any("stomp" in name for name in listeners(node)), "the ports to close")
+        node.ctl("enable", "rabbitmq_web_stomp")
+        assert WebSocket(web).status == 101
+
+
+def test_no_port_is_open_by_default_and_a_missing_feature_is_refused(box):
+    with Node(box).start() as node:
+        assert not any("stomp" in name for name in listeners(node))
+    for line in (
+        "web_stomp.use_http_auth = true",
+        "web_stomp.ws_path = ws",
+        "web_stomp.tcp.listener = nowhere",
+    ):
+        done = Node(box, line + "\n").run()
+        assert done.returncode != 0 and line.split()[0] in done.stdout + done.stderr

@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: Apache-2.0
+// links: node/net node/base
+// Any bytes from a WebSocket client, with or without a valid upgrade before them. The protocol inside gets
+// the same payload however they are cut, and echoes it.
+#include "node/config/config.h"
+#include "node/net/client_socket.h"
+#include "node/net/websocket.h"
+#include "tests/fuzz/fuzz_main.h"
+
+static const char UPGRADE[] = "GET /ws HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+                              "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: a, b\r\nOrigin: null\r\n"
+                              "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+
+struct echo {
+    struct buf bytes;
+    size_t taken;
+};
+
+static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)
+{
+    return service;
+}
+
+static void destroy(void *connection)
+{
+}
+
+static void input(void *connection, struct span bytes)
+{
+    buf_span_bytes(&((struct echo *)connection)->bytes, bytes);
+}
+
+static bool has_output(const void *connection)
+{
+    const struct echo *e = connection;
+    return e->taken < e->bytes.len;
+}
+
+static int output(void *connection, struct output_part *parts, int max)
+{
+    const struct echo *e = connection;
+    if (has_output(e)) {
+        parts[0] = (struct output_part){.ptr = e->bytes.ptr + e->taken, .len = e->bytes.len - e->taken};
+    }
+    return has_output(e);
+}
+
+static void output_taken(void *connection, size_t bytes)
+{
+    ((struct echo *)connection)->taken += bytes;
+}
+
+static size_t frame_bytes(struct span bytes)
+{
+    return bytes.len;
+}
+
+// Returns whether the connection was closed.
+static bool run(struct span first, struct span bytes, size_t piece, struct echo *echo)
+{
+    static const struct protocol protocol = {.create = create,
+                                             .destroy = destroy,
+                                             .input = input,
+                                             .output = output,
+                                             .output_taken = output_taken,
+                                             .has_output = has_output};
+    static const char *const subprotocols[] = {"b", "a", NULL};
+    static struct socket_pool pool;  // It keeps the bound on log lines.
+    static char path[] = "/ws";
+    const struct websocket_profile profile = {.subprotocols = subprotocols,
+                                              .frame_bytes = bytes.len % 4 ? frame_bytes : NULL};
+    const struct config_websocket config = {
+        .path = path, .idle_timeout_ms = CONFIG_UNLIMITED, .frame_bytes_max = 1000};
+    const struct endpoint endpoint = {
+        .protocol = &protocol, .websocket = &profile, .websocket_config = &config};
+    struct client_socket socket = {.pool = &pool, .endpoint = &endpoint, .phase = SOCKET_OPEN};
+    pool.clock = env_system_clock();
+    list_init(&pool.to_flush);
+    list_init(&socket.flush_link);
+    void *w = websocket_protocol.create(echo, &socket, &(struct client_peer){0});
+    websocket_protocol.input(w, first);
+    for (size_t at = 0; at < bytes.len && socket.phase == SOCKET_OPEN; at += piece) {
+        websocket_protocol.input(w, span_of(bytes.ptr + at, bytes.len - at < piece ? bytes.len - at : piece));
+        for (struct output_part part; websocket_protocol.has_output(w);) {
+            assert(websocket_protocol.output(w, &part, 1) == 1);
+            websocket_protocol.output_taken(w, (part.len + 1) / 2);
+        }
+    }
+    assert(!has_output(echo));
+    websocket_protocol.destroy(w);
+    return socket.phase != SOCKET_OPEN;
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    for (int is_upgraded = 0; is_upgraded < 2; is_upgraded++) {
+        const struct span first = span_str(is_upgraded ? UPGRADE : "");
+        struct echo whole = {0}, cut = {0};
+        const bool is_closed = run(first, span_of(data, size), size, &whole);
+        assert(run(first, span_of(data, size), 1 + size % 7, &cut) == is_closed);
+        // Invalid text is noticed earlier in larger pieces.
+        assert(is_closed ? whole.bytes.len <= cut.bytes.len : whole.bytes.len == cut.bytes.len);
+        assert(whole.bytes.len == 0 || memcmp(whole.bytes.ptr, cut.bytes.ptr, whole.bytes.len) == 0);
+        buf_deinit(&whole.bytes);
+        buf_deinit(&cut.bytes);
+    }
+    return 0;
+}
+
+#ifndef FUZZ_ENGINE
+static void fuzz_valid(struct buf *to, struct rng *rng)
+{
+    static const char frames[] = "\x01\x82\0\0\0\0a\xc3"
+                                 "\x89\x81mask!"
+                                 "\x80\x81\0\0\0\0\xa9"
+                                 "\x82\xfe\0\x03maskxyz"
+                                 "\x88\x82\0\0\0\0\x03\xe8";
+    if (rng_below(rng, 2)) {
+        buf_span_bytes(to, span_str(UPGRADE));
+    }
+    buf_bytes(to, frames, sizeof(frames) - rng_below(rng, 10));
+}
+#endif
