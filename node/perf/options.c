@@ -12,10 +12,11 @@
 
 static const char help[] =
     "Usage: warren-perf [OPTIONS]\n"
-    "Measures throughput and latency of a broker that speaks AMQP 0-9-1 or the RabbitMQ stream protocol.\n\n"
-    "  -h, --uri URI, -H, --uris URI,URI   amqp://USER:PASSWORD@HOST:PORT/VHOST or rabbitmq-stream://...\n"
+    "Measures throughput and latency of a broker over AMQP 0-9-1, the RabbitMQ stream protocol or STOMP.\n\n"
+    "  -h, --uri URI, -H, --uris URI,URI   amqp://USER:PASSWORD@HOST:PORT/VHOST, rabbitmq-stream://... or "
+    "stomp://...\n"
     "                              Connections take the URIs in turn. Default: amqp://localhost\n"
-    "      --cacertfile FILE       The CA for amqps:// and rabbitmq-stream+tls://. Default: the system's\n"
+    "      --cacertfile FILE       The CA for URIs with TLS, such as amqps://. Default: the system's\n"
     "  -x, --producers N           Default: 1\n"
     "  -y, --consumers N           Default: 1\n"
     "  -u, --queue NAME            A durable queue that is kept. Default: a new one, deleted afterwards\n"
@@ -117,10 +118,17 @@ static char *cut(char *at)
 static void add_uri(struct perf_options *o, char *text)
 {
     char *rest = cut(strstr(text, "://"));
-    const struct perf_protocol *protocol = text[0] == perf_stream.scheme[0] ? &perf_stream : &perf_amqp;
+    static const struct perf_protocol *const protocols[] = {&perf_amqp, &perf_stream, &perf_stomp};
+    const struct perf_protocol *protocol = protocols[0];
+    for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {
+        if (strcmp(text, protocols[i]->scheme) == 0 || strcmp(text, protocols[i]->tls_scheme) == 0) {
+            protocol = protocols[i];
+        }
+    }
     const bool is_tls = strcmp(text, protocol->tls_scheme) == 0;
     if (!rest || (!is_tls && strcmp(text, protocol->scheme) != 0) || strchr(rest, '?')) {
-        refuse("a URI has the scheme amqp, amqps, rabbitmq-stream or rabbitmq-stream+tls, and no query");
+        refuse("a URI has the scheme amqp, amqps, rabbitmq-stream, rabbitmq-stream+tls, stomp or stomps, "
+               "and no query");
     }
     if (o->uris_count == PERF_URIS_MAX || (o->protocol && o->protocol != protocol)) {
         refuse("give at most %d URIs, all with the same protocol", PERF_URIS_MAX);

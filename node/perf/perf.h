@@ -24,7 +24,7 @@ struct perf_protocol {
     // Appends at most `count` messages to the output, and at least one.
     void (*publish)(struct perf_client *c, uint64_t count);
 };
-extern const struct perf_protocol perf_amqp, perf_stream;
+extern const struct perf_protocol perf_amqp, perf_stream, perf_stomp;
 
 struct perf_uri {
     const char *host, *port, *user, *password, *vhost;
@@ -75,8 +75,9 @@ struct perf_client {
     uint64_t *sent_at;  // By number modulo options.confirm; 0 once confirmed.
     // A consumer.
     uint64_t received, tag, unacked;
-    bool is_surplus;  // The message that is coming in is beyond the count: it is neither counted nor
-                      // acknowledged.
+    struct buf ack_id;  // Of the last message, with STOMP.
+    bool is_surplus;    // The message that is coming in is beyond the count: it is neither counted nor
+                        // acknowledged.
 };
 
 // options.c. It exits on --help, --version and errors.
