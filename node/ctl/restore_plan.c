@@ -75,10 +75,32 @@ static json_t *check_empty(struct restore_plan *p, struct target *t, const struc
     return NULL;
 }
 
+// Only the node can tell that two hashes are both of a password in its configuration. Gives the users that
+// differ in its view, by restore_key, or NULL if it does not say.
+static json_t *ask_differing_users(struct target *t, json_t *users)
+{
+    json_t *document = json_pack("{s:O}", "users", users), *request = backup_request(t, "plan_import", NULL);
+    char *text = json_dumps(document, JSON_COMPACT);
+    json_object_set_new(request, "body", json_string(text));
+    json_t *answer = backup_ask(t, request);
+    json_t *findings = json_object_get(json_object_get(answer, "object"), "findings");
+    json_t *differing = backup_is_ok(answer) && findings ? json_object() : NULL;
+    for (size_t i = 0; differing && i < json_array_size(findings); i++) {
+        char *key = restore_key(json_object_get(json_array_get(findings, i), "entry"));
+        json_object_set_new(differing, key, json_true());
+        free(key);
+    }
+    json_decref(answer);
+    json_decref(document);
+    free(text);
+    return differing;
+}
+
 static json_t *compare_section(struct restore_plan *p, struct target *t, const struct section *s,
                                json_t *saved, json_t *present, json_t *filled)
 {
-    json_t *index = index_by_key(present), *kept = json_array(), *error = NULL;
+    json_t *index = index_by_key(present), *kept = json_array(), *error = NULL, *differing = NULL;
+    bool may_ask = s->section == SECTION_USERS;
     for (size_t i = 0; i < json_array_size(saved) && !error; i++) {
         json_t *entry = json_array_get(saved, i);
         char *key = restore_key(entry);
@@ -86,7 +108,11 @@ static json_t *compare_section(struct restore_plan *p, struct target *t, const s
         if (!existing) {
             json_array_append(kept, entry);
         } else if (definitions_difference(s->section, entry, existing)) {
-            add_difference(p, s, entry, key, "not as in the backup");
+            differing = may_ask ? ask_differing_users(t, saved) : differing;
+            may_ask = false;
+            if (!differing || json_object_get(differing, key)) {
+                add_difference(p, s, entry, key, "not as in the backup");
+            }
         } else if (s->section == SECTION_QUEUES && json_object_get(filled, key)) {
             error = check_empty(p, t, s, entry, key);
         }
@@ -94,6 +120,7 @@ static json_t *compare_section(struct restore_plan *p, struct target *t, const s
     }
     json_object_set_new(p->kept, definitions_sections[s->section].key, kept);
     json_decref(index);
+    json_decref(differing);
     return error;
 }
 

@@ -123,6 +123,22 @@ def test_a_restore_and_a_repeated_migration_keep_the_defaults(cluster, api, sing
     assert len(api.take("capped", "team-migrated")) == 2
 
 
+def test_a_new_cluster_with_the_same_users_in_its_configuration_takes_a_backup(box, tmp_path):
+    conf = ("default_user = admin\ndefault_pass = first\n"
+            "default_users.watcher.password = second\ndefault_users.bot.password = third\n")
+    with Node(box, conf) as old, Node(box, conf) as new:
+        old.start().ctl("add_vhost", "kept")
+        old.ctl("backup", tmp_path / "same")
+        old.ctl("change_password", "watcher", "changed")
+        old.ctl("set_user_tags", "bot", "management")
+        old.ctl("backup", tmp_path / "changed")
+        done = new.start().ctl("restore", tmp_path / "changed", check=False)
+        assert done.returncode == 65
+        assert [f"'{user}'" in done.stderr for user in ("admin", "watcher", "bot")] == [False, True, True]
+        new.ctl("restore", tmp_path / "same")
+        assert "kept" in new.ctl("list_vhosts").stdout
+
+
 def test_a_short_password_is_refused_wherever_it_is_given_in_plain(cluster, api):
     rule = "minimum required password length is 8"
     cluster.ctl("n3", "add_user", "alice", "12345678")

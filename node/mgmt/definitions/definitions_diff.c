@@ -88,7 +88,7 @@ static json_t *normalized(json_t *entry, const char *field)
     return value;
 }
 
-static bool has_default_password(json_t *user)
+bool definitions_user_has_password(json_t *user, const char *password)
 {
     json_t *text = json_object_get(user, "password_hash");
     const char *algorithm = json_string_value(json_object_get(user, "hashing_algorithm"));
@@ -101,7 +101,7 @@ static bool has_default_password(json_t *user)
         memcpy(hash.bytes, bytes.ptr, bytes.len);
     }
     buf_deinit(&bytes);
-    return hash.len > 0 && password_matches(&hash, span_str("guest"));
+    return hash.len > 0 && password_matches(&hash, span_str(password));
 }
 
 // A vhost may have got default limits when it was created. An import leaves those that it does not name.
@@ -132,8 +132,9 @@ static bool is_same(json_t *wanted, json_t *existing, const char *field)
     json_decref(a);
     json_decref(b);
     // Every new cluster has guest/guest, each with a salt of its own.
-    return is_equal || (strcmp(field, "password_hash") == 0 && has_default_password(wanted) &&
-                        has_default_password(existing));
+    return is_equal ||
+           (strcmp(field, "password_hash") == 0 && definitions_user_has_password(wanted, "guest") &&
+            definitions_user_has_password(existing, "guest"));
 }
 
 const char *definitions_difference(enum definitions_section section, json_t *wanted, json_t *existing)

@@ -5,6 +5,8 @@
 
 // Compares two entries for the same object. Returns the name of the first field that differs, or NULL.
 const char *definitions_difference(enum definitions_section section, json_t *wanted, json_t *existing);
+// Whether the hash in a user's entry, which may be NULL, is one of this password.
+bool definitions_user_has_password(json_t *user, const char *password);
 
 // `field` names the first field that differs. Returns true to keep the entry in the document.
 typedef bool definitions_differs_fn(void *ctx, enum definitions_section section, json_t *entry,

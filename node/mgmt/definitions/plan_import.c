@@ -6,6 +6,7 @@
 // field) with "is_replaced". Only with --overwrite does the document keep entries that differ.
 #include "node/config/config.h"
 #include "node/mgmt/definitions/definitions_diff.h"
+#include "node/mgmt/json.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>
 
@@ -13,6 +14,7 @@ struct planning {
     struct mgmt_request *request;
     struct definitions_input input;
     json_t *existing, *findings;
+    const struct node_config *config;
     bool overwrites, permits_transient;
 };
 
@@ -83,11 +85,37 @@ static void on_compared(void *ctx)
                                                   .ctx = p});
 }
 
+static json_t *find_user(json_t *document, const char *name)
+{
+    json_t *users = json_object_get(document, "users");
+    for (size_t i = 0; i < json_array_size(users); i++) {
+        if (span_equal(json_bytes(json_object_get(json_array_get(users, i), "name")), span_str(name))) {
+            return json_array_get(users, i);
+        }
+    }
+    return NULL;
+}
+
+// Two clusters with the same configuration hash its passwords with different salts. That is no difference.
+static void ignore_salt(struct planning *p, const char *name, const char *password)
+{
+    json_t *wanted = find_user(p->input.document, name), *existing = find_user(p->existing, name);
+    if (password && definitions_user_has_password(wanted, password) &&
+        definitions_user_has_password(existing, password)) {
+        json_object_set_new(existing, "password_hash", json_copy(json_object_get(wanted, "password_hash")));
+    }
+}
+
 // Runs on the management thread.
 static void compare(void *ctx)
 {
     struct planning *p = ctx;
     p->findings = json_array();
+    ignore_salt(p, p->config->default_user, p->config->default_pass);
+    for (uint32_t i = 0; i < p->config->rules.users.count; i++) {
+        const struct config_default_user *d = p->config->rules.users.items[i];
+        ignore_salt(p, d->name, d->password);
+    }
     definitions_diff(p->input.document, p->existing, on_differs, p);
     json_decref(p->existing);
     if (!p->permits_transient) {
@@ -117,6 +145,7 @@ static void plan_import(struct mgmt_request *r)
 {
     struct planning *p = mem_alloc(sizeof(*p));
     *p = (struct planning){.request = r,
+                           .config = r->mgmt->config.settings,
                            .overwrites = request_flag(r, "overwrite"),
                            .permits_transient = config_list_has(&r->mgmt->config.settings->permitted_features,
                                                                 span_str("transient_nonexcl_queues"))};
