@@ -3,6 +3,7 @@
 #include "node/broker/exchange_type.h"
 #include "node/broker/record.h"
 #include "node/broker/op.h"
+#include "node/broker/rules.h"
 #include "proto/broker.pb-c.h"
 #include <stdio.h>
 
@@ -132,6 +133,16 @@ static void exchange_create_submit(struct op *op)
     op_submit(op, &c);
 }
 
+bool broker_exchange_type_is_enabled(const struct broker *b, struct span type, struct buf *why)
+{
+    const char *plugin = b->config.missing_plugin ? b->config.missing_plugin(b->config.ctx, type) : NULL;
+    if (plugin) {
+        buf_printf(why, "unknown exchange type '%.*s': the plugin %s is disabled on node %s", SPAN_ARGS(type),
+                   plugin, b->config.node_name);
+    }
+    return !plugin;
+}
+
 static void exchange_declare_again(struct op *op)
 {
     struct broker_vhost *v = op_vhost(op);
@@ -170,11 +181,9 @@ static void exchange_declare_again(struct op *op)
         }
         return;
     }
-    const struct broker_config *config = &op->broker->config;
-    const char *plugin = config->missing_plugin ? config->missing_plugin(config->ctx, op->type) : NULL;
-    if (plugin) {
-        op_refuse(op, RC_UNSUPPORTED, 406, "unknown exchange type '%.*s': the plugin %s is disabled on node %s",
-                  SPAN_ARGS(op->type), plugin, config->node_name);
+    if (!broker_exchange_type_is_enabled(op->broker, op->type, &why)) {
+        op_refuse(op, RC_UNSUPPORTED, 406, "%.*s", SPAN_ARGS(why));
+        buf_deinit(&why);
         return;
     }
     struct table_value alternate;

@@ -12,6 +12,8 @@ struct node_config;
 MUST_USE enum rc broker_rules_check(const struct node_config *c, struct buf *warnings, struct buf *error);
 // Returns false, and appends the reason to `why`, if a user may not be given this password.
 MUST_USE bool broker_password_check(struct broker *b, struct span password, struct buf *why);
+// exchange_ops.c. The same if a new exchange of this type needs a plugin that is disabled.
+MUST_USE bool broker_exchange_type_is_enabled(const struct broker *b, struct span type, struct buf *why);
 
 // ---- limits.c ----
 

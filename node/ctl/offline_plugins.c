@@ -12,6 +12,9 @@
 static json_t *work_on_files(struct target *t)
 {
     char dir[PATH_MAX], identity[PATH_MAX + 16];
+    if (json_object_get(t->command->request, "caller")) {
+        return cli_error(EXIT_USAGE, "--as needs a running node, and does not go with --offline");
+    }
     if (!t->config.enabled_plugins_file || (t->name && !node_name_is_on_this_host(target_name(t))) ||
         !target_data_dir(t, dir, sizeof(dir))) {
         return cli_error(EXIT_USAGE, "--offline needs the node's configuration, on the node's own host");
@@ -31,8 +34,9 @@ static json_t *work_on_files(struct target *t)
 json_t *plugins_run(struct target *t)
 {
     const struct command *c = t->command;
-    // Among the verbs of warrenctl, this one is too easily typed in the hope of help.
-    if (strcmp(c->verb, "set") == 0 && command_args_count(c) == 0 && !c->is_rabbitmq_name) {
+    // Among the verbs of the other tools, this one is too easily typed in the hope of help.
+    if (strcmp(c->verb, "set") == 0 && command_args_count(c) == 0 &&
+        strcmp(c->program, "rabbitmq-plugins") != 0) {
         return cli_error(EXIT_USAGE, "Error (argument validation): name the plugins, or use disable --all");
     }
     if (command_has_flag(c, "offline")) {

@@ -86,6 +86,8 @@ def test_a_plugin_that_warren_lacks_fails_by_name_and_changes_nothing(node):
     for wrong in (["enable"], ["disable", "--all", "x"], ["list", "("], ["list", "--online", "--offline"]):
         node.plugins(*wrong, exit_code=64)
     assert node.ctl("set", check=False).returncode == 64
+    node.tools.run("rabbitmqctl", "set", exit_code=64)
+    node.plugins("--as", "nobody", "enable", "--offline", "rabbitmq_stream", exit_code=64)
     assert node.listed("-E") == []
     node.await_ports("stream", "management", "prometheus")
 
@@ -133,6 +135,15 @@ def test_set_disables_the_rest_and_exchanges_that_exist_go_on(node):
     assert node.get("stream/connections") == []
     node.plugins("disable", "rabbitmq_web_dispatch")
     assert node.open_ports() == {"stream"}
+
+
+def test_an_import_that_needs_a_disabled_plugin_changes_nothing(node, tmp_path):
+    path = tmp_path / "definitions.json"
+    path.write_text(json.dumps({"vhosts": [{"name": "new"}],
+                                "exchanges": [{"vhost": "new", "name": "x", "type": "x-random"}]}))
+    node.start().plugins("disable", "rabbitmq_random_exchange")
+    assert "rabbitmq_random_exchange" in node.ctl("import_definitions", path, check=False).stderr
+    assert "new" not in node.ctl("list_vhosts").stdout
 
 
 def test_a_plugin_that_a_setting_needs_is_not_disabled(node):

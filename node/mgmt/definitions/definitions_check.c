@@ -164,7 +164,8 @@ static bool check_exchange(struct plan *p, struct planned_vhost *v, json_t *entr
     if (find_exchange(v, d.name, &existing)) {
         return true;
     }
-    if (!has_room(p, COUNTED_EXCHANGES, 1)) {
+    if (!broker_exchange_type_is_enabled(p->check.broker, d.type, &p->why) ||
+        !has_room(p, COUNTED_EXCHANGES, 1)) {
         return false;
     }
     p->room[COUNTED_EXCHANGES]--;
