@@ -181,6 +181,24 @@ static bool has_socket(struct loader *l, const char *name)
     return name && exists(l->config, place_of(l, name).path, "control.sock");
 }
 
+// A host can start without its address, or get another. Its node must not come up empty for that.
+static const char *listed_address_with_data(struct loader *l, const char *prefix)
+{
+    const struct node_config *c = l->config;
+    for (uint32_t i = 0; i < c->peers_count; i++) {
+        const char *name = c->peers[i].name, *at = strchr(name, '@');
+        struct in_addr address;
+        if (at && inet_pton(AF_INET, at + 1, &address) == 1 && !node_name_is_on_this_host(name) &&
+            span_starts_with(span_str(name), prefix)) {
+            const char *owner = owner_of_data(l, name);
+            if (owner && strcmp(owner, name) == 0) {
+                return name;
+            }
+        }
+    }
+    return NULL;
+}
+
 static void complete_name(struct loader *l)
 {
     struct node_config *c = l->config;
@@ -199,6 +217,7 @@ static void complete_name(struct loader *l)
         name =
             name && span_starts_with(span_str(name), prefix) && node_name_is_on_this_host(name) ? name : NULL;
     }
+    name = name ? name : listed_address_with_data(l, prefix);
     const char *origin = name ? "the data directory" : "the list of peers";
     name = name ? name : listed ? listed : usual;
     // A node that has just been reset still runs under its old name, where a tool must find it.

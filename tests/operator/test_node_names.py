@@ -104,6 +104,17 @@ def test_a_node_that_never_formed_its_cluster_takes_the_listed_name_and_keeps_it
             round_trip(connection)
 
 
+def test_a_node_keeps_its_name_when_its_host_lacks_the_listed_address(box):
+    with Host(box, "host1") as node:
+        name = "rabbit@127.0.0.9"  # No interface has this address.
+        peers = listing({name: node.cluster_port})
+        node.configure(f"{peers}nodename = {name}\n")
+        node.launch().await_log(f"node {name} is up")
+        node.stop()
+        node.configure(peers)
+        assert re.findall(r"^nodename = (\S+)", node.run("--check-config").stdout, re.M) == [name]
+
+
 def test_the_name_outlives_the_list_until_the_node_is_reset(box):
     with Host(box, "host1") as node:
         node.configure(listing({"rabbit@host1": node.cluster_port}))
