@@ -152,6 +152,10 @@ static void count_vhost(struct run *r)
 
 static void count_exchange(struct run *r)
 {
+    if (first_arg(r)[0] == '\0' || span_starts_with(span_str(first_arg(r)), "amq.")) {
+        give_up(r, json_string("a real run would fail: this exchange cannot be deleted"));
+        return;
+    }
     (void)(exists(r, "exchange", "list_exchanges", "name") &&
            tally(r, (struct tally){"outgoing_bindings", "list_bindings", "source_name",
                                    .wanted = first_arg(r)}));
@@ -190,6 +194,33 @@ static void count_connections(struct run *r)
 
 // ---- Chosen messages ----
 
+static bool check_choice(struct run *r)
+{
+    const struct command *c = r->command;
+    const bool is_selective = command_option(c, "ids") || command_option(c, "header") ||
+                              command_option(c, "routing-key") || command_option(c, "state");
+    return strcmp(c->verb, "redrive") == 0 || is_selective != command_has_flag(c, "all") ||
+           give_up(r, json_string("a real run would fail: choose messages, or else say --all"));
+}
+
+static bool check_target(struct run *r)
+{
+    const char *target = command_arg(r->command, 1);
+    if (!target) {
+        return true;
+    }
+    json_t *answer = ask_as(r, "list_queues",
+                            json_pack("{s:[], s:[s], s:{s:s, s:b}}", "args", "columns", "name", "query",
+                                      "name", target, "exact", true));
+    if (!answer) {
+        return false;
+    }
+    const bool is_found = json_array_size(json_object_get(answer, "rows")) > 0;
+    json_decref(answer);
+    return (is_found && strcmp(target, first_arg(r)) != 0) ||
+           give_up(r, json_string("a real run would fail: the target must be another queue that exists"));
+}
+
 // browse has the same filters, but also shows messages in states that cannot be removed.
 static void count_messages(struct run *r)
 {
@@ -197,6 +228,9 @@ static void count_messages(struct run *r)
     uint64_t most = INT64_MAX;
     if (limit && (!mgmt_parse_number(limit, INT64_MAX, &most) || most == 0)) {
         give_up(r, json_string("a real run would fail: limit must be a positive whole number"));
+        return;
+    }
+    if (!check_choice(r) || !check_target(r)) {
         return;
     }
     json_int_t count = 0;

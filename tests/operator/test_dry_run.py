@@ -15,8 +15,8 @@ COUNTS = [
     ("delete_messages work --header colour=red", {"messages": 2}),
     ("move_messages work other --all --limit 3", {"messages": 3}),
     ("redrive work --routing-key none", {"messages": 0}),
-    ("delete_exchange amq.fanout", {"outgoing_bindings": 1}),
-    ("delete_vhost /", {"queues": 3, "messages": 5, "exchanges": 7, "policies": 0, "connections": 2}),
+    ("delete_exchange fan", {"outgoing_bindings": 1}),
+    ("delete_vhost /", {"queues": 3, "messages": 5, "exchanges": 8, "policies": 0, "connections": 2}),
     ("delete_user guest", {"connections": 2}),
     ("close_all_user_connections guest why", {"connections": 2}),
     ("close_all_connections why --limit 1", {"connections": 1}),
@@ -29,7 +29,8 @@ def fill(channel):
     channel.confirm_delivery()
     for queue, kind in (("work", "quorum"), ("other", "classic"), ("log", "stream")):
         channel.queue_declare(queue, durable=True, arguments={"x-queue-type": kind})
-    channel.queue_bind("work", "amq.fanout")
+    channel.exchange_declare("fan", "fanout")
+    channel.queue_bind("work", "fan")
     for i in range(5):
         headers = {"colour": ("red", "blue")[i % 2]}
         channel.basic_publish("", "work", b"x", pika.BasicProperties(headers=headers))
@@ -54,7 +55,8 @@ def test_a_dry_run_counts_and_changes_nothing(box, tmp_path, release):
         assert node.ctl("purge_queue", "work", "--dry-run").stdout == (
             "Dry run: nothing was changed. This would delete 4 ready messages.\n")
         for command in ("purge_queue absent", "purge_queue log", "delete_queue work --if-empty",
-                        "delete_vhost absent"):
+                        "delete_vhost absent", "delete_messages work", "move_messages work absent --all",
+                        "move_messages work work --all", "delete_exchange amq.direct"):
             assert "a real run would fail" in dry(command).stderr, command
         path = tmp_path / "definitions.json"
         path.write_text(json.dumps({"vhosts": [{"name": "new"}, {"name": "newer"}]}))
