@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for vhosts, users, permissions, limits, policies and parameters.
 #include "node/http/route.h"
+#include "node/mgmt/json.h"
 #include "node/mgmt/history/vhost_totals.h"
 #include <stdlib.h>
 
@@ -32,6 +33,11 @@ static void put_limit(struct http_request *r)
 static void put_next_permission(struct http_request *r, json_t *answer)
 {
     void *next = json_object_iter(r->kept);
+    if (span_equal(json_bytes(json_object_get(answer, "cause")), span_str("not_found"))) {
+        http_fail(r, 400, "the user was created without some of its permissions: %.*s",
+                  SPAN_TEXT(json_bytes(json_object_get(answer, "error"))));
+        return;
+    }
     if (http_fail_with(r, answer)) {
         return;
     }

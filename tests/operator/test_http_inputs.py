@@ -106,6 +106,8 @@ def test_older_field_names_are_read(api):
     api.put("users/old", {"password": "p", "administrator": True, "permissions": {"v": patterns}})
     assert api.get("users/old")["tags"] == ["administrator"]
     assert api.get("users/old/permissions") == [{"user": "old", "vhost": "v", **patterns}]
+    body = {"password": "p", "tags": "", "permissions": {"absent": patterns}}
+    assert "absent" in api.expect(400, "PUT", "users/lost", body)["reason"]
 
 
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
