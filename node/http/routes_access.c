@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for vhosts, users, permissions, limits, policies and parameters.
 #include "node/http/route.h"
-#include "node/mgmt/json.h"
 #include "node/mgmt/history/vhost_totals.h"
+#include "node/mgmt/json.h"
 #include <stdlib.h>
 
 // The path has the limit's name, and the body its value.
