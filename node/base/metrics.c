@@ -2,7 +2,7 @@
 // Per-object counters live in hash maps of the counting thread. Messages come in runs for the same queue and
 // exchange, so the entry that was used last is checked before the map.
 #include "node/base/metrics.h"
-#include "node/base/map.h"
+#include "node/base/map_cursor.h"
 #include "node/base/mem.h"
 #include "node/base/slab.h"
 #include <assert.h>
@@ -172,12 +172,9 @@ const struct metrics_exchange *metrics_exchange_find(struct span vhost, struct s
     return fits ? map_get_bytes(&objects()->exchanges, exchange_key(key, vhost, name)) : NULL;
 }
 
-void metrics_exchange_each(void (*each)(void *ctx, const struct metrics_exchange *x), void *ctx)
+void metrics_exchanges_open(struct map_cursor *cursor)
 {
-    uint32_t pos = 0;
-    for (const struct metrics_exchange *x; (x = map_next(&objects()->exchanges, &pos, NULL, NULL));) {
-        each(ctx, x);
-    }
+    map_cursor_open(cursor, &objects()->exchanges);
 }
 
 static void free_exchange(struct metrics_exchange *x)

@@ -109,7 +109,8 @@ struct metrics_exchange {
 void metrics_exchange_publish(struct span vhost, struct span name, uint32_t queues);
 // Returns NULL if this thread has counted nothing for the exchange.
 const struct metrics_exchange *metrics_exchange_find(struct span vhost, struct span name);
-void metrics_exchange_each(void (*each)(void *ctx, const struct metrics_exchange *x), void *ctx);
+struct map_cursor;
+void metrics_exchanges_open(struct map_cursor *cursor);  // It gives this thread's struct metrics_exchange.
 void metrics_exchange_forget(struct span vhost, struct span name);  // The exchange was deleted.
 
 // Frees this thread's per-object counters, before the thread ends.

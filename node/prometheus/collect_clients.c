@@ -56,12 +56,16 @@ static void add_channel(void *ctx, const struct channel_info *i)
     s->node[NODE_CHANNELS]++;
 }
 
-static void add_exchange(void *ctx, const struct metrics_exchange *x)
+bool collect_exchanges_step(struct scrape *s)
 {
-    struct rows *t = ctx;
-    rows_label(t, "vhost", x->vhost);
-    rows_label(t, "exchange", x->name);
-    rows_merge(t, &x->totals[METRIC_PUBLISH_IN]);
+    const struct metrics_exchange *x = map_cursor_next(&s->exchanges);
+    if (x) {
+        struct rows *t = &s->tables[TABLE_EXCHANGES];
+        rows_label(t, "vhost", x->vhost);
+        rows_label(t, "exchange", x->name);
+        rows_merge(t, &x->totals[METRIC_PUBLISH_IN]);
+    }
+    return x != NULL;
 }
 
 static void add_lag(void *ctx, const struct session *session, struct span queue, uint64_t offsets)
@@ -107,7 +111,7 @@ void collect_clients(struct scrape *s)
 {
     const struct mgmt_config *c = &s->mgmt->config;
     metrics_add_own(&s->counters);
-    metrics_exchange_each(add_exchange, &s->tables[TABLE_EXCHANGES]);
+    metrics_exchanges_open(&s->exchanges);
     struct session_service *sessions = c->sessions(c->ctx, s->worker);
     const struct client_visitor visitor = {.session = add_connection, .channel = add_channel, .lag = add_lag};
     client_walk_begin(&s->clients, sessions, &visitor, s);

@@ -136,7 +136,7 @@ static void begin_worker(void *arg, uint32_t worker)
 static bool continue_worker(void *arg)
 {
     struct scrape *s = arg;
-    return client_walk_step(&s->clients) || collect_queues_step(s);
+    return client_walk_step(&s->clients) || collect_exchanges_step(s) || collect_queues_step(s);
 }
 
 void scrape_collect(struct scrape *s, struct mgmt *mgmt, void (*done)(void *ctx), void *ctx)

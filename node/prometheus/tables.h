@@ -140,6 +140,7 @@ struct scrape {
     struct mgmt *mgmt;
     uint32_t worker;
     struct client_walk clients;
+    struct map_cursor exchanges;
     struct buf groups;  // uint64_t: the ids of the worker's replicas.
     size_t groups_done;
     struct queue_report_walk reported;  // Over its replicas of the types that have a driver.
@@ -180,6 +181,8 @@ void label_queue(struct rows *t, struct span vhost, struct span name);
 
 void collect_clients(struct scrape *s);      // On each worker.
 void collect_clients_end(struct scrape *s);  // On worker 0, after all workers.
+// Follows collect_clients. Adds one exchange's counters, or returns false.
+bool collect_exchanges_step(struct scrape *s);
 
 // ---- collect_node.c ----
 

@@ -13,6 +13,7 @@ import subprocess
 
 import pytest
 
+import raw_client
 from http_api import Api
 from large_topology import large_definitions, open_consumers
 from metrics import fetch
@@ -345,6 +346,27 @@ class NodeTour(Tour):
         return self.stalls
 
 
+class ExchangeTour(Tour):
+    """Reads the counters of many exchanges, each of which has had a message."""
+
+    def run(self, definitions, consumers):
+        names = [f"used{i}" for i in range(40000)]
+        exchanges = [{"vhost": "/", "name": name, "type": "direct"} for name in names]
+        self.ask("n1", "import_definitions", body=json.dumps({"exchanges": exchanges}))
+        connection = raw_client.login(self.cluster)
+        with connection.one_write():
+            for name in names:
+                connection.publish(name, "", b"")
+        connection.close()
+        self.since_ms = now_ms()
+        page = Api(self.cluster, timeout_s=TIMEOUT_S).get("exchanges/%2F?page=1&name=used39999")
+        assert page["items"][0]["message_stats"]["publish_in"] > 0
+        self.check("GET exchanges")
+        assert b"used39999" in fetch(self.cluster.port("n1", "prometheus"), "/metrics/per-object")[-1]
+        self.check("a scrape")
+        return self.stalls
+
+
 def assert_no_stalls(cluster, directory, queues, bindings, tour=Tour):
     """A busy machine can inflate the CPU time of a turn, but not that of the same step in every attempt."""
     definitions = large_definitions(queues, bindings)
@@ -360,6 +382,11 @@ def assert_no_stalls(cluster, directory, queues, bindings, tour=Tour):
 def test_no_operation_stalls_a_worker(tmp_path):
     with Cluster(2) as cluster:
         assert_no_stalls(cluster, tmp_path, 2000, 16000)
+
+
+def test_the_counters_of_many_exchanges_do_not_stall_a_worker(tmp_path):
+    with Cluster(1) as cluster:
+        assert_no_stalls(cluster, tmp_path, 0, 0, ExchangeTour)
 
 
 def test_no_change_of_nodes_stalls_a_worker(tmp_path):

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Lists of exchanges and bindings. If message_stats is wanted, every node is first asked what its clients have
-// published, and the sums become the request's "context": {vhost: {exchange: [in, out, in rate, out rate]}}.
+// published, and the request's "context" gets each answer: {vhost: {exchange: [in, out, in rate, out rate]}}.
+#include "node/base/map_cursor.h"
 #include "node/base/mem.h"
 #include "node/broker/policies.h"
 #include "node/mgmt/topology/binding_key.h"
@@ -36,25 +37,31 @@ static void add_sums(json_t *all, struct span vhost, struct span name, json_t *v
     }
 }
 
-static void add_counters(void *ctx, const struct metrics_exchange *x)
-{
-    double rates[METRICS_ROUTING];
-    series_rates(&x->series, x->totals, METRICS_ROUTING, rates);
-    add_sums(ctx, x->vhost, x->name,
-             json_pack("[f, f, f, f]", (double)x->totals[METRIC_PUBLISH_IN], (double)x->totals[METRIC_PUBLISH_OUT],
-                       rates[METRIC_PUBLISH_IN], rates[METRIC_PUBLISH_OUT]));
-}
-
 struct local_counters {
     struct mgmt_request *request;
     json_t *sums;
+    struct map_cursor exchanges;  // Of the worker that is being visited.
 };
 
-static void visit_worker(void *ctx, uint32_t worker)
+static void begin_worker(void *ctx, uint32_t worker)
+{
+    (void)worker;
+    metrics_exchanges_open(&((struct local_counters *)ctx)->exchanges);
+}
+
+static bool add_next_exchange(void *ctx)
 {
     struct local_counters *l = ctx;
-    (void)worker;
-    metrics_exchange_each(add_counters, l->sums);
+    const struct metrics_exchange *x = map_cursor_next(&l->exchanges);
+    if (!x) {
+        return false;
+    }
+    double rates[METRICS_ROUTING];
+    series_rates(&x->series, x->totals, METRICS_ROUTING, rates);
+    add_sums(l->sums, x->vhost, x->name,
+             json_pack("[f, f, f, f]", (double)x->totals[METRIC_PUBLISH_IN], (double)x->totals[METRIC_PUBLISH_OUT],
+                       rates[METRIC_PUBLISH_IN], rates[METRIC_PUBLISH_OUT]));
+    return true;
 }
 
 static void answer_counters(void *ctx)
@@ -67,22 +74,17 @@ static void answer_counters(void *ctx)
 static void local_exchange_stats(struct mgmt_request *r)
 {
     struct local_counters *l = mem_alloc(sizeof(*l));
-    *l = (struct local_counters){r, json_object()};
-    mgmt_visit_workers(r->mgmt, visit_worker, answer_counters, l);
+    *l = (struct local_counters){.request = r, .sums = json_object()};
+    mgmt_walk_workers(r->mgmt, r->op->name, begin_worker, add_next_exchange, answer_counters, l);
 }
 
 static void on_node_counters(void *ctx, uint32_t node_id, json_t *answer)
 {
     (void)node_id;
     struct mgmt_request *r = ctx;
-    const char *vhost, *name;
-    json_t *exchanges, *values;
-    json_object_foreach(json_object_get(answer, "object"), vhost, exchanges)
-    {
-        json_object_foreach(exchanges, name, values)
-        {
-            add_sums(json_object_get(r->request, "context"), span_str(vhost), span_str(name), json_incref(values));
-        }
+    json_t *sums = json_object_get(answer, "object");
+    if (sums) {
+        json_array_append(json_object_get(r->request, "context"), sums);
     }
 }
 
@@ -102,7 +104,7 @@ static void list_exchanges(struct mgmt_request *r)
         mgmt_listing_run(r);
         return;
     }
-    json_object_set_new(r->request, "context", json_object());
+    json_object_set_new(r->request, "context", json_array());
     mgmt_ask_all(r->mgmt, json_pack("{s:s}", "verb", "local_exchange_stats"), request_node_timeout_ms(r), on_node_counters,
                  run_listing, r);
 }
@@ -111,13 +113,17 @@ static void list_exchanges(struct mgmt_request *r)
 
 static json_t *message_stats(const struct mgmt_rows *out, struct span name)
 {
-    json_t *sums = member_of(member_of(json_object_get(out->request->request, "context"), out->vhost_name), name);
-    json_t *stats = json_object();
+    json_t *nodes = json_object_get(out->request->request, "context"), *stats = json_object();
+    double sums[SUMS] = {0};
+    for (size_t n = 0; n < json_array_size(nodes); n++) {
+        json_t *values = member_of(member_of(json_array_get(nodes, n), out->vhost_name), name);
+        for (size_t i = 0; i < SUMS; i++) {
+            sums[i] += json_number_value(json_array_get(values, i));
+        }
+    }
     for (size_t i = 0; i < METRICS_ROUTING; i++) {
-        const uint64_t total = (uint64_t)json_number_value(json_array_get(sums, SUM_IN + i));
-        if (total > 0) {
-            details_set(stats, history_routing_fields.names[i], total,
-                        json_number_value(json_array_get(sums, SUM_IN_RATE + i)));
+        if (sums[SUM_IN + i] > 0) {
+            details_set(stats, history_routing_fields.names[i], (uint64_t)sums[SUM_IN + i], sums[SUM_IN_RATE + i]);
         }
     }
     return stats;
