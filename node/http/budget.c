@@ -102,6 +102,7 @@ void http_charge_answer(struct http_request *r, uint64_t bytes)
     }
     stop_waiting(r);
     http_release(r, HTTP_BUDGET_LISTING);
+    http_release(r, HTTP_BUDGET_SAMPLES);
     charge(r, HTTP_BUDGET_ANSWER, bytes);
 }
 

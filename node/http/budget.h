@@ -15,6 +15,7 @@ enum http_budget {
     HTTP_BUDGET_BODY,      // Bytes that arrive.
     HTTP_BUDGET_DOCUMENT,  // The JSON that is parsed from them.
     HTTP_BUDGET_LISTING,   // An answer that is being built.
+    HTTP_BUDGET_SAMPLES,   // The samples that are added to it.
     HTTP_BUDGET_ANSWER,    // An answer that its client has not taken yet.
     HTTP_BUDGETS,
 };

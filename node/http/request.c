@@ -96,6 +96,10 @@ void http_respond_json(struct http_request *r, unsigned status, json_t *value)
     struct buf body = {0};
     json_append(&body, value);
     json_decref(value);
+    // The client may be slow to take the answer, and only the text is charged from now on.
+    json_decref(r->kept);
+    json_decref(r->sampled);
+    r->kept = r->sampled = NULL;
     http_respond(r, status, "application/json", &body);
 }
 

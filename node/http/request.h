@@ -38,7 +38,8 @@ struct http_request {
     struct http_charges charges;
     struct mgmt_user user;  // Its name is empty until http_login succeeds.
 
-    // For the site's own use. The JSON values are released with the request.
+    // For the site's own use. The JSON values are released with the request, but `kept` and `sampled` already
+    // with a JSON answer.
     const struct http_route *route;
     json_t *params, *json, *kept, *sampled;
     void (*next)(struct http_request *r);

@@ -8,6 +8,8 @@
 #include "node/mgmt/parse.h"
 #include <stdio.h>
 
+enum { SAMPLE_BYTES = 450 };  // What one takes as JSON values and as text.
+
 enum parameter { LENGTHS, MSG_RATES, DATA_RATES, NODE_STATS, PARAMETERS };
 static const char *const prefixes[PARAMETERS] = {"lengths", "msg_rates", "data_rates", "node_stats"};
 
@@ -248,6 +250,18 @@ static json_t *identities_of(json_t *value, enum history_subject subject)
     return identities;
 }
 
+static void ask_for_samples(struct http_request *r)
+{
+    const enum history_subject subject = subject_of(r->route);
+    json_t *operation = http_operation(r, "history_samples");
+    operation_add_arg(operation, history_subject_names[subject]);
+    json_object_set_new(operation, "context",
+                        json_pack("{s:o, s:o}", "ranges",
+                                  json_deep_copy(json_object_get(r->sampled, "ranges")), "objects",
+                                  identities_of(json_object_get(r->sampled, "value"), subject)));
+    http_ask(r, operation, on_samples);
+}
+
 void samples_add(struct http_request *r, json_t *value, http_step_fn *next)
 {
     uint64_t fields[HISTORY_GROUPS] = {0}, total = 0;
@@ -275,13 +289,7 @@ void samples_add(struct http_request *r, json_t *value, http_step_fn *next)
         next(r);
         return;
     }
-    const enum history_subject subject = subject_of(r->route);
-    json_t *operation = http_operation(r, "history_samples");
-    operation_add_arg(operation, history_subject_names[subject]);
-    json_object_set_new(operation, "context",
-                        json_pack("{s:o, s:o}", "ranges", history_ranges_json(ranges), "objects",
-                                  identities_of(value, subject)));
     r->sampled = json_pack("{s:O, s:o}", "value", value, "ranges", history_ranges_json(ranges));
     r->next = next;
-    http_ask(r, operation, on_samples);
+    http_reserve(r, HTTP_BUDGET_SAMPLES, total * SAMPLE_BYTES, ask_for_samples);
 }

@@ -210,3 +210,32 @@ def test_clients_that_take_no_answers_hold_a_bounded_amount(node, api):
             api.get("whoami")
             api.get("health/checks/alarms")
     assert len(api.get("global-parameters")) >= 100
+
+
+def declare_sampled_queues(api, **arguments):
+    """Returns a listing that has nearly as many samples as an answer may have."""
+    api.put("vhosts/sampled")
+    queue = {"durable": True, "arguments": {"x-queue-type": "classic", **arguments}}
+    api.expect(204, "POST", "definitions/sampled", {"queues": [queue | {"name": f"q{i}"} for i in range(66)]})
+    wait_until(lambda: sum(map(len, api.get("queues/sampled?columns=messages"))) == 66, "all queues' leaders")
+    return "queues/sampled?lengths_age=2500&lengths_incr=5"
+
+
+def test_samples_are_charged_even_if_earlier_answers_were_small(node):
+    api = Api(node, timeout_s=120)
+    averages = [f"messages{state}_details.avg" for state in ("", "_ready", "_unacknowledged")]
+    target = f"{declare_sampled_queues(api)}&columns={','.join(averages)}"
+    api.get(target)
+    with growth_below(node, 100 * MIB), ThreadPoolExecutor(8) as pool:
+        assert [len(rows) for rows in pool.map(api.get, [target] * 8)] == [66] * 8
+    api.expect(204, "DELETE", "vhosts/sampled")
+
+
+def test_an_answer_that_is_not_taken_holds_only_its_text():
+    with Cluster(1, conf="vm_memory_high_watermark.absolute = 4GB\n") as roomy:
+        api = Api(roomy)
+        target = declare_sampled_queues(api, note="x" * 60_000)  # So that no socket buffer takes the answer.
+        with growth_below(roomy, 180 * MIB), contextlib.ExitStack() as stack:
+            for _ in range(6):
+                client = open_with(api.port, f"GET /api/{target} HTTP/1.1\r\nHost: a\r\n{LOGIN}\r\n")
+                assert status_of(stack.enter_context(client)) == 200
