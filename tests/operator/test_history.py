@@ -209,6 +209,17 @@ def test_rates_follow_the_traffic_and_can_be_sorted_by(cluster, story):
     api.expect(204, "DELETE", "vhosts/rates")
 
 
+def test_an_idle_vhost_shows_every_counter_as_version_0_2_did(cluster):
+    api = Api(cluster)
+    api.put("vhosts/idle")
+    wait_until(lambda: "messages" in api.get("vhosts")[0], "the vhosts to keep their own totals")
+    for owner in (api.get("vhosts/idle"), api.get("overview")["vhost_totals"]["idle"]):
+        for name in ("publish", "deliver", "deliver_no_ack", "get", "get_no_ack", "get_empty", "redeliver",
+                     "ack", "deliver_get"):
+            assert owner["message_stats"][name] == owner["message_stats"][f"{name}_details"]["rate"] == 0
+    api.expect(204, "DELETE", "vhosts/idle")
+
+
 # ---- Bad input ----
 
 

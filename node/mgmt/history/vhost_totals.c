@@ -47,7 +47,9 @@ static json_t *totals_of(json_t *object)
     for (size_t i = 0; i < HISTORY_MESSAGE_FIELDS; i++) {
         totals[i] = read_counter(object, history_message_fields.names[i], &rates[i]);
     }
-    json_object_set_new(row, "message_stats", message_stats_of(totals, rates, HISTORY_MESSAGE_FIELDS));
+    json_t *stats = json_object();  // Scripts written for version 0.2 expect the counters that are 0, too.
+    details_set_all(stats, &history_message_fields, HISTORY_MESSAGE_FIELDS, totals, rates);
+    json_object_set_new(row, "message_stats", stats);
     return row;
 }
 
