@@ -174,6 +174,14 @@ def test_tracking_is_read_through_any_node(cluster, api, vhost, client):
     assert "'type'" in api.expect(400, "GET", target + "?type=other")["reason"]
 
 
+def test_the_largest_publishing_id_is_not_shown_as_negative(api, vhost, client):
+    stream, largest = known_stream(api, vhost, client), 2**64 - 1
+    client.declare_publisher(1, stream, "writer")
+    client.write(1, largest, [b"a"])
+    wait_until(lambda: api.get(f"stream/{vhost}/{stream}/tracking")["writers"])
+    assert api.get(f"stream/{vhost}/{stream}/tracking")["writers"] == {"writer": str(largest)}
+
+
 def test_users_see_their_own_clients_and_need_permissions(cluster, api, vhost, client):
     stream = known_stream(api, vhost, client)
     client.subscribe(0, stream)

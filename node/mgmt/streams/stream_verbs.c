@@ -65,8 +65,9 @@ static json_t *tracking_rows(const struct stream_tracked *items, uint32_t count,
     json_t *rows = json_array();
     for (uint32_t i = 0; i < count; i++) {
         if (items[i].is_offset ? has_offsets : sequence_label != NULL) {
-            json_array_append_new(rows, json_pack("[s, o, I]", items[i].is_offset ? "offset" : sequence_label,
-                                                  json_span(items[i].reference), (json_int_t)items[i].value));
+            json_array_append_new(rows,
+                                  json_pack("[s, o, o]", items[i].is_offset ? "offset" : sequence_label,
+                                            json_span(items[i].reference), json_unsigned(items[i].value)));
         }
     }
     return rows;
