@@ -302,13 +302,6 @@ static void start_vhost(struct http_request *r)
     }
 }
 
-static void list_queues_of_user(struct http_request *r)
-{
-    if (!refuse_unless_administrator(r)) {
-        route_list(r);
-    }
-}
-
 #define USERS "list_users", .columns = "name password_hash hashing_algorithm tags limits"
 
 // clang-format off
@@ -331,7 +324,7 @@ const struct http_route http_access_routes[] = {
     {"GET", "users/:name", route_one, USERS},
     {"PUT", "users/:name", put_user, .verb = "put_user"},
     {"DELETE", "users/:name", route_change, "delete_user", .inputs = "name"},
-    {"GET", "users/:user/queues", list_queues_of_user, "list_queues", .where = "declared_by=:user",
+    {"GET", "users/:user/queues", route_list, "list_queues", .where = "declared_by=:user",
      .paging = ROUTE_PAGED},
     {"GET", "users/:user/permissions", route_list, "list_user_permissions", .inputs = "user"},
     {"GET", "users/:user/topic-permissions", route_list, "list_user_topic_permissions", .inputs = "user"},

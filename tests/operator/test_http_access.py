@@ -9,6 +9,7 @@ import pytest
 
 import sandbox
 from http_api import Api, path
+from waiting import wait_until
 
 TAGS = ("none", "management", "policymaker", "monitoring", "administrator")
 PUBLIC = {"nobody", *TAGS}
@@ -21,7 +22,7 @@ ADMINISTRATOR = {"administrator"}
 RULES = [
     (r"POST login", set()),  # It reads a form, and not the header.
     (r"DELETE login", PUBLIC),
-    (r"GET auth/hash_password", ANY),
+    (r"GET (auth/hash_password|users/:user/queues)", ANY),
     (r"GET (version|health/checks/(is-in-service|below-node|ready-to|reached-target))", PUBLIC),
     (r"GET (nodes|cluster-map|auth|health/checks/quorum-queues-without)", MONITORING),
     (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),
@@ -80,6 +81,8 @@ def test_only_the_right_users_get_through(users, method, route):
 
 def test_lists_leave_out_other_vhosts_and_users(single, users):
     users["administrator"].put("queues/own/secret", {"durable": True})
+    wait_until(lambda: users["management"].get("users/administrator/queues"), "the declarer's queue")
+    assert users["stranger"].get("users/administrator/queues") == []
     users["administrator"].put("policies/own/secret", {"pattern": "secret", "definition": {"max-length": 1}})
     with single.connect("n1", virtual_host="own") as connection:
         connection.channel().basic_consume("secret", print)
