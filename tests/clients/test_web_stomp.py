@@ -238,3 +238,23 @@ def test_no_port_is_open_by_default_and_a_missing_feature_is_refused(box):
     ):
         done = Node(box, line + "\n").run()
         assert done.returncode != 0 and line.split()[0] in done.stdout + done.stderr
+
+
+def test_an_idle_websocket_and_an_endless_transaction_are_closed(box):
+    plain, web = box.spare_port(), box.spare_port()
+    conf = (
+        f"stomp.listeners.tcp.1 = 127.0.0.1:{plain}\nweb_stomp.tcp.listener = 127.0.0.1:{web}\n"
+        "web_stomp.ws_opts.idle_timeout = 200\nvm_memory_high_watermark.absolute = 100MB\n"
+    )
+    with Node(box, conf).start():
+        with Client(WebSocket(web)) as idle:
+            assert (idle.read(), idle.link.close_status) == (None, 1001)
+        for _ in range(3):  # The memory is given back, so each worker lets a later client begin.
+            with Client(plain).connect() as client:
+                client.call("BEGIN", transaction="t")
+                for i in range(100):
+                    client.send("SEND", b"x" * 200000, destination="/topic/a", transaction="t", receipt=i)
+                    if (answer := client.read()).command != "RECEIPT":
+                        break
+                assert i > 1 and answer.headers["message"] == "resource_error"
+                assert client.read() is None

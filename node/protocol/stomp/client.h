@@ -102,7 +102,7 @@ struct stomp_client {
     uint64_t out_charged, sent_count;
     struct list untaken;     // Subscriptions with deliveries in `out`.
     size_t delivered_bytes;  // Of MESSAGE frames, since `out` was last empty.
-    bool is_output_full, is_starved, is_paused;
+    bool has_unsent, is_output_full, is_starved, is_paused;
 
     struct publisher *publisher;  // NULL unless it is running or failing.
     bool is_publisher_full, is_blocked;

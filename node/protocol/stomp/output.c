@@ -41,9 +41,12 @@ void stomp_output_added(struct stomp_client *c)
     }
     charge(c);
     client_socket_want_flush(c->socket);
+    if (!c->has_unsent) {
+        c->has_unsent = true;
+        c->sent_at = stomp_now(c);  // The time that the client takes to read counts from here.
+    }
     if (!c->is_output_full && stomp_output_waiting(c) >= window(c)) {
         c->is_output_full = true;
-        c->sent_at = stomp_now(c);  // From now on the client must read.
         stomp_update_pause(c);
         stomp_watch(c);
     }
@@ -66,7 +69,7 @@ void stomp_output_taken(void *connection, size_t bytes)
     const bool is_tight = budget_is_tight(c->service->shared->budget, BUDGET_OUTPUT);
     buf_shrink(&c->out, is_tight ? 0 : STOMP_BUFFER_KEPT);
     charge(c);
-    c->is_output_full = false;
+    c->has_unsent = c->is_output_full = false;
     stomp_deliveries_taken(c);
     stomp_update_pause(c);
     if (!c->is_reading) {
