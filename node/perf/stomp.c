@@ -129,6 +129,7 @@ static void remove_queue(struct perf_client *c, const char *queue)
     buf_printf(&c->socket.out, "id:1\ndurable:true\nauto-delete:false\nack:client\nprefetch-count:1\n");
     call(c);
     buf_printf(&c->socket.out, "UNSUBSCRIBE\nid:1\ndurable:true\n");
+    put(c, "x-queue-name", queue);  // RabbitMQ works the name out from this frame.
     call(c);
 }
 
