@@ -47,7 +47,7 @@ static void channels_of_connection(struct http_request *r)
 
 static void refuse_sessions(struct http_request *r)
 {
-    http_fail(r, 400, "only a connection of AMQP 1.0 has sessions");
+    http_fail(r, 400, "only a connection of AMQP 1.0 has sessions, and Warren does not list them");
 }
 
 static void sessions_of_connection(struct http_request *r)

@@ -192,14 +192,17 @@ static struct span take_body(struct conversion *c, const struct amqp10_sections 
     return sections->data;
 }
 
-void convert_from_amqp10(struct span message, struct span stream, uint64_t offset,
-                         struct convert_buffers *buffers, struct convert_message *out)
+// `offset` is NULL unless the message comes from a stream.
+static void convert_message(struct span message, struct span stream, const uint64_t *offset,
+                            struct convert_buffers *buffers, struct convert_message *out)
 {
     buffers->header.len = buffers->body.len = buffers->table.len = buffers->texts.len = 0;
     buf_reserve(&buffers->texts, 2 * TEXTS_BYTES);
     *out = (struct convert_message){.routing_key = stream, .body = message};
     struct conversion c = {.table = &buffers->table, .texts = &buffers->texts, .out = out};
-    table_put_i64(c.table, "x-stream-offset", (int64_t)offset);
+    if (offset) {
+        table_put_i64(c.table, "x-stream-offset", (int64_t)*offset);
+    }
     const size_t offset_bytes = c.table->len;
 
     struct amqp10_sections sections;
@@ -215,7 +218,7 @@ void convert_from_amqp10(struct span message, struct span stream, uint64_t offse
         out->body = take_body(&c, &sections, &buffers->body);
     }
 
-    c.properties.flags |= PROPERTY_HEADERS;
+    c.properties.flags |= c.table->len > 0 ? PROPERTY_HEADERS : 0;
     c.properties.headers = buf_span(c.table);
     if (c.table->len > offset_bytes) {
         buffers->sorted_table.len = 0;
@@ -226,11 +229,23 @@ void convert_from_amqp10(struct span message, struct span stream, uint64_t offse
     out->header = buf_span(&buffers->header);
 }
 
-// The body is the whole encoded message. The own header is its offset (u64) in the stream that it was read
-// from, and the routing key is that stream's name.
+void convert_from_amqp10(struct span message, struct span stream, uint64_t offset,
+                         struct convert_buffers *buffers, struct convert_message *out)
+{
+    convert_message(message, stream, &offset, buffers, out);
+}
+
+// The body is the whole encoded message. If it was read from a stream, the own header is its offset (u64) and
+// the routing key is the stream's name. Otherwise the own header is empty.
 static void convert(const struct convert_message *in, struct convert_buffers *buffers,
                     struct convert_message *out)
 {
+    if (in->header.len == 0) {
+        convert_message(in->body, in->routing_key, NULL, buffers, out);
+        out->exchange = in->exchange;
+        out->routing_key = in->routing_key;
+        return;
+    }
     struct reader own = reader_of(in->header);
     convert_from_amqp10(in->body, in->routing_key, reader_u64(&own), buffers, out);
 }

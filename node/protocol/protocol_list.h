@@ -16,5 +16,6 @@
     PLAIN(amqp09) \
     WITH_ROUTES(stream) \
     PLAIN(stomp) \
+    PLAIN(amqp10) \
     SAMPLE_PROTOCOLS(PLAIN, WITH_ROUTES)
 // clang-format on

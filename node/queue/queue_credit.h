@@ -2,7 +2,8 @@
 // Lets a channel change how much a running consumer gets, so that several consumers can share one prefetch
 // count (docs/queue-sessions.md, "A shared prefetch count").
 //
-// Only for consumers that acknowledge, of a type with `has_shared_prefetch`, at CLUSTER_LEVEL_FOURTH. A
+// Only for consumers that acknowledge, at CLUSTER_LEVEL_FOURTH. The credit of AMQP 1.0 begins with
+// queue_session_revoke. Otherwise the queue's type must have `has_shared_prefetch`, and a
 // consumer runs by its prefetch count until the `admits` callback of queue.h refuses a delivery. From then on
 // it gets only what it is granted. Thread: the session's worker.
 #pragma once
@@ -10,7 +11,10 @@
 
 // The consumer runs by this prefetch count from now on, and loses what it was granted. 0 means no limit.
 void queue_session_set_prefetch(struct queue_session *s, uint32_t consumer, uint32_t prefetch);
-// After a refusal: the consumer may get `count` more messages.
+// The consumer has no credit and no prefetch count from now on, and the queue takes back what it has set
+// aside for it. This works for every type that is no log, in a session that is transactional (queue.h).
+void queue_session_revoke(struct queue_session *s, uint32_t consumer);
+// After that, or after a refusal: the consumer may get `count` more messages.
 void queue_session_grant(struct queue_session *s, uint32_t consumer, uint32_t count);
 
 struct queue_credit_status {

@@ -262,7 +262,7 @@ void amqp10_end(struct buf *b, size_t at, enum amqp10_type type, uint32_t count)
 
 size_t amqp10_begin_array(struct buf *b, enum amqp10_type item_type)
 {
-    assert(item_type == AMQP10_STRING || item_type == AMQP10_MAP);
+    assert(item_type == AMQP10_STRING || item_type == AMQP10_SYMBOL || item_type == AMQP10_MAP);
     const size_t at = amqp10_begin(b);
     b->ptr[at] = FORMATS[AMQP10_ARRAY] | FORMAT_WIDE;
     buf_u8(b, FORMATS[item_type] | FORMAT_WIDE);

@@ -77,7 +77,7 @@ void amqp10_put_descriptor(struct buf *b, uint8_t code);
 size_t amqp10_begin(struct buf *b);
 void amqp10_end(struct buf *b, size_t at, enum amqp10_type type, uint32_t count);
 
-// An array of strings or maps. Write a string with buf_str32be, and a map between the two array_map calls.
+// An array of strings, symbols or maps. Write text with buf_str32be, and a map between the array_map calls.
 size_t amqp10_begin_array(struct buf *b, enum amqp10_type item_type);
 void amqp10_end_array(struct buf *b, size_t at, uint32_t count);
 size_t amqp10_begin_array_map(struct buf *b);

@@ -392,7 +392,7 @@ static void protocol_header(struct connection *c, const uint8_t *header)
     case AMQP_PROTOCOL_ANSWER_091:
         buf_bytes(connection_out(c), amqp_header_091, AMQP_HEADER_BYTES);
         break;
-    case AMQP_PROTOCOL_1_0_SASL:  // AMQP 1.0 is not served; the answer names what RabbitMQ's would.
+    case AMQP_PROTOCOL_1_0_SASL:  // No guest has taken it.
     case AMQP_PROTOCOL_ANSWER_SASL:
         buf_bytes(connection_out(c), amqp_header_sasl, AMQP_HEADER_BYTES);
         break;

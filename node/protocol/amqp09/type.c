@@ -39,7 +39,7 @@ static uint64_t turn_end(void *service)
 const struct protocol_type amqp09_protocol_type = {
     .name = "amqp",
     .purpose = "AMQP 0-9-1",
-    .aliases = "amqp091 amqp0.9.1 amqp0-9-1 amqp0_9_1",
+    .aliases = "amqp091 amqp0.9.1 amqp0-9-1 amqp0_9_1 amqp10 amqp1.0 amqp1_0",
     .tls_aliases = "amqps amqp/tls amqp+ssl amqp+tls",
     .metrics_label = "amqp091",
     .config = {.prefix = ""},

@@ -54,6 +54,15 @@ void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer
     c->withheld_seq = push_window(s, c, 0, 0, &behind_last);
 }
 
+void queue_session_revoke(struct queue_session *s, uint32_t consumer)
+{
+    struct queue_client_consumer *c = find_running(s, consumer);
+    if (c) {
+        c->prefetch = 0;
+        queue_credit_withhold(s, c);
+    }
+}
+
 void queue_credit_applied(struct queue_session *s, uint32_t consumer, uint64_t seq)
 {
     struct queue_client_consumer *c = map_get(&s->consumers, consumer);

@@ -1,0 +1,96 @@
+// SPDX-License-Identifier: Apache-2.0
+// How a message of any encoding is delivered over AMQP 1.0 (message_amqp10.h).
+//
+// It starts from the form that a stream would store, and rewrites only the header and the annotations.
+#include "node/message/convert_values.h"
+#include "node/message/message_amqp10.h"
+#include "proto/amqp10/frame.h"
+#include "proto/amqp10/sections.h"
+
+// Takes the section from the front of `bytes` if it is there. Otherwise the result is null.
+static struct amqp10_value take_section(struct span *bytes, enum amqp10_section section)
+{
+    struct reader r = reader_of(*bytes);
+    struct amqp10_value descriptor, value;
+    if (!amqp10_read_descriptor(&r, &descriptor) || descriptor.number != section ||
+        !amqp10_read(&r, &value)) {
+        return amqp10_number(AMQP10_NULL, 0);
+    }
+    *bytes = reader_span(&r, reader_left(&r));
+    return value;
+}
+
+static void put_header(struct buf *to, const struct amqp10_value *header,
+                       const struct message_attempt *attempt)
+{
+    struct amqp10_value fields[AMQP10_HEADER_FIELDS];
+    amqp10_fields_read(header, fields, AMQP10_HEADER_FIELDS);
+    for (int i = 0; i < AMQP10_FIRST_ACQUIRER; i++) {
+        fields[i] = fields[i].type > AMQP10_UINT ? amqp10_number(AMQP10_NULL, 0) : fields[i];
+    }
+    fields[AMQP10_FIRST_ACQUIRER] = amqp10_number(AMQP10_BOOL, attempt->is_first);
+    fields[AMQP10_DELIVERY_COUNT] = amqp10_number(AMQP10_UINT, attempt->failures);
+    amqp10_fields_put(to, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
+}
+
+// `offset` is empty unless the message comes from a stream.
+static void put_annotations(struct buf *to, const struct amqp10_value *stored, struct span offset)
+{
+    amqp10_put_descriptor(to, AMQP10_MESSAGE_ANNOTATIONS);
+    const size_t at = amqp10_begin(to);
+    uint32_t pairs = offset.len > 0;
+    if (offset.len > 0) {
+        struct reader r = reader_of(offset);
+        amqp10_put_symbol(to, "x-stream-offset");
+        amqp10_put(to, amqp10_number(AMQP10_LONG, reader_u64(&r)));
+    }
+    struct amqp10_items items = amqp10_items_of(stored);
+    for (;;) {
+        struct amqp10_value key, value;
+        const struct span encoded_key = amqp10_next_encoded(&items, &key);
+        const struct span encoded_value = amqp10_next_encoded(&items, &value);
+        if (encoded_key.len == 0 || encoded_value.len == 0) {
+            break;
+        }
+        if (!span_equal(key.bytes, span_str(CONVERT_ORIGINAL)) &&
+            !(offset.len > 0 && span_equal(key.bytes, span_str("x-stream-offset")))) {
+            buf_span_bytes(to, encoded_key);
+            buf_span_bytes(to, encoded_value);
+            pairs++;
+        }
+    }
+    amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
+}
+
+void message_put_amqp10(const struct convert_message *m, const struct message_attempt *attempt,
+                        struct convert_buffers *buffers, struct buf *scratch, struct buf *to)
+{
+    const bool is_amqp10 = message_encoding_of(m->header) == MESSAGE_AMQP10;
+    const struct span offset = is_amqp10 ? message_own_header(m->header) : span_of(NULL, 0);
+    struct message_stream_form form = {.body = m->body};
+    scratch->len = 0;
+    if (offset.len == 0) {
+        struct convert_message parts = *m;
+        if (!is_amqp10) {
+            message_convert(&parts, buffers);
+        }
+        message_put_for_stream(&parts, buffers, scratch, &form);
+    }
+    struct span front = buf_span(scratch);
+    struct amqp10_sections sections;
+    if (front.len == 0 && amqp10_sections_read(form.body, &sections) == RC_OK && sections.body.len > 0) {
+        form.body = sections.bare;
+    } else if (front.len == 0) {  // A client of the stream protocol may have stored any bytes.
+        sections = (struct amqp10_sections){0};
+        amqp10_put_descriptor(scratch, AMQP10_DATA);
+        amqp10_put_length(scratch, AMQP10_BINARY, form.body.len);
+        front = buf_span(scratch);
+    } else {
+        sections.header = take_section(&front, AMQP10_HEADER);
+        sections.annotations = take_section(&front, AMQP10_MESSAGE_ANNOTATIONS);
+    }
+    put_header(to, &sections.header, attempt);
+    put_annotations(to, &sections.annotations, offset);
+    buf_span_bytes(to, front);
+    buf_span_bytes(to, form.body);
+}

@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+// A stored message as an AMQP 1.0 consumer gets it. Pure, like message.h.
+#pragma once
+#include "node/message/message.h"
+
+struct message_attempt {
+    bool is_first;      // No consumer has had the message before.
+    uint32_t failures;  // Its failed deliveries.
+};
+
+// Appends the encoded message. The bare message of one that was published in AMQP 1.0 is unchanged.
+// `buffers` and `scratch` are overwritten.
+void message_put_amqp10(const struct convert_message *m, const struct message_attempt *attempt,
+                        struct convert_buffers *buffers, struct buf *scratch, struct buf *to);

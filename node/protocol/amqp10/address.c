@@ -1,0 +1,161 @@
+// SPDX-License-Identifier: Apache-2.0
+// What an `attach` says in RabbitMQ's terms: addresses, stream filters and consumer properties.
+#include "node/protocol/amqp10/client.h"
+#include "proto/amqp09/table.h"
+
+enum { MS_PER_S = 1000 };
+
+static int hex_digit(uint8_t c)
+{
+    const int lower = c | 0x20;
+    return c >= '0' && c <= '9' ? c - '0' : lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
+}
+
+// Percent-decodes `text` up to its next slash, and leaves that in place.
+static bool take_segment(struct span *text, uint8_t to[UINT8_MAX], uint8_t *len)
+{
+    size_t at = 0;
+    for (; at < text->len && text->ptr[at] != '/'; at++) {
+        int byte = text->ptr[at];
+        if (byte == '%') {
+            if (text->len - at < 3 || hex_digit(text->ptr[at + 1]) < 0 || hex_digit(text->ptr[at + 2]) < 0) {
+                return false;
+            }
+            byte = hex_digit(text->ptr[at + 1]) * 16 + hex_digit(text->ptr[at + 2]);
+            at += 2;
+        }
+        if (*len == UINT8_MAX) {
+            return false;
+        }
+        to[(*len)++] = (uint8_t)byte;
+    }
+    *text = span_of(text->ptr + at, text->len - at);
+    return true;
+}
+
+static bool take_prefix(struct span *text, const char *prefix)
+{
+    const bool is_there = span_starts_with(*text, prefix);
+    *text = is_there ? span_of(text->ptr + strlen(prefix), text->len - strlen(prefix)) : *text;
+    return is_there;
+}
+
+bool amqp10_address_read(struct span text, struct amqp10_address *out)
+{
+    out->exchange_len = out->key_len = 0;
+    if (take_prefix(&text, "/queues/")) {
+        return take_segment(&text, out->key, &out->key_len) && out->key_len > 0 && text.len == 0;
+    }
+    if (!take_prefix(&text, "/exchanges/") || !take_segment(&text, out->exchange, &out->exchange_len) ||
+        out->exchange_len == 0 || span_equal(amqp10_exchange_of(out), span_str("amq.default"))) {
+        return false;
+    }
+    return !take_prefix(&text, "/") || (take_segment(&text, out->key, &out->key_len) && text.len == 0);
+}
+
+static bool is_integer(const struct amqp10_value *v)
+{
+    return v->type >= AMQP10_UBYTE && v->type <= AMQP10_LONG;
+}
+
+static bool put_offset(struct buf *arguments, const struct amqp10_value *v)
+{
+    if (v->type == AMQP10_STRING || v->type == AMQP10_SYMBOL) {
+        table_put_string(arguments, "x-stream-offset", v->bytes);
+    } else if (v->type == AMQP10_TIMESTAMP) {
+        table_put_timestamp(arguments, "x-stream-offset", v->number / MS_PER_S);
+    } else if (is_integer(v)) {
+        table_put_i64(arguments, "x-stream-offset", (int64_t)v->number);
+    } else {
+        return false;
+    }
+    return true;
+}
+
+static bool put_filter_values(struct buf *arguments, const struct amqp10_value *v)
+{
+    if (v->type == AMQP10_STRING) {
+        table_put_string(arguments, "x-stream-filter", v->bytes);
+        return true;
+    }
+    struct buf values = {0};
+    struct amqp10_items items = amqp10_items_of(v);
+    bool is_valid = v->type == AMQP10_LIST && v->count > 0;
+    for (struct amqp10_value item; amqp10_next(&items, &item);) {
+        is_valid &= item.type == AMQP10_STRING;
+        buf_u8(&values, 'S');  // A long string in a field array.
+        buf_str32be(&values, item.bytes);
+    }
+    if (is_valid) {
+        table_put(arguments, span_str("x-stream-filter"),
+                  &(struct table_value){.type = TABLE_ARRAY, .bytes = buf_span(&values)});
+    }
+    buf_deinit(&values);
+    return is_valid;
+}
+
+static bool put_match_unfiltered(struct buf *arguments, const struct amqp10_value *v)
+{
+    if (v->type == AMQP10_BOOL) {
+        table_put_bool(arguments, "x-stream-match-unfiltered", v->number != 0);
+    }
+    return v->type == AMQP10_BOOL;
+}
+
+// Each kind of filter counts once. `seen` has a bit for each.
+static bool read_filter(struct span encoded, uint32_t *seen, struct buf *arguments)
+{
+    static const struct {
+        const char *descriptor;
+        bool (*put)(struct buf *arguments, const struct amqp10_value *v);
+    } kinds[] = {{"rabbitmq:stream-offset-spec", put_offset},
+                 {"rabbitmq:stream-filter", put_filter_values},
+                 {"rabbitmq:stream-match-unfiltered", put_match_unfiltered}};
+    struct reader r = reader_of(encoded);
+    struct amqp10_value descriptor, value;
+    if (!amqp10_read_descriptor(&r, &descriptor) || !amqp10_read(&r, &value)) {
+        return false;
+    }
+    for (uint32_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
+        if (span_equal(descriptor.bytes, span_str(kinds[i].descriptor)) && !(*seen & 1u << i)) {
+            *seen |= 1u << i;
+            return kinds[i].put(arguments, &value);
+        }
+    }
+    return false;
+}
+
+void amqp10_filters_read(const struct amqp10_value *filters, struct buf *arguments, struct buf *echo)
+{
+    const size_t at = amqp10_begin(echo);
+    uint32_t pairs = 0, seen = 0;
+    struct amqp10_items items = amqp10_items_of(filters);
+    struct amqp10_value ignored;
+    for (struct span key; (key = amqp10_next_encoded(&items, &ignored)).len > 0;) {
+        const struct span filter = amqp10_next_encoded(&items, &ignored);
+        if (read_filter(filter, &seen, arguments)) {
+            buf_span_bytes(echo, key);
+            buf_span_bytes(echo, filter);
+            pairs++;
+        }
+    }
+    amqp10_end(echo, at, AMQP10_MAP, 2 * pairs);
+}
+
+// A value of the wrong type is passed on as text, so that the consumer is refused.
+static void read_integer(const struct amqp10_value *properties, const char *key, const char *argument,
+                         struct buf *arguments)
+{
+    const struct amqp10_value v = amqp10_find(properties, key);
+    if (is_integer(&v)) {
+        table_put_i64(arguments, argument, (int64_t)v.number);
+    } else if (v.type != AMQP10_NULL) {
+        table_put_text(arguments, argument, "");
+    }
+}
+
+void amqp10_link_properties_read(const struct amqp10_value *properties, struct buf *arguments)
+{
+    read_integer(properties, "rabbitmq:priority", "x-priority", arguments);
+    read_integer(properties, "rabbitmq:consumer-timeout", "x-consumer-timeout", arguments);
+}

@@ -1,0 +1,222 @@
+// SPDX-License-Identifier: Apache-2.0
+// The state of an AMQP 1.0 connection, and what the files of this folder offer each other.
+//
+// A session or link that fails gives up its resources at once, but is freed only when the client answers or
+// the connection is destroyed. So no callback frees what its caller still uses. Thread: the worker's.
+#pragma once
+#include "node/config/config.h"
+#include "node/session/publisher.h"
+#include "node/session/subscription.h"
+#include "node/session/topology.h"
+#include "proto/amqp10/frame.h"
+#include <stdlib.h>
+
+enum {
+    AMQP10_FRAME_MAX = 128 << 10,
+    AMQP10_SESSIONS_MAX = 64,
+    AMQP10_LINKS_MAX = 256,       // In one session.
+    AMQP10_OUTPUT_MAX = 1 << 20,  // Deliveries pause while a client has not taken this much.
+};
+#define AMQP10_NS_PER_MS UINT64_C(1000000)
+
+#define AMQP10_DECODE_ERROR "amqp:decode-error"
+#define AMQP10_FRAMING_ERROR "amqp:connection:framing-error"
+#define AMQP10_ILLEGAL_STATE "amqp:illegal-state"
+#define AMQP10_INVALID_FIELD "amqp:invalid-field"
+#define AMQP10_NOT_ALLOWED "amqp:not-allowed"
+#define AMQP10_NOT_IMPLEMENTED "amqp:not-implemented"
+#define AMQP10_OVER_LIMIT "amqp:resource-limit-exceeded"
+#define AMQP10_TOO_LARGE "amqp:link:message-size-exceeded"
+#define AMQP10_UNAUTHORIZED "amqp:unauthorized-access"
+
+struct amqp10_service {
+    struct session_service *sessions;
+    const struct session_service_config *shared;
+    const struct node_config *node;
+    enum metrics_protocol metrics;
+    struct list due_clients, due_links;
+    struct convert_buffers converted;
+    struct buf scratch, counted_header, message;
+};
+
+enum amqp10_state {
+    AMQP10_AWAITS_SASL_HEADER,
+    AMQP10_AWAITS_LOGIN,
+    AMQP10_LOGGING_IN,
+    AMQP10_AWAITS_HEADER,
+    AMQP10_AWAITS_OPEN,
+    AMQP10_RUNNING,
+    AMQP10_CLOSING,  // We have sent `close`, and discard input for a moment so that the client can read it.
+    AMQP10_CLOSED,
+};
+
+struct amqp10_client {
+    struct session session;
+    struct amqp10_service *service;
+    struct client_socket *socket;
+    enum amqp10_state state;
+    struct list due_link;
+    struct buf in, out, container;
+    size_t out_pos;  // The socket has taken `out` up to here.
+    uint64_t in_charged, out_charged;
+    uint64_t held_bytes;  // Of the deliveries that its links could not send yet.
+    uint64_t deadline_at, drain_at, received_at, sent_at;
+    uint64_t received_count, sent_count;
+    uint32_t frame_max, idle_ms;  // The client's.
+    bool is_reading;
+    struct amqp10_session *sessions[AMQP10_SESSIONS_MAX];  // By channel, which is the same on both sides.
+    struct map consumers;  // The links that deliver, by their address in memory.
+    struct list stalled;   // Links that wait for room in the output or in a session's window.
+    struct list draining;  // Links that have a `drain_at`.
+
+    // A frame that needs an answer from the broker stays in `in`, and is handled again with `is_answered`.
+    struct topology_call call;
+    bool is_answered;
+    struct session_error answer;  // Its code is 0 on success.
+    char dynamic_name[48];        // Of the queue that the frame has asked for.
+};
+
+struct amqp10_session {
+    struct amqp10_client *client;
+    uint16_t channel;
+    bool is_ended;
+    struct map links;      // By handle, which is the same on both sides.
+    struct map unsettled;  // Our deliveries, by delivery id.
+    uint32_t next_incoming, incoming_window;
+    uint32_t next_outgoing, remote_window, next_delivery;
+};
+
+// An exchange and a routing key. The address of a queue has the default exchange.
+struct amqp10_address {
+    uint8_t exchange[UINT8_MAX], key[UINT8_MAX];
+    uint8_t exchange_len, key_len;
+};
+
+enum amqp10_drain {
+    AMQP10_DRAIN_NONE,
+    AMQP10_DRAIN_SYNCING,   // The queue takes back the link's credit.
+    AMQP10_DRAIN_COUNTING,  // The queue is asked for its ready messages.
+    AMQP10_DRAIN_TAKING,    // Those are on their way.
+    AMQP10_DRAIN_DONE,
+};
+
+struct amqp10_link {
+    struct amqp10_session *session;
+    uint32_t handle;
+    bool is_consumer;  // The client receives.
+    bool is_detached, is_dynamic, is_anonymous;
+    enum amqp10_send_mode mode;
+    struct amqp10_address address;
+    struct buf answer;  // Our `attach`, until it is sent.
+    uint32_t delivery_count, credit;
+    struct list due_link;
+    struct buf message;  // The delivery that is partly received, or not wholly sent.
+    uint64_t own_charged, message_charged;
+
+    // From the client.
+    struct publisher *publisher;
+    struct map unconfirmed;  // The delivery id plus one, by the publisher's number.
+    uint32_t incoming_id;
+    uint32_t accepted_first, accepted_count;  // Delivery ids that are yet to be reported.
+    bool is_receiving, is_incoming_settled, is_full;
+
+    // To the client.
+    struct subscription subscription;
+    struct list unsettled, stalled_link, draining_link;
+    uint64_t message_max;
+    uint64_t held_number, held_body_bytes;  // The delivery in `message`.
+    size_t held_pos;
+    uint32_t granted;  // Messages that the queue may still deliver.
+    uint32_t available;
+    bool is_log, is_paused, wants_drain, wants_echo, has_count;
+    enum amqp10_drain drain;
+    uint64_t drain_at;
+    struct queue_wait sync;
+    struct amqp10_count *count;  // The request for the queue's ready messages, if one is under way.
+};
+
+static inline struct span amqp10_exchange_of(const struct amqp10_address *a)
+{
+    return span_of(a->exchange, a->exchange_len);
+}
+
+static inline struct span amqp10_key_of(const struct amqp10_address *a)
+{
+    return span_of(a->key, a->key_len);
+}
+
+static inline uint64_t amqp10_now(const struct amqp10_client *c)
+{
+    return clock_mono_ns(c->service->shared->clock);
+}
+
+static inline size_t amqp10_output_waiting(const struct amqp10_client *c)
+{
+    return c->out.len - c->out_pos;
+}
+
+// connection.c
+extern const struct protocol amqp10_protocol;
+void amqp10_run(struct amqp10_client *c);
+void amqp10_go_on(struct amqp10_client *c);  // Continues with its input in the next turn.
+void amqp10_output_added(struct amqp10_client *c);
+void amqp10_send(struct amqp10_client *c, struct amqp10_writer *w);  // Ends a frame that is in `c->out`.
+// Ends the connection, with a `close` frame where the handshake has got far enough. `condition` may be NULL.
+void amqp10_close(struct amqp10_client *c, const char *condition, const char *text);
+topology_done_fn amqp10_answered;
+
+// handshake.c
+extern const struct session_protocol amqp10_session_protocol;
+void amqp10_on_header(struct amqp10_client *c, struct span header);
+void amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f);
+void amqp10_send_open(struct amqp10_client *c);
+
+// session.c. A function that handles a frame returns false if the frame must be handled again later.
+bool amqp10_on_session_frame(struct amqp10_client *c, const struct amqp10_frame *f);
+struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_code code);
+void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, bool is_drained);
+void amqp10_session_open_window(struct amqp10_session *s);
+void amqp10_session_stop(struct amqp10_session *s);
+void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text);
+void amqp10_session_free(struct amqp10_session *s);
+
+// link.c
+bool amqp10_on_attach(struct amqp10_session *s, const struct amqp10_composite *attach);
+void amqp10_on_detach(struct amqp10_link *l, const struct amqp10_composite *detach);
+void amqp10_link_answer(struct amqp10_link *l);
+void amqp10_link_due(struct amqp10_link *l);
+void amqp10_link_charge(struct amqp10_link *l);
+void amqp10_link_stop(struct amqp10_link *l);
+void amqp10_link_fail(struct amqp10_link *l, const char *condition, const char *text);
+// A missing permission ends the session, and any other refusal the link.
+void amqp10_link_refuse(struct amqp10_link *l, const struct session_error *error);
+void amqp10_link_free(struct amqp10_link *l);
+const char *amqp10_condition_of(const struct session_error *error);
+
+// address.c
+MUST_USE bool amqp10_address_read(struct span text, struct amqp10_address *out);
+// Turns the filters of a source into consumer arguments. Those that are in force are added to `echo` as a
+// map.
+void amqp10_filters_read(const struct amqp10_value *filters, struct buf *arguments, struct buf *echo);
+void amqp10_link_properties_read(const struct amqp10_value *properties, struct buf *arguments);
+
+// publish.c
+void amqp10_publish_start(struct amqp10_link *l);
+bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f);
+void amqp10_publish_run(struct amqp10_link *l);
+void amqp10_publish_report(struct amqp10_link *l);
+
+// consume.c
+MUST_USE bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, struct span name,
+                                   struct span arguments, struct session_error *error);
+void amqp10_consume_run(struct amqp10_link *l);
+void amqp10_consume_stop(struct amqp10_link *l);
+void amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *disposition);
+void amqp10_wake_stalled(struct amqp10_client *c);
+
+// credit.c
+void amqp10_credit_on_flow(struct amqp10_link *l, const struct amqp10_composite *flow);
+void amqp10_credit_on_delivery(struct amqp10_link *l);
+void amqp10_credit_run(struct amqp10_link *l);
+void amqp10_credit_tick(struct amqp10_client *c);
+void amqp10_credit_stop(struct amqp10_link *l);

@@ -1,0 +1,306 @@
+// SPDX-License-Identifier: Apache-2.0
+// Links on which the client receives: deliveries and their dispositions.
+//
+// A link holds at most one message that it could not send wholly, and pauses its queue session meanwhile.
+#include "node/base/mem.h"
+#include "node/message/message_amqp10.h"
+#include "node/protocol/amqp10/client.h"
+#include "node/queue/queue_credit.h"
+
+enum {
+    TRANSFER_HEAD_BYTES = 64,  // More than a transfer frame needs before its payload.
+    LOG_UNSETTLED_MAX = 65535,
+};
+
+struct unsettled {
+    struct list link;  // amqp10_link.unsettled
+    struct amqp10_link *owner;
+    uint64_t number;
+    uint32_t id;
+};
+
+static struct amqp10_link *link_of(struct subscription *s)
+{
+    return container_of(s, struct amqp10_link, subscription);
+}
+
+// ---- sending ----
+
+static bool has_room(const struct amqp10_link *l)
+{
+    const struct amqp10_client *c = l->session->client;
+    return l->session->remote_window > 0 &&
+           amqp10_output_waiting(c) <
+               budget_window(c->service->shared->budget, BUDGET_OUTPUT, AMQP10_OUTPUT_MAX);
+}
+
+static void update_pause(struct amqp10_link *l)
+{
+    struct amqp10_client *c = l->session->client;
+    const bool is_stalled =
+        !has_room(l) || (c->held_bytes > 0 && budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT));
+    const bool is_paused = is_stalled || l->message.len > 0 || (l->is_log && l->credit == 0);
+    if (is_stalled && list_is_empty(&l->stalled_link)) {
+        list_add_tail(&c->stalled, &l->stalled_link);
+    }
+    if (is_paused != l->is_paused) {
+        l->is_paused = is_paused;
+        subscription_pause(&l->subscription, is_paused);
+    }
+}
+
+void amqp10_wake_stalled(struct amqp10_client *c)
+{
+    for (struct list *item; (item = list_pop(&c->stalled));) {
+        amqp10_link_due(list_entry(item, struct amqp10_link, stalled_link));
+    }
+}
+
+static void add_delivery(struct amqp10_link *l, struct amqp10_writer *w)
+{
+    struct amqp10_session *s = l->session;
+    const uint32_t id = s->next_delivery++;
+    l->credit--;
+    l->delivery_count++;
+    amqp10_add_number(w, AMQP10_UINT, id);
+    amqp10_put(amqp10_field(w),
+               amqp10_bytes(AMQP10_BINARY, span_of(&l->held_number, sizeof(l->held_number))));
+    amqp10_add_number(w, AMQP10_UINT, 0);
+    if (l->mode != AMQP10_SETTLED) {
+        struct unsettled *u = mem_alloc(sizeof(*u));
+        *u = (struct unsettled){.owner = l, .number = l->held_number, .id = id};
+        list_add_tail(&l->unsettled, &u->link);
+        map_put(&s->unsettled, id, u);
+    }
+}
+
+// Sends frames from `held_pos` on, for as long as it may. Returns true once the message is complete.
+static bool send_frames(struct amqp10_link *l, struct span message)
+{
+    struct amqp10_session *s = l->session;
+    const size_t most = s->client->frame_max - TRANSFER_HEAD_BYTES;
+    while (l->held_pos < message.len && (l->held_pos > 0 || l->credit > 0) && has_room(l)) {
+        const size_t left = message.len - l->held_pos, len = left < most ? left : most;
+        struct amqp10_writer w = amqp10_session_frame(s, AMQP10_TRANSFER);
+        amqp10_add_number(&w, AMQP10_UINT, l->handle);
+        if (l->held_pos == 0) {
+            add_delivery(l, &w);
+        } else {
+            amqp10_add_nulls(&w, 3);
+        }
+        amqp10_add_flag(&w, l->mode == AMQP10_SETTLED);
+        amqp10_add_flag(&w, len < left);
+        amqp10_frame_end(&w, span_of(message.ptr + l->held_pos, len));
+        l->held_pos += len;
+        s->next_outgoing++;
+        s->remote_window--;
+        amqp10_output_added(s->client);
+    }
+    if (l->held_pos < message.len) {
+        return false;
+    }
+    l->held_pos = 0;
+    subscription_taken(&l->subscription, l->held_body_bytes);
+    if (l->mode == AMQP10_SETTLED) {
+        subscription_settle(&l->subscription, l->held_number, l->held_number, QUEUE_ACK);
+    }
+    return true;
+}
+
+void amqp10_consume_run(struct amqp10_link *l)
+{
+    if (!l->subscription.is_started) {
+        return;
+    }
+    if (l->message.len > 0 && send_frames(l, buf_span(&l->message))) {
+        l->message.len = 0;
+        buf_shrink(&l->message, 0);
+        amqp10_link_charge(l);
+    }
+    amqp10_credit_run(l);
+    update_pause(l);
+}
+
+static void encode(struct amqp10_link *l, const struct queue_message *m, struct buf *to)
+{
+    struct amqp10_service *service = l->session->client->service;
+    struct convert_message parts = {m->exchange, m->routing_key, m->header, .body = m->body};
+    if (queue_type_traits(l->subscription.type)->has_delivery_counts) {
+        parts.header = message_with_counts(m->header, m->acquired_count, m->delivery_count,
+                                           &service->counted_header, &service->scratch);
+    }
+    const struct message_attempt attempt = {.is_first = m->acquired_count == 0 && !m->was_delivered,
+                                            .failures = m->delivery_count};
+    to->len = 0;
+    message_put_amqp10(&parts, &attempt, &service->converted, &service->scratch, to);
+}
+
+static void on_deliver(struct subscription *s, const struct queue_message *m)
+{
+    struct amqp10_link *l = link_of(s);
+    struct buf *message = &l->session->client->service->message;
+    amqp10_credit_on_delivery(l);
+    if (l->message.len > 0) {
+        subscription_taken(s, m->body.len);
+        subscription_settle(s, m->number, m->number, QUEUE_UNSEEN);
+        return;
+    }
+    encode(l, m, message);
+    if (l->message_max > 0 && message->len > l->message_max) {
+        subscription_settle(s, m->number, m->number, QUEUE_UNSEEN);
+        amqp10_session_fail(l->session, AMQP10_TOO_LARGE,
+                            "a message exceeds the receiver's max-message-size");
+        return;
+    }
+    l->held_number = m->number;
+    l->held_body_bytes = m->body.len;
+    if (!send_frames(l, buf_span(message))) {
+        l->message = *message;
+        *message = (struct buf){0};
+        amqp10_link_charge(l);
+    }
+    update_pause(l);
+}
+
+static bool on_takes(struct subscription *s, uint64_t bytes)
+{
+    (void)bytes;
+    update_pause(link_of(s));
+    return !link_of(s)->is_paused;
+}
+
+// ---- starting and stopping ----
+
+static void on_started(struct subscription *s)
+{
+    amqp10_link_answer(link_of(s));
+    amqp10_link_due(link_of(s));
+}
+
+static void on_lost(struct subscription *s, const struct session_error *why)
+{
+    struct amqp10_link *l = link_of(s);
+    const bool is_deleted = why->code == 404 && s->is_started;
+    amqp10_link_fail(l, is_deleted ? "amqp:resource-deleted" : amqp10_condition_of(why), why->text);
+}
+
+// A queue's consumer starts with a prefetch count of 1, which the next command in its log takes away again.
+bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, struct span name,
+                          struct span arguments, struct session_error *error)
+{
+    static const struct subscription_callbacks callbacks = {
+        .started = on_started, .deliver = on_deliver, .lost = on_lost, .takes = on_takes};
+    struct amqp10_client *c = l->session->client;
+    name.len = name.len < UINT8_MAX ? name.len : UINT8_MAX;
+    const struct subscription_config config = {
+        .callbacks = &callbacks,
+        .protocol = c->service->metrics,
+        .consume = {.prefetch = l->is_log ? LOG_UNSETTLED_MAX : 1, .tag = name, .arguments = arguments}};
+    if (!subscription_start(&l->subscription, &c->session, q, &config, error)) {
+        return false;
+    }
+    if (!l->is_log) {
+        queue_session_set_transactional(l->subscription.queue);
+        queue_session_revoke(l->subscription.queue, SUBSCRIPTION_CONSUMER);
+    }
+    l->subscription.prefetch = 0;
+    map_put(&c->consumers, (uintptr_t)l, l);
+    update_pause(l);
+    return true;
+}
+
+static void forget(struct unsettled *u)
+{
+    map_remove(&u->owner->session->unsettled, u->id);
+    list_remove(&u->link);
+    free(u);
+}
+
+void amqp10_consume_stop(struct amqp10_link *l)
+{
+    if (!l->subscription.queue) {
+        return;
+    }
+    if (l->message.len > 0) {
+        subscription_settle(&l->subscription, l->held_number, l->held_number, QUEUE_UNSEEN);
+    }
+    for (struct list *item; (item = list_pop(&l->unsettled));) {
+        forget(list_entry(item, struct unsettled, link));
+    }
+    amqp10_credit_stop(l);
+    list_remove(&l->stalled_link);
+    map_remove(&l->session->client->consumers, (uintptr_t)l);
+    subscription_end(&l->subscription, NULL);
+    amqp10_wake_stalled(l->session->client);
+}
+
+// ---- dispositions ----
+
+// Without an outcome, the source's default one applies.
+static enum queue_settle settle_of(const struct amqp10_composite *state)
+{
+    const bool is_modified = state->code == AMQP10_MODIFIED;
+    const bool has_failed = is_modified && amqp10_uint(state, MODIFIED_FAILED);
+    if (is_modified && amqp10_uint(state, MODIFIED_UNDELIVERABLE)) {
+        return has_failed ? QUEUE_REJECT : QUEUE_DISCARD;
+    }
+    return state->code == AMQP10_ACCEPTED   ? QUEUE_ACK
+           : state->code == AMQP10_REJECTED ? QUEUE_REJECT
+           : has_failed                     ? QUEUE_RETURN
+                                            : QUEUE_RELEASE;
+}
+
+static void settle(struct unsettled *u, enum queue_settle how)
+{
+    subscription_settle(&u->owner->subscription, u->number, u->number, how);
+    forget(u);
+}
+
+// The range may be far larger than the number of deliveries.
+static void settle_range(struct amqp10_session *s, uint32_t first, uint32_t width, enum queue_settle how)
+{
+    struct unsettled *u;
+    if (width < map_count(&s->unsettled)) {
+        for (uint32_t i = 0; i <= width; i++) {
+            if ((u = map_get(&s->unsettled, (uint32_t)(first + i)))) {
+                settle(u, how);
+            }
+        }
+        return;
+    }
+    for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, NULL, NULL));) {
+        if (u->id - first <= width) {
+            settle(u, how);
+        }
+    }
+}
+
+void amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *d)
+{
+    if (!amqp10_uint(d, DISPOSITION_IS_RECEIVER)) {
+        return;  // We settle what we receive with its outcome, so the sender has nothing to add.
+    }
+    const uint32_t first = amqp10_uint(d, DISPOSITION_FIRST);
+    const uint32_t last = amqp10_has(d, DISPOSITION_LAST) ? amqp10_uint(d, DISPOSITION_LAST) : first;
+    const bool is_settled = amqp10_uint(d, DISPOSITION_SETTLED);
+    struct amqp10_composite state;
+    if (amqp10_composite_read(d->encoded[DISPOSITION_STATE], &state) != RC_OK || last - first > INT32_MAX ||
+        (state.code != AMQP10_NOTHING && (state.code < AMQP10_RECEIVED || state.code > AMQP10_MODIFIED))) {
+        amqp10_session_fail(s, AMQP10_INVALID_FIELD, "the disposition has a wrong range or an unknown state");
+    } else if (state.code == AMQP10_MODIFIED && state.fields[MODIFIED_ANNOTATIONS].count > 0) {
+        amqp10_session_fail(s, AMQP10_NOT_IMPLEMENTED,
+                            "annotations in the outcome `modified` are not supported");
+    } else if (is_settled) {
+        settle_range(s, first, last - first, settle_of(&state));
+    } else if (state.code >= AMQP10_ACCEPTED) {
+        settle_range(s, first, last - first, settle_of(&state));
+        struct amqp10_writer w = amqp10_session_frame(s, AMQP10_DISPOSITION);
+        amqp10_add_flag(&w, false);
+        amqp10_add_number(&w, AMQP10_UINT, first);
+        amqp10_add_number(&w, AMQP10_UINT, last);
+        amqp10_add_flag(&w, true);
+        struct amqp10_writer outcome = amqp10_composite_begin(amqp10_field(&w), state.code);
+        amqp10_composite_end(&outcome);
+        amqp10_send(s->client, &w);
+    }
+}

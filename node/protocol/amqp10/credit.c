@@ -1,0 +1,226 @@
+// SPDX-License-Identifier: Apache-2.0
+// A receiver's credit, drain and echo (OASIS AMQP 1.0, part 2, section 2.6.7).
+//
+// A queue is granted the link's credit in portions, and loses all of it when the client lowers it. A log
+// needs no grants, because it stops delivering as soon as it is paused.
+//
+// A drain goes in rounds. The queue takes back what it was granted and is asked for its ready messages. If
+// there are any, it is granted that many, and the next round starts when they have come. Other consumers may
+// take them first, so a round that brings nothing for a while is the last one.
+#include "node/base/mem.h"
+#include "node/protocol/amqp10/client.h"
+#include "node/queue/queue_credit.h"
+
+enum { GRANT_MAX = 256, COUNT_TIMEOUT_MS = 5000, DRAIN_IDLE_MS = 1000, LOG_DRAIN_IDLE_MS = 250 };
+
+// Freed by the queue's answer, which may come after the link has ended.
+struct amqp10_count {
+    struct amqp10_link *link;
+};
+
+static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    struct amqp10_link *l = ((struct amqp10_count *)ctx)->link;
+    free(ctx);
+    if (l) {
+        l->count = NULL;
+        l->has_count = true;
+        l->available = rc != RC_OK ? 0 : info->ready < UINT32_MAX ? (uint32_t)info->ready : UINT32_MAX;
+        amqp10_link_due(l);
+    }
+}
+
+static void count_ready(struct amqp10_link *l)
+{
+    struct amqp10_client *c = l->session->client;
+    struct broker_vhost *v = session_vhost(&c->session);
+    const struct broker_queue *q = v && !l->is_log ? broker_queue_find(v, l->subscription.queue_name) : NULL;
+    l->has_count = q == NULL;
+    if (q) {
+        l->count = mem_alloc(sizeof(*l->count));
+        l->count->link = l;
+        queue_info_get(c->service->shared->queues, q->target, COUNT_TIMEOUT_MS, on_counted, l->count);
+    }
+}
+
+// The credit that no message has been taken from the queue for.
+static uint32_t open_credit(const struct amqp10_link *l)
+{
+    return l->credit - (l->credit > 0 && l->message.len > 0 && l->held_pos == 0);
+}
+
+static void take_back(struct amqp10_link *l)
+{
+    if (l->granted > 0) {
+        queue_session_revoke(l->subscription.queue, SUBSCRIPTION_CONSUMER);
+        l->granted = 0;
+    }
+}
+
+// Raises the queue's credit to `wanted` once half of that is used.
+static void grant(struct amqp10_link *l, uint32_t wanted)
+{
+    wanted = wanted < GRANT_MAX ? wanted : GRANT_MAX;
+    if (!l->is_log && l->granted < wanted && (l->granted <= wanted / 2 || wanted < GRANT_MAX)) {
+        queue_session_grant(l->subscription.queue, SUBSCRIPTION_CONSUMER, wanted - l->granted);
+        l->granted = wanted;
+    }
+}
+
+// ---- drain ----
+
+static void await_deliveries(struct amqp10_link *l)
+{
+    struct amqp10_client *c = l->session->client;
+    l->drain = AMQP10_DRAIN_TAKING;
+    l->drain_at = amqp10_now(c) + (l->is_log ? LOG_DRAIN_IDLE_MS : DRAIN_IDLE_MS) * AMQP10_NS_PER_MS;
+    if (list_is_empty(&l->draining_link)) {
+        list_add_tail(&c->draining, &l->draining_link);
+    }
+    if (l->drain_at < c->drain_at) {
+        c->drain_at = l->drain_at;
+        client_socket_want_flush(c->socket);
+    }
+}
+
+static void end_round(struct amqp10_link *l, enum amqp10_drain next)
+{
+    list_remove(&l->draining_link);
+    list_remove(&l->sync.link);
+    l->drain = next;
+}
+
+void amqp10_credit_tick(struct amqp10_client *c)
+{
+    struct list all;
+    list_init(&all);
+    list_splice(&all, &c->draining);
+    c->drain_at = UINT64_MAX;
+    const uint64_t now = amqp10_now(c);
+    for (struct list *item; (item = list_pop(&all));) {
+        struct amqp10_link *l = list_entry(item, struct amqp10_link, draining_link);
+        if (now < l->drain_at) {
+            list_add_tail(&c->draining, item);
+            c->drain_at = l->drain_at < c->drain_at ? l->drain_at : c->drain_at;
+        } else if (l->is_paused ||
+                   (!l->is_log &&
+                    queue_session_credit(l->subscription.queue, SUBSCRIPTION_CONSUMER).is_pending)) {
+            await_deliveries(l);
+        } else {
+            end_round(l, AMQP10_DRAIN_DONE);
+            amqp10_link_due(l);
+        }
+    }
+}
+
+static void on_synced(struct queue_wait *w)
+{
+    amqp10_link_due(container_of(w, struct amqp10_link, sync));
+}
+
+static void run_rounds(struct amqp10_link *l)
+{
+    if (l->is_log) {
+        if (l->drain == AMQP10_DRAIN_NONE) {
+            await_deliveries(l);
+        }
+        return;
+    }
+    if (l->drain == AMQP10_DRAIN_NONE || (l->drain == AMQP10_DRAIN_TAKING && l->granted == 0)) {
+        end_round(l, AMQP10_DRAIN_SYNCING);
+        take_back(l);
+        l->sync.done = on_synced;
+        if (!queue_session_sync(l->subscription.queue, &l->sync)) {
+            list_init(&l->sync.link);
+        }
+    }
+    if (l->drain == AMQP10_DRAIN_SYNCING && list_is_empty(&l->sync.link) && !l->count) {
+        l->drain = AMQP10_DRAIN_COUNTING;
+        count_ready(l);
+    }
+    if (l->drain == AMQP10_DRAIN_COUNTING && l->has_count && l->available == 0) {
+        l->drain = AMQP10_DRAIN_DONE;
+    } else if (l->drain == AMQP10_DRAIN_COUNTING && l->has_count) {
+        grant(l, l->available < l->credit ? l->available : l->credit);
+        await_deliveries(l);
+    }
+}
+
+// The answer must not overtake a message, so nothing happens while one is partly sent or could be sent.
+static void run_drain(struct amqp10_link *l)
+{
+    if (l->message.len > 0 && (l->held_pos > 0 || l->credit > 0)) {
+        return;
+    }
+    if (l->credit > 0) {
+        run_rounds(l);
+    }
+    if (l->credit == 0 || l->drain == AMQP10_DRAIN_DONE) {
+        end_round(l, AMQP10_DRAIN_NONE);
+        take_back(l);
+        l->delivery_count += l->credit;
+        l->credit = 0;
+        l->wants_drain = l->wants_echo = false;
+        amqp10_send_flow(l->session, l, true);
+    }
+}
+
+// ---- the link's events ----
+
+void amqp10_credit_on_flow(struct amqp10_link *l, const struct amqp10_composite *flow)
+{
+    if (amqp10_has(flow, FLOW_CREDIT)) {
+        const uint32_t unseen = l->delivery_count - amqp10_uint(flow, FLOW_DELIVERY_COUNT);
+        const uint32_t credit = amqp10_uint(flow, FLOW_CREDIT);
+        l->credit = credit > unseen ? credit - unseen : 0;
+    }
+    l->wants_drain = amqp10_uint(flow, FLOW_DRAIN);
+    if (!l->wants_drain) {
+        end_round(l, AMQP10_DRAIN_NONE);
+    }
+    if (amqp10_uint(flow, FLOW_ECHO) && !l->wants_echo && !l->wants_drain) {
+        l->wants_echo = true;
+        l->has_count = false;
+    }
+    if (l->granted > open_credit(l)) {
+        take_back(l);
+    }
+    amqp10_link_due(l);
+}
+
+void amqp10_credit_on_delivery(struct amqp10_link *l)
+{
+    l->granted -= l->granted > 0;
+    if (l->drain == AMQP10_DRAIN_TAKING) {
+        await_deliveries(l);
+    }
+    amqp10_link_due(l);
+}
+
+void amqp10_credit_run(struct amqp10_link *l)
+{
+    if (l->subscription.is_queue_gone) {
+        return;
+    }
+    if (l->wants_drain) {
+        run_drain(l);
+        return;
+    }
+    grant(l, open_credit(l));
+    if (l->wants_echo && !l->has_count && !l->count) {
+        count_ready(l);
+    }
+    if (l->wants_echo && l->has_count) {
+        l->wants_echo = false;
+        amqp10_send_flow(l->session, l, false);
+    }
+}
+
+void amqp10_credit_stop(struct amqp10_link *l)
+{
+    end_round(l, AMQP10_DRAIN_NONE);
+    if (l->count) {
+        l->count->link = NULL;
+        l->count = NULL;
+    }
+}

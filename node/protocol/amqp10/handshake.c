@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+// SASL and `open`, and what node/session asks of a connection.
+#include "node/base/version.h"
+#include "node/broker/parameters.h"
+#include "node/protocol/amqp10/client.h"
+#include <stdio.h>
+
+enum { SASL_OK, SASL_AUTH };
+enum { IDLE_MIN_MS = 1000, CONTAINER_KEPT_BYTES = 255 };
+#define VHOST_PREFIX "vhost:"
+
+static struct amqp10_client *client_of(const struct session *session)
+{
+    return container_of(session, struct amqp10_client, session);
+}
+
+static void send_mechanisms(struct amqp10_client *c)
+{
+    static const enum login_mechanism preferred[] = {LOGIN_EXTERNAL, LOGIN_PLAIN, LOGIN_AMQPLAIN,
+                                                     LOGIN_ANONYMOUS};
+    const char *names[LOGIN_MECHANISMS + 1] = {0};
+    for (size_t i = 0, count = 0; i < sizeof(preferred) / sizeof(preferred[0]); i++) {
+        if (session_offers(&c->session, preferred[i])) {
+            names[count++] = login_mechanism_name(preferred[i]);
+        }
+    }
+    struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_SASL_MECHANISMS);
+    amqp10_add_symbols(&w, names);
+    amqp10_send(c, &w);
+}
+
+void amqp10_on_header(struct amqp10_client *c, struct span header)
+{
+    const bool is_sasl = c->state == AMQP10_AWAITS_SASL_HEADER;
+    const struct span own =
+        span_of(is_sasl ? AMQP10_SASL_HEADER : AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES);
+    buf_span_bytes(&c->out, own);
+    amqp10_output_added(c);
+    if (!span_equal(header, own)) {
+        amqp10_close(c, AMQP10_FRAMING_ERROR, "the protocol header is not that of AMQP 1.0");
+    } else if (is_sasl) {
+        c->state = AMQP10_AWAITS_LOGIN;
+        send_mechanisms(c);
+    } else {
+        c->state = AMQP10_AWAITS_OPEN;
+    }
+}
+
+static void login_done(struct session *session, enum login_result result)
+{
+    struct amqp10_client *c = client_of(session);
+    if (result == LOGIN_PENDING || c->state != AMQP10_LOGGING_IN) {
+        return;
+    }
+    metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_SASL_OUTCOME);
+    amqp10_add_number(&w, AMQP10_UBYTE, result == LOGIN_OK ? SASL_OK : SASL_AUTH);
+    amqp10_send(c, &w);
+    if (result == LOGIN_OK) {
+        c->state = AMQP10_AWAITS_HEADER;
+        amqp10_go_on(c);
+    } else {
+        amqp10_close(c, NULL, NULL);
+    }
+}
+
+static void put_property(struct buf *to, const char *key, struct span value)
+{
+    amqp10_put_symbol(to, key);
+    amqp10_put(to, amqp10_bytes(AMQP10_STRING, value));
+}
+
+void amqp10_send_open(struct amqp10_client *c)
+{
+    static const char *const capabilities[] = {"ANONYMOUS-RELAY", NULL};
+    const struct session_service_config *shared = c->service->shared;
+    const struct span cluster = broker_cluster_name(shared->broker);
+    struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_OPEN);
+    amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_STRING, cluster));
+    amqp10_add_nulls(&w, 1);
+    amqp10_add_number(&w, AMQP10_UINT, AMQP10_FRAME_MAX);
+    amqp10_add_number(&w, AMQP10_USHORT, AMQP10_SESSIONS_MAX - 1);
+    amqp10_add_number(&w, AMQP10_UINT, c->service->node->heartbeat_s * UINT64_C(1000) / 2);
+    amqp10_add_nulls(&w, 2);
+    amqp10_add_symbols(&w, capabilities);
+    amqp10_add_nulls(&w, 1);
+    const size_t at = amqp10_begin(amqp10_field(&w));
+    put_property(w.to, "node", span_str(shared->cluster.node_name));
+    put_property(w.to, "cluster_name", cluster);
+    put_property(w.to, "product", span_str("RabbitMQ"));
+    put_property(w.to, "version", span_str(RABBITMQ_VERSION));
+    amqp10_end(w.to, at, AMQP10_MAP, 2 * 4);
+    amqp10_send(c, &w);
+}
+
+static void on_open(struct amqp10_client *c, const struct amqp10_composite *open)
+{
+    const struct span host = open->fields[OPEN_HOSTNAME].bytes;
+    const size_t skipped = strlen(VHOST_PREFIX);
+    const struct span vhost = span_starts_with(host, VHOST_PREFIX)
+                                  ? span_of(host.ptr + skipped, host.len - skipped)
+                                  : span_str(c->service->node->default_vhost);
+    const uint32_t frame_max =
+        amqp10_has(open, OPEN_FRAME_MAX) ? amqp10_uint(open, OPEN_FRAME_MAX) : UINT32_MAX;
+    const uint32_t idle_ms = amqp10_uint(open, OPEN_IDLE_MS);
+    struct session_error error;
+    if (frame_max < AMQP10_FRAME_MAX_MIN) {
+        amqp10_close(c, AMQP10_INVALID_FIELD, "max-frame-size must be at least 512");
+    } else if (idle_ms > 0 && idle_ms < IDLE_MIN_MS) {
+        amqp10_close(c, AMQP10_NOT_ALLOWED, "idle-time-out must be 0 or at least 1000");
+    } else if (c->session.peer.is_over_limit) {
+        amqp10_close(c, AMQP10_OVER_LIMIT, "the limit of connections on this port is reached");
+    } else if (!session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FOURTH)) {
+        amqp10_close(c, AMQP10_NOT_ALLOWED,
+                     "AMQP 1.0 is not available until every node of the cluster runs this version of Warren");
+    } else if (!session_open(&c->session, vhost, &error)) {
+        amqp10_close(c, AMQP10_NOT_ALLOWED, error.text);
+    } else {
+        const struct span container = open->fields[OPEN_CONTAINER].bytes;
+        buf_bytes(&c->container, container.ptr, container.len <= CONTAINER_KEPT_BYTES ? container.len : 0);
+        c->frame_max = frame_max < AMQP10_FRAME_MAX ? frame_max : AMQP10_FRAME_MAX;
+        c->idle_ms = idle_ms;
+        c->deadline_at = UINT64_MAX;
+        c->state = AMQP10_RUNNING;
+        amqp10_send_open(c);
+    }
+}
+
+void amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f)
+{
+    if (c->state == AMQP10_AWAITS_LOGIN && f->body.code == AMQP10_SASL_INIT) {
+        c->state = AMQP10_LOGGING_IN;
+        login_done(&c->session, session_login(&c->session, f->body.fields[SASL_INIT_MECHANISM].bytes,
+                                              f->body.fields[SASL_INIT_RESPONSE].bytes));
+    } else if (c->state == AMQP10_AWAITS_OPEN && f->body.code == AMQP10_OPEN) {
+        on_open(c, &f->body);
+    } else {
+        amqp10_close(c, AMQP10_ILLEGAL_STATE, "the frame does not belong to the handshake");
+    }
+}
+
+// ---- the session ----
+
+static void describe(const struct session *session, struct session_details *out)
+{
+    const struct amqp10_client *c = client_of(session);
+    out->state = c->state < AMQP10_RUNNING ? "starting" : c->state > AMQP10_RUNNING ? "closing" : "running";
+    out->channels = session->channels;
+    out->channel_max = AMQP10_SESSIONS_MAX - 1;
+    out->frame_max = c->frame_max;
+    out->heartbeat_s = c->service->node->heartbeat_s;
+    out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
+    out->send_oct = session->bytes.totals[HISTORY_SENT];
+    out->recv_cnt = c->received_count;
+    out->send_cnt = c->sent_count;
+    out->send_pend = amqp10_output_waiting(c);
+    out->client_name = buf_span(&c->container);
+}
+
+static void close_session(struct session *session, const char *reason)
+{
+    struct session_error error;
+    snprintf(error.text, sizeof(error.text), "Connection forced: %s", reason);
+    amqp10_close(client_of(session), session->has_expired ? AMQP10_UNAUTHORIZED : "amqp:internal-error",
+                 error.text);
+}
+
+// A publisher checks its permissions with every message.
+static void access_changed(struct session *session)
+{
+    struct session_error error;
+    struct amqp10_link *l;
+    for (uint32_t pos = 0; (l = map_next(&client_of(session)->consumers, &pos, NULL, NULL));) {
+        if (!subscription_is_allowed(&l->subscription, &error)) {
+            amqp10_link_refuse(l, &error);
+        }
+    }
+}
+
+static void alarms_changed(struct session *session, uint32_t alarms)
+{
+    (void)alarms;
+    struct amqp10_client *c = client_of(session);
+    for (int i = 0; i < AMQP10_SESSIONS_MAX; i++) {
+        if (c->sessions[i] && !c->sessions[i]->is_ended) {
+            amqp10_session_open_window(c->sessions[i]);
+            amqp10_send_flow(c->sessions[i], NULL, false);
+        }
+    }
+}
+
+static void cursor_open(struct channel_cursor *at, const struct session *session)
+{
+    map_cursor_open(&at->consumers, &client_of(session)->consumers);
+}
+
+static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
+                        void *ctx)
+{
+    (void)on_channel;
+    const struct amqp10_link *l = map_cursor_next(&at->consumers);
+    if (l) {
+        subscription_list(&l->subscription, NULL, on_consumer, ctx);
+    }
+    return l != NULL;
+}
+
+const struct session_protocol amqp10_session_protocol = {.name = "AMQP 1-0",
+                                                         .describe = describe,
+                                                         .close = close_session,
+                                                         .login_done = login_done,
+                                                         .access_changed = access_changed,
+                                                         .alarms_changed = alarms_changed,
+                                                         .cursor_open = cursor_open,
+                                                         .cursor_step = cursor_step};

@@ -1,0 +1,266 @@
+// SPDX-License-Identifier: Apache-2.0
+// Links on which the client sends: transfers, their outcomes and the link's credit.
+//
+// Each link has a publisher of its own, so a slow queue holds back only the links that lead to it.
+#include "node/protocol/amqp10/client.h"
+#include "proto/amqp10/sections.h"
+
+enum { CREDIT = 170 };
+
+static void send_outcome(struct amqp10_link *l, uint32_t first, uint32_t last, enum amqp10_code code,
+                         const char *condition, const char *text)
+{
+    struct amqp10_writer w = amqp10_session_frame(l->session, AMQP10_DISPOSITION);
+    amqp10_add_flag(&w, true);
+    amqp10_add_number(&w, AMQP10_UINT, first);
+    amqp10_add_number(&w, AMQP10_UINT, last);
+    amqp10_add_flag(&w, true);
+    struct amqp10_writer outcome = amqp10_composite_begin(amqp10_field(&w), code);
+    if (condition) {
+        amqp10_add_error(&outcome, condition, text);
+    }
+    amqp10_composite_end(&outcome);
+    amqp10_send(l->session->client, &w);
+}
+
+void amqp10_publish_report(struct amqp10_link *l)
+{
+    if (l->accepted_count > 0) {
+        send_outcome(l, l->accepted_first, l->accepted_first + l->accepted_count - 1, AMQP10_ACCEPTED, NULL,
+                     NULL);
+        l->accepted_count = 0;
+    }
+}
+
+void amqp10_publish_run(struct amqp10_link *l)
+{
+    amqp10_publish_report(l);
+    if (l->credit <= CREDIT / 2 && !l->is_full && publisher_unconfirmed(l->publisher) < CREDIT) {
+        l->credit = CREDIT;
+        amqp10_send_flow(l->session, l, false);
+    }
+}
+
+static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
+{
+    (void)is_multiple;
+    struct amqp10_link *l = ctx;
+    const uintptr_t kept = (uintptr_t)map_remove(&l->unconfirmed, number);
+    const uint32_t id = (uint32_t)(kept - 1);
+    amqp10_link_due(l);
+    if (kept != 0 && is_rejected) {
+        send_outcome(l, id, id, AMQP10_REJECTED, AMQP10_OVER_LIMIT, "a queue is full or unavailable");
+    } else if (kept != 0) {
+        if (id != l->accepted_first + l->accepted_count) {
+            amqp10_publish_report(l);
+            l->accepted_first = id;
+        }
+        l->accepted_first = l->accepted_count++ == 0 ? id : l->accepted_first;
+    }
+}
+
+static void on_full(void *ctx, bool is_full)
+{
+    struct amqp10_link *l = ctx;
+    l->is_full = is_full;
+    if (!is_full) {
+        amqp10_link_due(l);
+        amqp10_go_on(l->session->client);
+    }
+}
+
+void amqp10_publish_start(struct amqp10_link *l)
+{
+    struct amqp10_client *c = l->session->client;
+    l->publisher =
+        publisher_create(c->service->sessions, &(struct publisher_config){.vhost = c->session.vhost_name,
+                                                                          .user = session_caller(&c->session),
+                                                                          .protocol = c->service->metrics,
+                                                                          .confirmed = on_confirmed,
+                                                                          .full = on_full,
+                                                                          .ctx = l});
+    amqp10_link_due(l);
+}
+
+// ---- a whole message ----
+
+// A settled transfer has no outcome, so the link reports the error.
+static void reject(struct amqp10_link *l, const char *condition, const char *text)
+{
+    if (l->is_incoming_settled) {
+        amqp10_link_fail(l, condition, text);
+    } else {
+        send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_REJECTED, condition, text);
+    }
+}
+
+static bool are_annotations_valid(const struct amqp10_value *annotations)
+{
+    struct amqp10_items items = amqp10_items_of(annotations);
+    for (struct amqp10_value key, value; amqp10_next(&items, &key) && amqp10_next(&items, &value);) {
+        if (key.type != AMQP10_SYMBOL || !span_starts_with(key.bytes, "x-")) {
+            return false;
+        }
+    }
+    return !items.r.is_bad;
+}
+
+// Checks the message and finds its address. Returns NULL once it has refused the message.
+static const struct amqp10_address *check_message(struct amqp10_link *l, struct span message,
+                                                  struct amqp10_address *storage)
+{
+    const struct session *session = &l->session->client->session;
+    struct amqp10_sections sections;
+    if (amqp10_sections_read(message, &sections) != RC_OK || sections.body.len == 0) {
+        amqp10_link_fail(l, AMQP10_DECODE_ERROR, "the message does not decode or has no body");
+        return NULL;
+    }
+    if (!are_annotations_valid(&sections.annotations)) {
+        amqp10_link_fail(l, AMQP10_DECODE_ERROR,
+                         "the key of an annotation must be a symbol that begins with x-");
+        return NULL;
+    }
+    struct amqp10_value fields[AMQP10_TO + 1];
+    amqp10_fields_read(&sections.properties, fields, AMQP10_TO + 1);
+    if (fields[AMQP10_USER_ID].bytes.len > 0 && !session->user.is_impersonator &&
+        !span_equal(fields[AMQP10_USER_ID].bytes, session->user_name)) {
+        amqp10_link_fail(l, AMQP10_UNAUTHORIZED, "the user-id property is not the authenticated user");
+        return NULL;
+    }
+    if (l->is_anonymous && !amqp10_address_read(fields[AMQP10_TO].bytes, storage)) {
+        reject(l, "amqp:precondition-failed", "a message on a link without an address needs a valid `to`");
+        return NULL;
+    }
+    return l->is_anonymous ? storage : &l->address;
+}
+
+static bool is_queue_missing(struct amqp10_client *c, const struct amqp10_address *address)
+{
+    struct broker_vhost *v = session_vhost(&c->session);
+    return address->exchange_len == 0 && v && !broker_queue_find(v, amqp10_key_of(address));
+}
+
+static void on_unroutable(struct amqp10_link *l)
+{
+    metrics_client(l->session->client->service->metrics,
+                   l->is_incoming_settled ? METRIC_UNROUTABLE_DROPPED : METRIC_UNROUTABLE_RETURNED, 1);
+    if (!l->is_incoming_settled) {
+        send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_RELEASED, NULL, NULL);
+    }
+    if (!l->is_anonymous && is_queue_missing(l->session->client, &l->address)) {
+        amqp10_link_fail(l, "amqp:resource-deleted", "the queue has been deleted");
+    }
+}
+
+// Returns false if it must be called again after a read barrier.
+static bool publish(struct amqp10_link *l, struct span message)
+{
+    struct amqp10_client *c = l->session->client;
+    struct amqp10_address storage;
+    const struct amqp10_address *address = check_message(l, message, &storage);
+    if (!address) {
+        return true;
+    }
+    if (l->is_anonymous && !c->is_answered && is_queue_missing(c, address)) {
+        topology_read_barrier(&c->call, &c->session, amqp10_answered);
+        return false;
+    }
+    const struct client_message in = {.exchange = amqp10_exchange_of(address),
+                                      .routing_key = amqp10_key_of(address),
+                                      .body = message,
+                                      .properties_max = message_properties_max(c->service->node->frame_max)};
+    struct session_error error;
+    struct publication publication;
+    struct publish_result result;
+    const enum publish_status status =
+        publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication, &error)
+            ? publisher_publish(l->publisher, &publication, &result, &error)
+            : PUBLISH_REFUSED;
+    if (status == PUBLISH_NO_EXCHANGE && !c->is_answered) {
+        topology_read_barrier(&c->call, &c->session, amqp10_answered);
+        return false;
+    }
+    if (status != PUBLISH_OK && error.code == 403) {
+        amqp10_link_refuse(l, &error);
+    } else if (status != PUBLISH_OK) {
+        reject(l, amqp10_condition_of(&error), error.text);
+    } else if (result.routed == 0) {
+        on_unroutable(l);
+    } else if (!l->is_incoming_settled) {
+        map_put(&l->unconfirmed, result.number, (void *)((uintptr_t)l->incoming_id + 1));
+    }
+    return true;
+}
+
+// ---- its frames ----
+
+static bool begin_delivery(struct amqp10_link *l, const struct amqp10_composite *t)
+{
+    if (!amqp10_has(t, TRANSFER_ID)) {
+        amqp10_link_fail(l, AMQP10_INVALID_FIELD, "the first transfer of a message needs a delivery-id");
+    } else if (amqp10_uint(t, TRANSFER_FORMAT) != 0 || amqp10_has(t, TRANSFER_STATE) ||
+               amqp10_uint(t, TRANSFER_RESUME)) {
+        amqp10_link_fail(l, AMQP10_NOT_IMPLEMENTED,
+                         "other message formats, transactions and resumed transfers are not supported");
+    } else if (l->credit == 0) {
+        amqp10_link_fail(l, "amqp:link:transfer-limit-exceeded", "the link has no credit");
+    } else {
+        l->credit--;
+        l->delivery_count++;
+        l->is_receiving = true;
+        l->is_incoming_settled = false;
+        l->incoming_id = amqp10_uint(t, TRANSFER_ID);
+        amqp10_link_due(l);
+    }
+    return !l->is_detached;
+}
+
+// A message that is alone in arriving may have any size up to the maximum.
+static bool has_room(struct amqp10_link *l, size_t bytes)
+{
+    const struct amqp10_service *service = l->session->client->service;
+    const struct budget *budget = service->shared->budget;
+    if (l->message.len + bytes > service->node->max_message_size) {
+        amqp10_session_fail(l->session, AMQP10_TOO_LARGE, "the message is larger than max_message_size");
+    } else if (l->message.len > 0 && budget->accounts[BUDGET_PARTIAL].used - l->message_charged >=
+                                         budget->accounts[BUDGET_PARTIAL].limit) {
+        amqp10_link_fail(l, AMQP10_OVER_LIMIT, "the node has no memory for another unfinished message");
+    }
+    return !l->is_detached;
+}
+
+bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
+{
+    const struct amqp10_composite *t = &f->body;
+    const struct budget *budget = l->session->client->service->shared->budget;
+    if (!l->is_receiving && l->is_full && budget_is_tight(budget, BUDGET_PUBLISHES)) {
+        return false;  // Credit counts messages, so it does not bound their bytes.
+    }
+    if ((!l->is_receiving && !begin_delivery(l, t)) || !has_room(l, f->payload.len)) {
+        return true;
+    }
+    l->is_incoming_settled |= amqp10_uint(t, TRANSFER_SETTLED) != 0;
+    const bool is_aborted = amqp10_uint(t, TRANSFER_ABORTED);
+    const size_t before = l->message.len;
+    if (!is_aborted && amqp10_uint(t, TRANSFER_MORE)) {
+        if (before == 0 && budget_is_spent(budget, BUDGET_PARTIAL)) {
+            amqp10_link_fail(l, AMQP10_OVER_LIMIT, "the node has no memory for another unfinished message");
+            return true;
+        }
+        buf_span_bytes(&l->message, f->payload);
+        amqp10_link_charge(l);
+        return true;
+    }
+    if (!is_aborted && l->mode != AMQP10_MIXED && l->is_incoming_settled != (l->mode == AMQP10_SETTLED)) {
+        amqp10_link_fail(l, AMQP10_INVALID_FIELD, "the transfer contradicts the link's snd-settle-mode");
+        return true;
+    }
+    if (before > 0) {
+        buf_span_bytes(&l->message, f->payload);
+    }
+    l->is_receiving = !is_aborted && !publish(l, before > 0 ? buf_span(&l->message) : f->payload);
+    l->message.len = l->is_receiving ? before : 0;
+    buf_shrink(&l->message, 0);
+    amqp10_link_charge(l);
+    return !l->is_receiving;
+}

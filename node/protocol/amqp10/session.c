@@ -1,0 +1,205 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sessions and their windows, which count transfer frames (OASIS AMQP 1.0, part 2, section 2.5).
+#include "node/base/log.h"
+#include "node/base/mem.h"
+#include "node/protocol/amqp10/client.h"
+
+enum { INCOMING_WINDOW = 400 };
+
+static bool has_alarm(const struct amqp10_session *s)
+{
+    return session_service_alarms(s->client->service->sessions) != 0;
+}
+
+// During an alarm the client is told that the window is closed. What is left of it is still honoured, because
+// those transfers may be on their way.
+static uint32_t announced_window(const struct amqp10_session *s)
+{
+    return has_alarm(s) ? 0 : s->incoming_window;
+}
+
+void amqp10_session_open_window(struct amqp10_session *s)
+{
+    s->incoming_window = has_alarm(s) ? s->incoming_window : INCOMING_WINDOW;
+}
+
+struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_code code)
+{
+    return amqp10_frame_begin(&s->client->out, s->channel, code);
+}
+
+void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, bool is_drained)
+{
+    struct amqp10_writer w = amqp10_session_frame(s, AMQP10_FLOW);
+    amqp10_add_number(&w, AMQP10_UINT, s->next_incoming);
+    amqp10_add_number(&w, AMQP10_UINT, announced_window(s));
+    amqp10_add_number(&w, AMQP10_UINT, s->next_outgoing);
+    amqp10_add_number(&w, AMQP10_UINT, UINT32_MAX);
+    if (l) {
+        amqp10_add_number(&w, AMQP10_UINT, l->handle);
+        amqp10_add_number(&w, AMQP10_UINT, l->delivery_count);
+        amqp10_add_number(&w, AMQP10_UINT, l->credit);
+        amqp10_add_number(&w, AMQP10_UINT, l->available);
+        amqp10_add_flag(&w, is_drained);
+    }
+    amqp10_send(s->client, &w);
+}
+
+void amqp10_session_stop(struct amqp10_session *s)
+{
+    if (s->is_ended) {
+        return;
+    }
+    s->is_ended = true;
+    struct amqp10_link *l;
+    for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
+        amqp10_link_stop(l);
+    }
+}
+
+void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text)
+{
+    if (s->is_ended) {
+        return;
+    }
+    if (condition) {
+        log_warning("connection %s: ending session %u with %s: %s", s->client->session.name, s->channel,
+                    condition, text);
+    }
+    amqp10_session_stop(s);
+    struct amqp10_writer w = amqp10_session_frame(s, AMQP10_END);
+    amqp10_add_error(&w, condition, text);
+    amqp10_send(s->client, &w);
+}
+
+void amqp10_session_free(struct amqp10_session *s)
+{
+    struct amqp10_link *l;
+    for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
+        amqp10_link_free(l);
+    }
+    session_channel_remove(&s->client->session);
+    s->client->sessions[s->channel] = NULL;
+    map_deinit(&s->links);
+    map_deinit(&s->unsettled);
+    free(s);
+}
+
+static void on_begin(struct amqp10_client *c, uint16_t channel, const struct amqp10_composite *begin)
+{
+    struct session_error error;
+    if (c->sessions[channel] || amqp10_has(begin, BEGIN_REMOTE_CHANNEL)) {
+        amqp10_close(c, AMQP10_ILLEGAL_STATE, "the channel is in use, or `begin` answers nothing");
+        return;
+    }
+    if (!session_channel_add(&c->session, &error)) {
+        amqp10_close(c, AMQP10_OVER_LIMIT, error.text);
+        return;
+    }
+    struct amqp10_session *s = c->sessions[channel] = mem_zalloc(sizeof(*s));
+    s->client = c;
+    s->channel = channel;
+    s->next_incoming = amqp10_uint(begin, BEGIN_NEXT_OUTGOING);
+    s->remote_window = amqp10_uint(begin, BEGIN_INCOMING_WINDOW);
+    map_init_u64(&s->links);
+    map_init_u64(&s->unsettled);
+    amqp10_session_open_window(s);
+    struct amqp10_writer w = amqp10_session_frame(s, AMQP10_BEGIN);
+    amqp10_add_number(&w, AMQP10_USHORT, channel);
+    amqp10_add_number(&w, AMQP10_UINT, s->next_outgoing);
+    amqp10_add_number(&w, AMQP10_UINT, announced_window(s));
+    amqp10_add_number(&w, AMQP10_UINT, UINT32_MAX);
+    amqp10_add_number(&w, AMQP10_UINT, AMQP10_LINKS_MAX - 1);
+    amqp10_send(c, &w);
+}
+
+// Ends the session if there is no such link.
+static struct amqp10_link *find_link(struct amqp10_session *s, uint32_t handle)
+{
+    struct amqp10_link *l = map_get(&s->links, handle);
+    if (!l) {
+        amqp10_session_fail(s, "amqp:session:unattached-handle", "no link has this handle");
+    }
+    return l;
+}
+
+static void on_flow(struct amqp10_session *s, const struct amqp10_composite *flow)
+{
+    const uint32_t unseen = s->next_outgoing - amqp10_uint(flow, FLOW_NEXT_INCOMING);
+    const uint32_t window = amqp10_uint(flow, FLOW_INCOMING_WINDOW);
+    const bool was_closed = s->remote_window == 0;
+    s->remote_window = window > unseen ? window - unseen : 0;
+    if (was_closed && s->remote_window > 0) {
+        amqp10_wake_stalled(s->client);
+    }
+    struct amqp10_link *l = NULL;
+    if (amqp10_has(flow, FLOW_HANDLE) &&
+        (!(l = find_link(s, amqp10_uint(flow, FLOW_HANDLE))) || l->is_detached)) {
+        return;
+    }
+    if (l && l->is_consumer) {
+        amqp10_credit_on_flow(l, flow);
+    } else if (amqp10_uint(flow, FLOW_ECHO)) {
+        amqp10_send_flow(s, l, false);
+    }
+}
+
+static bool on_transfer(struct amqp10_session *s, const struct amqp10_frame *f)
+{
+    if (s->incoming_window == 0) {
+        amqp10_session_fail(s, "amqp:session:window-violation", "the incoming window is closed");
+        return true;
+    }
+    struct amqp10_link *l = find_link(s, amqp10_uint(&f->body, TRANSFER_HANDLE));
+    if (l && l->is_consumer) {
+        amqp10_link_fail(l, AMQP10_ILLEGAL_STATE, "a receiver cannot send a transfer");
+    } else if (l && !l->is_detached && !amqp10_on_transfer(l, f)) {
+        return false;
+    }
+    s->next_incoming++;
+    if (--s->incoming_window <= INCOMING_WINDOW / 2 && !s->is_ended && !has_alarm(s)) {
+        amqp10_session_open_window(s);
+        amqp10_send_flow(s, NULL, false);
+    }
+    return true;
+}
+
+static bool on_link_frame(struct amqp10_session *s, const struct amqp10_frame *f)
+{
+    struct amqp10_link *l;
+    switch (f->body.code) {
+    case AMQP10_ATTACH:
+        return amqp10_on_attach(s, &f->body);
+    case AMQP10_TRANSFER:
+        return on_transfer(s, f);
+    case AMQP10_FLOW:
+        on_flow(s, &f->body);
+        return true;
+    case AMQP10_DISPOSITION:
+        amqp10_on_disposition(s, &f->body);
+        return true;
+    default:
+        if ((l = find_link(s, amqp10_uint(&f->body, DETACH_HANDLE)))) {
+            amqp10_on_detach(l, &f->body);
+        }
+        return true;
+    }
+}
+
+bool amqp10_on_session_frame(struct amqp10_client *c, const struct amqp10_frame *f)
+{
+    struct amqp10_session *s = f->channel < AMQP10_SESSIONS_MAX ? c->sessions[f->channel] : NULL;
+    if (f->channel >= AMQP10_SESSIONS_MAX) {
+        amqp10_close(c, AMQP10_FRAMING_ERROR, "the channel is above channel-max");
+    } else if (f->body.code == AMQP10_BEGIN) {
+        on_begin(c, f->channel, &f->body);
+    } else if (!s || f->body.code < AMQP10_ATTACH || f->body.code > AMQP10_END) {
+        amqp10_close(c, AMQP10_ILLEGAL_STATE, "the frame is not expected on this channel");
+    } else if (f->body.code == AMQP10_END) {
+        amqp10_session_fail(s, NULL, NULL);
+        amqp10_session_free(s);
+    } else if (!s->is_ended) {
+        return on_link_frame(s, f);
+    }
+    return true;
+}
