@@ -9,6 +9,7 @@
 // clang-format off
 #define ENCODINGS(X) \
     X(amqp10) \
+    X(mqtt) \
     SAMPLE_ENCODINGS(X)
 // clang-format on
 

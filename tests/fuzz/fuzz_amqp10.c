@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/message proto/amqp10 proto/amqp09 node/base
+// links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
 // Any bytes as a message in a stream, and as AMQP 0-9-1 properties. Converting either must give something
 // valid in the other format, and converting that back must keep the body.
 #include "node/message/message.h"

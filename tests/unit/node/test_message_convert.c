@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/message proto/amqp10 proto/amqp09 node/base
+// links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
 // The cases that recorded answers of RabbitMQ cannot cover (tests/clients/scenarios has the rest).
 #include "node/message/convert.h"
 #include "node/message/message.h"

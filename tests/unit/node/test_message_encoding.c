@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/message proto/amqp09 proto/amqp10 node/base
+// links: node/message proto/mqtt proto/amqp09 proto/amqp10 node/base
 // Tagged headers: their layout, what the broker reads and changes in them, and conversion.
 #include "node/message/message.h"
 #include "proto/amqp09/table.h"

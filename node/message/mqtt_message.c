@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/message/mqtt_message.h"
+#include "proto/amqp09/table.h"
+#include "proto/mqtt/fields.h"
+#include "proto/mqtt/topic.h"
+#include <inttypes.h>
+#include <stdio.h>
+
+#define REPLY_TOPIC_HEADER "x-reply-to-topic"
+#define CORRELATION_HEADER "x-correlation-id"
+
+enum { HEADER_VERSION = 1, QOS_BITS = 3, RETAINED = 4, HAS_EXPIRY = 8, DEDUPLICATED = 16 };
+enum { EXPIRY_MAX_S = 315360000 };  // The largest `expiration` is ten years.
+
+void mqtt_message_put_header(struct buf *to, const struct mqtt_message *m)
+{
+    buf_u8(to, HEADER_VERSION);
+    buf_u8(to, (uint8_t)(m->qos | (m->is_retained ? RETAINED : 0) | (m->has_expiry ? HAS_EXPIRY : 0) |
+                         (m->is_deduplicated ? DEDUPLICATED : 0)));
+    buf_u32(to, m->expiry_s);
+    buf_u64(to, (uint64_t)m->published_at_ms);
+    buf_u64(to, m->publisher);
+    buf_u64(to, m->id.connection);
+    buf_u64(to, m->id.serial);
+    buf_str16(to, m->topic);
+    mqtt_properties_put_forwarded(to, m->properties);
+}
+
+bool mqtt_message_read(struct span own_header, struct span payload, struct mqtt_message *out)
+{
+    struct reader r = reader_of(own_header);
+    const uint8_t version = reader_u8(&r), flags = reader_u8(&r);
+    out->qos = flags & QOS_BITS;
+    out->is_retained = flags & RETAINED;
+    out->has_expiry = flags & HAS_EXPIRY;
+    out->is_deduplicated = flags & DEDUPLICATED;
+    out->expiry_s = reader_u32(&r);
+    out->published_at_ms = (int64_t)(reader_u64(&r) & INT64_MAX);
+    out->publisher = reader_u64(&r);
+    out->id.connection = reader_u64(&r);
+    out->id.serial = reader_u64(&r);
+    out->topic = reader_str16(&r);
+    out->properties = reader_span(&r, reader_left(&r));
+    out->payload = payload;
+    return !r.is_bad && version == HEADER_VERSION && out->qos < 3 && out->topic.len <= MQTT_TOPIC_BYTES_MAX &&
+           mqtt_topic_is_valid(out->topic) && mqtt_text_is_valid(out->topic) &&
+           mqtt_properties_check(out->properties, MQTT_IN_MESSAGE) == MQTT_SUCCESS;
+}
+
+// ---- to AMQP 0-9-1 ----
+
+static void put_header(struct buf *table, struct span name, enum table_type type, struct span value)
+{
+    // CC and BCC would be read as routing keys.
+    if (name.len <= UINT8_MAX && !span_equal(name, span_str("CC")) && !span_equal(name, span_str("BCC"))) {
+        table_put(table, name, &(struct table_value){.type = type, .bytes = value});
+    }
+}
+
+static void convert_property(const struct mqtt_property *from, struct convert_buffers *buffers,
+                             struct content_properties *to)
+{
+    const bool is_short = from->bytes.len <= UINT8_MAX;
+    if (from->id == MQTT_CONTENT_TYPE && is_short) {
+        to->flags |= PROPERTY_CONTENT_TYPE;
+        to->content_type = from->bytes;
+    } else if (from->id == MQTT_CORRELATION_DATA && is_short && mqtt_text_is_valid(from->bytes)) {
+        to->flags |= PROPERTY_CORRELATION_ID;
+        to->correlation_id = from->bytes;
+    } else if (from->id == MQTT_CORRELATION_DATA) {
+        put_header(&buffers->table, span_str(CORRELATION_HEADER), TABLE_STRING, from->bytes);
+    } else if (from->id == MQTT_RESPONSE_TOPIC) {
+        buffers->texts.len = 0;
+        put_header(&buffers->table, span_str(REPLY_TOPIC_HEADER), TABLE_STRING,
+                   mqtt_key_of(from->bytes, MQTT_KEY_PLAIN, buf_extend(&buffers->texts, from->bytes.len)));
+    } else if (from->id == MQTT_USER_PROPERTY) {
+        put_header(&buffers->table, from->bytes, TABLE_STRING, from->value);
+    }
+}
+
+static void convert(const struct convert_message *in, struct convert_buffers *buffers,
+                    struct convert_message *out)
+{
+    struct mqtt_message m;
+    if (!mqtt_message_read(in->header, in->body, &m)) {
+        m = (struct mqtt_message){0};
+    }
+    struct content_properties p = {.flags = PROPERTY_DELIVERY_MODE, .delivery_mode = m.qos > 0 ? 2 : 1};
+    struct reader r = reader_of(m.properties);
+    for (struct mqtt_property property; mqtt_property_next(&r, &property);) {
+        convert_property(&property, buffers, &p);
+    }
+    if (buffers->table.len > 0) {
+        buffers->sorted_table.len = 0;
+        table_put_sorted(&buffers->sorted_table, buf_span(&buffers->table), NULL, 0);
+        p.flags |= PROPERTY_HEADERS;
+        p.headers = buf_span(&buffers->sorted_table);
+    }
+    char expiration[24], id[48];
+    if (m.has_expiry) {
+        snprintf(expiration, sizeof(expiration), "%" PRIu64,
+                 (m.expiry_s < EXPIRY_MAX_S ? m.expiry_s : EXPIRY_MAX_S) * UINT64_C(1000));
+        p.flags |= PROPERTY_EXPIRATION | PROPERTY_TIMESTAMP;
+        p.expiration = span_str(expiration);
+        p.timestamp = (uint64_t)m.published_at_ms / 1000;
+    }
+    if (m.is_deduplicated) {
+        snprintf(id, sizeof(id), "mqtt-%016" PRIx64 "-%" PRIx64, m.id.connection, m.id.serial);
+        p.flags |= PROPERTY_MESSAGE_ID;
+        p.message_id = span_str(id);
+    }
+    message_properties_put(&buffers->header, &p);
+    out->header = buf_span(&buffers->header);
+}
+
+static bool is_valid(struct span own_header, struct span body)
+{
+    struct mqtt_message m;
+    return mqtt_message_read(own_header, body, &m);
+}
+
+const struct message_encoding mqtt_encoding = {.tag = MESSAGE_MQTT, .convert = convert, .is_valid = is_valid};
+
+// ---- from AMQP 0-9-1 ----
+
+// Returns false for a value that is no scalar.
+static bool text_of(const struct table_value *v, char *storage, size_t size, struct span *text)
+{
+    int64_t integer;
+    if (v->type == TABLE_STRING || v->type == TABLE_BINARY) {
+        *text = v->bytes;
+        return true;
+    }
+    if (table_value_integer(v, &integer)) {
+        snprintf(storage, size, "%" PRId64, integer);
+    } else if (v->type == TABLE_TIMESTAMP) {
+        snprintf(storage, size, "%" PRIu64, v->u);
+    } else if (v->type == TABLE_BOOL) {
+        snprintf(storage, size, "%s", v->b ? "true" : "false");
+    } else if (v->type == TABLE_F32 || v->type == TABLE_F64) {
+        snprintf(storage, size, "%.17g", v->type == TABLE_F32 ? (double)v->f32 : v->f64);
+    } else {
+        return false;
+    }
+    *text = span_str(storage);
+    return true;
+}
+
+static void put_bytes(struct buf *to, enum mqtt_property_id id, struct span bytes)
+{
+    mqtt_property_put(to, &(struct mqtt_property){.id = (uint8_t)id, .bytes = bytes});
+}
+
+static void put_properties(struct buf *to, const struct content_properties *p)
+{
+    if ((p->flags & PROPERTY_CONTENT_TYPE) && mqtt_text_is_valid(p->content_type)) {
+        put_bytes(to, MQTT_CONTENT_TYPE, p->content_type);
+    }
+    struct span text;
+    uint8_t topic[MQTT_TOPIC_BYTES_MAX];
+    if (table_find_string(p->headers, REPLY_TOPIC_HEADER, &text) && text.len <= sizeof(topic) &&
+        mqtt_topic_is_valid(text) && mqtt_text_is_valid(text)) {
+        put_bytes(to, MQTT_RESPONSE_TOPIC, mqtt_topic_of(text, topic));
+    }
+    if (p->flags & PROPERTY_CORRELATION_ID) {
+        put_bytes(to, MQTT_CORRELATION_DATA, p->correlation_id);
+    } else if (table_find_string(p->headers, CORRELATION_HEADER, &text) && text.len <= UINT16_MAX) {
+        put_bytes(to, MQTT_CORRELATION_DATA, text);
+    }
+    struct table_reader headers = table_reader_of(p->headers);
+    struct table_value value;
+    char storage[32];
+    for (struct span name; table_next(&headers, &name, &value);) {
+        if (!span_equal(name, span_str(REPLY_TOPIC_HEADER)) &&
+            !span_equal(name, span_str(CORRELATION_HEADER)) &&
+            text_of(&value, storage, sizeof(storage), &text) && mqtt_text_is_valid(name) &&
+            mqtt_text_is_valid(text)) {
+            mqtt_property_put(
+                to, &(struct mqtt_property){.id = MQTT_USER_PROPERTY, .bytes = name, .value = text});
+        }
+    }
+}
+
+bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_buffers *buffers,
+                     struct mqtt_message *out)
+{
+    struct convert_message m = *stored;
+    struct span own_header, payload;
+    if (message_find_original(m.header, m.body, MESSAGE_MQTT, &own_header, &payload) &&
+        mqtt_message_read(own_header, payload, out)) {
+        // The topic holds unless dead-lettering has given the message another key.
+        if (span_equal(mqtt_key_of(out->topic, MQTT_KEY_PLAIN, buffers->topic), m.routing_key)) {
+            return true;
+        }
+    } else {
+        message_convert(&m, &buffers->converted);
+        struct content_properties p;
+        message_properties_of(m.header, &p);
+        buffers->properties.len = 0;
+        put_properties(&buffers->properties, &p);
+        *out = (struct mqtt_message){
+            .qos = p.delivery_mode == 2, .properties = buf_span(&buffers->properties), .payload = m.body};
+    }
+    if (m.routing_key.len > sizeof(buffers->topic)) {
+        return false;
+    }
+    out->topic = mqtt_topic_of(m.routing_key, buffers->topic);
+    return mqtt_topic_is_valid(out->topic) && mqtt_text_is_valid(out->topic);
+}

@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+// The encoding of messages that arrive by MQTT (docs/formats.md), and the conversion of others for MQTT
+// subscribers (docs/mqtt.md). Every function is pure.
+#pragma once
+#include "node/message/message.h"
+
+enum { MESSAGE_MQTT = 2, MQTT_TOPIC_BYTES_MAX = UINT8_MAX };
+
+// Names one message for ever: a random number of the connection that first took it, and a counter.
+struct mqtt_message_id {
+    uint64_t connection, serial;
+};
+
+struct mqtt_message {
+    uint8_t qos;
+    bool is_retained, has_expiry;
+    bool is_deduplicated;  // `id` is also its message-id, because it may be published again after a failure.
+    uint32_t expiry_s;
+    int64_t published_at_ms;
+    uint64_t publisher;         // Stands for the vhost and the client id. 0 if it came by another protocol.
+    struct mqtt_message_id id;  // Zero if it came by another protocol.
+    struct span topic;
+    struct span properties;  // Those of MQTT_IN_MESSAGE (proto/mqtt/fields.h).
+    struct span payload;
+};
+
+// Appends the message's own header. Of its properties, only those that subscribers get are kept.
+void mqtt_message_put_header(struct buf *to, const struct mqtt_message *m);
+MUST_USE bool mqtt_message_read(struct span own_header, struct span payload, struct mqtt_message *out);
+
+// Holds the result of mqtt_message_of until the next call. It starts zeroed.
+struct mqtt_message_buffers {
+    struct convert_buffers converted;
+    struct buf properties;
+    uint8_t topic[MQTT_TOPIC_BYTES_MAX];
+};
+// Reads a stored message of any encoding. Returns false if its routing key cannot be a topic name.
+MUST_USE bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_buffers *buffers,
+                              struct mqtt_message *out);

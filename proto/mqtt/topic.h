@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+// Topic names and filters (MQTT 5.0 §4.7 and §4.8), and the routing keys that stand for them.
+#pragma once
+#include "node/base/buf.h"
+
+// Starts as {.rest = topic}. Even an empty text has one level.
+struct mqtt_levels {
+    struct span rest;
+    bool is_done;
+};
+bool mqtt_levels_next(struct mqtt_levels *levels, struct span *level);
+
+bool mqtt_topic_is_valid(struct span topic);
+bool mqtt_filter_is_valid(struct span filter);  // Also checks the form of a shared one.
+// The filter without "$share/GROUP/". Any other filter is returned as it is.
+struct span mqtt_filter_unshared(struct span filter);
+// The filter must be valid and not shared.
+bool mqtt_filter_matches(struct span filter, struct span topic);
+
+enum mqtt_key_form {
+    MQTT_KEY_PLAIN,    // RabbitMQ's: '/' becomes '.', and '+' becomes '*'. A dot in a level splits it.
+    MQTT_KEY_ESCAPED,  // The same, but a dot becomes '/', so that every level is one word.
+};
+// These write as many bytes to `to` as they are given, and return them.
+struct span mqtt_key_of(struct span topic_or_filter, enum mqtt_key_form form, uint8_t *to);
+struct span mqtt_topic_of(struct span routing_key, uint8_t *to);
+struct span mqtt_filter_of(struct span escaped_key, uint8_t *to);
