@@ -78,6 +78,8 @@ struct broker_vhost;
 
 // Rises with every change of the projection: a session may cache a route or permission with it.
 uint64_t broker_version(const struct broker *b);
+// The records at BROKER_UNROUTED_ROOT/KIND/NAME are MQTT's. They change often, and do not raise that version.
+#define BROKER_UNROUTED_ROOT "mqtt"
 bool broker_is_loaded(const struct broker *b);  // The metastore's content is here: listeners may open.
 
 // ---- operations --------------------------------------------------------------------------------------------------

@@ -55,6 +55,10 @@ struct broker_queue;
 typedef void broker_bound_queue_fn(void *ctx, const struct broker_queue *q, struct span arguments);
 void broker_bound_queue_each(const struct broker_exchange *x, broker_bound_queue_fn *each, void *ctx);
 
+struct broker_queue;
+void broker_queue_binding_each(const struct broker_queue *q,
+                               void (*each)(void *ctx, const struct broker_binding *x), void *ctx);
+
 // Visits the destinations of a consistent-hash exchange, each with the weight that counts for it.
 void broker_exchange_weights_each(struct broker_vhost *v, struct span exchange,
                                   void (*each)(void *ctx, struct span destination, bool is_queue,

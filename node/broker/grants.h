@@ -28,6 +28,7 @@ struct grants {
 struct broker_caller {
     struct span name;       // Empty for an operator or the broker itself, who may do everything.
     struct grants *grants;  // NULL: the permissions that are stored under the name apply.
+    const char *client_id;  // What {client_id} stands for in topic permissions. May be NULL.
 };
 #define BROKER_ITSELF ((struct broker_caller){0})
 

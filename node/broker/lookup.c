@@ -32,6 +32,16 @@ void broker_bound_queue_each(const struct broker_exchange *x, broker_bound_queue
     }
 }
 
+void broker_queue_binding_each(const struct broker_queue *q, void (*each)(void *ctx, const struct broker_binding *x),
+                               void *ctx)
+{
+    list_each(item, &container_of(q, struct queue, pub)->incoming)
+    {
+        const struct binding *b = list_entry(item, struct binding, in_destination);
+        each(ctx, &(struct broker_binding){b->source->pub.name, b->destination, b->key, b->arguments, .to_queue = true});
+    }
+}
+
 bool broker_is_at_third_level(const struct broker *b)
 {
     return metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_THIRD;

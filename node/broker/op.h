@@ -34,7 +34,7 @@ struct op *op_create_for(struct broker *b, struct broker_vhost *v, struct broker
                          void *ctx);
 static inline struct broker_caller op_caller(const struct op *op)
 {
-    return (struct broker_caller){op->user, op->grants};
+    return (struct broker_caller){.name = op->user, .grants = op->grants};
 }
 // Who a new record names as its declarer: nobody for an operator, and before CLUSTER_LEVEL_FOURTH.
 struct span op_declarer(const struct op *op);

@@ -124,6 +124,25 @@ bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_v
            pattern_matches(&b->matcher, &p->patterns[access], name);
 }
 
+#define CLIENT_ID_VARIABLE "{client_id}"
+
+static bool matches_for_client(struct broker *b, const char *text, const char *client_id, struct span key)
+{
+    struct buf expanded = {0};
+    while (*text) {
+        if (!expand(&expanded, &text, CLIENT_ID_VARIABLE, client_id)) {
+            buf_u8(&expanded, (uint8_t)*text++);
+        }
+    }
+    buf_u8(&expanded, 0);
+    struct pattern pattern;
+    pattern_init(&pattern, (const char *)expanded.ptr);
+    const bool is_match = pattern_matches(&b->matcher, &pattern, key);
+    pattern_deinit(&pattern);
+    buf_deinit(&expanded);
+    return is_match;
+}
+
 bool broker_topic_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v,
                           enum broker_access access, struct span exchange, struct span key)
 {
@@ -135,6 +154,9 @@ bool broker_topic_allowed(struct broker *b, struct broker_caller user, struct br
     }
     struct topic_key storage;
     struct permission *p = map_get_bytes(&v->topic_permissions, topic_key(&storage, user.name, exchange));
+    if (p && user.client_id && strstr(p->patterns[access].text, CLIENT_ID_VARIABLE)) {
+        return matches_for_client(b, p->patterns[access].text, user.client_id, key);
+    }
     return !p || pattern_matches(&b->matcher, &p->patterns[access], key);
 }
 

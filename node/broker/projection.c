@@ -84,6 +84,9 @@ static void on_change(void *ctx, const struct meta_change *c)
 {
     struct broker *b = ctx;
     const struct meta_path *p = c->path;
+    if (is_named(p, 3, 0, BROKER_UNROUTED_ROOT)) {
+        return;
+    }
     b->version++;
     if (p->depth > 2 && span_equal(p->names[0], span_str("vhosts"))) {
         on_change_in_vhost(b, c);
@@ -224,5 +227,6 @@ void broker_destroy(struct broker *b)
     map_deinit(&b->coming_by_node);
     matcher_deinit(&b->matcher);
     free(b->route);
+    buf_deinit(&b->route_topics);
     free(b);
 }

@@ -119,6 +119,7 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     w.todo = w.inline_todo;
     b->route_number++;
     b->route_count = 0;
+    b->route_topics.len = 0;
     add_exchange(&w, container_of(x, struct exchange, pub));
     struct buf put_off = {0};
     while (w.todo_count > 0) {
@@ -126,6 +127,9 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
         if (next->pub.is_delaying) {
             buf_bytes(&put_off, &next, sizeof(struct exchange *));
         } else {
+            if (next->pub.type == EXCHANGE_TOPIC) {
+                buf_bytes(&b->route_topics, &next, sizeof(struct exchange *));
+            }
             route_exchange(&w, next);
         }
     }
@@ -144,6 +148,8 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     }
     *out = (struct broker_route){
         .count = b->route_count, .delaying = delaying, .is_cacheable = w.is_cacheable, .queues = b->route};
+    out->topics = (const struct broker_exchange **)b->route_topics.ptr;
+    out->topics_count = (uint32_t)(b->route_topics.len / sizeof(struct exchange *));
 }
 
 struct rng *broker_route_rng(struct broker *b)

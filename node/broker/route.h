@@ -18,6 +18,9 @@ struct broker_route {
     bool is_cacheable;
     bool is_too_costly;  // The keys needed more than BROKER_ROUTE_KEY_STEPS_MAX, and the route is empty.
     const struct broker_queue **queues;  // Each once. Borrowed until the next broker_route on this worker.
+    // The topic exchanges that the message passes without a delay. Borrowed likewise.
+    const struct broker_exchange **topics;
+    uint32_t topics_count;
 };
 // All of an exchange graph, cycle safe, alternate exchange included. `headers` is the message's header table
 // and `properties` is its header (node/message/message.h); both may be empty.

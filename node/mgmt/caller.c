@@ -83,7 +83,7 @@ const struct principal *request_principal(struct mgmt_request *r)
 struct broker_caller request_caller(struct mgmt_request *r)
 {
     const struct principal *p = request_principal(r);
-    return (struct broker_caller){request_user(r), p ? p->grants : NULL};
+    return (struct broker_caller){.name = request_user(r), .grants = p ? p->grants : NULL};
 }
 
 void caller_free(struct request_caller *caller)

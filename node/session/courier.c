@@ -53,6 +53,10 @@ static void arrive(void *arg)
     struct packet *p = arg;
     if (p->head.kind == CLUSTER__COURIER_KIND__QUOTAS) {
         quotas_receive(p->to, p->from_node, &p->head, p->payload);
+    } else if (p->head.kind >= CLUSTER__COURIER_KIND__MQTT_MESSAGES) {
+        if (p->to->relay.received) {
+            p->to->relay.received(p->to->relay.ctx, p->from_node, &p->head, p->payload);
+        }
     } else {
         replies_receive(p->to, p->from_node, &p->head, p->payload);
     }

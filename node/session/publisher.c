@@ -96,6 +96,9 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
     if (route->replies > 0) {
         replies_send(p->service, p->config.vhost, m);
     }
+    if (route->is_relayed) {
+        p->service->relay.published(p->service->relay.ctx, p->config.vhost, m);
+    }
     if (route->shared) {
         shared_send(p, route, m, block, number);
         return number;

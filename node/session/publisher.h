@@ -26,6 +26,7 @@ struct publisher_config {
     // If set, one call with is_multiple may stand for all open numbers up to its own. If not, every number is
     // reported by itself.
     bool is_cumulative;
+    bool has_checked_keys;  // The owner checks topic permissions itself.
     // The publisher has as much outstanding as it may (true), or has room again (false). May be NULL.
     void (*full)(void *ctx, bool is_full);
     void *ctx;

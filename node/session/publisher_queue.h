@@ -108,6 +108,7 @@ struct publisher_route {
     uint32_t replies;   // Routing keys that are addresses of direct reply-to.
     uint32_t delaying;  // The last so many queues honour the header x-delay.
     int64_t delay_ms;   // What this message asks of them; 0: no delay.
+    bool is_relayed;    // It passes the exchange of the relay (relay.h).
 };
 // A hold keeps a shared route and its queues valid. NULL may be released.
 struct shared_route *shared_route_hold(struct shared_route *r);

@@ -35,6 +35,7 @@ struct cached_route {
     uint16_t exchange_len, key_len;
     uint32_t queues_count, queues_cap;
     uint32_t delaying;                // As in struct publisher_route.
+    bool is_relayed;                  // Likewise.
     struct publisher_queue **queues;  // The array is owned. It is not used if there is `shared`.
     struct shared_route *shared;      // Held while the slot is not empty.
 };
@@ -157,7 +158,8 @@ static bool refuse_keys(const struct queue_publish *m, const char *work, int ste
 static bool may_use_keys(struct publisher *p, const struct source *source, const struct queue_publish *m,
                          struct session_error *error)
 {
-    if (source->exchange->type != EXCHANGE_TOPIC || p->config.user.name.len == 0) {
+    if (source->exchange->type != EXCHANGE_TOPIC || p->config.user.name.len == 0 ||
+        p->config.has_checked_keys) {
         return true;
     }
     const uint64_t steps_before = broker_pattern_steps(p->service->config.broker);
@@ -260,6 +262,16 @@ static void open_sessions(struct publisher *p, const struct broker_route *found,
     }
 }
 
+static bool is_relayed(const struct session_service *s, const struct broker_route *found)
+{
+    for (uint32_t i = 0; s->relay.published && i < found->topics_count; i++) {
+        if (span_equal(found->topics[i]->name, s->relay.exchange)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static enum publish_status route_of(const struct cached_route *r, const struct publication *m,
                                     uint32_t replies, struct publisher_route *route,
                                     struct session_error *error)
@@ -268,7 +280,8 @@ static enum publish_status route_of(const struct cached_route *r, const struct p
                                       .shared = r->shared,
                                       .count = r->queues_count,
                                       .replies = replies,
-                                      .delaying = r->delaying};
+                                      .delaying = r->delaying,
+                                      .is_relayed = r->is_relayed};
     return r->delaying == 0 || publisher_find_delay(m, route, error) ? PUBLISH_OK : PUBLISH_REFUSED;
 }
 
@@ -315,6 +328,7 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
         return PUBLISH_REFUSED;
     }
     open_sessions(p, &found, m, slot);
+    slot->is_relayed = is_relayed(p->service, &found);
     if (found.is_cacheable && can_cache && replies == 0) {
         remember(p, slot, hash, exchange, key);
     }

@@ -3,6 +3,7 @@
 #pragma once
 #include "node/session/courier.h"
 #include "node/session/publisher_shared.h"
+#include "node/session/relay.h"
 
 struct queue_publish;
 
@@ -31,6 +32,7 @@ struct session_service {
     uint32_t own_queues_count;  // Queue sessions that belong to one publisher.
 
     struct courier courier;
+    struct session_relay relay;  // Zeroed unless it was set.
     struct replies replies;
     uint64_t report_at, report_not_before;  // When quotas_report is due, and how early it may be.
 

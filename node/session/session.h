@@ -202,7 +202,7 @@ MUST_USE enum login_result session_login_certificate(struct session *session);
 MUST_USE enum login_result session_renew(struct session *session, struct span secret);
 static inline struct broker_caller session_caller(const struct session *session)
 {
-    return (struct broker_caller){session->user_name, session->user.grants};
+    return (struct broker_caller){.name = session->user_name, .grants = session->user.grants};
 }
 // Opens a vhost if it exists, the user has permissions in it and no connection limit is reached.
 MUST_USE bool session_open(struct session *session, struct span vhost, struct session_error *error);

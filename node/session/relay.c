@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/session/service.h"
+
+void session_relay_set(struct session_service *s, const struct session_relay *relay)
+{
+    assert(!s->relay.published);
+    s->relay = *relay;
+}
+
+bool session_relay_send(struct session_service *s, uint32_t node, uint32_t worker,
+                        const Cluster__CourierHead *head, struct buf *payload)
+{
+    if (!session_service_has_level(s, CLUSTER_LEVEL_FOURTH)) {
+        buf_deinit(payload);
+        return false;
+    }
+    return courier_send(s, node, worker, head, payload);
+}

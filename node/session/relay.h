@@ -1,0 +1,22 @@
+// SPDX-License-Identifier: Apache-2.0
+// The relay lets a protocol serve subscribers that have no queue. It shows the protocol every message that
+// passes one topic exchange, and carries the protocol's packets to other workers and nodes.
+//
+// Thread: the worker's.
+#pragma once
+#include "node/session/session.h"
+#include "proto/cluster_carrier.pb-c.h"
+
+struct session_relay {
+    struct span exchange;  // Borrowed. The name applies to every vhost.
+    // Runs inside a publish, so it must not publish.
+    void (*published)(void *ctx, struct span vhost, const struct queue_publish *m);
+    void (*received)(void *ctx, uint32_t node, const Cluster__CourierHead *head, struct span payload);
+    void *ctx;
+};
+// A service has at most one relay, which is set before the first publish.
+void session_relay_set(struct session_service *s, const struct session_relay *relay);
+// Takes the payload's memory. Delivery is at most once, and in order between two workers. Returns false if
+// the packet is dropped at once.
+bool session_relay_send(struct session_service *s, uint32_t node, uint32_t worker,
+                        const Cluster__CourierHead *head, struct buf *payload);
