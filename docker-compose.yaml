@@ -35,6 +35,8 @@ services:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STREAM_PORT_N1:-5552}:5552"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STOMP_PORT_N1:-61613}:61613"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N1:-15681}:15674"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_MQTT_PORT_N1:-1883}:1883"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_MQTT_PORT_N1:-15686}:15675"
     volumes:
       - n1:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro
@@ -51,6 +53,8 @@ services:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STREAM_PORT_N2:-5553}:5552"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STOMP_PORT_N2:-61614}:61613"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N2:-15682}:15674"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_MQTT_PORT_N2:-1884}:1883"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_MQTT_PORT_N2:-15687}:15675"
     volumes:
       - n2:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro
@@ -67,6 +71,8 @@ services:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STREAM_PORT_N3:-5554}:5552"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_STOMP_PORT_N3:-61615}:61613"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N3:-15683}:15674"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_MQTT_PORT_N3:-1885}:1883"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_MQTT_PORT_N3:-15688}:15675"
     volumes:
       - n3:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro

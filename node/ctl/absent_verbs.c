@@ -16,8 +16,6 @@ static const struct {
     {"trace_on", "Warren does not trace messages, and lacks the plugin rabbitmq_tracing."},
     {"consume_event_stream",
      "Warren publishes no internal events, and lacks the plugin rabbitmq_event_exchange."},
-    {"list_mqtt_connections", "Warren lacks the plugin rabbitmq_mqtt."},
-    {"list_web_mqtt_connections", "Warren lacks the plugin rabbitmq_web_mqtt."},
     {"shovel_status restart_shovel delete_shovel", "Warren lacks the plugin rabbitmq_shovel."},
     {"federation_status restart_federation_link", "Warren lacks the plugin rabbitmq_federation."},
     {"add_signing_key add_uaa_key", "Warren lacks the plugin rabbitmq_auth_backend_oauth2."},

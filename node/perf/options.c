@@ -12,7 +12,8 @@
 
 static const char help[] =
     "Usage: warren-perf [OPTIONS]\n"
-    "Measures throughput and latency of a broker over AMQP 0-9-1, the RabbitMQ stream protocol or STOMP.\n\n"
+    "Measures throughput and latency of a broker over AMQP 0-9-1, the RabbitMQ stream protocol, MQTT or "
+    "STOMP.\n\n"
     "  -h, --uri URI, -H, --uris URI,URI   amqp://USER:PASSWORD@HOST:PORT/VHOST, rabbitmq-stream://... or "
     "stomp://...\n"
     "                              Connections take the URIs in turn. Default: amqp://localhost\n"
@@ -39,7 +40,9 @@ static const char help[] =
     "  -C, --pmessages N           Messages for each producer\n"
     "  -D, --cmessages N           Messages for each consumer\n"
     "      --json                  Print the result as JSON, and progress on standard error\n"
-    "      --help, --version\n";
+    "      --help, --version\n\n"
+    "With mqtt:// or mqtts:// it speaks MQTT 5.0. The queue's name is the topic, and every consumer gets\n"
+    "every message. --confirm means QoS 1, --qos the Receive Maximum, and -f persistent lasting sessions.\n";
 
 enum { QUEUES = 256, QUORUM, STREAM, ARGUMENTS, OFFSET, CA_FILE, BATCH, JSON, HELP, VERSION };
 
@@ -118,7 +121,8 @@ static char *cut(char *at)
 static void add_uri(struct perf_options *o, char *text)
 {
     char *rest = cut(strstr(text, "://"));
-    static const struct perf_protocol *const protocols[] = {&perf_amqp, &perf_stream, &perf_stomp};
+    static const struct perf_protocol *const protocols[] = {&perf_amqp, &perf_stream, &perf_stomp,
+                                                            &perf_mqtt};
     const struct perf_protocol *protocol = protocols[0];
     for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {
         if (strcmp(text, protocols[i]->scheme) == 0 || strcmp(text, protocols[i]->tls_scheme) == 0) {
@@ -127,7 +131,8 @@ static void add_uri(struct perf_options *o, char *text)
     }
     const bool is_tls = strcmp(text, protocol->tls_scheme) == 0;
     if (!rest || (!is_tls && strcmp(text, protocol->scheme) != 0) || strchr(rest, '?')) {
-        refuse("a URI has the scheme amqp, amqps, rabbitmq-stream, rabbitmq-stream+tls, stomp or stomps, "
+        refuse("a URI has the scheme amqp, amqps, mqtt, mqtts, rabbitmq-stream, rabbitmq-stream+tls, stomp "
+               "or stomps, "
                "and no query");
     }
     if (o->uris_count == PERF_URIS_MAX || (o->protocol && o->protocol != protocol)) {
@@ -256,11 +261,24 @@ static void complete_for_stream_protocol(struct perf_options *o)
     o->batch = o->batch ? o->batch : 100;
 }
 
+static void check_for_mqtt(const struct perf_options *o)
+{
+    if (o->is_autoack || o->ack_every || o->queue_type || o->arguments_count || o->is_predeclared) {
+        refuse("over MQTT the broker declares the queues, and the QoS decides on acknowledgements");
+    }
+    if (o->confirm > 1024) {
+        refuse("--confirm is at most 1024 for MQTT");
+    }
+}
+
 static void complete(struct perf_options *o)
 {
     if (o->uris_count == 0) {
         static char localhost[] = "amqp://localhost";
         add_uri(o, localhost);
+    }
+    if (o->protocol == &perf_mqtt) {
+        check_for_mqtt(o);
     }
     if (o->protocol == &perf_stream) {
         complete_for_stream_protocol(o);

@@ -24,7 +24,7 @@ struct perf_protocol {
     // Appends at most `count` messages to the output, and at least one.
     void (*publish)(struct perf_client *c, uint64_t count);
 };
-extern const struct perf_protocol perf_amqp, perf_stream, perf_stomp;
+extern const struct perf_protocol perf_amqp, perf_mqtt, perf_stream, perf_stomp;
 
 struct perf_uri {
     const char *host, *port, *user, *password, *vhost;

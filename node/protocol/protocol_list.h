@@ -17,5 +17,6 @@
     WITH_ROUTES(stream) \
     PLAIN(stomp) \
     PLAIN(amqp10) \
+    PLAIN(mqtt) \
     SAMPLE_PROTOCOLS(PLAIN, WITH_ROUTES)
 // clang-format on

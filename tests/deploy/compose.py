@@ -168,7 +168,8 @@ class Compose(Cluster):
         self.env = dict(os.environ, COMPOSE_PROJECT_NAME=f"warrentest{os.getpid()}", WARREN_IMAGE=IMAGE)
         self.env.update({f"WARREN_PORT_{n.upper()}": str(p) for n, p in self.ports.items()})
         self.env.update({f"WARREN_STREAM_PORT_{n.upper()}": str(p) for n, p in stream_ports.items()})
-        self.env.update({f"WARREN_{kind}_PORT_{n.upper()}": "0" for kind in ("STOMP", "WEB_STOMP") for n in NODES})  # Docker picks.
+        self.env.update({f"WARREN_{kind}_PORT_{n.upper()}": "0" for kind in ("STOMP", "WEB_STOMP", "MQTT", "WEB_MQTT")
+                         for n in NODES})  # Docker picks.
 
     def compose(self, *args, **more):
         return run(*self.command, *args, env=self.env, **more)

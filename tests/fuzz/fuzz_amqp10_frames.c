@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// links: node/message proto/amqp10 proto/amqp09 node/base
+// links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
 // Any bytes as AMQP 1.0 frames from a client. Each payload is also delivered, as from a queue and from a
 // stream, which must give a message that decodes.
 #include "node/message/message_amqp10.h"

@@ -116,7 +116,8 @@ def test_disabling_closes_the_port_and_its_connections_until_it_is_enabled(node,
 
 
 def test_set_disables_the_rest_and_exchanges_that_exist_go_on(node):
-    node.configure("stomp.listeners.tcp = none\nweb_stomp.tcp.listener = none\n")  # Not the default ports.
+    node.configure("stomp.listeners.tcp = none\nweb_stomp.tcp.listener = none\n"  # Not the default ports.
+                   "mqtt.listeners.tcp = none\nweb_mqtt.tcp.listener = none\n")
     with node.start().connect() as connection:
         channel = connection.channel()
         channel.exchange_declare("old", "x-consistent-hash", durable=True)

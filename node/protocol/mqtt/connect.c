@@ -1,0 +1,245 @@
+// SPDX-License-Identifier: Apache-2.0
+// CONNECT and DISCONNECT. A CONNECT logs in, opens the vhost, claims the client id in the whole cluster,
+// passes a read barrier, begins the session (session_state.c), and is then accepted.
+#include "node/broker/parameters.h"
+#include "node/protocol/mqtt/client.h"
+#include <inttypes.h>
+#include <stdio.h>
+
+static struct span mapped_vhost(struct mqtt_client *c, const char *parameter, const char *key)
+{
+    const json_t *mapping = broker_parameter_find(c->service->shared->broker, parameter);
+    const char *vhost = key ? json_string_value(json_object_get(mapping, key)) : NULL;
+    return span_str(vhost ? vhost : "");
+}
+
+// Takes a prefix "VHOST:" from the user name.
+static void choose_vhost(struct mqtt_client *c, bool is_certified, struct span *user)
+{
+    const uint8_t *colon = user->len > 0 ? memrchr(user->ptr, ':', user->len) : NULL;
+    struct span vhost = span_str("");
+    if (colon) {
+        vhost = span_of(user->ptr, (size_t)(colon - user->ptr));
+        *user = span_of(colon + 1, user->len - vhost.len - 1);
+    }
+    if (is_certified) {
+        vhost = mapped_vhost(c, "mqtt_default_vhosts", c->session.peer.tls->subject);
+    }
+    if (vhost.len == 0) {
+        char port[8];
+        snprintf(port, sizeof(port), "%u", c->session.peer.port);
+        vhost = mapped_vhost(c, "mqtt_port_to_vhost_mapping", port);
+    }
+    buf_span_bytes(&c->request->vhost, vhost.len > 0 ? vhost : span_str(c->service->settings.vhost));
+}
+
+static enum login_result log_in(struct mqtt_client *c)
+{
+    const struct mqtt_connect *p = &c->request->packet.connect;
+    const struct mqtt_settings *settings = &c->service->settings;
+    const struct login_config *login = &c->service->shared->login;
+    const struct client_tls *tls = c->session.peer.tls;
+    const bool is_nameless = !p->has_user && !p->has_password;
+    const bool is_certified = is_nameless && settings->uses_certificate && tls && tls->login_name;
+    struct span user = p->user;
+    choose_vhost(c, is_certified, &user);
+    if (is_certified) {
+        return session_login_certificate(&c->session);
+    }
+    if (is_nameless && settings->allows_anonymous && login->anonymous_user && login->anonymous_pass) {
+        return session_login_password(&c->session, span_str(login->anonymous_user),
+                                      span_str(login->anonymous_pass));
+    }
+    return p->has_user && p->has_password ? session_login_password(&c->session, user, p->password)
+                                          : LOGIN_REFUSED;
+}
+
+static void after_claim(struct mqtt_client *c)
+{
+    c->is_claiming = false;
+    mqtt_wait(c, mqtt_session_begin);
+    broker_read_barrier(c->service->shared->broker, mqtt_broker_done, c);
+}
+
+// Credentials that bring their own grants cannot be asked later, so such a will is checked only now.
+static bool keep_will(struct mqtt_client *c)
+{
+    const struct mqtt_publish *will = &c->request->packet.publish;
+    const bool has_grants = c->session.user.grants != NULL;
+    if (has_grants &&
+        !mqtt_may_publish(c->service, session_vhost(&c->session), mqtt_caller(c), will->topic)) {
+        return false;
+    }
+    struct mqtt_property expiry = {0};
+    const bool has_expiry = mqtt_properties_find(will->properties, MQTT_MESSAGE_EXPIRY, &expiry);
+    mqtt_will_put(&c->will, mqtt_properties_number(will->properties, MQTT_WILL_DELAY, 0),
+                  has_grants ? span_str("") : c->session.user_name,
+                  &(struct mqtt_message){.qos = will->qos,
+                                         .is_retained = will->is_retained,
+                                         .has_expiry = has_expiry,
+                                         .expiry_s = has_expiry ? expiry.number : 0,
+                                         .publisher = c->publisher_number,
+                                         .id = {c->nonce, ++c->serial},
+                                         .topic = will->topic,
+                                         .properties = will->properties,
+                                         .payload = will->payload});
+    return true;
+}
+
+// An unknown vhost is answered like a wrong password, so that vhosts cannot be discovered.
+static enum mqtt_reason why_not_opened(struct mqtt_client *c)
+{
+    struct broker *b = c->service->shared->broker;
+    struct broker_vhost *v = broker_vhost_find(b, buf_span(&c->request->vhost));
+    return !v                                       ? MQTT_BAD_LOGIN
+           : broker_may_enter(b, mqtt_caller(c), v) ? MQTT_QUOTA_EXCEEDED
+                                                    : MQTT_NOT_AUTHORIZED;
+}
+
+static void after_login(struct mqtt_client *c)
+{
+    struct mqtt_service *s = c->service;
+    struct session_error error;
+    if (!session_open(&c->session, buf_span(&c->request->vhost), &error)) {
+        mqtt_close(c, why_not_opened(c), error.text);
+        return;
+    }
+    c->key = mqtt_key_for(c->session.vhost_name, span_str(c->id));
+    c->publisher_number = mqtt_key_number(&c->key);
+    if (c->request->packet.connect.has_will && !keep_will(c)) {
+        mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may not publish the will");
+        return;
+    }
+    c->same_key = map_get_bytes(&s->clients, mqtt_key_span(&c->key));
+    map_put_bytes(&s->clients, mqtt_key_span(&c->key), c);
+    c->is_registered = c->is_claiming = true;
+    mqtt_wait(c, after_claim);
+    mqtt_peers_claim(c);
+}
+
+void mqtt_login_done(struct session *session, enum login_result result)
+{
+    struct mqtt_client *c = container_of(session, struct mqtt_client, session);
+    if (result == LOGIN_PENDING || c->is_closed) {
+        return;
+    }
+    metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    if (result == LOGIN_OK) {
+        c->step_needs = 0;
+        mqtt_schedule(c);
+    } else {
+        mqtt_close(c, result == LOGIN_REFUSED_REMOTE ? MQTT_NOT_AUTHORIZED : MQTT_BAD_LOGIN,
+                   "the login was refused");
+    }
+}
+
+static uint32_t at_most(uint32_t value, uint32_t limit)
+{
+    return value < limit ? value : limit;
+}
+
+static void read_settings(struct mqtt_client *c)
+{
+    const struct mqtt_packet *p = &c->request->packet;
+    const struct mqtt_settings *settings = &c->service->settings;
+    const uint32_t implied_expiry_s = c->version == MQTT_5 || p->connect.is_clean ? 0 : UINT32_MAX;
+    c->expiry_s = at_most(mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, implied_expiry_s),
+                          settings->session_expiry_max_s);
+    c->window =
+        at_most(mqtt_properties_number(p->properties, MQTT_RECEIVE_MAX, UINT16_MAX), settings->prefetch);
+    c->packet_bytes_max = mqtt_properties_number(p->properties, MQTT_PACKET_SIZE_MAX, UINT32_MAX);
+    c->packet_bytes_max = at_most(c->packet_bytes_max, MQTT_VARINT_MAX);
+    c->own_aliases_max =
+        at_most(mqtt_properties_number(p->properties, MQTT_TOPIC_ALIAS_MAX, 0), settings->topic_aliases_max);
+    c->keep_alive_s = p->connect.keep_alive_s;
+    uint64_t random[3];
+    c->service->shared->random(random, sizeof(random));
+    c->nonce = random[0] | UINT64_C(1) << 63;  // The tokens of other rounds stay below this.
+    char assigned[40];
+    snprintf(assigned, sizeof(assigned), "%016" PRIx64 "%016" PRIx64, random[1], random[2]);
+    const struct span id = p->connect.client_id.len > 0 ? p->connect.client_id : span_str(assigned);
+    c->id = mem_strndup(id.ptr, id.len);
+}
+
+void mqtt_connect(struct mqtt_client *c)
+{
+    const struct mqtt_packet *p = &c->request->packet;
+    struct mqtt_property method;
+    c->session.protocol = mqtt_session_protocol(c->version, c->session.peer.is_websocket);
+    if (!session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FOURTH)) {
+        mqtt_close(c, MQTT_UNAVAILABLE, "MQTT needs every node of the cluster to run 0.3.0 or later");
+    } else if (mqtt_properties_find(p->properties, MQTT_AUTH_METHOD, &method)) {
+        mqtt_close(c, MQTT_BAD_AUTH_METHOD, "enhanced authentication is not supported");
+    } else if (p->connect.client_id.len == 0 && c->version != MQTT_5 && !p->connect.is_clean) {
+        mqtt_close(c, MQTT_BAD_CLIENT_ID, "a lasting session needs a client id");
+    } else if (p->connect.has_will &&
+               (!mqtt_topic_is_valid(p->publish.topic) || p->publish.topic.len > MQTT_TOPIC_BYTES_MAX)) {
+        mqtt_close(c, MQTT_BAD_TOPIC, "the will's topic is not valid, or is longer than 255 bytes");
+    } else {
+        read_settings(c);
+        // The end of a session cancels its login without a callback, so this must not use mqtt_wait.
+        c->step = after_login;
+        c->step_needs = UINT64_MAX;
+        mqtt_login_done(&c->session, log_in(c));
+    }
+}
+
+void mqtt_accept(struct mqtt_client *c)
+{
+    const struct mqtt_request *r = c->request;
+    const struct mqtt_settings *settings = &c->service->settings;
+    struct buf *properties = &c->service->properties;
+    properties->len = 0;
+    mqtt_properties_put_number(properties, MQTT_SESSION_EXPIRY, c->expiry_s);
+    mqtt_properties_put_number(properties, MQTT_RECEIVE_MAX, MQTT_RECEIVE_MAX_OWN);
+    mqtt_properties_put_number(properties, MQTT_PACKET_SIZE_MAX, settings->packet_bytes_max);
+    mqtt_properties_put_number(properties, MQTT_TOPIC_ALIAS_MAX, settings->topic_aliases_max);
+    if (r->packet.connect.client_id.len == 0) {
+        mqtt_property_put(properties,
+                          &(struct mqtt_property){.id = MQTT_ASSIGNED_CLIENT_ID, .bytes = span_str(c->id)});
+    }
+    mqtt_put_connack(&c->out, c->version, r->is_present, MQTT_SUCCESS, buf_span(properties));
+    mqtt_replied(c, 0);
+    c->is_open = true;
+    mqtt_request_free(c);
+}
+
+void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p)
+{
+    const uint32_t expiry_s = mqtt_properties_number(p->properties, MQTT_SESSION_EXPIRY, c->expiry_s);
+    if (expiry_s != 0 && c->expiry_s == 0) {
+        mqtt_close(c, MQTT_PROTOCOL_ERROR, "DISCONNECT cannot make a session last");
+        return;
+    }
+    c->expiry_s = at_most(expiry_s, c->service->settings.session_expiry_max_s);
+    if (p->reason == MQTT_SUCCESS) {
+        c->will.len = 0;
+    }
+    mqtt_close(c, MQTT_SUCCESS, NULL);
+}
+
+void mqtt_lose_session(struct mqtt_client *c)
+{
+    c->service->counters[MQTT_COUNT_TAKEOVERS] += !c->is_closed;
+    mqtt_close(c, MQTT_TAKEN_OVER, "another connection has its client id");
+}
+
+void mqtt_unregister(struct mqtt_client *c)
+{
+    if (!c->is_registered) {
+        return;
+    }
+    c->is_registered = false;
+    broker_connection_closed(c->service->shared->broker, c->session.id, NULL, NULL);
+    struct map *clients = &c->service->clients;
+    struct mqtt_client *first = map_get_bytes(clients, mqtt_key_span(&c->key)), **at = &first;
+    while (*at != c) {
+        at = &(*at)->same_key;
+    }
+    *at = c->same_key;
+    if (first) {
+        map_put_bytes(clients, mqtt_key_span(&c->key), first);
+    } else {
+        map_remove_bytes(clients, mqtt_key_span(&c->key));
+    }
+}

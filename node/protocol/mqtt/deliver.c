@@ -1,0 +1,364 @@
+// SPDX-License-Identifier: Apache-2.0
+// Messages for the client: from its queues, from direct subscriptions and from the retained ones.
+//
+// A session has one queue for all its own subscriptions. Which of them a message matches is decided when it
+// is delivered, so overlapping subscriptions give one delivery at the highest of their QoS.
+#include "node/base/log.h"
+#include "node/protocol/mqtt/client.h"
+
+enum { RETAINED_PER_TURN = 512 };
+enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of two lengths.
+
+// What the matching subscriptions ask for. Their ids are in mqtt_service.subscription_ids.
+struct wish {
+    bool is_matched, is_queued, keeps_retain;
+    uint8_t qos;
+};
+
+static void add_wish(struct wish *w, const struct mqtt_subscription *sub, const struct mqtt_message *m)
+{
+    if ((sub->options & MQTT_OPTION_NO_LOCAL) && m->publisher == sub->client->publisher_number) {
+        return;
+    }
+    const uint8_t qos = sub->options & MQTT_OPTION_QOS;
+    w->is_matched = true;
+    w->is_queued |= !sub->node;
+    w->keeps_retain |= (sub->options & MQTT_OPTION_RETAIN_AS_PUBLISHED) != 0;
+    w->qos = qos > w->qos ? qos : w->qos;
+    if (sub->id != 0) {
+        mqtt_properties_put_number(&sub->client->service->subscription_ids, MQTT_SUBSCRIPTION_ID, sub->id);
+    }
+}
+
+static struct wish no_wish(struct mqtt_client *c)
+{
+    c->service->subscription_ids.len = 0;
+    return (struct wish){0};
+}
+
+static struct wish own_wish(struct mqtt_client *c, const struct mqtt_message *m)
+{
+    struct wish w = no_wish(c);
+    list_each(item, &c->subscriptions)
+    {
+        const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
+        if (!sub->source && mqtt_filter_matches(sub->filter, m->topic)) {
+            add_wish(&w, sub, m);
+        }
+    }
+    return w;
+}
+
+static struct span properties_for(struct mqtt_service *s, const struct mqtt_message *m)
+{
+    if (!m->has_expiry && s->subscription_ids.len == 0) {
+        return m->properties;
+    }
+    s->properties.len = 0;
+    if (m->has_expiry) {
+        const int64_t waited_s = (mqtt_wall_ms(s) - m->published_at_ms) / 1000;
+        const uint32_t left_s = waited_s <= 0            ? m->expiry_s
+                                : waited_s < m->expiry_s ? m->expiry_s - (uint32_t)waited_s
+                                                         : 0;
+        mqtt_properties_put_number(&s->properties, MQTT_MESSAGE_EXPIRY, left_s);
+    }
+    buf_span_bytes(&s->properties, buf_span(&s->subscription_ids));
+    buf_span_bytes(&s->properties, m->properties);
+    return buf_span(&s->properties);
+}
+
+// The first topics keep their aliases for the whole connection.
+void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p)
+{
+    uintptr_t alias = c->own_aliases_max > 0 ? (uintptr_t)map_get_bytes(&c->own_aliases, p->topic) : 0;
+    if ((alias == 0 && map_count(&c->own_aliases) == c->own_aliases_max) ||
+        mqtt_publish_size(c->version, p) + ALIAS_BYTES_MAX > c->packet_bytes_max) {
+        mqtt_put_publish(&c->out, c->version, p);
+        return;
+    }
+    struct mqtt_publish aliased = *p;
+    if (alias == 0) {
+        alias = map_count(&c->own_aliases) + 1;
+        map_put_bytes(&c->own_aliases, p->topic, (void *)alias);  // NOLINT(performance-no-int-to-ptr)
+    } else {
+        aliased.topic.len = 0;
+    }
+    struct buf *properties = &c->service->aliased_properties;
+    properties->len = 0;
+    mqtt_properties_put_number(properties, MQTT_TOPIC_ALIAS, (uint32_t)alias);
+    buf_span_bytes(properties, p->properties);
+    aliased.properties = buf_span(properties);
+    mqtt_put_publish(&c->out, c->version, &aliased);
+}
+
+static void send_message(struct mqtt_client *c, const struct mqtt_message *m, const struct wish *w,
+                         const struct mqtt_origin *origin)
+{
+    struct mqtt_publish p = {.qos = m->qos < w->qos ? m->qos : w->qos,
+                             .is_retained = m->is_retained && w->keeps_retain,
+                             .topic = m->topic,
+                             .properties =
+                                 c->version == MQTT_5 ? properties_for(c->service, m) : span_str(""),
+                             .payload = m->payload};
+    if (mqtt_publish_size(c->version, &p) > c->packet_bytes_max) {
+        c->service->counters[MQTT_COUNT_DROPPED]++;
+        mqtt_settle(origin, QUEUE_DISCARD);
+    } else if (p.qos > 0) {
+        mqtt_flight_start(c, &p, origin);
+    } else {
+        if (!origin->is_redelivered) {  // QoS 0 is at most once.
+            mqtt_send_publish(c, &p);
+            mqtt_output_added(c);
+        }
+        mqtt_settle(origin, QUEUE_ACK);
+    }
+}
+
+// A message that also matches a subscription with a queue comes that way.
+void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
+{
+    const struct wish w = own_wish(c, m);
+    if (c->is_closed || !w.is_matched || w.is_queued) {
+        return;
+    }
+    if (mqtt_output_is_full(c)) {
+        c->service->counters[MQTT_COUNT_DROPPED]++;
+    } else {
+        c->service->counters[MQTT_COUNT_DIRECT]++;
+        history_vhost_count(c->session.history, METRIC_DELIVER_NO_ACK, 1);
+        send_message(c, m, &w, &(struct mqtt_origin){0});
+    }
+}
+
+// ---- queues ----
+
+static struct mqtt_source *source_of(struct subscription *consumer)
+{
+    return container_of(consumer, struct mqtt_source, consumer);
+}
+
+static void set_paused(struct mqtt_client *c, bool is_paused)
+{
+    uint32_t pos = 0;
+    for (struct mqtt_source *source;
+         c->is_paused != is_paused && (source = map_next(&c->sources, &pos, NULL, NULL));) {
+        subscription_pause(&source->consumer, is_paused);
+    }
+    c->is_paused = is_paused;
+}
+
+// Messages of other protocols have no id and at most QoS 1, so equal ones may share a fingerprint.
+static uint64_t fingerprint_of(const struct mqtt_source *source, const struct mqtt_message *m)
+{
+    const uint64_t content = m->id.connection != 0 ? hash_u64(m->id.connection) + m->id.serial
+                                                   : hash_u64(hash_bytes(m->topic)) + hash_bytes(m->payload);
+    return hash_u64(hash_u64(source->consumer.group) ^ content) | 1;
+}
+
+static struct wish wish_for(const struct mqtt_source *source, const struct queue_message *stored,
+                            const struct mqtt_message *m)
+{
+    struct mqtt_client *c = source->client;
+    if (source->shared) {
+        struct wish w = no_wish(c);
+        if (mqtt_filter_matches(mqtt_filter_unshared(source->shared->filter), m->topic)) {
+            add_wish(&w, source->shared, m);
+        }
+        return w;
+    }
+    const struct wish w = own_wish(c, m);
+    if (!w.is_matched && !span_equal(stored->exchange, span_str(c->service->settings.exchange))) {
+        return (struct wish){
+            .is_matched = true, .is_queued = true, .qos = 1};  // It was sent to the queue itself.
+    }
+    return w;
+}
+
+static void on_deliver(struct subscription *consumer, const struct queue_message *stored)
+{
+    struct mqtt_source *source = source_of(consumer);
+    struct mqtt_client *c = source->client;
+    struct mqtt_origin origin = {.source = source,
+                                 .number = stored->number,
+                                 .is_redelivered = stored->acquired_count > 0 || stored->was_delivered};
+    source->untaken_bytes += stored->body.len;
+    c->has_untaken = true;
+    mqtt_schedule(c);
+    if (c->is_closed || (source != c->own && !source->shared)) {
+        return;  // It goes back when the source ends.
+    }
+    struct mqtt_message m;
+    if (!mqtt_message_of(&(struct convert_message){stored->exchange, stored->routing_key, stored->header,
+                                                   .body = stored->body},
+                         &c->service->delivered, &m)) {
+        c->service->counters[MQTT_COUNT_DROPPED]++;
+        mqtt_settle(&origin, QUEUE_DISCARD);
+        return;
+    }
+    const struct wish w = wish_for(source, stored, &m);
+    if (!w.is_queued) {
+        mqtt_settle(&origin, QUEUE_ACK);
+        return;
+    }
+    origin.fingerprint = c->is_stored ? fingerprint_of(source, &m) : 0;
+    send_message(c, &m, &w, &origin);
+    if (mqtt_output_is_full(c)) {
+        set_paused(c, true);
+    }
+}
+
+static bool on_takes(struct subscription *consumer, uint64_t bytes)
+{
+    (void)bytes;
+    return !source_of(consumer)->client->is_paused;
+}
+
+static void on_started(struct subscription *consumer)
+{
+    (void)consumer;
+}
+
+static void on_lost(struct subscription *consumer, const struct session_error *why)
+{
+    mqtt_close(source_of(consumer)->client, MQTT_FAILED, why->text);
+}
+
+struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,
+                                      struct mqtt_subscription *shared)
+{
+    static const struct subscription_callbacks callbacks = {
+        .started = on_started, .deliver = on_deliver, .lost = on_lost, .takes = on_takes};
+    struct mqtt_source *source = mem_zalloc(sizeof(*source));
+    const struct subscription_config config = {.callbacks = &callbacks,
+                                               .protocol = c->service->metrics,
+                                               .consume = {.prefetch = c->window, .tag = span_str("mqtt")}};
+    struct broker_result why;
+    struct session_error error;
+    const bool is_refused = broker_queue_refuses(c->service->shared->broker, q, c->session.id, &why);
+    if (is_refused || !subscription_start(&source->consumer, &c->session, q, &config, &error)) {
+        log_warning("connection %s: %s", c->session.name, is_refused ? why.text : error.text);
+        free(source);
+        return NULL;
+    }
+    source->client = c;
+    source->shared = shared;
+    if (shared) {
+        buf_span_bytes(&source->shared_filter, shared->filter);
+    }
+    list_init(&source->wait.link);
+    map_put(&c->sources, (uintptr_t)source, source);
+    subscription_pause(&source->consumer, c->is_paused);
+    return source;
+}
+
+static void on_ended(struct queue_wait *w)
+{
+    struct mqtt_source *source = container_of(w, struct mqtt_source, wait);
+    struct mqtt_client *c = source->client;
+    if (source->is_abandoned && source->shared_filter.len > 0) {
+        mqtt_shared_queue_abandon(c->service, c->session.vhost_name, buf_span(&source->shared_filter));
+    }
+    c->ending_sources--;
+    mqtt_schedule(c);
+    buf_deinit(&source->shared_filter);
+    free(source);
+}
+
+void mqtt_source_end(struct mqtt_source *source, bool is_abandoned)
+{
+    struct mqtt_client *c = source->client;
+    map_remove(&c->sources, (uintptr_t)source);
+    mqtt_flights_forget_source(c, source);
+    if (source->shared) {
+        source->shared->source = NULL;
+    } else if (source == c->own) {
+        c->own = NULL;
+    }
+    source->is_abandoned = is_abandoned;
+    list_remove(&source->wait.link);
+    source->wait.done = on_ended;
+    c->ending_sources++;
+    if (!subscription_end(&source->consumer, &source->wait)) {
+        on_ended(&source->wait);
+    }
+}
+
+// ---- retained messages ----
+
+static void send_retained(struct mqtt_subscription *sub, const struct mqtt_record *record)
+{
+    struct mqtt_client *c = sub->client;
+    struct span vhost;
+    struct mqtt_message m;
+    if (!record || !mqtt_retained_read(record, &vhost, &m) || !span_equal(vhost, c->session.vhost_name) ||
+        !mqtt_filter_matches(sub->filter, m.topic) || mqtt_message_has_expired(c->service, &m)) {
+        return;
+    }
+    struct wish w = no_wish(c);
+    add_wish(&w, sub, &m);
+    w.keeps_retain = true;
+    if (w.is_matched) {
+        send_message(c, &m, &w, &(struct mqtt_origin){0});
+    }
+}
+
+// Looks at one retained message.
+static void retained_step(struct mqtt_subscription *sub)
+{
+    struct mqtt_client *c = sub->client;
+    struct mqtt_service *s = c->service;
+    const struct mqtt_record *record;
+    if (mqtt_topic_is_valid(sub->filter)) {
+        const struct mqtt_key key = mqtt_key_for(c->session.vhost_name, sub->filter);
+        record = mqtt_store_find(s, MQTT_RETAINED, &key);
+    } else {
+        if (!sub->is_scanning) {
+            map_cursor_open(&sub->retained, &s->store.records[MQTT_RETAINED]);
+        }
+        record = map_cursor_next(&sub->retained);
+        sub->is_scanning = record != NULL;
+    }
+    send_retained(sub, record);
+    if (!sub->is_scanning) {
+        sub->wants_retained = false;
+        c->retained_due--;
+    }
+}
+
+static void send_retained_messages(struct mqtt_client *c)
+{
+    int steps = 0;
+    list_each(item, &c->subscriptions)
+    {
+        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
+        while (sub->wants_retained) {
+            if (mqtt_output_is_full(c) || !list_is_empty(&c->unsent)) {
+                return;
+            }
+            if (++steps > RETAINED_PER_TURN) {
+                mqtt_schedule(c);
+                return;
+            }
+            retained_step(sub);
+        }
+    }
+}
+
+void mqtt_deliveries_turn(struct mqtt_client *c)
+{
+    if (!mqtt_output_is_full(c)) {
+        set_paused(c, false);
+        uint32_t pos = 0;
+        for (struct mqtt_source *source;
+             c->has_untaken && (source = map_next(&c->sources, &pos, NULL, NULL));) {
+            if (source->untaken_bytes > 0) {
+                subscription_taken(&source->consumer, source->untaken_bytes);
+            }
+            source->untaken_bytes = 0;
+        }
+        c->has_untaken = false;
+    }
+    if (c->retained_due > 0 && !c->request) {  // They follow SUBACK.
+        send_retained_messages(c);
+    }
+}

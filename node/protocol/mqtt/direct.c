@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/protocol/mqtt/client.h"
+
+enum { BATCH_BYTES = 256 << 10 };  // A batch for another worker is sent at once when it has this size.
+
+struct mqtt_node {
+    struct list subscriptions;  // mqtt_subscription.direct_link
+    uint32_t users;             // The subscriptions here and below.
+    struct mqtt_node *parent;
+    struct span key;  // It lies behind this struct.
+};
+
+struct node_key {
+    const struct mqtt_node *parent;
+    uint8_t level[MQTT_TOPIC_BYTES_MAX];
+};
+
+static struct span key_of(struct node_key *storage, const struct mqtt_node *parent, struct span level)
+{
+    assert(level.len <= sizeof(storage->level));
+    storage->parent = parent;
+    memcpy(storage->level, level.ptr, level.len);
+    return span_of(storage, offsetof(struct node_key, level) + level.len);
+}
+
+static struct mqtt_node *child_of(const struct mqtt_direct *d, const struct mqtt_node *parent,
+                                  struct span level)
+{
+    struct node_key key;
+    return map_get_bytes(&d->nodes, key_of(&key, parent, level));
+}
+
+static struct mqtt_node *child_hold(struct mqtt_direct *d, struct mqtt_node *parent, struct span level)
+{
+    struct mqtt_node *node = child_of(d, parent, level);
+    if (!node) {
+        struct node_key storage;
+        const struct span key = key_of(&storage, parent, level);
+        node = mem_alloc(sizeof(*node) + key.len);
+        *node = (struct mqtt_node){.parent = parent, .key = span_of(node + 1, key.len)};
+        memcpy(node + 1, key.ptr, key.len);
+        list_init(&node->subscriptions);
+        map_put_bytes(&d->nodes, node->key, node);
+    }
+    node->users++;
+    return node;
+}
+
+// Takes a topic, a filter or a routing key. A dot ends the first level too, so that all three agree.
+static unsigned interest_of(struct span vhost, struct span text)
+{
+    size_t len = 0;
+    while (len < text.len && !memchr("/.+#", text.ptr[len], 4)) {
+        len++;
+    }
+    return (unsigned)(hash_u64(hash_bytes(vhost) + hash_bytes(span_of(text.ptr, len))) % MQTT_INTEREST_BITS);
+}
+
+// A filter that starts with a wildcard has the bit of the empty level.
+static uint64_t interests_in(struct span vhost, struct span topic)
+{
+    return UINT64_C(1) << interest_of(vhost, topic) | UINT64_C(1) << interest_of(vhost, span_str(""));
+}
+
+void mqtt_direct_add(struct mqtt_subscription *sub)
+{
+    struct mqtt_direct *d = &sub->client->service->direct;
+    const struct span vhost = sub->client->session.vhost_name;
+    sub->node = child_hold(d, NULL, vhost);
+    struct mqtt_levels levels = {.rest = sub->filter};
+    for (struct span level; mqtt_levels_next(&levels, &level);) {
+        sub->node = child_hold(d, sub->node, level);
+    }
+    list_add_tail(&sub->node->subscriptions, &sub->direct_link);
+    d->counts[interest_of(vhost, sub->filter)]++;
+}
+
+void mqtt_direct_remove(struct mqtt_subscription *sub)
+{
+    if (!sub->node) {
+        return;
+    }
+    struct mqtt_direct *d = &sub->client->service->direct;
+    d->counts[interest_of(sub->client->session.vhost_name, sub->filter)]--;
+    list_remove(&sub->direct_link);
+    while (sub->node) {
+        struct mqtt_node *node = sub->node;
+        sub->node = node->parent;
+        if (--node->users == 0) {
+            map_remove_bytes(&d->nodes, node->key);
+            free(node);
+        }
+    }
+}
+
+uint64_t mqtt_direct_interests(const struct mqtt_direct *d)
+{
+    uint64_t interests = 0;
+    for (unsigned bit = 0; bit < MQTT_INTEREST_BITS; bit++) {
+        interests |= (uint64_t)(d->counts[bit] > 0) << bit;
+    }
+    return interests;
+}
+
+bool mqtt_direct_may_match(const struct mqtt_service *s, struct span vhost, struct span topic)
+{
+    uint64_t interests = mqtt_direct_interests(&s->direct);
+    uint32_t pos = 0;
+    for (const struct mqtt_peer *peer; (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {
+        interests |= peer->interests;
+    }
+    return interests & interests_in(vhost, topic);
+}
+
+// ---- delivering ----
+
+struct match {
+    struct mqtt_service *service;
+    struct mqtt_message message;
+};
+
+static void deliver_to(const struct match *m, const struct mqtt_node *node)
+{
+    if (!node) {
+        return;
+    }
+    list_each(item, &node->subscriptions)
+    {
+        struct mqtt_client *c = list_entry(item, struct mqtt_subscription, direct_link)->client;
+        if (c->last_direct != m->service->direct.messages) {
+            c->last_direct = m->service->direct.messages;
+            mqtt_deliver_direct(c, &m->message);
+        }
+    }
+}
+
+static void match_below(const struct match *m, const struct mqtt_node *node, struct mqtt_levels levels)
+{
+    if (!node) {
+        return;
+    }
+    const struct mqtt_direct *d = &m->service->direct;
+    deliver_to(m, child_of(d, node, span_str("#")));
+    struct span level;
+    if (!mqtt_levels_next(&levels, &level)) {
+        deliver_to(m, node);
+        return;
+    }
+    match_below(m, child_of(d, node, level), levels);
+    match_below(m, child_of(d, node, span_str("+")), levels);
+}
+
+static void deliver_here(struct mqtt_service *s, struct span vhost, const struct convert_message *stored)
+{
+    const struct mqtt_node *root = child_of(&s->direct, NULL, vhost);
+    struct match m = {.service = s};
+    if (root && mqtt_message_of(stored, &s->delivered, &m.message)) {
+        s->direct.messages++;
+        match_below(&m, root, (struct mqtt_levels){.rest = m.message.topic});
+    }
+}
+
+void mqtt_direct_receive(struct mqtt_service *s, struct span messages)
+{
+    for (struct reader r = reader_of(messages); reader_left(&r) > 0;) {
+        const struct span vhost = reader_str8(&r);
+        struct convert_message m = {.routing_key = reader_str8(&r)};
+        m.header = reader_str32(&r);
+        m.body = reader_str32(&r);
+        if (!r.is_bad) {
+            deliver_here(s, vhost, &m);
+        }
+    }
+}
+
+static void put_message(struct buf *to, struct span vhost, const struct queue_publish *m)
+{
+    buf_str8(to, vhost);
+    buf_str8(to, m->routing_keys[0]);
+    buf_str32(to, m->header);
+    buf_u32(to, (uint32_t)(m->body.len + m->body_more.len));
+    buf_span_bytes(to, m->body);
+    buf_span_bytes(to, m->body_more);
+}
+
+void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m)
+{
+    struct mqtt_service *s = service;
+    if (map_count(&s->direct.nodes) > 0 && m->body_more.len == 0) {
+        deliver_here(s, vhost,
+                     &(struct convert_message){
+                         .routing_key = m->routing_keys[0], .header = m->header, .body = m->body});
+    } else if (map_count(&s->direct.nodes) > 0) {
+        struct buf joined = {0};
+        put_message(&joined, vhost, m);
+        mqtt_direct_receive(s, buf_span(&joined));
+        buf_deinit(&joined);
+    }
+    const uint64_t interests =
+        map_count(&s->peers.interested) > 0 ? interests_in(vhost, m->routing_keys[0]) : 0;
+    uint32_t pos = 0;
+    for (struct mqtt_peer *peer; (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {
+        if (peer->interests & interests) {
+            put_message(&peer->messages, vhost, m);
+            peer->messages_count++;
+        }
+        if (peer->messages.len >= BATCH_BYTES) {
+            mqtt_peer_flush(s, peer);
+        }
+    }
+}

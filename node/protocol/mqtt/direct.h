@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// Direct subscriptions: those at QoS 0 of a session that ends with its connection. They have no queue and no
+// binding, and exist only in a tree on their worker. Owner thread: the worker's.
+//
+// Other workers know only this worker's interests: 64 bits, each of which stands for some first levels of
+// filters. They send it every message whose bit is set.
+#pragma once
+#include "node/base/map.h"
+#include "node/queue/queue.h"
+
+struct mqtt_service;
+struct mqtt_subscription;
+
+enum { MQTT_INTEREST_BITS = 64 };
+
+struct mqtt_direct {
+    struct map
+        nodes;  // The address of a node's parent, and its level -> the node. A root's level is its vhost.
+    uint32_t counts[MQTT_INTEREST_BITS];  // The subscriptions behind each bit.
+    uint64_t messages;                    // Numbers them, so that a client gets each only once.
+};
+
+void mqtt_direct_add(struct mqtt_subscription *sub);
+void mqtt_direct_remove(struct mqtt_subscription *sub);  // Harmless if it is not direct.
+uint64_t mqtt_direct_interests(const struct mqtt_direct *d);
+// False if certainly no direct subscriber in the cluster has a filter for this topic.
+bool mqtt_direct_may_match(const struct mqtt_service *s, struct span vhost, struct span topic);
+void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m);
+void mqtt_direct_receive(struct mqtt_service *s, struct span messages);

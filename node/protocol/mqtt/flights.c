@@ -1,0 +1,363 @@
+// SPDX-License-Identifier: Apache-2.0
+// Deliveries at QoS 1 and 2, from their packet id to their last acknowledgement.
+//
+// A stored session keeps each packet id with a fingerprint of its message. At QoS 2 that makes the delivery
+// exactly once, whenever the node fails:
+//
+//   1. The packet id is stored, and then PUBLISH is sent. A redelivery gets the same id, which the client
+//   knows.
+//   2. PUBREC is stored, and then the queue gets its acknowledgement. A redelivery is now dropped.
+//   3. The queue has applied the acknowledgement, and then PUBREL is sent. The id can be forgotten at
+//   PUBCOMP.
+//
+// A flight that a connection has inherited from an earlier one has no source, so step 3 cannot be proven for
+// it. Its fingerprint is therefore kept after PUBCOMP. At QoS 1 the ids are stored only when the connection
+// ends.
+#include "node/protocol/mqtt/client.h"
+
+enum {
+    INHERITED_SPARE = 256
+};  // So many inherited flights are kept beyond mqtt.prefetch. The oldest go first.
+
+// The values are stored.
+enum state {
+    SENT,      // Or in mqtt_client.unsent.
+    RECEIVED,  // PUBREC has come.
+    SETTLED,   // The queue has its acknowledgement.
+    SYNCING,   // The source is waiting for the proof of that.
+    RELEASED,  // PUBREL is sent.
+    COMPLETE,  // Only the fingerprint is left.
+};
+
+struct mqtt_flight {
+    struct list link;
+    struct mqtt_origin origin;
+    uint64_t change;    // The next step waits until mqtt_client.saved has reached this.
+    struct buf packet;  // While it is unsent.
+    uint16_t id;
+    uint8_t qos, state;
+    bool is_inherited;
+    bool is_counted;  // In mqtt_client.sent_count.
+};
+
+static void give_up_id(struct mqtt_client *c, struct mqtt_flight *f)
+{
+    if (f->id != 0) {
+        map_remove(&c->flights_by_id, f->id);
+    }
+    c->sent_count -= f->is_counted;
+    f->is_counted = false;
+    f->id = 0;
+}
+
+static void drop_packet(struct mqtt_client *c, struct mqtt_flight *f)
+{
+    budget_release(c->service->shared->budget, BUDGET_OUTPUT, f->packet.len);
+    c->unsent_bytes -= f->packet.len;
+    buf_deinit(&f->packet);
+    f->packet = (struct buf){0};
+}
+
+static void flight_free(struct mqtt_client *c, struct mqtt_flight *f)
+{
+    give_up_id(c, f);
+    drop_packet(c, f);
+    c->inherited_count -= f->is_inherited;
+    list_remove(&f->link);
+    free(f);
+}
+
+void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how)
+{
+    if (origin->source) {
+        subscription_settle(&origin->source->consumer, origin->number, origin->number, how);
+    }
+}
+
+// ---- sending ----
+
+static struct mqtt_flight *find_inherited(struct mqtt_client *c, const struct mqtt_origin *origin)
+{
+    if (c->inherited_count == 0 || !origin->is_redelivered) {
+        return NULL;
+    }
+    list_each(item, &c->flights)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->is_inherited && f->origin.fingerprint == origin->fingerprint) {
+            return f;
+        }
+    }
+    return NULL;
+}
+
+static bool may_send(const struct mqtt_client *c, const struct mqtt_flight *f)
+{
+    return c->sent_count < c->window && f->change <= c->saved;
+}
+
+static void note_sent(struct mqtt_client *c, struct mqtt_flight *f)
+{
+    f->is_counted = true;
+    c->sent_count++;
+    list_add_tail(&c->flights, &f->link);
+    mqtt_output_added(c);
+}
+
+static struct mqtt_flight *flight_create(struct mqtt_client *c, uint8_t qos)
+{
+    struct mqtt_flight *f = mem_zalloc(sizeof(*f));
+    do {
+        f->id = ++c->last_id;
+    } while (f->id == 0 || map_get(&c->flights_by_id, f->id));
+    map_put(&c->flights_by_id, f->id, f);
+    f->qos = qos;
+    f->change = qos == 2 ? mqtt_session_changed(c) : 0;
+    return f;
+}
+
+void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const struct mqtt_origin *origin)
+{
+    struct mqtt_flight *f = find_inherited(c, origin);
+    if (f && f->state != SENT) {
+        mqtt_settle(origin, QUEUE_ACK);
+        return;
+    }
+    if (!f && map_count(&c->flights_by_id) == UINT16_MAX) {
+        mqtt_close(c, MQTT_QUOTA_EXCEEDED, "all packet ids are in use");
+        return;
+    }
+    if (f) {
+        list_remove(&f->link);
+        f->is_inherited = false;
+        c->inherited_count--;
+    } else {
+        f = flight_create(c, p->qos);
+    }
+    f->origin = *origin;
+    p->id = f->id;
+    p->qos = f->qos;
+    p->is_duplicate = origin->is_redelivered;
+    if (list_is_empty(&c->unsent) && may_send(c, f)) {
+        mqtt_send_publish(c, p);
+        note_sent(c, f);
+    } else {
+        mqtt_put_publish(&f->packet, c->version, p);
+        budget_charge(c->service->shared->budget, BUDGET_OUTPUT, f->packet.len);
+        c->unsent_bytes += f->packet.len;
+        list_add_tail(&c->unsent, &f->link);
+    }
+}
+
+// ---- acknowledgements ----
+
+static void send_pubrel(struct mqtt_client *c, uint16_t id, enum mqtt_reason reason)
+{
+    const size_t before = c->out.len;
+    mqtt_put_ack(&c->out, c->version, MQTT_PUBREL, id, reason);
+    mqtt_replied(c, before);
+}
+
+static void release(struct mqtt_client *c, struct mqtt_flight *f)
+{
+    f->state = RELEASED;
+    c->sent_count += !f->is_counted;
+    f->is_counted = true;
+    send_pubrel(c, f->id, MQTT_SUCCESS);
+}
+
+static void release_synced(struct mqtt_source *source)
+{
+    struct mqtt_client *c = source->client;
+    list_each(item, &c->flights)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->state == SYNCING && f->origin.source == source) {
+            release(c, f);
+        }
+    }
+}
+
+// The wait also ends if the queue's session does, which proves nothing. The client is then closed before its
+// next turn, so PUBREL waits for that turn.
+static void on_synced(struct queue_wait *w)
+{
+    struct mqtt_source *source = container_of(w, struct mqtt_source, wait);
+    source->is_syncing = false;
+    source->is_synced = true;
+    source->client->has_releases = true;
+    mqtt_schedule(source->client);
+}
+
+static void start_sync(struct mqtt_source *source)
+{
+    list_each(item, &source->client->flights)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->state == SETTLED && f->origin.source == source) {
+            f->state = SYNCING;
+        }
+    }
+    source->wait.done = on_synced;
+    source->is_syncing = true;
+    if (!queue_session_sync(source->consumer.queue, &source->wait)) {
+        on_synced(&source->wait);
+    }
+}
+
+static void advance_releases(struct mqtt_client *c)
+{
+    c->has_releases = false;
+    list_each(item, &c->flights)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->state == RECEIVED && f->change > c->saved) {
+            c->has_releases = true;
+        } else if (f->state == RECEIVED) {
+            mqtt_settle(&f->origin, QUEUE_ACK);
+            f->state = SETTLED;
+            if (!c->is_stored || !f->origin.source) {
+                release(c, f);
+            }
+        }
+    }
+    list_each(item, &c->flights)
+    {
+        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        struct mqtt_source *source = f->origin.source;
+        if (source && source->is_synced) {
+            source->is_synced = false;
+            release_synced(source);
+        }
+        if (f->state == SETTLED && source && !source->is_syncing && !source->consumer.is_queue_gone) {
+            start_sync(source);
+        }
+    }
+}
+
+void mqtt_handle_ack(struct mqtt_client *c, const struct mqtt_packet *p)
+{
+    struct mqtt_flight *f = map_get(&c->flights_by_id, p->id);
+    f = f && f->packet.len == 0 && f->qos == (p->type == MQTT_PUBACK ? 1 : 2) ? f : NULL;
+    const bool is_refusal = p->reason >= MQTT_FAILED;
+    if (p->type == MQTT_PUBREC && !is_refusal && (!f || f->state == RELEASED)) {
+        send_pubrel(c, p->id, f ? MQTT_SUCCESS : MQTT_ID_NOT_FOUND);
+    } else if (!f || f->state != (p->type == MQTT_PUBCOMP ? RELEASED : SENT)) {
+        return;
+    } else if (p->type == MQTT_PUBREC && !is_refusal) {
+        f->state = RECEIVED;
+        f->change = mqtt_session_changed(c);
+        c->has_releases = true;
+    } else if (p->type == MQTT_PUBCOMP && f->is_inherited) {
+        give_up_id(c, f);
+        f->state = COMPLETE;
+    } else {
+        if (p->type != MQTT_PUBCOMP) {
+            mqtt_settle(&f->origin, is_refusal ? QUEUE_DISCARD : QUEUE_ACK);
+        }
+        flight_free(c, f);
+    }
+}
+
+void mqtt_flights_turn(struct mqtt_client *c)
+{
+    if (c->has_releases && c->is_open) {
+        advance_releases(c);
+    }
+    list_each(item, &c->unsent)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (!may_send(c, f)) {
+            return;
+        }
+        buf_span_bytes(&c->out, buf_span(&f->packet));
+        drop_packet(c, f);
+        list_remove(&f->link);
+        note_sent(c, f);
+    }
+}
+
+// The queue will deliver these messages again, to this session or to another member of a shared subscription.
+void mqtt_flights_forget_source(struct mqtt_client *c, const struct mqtt_source *source)
+{
+    list_each(item, &c->unsent)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->origin.source == source && f->origin.is_redelivered && c->is_closed) {
+            f->origin.source = NULL;  // The client may know its packet id from an earlier connection.
+        } else if (f->origin.source == source) {
+            flight_free(c, f);
+        }
+    }
+    list_each(item, &c->flights)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->origin.source == source) {
+            f->origin.source = NULL;
+            f->state = f->state == SETTLED || f->state == SYNCING ? RECEIVED : f->state;
+            c->has_releases = true;
+        }
+    }
+}
+
+// ---- the stored form ----
+
+static void put_list(const struct list *flights, struct buf *to)
+{
+    list_each(item, flights)
+    {
+        const struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        buf_u16(to, f->id);
+        buf_u8(to, f->qos);
+        buf_u8(to, f->state == SENT || f->state == COMPLETE ? f->state : RECEIVED);
+        buf_u64(to, f->origin.fingerprint);
+    }
+}
+
+void mqtt_flights_put(const struct mqtt_client *c, struct buf *to)
+{
+    put_list(&c->flights, to);
+    put_list(&c->unsent, to);
+}
+
+static void drop_oldest(struct mqtt_client *c, enum state state)
+{
+    list_each(item, &c->flights)
+    {
+        struct mqtt_flight *f = list_entry(item, struct mqtt_flight, link);
+        if (f->state == state && c->inherited_count > c->service->settings.prefetch + INHERITED_SPARE) {
+            flight_free(c, f);
+        }
+    }
+}
+
+void mqtt_flights_load(struct mqtt_client *c, struct span stored)
+{
+    for (struct reader r = reader_of(stored); reader_left(&r) > 0;) {
+        struct mqtt_flight *f = mem_zalloc(sizeof(*f));
+        f->id = reader_u16(&r);
+        f->qos = reader_u8(&r);
+        f->state = reader_u8(&r);
+        f->origin.fingerprint = reader_u64(&r);
+        f->is_inherited = true;
+        c->inherited_count++;
+        list_add_tail(&c->flights, &f->link);
+        if (f->id != 0) {
+            map_put(&c->flights_by_id, f->id, f);
+            c->last_id = f->id;
+        }
+    }
+    drop_oldest(c, COMPLETE);
+    drop_oldest(c, SENT);
+    c->has_releases = true;
+}
+
+void mqtt_flights_deinit(struct mqtt_client *c)
+{
+    list_splice(&c->flights, &c->unsent);
+    list_each(item, &c->flights)
+    {
+        flight_free(c, list_entry(item, struct mqtt_flight, link));
+    }
+    map_deinit(&c->flights_by_id);
+}

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+// An MQTT connection as the session service sees it: listings, closing, and changes of permissions and
+// alarms.
+#include "node/protocol/mqtt/client.h"
+
+static struct mqtt_client *client_of(const struct session *session)
+{
+    return container_of(session, struct mqtt_client, session);
+}
+
+static void describe(const struct session *session, struct session_details *out)
+{
+    struct mqtt_client *c = client_of(session);
+    const bool is_alarmed = c->is_held && session_service_alarms(session->service) != 0;
+    out->state = c->is_closed  ? "closing"
+                 : !c->is_open ? "starting"
+                 : is_alarmed  ? "blocked"
+                 : c->is_full  ? "flow"
+                               : "running";
+    out->heartbeat_s = c->keep_alive_s;
+    out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
+    out->send_oct = session->bytes.totals[HISTORY_SENT];
+    out->recv_cnt = c->packets_in;
+    out->send_cnt = c->packets_out;
+    out->send_pend = c->out.len - c->out_pos;
+    if (c->id) {
+        struct buf *properties = &c->service->properties;
+        properties->len = 0;
+        table_put_text(properties, "client_id", c->id);
+        out->client_properties = buf_span(properties);
+    }
+}
+
+static void close_session(struct session *session, const char *reason)
+{
+    const bool is_stopping = strstr(reason, "maintenance") || strstr(reason, "shutdown");
+    mqtt_close(client_of(session),
+               session->has_expired ? MQTT_MAX_CONNECT_TIME
+               : is_stopping        ? MQTT_SHUTTING_DOWN
+                                    : MQTT_ADMINISTRATIVE,
+               reason);
+}
+
+static void access_changed(struct session *session)
+{
+    struct mqtt_client *c = client_of(session);
+    if (c->is_closed) {
+        return;
+    }
+    list_each(item, &c->subscriptions)
+    {
+        const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
+        if (!mqtt_may_subscribe(c, sub->filter, sub->node != NULL)) {
+            mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may no longer have one of its subscriptions");
+            return;
+        }
+    }
+}
+
+static void alarms_changed(struct session *session, uint32_t alarms)
+{
+    (void)alarms;
+    if (client_of(session)->is_held) {
+        mqtt_schedule(client_of(session));
+    }
+}
+
+static void cursor_open(struct channel_cursor *at, const struct session *session)
+{
+    map_cursor_open(&at->consumers, &client_of(session)->sources);
+}
+
+static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
+                        void *ctx)
+{
+    (void)on_channel;
+    const struct mqtt_source *source = map_cursor_next(&at->consumers);
+    if (source && on_consumer) {
+        subscription_list(&source->consumer, NULL, on_consumer, ctx);
+    }
+    return source != NULL;
+}
+
+#define PROTOCOL(text)                                                                                       \
+    {                                                                                                        \
+        .name = (text), .describe = describe, .close = close_session, .login_done = mqtt_login_done,         \
+        .access_changed = access_changed, .alarms_changed = alarms_changed, .cursor_open = cursor_open,      \
+        .cursor_step = cursor_step                                                                           \
+    }
+
+const struct session_protocol *mqtt_session_protocol(uint8_t version, bool is_websocket)
+{
+    static const struct session_protocol protocols[2][4] = {
+        {PROTOCOL("MQTT"), PROTOCOL("MQTT 3-1-0"), PROTOCOL("MQTT 3-1-1"), PROTOCOL("MQTT 5-0")},
+        {PROTOCOL("Web MQTT"), PROTOCOL("Web MQTT 3-1-0"), PROTOCOL("Web MQTT 3-1-1"),
+         PROTOCOL("Web MQTT 5-0")}};
+    return &protocols[is_websocket][version == 0 ? 0 : version - MQTT_31 + 1];
+}

@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the MQTT services of all workers and nodes tell each other, without a log. Owner thread: the worker's.
+//
+// A round is a packet that visits every worker of every live node. The last worker of each node answers. A
+// node that does not answer in time is passed over.
+#pragma once
+#include "node/session/relay.h"
+
+struct mqtt_client;
+struct mqtt_service;
+
+// Another worker that has direct subscribers (direct.h).
+struct mqtt_peer {
+    uint32_t node_id, worker;
+    uint64_t interests;
+    uint64_t expires_ns;  // It is forgotten unless it repeats its interests before then.
+    struct buf messages;  // To be sent at the end of the turn.
+    uint32_t messages_count;
+};
+
+struct mqtt_peers {
+    struct map interested;  // Node id and worker -> struct mqtt_peer
+    struct map rounds;      // Token -> struct round
+    struct list by_age;     // The same rounds, oldest first.
+    struct list held;       // Packets that cannot go on to the next worker yet.
+    uint64_t tokens;
+    uint64_t announce_at_ns;  // UINT64_MAX while this worker has no interests.
+    bool has_greeted;
+};
+
+void mqtt_peers_init(struct mqtt_service *s);
+void mqtt_peers_receive(void *service, uint32_t node, const Cluster__CourierHead *head, struct span payload);
+void mqtt_peers_turn(struct mqtt_service *s);
+uint64_t mqtt_peers_next(const struct mqtt_service *s);
+void mqtt_peer_flush(struct mqtt_service *s, struct mqtt_peer *peer);
+bool mqtt_is_first_live_node(struct mqtt_service *s);
+
+// Both start a round, and call mqtt_resume when it is over.
+// Ends every other connection with the client's id, and waits until those have stored their state.
+void mqtt_peers_claim(struct mqtt_client *c);
+// Makes sure that every worker knows this worker's interests and all the bindings that it knows.
+void mqtt_peers_announce(struct mqtt_client *c);

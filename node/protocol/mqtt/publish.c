@@ -1,0 +1,384 @@
+// SPDX-License-Identifier: Apache-2.0
+// Messages from the client, and their acknowledgements, which are sent in the order of the packets.
+//
+// A QoS 2 message of a stored session gets its message id, and that is stored under its packet id, before it
+// is routed. If the node fails before PUBREC, the client's repetition is routed again with the same message
+// id, and the subscribers' queues drop it. PUBCOMP waits until the packet id is gone from the record.
+#include "node/base/escape.h"
+#include "node/base/log.h"
+#include "node/protocol/mqtt/client.h"
+
+enum {
+    ACKS_MAX = 2 * MQTT_RECEIVE_MAX_OWN
+};  // While so many wait, no further packet that needs one is read.
+
+struct receipt {
+    uint16_t packet_id;
+    bool is_routed;
+    struct mqtt_message_id id;
+    uint64_t change;  // It is stored once mqtt_client.saved has reached this.
+};
+
+struct ack {
+    uint64_t number;  // Of the confirm that it waits for; 0: none.
+    uint64_t change;  // Of the session, which must be stored first.
+    uint16_t id;
+    uint8_t type, reason;
+};
+
+static struct ack *acks_begin(const struct mqtt_client *c)
+{
+    return c->acks.ptr ? (struct ack *)(c->acks.ptr + c->acks_pos) : NULL;
+}
+
+static size_t acks_count(const struct mqtt_client *c)
+{
+    return (c->acks.len - c->acks_pos) / sizeof(struct ack);
+}
+
+static void ack_add(struct mqtt_client *c, struct ack ack)
+{
+    buf_bytes(&c->acks, &ack, sizeof(ack));
+}
+
+static bool is_unconfirmed(const struct mqtt_client *c, uint16_t id)
+{
+    const struct ack *acks = acks_begin(c);
+    for (size_t i = 0; i < acks_count(c); i++) {
+        if (acks[i].id == id && acks[i].number != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// Before 5.0 a refusal cannot be expressed, so the message gets no acknowledgement.
+void mqtt_acks_send(struct mqtt_client *c)
+{
+    for (const struct ack *a;
+         acks_count(c) > 0 && (a = acks_begin(c))->number == 0 && a->change <= c->saved;) {
+        if (c->version == MQTT_5 || a->reason < MQTT_FAILED || a->type == MQTT_PUBCOMP) {
+            const size_t before = c->out.len;
+            mqtt_put_ack(&c->out, c->version, a->type, a->id, a->reason);
+            mqtt_replied(c, before);
+        }
+        c->acks_pos += sizeof(*a);
+    }
+    if (c->acks_pos > 0 && c->acks_pos >= c->acks.len / 2) {
+        buf_consume(&c->acks, c->acks_pos);
+        c->acks_pos = 0;
+        buf_shrink(&c->acks, 0);
+    }
+}
+
+// ---- the packet ids of QoS 2 ----
+
+static struct receipt *receipt_add(struct mqtt_client *c, uint16_t packet_id)
+{
+    struct receipt *r = mem_alloc(sizeof(*r));
+    *r = (struct receipt){.packet_id = packet_id, .id = {c->nonce, ++c->serial}};
+    free(map_get(&c->receipts, packet_id));
+    map_put(&c->receipts, packet_id, r);
+    return r;
+}
+
+// Returns the change that must be stored before the client may use the packet id again.
+static uint64_t receipt_remove(struct mqtt_client *c, uint16_t packet_id)
+{
+    struct receipt *r = map_remove(&c->receipts, packet_id);
+    free(r);
+    return r ? mqtt_session_changed(c) : c->changes;
+}
+
+// Lets one write of the record cover the QoS 2 messages that directly follow in the input.
+static void receipts_add_ahead(struct mqtt_client *c, struct span input, uint64_t change)
+{
+    struct mqtt_packet p;
+    for (size_t size; map_count(&c->receipts) < MQTT_RECEIVE_MAX_OWN &&
+                      mqtt_packet_size(input, &size) == RC_OK && size <= input.len;
+         input = span_of(input.ptr + size, input.len - size)) {
+        if (mqtt_packet_decode(span_of(input.ptr, size), c->version, &p) != MQTT_SUCCESS ||
+            p.publish.qos != 2 || p.type != MQTT_PUBLISH || map_get(&c->receipts, p.publish.id)) {
+            return;
+        }
+        receipt_add(c, p.publish.id)->change = change;
+    }
+}
+
+void mqtt_receipts_put(const struct mqtt_client *c, struct buf *to)
+{
+    uint32_t pos = 0;
+    for (const struct receipt *r; (r = map_next(&c->receipts, &pos, NULL, NULL));) {
+        buf_u16(to, r->packet_id);
+        buf_u8(to, r->is_routed);
+        buf_u64(to, r->id.connection);
+        buf_u64(to, r->id.serial);
+    }
+}
+
+void mqtt_receipts_load(struct mqtt_client *c, struct span stored)
+{
+    for (struct reader r = reader_of(stored); reader_left(&r) > 0;) {
+        struct receipt *receipt = receipt_add(c, reader_u16(&r));
+        receipt->is_routed = reader_u8(&r);
+        receipt->id.connection = reader_u64(&r);
+        receipt->id.serial = reader_u64(&r);
+    }
+}
+
+static bool has_room_for_ack(struct mqtt_client *c)
+{
+    if (acks_count(c) >= ACKS_MAX) {
+        mqtt_acks_send(c);
+    }
+    return acks_count(c) < ACKS_MAX;
+}
+
+bool mqtt_handle_pubrel(struct mqtt_client *c, uint16_t id)
+{
+    if (!has_room_for_ack(c)) {
+        return false;
+    }
+    const uint8_t reason = map_get(&c->receipts, id) ? MQTT_SUCCESS : MQTT_ID_NOT_FOUND;
+    ack_add(c,
+            (struct ack){.change = receipt_remove(c, id), .id = id, .type = MQTT_PUBCOMP, .reason = reason});
+    return true;
+}
+
+// ---- routing ----
+
+static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
+{
+    (void)is_multiple;
+    struct mqtt_client *c = ctx;
+    struct ack *acks = acks_begin(c);
+    for (size_t i = 0; !c->is_closed && i < acks_count(c) && acks[i].number <= number; i++) {
+        struct ack *a = &acks[i];
+        if (a->number != number) {
+            continue;
+        }
+        a->number = 0;
+        a->reason = is_rejected ? MQTT_QUOTA_EXCEEDED : a->reason;
+        struct receipt *receipt = a->type == MQTT_PUBREC ? map_get(&c->receipts, a->id) : NULL;
+        if (receipt && is_rejected && c->version == MQTT_5) {
+            a->change = receipt_remove(c, a->id);
+        } else if (receipt) {
+            receipt->is_routed = !is_rejected;
+        }
+        mqtt_acks_send(c);
+        if (c->is_held) {
+            mqtt_schedule(c);
+        }
+        return;
+    }
+}
+
+static void on_full(void *ctx, bool is_full)
+{
+    struct mqtt_client *c = ctx;
+    c->is_full = is_full;
+    mqtt_schedule(c);
+}
+
+static void acknowledge(struct mqtt_client *c, const struct mqtt_publish *p, uint64_t number,
+                        enum mqtt_reason reason)
+{
+    if (p->qos > 0) {
+        ack_add(c, (struct ack){.number = number,
+                                .change = p->qos == 2 && reason >= MQTT_FAILED ? receipt_remove(c, p->id) : 0,
+                                .id = p->id,
+                                .type = p->qos == 1 ? MQTT_PUBACK : MQTT_PUBREC,
+                                .reason = (uint8_t)reason});
+    }
+}
+
+static void route(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
+{
+    struct mqtt_service *s = c->service;
+    if (!c->publisher) {
+        c->publisher =
+            publisher_create(s->sessions, &(struct publisher_config){.vhost = c->session.vhost_name,
+                                                                     .user = session_caller(&c->session),
+                                                                     .protocol = s->metrics,
+                                                                     .confirmed = on_confirmed,
+                                                                     .has_checked_keys = true,
+                                                                     .full = on_full,
+                                                                     .ctx = c});
+    }
+    struct publish_result result;
+    if (!mqtt_route(s, c->publisher, m, &result)) {
+        mqtt_close(c, MQTT_NOT_ACCEPTED, "a message cannot be published");
+        return;
+    }
+    const bool is_wanted = result.routed > 0 || mqtt_direct_may_match(s, c->session.vhost_name, m->topic);
+    metrics_client(s->metrics, METRIC_UNROUTABLE_DROPPED, !is_wanted);
+    acknowledge(c, p, result.number, is_wanted ? MQTT_SUCCESS : MQTT_NO_SUBSCRIBERS);
+}
+
+// ---- checking ----
+
+// Returns false if it has closed the connection.
+static bool resolve_topic(struct mqtt_client *c, const struct mqtt_publish *p, struct span *topic)
+{
+    const uint32_t aliases_max = c->service->settings.topic_aliases_max;
+    struct mqtt_property alias;
+    const bool has_alias = mqtt_properties_find(p->properties, MQTT_TOPIC_ALIAS, &alias);
+    *topic = p->topic;
+    if (has_alias && (alias.number == 0 || alias.number > aliases_max)) {
+        mqtt_close(c, MQTT_BAD_ALIAS, "a topic alias is out of range");
+    } else if (topic->len > 0 && (topic->len > MQTT_TOPIC_BYTES_MAX || !mqtt_topic_is_valid(*topic))) {
+        mqtt_close(c, MQTT_BAD_TOPIC, "a topic has a wildcard, or is longer than 255 bytes");
+    } else if (has_alias) {
+        c->aliases = c->aliases ? c->aliases : mem_zalloc(aliases_max * sizeof(*c->aliases));
+        struct buf *known = &c->aliases[alias.number - 1];
+        if (topic->len > 0) {
+            known->len = 0;
+            buf_span_bytes(known, *topic);
+        }
+        *topic = buf_span(known);
+    }
+    if (topic->len == 0) {
+        mqtt_close(c, MQTT_PROTOCOL_ERROR, "a message has no topic and no known alias");
+    }
+    return !c->is_closed;
+}
+
+// Matching the patterns costs more than routing, so the last allowed topic is remembered.
+static bool is_allowed(struct mqtt_client *c, struct span topic)
+{
+    const struct grants *grants = c->session.user.grants;
+    const uint64_t version =
+        broker_access_version(c->service->shared->broker) + (grants ? grants->version : 0);
+    if (version == c->allowed_version && span_equal(topic, buf_span(&c->allowed_topic))) {
+        return true;
+    }
+    if (!mqtt_may_publish(c->service, session_vhost(&c->session), mqtt_caller(c), topic)) {
+        return false;
+    }
+    c->allowed_version = version;
+    c->allowed_topic.len = 0;
+    buf_span_bytes(&c->allowed_topic, topic);
+    return true;
+}
+
+static void refuse(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic,
+                   enum mqtt_reason reason)
+{
+    const bool is_unauthorized = reason == MQTT_NOT_AUTHORIZED;
+    const char *why =
+        is_unauthorized ? "the user may not publish to it" : "a limit on retained messages is reached";
+    log_warning("connection %s: a message for the topic '%s' is refused: %s", c->session.name,
+                escape_name(topic).text, why);
+    if (is_unauthorized ? c->service->settings.disconnects_unauthorized
+                        : c->version != MQTT_5 || p->qos == 0) {
+        mqtt_close(c, reason, "a message was refused");
+    } else {
+        // An older client is told nothing of a missing permission (MQTT 3.1.1 §3.3.5).
+        acknowledge(c, p, 0, c->version == MQTT_5 ? reason : MQTT_SUCCESS);
+    }
+}
+
+static void after_retaining(struct mqtt_client *c)
+{
+    c->has_retained = true;
+    if (c->rc != RC_OK) {
+        mqtt_close(c, MQTT_FAILED, "a retained message cannot be stored");
+    }
+}
+
+static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic,
+                                      const struct receipt *receipt)
+{
+    struct mqtt_property expiry;
+    const bool has_expiry = mqtt_properties_find(p->properties, MQTT_MESSAGE_EXPIRY, &expiry);
+    return (struct mqtt_message){.qos = p->qos,
+                                 .is_retained = p->is_retained,
+                                 .has_expiry = has_expiry,
+                                 .is_deduplicated = receipt && c->is_stored,
+                                 .expiry_s = has_expiry ? expiry.number : 0,
+                                 .published_at_ms = mqtt_wall_ms(c->service),
+                                 .publisher = c->publisher_number,
+                                 .id =
+                                     receipt ? receipt->id : (struct mqtt_message_id){c->nonce, ++c->serial},
+                                 .topic = topic,
+                                 .properties = p->properties,
+                                 .payload = p->payload};
+}
+
+// A retained message is stored before it is routed, so a new subscriber gets it one way or the other.
+static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
+{
+    if (!p->is_retained || c->has_retained) {
+        route(c, p, m);
+    } else if (mqtt_retain(c->service, c->session.vhost_name, m, mqtt_meta_done, c)) {
+        mqtt_wait(c, after_retaining);
+        return false;
+    } else {
+        refuse(c, p, m->topic, MQTT_QUOTA_EXCEEDED);
+    }
+    return true;
+}
+
+static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, struct span topic,
+                           struct span later_input)
+{
+    struct receipt *receipt = p->qos == 2 ? map_get(&c->receipts, p->id) : NULL;
+    if (receipt && receipt->is_routed) {
+        acknowledge(c, p, 0, MQTT_SUCCESS);
+        return true;
+    }
+    if ((receipt || p->is_duplicate) && is_unconfirmed(c, p->id)) {
+        return true;
+    }
+    if (p->qos == 2 && !receipt) {
+        if (map_count(&c->receipts) >= MQTT_RECEIVE_MAX_OWN) {
+            mqtt_close(c, MQTT_RECEIVE_MAX_EXCEEDED, "too many QoS 2 messages are not released");
+            return true;
+        }
+        receipt = receipt_add(c, p->id);
+        receipt->change = mqtt_session_changed(c);
+        if (c->is_stored) {
+            receipts_add_ahead(c, later_input, receipt->change);
+        }
+    }
+    if (receipt && receipt->change > c->saved) {
+        return false;
+    }
+    const struct mqtt_message m = message_of(c, p, topic, receipt);
+    return publish(c, p, &m);
+}
+
+bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, struct span later_input)
+{
+    if (c->is_full || session_service_alarms(c->service->sessions) != 0 || !has_room_for_ack(c)) {
+        return false;
+    }
+    struct span topic;
+    if (!resolve_topic(c, p, &topic)) {
+        return true;
+    }
+    if (p->payload.len > c->service->message_bytes_max) {
+        mqtt_close(c, MQTT_TOO_LARGE, "a message is larger than max_message_size");
+    } else if (!is_allowed(c, topic)) {
+        refuse(c, p, topic, MQTT_NOT_AUTHORIZED);
+    } else if (!handle_checked(c, p, topic, later_input)) {
+        return false;
+    }
+    c->has_retained = false;
+    return true;
+}
+
+void mqtt_publish_deinit(struct mqtt_client *c)
+{
+    uint32_t pos = 0;
+    for (struct receipt *r; (r = map_next(&c->receipts, &pos, NULL, NULL));) {
+        free(r);
+    }
+    map_deinit(&c->receipts);
+    for (uint32_t i = 0; c->aliases && i < c->service->settings.topic_aliases_max; i++) {
+        buf_deinit(&c->aliases[i]);
+    }
+    free(c->aliases);
+    buf_deinit(&c->acks);
+    buf_deinit(&c->allowed_topic);
+}

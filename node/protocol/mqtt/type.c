@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: Apache-2.0
+// MQTT in the registry of protocols: its keys, its counters and its start on a worker.
+#include "node/config/key.h"
+#include "node/net/websocket.h"
+#include "node/plugin/plugin.h"
+#include "node/protocol/mqtt/client.h"
+#include "node/protocol/registry.h"
+
+#define CONFIG_OWNER struct mqtt_settings
+
+static const struct config_key keys[] = {
+    {"allow_anonymous", KEY_BOOL(allows_anonymous), "true",
+     "Logs a client without a name and a password in as `anonymous_login_user`."},
+    {"ssl_cert_login", KEY_BOOL(uses_certificate), "false", "Logs such a client in by its certificate."},
+    {"vhost", KEY_TEXT(vhost), "/", "The vhost of clients that have no other."},
+    {"exchange", KEY_TEXT(exchange), "amq.topic",
+     "The topic exchange of MQTT. It must be the same on all nodes."},
+    {"prefetch", KEY_U32(prefetch, 1, 10000), "10", "The most unacknowledged deliveries to a client."},
+    {"max_session_expiry_interval_seconds", KEY_LIMIT(session_expiry_max_s, 0), "86400",
+     "The longest time for which a session outlasts its connection."},
+    {"durable_queue_type", KEY_CHOICE(durable_queue_type, "classic|quorum"), NULL,
+     "The type of the queues of lasting sessions and shared subscriptions. The default is classic."},
+    {"login_timeout", KEY_U32(login_timeout_ms, 100, INT32_MAX), "10000",
+     "The time in ms that a client has to connect."},
+    {"disconnect_on_unauthorized", KEY_BOOL(disconnects_unauthorized), "true",
+     "Closes a connection that publishes or subscribes without permission."},
+    {"max_packet_size_unauthenticated", KEY_U32(unauthenticated_packet_bytes_max, 32, 256 << 10), "65536",
+     "The largest CONNECT."},
+    {"max_packet_size_authenticated", KEY_U32(packet_bytes_max, 32, MQTT_VARINT_MAX), "16777216",
+     "The largest packet after CONNECT."},
+    {"topic_alias_maximum", KEY_U32(topic_aliases_max, 0, 1024), "16",
+     "The most topic aliases of a client, in each direction."},
+    {"retained_message_store.max_messages", KEY_LIMIT(retained_max, 0), "100000",
+     "The most retained messages in the cluster."},
+    {"retained_message_store.max_size_bytes", KEY_U64(retained_bytes_max, 0, UINT64_MAX), "32MiB",
+     "Their greatest total size. Every worker keeps a copy in memory."},
+    {"session_store.max_size_bytes", KEY_U64(sessions_bytes_max, 0, UINT64_MAX), "64MiB",
+     "The size of all lasting sessions, without their messages, from which new ones are refused."},
+    KEY_END,
+};
+
+static const struct foreign_key foreign[] = {
+    FOREIGN_IGNORED_UNLESS("tcp_listen_options", "none", "it takes no other value than none"),
+    FOREIGN_IGNORED(FOREIGN_TCP_OPTIONS, FOREIGN_ERLANG),
+    FOREIGN_IGNORED("tcp_listen_options.linger.on|timeout", FOREIGN_ERLANG),
+    FOREIGN_IGNORED("num_acceptors.tcp|ssl", FOREIGN_ERLANG),
+    FOREIGN_IGNORED("retained_message_store|retained_message_store_dets_sync_interval",
+                    "retained messages are kept in the metadata store"),
+    FOREIGN_IGNORED("mailbox_soft_limit", "a slow subscriber's limit is counted in bytes"),
+    FOREIGN_IGNORED("subscription_ttl", "mqtt.max_session_expiry_interval_seconds has replaced it"),
+    FOREIGN_IGNORED("default_user|default_pass",
+                    "anonymous_login_user and anonymous_login_pass have replaced it"),
+    FOREIGN_IGNORED_UNLESS("sparkplug", "false", "MQTT subscribers always get a topic with its dots"),
+    FOREIGN_IGNORED("message_interceptors.**", "MQTT messages get no annotations"),
+    FOREIGN_REFUSED("ssl_cert_client_id_from", "a client id cannot be compared with the certificate"),
+    FOREIGN_IGNORED("ssl_cert_login_san_type|ssl_cert_login_san_index",
+                    "it belongs to mqtt.ssl_cert_client_id_from"),
+    {.name = NULL},
+};
+
+static void *start(const struct protocol_setup *setup)
+{
+    struct mqtt_service *s = mem_zalloc(sizeof(*s));
+    s->sessions = setup->sessions;
+    s->shared = session_service_config(setup->sessions);
+    s->metastore = setup->metastore;
+    s->settings = *(const struct mqtt_settings *)setup->own_settings;
+    s->message_bytes_max = setup->settings->max_message_size;
+    s->properties_bytes_max = message_properties_max(setup->settings->frame_max);
+    s->metrics = setup->metrics;
+    list_init(&s->due);
+    map_init_bytes(&s->clients);
+    map_init_borrowed(&s->direct.nodes);
+    mqtt_store_init(s);
+    mqtt_peers_init(s);
+    session_relay_set(s->sessions, &(struct session_relay){.exchange = span_str(s->settings.exchange),
+                                                           .published = mqtt_direct_publish,
+                                                           .received = mqtt_peers_receive,
+                                                           .ctx = s});
+    return s;
+}
+
+static void turn_begin(void *service)
+{
+    mqtt_clients_turn(service);
+    mqtt_expiry_turn(service);
+}
+
+static uint64_t turn_end(void *service)
+{
+    struct mqtt_service *s = service;
+    mqtt_peers_turn(s);
+    return session_service_next(s->sessions);  // It has packets to send.
+}
+
+static uint64_t next(const void *service)
+{
+    const struct mqtt_service *s = service;
+    const uint64_t peers_ns = mqtt_peers_next(s), expiry_ns = mqtt_expiry_next(s);
+    return !list_is_empty(&s->due) ? 0 : peers_ns < expiry_ns ? peers_ns : expiry_ns;
+}
+
+static uint64_t count(const void *service, uint32_t id)
+{
+    return ((const struct mqtt_service *)service)->counters[id];
+}
+
+static const struct protocol_counter counters[] = {
+    {"warren_mqtt_direct_deliveries_total", "Messages sent to MQTT subscribers that have no queue.",
+     MQTT_COUNT_DIRECT},
+    {"warren_mqtt_messages_dropped_total",
+     "Messages that an MQTT subscriber was too slow for, or could not take.", MQTT_COUNT_DROPPED},
+    {"warren_mqtt_wills_total", "Wills that were published.", MQTT_COUNT_WILLS},
+    {"warren_mqtt_takeovers_total", "MQTT connections closed because another had their client id.",
+     MQTT_COUNT_TAKEOVERS},
+};
+
+extern const struct mgmt_subject mgmt_mqtt_ops;
+static const struct mgmt_subject *const verbs[] = {&mgmt_mqtt_ops, NULL};
+
+static const char *const subprotocols[] = {"mqtt", "mqttv3.1", NULL};
+static const struct websocket_profile websocket = {
+    .plugin = "rabbitmq_web_mqtt", .subprotocols = subprotocols, .needs_subprotocol = true};
+
+static const struct plugin plugins[] = {
+    {.name = "rabbitmq_mqtt", .description = "MQTT 3.1, 3.1.1 and 5.0"},
+    {.name = "rabbitmq_web_mqtt", .description = "MQTT over WebSocket", .needs = {"rabbitmq_mqtt"}},
+    {0},
+};
+
+const struct protocol_type mqtt_protocol_type = {
+    .name = "mqtt",
+    .purpose = "MQTT",
+    .aliases = "mqtt3.1 mqtt3.1.1 mqtt5 mqtt5.0 mqtt31 mqtt311 mqtt50",
+    .tls_aliases = "mqtts mqtt/tls mqtt+ssl mqtt+tls",
+    .metrics_label = "mqtt",
+    .config = {.prefix = "mqtt.",
+               .title = "MQTT",
+               .default_port = "1883",
+               .keys = keys,
+               .foreign_keys = foreign,
+               .bytes = sizeof(struct mqtt_settings),
+               .websocket = {.prefix = "web_mqtt.",
+                             .tls_prefix = "web_mqtt.ssl.",
+                             .title = "MQTT over WebSocket",
+                             .default_port = 15675}},
+    .wire = &mqtt_wire,
+    .websocket = &websocket,
+    .start = start,
+    .turn_begin = turn_begin,
+    .turn_end = turn_end,
+    .next = next,
+    .plugins = plugins,
+    .counters = counters,
+    .counters_count = sizeof(counters) / sizeof(counters[0]),
+    .count = count,
+    .verbs = verbs,
+};
