@@ -218,6 +218,9 @@ static void convert_message(struct span message, struct span stream, const uint6
         out->body = take_body(&c, &sections, &buffers->body);
     }
 
+    if (!offset && c.properties.delivery_mode == TRANSIENT) {  // RabbitMQ shows it only from a stream.
+        c.properties.flags &= (uint16_t)~PROPERTY_DELIVERY_MODE;
+    }
     c.properties.flags |= c.table->len > 0 ? PROPERTY_HEADERS : 0;
     c.properties.headers = buf_span(c.table);
     if (c.table->len > offset_bytes) {
