@@ -7,6 +7,8 @@ import subprocess
 import paho.mqtt.client as paho
 import pika
 import pytest
+from proton import Message
+from proton.utils import BlockingConnection
 
 import mqtt_raw
 from http_api import Api
@@ -508,3 +510,24 @@ def test_an_alarm_holds_publishes(cluster, connect):
         finally:
             cluster.ctl("n1", "set_vm_memory_high_watermark", "0.6")
         p.expect(PUBACK)
+
+
+def test_amqp_1_0_clients_exchange_messages_with_mqtt_clients(cluster, connect):
+    with connect("n1") as c, cluster.connect("n1") as amqp:
+        channel = amqp.channel()
+        channel.queue_declare("for-proton", durable=True)
+        channel.queue_bind("for-proton", "amq.topic", "proton.in")
+        c.subscribe("proton/out", 1)
+        c.publish("proton/in", b"in", content_type="text/plain", user=[("k", "v")])
+        proton = BlockingConnection(f"amqp://guest:guest@127.0.0.1:{cluster.port('n1')}", timeout=LIMIT_S)
+        try:
+            m = proton.create_receiver("/queues/for-proton").receive()
+            assert (bytes(m.body), m.durable, m.content_type) == (b"in", True, "text/plain")
+            assert m.properties == {"k": "v"}
+            sent = Message(body=b"out", inferred=True, durable=True, correlation_id="c", properties={"n": 7})
+            proton.create_sender("/exchanges/amq.topic/proton.out").send(sent)
+        finally:
+            proton.close()
+        m = c.receive()
+        assert (m.topic, m.qos, m.payload) == ("proton/out", 1, b"out")
+        assert m.properties == {"correlation": b"c", "user": [("n", "7")]}
