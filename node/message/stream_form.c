@@ -22,15 +22,29 @@ static void put_header(struct buf *to, const struct amqp10_value *header, bool h
     amqp10_fields_put(to, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
 }
 
+// Looks behind the previous match first. Keys are asked for in the table's order, so that keeps the work
+// linear.
+static bool find_next(struct span table, struct table_reader *at, struct span wanted, struct table_value *out)
+{
+    struct table_reader rest = *at;
+    for (struct span key; table_next(&rest, &key, out);) {
+        if (span_equal(key, wanted)) {
+            *at = rest;
+            return true;
+        }
+    }
+    return table_find_span(table, wanted, out);
+}
+
 // Appends an annotation for each header that the broker has added or changed, and returns their number.
 static uint32_t put_changes(struct buf *to, struct span published, struct span now)
 {
     uint32_t pairs = 0;
-    struct table_reader headers = table_reader_of(now);
+    struct table_reader headers = table_reader_of(now), at = table_reader_of(published);
     struct span key;
     struct table_value value, before;
     while (table_next(&headers, &key, &value)) {
-        if (table_find_span(published, key, &before) && table_value_equivalent(&before, &value)) {
+        if (find_next(published, &at, key, &before) && table_value_equivalent(&before, &value)) {
             continue;
         }
         if (span_equal(key, span_str("timestamp_in_ms")) && value.type == TABLE_I64) {
