@@ -62,6 +62,7 @@ enum rc amqp10_sections_read(struct span message, struct amqp10_sections *out)
 {
     *out = (struct amqp10_sections){0};
     bool has_other_body = false;
+    uint64_t previous = 0;
     struct reader r = reader_of(message);
     while (reader_left(&r) > 0) {
         struct reader start = r;
@@ -77,6 +78,9 @@ enum rc amqp10_sections_read(struct span message, struct amqp10_sections *out)
         if (section >= AMQP10_DATA && section <= AMQP10_VALUE && out->body.len == 0) {
             out->body = rest;
         }
+        const bool may_repeat = section == AMQP10_DATA || section == AMQP10_SEQUENCE;
+        out->is_out_of_order |= section < previous || (section == previous && !may_repeat);
+        previous = section;
         has_other_body |= section == AMQP10_SEQUENCE || section == AMQP10_VALUE;
     }
     return has_other_body && out->data_count > 0 ? RC_MALFORMED : RC_OK;

@@ -47,10 +47,11 @@ enum amqp10_property_field {
 struct amqp10_sections {
     struct amqp10_value header, properties;                   // Lists.
     struct amqp10_value annotations, application_properties;  // Maps.
-    struct span bare;     // The encoded sections from the properties on, which no intermediary may change.
-    struct span body;     // The encoded body sections and the footer; empty if there is no body.
-    uint32_t data_count;  // How many data sections the body has; 0 if it is a value or a sequence.
-    struct span data;     // The content of the first data section.
+    struct span bare;      // The encoded sections from the properties on, which no intermediary may change.
+    struct span body;      // The encoded body sections and the footer; empty if there is no body.
+    uint32_t data_count;   // How many data sections the body has; 0 if it is a value or a sequence.
+    struct span data;      // The content of the first data section.
+    bool is_out_of_order;  // Or a section is repeated that may not be. The last one counts then.
 };
 
 // Returns RC_MALFORMED unless `message` is a series of sections with the right types.

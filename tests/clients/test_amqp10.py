@@ -282,7 +282,9 @@ def test_a_refused_link_leaves_the_session_alive(nodes, is_receiver, terminus, e
     (amqp10.message(b"m", annotations={"reserved": 1}), "detach", "decode-error"),
     (amqp10.message(b"m", properties=[None, b"other\xff"]), "detach", "unauthorized-access"),
     (amqp10.message(bytes(4194304)), "end", "link:message-size-exceeded"),
-], ids=["garbage", "no body", "annotation", "user-id", "size"])
+    (amqp10.section("properties", [None, b"other"]) + BARE, "detach", "decode-error"),
+    (amqp10.message(b"m") + amqp10.section("message-annotations", {}), "detach", "decode-error"),
+], ids=["garbage", "no body", "annotation", "user-id", "size", "a second user-id", "order"])
 def test_a_bad_message_is_refused(nodes, message, frame, error):
     with connect(nodes) as c:
         c.transfer(c.sender("/exchanges/amq.fanout"), message)
@@ -480,10 +482,18 @@ def test_an_alarm_closes_the_window_and_consumers_go_on(single):
         assert c.expect("flow").fields[1] == 400
 
 
+def await_window(c):
+    """An alarm ends on one worker after another."""
+    window = c.begun.fields[2]
+    while window == 0:
+        window = c.expect("flow").fields[1]
+
+
 def test_a_backup_keeps_the_bare_message(single, tmp_path):
     await_level(single)
     queue = declare(single)
     with connect(single) as c:
+        await_window(c)
         assert c.publish(c.sender(f"/queues/{queue}"), DURABLE + BARE).name == "accepted"
     single.ctl("n1", "backup", tmp_path / "backup")
     single.ctl("n1", "delete_queue", queue)

@@ -113,8 +113,8 @@ class Client:
         return frame._replace(payload=body[at:])
 
     def expect(self, name):
-        """Passes over flow frames unless it expects one."""
-        while (frame := self.read()) and frame.name == "flow" and name != "flow":
+        """Passes over flow frames and empty ones, unless it expects one."""
+        while (frame := self.read()) and frame.name in ("flow", "empty") and frame.name != name:
             pass
         assert frame and frame.name == name, frame
         return frame

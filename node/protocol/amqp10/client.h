@@ -16,6 +16,7 @@ enum {
     AMQP10_SESSIONS_MAX = 64,
     AMQP10_LINKS_MAX = 256,       // In one session.
     AMQP10_OUTPUT_MAX = 1 << 20,  // Deliveries pause while a client has not taken this much.
+    AMQP10_UNSETTLED_BYTES = 96,  // The record of a delivery, with its entry in the session's map.
 };
 #define AMQP10_NS_PER_MS UINT64_C(1000000)
 
@@ -35,6 +36,9 @@ struct amqp10_service {
     const struct node_config *node;
     enum metrics_protocol metrics;
     struct list due_clients, due_links;
+    struct list awaiting_publishes,
+        awaiting_partial;             // amqp10_client.waiting_link, by the share that is spent.
+    struct amqp10_client *finishing;  // The one that may add to unfinished messages beyond their share.
     struct convert_buffers converted;
     struct buf scratch, counted_header, message;
 };
@@ -68,6 +72,20 @@ struct amqp10_client {
     struct map consumers;  // The links that deliver, by their address in memory.
     struct list stalled;   // Links that wait for room in the output or in a session's window.
     struct list draining;  // Links that have a `drain_at`.
+
+    // Its bounds (bounds.c).
+    struct list waiting_link;
+    struct list partials;  // Links with an unfinished message.
+    uint64_t partial_bytes, unsettled_count, transfer_count;
+    uint64_t check_at, checked_sent, checked_transfers;
+    uint32_t unread_checks, held_checks;  // Checks in a row that have seen no progress.
+    uint32_t abandoned_count;  // Receivers that have ended before their queue answered, since the last check.
+    uint64_t steps;            // Of looking for deliveries, since it last let other connections run.
+    bool is_starved;           // A link waits for memory.
+    // It has published while the share for publishes was spent, and that message is not confirmed.
+    bool is_overdrawn;
+    const struct amqp10_link *overdrawn_link;  // NULL once that link has ended.
+    uint64_t overdrawn_number;
 
     // A frame that needs an answer from the broker stays in `in`, and is handled again with `is_answered`.
     struct topology_call call;
@@ -119,6 +137,9 @@ struct amqp10_link {
     uint32_t incoming_id;
     uint32_t accepted_first, accepted_count;  // Delivery ids that are yet to be reported.
     bool is_receiving, is_incoming_settled, is_full;
+    struct list partial_link;
+    uint64_t partial_bytes, progress_bytes;  // The length of `message` now, and at its last progress.
+    uint32_t stalled_checks;
 
     // To the client.
     struct subscription subscription;
@@ -126,7 +147,8 @@ struct amqp10_link {
     uint64_t message_max;
     uint64_t held_number, held_body_bytes;  // The delivery in `message`.
     size_t held_pos;
-    uint32_t granted;  // Messages that the queue may still deliver.
+    uint64_t offered_bytes;  // Of a message that the queue has offered and the link has not taken.
+    uint32_t granted;        // Messages that the queue may still deliver.
     uint32_t available;
     bool is_log, is_paused, wants_drain, wants_echo, has_count;
     enum amqp10_drain drain;
@@ -163,7 +185,19 @@ void amqp10_output_added(struct amqp10_client *c);
 void amqp10_send(struct amqp10_client *c, struct amqp10_writer *w);  // Ends a frame that is in `c->out`.
 // Ends the connection, with a `close` frame where the handshake has got far enough. `condition` may be NULL.
 void amqp10_close(struct amqp10_client *c, const char *condition, const char *text);
+void amqp10_close_socket(struct amqp10_client *c, bool is_abrupt);
 topology_done_fn amqp10_answered;
+
+// bounds.c
+// Whether a transfer may be handled now. If not, the connection is continued when that may have changed.
+bool amqp10_may_receive(struct amqp10_client *c, bool has_more);
+void amqp10_wake_waiting(struct amqp10_service *s);
+uint64_t amqp10_partial_max(const struct amqp10_service *s);  // For all unfinished messages of a connection.
+void amqp10_partial_changed(struct amqp10_link *l);
+// Whether a delivery of this size must wait for memory.
+bool amqp10_is_short_of_output(const struct amqp10_client *c, uint64_t message_bytes);
+uint64_t amqp10_check_at(const struct amqp10_client *c);
+void amqp10_check(struct amqp10_client *c);
 
 // handshake.c
 extern const struct session_protocol amqp10_session_protocol;

@@ -8,7 +8,7 @@
 enum {
     HANDSHAKE_FRAME_MAX = 16 << 10,  // Before the login. It leaves room for a token.
     CLOSE_WAIT_MS = 1000,
-    UNREAD_MS = 30000,
+    STEPS_MAX = 1 << 16,  // Other connections run after this many.
     BUFFER_KEPT_BYTES = 16 << 10,
 };
 
@@ -73,7 +73,7 @@ static void free_sessions(struct amqp10_client *c)
     }
 }
 
-static void close_socket(struct amqp10_client *c, bool is_abrupt)
+void amqp10_close_socket(struct amqp10_client *c, bool is_abrupt)
 {
     release(c);
     c->state = AMQP10_CLOSED;
@@ -89,7 +89,7 @@ void amqp10_close(struct amqp10_client *c, const char *condition, const char *te
         log_warning("connection %s: closing with %s: %s", c->session.name, condition, text);
     }
     if (c->state < AMQP10_AWAITS_OPEN) {
-        close_socket(c, false);
+        amqp10_close_socket(c, false);
         return;
     }
     if (c->state == AMQP10_AWAITS_OPEN) {
@@ -116,7 +116,7 @@ static bool handle_frame(struct amqp10_client *c, const struct amqp10_frame *f)
         amqp10_on_handshake_frame(c, f);
     } else if (f->body.code == AMQP10_CLOSE) {
         amqp10_close(c, NULL, NULL);
-        close_socket(c, false);
+        amqp10_close_socket(c, false);
         free_sessions(c);
         session_end(&c->session);
     } else if (c->state == AMQP10_RUNNING) {
@@ -164,11 +164,15 @@ static bool is_output_stuck(const struct amqp10_client *c)
 static struct span handle_input(struct amqp10_client *c, struct span input)
 {
     bool is_held = false;
+    c->steps = 0;
     for (size_t used = 1; used > 0;) {
         is_held = c->state == AMQP10_CLOSED || c->state == AMQP10_LOGGING_IN ||
-                  topology_is_waiting(&c->call) || is_output_stuck(c);
+                  topology_is_waiting(&c->call) || is_output_stuck(c) || c->steps > STEPS_MAX;
         used = is_held || input.len == 0 ? 0 : handle_next(c, input, &is_held);
         input = used > 0 ? span_of(input.ptr + used, input.len - used) : input;
+    }
+    if (c->steps > STEPS_MAX) {
+        amqp10_go_on(c);
     }
     if (c->is_reading == is_held) {
         c->is_reading = !is_held;
@@ -256,16 +260,10 @@ static uint64_t silent_at(const struct amqp10_client *c)
     return is_expected ? c->received_at + ms * AMQP10_NS_PER_MS : UINT64_MAX;
 }
 
-static uint64_t unread_at(const struct amqp10_client *c)
-{
-    const uint64_t since = c->sent_at > c->received_at ? c->sent_at : c->received_at;
-    return !c->is_reading && has_output(c) ? since + UNREAD_MS * AMQP10_NS_PER_MS : UINT64_MAX;
-}
-
 static uint64_t deadline(const void *connection)
 {
     const struct amqp10_client *c = connection;
-    const uint64_t times[] = {c->deadline_at, c->drain_at, heartbeat_at(c), silent_at(c), unread_at(c)};
+    const uint64_t times[] = {c->deadline_at, c->drain_at, heartbeat_at(c), silent_at(c), amqp10_check_at(c)};
     uint64_t at = UINT64_MAX;
     for (size_t i = 0; c->state != AMQP10_CLOSED && i < sizeof(times) / sizeof(times[0]); i++) {
         at = times[i] < at ? times[i] : at;
@@ -280,11 +278,8 @@ static void tick(void *connection)
     if (c->state == AMQP10_CLOSED) {
         return;
     }
-    if (now >= unread_at(c)) {
-        log_warning("connection %s: closing: the client has read nothing for 30 s", c->session.name);
-        close_socket(c, true);
-    } else if (now >= c->deadline_at && c->state == AMQP10_CLOSING) {
-        close_socket(c, false);
+    if (now >= c->deadline_at && c->state == AMQP10_CLOSING) {
+        amqp10_close_socket(c, false);
     } else if (now >= c->deadline_at) {
         amqp10_close(c, AMQP10_OVER_LIMIT, "the handshake took longer than handshake_timeout");
     } else if (now >= silent_at(c)) {
@@ -295,6 +290,9 @@ static void tick(void *connection)
     }
     if (now >= c->drain_at) {
         amqp10_credit_tick(c);
+    }
+    if (c->state != AMQP10_CLOSED && now >= amqp10_check_at(c)) {
+        amqp10_check(c);
     }
 }
 
@@ -311,6 +309,8 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     c->deadline_at = c->sent_at + c->service->node->handshake_timeout_ms * AMQP10_NS_PER_MS;
     c->drain_at = UINT64_MAX;
     list_init(&c->due_link);
+    list_init(&c->waiting_link);
+    list_init(&c->partials);
     list_init(&c->stalled);
     list_init(&c->draining);
     map_init_u64(&c->consumers);
@@ -326,6 +326,7 @@ static void destroy(void *connection)
     free_sessions(c);
     session_deinit(&c->session);
     list_remove(&c->due_link);
+    list_remove(&c->waiting_link);
     map_deinit(&c->consumers);
     buf_deinit(&c->in);
     buf_deinit(&c->out);

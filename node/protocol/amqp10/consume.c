@@ -10,6 +10,7 @@
 enum {
     TRANSFER_HEAD_BYTES = 64,  // More than a transfer frame needs before its payload.
     LOG_UNSETTLED_MAX = 65535,
+    UNSETTLED_SLOTS_KEPT = 1024,
 };
 
 struct unsettled {
@@ -37,8 +38,12 @@ static bool has_room(const struct amqp10_link *l)
 static void update_pause(struct amqp10_link *l)
 {
     struct amqp10_client *c = l->session->client;
-    const bool is_stalled =
-        !has_room(l) || (c->held_bytes > 0 && budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT));
+    const bool is_starved = amqp10_is_short_of_output(c, l->offered_bytes);
+    const bool is_stalled = is_starved || !has_room(l);
+    if (is_starved && !c->is_starved) {
+        c->is_starved = true;
+        client_socket_want_flush(c->socket);
+    }
     const bool is_paused = is_stalled || l->message.len > 0 || (l->is_log && l->credit == 0);
     if (is_stalled && list_is_empty(&l->stalled_link)) {
         list_add_tail(&c->stalled, &l->stalled_link);
@@ -46,6 +51,15 @@ static void update_pause(struct amqp10_link *l)
     if (is_paused != l->is_paused) {
         l->is_paused = is_paused;
         subscription_pause(&l->subscription, is_paused);
+    }
+}
+
+// A link that is not paused would be handed one more message to hold.
+static void update_all_pauses(struct amqp10_client *c)
+{
+    struct amqp10_link *l;
+    for (uint32_t pos = 0; (l = map_next(&c->consumers, &pos, NULL, NULL));) {
+        update_pause(l);
     }
 }
 
@@ -71,6 +85,8 @@ static void add_delivery(struct amqp10_link *l, struct amqp10_writer *w)
         *u = (struct unsettled){.owner = l, .number = l->held_number, .id = id};
         list_add_tail(&l->unsettled, &u->link);
         map_put(&s->unsettled, id, u);
+        s->client->unsettled_count++;
+        budget_charge(s->client->service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
     }
 }
 
@@ -92,6 +108,7 @@ static bool send_frames(struct amqp10_link *l, struct span message)
         amqp10_add_flag(&w, len < left);
         amqp10_frame_end(&w, span_of(message.ptr + l->held_pos, len));
         l->held_pos += len;
+        s->client->transfer_count++;
         s->next_outgoing++;
         s->remote_window--;
         amqp10_output_added(s->client);
@@ -139,6 +156,7 @@ static void on_deliver(struct subscription *s, const struct queue_message *m)
 {
     struct amqp10_link *l = link_of(s);
     struct buf *message = &l->session->client->service->message;
+    l->offered_bytes = 0;
     amqp10_credit_on_delivery(l);
     if (l->message.len > 0) {
         subscription_taken(s, m->body.len);
@@ -158,13 +176,17 @@ static void on_deliver(struct subscription *s, const struct queue_message *m)
         l->message = *message;
         *message = (struct buf){0};
         amqp10_link_charge(l);
+        client_socket_want_flush(l->session->client->socket);  // For amqp10_check_at.
+        if (budget_is_spent(l->session->client->service->shared->budget, BUDGET_OUTPUT)) {
+            update_all_pauses(l->session->client);
+        }
     }
     update_pause(l);
 }
 
 static bool on_takes(struct subscription *s, uint64_t bytes)
 {
-    (void)bytes;
+    link_of(s)->offered_bytes = bytes;
     update_pause(link_of(s));
     return !link_of(s)->is_paused;
 }
@@ -211,9 +233,29 @@ bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, s
 
 static void forget(struct unsettled *u)
 {
+    struct amqp10_client *c = u->owner->session->client;
+    c->unsettled_count--;
+    budget_release(c->service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
     map_remove(&u->owner->session->unsettled, u->id);
     list_remove(&u->link);
     free(u);
+}
+
+// A map keeps its largest size, which is no longer charged.
+static void trim_unsettled(struct amqp10_session *s)
+{
+    if (s->unsettled.entries_cap <= UNSETTLED_SLOTS_KEPT ||
+        map_count(&s->unsettled) > s->unsettled.entries_cap / 8) {
+        return;
+    }
+    struct map smaller;
+    map_init_u64(&smaller);
+    struct unsettled *u;
+    for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, NULL, NULL));) {
+        map_put(&smaller, u->id, u);
+    }
+    map_deinit(&s->unsettled);
+    s->unsettled = smaller;
 }
 
 void amqp10_consume_stop(struct amqp10_link *l)
@@ -227,6 +269,8 @@ void amqp10_consume_stop(struct amqp10_link *l)
     for (struct list *item; (item = list_pop(&l->unsettled));) {
         forget(list_entry(item, struct unsettled, link));
     }
+    trim_unsettled(l->session);
+    l->session->client->abandoned_count += !l->subscription.is_started && !l->subscription.is_lost;
     amqp10_credit_stop(l);
     list_remove(&l->stalled_link);
     map_remove(&l->session->client->consumers, (uintptr_t)l);
@@ -261,6 +305,7 @@ static void settle_range(struct amqp10_session *s, uint32_t first, uint32_t widt
 {
     struct unsettled *u;
     if (width < map_count(&s->unsettled)) {
+        s->client->steps += width;
         for (uint32_t i = 0; i <= width; i++) {
             if ((u = map_get(&s->unsettled, (uint32_t)(first + i)))) {
                 settle(u, how);
@@ -268,6 +313,7 @@ static void settle_range(struct amqp10_session *s, uint32_t first, uint32_t widt
         }
         return;
     }
+    s->client->steps += s->unsettled.entries_len;
     for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, NULL, NULL));) {
         if (u->id - first <= width) {
             settle(u, how);
@@ -302,5 +348,9 @@ void amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composi
         struct amqp10_writer outcome = amqp10_composite_begin(amqp10_field(&w), state.code);
         amqp10_composite_end(&outcome);
         amqp10_send(s->client, &w);
+    }
+    trim_unsettled(s);
+    if (s->client->is_starved && !amqp10_is_short_of_output(s->client, 0)) {
+        amqp10_wake_stalled(s->client);
     }
 }

@@ -6,7 +6,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-enum { NAME_MAX_BYTES = 1024 };
+enum { NAME_MAX_BYTES = 1024, ABANDONED_MAX = 256 };
 
 // One `attach` while it is checked.
 struct request {
@@ -51,7 +51,11 @@ void amqp10_link_charge(struct amqp10_link *l)
 {
     struct amqp10_client *c = l->session->client;
     struct budget *budget = c->service->shared->budget;
-    c->held_bytes += l->is_consumer ? l->message.cap - l->message_charged : 0;
+    if (l->is_consumer) {
+        c->held_bytes += l->message.cap - l->message_charged;
+    } else {
+        amqp10_partial_changed(l);
+    }
     budget_set(budget, l->is_consumer ? BUDGET_OUTPUT : BUDGET_PARTIAL, &l->message_charged, l->message.cap);
     budget_set(budget, BUDGET_INPUT, &l->own_charged,
                sizeof(*l) + l->answer.cap + l->subscription.tag.len + l->subscription.arguments.len);
@@ -71,6 +75,7 @@ static struct amqp10_link *link_create(const struct request *r)
     l->delivery_count = r->is_consumer ? 0 : amqp10_uint(r->attach, ATTACH_DELIVERY_COUNT);
     l->message_max = r->attach->fields[ATTACH_MESSAGE_MAX].number;
     list_init(&l->due_link);
+    list_init(&l->partial_link);
     list_init(&l->unsettled);
     list_init(&l->stalled_link);
     list_init(&l->draining_link);
@@ -93,13 +98,17 @@ void amqp10_link_stop(struct amqp10_link *l)
         publisher_destroy(l->publisher);
         l->publisher = NULL;
     }
+    if (c->overdrawn_link == l) {
+        c->overdrawn_link = NULL;
+    }
     if (l->is_dynamic) {
         struct topology_call call = {0};
         topology_queue_delete(&call, &c->session,
                               (struct broker_queue_delete){.name = amqp10_key_of(&l->address)}, NULL);
         topology_abandon(&call);
     }
-    l->message.len = 0;
+    l->message.len = l->answer.len = 0;
+    buf_shrink(&l->answer, 0);
     buf_shrink(&l->message, 0);
     amqp10_link_charge(l);
     if (!c->is_reading) {  // A transfer may have been waiting for this link.
@@ -262,7 +271,9 @@ static bool check_fields(struct request *r)
         return refuse(r, AMQP10_INVALID_FIELD,
                       "the link has no terminus, a wrong settle mode or too long a name");
     }
-    if (budget_is_spent(service->shared->budget, BUDGET_INPUT) && map_count(&r->session->links) > 0) {
+    // Once a dynamic queue has been declared, only its link can delete it.
+    if (budget_is_spent(service->shared->budget, BUDGET_INPUT) && map_count(&r->session->links) > 0 &&
+        !r->session->client->is_answered) {
         return refuse(r, AMQP10_OVER_LIMIT, "the node has no memory for another link");
     }
     return true;
@@ -366,6 +377,9 @@ bool amqp10_on_attach(struct amqp10_session *s, const struct amqp10_composite *a
     if (map_get(&s->links, amqp10_uint(attach, ATTACH_HANDLE))) {
         amqp10_session_fail(s, "amqp:session:handle-in-use", "another link has this handle");
         return true;
+    }
+    if (c->abandoned_count >= ABANDONED_MAX) {
+        return false;  // Each has left commands for its queue, which the client has not waited for.
     }
     struct request r = {
         .session = s, .attach = attach, .is_consumer = amqp10_uint(attach, ATTACH_IS_RECEIVER)};

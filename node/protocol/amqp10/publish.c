@@ -5,7 +5,10 @@
 #include "node/protocol/amqp10/client.h"
 #include "proto/amqp10/sections.h"
 
-enum { CREDIT = 170 };
+enum {
+    CREDIT = 170,
+    METADATA_BYTES_MAX = 256 << 10,  // Bounds the work of a conversion, which sorts the keys.
+};
 
 static void send_outcome(struct amqp10_link *l, uint32_t first, uint32_t last, enum amqp10_code code,
                          const char *condition, const char *text)
@@ -47,6 +50,11 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
     struct amqp10_link *l = ctx;
     const uintptr_t kept = (uintptr_t)map_remove(&l->unconfirmed, number);
     const uint32_t id = (uint32_t)(kept - 1);
+    struct amqp10_client *c = l->session->client;
+    if (c->is_overdrawn && c->overdrawn_link == l && c->overdrawn_number == number) {
+        c->is_overdrawn = false;
+        amqp10_go_on(c);
+    }
     amqp10_link_due(l);
     if (kept != 0 && is_rejected) {
         send_outcome(l, id, id, AMQP10_REJECTED, AMQP10_OVER_LIMIT, "a queue is full or unavailable");
@@ -115,6 +123,17 @@ static const struct amqp10_address *check_message(struct amqp10_link *l, struct 
         amqp10_link_fail(l, AMQP10_DECODE_ERROR, "the message does not decode or has no body");
         return NULL;
     }
+    // Otherwise a receiver could act on other properties than those that are checked here.
+    if (sections.is_out_of_order) {
+        amqp10_link_fail(l, AMQP10_DECODE_ERROR, "a section of the message is repeated or out of order");
+        return NULL;
+    }
+    if (sections.annotations.bytes.len + sections.properties.bytes.len +
+            sections.application_properties.bytes.len >
+        METADATA_BYTES_MAX) {
+        reject(l, "amqp:precondition-failed", "the properties and annotations are larger than 256 KiB");
+        return NULL;
+    }
     if (!are_annotations_valid(&sections.annotations)) {
         amqp10_link_fail(l, AMQP10_DECODE_ERROR,
                          "the key of an annotation must be a symbol that begins with x-");
@@ -180,6 +199,11 @@ static bool publish(struct amqp10_link *l, struct span message)
         topology_read_barrier(&c->call, &c->session, amqp10_answered);
         return false;
     }
+    if (status == PUBLISH_OK && budget_is_spent(c->service->shared->budget, BUDGET_PUBLISHES)) {
+        c->is_overdrawn = result.routed > 0;
+        c->overdrawn_link = l;
+        c->overdrawn_number = result.number;
+    }
     if (status != PUBLISH_OK && error.code == 403) {
         amqp10_link_refuse(l, &error);
     } else if (status != PUBLISH_OK) {
@@ -215,16 +239,13 @@ static bool begin_delivery(struct amqp10_link *l, const struct amqp10_composite 
     return !l->is_detached;
 }
 
-// A message that is alone in arriving may have any size up to the maximum.
 static bool has_room(struct amqp10_link *l, size_t bytes)
 {
-    const struct amqp10_service *service = l->session->client->service;
-    const struct budget *budget = service->shared->budget;
-    if (l->message.len + bytes > service->node->max_message_size) {
+    const struct amqp10_client *c = l->session->client;
+    if (l->message.len + bytes > c->service->node->max_message_size) {
         amqp10_session_fail(l->session, AMQP10_TOO_LARGE, "the message is larger than max_message_size");
-    } else if (l->message.len > 0 && budget->accounts[BUDGET_PARTIAL].used - l->message_charged >=
-                                         budget->accounts[BUDGET_PARTIAL].limit) {
-        amqp10_link_fail(l, AMQP10_OVER_LIMIT, "the node has no memory for another unfinished message");
+    } else if (c->partial_bytes + bytes > amqp10_partial_max(c->service)) {
+        amqp10_link_fail(l, AMQP10_OVER_LIMIT, "the connection's unfinished messages take too much memory");
     }
     return !l->is_detached;
 }
@@ -236,17 +257,17 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
     if (!l->is_receiving && l->is_full && budget_is_tight(budget, BUDGET_PUBLISHES)) {
         return false;  // Credit counts messages, so it does not bound their bytes.
     }
+    const bool is_aborted = amqp10_uint(t, TRANSFER_ABORTED);
+    const bool has_more = !is_aborted && amqp10_uint(t, TRANSFER_MORE);
+    if (!amqp10_may_receive(l->session->client, has_more)) {
+        return false;
+    }
     if ((!l->is_receiving && !begin_delivery(l, t)) || !has_room(l, f->payload.len)) {
         return true;
     }
     l->is_incoming_settled |= amqp10_uint(t, TRANSFER_SETTLED) != 0;
-    const bool is_aborted = amqp10_uint(t, TRANSFER_ABORTED);
     const size_t before = l->message.len;
-    if (!is_aborted && amqp10_uint(t, TRANSFER_MORE)) {
-        if (before == 0 && budget_is_spent(budget, BUDGET_PARTIAL)) {
-            amqp10_link_fail(l, AMQP10_OVER_LIMIT, "the node has no memory for another unfinished message");
-            return true;
-        }
+    if (has_more) {
         buf_span_bytes(&l->message, f->payload);
         amqp10_link_charge(l);
         return true;

@@ -15,6 +15,8 @@ static void *start(const struct protocol_setup *setup)
     s->metrics = setup->metrics;
     list_init(&s->due_clients);
     list_init(&s->due_links);
+    list_init(&s->awaiting_publishes);
+    list_init(&s->awaiting_partial);
     return s;
 }
 
@@ -50,7 +52,9 @@ static uint64_t turn_end(void *service)
     struct amqp10_service *s = service;
     const bool has_work = !list_is_empty(&s->due_links);
     run_links(s);
-    s->message.len = 0;
+    amqp10_wake_waiting(s);
+    s->message.len = s->converted.body.len = 0;
+    buf_shrink(&s->converted.body, SCRATCH_KEPT_BYTES);
     buf_shrink(&s->message, SCRATCH_KEPT_BYTES);
     return has_work ? 0 : UINT64_MAX;  // The queues must see what the links have handed in.
 }
