@@ -2,6 +2,7 @@
 // Permissions on vhosts and on the routing keys of topic exchanges. Both kinds have the same record.
 #include "node/broker/record.h"
 #include <ctype.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 struct permission {
@@ -128,9 +129,12 @@ bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_v
 
 static bool matches_for_client(struct broker *b, const char *text, const char *client_id, struct span key)
 {
+    // An id that is longer than any key cannot occur in one, and would only make the pattern slow to compile.
+    char id[UINT8_MAX + 2];
+    snprintf(id, sizeof(id), "%.*s", UINT8_MAX + 1, client_id);
     struct buf expanded = {0};
     while (*text) {
-        if (!expand(&expanded, &text, CLIENT_ID_VARIABLE, client_id)) {
+        if (!expand(&expanded, &text, CLIENT_ID_VARIABLE, id)) {
             buf_u8(&expanded, (uint8_t)*text++);
         }
     }

@@ -40,6 +40,12 @@ static struct packet *packet_create(const Cluster__CourierHead *head, struct buf
     return p;
 }
 
+// A flood of MQTT messages leaves room for replies, reports and the other packets of MQTT.
+static size_t waiting_bytes_max(const struct packet *p)
+{
+    return p->head.kind == CLUSTER__COURIER_KIND__MQTT_MESSAGES ? WAITING_BYTES / 2 : WAITING_BYTES;
+}
+
 static void packet_free(struct packet *p)
 {
     buf_deinit(&p->memory);
@@ -69,7 +75,8 @@ static bool post(struct session_service *s, uint32_t from_node, uint32_t worker,
 {
     const struct session_cluster *cluster = &s->config.cluster;
     struct session_service *to = worker < cluster->workers ? cluster->peer(cluster->ctx, worker) : NULL;
-    if (!to || atomic_load_explicit(&to->courier.shared_posted_bytes, memory_order_relaxed) > WAITING_BYTES) {
+    if (!to ||
+        atomic_load_explicit(&to->courier.shared_posted_bytes, memory_order_relaxed) > waiting_bytes_max(p)) {
         packet_free(p);
         return false;
     }
@@ -83,14 +90,14 @@ static bool post(struct session_service *s, uint32_t from_node, uint32_t worker,
 // ---- to other nodes -----------------------------------------------------------------------------
 
 // Packets that have left do not count, although they are released only in the next turn.
-static bool is_outbox_full(const struct courier *c)
+static bool is_outbox_full(const struct courier *c, size_t bytes_max)
 {
     size_t bytes = c->outbox_bytes;
-    for (const struct list *l = c->carrier.sent.next; bytes > WAITING_BYTES && l != &c->carrier.sent;
+    for (const struct list *l = c->carrier.sent.next; bytes > bytes_max && l != &c->carrier.sent;
          l = l->next) {
         bytes -= list_entry(l, struct packet, carried.link)->size;
     }
-    return bytes > WAITING_BYTES;
+    return bytes > bytes_max;
 }
 
 bool courier_send(struct session_service *s, uint32_t node, uint32_t worker, const Cluster__CourierHead *head,
@@ -101,7 +108,7 @@ bool courier_send(struct session_service *s, uint32_t node, uint32_t worker, con
     if (node == s->config.cluster.node_id) {
         return post(s, node, worker, p);
     }
-    if (is_outbox_full(c) || !broker_node_by_id(s->config.broker, node) ||
+    if (is_outbox_full(c, waiting_bytes_max(p)) || !broker_node_by_id(s->config.broker, node) ||
         !session_service_has_level(s, CLUSTER_LEVEL_THIRD)) {
         packet_free(p);
         return false;

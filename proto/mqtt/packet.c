@@ -2,6 +2,7 @@
 #include "proto/mqtt/packet.h"
 
 enum { VARINT_BYTES_MAX = 4 };
+enum { PROPERTIES_BYTES_MAX = 1 << 20 };  // A list is walked several times, so its size is a cost in time.
 
 enum rc mqtt_packet_size(struct span input, size_t *size)
 {
@@ -31,7 +32,8 @@ static struct span read_properties(struct decoder *d, enum mqtt_place place)
         return span_str("");
     }
     const struct span list = reader_span(&d->r, mqtt_read_varint(&d->r));
-    const enum mqtt_reason reason = mqtt_properties_check(list, place);
+    const enum mqtt_reason reason =
+        list.len > PROPERTIES_BYTES_MAX ? MQTT_TOO_LARGE : mqtt_properties_check(list, place);
     require(d, reason == MQTT_SUCCESS, reason);
     return list;
 }

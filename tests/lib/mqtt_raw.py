@@ -137,7 +137,7 @@ class Mqtt:
         connect=True,
         **properties,
     ):
-        self.version, self.last_id, self.early, self.input = version, 0, [], b""
+        self.version, self.last_id, self.early, self.input = version, 0, [], bytearray()
         self.socket = socket.create_connection(("127.0.0.1", port), LIMIT_S)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.socket.sendall(preamble)
@@ -181,7 +181,8 @@ class Mqtt:
             if not more:
                 raise ConnectionResetError("the broker has closed the connection")
             self.input += more
-        front, self.input = self.input[:n], self.input[n:]
+        front = bytes(self.input[:n])
+        del self.input[:n]
         return front
 
     def read(self):

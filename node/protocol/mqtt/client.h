@@ -55,6 +55,9 @@ struct mqtt_client {
     uint64_t in_charged, partial_charged, out_charged;
     uint64_t packets_in, packets_out;
     uint64_t deadline_ns;
+    uint64_t check_at_ns;  // When to look at the memory that it holds or waits for. UINT64_MAX: never.
+    uint64_t moved_at_ns;  // When it last took output, or began to be watched.
+    uint64_t heard_at_ns;  // When it last sent something, or was held back.
     mqtt_step_fn *step;
     uint64_t step_needs;  // The step waits until `saved` has reached this.
     enum rc rc;           // As given to mqtt_resume.
@@ -117,6 +120,7 @@ struct mqtt_client {
     uint16_t last_id;
     bool has_releases;  // A flight may be ready for its PUBREL.
     bool has_untaken, is_paused;
+    bool is_starved;       // A delivery waits for the worker's share of output.
     uint64_t last_direct;  // The number of the last message that reached a direct subscription.
 };
 
@@ -164,6 +168,8 @@ meta_done_fn mqtt_meta_done;
 void mqtt_replied(struct mqtt_client *c, size_t before);
 void mqtt_output_added(struct mqtt_client *c);
 bool mqtt_output_is_full(const struct mqtt_client *c);
+// It has begun to hold much memory, or to wait for some.
+void mqtt_watch(struct mqtt_client *c);
 // Ends the connection, with a CONNACK or a DISCONNECT unless the reason is MQTT_SUCCESS. It frees nothing.
 void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why);
 void mqtt_request_free(struct mqtt_client *c);

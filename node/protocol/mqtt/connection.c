@@ -7,6 +7,11 @@ enum {
     REPLY_BYTES_MAX = 64 << 10,     // A client that leaves more replies unread is not read either.
     PARTIAL_BYTES_MIN = 128 << 10,  // More input than this counts as a message that is still arriving.
     HANGUP_GRACE_MS = 30000,        // For handling what a client sent before it closed its side.
+    CONTROL_BYTES_MAX = 1 << 20,    // Of any packet but PUBLISH.
+    PACKETS_PER_TURN = 2048,        // Then other connections get their turn.
+    STEPS_PER_TURN = 128,
+    CHECK_MS = 250,
+    STALL_MS = 30000,  // Without progress, for a client that holds what others need.
 };
 
 void mqtt_schedule(struct mqtt_client *c)
@@ -61,6 +66,15 @@ void mqtt_request_free(struct mqtt_client *c)
 
 // ---- output ----
 
+void mqtt_watch(struct mqtt_client *c)
+{
+    if (c->check_at_ns == UINT64_MAX && !c->is_closed) {
+        c->moved_at_ns = mqtt_now_ns(c->service);
+        c->check_at_ns = c->moved_at_ns + (uint64_t)CHECK_MS * MQTT_NS_PER_MS;
+        client_socket_want_flush(c->socket);
+    }
+}
+
 static void charge(struct mqtt_client *c)
 {
     struct budget *b = c->service->shared->budget;
@@ -68,6 +82,9 @@ static void charge(struct mqtt_client *c)
     budget_set(b, BUDGET_INPUT, &c->in_charged, is_large ? 0 : c->in.cap);
     budget_set(b, BUDGET_PARTIAL, &c->partial_charged, is_large ? c->in.cap : 0);
     budget_set(b, BUDGET_OUTPUT, &c->out_charged, c->out.cap);
+    if (is_large) {
+        mqtt_watch(c);
+    }
 }
 
 void mqtt_output_added(struct mqtt_client *c)
@@ -76,6 +93,9 @@ void mqtt_output_added(struct mqtt_client *c)
     budget_set(c->service->shared->budget, BUDGET_OUTPUT, &c->out_charged, c->out.cap);
     if (c->socket) {
         client_socket_want_flush(c->socket);
+    }
+    if (c->out_charged > BUDGET_WINDOW_MIN) {
+        mqtt_watch(c);
     }
 }
 
@@ -107,6 +127,7 @@ static void output_taken(void *connection, size_t bytes)
     struct mqtt_client *c = connection;
     session_count_bytes(&c->session, HISTORY_SENT, bytes);
     c->out_pos += bytes;
+    c->moved_at_ns = c->check_at_ns != UINT64_MAX ? mqtt_now_ns(c->service) : 0;
     c->reply_bytes -= bytes < c->reply_bytes ? bytes : c->reply_bytes;
     if (c->out_pos == c->out.len) {
         buf_deinit(&c->out);
@@ -149,7 +170,7 @@ void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
         mqtt_output_added(c);
     }
     c->is_closed = true;
-    c->deadline_ns = UINT64_MAX;
+    c->deadline_ns = c->check_at_ns = UINT64_MAX;
     if (c->socket) {
         client_socket_close(c->socket, false);
     }
@@ -267,9 +288,10 @@ static bool handle(struct mqtt_client *c, struct span bytes, struct span later_i
 
 static void renew_deadline(struct mqtt_client *c)
 {
+    c->heard_at_ns = mqtt_now_ns(c->service);
     if (c->is_open && !c->is_closed && !c->has_hung_up) {
         const uint64_t silence_ns = c->keep_alive_s * UINT64_C(1500) * MQTT_NS_PER_MS;
-        c->deadline_ns = silence_ns > 0 ? mqtt_now_ns(c->service) + silence_ns : UINT64_MAX;
+        c->deadline_ns = silence_ns > 0 ? c->heard_at_ns + silence_ns : UINT64_MAX;
     }
 }
 
@@ -279,7 +301,13 @@ static struct span handle_packets(struct mqtt_client *c, struct span rest)
     const struct mqtt_settings *settings = &c->service->settings;
     const struct budget *budget = c->service->shared->budget;
     c->is_held = false;
-    while (rest.len > 0 && !c->is_closed && !c->is_held) {
+    const uint64_t deferred_before = c->service->direct.deferred;
+    for (uint32_t count = 0; rest.len > 0 && !c->is_closed && !c->is_held; count++) {
+        if (count == PACKETS_PER_TURN || c->service->direct.deferred != deferred_before) {
+            c->is_held = true;
+            mqtt_schedule(c);
+            break;
+        }
         if (c->step || c->reply_bytes > REPLY_BYTES_MAX) {
             c->is_held = true;
             break;
@@ -291,6 +319,8 @@ static struct span handle_packets(struct mqtt_client *c, struct span rest)
         } else if (rc == RC_OK && size > (c->is_open ? settings->packet_bytes_max
                                                      : settings->unauthenticated_packet_bytes_max)) {
             mqtt_close(c, MQTT_TOO_LARGE, "a packet is larger than the configured maximum");
+        } else if (rc == RC_OK && size > CONTROL_BYTES_MAX && rest.ptr[0] >> 4 != MQTT_PUBLISH) {
+            mqtt_close(c, MQTT_TOO_LARGE, "a packet other than PUBLISH is larger than 1 MiB");
         } else if (rc == RC_MORE || size > rest.len) {
             if (c->partial_charged > 0 && budget_is_spent(budget, BUDGET_PARTIAL) &&
                 budget->accounts[BUDGET_PARTIAL].used > c->partial_charged) {
@@ -353,7 +383,11 @@ static void input(void *connection, struct span bytes)
 static void run(struct mqtt_client *c)
 {
     const bool was_open = c->is_open, was_held = c->is_held;
-    while (!c->is_closed && c->step && !c->is_waiting && c->saved >= c->step_needs) {
+    for (int count = 0; !c->is_closed && c->step && !c->is_waiting && c->saved >= c->step_needs; count++) {
+        if (count == STEPS_PER_TURN) {
+            mqtt_schedule(c);
+            break;
+        }
         mqtt_step_fn *step = c->step;
         c->step = NULL;
         step(c);
@@ -397,13 +431,43 @@ static bool hangup(void *connection, enum hangup how)
 
 static uint64_t deadline(const void *connection)
 {
-    return ((const struct mqtt_client *)connection)->deadline_ns;
+    const struct mqtt_client *c = connection;
+    return c->check_at_ns < c->deadline_ns ? c->check_at_ns : c->deadline_ns;
+}
+
+// A client without a keep alive could otherwise hold the memory of all protocols for ever.
+static void check_memory(struct mqtt_client *c, uint64_t now)
+{
+    const struct budget *b = c->service->shared->budget;
+    const uint64_t stall_ns = (uint64_t)STALL_MS * MQTT_NS_PER_MS;
+    const bool holds_output = c->out_charged > BUDGET_WINDOW_MIN, holds_input = c->partial_charged > 0;
+    if (holds_output && now >= c->moved_at_ns + stall_ns && budget_is_spent(b, BUDGET_OUTPUT)) {
+        mqtt_close(c, MQTT_BUSY, "the client has read nothing for 30 s, and other clients need its memory");
+        client_socket_close(c->socket, true);
+        return;
+    }
+    if (holds_input && !c->is_held && now >= c->heard_at_ns + stall_ns &&
+        budget_is_spent(b, BUDGET_PARTIAL)) {
+        mqtt_close(c, MQTT_BUSY, "a packet has been unfinished for 30 s, and other clients need its memory");
+        return;
+    }
+    if (c->is_starved && !budget_is_spent(b, BUDGET_OUTPUT)) {
+        c->is_starved = false;
+        mqtt_schedule(c);
+    }
+    c->moved_at_ns = holds_output ? c->moved_at_ns : now;
+    const bool is_watched = holds_output || holds_input || c->is_starved;
+    c->check_at_ns = is_watched ? now + (uint64_t)CHECK_MS * MQTT_NS_PER_MS : UINT64_MAX;
 }
 
 static void tick(void *connection)
 {
     struct mqtt_client *c = connection;
-    if (mqtt_now_ns(c->service) < c->deadline_ns) {
+    const uint64_t now = mqtt_now_ns(c->service);
+    if (now >= c->check_at_ns) {
+        check_memory(c, now);
+    }
+    if (now < c->deadline_ns) {
         return;
     }
     if (!c->is_open) {
@@ -422,6 +486,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     c->service = s;
     c->socket = socket;
     c->deadline_ns = mqtt_now_ns(s) + (uint64_t)s->settings.login_timeout_ms * MQTT_NS_PER_MS;
+    c->check_at_ns = UINT64_MAX;
     list_init(&c->due_link);
     list_init(&c->subscriptions);
     list_init(&c->unsent);

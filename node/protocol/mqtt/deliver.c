@@ -114,6 +114,13 @@ static void send_message(struct mqtt_client *c, const struct mqtt_message *m, co
     }
 }
 
+// A client with an empty buffer may always take one small message, but large ones would be copied without
+// a bound.
+static bool lacks_memory_for(const struct mqtt_client *c, uint64_t bytes)
+{
+    return bytes >= BUDGET_WINDOW_MIN && budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT);
+}
+
 // A message that also matches a subscription with a queue comes that way.
 void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
 {
@@ -121,7 +128,7 @@ void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
     if (c->is_closed || !w.is_matched || w.is_queued) {
         return;
     }
-    if (mqtt_output_is_full(c)) {
+    if (mqtt_output_is_full(c) || lacks_memory_for(c, m->properties.len + m->payload.len)) {
         c->service->counters[MQTT_COUNT_DROPPED]++;
     } else {
         c->service->counters[MQTT_COUNT_DIRECT]++;
@@ -209,8 +216,13 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
 
 static bool on_takes(struct subscription *consumer, uint64_t bytes)
 {
-    (void)bytes;
-    return !source_of(consumer)->client->is_paused;
+    struct mqtt_client *c = source_of(consumer)->client;
+    if (bytes >= QUEUE_LARGE_DELIVERY_BYTES && lacks_memory_for(c, bytes)) {
+        c->is_starved = true;
+        set_paused(c, true);
+        mqtt_watch(c);
+    }
+    return !c->is_paused;
 }
 
 static void on_started(struct subscription *consumer)
@@ -335,6 +347,11 @@ static void send_retained_messages(struct mqtt_client *c)
             if (mqtt_output_is_full(c) || !list_is_empty(&c->unsent)) {
                 return;
             }
+            if (budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT)) {
+                c->is_starved = true;
+                mqtt_watch(c);
+                return;
+            }
             if (++steps > RETAINED_PER_TURN) {
                 mqtt_schedule(c);
                 return;
@@ -347,7 +364,7 @@ static void send_retained_messages(struct mqtt_client *c)
 void mqtt_deliveries_turn(struct mqtt_client *c)
 {
     if (!mqtt_output_is_full(c)) {
-        set_paused(c, false);
+        set_paused(c, c->is_starved);
         uint32_t pos = 0;
         for (struct mqtt_source *source;
              c->has_untaken && (source = map_next(&c->sources, &pos, NULL, NULL));) {

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/protocol/mqtt/client.h"
 
-enum { BATCH_BYTES = 256 << 10 };  // A batch for another worker is sent at once when it has this size.
+enum { BATCH_BYTES = 256 << 10 };   // A batch for another worker is sent at once when it has this size.
+enum { STEPS_PER_TURN = 200000 };   // A step is one node of the tree, or one filter that is compared.
+enum { BACKLOG_BYTES = 16 << 20 };  // Further messages are dropped.
 
 struct mqtt_node {
     struct list subscriptions;  // mqtt_subscription.direct_link
@@ -127,7 +129,9 @@ static void deliver_to(const struct match *m, const struct mqtt_node *node)
     list_each(item, &node->subscriptions)
     {
         struct mqtt_client *c = list_entry(item, struct mqtt_subscription, direct_link)->client;
+        m->service->direct.steps++;
         if (c->last_direct != m->service->direct.messages) {
+            m->service->direct.steps += c->subscriptions_count;
             c->last_direct = m->service->direct.messages;
             mqtt_deliver_direct(c, &m->message);
         }
@@ -139,7 +143,8 @@ static void match_below(const struct match *m, const struct mqtt_node *node, str
     if (!node) {
         return;
     }
-    const struct mqtt_direct *d = &m->service->direct;
+    struct mqtt_direct *d = &m->service->direct;
+    d->steps++;
     deliver_to(m, child_of(d, node, span_str("#")));
     struct span level;
     if (!mqtt_levels_next(&levels, &level)) {
@@ -154,22 +159,10 @@ static void deliver_here(struct mqtt_service *s, struct span vhost, const struct
 {
     const struct mqtt_node *root = child_of(&s->direct, NULL, vhost);
     struct match m = {.service = s};
+    s->direct.steps++;
     if (root && mqtt_message_of(stored, &s->delivered, &m.message)) {
         s->direct.messages++;
         match_below(&m, root, (struct mqtt_levels){.rest = m.message.topic});
-    }
-}
-
-void mqtt_direct_receive(struct mqtt_service *s, struct span messages)
-{
-    for (struct reader r = reader_of(messages); reader_left(&r) > 0;) {
-        const struct span vhost = reader_str8(&r);
-        struct convert_message m = {.routing_key = reader_str8(&r)};
-        m.header = reader_str32(&r);
-        m.body = reader_str32(&r);
-        if (!r.is_bad) {
-            deliver_here(s, vhost, &m);
-        }
     }
 }
 
@@ -183,13 +176,76 @@ static void put_message(struct buf *to, struct span vhost, const struct queue_pu
     buf_span_bytes(to, m->body_more);
 }
 
+static struct convert_message read_message(struct reader *r, struct span *vhost)
+{
+    *vhost = reader_str8(r);
+    struct convert_message m = {.routing_key = reader_str8(r)};
+    m.header = reader_str32(r);
+    m.body = reader_str32(r);
+    return m;
+}
+
+// Once the turn has had its share of matching, messages wait in their order.
+static void deliver_or_defer(struct mqtt_service *s, struct span vhost, const struct convert_message *m)
+{
+    struct mqtt_direct *d = &s->direct;
+    if (d->backlog.len == 0 && d->steps < STEPS_PER_TURN) {
+        deliver_here(s, vhost, m);
+        return;
+    }
+    d->deferred++;
+    if (d->backlog.len - d->backlog_pos >= budget_window(s->shared->budget, BUDGET_OUTPUT, BACKLOG_BYTES)) {
+        s->counters[MQTT_COUNT_DROPPED]++;
+        return;
+    }
+    struct span key = m->routing_key;
+    put_message(&d->backlog, vhost,
+                &(struct queue_publish){.routing_keys = &key, .header = m->header, .body = m->body});
+    budget_set(s->shared->budget, BUDGET_OUTPUT, &d->backlog_charged, d->backlog.cap);
+}
+
+void mqtt_direct_turn(struct mqtt_service *s)
+{
+    struct mqtt_direct *d = &s->direct;
+    d->steps = 0;
+    if (d->backlog.len == 0) {
+        return;
+    }
+    struct reader r = reader_of(span_of(d->backlog.ptr + d->backlog_pos, d->backlog.len - d->backlog_pos));
+    while (reader_left(&r) > 0 && d->steps < STEPS_PER_TURN) {
+        struct span vhost;
+        const struct convert_message m = read_message(&r, &vhost);
+        deliver_here(s, vhost, &m);
+    }
+    d->backlog_pos += r.pos;
+    if (d->backlog_pos >= d->backlog.len / 2) {
+        buf_consume(&d->backlog, d->backlog_pos);
+        d->backlog_pos = 0;
+    }
+    if (d->backlog.len == 0) {
+        buf_deinit(&d->backlog);
+        budget_set(s->shared->budget, BUDGET_OUTPUT, &d->backlog_charged, 0);
+    }
+}
+
+void mqtt_direct_receive(struct mqtt_service *s, struct span messages)
+{
+    for (struct reader r = reader_of(messages); reader_left(&r) > 0;) {
+        struct span vhost;
+        const struct convert_message m = read_message(&r, &vhost);
+        if (!r.is_bad) {
+            deliver_or_defer(s, vhost, &m);
+        }
+    }
+}
+
 void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m)
 {
     struct mqtt_service *s = service;
     if (map_count(&s->direct.nodes) > 0 && m->body_more.len == 0) {
-        deliver_here(s, vhost,
-                     &(struct convert_message){
-                         .routing_key = m->routing_keys[0], .header = m->header, .body = m->body});
+        deliver_or_defer(s, vhost,
+                         &(struct convert_message){
+                             .routing_key = m->routing_keys[0], .header = m->header, .body = m->body});
     } else if (map_count(&s->direct.nodes) > 0) {
         struct buf joined = {0};
         put_message(&joined, vhost, m);

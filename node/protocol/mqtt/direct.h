@@ -18,6 +18,11 @@ struct mqtt_direct {
         nodes;  // The address of a node's parent, and its level -> the node. A root's level is its vhost.
     uint32_t counts[MQTT_INTEREST_BITS];  // The subscriptions behind each bit.
     uint64_t messages;                    // Numbers them, so that a client gets each only once.
+    uint64_t steps;                       // The work of matching in this turn.
+    struct buf backlog;                   // Messages that wait for a later turn, from backlog_pos on.
+    size_t backlog_pos;
+    uint64_t backlog_charged;
+    uint64_t deferred;  // Counts the messages that had to wait.
 };
 
 void mqtt_direct_add(struct mqtt_subscription *sub);
@@ -27,3 +32,4 @@ uint64_t mqtt_direct_interests(const struct mqtt_direct *d);
 bool mqtt_direct_may_match(const struct mqtt_service *s, struct span vhost, struct span topic);
 void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m);
 void mqtt_direct_receive(struct mqtt_service *s, struct span messages);
+void mqtt_direct_turn(struct mqtt_service *s);

@@ -335,6 +335,10 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
             mqtt_close(c, MQTT_RECEIVE_MAX_EXCEEDED, "too many QoS 2 messages are not released");
             return true;
         }
+        if (c->is_stored && mqtt_sessions_are_overfull(c->service)) {
+            mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is exceeded");
+            return true;
+        }
         receipt = receipt_add(c, p->id);
         receipt->change = mqtt_session_changed(c);
         if (c->is_stored) {

@@ -112,7 +112,8 @@ static void take_record(struct mqtt_client *c, const struct broker_queue *q, con
     record.expiry_s = c->expiry_s;
     record.will = buf_span(&c->will);
     c->is_stored = is_present || c->expiry_s > 0;
-    if (c->is_stored && !old && mqtt_sessions_are_full(s)) {
+    if (c->is_stored &&
+        (old ? c->will.len > 0 && mqtt_sessions_are_overfull(s) : mqtt_sessions_are_full(s))) {
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is reached");
     } else if (c->is_stored || old) {
         mqtt_wait(c, load);
@@ -146,10 +147,11 @@ void mqtt_session_begin(struct mqtt_client *c)
     const struct broker_queue *q = broker_queue_find(v, span_str(name.text));
     struct broker_result why;
     struct session_error error;
-    if (q && !session_require(&c->session, is_discarded ? ACCESS_CONFIGURE : ACCESS_READ, "queue", q->name,
+    const bool deletes_queue = q && (is_discarded || q->is_exclusive);
+    if (q && !session_require(&c->session, deletes_queue ? ACCESS_CONFIGURE : ACCESS_READ, "queue", q->name,
                               &error)) {
         mqtt_close(c, MQTT_NOT_AUTHORIZED, error.text);
-    } else if (q && (is_discarded || q->is_exclusive)) {
+    } else if (deletes_queue) {
         mqtt_wait(c, mqtt_session_begin);
         broker_queue_delete(s->shared->broker, v, BROKER_ITSELF,
                             &(struct broker_queue_delete){.name = q->name, .is_operator = true},

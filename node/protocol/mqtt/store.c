@@ -176,6 +176,11 @@ bool mqtt_sessions_are_full(const struct mqtt_service *s)
     return s->store.bytes[MQTT_SESSIONS] >= s->settings.sessions_bytes_max;
 }
 
+bool mqtt_sessions_are_overfull(const struct mqtt_service *s)
+{
+    return s->store.bytes[MQTT_SESSIONS] / 2 >= s->settings.sessions_bytes_max;
+}
+
 struct session_write {
     struct mqtt_service *service;
     struct buf old;  // The payload that is replaced, if it is needed afterwards.

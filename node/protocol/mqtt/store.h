@@ -64,6 +64,8 @@ bool mqtt_stored_subscription_next(struct reader *r, struct span *filter, uint8_
 
 // Whether new sessions, and new subscriptions of stored ones, must be refused.
 bool mqtt_sessions_are_full(const struct mqtt_service *s);
+// Whether the stored ones have grown to twice that limit, and may take no further will or packet id.
+bool mqtt_sessions_are_overfull(const struct mqtt_service *s);
 
 struct mqtt_session_change {
     const struct mqtt_key *key;

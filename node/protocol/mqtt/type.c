@@ -82,6 +82,7 @@ static void *start(const struct protocol_setup *setup)
 
 static void turn_begin(void *service)
 {
+    mqtt_direct_turn(service);
     mqtt_clients_turn(service);
     mqtt_expiry_turn(service);
 }
@@ -97,7 +98,8 @@ static uint64_t next(const void *service)
 {
     const struct mqtt_service *s = service;
     const uint64_t peers_ns = mqtt_peers_next(s), expiry_ns = mqtt_expiry_next(s);
-    return !list_is_empty(&s->due) ? 0 : peers_ns < expiry_ns ? peers_ns : expiry_ns;
+    const bool has_work = !list_is_empty(&s->due) || s->direct.backlog.len > 0;
+    return has_work ? 0 : peers_ns < expiry_ns ? peers_ns : expiry_ns;
 }
 
 static uint64_t count(const void *service, uint32_t id)

@@ -4,7 +4,8 @@
 #include "node/protocol/stomp/client.h"
 #include <stdlib.h>
 
-enum { FRAMES_PER_TURN = 2048 };  // Then other connections get their turn.
+enum { FRAMES_PER_TURN = 2048 };         // Then other connections get their turn.
+enum { WAITING_BYTES_MIN = 256 << 10 };  // So much input counts as unfinished until it has been handled.
 
 void stomp_go_on(struct stomp_client *c)
 {
@@ -174,7 +175,7 @@ static void charge_input(struct stomp_client *c, bool needs_input)
 {
     struct stomp_service *s = c->service;
     struct budget *budget = s->shared->budget;
-    const bool is_partial = needs_input && c->in.len >= BUDGET_WINDOW_MIN;
+    const bool is_partial = c->in.len >= (needs_input ? (size_t)BUDGET_WINDOW_MIN : WAITING_BYTES_MIN);
     budget_set(budget, BUDGET_PARTIAL, &c->partial_charged, is_partial ? c->in.cap : 0);
     budget_set(budget, BUDGET_INPUT, &c->in_charged, is_partial ? 0 : c->in.cap);
     if (!is_partial) {

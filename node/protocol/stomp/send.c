@@ -47,6 +47,9 @@ static bool has_reply_queue(struct stomp_client *c, struct span reply_to, struct
     }
     if (reply_to.len > STOMP_ID_MAX) {
         stomp_fail(c, "Invalid header", "'reply-to' may have at most %d bytes", STOMP_ID_MAX);
+    } else if (map_count(&c->subscriptions) >= c->service->node->consumers_per_channel_max) {
+        stomp_fail(c, "not_allowed", "reached maximum (%u) of consumers per channel",
+                   c->service->node->consumers_per_channel_max);
     } else if (is_first(c, HAS_REPLY_QUEUE)) {
         c->queue_name.len = 0;
         stomp_random_name(c->service, "amq.gen-", &c->queue_name);
