@@ -495,6 +495,17 @@ def test_a_queue_from_a_backup_becomes_a_session(cluster, connect):
         assert c.connack.present and c.receive().topic == "restored/a"
 
 
+def test_a_message_finds_a_binding_that_another_worker_has_just_made(cluster, connect):
+    with cluster.connect("n1") as amqp:
+        channel = amqp.channel()
+        channel.queue_declare("just-bound", exclusive=True)
+        for i in range(20):
+            with connect("n1") as p:
+                channel.queue_bind("just-bound", "amq.topic", f"just-bound.{i}")
+                assert p.publish(f"just-bound/{i}", b"x") == 0
+        wait_until(lambda: channel.queue_declare("just-bound", passive=True).method.message_count == 20)
+
+
 def test_an_alarm_holds_publishes(cluster, connect):
     with connect("n1", "alarmed") as p:
         cluster.ctl("n1", "set_vm_memory_high_watermark", "absolute", "1")

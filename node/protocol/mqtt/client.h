@@ -100,6 +100,7 @@ struct mqtt_client {
     uint64_t allowed_version;
     bool is_full;
     bool has_retained;  // The PUBLISH at the front of the input has been stored as retained.
+    bool has_barrier;   // It has passed a read barrier.
 
     // subscribe.c
     struct list subscriptions;

@@ -242,6 +242,9 @@ void mqtt_direct_receive(struct mqtt_service *s, struct span messages)
 void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m)
 {
     struct mqtt_service *s = service;
+    if (m->routing_keys[0].len > MQTT_TOPIC_BYTES_MAX) {
+        return;  // It cannot be a topic.
+    }
     if (map_count(&s->direct.nodes) > 0 && m->body_more.len == 0) {
         deliver_or_defer(s, vhost,
                          &(struct convert_message){

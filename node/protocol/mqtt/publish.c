@@ -192,7 +192,13 @@ static void acknowledge(struct mqtt_client *c, const struct mqtt_publish *p, uin
     }
 }
 
-static void route(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
+static void after_barrier(struct mqtt_client *c)
+{
+    c->has_barrier = true;
+}
+
+// Returns false if the message waits, because its binding may just have been made on another worker.
+static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
 {
     struct mqtt_service *s = c->service;
     if (!c->publisher) {
@@ -206,13 +212,20 @@ static void route(struct mqtt_client *c, const struct mqtt_publish *p, const str
                                                                      .ctx = c});
     }
     struct publish_result result;
-    if (!mqtt_route(s, c->publisher, m, &result)) {
+    const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && !c->has_barrier, &result);
+    if (rc == RC_PENDING) {
+        mqtt_wait(c, after_barrier);
+        broker_read_barrier(s->shared->broker, mqtt_broker_done, c);
+        return false;
+    }
+    if (rc != RC_OK) {
         mqtt_close(c, MQTT_NOT_ACCEPTED, "a message cannot be published");
-        return;
+        return true;
     }
     const bool is_wanted = result.routed > 0 || mqtt_direct_may_match(s, c->session.vhost_name, m->topic);
     metrics_client(s->metrics, METRIC_UNROUTABLE_DROPPED, !is_wanted);
     acknowledge(c, p, result.number, is_wanted ? MQTT_SUCCESS : MQTT_NO_SUBSCRIBERS);
+    return true;
 }
 
 // ---- checking ----
@@ -309,13 +322,13 @@ static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_p
 static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
 {
     if (!p->is_retained || c->has_retained) {
-        route(c, p, m);
-    } else if (mqtt_retain(c->service, c->session.vhost_name, m, mqtt_meta_done, c)) {
+        return route(c, p, m);
+    }
+    if (mqtt_retain(c->service, c->session.vhost_name, m, mqtt_meta_done, c)) {
         mqtt_wait(c, after_retaining);
         return false;
-    } else {
-        refuse(c, p, m->topic, MQTT_QUOTA_EXCEEDED);
     }
+    refuse(c, p, m->topic, MQTT_QUOTA_EXCEEDED);
     return true;
 }
 
@@ -368,7 +381,7 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     } else if (!handle_checked(c, p, topic, later_input)) {
         return false;
     }
-    c->has_retained = false;
+    c->has_retained = c->has_barrier = false;
     return true;
 }
 

@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/session/publisher_queue.h"
 
 bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
                       struct span topic)
@@ -16,8 +17,8 @@ bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct bro
 
 // A topic with a dot gets a second, hidden routing key in the form that the bindings of MQTT subscribers
 // have.
-bool mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m,
-                struct publish_result *result)
+enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m, bool may_wait,
+                   struct publish_result *result)
 {
     static const bool hidden[] = {false, true};
     uint8_t plain[MQTT_TOPIC_BYTES_MAX], escaped[MQTT_TOPIC_BYTES_MAX];
@@ -39,12 +40,18 @@ bool mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_m
         publication.message.bcc = hidden;
         publication.message.routing_keys_count = 2;
     }
-    if (!is_prepared || publisher_publish(p, &publication, result, &error) != PUBLISH_OK) {
+    struct publisher_route route;
+    if (!is_prepared || publisher_route(p, &publication, &route, &error) != PUBLISH_OK) {
         log_warning("an MQTT message for the topic '%s' is refused: %s", escape_name(m->topic).text,
                     error.text);
-        return false;
+        return RC_MALFORMED;
     }
-    return true;
+    result->routed = route.count + route.replies;
+    if (result->routed == 0 && may_wait && s->shared->is_current && !s->shared->is_current(s->shared->ctx)) {
+        return RC_PENDING;
+    }
+    result->number = publisher_send(p, &route, &publication.message, NULL);
+    return RC_OK;
 }
 
 // ---- wills ----
@@ -83,7 +90,7 @@ static void route_will(void *ctx, const struct meta_result *retained)
     }
     struct publisher *p = publisher_create(s->sessions, &(struct publisher_config){.vhost = job->vhost});
     struct publish_result result;
-    s->counters[MQTT_COUNT_WILLS] += mqtt_route(s, p, &job->message, &result);
+    s->counters[MQTT_COUNT_WILLS] += mqtt_route(s, p, &job->message, false, &result) == RC_OK;
     publisher_destroy(p);
     buf_deinit(&job->bytes);
     free(job);

@@ -80,9 +80,10 @@ struct mqtt_name mqtt_shared_queue_name(struct span shared_filter);
 // Whether the user may write to the exchange and the topic.
 bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
                       struct span topic);
-// Publishes a message that mqtt_may_publish has allowed. Logs the reason if it returns false.
-MUST_USE bool mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m,
-                         struct publish_result *result);
+// Publishes a message that mqtt_may_publish has allowed. With `may_wait`, it returns RC_PENDING and publishes
+// nothing if the message has no queue while this worker lacks committed metadata. A refusal is logged.
+MUST_USE enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m,
+                            bool may_wait, struct publish_result *result);
 
 // A will is kept as bytes: its delay in seconds (u32), a user name (str8), and the message's own header and
 // payload (str32). Without a name, no permission is checked when it is published.
