@@ -146,7 +146,7 @@ def test_a_large_stomp_frame_that_an_alarm_holds_counts_as_arriving(node):
         try:
             wait_until(lambda: Api(node).request("GET", "health/checks/alarms").status == 503)
             c.send("SEND", b"x" * (1 << 20), destination="/topic/held", receipt="held")
-            wait_until(lambda: "blocked" in [r["state"] for r in node.json("n1", "list_connections", "state")])
+            wait_until(lambda: {"state": "blocked"} in node.json("n1", "list_connections", "state"))
             wait_until(lambda: used(node, "partial_messages") >= 1 << 20 > used(node, "input"))
         finally:
             node.ctl("n1", "set_disk_free_limit", "1MB")
