@@ -58,7 +58,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (mqtt_packet_size(span_of(data, size), &used) != RC_OK || used > size) {
         return 0;
     }
-    for (uint8_t version = MQTT_31; version <= MQTT_5; version++) {
+    for (uint8_t version = MQTT_31; version <= (uint8_t)MQTT_5; version++) {
         struct mqtt_packet p;
         if (mqtt_packet_decode(span_of(data, used), version, &p) != MQTT_SUCCESS) {
             continue;

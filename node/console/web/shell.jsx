@@ -37,8 +37,9 @@ function Frame({ chooser }) {
     const me = usePoll("whoami");
     const range = useRange();
     const hasCharts = useRoute()[0] === "";
+    const source = hasCharts ? `overview?${rangeQuery(range)}` : "overview";
     /** @type {import("./poll.js").Polled<Overview>} */
-    const { data: overview, error, missing } = usePoll(hasCharts ? `overview?${rangeQuery(range)}` : "overview");
+    const { data: overview, error, missing } = usePoll(source);
     /** @type {import("./poll.js").Polled<Vhost[]>} */
     const listed = usePoll("vhosts?columns=name");
     const [chosen, setChosen] = useState(() => sessionStorage.getItem("warren.vhost") ?? "");

@@ -40,7 +40,8 @@ void history_add_sample(json_t *samples, size_t position, uint64_t value)
 {
     json_t *sum = json_array_get(samples, position);
     if (sum) {
-        json_integer_set(sum, (json_int_t)((uint64_t)json_integer_value(sum) + value));
+        const uint64_t total = (uint64_t)json_integer_value(sum) + value;
+        json_integer_set(sum, (json_int_t)total);
     } else {
         json_array_append_new(samples, json_integer((json_int_t)value));
     }

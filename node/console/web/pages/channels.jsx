@@ -50,7 +50,11 @@ const CONSUMER_COLUMNS = [
     { label: "Tag", sort: "consumer_tag", cell: (c) => c.consumer_tag },
     {
         label: "Channel",
-        cell: ({ channel_details: on }) => on && (<a href={on.name ? href("channels", on.name) : href("connections", on.connection_name)}>{on.name || on.connection_name}</a>),
+        cell: ({ channel_details: on }) => on && (
+            <a href={on.name ? href("channels", on.name) : href("connections", on.connection_name)}>
+                {on.name || on.connection_name}
+            </a>
+        ),
     },
     { label: "State", sort: "active", cell: (c) => <State state={c.active ? "active" : "waiting"} /> },
     {

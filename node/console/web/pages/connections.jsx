@@ -118,18 +118,22 @@ export function ConnectionPage({ names: [name] }) {
                                 </div>
                             </Card>
                         </div>
-                        {c.protocol === "Stream" && c.vhost ? <ClientsOfConnection connection={c} /> : (<Card title="Channels">
-                            <Loaded from={channels}>
-                                {(rows) => (
-                                    <Table
-                                        rows={rows}
-                                        columns={CHANNEL_COLUMNS}
-                                        identify={(row) => [row.name]}
-                                        empty="It has no channels."
-                                    />
-                                )}
-                            </Loaded>
-                        </Card>)}
+                        {c.protocol === "Stream" && c.vhost ? (
+                            <ClientsOfConnection connection={c} />
+                        ) : (
+                            <Card title="Channels">
+                                <Loaded from={channels}>
+                                    {(rows) => (
+                                        <Table
+                                            rows={rows}
+                                            columns={CHANNEL_COLUMNS}
+                                            identify={(row) => [row.name]}
+                                            empty="It has no channels."
+                                        />
+                                    )}
+                                </Loaded>
+                            </Card>
+                        )}
                     </>
                 )}
             </Loaded>

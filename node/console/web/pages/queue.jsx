@@ -128,7 +128,9 @@ export function QueuePage({ names: [vhost, name = ""] }) {
                             of={[
                                 ["Ready", count(queue.messages_ready)],
                                 ["Unacknowledged", count(queue.messages_unacknowledged)],
-                                isStream ? ["Segments", count(queue.segments)] : ["Delayed", count(queue.messages_delayed)],
+                                isStream
+                                    ? ["Segments", count(queue.segments)]
+                                    : ["Delayed", count(queue.messages_delayed)],
                                 ["Consumers", count(queue.consumers)],
                             ]}
                         />

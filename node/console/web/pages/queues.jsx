@@ -73,7 +73,10 @@ function AddQueue() {
                     ...Object.fromEntries(types.map((t) => [t.name, describe(t)])),
                 }}
             />
-            <Check label={`Delete it when its last consumer leaves (${temporary.join(", ")} only)`} name="auto_delete" />
+            <Check
+                label={`Delete it when its last consumer leaves (${temporary.join(", ")} only)`}
+                name="auto_delete"
+            />
             <Pairs label="Arguments" name="arguments" known={QUEUE_ARGUMENTS} />
         </Action>
     );

@@ -35,12 +35,16 @@ const CONNECTION = {
     ),
 };
 
-/** @template {string} Field @param {string} label @param {Field} sort @returns {Column<Record<Field, number>>} */
+/**
+ * @template {string} Field
+ * @param {string} label @param {Field} sort @returns {Column<Record<Field, number>>}
+ */
 const number = (label, sort) => ({ label, sort, isNumber: true, cell: (row) => count(row[sort]) });
 
 /**
  * @template Row
- * @typedef {{list: string, title: string, empty: string, columns: Column<Row>[], identify: (row: Row) => unknown[]}} Kind
+ * @typedef {{list: string, title: string, empty: string, columns: Column<Row>[],
+ *     identify: (row: Row) => unknown[]}} Kind
  */
 
 /** @type {Kind<StreamPublisher>} */
@@ -115,18 +119,21 @@ function ClientsCard({ kind: { title, columns, identify, empty }, source, withou
 /** @param {{connection: Named}} props */
 export function ClientsOfConnection({ connection: { vhost, name } }) {
     const own = path`stream/connections/${vhost}/${name}`;
+    const publishers = `${own}/publishers?sort=publisher_id`;
+    const consumers = `${own}/consumers?sort=subscription_id`;
     return (
         <>
-            <ClientsCard kind={PUBLISHERS} source={`${own}/publishers?sort=publisher_id`} without={CONNECTION} />
-            <ClientsCard kind={CONSUMERS} source={`${own}/consumers?sort=subscription_id`} without={CONNECTION} />
+            <ClientsCard kind={PUBLISHERS} source={publishers} without={CONNECTION} />
+            <ClientsCard kind={CONSUMERS} source={consumers} without={CONNECTION} />
         </>
     );
 }
 
 /** @param {Tracking} tracking */
 const trackedRows = ({ offsets, writers }) =>
-    Object.entries({ "Consumer's offset": offsets, "Publisher's last id": writers }).flatMap(([kind, values]) =>
-        Object.keys(values).sort().map((reference) => ({ kind, reference, value: values[reference] })),
+    Object.entries({ "Consumer's offset": offsets, "Publisher's last id": writers }).flatMap(
+        ([kind, values]) =>
+            Object.keys(values).sort().map((reference) => ({ kind, reference, value: values[reference] })),
     );
 
 /** @param {{stream: Named}} props */

@@ -65,7 +65,12 @@ export function SuperStreamsPage() {
             <Card>
                 <Loaded from={polled}>
                     {(rows) => (
-                        <Table rows={rows} columns={columns} identify={(s) => [s.vhost, s.name]} empty="There are no super streams yet." />
+                        <Table
+                            rows={rows}
+                            columns={columns}
+                            identify={(s) => [s.vhost, s.name]}
+                            empty="There are no super streams yet."
+                        />
                     )}
                 </Loaded>
             </Card>
@@ -108,8 +113,8 @@ export function SuperStreamPage({ names: [vhost, name = ""] }) {
             <Heading title={name} back={["super-streams", "Super streams"]} note={`In vhost ${vhost}`}>
                 {polled.data && (
                     <Delete what={name} target={target} after={() => go("super-streams")}>
-                        This deletes its exchange and {plural(polled.data.partitions.length, "stream")} with all
-                        messages. It cannot be undone.
+                        This deletes its exchange and {plural(polled.data.partitions.length, "stream")} with
+                        all messages. It cannot be undone.
                     </Delete>
                 )}
             </Heading>

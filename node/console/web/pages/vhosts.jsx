@@ -88,7 +88,8 @@ export function VhostsPage() {
             sort: "name",
             cell: (v) => (
                 <>
-                    <a href={href("vhosts", v.name)}>{v.name}</a> {v.protected_from_deletion && <Badge>protected</Badge>}
+                    <a href={href("vhosts", v.name)}>{v.name}</a>{" "}
+                    {v.protected_from_deletion && <Badge>protected</Badge>}
                 </>
             ),
         },

@@ -27,7 +27,8 @@ function timeLabels(min, max) {
     const step = 1000 * (LABEL_STEPS_S.find((s) => max - min < 6 * 1000 * s) ?? 86400);
     const zone = new Date(max).getTimezoneOffset() * 60 * 1000;
     const first = Math.ceil((min - zone) / step) * step + zone;
-    return Array.from({ length: Math.floor((max - first) / step) + 1 }, (_, i) => ({ value: first + i * step }));
+    const length = Math.floor((max - first) / step) + 1;
+    return Array.from({ length }, (_, i) => ({ value: first + i * step }));
 }
 
 /** @param {Drawing} drawing @returns {import("chart.js").ChartOptions<"line">} */
@@ -131,7 +132,11 @@ function Charts({ ranges, charts }) {
             <div className="ranges" role="group" aria-label="Range">
                 <span className="muted">One point every {duration(chosen.step * 1000)}</span>
                 {ranges.map((range) => (
-                    <button key={range.age} aria-pressed={range === chosen} onClick={() => chooseRange(range)}>
+                    <button
+                        key={range.age}
+                        aria-pressed={range === chosen}
+                        onClick={() => chooseRange(range)}
+                    >
                         {range.label}
                     </button>
                 ))}

@@ -160,7 +160,9 @@ function Filter({ query, update }) {
  * @param {(row: Row) => unknown[]} props.identify
  * @param {string} props.empty
  */
-export function PagedTable({ source, fields = "", sort = "name", hasFilter = sort === "name", columns, identify, empty }) {
+export function PagedTable({
+    source, fields = "", sort = "name", hasFilter = sort === "name", columns, identify, empty,
+}) {
     const [query, update] = useQuery();
     const search = new URLSearchParams({
         pagination: "true",
