@@ -162,11 +162,13 @@ def test_segments_are_found_without_their_damaged_checkpoint(small_files):
 
 def test_queues_with_damaged_segments_can_be_deleted_and_made_anew(small_files):
     """What nothing can be made of: the queue is without a leader until it is deleted, and the others are not touched."""
-    fill(small_files, "broken", 6000); fill(small_files, "sound")
-    wait_until(lambda: glob.glob(f"{small_files.root}/n1/seg/seg-*[0-9a-f]"), "a segment")
+    fill(small_files, "broken", 6000)
     time.sleep(1)
+    # Later segments may hold messages of the sound queue, if a WAL file ends among them.
+    segments = wait_until(lambda: glob.glob(f"{small_files.root}/n1/seg/seg-*[0-9a-f]"), "a segment")
+    fill(small_files, "sound")
     small_files.do("kill", "n1")
-    for path in glob.glob(f"{small_files.root}/n1/seg/seg-*"):
+    for path in filter(os.path.exists, segments):
         with open(path, "r+b") as f: f.truncate(os.path.getsize(path) // 2)
     small_files.do("start", "n1"); small_files.do("await", "n1", 5, check=False)
     small_files.do("kill", "n1")
