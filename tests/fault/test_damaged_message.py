@@ -91,7 +91,8 @@ def test_a_damaged_message_is_moved_from_the_log_to_a_segment():
 def test_a_block_of_a_segment_is_zeroed(reader, tmp_path):
     """That takes the headers of some records too."""
     with Cluster(1, SMALL_FILES) as cluster:
-        fill(cluster, "q", CLASSIC, DAMAGED + 100, size=1000)
+        # A WAL file ends among the later messages, so that a snapshot covers the damaged ones.
+        fill(cluster, "q", CLASSIC, COUNT, size=1000)
         fill(cluster, "other", CLASSIC, 600, size=10000)
         wait_until(lambda: is_in_a_segment(cluster), "the log file to be flushed")
         cluster.do("stop", "n1")
@@ -101,7 +102,7 @@ def test_a_block_of_a_segment_is_zeroed(reader, tmp_path):
             assert "damaged on disk were left out: 3" in cluster.ctl("n1", "backup", tmp_path / "file").stderr
         connection = log_in(cluster, "/")
         numbers = [int(body.split(b":")[1]) for body, _ in drain(connection, "q")]
-        assert numbers == [n for n in range(DAMAGED + 100) if not DAMAGED <= n < DAMAGED + 3]
+        assert numbers == [n for n in range(COUNT) if not DAMAGED <= n < DAMAGED + 3]
         assert ask(connection, "queue.declare", queue="q", passive=True).message_count == 0
         wait_until(lambda: dropped(cluster) == (0, 3), "the loss to be counted")
 

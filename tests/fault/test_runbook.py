@@ -135,6 +135,7 @@ def test_empty_nodes_cannot_stand_in_but_one_survivor_can_be_forced_to_go_on(clu
     queues, elsewhere = Queues(cluster), Queues(cluster, "n2")
     for node in ("n2", "n3"):
         cluster.do("wipe", node)
+    for node in ("n2", "n3"):
         cluster.do("start", node)
     assert queues.attempt("n1", REPLICATED, limit_s=1) == {"quorum": SILENT, "stream": SILENT}
     wait_until(lambda: cluster.waiting_for("n2") and cluster.waiting_for("n3"), "their reasons")

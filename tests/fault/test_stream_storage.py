@@ -140,7 +140,8 @@ def test_subscriptions_without_credit_share_few_descriptors(single):
         for subscription in range(200):
             assert client.subscribe(subscription, stream, credit=1) == Code.OK
             assert client.wait(Chunk).bodies() == bodies[:1]
-        assert len(open_stream_files(single, "n1")) <= 64 + 16  # The node opens a few for itself.
+        # The node opens some for itself, and more just after a start.
+        wait_until(lambda: len(open_stream_files(single, "n1")) <= 64 + 16, "few open files")
     wait_until(lambda: not open_stream_files(single, "n1"))
     with connect(single) as client:  # The descriptors are available again.
         assert client.subscribe(0, stream, credit=1) == Code.OK
