@@ -227,6 +227,17 @@ def test_outcomes_of_a_publish(nodes):
             assert (got.name, condition(got) if got.fields else None) == (outcome, error), to
 
 
+def test_a_message_finds_a_binding_that_another_worker_has_just_made(nodes):
+    with nodes.connect("n1") as amqp:
+        channel = amqp.channel()
+        channel.queue_declare("just-bound", exclusive=True)
+        for i in range(30):
+            with connect(nodes) as c:
+                link = c.sender(f"/exchanges/amq.direct/just-bound.{i}")
+                channel.queue_bind("just-bound", "amq.direct", f"just-bound.{i}")
+                assert c.publish(link, amqp10.message(b"m")).name == "accepted"
+
+
 def test_an_aborted_transfer_is_discarded(nodes):
     queue = declare(nodes)
     with connect(nodes) as c:

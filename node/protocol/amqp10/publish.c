@@ -3,6 +3,7 @@
 //
 // Each link has a publisher of its own, so a slow queue holds back only the links that lead to it.
 #include "node/protocol/amqp10/client.h"
+#include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
 
 enum {
@@ -171,6 +172,16 @@ static void on_unroutable(struct amqp10_link *l)
     }
 }
 
+// Whether the message has no route while this worker has not yet seen the latest bindings.
+static bool may_miss_binding(struct amqp10_link *l, const struct publication *m)
+{
+    const struct session_service_config *shared = l->session->client->service->shared;
+    struct publisher_route route;
+    struct session_error error;
+    return shared->is_current && !shared->is_current(shared->ctx) &&
+           publisher_route(l->publisher, m, &route, &error) == PUBLISH_OK && route.count + route.replies == 0;
+}
+
 // Returns false if it must be called again after a read barrier.
 static bool publish(struct amqp10_link *l, struct span message)
 {
@@ -191,10 +202,14 @@ static bool publish(struct amqp10_link *l, struct span message)
     struct session_error error;
     struct publication publication;
     struct publish_result result;
+    const bool is_prepared =
+        publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication, &error);
+    if (is_prepared && !c->is_answered && may_miss_binding(l, &publication)) {
+        topology_read_barrier(&c->call, &c->session, amqp10_answered);
+        return false;
+    }
     const enum publish_status status =
-        publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication, &error)
-            ? publisher_publish(l->publisher, &publication, &result, &error)
-            : PUBLISH_REFUSED;
+        is_prepared ? publisher_publish(l->publisher, &publication, &result, &error) : PUBLISH_REFUSED;
     if (status == PUBLISH_NO_EXCHANGE && !c->is_answered) {
         topology_read_barrier(&c->call, &c->session, amqp10_answered);
         return false;
