@@ -54,6 +54,8 @@ static void edit_valid_file(struct span in, struct buf *out)
         const size_t at = (in.ptr[i] * 256u + in.ptr[i + 1]) % (out->len + 1), wanted = in.ptr[i + 2] / 16;
         const size_t removed = wanted < out->len - at ? wanted : out->len - at;
         struct buf edited = {0};
+        buf_reserve(&edited,
+                    1);  // The changes may remove everything, and the next one still needs a pointer.
         buf_bytes(&edited, out->ptr, at);
         buf_bytes(&edited, in.ptr + i + 3, in.ptr[i + 2] % 16);
         buf_bytes(&edited, out->ptr + at + removed, out->len - at - removed);
