@@ -1,7 +1,6 @@
-# Warren's image: the two programs, the libraries they load and a small shell. It runs as an ordinary user.
+# Warren's image: the programs, the libraries they load and a small shell. It runs as an ordinary user.
 # BASE may name any Debian 12 image that reaches a package mirror; it serves the build alone.
 #   docker build -t warren .
-#   docker build -t warren:migrate --target migrate .     adds `warrenctl migrate`, with libcurl and librabbitmq
 ARG BASE=debian:12-slim
 FROM ${BASE} AS build
 RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends make >/dev/null
@@ -10,7 +9,6 @@ COPY Makefile .
 RUN make -s deps
 COPY . .
 RUN make -s -j"$(nproc)" programs && deploy/image/assemble build /image && install -d -m750 /empty
-RUN deploy/image/assemble build /image-migrate build/warren-migrate
 
 FROM scratch AS node
 COPY --from=build /image/ /
@@ -30,8 +28,8 @@ STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=5s --timeout=5s --start-period=60s CMD ["warrenctl", "-q", "check_ready"]
 ENTRYPOINT ["docker-entrypoint.sh"]
 
+# For scripts that ask for this target. The default image has `warrenctl migrate` too.
 FROM node AS migrate
-COPY --from=build /image-migrate/ /
 
 # The last stage is the default.
 FROM node

@@ -13,12 +13,14 @@ WERROR  ?= -Werror
 OPT     ?= -O2 -g
 SAN     ?=
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion $(WERROR)
-PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd libdeflate
+PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd libdeflate cjose
+# The node loads these only if a back end for logins needs them (node/base/library.h).
+LOADED_PKGS := libcurl ldap
 # Only warren-migrate links these.
 MIGRATE_PKGS := libcurl librabbitmq
 PACKAGES := gcc libc6-dev make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
 	libpcre2-dev libjansson-dev libdeflate-dev libmicrohttpd-dev libcurl4-openssl-dev librabbitmq-dev \
-	esbuild node-react node-react-dom node-chart.js
+	libcjose-dev libldap-dev ca-certificates esbuild node-react node-react-dom node-chart.js
 # The web console's libraries, the folder that holds them, and its bundler (node/console/build.mk).
 CONSOLE_LIBRARIES := react react-dom scheduler chart.js
 NODE_MODULES ?= /usr/share/nodejs
@@ -31,9 +33,9 @@ PROTOS  := $(wildcard proto/*.proto)
 PB_C    := $(PROTOS:proto/%.proto=$(B)/gen/proto/%.pb-c.c)
 PB_O    := $(PB_C:.c=.o)
 
-HAVE_PKGS := $(shell $(PKG_CONFIG) --exists $(PKGS) $(MIGRATE_PKGS) 2>/dev/null && command -v protoc-c >/dev/null && \
+HAVE_PKGS := $(shell $(PKG_CONFIG) --exists $(PKGS) $(LOADED_PKGS) $(MIGRATE_PKGS) 2>/dev/null && command -v protoc-c >/dev/null && \
 	command -v $(ESBUILD) >/dev/null && ls $(CONSOLE_LIBRARIES:%=$(NODE_MODULES)/%/package.json) >/dev/null 2>&1 && echo yes)
-PKG_CFLAGS := $(shell $(PKG_CONFIG) --silence-errors --cflags $(PKGS) $(MIGRATE_PKGS))
+PKG_CFLAGS := $(shell $(PKG_CONFIG) --silence-errors --cflags $(PKGS) $(LOADED_PKGS) $(MIGRATE_PKGS))
 PKG_LIBS   := $(shell $(PKG_CONFIG) --silence-errors --libs $(PKGS))
 MIGRATE_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs $(MIGRATE_PKGS))
 CHECK_LIBS := $(shell $(PKG_CONFIG) --silence-errors --libs check)
@@ -58,7 +60,7 @@ programs: $(B)/warren $(B)/warrenctl $(B)/warren-migrate
 
 deps:
 ifneq ($(HAVE_PKGS),yes)
-	@command -v apt-get >/dev/null || { echo "install pkg-config, protoc-c, esbuild and these libraries first: $(PKGS) $(MIGRATE_PKGS) $(CONSOLE_LIBRARIES)"; exit 1; }
+	@command -v apt-get >/dev/null || { echo "install pkg-config, protoc-c, esbuild and these libraries first: $(PKGS) $(LOADED_PKGS) $(MIGRATE_PKGS) $(CONSOLE_LIBRARIES)"; exit 1; }
 	@echo "installing Debian packages: $(PACKAGES)"
 	@SUDO=$$([ "$$(id -u)" = 0 ] || echo sudo); $$SUDO apt-get update -qq && \
 	  DEBIAN_FRONTEND=noninteractive $$SUDO apt-get install -y -qq --no-install-recommends $(PACKAGES) >/dev/null

@@ -244,8 +244,7 @@ static json_t *execute_migrate(char **argv)
         memcpy(slash, name, sizeof(name));
         execv(path, argv);
     }
-    return cli_error(EXIT_UNAVAILABLE, "cannot run %s: %s. A container needs the image target 'migrate'.",
-                     slash ? path : name + 1, strerror(errno));
+    return cli_error(EXIT_UNAVAILABLE, "cannot run %s: %s", slash ? path : name + 1, strerror(errno));
 }
 
 static int run_verb(struct command *c, char **argv)

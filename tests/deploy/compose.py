@@ -18,7 +18,7 @@ from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, check_deliveries, report_time, top
 
 IMAGE, BASE, NODES = "warren-compose-test", "warren-compose-test-base", ("n1", "n2", "n3")
-IMAGE_BYTES_MAX = 23 * 1000 * 1000  # 20 MB on top of the C library and the shell.
+IMAGE_BYTES_MAX = 43 * 1000 * 1000  # 40 MB on top of the C library and the shell.
 pytestmark = pytest.mark.timeout(3600)
 
 

@@ -33,14 +33,25 @@ def image(tmp_path_factory):
     return root
 
 
-def test_the_image_adds_at_most_20_mb_to_a_c_library_and_a_shell(image):
+def test_the_image_adds_at_most_40_mb_to_a_c_library_and_a_shell(image):
     base = re.compile(r"lib[cm]\.so|ld-linux|sh$")
-    assert sum(path.lstat().st_size for path in image.rglob("*") if not base.match(path.name)) < 20_000_000
+    assert sum(path.lstat().st_size for path in image.rglob("*") if not base.match(path.name)) < 40_000_000
 
 
-def test_the_migrate_image_can_run_its_further_program(tmp_path):
-    run("deploy/image/assemble", build, tmp_path, f"{build}/warren-migrate")
-    done = subprocess.run(["unshare", "--map-root-user", "chroot", tmp_path, "/usr/bin/warren-migrate"],
+def test_the_image_has_what_the_back_ends_load_on_demand(image):
+    for pattern in ("libcurl.so.4", "libldap*.so.*"):
+        assert list(image.rglob(pattern)), pattern
+    assert "BEGIN CERTIFICATE" in (image / "etc/ssl/certs/ca-certificates.crt").read_text()
+
+
+@pytest.mark.parametrize("program", ["warren", "warrenctl"])
+def test_the_programs_do_not_load_those_libraries_at_their_start(program):
+    needed = run("ldd", os.path.join(build, program))
+    assert "libssl" in needed and not re.search("libcurl|libldap", needed)
+
+
+def test_the_image_can_migrate(image):
+    done = subprocess.run(["unshare", "--map-root-user", "chroot", image, "/usr/bin/warren-migrate"],
                           capture_output=True, text=True)
     assert "warrenctl migrate --from URL" in done.stderr
 
