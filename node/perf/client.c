@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A connection of warren-perf, for either protocol. Any failure ends the program.
+// A connection of warren-perf, for any protocol. Any failure ends the program.
 #include "node/base/env.h"
 #include "node/base/mem.h"
 #include "node/perf/perf.h"
@@ -34,13 +34,13 @@ void perf_connect(struct perf_client *c)
 {
     c->socket.on_failure = on_failure;
     load_socket_connect(&c->socket, c->uri->host, c->uri->port, c->uri->is_tls, c->run->options->ca_file);
-    c->run->options->protocol->log_in(c);
+    c->protocol->log_in(c);
 }
 
 void perf_disconnect(struct perf_client *c)
 {
     c->is_closing = true;
-    c->run->options->protocol->log_out(c);
+    c->protocol->log_out(c);
     load_socket_deinit(&c->socket);
     free(c->sent_at);
 }

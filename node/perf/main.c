@@ -24,10 +24,14 @@ static uint64_t least(uint64_t a, uint64_t b)
 }
 
 // Connects the `index`th client of its kind. It takes the URIs and the queues in turn.
-static void connect_client(struct perf_client *c, struct perf_run *run, uint64_t index)
+static void connect_client(struct perf_client *c, struct perf_run *run, const struct perf_protocol *protocol,
+                           uint64_t index)
 {
     const struct perf_options *o = run->options;
-    *c = (struct perf_client){.run = run, .uri = &o->uris[index % o->uris_count]};
+    *c = (struct perf_client){.run = run,
+                              .protocol = protocol,
+                              .uri = &o->uris[index % o->uris_count],
+                              .allowed_until = UINT64_MAX};
     perf_connect(c);
 }
 
@@ -42,12 +46,13 @@ static void name_queue(char *name, const struct perf_run *run, uint64_t index)
 }
 
 // Each queue is declared through the node that its first producer uses, which then leads it.
-static void for_each_queue(struct perf_run *run, void (*action)(struct perf_client *c, const char *queue))
+static void for_each_queue(struct perf_run *run, const struct perf_protocol *protocol,
+                           void (*action)(struct perf_client *c, const char *queue))
 {
     const struct perf_options *o = run->options;
     for (uint64_t first = 0; first < least(o->uris_count, o->queues); first++) {
         struct perf_client c;
-        connect_client(&c, run, first);
+        connect_client(&c, run, protocol, first);
         for (uint64_t i = first; i < o->queues; i += o->uris_count) {
             name_queue(c.queue, run, i);
             action(&c, c.queue);
@@ -60,7 +65,7 @@ static void for_each_queue(struct perf_run *run, void (*action)(struct perf_clie
 static uint64_t produce(struct perf_client *c, uint64_t began_ns)
 {
     const struct perf_options *o = c->run->options;
-    uint64_t until = o->publish_limit ? o->publish_limit : UINT64_MAX;
+    uint64_t until = least(o->publish_limit ? o->publish_limit : UINT64_MAX, c->allowed_until);
     until = o->confirm ? least(until, c->first_unconfirmed + o->confirm) : until;
     if (c->socket.out.len > 0 || c->sent >= until) {
         return c->socket.out.len > 0 ? 0 : UINT64_MAX;
@@ -135,8 +140,9 @@ int main(int argc, char **argv)
     signal(SIGPIPE, SIG_IGN);
     env_system_random(&run.id, sizeof(run.id));
     env_system_random(buf_extend(&run.body, o.size), o.size);
+    const struct perf_protocol *declarer = o.protocol->declarer ? o.protocol->declarer : o.protocol;
     if (!o.is_predeclared) {
-        for_each_queue(&run, o.protocol->declare);
+        for_each_queue(&run, declarer, declarer->declare);
     }
     // A second signal ends the program without cleaning up.
     const struct sigaction stop = {.sa_handler = on_signal, .sa_flags = (int)SA_RESETHAND};
@@ -148,7 +154,7 @@ int main(int argc, char **argv)
     for (size_t i = 0; i < count; i++) {
         struct perf_client *c = &clients[i];
         const uint64_t index = i < o.consumers ? i : i - o.consumers;
-        connect_client(c, &run, index);
+        connect_client(c, &run, o.protocol, index);
         name_queue(c->queue, &run, index);
         c->is_producer = i >= o.consumers;
         c->sent_at = c->is_producer && o.confirm ? mem_zalloc(o.confirm * sizeof(*c->sent_at)) : NULL;
@@ -160,7 +166,7 @@ int main(int argc, char **argv)
     }
     free(clients);
     if (!o.queue) {
-        for_each_queue(&run, o.protocol->remove);
+        for_each_queue(&run, declarer, declarer->remove);
     }
     return 0;
 }

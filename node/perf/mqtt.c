@@ -4,11 +4,19 @@
 #include "proto/mqtt/packet.h"
 #include <stdio.h>
 
-enum { SESSION_EXPIRY_S = 60, CLEAN_WITH_LOGIN = 0xC2 };
+enum { SESSION_EXPIRY_S = 60, CLEAN_WITH_LOGIN = 0xC2, DELIVERIES_PER_PING = 20000, PING_INTERVAL_MIN = 64 };
 
 static uint8_t qos_of(const struct perf_client *c)
 {
     return c->run->options->confirm > 0;
+}
+
+// With QoS 0 a producer could fill the socket's buffers with more than a broker fans out in a minute. So it
+// pings after this many messages, and stays at most two pings ahead.
+static uint64_t ping_interval(const struct perf_options *o)
+{
+    const uint64_t interval = DELIVERIES_PER_PING / (o->consumers ? o->consumers : 1);
+    return interval > PING_INTERVAL_MIN ? interval : PING_INTERVAL_MIN;
 }
 
 // Frees the body.
@@ -62,6 +70,13 @@ static size_t read_frame(void *ctx, struct span input)
         on_message(c, &r, first >> 1 & 3);
     } else if (type == MQTT_PUBACK) {
         on_puback(c, &r);
+    } else if (type == MQTT_PINGRESP && c->is_producer && qos_of(c) == 0) {
+        const uint64_t interval = ping_interval(c->run->options);
+        const bool is_last_ping = c->allowed_until - interval > c->sent;  // That of log_out.
+        c->allowed_until += interval;
+        if (!is_last_ping) {
+            return size;
+        }
     } else if (type == MQTT_CONNACK) {
         reason = (uint8_t)reader_u16be(&r);
     } else if (type == MQTT_SUBACK) {
@@ -122,6 +137,8 @@ static void start(struct perf_client *c)
         buf_u8(&body, qos_of(c));
         send_packet(c, MQTT_SUBSCRIBE, &body);
         perf_await(c, MQTT_SUBACK);
+    } else if (qos_of(c) == 0) {
+        c->allowed_until = 2 * ping_interval(c->run->options);
     }
 }
 
@@ -147,6 +164,9 @@ static void publish(struct perf_client *c, uint64_t count)
                                             .topic = span_str(c->queue),
                                             .payload = buf_span(&c->run->body)});
     perf_sent(c);
+    if (qos_of(c) == 0 && c->sent % ping_interval(c->run->options) == 0) {
+        send_packet(c, MQTT_PINGREQ, &(struct buf){0});
+    }
 }
 
 const struct perf_protocol perf_mqtt = {.scheme = "mqtt",

@@ -12,10 +12,10 @@
 
 static const char help[] =
     "Usage: warren-perf [OPTIONS]\n"
-    "Measures throughput and latency of a broker over AMQP 0-9-1, the RabbitMQ stream protocol, MQTT or "
-    "STOMP.\n\n"
-    "  -h, --uri URI, -H, --uris URI,URI   amqp://USER:PASSWORD@HOST:PORT/VHOST, rabbitmq-stream://... or "
-    "stomp://...\n"
+    "Measures throughput and latency of a broker over AMQP 0-9-1, AMQP 1.0, MQTT, STOMP or the\n"
+    "RabbitMQ stream protocol.\n\n"
+    "  -h, --uri URI, -H, --uris URI,URI   amqp://USER:PASSWORD@HOST:PORT/VHOST\n"
+    "                              Other schemes: amqp10, mqtt, stomp and rabbitmq-stream\n"
     "                              Connections take the URIs in turn. Default: amqp://localhost\n"
     "      --cacertfile FILE       The CA for URIs with TLS, such as amqps://. Default: the system's\n"
     "  -x, --producers N           Default: 1\n"
@@ -41,6 +41,8 @@ static const char help[] =
     "  -D, --cmessages N           Messages for each consumer\n"
     "      --json                  Print the result as JSON, and progress on standard error\n"
     "      --help, --version\n\n"
+    "With amqp10:// or amqp10s:// it speaks AMQP 1.0. --confirm means unsettled transfers, and --qos\n"
+    "the link credit, which is 65535 by default.\n"
     "With mqtt:// or mqtts:// it speaks MQTT 5.0. The queue's name is the topic, and every consumer gets\n"
     "every message. --confirm means QoS 1, --qos the Receive Maximum, and -f persistent lasting sessions.\n";
 
@@ -121,8 +123,8 @@ static char *cut(char *at)
 static void add_uri(struct perf_options *o, char *text)
 {
     char *rest = cut(strstr(text, "://"));
-    static const struct perf_protocol *const protocols[] = {&perf_amqp, &perf_stream, &perf_stomp,
-                                                            &perf_mqtt};
+    static const struct perf_protocol *const protocols[] = {&perf_amqp, &perf_amqp10, &perf_stream,
+                                                            &perf_stomp, &perf_mqtt};
     const struct perf_protocol *protocol = protocols[0];
     for (size_t i = 0; i < sizeof(protocols) / sizeof(protocols[0]); i++) {
         if (strcmp(text, protocols[i]->scheme) == 0 || strcmp(text, protocols[i]->tls_scheme) == 0) {
@@ -131,9 +133,8 @@ static void add_uri(struct perf_options *o, char *text)
     }
     const bool is_tls = strcmp(text, protocol->tls_scheme) == 0;
     if (!rest || (!is_tls && strcmp(text, protocol->scheme) != 0) || strchr(rest, '?')) {
-        refuse("a URI has the scheme amqp, amqps, mqtt, mqtts, rabbitmq-stream, rabbitmq-stream+tls, stomp "
-               "or stomps, "
-               "and no query");
+        refuse("a URI has the scheme amqp, amqps, amqp10, amqp10s, mqtt, mqtts, rabbitmq-stream, "
+               "rabbitmq-stream+tls, stomp or stomps, and no query");
     }
     if (o->uris_count == PERF_URIS_MAX || (o->protocol && o->protocol != protocol)) {
         refuse("give at most %d URIs, all with the same protocol", PERF_URIS_MAX);

@@ -15,6 +15,7 @@ struct perf_client;
 
 struct perf_protocol {
     const char *scheme, *default_port, *tls_scheme, *default_tls_port;
+    const struct perf_protocol *declarer;  // If not NULL, it declares and removes queues for this protocol.
     // These five wait for the broker's answer.
     void (*log_in)(struct perf_client *c);
     void (*declare)(struct perf_client *c, const char *queue);
@@ -24,7 +25,7 @@ struct perf_protocol {
     // Appends at most `count` messages to the output, and at least one.
     void (*publish)(struct perf_client *c, uint64_t count);
 };
-extern const struct perf_protocol perf_amqp, perf_mqtt, perf_stream, perf_stomp;
+extern const struct perf_protocol perf_amqp, perf_amqp10, perf_mqtt, perf_stream, perf_stomp;
 
 struct perf_uri {
     const char *host, *port, *user, *password, *vhost;
@@ -61,18 +62,31 @@ struct perf_run {
     struct perf_counts total, second;
 };
 
+// The session and the link of an AMQP 1.0 client.
+struct perf_link {
+    uint32_t next_incoming, next_outgoing;  // The session's transfer ids.
+    uint32_t window;                        // The broker's incoming window, as of its last flow.
+    uint64_t credited_until;                // A producer's first message that has no credit.
+    uint32_t delivery_count, granted_at;    // A consumer's count now, and when it last granted credit.
+    uint32_t incoming_id;                   // The delivery id of the message that is coming in.
+    struct buf message;                     // What a producer sends, or what a consumer has of a message.
+};
+
 struct perf_client {
     struct perf_run *run;
+    const struct perf_protocol *protocol;
     const struct perf_uri *uri;
     char queue[PERF_NAME_BYTES];
     bool is_producer, is_closing;
     struct load_socket socket;
     struct amqp_client amqp;  // Unused with the stream protocol.
+    struct perf_link link;    // Only used with AMQP 1.0.
     uint32_t awaited;         // The id of the answer that perf_await waits for; 0 once it has come.
-    uint32_t frame_max;       // Of the stream protocol, as negotiated.
+    uint32_t frame_max;       // Of AMQP 1.0 or the stream protocol, as negotiated.
     // A producer numbers its messages from 0.
     uint64_t sent, first_unconfirmed;
-    uint64_t *sent_at;  // By number modulo options.confirm; 0 once confirmed.
+    uint64_t allowed_until;  // The first message that the broker's flow control does not allow yet.
+    uint64_t *sent_at;       // By number modulo options.confirm; 0 once confirmed.
     // A consumer.
     uint64_t received, tag, unacked;
     struct buf ack_id;  // Of the last message, with STOMP.

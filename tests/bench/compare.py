@@ -12,9 +12,11 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from loads import LOADS, PERF, TOP, Broker, Limit, Load, Meter
+from loads import LOADS, PERF, STREAM, TOP, Broker, Limit, Load, Meter
 
 sys.path.insert(0, str(TOP / "tests" / "lib"))
+import sandbox  # noqa: E402
+from waiting import wait_until  # noqa: E402
 from warren import Cluster  # noqa: E402
 
 PARTS = ("fast", "slow", "distance")
@@ -50,7 +52,8 @@ def local_warren(is_distant: bool = False) -> Iterator[Broker]:
     """
     conf = Path(scratch("compare.conf"))
     wrap = "env " + " ".join(f"{key}={value}" for key, value in shim_settings().items())
-    cluster = Cluster(len(NODES), env={"WARREN_CONF": str(conf), "WARREN_WRAP": wrap})
+    cluster = Cluster(len(NODES), env={"WARREN_CONF": str(conf), "WARREN_WRAP": wrap,
+                                       "WARREN_PROTOCOLS": "mqtt stomp"})
     relayed = {node: cluster.sandbox.spare_port() for node in NODES if is_distant}
     conf.write_text("".join(f"warren.peer_address.{node}@localhost = 127.0.0.1:{port}\n"
                             for node, port in relayed.items()))
@@ -60,8 +63,23 @@ def local_warren(is_distant: bool = False) -> Iterator[Broker]:
             relay = stack.enter_context(subprocess.Popen([compiled("late_relay"), str(ONE_WAY_US), *ports]))
             stack.callback(relay.terminate)
         stack.enter_context(cluster)
-        yield Broker(f"amqp://127.0.0.1:{cluster.port('n1')}",
-                     f"rabbitmq-stream://127.0.0.1:{cluster.port('n1', 'stream')}")
+        kinds = {"amqp": "amqp", STREAM: "stream", "mqtt": "mqtt", "stomp": "stomp"}
+        yield Broker(*(f"{scheme}://127.0.0.1:{cluster.port('n1', kind)}" for scheme, kind in kinds.items()))
+
+
+@contextlib.contextmanager
+def local_mosquitto() -> Iterator[Broker]:
+    """It keeps a window of 1,000 messages with QoS 1, and drops none of them."""
+    port = sandbox.take().spare_port()
+    conf = Path(scratch("mosquitto.conf"))
+    conf.write_text(f"listener {port} 127.0.0.1\nallow_anonymous true\nset_tcp_nodelay true\n"
+                    "log_type error\nmax_inflight_messages 1000\nmax_queued_messages 2000\n")
+    with subprocess.Popen(["/usr/sbin/mosquitto", "-c", str(conf)]) as mosquitto:
+        try:
+            wait_until(lambda: not sandbox.is_unused(port), "Mosquitto to listen")
+            yield Broker(f"mqtt://127.0.0.1:{port}")
+        finally:
+            mosquitto.terminate()
 
 
 @contextlib.contextmanager
@@ -132,6 +150,14 @@ def print_distance(loads: list[Load], seconds: int, rounds: int) -> None:
             print(f"| {load.name} | {cell(load, value)} |", flush=True)
 
 
+def print_beside_mosquitto(loads: list[Load], ours: Meter, rounds: int) -> None:
+    print("\n| Load | Warren | Mosquitto | Ratio |\n|---|--:|--:|--:|")
+    with local_mosquitto() as broker:
+        for load in loads:
+            mine, theirs = medians(load, [ours, Meter(broker, ours.seconds)], rounds)
+            print(f"| {load.name} | {cell(load, mine)} | {cell(load, theirs)} | {mine / theirs:.1f} |")
+
+
 def chart(ratios: dict[str, float]) -> str:
     """Returns an SVG bar chart with a logarithmic axis that starts at equal speed."""
     def x(ratio: float) -> float:
@@ -167,14 +193,16 @@ def choose_loads(text: str) -> list[Load]:
 def parse_arguments() -> argparse.Namespace:
     keys = ", ".join(load.key for load in LOADS)
     parser = argparse.ArgumentParser(description=__doc__, epilog=f"Loads: {keys}")
-    uris = ("AMQP_URI", "STREAM_URI")
-    parser.add_argument("--rabbitmq", nargs=2, metavar=uris, help="without it, Warren is measured alone")
+    parser.add_argument("--rabbitmq", nargs="+", metavar="URI",
+                        help="one for each protocol; without it, Warren is measured alone")
+    parser.add_argument("--mosquitto", action="store_true",
+                        help="also start Mosquitto, which must be installed, for two MQTT loads")
     parser.add_argument("--rabbitmq-slow-file", type=Path, metavar="FILE",
                         help="the SLOW_SYNC_FILE of RabbitMQ's nodes")
-    parser.add_argument("--warren", nargs=2, metavar=uris,
+    parser.add_argument("--warren", nargs="+", metavar="URI",
                         help="a running cluster, instead of a new one; only for the part 'fast'")
     parser.add_argument("--parts", nargs="+", choices=PARTS, help="default: all that the other options allow")
-    parser.add_argument("--only", type=choose_loads, default=LOADS,
+    parser.add_argument("--only", type=choose_loads,
                         help="loads, or words in their names, with commas between")
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--seconds", type=int, default=2)
@@ -182,6 +210,13 @@ def parse_arguments() -> argparse.Namespace:
     args = parser.parse_args()
     if args.rounds < 1 or args.seconds < 1:
         parser.error("--rounds and --seconds must be at least 1")
+    given = [Broker(*uris) for uris in (args.warren, args.rabbitmq) if uris]
+    if not all(broker.amqp and broker.stream for broker in given):
+        parser.error("--warren and --rabbitmq need at least the URIs for amqp and rabbitmq-stream")
+    possible = [load for load in LOADS if all(load.scheme in broker.uris for broker in given)]
+    args.only = args.only or possible
+    for load in set(args.only) - set(possible):
+        parser.error(f"the load {load.key} needs a URI with the scheme {load.scheme}")
     args.parts = args.parts or (["fast"] if args.warren else PARTS)
     if args.warren and set(args.parts) != {"fast"}:
         parser.error("--warren allows only the part 'fast'")
@@ -210,6 +245,9 @@ def compare(args: argparse.Namespace) -> None:
             ratios = print_comparison(args.only, meters, args.rounds, False)
             if args.chart:
                 args.chart.write_text(chart(ratios))
+        if args.mosquitto:
+            mqtt_loads = [load for load in args.only if load.beside_mosquitto]
+            print_beside_mosquitto(mqtt_loads, meters[0], args.rounds)
 
 
 def main() -> None:

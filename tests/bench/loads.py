@@ -1,6 +1,7 @@
 """The loads that compare.py runs, and how each is measured with warren-perf."""
 import json
 import os
+import re
 import subprocess
 import time
 import uuid
@@ -12,6 +13,7 @@ import pika
 TOP = Path(__file__).resolve().parents[2]
 PERF = Path(os.environ.get("WARREN_BUILD", TOP / "build")) / "warren-perf"
 DECLARERS = 3
+STREAM = "rabbitmq-stream"
 
 
 @dataclass(frozen=True)
@@ -30,19 +32,24 @@ class Load:
     figure: str = "received_per_s"
     limit: Limit | None = None
     backlog: int = 0  # The consumer is measured alone, on a queue that holds up to this many messages.
-    is_stream_protocol: bool = False
+    scheme: str = "amqp"
     on_slow_disk: bool = False
     at_a_distance: bool = False
+    beside_mosquitto: bool = False
 
     @property
     def is_rate(self) -> bool:
         return self.figure.endswith("_per_s")
 
 
-@dataclass(frozen=True)
 class Broker:
-    amqp: str
-    stream: str
+    """A broker's URIs, one for each protocol. AMQP 1.0 uses the address of AMQP 0-9-1."""
+
+    def __init__(self, *uris: str) -> None:
+        self.uris = {re.sub(r"(s|\+tls)?://.*", "", uri): uri for uri in uris}
+        self.amqp, self.stream = self.uris.get("amqp", ""), self.uris.get(STREAM, "")
+        if self.amqp:
+            self.uris["amqp10"] = self.amqp.replace("amqp", "amqp10", 1)
 
 
 BUSY = "-c 1000 -q 1000"
@@ -73,17 +80,26 @@ LOADS = [
          backlog=200000, on_slow_disk=True),
     Load("classic-transient", "Classic, transient", BUSY, limit=Limit(0, 1000)),
     Load("stream-over-amqp", "Stream over AMQP", f"-sq {BUSY} -A 100"),
-    Load("stream-protocol", "Stream protocol", "", is_stream_protocol=True),
+    Load("stream-protocol", "Stream protocol", "", scheme=STREAM),
     Load("stream-replay-over-amqp", "Stream replay over AMQP", "-sq -q 1000 -A 100 --offset first",
          limit=Limit(1, 0), backlog=1000000),
     Load("stream-replay-1M", "Stream replay", "--offset first", limit=Limit(1, 0), backlog=1000000,
-         is_stream_protocol=True),
+         scheme=STREAM),
+    Load("amqp10-quorum", "AMQP 1.0, quorum", f"-qq {BUSY}", limit=Limit(3, 1000), scheme="amqp10"),
+    Load("mqtt-qos1", "MQTT QoS 1, lasting session", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000),
+         scheme="mqtt"),
+    Load("mqtt-qos1-clean", "MQTT QoS 1, clean session", BUSY, limit=Limit(0, 1000), scheme="mqtt",
+         beside_mosquitto=True),
+    Load("mqtt-fanout", "MQTT QoS 0 to 1,000 subscribers", "-y 1000", scheme="mqtt", beside_mosquitto=True),
+    Load("stomp-classic", "STOMP, classic, persistent", f"{CLASSIC} {BUSY}", limit=Limit(1, 1000),
+         scheme="stomp"),
+    Load("stomp-quorum", "STOMP, quorum", f"-qq {BUSY}", limit=Limit(3, 1000), scheme="stomp"),
     Load("classic-1k-latency", "Classic at 1,000/s, median latency", f"{CLASSIC} {BUSY} -r 1000", "median",
          Limit(0, 1), on_slow_disk=True),
     Load("quorum-1k-latency", "Quorum at 1,000/s, median latency", f"-qq {BUSY} -r 1000", "median",
          Limit(3, 1), at_a_distance=True),
     Load("quorum-1k-p99", "Quorum at 1,000/s, p99 latency", f"-qq {BUSY} -r 1000", "p99"),
-    Load("stream-10k-p99", "Stream at 10,000/s, p99 latency", "-r 10000", "p99", is_stream_protocol=True),
+    Load("stream-10k-p99", "Stream at 10,000/s, p99 latency", "-r 10000", "p99", scheme=STREAM),
 ]
 
 
@@ -123,7 +139,7 @@ class Meter:
 
     def measure(self, load: Load) -> float:
         """Returns a rate per second, or a latency in milliseconds."""
-        uri = self.broker.stream if load.is_stream_protocol else self.broker.amqp
+        uri = self.broker.uris[load.scheme]
         if load.figure == "declared_per_s":
             return self.declare(load, max(5, round(self.declare(load, 10) * self.seconds / DECLARERS / 4)))
         if load.backlog:

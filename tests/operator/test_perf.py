@@ -45,6 +45,25 @@ def test_every_message_is_counted_and_the_queue_is_removed(cluster, stream, flag
     assert not [name for name in queues(cluster) if name.startswith("warren-perf")]
 
 
+@pytest.mark.parametrize("flags, count, confirmed", [
+    (["-qq", "-c", 300, "-q", 50, "-A", 7], 1000, 1000), (["-a", "-q", 1], 1000, 0),
+    (["-sq", "-c", 5, "--offset", "first"], 100, 100), (["-c", 5, "-s", 1000000], 60, 60),
+])
+def test_every_message_is_counted_over_amqp_1_0(cluster, flags, count, confirmed):
+    got = result("-h", f"amqp10://127.0.0.1:{cluster.port('n1')}", "-C", count, "-D", count, *flags)
+    assert [got[key] for key in ("sent", "confirmed", "nacked", "received")] == [count, confirmed, 0, count]
+    assert 0 < got["consumer_latency_ms"]["median"] <= got["seconds"] * 1000
+    assert not [name for name in queues(cluster) if name.startswith("warren-perf")]
+
+
+def test_refusals_over_amqp_1_0_are_reported(cluster):
+    address = f"amqp10://127.0.0.1:{cluster.port('n1')}"
+    got = result("-h", address, "-qa", "x-max-length=5,x-overflow=reject-publish", "-y", 0, "-C", 20, "-c", 1)
+    assert (got["confirmed"], got["nacked"]) == (5, 15)
+    done = run("-h", address, "-u", "absent", "-p")
+    assert done.returncode == 1 and "amqp:not-found" in done.stderr
+
+
 def test_named_queues_are_filled_kept_and_drained_by_another_run(cluster):
     common = ["-H", ",".join(uri(cluster, node) for node in ("n1", "n2")), "-u", "kept", "--queues", 2, "-qq"]
     result(*common, "-x", 2, "-y", 0, "-C", 20, "-s", 200000)
