@@ -37,8 +37,10 @@ PROPERTIES = {
     "receive_max": (33, "H"),
     "alias_max": (34, "H"),
     "alias": (35, "H"),
+    "qos_max": (36, "B"),
     "user": (38, "ss"),
     "packet_max": (39, "I"),
+    "shared_available": (42, "B"),
 }
 REPEATED = ("user", "subscription_id")
 

@@ -127,7 +127,7 @@ class Client:
         end = start.find(b"\n\n")
         if end < 0:
             return None
-        command, *lines = start[:end].decode().split("\n")
+        command, *lines = start[:end].decode(errors="surrogateescape").split("\n")
         pairs = [line.split(":", 1) for line in reversed(lines)]
         if self.version != "1.0":
             pairs = [[re.sub(r"\\.", lambda m: MEANINGS[m.group()], text) for text in pair] for pair in pairs]
