@@ -123,10 +123,7 @@ static void take_id(struct conversion *c, uint16_t flag, struct span *property, 
         buf_printf(c->texts, "%" PRIu64, id->number);
         set_written(c, flag, property, at);
     } else if (id->type == AMQP10_UUID) {
-        buf_span_bytes(c->texts, span_str(CONVERT_UUID_URN));
-        for (size_t i = 0; i < id->bytes.len; i++) {
-            buf_printf(c->texts, "%s%02x", convert_uuid_has_dash_before(i) ? "-" : "", id->bytes.ptr[i]);
-        }
+        convert_put_uuid_urn(c->texts, id->bytes);
         set_written(c, flag, property, at);
     } else if (id->type == AMQP10_BINARY || id->type == AMQP10_STRING) {
         const enum table_type type = id->type == AMQP10_BINARY ? TABLE_BINARY : TABLE_STRING;
@@ -144,15 +141,9 @@ static void take_reply_to(struct conversion *c, const struct amqp10_value *addre
     const size_t at = c->texts->len;
     struct reader r = reader_of(address->bytes);
     reader_take(&r, strlen(CONVERT_QUEUE_ADDRESS));
-    while (reader_left(&r) > 0) {
-        uint8_t byte = reader_u8(&r);
-        if ((byte == '%' && !convert_read_hex_byte(&r, &byte)) ||
-            c->texts->len - at == CONVERT_SHORT_STRING_MAX) {
-            return;
-        }
-        buf_u8(c->texts, byte);
+    if (convert_read_address_part(&r, c->texts) && reader_left(&r) == 0) {
+        set_written(c, PROPERTY_REPLY_TO, &c->properties.reply_to, at);
     }
-    set_written(c, PROPERTY_REPLY_TO, &c->properties.reply_to, at);
 }
 
 static void take_properties(struct conversion *c, const struct amqp10_value *properties)
@@ -243,7 +234,7 @@ void convert_from_amqp10(struct span message, struct span stream, uint64_t offse
 static void convert(const struct convert_message *in, struct convert_buffers *buffers,
                     struct convert_message *out)
 {
-    if (in->header.len == 0) {
+    if (in->header.len != sizeof(uint64_t)) {
         convert_message(in->body, in->routing_key, NULL, buffers, out);
         out->exchange = in->exchange;
         out->routing_key = in->routing_key;

@@ -5,9 +5,8 @@
 #include "node/message/convert_values.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp10/sections.h"
-#include <ctype.h>
 
-enum { UUID_BYTES = 16, UUID_TEXT_BYTES = 36, PERSISTENT = 2 };
+enum { PERSISTENT = 2 };
 
 static struct amqp10_value optional(const struct content_properties *p, uint16_t flag,
                                     struct amqp10_value value)
@@ -80,51 +79,28 @@ static void put_annotations(struct buf *to, const struct convert_message *m,
     amqp10_end(to, at, AMQP10_MAP, 2 * pairs);
 }
 
-// An id in the form "urn:uuid:..." becomes a uuid, whose bytes are kept in `uuid`.
-static struct amqp10_value id_value(struct span id, uint8_t uuid[UUID_BYTES])
+void convert_put_header_and_annotations(struct buf *to, const struct convert_message *m,
+                                        const struct content_properties *p, struct span original)
 {
-    const struct amqp10_value as_string = amqp10_bytes(AMQP10_STRING, id);
-    if (id.len != strlen(CONVERT_UUID_URN) + UUID_TEXT_BYTES || !span_starts_with(id, CONVERT_UUID_URN)) {
-        return as_string;
-    }
-    struct reader r = reader_of(id);
-    reader_take(&r, strlen(CONVERT_UUID_URN));
-    for (size_t i = 0; i < UUID_BYTES; i++) {
-        if ((convert_uuid_has_dash_before(i) && reader_u8(&r) != '-') ||
-            !convert_read_hex_byte(&r, &uuid[i])) {
-            return as_string;
-        }
-    }
-    return amqp10_bytes(AMQP10_UUID, span_of(uuid, UUID_BYTES));
-}
-
-// Appends the AMQP 1.0 address of a queue, with the name percent-encoded (RFC 3986).
-static void put_queue_address(struct buf *to, struct span queue)
-{
-    buf_span_bytes(to, span_str(CONVERT_QUEUE_ADDRESS));
-    for (size_t i = 0; i < queue.len; i++) {
-        const uint8_t c = queue.ptr[i];
-        if (isalnum(c) || c == '-' || c == '.' || c == '_' || c == '~') {
-            buf_u8(to, c);
-        } else {
-            buf_printf(to, "%%%02X", c);
-        }
-    }
+    put_header(to, p);
+    put_annotations(to, m, p, original);
 }
 
 static void put_properties(struct buf *to, const struct content_properties *p)
 {
-    uint8_t message_uuid[UUID_BYTES], correlation_uuid[UUID_BYTES];
+    uint8_t message_uuid[CONVERT_UUID_BYTES], correlation_uuid[CONVERT_UUID_BYTES];
     struct buf address = {0};
     if (p->flags & PROPERTY_REPLY_TO) {
-        put_queue_address(&address, p->reply_to);
+        buf_span_bytes(&address, span_str(CONVERT_QUEUE_ADDRESS));
+        convert_put_percent_encoded(&address, p->reply_to);
     }
     const struct amqp10_value fields[AMQP10_PROPERTY_FIELDS] = {
-        [AMQP10_MESSAGE_ID] = optional(p, PROPERTY_MESSAGE_ID, id_value(p->message_id, message_uuid)),
+        [AMQP10_MESSAGE_ID] =
+            optional(p, PROPERTY_MESSAGE_ID, convert_read_id(p->message_id, AMQP10_STRING, message_uuid)),
         [AMQP10_USER_ID] = optional(p, PROPERTY_USER_ID, amqp10_bytes(AMQP10_BINARY, p->user_id)),
         [AMQP10_REPLY_TO] = optional(p, PROPERTY_REPLY_TO, amqp10_bytes(AMQP10_STRING, buf_span(&address))),
-        [AMQP10_CORRELATION_ID] =
-            optional(p, PROPERTY_CORRELATION_ID, id_value(p->correlation_id, correlation_uuid)),
+        [AMQP10_CORRELATION_ID] = optional(
+            p, PROPERTY_CORRELATION_ID, convert_read_id(p->correlation_id, AMQP10_STRING, correlation_uuid)),
         [AMQP10_CONTENT_TYPE] =
             optional(p, PROPERTY_CONTENT_TYPE, amqp10_bytes(AMQP10_SYMBOL, p->content_type)),
         [AMQP10_CONTENT_ENCODING] =
@@ -137,16 +113,16 @@ static void put_properties(struct buf *to, const struct content_properties *p)
     buf_deinit(&address);
 }
 
-static void put_application_properties(struct buf *to, struct span table)
+void convert_put_application_properties(struct buf *to, struct span headers)
 {
     const size_t start = to->len;
     amqp10_put_descriptor(to, AMQP10_APPLICATION_PROPERTIES);
     const size_t at = amqp10_begin(to);
     uint32_t pairs = 0;
-    struct table_reader headers = table_reader_of(table);
+    struct table_reader entries = table_reader_of(headers);
     struct span key;
     struct table_value value;
-    while (table_next(&headers, &key, &value)) {
+    while (table_next(&entries, &key, &value)) {
         if (!span_starts_with(key, "x-") && value.type != TABLE_ARRAY && value.type != TABLE_TABLE) {
             amqp10_put(to, amqp10_bytes(AMQP10_STRING, key));
             convert_put_amqp10_value(to, &value);
@@ -186,13 +162,12 @@ bool convert_to_amqp10_with(const struct convert_message *m, struct span origina
     struct content_properties p = {0};
     const enum rc rc = content_properties_read_checked(m->header, &p);
     assert(rc == RC_OK);
-    put_header(head, &p);
-    put_annotations(head, m, &p, original);
+    convert_put_header_and_annotations(head, m, &p, original);
     if (p.flags & ~(PROPERTY_HEADERS | PROPERTY_DELIVERY_MODE)) {
         put_properties(head, &p);
     }
     if (p.headers.len > 0) {
-        put_application_properties(head, p.headers);
+        convert_put_application_properties(head, p.headers);
     }
     if (!has_encoded_body(m, &p)) {
         amqp10_put_descriptor(head, AMQP10_DATA);

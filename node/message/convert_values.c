@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/message/convert_values.h"
 #include "node/base/utf8.h"
-#include <ctype.h>
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,15 +11,6 @@ enum {
     // Lists and maps nested deeper are left out. The result must stay within what a table may hold.
     DEPTH_MAX = TABLE_DEPTH_MAX - 2,
 };
-
-bool convert_read_hex_byte(struct reader *r, uint8_t *out)
-{
-    char digits[3] = {0};
-    digits[0] = (char)reader_u8(r);
-    digits[1] = (char)reader_u8(r);
-    *out = (uint8_t)strtoul(digits, NULL, 16);
-    return isxdigit((uint8_t)digits[0]) && isxdigit((uint8_t)digits[1]);
-}
 
 bool convert_is_text(struct span bytes)
 {

@@ -1,26 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
 // Converts header values between AMQP 0-9-1 field tables and the AMQP 1.0 type system. Internal to the
-// convert_*.c files and stream_form.c.
+// files of this folder.
 #pragma once
 #include "node/message/convert.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/value.h"
+#include "proto/properties.h"
 
-enum { CONVERT_SHORT_STRING_MAX = 255, CONVERT_MS_PER_S = 1000 };
+enum { CONVERT_SHORT_STRING_MAX = 255, CONVERT_MS_PER_S = 1000, CONVERT_UUID_BYTES = 16 };
 
 #define CONVERT_QUEUE_ADDRESS "/queues/"
-#define CONVERT_UUID_URN "urn:uuid:"
 #define CONVERT_ORIGINAL "x-opt-warren-original"  // See stream_form.c.
 #define CONVERT_ENCODED_TYPE "amqp-1.0"           // The type of a message whose body is AMQP 1.0 sections.
 
-// Whether the text form of a uuid has a dash before this byte (RFC 4122).
-static inline bool convert_uuid_has_dash_before(size_t byte)
-{
-    return byte == 4 || byte == 6 || byte == 8 || byte == 10;
-}
+// An id in the form "urn:uuid:..." becomes a uuid, whose bytes are kept in `uuid`. Any other gets `type`.
+struct amqp10_value convert_read_id(struct span id, enum amqp10_type type, uint8_t uuid[CONVERT_UUID_BYTES]);
+void convert_put_uuid_urn(struct buf *to, struct span uuid);
+// A name or key as a part of an AMQP 1.0 address (RFC 3986).
+void convert_put_percent_encoded(struct buf *to, struct span name);
+// Decodes up to the end or behind the next slash. Returns false if the part is malformed or no short string.
+bool convert_read_address_part(struct reader *r, struct buf *to);
 
-// Reads two hexadecimal digits.
-bool convert_read_hex_byte(struct reader *r, uint8_t *out);
 // Whether the bytes are UTF-8 without a NUL.
 bool convert_is_text(struct span bytes);
 
@@ -42,3 +42,12 @@ struct amqp10_value convert_parse_uint(struct span text);
 bool convert_put_header_annotation(struct buf *to, struct span key, const struct table_value *value);
 // Appends the annotations x-routing-key and x-exchange, and returns their number.
 uint32_t convert_put_route_annotations(struct buf *to, const struct convert_message *m);
+// These append whole sections. `original` is as for convert_to_amqp10_with.
+void convert_put_header_and_annotations(struct buf *to, const struct convert_message *m,
+                                        const struct content_properties *p, struct span original);
+void convert_put_application_properties(struct buf *to, struct span headers);
+
+// stream_form.c. Appends a publisher's header section with the broker's own fields. `has_ttl` is false once
+// the broker has removed the expiration.
+void convert_put_amqp10_header(struct buf *to, const struct amqp10_value *header, bool has_ttl, bool is_first,
+                               uint32_t failures);

@@ -20,25 +20,17 @@ static struct amqp10_value take_section(struct span *bytes, enum amqp10_section 
     return value;
 }
 
-static void put_header(struct buf *to, const struct amqp10_value *header,
-                       const struct message_attempt *attempt)
-{
-    struct amqp10_value fields[AMQP10_HEADER_FIELDS];
-    amqp10_fields_read(header, fields, AMQP10_HEADER_FIELDS);
-    for (int i = 0; i < AMQP10_FIRST_ACQUIRER; i++) {
-        fields[i] = fields[i].type > AMQP10_UINT ? amqp10_number(AMQP10_NULL, 0) : fields[i];
-    }
-    fields[AMQP10_FIRST_ACQUIRER] = amqp10_number(AMQP10_BOOL, attempt->is_first);
-    fields[AMQP10_DELIVERY_COUNT] = amqp10_number(AMQP10_UINT, attempt->failures);
-    amqp10_fields_put(to, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
-}
-
 // `offset` is empty unless the message comes from a stream.
-static void put_annotations(struct buf *to, const struct amqp10_value *stored, struct span offset)
+static void put_annotations(struct buf *to, const struct amqp10_value *stored, struct span offset,
+                            struct span stream)
 {
     amqp10_put_descriptor(to, AMQP10_MESSAGE_ANNOTATIONS);
     const size_t at = amqp10_begin(to);
     uint32_t pairs = offset.len > 0;
+    if (offset.len > 0 && amqp10_find(stored, "x-routing-key").type == AMQP10_NULL &&
+        amqp10_find(stored, "x-exchange").type == AMQP10_NULL) {
+        pairs += convert_put_route_annotations(to, &(struct convert_message){.routing_key = stream});
+    }
     if (offset.len > 0) {
         struct reader r = reader_of(offset);
         amqp10_put_symbol(to, "x-stream-offset");
@@ -66,15 +58,12 @@ void message_put_amqp10(const struct convert_message *m, const struct message_at
                         struct convert_buffers *buffers, struct buf *scratch, struct buf *to)
 {
     const bool is_amqp10 = message_encoding_of(m->header) == MESSAGE_AMQP10;
-    const struct span offset = is_amqp10 ? message_own_header(m->header) : span_of(NULL, 0);
+    const struct span own = message_own_header(m->header);
+    const struct span offset = is_amqp10 && own.len == sizeof(uint64_t) ? own : span_of(NULL, 0);
     struct message_stream_form form = {.body = m->body};
     scratch->len = 0;
     if (offset.len == 0) {
-        struct convert_message parts = *m;
-        if (!is_amqp10) {
-            message_convert(&parts, buffers);
-        }
-        message_put_for_stream(&parts, buffers, scratch, &form);
+        message_put_for_stream(m, buffers, scratch, &form);
     }
     struct span front = buf_span(scratch);
     struct amqp10_sections sections;
@@ -89,8 +78,8 @@ void message_put_amqp10(const struct convert_message *m, const struct message_at
         sections.header = take_section(&front, AMQP10_HEADER);
         sections.annotations = take_section(&front, AMQP10_MESSAGE_ANNOTATIONS);
     }
-    put_header(to, &sections.header, attempt);
-    put_annotations(to, &sections.annotations, offset);
+    convert_put_amqp10_header(to, &sections.header, true, attempt->is_first, attempt->failures);
+    put_annotations(to, &sections.annotations, offset, m->routing_key);
     buf_span_bytes(to, front);
     buf_span_bytes(to, form.body);
 }

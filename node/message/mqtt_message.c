@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/message/mqtt_message.h"
+#include "node/message/mqtt_amqp10.h"
 #include "proto/amqp09/table.h"
 #include "proto/mqtt/fields.h"
 #include "proto/mqtt/topic.h"
 #include <inttypes.h>
 #include <stdio.h>
-
-#define REPLY_TOPIC_HEADER "x-reply-to-topic"
-#define CORRELATION_HEADER "x-correlation-id"
 
 enum { HEADER_VERSION = 1, QOS_BITS = 3, RETAINED = 4, HAS_EXPIRY = 8, DEDUPLICATED = 16 };
 enum { EXPIRY_MAX_S = 315360000 };  // The largest `expiration` is ten years.
@@ -68,10 +66,10 @@ static void convert_property(const struct mqtt_property *from, struct convert_bu
         to->flags |= PROPERTY_CORRELATION_ID;
         to->correlation_id = from->bytes;
     } else if (from->id == MQTT_CORRELATION_DATA) {
-        put_header(&buffers->table, span_str(CORRELATION_HEADER), TABLE_STRING, from->bytes);
+        put_header(&buffers->table, span_str(MQTT_CORRELATION_HEADER), TABLE_STRING, from->bytes);
     } else if (from->id == MQTT_RESPONSE_TOPIC) {
         buffers->texts.len = 0;
-        put_header(&buffers->table, span_str(REPLY_TOPIC_HEADER), TABLE_STRING,
+        put_header(&buffers->table, span_str(MQTT_REPLY_TOPIC_HEADER), TABLE_STRING,
                    mqtt_key_of(from->bytes, MQTT_KEY_PLAIN, buf_extend(&buffers->texts, from->bytes.len)));
     } else if (from->id == MQTT_USER_PROPERTY) {
         put_header(&buffers->table, from->bytes, TABLE_STRING, from->value);
@@ -119,7 +117,8 @@ static bool is_valid(struct span own_header, struct span body)
     return mqtt_message_read(own_header, body, &m);
 }
 
-const struct message_encoding mqtt_encoding = {.tag = MESSAGE_MQTT, .convert = convert, .is_valid = is_valid};
+const struct message_encoding mqtt_encoding = {
+    .tag = MESSAGE_MQTT, .convert = convert, .is_valid = is_valid, .put_amqp10 = mqtt_amqp10_put};
 
 // ---- from AMQP 0-9-1 ----
 
@@ -138,7 +137,9 @@ static bool text_of(const struct table_value *v, char *storage, size_t size, str
     } else if (v->type == TABLE_BOOL) {
         snprintf(storage, size, "%s", v->b ? "true" : "false");
     } else if (v->type == TABLE_F32 || v->type == TABLE_F64) {
-        snprintf(storage, size, "%.17g", v->type == TABLE_F32 ? (double)v->f32 : v->f64);
+        snprintf(storage, size, MQTT_FLOAT_FORMAT, v->type == TABLE_F32 ? (double)v->f32 : v->f64);
+    } else if (v->type == TABLE_VOID) {
+        storage[0] = 0;
     } else {
         return false;
     }
@@ -158,21 +159,21 @@ static void put_properties(struct buf *to, const struct content_properties *p)
     }
     struct span text;
     uint8_t topic[MQTT_TOPIC_BYTES_MAX];
-    if (table_find_string(p->headers, REPLY_TOPIC_HEADER, &text) && text.len <= sizeof(topic) &&
+    if (table_find_string(p->headers, MQTT_REPLY_TOPIC_HEADER, &text) && text.len <= sizeof(topic) &&
         mqtt_topic_is_valid(text) && mqtt_text_is_valid(text)) {
         put_bytes(to, MQTT_RESPONSE_TOPIC, mqtt_topic_of(text, topic));
     }
     if (p->flags & PROPERTY_CORRELATION_ID) {
         put_bytes(to, MQTT_CORRELATION_DATA, p->correlation_id);
-    } else if (table_find_string(p->headers, CORRELATION_HEADER, &text) && text.len <= UINT16_MAX) {
+    } else if (table_find_string(p->headers, MQTT_CORRELATION_HEADER, &text) && text.len <= UINT16_MAX) {
         put_bytes(to, MQTT_CORRELATION_DATA, text);
     }
     struct table_reader headers = table_reader_of(p->headers);
     struct table_value value;
     char storage[32];
     for (struct span name; table_next(&headers, &name, &value);) {
-        if (!span_equal(name, span_str(REPLY_TOPIC_HEADER)) &&
-            !span_equal(name, span_str(CORRELATION_HEADER)) &&
+        if (!span_equal(name, span_str(MQTT_REPLY_TOPIC_HEADER)) &&
+            !span_equal(name, span_str(MQTT_CORRELATION_HEADER)) &&
             text_of(&value, storage, sizeof(storage), &text) && mqtt_text_is_valid(name) &&
             mqtt_text_is_valid(text)) {
             mqtt_property_put(
@@ -192,7 +193,7 @@ bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_b
         if (span_equal(mqtt_key_of(out->topic, MQTT_KEY_PLAIN, buffers->topic), m.routing_key)) {
             return true;
         }
-    } else {
+    } else if (message_encoding_of(m.header) != MESSAGE_AMQP10 || !mqtt_amqp10_read(&m, buffers, out)) {
         message_convert(&m, &buffers->converted);
         struct content_properties p;
         message_properties_of(m.header, &p);

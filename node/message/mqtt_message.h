@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The encoding of messages that arrive by MQTT (docs/formats.md), and the conversion of others for MQTT
-// subscribers (docs/mqtt.md). Every function is pure.
+// subscribers (docs/conversion.md). Every function is pure.
 #pragma once
 #include "node/message/message.h"
 
@@ -28,8 +28,9 @@ struct mqtt_message {
 void mqtt_message_put_header(struct buf *to, const struct mqtt_message *m);
 MUST_USE bool mqtt_message_read(struct span own_header, struct span payload, struct mqtt_message *out);
 
-// Holds the result of mqtt_message_of until the next call. It starts zeroed.
+// Holds the result of mqtt_message_of until the next call. It starts zeroed, except for `exchange`.
 struct mqtt_message_buffers {
+    struct span exchange;  // That of MQTT. A reply address on it becomes a Response Topic.
     struct convert_buffers converted;
     struct buf properties;
     uint8_t topic[MQTT_TOPIC_BYTES_MAX];

@@ -9,16 +9,20 @@
 
 // ---- AMQP 1.0 ----
 
-// The header section. `has_ttl` is false once the broker has removed the expiration.
-static void put_header(struct buf *to, const struct amqp10_value *header, bool has_ttl)
+void convert_put_amqp10_header(struct buf *to, const struct amqp10_value *header, bool has_ttl, bool is_first,
+                               uint32_t failures)
 {
     struct amqp10_value fields[AMQP10_HEADER_FIELDS];
     amqp10_fields_read(header, fields, AMQP10_HEADER_FIELDS);
-    for (int i = 0; i < AMQP10_HEADER_FIELDS; i++) {
+    for (int i = AMQP10_PRIORITY; i <= AMQP10_TTL; i++) {
         if (fields[i].type > AMQP10_UINT || (i == AMQP10_TTL && !has_ttl)) {
             fields[i] = amqp10_number(AMQP10_NULL, 0);
         }
     }
+    const struct amqp10_value durable = fields[AMQP10_DURABLE];
+    fields[AMQP10_DURABLE] = amqp10_number(AMQP10_BOOL, durable.type == AMQP10_BOOL && durable.number);
+    fields[AMQP10_FIRST_ACQUIRER] = amqp10_number(AMQP10_BOOL, is_first);
+    fields[AMQP10_DELIVERY_COUNT] = amqp10_number(AMQP10_UINT, failures);
     amqp10_fields_put(to, AMQP10_HEADER, fields, AMQP10_HEADER_FIELDS);
 }
 
@@ -109,7 +113,7 @@ static void put_amqp10(const struct convert_message *m, struct convert_buffers *
     message_convert(&published, buffers);
     struct content_properties now;
     message_properties_of(stored.len > 0 ? stored : published.header, &now);
-    put_header(head, &sections.header, now.flags & PROPERTY_EXPIRATION);
+    convert_put_amqp10_header(head, &sections.header, now.flags & PROPERTY_EXPIRATION, true, 0);
     put_annotations(head, m, &sections.annotations, message_headers_of(published.header), now.headers);
     out->body = sections.bare;
     out->has_filter = table_find_string(now.headers, "x-stream-filter-value", &out->filter);
@@ -153,7 +157,14 @@ void message_put_for_stream(const struct convert_message *m, struct convert_buff
     struct buf original = {0};
     put_original(&original, m, &converted);
     *out = (struct message_stream_form){.body = converted.body};
-    out->has_filter = convert_to_amqp10_with(&converted, buf_span(&original), head, &out->filter);
+    const struct message_encoding *e = encoding_find(encoding);
+    if (e && e->put_amqp10) {
+        e->put_amqp10(&converted, message_own_header(m->header), buf_span(&original), head);
+        out->has_filter =
+            table_find_string(message_headers_of(converted.header), "x-stream-filter-value", &out->filter);
+    } else {
+        out->has_filter = convert_to_amqp10_with(&converted, buf_span(&original), head, &out->filter);
+    }
     buf_deinit(&original);
 }
 

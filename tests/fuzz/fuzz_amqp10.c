@@ -2,10 +2,11 @@
 // links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
 // Any bytes as a message in a stream, and as AMQP 0-9-1 properties. Converting either must give something
 // valid in the other format, and converting that back must keep the body.
-#include "node/message/message.h"
+#include "node/message/mqtt_message.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/sections.h"
+#include "proto/mqtt/fields.h"
 #include "tests/fuzz/fuzz_main.h"
 
 static void read_checked(struct span stored, struct convert_buffers *buffers, struct convert_message *out)
@@ -44,7 +45,7 @@ static void round_trip(const struct convert_message *m)
     buf_deinit(&stored);
 }
 
-// An AMQP 1.0 message stays one in a stream, and keeps its bare message.
+// An AMQP 1.0 message stays one in a stream, and keeps its bare message. It also converts to MQTT.
 static void store_tagged(struct span message)
 {
     struct buf header = {0}, stored = {0};
@@ -59,6 +60,13 @@ static void store_tagged(struct span message)
         const enum rc rc = amqp10_sections_read(buf_span(&stored), &after);
         assert(rc == RC_OK && span_equal(before.bare, after.bare));
     }
+    static struct mqtt_message_buffers for_mqtt;
+    for_mqtt.exchange = span_str("amq.topic");
+    struct mqtt_message converted;
+    const bool has_topic = mqtt_message_of(
+        &(struct convert_message){.routing_key = span_str("a"), .header = buf_span(&header), .body = message},
+        &for_mqtt, &converted);
+    assert(has_topic && mqtt_properties_check(converted.properties, MQTT_IN_MESSAGE) == MQTT_SUCCESS);
     struct span own_header, own_body;
     const bool is_found =
         message_find_original(buf_span(&header), message, UINT8_MAX, &own_header, &own_body);

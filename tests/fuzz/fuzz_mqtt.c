@@ -2,7 +2,9 @@
 // links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
 // Any bytes as an MQTT packet of each version, and as a stored MQTT message. A PUBLISH that decodes must come
 // back from its encoding, and must convert to valid AMQP 0-9-1 properties and from those to valid MQTT ones.
+#include "node/message/message_amqp10.h"
 #include "node/message/mqtt_message.h"
+#include "proto/amqp10/sections.h"
 #include "proto/mqtt/packet.h"
 #include "proto/mqtt/topic.h"
 #include "tests/fuzz/fuzz_main.h"
@@ -15,6 +17,12 @@ static void convert_both_ways(struct span own_header, struct span payload)
     header.len = 0;
     message_header_begin(&header, MESSAGE_MQTT, own_header);
     struct convert_message m = {.routing_key = span_str("a.b"), .header = buf_span(&header), .body = payload};
+    static struct buf scratch, delivered;
+    struct amqp10_sections sections;
+    delivered.len = 0;
+    message_put_amqp10(&m, &(struct message_attempt){0}, &converted, &scratch, &delivered);
+    assert(amqp10_sections_read(buf_span(&delivered), &sections) == RC_OK &&
+           span_equal(sections.data, payload));
     message_convert(&m, &converted);
     struct content_properties properties;
     assert(message_properties_parse(m.header, &properties) == RC_OK);

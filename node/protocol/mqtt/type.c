@@ -73,6 +73,7 @@ static void *start(const struct protocol_setup *setup)
     map_init_borrowed(&s->direct.nodes);
     mqtt_store_init(s);
     mqtt_peers_init(s);
+    s->delivered.exchange = span_str(s->settings.exchange);
     session_relay_set(s->sessions, &(struct session_relay){.exchange = span_str(s->settings.exchange),
                                                            .published = mqtt_direct_publish,
                                                            .received = mqtt_peers_receive,

@@ -150,7 +150,8 @@ void stomp_properties_put(struct stomp_client *c, struct span header)
 {
     struct content_properties p;
     message_properties_of(header, &p);
-    if ((p.flags & PROPERTY_REPLY_TO) && !stomp_is_destination(p.reply_to)) {
+    const bool is_amqp10_address = span_starts_with(p.reply_to, "/exchanges/");
+    if ((p.flags & PROPERTY_REPLY_TO) && !stomp_is_destination(p.reply_to) && !is_amqp10_address) {
         struct buf *text = &c->service->text;
         text->len = 0;
         buf_span_bytes(text, span_str("/reply-queue/"));
