@@ -43,6 +43,7 @@ struct queue_message {
     uint32_t acquired_count;  // Times it came back before: redelivered if > 0 (x-acquired-count).
     uint32_t delivery_count;  // Failed deliveries before (x-delivery-count).
     bool was_delivered;     // Redelivered too: it came back as QUEUE_UNSEEN, or was dead-lettered after a delivery.
+    bool is_last;           // From a log: as far as is known, no message follows it yet.
     struct span exchange, routing_key;  // As first published (the first routing key).
     struct span header;     // In any encoding (message.h). A message from a stream has no properties until it is converted.
                             // It has x-death already; message_with_counts adds the counts if the queue's type shows them.

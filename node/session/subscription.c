@@ -44,6 +44,9 @@ static void on_deliver(void *ctx, struct queue_session *queue, uint32_t consumer
     struct subscription *s = ctx;
     if (s->is_lost) {
         queue_session_settle(queue, consumer, m->number, m->number, QUEUE_UNSEEN);
+    } else if (s->callbacks->passes_over && s->callbacks->passes_over(s, m)) {
+        queue_session_taken(queue, consumer, m->body.len);
+        queue_session_settle(queue, consumer, m->number, m->number, QUEUE_ACK);
     } else if (tell_started(s)) {
         count(s, s->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER, 1);
         if (m->acquired_count > 0 || m->was_delivered) {

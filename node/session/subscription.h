@@ -20,6 +20,9 @@ struct subscription_callbacks {
     // The queue has refused the consumer or taken it away. No callback follows. Call subscription_end.
     void (*lost)(struct subscription *s, const struct session_error *why);
     bool (*takes)(struct subscription *s, uint64_t bytes);  // As in struct queue_callbacks. May be NULL.
+    // Whether the owner's filter passes over this message of a log. It then counts as no delivery. It must
+    // not end the subscription. May be NULL.
+    bool (*passes_over)(struct subscription *s, const struct queue_message *m);
 };
 
 struct subscription_config {

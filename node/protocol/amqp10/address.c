@@ -125,15 +125,16 @@ static bool read_filter(struct span encoded, uint32_t *seen, struct buf *argumen
     return false;
 }
 
-void amqp10_filters_read(const struct amqp10_value *filters, struct buf *arguments, struct buf *echo)
+void amqp10_filters_read(const struct amqp10_value *filters, const struct amqp10_filter *expressions,
+                         struct buf *arguments, struct buf *echo)
 {
     const size_t at = amqp10_begin(echo);
-    uint32_t pairs = 0, seen = 0;
+    uint32_t pairs = 0, seen = 0, index = 0;
     struct amqp10_items items = amqp10_items_of(filters);
     struct amqp10_value ignored;
     for (struct span key; (key = amqp10_next_encoded(&items, &ignored)).len > 0;) {
         const struct span filter = amqp10_next_encoded(&items, &ignored);
-        if (read_filter(filter, &seen, arguments)) {
+        if (amqp10_filter_has_entry(expressions, index++) || read_filter(filter, &seen, arguments)) {
             buf_span_bytes(echo, key);
             buf_span_bytes(echo, filter);
             pairs++;

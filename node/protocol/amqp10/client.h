@@ -8,6 +8,7 @@
 #include "node/session/publisher.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
+#include "proto/amqp10/filter.h"
 #include "proto/amqp10/frame.h"
 #include <stdlib.h>
 
@@ -41,6 +42,7 @@ struct amqp10_service {
     struct amqp10_client *finishing;  // The one that may add to unfinished messages beyond their share.
     struct convert_buffers converted;
     struct buf scratch, counted_header, message;
+    uint32_t filtered_links;  // They share the time that one turn has for filters.
 };
 
 enum amqp10_state {
@@ -154,7 +156,10 @@ struct amqp10_link {
     enum amqp10_drain drain;
     uint64_t drain_at;
     struct queue_wait sync;
-    struct amqp10_count *count;  // The request for the queue's ready messages, if one is under way.
+    struct amqp10_filter *filter;  // NULL unless the source has filter expressions.
+    uint64_t filter_steps;         // Since the link last ran.
+    bool has_reached_end;          // During this drain, the filter has passed over the last message.
+    struct amqp10_count *count;    // The request for the queue's ready messages, if one is under way.
 };
 
 static inline struct span amqp10_exchange_of(const struct amqp10_address *a)
@@ -230,8 +235,15 @@ const char *amqp10_condition_of(const struct session_error *error);
 // address.c
 MUST_USE bool amqp10_address_read(struct span text, struct amqp10_address *out);
 // Turns the filters of a source into consumer arguments. Those that are in force are added to `echo` as a
-// map.
-void amqp10_filters_read(const struct amqp10_value *filters, struct buf *arguments, struct buf *echo);
+// map, with those that `expressions` was made of.
+void amqp10_filters_read(const struct amqp10_value *filters, const struct amqp10_filter *expressions,
+                         struct buf *arguments, struct buf *echo);
+
+// filtering.c. The first leaves `l->filter` NULL if the filter set has no valid expression.
+void amqp10_filtering_start(struct amqp10_link *l, const struct amqp10_value *filters);
+void amqp10_filtering_stop(struct amqp10_link *l);
+bool amqp10_filtering_passes_over(struct subscription *s, const struct queue_message *m);
+bool amqp10_filtering_must_yield(const struct amqp10_link *l);
 void amqp10_link_properties_read(const struct amqp10_value *properties, struct buf *arguments);
 
 // publish.c

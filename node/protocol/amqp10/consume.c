@@ -44,7 +44,8 @@ static void update_pause(struct amqp10_link *l)
         c->is_starved = true;
         client_socket_want_flush(c->socket);
     }
-    const bool is_paused = is_stalled || l->message.len > 0 || (l->is_log && l->credit == 0);
+    const bool is_paused =
+        is_stalled || l->message.len > 0 || (l->is_log && l->credit == 0) || amqp10_filtering_must_yield(l);
     if (is_stalled && list_is_empty(&l->stalled_link)) {
         list_add_tail(&c->stalled, &l->stalled_link);
     }
@@ -129,6 +130,7 @@ void amqp10_consume_run(struct amqp10_link *l)
     if (!l->subscription.is_started) {
         return;
     }
+    l->filter_steps = 0;
     if (l->message.len > 0 && send_frames(l, buf_span(&l->message))) {
         l->message.len = 0;
         buf_shrink(&l->message, 0);
@@ -210,8 +212,11 @@ static void on_lost(struct subscription *s, const struct session_error *why)
 bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, struct span name,
                           struct span arguments, struct session_error *error)
 {
-    static const struct subscription_callbacks callbacks = {
-        .started = on_started, .deliver = on_deliver, .lost = on_lost, .takes = on_takes};
+    static const struct subscription_callbacks callbacks = {.started = on_started,
+                                                            .deliver = on_deliver,
+                                                            .lost = on_lost,
+                                                            .takes = on_takes,
+                                                            .passes_over = amqp10_filtering_passes_over};
     struct amqp10_client *c = l->session->client;
     name.len = name.len < UINT8_MAX ? name.len : UINT8_MAX;
     const struct subscription_config config = {
@@ -260,6 +265,7 @@ static void trim_unsettled(struct amqp10_session *s)
 
 void amqp10_consume_stop(struct amqp10_link *l)
 {
+    amqp10_filtering_stop(l);
     if (!l->subscription.queue) {
         return;
     }

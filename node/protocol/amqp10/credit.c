@@ -122,6 +122,7 @@ static void run_rounds(struct amqp10_link *l)
 {
     if (l->is_log) {
         if (l->drain == AMQP10_DRAIN_NONE) {
+            l->has_reached_end = false;
             await_deliveries(l);
         }
         return;

@@ -58,7 +58,8 @@ void amqp10_link_charge(struct amqp10_link *l)
     }
     budget_set(budget, l->is_consumer ? BUDGET_OUTPUT : BUDGET_PARTIAL, &l->message_charged, l->message.cap);
     budget_set(budget, BUDGET_INPUT, &l->own_charged,
-               sizeof(*l) + l->answer.cap + l->subscription.tag.len + l->subscription.arguments.len);
+               sizeof(*l) + l->answer.cap + l->subscription.tag.len + l->subscription.arguments.len +
+                   amqp10_filter_bytes(l->filter));
 }
 
 static struct amqp10_link *link_create(const struct request *r)
@@ -227,6 +228,9 @@ static void write_answer(struct amqp10_link *l, const struct request *r, bool is
     amqp10_add_number(&w, l->is_consumer ? AMQP10_UINT : AMQP10_NULL, 0);
     amqp10_add_number(&w, AMQP10_ULONG,
                       l->is_consumer ? 0 : l->session->client->service->node->max_message_size);
+    if (l->is_log && !is_refused) {
+        amqp10_add_symbols(&w, (const char *const[]){"AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0", NULL});
+    }
     amqp10_frame_end(&w, span_of(NULL, 0));
 }
 
@@ -352,7 +356,8 @@ static bool start_consumer(struct amqp10_link *l, struct request *r)
     }
     struct buf arguments = {0}, filters = {0};
     if (l->is_log && r->terminus.fields[SOURCE_FILTER].count > 0) {
-        amqp10_filters_read(&r->terminus.fields[SOURCE_FILTER], &arguments, &filters);
+        amqp10_filtering_start(l, &r->terminus.fields[SOURCE_FILTER]);
+        amqp10_filters_read(&r->terminus.fields[SOURCE_FILTER], l->filter, &arguments, &filters);
     }
     amqp10_link_properties_read(&r->attach->fields[ATTACH_PROPERTIES], &arguments);
     const bool is_started = amqp10_consume_start(l, r->queue, r->attach->fields[ATTACH_NAME].bytes,

@@ -32,6 +32,7 @@ struct stream_consumer {
     struct reader entries;  // What is left of the chunk.
     struct reader batch;    // What is left of the current sub-batch.
     uint64_t offset;        // Of the next message.
+    uint64_t known_end;     // The end of the stream when the chunk was entered.
 
     uint8_t name_len;
     char name[];  // The stream's name, which is the routing key of messages that record none.
@@ -153,6 +154,7 @@ static bool enter_next_chunk(struct stream_consumer *c)
     c->is_in_chunk = chunk != NULL;
     c->entries = reader_of(chunk ? span_of(chunk->data, chunk->data_bytes) : span_of(NULL, 0));
     c->offset = chunk ? chunk->first_offset : c->offset;
+    c->known_end = chunk ? chunk->first_offset + stream_reader_lag(c->reader) : c->known_end;
     return c->is_in_chunk;
 }
 
@@ -212,6 +214,7 @@ static void deliver(struct stream_consumer *c)
         header->len = 0;
         message_header_begin(header, MESSAGE_AMQP10, span_of(&offset, sizeof(offset)));
         const struct queue_message message = {.number = ++c->delivered,
+                                              .is_last = c->offset >= c->known_end,
                                               .routing_key = span_of(c->name, c->name_len),
                                               .header = buf_span(header),
                                               .body = stored};

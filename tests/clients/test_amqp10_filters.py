@@ -1,0 +1,118 @@
+"""Filter expressions on streams select what they select in RabbitMQ 4.3 (docs/stream-filters.md).
+
+record_filters.py records RabbitMQ's results in filters.json.
+"""
+import json
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+import pika
+import pytest
+from proton import Described, symbol
+from proton.reactor import Filter
+from proton.utils import BlockingConnection
+
+import amqp10
+import filter_cases
+import sandbox
+from amqp10_client import Client, split, stream_filter
+from filter_cases import FIRST, application, sql
+from turns import no_stall
+from waiting import LIMIT_S, wait_until
+
+PERF = str(Path(sandbox.BUILD, "warren-perf"))
+RECORDED = json.loads(Path(__file__).with_name("filters.json").read_text())
+DIFFERENT = {
+    "name LIKE '%!%_' ESCAPE '!'": [["sql-filter"], [2]],
+    "(n + 1) IS NULL": [["sql-filter"], [3]],
+    "SQL that is a number": [[], [0, 1, 2, 3]],
+}
+
+
+@pytest.fixture(scope="module")
+def nodes(cluster):
+    wait_until(lambda: all(cluster.json(n, "cluster_status")["cluster_level"] >= 4 for n in ("n1", "n2")),
+               "level 4")
+    return cluster
+
+
+def connect(nodes, node="n1"):
+    return Client(nodes.port(node)).open().begin()
+
+
+def publish(nodes, queue, **pairs):
+    with connect(nodes) as c:
+        message = amqp10.message(b"wanted", application_properties=pairs)
+        assert c.publish(c.sender(f"/queues/{queue}"), message).name == "accepted"
+
+
+def offset_of(delivery):
+    return split(delivery.message)[1][b"x-stream-offset"]
+
+
+def test_each_filter_selects_what_was_recorded(nodes):
+    assert filter_cases.observe(nodes.port("n1")) == RECORDED | DIFFERENT
+
+
+def test_only_a_stream_offers_and_applies_filters(nodes):
+    for kind in ("stream", "quorum"):
+        nodes.declare("n1", kind, {"x-queue-type": kind})
+        publish(nodes, kind, n=1)
+        publish(nodes, kind, n=2)
+        with connect(nodes) as c:
+            c.flow(c.receiver(f"/queues/{kind}", FIRST | application(n=2)), 0, 1)
+            offered = c.attached.fields[11] if len(c.attached.fields) > 11 else None
+            pairs = dict(amqp10.sections(split(c.receive().message)[2]))["application-properties"][2]
+            assert pairs[1][2] == (2 if kind == "stream" else 1)
+            assert bool(c.attached.fields[5].fields[7]) == (kind == "stream")
+            for name in (b"AMQP_FILTEX_PROP_V1_0", b"AMQP_FILTEX_SQL_V1_0"):
+                assert (name in (offered or b"")) == (kind == "stream")
+
+
+def test_proton_filters_messages_from_amqp_0_9_1_beside_a_filter_value(nodes):
+    nodes.declare("n1", "events", {"x-queue-type": "stream"})
+    with nodes.connect("n1") as old:
+        channel = old.channel()
+        channel.confirm_delivery()
+        for value, region in (("other", "EMEA"), ("order", "AMER"), ("order", "EMEA")):
+            headers = {"x-stream-filter-value": value, "region": region}
+            channel.basic_publish("", "events", f"{value} {region}", pika.BasicProperties(headers=headers))
+    filters = {symbol(key): Described(symbol(descriptor), value) for key, descriptor, value in (
+        ("sql-filter", "amqp:sql-filter", "region IN ('EMEA', 'APJ')"),
+        ("values", "rabbitmq:stream-filter", "order"), ("offset", "rabbitmq:stream-offset-spec", "first"))}
+    proton = BlockingConnection(f"amqp://guest:guest@127.0.0.1:{nodes.port('n2')}", timeout=LIMIT_S)
+    try:
+        assert bytes(proton.create_receiver("/queues/events", options=Filter(filters)).receive().body) == (
+            b"order EMEA")
+    finally:
+        proton.close()
+
+
+def test_a_long_search_holds_no_turn_and_a_drain_waits_for_it(nodes):
+    """The stream has no replica on n2, and more messages than a receiver may leave unsettled."""
+    count = 70000
+    nodes.declare("n1", "long", {"x-queue-type": "stream", "x-initial-cluster-size": 1})
+    uri = f"rabbitmq-stream://127.0.0.1:{nodes.port('n1', 'stream')}"
+    subprocess.run([PERF, "-h", uri, "-u", "long", "-p", "-y", "0", "-C", str(count)], check=True)
+    publish(nodes, "long", text="a" * 5000)
+    publish(nodes, "long", text="a" * 5000 + "b")
+    costly = sql("text LIKE '" + "%a" * 1000 + "%b' OR " + " OR ".join(["p.group_id = 'x'"] * 10))
+    with no_stall(nodes, nodes=["n2"]), connect(nodes, "n2") as c:
+        deliveries, _ = c.drain(c.receiver("/queues/long", FIRST | costly), 0, 5)
+        assert [offset_of(delivery) for delivery in deliveries] == [count + 1]
+
+
+def test_a_drain_ends_although_messages_that_do_not_match_keep_coming(nodes):
+    nodes.declare("n1", "busy", {"x-queue-type": "stream"})
+    command = [PERF, "-h", f"amqp://127.0.0.1:{nodes.port('n1')}", "-u", "busy", "-p", "-y", "0", "-r", "200"]
+    with ExitStack() as stack:
+        perf = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
+        stack.callback(perf.terminate)
+        assert perf.stdout.readline()
+        c = stack.enter_context(connect(nodes))
+        link = c.receiver("/queues/busy", stream_filter("rabbitmq:stream-offset-spec", "last") | sql("n = 1"))
+        assert c.drain(link, 0, 5) == ([], 5)
+        publish(nodes, "busy", n=1)
+        c.flow(link, 5, 1)
+        assert amqp10.body(split(c.receive().message)[2]) == b"wanted"
