@@ -18,12 +18,22 @@ from collections import Counter
 import pytest
 
 from model_client import CLIENTS, Client, Model
+from model_protocols import ENVIRONMENT, ConservationOverProtocols
 from model_steps import Conservation
 from raw_client import counts, login, properties_text, reset
 from waiting import wait_until
+from warren import Cluster
 
 NODES = ("n1", "n2", "n3")
 DELIVERY_LIMIT = 20
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, env=ENVIRONMENT) as running:
+        for node in NODES:
+            wait_until(lambda: running.json(node, "cluster_status")["cluster_level"] >= 4, "level 4")
+        yield running
 
 
 class Run:
@@ -281,14 +291,26 @@ def test_every_promised_message_is_accounted_for_over_many_seeds(cluster):
         seed += 1
 
 
-@pytest.mark.parametrize("seed", [int(CHOSEN_SEED or 1)])
-def test_messages_are_conserved_when_features_meet(cluster, seed):
+def conserve(kind, cluster, seed):
     # A run ends early if the machine is too slow to stop a node within a TTL.
-    runs = (Conservation(cluster, seed) for _ in range(5))
+    runs = (kind(cluster, seed) for _ in range(5))
     run = next((r for r in runs if r.run(rounds=1)), None)
     assert run, "no run could stop a node within the TTL"
     assert any(step.startswith("outage") for step in run.log)
     assert "acknowledged" in run.model.ends.values()
+    return run
+
+
+@pytest.mark.parametrize("seed", [int(CHOSEN_SEED or 1)])
+def test_messages_are_conserved_when_features_meet(cluster, seed):
+    conserve(Conservation, cluster, seed)
+
+
+@pytest.mark.parametrize("seed", [int(CHOSEN_SEED or 2)])
+def test_messages_are_conserved_over_every_protocol(cluster, seed):
+    used = conserve(ConservationOverProtocols, cluster, seed).used
+    for protocol in ("amqp10", "mqtt", "stomp"):
+        assert CHOSEN_SEED or (used[f"{protocol} publisher"] and used[f"{protocol} consumer"]), used
 
 
 @pytest.mark.long
@@ -297,5 +319,5 @@ def test_messages_are_conserved_over_many_seeds(cluster):
     end = time.monotonic() + 180
     seed = 1000
     while time.monotonic() < end:
-        Conservation(cluster, seed).run(rounds=2)
+        (ConservationOverProtocols if seed % 2 else Conservation)(cluster, seed).run(rounds=2)
         seed += 1

@@ -1,9 +1,8 @@
-"""STOMP clients lose nothing that had a receipt, when a leader is killed or when features meet."""
+"""STOMP clients lose nothing that had a receipt when a leader is killed."""
 import threading
 
 import stomp
 
-from model_steps import Conservation
 from stomp_raw import PROTOCOLS, Client
 from waiting import wait_until
 from warren import Cluster
@@ -70,39 +69,3 @@ def test_every_message_with_a_receipt_arrives_after_the_leader_is_killed():
         assert not sender.errors + consumer.errors
         for client in sender, consumer:
             client.connection.disconnect()
-
-
-class ConservationOverStomp(Conservation):
-    """Publishes over STOMP. It consumes over AMQP, because the model checks x-death."""
-
-    def connect(self, node):
-        super().connect(node)
-        self.node = node
-
-    def send(self, name, number, is_confirmed, message_id=None, expiration=None, headers=None):
-        frame = dict(
-            destination=f"/amq/queue/{name}",
-            persistent="true",
-            amqp_message_id=message_id,
-            expiration=expiration,
-            **(headers or {}),
-        )
-        with Client(self.cluster.port(self.node, "stomp")).connect() as client:
-            if is_confirmed:
-                client.call("SEND", b"%d" % number, **frame)
-            else:
-                assert client.refused("SEND", b"%d" % number, **frame) == "Message refused"
-
-    def answer(self, answers):
-        super().answer(answers)
-        self.connection.close()  # So that the answers take effect before the next SEND.
-        self.connect(self.node)
-
-
-def test_messages_that_are_sent_over_stomp_are_conserved():
-    with Cluster(3, env=PROTOCOLS) as cluster:
-        # A run ends early if the machine is too slow to stop a node within a TTL.
-        run = next(
-            (r for r in (ConservationOverStomp(cluster, 1) for _ in range(5)) if r.run(rounds=1)), None
-        )
-        assert run and "acknowledged" in run.model.ends.values()

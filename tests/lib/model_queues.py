@@ -177,14 +177,14 @@ class Broker:
         return taken
 
     def answer(self, name: str, message: Message, how: str) -> None:
-        """`how` is "ack", "reject" or "requeue". Both of the latter are basic.reject."""
+        """`how` is "ack", "discard" (basic.nack), or "reject" or "requeue" (basic.reject)."""
         queue = self.queues[name]
         self.touch(queue)
-        message.failures += how != "ack" and queue.kind == "quorum"
+        message.failures += how in ("reject", "requeue") and queue.kind == "quorum"
         if how == "ack":
             self.ends[message.number] = "acknowledged"
-        elif how == "reject" or message.failures > DELIVERY_LIMIT:
-            self.die(queue, message, "rejected" if how == "reject" else "delivery_limit")
+        elif how != "requeue" or message.failures > DELIVERY_LIMIT:
+            self.die(queue, message, "delivery_limit" if how == "requeue" else "rejected")
         else:
             is_quorum = queue.kind == "quorum"
             ahead = [m for m in queue.ready if m.is_returned and (is_quorum or m.arrival < message.arrival)]
