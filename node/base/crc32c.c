@@ -3,7 +3,7 @@
 // multiplication, which folds 16 bytes into the 16 that are so far behind them, has execution units of its own. So
 // both are used side by side: of each 96 bytes 64 are folded and 2 times 16 are summed, as three streams that are
 // joined in the end. What is left takes the plain loop. Processors without SSE4.2 and PCLMULQDQ take a table-driven
-// one (slicing by 8).
+// one (slicing by 8). Those with AVX-512 and VPCLMULQDQ fold 64 bytes with one instruction, and need no second kind.
 //
 // Sums are polynomials over GF(2), the highest bit the coefficient of x^0. What stands before `n` bytes
 // counts in the sum of the whole multiplied by x^(8n): that is how sums of neighbours are joined without their bytes.
@@ -23,6 +23,7 @@ enum {
     WORDS = 2,         // and words of 8 bytes that are summed, in each of two lanes.
     STEP = FOLD + 2 * WORDS * 8,
     STEPS_MAX = 128,   // What lies between the streams stays in the first cache.
+    WIDE_STEP = 256,   // Bytes that four 512-bit registers fold in one step.
 };
 
 static uint32_t table[8][256];
@@ -30,8 +31,8 @@ static uint32_t power[64 + 3];  // x^(2^k) mod P.
 // For products of what stands `n` words before, [n]: x^(64n - 33) mod P; of the two halves of 16 bytes that are `n` times
 // 16 bytes before, [n]: x^(128n + 31), x^(128n - 33) mod P.
 static uint32_t shift[2 * WORDS * STEPS_MAX + 1];
-static uint64_t fold_by[FOLD / 16 + 1][2];
-static bool has_hardware;
+static uint64_t fold_by[WIDE_STEP / 16 + 1][2];
+static bool has_hardware, has_wide;
 static pthread_once_t once = PTHREAD_ONCE_INIT;
 
 static uint32_t soft(uint32_t crc, const uint8_t *p, size_t n)
@@ -91,6 +92,7 @@ static void init(void)
     }
 #if defined(__x86_64__)
     has_hardware = __builtin_cpu_supports("sse4.2") && __builtin_cpu_supports("pclmul");
+    has_wide = has_hardware && __builtin_cpu_supports("avx512f") && __builtin_cpu_supports("vpclmulqdq");
 #elif defined(__aarch64__)
     has_hardware = (getauxval(AT_HWCAP) & HWCAP_CRC32) != 0;
 #endif
@@ -208,6 +210,63 @@ HARD static uint32_t hard_copy(uint32_t crc, uint8_t *to, const uint8_t *p, size
 {
     return hard(crc, to, p, n);
 }
+
+#define WIDE __attribute__((target("sse4.2,pclmul,avx512f,vpclmulqdq")))
+#define WIDE_INLINE WIDE __attribute__((always_inline)) static inline
+
+// Folds `x` into `next`, which lies `distance` bytes further ahead.
+WIDE_INLINE __m512i fold_wide(__m512i x, size_t distance, __m512i next)
+{
+    const __m512i by = _mm512_broadcast_i32x4(_mm_loadu_si128((const __m128i *)(const void *)fold_by[distance / 16]));
+    enum { XOR_OF_THREE = 0x96 };
+    return _mm512_ternarylogic_epi64(_mm512_clmulepi64_epi128(x, by, 0x00), _mm512_clmulepi64_epi128(x, by, 0x11), next,
+                                     XOR_OF_THREE);
+}
+
+WIDE_INLINE __m512i move64(uint8_t *to, const uint8_t *p, size_t at)
+{
+    const __m512i x = _mm512_loadu_si512(p + at);
+    if (to) {
+        _mm512_storeu_si512(to + at, x);
+    }
+    return x;
+}
+
+// Like hard(), for at least WIDE_STEP bytes.
+WIDE_INLINE uint32_t wide(uint32_t crc, uint8_t *to, const uint8_t *p, size_t n)
+{
+    __m512i a0 = _mm512_xor_si512(move64(to, p, 0), _mm512_maskz_set1_epi32(1, (int)crc));
+    __m512i a1 = move64(to, p, 64), a2 = move64(to, p, 128), a3 = move64(to, p, 192);
+    size_t at = WIDE_STEP;
+    for (; n - at >= WIDE_STEP; at += WIDE_STEP) {
+        a0 = fold_wide(a0, WIDE_STEP, move64(to, p, at));
+        a1 = fold_wide(a1, WIDE_STEP, move64(to, p, at + 64));
+        a2 = fold_wide(a2, WIDE_STEP, move64(to, p, at + 128));
+        a3 = fold_wide(a3, WIDE_STEP, move64(to, p, at + 192));
+    }
+    a3 = fold_wide(fold_wide(a0, 64, a1), 128, fold_wide(a2, 64, a3));
+    for (; n - at >= 64; at += 64) {
+        a3 = fold_wide(a3, 64, move64(to, p, at));
+    }
+    const __m128i by32 = _mm_loadu_si128((const __m128i *)(const void *)fold_by[2]);
+    const __m128i by16 = _mm_loadu_si128((const __m128i *)(const void *)fold_by[1]);
+    const __m128i low = _mm_xor_si128(fold(_mm512_castsi512_si128(a3), by16), _mm512_extracti32x4_epi32(a3, 1));
+    const __m128i high = _mm_xor_si128(fold(_mm512_extracti32x4_epi32(a3, 2), by16), _mm512_extracti32x4_epi32(a3, 3));
+    const __m128i last = _mm_xor_si128(fold(low, by32), high);
+    uint64_t a = _mm_crc32_u64(0, (uint64_t)_mm_cvtsi128_si64(last));
+    a = _mm_crc32_u64(a, (uint64_t)_mm_extract_epi64(last, 1));
+    return hard((uint32_t)a, to ? to + at : NULL, p + at, (n - at) % 64);
+}
+
+WIDE static uint32_t wide_sum(uint32_t crc, const uint8_t *p, size_t n)
+{
+    return wide(crc, NULL, p, n);
+}
+
+WIDE static uint32_t wide_copy(uint32_t crc, uint8_t *to, const uint8_t *p, size_t n)
+{
+    return wide(crc, to, p, n);
+}
 #elif defined(__aarch64__)
 // The instructions are optional in ARMv8.0, so they are written as assembly that needs no compiler flag.
 static uint32_t hard_sum(uint32_t crc, const uint8_t *p, size_t n)
@@ -229,10 +288,17 @@ static uint32_t hard_copy(uint32_t crc, uint8_t *to, const uint8_t *p, size_t n)
 #define hard_sum soft
 #define hard_copy(crc, to, p, n) soft(crc, memcpy(to, p, n), n)
 #endif
+#if !defined(__x86_64__)
+#define wide_sum hard_sum
+#define wide_copy hard_copy
+#endif
 
 uint32_t crc32c(uint32_t crc, const void *ptr, size_t n)
 {
     pthread_once(&once, init);
+    if (has_wide && n >= WIDE_STEP) {
+        return ~wide_sum(~crc, ptr, n);
+    }
     if (has_hardware) {
         return ~hard_sum(~crc, ptr, n);
     }
@@ -242,6 +308,9 @@ uint32_t crc32c(uint32_t crc, const void *ptr, size_t n)
 uint32_t crc32c_copy(uint32_t crc, void *to, const void *from, size_t n)
 {
     pthread_once(&once, init);
+    if (has_wide && n >= WIDE_STEP) {
+        return ~wide_copy(~crc, to, from, n);
+    }
     if (has_hardware) {
         return ~hard_copy(~crc, to, from, n);
     }
