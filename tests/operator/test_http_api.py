@@ -90,6 +90,16 @@ def test_messages_are_published_and_taken(cluster, api, vhost, kind):
     assert api.take("q", vhost) == []
 
 
+def test_a_publish_follows_a_binding_that_was_made_through_another_node(cluster, api, vhost):
+    api.put(f"queues/{vhost}/q", DURABLE)
+    others = [Api(cluster, node) for node in ("n2", "n3")]
+    for i in range(150):
+        api.expect(201, "POST", f"bindings/{vhost}/e/amq.direct/q/q", {"routing_key": f"k{i}"})
+        message = {"routing_key": f"k{i}", "payload": "", "payload_encoding": "string"}
+        assert others[i % 2].request("POST", f"exchanges/{vhost}/amq.direct/publish", message).body == {
+            "routed": True}
+
+
 def test_a_refused_publish_is_an_error(api, vhost):
     api.put(f"queues/{vhost}/q", {"arguments": {"x-max-length": 0, "x-overflow": "reject-publish"}})
     message = {"routing_key": "q", "payload": "", "payload_encoding": "string"}

@@ -132,9 +132,26 @@ static void publish_message(struct mgmt_request *r)
     json_decref(body);
 }
 
+static void on_current(void *ctx, const struct broker_result *result)
+{
+    (void)result;
+    struct mgmt_request *r = ctx;
+    if (request_left_ms(r) > 0) {
+        publish_message(r);
+    } else {
+        mgmt_fail(r, RC_BUSY, EXIT_TEMPFAIL, "the message could not be published in time");
+    }
+}
+
+// The read barrier shows the bindings that were made through other nodes. It needs no majority.
+static void publish_when_current(struct mgmt_request *r)
+{
+    broker_read_barrier(r->mgmt->broker, on_current, r);
+}
+
 static const struct mgmt_op ops[] = {
     {.name = "publish_message",
-     .run = publish_message,
+     .run = publish_when_current,
      .usage = "[FILE]",
      .help = "Publishes one message and waits for its confirm. The file holds a JSON object with exchange, "
              "routing_key, properties, payload and payload_encoding (string or base64).",
