@@ -222,18 +222,22 @@ static bool keep_weighted(struct choices *kept, struct choice *next)
     return true;
 }
 
-void broker_exchange_weights_each(struct broker_vhost *v, struct span exchange,
-                                  void (*each)(void *ctx, struct span destination, bool is_queue,
-                                               uint32_t weight),
-                                  void *ctx)
+static int compare_with_choice(const void *binding, const void *choice)
 {
-    struct exchange *x = vhost_exchange(v, exchange);
-    assert(x && x->pub.type == EXCHANGE_CONSISTENT_HASH);
-    const struct choices *all = choices_of(x, keep_weighted);
-    for (uint32_t i = 0; all && i < all->count; i++) {
-        each(ctx, all->items[i].binding->destination, all->items[i].binding->is_to_queue,
-             all->items[i].weight);
-    }
+    return compare_destinations(binding, ((const struct choice *)choice)->binding);
+}
+
+uint32_t broker_binding_weight(struct broker_vhost *v, const struct broker_binding *b)
+{
+    struct exchange *x = vhost_exchange(v, b->source);
+    const struct choices *all =
+        x && x->pub.type == EXCHANGE_CONSISTENT_HASH ? choices_of(x, keep_weighted) : NULL;
+    const struct binding wanted = {.destination = b->destination, .is_to_queue = b->to_queue};
+    const struct choice *c =
+        all ? bsearch(&wanted, all->items, all->count, sizeof(all->items[0]), compare_with_choice) : NULL;
+    return c && span_equal(c->binding->key, b->key) && span_equal(c->binding->arguments, b->arguments)
+               ? c->weight
+               : 0;
 }
 
 static void consistent_hash_match(struct exchange *x, struct routing *r)

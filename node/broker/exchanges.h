@@ -59,11 +59,9 @@ struct broker_queue;
 void broker_queue_binding_each(const struct broker_queue *q,
                                void (*each)(void *ctx, const struct broker_binding *x), void *ctx);
 
-// Visits the destinations of a consistent-hash exchange, each with the weight that counts for it.
-void broker_exchange_weights_each(struct broker_vhost *v, struct span exchange,
-                                  void (*each)(void *ctx, struct span destination, bool is_queue,
-                                               uint32_t weight),
-                                  void *ctx);
+// The weight of a binding of a consistent-hash exchange, or 0 if it is not the one that counts for its
+// destination.
+uint32_t broker_binding_weight(struct broker_vhost *v, const struct broker_binding *b);
 
 struct broker_exchange_declare {
     struct span name, type;

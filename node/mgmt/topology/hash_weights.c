@@ -4,16 +4,20 @@
 #include "node/broker/exchanges.h"
 #include "node/mgmt/listing.h"
 
-static void add_destination(void *ctx, struct span destination, bool is_queue, uint32_t weight)
+static bool is_named(void *ctx, const struct broker_exchange *x)
 {
-    mgmt_rows_add(ctx, json_pack("{s:o, s:s, s:i}", "destination", json_span(destination), "kind",
-                                 is_queue ? "queue" : "exchange", "weight", (int)weight));
+    const struct mgmt_rows *out = ctx;
+    return span_equal(x->name, span_str(request_arg(out->request, 0)));
 }
 
-static void weight_rows(struct mgmt_rows *out)
+static void add_destination(void *ctx, const struct broker_binding *b)
 {
-    broker_exchange_weights_each(request_vhost(out->request), span_str(request_arg(out->request, 0)),
-                                 add_destination, out);
+    struct mgmt_rows *out = ctx;
+    const uint32_t weight = broker_binding_weight(out->vhost, b);
+    if (weight > 0) {
+        mgmt_rows_add(out, json_pack("{s:o, s:s, s:i}", "destination", json_span(b->destination), "kind",
+                                     b->to_queue ? "queue" : "exchange", "weight", (int)weight));
+    }
 }
 
 static void ring_state(struct mgmt_request *r)
@@ -26,7 +30,8 @@ static void ring_state(struct mgmt_request *r)
     }
 }
 
-static const struct mgmt_listing weights = {.columns = "destination kind weight", .rows = weight_rows};
+static const struct mgmt_listing weights = {.columns = "destination kind weight",
+                                            .objects = {.source = is_named, .binding = add_destination}};
 
 static const struct mgmt_op ops[] = {
     {.name = "consistent_hash_exchange_ring_state",
