@@ -4,7 +4,7 @@ It runs against RabbitMQ (tests/operator/record_api_shapes.py) and against Warre
 changes nothing outside its own vhost and users. `broker.port(node, kind)` gives the ports.
 """
 import re
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from urllib.parse import quote
 
 import pika
@@ -88,6 +88,7 @@ class Scenario:
             self.names["node"] = self.admin.get("overview")["node"]
             stack.enter_context(self.access())
             self.define()
+            stack.enter_context(suppress(pika.exceptions.AMQPError))  # In the end, the broker closes it.
             self.use_amqp(stack.enter_context(self.connect()))
             port = self.broker.port(self.node, "stream")
             self.use_streams(stack.enter_context(StreamClient(
@@ -101,6 +102,8 @@ class Scenario:
             self.change("POST", "vhosts/{v}/deletion/protection")
             self.change("DELETE", "vhosts/{v}/deletion/protection")
             self.change("PUT", "stream/super-streams/{v}/super", {"partitions": 2})
+            self.operate()
+            self.remove()
 
     def fill(self, target):
         return target.format(**{key: quote(name, safe="") for key, name in self.names.items()})
@@ -238,6 +241,43 @@ class Scenario:
             self.names[key] = wait_until(lambda name=name: find(name), f"the connection {name}")
         for number, key in enumerate(("publisher", "consumer", "transaction"), 1):
             self.names[key] = f"{self.names['connection']} ({number})"
+
+    # ---- Taking down ----
+
+    def operate(self):
+        change = self.change
+        change("PUT", "cluster-name", {"name": self.api.get("cluster-name")["name"]})
+        change("PUT", "feature-flags/stream_queue/enable", {})
+        change("PUT", "parameters/vhost-limits/{v}/limits",
+               {"value": {"max-queues": 200, "max-connections": 200}})
+        change("POST", "definitions/{v}", {"exchanges": [{"name": "imported", "type": "direct", "durable": True,
+                                                          "auto_delete": False, "arguments": {}}]})
+        change("POST", "definitions", {"global_parameters": [{"name": NAME, "value": {"a": 2}}]})
+        change("POST", "rebalance/queues")
+        change("POST", "queues/quorum/replicas/on/{node}/grow",
+               {"vhost_pattern": f"^{NAME}$", "queue_pattern": "^quorum$", "strategy": "all"})
+        change("POST", "queues/quorum/{v}/quorum/replicas/add", {"node": self.names["node"]})
+
+    def remove(self):
+        """Deletes one object of each kind twice, so that the answer for a missing one is recorded too."""
+        for target in """bindings/{v}/e/events/q/classic/all bindings/{v}/e/events/e/inner/all
+            topic-permissions/{v}/{u}/events exchanges/{v}/inner queues/{v}/idle-stream policies/{v}/rule
+            operator-policies/{v}/cap vhost-limits/{v}/max-queues user-limits/{u}/max-channels
+            parameters/vhost-limits/{v}/limits""".split():
+            self.change("DELETE", target)
+            self.change("DELETE", f"{target}?again")
+        self.change("DELETE", "queues/{v}/classic?if-empty=true")
+        self.change("DELETE", "exchanges/{v}/events?if-unused=true")
+        self.change("PUT", "permissions/{v}/{u}-unused", {"configure": "", "write": "", "read": ""})
+        self.change("PUT", "topic-permissions/{v}/{u}-unused", {"exchange": "events", "write": "", "read": ""})
+        self.change("DELETE", "topic-permissions/{v}/{u}-unused")
+        self.change("DELETE", "permissions/{v}/{u}-unused")
+        self.change("DELETE", "connections/username/{u}-unused")
+        self.change("DELETE", "users/{u}-unused")
+        self.change("DELETE", "stream/connections/{v}/{stream_connection}")
+        self.change("DELETE", "connections/{connection}")
+        for target in ("auth/attempts/{node}", "auth/attempts/{node}/source", "reset/{node}", "reset"):
+            self.change("DELETE", target)
 
     def generalise(self, text):
         """Replaces what differs between two runs: the names of nodes and connections."""

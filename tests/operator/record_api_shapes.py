@@ -1,5 +1,5 @@
 #!/usr/bin/python3
-"""Records api_shapes.txt from a RabbitMQ on 127.0.0.1 that has the plugins for streams and their management.
+"""Records api_shapes.txt from three RabbitMQ nodes on 127.0.0.1 with the plugins for streams and management.
 
 Run it after a change of tests/lib/api_scenario.py, and for a new version of RabbitMQ.
 """
