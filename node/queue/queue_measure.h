@@ -55,6 +55,9 @@ static inline void queue_measures_set(struct queue_measures *m, enum queue_measu
 // but too many reads are under way to start this one.
 MUST_USE enum rc queue_measure(struct queue_service *q, enum queue_type type, uint64_t group, uint64_t wanted,
                                struct queue_measures *out);
-// The same for the types without a driver. For node/queue only.
+// The memory of a replica whose type has no driver, leader or not, without its cached messages. It is
+// estimated from the counts, in constant time.
+uint64_t queue_replica_bytes(struct queue_service *q, uint64_t group);
+// As queue_measure, for the types without a driver. For node/queue only.
 MUST_USE enum rc queue_replica_measure(struct queue_service *q, uint64_t group, uint64_t wanted,
                                        struct queue_measures *out);

@@ -18,6 +18,7 @@ struct queue_report {
     uint64_t lost_chunks, lost_messages;  // Given up as damaged since the replica started.
     uint64_t epoch;
     uint64_t messages, bytes;  // Committed messages, and the size of this replica's files.
+    uint64_t memory_bytes;     // What the replica holds in memory.
     uint32_t segments;
     uint32_t readers;     // On the leader, those of all replicas.
     uint64_t lag_chunks;  // On the leader, the committed chunks that the slowest member has not stored.

@@ -59,6 +59,24 @@ def test_the_delivery_limit_is_the_one_in_effect(cluster, channel, queue):
         assert cluster.queue_row("n2", queue, "delivery_limit")["delivery_limit"] == value
 
 
+@pytest.mark.parametrize("kind, category, node", [("classic", "queue_procs", "n1"),
+                                                  ("quorum", "quorum_queue_procs", "n2"),
+                                                  ("stream", "stream_queue_procs", "n2")])
+def test_a_replica_counts_towards_the_memory_of_its_node(cluster, channel, queue, kind, category, node):
+    def counted():
+        memory = Api(cluster, node).get(f"nodes/{node}@localhost/memory")["memory"]
+        assert sum(n for n in memory.values() if isinstance(n, int)) == memory["total"]["rss"]
+        return memory[category]
+
+    before = counted()
+    declare(channel, queue, kind)
+    for _ in range(100):
+        publish(channel, queue)
+    wait_until(lambda: counted() > before + 800, f"{category} to rise")
+    channel.queue_delete(queue)
+    wait_until(lambda: counted() < before + 800, f"{category} to fall")
+
+
 def test_memory_rises_and_falls_with_the_messages(cluster, channel, queue):
     declare(channel, queue, "classic")
     empty = shown(cluster, queue, lambda row: row["memory"] > 0, messages_ram=0)["memory"]

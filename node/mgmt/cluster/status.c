@@ -11,6 +11,7 @@
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/mgmt/cluster/node_facts.h"
+#include "node/mgmt/cluster/node_memory.h"
 #include "node/mgmt/cluster/plugin_request.h"
 #include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listing.h"
@@ -22,49 +23,19 @@
 
 enum { NODE_TIMEOUT_MS = 2000 };
 
-// Clients of RabbitMQ's API expect every one of these.
-static const char *const memory_categories[] = {"connection_readers",
-                                                "connection_writers",
-                                                "connection_channels",
-                                                "connection_other",
-                                                "queue_procs",
-                                                "quorum_queue_procs",
-                                                "quorum_queue_dlx_procs",
-                                                "stream_queue_procs",
-                                                "stream_queue_replica_reader_procs",
-                                                "stream_queue_coordinator_procs",
-                                                "plugins",
-                                                "metadata_store",
-                                                "other_proc",
-                                                "metrics",
-                                                "mgmt_db",
-                                                "quorum_ets",
-                                                "mnesia",
-                                                "metadata_store_ets",
-                                                "other_ets",
-                                                "binary",
-                                                "msg_index",
-                                                "code",
-                                                "atom",
-                                                "other_system",
-                                                "allocated_unused",
-                                                "reserved_unallocated"};
-
 // The sums over the workers.
 struct status {
     struct mgmt_request *request;
     void (*answer)(struct status *s);
     struct host_metrics host;
-    uint64_t connections, unsent_bytes;
+    uint64_t connections, resident;
+    json_t *memory;  // By category. The answer takes it.
 };
 
 static void add_session(void *ctx, struct session *session)
 {
-    struct status *s = ctx;
-    struct session_details details;
-    session_describe(session, &details);
-    s->connections++;
-    s->unsent_bytes += details.send_pend;
+    (void)session;
+    ((struct status *)ctx)->connections++;
 }
 
 static void add_worker(void *ctx, uint32_t worker)
@@ -85,11 +56,19 @@ static void add_worker(void *ctx, uint32_t worker)
     session_each(c->sessions(c->ctx, worker), add_session, s);
 }
 
+static void on_memory(void *ctx, json_t *categories, uint64_t resident)
+{
+    struct status *s = ctx;
+    s->memory = categories;
+    s->resident = resident;
+    s->answer(s);
+    free(s);
+}
+
 static void on_workers(void *ctx)
 {
     struct status *s = ctx;
-    s->answer(s);
-    free(s);
+    node_memory_measure(s->request->mgmt, on_memory, s);
 }
 
 static void gather(struct mgmt_request *r, void (*answer)(struct status *s))
@@ -109,41 +88,10 @@ static void gather(struct mgmt_request *r, void (*answer)(struct status *s))
 
 // ---- Memory ----
 
-// Gives a category its bytes out of those that no category has yet.
-static void assign(json_t *memory, const char *category, uint64_t bytes, uint64_t *left)
-{
-    bytes = bytes < *left ? bytes : *left;
-    *left -= bytes;
-    json_object_set_new(memory, category, json_integer((json_int_t)bytes));
-}
-
-static json_t *memory_of(const struct status *s, uint64_t *resident)
-{
-    size_t rss = 0;
-    uv_resident_set_memory(&rss);
-    *resident = rss;
-    const uint64_t used = monitor_view(s->request->mgmt->config.monitor)->memory_used;
-    uint64_t heap = used < rss ? used : rss, mapped = rss - heap;
-    struct metastore_status store = {0};
-    if (s->request->mgmt->metastore) {
-        metastore_status(s->request->mgmt->metastore, &store);
-    }
-    json_t *memory = json_object();
-    for (size_t i = 0; i < sizeof(memory_categories) / sizeof(memory_categories[0]); i++) {
-        json_object_set_new(memory, memory_categories[i], json_integer(0));
-    }
-    assign(memory, "metadata_store_ets", store.bytes, &mapped);
-    assign(memory, "code", mapped, &mapped);
-    assign(memory, "quorum_ets", s->host.memtable_bytes, &heap);
-    assign(memory, "connection_writers", s->unsent_bytes, &heap);
-    assign(memory, "other_system", heap, &heap);
-    return memory;
-}
-
 static void answer_memory(struct status *s)
 {
-    uint64_t resident = 0;
-    json_t *memory = memory_of(s, &resident);
+    const uint64_t resident = s->resident;
+    json_t *memory = s->memory;
     for (void *it = json_object_iter(memory); it; it = json_object_iter_next(memory, it)) {
         const json_int_t bytes = json_integer_value(json_object_iter_value(it));
         const json_int_t hundredths = resident > 0 ? bytes * 10000 / (json_int_t)resident : 0;
@@ -242,8 +190,8 @@ static void answer_status(struct status *s)
                                   (json_int_t)measure_files_max()));
     alarms_status(c, o);
     json_object_set_new(o, "listeners", mgmt_listeners(c));
-    uint64_t resident = 0;
-    json_t *memory = memory_of(s, &resident);
+    const uint64_t resident = s->resident;
+    json_t *memory = s->memory;
     json_object_set_new(memory, "strategy", json_string("rss"));
     json_object_set_new(memory, "total",
                         json_pack("{s:I, s:I, s:I}", "rss", (json_int_t)resident, "allocated",
@@ -398,9 +346,8 @@ static const struct mgmt_op ops[] = {
     {.name = "memory_breakdown",
      .run = memory_breakdown,
      .usage = "[--unit gb|mb|bytes]",
-     .help = "Shows the node's resident memory in RabbitMQ's categories. quorum_ets is the cache of message "
-             "bodies, connection_writers is unsent output, metadata_store_ets is the metadata store, code is "
-             "the other mapped files, and other_system is the rest.",
+     .help = "Shows the node's resident memory in RabbitMQ's categories. The manual's page on "
+             "monitoring says what each one holds.",
      .banner = "Reporting memory breakdown on node {node}...",
      .access = MGMT_MONITORING,
      .flags = MGMT_BEFORE_READY},

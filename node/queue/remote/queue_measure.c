@@ -102,7 +102,7 @@ static void count_unacked(struct census *c)
 static uint64_t state_bytes(const struct queue_replica *r)
 {
     const struct queue_fsm *f = queue_replica_state(r);
-    uint64_t bytes = sizeof(*r) + sizeof(*r->leading) + (r->fsm ? sizeof(*f) : 0);
+    uint64_t bytes = sizeof(*r) + (r->leading ? sizeof(*r->leading) : 0) + (r->fsm ? sizeof(*f) : 0);
     if (f->busy) {
         bytes += sizeof(*f->busy) + sizeof(struct queue_serving) +
                  f->busy->sessions_count * (sizeof(struct queue_fsm_session) + sizeof(struct queue_server));
@@ -114,7 +114,20 @@ static uint64_t state_bytes(const struct queue_replica *r)
                  x->ids.slots_cap * sizeof(x->ids.slots[0]) +
                  (x->window_cap + x->dead.count) * sizeof(struct queue_dead_letter);
     }
-    return bytes + (r->leading->serving ? r->leading->serving->held.bytes : 0);
+    return bytes + (r->leading && r->leading->serving ? r->leading->serving->held.bytes : 0);
+}
+
+uint64_t queue_replica_bytes(struct queue_service *q, uint64_t group)
+{
+    const struct queue_replica *r = map_get(&q->replicas, group);
+    if (!r || !r->handle) {
+        return 0;
+    }
+    const struct queue_fsm *f = queue_replica_state(r);
+    const struct queue_fsm_consumer *consumer = NULL;
+    uint64_t cached_from;
+    return group_memory(r->handle, &cached_from) + state_bytes(r) + f->ready_count * sizeof(queue_ref) +
+           f->unacked_count * sizeof(consumer->unsettled[0]);
 }
 
 static void measure_memory(const struct census *ready, const struct census *unacked, uint64_t group_bytes,

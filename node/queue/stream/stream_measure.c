@@ -55,6 +55,12 @@ static enum rc find_first(struct stream_replica *r, uint64_t offset)
     return RC_PENDING;
 }
 
+uint64_t replica_memory(const struct stream_replica *r)
+{
+    return sizeof(*r->stream) + sizeof(*r) + r->feeds_count * sizeof(r->feeds[0]) + writer_memory(r) +
+           chunklog_memory(r->log);
+}
+
 enum rc stream_driver_measure(void *driver, uint64_t group, uint64_t wanted, struct queue_measures *out)
 {
     struct stream_service *s = stream_driver_service(driver);
@@ -65,9 +71,7 @@ enum rc stream_driver_measure(void *driver, uint64_t group, uint64_t wanted, str
     }
     const struct chunklog_status *log = chunklog_status(r->log);
     queue_measures_set(out, MEASURE_SEGMENTS, log->segments);
-    queue_measures_set(out, MEASURE_MEMORY,
-                       sizeof(*st) + sizeof(*r) + r->feeds_count * sizeof(r->feeds[0]) + writer_memory(r) +
-                           chunklog_memory(r->log));
+    queue_measures_set(out, MEASURE_MEMORY, replica_memory(r));
     for (uint32_t i = 0; i < r->feeds_count && i < st->grant.members_count; i++) {
         const uint32_t node = st->grant.members[i].node_id;
         out->parts[out->parts_count++] = (struct queue_measure_part){

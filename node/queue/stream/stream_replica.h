@@ -117,7 +117,8 @@ void writer_open_epoch(struct stream_replica *r);
 void writer_start_segment(struct stream_replica *r);
 void writer_barrier_passed(struct stream_replica *r, uint64_t id);
 void writer_run(struct stream_replica *r);
-uint64_t writer_memory(const struct stream_replica *r);  // In bytes.
+uint64_t writer_memory(const struct stream_replica *r);   // In bytes.
+uint64_t replica_memory(const struct stream_replica *r);  // Of one with an open log, its writer included.
 void writer_destroy(struct stream_replica *r);
 
 // stream_serve.c

@@ -16,6 +16,7 @@ static void add_log(const struct stream_replica *r, struct queue_report *out)
     out->lost_chunks = r->lost_chunks;
     out->lost_messages = r->lost_messages;
     out->bytes = log->bytes;
+    out->memory_bytes = replica_memory(r);
     out->segments = log->segments;
     for (uint32_t i = 0; out->is_leader && i < r->feeds_count; i++) {
         const uint64_t stored = r->ops->stored_by(r->engine, i);
