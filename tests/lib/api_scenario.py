@@ -250,8 +250,8 @@ class Scenario:
         change("PUT", "feature-flags/stream_queue/enable", {})
         change("PUT", "parameters/vhost-limits/{v}/limits",
                {"value": {"max-queues": 200, "max-connections": 200}})
-        change("POST", "definitions/{v}", {"exchanges": [{"name": "imported", "type": "direct", "durable": True,
-                                                          "auto_delete": False, "arguments": {}}]})
+        exchange = dict(name="imported", type="direct", durable=True, auto_delete=False, arguments={})
+        change("POST", "definitions/{v}", {"exchanges": [exchange]})
         change("POST", "definitions", {"global_parameters": [{"name": NAME, "value": {"a": 2}}]})
         change("POST", "rebalance/queues")
         change("POST", "queues/quorum/replicas/on/{node}/grow",
@@ -260,16 +260,17 @@ class Scenario:
 
     def remove(self):
         """Deletes one object of each kind twice, so that the answer for a missing one is recorded too."""
-        for target in """bindings/{v}/e/events/q/classic/all bindings/{v}/e/events/e/inner/all
+        targets = """bindings/{v}/e/events/q/classic/all bindings/{v}/e/events/e/inner/all
             topic-permissions/{v}/{u}/events exchanges/{v}/inner queues/{v}/idle-stream policies/{v}/rule
             operator-policies/{v}/cap vhost-limits/{v}/max-queues user-limits/{u}/max-channels
-            parameters/vhost-limits/{v}/limits""".split():
+            parameters/vhost-limits/{v}/limits"""
+        for target in targets.split():
             self.change("DELETE", target)
             self.change("DELETE", f"{target}?again")
         self.change("DELETE", "queues/{v}/classic?if-empty=true")
         self.change("DELETE", "exchanges/{v}/events?if-unused=true")
         self.change("PUT", "permissions/{v}/{u}-unused", {"configure": "", "write": "", "read": ""})
-        self.change("PUT", "topic-permissions/{v}/{u}-unused", {"exchange": "events", "write": "", "read": ""})
+        self.change("PUT", "topic-permissions/{v}/{u}-unused", dict(exchange="events", write="", read=""))
         self.change("DELETE", "topic-permissions/{v}/{u}-unused")
         self.change("DELETE", "permissions/{v}/{u}-unused")
         self.change("DELETE", "connections/username/{u}-unused")
