@@ -24,6 +24,7 @@
 //
 // A failed disk ends the process here (P6): nothing that was not acknowledged may be taken for done, and no vote given.
 #include "consensus/wal/internal.h"
+#include "consensus/wal/sync_times.h"
 #include "node/base/log.h"
 #include "node/base/ring.h"
 #include <pthread.h>
@@ -41,9 +42,6 @@ enum {
     FILL_EVERY_MS = 8,    // Between two slices of zeros (wal_fill): 32 MB/s, which a slow disk can bear.
     FILL_BATCH_MAX = 32 << 10,  // Beside longer batches a sync is paid for by many, and the disk has enough to do;
     FILL_SYNC_MAX_NS = 1000000,  // so it has where a sync takes longer.
-    OVERLAP_SYNC_MIN_NS = 1000000,  // Overlapping shorter syncs costs more CPU time than it saves waiting.
-    TRANSFER_NS_PER_BYTE = 2,       // This much of a batch's time goes to its bytes, which no overlap saves.
-    QUICK_BATCHES_MAX = 1,          // Of the last 16. More show that the disk is busy rather than far away.
 };
 
 struct retirement {
@@ -81,8 +79,7 @@ struct wal_thread {
     struct wal_worker *workers;
     uint32_t tries;     // In vain, of the composed batch,
     uint64_t retry_ns;  // which is written again then; 0: at once.
-    uint64_t sync_ns;   // How long a batch takes, averaged over the last eight or so.
-    uint16_t quick;     // A bit for each of the last batches: it took less than OVERLAP_SYNC_MIN_NS beside its bytes.
+    struct sync_times times;
     bool wants_fill;    // A new file may have places that were never written.
     uint64_t start_ns;  // When the last batch was started.
     uint64_t looked_ns; // When a runner last looked whether one may start.
@@ -389,9 +386,9 @@ static uint64_t next_start_ns(struct wal_thread *t)
     if (running == 0) {
         return is_stopping(t) ? 0 : t->retry_ns;
     }
-    const bool is_far = t->sync_ns >= OVERLAP_SYNC_MIN_NS && __builtin_popcount(t->quick) <= QUICK_BATCHES_MAX;
+    const bool is_far = sync_times_favour_overlap(&t->times);
     const bool overlaps = running < WAL_SYNCS_MAX && is_far && !t->wal->batch.is_composed;
-    return overlaps && !is_stopping(t) ? t->start_ns + t->sync_ns / WAL_SYNCS_MAX : UINT64_MAX;
+    return overlaps && !is_stopping(t) ? t->start_ns + t->times.mean_ns / WAL_SYNCS_MAX : UINT64_MAX;
 }
 
 // Writes the composed batch, and lets other runners go on while it is synced.
@@ -464,15 +461,14 @@ static void write_batch(struct runner *r)
     t->busy_ns = now_ns();
     const uint64_t took_ns = t->busy_ns - start;
     if (has_records) {
-        t->sync_ns = t->sync_ns - t->sync_ns / 8 + took_ns / 8;
-        t->quick = (uint16_t)(t->quick << 1 | (took_ns < OVERLAP_SYNC_MIN_NS + bytes * TRANSFER_NS_PER_BYTE));
+        sync_times_add(&t->times, took_ns, bytes);
     }
     if (has_records || has_slice) {
         count_sync(t, took_ns / 1000, bytes);
     }
     atomic_store_explicit(&t->shared_file_count, wal_file_count(t->wal), memory_order_relaxed);
     deliver(t);
-    if (t->wants_fill && has_records && bytes <= FILL_BATCH_MAX && t->sync_ns <= FILL_SYNC_MAX_NS && !b->is_composed &&
+    if (t->wants_fill && has_records && bytes <= FILL_BATCH_MAX && t->times.mean_ns <= FILL_SYNC_MAX_NS && !b->is_composed &&
         t->busy_ns - t->fill_ns >= FILL_EVERY_MS * 1000000ull) {
         fill(r, false);
     }
