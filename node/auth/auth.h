@@ -9,9 +9,13 @@
 #include "node/base/env.h"
 
 struct auth;
-struct auth_query;
+struct auth_node;
 struct broker;
+struct budget;
+struct config_auth;
+struct login_attempt;
 struct login_sources;
+struct node_config;
 
 enum login_mechanism { LOGIN_AMQPLAIN, LOGIN_ANONYMOUS, LOGIN_EXTERNAL, LOGIN_PLAIN, LOGIN_MECHANISMS };
 
@@ -30,6 +34,8 @@ struct login_origin {
     struct span identity;    // The user name in the client's verified TLS certificate; empty without one.
     const char *protocol;    // Static. With the next it names the source in node/auth/sources.h. May be NULL.
     const char *address;     // The client's.
+    struct span vhost, client_id;  // If the client has named them with its credentials.
+    bool is_http;                  // The HTTP API may have a chain of its own.
 };
 
 enum login_result {
@@ -51,24 +57,43 @@ bool login_offers(const struct login_config *config, const struct login_origin *
 
 // ---- the service ----
 
+// All of it is borrowed for as long as the process runs.
+struct auth_node_config {
+    const struct auth_backend *const *backends;  // Up to a NULL, by their numbers in `auth`.
+    const struct config_auth *auth;
+    const struct node_config *whole;
+    const struct clock *clock;
+    void (*random)(void *to, uint64_t bytes);
+};
+// Opens the back ends that the chains use, once for all workers. Returns NULL, and appends the reason, if one
+// cannot start.
+struct auth_node *auth_node_create(const struct auth_node_config *config, struct buf *error);
+
 struct auth_config {
     struct broker *broker;
     const struct clock *clock;
+    void (*random)(void *to, uint64_t bytes);
+    struct budget *budget;  // The worker's. NULL: the service has one of its own.
     struct login_config login;
-    const struct auth_backend *const *backends;  // Up to a NULL. If this is NULL, those of backends.c.
+    struct auth_node *node;
+    // Without a node, the chain, up to a NULL. If this is NULL too, it has the internal back end alone.
+    const struct auth_backend *const *backends;
     uint32_t worker;
     // Any thread. Runs fn on a worker, never inside the call. A back end's own threads answer through it.
     void (*post)(void *ctx, uint32_t worker, void (*fn)(void *arg), void *arg);
     void *ctx;
 };
 struct auth *auth_create(const struct auth_config *config);
-// No login may be waiting.
+// No login may be waiting, and all principals and their grants must be gone.
 void auth_destroy(struct auth *a);
 // Reports answers and ends the waits that are overdue. It must run by auth_next, a monotonic time in ns.
 void auth_turn(struct auth *a);
 uint64_t auth_next(const struct auth *a);
 
 struct login_sources *auth_sources(struct auth *a);
+struct auth_node *auth_node_of(const struct auth *a);
+// Drops the permissions that back ends have given to this worker's clients, so that they are asked again.
+void auth_forget_permissions(struct auth *a);
 
 // ---- logging in ----
 
@@ -76,7 +101,7 @@ struct login_sources *auth_sources(struct auth *a);
 struct login_wait {
     // Called once from auth_turn, after LOGIN_PENDING. With LOGIN_OK it takes `*user`.
     void (*done)(struct login_wait *w, enum login_result result, struct principal *user);
-    struct auth_query *query;  // NULL unless a login is waiting.
+    struct login_attempt *attempt;  // NULL unless a login is waiting.
 };
 // Gives up the login, if one is waiting. `done` is not called.
 void login_cancel(struct login_wait *w);
@@ -105,3 +130,15 @@ MUST_USE bool auth_reload(struct auth *a, struct principal *user);
 // Makes the principal of a stored user without a login, for a caller that is trusted to name it. If there is
 // no such user, it has the name but no tags.
 void auth_assume(struct broker *b, struct span name, struct principal *user);
+
+// What a back end is told about a user with each question. With it, another worker or node can ask as well.
+struct auth_subject {
+    const char *backend;
+    bool is_cached;
+    struct span name, tags, address, client_id, identity;
+    struct span sealed_secret;  // Only this process can read it.
+};
+// NULL unless a back end is asked about the user's permissions. It is valid as long as the user's grants.
+const struct auth_subject *auth_subject_of(const struct principal *user);
+// Gives `user` grants that ask about the subject. It does nothing if this node does not use that back end.
+void auth_adopt(struct auth *a, const struct auth_subject *subject, struct principal *user);

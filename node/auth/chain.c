@@ -1,111 +1,65 @@
 // SPDX-License-Identifier: Apache-2.0
-// Asks the back ends one after another, and waits for those that answer later.
+// A login goes through the steps of its chain until one accepts it. A step that refuses, fails or times out
+// passes it on to the next, and behind the last it is denied.
 //
-// A login that waits has a timer, which is its deadline until the back end answers and is due at once after
-// that. So the caller is only ever called back from auth_turn, whatever the back end was doing.
+// A step may be split: one back end checks the credentials, and then another gives the permissions. Both must
+// accept, and the user gets the tags of both.
 #include "node/auth/chain.h"
-#include "node/auth/backend.h"
-#include "node/auth/sources.h"
+#include "node/auth/request.h"
 #include "node/base/escape.h"
-#include "node/base/list.h"
 #include "node/base/log.h"
-#include "node/base/mem.h"
-#include "node/base/timer_heap.h"
+#include <stdio.h>
 #include <stdlib.h>
 
-enum { BACKENDS_MAX = 8 };
-
-struct auth {
-    struct auth_config config;
-    void *states[BACKENDS_MAX];  // Of config.backends.
-    struct timer_heap timers;    // login.timer
-    struct login_sources sources;
-};
-
-struct login {
-    struct auth_query query;
+struct login_attempt {
+    struct auth_request request;
     struct auth *auth;
     struct login_wait *wait;
-    struct timer timer;
-    const struct auth_backend *only;  // As in struct credentials.
-    size_t at;                        // The back end that is being asked.
-    enum auth_verdict verdict;        // Its answer; AUTH_LATER until there is one.
-    enum auth_verdict refusal;        // The most telling answer of those before it.
+    const struct config_chain_step *step, *end;
+    struct auth_query asked;              // Its spans point into `text`.
+    struct principal verified;            // In a split step, from the first back end.
+    bool is_verified;                     // The second one is being asked.
+    enum auth_verdict refusal;            // The most telling answer so far.
+    char reason[AUTH_REASON_BYTES + 32];  // Why that was given; may be empty.
+    bool hides_name;
     const char *how;
     const char *protocol, *address;  // As in struct login_origin. The address is in `text`.
     bool is_loopback;
     size_t text_bytes;
-    char text[];  // The connection's name and the address with their NULs, the user's name and the secret.
+    char text[];  // The connection's name and the address with their NULs, and the client's other words.
 };
-
-struct auth *auth_create(const struct auth_config *config)
-{
-    struct auth *a = mem_zalloc(sizeof(*a));
-    a->config = *config;
-    const struct auth_backend *const *all = config->backends ? config->backends : auth_backends;
-    a->config.backends = all;
-    for (size_t i = 0; all[i]; i++) {
-        assert(i < BACKENDS_MAX);
-        a->states[i] = all[i]->start ? all[i]->start(&a->config) : NULL;
-    }
-    return a;
-}
-
-void auth_destroy(struct auth *a)
-{
-    assert(auth_next(a) == UINT64_MAX);
-    for (size_t i = 0; a->config.backends[i]; i++) {
-        if (a->config.backends[i]->stop) {
-            a->config.backends[i]->stop(a->states[i]);
-        }
-    }
-    timer_heap_deinit(&a->timers);
-    login_sources_clear(&a->sources);
-    free(a);
-}
 
 const struct login_config *chain_login_config(const struct auth *a)
 {
     return &a->config.login;
 }
 
-struct login_sources *auth_sources(struct auth *a)
+static const struct auth_backend *backend_of(const struct auth *a, struct config_chain_part part)
 {
-    return &a->sources;
+    return a->config.node->backends[part.backend];
 }
 
-bool auth_renews(const struct principal *user)
+static void login_free(struct login_attempt *l)
 {
-    return user->backend->renews;
-}
-
-bool auth_reload(struct auth *a, struct principal *user)
-{
-    return !user->backend->reload || user->backend->reload(a->config.broker, user);
-}
-
-// ---- one login ----
-
-static const struct auth_backend *backend_of(const struct login *l)
-{
-    return l->auth->config.backends[l->at];
-}
-
-static void login_free(struct login *l)
-{
-    timer_cancel(&l->auth->timers, &l->timer);
-    principal_deinit(&l->query.principal);
+    principal_deinit(&l->verified);
     explicit_bzero(l->text, l->text_bytes);
     free(l);
 }
 
-static enum login_result refuse(const struct login *l, enum login_result result, struct span name,
+// ---- the end of a login ----
+
+static enum login_result refuse(const struct login_attempt *l, enum login_result result, struct span name,
                                 const char *why)
 {
-    log_warning("connection %s: %s login refused: user '%s' - %s", l->text, l->how, escape_name(name).text,
-                why);
+    log_warning("connection %s: %s login refused: user '%s' - %s%s", l->text, l->how, escape_name(name).text,
+                why, escape_name(span_str(l->reason)).text);
     login_sources_count(&l->auth->sources, l->protocol, l->address, name, false);
     return result;
+}
+
+static struct span given_name(const struct login_attempt *l)
+{
+    return l->hides_name ? span_str("(hidden)") : l->asked.name;
 }
 
 static bool is_loopback_user(const struct login_config *config, struct span name)
@@ -118,13 +72,34 @@ static bool is_loopback_user(const struct login_config *config, struct span name
     return false;
 }
 
-// An empty name would stand for the broker itself, so it is refused whatever the back end says.
-static enum login_result admit(struct login *l, struct principal *user)
+static void let_backend_decide(struct login_attempt *l, const struct auth_reply *reply, struct principal *p)
 {
-    struct principal *p = &l->query.principal;
+    struct buf tags = {0}, sealed = {0};
+    for (uint32_t i = 0; i < p->tags_count; i++) {
+        buf_printf(&tags, i > 0 ? " %s" : "%s", p->tags[i]);
+    }
+    if (reply->keeps_secret) {
+        secret_seal(&l->auth->config.node->keys, span_str(p->name), l->asked.secret, &sealed);
+    }
+    const struct auth_subject subject = {.name = span_str(p->name),
+                                         .tags = buf_span(&tags),
+                                         .address = l->asked.address,
+                                         .client_id = l->asked.client_id,
+                                         .identity = buf_span(&reply->identity),
+                                         .sealed_secret = buf_span(&sealed)};
+    decisions_attach(l->auth, l->step->authz, &subject, p);
+    buf_deinit(&tags);
+    buf_deinit(&sealed);
+}
+
+// An empty name would stand for the broker itself, so it is refused whatever the back end says.
+static enum login_result admit(struct login_attempt *l, struct auth_reply *reply, struct principal *user)
+{
+    struct principal *p = &reply->principal;
     const struct auth_config *config = &l->auth->config;
+    l->reason[0] = '\0';
     if (p->name[0] == '\0') {
-        return refuse(l, LOGIN_REFUSED, l->query.name, "the name is not valid");
+        return refuse(l, LOGIN_REFUSED, given_name(l), "the name is not valid");
     }
     if (p->expires_at_ms != 0 && p->expires_at_ms <= clock_wall_ms(config->clock)) {
         return refuse(l, LOGIN_REFUSED, span_str(p->name), "the credentials have expired");
@@ -133,56 +108,150 @@ static enum login_result admit(struct login *l, struct principal *user)
         return refuse(l, LOGIN_REFUSED_REMOTE, span_str(p->name),
                       "this user can only connect via localhost (see loopback_users)");
     }
-    if (l->query.uses_stored_permissions) {
+    p->backend = backend_of(l->auth, l->step->authn);
+    p->authorizer = backend_of(l->auth, l->step->authz);
+    if (reply->uses_stored_permissions) {
         grants_release(p->grants);
         p->grants = NULL;
+    } else if (p->authorizer->ask) {
+        let_backend_decide(l, reply, p);
     } else if (!p->grants) {
         p->grants = grants_create();
     }
     login_sources_count(&l->auth->sources, l->protocol, l->address, span_str(p->name), true);
-    p->backend = backend_of(l);
     *user = *p;
     principal_init(p);
     return LOGIN_OK;
 }
 
-// Each back end starts from a blank principal, so nothing is inherited from one that did not accept.
-static void ask_backend(struct login *l)
+// ---- split steps ----
+
+static void take_stored_parts(struct principal *user, const struct principal *stored)
 {
-    struct auth_query *q = &l->query;
-    principal_deinit(&q->principal);
-    principal_set_name(&q->principal, q->name);
-    q->uses_stored_permissions = false;
-    q->timeout_ms = AUTH_TIMEOUT_MS;
-    q->ctx = NULL;
-    const bool is_asked = !l->only || l->only == backend_of(l);
-    l->verdict = is_asked ? backend_of(l)->check(l->auth->states[l->at], q) : AUTH_UNKNOWN_USER;
+    for (uint32_t i = 0; i < stored->tags_count; i++) {
+        principal_add_tag(user, span_str(stored->tags[i]));
+    }
+    user->serial = stored->serial;
+    user->max_connections = stored->max_connections;
+    user->max_channels = stored->max_channels;
 }
 
-// Goes on from the verdict of the current back end.
-static enum login_result go_on(struct login *l, struct principal *user)
+// `*p` has the permissions. The tags and limits of a stored user come last, because they may change.
+static void join_principals(struct login_attempt *l, struct principal *p)
+{
+    struct principal *first = &l->verified, both;
+    const bool is_first_stored = backend_of(l->auth, l->step->authn)->reload != NULL;
+    const struct principal *fixed = is_first_stored ? p : first, *stored = is_first_stored ? first : p;
+    principal_init(&both);
+    principal_set_name(&both, span_str(first->name));
+    for (uint32_t i = 0; i < fixed->tags_count; i++) {
+        principal_add_tag(&both, span_str(fixed->tags[i]));
+    }
+    both.fixed_tags_count = both.tags_count;
+    take_stored_parts(&both, stored);
+    const bool is_first_earlier =
+        p->expires_at_ms == 0 || (first->expires_at_ms != 0 && first->expires_at_ms < p->expires_at_ms);
+    both.expires_at_ms = is_first_earlier ? first->expires_at_ms : p->expires_at_ms;
+    both.grants = grants_hold(p->grants);
+    principal_deinit(p);
+    *p = both;
+}
+
+bool auth_renews(const struct principal *user)
+{
+    return user->backend->renews;
+}
+
+bool auth_reload(struct auth *a, struct principal *user)
+{
+    const struct auth_backend *store = user->backend->reload ? user->backend : user->authorizer;
+    if (!store->reload || user->backend == user->authorizer) {
+        return !store->reload || store->reload(a->config.broker, user);
+    }
+    struct principal stored;
+    principal_init(&stored);
+    principal_set_name(&stored, span_str(user->name));
+    stored.serial = user->serial;
+    const bool exists = store->reload(a->config.broker, &stored);
+    if (exists) {
+        principal_keep_tags(user, user->fixed_tags_count);
+        take_stored_parts(user, &stored);
+    }
+    principal_deinit(&stored);
+    return exists;
+}
+
+// ---- the steps ----
+
+static void ask(struct login_attempt *l, struct auth_reply *reply)
+{
+    struct auth_query asked = l->asked;
+    asked.is_authenticated = l->is_verified;
+    asked.name = l->is_verified ? span_str(l->verified.name) : asked.name;
+    auth_request_start(l->auth, l->is_verified ? l->step->authz : l->step->authn, &asked, &l->request, reply);
+}
+
+static void note_refusal(struct login_attempt *l, const struct auth_reply *reply)
+{
+    const bool is_better = reply->verdict > l->refusal || (reply->verdict == l->refusal && !l->reason[0]);
+    if (is_better && reply->reason[0] != '\0') {
+        const struct auth_backend *b = backend_of(l->auth, l->is_verified ? l->step->authz : l->step->authn);
+        snprintf(l->reason, sizeof(l->reason), " (%s: %s)", b->config.name, reply->reason);
+    } else if (is_better) {
+        l->reason[0] = '\0';
+    }
+    l->refusal = is_better ? reply->verdict : l->refusal;
+}
+
+// Goes on from a back end's reply, which it takes.
+static enum login_result go_on(struct login_attempt *l, struct auth_reply *reply, struct principal *user)
 {
     static const char *const reasons[] = {[AUTH_UNKNOWN_USER] = "no such user",
                                           [AUTH_REFUSED] = "invalid credentials",
                                           [AUTH_FAILED] = "a back end failed or did not answer in time"};
-    while (l->verdict != AUTH_ACCEPTED && l->verdict != AUTH_LATER) {
-        l->refusal = l->verdict > l->refusal ? l->verdict : l->refusal;
-        l->at++;
-        if (!backend_of(l)) {
-            return refuse(l, LOGIN_REFUSED, l->query.name, reasons[l->refusal]);
+    while (reply->verdict != AUTH_LATER) {
+        l->hides_name |= reply->hides_name;
+        const bool is_split = l->step->authn.backend != l->step->authz.backend;
+        if (reply->verdict == AUTH_ACCEPTED && (l->is_verified || !is_split)) {
+            if (is_split) {
+                join_principals(l, &reply->principal);
+            }
+            const enum login_result result = admit(l, reply, user);
+            auth_reply_deinit(reply);
+            return result;
         }
-        ask_backend(l);
+        principal_deinit(&l->verified);
+        if (reply->verdict == AUTH_ACCEPTED) {
+            l->verified = reply->principal;
+            principal_init(&reply->principal);
+        } else {
+            note_refusal(l, reply);
+            l->step++;
+        }
+        l->is_verified = reply->verdict == AUTH_ACCEPTED;
+        auth_reply_deinit(reply);
+        if (l->step == l->end) {
+            return refuse(l, LOGIN_REFUSED, given_name(l), reasons[l->refusal]);
+        }
+        ask(l, reply);
     }
-    if (l->verdict == AUTH_ACCEPTED) {
-        return admit(l, user);
-    }
-    assert(backend_of(l)->cancel);
-    const uint64_t now = clock_mono_ns(l->auth->config.clock);
-    timer_set(&l->auth->timers, &l->timer, now + l->query.timeout_ms * UINT64_C(1000000));
     return LOGIN_PENDING;
 }
 
-static struct span keep(struct login *l, struct span text)
+static void on_reply(struct auth_request *r, struct auth_reply *reply)
+{
+    struct login_attempt *l = container_of(r, struct login_attempt, request);
+    struct principal user;
+    const enum login_result result = go_on(l, reply, &user);
+    if (result != LOGIN_PENDING) {
+        struct login_wait *w = l->wait;
+        w->attempt = NULL;
+        login_free(l);
+        w->done(w, result, result == LOGIN_OK ? &user : NULL);
+    }
+}
+
+static struct span keep(struct login_attempt *l, struct span text)
 {
     char *to = l->text + l->text_bytes;
     if (text.len > 0) {
@@ -192,84 +261,62 @@ static struct span keep(struct login *l, struct span text)
     return span_of(to, text.len);
 }
 
+static void choose_steps(struct login_attempt *l, bool is_http, const struct principal *renewed)
+{
+    const struct config_auth *config = l->auth->config.node->config;
+    const struct config_chain *chain = is_http ? &config->http : &config->clients;
+    l->step = chain->steps;
+    l->end = chain->steps + chain->steps_count;
+    if (renewed) {
+        while (backend_of(l->auth, l->step->authn) != renewed->backend ||
+               backend_of(l->auth, l->step->authz) != renewed->authorizer) {
+            l->step++;
+            assert(l->step < l->end);
+        }
+        l->end = l->step + 1;
+    }
+}
+
 enum login_result chain_ask(struct auth *a, const struct login_origin *origin, const char *how,
                             const struct credentials *c, struct login_wait *w, struct principal *user)
 {
-    assert(!w->query);
+    assert(!w->attempt);
     const struct span connection = span_of(origin->connection, strlen(origin->connection) + 1);
     const char *host = origin->address ? origin->address : "";
     const struct span address = span_of(host, strlen(host) + 1);
-    struct login *l = mem_alloc(sizeof(*l) + connection.len + address.len + c->name.len + c->password.len);
-    *l = (struct login){.query = {.is_certified = c->is_certified, .config = &a->config},
-                        .auth = a,
-                        .wait = w,
-                        .only = c->only,
-                        .how = how,
-                        .protocol = origin->protocol,
-                        .is_loopback = origin->is_loopback};
+    struct login_attempt *l = mem_alloc(sizeof(*l) + connection.len + address.len + c->name.len +
+                                        c->password.len + origin->vhost.len + origin->client_id.len);
+    *l = (struct login_attempt){.request.done = on_reply,
+                                .auth = a,
+                                .wait = w,
+                                .asked.is_certified = c->is_certified,
+                                .how = how,
+                                .protocol = origin->protocol,
+                                .is_loopback = origin->is_loopback};
     keep(l, connection);
     l->address = (const char *)keep(l, address).ptr;
-    l->query.name = keep(l, c->name);
-    l->query.secret = keep(l, c->password);
-    ask_backend(l);
-    const enum login_result result = go_on(l, user);
+    l->asked.address = span_str(l->address);
+    l->asked.name = keep(l, c->name);
+    l->asked.secret = keep(l, c->password);
+    l->asked.vhost = keep(l, origin->vhost);
+    l->asked.client_id = keep(l, origin->client_id);
+    choose_steps(l, origin->is_http, c->renewed);
+    struct auth_reply reply;
+    ask(l, &reply);
+    const enum login_result result = go_on(l, &reply, user);
     if (result == LOGIN_PENDING) {
-        w->query = &l->query;
+        w->attempt = l;
     } else {
         login_free(l);
     }
     return result;
 }
 
-// ---- waiting ----
-
-void auth_answer(struct auth_query *q, enum auth_verdict verdict)
-{
-    struct login *l = container_of(q, struct login, query);
-    assert(l->verdict == AUTH_LATER);
-    assert(verdict != AUTH_LATER);
-    l->verdict = verdict;
-    timer_set(&l->auth->timers, &l->timer, 0);
-}
-
-static void stop_waiting(struct login *l)
-{
-    if (l->verdict == AUTH_LATER) {
-        backend_of(l)->cancel(l->auth->states[l->at], &l->query);
-        l->verdict = AUTH_FAILED;
-    }
-}
-
 void login_cancel(struct login_wait *w)
 {
-    if (w->query) {
-        struct login *l = container_of(w->query, struct login, query);
-        w->query = NULL;
-        stop_waiting(l);
-        login_free(l);
+    if (w->attempt) {
+        auth_request_cancel(&w->attempt->request);
+        login_free(w->attempt);
+        w->attempt = NULL;
     }
-}
-
-static void on_due(struct timer *t)
-{
-    struct login *l = container_of(t, struct login, timer);
-    stop_waiting(l);
-    struct principal user;
-    const enum login_result result = go_on(l, &user);
-    if (result != LOGIN_PENDING) {
-        struct login_wait *w = l->wait;
-        w->query = NULL;
-        login_free(l);
-        w->done(w, result, result == LOGIN_OK ? &user : NULL);
-    }
-}
-
-void auth_turn(struct auth *a)
-{
-    timer_heap_fire(&a->timers, clock_mono_ns(a->config.clock), on_due);
-}
-
-uint64_t auth_next(const struct auth *a)
-{
-    return timer_heap_next(&a->timers);
 }

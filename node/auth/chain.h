@@ -6,7 +6,7 @@
 struct credentials {
     struct span name, password;
     bool is_certified;                // TLS has proven the name; there is no password.
-    const struct auth_backend *only;  // The one back end to ask, or NULL for all.
+    const struct principal *renewed;  // Only the step that accepted it is asked. NULL for a first login.
 };
 
 const struct login_config *chain_login_config(const struct auth *a);

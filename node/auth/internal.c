@@ -9,7 +9,7 @@ static void fill(struct broker *b, const struct broker_user *stored, struct prin
 {
     principal_deinit(p);
     principal_set_name(p, span_str(stored->name));
-    p->backend = &internal_backend;
+    p->backend = p->authorizer = &internal_backend;
     p->serial = stored->serial;
     p->max_connections = stored->max_connections;
     p->max_channels = stored->max_channels;
@@ -24,8 +24,8 @@ static enum auth_verdict check(void *state, struct auth_query *q)
     (void)state;
     struct broker *b = q->config->broker;
     struct broker_user stored;
-    if (q->is_certified ? !broker_user_find(b, q->name, &stored)
-                        : !broker_authenticate(b, q->name, q->secret, &stored)) {
+    if (q->is_certified || q->is_authenticated ? !broker_user_find(b, q->name, &stored)
+                                               : !broker_authenticate(b, q->name, q->secret, &stored)) {
         return broker_user_exists(b, q->name) ? AUTH_REFUSED : AUTH_UNKNOWN_USER;
     }
     fill(b, &stored, &q->principal);
@@ -43,18 +43,21 @@ static bool reload(struct broker *b, struct principal *user)
     return true;
 }
 
-const struct auth_backend internal_backend = {.name = "internal", .check = check, .reload = reload};
+const struct auth_backend internal_backend = {
+    .config = {.name = "internal", .aliases = "rabbit_auth_backend_internal"},
+    .check = check,
+    .reload = reload};
 
 bool auth_is_internal(const struct principal *user)
 {
-    return user->backend == &internal_backend;
+    return user->backend == &internal_backend && user->authorizer == &internal_backend;
 }
 
 void auth_assume(struct broker *b, struct span name, struct principal *user)
 {
     principal_init(user);
     principal_set_name(user, name);
-    user->backend = &internal_backend;
+    user->backend = user->authorizer = &internal_backend;
     struct broker_user stored;
     if (b && broker_user_find(b, name, &stored)) {
         fill(b, &stored, user);

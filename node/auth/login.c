@@ -139,7 +139,6 @@ enum login_result login_renew(struct auth *a, const struct login_origin *origin,
                               struct principal *user)
 {
     assert(auth_renews(current));
-    const struct credentials c = {
-        .name = span_str(current->name), .password = secret, .only = current->backend};
+    const struct credentials c = {.name = span_str(current->name), .password = secret, .renewed = current};
     return chain_ask(a, origin, "renewed", &c, w, user);
 }

@@ -26,6 +26,7 @@ static const struct {
     [BUDGET_INPUT] = {"input", 6, 0},
     [BUDGET_OUTPUT] = {"output", 14, 0},
     [BUDGET_MANAGEMENT] = {"management", 5, 0},
+    [BUDGET_ACCESS] = {"access", 2, 0},
 };
 
 void budget_init(struct budget *b)

@@ -24,6 +24,7 @@ enum budget_kind {
     BUDGET_INPUT,         // Bytes from clients that are not handled yet.
     BUDGET_OUTPUT,        // Bytes that clients have not taken yet.
     BUDGET_MANAGEMENT,    // Management requests and answers between nodes. Only worker 0 has any.
+    BUDGET_ACCESS,        // Questions to authentication back ends, and the answers that connections keep.
     BUDGET_KINDS
 };
 

@@ -270,6 +270,19 @@ static void exchange_deleted(struct op *op, const struct meta_result *r)
     }
 }
 
+static void exchange_delete_if_allowed(struct op *op)
+{
+    if (!op_allowed(op, ACCESS_CONFIGURE, "exchange", op->name)) {
+        return;
+    }
+    struct meta_path path = path_exchange(span_str(op->vhost), op->name);
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_delete(&c, &path, op->if_unused ? META_IF_NO_CHILDREN : META_IF_ANY, 0);
+    op->committed = exchange_deleted;
+    op_submit(op, &c);
+}
+
 void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user, struct span name,
                             bool if_unused, broker_done_fn *done, void *ctx)
 {
@@ -284,15 +297,9 @@ void broker_exchange_delete(struct broker *b, struct broker_vhost *v, struct bro
                   SPAN_ARGS(op->name), op->vhost);
         return;
     }
-    if (!op_allowed(op, ACCESS_CONFIGURE, "exchange", op->name)) {
-        return;
-    }
-    struct meta_path path = path_exchange(span_str(op->vhost), op->name);
-    struct meta_command c;
-    meta_command_init(&c);
-    meta_delete(&c, &path, if_unused ? META_IF_NO_CHILDREN : META_IF_ANY, 0);
-    op->committed = exchange_deleted;
-    op_submit(op, &c);
+    op->if_unused = if_unused;
+    op->check_again = exchange_delete_if_allowed;
+    exchange_delete_if_allowed(op);
 }
 
 // ---- bind, unbind ------------------------------------------------------------------------------------------------
@@ -365,15 +372,17 @@ static bool check_binding(struct op *op, const struct exchange *source)
     return is_valid;
 }
 
-// Answers 403 and returns false if a topic permission keeps the user from this key.
+// Returns false, as op_allowed does, if a topic permission keeps the user from this key.
 static bool check_topic(struct op *op, const struct exchange *source)
 {
     if (!source || source->pub.type != EXCHANGE_TOPIC ||
         broker_topic_allowed(op->broker, op_caller(op), source->vhost, ACCESS_READ, op->source, op->key)) {
         return true;
     }
-    op_refuse(op, RC_DENIED, 403, "read access to topic '%.*s' in exchange '%.*s' in vhost '%s' refused for user '%.*s'",
-              SPAN_ARGS(op->key), SPAN_ARGS(op->source), op->vhost, SPAN_ARGS(op->user));
+    if (!op_waits_for_access(op)) {
+        op_refuse(op, RC_DENIED, 403, "read access to topic '%.*s' in exchange '%.*s' in vhost '%s' refused for user '%.*s'%s",
+                  SPAN_ARGS(op->key), SPAN_ARGS(op->source), op->vhost, SPAN_ARGS(op->user), grants_refusal(op->grants));
+    }
     return false;
 }
 
@@ -409,6 +418,29 @@ static void bind_again(struct op *op)
     bind_submit(op);
 }
 
+static void bind_if_allowed(struct op *op)
+{
+    struct broker_vhost *v = op_vhost(op);
+    if (!op_allowed(op, ACCESS_WRITE, op->to_queue ? "queue" : "exchange", op->destination)) {
+        return;
+    }
+    if (op->source.len == 0 || (!op->to_queue && op->destination.len == 0)) {
+        op_refuse(op, RC_DENIED, 403, "operation not permitted on the default exchange");
+        return;
+    }
+    if (!op_allowed(op, ACCESS_READ, "exchange", op->source)) {
+        return;
+    }
+    if (op->is_unbind && op_is_locked_out(op, op->to_queue && v ? vhost_queue(v, op->destination) : NULL)) {
+        return;
+    }
+    if (!op->is_unbind) {
+        bind_again(op);
+    } else if (check_topic(op, v ? vhost_exchange(v, op->source) : NULL)) {
+        bind_submit(op);  // Whatever is known here: what is not there is unbound, and only the store knows.
+    }
+}
+
 void broker_bind(struct broker *b, struct broker_vhost *v, struct broker_caller user, const struct broker_bind *d,
                  broker_done_fn *done, void *ctx)
 {
@@ -421,22 +453,6 @@ void broker_bind(struct broker *b, struct broker_vhost *v, struct broker_caller 
     op->is_unbind = d->is_unbind;
     op->connection = d->connection;
     op->again = bind_again;
-    if (!op_allowed(op, ACCESS_WRITE, op->to_queue ? "queue" : "exchange", op->destination)) {
-        return;
-    }
-    if (op->source.len == 0 || (!op->to_queue && op->destination.len == 0)) {
-        op_refuse(op, RC_DENIED, 403, "operation not permitted on the default exchange");
-        return;
-    }
-    if (!op_allowed(op, ACCESS_READ, "exchange", op->source)) {
-        return;
-    }
-    if (op->is_unbind && op_is_locked_out(op, op->to_queue ? vhost_queue(v, op->destination) : NULL)) {
-        return;
-    }
-    if (!op->is_unbind) {
-        bind_again(op);
-    } else if (check_topic(op, vhost_exchange(v, op->source))) {
-        bind_submit(op);  // Whatever is known here: what is not there is unbound, and only the store knows.
-    }
+    op->check_again = bind_if_allowed;
+    bind_if_allowed(op);
 }

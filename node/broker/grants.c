@@ -39,6 +39,9 @@ void grants_release(struct grants *g)
         pattern_deinit(&r->name);
         pattern_deinit(&r->key);
     }
+    if (g->authority) {
+        g->authority->destroy(g->authority);
+    }
     buf_deinit(&g->list);
     free(g);
 }
@@ -66,10 +69,15 @@ bool grants_add(struct grants *g, const struct grant *grant)
 void grants_replace(struct grants *g, struct grants *from)
 {
     assert(from->holds == 1);
-    const struct buf old = g->list;
+    const struct grants old = *g;
     g->list = from->list;
+    g->authority = from->authority;
     g->version++;
-    from->list = old;
+    from->list = old.list;
+    from->authority = old.authority;
+    if (g->authority) {
+        g->authority->moved(g->authority, g);
+    }
     grants_release(from);
 }
 
@@ -82,25 +90,24 @@ bool grants_at(const struct grants *g, size_t i, struct grant *out)
     return r != NULL;
 }
 
-bool grants_open_vhost(struct grants *g, struct matcher *m, struct span vhost)
+static bool rule_allows(struct rule *r, struct matcher *m, const struct access_question *q)
 {
-    struct rule *r;
-    for (size_t i = 0; (r = rule_at(g, i)); i++) {
-        if (pattern_matches(m, &r->vhost, vhost)) {
-            return true;
-        }
+    if (q->subject == SUBJECT_VHOST) {
+        return pattern_matches(m, &r->vhost, q->vhost);
     }
-    return false;
+    return r->access == q->access && pattern_matches(m, &r->vhost, q->vhost) &&
+           pattern_matches(m, &r->name, q->name) &&
+           (q->subject != SUBJECT_TOPIC || !r->key.text || pattern_matches(m, &r->key, q->key));
 }
 
-bool grants_allow(struct grants *g, struct matcher *m, struct span vhost, enum broker_access access,
-                  struct span name, const struct span *key)
+bool grants_allow(struct grants *g, struct matcher *m, const struct access_question *question)
 {
+    if (g->authority) {
+        return g->authority->allows(g->authority, question);
+    }
     struct rule *r;
     for (size_t i = 0; (r = rule_at(g, i)); i++) {
-        if (r->access == access && pattern_matches(m, &r->vhost, vhost) &&
-            pattern_matches(m, &r->name, name) &&
-            (!key || !r->key.text || pattern_matches(m, &r->key, *key))) {
+        if (rule_allows(r, m, question)) {
             return true;
         }
     }

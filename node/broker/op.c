@@ -163,6 +163,18 @@ void op_refuse_until_upgraded(struct op *op, const char *features)
             "%s are not available until every node of the cluster runs this version of Warren", features);
 }
 
+static void on_access_answered(struct grants_wait *w)
+{
+    struct op *op = container_of(w, struct op, access);
+    (op->check_again ? op->check_again : op->again)(op);
+}
+
+bool op_waits_for_access(struct op *op)
+{
+    op->access.done = on_access_answered;
+    return grants_wait(op->grants, &op->access);
+}
+
 bool op_allowed(struct op *op, enum broker_access access, const char *kind, struct span name)
 {
     static const char *const words[] = {"configure", "write", "read"};
@@ -171,11 +183,13 @@ bool op_allowed(struct op *op, enum broker_access access, const char *kind, stru
         return true;  // The system itself.
     }
     struct span checked = name.len == 0 ? span_str("amq.default") : name;
-    if (v && broker_allowed(op->broker, op_caller(op), v, access, checked)) {
+    if (v && broker_allowed(op->broker, op_caller(op), v, access, access_subject_of(kind), checked)) {
         return true;
     }
-    op_refuse(op, RC_DENIED, 403, "%s access to %s '%.*s' in vhost '%s' refused for user '%.*s'", words[access], kind,
-              SPAN_ARGS(checked), op->vhost, SPAN_ARGS(op->user));
+    if (!op_waits_for_access(op)) {
+        op_refuse(op, RC_DENIED, 403, "%s access to %s '%.*s' in vhost '%s' refused for user '%.*s'%s", words[access],
+                  kind, SPAN_ARGS(checked), op->vhost, SPAN_ARGS(op->user), grants_refusal(op->grants));
+    }
     return false;
 }
 
@@ -183,7 +197,7 @@ bool op_allowed_to_look(struct op *op, const char *kind, struct span name)
 {
     struct broker_vhost *v = op_vhost(op);
     bool is_allowed = v && op->user.len > 0 &&
-                      (broker_allowed(op->broker, op_caller(op), v, ACCESS_WRITE, name) ||
-                       broker_allowed(op->broker, op_caller(op), v, ACCESS_READ, name));
+                      (broker_allowed(op->broker, op_caller(op), v, ACCESS_WRITE, access_subject_of(kind), name) ||
+                       broker_allowed(op->broker, op_caller(op), v, ACCESS_READ, access_subject_of(kind), name));
     return is_allowed || op_allowed(op, ACCESS_CONFIGURE, kind, name);
 }

@@ -16,6 +16,8 @@ struct op {
     // Strings asked with, copied behind the struct's life: freed by op_end.
     struct span user, name, type, source, destination, key, arguments;
     struct grants *grants;  // Of `user`, held; may be NULL.
+    struct grants_wait access;
+    void (*check_again)(struct op *op);  // After a back end has answered about a permission. NULL: `again`.
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal, to_queue, is_unbind;
     bool is_above_limit, is_spread;
     int64_t restored_at_ms;
@@ -55,7 +57,9 @@ bool op_fence_first(struct op *op);
 void op_submit(struct op *op, struct meta_command *c);
 // Answers 540: `features`, in the plural, need a cluster at CLUSTER_LEVEL_THIRD.
 void op_refuse_until_upgraded(struct op *op, const char *features);
-// Checks one permission, answering 403 and returning false if it is missing. `kind` is "queue" or "exchange".
+// Call it after a check has failed. True: a back end has yet to decide, and the op is run again after that.
+MUST_USE bool op_waits_for_access(struct op *op);
+// Checks one permission. False: it has answered 403, or waits as above. `kind` is "queue" or "exchange".
 MUST_USE bool op_allowed(struct op *op, enum broker_access access, const char *kind, struct span name);
 
 #define SPAN_ARGS(s) (int)((s).len < 255 ? (s).len : 255), (const char *)((s).ptr ? (s).ptr : (const uint8_t *)"")

@@ -109,15 +109,17 @@ void permissions_free(struct map *permissions)
 
 bool broker_may_enter(struct broker *b, struct broker_caller user, struct broker_vhost *v)
 {
-    return user.grants ? grants_open_vhost(user.grants, &b->matcher, span_str(v->name))
+    const struct access_question question = {.subject = SUBJECT_VHOST, .vhost = span_str(v->name)};
+    return user.grants ? grants_allow(user.grants, &b->matcher, &question)
                        : map_get_bytes(&v->permissions, user.name) != NULL;
 }
 
 bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v,
-                    enum broker_access access, struct span name)
+                    enum broker_access access, enum access_subject subject, struct span name)
 {
     if (user.grants) {
-        return grants_allow(user.grants, &b->matcher, span_str(v->name), access, name, NULL);
+        const struct access_question question = {subject, span_str(v->name), access, name, {0}};
+        return grants_allow(user.grants, &b->matcher, &question);
     }
     struct permission *p = map_get_bytes(&v->permissions, user.name);
     // A name is empty only before the server has chosen it, and then "^$" must not match either.
@@ -151,7 +153,8 @@ bool broker_topic_allowed(struct broker *b, struct broker_caller user, struct br
                           enum broker_access access, struct span exchange, struct span key)
 {
     if (user.grants) {
-        return grants_allow(user.grants, &b->matcher, span_str(v->name), access, exchange, &key);
+        const struct access_question question = {SUBJECT_TOPIC, span_str(v->name), access, exchange, key};
+        return grants_allow(user.grants, &b->matcher, &question);
     }
     if (map_count(&v->topic_permissions) == 0) {
         return true;

@@ -136,6 +136,13 @@ static void delete_again(struct op *op)
     }
 }
 
+static void delete_if_allowed(struct op *op)
+{
+    if (op_allowed(op, ACCESS_CONFIGURE, "queue", op->name)) {
+        delete_again(op);
+    }
+}
+
 void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user,
                          const struct broker_queue_delete *d, broker_done_fn *done, void *ctx)
 {
@@ -147,9 +154,8 @@ void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker
     op->is_operator = d->is_operator;
     op->connection = d->connection;
     op->committed = deleted;
-    if (op_allowed(op, ACCESS_CONFIGURE, "queue", op->name)) {
-        delete_again(op);
-    }
+    op->check_again = delete_if_allowed;
+    delete_if_allowed(op);
 }
 
 // ---- waiting for an auto-delete queue -------------------------------------------------------------------

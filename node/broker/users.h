@@ -41,12 +41,13 @@ void broker_user_put(struct broker *b, const struct broker_user_info *u, uint32_
 void broker_user_delete(struct broker *b, const char *name, broker_done_fn *done, void *ctx);
 
 // ---- permissions ----
+// A check also fails while a back end is being asked about it (grants.h).
 
 // Whether the user has any permissions in the vhost.
 bool broker_may_enter(struct broker *b, struct broker_caller user, struct broker_vhost *v);
 // The `name` of the default exchange is "amq.default".
 MUST_USE bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v,
-                             enum broker_access access, struct span name);
+                             enum broker_access access, enum access_subject subject, struct span name);
 // May the user publish (ACCESS_WRITE) or bind (ACCESS_READ) with this key on a topic exchange? Without a
 // topic permission for the exchange, every key is allowed.
 MUST_USE bool broker_topic_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v,

@@ -46,14 +46,30 @@ static enum rc apply_foreign(struct loader *l, const struct foreign_key *k, stru
     return RC_OK;
 }
 
+static bool is_under_unused_backend(const struct loader *l, const char *key)
+{
+    const struct config_backend *b;
+    for (uint32_t i = 0; l->sources->backends && (b = l->sources->backends(i)); i++) {
+        if (!(l->config->auth.used >> i & 1) && b->sections && span_starts_with(span_str(key), b->sections->prefix)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 static enum rc apply(struct loader *l, struct config_setting *s)
 {
+    static const struct foreign_key unused = {.reason = FOREIGN_UNUSED_BACKEND};
     static const struct foreign_key comparison = {.reason = "Warren takes a level but no comparison"};
     if (strcmp(s->key, "log.file.level") == 0 && strpbrk(s->value, "=<") == s->value + (s->value[0] == '!')) {
         return apply_foreign(l, &comparison, s);
     }
     struct key_match m;
-    if (key_find(&l->sections, s->key, &m)) {
+    const bool is_known = key_find(&l->sections, s->key, &m);
+    if (is_known ? config_section_is_unused(l->config, m.section) : is_under_unused_backend(l, s->key)) {
+        return apply_foreign(l, &unused, s);
+    }
+    if (is_known) {
         return value_apply(l, &m, s);
     }
     const struct foreign_key *foreign = key_find_foreign(&l->sections, s->key);
@@ -76,7 +92,7 @@ static void apply_defaults(struct node_config *c, const struct config_sections *
             for (uint32_t i = 0; i < count; i++) {
                 is_set |= matches[i].section == section && matches[i].key == k;
             }
-            if (k->initial && !is_set) {
+            if (k->initial && !is_set && !config_section_is_unused(c, section)) {
                 value_apply_default(c, &(struct key_match){section, k, ""});
             }
         }
@@ -108,21 +124,31 @@ static void rename_old_http_keys(struct node_config *c)
     }
 }
 
-enum rc loader_finish(struct loader *l)
+// Applies either the keys that make up the chains of back ends, or all others.
+static enum rc apply_all(struct loader *l, bool is_of_chain)
 {
     struct node_config *c = l->config;
-    config_sections_init(&l->sections, l->sources->protocols);
-    alarm_limits_default(&c->alarm_limits);
-    config_list_add(c, &c->loopback_users, config_text(c, "guest"));
-    rename_old_http_keys(c);
-    sort_settings(c);
     for (uint32_t i = 0; i < c->settings_count; i++) {
-        const enum rc rc = apply(l, &c->settings[i]);
+        const enum rc rc = key_is_of_chain(c->settings[i].key) == is_of_chain ? apply(l, &c->settings[i]) : RC_OK;
         if (rc != RC_OK && !l->sources->is_lenient) {
             return rc;
         }
         c->settings[i].is_ignored |= rc != RC_OK;
     }
+    return RC_OK;
+}
+
+enum rc loader_finish(struct loader *l)
+{
+    struct node_config *c = l->config;
+    config_sections_init(&l->sections, l->sources->protocols, l->sources->backends);
+    alarm_limits_default(&c->alarm_limits);
+    config_list_add(c, &c->loopback_users, config_text(c, "guest"));
+    rename_old_http_keys(c);
+    sort_settings(c);
+    TRY(apply_all(l, true));
+    TRY(derive_chains(l));
+    TRY(apply_all(l, false));
     apply_defaults(c, &l->sections);
     const enum rc rc = derive_all(l);
     sort_settings(c);

@@ -9,6 +9,7 @@
 #include "node/alarm/limits.h"
 #include "node/base/buf.h"
 #include "node/base/rc.h"
+#include "node/config/backends.h"
 #include "node/config/rules.h"
 
 enum { CONFIG_PEERS_MAX = 64 };
@@ -128,6 +129,7 @@ struct node_config {
     bool overwrites_routing_node;
 
     // Access
+    struct config_auth auth;
     struct config_list auth_mechanisms;  // Any of PLAIN, AMQPLAIN, ANONYMOUS and EXTERNAL.
     struct config_list loopback_users;   // These may log in from loopback addresses only.
     char *anonymous_login_user;          // NULL: ANONYMOUS is off, and not in auth_mechanisms.
@@ -202,6 +204,7 @@ struct config_sources {
     bool is_lenient;
     bool has_no_console;  // The node runs detached, so it logs to a file.
     config_protocol_fn *protocols;  // May be NULL.
+    config_backend_fn *backends;    // NULL: the chains in `auth` stay empty.
     config_queue_type_fn *queue_types;  // NULL: default_queue_type is neither checked nor given a default.
 };
 
@@ -221,4 +224,4 @@ const char *config_setting_shown(const struct config_setting *s);
 // Returns NULL if the list is full. Only for use before other threads read the configuration.
 struct config_peer *node_config_add_peer(struct node_config *c, const char *name, const char *host);
 // Appends the reference of all keys, in Markdown.
-void node_config_reference(config_protocol_fn *protocols, struct buf *out);
+void node_config_reference(config_protocol_fn *protocols, config_backend_fn *backends, struct buf *out);

@@ -170,6 +170,7 @@ enum rc derive_all(struct loader *l)
     derive_log(c);
     TRY(derive_cluster(l));
     TRY(derive_access(l));
+    TRY(derive_backends(l));
     TRY(l->sources->queue_types ? derive_queue_type(l) : RC_OK);
     TRY(derive_rules(l));
     TRY(derive_listeners(l, &c->amqp, "", "5672"));

@@ -15,7 +15,6 @@ static const char rotation[] = "Warren rotates its one log file by size only; lo
 static const char discovery[] = "peer discovery waits for its peers and needs no locks, registration or API";
 static const char http_tuning[] = "the HTTP server does not have that option";
 static const char tls_fixed[] = "Warren never renegotiates, resumes no sessions, and logs every TLS failure";
-static const char internal_only[] = "Warren checks users against its internal database only";
 static const char inline_key[] = "keys and certificates must be given as PEM files";
 static const char old_listener[] = "management.tcp.* or management.ssl.* says the same, and counts";
 
@@ -24,7 +23,6 @@ static const char old_listener[] = "management.tcp.* or management.ssl.* says th
 #define REFUSED FOREIGN_REFUSED
 #define REFUSED_UNLESS FOREIGN_REFUSED_UNLESS
 
-#define INTERNAL "internal|rabbit_auth_backend_internal"
 #define LOG_OUTPUTS "log.console|file|exchange|syslog."
 #define LOG_CATEGORIES "log.connection|channel|mirroring|queue|federation|upgrade|user|ra|default."
 #define TLS_TUNING                                                                                           \
@@ -53,9 +51,9 @@ const struct foreign_key foreign_websocket_keys[] = {
 
 const struct foreign_key foreign_keys[] = {
     // Access
-    REFUSED_UNLESS("auth_backends.**", INTERNAL, internal_only),
-    REFUSED_UNLESS("http_dispatch.auth_backends.**", INTERNAL, internal_only),
-    IGNORED("auth_ldap|auth_http|auth_oauth2|auth_cache.**", "that backend is not in auth_backends"),
+    IGNORED("auth_ldap.**", FOREIGN_UNUSED_BACKEND),
+    IGNORED("auth_cache.cache_module", "Warren has one kind of cache"),
+    IGNORED("auth_oauth2.**", FOREIGN_UNUSED_BACKEND),
     REFUSED("default_policies.operator.*.classic_queues.ha_mode|ha_params|ha_sync_mode",
             "classic queues are not mirrored; use quorum queues for replication"),
     REFUSED_UNLESS("definitions.import_backend",

@@ -15,8 +15,16 @@ static const struct config_section before_protocols[] = {
     {NULL, "", 0, .keys = config_client_keys},
     {"TLS for AMQP and streams", "ssl_options.", AT(tls), .keys = config_tls_keys},
 };
-static const struct config_section after_protocols[] = {
+static const struct config_section before_backends[] = {
     {"Users and access", "", 0, .keys = config_access_keys},
+    {"Authentication back ends", "auth_backends.", AT(auth.clients.entries), config_chain_keys,
+     sizeof(struct config_chain_entry)},
+    {NULL, "http_dispatch.auth_backends.", AT(auth.http.entries), config_chain_keys,
+     sizeof(struct config_chain_entry)},
+    {NULL, "auth_cache.", AT(auth), .keys = config_cached_backend_keys},
+    {NULL, "", AT(auth), .keys = config_auth_keys},
+};
+static const struct config_section after_backends[] = {
     {"Cluster limits and password rules", "", AT(rules), .keys = config_rule_keys},
     {"Defaults for new virtual hosts", "default_users.", AT(rules.users), config_default_user_keys,
      sizeof(struct config_default_user)},
@@ -41,12 +49,35 @@ const struct config_protocol *config_protocol_with_keys(config_protocol_fn *prot
     return p && p->prefix && p->prefix[0] != '\0' ? p : NULL;
 }
 
-void config_sections_init(struct config_sections *all, config_protocol_fn *protocols)
+static void mount_backend(const struct config_backend *b, uint32_t number, struct config_section **row,
+                          struct foreign_section **foreign)
 {
-    static_assert(sizeof(before_protocols) + sizeof(after_protocols) +
-                          sizeof(struct config_section) * 5 * CONFIG_PROTOCOLS_MAX <=
-                      sizeof(all->rows),
-                  "every table has a row");
+    assert(b->bytes <= CONFIG_BACKEND_BYTES);
+    for (size_t i = 0; b->sections && b->sections[i].keys; i++, (*row)++) {
+        assert(i < CONFIG_BACKEND_SECTIONS_MAX);
+        **row = b->sections[i];
+        (*row)->offset += AT(auth.settings) + (size_t)number * CONFIG_BACKEND_BYTES;
+    }
+    if (b->foreign_keys) {
+        *(*foreign)++ = (struct foreign_section){"", b->foreign_keys};
+    }
+}
+
+bool config_section_is_unused(const struct node_config *c, const struct config_section *section)
+{
+    const size_t at = section->offset - AT(auth.settings);
+    return at < sizeof(c->auth.settings) && !(c->auth.used >> at / CONFIG_BACKEND_BYTES & 1);
+}
+
+void config_sections_init(struct config_sections *all, config_protocol_fn *protocols,
+                          config_backend_fn *backends)
+{
+    static_assert(
+        sizeof(before_protocols) + sizeof(before_backends) + sizeof(after_backends) +
+                sizeof(struct config_section) *
+                    (5 * CONFIG_PROTOCOLS_MAX + CONFIG_BACKENDS_MAX * CONFIG_BACKEND_SECTIONS_MAX) <=
+            sizeof(all->rows),
+        "every table has a row");
     memcpy(all->rows, before_protocols, sizeof(before_protocols));
     struct config_section *row = all->rows + sizeof(before_protocols) / sizeof(*row);
     struct foreign_section *foreign = all->foreign;
@@ -79,7 +110,12 @@ void config_sections_init(struct config_sections *all, config_protocol_fn *proto
             *foreign++ = (struct foreign_section){p->websocket.prefix, foreign_websocket_keys};
         }
     }
-    memcpy(row, after_protocols, sizeof(after_protocols));
+    memcpy(row, before_backends, sizeof(before_backends));
+    row += sizeof(before_backends) / sizeof(*row);
+    for (uint32_t i = 0; backends && backends(i); i++) {
+        mount_backend(backends(i), i, &row, &foreign);
+    }
+    memcpy(row, after_backends, sizeof(after_backends));
     foreign[0] = (struct foreign_section){"", foreign_keys};
     foreign[1] = (struct foreign_section){0};
 }

@@ -87,14 +87,18 @@ struct config_section {
 
 // All tables in the order of the reference. The rows end with one whose `keys` is NULL.
 struct config_sections {
-    struct config_section rows[28 + 5 * CONFIG_PROTOCOLS_MAX];
+    struct config_section
+        rows[36 + 5 * CONFIG_PROTOCOLS_MAX + CONFIG_BACKENDS_MAX * CONFIG_BACKEND_SECTIONS_MAX];
     // The tables of foreign keys in the order in which they are searched, up to one whose `keys` is NULL.
     struct foreign_section {
         const char *prefix;
         const struct foreign_key *keys;
-    } foreign[2 * CONFIG_PROTOCOLS_MAX + 2];
+    } foreign[2 * CONFIG_PROTOCOLS_MAX + CONFIG_BACKENDS_MAX + 2];
 };
-void config_sections_init(struct config_sections *all, config_protocol_fn *protocols);
+void config_sections_init(struct config_sections *all, config_protocol_fn *protocols,
+                          config_backend_fn *backends);
+// Whether the section belongs to a back end that no chain uses.
+bool config_section_is_unused(const struct node_config *c, const struct config_section *section);
 // The protocol with this number if it has keys under a prefix, and otherwise NULL. `protocols` may be NULL.
 const struct config_protocol *config_protocol_with_keys(config_protocol_fn *protocols, uint32_t number);
 
@@ -106,6 +110,7 @@ extern const struct config_key config_cluster_tls_keys[], config_websocket_keys[
     config_websocket_text_keys[];
 extern const struct config_key config_rule_keys[], config_default_user_keys[], config_default_policy_keys[];
 extern const struct config_key config_default_limits_keys[];
+extern const struct config_key config_chain_keys[], config_cached_backend_keys[], config_auth_keys[];
 
 // A key of RabbitMQ that Warren does not implement.
 struct foreign_key {
@@ -123,6 +128,7 @@ extern const struct foreign_key foreign_websocket_keys[];  // Likewise, under ea
 #define FOREIGN_REFUSED(name, reason) {name, true, reason, NULL}
 #define FOREIGN_REFUSED_UNLESS(name, agreed, reason) {name, true, reason, agreed}
 // clang-format on
+#define FOREIGN_UNUSED_BACKEND "that backend is not in auth_backends"
 #define FOREIGN_ERLANG "it tunes the Erlang runtime or RabbitMQ's internals"
 // RabbitMQ's options for the sockets of a listener, which several protocols have.
 #define FOREIGN_TCP_OPTIONS                                                                                  \

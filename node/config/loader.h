@@ -78,6 +78,11 @@ MUST_USE enum rc loader_finish(struct loader *l);
 MUST_USE enum rc derive_name(struct loader *l);
 void derive_paths(struct loader *l);  // The data directory and the command socket.
 
+// keys_auth.c
+bool key_is_of_chain(const char *key);
+MUST_USE enum rc derive_chains(struct loader *l);  // Needs only those keys.
+MUST_USE enum rc derive_backends(struct loader *l);
+
 // derive.c, derive_cluster.c, keys_rules.c
 MUST_USE enum rc derive_all(struct loader *l);
 MUST_USE enum rc derive_cluster(struct loader *l);

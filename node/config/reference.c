@@ -87,10 +87,10 @@ static void put_refused(struct buf *out, const struct foreign_section *section)
     }
 }
 
-void node_config_reference(config_protocol_fn *protocols, struct buf *out)
+void node_config_reference(config_protocol_fn *protocols, config_backend_fn *backends, struct buf *out)
 {
     struct config_sections all;
-    config_sections_init(&all, protocols);
+    config_sections_init(&all, protocols, backends);
     for (const struct config_section *section = all.rows; section->keys; section++) {
         put_section(out, &all, section);
     }

@@ -26,7 +26,32 @@ bool request_may_see(struct mgmt_request *r, struct broker_vhost *v)
 {
     const bool is_reading = !(r->op->flags & MGMT_CHANGES) && r->op->access != MGMT_POLICYMAKER;
     return request_has_access(r, is_reading ? MGMT_MONITORING : MGMT_ADMINISTRATOR) ||
-           (v && broker_may_enter(r->mgmt->broker, request_caller(r), v));
+           (v && access_may_enter(r, v));
+}
+
+bool request_require(struct mgmt_request *r, enum broker_access access, const char *kind, struct span name)
+{
+    static const char *const names[] = {
+        [ACCESS_CONFIGURE] = "configure", [ACCESS_WRITE] = "write", [ACCESS_READ] = "read"};
+    const struct broker_caller caller = request_caller(r);
+    struct broker_vhost *v = request_vhost(r);
+    if (!v || caller.name.len == 0 ||
+        broker_allowed(r->mgmt->broker, caller, v, access, access_subject_of(kind), name)) {
+        return v != NULL;
+    }
+    if (!request_must_wait(r)) {
+        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "%s access to %s '%s' refused for user '%s'%s",
+                  names[access], kind, escape_name(name).text, escape_name(caller.name).text,
+                  grants_refusal(caller.grants));
+    }
+    return false;
+}
+
+// An HTTP route can name a vhost for any operation.
+bool access_is_in_one_vhost(struct mgmt_request *r)
+{
+    const bool names_vhost = request_is_http(r) && request_option(r, "vhost", NULL);
+    return ((r->op->flags & MGMT_IN_VHOST) || names_vhost) && !(r->op->listing && request_flag(r, "global"));
 }
 
 bool access_check(struct mgmt_request *r)
@@ -41,9 +66,7 @@ bool access_check(struct mgmt_request *r)
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "%s", refusals[r->op->access]);
         return false;
     }
-    // An HTTP route can name a vhost for any operation.
-    const bool names_vhost = request_is_http(r) && request_option(r, "vhost", NULL);
-    if (!((r->op->flags & MGMT_IN_VHOST) || names_vhost) || (r->op->listing && request_flag(r, "global"))) {
+    if (!access_is_in_one_vhost(r)) {
         return true;
     }
     struct broker_vhost *v = request_vhost(r);

@@ -4,8 +4,13 @@
 // A request names a stored user and nothing more, so that each node applies the tags and permissions that it
 // knows at that moment. The principal of another back end travels in the request, because no node has a
 // record of it. Nodes of version 0.2 refuse such a caller as malformed.
+//
+// If a back end is asked about the permissions, the list of grants is empty and the principal has what it
+// takes to ask. A node that does not use that back end allows nothing.
 #include "node/base/mem.h"
+#include "node/mgmt/base64.h"
 #include "node/mgmt/internal.h"
+#include "node/session/session.h"
 #include <stdlib.h>
 
 struct request_caller {
@@ -13,6 +18,56 @@ struct request_caller {
     const struct broker *broker;  // With the next field, what a stored user was read from.
     uint64_t access_version;
 };
+
+struct auth *mgmt_auth(struct mgmt *c)
+{
+    struct session_service *sessions = c->broker ? c->config.sessions(c->config.ctx, 0) : NULL;
+    return sessions ? session_service_auth(sessions) : NULL;
+}
+
+// These may hold any bytes, so they travel in base64.
+#define SUBJECT_FIELDS(s)                                                                                    \
+    {                                                                                                        \
+        &(s).name, &(s).tags, &(s).address, &(s).client_id, &(s).identity, &(s).sealed_secret                \
+    }
+enum { SUBJECT_FIELDS_COUNT = 6 };
+
+static json_t *subject_json(const struct auth_subject *s)
+{
+    if (!s) {
+        return NULL;
+    }
+    const struct span *const fields[SUBJECT_FIELDS_COUNT] = SUBJECT_FIELDS(*s);
+    json_t *values = json_array();
+    struct buf text = {0};
+    for (size_t i = 0; i < SUBJECT_FIELDS_COUNT; i++) {
+        text.len = 0;
+        base64_encode(*fields[i], &text);
+        json_array_append_new(values, json_span(buf_span(&text)));
+    }
+    buf_deinit(&text);
+    return json_pack("{s:s, s:b, s:o}", "backend", s->backend, "cached", s->is_cached, "fields", values);
+}
+
+static void read_subject(json_t *object, struct auth *auth, struct principal *p)
+{
+    struct auth_subject s = {.backend = json_string_value(json_object_get(object, "backend")),
+                             .is_cached = json_is_true(json_object_get(object, "cached"))};
+    struct span *const fields[SUBJECT_FIELDS_COUNT] = SUBJECT_FIELDS(s);
+    struct buf values[SUBJECT_FIELDS_COUNT] = {0};
+    bool is_valid = auth && s.backend;
+    for (size_t i = 0; is_valid && i < SUBJECT_FIELDS_COUNT; i++) {
+        is_valid =
+            base64_decode(json_bytes(json_array_get(json_object_get(object, "fields"), i)), &values[i]);
+        *fields[i] = buf_span(&values[i]);
+    }
+    if (is_valid && s.name.len > 0) {
+        auth_adopt(auth, &s, p);
+    }
+    for (size_t i = 0; i < SUBJECT_FIELDS_COUNT; i++) {
+        buf_deinit(&values[i]);
+    }
+}
 
 json_t *caller_principal_json(const struct principal *p)
 {
@@ -27,7 +82,8 @@ json_t *caller_principal_json(const struct principal *p)
     for (size_t i = 0; p->grants && grants_at(p->grants, i, &g); i++) {
         json_array_append_new(grants, json_pack("[i, s, s, s?]", g.access, g.vhost, g.name, g.key));
     }
-    return json_pack("{s:o, s:o*}", "tags", tags, "grants", grants);
+    return json_pack("{s:o, s:o*, s:o*}", "tags", tags, "grants", grants, "subject",
+                     subject_json(auth_subject_of(p)));
 }
 
 // A grant that cannot be read allows nothing.
@@ -73,6 +129,7 @@ const struct principal *request_principal(struct mgmt_request *r)
     r->caller->access_version = version;
     if (given) {
         read_principal(given, name, &r->caller->principal);
+        read_subject(json_object_get(given, "subject"), mgmt_auth(r->mgmt), &r->caller->principal);
     } else {
         auth_assume(b, name, &r->caller->principal);
     }

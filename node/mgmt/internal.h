@@ -19,7 +19,12 @@ void node_aliases_resolve(struct mgmt *c, const struct mgmt_op *op, json_t *requ
 
 // access.c. Returns false if it has refused and answered the request.
 bool access_check(struct mgmt_request *r);
-// Writes the audit line of a change.
+bool access_is_in_one_vhost(struct mgmt_request *r);
+// access_wait.c. True: `r->resume` is called when a back end has said more about the vhosts that the caller
+// sees.
+MUST_USE bool access_awaits_vhosts(struct mgmt_request *r);
+bool access_may_enter(struct mgmt_request *r, struct broker_vhost *v);
+// access.c. Writes the audit line of a change.
 void access_audit(struct mgmt_request *r, json_t *answer);
 
 // cluster_log.c

@@ -79,9 +79,11 @@ static void on_forwarded(void *ctx, json_t *answer)
 }
 
 // The other node keeps the deadline and writes the audit line. It may know verbs that this one does not.
-static void forward(struct mgmt_request *r, const struct mgmt_op *op, const char *node)
+static void forward(struct mgmt_request *r)
 {
     struct mgmt *c = r->mgmt;
+    const struct mgmt_op *op = mgmt_op_find(json_string_value(json_object_get(r->request, "verb")));
+    const char *node = json_string_value(json_object_get(r->request, "node"));
     struct node_search search = {.name = node};
     if (c->broker) {
         broker_node_each(c->broker, match_node, &search);
@@ -102,7 +104,8 @@ static void forward(struct mgmt_request *r, const struct mgmt_op *op, const char
             return;
         }
         r->op = op;
-        if (!access_check(r)) {
+        r->resume = forward;
+        if (access_awaits_vhosts(r) || !access_check(r)) {
             return;
         }
         r->op = NULL;
@@ -128,7 +131,9 @@ static bool is_permission_check(struct mgmt_request *r)
 
 static void start(struct mgmt_request *r)
 {
-    if (!access_check(r)) {
+    r->resume = start;
+    r->has_started = false;
+    if (access_awaits_vhosts(r) || !access_check(r)) {
         return;
     }
     if (is_permission_check(r)) {
@@ -219,7 +224,8 @@ void mgmt_run_watched(struct mgmt *c, json_t *request, mgmt_progress_fn *progres
     node_aliases_resolve(c, op, request);
     const char *node = json_string_value(json_object_get(request, "node"));
     if (node && !mgmt_is_name_of(node, span_str(c->config.node_name))) {
-        forward(r, op, node);
+        r->deadline_ns = clock_mono_ns(env_system_clock()) + timeout_ms_of(r, op) * NS_PER_MS;
+        forward(r);
     } else if (!op || (op->flags & MGMT_IN_CLI)) {
         mgmt_error(r, EXIT_USAGE, "Command '%s' not found", verb);
     } else {

@@ -58,6 +58,8 @@ struct mgmt_request {
     uint64_t deadline_ns;  // Monotonic.
     uint64_t progress_at_ns;  // When progress was last reported.
     uv_timer_t timer;      // Fires shortly after the deadline.
+    struct grants_wait access;  // With the next, for request_must_wait.
+    void (*resume)(struct mgmt_request *r);
     bool has_started;      // The operation's function was called, so a change may take effect.
 };
 
@@ -73,11 +75,19 @@ bool request_flag(struct mgmt_request *r, const char *name);
 struct span request_body(struct mgmt_request *r);
 // Gives that content as a JSON object, once. NULL, with the reason in `why`, if it is none or is too large.
 json_t *request_document(struct mgmt_request *r, struct buf *why);
+// The same, but it stays in the request, for an operation that may be run again.
+json_t *request_document_kept(struct mgmt_request *r, struct buf *why);
 // The name of the user on whose behalf the request runs. Empty for an operator.
 struct span request_user(struct mgmt_request *r);
 // That user's principal, which is NULL for an operator, and its form for the broker's permission checks.
 const struct principal *request_principal(struct mgmt_request *r);
 struct broker_caller request_caller(struct mgmt_request *r);
+// Call it when a permission check has failed and nothing has been changed yet. True: a back end has yet to
+// decide, and the operation's function is called again after that. Do not end the request then.
+MUST_USE bool request_must_wait(struct mgmt_request *r);
+// Whether the caller has a permission in the request's vhost. If not, the request has been answered or waits as
+// above. `kind` is "queue" or "exchange".
+MUST_USE bool request_require(struct mgmt_request *r, enum broker_access access, const char *kind, struct span name);
 // Whether the caller has a tag, or a stronger one.
 bool request_has_access(struct mgmt_request *r, enum mgmt_access access);
 // Whether the caller may run this operation in a vhost, which may be NULL for one that is gone. That takes
@@ -87,6 +97,7 @@ bool request_may_see(struct mgmt_request *r, struct broker_vhost *v);
 uint32_t request_left_ms(struct mgmt_request *r);
 // The deadline for an operation that waits for a condition. With "--timeout 0" it checks only once.
 uint64_t request_wait_deadline_ns(struct mgmt_request *r);
+struct auth *mgmt_auth(struct mgmt *c);  // Worker 0's. NULL until the node has started it.
 void *request_protocol(struct mgmt_request *r, const char *name);  // Worker 0's service of that protocol.
 struct broker_vhost *request_vhost(struct mgmt_request *r);  // NULL: answered.
 // queues/queue_request.c: the queue that the first argument names. NULL: answered.

@@ -59,6 +59,15 @@ json_t *request_document(struct mgmt_request *r, struct buf *why)
     return document;
 }
 
+json_t *request_document_kept(struct mgmt_request *r, struct buf *why)
+{
+    json_t *document = request_document(r, why);
+    if (document) {
+        json_object_set(r->request, "document", document);
+    }
+    return document;
+}
+
 void mgmt_parse_body(struct mgmt *c, json_t *request)
 {
     const char *verb = json_string_value(json_object_get(request, "verb"));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The table of plugins (plugin.h): the rows here, and then those of each protocol.
 #include "node/plugin/plugin.h"
+#include "node/auth/backend.h"
 #include "node/net/websocket.h"
 #include "node/protocol/registry.h"
 
@@ -15,7 +16,46 @@ static const char *needs_kubernetes(const struct node_config *config)
     return backend && strcmp(backend, "k8s") == 0 ? "cluster_formation.peer_discovery_backend" : NULL;
 }
 
+static const char *needs_backend(const struct node_config *config, const char *name)
+{
+    const struct config_backend *b;
+    for (uint32_t i = 0; (b = auth_backend_config_at(i)); i++) {
+        if (config->auth.used >> i & 1 && strcmp(b->name, name) == 0) {
+            return "auth_backends";
+        }
+    }
+    return NULL;
+}
+
+static const char *needs_cache_backend(const struct node_config *config)
+{
+    return config->auth.is_cache_used ? "auth_backends" : NULL;
+}
+
+static const char *needs_http_backend(const struct node_config *config)
+{
+    return needs_backend(config, "http");
+}
+
+static const char *needs_ldap_backend(const struct node_config *config)
+{
+    return needs_backend(config, "ldap");
+}
+
+static const char *needs_oauth2_backend(const struct node_config *config)
+{
+    return needs_backend(config, "oauth2");
+}
+
 static const struct plugin own_plugins[] = {
+    {"rabbitmq_auth_backend_cache", "The cache for logins and permissions, if auth_backends names it",
+     .needed_by = needs_cache_backend},
+    {"rabbitmq_auth_backend_http", "Logins through an HTTP service, if auth_backends names it",
+     .needed_by = needs_http_backend},
+    {"rabbitmq_auth_backend_ldap", "Logins through LDAP, if auth_backends names it",
+     .needed_by = needs_ldap_backend},
+    {"rabbitmq_auth_backend_oauth2", "Logins with OAuth 2 tokens, if auth_backends names it",
+     .needed_by = needs_oauth2_backend},
     {"rabbitmq_auth_mechanism_ssl", "Logins with a client certificate, if auth_mechanisms has EXTERNAL",
      .needed_by = needs_certificate_logins},
     {"rabbitmq_consistent_hash_exchange", "The exchange type x-consistent-hash", .is_on_by_default = true,

@@ -150,5 +150,6 @@ void collect_node(struct scrape *s)
 {
     add_identity(s);
     add_resources(s);
+    collect_auth(s);
     add_wal(s, s->mgmt->config.wal);
 }

@@ -133,6 +133,18 @@ static const struct series all[] = {
     AUTH("attempts", PROTOCOL_AUTH_ATTEMPTS, "Logins attempted."),
     AUTH("attempts_succeeded", METRIC_AUTH_SUCCEEDED, "Logins accepted."),
     AUTH("attempts_failed", METRIC_AUTH_FAILED, "Logins refused."),
+    COUNTER("warren_auth_backend_requests_total", AUTH_OUTCOMES, 0, "auth_attempt_metrics",
+            "Logins and permission checks that were put to a back end, by how they ended."),
+    GAUGE("warren_auth_backend_failing", AUTH_BACKENDS, BACKEND_IS_FAILING, "auth_attempt_metrics",
+          "1 if the back end's last request failed or timed out."),
+    GAUGE("warren_auth_backend_waiting", AUTH_BACKENDS, BACKEND_WAITING, "auth_attempt_metrics",
+          "Requests that the back end has yet to answer."),
+    COUNTER("warren_auth_backend_wait_seconds_total", AUTH_BACKENDS, BACKEND_WAITED_US, "auth_attempt_metrics",
+            "The time that its requests have taken."),
+    GAUGE("warren_auth_cache_bytes", NODE, NODE_AUTH_CACHE_BYTES, "auth_attempt_metrics",
+          "Memory of the answers in the authentication cache."),
+    COUNTER("warren_auth_cache_evictions_total", NODE, NODE_AUTH_CACHE_EVICTIONS, "auth_attempt_metrics",
+            "Answers that left the full cache before their time."),
 
     // Messages, by protocol and queue type
     GAUGE("rabbitmq_global_publishers", PROTOCOLS, METRIC_PUBLISHERS, NO_FAMILY, "Current publishers."),

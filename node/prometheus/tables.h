@@ -16,6 +16,8 @@ enum table {
     TABLE_NODE,             // None.
     TABLE_WORKERS,          // worker
     TABLE_BUDGETS,          // worker, kind
+    TABLE_AUTH_BACKENDS,    // backend
+    TABLE_AUTH_OUTCOMES,    // backend, outcome
     TABLE_SYNC_BUCKETS,     // le
     TABLE_PROTOCOLS,        // protocol
     TABLE_SIZE_BUCKETS,     // protocol, le
@@ -71,6 +73,8 @@ enum node_column {
     NODE_STREAM_LOST_MESSAGES,
     NODE_STREAM_SCRUBBED_BYTES,
     NODE_STREAM_DROPPED_REFERENCES,
+    NODE_AUTH_CACHE_BYTES,
+    NODE_AUTH_CACHE_EVICTIONS,
     NODE_CACHE_BYTES,
     NODE_COLD_READS,
     NODE_SYNCS,
@@ -86,6 +90,7 @@ enum { PROTOCOL_AUTH_ATTEMPTS = METRICS_CLIENT, PROTOCOL_COLUMNS };
 enum { DELIVERY_ALL = METRICS_FLOW, DELIVERY_COLUMNS };
 
 enum { SHARE_USED, SHARE_LIMIT, SHARE_COLUMNS };
+enum { BACKEND_IS_FAILING, BACKEND_WAITING, BACKEND_WAITED_US, BACKEND_COLUMNS };
 enum { WAL_FILES, WAL_BYTES, WAL_BATCHES, WAL_COLUMNS };
 enum { RAFT_TERM, RAFT_SNAPSHOT, RAFT_APPLIED, RAFT_COMMIT, RAFT_WRITTEN, RAFT_LATENCY_US, RAFT_COLUMNS };
 enum { BINDINGS_COUNT, BINDINGS_EXCHANGE, BINDINGS_COLUMNS };
@@ -187,6 +192,7 @@ bool collect_exchanges_step(struct scrape *s);
 // ---- collect_node.c ----
 
 void collect_node(struct scrape *s);  // On worker 0.
+void collect_auth(struct scrape *s);  // collect_auth.c: a part of it.
 // These visit the topology for a detailed scrape, on worker 0.
 bool collect_vhost(void *scrape, struct broker_vhost *v, struct span name);
 void collect_exchange(void *scrape, const struct broker_exchange *x);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A node's life: opening what is on disk, starting the threads, and ending them in the order in which nothing is lost.
 #include "node/server/node.h"
+#include "node/auth/backend.h"
 #include "node/base/cpu_clock.h"
 #include "node/base/turn.h"
 #include "node/server/http_thread.h"
@@ -427,6 +428,15 @@ static enum rc open_data(struct node *n, struct buf *error)
 {
     map_init_u64(&n->cluster.recovered);
     n->quotas = session_quotas_create();
+    const struct auth_node_config auth = {.backends = auth_backends,
+                                          .auth = &n->config.auth,
+                                          .whole = &n->config,
+                                          .clock = env_system_clock(),
+                                          .random = env_system_random};
+    n->auth = auth_node_create(&auth, error);
+    if (!n->auth) {
+        return RC_INVALID;
+    }
     n->workers_count = n->config.workers;
     cluster_link_init(n);
     TRY(with_room(n, open_disk, error));

@@ -98,6 +98,7 @@ struct node {
     struct executor *cold, *reads, *removal, *meta;
     struct node_drivers drivers;
     struct session_quotas *quotas;
+    struct auth_node *auth;
     struct net_share *share;        // All workers' way to `peers`.
     struct http_thread *http;
     _Atomic(struct http_thread *) shared_http;  // The same, once its loop runs. Sequentially consistent.

@@ -204,6 +204,7 @@ static void make_sessions(struct node_worker *w)
         .quotas = w->node->quotas,
         .channels_max = config->channels_per_node_max == CONFIG_UNLIMITED ? -1 : (int64_t)config->channels_per_node_max,
         .login = login_config_of(config),
+        .auth_node = w->node->auth,
         .timestamp = stamp_of(config, "message_interceptors.incoming.set_header_timestamp.overwrite",
                               config->overwrites_timestamp),
         .routing_node = stamp_of(config, "message_interceptors.incoming.set_header_routing_node.overwrite",

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The server's command line, and the options that do not start a node.
 #include "node/server/options.h"
+#include "node/auth/backend.h"
 #include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/broker/rules.h"
@@ -59,7 +60,7 @@ _Noreturn static void print_and_exit(struct span text)
 _Noreturn static void print_reference(void)
 {
     static struct buf text;
-    node_config_reference(protocol_config_at, &text);
+    node_config_reference(protocol_config_at, auth_backend_config_at, &text);
     print_and_exit(buf_span(&text));
 }
 
@@ -185,6 +186,7 @@ void options_apply(int argc, char **argv, struct node_config *c, struct tls_set 
 {
     struct options o = {.sources = {.environment = environ,
                                     .protocols = protocol_config_at,
+                                    .backends = auth_backend_config_at,
                                     .queue_types = queue_type_setting}};
     parse(argc, argv, &o);
     static struct buf warnings, error;

@@ -154,6 +154,24 @@ static bool refuse_keys(const struct queue_publish *m, const char *work, int ste
                           m->routing_keys_count - 1, steps_max);
 }
 
+// A back end is asked about all keys at once. Returns false if there are too many for that.
+static bool ask_about_keys(struct publisher *p, const struct source *source, const struct queue_publish *m,
+                           struct session_error *error)
+{
+    if (m->routing_keys_count > GRANTS_CHECKS_MAX) {
+        return session_refuse(
+            error, PRECONDITION_FAILED,
+            "the message has %u routing keys, and the back end of user '%.*s' is asked about "
+            "at most %d",
+            m->routing_keys_count, SPAN_TEXT(p->config.user.name), GRANTS_CHECKS_MAX);
+    }
+    for (uint32_t i = 1; i < m->routing_keys_count; i++) {
+        (void)!broker_topic_allowed(p->service->config.broker, p->config.user, source->vhost, ACCESS_WRITE,
+                                    m->exchange, m->routing_keys[i]);  // The caller looks at the answers.
+    }
+    return true;
+}
+
 // CC and BCC keys are checked too, or they would be a way around the permission.
 static bool may_use_keys(struct publisher *p, const struct source *source, const struct queue_publish *m,
                          struct session_error *error)
@@ -161,6 +179,9 @@ static bool may_use_keys(struct publisher *p, const struct source *source, const
     if (source->exchange->type != EXCHANGE_TOPIC || p->config.user.name.len == 0 ||
         p->config.has_checked_keys) {
         return true;
+    }
+    if (grants_are_asked(p->config.user.grants) && !ask_about_keys(p, source, m, error)) {
+        return false;
     }
     const uint64_t steps_before = broker_pattern_steps(p->service->config.broker);
     for (uint32_t i = 0; i < m->routing_keys_count; i++) {
@@ -171,9 +192,9 @@ static bool may_use_keys(struct publisher *p, const struct source *source, const
                                   m->exchange, m->routing_keys[i])) {
             return session_refuse(
                 error, ACCESS_REFUSED,
-                "write access to topic '%.*s' in exchange '%.*s' in vhost '%.*s' refused for user '%.*s'",
+                "write access to topic '%.*s' in exchange '%.*s' in vhost '%.*s' refused for user '%.*s'%s",
                 SPAN_TEXT(m->routing_keys[i]), SPAN_TEXT(m->exchange), SPAN_TEXT(p->config.vhost),
-                SPAN_TEXT(p->config.user.name));
+                SPAN_TEXT(p->config.user.name), grants_refusal(p->config.user.grants));
         }
     }
     return true;

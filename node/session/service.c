@@ -18,6 +18,9 @@ struct session_service *session_service_create(const struct session_service_conf
     s->report_at = UINT64_MAX;
     s->auth = auth_create(&(struct auth_config){.broker = config->broker,
                                                 .clock = config->clock,
+                                                .random = config->random,
+                                                .budget = s->budget,
+                                                .node = config->auth_node,
                                                 .login = config->login,
                                                 .backends = config->auth_backends,
                                                 .worker = config->cluster.worker,

@@ -22,6 +22,12 @@ bool session_refuse(struct session_error *error, uint16_t code, const char *form
     return false;
 }
 
+static void on_access_answered(struct grants_wait *w)
+{
+    struct session *session = container_of(w, struct session, access);
+    session->protocol->access_answered(session);
+}
+
 void session_init(struct session *session, struct session_service *s, const struct session_protocol *protocol,
                   const struct client_peer *peer)
 {
@@ -31,7 +37,8 @@ void session_init(struct session *session, struct session_service *s, const stru
                                 .peer = *peer,
                                 .connected_at_ms = clock_wall_ms(s->config.clock),
                                 .mechanism = "",
-                                .login.done = session_login_answered};
+                                .login.done = session_login_answered,
+                                .access.done = on_access_answered};
     snprintf(session->name, sizeof(session->name), "%s:%u -> %s:%u", peer->peer_host, peer->peer_port,
              peer->host, peer->port);
     list_add_tail(&s->sessions, &session->link);
@@ -46,6 +53,7 @@ void session_end(struct session *session)
         return;
     }
     login_cancel(&session->login);
+    grants_wait_cancel(&session->access);
     timer_cancel(&session->service->expiries, &session->expiry);
     if (session->is_open) {
         const struct broker_vhost *v = session_vhost(session);
@@ -62,7 +70,10 @@ void session_end(struct session *session)
 void session_deinit(struct session *session)
 {
     session_end(session);
+    grants_wait_cancel(&session->access);
     principal_deinit(&session->user);
+    free((void *)session->login_vhost.ptr);
+    free((void *)session->client_id.ptr);
     series_deinit(&session->bytes.series);
     history_vhost_release(session->history);
     free((void *)session->vhost_name.ptr);
@@ -112,8 +123,8 @@ bool session_open(struct session *session, struct span vhost, struct session_err
         return session_refuse(error, NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
     }
     if (!broker_may_enter(b, session_caller(session), v)) {
-        return session_refuse(error, NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'",
-                              SPAN_TEXT(vhost), session->user.name);
+        return session_refuse(error, NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'%s",
+                              SPAN_TEXT(vhost), session->user.name, grants_refusal(session->user.grants));
     }
     if (!count_connection(session, vhost, broker_vhost_info(v)->max_connections, error)) {
         return false;
@@ -165,7 +176,8 @@ void session_recheck(struct session *session)
     } else if (session->is_open && !session_vhost(session)) {
         snprintf(reason, sizeof(reason), "vhost '%.*s' is deleted", SPAN_TEXT(session->vhost_name));
         session_close(session, reason);
-    } else if (session->is_open && session->protocol->access_changed) {
+    } else if (session->is_open && session->protocol->access_changed &&
+               !grants_are_asked(session->user.grants)) {
         session->protocol->access_changed(session);
     }
 }
@@ -217,12 +229,13 @@ bool session_check_access(struct broker *b, struct broker_vhost *v, struct span 
     if (!v) {
         return session_refuse(error, CONNECTION_FORCED, "vhost '%.*s' is deleted", SPAN_TEXT(vhost));
     }
-    if (user.name.len == 0 || broker_allowed(b, user, v, access, name)) {
+    if (user.name.len == 0 || broker_allowed(b, user, v, access, access_subject_of(kind), name)) {
         return true;
     }
     return session_refuse(error, ACCESS_REFUSED,
-                          "%s access to %s '%.*s' in vhost '%.*s' refused for user '%.*s'", names[access],
-                          kind, SPAN_TEXT(name), SPAN_TEXT(vhost), SPAN_TEXT(user.name));
+                          "%s access to %s '%.*s' in vhost '%.*s' refused for user '%.*s'%s", names[access],
+                          kind, SPAN_TEXT(name), SPAN_TEXT(vhost), SPAN_TEXT(user.name),
+                          grants_refusal(user.grants));
 }
 
 bool session_require(struct session *session, enum broker_access access, const char *kind, struct span name,
@@ -231,6 +244,11 @@ bool session_require(struct session *session, enum broker_access access, const c
     assert(session->is_open && session->user_name.len > 0);
     return session_check_access(session->service->config.broker, session_vhost(session), session->vhost_name,
                                 session_caller(session), access, kind, name, error);
+}
+
+bool session_must_wait(struct session *session)
+{
+    return session->protocol->access_answered && grants_wait(session->user.grants, &session->access);
 }
 
 void session_audit(const struct session *session, const char *what, struct span name)

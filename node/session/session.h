@@ -64,7 +64,8 @@ struct session_service_config {
     struct session_quotas *quotas;
     int64_t channels_max;  // Of the node; negative: no limit.
     struct login_config login;
-    const struct auth_backend *const *auth_backends;  // As in struct auth_config.
+    struct auth_node *auth_node;  // This and the next are as in struct auth_config.
+    const struct auth_backend *const *auth_backends;
     enum session_stamp timestamp;     // The timestamp property and the header timestamp_in_ms.
     enum session_stamp routing_node;  // The header x-routed-by.
     // Whether this worker's projection has everything that is known to be committed. NULL means always.
@@ -132,7 +133,11 @@ struct session_protocol {
     void (*close)(struct session *session, const char *reason);
     // Ends a login that returned LOGIN_PENDING. The connection may have begun to close meanwhile.
     void (*login_done)(struct session *session, enum login_result result);
-    // Permissions may have changed since the session was opened. May be NULL.
+    // Ends the wait that session_must_wait began: what was put off should be tried again. The connection may
+    // have begun to close meanwhile. If this is NULL, a check that needs a back end's answer denies.
+    void (*access_answered)(struct session *session);
+    // Permissions may have changed since the session was opened. May be NULL. It is not called if a back end
+    // is asked about the user's permissions, so the checks in it never have to wait.
     void (*access_changed)(struct session *session);
     // May be NULL.
     void (*alarms_changed)(struct session *session, uint32_t alarms);
@@ -158,10 +163,12 @@ struct session {
     const char *mechanism;    // "" before the login.
     struct principal user;
     struct login_wait login;
-    struct timer expiry;         // Set while `user` has an expiry.
-    struct span user_name;       // Points into `user`; empty before the login.
-    struct span vhost_name;      // Owned; empty before session_open.
-    struct broker_vhost *vhost;  // Cached at `vhost_version`; use session_vhost.
+    struct grants_wait access;           // For session_must_wait.
+    struct span login_vhost, client_id;  // Owned; empty without session_introduce.
+    struct timer expiry;                 // Set while `user` has an expiry.
+    struct span user_name;               // Points into `user`; empty before the login.
+    struct span vhost_name;              // Owned; empty before session_open.
+    struct broker_vhost *vhost;          // Cached at `vhost_version`; use session_vhost.
     uint64_t vhost_version;
     uint64_t vhost_serial;          // Tells the open vhost from a later one of the same name.
     struct history_vhost *history;  // Of the open vhost; NULL before session_open.
@@ -188,6 +195,8 @@ static inline void session_count_bytes(struct session *session, enum history_dir
     }
 }
 
+// Before the login, for a protocol whose clients name these with their credentials. Back ends are told both.
+void session_introduce(struct session *session, struct span vhost, struct span client_id);
 bool session_offers(const struct session *session, enum login_mechanism m);
 // After LOGIN_PENDING the protocol handles no further frame of the client until `login_done`. A session that
 // is logged in may log in again as the same user, which replaces its tags, grants and expiry.
@@ -222,3 +231,9 @@ void session_audit(const struct session *session, const char *what, struct span 
 // gone.
 MUST_USE bool session_require(struct session *session, enum broker_access access, const char *kind,
                               struct span name, struct session_error *error);
+// A back end may take time to decide on a permission, and until it has, every check of it fails:
+// session_open, session_refresh, session_require, broker_allowed and its like, and publishing. Call this
+// right after such a failure. If it returns false, the refusal stands. If it returns true, nothing was
+// refused or changed: keep the frame, handle no later one, and run it again after `access_answered`. That
+// comes by the back end's deadline. Declaring, deleting and binding wait by themselves.
+MUST_USE bool session_must_wait(struct session *session);

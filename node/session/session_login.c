@@ -12,7 +12,16 @@ static struct login_origin origin_of(const struct session *session)
                                  .is_loopback = session->peer.is_loopback,
                                  .identity = span_str(tls && tls->login_name ? tls->login_name : ""),
                                  .protocol = session->protocol->name,
-                                 .address = session->peer.peer_host};
+                                 .address = session->peer.peer_host,
+                                 .vhost = session->login_vhost,
+                                 .client_id = session->client_id};
+}
+
+void session_introduce(struct session *session, struct span vhost, struct span client_id)
+{
+    assert(!session->login_vhost.ptr);
+    session->login_vhost = span_of(mem_strndup(vhost.ptr, vhost.len), vhost.len);
+    session->client_id = span_of(mem_strndup(client_id.ptr, client_id.len), client_id.len);
 }
 
 bool session_offers(const struct session *session, enum login_mechanism m)
@@ -50,7 +59,8 @@ void session_expiry_due(struct timer *t)
 
 static bool is_same_user(const struct principal *a, const struct principal *b)
 {
-    return strcmp(a->name, b->name) == 0 && a->backend == b->backend && !a->grants == !b->grants;
+    return strcmp(a->name, b->name) == 0 && a->backend == b->backend && a->authorizer == b->authorizer &&
+           !a->grants == !b->grants;
 }
 
 // Takes `*user` with LOGIN_OK. A client may present new credentials, but never those of another user.

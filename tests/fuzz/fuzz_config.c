@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: all
 // Any bytes as a configuration file: they load, or the error says why.
+#include "node/auth/backend.h"
 #include "node/config/loader.h"
 #include "node/protocol/registry.h"
 #include "node/queue/queue_type.h"
@@ -32,7 +33,7 @@ static void check_loaded(const struct node_config *c)
 static void spell_keys(struct span in, struct buf *out)
 {
     struct config_sections sections;
-    config_sections_init(&sections, protocol_config_at);
+    config_sections_init(&sections, protocol_config_at, auth_backend_config_at);
     for (size_t i = 0; i < in.len; i++) {
         if (in.ptr[i] < 128 || (i > 0 && in.ptr[i - 1] != '\n')) {
             buf_u8(out, in.ptr[i]);
@@ -59,6 +60,7 @@ static void load(struct span text, bool is_lenient)
                                                (char *[]){"A=1", "B=$(A)", "HOME=/nonexistent", NULL},
                                            .is_lenient = is_lenient,
                                            .protocols = protocol_config_at,
+                                           .backends = auth_backend_config_at,
                                            .queue_types = queue_type_setting};
     struct loader l = {.config = &config, .sources = &sources, .warnings = &warnings, .error = &error};
     if (syntax_parse(&l, "fuzz.conf", text) != RC_OK || loader_finish(&l) != RC_OK) {

@@ -2,11 +2,17 @@
 import base64
 import hashlib
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
 
 import pika
 import pytest
 
+from access_probes import PROBES, PROTOCOLS, Refused
+from auth_service import AuthService
+from http_api import Api, path
 from tenants import Tenant, connect, depth, refusal
 from waiting import wait_until
 from warren import Cluster
@@ -294,3 +300,120 @@ def test_a_new_cluster_starts_with_what_is_configured():
             channel = connection.channel()
             channel.queue_declare("mine", durable=True)
             assert refusal(lambda: channel.queue_declare("yours", durable=True))[0] == 403
+
+
+# ---- A user of every back end on every protocol ----
+
+# The user has the tag "management" and may enter the vhost "/" only. It has each permission on the names that
+# begin with these words. On amq.topic, it may publish and bind with the keys that begin with TOPIC_PREFIX.
+OWN = ("mine", "mqtt-subscription-", "stomp-subscription-")
+PREFIXES = {
+    "configure": OWN,
+    "write": (*OWN, "write-only", "amq.topic"),
+    "read": (*OWN, "read-only", "amq.topic"),
+}
+TOPIC_PREFIX = "mine"
+PATTERNS = {access: f"^({'|'.join(map(re.escape, words))})" for access, words in PREFIXES.items()}
+
+# An action of a probe, a name with which it is allowed, and one with which it is refused.
+ACTIONS = (
+    ("declare", "mine-new", "read-only-new"),
+    ("publish", "write-only", "read-only"),
+    ("consume", "read-only", "write-only"),
+    ("publish_topic", "mine.key", "other.key"),
+    ("bind_topic", "mine.key", "other.key"),
+)
+
+
+@dataclass
+class Login:
+    """What a back end's row gives. guest must still be able to log in."""
+
+    conf: str
+    user: str = "probe"
+    password: str = "secret"
+    stored: str = ""  # What is stored for the user: any of "password" and "permissions".
+
+
+@contextmanager
+def internal():
+    yield Login("", stored="password permissions")
+
+
+@contextmanager
+def http_service(chain, stored="", **account):
+    with AuthService() as service:
+        service.add("guest", password="guest")
+        rights = {"tags": "management", "vhost": "^/$", "topic": f"^{TOPIC_PREFIX}", **PATTERNS}
+        service.add("probe", **(account or rights))
+        yield Login(chain + service.conf(), stored=stored)
+
+
+def http():
+    return http_service("auth_backends.1 = internal\nauth_backends.2 = http\n")
+
+
+def cache():
+    return http_service(
+        "auth_backends.1 = internal\nauth_backends.2 = cache\nauth_cache.cached_backend = http\n"
+    )
+
+
+def stored_password():
+    return http_service("auth_backends.1.authn = internal\nauth_backends.1.authz = http\n", "password")
+
+
+def stored_permissions():
+    """The service would allow everything, but is asked about the password only."""
+    return http_service(
+        "auth_backends.1.authn = http\nauth_backends.1.authz = internal\n", "permissions", tags=""
+    )
+
+
+BACKENDS = [internal, http, cache, stored_password, stored_permissions]
+
+
+@pytest.fixture(scope="module", params=BACKENDS, ids=lambda backend: backend.__name__)
+def prepared(request):
+    with request.param() as login, Cluster(1, login.conf, env=PROTOCOLS) as node:
+        api = Api(node)
+        api.put("vhosts/other")
+        for name in ("mine", "read-only", "write-only"):
+            api.put(path("exchanges", "/", name), {"type": "fanout"})
+            api.put(path("queues", "/", name), {"durable": True})
+            api.put(
+                path("queues", "/", f"{name}-stream"),
+                {"durable": True, "arguments": {"x-queue-type": "stream"}},
+            )
+        if login.stored:
+            password = login.password if "password" in login.stored else "not this one"
+            api.put(path("users", login.user), {"password": password, "tags": "management"})
+        if "permissions" in login.stored:
+            api.put(path("permissions", "/", login.user), PATTERNS)
+            keys = {"exchange": "amq.topic", "write": f"^{TOPIC_PREFIX}", "read": f"^{TOPIC_PREFIX}"}
+            api.put(path("topic-permissions", "/", login.user), keys)
+        yield node, login
+
+
+@pytest.mark.parametrize("probe", PROBES, ids=lambda probe: probe.__name__)
+def test_a_user_of_every_back_end_has_its_rights_and_no_more(prepared, probe):
+    node, login = prepared
+
+    def is_allowed(action=None, name=None, password=login.password, vhost="/"):
+        try:
+            with probe(node, login.user, password, vhost) as client:
+                if action:
+                    getattr(client, action)(name)
+        except Refused:
+            return False
+        return True
+
+    assert is_allowed()
+    with ThreadPoolExecutor(2) as pool:  # Some protocols take seconds to refuse a login.
+        refused = [pool.submit(is_allowed, password="not this one"), pool.submit(is_allowed, vhost="other")]
+        assert [attempt.result() for attempt in refused] == [False, False]
+    actions = [row for row in ACTIONS if hasattr(probe, row[0])]
+    outcomes = {
+        action: (is_allowed(action, own), is_allowed(action, other)) for action, own, other in actions
+    }
+    assert outcomes == {action: (True, False) for action, _, _ in actions}

@@ -30,7 +30,7 @@ def test_a_password_can_come_from_a_variable(box):
 
 @pytest.mark.parametrize("line, cause", [
     ("warren.cluster_secret = $(NOT_SET)", "the environment variable NOT_SET is not set"),
-    ("auth_backends.1 = ldap", "'auth_backends.1' cannot be honoured"),
+    ("auth_backends.1 = amqp", "the value 'amqp' of 'auth_backends.1' is not valid"),
     ("listeners.ssl.default = 5671", "TLS needs a certificate"),
     ("load_definitions = /no/such.json", "cannot read /no/such.json"),
     ("management.tcp.prot = 1", "did you mean 'management.tcp.port'?"),

@@ -105,13 +105,14 @@ static void cancel(void *state, struct auth_query *q)
     }
 }
 
-static void *start(const struct auth_config *config)
+static void *start(const struct auth_config *config, void *shared)
 {
     (void)config;
+    (void)shared;
     struct list *held = mem_alloc(sizeof(*held));
     list_init(held);
     return held;
 }
 
 const struct auth_backend sample_backend = {
-    .name = "sample", .renews = true, .start = start, .stop = free, .check = check, .cancel = cancel};
+    .config.name = "sample", .renews = true, .start = start, .stop = free, .check = check, .cancel = cancel};

@@ -16,6 +16,7 @@ from warren import Cluster, build
 def nodes():
     # One worker, so that a login that blocked it would hold up everything else.
     conf = "warren.workers = 1\nhandshake_timeout = 120000\n"
+    conf += "auth_backends.1 = internal\nauth_backends.2 = sample\n"
     with Cluster(2, conf=conf, env={"WARREN_BUILD": os.path.join(build, "samples")}) as running:
         yield running
 

@@ -1,4 +1,5 @@
 // The pages, in the order of the menu, and the tag that each needs.
+import { AuthBackendsPage } from "./pages/auth_backends.jsx";
 import { ChannelPage, ChannelsPage, ConsumersPage } from "./pages/channels.jsx";
 import { ClusterMapPage } from "./pages/cluster_map.jsx";
 import { ConnectionPage, ConnectionsPage } from "./pages/connections.jsx";
@@ -49,6 +50,7 @@ export const MENU = {
         { id: "vhosts", label: "Virtual hosts", page: VhostsPage, detail: VhostPage },
         { id: "users", label: "Users", tag: "administrator", page: UsersPage },
         { id: "permissions", label: "Permissions", tag: "administrator", page: PermissionsPage },
+        { id: "authentication", label: "Authentication", tag: "monitoring", page: AuthBackendsPage },
         { id: "limits", label: "Limits", page: LimitsPage },
         { id: "definitions", label: "Definitions", tag: "administrator", page: DefinitionsPage },
     ],

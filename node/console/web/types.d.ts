@@ -265,3 +265,21 @@ interface Policy extends Named {
     "priority": number;
     "definition": Table;
 }
+// The row "cache" has the last four numbers, and the others have the rest.
+interface AuthBackend {
+    name: string;
+    node: string;
+    state: string;
+    last_error?: string;
+    last_error_at?: string;
+    waiting: number;
+    allowed: number;
+    denied: number;
+    failed: number;
+    timed_out: number;
+    cached: number;
+    entries: number;
+    bytes: number;
+    bytes_max: number;
+    evictions: number;
+}

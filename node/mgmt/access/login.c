@@ -44,7 +44,8 @@ void mgmt_login(struct mgmt *c, const struct client_peer *peer, struct span name
     const struct login_origin origin = {.connection = connection,
                                         .is_loopback = peer->is_loopback,
                                         .protocol = "http",
-                                        .address = peer->peer_host};
+                                        .address = peer->peer_host,
+                                        .is_http = true};
     struct login *l = mem_alloc(sizeof(*l));
     *l = (struct login){.wait.done = on_answer, .done = done, .ctx = ctx};
     struct auth *auth = session_service_auth(c->config.sessions(c->config.ctx, 0));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about users: passwords, tags and limits.
 #include "node/mgmt/definitions/entry_request.h"
+#include <stdlib.h>
 
 // Sets one field of the user that the first argument names. Takes the value.
 static void put_field(struct mgmt_request *r, enum broker_put how, const char *key, json_t *value,
@@ -59,13 +60,33 @@ static void delete_user(struct mgmt_request *r)
     }
 }
 
+struct authentication {
+    struct login_wait wait;
+    struct mgmt_request *request;
+};
+
+static void on_authenticated(struct login_wait *w, enum login_result result, struct principal *user)
+{
+    struct authentication *a = container_of(w, struct authentication, wait);
+    if (result == LOGIN_OK) {
+        principal_deinit(user);
+        mgmt_ok(a->request, "Success");
+    } else {
+        mgmt_error(a->request, EXIT_DATAERR, "Error: failed to authenticate user \"%s\"", request_arg(a->request, 0));
+    }
+    free(a);
+}
+
 static void authenticate_user(struct mgmt_request *r)
 {
-    struct broker_user user;
-    if (broker_authenticate(r->mgmt->broker, span_str(request_arg(r, 0)), span_str(request_arg(r, 1)), &user)) {
-        mgmt_ok(r, "Success");
-    } else {
-        mgmt_error(r, EXIT_DATAERR, "Error: failed to authenticate user \"%s\"", request_arg(r, 0));
+    struct authentication *a = mem_alloc(sizeof(*a));
+    *a = (struct authentication){.wait.done = on_authenticated, .request = r};
+    const struct login_origin origin = {.connection = "of authenticate_user", .is_loopback = true};
+    struct principal user;
+    const enum login_result result = login_password(mgmt_auth(r->mgmt), &origin, span_str(request_arg(r, 0)),
+                                                    span_str(request_arg(r, 1)), &a->wait, &user);
+    if (result != LOGIN_PENDING) {
+        on_authenticated(&a->wait, result, &user);
     }
 }
 
@@ -139,7 +160,7 @@ static const struct mgmt_op ops[] = {
     {.name = "authenticate_user",
      .run = authenticate_user,
      .usage = "USER PASSWORD",
-     .help = "Checks a user's password."},
+     .help = "Checks a user's password with the back ends in auth_backends."},
     {.name = "delete_user",
      .run = delete_user,
      .usage = "USER",

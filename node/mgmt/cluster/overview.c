@@ -302,7 +302,7 @@ static void whoami(struct mgmt_request *r)
         json_array_append_new(tags, json_text(u->tags[i]));
     }
     mgmt_object(r, json_pack("{s:o, s:o, s:b}", "name", json_span(request_user(r)), "tags", tags,
-                             "is_internal_user", !u || auth_is_internal(u)));
+                             "is_internal_user", !u || !u->grants));
 }
 
 static void cluster_name(struct mgmt_request *r)

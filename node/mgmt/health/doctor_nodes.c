@@ -9,6 +9,7 @@
 enum {
     MEMORY_WARNING_PERCENT = 80,
     DISK_WARNING_FACTOR = 2,  // Times the limit of free space.
+    AUTH_ERROR_RECENT_S = 300,
     DAY_S = 86400,
     CERTIFICATE_WARNING_S = 28 * DAY_S,
 };
@@ -107,6 +108,31 @@ static void check_certificates(struct doctor *d, const char *node, json_t *certi
                           : state);
     }
     json_decref(seen);
+}
+
+static void check_auth_backends(struct doctor *d, const char *node, json_t *backends)
+{
+    for (size_t i = 0; i < json_array_size(backends); i++) {
+        json_t *b = json_array_get(backends, i);
+        const bool is_failing = strcmp(text_at(b, "state"), "failing") == 0;
+        const double ago_s = number_at(b, "failed_s_ago");
+        const bool is_recent = json_object_get(b, "last_error") && ago_s < AUTH_ERROR_RECENT_S;
+        if (!is_failing && !is_recent) {
+            continue;
+        }
+        const struct finding f = {
+            .severity = !is_failing ? SEVERITY_NOTE
+                        : is_recent ? SEVERITY_CRITICAL
+                                    : SEVERITY_WARNING,
+            .check = "auth_backend",
+            .node = node,
+            .advice =
+                "check that its server runs and can be reached from this node, and check its settings; then",
+            .inspect = json_string("warrenctl list_auth_backends")};
+        doctor_report(d, f, "The authentication back end '%s' on %s failed %.0f s ago and has %s since: %s.",
+                      text_at(b, "name"), node, ago_s, is_failing ? "not answered" : "answered",
+                      text_at(b, "last_error"));
+    }
 }
 
 static void check_memory(struct doctor *d, const char *node, json_t *status, bool has_alarm)
@@ -338,6 +364,7 @@ static void check_node(void *ctx, const struct broker_node *n)
                       "The disk of %s has failed again, so its replicas neither vote nor acknowledge.", node);
     }
     check_certificates(d, node, json_object_get(facts, "certificates"));
+    check_auth_backends(d, node, json_object_get(facts, "auth_backends"));
 }
 
 void doctor_check_majority(struct doctor *d)

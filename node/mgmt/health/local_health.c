@@ -6,6 +6,7 @@
 #include "node/alarm/monitor.h"
 #include "node/base/mem.h"
 #include "node/cluster/cluster.h"
+#include "node/mgmt/access/backends.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/walk.h"
 #include "node/net/tls_set.h"
@@ -100,13 +101,14 @@ static void answer(void *ctx)
     struct health *h = ctx;
     struct mgmt_request *r = h->request;
     const struct mgmt_config *c = &r->mgmt->config;
-    mgmt_object(r, json_pack("{s:I, s:I, s:b, s:o, s:o, s:o, s:o, s:o*, s:I}", "wal_stall_ms",
+    mgmt_object(r, json_pack("{s:I, s:I, s:b, s:o, s:o, s:o, s:o, s:o*, s:I, s:o}", "wal_stall_ms",
                              (json_int_t)(wal_thread_age_ns(c->wal) / 1000000), "stream_stall_ms",
                              (json_int_t)(c->stream_stall_ns(c->ctx) / 1000000), "has_failed_disk",
                              c->cluster->is_store_suspect, "certificates", local_certificates(r->mgmt),
                              "damaged_streams", h->damaged.vhosts, "streams_with_losses", h->lost.vhosts,
                              "streams_not_voting", h->not_voting.vhosts, "probe_path", h->stalled_path,
-                             "probe_stall_ms", (json_int_t)h->stalled_ms));
+                             "probe_stall_ms", (json_int_t)h->stalled_ms, "auth_backends",
+                             auth_backends_json(r->mgmt)));
     free(h);
 }
 

@@ -193,22 +193,10 @@ static void step(struct task *t)
 
 // ---- checks; each returns false or NULL after answering ----
 
-static bool check_access(struct mgmt_request *r, enum broker_access access, const char *kind,
-                         struct span name)
-{
-    if (request_user(r).len == 0 ||
-        broker_allowed(r->mgmt->broker, request_caller(r), request_vhost(r), access, name)) {
-        return true;
-    }
-    mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "%s access to %s '%s' refused",
-              access == ACCESS_READ ? "read" : "write", kind, escape_name(name).text);
-    return false;
-}
-
 static const struct broker_queue *find_source(struct mgmt_request *r)
 {
     const struct broker_queue *q = listed_queue(request_vhost(r), request_name(r, 0));
-    q = check_access(r, ACCESS_READ, "queue", q ? q->name : request_name(r, 0)) ? request_queue(r) : NULL;
+    q = request_require(r, ACCESS_READ, "queue", q ? q->name : request_name(r, 0)) ? request_queue(r) : NULL;
     struct broker_result refusal;
     if (q && queue_type_traits(q->type)->has_driver) {
         mgmt_fail(r, RC_INVALID, EXIT_DATAERR, "'%s' is a %s; read it with a consumer", request_arg(r, 0),
@@ -226,7 +214,7 @@ static const struct broker_queue *find_source(struct mgmt_request *r)
 static bool check_removal(struct mgmt_request *r, const struct task *t, bool is_selective)
 {
     const char *target = request_arg(r, 1);
-    if (is_moving(t) && !check_access(r, ACCESS_WRITE, "exchange", span_str("amq.default"))) {
+    if (is_moving(t) && !request_require(r, ACCESS_WRITE, "exchange", span_str("amq.default"))) {
         return false;
     }
     if (!broker_is_at_third_level(r->mgmt->broker)) {

@@ -183,18 +183,17 @@ static bool read_options(json_t *body, struct get *g, struct buf *why)
     return why->len == 0;
 }
 
-// Returns NULL if the caller cannot get messages from it (answered).
+// Returns NULL if the caller cannot get messages from it (answered, or waiting).
 static const struct broker_queue *find_queue(struct mgmt_request *r, struct span name)
 {
     struct broker *b = r->mgmt->broker;
     struct broker_vhost *v = request_vhost(r);
     const struct broker_queue *q = listed_queue(v, name);
     struct broker_result refusal;
-    if (request_user(r).len > 0 &&
-        !broker_allowed(b, request_caller(r), v, ACCESS_READ, q ? q->name : name)) {
-        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused",
-                  escape_name(name).text);
-    } else if (!q) {
+    if (!request_require(r, ACCESS_READ, "queue", q ? q->name : name)) {
+        return NULL;
+    }
+    if (!q) {
         mgmt_fail(r, RC_NOT_FOUND, EXIT_DATAERR, "no queue '%s'", escape_name(name).text);
     } else if (broker_queue_refuses(b, q, 0, &refusal) || broker_queue_refuses_get(b, q, &refusal)) {
         mgmt_fail(r, refusal.code == 404 ? RC_NOT_CONNECTED : RC_CONFLICT, EXIT_UNAVAILABLE, "%s",
@@ -228,7 +227,7 @@ static void get_messages(struct mgmt_request *r)
     struct get options = {.request = r};
     struct buf why = {0};
     struct span name;
-    json_t *body = request_document(r, &why);
+    json_t *body = request_document_kept(r, &why);
     if (body && entry_name(body, "queue", &name, &why) && read_options(body, &options, &why)) {
         const struct broker_queue *q = find_queue(r, name);
         if (q) {

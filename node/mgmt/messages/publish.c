@@ -62,7 +62,9 @@ static void send_message(struct mgmt_request *r, struct client_message *message)
     if (!publication_prepare(sessions, message, &publication, &error) ||
         publisher_publish(p->publisher, &publication, &result, &error) != PUBLISH_OK) {
         const enum rc cause = error.code == 404 ? RC_NOT_FOUND : error.code == 403 ? RC_DENIED : RC_INVALID;
-        mgmt_fail(r, cause, EXIT_DATAERR, "%s", error.text);
+        if (cause != RC_DENIED || !request_must_wait(r)) {
+            mgmt_fail(r, cause, EXIT_DATAERR, "%s", error.text);
+        }
         end(p);
         return;
     }
@@ -107,7 +109,7 @@ static void publish_message(struct mgmt_request *r)
     }
     struct span exchange, key;
     struct buf properties = {0}, payload = {0}, why = {0};
-    json_t *body = request_document(r, &why);
+    json_t *body = request_document_kept(r, &why);
     json_t *given =
         entry_field(body, "properties") ? entry_field(body, "properties") : entry_field(body, "props");
     if (body && entry_name(body, "exchange", &exchange, &why) &&

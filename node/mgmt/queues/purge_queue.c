@@ -94,17 +94,10 @@ static void await_leader(void *arg)
 static void purge_queue(struct mgmt_request *r)
 {
     const struct broker_queue *q = request_queue(r);
-    if (!q) {
+    if (!q || !request_require(r, ACCESS_READ, "queue", q->name) || request_refuses_exclusive(r, q)) {
         return;
     }
-    struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, span_str(request_option(r, "vhost", "/")));
-    const struct span user = request_user(r);
-    if (user.len > 0 && !broker_allowed(r->mgmt->broker, request_caller(r), v, ACCESS_READ, q->name)) {
-        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "read access to queue '%s' refused for user '%s'",
-                  escape_name(q->name).text, escape_name(user).text);
-    } else if (request_refuses_exclusive(r, q)) {
-        return;
-    } else if (q->is_exclusive && !request_has_access(r, MGMT_ADMINISTRATOR)) {
+    if (q->is_exclusive && !request_has_access(r, MGMT_ADMINISTRATOR)) {
         mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE, "queue '%s' is exclusive to a connection",
                   escape_name(q->name).text);
     } else if (queue_type_traits(q->type)->is_log) {

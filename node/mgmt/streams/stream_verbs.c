@@ -102,11 +102,7 @@ static void verb_list_stream_tracking(struct mgmt_request *r)
         return;
     }
     const uint64_t stream = request_stream(r, request_arg(r, 0));
-    if (stream && request_principal(r) &&
-        !broker_allowed(r->mgmt->broker, request_caller(r), request_vhost(r), ACCESS_READ,
-                        span_str(request_arg(r, 0)))) {
-        mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE, "Access refused.");
-    } else if (stream) {
+    if (stream && request_require(r, ACCESS_READ, "queue", span_str(request_arg(r, 0)))) {
         stream_query_tracking(request_streams(r), stream, on_listed_tracking, r);
     }
 }

@@ -93,17 +93,6 @@ void channel_out_done(struct channel *ch)
 
 // ---- helpers for the methods' files -------------------------------------------------------------
 
-bool channel_require(struct channel *ch, enum broker_access access, const char *kind, struct span name,
-                     uint32_t method)
-{
-    struct session_error error;
-    if (session_require(&ch->connection->session, access, kind, name, &error)) {
-        return true;
-    }
-    channel_fail_error(ch, method, &error);
-    return false;
-}
-
 bool channel_queue_name(struct channel *ch, struct span given, uint32_t method, struct span *out)
 {
     if (given.len > 0) {
@@ -257,16 +246,26 @@ static void method(struct channel *ch, const struct amqp_method *m)
 
 // ---- frames -------------------------------------------------------------------------------------
 
-static void process(struct channel *ch, uint8_t type, struct span payload)
+void channel_method(struct channel *ch, struct span payload)
 {
     struct amqp_method m;
+    if (connection_read_method(ch->connection, payload, &m)) {
+        method(ch, &m);
+    }
+    if (ch->pending && ch->pending->awaits_access) {
+        buf_span_bytes(&ch->pending->more, payload);
+    }
+}
+
+static void process(struct channel *ch, uint8_t type, struct span payload)
+{
     switch (ch->content) {
     case CONTENT_NONE:
         if (type != AMQP_FRAME_METHOD) {
             channel_fail(ch, REPLY_UNEXPECTED_FRAME, 0,
                          "expected method frame, got non method frame instead");
-        } else if (connection_read_method(ch->connection, payload, &m)) {
-            method(ch, &m);
+        } else {
+            channel_method(ch, payload);
         }
         break;
     case CONTENT_HEADER:

@@ -93,6 +93,8 @@ struct channel_reply {
 struct operation {
     struct list link;  // amqp09.asked, while a session is to answer.
     struct queue_wait sync;             // operation_sync
+    struct grants_wait access;          // While `awaits_access`. `more` then holds the method frame.
+    bool awaits_access;
     struct publisher_closing *closing;  // Of a channel that ends; NULL once its queues have answered.
     struct channel *channel;
     struct channel_queue *queue;  // Whose session is to answer; NULL: none.
@@ -395,3 +397,11 @@ void channel_tx_settle(struct channel *ch, const struct unacked_entry *e, enum q
 void channel_settle_entries(struct channel *ch, const struct unacked_entry *entries,
                             const enum queue_settle *how, uint32_t count);
 void channel_tx_counts(const struct channel *ch, uint64_t *publishes, uint64_t *acks);
+
+// channel_access.c
+// Call it after a permission check has failed. True: a back end has yet to decide, and the method or the
+// publish is handled again after that, through one of the last two functions.
+MUST_USE bool channel_waits_for_access(struct channel *ch, uint32_t method);
+void channel_end_access_wait(struct operation *op);  // Accepts any operation that has its channel.
+void channel_method(struct channel *ch, struct span payload);
+void channel_publish_again(struct channel *ch);

@@ -247,6 +247,11 @@ static void fence_exchange(struct channel *ch, struct span body)
                             operation_answered, op);
 }
 
+void channel_publish_again(struct channel *ch)
+{
+    complete(ch, body_span(ch), false);
+}
+
 static void wait_for_projection(struct channel *ch, struct span body)
 {
     struct amqp09 *s = channel_service(ch);
@@ -370,6 +375,10 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
     const enum publish_status status = route_message(ch, &in, &m, &route, &error);
     if (status == PUBLISH_NO_EXCHANGE && !is_last_try) {
         fence_exchange(ch, body);
+        return;
+    }
+    if (status == PUBLISH_REFUSED && channel_waits_for_access(ch, PUBLISH)) {
+        keep(ch, body);
         return;
     }
     if (status != PUBLISH_OK) {

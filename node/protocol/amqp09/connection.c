@@ -55,6 +55,7 @@ static const struct session_protocol protocol = {.name = "AMQP 0-9-1",
                                                  .cursor_open = connection_cursor_open,
                                                  .cursor_step = connection_cursor_step,
                                                  .login_done = handshake_login_done,
+                                                 .access_answered = handshake_access_answered,
                                                  .access_changed = access_changed,
                                                  .alarms_changed = alarms_changed};
 
@@ -102,6 +103,7 @@ void connection_destroy(struct connection *c)
     budget_set(c->budget, BUDGET_INPUT, &c->input_charged, 0);
     connection_output_drop(c);
     buf_deinit(&c->client_properties);
+    buf_deinit(&c->awaited_vhost);
     free(c->marks);
     session_deinit(&c->session);
     free(c);

@@ -50,7 +50,7 @@ enum {
     PAUSE_BLOCKED = 2,  // A resource alarm (connection.blocked).
     PAUSE_PARTIAL = 4,  // Too many half-arrived bodies on this worker.
     PAUSE_WAITING = 8,  // Too many frames behind operations of its channels.
-    PAUSE_LOGIN = 16,   // A back end has not yet answered start-ok or update-secret.
+    PAUSE_LOGIN = 16,   // A back end has not yet answered about start-ok, open or update-secret.
 };
 
 // Deliveries in the output, in order, so that queues learn what the socket took. Neighbours of one consumer
@@ -124,6 +124,7 @@ struct connection {
 
     // Set while connection.open waits for a read barrier.
     struct pending_open *pending_open;
+    struct buf awaited_vhost;  // While it waits for a back end.
 
     // Set while a leaving connection waits for the deletion of its exclusive queues.
     struct queue_deletion *deletion;
@@ -243,6 +244,7 @@ void handshake_begin(struct connection *c);  // The header was ours: sends start
 void handshake_method(struct connection *c, const struct amqp_method *m);
 // Answers start-ok or update-secret. It is also the session's `login_done`.
 void handshake_login_done(struct session *session, enum login_result result);
+void handshake_access_answered(struct session *session);
 // Drops the connection after the silent delay (data-plane §1.2).
 void handshake_release(struct connection *c);  // A pending connection.open is no longer answered.
 void handshake_drop(struct connection *c);

@@ -138,7 +138,11 @@ static void answer_update_secret(struct connection *c, enum login_result result)
 {
     struct session_error error = {REPLY_NOT_ALLOWED, "New secret was refused by one of the backends"};
     if (result != LOGIN_OK || !session_refresh(&c->session, &error)) {
-        connection_fail(c, error.code, AMQP_CONNECTION_UPDATE_SECRET_ID, "%s", error.text);
+        if (result == LOGIN_OK && session_must_wait(&c->session)) {
+            connection_set_pause(c, PAUSE_LOGIN, true);
+        } else {
+            connection_fail(c, error.code, AMQP_CONNECTION_UPDATE_SECRET_ID, "%s", error.text);
+        }
         return;
     }
     amqp_send_connection_update_secret_ok(connection_out(c), 0, &(struct amqp_connection_update_secret_ok){});
@@ -213,13 +217,32 @@ static void answer_open(struct connection *c, struct span vhost)
 {
     struct session_error error;
     if (!session_open(&c->session, vhost, &error)) {
-        connection_fail(c, error.code, AMQP_CONNECTION_OPEN_ID, "%s", error.text);
+        if (session_must_wait(&c->session)) {
+            buf_span_bytes(&c->awaited_vhost, vhost);
+            connection_set_pause(c, PAUSE_LOGIN, true);
+        } else {
+            connection_fail(c, error.code, AMQP_CONNECTION_OPEN_ID, "%s", error.text);
+        }
         return;
     }
     c->state = CONNECTION_RUNNING;
     c->state_deadline = UINT64_MAX;
     amqp_send_connection_open_ok(connection_out(c), 0, &(struct amqp_connection_open_ok){});
     connection_out_done(c);
+}
+
+void handshake_access_answered(struct session *session)
+{
+    struct connection *c = container_of(session, struct connection, session);
+    struct buf vhost = c->awaited_vhost;
+    c->awaited_vhost = (struct buf){0};
+    connection_set_pause(c, PAUSE_LOGIN, false);
+    if (c->state == CONNECTION_OPENING) {
+        answer_open(c, buf_span(&vhost));
+    } else if (c->state == CONNECTION_RUNNING) {
+        answer_update_secret(c, LOGIN_OK);
+    }
+    buf_deinit(&vhost);
 }
 
 void handshake_release(struct connection *c)
@@ -250,7 +273,7 @@ static void open(struct connection *c, const struct amqp_connection_open *m)
 {
     struct broker *b = c->service->shared->broker;
     struct broker_vhost *v = broker_vhost_find(b, m->virtual_host);
-    if (v && broker_may_enter(b, session_caller(&c->session), v)) {
+    if (v && (grants_are_asked(c->session.user.grants) || broker_may_enter(b, session_caller(&c->session), v))) {
         answer_open(c, m->virtual_host);
         return;
     }

@@ -36,6 +36,7 @@ void operation_end(struct operation *op)
     if (ch) {
         assert(ch->pending == op);
         ch->pending = NULL;
+        channel_end_access_wait(op);
         operation_unask(op);
         channel_go_on_later(ch);
     }
@@ -44,6 +45,7 @@ void operation_end(struct operation *op)
 
 void operation_abandon(struct operation *op)
 {
+    channel_end_access_wait(op);
     op->channel->pending = NULL;
     op->channel = NULL;
     list_remove(&op->link);

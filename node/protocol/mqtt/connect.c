@@ -43,6 +43,7 @@ static enum login_result log_in(struct mqtt_client *c)
     const bool is_certified = is_nameless && settings->uses_certificate && tls && tls->login_name;
     struct span user = p->user;
     choose_vhost(c, is_certified, &user);
+    session_introduce(&c->session, buf_span(&c->request->vhost), p->client_id);
     if (is_certified) {
         return session_login_certificate(&c->session);
     }

@@ -10,7 +10,7 @@ bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct bro
 {
     uint8_t key[MQTT_TOPIC_BYTES_MAX];
     const struct span exchange = span_str(s->settings.exchange);
-    return v && broker_allowed(s->shared->broker, user, v, ACCESS_WRITE, exchange) &&
+    return v && broker_allowed(s->shared->broker, user, v, ACCESS_WRITE, SUBJECT_EXCHANGE, exchange) &&
            broker_topic_allowed(s->shared->broker, user, v, ACCESS_WRITE, exchange,
                                 mqtt_key_of(topic, MQTT_KEY_PLAIN, key));
 }

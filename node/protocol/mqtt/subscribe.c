@@ -78,13 +78,13 @@ bool mqtt_may_subscribe(struct mqtt_client *c, struct span filter, bool is_direc
     struct broker_vhost *v = session_vhost(&c->session);
     const struct mqtt_name name = queue_name_for(c, filter, is_direct);
     for (enum broker_access access = 0; access < ACCESS_KINDS; access++) {
-        if (!v || !broker_allowed(b, mqtt_caller(c), v, access, span_str(name.text))) {
+        if (!v || !broker_allowed(b, mqtt_caller(c), v, access, SUBJECT_QUEUE, span_str(name.text))) {
             return false;
         }
     }
     const struct span exchange = span_str(c->service->settings.exchange);
     uint8_t key[MQTT_TOPIC_BYTES_MAX];
-    return broker_allowed(b, mqtt_caller(c), v, ACCESS_READ, exchange) &&
+    return broker_allowed(b, mqtt_caller(c), v, ACCESS_READ, SUBJECT_EXCHANGE, exchange) &&
            broker_topic_allowed(b, mqtt_caller(c), v, ACCESS_READ, exchange,
                                 mqtt_key_of(mqtt_filter_unshared(filter), MQTT_KEY_PLAIN, key));
 }

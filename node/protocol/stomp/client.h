@@ -89,7 +89,7 @@ struct stomp_client {
     // The frame that is being handled.
     uint32_t step;  // 0 at first. The rest is up to its handler.
     struct topology_call call;
-    bool is_logging_in;
+    bool is_logging_in, awaits_access;
     struct buf receipt_id;
     bool has_receipt;
     uint64_t published_before;
@@ -137,6 +137,8 @@ static inline bool stomp_is_open(const struct stomp_client *c)
 extern const struct protocol stomp_protocol;
 void stomp_go_on(struct stomp_client *c);  // In the next turn.
 void stomp_turn(void *service);
+// Answers a failed check with an error, unless a back end has yet to decide. Then it sets `awaits_access`.
+void stomp_refuse_or_wait(struct stomp_client *c, const struct session_error *error);
 void stomp_answered(struct topology_call *call, const struct broker_result *r);  // Goes on, or fails.
 
 // ---- timers.c ----

@@ -70,17 +70,15 @@ static void on_full(void *ctx, bool is_full)
     }
 }
 
-static void login_done(struct session *session, enum login_result result)
+static void open_vhost(struct stomp_client *c)
 {
-    struct stomp_client *c = client_of(session);
-    c->is_logging_in = result == LOGIN_PENDING;
-    if (c->is_logging_in || !stomp_is_open(c)) {
-        return;
-    }
-    metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
-    struct session_error error = {.text = "the login was refused; the server's log has the reason"};
-    if (result != LOGIN_OK || !session_open(session, buf_span(&c->vhost), &error)) {
-        stomp_fail(c, "Bad CONNECT", "%s", error.text);
+    struct session *session = &c->session;
+    struct session_error error;
+    if (!session_open(session, buf_span(&c->vhost), &error)) {
+        c->awaits_access = session_must_wait(session);
+        if (!c->awaits_access) {
+            stomp_fail(c, "Bad CONNECT", "%s", error.text);
+        }
         return;
     }
     buf_deinit(&c->vhost);
@@ -97,6 +95,31 @@ static void login_done(struct session *session, enum login_result result)
     buf_deinit(&id);
     c->state = STOMP_RUNNING;
     c->deadline_at = UINT64_MAX;
+    stomp_go_on(c);
+}
+
+static void login_done(struct session *session, enum login_result result)
+{
+    struct stomp_client *c = client_of(session);
+    c->is_logging_in = result == LOGIN_PENDING;
+    if (c->is_logging_in || !stomp_is_open(c)) {
+        return;
+    }
+    metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    if (result == LOGIN_OK) {
+        open_vhost(c);
+    } else {
+        stomp_fail(c, "Bad CONNECT", "the login was refused; the server's log has the reason");
+    }
+}
+
+static void access_answered(struct session *session)
+{
+    struct stomp_client *c = client_of(session);
+    c->awaits_access = false;
+    if (c->state == STOMP_STARTING) {
+        open_vhost(c);
+    }
     stomp_go_on(c);
 }
 
@@ -245,7 +268,7 @@ static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, 
 
 // clang-format off
 #define SESSION(title) \
-    {.name = (title), .describe = describe, .close = close_session, .login_done = login_done, \
+    {.name = (title), .describe = describe, .close = close_session, .login_done = login_done, .access_answered = access_answered, \
      .access_changed = access_changed, .alarms_changed = alarms_changed, .cursor_open = cursor_open, \
      .cursor_step = cursor_step}
 // clang-format on

@@ -24,6 +24,14 @@ void stomp_answered(struct topology_call *call, const struct broker_result *r)
     }
 }
 
+void stomp_refuse_or_wait(struct stomp_client *c, const struct session_error *error)
+{
+    c->awaits_access = session_must_wait(&c->session);
+    if (!c->awaits_access) {
+        stomp_refuse(c, error->code, error->text);
+    }
+}
+
 // ---- one frame ----
 
 static const struct command {
@@ -106,8 +114,8 @@ static bool handle(struct stomp_client *c, struct span bytes)
 
 static bool must_wait(const struct stomp_client *c)
 {
-    return !stomp_is_open(c) || c->is_logging_in || topology_is_waiting(&c->call) || c->starting ||
-           !list_is_empty(&c->ending) || stomp_receipts_are_full(c);
+    return !stomp_is_open(c) || c->is_logging_in || c->awaits_access || topology_is_waiting(&c->call) ||
+           c->starting || !list_is_empty(&c->ending) || stomp_receipts_are_full(c);
 }
 
 // Handles the frame at the front of `rest`. Returns RC_MORE if it is not complete, and RC_PENDING if it

@@ -85,8 +85,8 @@ static bool publish(struct stomp_client *c, const struct client_message *in)
         return false;
     }
     if (status != PUBLISH_OK) {
-        stomp_refuse(c, error.code, error.text);
-        return true;
+        stomp_refuse_or_wait(c, &error);
+        return false;
     }
     if (is_unroutable) {
         metrics_client(c->service->metrics, METRIC_UNROUTABLE_DROPPED, 1);

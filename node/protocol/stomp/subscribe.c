@@ -100,7 +100,7 @@ static void on_lost(struct subscription *base, const struct session_error *why)
     }
 }
 
-// Starts to consume from `queue_name`. Returns NULL if the connection has failed.
+// Starts to consume from `queue_name`. Returns NULL if the connection has failed or `awaits_access`.
 static struct stomp_subscription *start(struct stomp_client *c, const char *prefix, struct span id,
                                         enum stomp_ack ack, struct queue_consume consume)
 {
@@ -120,7 +120,7 @@ static struct stomp_subscription *start(struct stomp_client *c, const char *pref
     const struct broker_queue *q = topology_queue_find(&c->session, buf_span(&c->queue_name), &error);
     if (!q || !subscription_start(&s->base, &c->session, q, &config, &error)) {
         subscription_free(s);
-        stomp_refuse(c, error.code, error.text);
+        stomp_refuse_or_wait(c, &error);
         return NULL;
     }
     map_put_bytes(&c->subscriptions, consume.tag, s);
@@ -194,9 +194,10 @@ static bool may_read(struct stomp_client *c, const struct stomp_destination *d)
     struct session_error error;
     if (!session_require(&c->session, ACCESS_READ, is_exchange ? "exchange" : "queue",
                          is_exchange ? d->exchange : d->key, &error)) {
-        stomp_refuse(c, error.code, error.text);
+        stomp_refuse_or_wait(c, &error);
+        return false;
     }
-    return stomp_is_open(c);
+    return true;
 }
 
 enum { STEP_LOOK, STEP_DECLARE, STEP_BIND, STEP_CONSUME, STEP_STARTED };
@@ -239,8 +240,9 @@ bool stomp_subscribe(struct stomp_client *c, const struct stomp_frame *f)
     }
     struct request r;
     while (c->step < STEP_STARTED && stomp_is_open(c) && !topology_is_waiting(&c->call) &&
-           read_request(c, f, &r)) {
+           !c->awaits_access && read_request(c, f, &r)) {
         take_step(c, f, &r);
+        c->step -= c->awaits_access;
     }
     return false;
 }

@@ -6,6 +6,8 @@
 
 // Without a majority, a command is answered from what this node knows after this time.
 enum { BARRIER_TIMEOUT_MS = 1000 };
+// A command may name thousands of streams. Those that a back end has not decided on by then are refused.
+#define ACCESS_WAIT_NS (60 * NS_PER_S)
 
 static void on_barrier(void *ctx, const struct meta_result *result)
 {
@@ -25,11 +27,25 @@ bool client_barrier_first(struct stream_client *c)
     return true;
 }
 
-bool client_may(struct stream_client *c, enum broker_access access, struct span name)
+bool client_waits_for_access(struct stream_client *c)
+{
+    const bool is_late = c->request.access_until_ns != 0 && client_now(c) >= c->request.access_until_ns;
+    if (is_late || !session_must_wait(&c->session)) {
+        return false;
+    }
+    if (c->request.access_until_ns == 0) {
+        c->request.access_until_ns = client_now(c) + ACCESS_WAIT_NS;
+    }
+    c->wait = CLIENT_WAITS_FOR_ACCESS;
+    return true;
+}
+
+bool client_may(struct stream_client *c, enum broker_access access, enum access_subject subject,
+                struct span name)
 {
     struct broker_vhost *vhost = session_vhost(&c->session);
-    return vhost &&
-           broker_allowed(c->server->config.broker, session_caller(&c->session), vhost, access, name);
+    return vhost && broker_allowed(c->server->config.broker, session_caller(&c->session), vhost, access,
+                                   subject, name);
 }
 
 bool client_require(struct stream_client *c, enum broker_access access, const char *kind, struct span name)
@@ -38,7 +54,9 @@ bool client_require(struct stream_client *c, enum broker_access access, const ch
     if (session_require(&c->session, access, kind, name, &error)) {
         return true;
     }
-    log_warning("connection %s: %s", c->session.name, error.text);
+    if (!client_waits_for_access(c)) {
+        log_warning("connection %s: %s", c->session.name, error.text);
+    }
     return false;
 }
 
@@ -55,7 +73,7 @@ bool client_find_stream(struct stream_client *c, enum broker_access access, stru
     *code = !client_require(c, access, "queue", name) ? STREAM_CODE_ACCESS_REFUSED
             : *stream == 0                            ? STREAM_CODE_NO_STREAM
                                                       : STREAM_CODE_OK;
-    return *code != STREAM_CODE_NO_STREAM || !client_barrier_first(c);
+    return c->wait != CLIENT_WAITS_FOR_ACCESS && (*code != STREAM_CODE_NO_STREAM || !client_barrier_first(c));
 }
 
 void client_drop_stream(struct stream_client *c, uint64_t stream, struct span name)

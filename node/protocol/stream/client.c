@@ -162,7 +162,7 @@ static size_t handle_frames(struct stream_client *c, struct span bytes)
             done = r.pos;
             c->received_frames++;
             c->request.has_barrier = false;
-            c->request.leader_until_ns = 0;
+            c->request.leader_until_ns = c->request.access_until_ns = 0;
         }
     }
     return c->state == CLIENT_REFUSING || c->state == CLIENT_CLOSED ? bytes.len : done;
@@ -351,6 +351,7 @@ static const struct session_protocol SESSION_PROTOCOL = {
     .describe = on_describe,
     .close = on_forced_close,
     .login_done = client_login_done,
+    .access_answered = client_access_answered,
     .access_changed = on_access_changed,
     .alarms_changed = on_alarms_changed,
     .cursor_open = cursor_open,

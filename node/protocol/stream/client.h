@@ -46,6 +46,7 @@ enum client_wait {
     CLIENT_WAITS_NOT,
     CLIENT_WAITS_FOR_ANSWER,    // The command has been started elsewhere.
     CLIENT_WAITS_FOR_BARRIER,   // For a read barrier on the metadata store.
+    CLIENT_WAITS_FOR_ACCESS,    // For a back end to decide on a permission.
     CLIENT_WAITS_FOR_LEADER,    // Metadata: a stream is electing one.
     CLIENT_WAITS_FOR_CAPACITY,  // Publish: too much is unconfirmed.
     CLIENT_WAITS_FOR_ALARM,     // Publish: a resource alarm is in effect.
@@ -58,6 +59,7 @@ struct client_request {
     uint32_t correlation;
     bool has_barrier;            // A read barrier has passed, or failed, since the command arrived.
     uint64_t leader_until_ns;    // When Metadata stops waiting for leaders; 0 before it has waited.
+    uint64_t access_until_ns;    // When it stops waiting for back ends; 0 before it has waited.
     struct stream_query *query;  // What it waits for, if that is a query.
     enum stream_code success;    // Its response code if the broker's operation succeeds.
 };
@@ -138,12 +140,16 @@ bool client_hangup(void *connection, enum hangup how);
 
 // Starts a read barrier, after which the command is handled again. Returns false if there has been one.
 bool client_barrier_first(struct stream_client *c);
-bool client_may(struct stream_client *c, enum broker_access access, struct span name);
-// Like client_may, but it logs a refusal. `kind` is "queue" or "exchange".
+// Call it after a permission check has failed. True: the command is handled again when a back end has
+// decided.
+MUST_USE bool client_waits_for_access(struct stream_client *c);
+bool client_may(struct stream_client *c, enum broker_access access, enum access_subject subject,
+                struct span name);
+// Like client_may, but it logs a refusal, or else makes the command wait. `kind` is "queue" or "exchange".
 bool client_require(struct stream_client *c, enum broker_access access, const char *kind, struct span name);
 // Returns the id of the stream in the connection's vhost, or 0.
 uint64_t client_lookup(struct stream_client *c, struct span name);
-// Checks the permission and finds the stream. Returns false if the command has to wait for a read barrier.
+// Checks the permission and finds the stream. Returns false if the command has to wait.
 // Otherwise `code` is STREAM_CODE_OK, ACCESS_REFUSED or NO_STREAM.
 bool client_find_stream(struct stream_client *c, enum broker_access access, struct span name,
                         uint64_t *stream, enum stream_code *code);
@@ -158,6 +164,7 @@ typedef void client_command_fn(struct stream_client *c, const struct stream_comm
 client_command_fn handle_peer_properties, handle_sasl_handshake, handle_sasl_authenticate, handle_tune,
     handle_open, handle_command_versions;
 void client_login_done(struct session *session, enum login_result result);
+void client_access_answered(struct session *session);
 
 // publishers.c
 client_command_fn handle_declare_publisher, handle_delete_publisher, handle_publish;

@@ -115,7 +115,9 @@ void handle_create(struct stream_client *c, const struct stream_command *command
     if (!stream_name_is_valid(name)) {
         client_respond(c, STREAM_CODE_PRECONDITION_FAILED);
     } else if (!client_require(c, ACCESS_CONFIGURE, "queue", name)) {
-        client_respond(c, STREAM_CODE_ACCESS_REFUSED);
+        if (c->wait != CLIENT_WAITS_FOR_ACCESS) {
+            client_respond(c, STREAM_CODE_ACCESS_REFUSED);
+        }
     } else {
         put_arguments(c, &command->properties, &arguments);
         lend(c, name, client_lookup(c, name) != 0 ? STREAM_CODE_STREAM_EXISTS : STREAM_CODE_OK);
@@ -147,6 +149,9 @@ void handle_delete(struct stream_client *c, const struct stream_command *command
 static void respond_or_wait(struct stream_client *c, struct span name, bool is_started,
                             const struct broker_result *refusal)
 {
+    if (!is_started && refusal->rc == RC_DENIED && client_waits_for_access(c)) {
+        return;
+    }
     lend(c, name, STREAM_CODE_OK);
     if (!is_started) {
         on_done(c, refusal);

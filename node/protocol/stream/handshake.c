@@ -72,11 +72,13 @@ static void answer_new_login(struct stream_client *c, enum login_result result)
         client_refuse(c, STREAM_CODE_CANNOT_CHANGE_USERNAME);
     } else if (result != LOGIN_OK) {
         refuse_login(c, result);
-    } else if (!session_refresh(&c->session, &error)) {
+    } else if (session_refresh(&c->session, &error)) {
+        client_respond(c, STREAM_CODE_OK);
+    } else if (session_must_wait(&c->session)) {
+        c->wait = CLIENT_WAITS_FOR_ANSWER;  // The login itself is done, and is not repeated.
+    } else {
         log_warning("connection %s: %s", c->session.name, error.text);
         client_refuse(c, STREAM_CODE_VHOST_ACCESS);
-    } else {
-        client_respond(c, STREAM_CODE_OK);
     }
 }
 
@@ -116,6 +118,16 @@ void client_login_done(struct session *session, enum login_result result)
     }
 }
 
+void client_access_answered(struct session *session)
+{
+    struct stream_client *c = container_of(session, struct stream_client, session);
+    if (c->wait == CLIENT_WAITS_FOR_ACCESS) {
+        client_resume(c);
+    } else if (c->wait == CLIENT_WAITS_FOR_ANSWER) {
+        client_login_done(session, LOGIN_OK);
+    }
+}
+
 // Clients log in again to renew a secret. The mechanism and the user must stay the same.
 void handle_sasl_authenticate(struct stream_client *c, const struct stream_command *command)
 {
@@ -144,8 +156,10 @@ void handle_open(struct stream_client *c, const struct stream_command *command)
 {
     struct session_error error;
     if (!session_open(&c->session, command->name, &error)) {
-        log_warning("connection %s: %s", c->session.name, error.text);
-        client_refuse(c, STREAM_CODE_VHOST_ACCESS);
+        if (!client_waits_for_access(c)) {
+            log_warning("connection %s: %s", c->session.name, error.text);
+            client_refuse(c, STREAM_CODE_VHOST_ACCESS);
+        }
         return;
     }
     const struct stream_endpoint *own =

@@ -17,7 +17,7 @@ struct answer {
     struct stream_client *client;
     struct buf node_ids;  // uint32_t; the position of an id is the node's reference in the response.
     struct buf nodes, streams;
-    bool lacks_stream, lacks_leader;
+    bool lacks_access, lacks_stream, lacks_leader;
 };
 
 // Returns NO_NODE for a node to which clients should not be sent.
@@ -49,8 +49,10 @@ static void put_stream(struct answer *a, struct span name)
     struct stream_client *c = a->client;
     struct stream_topology topology = {0};
     enum stream_code code = STREAM_CODE_NOT_AVAILABLE;
-    if (!client_may(c, ACCESS_READ, name) && !client_may(c, ACCESS_WRITE, name)) {
+    if (!client_may(c, ACCESS_READ, SUBJECT_QUEUE, name) &&
+        !client_may(c, ACCESS_WRITE, SUBJECT_QUEUE, name)) {
         code = STREAM_CODE_ACCESS_REFUSED;
+        a->lacks_access = true;
     } else if (!stream_topology(c->server->config.streams, client_lookup(c, name), &topology)) {
         code = STREAM_CODE_NO_STREAM;
         a->lacks_stream = true;
@@ -100,7 +102,8 @@ void handle_metadata(struct stream_client *c, const struct stream_command *comma
     for (uint32_t i = 0; i < command->names.count; i++) {
         put_stream(&a, stream_frame_read_string(&r));
     }
-    if (!(a.lacks_stream && client_barrier_first(c)) && !(a.lacks_leader && waits_for_leader(c))) {
+    if (!(a.lacks_access && client_waits_for_access(c)) && !(a.lacks_stream && client_barrier_first(c)) &&
+        !(a.lacks_leader && waits_for_leader(c))) {
         // This response has no code of its own.
         struct buf *out = &c->output.frames;
         const size_t at =
@@ -119,10 +122,10 @@ void handle_metadata(struct stream_client *c, const struct stream_command *comma
 // ---- super streams ----
 
 // Route needs the write permission, and Partitions that or the read permission.
-static bool may_use(struct stream_client *c, struct span name)
+static bool may_use(struct stream_client *c, enum access_subject subject, struct span name)
 {
-    return client_may(c, ACCESS_WRITE, name) ||
-           (c->request.key == STREAM_KEY_PARTITIONS && client_may(c, ACCESS_READ, name));
+    return client_may(c, ACCESS_WRITE, subject, name) ||
+           (c->request.key == STREAM_KEY_PARTITIONS && client_may(c, ACCESS_READ, subject, name));
 }
 
 // `names` holds a struct span for each stream.
@@ -130,9 +133,14 @@ static void respond_streams(struct stream_client *c, struct span super_stream, b
 {
     const struct span *streams = (const struct span *)names->ptr;
     uint32_t count = (uint32_t)(names->len / sizeof(*streams));
-    bool is_allowed = may_use(c, super_stream);
-    for (uint32_t i = 0; i < count && is_allowed; i++) {
-        is_allowed = may_use(c, streams[i]);
+    const bool may_look = may_use(c, SUBJECT_EXCHANGE, super_stream);
+    bool is_allowed = may_look;
+    for (uint32_t i = 0; i < count && may_look; i++) {
+        is_allowed &= may_use(c, SUBJECT_QUEUE, streams[i]);  // A back end is asked about all at once.
+    }
+    if (!is_allowed && client_waits_for_access(c)) {
+        buf_deinit(names);
+        return;
     }
     count = is_allowed ? count : 0;
     const size_t at = client_begin_response(c, !is_allowed ? STREAM_CODE_ACCESS_REFUSED

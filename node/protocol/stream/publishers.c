@@ -262,6 +262,14 @@ void handle_publish(struct stream_client *c, const struct stream_command *comman
 {
     struct reader r = reader_of(command->messages.bytes);
     struct client_publisher *p = map_get(&c->publishers, command->id);
+    // A back end does not announce that it has withdrawn a permission.
+    if (p && grants_are_asked(c->session.user.grants) && !client_require(c, ACCESS_WRITE, "queue", p->name)) {
+        if (c->wait == CLIENT_WAITS_FOR_ACCESS) {
+            return;
+        }
+        client_drop_stream(c, p->stream, p->name);
+        p = NULL;
+    }
     if (!p) {
         reject(c, command, r, command->messages.count, STREAM_CODE_NO_PUBLISHER);
         return;

@@ -123,7 +123,11 @@ void handle_store_offset(struct stream_client *c, const struct stream_command *c
     if (stream == 0 && client_barrier_first(c)) {
         return;
     }
-    const char *problem = !client_may(c, ACCESS_READ, command->name)      ? "the user may not read it"
+    const bool may_read = client_may(c, ACCESS_READ, SUBJECT_QUEUE, command->name);
+    if (!may_read && client_waits_for_access(c)) {
+        return;
+    }
+    const char *problem = !may_read                                       ? "the user may not read it"
                           : stream == 0                                   ? "it does not exist"
                           : command->reference.len > STREAM_REFERENCE_MAX ? "the reference is too long"
                                                                           : NULL;

@@ -198,11 +198,15 @@ static bool is_permitted(struct broker *b, const struct super_stream_request *r,
         return true;
     }
     // These are the permissions that declaring and binding would need.
-    bool is_allowed = broker_allowed(b, r->user, v, ACCESS_CONFIGURE, r->name);
-    for (uint32_t i = 0; i < r->partitions_count && is_allowed; i++) {
-        is_allowed = broker_allowed(b, r->user, v, ACCESS_READ, r->name) &&
-                     broker_allowed(b, r->user, v, ACCESS_CONFIGURE, r->partitions[i].stream) &&
-                     broker_allowed(b, r->user, v, ACCESS_WRITE, r->partitions[i].stream);
+    const bool may_change =
+        broker_allowed(b, r->user, v, ACCESS_CONFIGURE, SUBJECT_EXCHANGE, r->name) &&
+        (r->partitions_count == 0 || broker_allowed(b, r->user, v, ACCESS_READ, SUBJECT_EXCHANGE, r->name));
+    bool is_allowed = may_change;
+    for (uint32_t i = 0; i < r->partitions_count && may_change;
+         i++) {  // A back end is asked about all at once.
+        is_allowed &=
+            broker_allowed(b, r->user, v, ACCESS_CONFIGURE, SUBJECT_QUEUE, r->partitions[i].stream) &&
+            broker_allowed(b, r->user, v, ACCESS_WRITE, SUBJECT_QUEUE, r->partitions[i].stream);
     }
     return is_allowed || refuse(refusal, SUPER_STREAM_REFUSED, "access refused for user '%s'",
                                 escape_name(r->user.name).text);

@@ -363,12 +363,13 @@ bool broker_may_enter(struct broker *b, struct broker_caller user, struct broker
     return !b->is_refusing && !span_equal(user.name, span_str("outsider"));
 }
 bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_vhost *v, enum broker_access access,
-                    struct span name)
+                    enum access_subject subject, struct span name)
 {
+    if (grants_are_asked(user.grants)) {
+        return grants_allow(user.grants, NULL, &(struct access_question){subject, span_str("/"), access, name, {0}});
+    }
     (void)b;
     (void)v;
-    (void)access;
-    (void)name;
     return !span_equal(user.name, span_str("weak"));
 }
 // Default exchange: the queue of that name. "x": all queues. Each once.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Loads configurations from files in a directory of the test's own.
 #pragma once
+#include "node/auth/backend.h"
 #include "node/config/config.h"
 #include "node/protocol/registry.h"
 #include "node/queue/queue_type.h"
@@ -19,8 +20,10 @@ static inline void config_setup(void)
 {
     strcpy(directory, "/tmp/warren-test-conf-XXXXXX");
     ck_assert_ptr_nonnull(mkdtemp(directory));
-    sources = (struct config_sources){
-        .default_dir = directory, .protocols = protocol_config_at, .queue_types = queue_type_setting};
+    sources = (struct config_sources){.default_dir = directory,
+                                      .protocols = protocol_config_at,
+                                      .backends = auth_backend_config_at,
+                                      .queue_types = queue_type_setting};
 }
 
 static inline void done(void)

@@ -25,7 +25,8 @@ static void cancel(void *state, struct auth_query *q)
 }
 
 extern const struct auth_backend internal_backend;
-static const struct auth_backend slow = {.name = "slow", .renews = true, .check = check, .cancel = cancel};
+static const struct auth_backend slow = {
+    .config.name = "slow", .renews = true, .check = check, .cancel = cancel};
 static const struct auth_backend *const backends[] = {&slow, &internal_backend, NULL};
 
 static void setup(void)

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // links: all
 // What RabbitMQ's keys do in Warren: each is implemented, ignored with a warning, or refused.
+#include "node/auth/http_settings.h"
 #include "node/base/log.h"
 #include "node/config/key.h"
 #include "tests/unit/node/config_fixture.h"
@@ -60,7 +61,7 @@ START_TEST(every_key_of_rabbitmqs_schema_has_a_verdict)
     FILE *f = fopen("tests/unit/node/rabbitmq_keys.txt", "r");
     ck_assert_ptr_nonnull(f);
     struct config_sections sections;
-    config_sections_init(&sections, protocol_config_at);
+    config_sections_init(&sections, protocol_config_at, auth_backend_config_at);
     uint32_t count = 0;
     for (char key[256]; fgets(key, sizeof(key), f);) {
         if (key[0] == '#') {
@@ -85,6 +86,34 @@ START_TEST(every_key_of_rabbitmqs_schema_has_a_verdict)
 }
 END_TEST
 
+START_TEST(the_keys_of_a_back_end_count_only_while_a_chain_uses_it)
+{
+    extern const struct auth_backend http_backend;
+    const struct http_settings *http = auth_settings_of(&config, &http_backend);
+    ck_assert_int_eq(load("auth_http.http_method = post\nauth_http.nonsense = 1\n"), RC_OK);
+    ck_assert(!http->is_post && strstr((char *)warnings.ptr, "line 2: 'auth_http.nonsense' has no effect"));
+    accepted("http_dispatch.auth_backends.1 = rabbit_auth_backend_http\nauth_http.http_method = post\n");
+    ck_assert(http->is_post && http->request_timeout_ms == 15000 && http->tls.is_peer_verified);
+    refused("auth_backends.1 = http\nauth_http.user_pth = http://a", "did you mean 'auth_http.user_path'?");
+    refused("auth_backends.1 = http\nauth_http.user_path = a/b",
+            "line 2: the value of 'auth_http.user_path'");
+}
+END_TEST
+
+START_TEST(a_chain_is_ordered_by_number_and_the_cache_stands_for_its_back_ends)
+{
+    accepted("auth_backends.10 = cache\nauth_backends.9.authn = http\nauth_backends.9 = internal\n"
+             "auth_cache.cached_backend.authn = internal\nauth_cache.cached_backend.authz = http\n");
+    enum { INTERNAL, HTTP };
+    const struct config_chain_step wanted[] = {{{HTTP, false}, {INTERNAL, false}},
+                                               {{INTERNAL, true}, {HTTP, true}}};
+    ck_assert_uint_eq(config.auth.http.steps_count, 2);
+    ck_assert_mem_eq(config.auth.clients.steps, wanted, sizeof(wanted));
+    refused("auth_backends.1 = cache\nauth_cache.cached_backend = cache",
+            "line 2: the value 'cache' of 'auth_cache.cached_backend' is not valid");
+}
+END_TEST
+
 START_TEST(a_misspelt_key_gets_a_suggestion)
 {
     refused("hearbeat = 1", "unknown key 'hearbeat'; did you mean 'heartbeat'?");
@@ -97,7 +126,7 @@ END_TEST
 
 START_TEST(a_restriction_that_cannot_be_honoured_stops_the_start)
 {
-    refused("auth_backends.1 = ldap", "line 1: 'auth_backends.1' cannot be honoured");
+    refused("auth_backends.1 = amqp", "line 1: the value 'amqp' of 'auth_backends.1' is not valid");
     refused("auth_mechanisms.1 = RABBIT-CR-DEMO", "PLAIN, AMQPLAIN, ANONYMOUS or EXTERNAL");
     refused("cluster_formation.peer_discovery_backend = consul", "classic_config, dns or k8s");
     refused("listeners.ssl.default = 5671", "line 1: TLS needs a certificate");
@@ -283,6 +312,8 @@ int main(void)
     tcase_set_timeout(t, 120);
     tcase_add_checked_fixture(t, config_setup, config_teardown);
     tcase_add_test(t, every_key_of_rabbitmqs_schema_has_a_verdict);
+    tcase_add_test(t, the_keys_of_a_back_end_count_only_while_a_chain_uses_it);
+    tcase_add_test(t, a_chain_is_ordered_by_number_and_the_cache_stands_for_its_back_ends);
     tcase_add_test(t, a_misspelt_key_gets_a_suggestion);
     tcase_add_test(t, a_restriction_that_cannot_be_honoured_stops_the_start);
     tcase_add_test(t, guest_stays_on_loopback_unless_it_is_released);

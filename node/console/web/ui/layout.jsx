@@ -90,7 +90,7 @@ export const Badges = ({ words }) => (
 
 /** @param {{state: string}} props */
 export function State({ state }) {
-    const isBad = ["down", "minority", "blocked"].includes(state);
+    const isBad = ["down", "failing", "minority", "blocked"].includes(state);
     const isGood = ["running", "active", "leader", "follower", "writer", "replica"].includes(state);
     return <span className={`state ${isGood ? "good" : isBad ? "bad" : "warn"}`}>{state}</span>;
 }

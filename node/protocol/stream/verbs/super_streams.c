@@ -214,6 +214,13 @@ static struct super_stream_request super_stream_request_of(struct mgmt_request *
                                              stream_server_partitions_max(request_protocol(r, "stream"))};
 }
 
+static void refuse_or_wait(struct mgmt_request *r, const struct broker_result *refusal)
+{
+    if (refusal->rc != RC_DENIED || !request_must_wait(r)) {
+        mgmt_broker_done(r, refusal);
+    }
+}
+
 static void verb_add_super_stream(struct mgmt_request *r)
 {
     struct super_stream_request request = super_stream_request_of(r);
@@ -226,7 +233,7 @@ static void verb_add_super_stream(struct mgmt_request *r)
         request.partitions_count = (uint32_t)(partitions.len / sizeof(*request.partitions));
         struct broker_result refusal;
         if (!super_stream_create(r->mgmt->broker, &request, &refusal, on_created, r)) {
-            mgmt_broker_done(r, &refusal);
+            refuse_or_wait(r, &refusal);
         }
     }
     for (uint32_t i = 0; i < request.partitions_count; i++) {
@@ -242,7 +249,7 @@ static void verb_delete_super_stream(struct mgmt_request *r)
     const struct super_stream_request request = super_stream_request_of(r);
     struct broker_result refusal;
     if (!super_stream_delete(r->mgmt->broker, &request, &refusal, on_deleted, r)) {
-        mgmt_broker_done(r, &refusal);
+        refuse_or_wait(r, &refusal);
     }
 }
 
