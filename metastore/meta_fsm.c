@@ -43,6 +43,7 @@ void feed_drop(struct feed *f)
 {
     if (atomic_fetch_sub_explicit(&f->shared_refs, 1, memory_order_acq_rel) == 1) {
         buf_deinit(&f->changes);
+        buf_deinit(&f->origins);
         free(f);
     }
 }

@@ -19,6 +19,7 @@ struct feed {
     bool is_load;    // The whole tree.
     bool is_reset;   // Before that: forget what was told.
     struct buf changes;
+    struct buf origins;  // The commands of this process, in order: u64 index, u32 length, author.
 };
 void feed_drop(struct feed *f);
 

@@ -37,6 +37,7 @@ struct delivery {
     struct feed *feed;
     uint32_t worker;
     size_t at;  // Bytes of the changes that were told.
+    size_t origins_at;  // Bytes of the origins of earlier commands.
 };
 
 static void delivery_free(struct delivery *d)
@@ -44,6 +45,25 @@ static void delivery_free(struct delivery *d)
     list_remove(&d->link);
     feed_drop(d->feed);
     free(d);
+}
+
+static void find_origin(struct delivery *d, struct meta_change *c)
+{
+    const struct buf *origins = &d->feed->origins;
+    c->is_local = false;
+    c->author = span_str("");
+    while (d->worker == 0 && d->origins_at < origins->len) {
+        struct reader r = reader_of(span_of(origins->ptr + d->origins_at, origins->len - d->origins_at));
+        const uint64_t index = reader_u64(&r);
+        const uint32_t len = reader_u32(&r);
+        const struct span author = reader_span(&r, len);
+        if (index >= c->index) {
+            c->is_local = index == c->index;
+            c->author = c->is_local ? author : c->author;
+            return;
+        }
+        d->origins_at = origins->len - reader_left(&r);
+    }
 }
 
 // Tells at most *budget changes. True: all have been told.
@@ -54,6 +74,7 @@ static bool tell_changes(const struct worker *w, struct delivery *d, uint32_t *b
     struct meta_path path;
     struct meta_change change;
     while (*budget > 0 && change_next(&r, &change, &path) == RC_OK) {
+        find_origin(d, &change);
         for (const struct meta_subscriber *s = w->subscribers; s < w->subscribers + w->subscribers_count; s++) {
             if (s->change) {
                 s->change(s->ctx, &change);
@@ -173,6 +194,7 @@ static void on_job(void *ctx, struct meta_job *j)
         m->uncommitted_since = metastore_now(m);
     }
     if (j->feed && (m->is_loaded || j->feed->is_load)) {
+        requests_note_origins(m, &j->results, &j->feed->origins);
         broadcast(m, j->feed);
     }
     if (j->feed && j->feed->is_load) {

@@ -35,6 +35,7 @@ struct meta_command {
     uint32_t ops_count;  // Puts, deletes, requires; what belongs to a put does not count. failed_op
                          // counts like this.
     bool is_invalid;  // Something did not fit (name, depth, payload): the submission is answered RC_INVALID.
+    struct span author;  // Who asks for it, for meta_change. Borrowed until the submission, and never sent.
 };
 void meta_command_init(struct meta_command *c);
 void meta_command_deinit(struct meta_command *c);
@@ -117,6 +118,9 @@ struct meta_change {
     bool is_created;
     struct span payload;  // Of a put; of a deletion the last payload.
     uint64_t version;     // Payload version: rises; from CLUSTER_LEVEL_SECOND on none comes again after a deletion.
+    // On worker 0 only: this process has submitted the command, with this author.
+    bool is_local;
+    struct span author;
 };
 // Called on the worker for every change of a node with a payload, in order; at start-up first once for every
 // node there is (as created), parents before children, then `loaded`. After a snapshot install everything is

@@ -24,6 +24,7 @@ struct request {
     struct meta_result result;
     // Worker 0.
     struct buf bytes;  // COMMAND: the encoded request.
+    struct buf author;
     uint64_t counter;  // Key in metastore.requests.
     uint64_t deadline;
     uint64_t resend_at;
@@ -101,6 +102,7 @@ void requests_turn(struct metastore *m, uint64_t at);  // Deadlines and resends.
 void requests_applied(struct metastore *m,
                       const struct buf *results);  // A job's results, and m->applied has risen.
 void requests_answer(struct metastore *m);         // Tells what has ended.
+void requests_note_origins(struct metastore *m, const struct buf *results, struct buf *origins);
 void requests_on_frame(void *ctx, uint32_t node, enum net_lane lane, const struct frame *f);
 void requests_stamps_begin(struct metastore *m);     // It leads now.
 

@@ -29,6 +29,7 @@ void request_free(struct request *r)
         request_free(list_entry(l, struct request, link));
     }
     buf_deinit(&r->bytes);
+    buf_deinit(&r->author);
     free(r);
 }
 
@@ -89,6 +90,20 @@ static void fences_applied(struct metastore *m)
     while ((r = map_next(&m->requests, &pos, NULL, NULL)) != NULL) {
         if (r->wait_index != 0 && r->wait_index <= m->applied) {
             request_end(r, RC_OK, 0, r->wait_index);
+        }
+    }
+}
+
+// A command that was applied after its deadline has lost its author.
+void requests_note_origins(struct metastore *m, const struct buf *results, struct buf *origins)
+{
+    for (size_t at = 0; at < results->len; at += sizeof(struct tree_result)) {
+        struct tree_result result;
+        memcpy(&result, results->ptr + at, sizeof(result));
+        const struct request *r = map_get(&m->requests, result.ref.counter);
+        if (!result.is_repeat) {
+            buf_u64(origins, result.index);
+            buf_str32(origins, r ? buf_span(&r->author) : span_str(""));
         }
     }
 }
@@ -455,6 +470,7 @@ void metastore_submit(struct metastore *m, uint32_t worker, struct meta_command 
     struct request *r = request_create(m, worker, REQUEST_COMMAND, timeout_ms, done, ctx);
     const struct command_ref ref = {.node = m->config.node_id, .session = m->session, .counter = 0};
     command_encode_request(&r->bytes, &ref, c);
+    buf_span_bytes(&r->author, c->author);
     r->result.rc = c->is_invalid ? RC_INVALID : command_validate(buf_span(&r->bytes));
     meta_command_deinit(c);
     request_hand_over(m, r);

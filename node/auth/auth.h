@@ -102,6 +102,9 @@ struct login_wait {
     // Called once from auth_turn, after LOGIN_PENDING. With LOGIN_OK it takes `*user`.
     void (*done)(struct login_wait *w, enum login_result result, struct principal *user);
     struct login_attempt *attempt;  // NULL unless a login is waiting.
+    // Optional. Hears how each check of credentials ends, before the caller does. `refusal` is NULL after a
+    // success.
+    void (*decided)(struct login_wait *w, struct span name, const char *refusal);
 };
 // Gives up the login, if one is waiting. `done` is not called.
 void login_cancel(struct login_wait *w);

@@ -54,6 +54,9 @@ static enum login_result refuse(const struct login_attempt *l, enum login_result
     log_warning("connection %s: %s login refused: user '%s' - %s%s", l->text, l->how, escape_name(name).text,
                 why, escape_name(span_str(l->reason)).text);
     login_sources_count(&l->auth->sources, l->protocol, l->address, name, false);
+    if (l->wait->decided) {
+        l->wait->decided(l->wait, name, why);
+    }
     return result;
 }
 
@@ -119,6 +122,9 @@ static enum login_result admit(struct login_attempt *l, struct auth_reply *reply
         p->grants = grants_create();
     }
     login_sources_count(&l->auth->sources, l->protocol, l->address, span_str(p->name), true);
+    if (l->wait->decided) {
+        l->wait->decided(l->wait, span_str(p->name), NULL);
+    }
     *user = *p;
     principal_init(p);
     return LOGIN_OK;

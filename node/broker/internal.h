@@ -133,12 +133,17 @@ struct broker {
     uint32_t policy_holds;       // Turns for which later metadata may still wait for them.
     bool has_policy_task;
     struct rng rng;  // For the random exchange types.
+    const struct broker_observer *observer;  // May be NULL.
+    struct buf author;                       // Of broker_act_for.
 };
 
 // projection.c
 struct queue *vhost_queue(struct broker_vhost *v, struct span name);
 struct span copy_span(struct span s);
 void free_span(struct span s);
+
+// observer.c
+bool broker_is_observed(const struct broker *b);
 
 // projection_exchange.c
 void exchanges_init(struct broker_vhost *v);

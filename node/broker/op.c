@@ -12,6 +12,7 @@ struct op_full {
     struct op op;  // First.
     void *strings[OP_STRINGS];
     uint32_t strings_count;
+    struct buf author;
 };
 
 struct op *op_create(struct broker *b, struct broker_vhost *v, struct span user, broker_done_fn *done, void *ctx)
@@ -22,6 +23,7 @@ struct op *op_create(struct broker *b, struct broker_vhost *v, struct span user,
     f->op.done = done;
     f->op.ctx = ctx;
     f->op.user = op_copy(&f->op, user);
+    buf_span_bytes(&f->author, user.len > 0 ? user : buf_span(&b->author));
     return &f->op;
 }
 
@@ -75,6 +77,7 @@ static void finish(void *arg)
         free(f->strings[i]);
     }
     grants_release(f->op.grants);
+    buf_deinit(&f->author);
     free(f->op.vhost);
     free(f);
 }
@@ -153,6 +156,7 @@ static void on_submitted(void *ctx, const struct meta_result *r)
 
 void op_submit(struct op *op, struct meta_command *c)
 {
+    c->author = buf_span(&container_of(op, struct op_full, op)->author);
     metastore_submit(op->broker->config.metastore, op->broker->config.worker, c, SUBMIT_TIMEOUT_MS, on_submitted, op);
     meta_command_deinit(c);
 }

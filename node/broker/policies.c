@@ -13,6 +13,7 @@
 #include "node/base/map_cursor.h"
 #include "node/base/slice.h"
 #include "node/base/turn.h"
+#include "node/broker/observer.h"
 #include "node/broker/rules_internal.h"
 #include "node/queue/policy.h"
 #include <stdlib.h>
@@ -45,7 +46,8 @@ struct policy {
     struct pattern pattern;
     uint32_t targets;
     bool has_warned;
-    uint64_t told;  // The generation of the projection that last told of it.
+    uint64_t told;                // The generation of the projection that last told of it.
+    char *added_by, *retired_by;  // The authors of these changes, if this node made them. Otherwise NULL.
 };
 
 // 0 if the name is unknown.
@@ -89,6 +91,8 @@ static struct policy *policy_create(struct span name, bool is_operator, struct s
 static void policy_free(struct policy *p)
 {
     pattern_deinit(&p->pattern);
+    free(p->added_by);
+    free(p->retired_by);
     warren__policy_record__free_unpacked(p->record, NULL);
     free(p->name);
     free(p);
@@ -188,10 +192,14 @@ const struct broker_policy *broker_queue_policy(const struct broker_queue *q, bo
     return first_match(v, &v->policies.ranked[is_operator], 1u << q->type, q->name);
 }
 
+const struct broker_policy *broker_policy_for_exchange(struct broker_vhost *v, struct span name)
+{
+    return first_match(v, &v->policies.ranked[false], EXCHANGES, name);
+}
+
 const struct broker_policy *broker_exchange_policy(const struct broker_exchange *x)
 {
-    struct broker_vhost *v = container_of(x, struct exchange, pub)->vhost;
-    return first_match(v, &v->policies.ranked[false], EXCHANGES, x->name);
+    return broker_policy_for_exchange(container_of(x, struct exchange, pub)->vhost, x->name);
 }
 
 void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name,
@@ -236,11 +244,13 @@ void policy_told(struct broker_vhost *v, struct span name, bool is_operator, con
     struct policies *all = &v->policies;
     struct policy *old = map_get_bytes(&all->by_name[is_operator], name);
     if (old) {
+        old->retired_by = c->is_local ? mem_strndup(c->author.ptr, c->author.len) : NULL;
         retire(all, old);
     }
     struct policy *p = c->is_deleted ? NULL : policy_create(name, is_operator, c->payload);
     if (p) {
         p->told = v->broker->generation;
+        p->added_by = c->is_local ? mem_strndup(c->author.ptr, c->author.len) : NULL;
         map_put_bytes(&all->by_name[is_operator], name, p);
         list_insert(&all->ranked[is_operator], rank_of(&all->ranked[is_operator], &p->pub), p);
         list_insert(&all->added, all->added.count, p);
@@ -314,6 +324,41 @@ static void start_waiting_pass(struct broker_vhost *v)
     }
 }
 
+// The author of the local change by which this pass gives the queue another policy of a kind, or NULL.
+static const char *author_of_change(struct broker_vhost *v, const struct queue *q, bool is_operator,
+                                    const struct broker_policy *now)
+{
+    const struct policy_pass *pass = v->policies.running;
+    for (uint32_t i = 0; i < pass->added.count; i++) {
+        if (&pass->added.items[i]->pub == now) {
+            return pass->added.items[i]->added_by;
+        }
+    }
+    const struct policy_list *ranking = &v->policies.ranked[is_operator];
+    struct lookup retired = {0};
+    for (const struct broker_policy *old;
+         (old = next_match(v, &pass->retired, &retired, 1u << q->pub.type, q->pub.name));) {
+        if (old->is_operator == is_operator && (!now || rank_of(ranking, old) <= rank_of(ranking, now))) {
+            return container_of(old, struct policy, pub)->retired_by;
+        }
+    }
+    return NULL;
+}
+
+static void tell_observer(struct broker_vhost *v, const struct queue *q)
+{
+    const struct broker_observer *o = v->broker->observer;
+    const struct broker_policy *now[2] = {broker_queue_policy(&q->pub, false),
+                                          broker_queue_policy(&q->pub, true)};
+    for (int kind = 0; kind < 2; kind++) {
+        const char *author = author_of_change(v, q, kind, now[kind]);
+        if (author) {
+            o->policy_applied(o->ctx, span_str(v->name), &q->pub, now[kind] ? now[kind] : now[!kind],
+                              span_str(author));
+        }
+    }
+}
+
 // Returns false if the pass has no object left.
 static bool apply_to_next(struct broker_vhost *v, struct policy_pass *pass)
 {
@@ -325,6 +370,9 @@ static bool apply_to_next(struct broker_vhost *v, struct policy_pass *pass)
     struct queue *q = x ? NULL : map_cursor_next(&pass->queues);
     if (q && queue_needs_settings_here(v->broker, q) && is_touched(v, 1u << q->pub.type, q->pub.name)) {
         queue_settings_changed(v->broker, q);
+    }
+    if (q && broker_is_observed(v->broker) && is_touched(v, 1u << q->pub.type, q->pub.name)) {
+        tell_observer(v, q);
     }
     return x || q;
 }

@@ -5,6 +5,7 @@
 // This file passes each change on to the file of its subject.
 #include "node/broker/record.h"
 #include "node/base/mem.h"
+#include "node/broker/observer.h"
 #include "node/base/turn.h"
 #include <stdlib.h>
 
@@ -86,6 +87,9 @@ static void on_change(void *ctx, const struct meta_change *c)
     const struct meta_path *p = c->path;
     if (is_named(p, 3, 0, BROKER_UNROUTED_ROOT)) {
         return;
+    }
+    if (c->is_local && broker_is_observed(b)) {
+        b->observer->changing(b->observer->ctx, c);
     }
     b->version++;
     if (p->depth > 2 && span_equal(p->names[0], span_str("vhosts"))) {
@@ -228,5 +232,6 @@ void broker_destroy(struct broker *b)
     matcher_deinit(&b->matcher);
     free(b->route);
     buf_deinit(&b->route_topics);
+    buf_deinit(&b->author);
     free(b);
 }

@@ -72,6 +72,13 @@ struct config_log {
     uint32_t rotation_count;
 };
 
+struct config_events {
+    char *vhost;  // Of the event exchange.
+    bool are_annotations;
+    char *trace_directory;  // NULL: "traces" in the data directory.
+    uint64_t trace_file_bytes_max;
+};
+
 // One effective value and where it came from.
 struct config_setting {
     char *key;
@@ -185,6 +192,7 @@ struct node_config {
     bool is_prometheus_per_object;
     bool is_prometheus_authenticated;
     struct config_log log;
+    struct config_events events;
 
     // Where all this came from
     struct config_setting *settings;  // Every effective value, defaults included, sorted by key.

@@ -143,7 +143,8 @@ const struct foreign_key foreign_keys[] = {
             "Warren has no separate metrics collector"),
 
     // Features that Warren does not have
-    IGNORED("shovel|federation|event_exchange|tracing|aws.**", plugin),
+    IGNORED("shovel|federation|aws.**", plugin),
+    IGNORED("tracing.username|password", "a trace reads its messages inside the node, and needs no login"),
     IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),
     IGNORED("session_max_per_connection|link_max_per_session",
             "AMQP 1.0 has fixed limits of 64 sessions and 256 links"),

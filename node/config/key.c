@@ -35,6 +35,7 @@ static const struct config_section after_backends[] = {
     {"Queues", "", 0, .keys = config_queue_keys},
     {"Memory and disk", "", 0, .keys = config_resource_keys},
     {"Logging", "log.", 0, .keys = config_log_keys},
+    {"Events and tracing", "", AT(events), .keys = config_event_keys},
     {"HTTP API and Prometheus", "", 0, .keys = config_operator_keys},
     {NULL, "management.", AT(management), .keys = config_http_keys},
     {NULL, "management.ssl.", AT(management.tls), .keys = config_tls_keys},

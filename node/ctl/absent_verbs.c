@@ -13,9 +13,6 @@ static const struct {
      "It is about encrypted Erlang terms, whose passphrase is in advanced.config. Pass secrets in "
      "variables."},
     {"set_channel_interceptor_priorities", "It orders Erlang modules."},
-    {"trace_on", "Warren does not trace messages, and lacks the plugin rabbitmq_tracing."},
-    {"consume_event_stream",
-     "Warren publishes no internal events, and lacks the plugin rabbitmq_event_exchange."},
     {"shovel_status restart_shovel delete_shovel", "Warren lacks the plugin rabbitmq_shovel."},
     {"federation_status restart_federation_link", "Warren lacks the plugin rabbitmq_federation."},
     {"add_signing_key add_uaa_key", "Warren lacks the plugin rabbitmq_auth_backend_oauth2."},

@@ -332,6 +332,7 @@ json_t *local_verbs_run(struct target *t)
         {"force_standalone_khepri_boot", force_boot},
         {"log_tail", log_tail_run},
         {"log_tail_stream", log_tail_stream_run},
+        {"consume_event_stream", event_stream_run},
         {"report", report_run},
         {"resolve_hostname", resolve_hostname},
         {"list_network_interfaces", list_network_interfaces},

@@ -11,6 +11,7 @@ json_t *plugins_run(struct target *t);          // offline_plugins.c
 json_t *log_tail_run(struct target *t);         // log_tail.c
 json_t *log_tail_stream_run(struct target *t);  // log_tail.c
 json_t *report_run(struct target *t);           // report.c
+json_t *event_stream_run(struct target *t);     // event_stream.c
 
 // dry_run.c. Gives the answer to a command with --dry-run. It sends the node nothing that changes anything.
 json_t *dry_run(struct target *t);

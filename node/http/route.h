@@ -40,6 +40,7 @@ struct http_route {
 extern const struct http_route http_node_routes[], http_access_routes[], http_topology_routes[],
     http_client_routes[], http_health_routes[], http_definition_routes[], http_message_routes[],
     http_login_routes[];
+extern const struct http_route http_event_routes[];
 // The tables of the client protocols, up to a NULL. They are searched after those above.
 extern const struct http_route *const http_protocol_routes[];
 

@@ -4,6 +4,7 @@
 #include "node/base/mem.h"
 #include "node/base/turn.h"
 #include "node/broker/nodes.h"
+#include "node/broker/observer.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/cluster/node_totals.h"
@@ -129,6 +130,20 @@ static bool is_permission_check(struct mgmt_request *r)
     return json_is_true(json_object_get(r->request, "check_permission"));
 }
 
+void request_act(struct mgmt_request *r)
+{
+    if (r->mgmt->broker) {
+        broker_act_for(r->mgmt->broker, request_user(r).len > 0 ? request_user(r) : span_str("rmq-cli"));
+    }
+}
+
+void mgmt_act_no_more(struct mgmt *c)
+{
+    if (c->broker) {
+        broker_act_for(c->broker, span_str(""));
+    }
+}
+
 static void start(struct mgmt_request *r)
 {
     r->resume = start;
@@ -143,11 +158,14 @@ static void start(struct mgmt_request *r)
     }
     r->has_started = true;
     const char *before = turn_doing(r->op->name);
+    struct mgmt *c = r->mgmt;
+    request_act(r);
     if (r->op->run) {
         r->op->run(r);
     } else {
         mgmt_listing_run(r);
     }
+    mgmt_act_no_more(c);
     turn_doing(before);
 }
 

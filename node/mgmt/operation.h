@@ -88,6 +88,10 @@ MUST_USE bool request_must_wait(struct mgmt_request *r);
 // Whether the caller has a permission in the request's vhost. If not, the request has been answered or waits as
 // above. `kind` is "queue" or "exchange".
 MUST_USE bool request_require(struct mgmt_request *r, enum broker_access access, const char *kind, struct span name);
+// Between these two, the events about new operations of the broker name the request's user. An operation's
+// function runs between them.
+void request_act(struct mgmt_request *r);
+void mgmt_act_no_more(struct mgmt *c);
 // Whether the caller has a tag, or a stronger one.
 bool request_has_access(struct mgmt_request *r, enum mgmt_access access);
 // Whether the caller may run this operation in a vhost, which may be NULL for one that is gone. That takes

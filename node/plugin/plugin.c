@@ -62,6 +62,7 @@ static const struct plugin own_plugins[] = {
      .exchange_type = "x-consistent-hash"},
     {"rabbitmq_delayed_message_exchange", "The exchange type x-delayed-message", .is_on_by_default = true,
      .exchange_type = "x-delayed-message"},
+    {.name = "rabbitmq_event_exchange", .description = "Internal events in the exchange amq.rabbitmq.event"},
     {"rabbitmq_management",
      "The HTTP API and the web console",
      {"rabbitmq_management_agent", "rabbitmq_web_dispatch"},
@@ -78,6 +79,7 @@ static const struct plugin own_plugins[] = {
      .is_on_by_default = true},
     {"rabbitmq_random_exchange", "The exchange type x-random", .is_on_by_default = true,
      .exchange_type = "x-random"},
+    {"rabbitmq_tracing", "Traces of messages into files", {"rabbitmq_management"}, .api_path = "traces"},
     {.name = "rabbitmq_web_dispatch", .description = "The HTTP server"},
     {0},
 };

@@ -10,6 +10,7 @@
 #include "node/broker/exchanges.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/cluster_view.h"
+#include "node/mgmt/events/event_status.h"
 #include "node/prometheus/tables.h"
 #include <stdio.h>
 
@@ -146,10 +147,26 @@ bool collect_vhost(void *scrape, struct broker_vhost *v, struct span name)
     return true;
 }
 
+static void add_events(struct scrape *s, struct events *e)
+{
+    struct events_status status;
+    events_status(e, &status);
+    s->node[NODE_EVENTS_PUBLISHED] = status.events.sent;
+    s->node[NODE_EVENTS_DROPPED] = status.events.dropped;
+    s->node[NODE_TRACED] = status.traces.sent;
+    s->node[NODE_TRACED_DROPPED] = status.traces.dropped;
+    for (struct trace *t = NULL; (t = trace_after(e, t));) {
+        s->node[NODE_TRACES] += !t->failure;
+    }
+}
+
 void collect_node(struct scrape *s)
 {
     add_identity(s);
     add_resources(s);
     collect_auth(s);
+    if (mgmt_events(s->mgmt)) {
+        add_events(s, mgmt_events(s->mgmt));
+    }
     add_wal(s, s->mgmt->config.wal);
 }

@@ -64,6 +64,15 @@ static const struct series all[] = {
           "The worker's part of the memory watermark for that kind."),
     COUNTER("warren_log_lines_dropped_total", NODE, NODE_LOG_LINES_DROPPED, "node_metrics",
             "Log lines that were lost because the output was too slow."),
+    COUNTER("warren_events_published_total", NODE, NODE_EVENTS_PUBLISHED, "node_metrics",
+            "Internal events that were routed to a queue."),
+    COUNTER("warren_events_dropped_total", NODE, NODE_EVENTS_DROPPED, "node_metrics",
+            "Internal events that a bound queue did not get."),
+    GAUGE("warren_traces", NODE, NODE_TRACES, "node_metrics", "Traces that run on this node."),
+    COUNTER("warren_traced_messages_total", NODE, NODE_TRACED, "node_metrics",
+            "Copies of messages that traces have routed or written."),
+    COUNTER("warren_traced_messages_dropped_total", NODE, NODE_TRACED_DROPPED, "node_metrics",
+            "Copies of messages that traces have dropped."),
 
     // The disk
     {"warren_wal_sync_seconds", "histogram", TABLE_SYNC_BUCKETS, 0, "node_persister_metrics",

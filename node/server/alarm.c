@@ -34,6 +34,7 @@ static void tell_workers(struct node *n)
 static void update_own(struct node *n)
 {
     const uint32_t bits = n->monitor_bits | (n->is_short ? (uint32_t)ALARM_DISK : 0);
+    events_alarms_changed(n->workers[0].sessions, n->alarms.own, bits);
     if (alarms_set_own(&n->alarms, bits)) {
         tell_workers(n);
     }

@@ -83,6 +83,7 @@ void maintenance_set(void *ctx, bool is_on, void (*done)(void *arg, enum rc rc, 
     m->left = 0;
     if (is_on != m->is_on) {
         m->is_on = is_on;
+        events_maintenance_changed(n->workers[0].sessions, is_on);
         m->working = n->workers_count;
         log_notice("maintenance mode: %s",
                    is_on ? "closing listeners, handing over what this node leads" : "taking clients again");

@@ -438,6 +438,7 @@ static enum rc open_data(struct node *n, struct buf *error)
         return RC_INVALID;
     }
     n->workers_count = n->config.workers;
+    n->events = node_events_create(n);
     cluster_link_init(n);
     TRY(with_room(n, open_disk, error));
     if (n->app.is_stopped) {

@@ -24,6 +24,7 @@
 #include "node/net/tls_set.h"
 #include "node/server/boot_definitions.h"
 #include "node/server/app.h"
+#include "node/server/events.h"
 #include "node/server/executor.h"
 #include "node/server/leader_log.h"
 #include "node/server/listeners.h"
@@ -99,6 +100,7 @@ struct node {
     struct node_drivers drivers;
     struct session_quotas *quotas;
     struct auth_node *auth;
+    struct events *events;
     struct net_share *share;        // All workers' way to `peers`.
     struct http_thread *http;
     _Atomic(struct http_thread *) shared_http;  // The same, once its loop runs. Sequentially consistent.

@@ -310,6 +310,7 @@ void node_worker_attach(struct node_worker *w)
     w->sockets = socket_pool_create(worker_loop(w->worker), env_system_clock());
     socket_pool_follow_budget(w->sockets, &w->budget);
     make_sessions(w);
+    events_attach(n->events, w->sessions);
     queue_hooks_attach(w);
     protocols_attach(w);
     alarm_attach(w);
@@ -414,6 +415,7 @@ uint64_t node_worker_turn(void *ctx)
             w->level = level_of_cluster(w);
             queue_service_nodes_changed(w->queues);
         }
+        events_turn(n->events, w->number);
         queue_service_turn(w->queues);
         next = earlier(next, broker_turn(w->broker));
         turn_doing("streams");
@@ -454,6 +456,7 @@ uint64_t node_worker_turn(void *ctx)
     if (w->host) {
         next = earlier(next, queue_drivers_next(w->queues));
         next = earlier(next, protocols_next(w));
+        next = earlier(next, events_next(n->events, w->number));
         host_forget_time(w->host);
     }
     return next;

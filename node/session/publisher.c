@@ -92,6 +92,9 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
         p->config.confirmed ? confirms_add(&p->confirms, route->shared ? 1 : route->count) : 0;
     if (p->config.user.name.len > 0) {
         count_message(p, m, route->count + route->replies);
+        if (p->service->observer.is_tracing) {
+            p->service->observer.published(p->service->observer.ctx, &p->config, route, m);
+        }
     }
     if (route->replies > 0) {
         replies_send(p->service, p->config.vhost, m);

@@ -19,6 +19,9 @@ struct publisher_config {
     // The name is copied and the grants are held. The broker itself may also publish to internal exchanges.
     struct broker_caller user;
     enum metrics_protocol protocol;  // Under which a user's messages are counted. The broker's own are not.
+    // Where a traced message comes from. The session may be NULL, and must otherwise outlive the publishes.
+    const struct session *session;
+    uint16_t channel;
     // The message `number` has reached all its queues, or one of them refused it or lost touch with this node
     // (is_rejected). A queue that is deleted meanwhile counts as reached, and a message without a queue is
     // confirmed too. The callback may publish and may destroy the publisher. NULL: nothing is confirmed.

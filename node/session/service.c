@@ -67,6 +67,11 @@ struct auth *session_service_auth(const struct session_service *s)
     return s->auth;
 }
 
+struct session_observer *session_service_observer(struct session_service *s)
+{
+    return &s->observer;
+}
+
 bool session_service_has_level(const struct session_service *s, enum cluster_level level)
 {
     return !s->config.level || s->config.level(s->config.ctx) >= level;

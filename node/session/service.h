@@ -2,6 +2,7 @@
 // The session service as the files of node/session see it. Owner thread: the worker's.
 #pragma once
 #include "node/session/courier.h"
+#include "node/session/observer.h"
 #include "node/session/publisher_shared.h"
 #include "node/session/relay.h"
 
@@ -32,7 +33,8 @@ struct session_service {
     uint32_t own_queues_count;  // Queue sessions that belong to one publisher.
 
     struct courier courier;
-    struct session_relay relay;  // Zeroed unless it was set.
+    struct session_relay relay;        // Zeroed unless it was set.
+    struct session_observer observer;  // Likewise.
     struct replies replies;
     uint64_t report_at, report_not_before;  // When quotas_report is due, and how early it may be.
 

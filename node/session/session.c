@@ -28,11 +28,35 @@ static void on_access_answered(struct grants_wait *w)
     session->protocol->access_answered(session);
 }
 
+static void observe_login(struct login_wait *w, struct span name, const char *refusal)
+{
+    const struct session *session = container_of(w, struct session, login);
+    if (session->observer->login) {
+        session->observer->login(session->observer->ctx, session, name, refusal);
+    }
+}
+
+static void observe_connection(const struct session *session, bool is_open)
+{
+    if (session->observer->connection) {
+        session->observer->connection(session->observer->ctx, session, is_open);
+    }
+}
+
+static void observe_channel(const struct session *session, uint16_t number, bool is_open)
+{
+    if (session->observer->channel) {
+        session->observer->channel(session->observer->ctx, session, number, is_open);
+    }
+}
+
 void session_init(struct session *session, struct session_service *s, const struct session_protocol *protocol,
                   const struct client_peer *peer)
 {
     *session = (struct session){.service = s,
                                 .protocol = protocol,
+                                .observer = &s->observer,
+                                .login.decided = observe_login,
                                 .id = ++s->ids,
                                 .peer = *peer,
                                 .connected_at_ms = clock_wall_ms(s->config.clock),
@@ -56,6 +80,7 @@ void session_end(struct session *session)
     grants_wait_cancel(&session->access);
     timer_cancel(&session->service->expiries, &session->expiry);
     if (session->is_open) {
+        observe_connection(session, false);
         const struct broker_vhost *v = session_vhost(session);
         quota_give(session->service, QUOTA_VHOST_CONNECTIONS, session->vhost_name,
                    v ? broker_vhost_info(v)->max_connections : 0);
@@ -136,6 +161,7 @@ bool session_open(struct session *session, struct span vhost, struct session_err
         history_count_bytes(&session->history->bytes, SERIES_TOTAL, d, session->bytes.totals[d]);
     }
     session->is_open = true;
+    observe_connection(session, true);
     log_info("connection %s: user '%s' authenticated and granted access to vhost '%.*s'", session->name,
              session->user.name, SPAN_TEXT(vhost));
     return true;
@@ -184,7 +210,7 @@ void session_recheck(struct session *session)
 
 // ---- channels -----------------------------------------------------------------------------------
 
-bool session_channel_add(struct session *session, struct session_error *error)
+bool session_channel_add(struct session *session, uint16_t number, struct session_error *error)
 {
     struct session_service *s = session->service;
     if (!quota_take(s, QUOTA_USER_CHANNELS, session->user_name, session->user.max_channels)) {
@@ -203,10 +229,11 @@ bool session_channel_add(struct session *session, struct session_error *error)
     }
     session->channels++;
     metrics_churn(METRIC_CHANNEL_CREATED);
+    observe_channel(session, number, true);
     return true;
 }
 
-void session_channel_remove(struct session *session)
+void session_channel_remove(struct session *session, uint16_t number)
 {
     assert(session->channels > 0);
     struct session_service *s = session->service;
@@ -216,6 +243,7 @@ void session_channel_remove(struct session *session)
     }
     session->channels--;
     metrics_churn(METRIC_CHANNEL_CLOSED);
+    observe_channel(session, number, false);
 }
 
 // ---- permissions --------------------------------------------------------------------------------

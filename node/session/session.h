@@ -21,6 +21,7 @@
 struct frame;
 struct net;
 struct session;
+struct session_observer;
 struct session_service;
 
 // The arguments for "%.*s".
@@ -156,8 +157,9 @@ struct session {
     struct list link;  // session_service.sessions
     struct session_service *service;
     const struct session_protocol *protocol;
-    uint64_t id;     // Unique in the worker, never 0.
-    char name[160];  // "peer:port -> host:port"
+    const struct session_observer *observer;  // The service's (observer.h).
+    uint64_t id;                              // Unique in the worker, never 0.
+    char name[160];                           // "peer:port -> host:port"
     struct client_peer peer;
     int64_t connected_at_ms;  // Since 1970.
     const char *mechanism;    // "" before the login.
@@ -183,6 +185,7 @@ struct session {
 void session_init(struct session *session, struct session_service *s, const struct session_protocol *protocol,
                   const struct client_peer *peer);
 // The client has closed the connection: it is no longer listed or counted. session_deinit includes this.
+// The protocol's `describe` must still work.
 void session_end(struct session *session);
 void session_deinit(struct session *session);
 
@@ -221,8 +224,8 @@ MUST_USE bool session_refresh(struct session *session, struct session_error *err
 struct broker_vhost *session_vhost(struct session *session);
 
 // Counts a channel against the user's and the node's limits; false if one of them is reached.
-MUST_USE bool session_channel_add(struct session *session, struct session_error *error);
-void session_channel_remove(struct session *session);
+MUST_USE bool session_channel_add(struct session *session, uint16_t number, struct session_error *error);
+void session_channel_remove(struct session *session, uint16_t number);
 
 // Writes to the audit log that the session's user did `what` (such as "deleted queue") to `name`.
 void session_audit(const struct session *session, const char *what, struct span name);

@@ -15,6 +15,18 @@ static void count(struct subscription *s, enum metrics_flow event, uint64_t n)
     history_vhost_count(s->session->history, event, n);
 }
 
+static void observe(const struct subscription *s, bool is_open)
+{
+    session_observe_consumer(&(struct observed_consumer){.session = s->session,
+                                                         .queue = s->queue_name,
+                                                         .tag = s->tag,
+                                                         .arguments = s->arguments,
+                                                         .prefetch = s->prefetch,
+                                                         .is_ack_required = !s->is_no_ack,
+                                                         .is_exclusive = s->is_exclusive},
+                             is_open);
+}
+
 static void lose(struct subscription *s, const struct session_error *why)
 {
     if (!s->is_lost) {
@@ -33,6 +45,7 @@ static bool tell_started(struct subscription *s)
         return true;
     }
     s->is_started = true;
+    observe(s, true);
     starting = s;
     s->callbacks->started(s);
     return starting == s;
@@ -52,6 +65,7 @@ static void on_deliver(void *ctx, struct queue_session *queue, uint32_t consumer
         if (m->acquired_count > 0 || m->was_delivered) {
             count(s, METRIC_REDELIVER, 1);
         }
+        session_observe_delivery(s->session, 0, s->queue_name, m);
         s->callbacks->deliver(s, m);
     }
 }
@@ -173,6 +187,9 @@ bool subscription_end(struct subscription *s, struct queue_wait *w)
     }
     if (starting == s) {
         starting = NULL;
+    }
+    if (s->is_started) {
+        observe(s, false);
     }
     metrics_client(s->protocol, METRIC_CONSUMERS, -1);
     free((void *)s->queue_name.ptr);

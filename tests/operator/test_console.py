@@ -19,7 +19,7 @@ from warren import Cluster
 MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "connections", "channels", "consumers",
          "super-streams", "stream-publishers", "stream-consumers",
-         "vhosts", "users", "permissions", "limits", "definitions"]
+         "vhosts", "users", "permissions", "limits", "tracing", "definitions"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
 
@@ -491,3 +491,23 @@ def test_the_console_is_served_under_a_prefix(page):
         page.see("Overview", "h1")
         page.driver.get(page.origin)
         page.see("guest", "nav")
+
+
+def test_traces_are_started_watched_and_stopped(cluster, api, page):
+    cluster.ctl("n1", "enable", "rabbitmq_tracing", "rabbitmq_event_exchange")
+    page.open("tracing")
+    page.see("No queue is bound to amq.rabbitmq.event.")
+    page.act("Start trace", format="text", refusal="needs a name")
+    page.act("Start trace", node="n1@localhost", vhost="/", format="json", name=MARKUP, user="guest")
+    page.act("Start trace", node="n2@localhost", vhost="/", routing_key="eu.#")
+    api.publish("nowhere", "traced")
+    page.see(f"{MARKUP}.log")
+    page.see("eu.#")
+    wait_until(lambda: [trace["traced"] for trace in api.get("traces")] == [1], "the copy")
+    page.act("Stop", row("amq.rabbitmq.trace"))
+    page.miss("eu.#")
+    page.act("Stop")
+    page.see("No messages are traced.")
+    page.act("Delete")
+    page.see("There are none.")
+    cluster.ctl("n1", "disable", "rabbitmq_tracing", "rabbitmq_event_exchange")

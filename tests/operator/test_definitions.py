@@ -192,7 +192,7 @@ WRONG = [
     ({"users": [{"name": "u", "password": "p", "hashing_algorithm": "rot13"}]}, "rot13"),
     ({"users": [{"password": "p"}]}, "'name' is missing"),
     ({"users": [5]}, "users[1]: it must be an object"),
-    ({"vhosts": [{"name": "v", "tracing": True}]}, "tracing"),
+    ({"vhosts": [{"name": "v", "tracing": "sometimes"}]}, "tracing"),
     (
         {"permissions": [{**V, "user": "nobody", "configure": "", "write": "", "read": ""}]},
         "the user is neither",

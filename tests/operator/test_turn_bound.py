@@ -80,6 +80,12 @@ update_vhost_metadata / --default-queue-type quorum
 set_vhost_tags / large
 enable_vhost_deletion_protection /
 disable_vhost_deletion_protection /
+trace_on -p other
+trace_off -p other
+? start_trace none
+? stop_trace none
+? delete_trace_file none.log
+consume_event_stream --duration 0
 delete_vhost other
 set_vhost_limits '{"max-queues": 1000000}'
 clear_vhost_limits

@@ -14,6 +14,7 @@ import { QueuePage } from "./pages/queue.jsx";
 import { QueuesPage } from "./pages/queues.jsx";
 import { StreamConsumersPage, StreamPublishersPage } from "./pages/stream_clients.jsx";
 import { SuperStreamPage, SuperStreamsPage } from "./pages/super_streams.jsx";
+import { TracingPage } from "./pages/tracing.jsx";
 import { UsersPage } from "./pages/users.jsx";
 import { VhostPage, VhostsPage } from "./pages/vhosts.jsx";
 
@@ -52,6 +53,7 @@ export const MENU = {
         { id: "permissions", label: "Permissions", tag: "administrator", page: PermissionsPage },
         { id: "authentication", label: "Authentication", tag: "monitoring", page: AuthBackendsPage },
         { id: "limits", label: "Limits", page: LimitsPage },
+        { id: "tracing", label: "Events and tracing", tag: "monitoring", page: TracingPage },
         { id: "definitions", label: "Definitions", tag: "administrator", page: DefinitionsPage },
     ],
 };

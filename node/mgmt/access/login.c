@@ -2,6 +2,7 @@
 // Logging in to a front end, by the same rules as clients.
 #include "node/base/mem.h"
 #include "node/base/metrics.h"
+#include "node/event/events.h"
 #include "node/mgmt/internal.h"
 #include "node/session/session.h"
 #include <stdio.h>
@@ -9,9 +10,20 @@
 
 struct login {
     struct login_wait wait;
+    struct session_service *sessions;
+    struct client_peer peer;
     mgmt_login_fn *done;
     void *ctx;
 };
+
+// Every request logs in, so a success is no event.
+static void on_decided(struct login_wait *w, struct span name, const char *refusal)
+{
+    const struct login *l = container_of(w, struct login, wait);
+    if (refusal) {
+        events_http_login_refused(l->sessions, &l->peer, name, refusal);
+    }
+}
 
 static void on_answer(struct login_wait *w, enum login_result result, struct principal *principal)
 {
@@ -48,6 +60,9 @@ void mgmt_login(struct mgmt *c, const struct client_peer *peer, struct span name
                                         .is_http = true};
     struct login *l = mem_alloc(sizeof(*l));
     *l = (struct login){.wait.done = on_answer, .done = done, .ctx = ctx};
+    l->wait.decided = on_decided;
+    l->sessions = c->config.sessions(c->config.ctx, 0);
+    l->peer = *peer;
     struct auth *auth = session_service_auth(c->config.sessions(c->config.ctx, 0));
     struct principal principal;
     const enum login_result result = login_password(auth, &origin, name, password, &l->wait, &principal);

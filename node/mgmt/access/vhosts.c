@@ -2,6 +2,7 @@
 // Verbs about virtual hosts and their limits.
 #include "node/broker/nodes.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/events/event_status.h"
 #include "node/mgmt/history/vhost_totals.h"
 #include "node/mgmt/parse.h"
 
@@ -120,8 +121,9 @@ static void vhost_rows(struct mgmt_rows *out, struct broker_vhost *v, struct spa
     if (mgmt_rows_wants(out, "cluster_state")) {
         broker_node_each(states.mgmt->broker, add_node_state, &states);
     }
-    json_t *row = json_pack("{s:b, s:b, s:o}", "protected_from_deletion", false, "tracing", false,
-                            "cluster_state", states.object);
+    json_t *row =
+        json_pack("{s:b, s:b, s:o}", "protected_from_deletion", false, "tracing",
+                  trace_find(mgmt_events(states.mgmt), name, "") != NULL, "cluster_state", states.object);
     json_object_update_new(row, entry_of_vhost(v));
     json_object_update(row, json_object_get(row, "metadata"));
     json_t *totals = json_object_get(out->request->request, "context");

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Verbs that scripts for RabbitMQ call, about states that Warren never gets into: a vhost that has failed, a
-// mirrored queue, a message trace. Each gives the answer that RabbitMQ gives when there is nothing to do.
+// Verbs that scripts for RabbitMQ call, about states that Warren never gets into: a vhost that has failed, or
+// a mirrored queue. Each gives the answer that RabbitMQ gives when there is nothing to do.
 #include "node/mgmt/listing.h"
 
 static void restart_vhost(struct mgmt_request *r)
@@ -13,12 +13,6 @@ static void restart_vhost(struct mgmt_request *r)
 static void reconcile_vhosts(struct mgmt_request *r)
 {
     mgmt_ok(r, "All virtual hosts are running on every node that is up");
-}
-
-static void trace_off(struct mgmt_request *r)
-{
-    mgmt_answer(r, json_pack("{s:i, s:s, s:o}", "exit", EXIT_OK, "result", "ok", "message",
-                             json_sprintf("Trace disabled for vhost %s", request_option(r, "vhost", "/"))));
 }
 
 static void no_mirroring(struct mgmt_request *r)
@@ -50,11 +44,6 @@ static const struct mgmt_op ops[] = {
     {.name = "reconcile_vhosts",
      .run = reconcile_vhosts,
      .help = "Succeeds on any running node, since every node has every vhost."},
-    {.name = "trace_off",
-     .run = trace_off,
-     .help = "Succeeds if the vhost exists, since messages are never traced.",
-     .banner = "Stopping tracing for vhost \"{vhost}\" ...",
-     .flags = MGMT_IN_VHOST},
     {.name = "check_if_cluster_has_classic_queue_mirroring_policy",
      .run = no_mirroring,
      .help = "Succeeds, since a policy with the keys of mirroring is refused, and an import drops them.",

@@ -170,6 +170,7 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
         const bool is_default = json_is_string(json_object_get(entry, "name")) && name[0] == '\0';
         *is_skipped = is_default || strncmp(name, "amq.", 4) == 0;
         const bool is_built_in = is_default || strcmp(name, "amq.rabbitmq.log") == 0 ||
+                                 strcmp(name, "amq.rabbitmq.event") == 0 ||
                                  broker_is_predeclared(span_str(name), &type);
         return *is_skipped && !is_built_in ? "skipped, because names that start with 'amq.' are reserved"
                                            : NULL;

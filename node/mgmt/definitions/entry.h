@@ -29,6 +29,7 @@ json_t *entry_global_parameters(struct broker *b);
 // What to do with an entry.
 struct entry_put {
     struct broker *broker;
+    struct events *events;      // For the field "tracing" of a vhost. Needed unless `done` is NULL.
     enum broker_put how;        // For users and vhosts.
     struct broker_caller user;  // Whose permissions apply to exchanges, queues and bindings.
     bool is_import;             // The entry is part of a document, and does not count as a use of its queue.

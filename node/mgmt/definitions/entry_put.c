@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checking entries and writing them to the broker (entry.h).
+#include "node/base/mem.h"
 #include "node/broker/parameters.h"
 #include "node/broker/rules.h"
+#include "node/event/tracing.h"
 #include "node/mgmt/definitions/entry.h"
 #include <errno.h>
 #include <openssl/evp.h>
@@ -150,16 +152,41 @@ static bool read_metadata(json_t *from, struct broker_vhost_info *info, struct e
               (entry_field(from, "default_queue_type") ? VHOST_QUEUE_TYPE : 0) |
               (entry_field(from, "tags") ? VHOST_TAGS : 0) |
               (entry_field(from, "protected_from_deletion") ? VHOST_PROTECTION : 0);
-    bool is_tracing = false;
-    const bool ok = entry_text(from, "description", &info->description, why) &&
-                    entry_text(from, "default_queue_type", &info->default_queue_type, why) &&
-                    entry_tags(from, "tags", tags, why) &&
-                    entry_flag(from, "protected_from_deletion", &info->is_protected, why) &&
-                    entry_flag(from, "tracing", &is_tracing, why);
-    if (ok && is_tracing) {
-        buf_printf(why, "'tracing' must be false: Warren does not trace messages");
+    return entry_text(from, "description", &info->description, why) &&
+           entry_text(from, "default_queue_type", &info->default_queue_type, why) &&
+           entry_tags(from, "tags", tags, why) &&
+           entry_flag(from, "protected_from_deletion", &info->is_protected, why);
+}
+
+// The firehose of this node is switched once the vhost exists.
+struct tracing_switch {
+    struct entry_put put;
+    struct broker_result result;
+    bool is_on;
+    char vhost[META_NAME_MAX + 1];
+};
+
+static void on_switched(void *ctx)
+{
+    struct tracing_switch *s = ctx;
+    s->put.done(s->put.ctx, &s->result);
+    free(s);
+}
+
+static void switch_tracing(void *ctx, const struct broker_result *r)
+{
+    struct tracing_switch *s = ctx;
+    s->result = *r;
+    struct trace *running = trace_find(s->put.events, span_str(s->vhost), "");
+    if (r->rc != RC_OK || s->is_on == (running != NULL) ||
+        !broker_vhost_find(s->put.broker, span_str(s->vhost))) {
+        on_switched(s);
+    } else if (running) {
+        trace_stop(running, on_switched, s);
+    } else {
+        const struct trace_options all = {s->vhost, "", "", "", "", .body_bytes_max = TRACE_WHOLE_BODY};
+        trace_start(s->put.events, &all, on_switched, s);
     }
-    return ok && !is_tracing;
 }
 
 bool entry_put_vhost(struct entry_put *put, json_t *entry)
@@ -174,7 +201,10 @@ bool entry_put_vhost(struct entry_put *put, json_t *entry)
         buf_printf(&put->why, "'metadata' must be an object");
         return false;
     }
+    json_t *tracing_from = entry_field(metadata, "tracing") ? metadata : entry;
+    bool is_tracing = false;
     bool ok = entry_text(entry, "name", &info.name, &put->why) &&
+              entry_flag(tracing_from, "tracing", &is_tracing, &put->why) &&
               read_metadata(entry, &info, &tags, &parts, &put->why) &&
               read_metadata(metadata, &info, &tags, &parts, &put->why) &&
               read_limits(entry_field(entry, "limits"), limits, &parts, &put->why);
@@ -184,7 +214,12 @@ bool entry_put_vhost(struct entry_put *put, json_t *entry)
     info.tags = (const char *const *)tags.items;
     info.tags_count = tags.count;
     ok = ok && broker_vhost_check(&info, &put->why);
-    if (ok && put->done) {
+    if (ok && put->done && entry_field(tracing_from, "tracing")) {
+        struct tracing_switch *s = mem_alloc(sizeof(*s));
+        *s = (struct tracing_switch){.put = *put, .is_on = is_tracing};
+        snprintf(s->vhost, sizeof(s->vhost), "%s", info.name);
+        broker_vhost_put(put->broker, &info, parts, put->how, switch_tracing, s);
+    } else if (ok && put->done) {
         broker_vhost_put(put->broker, &info, parts, put->how, put->done, put->ctx);
     }
     entry_tags_deinit(&tags);

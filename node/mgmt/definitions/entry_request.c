@@ -2,12 +2,14 @@
 // What the verbs about entries share (entry_request.h).
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/definitions/definitions_diff.h"
+#include "node/mgmt/events/event_status.h"
 
 void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
                        int invalid_exit, broker_done_fn *done)
 {
     struct entry_put p = {
         .broker = r->mgmt->broker, .how = how, .user = request_caller(r), .done = done, .ctx = r};
+    p.events = mgmt_events(r->mgmt);
     if (!put(&p, entry)) {
         mgmt_fail(r, RC_INVALID, invalid_exit, "Validation failed: %.*s", (int)p.why.len, (char *)p.why.ptr);
     }

@@ -9,6 +9,7 @@
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
+#include "node/mgmt/events/event_status.h"
 #include "node/mgmt/walk.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -16,6 +17,7 @@
 enum { IN_FLIGHT_MAX = 256, WARNINGS_SHOWN_MAX = 50 };
 
 struct import {
+    bool has_event_exchange;
     struct mgmt *mgmt;
     struct mgmt_request *request;
     struct definitions_input input;  // Its digest is stored at the end.
@@ -163,7 +165,11 @@ static void write_next(struct import *im)
     struct entry_put put = {.broker = im->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
     put.is_spread = im->failures || request_flag(im->request, "spread");
     put.restored_at_ms = im->failures ? host_wall_ms(im->mgmt->config.host) : 0;
-    if (definitions_sections[im->section].put(&put, entry)) {
+    put.events = mgmt_events(im->mgmt);
+    request_act(im->request);
+    const bool has_started = definitions_sections[im->section].put(&put, entry);
+    mgmt_act_no_more(im->mgmt);
+    if (has_started) {
         im->in_flight++;
     } else {
         fail(im, index, RC_CONFLICT, buf_span(&put.why));  // Something was changed since the check.
@@ -178,10 +184,24 @@ static void on_digest_stored(void *ctx, const struct broker_result *r)
     finish(ctx);
 }
 
+// If this fails, the bindings to the exchange are skipped with a warning.
+static void on_event_exchange(void *ctx, const struct broker_result *r)
+{
+    struct import *im = ctx;
+    (void)r;
+    im->in_flight--;
+    advance(im);
+}
+
 static void advance(struct import *im)
 {
     for (; im->section < SECTIONS; im->section++, im->next = 0) {
         const size_t count = json_array_size(entries_of(im));
+        // No file lists the event exchange, and its vhost may have been made a moment ago.
+        if (im->section == SECTION_EXCHANGES && im->rc == RC_OK && !im->has_event_exchange) {
+            im->has_event_exchange = true;
+            im->in_flight += events_declare_exchange(mgmt_events(im->mgmt), on_event_exchange, im);
+        }
         while (im->rc == RC_OK && im->next < count && im->in_flight < IN_FLIGHT_MAX) {
             write_next(im);
         }

@@ -42,6 +42,9 @@ void doctor_check_nodes(struct doctor *d);
 // Whether a member runs with an empty or damaged data directory, and waits to be replaced.
 bool doctor_awaits_replacement(struct doctor *d, uint32_t node_id);
 
+// doctor_events.c. `facts` is the node's answer to local_health, or NULL.
+void doctor_check_events(struct doctor *d, const char *node, json_t *facts);
+
 // doctor_queues.c: applies the rules to each queue that the caller may see, and then calls `done`.
 void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d));
 

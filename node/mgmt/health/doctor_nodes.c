@@ -365,6 +365,7 @@ static void check_node(void *ctx, const struct broker_node *n)
     }
     check_certificates(d, node, json_object_get(facts, "certificates"));
     check_auth_backends(d, node, json_object_get(facts, "auth_backends"));
+    doctor_check_events(d, node, facts);
 }
 
 void doctor_check_majority(struct doctor *d)

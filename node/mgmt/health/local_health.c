@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include "node/cluster/cluster.h"
 #include "node/mgmt/access/backends.h"
+#include "node/mgmt/events/event_status.h"
 #include "node/mgmt/health/doctor.h"
 #include "node/mgmt/walk.h"
 #include "node/net/tls_set.h"
@@ -101,14 +102,17 @@ static void answer(void *ctx)
     struct health *h = ctx;
     struct mgmt_request *r = h->request;
     const struct mgmt_config *c = &r->mgmt->config;
-    mgmt_object(r, json_pack("{s:I, s:I, s:b, s:o, s:o, s:o, s:o, s:o*, s:I, s:o}", "wal_stall_ms",
-                             (json_int_t)(wal_thread_age_ns(c->wal) / 1000000), "stream_stall_ms",
-                             (json_int_t)(c->stream_stall_ns(c->ctx) / 1000000), "has_failed_disk",
-                             c->cluster->is_store_suspect, "certificates", local_certificates(r->mgmt),
-                             "damaged_streams", h->damaged.vhosts, "streams_with_losses", h->lost.vhosts,
-                             "streams_not_voting", h->not_voting.vhosts, "probe_path", h->stalled_path,
-                             "probe_stall_ms", (json_int_t)h->stalled_ms, "auth_backends",
-                             auth_backends_json(r->mgmt)));
+    json_t *facts = json_pack("{s:I, s:I, s:b, s:o, s:o, s:o, s:o, s:o*, s:I}", "wal_stall_ms",
+                              (json_int_t)(wal_thread_age_ns(c->wal) / 1000000), "stream_stall_ms",
+                              (json_int_t)(c->stream_stall_ns(c->ctx) / 1000000), "has_failed_disk",
+                              c->cluster->is_store_suspect, "certificates", local_certificates(r->mgmt),
+                              "damaged_streams", h->damaged.vhosts, "streams_with_losses", h->lost.vhosts,
+                              "streams_not_voting", h->not_voting.vhosts, "probe_path", h->stalled_path,
+                              "probe_stall_ms", (json_int_t)h->stalled_ms);
+    json_object_set_new(facts, "events", event_status_json(r->mgmt));
+    json_object_set_new(facts, "traces", traces_json(r->mgmt));
+    json_object_set_new(facts, "auth_backends", auth_backends_json(r->mgmt));
+    mgmt_object(r, facts);
     free(h);
 }
 

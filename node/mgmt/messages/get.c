@@ -10,6 +10,7 @@
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/listed_name.h"
 #include "node/mgmt/messages/properties.h"
+#include "node/session/observer.h"
 #include "node/session/session.h"
 #include <stdlib.h>
 
@@ -33,6 +34,7 @@ struct get {
     struct mgmt_timer timer;
     enum queue_type type;
     uint64_t group;
+    uint8_t queue[UINT8_MAX], queue_len;
     enum queue_settle how;
     json_int_t count, truncate_bytes;
     bool is_base64;
@@ -114,6 +116,18 @@ static void add_message(struct get *g, const struct queue_message *m, uint64_t r
     buf_deinit(&scratch);
 }
 
+static void trace_delivery(const struct get *g, const struct queue_message *m)
+{
+    struct mgmt_request *r = g->request;
+    const struct mgmt_config *c = &r->mgmt->config;
+    const struct session_observer *o = session_service_observer(c->sessions(c->ctx, 0));
+    if (o->is_tracing) {
+        o->delivered(o->ctx,
+                     &(struct observed_delivery){span_str(request_option(r, "vhost", "/")), request_user(r),
+                                                 span_of(g->queue, g->queue_len), "HTTP", .message = m});
+    }
+}
+
 static void on_message(void *ctx, struct queue_session *session, uint64_t token, enum rc rc,
                        const struct queue_message *m, uint64_t ready)
 {
@@ -127,6 +141,7 @@ static void on_message(void *ctx, struct queue_session *session, uint64_t token,
     history_vhost_count(history, m ? METRIC_GET : METRIC_GET_EMPTY, 1);
     history_vhost_release(history);
     if (m) {
+        trace_delivery(g, m);
         add_message(g, m, ready);
     }
     const bool has_time = request_left_ms(g->request) > 1000;
@@ -217,6 +232,8 @@ static void start(struct get *g, const struct broker_queue *q)
     }
     g->type = q->type;
     g->group = q->target->group;
+    g->queue_len = (uint8_t)q->name.len;
+    memcpy(g->queue, q->name.ptr, g->queue_len);
     g->session = queue_session_open(mgmt->queues, q->target, &callbacks, g);
     mgmt_after(mgmt, request_left_ms(g->request), on_timeout, g, &g->timer);
     queue_session_get(g->session, 1, false);

@@ -3,6 +3,7 @@
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
+#include "node/session/observer.h"
 #include "node/session/subscription.h"
 #include <stdlib.h>
 
@@ -34,8 +35,24 @@ struct consumer *channel_consumer(struct channel *ch, uint32_t id)
     return ch->consumer_last;
 }
 
+static void consumer_observe(const struct consumer *k, bool is_open)
+{
+    session_observe_consumer(&(struct observed_consumer){.session = &k->channel->connection->session,
+                                                         .channel = k->channel->number,
+                                                         .queue = k->queue->base.name,
+                                                         .tag = k->tag,
+                                                         .arguments = k->arguments,
+                                                         .prefetch = k->is_no_ack ? 0 : k->prefetch,
+                                                         .is_ack_required = !k->is_no_ack,
+                                                         .is_exclusive = k->is_exclusive},
+                             is_open);
+}
+
 static void consumer_free(struct consumer *k)
 {
+    if (k->is_told) {
+        consumer_observe(k, false);
+    }
     metrics_client(k->channel->connection->metrics, METRIC_CONSUMERS, -1);
     free((void *)k->tag.ptr);
     free((void *)k->arguments.ptr);
@@ -102,6 +119,7 @@ void channel_consumer_tell(struct channel *ch, struct consumer *k)
         return;
     }
     k->is_told = true;
+    consumer_observe(k, true);
     if (!k->is_nowait) {
         amqp_send_basic_consume_ok(channel_out(ch), ch->number,
                                    &(struct amqp_basic_consume_ok){.consumer_tag = k->tag});

@@ -6,6 +6,7 @@
 // always written before the first delivery.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/session/observer.h"
 
 // ---- deliveries ---------------------------------------------------------------------------------
 
@@ -66,6 +67,7 @@ static void count_delivery(struct channel_queue *cq, const struct queue_message 
 {
     struct channel *ch = channel_of(cq);
     channel_count(ch, cq, event, 1);
+    session_observe_delivery(&ch->connection->session, ch->number, cq->base.name, m);
     if (is_redelivered(m)) {
         channel_count(ch, cq, METRIC_REDELIVER, 1);
     }

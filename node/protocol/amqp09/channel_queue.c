@@ -214,6 +214,8 @@ void channel_queues_create(struct channel *ch)
     const struct session *session = &ch->connection->session;
     ch->publisher = publisher_create(session->service, &(struct publisher_config){.vhost = session->vhost_name,
                                                                                   .user = session_caller(session),
+                                                                                  .session = session,
+                                                                                  .channel = ch->number,
                                                                                   .protocol = ch->connection->metrics,
                                                                                   .is_cumulative = true,
                                                                                   .full = set_publisher_full,

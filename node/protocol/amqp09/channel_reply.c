@@ -3,6 +3,7 @@
 // answers to other methods that name it or a reply address. node/session/reply.h carries the replies.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
+#include "node/session/observer.h"
 #include <stdlib.h>
 
 enum {
@@ -33,6 +34,7 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
     connection_content(c, ch->number, m->header, m->body);
     c->out_deliveries = connection_output_waiting(c);
     channel_count_own(ch, METRIC_DELIVER_NO_ACK, 1);
+    session_observe_delivery(&c->session, ch->number, m->routing_key, m);
     channel_out_done(ch);
     return true;
 }

@@ -91,6 +91,7 @@ void connection_destroy(struct connection *c)
     c->state = CONNECTION_CLOSED;
     c->is_peer_gone = true;
     connection_release(c);
+    session_end(&c->session);
     if (c->partial_bytes > 0) {
         amqp09_partial_changed(c->service, c, -(int64_t)c->partial_bytes);
     }
@@ -144,7 +145,7 @@ void connection_forget_channel(struct connection *c, struct channel *ch)
     }
     (void)map_remove(&c->channels, ch->number);  // The value is `ch`.
     list_remove(&ch->link);
-    session_channel_remove(&c->session);
+    session_channel_remove(&c->session, ch->number);
 }
 
 // ---- errors -------------------------------------------------------------------------------------
@@ -308,7 +309,7 @@ static void open_channel(struct connection *c, const struct amqp_frame *f)
         return;
     }
     struct session_error error;
-    if (!session_channel_add(&c->session, &error)) {
+    if (!session_channel_add(&c->session, f->channel, &error)) {
         connection_fail(c, error.code, 0, "%s", error.text);
         return;
     }

@@ -84,6 +84,7 @@ void amqp10_publish_start(struct amqp10_link *l)
     l->publisher =
         publisher_create(c->service->sessions, &(struct publisher_config){.vhost = c->session.vhost_name,
                                                                           .user = session_caller(&c->session),
+                                                                          .session = &c->session,
                                                                           .protocol = c->service->metrics,
                                                                           .confirmed = on_confirmed,
                                                                           .full = on_full,

@@ -78,7 +78,7 @@ void amqp10_session_free(struct amqp10_session *s)
     for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
         amqp10_link_free(l);
     }
-    session_channel_remove(&s->client->session);
+    session_channel_remove(&s->client->session, s->channel);
     s->client->sessions[s->channel] = NULL;
     map_deinit(&s->links);
     map_deinit(&s->unsettled);
@@ -92,7 +92,7 @@ static void on_begin(struct amqp10_client *c, uint16_t channel, const struct amq
         amqp10_close(c, AMQP10_ILLEGAL_STATE, "the channel is in use, or `begin` answers nothing");
         return;
     }
-    if (!session_channel_add(&c->session, &error)) {
+    if (!session_channel_add(&c->session, channel, &error)) {
         amqp10_close(c, AMQP10_OVER_LIMIT, error.text);
         return;
     }

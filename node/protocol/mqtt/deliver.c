@@ -5,6 +5,7 @@
 // is delivered, so overlapping subscriptions give one delivery at the highest of their QoS.
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
+#include "node/protocol/mqtt/trace.h"
 
 enum { RETAINED_PER_TURN = 512 };
 enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of two lengths.
@@ -133,6 +134,9 @@ void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
     } else {
         c->service->counters[MQTT_COUNT_DIRECT]++;
         history_vhost_count(c->session.history, METRIC_DELIVER_NO_ACK, 1);
+        if (session_is_tracing(&c->session)) {
+            mqtt_trace_direct(c, m);
+        }
         send_message(c, m, &w, &(struct mqtt_origin){0});
     }
 }

@@ -205,6 +205,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
         c->publisher =
             publisher_create(s->sessions, &(struct publisher_config){.vhost = c->session.vhost_name,
                                                                      .user = session_caller(&c->session),
+                                                                     .session = &c->session,
                                                                      .protocol = s->metrics,
                                                                      .confirmed = on_confirmed,
                                                                      .has_checked_keys = true,

@@ -85,6 +85,7 @@ static void open_vhost(struct stomp_client *c)
     c->publisher =
         publisher_create(session->service, &(struct publisher_config){.vhost = session->vhost_name,
                                                                       .user = session_caller(session),
+                                                                      .session = session,
                                                                       .protocol = c->service->metrics,
                                                                       .confirmed = stomp_confirmed,
                                                                       .full = on_full,

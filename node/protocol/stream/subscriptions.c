@@ -6,6 +6,8 @@
 #include "node/protocol/stream/client.h"
 #include "node/protocol/stream/super_stream.h"
 #include "node/queue/queue_type.h"
+#include "node/session/observer.h"
+#include <stdio.h>
 #include <stdlib.h>
 
 #define UPDATE_TIMEOUT_NS (60 * NS_PER_S)
@@ -55,6 +57,15 @@ static void close_reader(struct subscription *s)
     }
 }
 
+static void observe(const struct subscription *s, bool is_open)
+{
+    char tag[sizeof("stream.subid-255")];
+    snprintf(tag, sizeof(tag), "stream.subid-%u", s->id);
+    session_observe_consumer(
+        &(struct observed_consumer){.session = &s->client->session, .queue = s->name, .tag = span_str(tag)},
+        is_open);
+}
+
 static void subscription_free(struct subscription *s)
 {
     struct stream_client *c = s->client;
@@ -67,6 +78,7 @@ static void subscription_free(struct subscription *s)
         find_update_deadline(c);
     }
     metrics_client(c->server->config.metrics, METRIC_CONSUMERS, -1);
+    observe(s, false);
     free(s);
 }
 
@@ -278,6 +290,7 @@ static struct subscription *subscription_create(struct stream_client *c, uint64_
     list_init(&s->link);
     map_put(&c->subscriptions, s->id, s);
     metrics_client(c->server->config.metrics, METRIC_CONSUMERS, 1);
+    observe(s, true);
     return s;
 }
 
