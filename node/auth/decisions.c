@@ -18,7 +18,10 @@ enum {
     DECISIONS_MAX = 4096,                    // Beyond this, the one that was used longest ago goes.
     DECISIONS_MIN = GRANTS_CHECKS_MAX + 28,  // The same limit while the worker's budget is spent.
     DECISION_OVERHEAD_BYTES = 80,            // In the map and the allocator.
-    QUESTIONS_MAX = 128,    // Under way at once, and as many renewals. Others wait their turn.
+    // So many requests may be under way, and others wait their turn. One client must not occupy all
+    // connections to the back end.
+    QUESTIONS_MAX = 16,
+    RENEWALS_MAX = 8,
     NAME_BYTES_MAX = 1024,  // No object or key has a longer name, so none is asked about.
     AGINGS_PER_TTL = 4,
     RUN_GAP_MS = 100,   // A run of waits is over this long after its last answer.
@@ -56,6 +59,9 @@ struct decisions {
     struct timer timer;
     uint64_t aging_ns;  // When permissions are next looked at; 0 while there is no decision.
     uint64_t run_began_ns, run_ends_ns;
+    bool has_backlog;      // A question of this run had to wait its turn.
+    uint64_t gives_up_ns;  // Until then such questions are refused, because one before them has failed.
+    bool has_skipped_renewal;
     uint64_t charged;
     char refusal[AUTH_REASON_BYTES + 64];
 };
@@ -175,9 +181,11 @@ static void on_answer(struct auth_request *r, struct auth_reply *reply)
     struct decisions *d = e->owner;
     if (e->state == OPEN) {
         d->run_ends_ns = now_of(d) + RUN_GAP_MS * NS_PER_MS;
+        d->gives_up_ns = d->has_backlog && reply->verdict == AUTH_FAILED ? d->run_ends_ns : d->gives_up_ns;
         wake(e);
-    } else {
-        d->renewing_count--;
+    } else if (--d->renewing_count == 0 && d->has_skipped_renewal) {
+        d->has_skipped_renewal = false;
+        d->grants->version++;
     }
     decide(e, reply);
 }
@@ -206,9 +214,19 @@ static void ask(struct decision *e, const struct access_question *question)
     }
 }
 
-static bool may_ask(const struct decisions *d, uint32_t under_way)
+static bool may_ask(const struct decisions *d, uint32_t under_way, uint32_t most)
 {
-    return under_way < (budget_is_spent(d->auth->config.budget, BUDGET_ACCESS) ? 1 : QUESTIONS_MAX);
+    return under_way < (budget_is_spent(d->auth->config.budget, BUDGET_ACCESS) ? 1 : most);
+}
+
+static void renew(struct decision *e, const struct access_question *question)
+{
+    if (may_ask(e->owner, e->owner->renewing_count, RENEWALS_MAX)) {
+        e->is_old = false;
+        ask(e, question);
+    } else {
+        e->owner->has_skipped_renewal = true;
+    }
 }
 
 static void make_room(struct decisions *d)
@@ -227,6 +245,7 @@ static struct decision *open_decision(struct decisions *d, struct span key,
     const uint64_t now_ns = now_of(d);
     if (!is_in_run(d, now_ns) || now_ns - d->run_began_ns > RUN_MAX_MS * NS_PER_MS) {
         d->run_began_ns = now_ns;
+        d->has_backlog = false;
     }
     struct decision *e = mem_alloc(sizeof(*e) + key.len);
     *e = (struct decision){.owner = d, .request.done = on_answer, .key_len = key.len};
@@ -260,12 +279,16 @@ static bool allows(struct authority *a, const struct access_question *question)
     }
     const struct span key = key_of(question, &d->auth->scratch);
     struct decision *e = map_get_bytes(&d->by_key, key);
-    if (!e) {
-        e = may_ask(d, d->open_count) ? open_decision(d, key, question)
-                                      : list_entry(d->open.prev, struct decision, link);
-    } else if (e->is_old && !e->request.call && may_ask(d, d->renewing_count)) {
-        e->is_old = false;
-        ask(e, question);
+    if (!e && now_of(d) < d->gives_up_ns) {
+        return false;
+    }
+    if (!e && may_ask(d, d->open_count, QUESTIONS_MAX)) {
+        e = open_decision(d, key, question);
+    } else if (!e) {
+        d->has_backlog = true;
+        e = list_entry(d->open.prev, struct decision, link);
+    } else if (e->is_old && !e->request.call) {
+        renew(e, question);
     }
     if (e->state == OPEN) {
         d->missed = e;

@@ -41,9 +41,9 @@ void session_service_destroy(struct session_service *s)
 {
     assert(list_is_empty(&s->sessions));
     map_deinit(&s->by_id);
-    auth_destroy(s->auth);
     timer_heap_deinit(&s->expiries);
     shared_sessions_deinit(s);
+    auth_destroy(s->auth);  // Publishers have held grants until now.
     replies_deinit(&s->replies);
     carrier_deinit(&s->courier.carrier);
     buf_deinit(&s->stamped);
