@@ -8,6 +8,7 @@ import pika
 import pytest
 from selenium.webdriver.common.keys import Keys
 
+from auth_service import AuthService
 from browser import Browser
 from history import next_sample
 from http_api import Api, path
@@ -19,7 +20,7 @@ from warren import Cluster
 MARKUP = "<img src=x onerror=alert(1)>"
 PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "connections", "channels", "consumers",
          "super-streams", "stream-publishers", "stream-consumers",
-         "vhosts", "users", "permissions", "limits", "tracing", "definitions"]
+         "vhosts", "users", "permissions", "authentication", "limits", "tracing", "definitions"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
 
@@ -511,3 +512,20 @@ def test_traces_are_started_watched_and_stopped(cluster, api, page):
     page.act("Delete")
     page.see("There are none.")
     cluster.ctl("n1", "disable", "rabbitmq_tracing", "rabbitmq_event_exchange")
+
+
+def test_a_failing_back_end_is_shown_with_its_last_error(tmp_path):
+    with AuthService() as service:
+        service.add("u", answer=lambda *_: (503, ""))
+        conf = "auth_backends.1 = internal\nauth_backends.2 = cache\nauth_cache.cached_backend = http\n"
+        with Cluster(1, conf + service.conf()) as node:
+            Api(node, login="u:secret").expect(401, "GET", "whoami")
+            own = Browser(node.port("n1", "http"), tmp_path)
+            try:
+                own.log_in()
+                own.click("Authentication")
+                own.see("auth_http.user_path: the service answered with status 503")
+                own.see("of 16")
+                assert own.texts("main .state") == ["failing", "running"] and own.errors() == []
+            finally:
+                own.driver.quit()
