@@ -13,13 +13,13 @@ WERROR  ?= -Werror
 OPT     ?= -O2 -g
 SAN     ?=
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion $(WERROR)
-PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd libdeflate cjose
+PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd libdeflate zlib cjose
 # The node loads these only if a back end for logins needs them (node/base/library.h).
 LOADED_PKGS := libcurl ldap
 # Only warren-migrate links these.
 MIGRATE_PKGS := libcurl librabbitmq
 PACKAGES := gcc libc6-dev make pkg-config libuv1-dev libprotobuf-c-dev protobuf-c-compiler protobuf-compiler liblmdb-dev libssl-dev \
-	libpcre2-dev libjansson-dev libdeflate-dev libmicrohttpd-dev libcurl4-openssl-dev librabbitmq-dev \
+	libpcre2-dev libjansson-dev libdeflate-dev zlib1g-dev libmicrohttpd-dev libcurl4-openssl-dev librabbitmq-dev \
 	libcjose-dev libldap-dev ca-certificates esbuild node-react node-react-dom node-chart.js
 # The web console's libraries, the folder that holds them, and its bundler (node/console/build.mk).
 CONSOLE_LIBRARIES := react react-dom scheduler chart.js

@@ -49,7 +49,7 @@ struct config_protocol {
         const char *prefix, *tls_prefix;  // Such as "web_stomp." and "web_stomp.ssl.".
         const char *title;
         uint16_t default_port;
-        bool has_text;  // It has the key ws_frame.
+        bool has_text;  // It has the keys ws_frame and use_http_auth.
     } websocket;
 };
 // Returns NULL behind the last protocol.

@@ -33,7 +33,6 @@ static const char old_listener[] = "management.tcp.* or management.ssl.* says th
     "max_keepalive"
 
 const struct foreign_key foreign_websocket_keys[] = {
-    REFUSED_UNLESS("use_http_auth", "false", "clients log in inside the protocol"),
     REFUSED_UNLESS("allow_origins", "none", "each origin is set with allow_origins.NAME"),
     REFUSED("port", "the port is set with tcp.port"),
     REFUSED("ssl.listener", "the TLS listener is set with ssl.port and ssl.ip"),
@@ -41,7 +40,6 @@ const struct foreign_key foreign_websocket_keys[] = {
     REFUSED("ssl.key.*", inline_key),
     REFUSED_UNLESS("ssl.crl_check", "false", "Warren reads revocation lists from ssl.crlfile"),
     IGNORED("ssl." TLS_TUNING, tls_fixed),
-    IGNORED_UNLESS("ws_opts.compress", "false", "Warren does not compress WebSocket messages"),
     IGNORED("cowboy_opts|hsts.*", http_tuning),
     IGNORED("tcp|ssl.backlog", http_tuning),
     IGNORED("num_acceptors.tcp|ssl", erlang),

@@ -59,13 +59,18 @@ const struct config_key config_websocket_keys[] = {
     {"ws_opts.idle_timeout", KEY_LIMIT(idle_timeout_ms, 1), "infinity",
      "Closes a connection that has sent nothing for so many ms."},
     {"ws_opts.max_frame_size", KEY_LIMIT(frame_bytes_max, 1), "infinity",
-     "The largest WebSocket message from a client. The protocol's own limits apply too."},
+     "The largest WebSocket message from a client, after decompression. The protocol's own limits apply "
+     "too."},
+    {"ws_opts.compress", KEY_BOOL(has_compression), "true",
+     "Agrees to a client's offer of permessage-deflate."},
     KEY_END,
 };
 
 const struct config_key config_websocket_text_keys[] = {
     {"ws_frame", KEY_SWITCH(is_binary, "text|binary"), "text",
      "The type of the messages to clients. What is not valid UTF-8 is always sent as binary."},
+    {"use_http_auth", KEY_BOOL(has_http_login), "false",
+     "Takes the login from the HTTP header `Authorization`, and ignores the one in CONNECT."},
     KEY_END,
 };
 

@@ -83,7 +83,8 @@ struct config_websocket {
     char *path;
     struct config_list origins;  // Empty: every origin is allowed.
     bool is_proxied;
-    bool is_binary;                             // No text messages are sent.
+    bool is_binary;  // No text messages are sent.
+    bool has_compression, has_http_login;
     uint32_t connections_max;                   // Of this node, or CONFIG_UNLIMITED.
     uint32_t idle_timeout_ms, frame_bytes_max;  // Or CONFIG_UNLIMITED.
 };

@@ -18,9 +18,10 @@ struct socket_pool {
         void *service;
     } served[POOL_PROTOCOLS_MAX];
     uint32_t served_count;
-    struct list sockets;   // client_socket.link, until their handles are closed.
-    struct list to_flush;  // client_socket.flush_link
-    uint8_t *input;        // LIMIT_CONNECTION_READ_BYTES, shared by all sockets.
+    struct list sockets;                  // client_socket.link, until their handles are closed.
+    struct list to_flush;                 // client_socket.flush_link
+    uint8_t *input;                       // LIMIT_CONNECTION_READ_BYTES, shared by all sockets.
+    struct websocket_deflater *deflater;  // NULL until a WebSocket needs it.
     struct log_limit refusals;
     bool is_closing;
 };
@@ -57,6 +58,7 @@ struct client_socket {
     enum socket_phase phase;
     int polled;            // The events that are polled for now.
     bool wants_input;      // As the protocol last said.
+    bool has_backlog;      // The WebSocket layer has input left to decompress, so no more is read.
     bool has_output_left;  // The socket did not take everything.
     bool is_abrupt;
     bool is_counted;      // It holds a unit of the endpoint's `connections`.

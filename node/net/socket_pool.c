@@ -12,6 +12,7 @@
 #include "node/net/client_socket.h"
 #include "node/net/tls.h"
 #include "node/net/websocket.h"
+#include "node/net/websocket_deflate.h"
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/socket.h>
@@ -26,6 +27,7 @@ static void on_timer(uv_timer_t *timer);
 static void free_pool_if_done(struct socket_pool *pool)
 {
     if (pool->is_closing && list_is_empty(&pool->sockets)) {
+        websocket_deflater_destroy(pool->deflater);
         free(pool->input);
         free(pool);
     }
@@ -166,7 +168,8 @@ static void give_input(struct client_socket *s, struct span bytes)
 
 static bool is_reading(const struct client_socket *s)
 {
-    return s->phase == SOCKET_OPEN && s->wants_input && !s->is_input_ended && !s->is_broken;
+    return s->phase == SOCKET_OPEN && s->wants_input && !s->has_backlog && !s->is_input_ended &&
+           !s->is_broken;
 }
 
 static int wanted_events(const struct client_socket *s)

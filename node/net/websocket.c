@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // The WebSocket layer (websocket.h).
 //
-// The inner protocol uses the socket directly to stop reading, to flush and to close. Its output is copied
-// into frames only when the previous frames have left, so a slow client holds it back as on a plain socket.
+// The inner protocol uses the socket directly to stop reading, to flush and to close. Its output is framed
+// only when the previous frames have left, so a slow client holds it back as on a plain socket. The payload
+// stays in the protocol's buffer, unless it is compressed or several small messages share one write.
 #include "node/net/websocket.h"
 #include "node/base/budget.h"
 #include "node/base/utf8.h"
 #include "node/config/config.h"
 #include "node/net/client_socket.h"
+#include "node/net/websocket_deflate.h"
 #include "node/net/websocket_frames.h"
 #include "node/net/websocket_upgrade.h"
 #include <stdlib.h>
@@ -18,6 +20,8 @@ enum {
     UPGRADE_TIMEOUT_MS = 10000,
     BATCH_BYTES = 128 << 10,  // Of the inner output that is framed at once, unless one frame is larger.
     BATCH_PARTS = 64,
+    COPIED_BYTES_MAX = 8 << 10,  // A message up to this size is copied if another one follows it.
+    FULL_WINDOW_BITS = 15,
 };
 
 // What is only needed until the upgrade is answered.
@@ -33,13 +37,16 @@ struct websocket {
     void *inner;                      // NULL without a successful upgrade.
     struct upgrading *upgrading;
     struct websocket_reader reader;
+    struct buf backlog;  // Input from `backlog_pos` on waits for its turn to be decompressed.
+    size_t backlog_pos;
     struct buf out;
-    struct buf pong;  // The answer to the latest ping, which waits for `out` to leave.
+    size_t direct_bytes;  // So much of the protocol's output follows `out` as the payload of its last frame.
+    struct buf pong;      // The answer to the latest ping, which waits for `out` to leave.
     size_t out_pos;
-    uint64_t charged;
+    uint64_t charged, input_charged;
     uint64_t timeout_at;           // For the upgrade, and then for an idle client.
     enum websocket_status status;  // Of our close frame.
-    bool is_input_over, has_close_frame;
+    bool is_input_over, has_close_frame, compresses;
 };
 
 static const struct config_websocket *config_of(const struct websocket *w)
@@ -52,6 +59,8 @@ static void charge(struct websocket *w)
     if (w->socket->pool->budget) {
         const size_t request_bytes = w->upgrading ? w->upgrading->request.cap : 0;
         budget_set(w->socket->pool->budget, BUDGET_OUTPUT, &w->charged, w->out.cap + request_bytes);
+        budget_set(w->socket->pool->budget, BUDGET_INPUT, &w->input_charged,
+                   w->backlog.cap + (w->reader.inflater ? WEBSOCKET_INFLATER_BYTES : 0));
     }
 }
 
@@ -98,6 +107,27 @@ static bool is_origin_allowed(const struct config_list *allowed, struct span ori
     return !origin.ptr || allowed->count == 0;
 }
 
+static void accept_upgrade(struct websocket *w, struct websocket_upgrade *u)
+{
+    struct buf text = {0};
+    struct span user = {0}, password = {0};
+    const bool has_http_login = config_of(w)->has_http_login;
+    if (has_http_login && u->credentials.ptr && !websocket_upgrade_login(u, &text, &user, &password)) {
+        refuse(w, 400, "the basic credentials are malformed");
+    } else {
+        w->reader.has_deflate = u->has_deflate = u->has_deflate && config_of(w)->has_compression;
+        // All connections share one deflater, so a client that needs a smaller window gets no compression.
+        w->compresses = u->has_deflate && (u->window_bits == 0 || u->window_bits == FULL_WINDOW_BITS);
+        websocket_upgrade_accept(&w->out, u);
+        w->inner = w->protocol->create(w->upgrading->service, w->socket, &w->upgrading->peer);
+        if (has_http_login) {
+            w->socket->endpoint->websocket->take_http_login(w->inner, user, password);
+        }
+        client_socket_want_flush(w->socket);
+    }
+    buf_deinit(&text);
+}
+
 static void answer_upgrade(struct websocket *w, struct span request)
 {
     const struct websocket_profile *profile = w->socket->endpoint->websocket;
@@ -112,9 +142,7 @@ static void answer_upgrade(struct websocket *w, struct span request)
     } else if (!u.subprotocol && profile->needs_subprotocol) {
         refuse(w, 400, "the client offers no subprotocol that this port speaks");
     } else {
-        websocket_upgrade_accept(&w->out, &u);
-        w->inner = w->protocol->create(w->upgrading->service, w->socket, &w->upgrading->peer);
-        client_socket_want_flush(w->socket);
+        accept_upgrade(w, &u);
     }
 }
 
@@ -165,24 +193,20 @@ static void end_input(struct websocket *w, enum websocket_status status)
     w->timeout_at = UINT64_MAX;
 }
 
-static void input(void *connection, struct span bytes)
+// Hands the protocol what one turn may decompress. Returns the input that is left.
+static struct span read_frames(struct websocket *w, struct span bytes)
 {
-    struct websocket *w = connection;
-    if (w->upgrading && !w->is_input_over && bytes.len > 0) {
-        bytes = read_request(w, bytes);
-    }
-    if (!w->inner || w->is_input_over) {
-        return;
-    }
     time_out_in(w, config_of(w)->idle_timeout_ms);
     struct buf payload = {0};
+    size_t work = 0;
     buf_reserve(&payload, bytes.len);
     enum websocket_read result;
-    while ((result = websocket_read(&w->reader, &bytes, &payload)) == WEBSOCKET_READ_PING) {
+    while ((result = websocket_read(&w->reader, &bytes, &payload, &work)) == WEBSOCKET_READ_PING) {
         w->pong.len = 0;  // RFC 6455 lets us answer only the latest, which bounds what pings make us hold.
         websocket_frame_put(&w->pong, WEBSOCKET_PONG, span_of(w->reader.control, w->reader.control_len));
         client_socket_want_flush(w->socket);
     }
+    websocket_reader_release(&w->reader, result == WEBSOCKET_READ_CLOSE);
     if (payload.len > 0 && w->socket->phase == SOCKET_OPEN) {
         w->protocol->input(w->inner, buf_span(&payload));
     }
@@ -190,20 +214,70 @@ static void input(void *connection, struct span bytes)
     if (result == WEBSOCKET_READ_CLOSE) {
         end_input(w, w->reader.status);
     }
+    return result == WEBSOCKET_READ_LATER ? bytes : span_of(NULL, 0);
+}
+
+static void backlog_changed(struct websocket *w)
+{
+    if (w->socket->has_backlog != (w->backlog.len > 0)) {
+        w->socket->has_backlog = w->backlog.len > 0;
+        client_socket_want_flush(w->socket);
+    }
+    charge(w);
+}
+
+static void read_backlog(struct websocket *w)
+{
+    const struct span rest = span_of(w->backlog.ptr + w->backlog_pos, w->backlog.len - w->backlog_pos);
+    w->backlog_pos = w->backlog.len - read_frames(w, rest).len;
+    if (w->backlog_pos == w->backlog.len) {
+        buf_deinit(&w->backlog);
+        w->backlog_pos = 0;
+    }
+    backlog_changed(w);
+}
+
+static void input(void *connection, struct span bytes)
+{
+    struct websocket *w = connection;
+    if (w->upgrading && !w->is_input_over && bytes.len > 0) {
+        bytes = read_request(w, bytes);
+    }
+    if (w->inner && !w->is_input_over) {
+        assert(w->backlog.len == 0);
+        buf_span_bytes(&w->backlog, read_frames(w, bytes));
+        backlog_changed(w);
+    }
 }
 
 // ---- output ----
 
-// Returns how many bytes of the protocol's output it has put into frames.
+static struct span compressed(struct websocket *w, struct span message)
+{
+    struct socket_pool *pool = w->socket->pool;
+    if (!w->compresses) {
+        return span_of(NULL, 0);
+    }
+    pool->deflater = pool->deflater ? pool->deflater : websocket_deflater_create();
+    return websocket_deflate(pool->deflater, message, clock_mono_ns(pool->clock));
+}
+
+// Returns how many bytes of the protocol's output it has copied into frames.
 static size_t put_frames(struct websocket *w, struct span rest)
 {
     size_t (*frame_bytes)(struct span) = w->socket->endpoint->websocket->frame_bytes;
     const size_t all = rest.len;
     while (rest.len > 0 && w->out.len < BATCH_BYTES) {
         const size_t n = frame_bytes ? frame_bytes(rest) : rest.len < BATCH_BYTES ? rest.len : BATCH_BYTES;
-        const struct span message = span_of(rest.ptr, n);
+        const struct span message = span_of(rest.ptr, n), packed = compressed(w, message);
         const bool is_text = frame_bytes && !config_of(w)->is_binary && utf8_is_valid(message);
-        websocket_frame_put(&w->out, is_text ? WEBSOCKET_TEXT : WEBSOCKET_BINARY, message);
+        websocket_header_put(&w->out, is_text ? WEBSOCKET_TEXT : WEBSOCKET_BINARY, packed.len > 0,
+                             packed.len > 0 ? packed.len : n);
+        if (packed.len == 0 && (n == rest.len || n > COPIED_BYTES_MAX)) {
+            w->direct_bytes = n;
+            break;
+        }
+        buf_span_bytes(&w->out, packed.len > 0 ? packed : message);
         rest = span_of(rest.ptr + n, rest.len - n);
     }
     return all - rest.len;
@@ -216,7 +290,7 @@ static void fill_output(struct websocket *w)
     struct output_part parts[BATCH_PARTS];
     const int count = w->protocol->output(w->inner, parts, BATCH_PARTS);
     size_t taken = 0;
-    for (int i = 0; i < count && w->out.len < BATCH_BYTES; i++) {
+    for (int i = 0; i < count && w->out.len < BATCH_BYTES && w->direct_bytes == 0; i++) {
         assert(parts[i].ptr);
         taken += put_frames(w, span_of(parts[i].ptr, parts[i].len));
     }
@@ -234,34 +308,42 @@ static void fill_output(struct websocket *w)
 static int output(void *connection, struct output_part *parts, int max)
 {
     struct websocket *w = connection;
-    (void)max;
-    if (w->out.len == 0 && w->inner && !w->has_close_frame) {
+    if (w->out.len == 0 && w->direct_bytes == 0 && w->inner && !w->has_close_frame) {
         fill_output(w);
     }
-    if (w->out.len == 0) {
-        return 0;
+    int count = 0;
+    if (w->out.len > 0) {
+        parts[count++] = (struct output_part){.ptr = w->out.ptr + w->out_pos, .len = w->out.len - w->out_pos};
     }
-    parts[0] = (struct output_part){.ptr = w->out.ptr + w->out_pos, .len = w->out.len - w->out_pos};
-    return 1;
+    if (w->direct_bytes > 0 && count < max && w->protocol->output(w->inner, &parts[count], 1) == 1) {
+        parts[count].len = parts[count].len < w->direct_bytes ? parts[count].len : w->direct_bytes;
+        count++;
+    }
+    return count;
 }
 
 static void output_taken(void *connection, size_t bytes)
 {
     struct websocket *w = connection;
-    w->out_pos += bytes;
+    const size_t own = bytes < w->out.len - w->out_pos ? bytes : w->out.len - w->out_pos;
+    w->out_pos += own;
     if (w->out_pos == w->out.len) {
         buf_deinit(&w->out);
         w->out_pos = 0;
         charge(w);
+    }
+    if (bytes > own) {
+        w->direct_bytes -= bytes - own;
+        w->protocol->output_taken(w->inner, bytes - own);
     }
 }
 
 static bool has_output(const void *connection)
 {
     const struct websocket *w = connection;
-    const bool can_have_more = w->inner && !w->has_close_frame;
-    return w->out.len > 0 || (can_have_more && (w->pong.len > 0 || w->socket->phase == SOCKET_ENDING ||
-                                                w->protocol->has_output(w->inner)));
+    const bool has_own = w->direct_bytes == 0 && (w->pong.len > 0 || w->socket->phase == SOCKET_ENDING);
+    return w->out.len > 0 ||
+           (w->inner && !w->has_close_frame && (has_own || w->protocol->has_output(w->inner)));
 }
 
 // ---- the connection ----
@@ -269,6 +351,9 @@ static bool has_output(const void *connection)
 static uint64_t deadline(const void *connection)
 {
     const struct websocket *w = connection;
+    if (w->backlog.len > 0 && w->socket->wants_input) {
+        return 0;
+    }
     const uint64_t inner_at = w->inner ? w->protocol->deadline(w->inner) : UINT64_MAX;
     return inner_at < w->timeout_at ? inner_at : w->timeout_at;
 }
@@ -276,6 +361,12 @@ static uint64_t deadline(const void *connection)
 static void tick(void *connection)
 {
     struct websocket *w = connection;
+    if (w->backlog.len > 0 && w->socket->wants_input) {
+        read_backlog(w);
+    }
+    if (w->socket->phase != SOCKET_OPEN) {
+        return;
+    }
     const bool is_late = clock_mono_ns(w->socket->pool->clock) >= w->timeout_at;
     if (!w->inner) {
         if (is_late && w->upgrading) {
@@ -315,6 +406,8 @@ static void destroy(void *connection)
     end_upgrading(w);
     buf_deinit(&w->out);
     buf_deinit(&w->pong);
+    buf_deinit(&w->backlog);
+    websocket_reader_release(&w->reader, true);
     charge(w);
     free(w);
 }

@@ -16,6 +16,9 @@ struct websocket_profile {
     // The length of the first frame in the protocol's output, which then travels in a message of its own, as
     // text if possible. NULL: the protocol is binary, its output is cut anywhere, and text is refused.
     size_t (*frame_bytes)(struct span output);
+    // With use_http_auth, this is called right after create(). The spans are borrowed, and have no `ptr` if
+    // the request had no basic credentials.
+    void (*take_http_login)(void *connection, struct span user, struct span password);
 };
 
 // The socket pool puts this in the place of the protocol of an endpoint that has a profile.

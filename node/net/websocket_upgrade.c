@@ -6,6 +6,7 @@
 #include <strings.h>
 
 enum { KEY_CHARS = 24 };  // 16 bytes in base64.
+enum { WINDOW_BITS_MIN = 8 };
 
 // Removes the text up to the next separator from `rest`, and returns it without surrounding white space.
 static struct span take(struct span *rest, char separator)
@@ -51,6 +52,46 @@ static void choose(struct span offered, const char *const *ours, const char **ch
     }
 }
 
+// RFC 7692, section 7.1.2. The value may be quoted. Returns 0 if it is not valid.
+static uint8_t read_window_bits(struct span value)
+{
+    if (value.len > 2 && value.ptr[0] == '"' && value.ptr[value.len - 1] == '"') {
+        value = span_of(value.ptr + 1, value.len - 2);
+    }
+    static const char *const VALID[] = {"8", "9", "10", "11", "12", "13", "14", "15"};
+    for (size_t i = 0; i < sizeof(VALID) / sizeof(VALID[0]); i++) {
+        if (is_word(value, VALID[i])) {
+            return (uint8_t)(WINDOW_BITS_MIN + i);
+        }
+    }
+    return 0;
+}
+
+// An offer with an unknown, repeated or invalid parameter is declined (RFC 7692, section 7).
+static bool read_deflate_offer(struct span offer, uint8_t *window_bits)
+{
+    enum { SERVER_CONTEXT, CLIENT_CONTEXT, SERVER_WINDOW, CLIENT_WINDOW, PARAMETERS };
+    static const char *const NAMES[PARAMETERS] = {"server_no_context_takeover", "client_no_context_takeover",
+                                                  "server_max_window_bits", "client_max_window_bits"};
+    bool is_valid = is_word(take(&offer, ';'), "permessage-deflate");
+    unsigned seen = 0;
+    *window_bits = 0;
+    while (is_valid && offer.len > 0) {
+        struct span parameter = take(&offer, ';');
+        const struct span name = take(&parameter, '='), value = take(&parameter, '\n');
+        int i = 0;
+        while (i < PARAMETERS && !is_word(name, NAMES[i])) {
+            i++;
+        }
+        const uint8_t bits = read_window_bits(value);
+        is_valid = i < PARAMETERS && !(seen & 1u << i) &&
+                   (value.len == 0 ? i != SERVER_WINDOW : i >= SERVER_WINDOW && bits > 0);
+        seen |= 1u << i;
+        *window_bits = i == SERVER_WINDOW ? bits : *window_bits;
+    }
+    return is_valid;
+}
+
 int websocket_upgrade_read(struct span request, const char *const *subprotocols,
                            struct websocket_upgrade *out)
 {
@@ -75,6 +116,13 @@ int websocket_upgrade_read(struct span request, const char *const *subprotocols,
             out->key = value;
         } else if (is_word(name, "Sec-WebSocket-Protocol")) {
             choose(value, subprotocols, &out->subprotocol);
+        } else if (is_word(name, "Sec-WebSocket-Extensions")) {
+            for (struct span offers = value; !out->has_deflate && offers.len > 0;) {
+                out->has_deflate = read_deflate_offer(take(&offers, ','), &out->window_bits);
+            }
+        } else if (is_word(name, "Authorization")) {
+            struct span rest = value;
+            out->credentials = is_word(take(&rest, ' '), "Basic") ? take(&rest, '\n') : out->credentials;
         } else if (is_word(name, "Origin")) {
             if (out->origin.ptr) {
                 return 400;
@@ -86,6 +134,25 @@ int websocket_upgrade_read(struct span request, const char *const *subprotocols,
         return 426;
     }
     return out->key.len == KEY_CHARS ? 101 : 400;
+}
+
+bool websocket_upgrade_login(const struct websocket_upgrade *u, struct buf *text, struct span *user,
+                             struct span *password)
+{
+    const struct span encoded = u->credentials;
+    buf_reserve(text, encoded.len + 1);
+    uint8_t *start = text->ptr + text->len;
+    int len = EVP_DecodeBlock(start, encoded.ptr, (int)encoded.len);
+    for (size_t i = encoded.len; len > 0 && i > 0 && encoded.ptr[i - 1] == '='; i--) {
+        len--;  // OpenSSL counts the padding.
+    }
+    const uint8_t *colon = len > 0 ? memchr(start, ':', (size_t)len) : NULL;
+    if (colon) {
+        text->len += (size_t)len;
+        *user = span_of(start, (size_t)(colon - start));
+        *password = span_of(colon + 1, (size_t)len - user->len - 1);
+    }
+    return colon != NULL;
 }
 
 void websocket_upgrade_accept(struct buf *to, const struct websocket_upgrade *u)
@@ -102,6 +169,14 @@ void websocket_upgrade_accept(struct buf *to, const struct websocket_upgrade *u)
                (const char *)accept);
     if (u->subprotocol) {
         buf_printf(to, "Sec-WebSocket-Protocol: %s\r\n", u->subprotocol);
+    }
+    if (u->has_deflate) {
+        buf_printf(to, "Sec-WebSocket-Extensions: permessage-deflate; server_no_context_takeover; "
+                       "client_no_context_takeover");
+        if (u->window_bits > 0) {
+            buf_printf(to, "; server_max_window_bits=%u", u->window_bits);
+        }
+        buf_printf(to, "\r\n");
     }
     buf_printf(to, "\r\n");
 }

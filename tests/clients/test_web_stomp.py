@@ -36,9 +36,11 @@ def test_stompjs_works_in_a_browser(node, port, tmp_path):
             client.subscribe("/topic/browser", message => {
                 message.ack();
                 got.push(message.headers.kind === "text" ? message.body: [...message.binaryBody]);
-                if (got.length === 2) done([client.webSocket.protocol, ...got]);
+                const {protocol, extensions} = client.webSocket;
+                if (got.length === 2) done([protocol, extensions.split(";")[0], ...got]);
             }, {ack: "client"});
-            client.publish({destination: "/topic/browser", body: "grüße", headers: {kind: "text"}});
+            const body = "grüße".repeat(99);
+            client.publish({destination: "/topic/browser", body, headers: {kind: "text"}});
             client.publish({destination: "/topic/browser", binaryBody: new Uint8Array([0, 255, 128])});
         };
         client.activate();"""
@@ -49,7 +51,8 @@ def test_stompjs_works_in_a_browser(node, port, tmp_path):
         library = Path(top, "tests/node_modules/@stomp/stompjs/bundles/stomp.umd.js").read_text()
         assert driver.execute_async_script(library + script, f"ws://127.0.0.1:{port}/ws") == [
             "v12.stomp",
-            "grüße",
+            "permessage-deflate",
+            "grüße" * 99,
             [0, 255, 128],
         ]
     finally:
@@ -65,7 +68,6 @@ def test_the_highest_offered_subprotocol_is_named(port, offered, chosen):
         port, "/ws?a=b", {"Sec-WebSocket-Protocol": offered, "Sec-WebSocket-Extensions": "permessage-deflate"}
     )
     assert (link.status, link.headers.get("Sec-WebSocket-Protocol")) == (101, chosen)
-    assert "Sec-WebSocket-Extensions" not in link.headers
     Client(link).connect().close()
 
 
@@ -228,11 +230,10 @@ def test_defaults_limits_timeouts_and_the_plugins(box):
         assert WebSocket(web).status == 101
 
 
-def test_no_port_is_open_by_default_and_a_missing_feature_is_refused(box):
+def test_no_port_is_open_by_default_and_a_bad_setting_is_refused(box):
     with Node(box).start() as node:
         assert not any("stomp" in name for name in listeners(node))
     for line in (
-        "web_stomp.use_http_auth = true",
         "web_stomp.ws_path = ws",
         "web_stomp.tcp.listener = nowhere",
     ):

@@ -9,6 +9,8 @@
 
 static const char UPGRADE[] = "GET /ws HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
                               "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: a, b\r\nOrigin: null\r\n"
+                              "Sec-WebSocket-Extensions: x, permessage-deflate; client_max_window_bits\r\n"
+                              "Authorization: Basic YTpiYw==\r\n"
                               "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
 
 struct echo {
@@ -55,6 +57,15 @@ static size_t frame_bytes(struct span bytes)
     return bytes.len;
 }
 
+static void take_http_login(void *connection, struct span user, struct span password)
+{
+    assert(!user.ptr || !memchr(user.ptr, ':', user.len));
+}
+
+static void tick(void *connection)
+{
+}
+
 // Returns whether the connection was closed.
 static bool run(struct span first, struct span bytes, size_t piece, struct echo *echo)
 {
@@ -63,17 +74,23 @@ static bool run(struct span first, struct span bytes, size_t piece, struct echo 
                                              .input = input,
                                              .output = output,
                                              .output_taken = output_taken,
-                                             .has_output = has_output};
+                                             .has_output = has_output,
+                                             .tick = tick};
     static const char *const subprotocols[] = {"b", "a", NULL};
     static struct socket_pool pool;  // It keeps the bound on log lines.
     static char path[] = "/ws";
     const struct websocket_profile profile = {.subprotocols = subprotocols,
+                                              .take_http_login = take_http_login,
                                               .frame_bytes = bytes.len % 4 ? frame_bytes : NULL};
-    const struct config_websocket config = {
-        .path = path, .idle_timeout_ms = CONFIG_UNLIMITED, .frame_bytes_max = 1000};
+    const struct config_websocket config = {.path = path,
+                                            .idle_timeout_ms = CONFIG_UNLIMITED,
+                                            .frame_bytes_max = bytes.len % 3 ? 1000 : 1 << 20,
+                                            .has_compression = true,
+                                            .has_http_login = true};
     const struct endpoint endpoint = {
         .protocol = &protocol, .websocket = &profile, .websocket_config = &config};
-    struct client_socket socket = {.pool = &pool, .endpoint = &endpoint, .phase = SOCKET_OPEN};
+    struct client_socket socket = {
+        .pool = &pool, .endpoint = &endpoint, .phase = SOCKET_OPEN, .wants_input = true};
     pool.clock = env_system_clock();
     list_init(&pool.to_flush);
     list_init(&socket.flush_link);
@@ -81,6 +98,9 @@ static bool run(struct span first, struct span bytes, size_t piece, struct echo 
     websocket_protocol.input(w, first);
     for (size_t at = 0; at < bytes.len && socket.phase == SOCKET_OPEN; at += piece) {
         websocket_protocol.input(w, span_of(bytes.ptr + at, bytes.len - at < piece ? bytes.len - at : piece));
+        while (socket.has_backlog && socket.phase == SOCKET_OPEN) {
+            websocket_protocol.tick(w);
+        }
         for (struct output_part part; websocket_protocol.has_output(w);) {
             assert(websocket_protocol.output(w, &part, 1) == 1);
             websocket_protocol.output_taken(w, (part.len + 1) / 2);
@@ -114,6 +134,8 @@ static void fuzz_valid(struct buf *to, struct rng *rng)
                                  "\x89\x81mask!"
                                  "\x80\x81\0\0\0\0\xa9"
                                  "\x82\xfe\0\x03maskxyz"
+                                 "\xc2\x87\0\0\0\0\x4a\x4c\x1c\x05\xc4\x02\0"
+                                 "\x42\x83\0\0\0\0\xf2\x48\xcd\x80\x84\0\0\0\0\xc9\xc9\x07\0"
                                  "\x88\x82\0\0\0\0\x03\xe8";
     if (rng_below(rng, 2)) {
         buf_span_bytes(to, span_str(UPGRADE));

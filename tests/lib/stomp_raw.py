@@ -5,6 +5,7 @@ import os
 import re
 import socket
 import struct
+import zlib
 from collections import namedtuple
 
 from waiting import LIMIT_S
@@ -14,6 +15,7 @@ Frame = namedtuple("Frame", "command headers body")
 ESCAPES = {"\\": "\\\\", "\n": "\\n", "\r": "\\r", ":": "\\c"}
 MEANINGS = {escaped: plain for plain, escaped in ESCAPES.items()}
 CONTINUATION, TEXT, BINARY, CLOSE, PING, PONG = 0, 1, 2, 8, 9, 10
+COMPRESSED = 0x40  # With the opcode of a message's first frame.
 
 
 class Tcp:
@@ -52,7 +54,7 @@ class WebSocket(Tcp):
         self.headers = dict(
             line.decode().strip().split(": ", 1) for line in iter(self.file.readline, b"\r\n")
         )
-        self.opcodes, self.close_status = [], None
+        self.opcodes, self.compressed_sizes, self.close_status = [], [], None
         if self.status == 101:
             digest = hashlib.sha1(f"{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11".encode()).digest()
             assert self.headers["Sec-WebSocket-Accept"] == base64.b64encode(digest).decode()
@@ -74,7 +76,11 @@ class WebSocket(Tcp):
         if size >= 126:
             size = int.from_bytes(self.file.read(2 if size == 126 else 8), "big")
         self.opcodes.append(first & 15)
-        return first & 15, self.file.read(size)
+        payload = self.file.read(size)
+        if first & COMPRESSED:
+            self.compressed_sizes.append(size)
+            payload = zlib.decompressobj(-15).decompress(payload + b"\0\0\xff\xff")
+        return first & 15, payload
 
     def read(self):
         opcode, payload = self.message()

@@ -77,7 +77,9 @@ struct stomp_client {
     enum stomp_state state;
     enum stomp_version version;
     char session_id[32];
-    struct buf vhost;  // Until it is opened.
+    struct buf vhost;       // Until it is opened.
+    bool has_http_login;    // The login in CONNECT does not count.
+    struct buf http_login;  // Until the login starts: the user and the password as str32, or nothing.
 
     struct buf in;
     size_t in_pos;
@@ -170,6 +172,7 @@ void stomp_close(struct stomp_client *c);  // After the ERROR that waits, if the
 // ---- connect.c ----
 extern const struct session_protocol stomp_sessions[2][STOMP_1_2 + 1];  // By is_websocket and version.
 stomp_handler stomp_connect, stomp_disconnect;
+void stomp_take_http_login(void *connection, struct span user, struct span password);  // See net/websocket.h.
 bool stomp_connect_implicitly(struct stomp_client *c);
 
 // ---- destination.c ----

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // CONNECT and DISCONNECT, and what node/session asks of a STOMP connection.
+#include "node/base/reader.h"
 #include "node/base/version.h"
 #include "node/config/config.h"
 #include "node/protocol/stomp/client.h"
@@ -147,10 +148,31 @@ static void log_in(struct stomp_client *c, struct span vhost, struct span user, 
     login_done(&c->session, session_login_password(&c->session, user, password));
 }
 
+void stomp_take_http_login(void *connection, struct span user, struct span password)
+{
+    struct stomp_client *c = connection;
+    c->has_http_login = true;
+    if (user.ptr) {
+        buf_str32(&c->http_login, user);
+        buf_str32(&c->http_login, password);
+    }
+}
+
+static void start_login(struct stomp_client *c, struct span vhost, struct span user, struct span password)
+{
+    if (c->has_http_login) {
+        struct reader r = reader_of(buf_span(&c->http_login));
+        user = reader_str32(&r);
+        password = reader_str32(&r);
+    }
+    log_in(c, vhost, user, password);
+    buf_deinit(&c->http_login);
+}
+
 bool stomp_connect_implicitly(struct stomp_client *c)
 {
     if (c->service->settings->has_implicit_connect) {
-        log_in(c, (struct span){0}, (struct span){0}, (struct span){0});
+        start_login(c, (struct span){0}, (struct span){0}, (struct span){0});
     } else {
         stomp_fail(c, "Illegal command", "the first frame must be CONNECT");
     }
@@ -169,7 +191,7 @@ bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
         return true;
     }
     if (c->step++ == 0) {
-        log_in(c, stomp_header(f, "host"), stomp_header(f, "login"), stomp_header(f, "passcode"));
+        start_login(c, stomp_header(f, "host"), stomp_header(f, "login"), stomp_header(f, "passcode"));
     }
     if (c->state != STOMP_RUNNING) {
         return false;

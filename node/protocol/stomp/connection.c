@@ -323,8 +323,8 @@ static void destroy(void *connection)
         topology_release(NULL, &c->session, NULL);
     }
     session_deinit(&c->session);
-    struct buf *const buffers[] = {&c->in,         &c->out,        &c->error_frame,     &c->vhost,
-                                   &c->receipt_id, &c->queue_name, &c->receipts.waiting};
+    struct buf *const buffers[] = {&c->in,         &c->out,        &c->error_frame,      &c->vhost,
+                                   &c->receipt_id, &c->queue_name, &c->receipts.waiting, &c->http_login};
     for (size_t i = 0; i < sizeof(buffers) / sizeof(buffers[0]); i++) {
         buf_deinit(buffers[i]);
     }

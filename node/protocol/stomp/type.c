@@ -67,8 +67,10 @@ static size_t frame_bytes(struct span output)
 }
 
 static const char *const subprotocols[] = {"v12.stomp", "v11.stomp", "v10.stomp", NULL};
-static const struct websocket_profile websocket = {
-    .plugin = "rabbitmq_web_stomp", .subprotocols = subprotocols, .frame_bytes = frame_bytes};
+static const struct websocket_profile websocket = {.plugin = "rabbitmq_web_stomp",
+                                                   .subprotocols = subprotocols,
+                                                   .frame_bytes = frame_bytes,
+                                                   .take_http_login = stomp_take_http_login};
 
 static const struct plugin plugins[] = {
     {.name = "rabbitmq_stomp", .description = "STOMP"},
