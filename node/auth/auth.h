@@ -68,6 +68,8 @@ struct auth_node_config {
 // Opens the back ends that the chains use, once for all workers. Returns NULL, and appends the reason, if one
 // cannot start.
 struct auth_node *auth_node_create(const struct auth_node_config *config, struct buf *error);
+// What a back end's `open` gave, or NULL if no chain uses it. Any thread.
+void *auth_node_shared(const struct auth_node *node, const struct auth_backend *backend);
 
 struct auth_config {
     struct broker *broker;

@@ -74,6 +74,8 @@ struct auth_setup {
 struct auth_backend {
     struct config_backend config;  // Its names and keys.
     bool renews;                   // A connection may present a new secret, which `check` is then given.
+    // Its answers say nothing about its server, so only auth_health_note decides whether it is failing.
+    bool notes_own_health;
     // Optional. Makes its state for the whole node, which lasts as long as the process, and starts its
     // threads. It runs once before the workers, and only if a chain uses the back end. NULL stops the node
     // with `error`.

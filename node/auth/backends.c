@@ -11,6 +11,7 @@
 #define BACKENDS(X) \
     X(internal) \
     X(http) \
+    X(oauth2) \
     SAMPLE_BACKENDS(X)
 // clang-format on
 

@@ -50,8 +50,11 @@ void auth_health_count(struct auth_health *h, enum auth_outcome outcome, const c
 {
     pthread_mutex_lock(&h->lock);
     h->status.outcomes[outcome]++;
+    if (h->is_noted_only && outcome < OUTCOME_FAILED) {
+        h->status.answered_at_ms = clock_wall_ms(h->clock);
+    }
     pthread_mutex_unlock(&h->lock);
-    if (outcome <= OUTCOME_TIMED_OUT) {
+    if (outcome <= OUTCOME_TIMED_OUT && !h->is_noted_only) {
         auth_health_note(h, outcome >= OUTCOME_FAILED ? error : NULL);
     }
 }

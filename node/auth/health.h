@@ -31,6 +31,7 @@ struct auth_health {
     const struct clock *clock;
     struct auth_status status;
     uint64_t log_at_ns;  // No failure is logged before this time.
+    bool is_noted_only;  // As auth_backend.notes_own_health.
     bool is_logged;      // A failure was logged, and no recovery since.
 };
 

@@ -31,6 +31,7 @@ struct auth_node *auth_node_create(const struct auth_node_config *config, struct
     for (size_t i = 0; node->backends[i]; i++) {
         assert(i < CONFIG_BACKENDS_MAX);
         auth_health_init(&node->health[i], node->backends[i]->config.name, config->clock);
+        node->health[i].is_noted_only = node->backends[i]->notes_own_health;
     }
     for (size_t i = 0; node->backends[i]; i++) {
         const struct auth_setup setup = {.settings = config->auth->settings[i],
@@ -138,6 +139,15 @@ bool auth_node_status(struct auth_node *node, uint32_t position, struct auth_sta
         }
     }
     return false;
+}
+
+void *auth_node_shared(const struct auth_node *node, const struct auth_backend *backend)
+{
+    size_t i = 0;
+    while (node->backends[i] && node->backends[i] != backend) {
+        i++;
+    }
+    return node->backends[i] ? node->shared[i] : NULL;
 }
 
 struct auth_cache *auth_node_cache(struct auth_node *node)

@@ -2,12 +2,14 @@
 #include "node/broker/grants.h"
 #include "node/base/mem.h"
 #include "node/broker/pattern.h"
+#include "node/broker/wildcard.h"
 #include <stdlib.h>
 
 struct rule {
     enum broker_access access;
+    bool has_wildcards;  // The patterns are then never compiled.
     struct pattern vhost, name;
-    struct pattern key;  // Its text is NULL if every key is allowed.
+    struct pattern key;  // Its text is NULL if the grant has none.
 };
 
 static struct rule *rule_at(const struct grants *g, size_t i)
@@ -49,14 +51,15 @@ void grants_release(struct grants *g)
 bool grants_add(struct grants *g, const struct grant *grant)
 {
     struct buf why = {0};
-    const bool is_valid = !rule_at(g, GRANTS_MAX - 1) && (unsigned)grant->access < ACCESS_KINDS &&
-                          pattern_check(grant->vhost, &why) && pattern_check(grant->name, &why) &&
-                          (!grant->key || pattern_check(grant->key, &why));
+    const bool is_valid =
+        !rule_at(g, GRANTS_MAX - 1) && (unsigned)grant->access < ACCESS_KINDS &&
+        (grant->has_wildcards || (pattern_check(grant->vhost, &why) && pattern_check(grant->name, &why) &&
+                                  (!grant->key || pattern_check(grant->key, &why))));
     buf_deinit(&why);
     if (!is_valid) {
         return false;
     }
-    struct rule r = {.access = grant->access};
+    struct rule r = {.access = grant->access, .has_wildcards = grant->has_wildcards};
     pattern_init(&r.vhost, grant->vhost);
     pattern_init(&r.name, grant->name);
     if (grant->key) {
@@ -85,19 +88,26 @@ bool grants_at(const struct grants *g, size_t i, struct grant *out)
 {
     const struct rule *r = rule_at(g, i);
     if (r) {
-        *out = (struct grant){r->access, r->vhost.text, r->name.text, r->key.text};
+        *out = (struct grant){r->access, r->vhost.text, r->name.text, r->key.text, r->has_wildcards};
     }
     return r != NULL;
 }
 
 static bool rule_allows(struct rule *r, struct matcher *m, const struct access_question *q)
 {
-    if (q->subject == SUBJECT_VHOST) {
-        return pattern_matches(m, &r->vhost, q->vhost);
+    if (q->subject != SUBJECT_VHOST && r->access != q->access) {
+        return false;
     }
-    return r->access == q->access && pattern_matches(m, &r->vhost, q->vhost) &&
-           pattern_matches(m, &r->name, q->name) &&
-           (q->subject != SUBJECT_TOPIC || !r->key.text || pattern_matches(m, &r->key, q->key));
+    struct pattern *const patterns[] = {&r->vhost, &r->name, &r->key};
+    const struct span texts[] = {q->vhost, q->name, q->key};
+    const size_t count = q->subject == SUBJECT_VHOST ? 1 : q->subject == SUBJECT_TOPIC ? 3 : 2;
+    bool is_allowed = true;
+    for (size_t i = 0; is_allowed && i < count; i++) {
+        const char *text = patterns[i]->text;
+        is_allowed = r->has_wildcards ? text && wildcard_matches(text, q->vhost, texts[i])
+                                      : !text || pattern_matches(m, patterns[i], texts[i]);
+    }
+    return is_allowed;
 }
 
 bool grants_allow(struct grants *g, struct matcher *m, const struct access_question *question)

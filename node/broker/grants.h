@@ -22,6 +22,8 @@ struct grant {
     enum broker_access access;
     const char *vhost, *name;
     const char *key;  // The routing keys that it allows on a topic exchange; NULL allows all.
+    // The texts are patterns of wildcard.h instead, and without `key` no routing key is allowed.
+    bool has_wildcards;
 };
 
 enum access_subject { SUBJECT_VHOST, SUBJECT_QUEUE, SUBJECT_EXCHANGE, SUBJECT_TOPIC };

@@ -128,7 +128,7 @@ struct node_config {
     uint32_t sockets_max;  // Client sockets of all protocols, or CONFIG_UNLIMITED.
     uint32_t heartbeat_s;
     uint32_t channel_max;  // 0: no limit.
-    uint32_t frame_max;
+    uint32_t frame_max, initial_frame_max;
     uint32_t channels_per_node_max;      // Or CONFIG_UNLIMITED.
     uint32_t consumers_per_channel_max;  // Or CONFIG_UNLIMITED.
     uint64_t max_message_size;
@@ -184,6 +184,7 @@ struct node_config {
     // Operators
     struct config_http management;
     char *management_path_prefix;  // NULL: none.
+    bool is_basic_auth_disabled;
     uint64_t http_body_max_bytes;
     struct config_list http_allowed_origins;
     struct config_http prometheus;

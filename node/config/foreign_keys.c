@@ -51,7 +51,6 @@ const struct foreign_key foreign_keys[] = {
     // Access
     IGNORED("auth_ldap.**", FOREIGN_UNUSED_BACKEND),
     IGNORED("auth_cache.cache_module", "Warren has one kind of cache"),
-    IGNORED("auth_oauth2.**", FOREIGN_UNUSED_BACKEND),
     REFUSED("default_policies.operator.*.classic_queues.ha_mode|ha_params|ha_sync_mode",
             "classic queues are not mirrored; use quorum queues for replication"),
     REFUSED_UNLESS("definitions.import_backend",
@@ -63,15 +62,7 @@ const struct foreign_key foreign_keys[] = {
     REFUSED_UNLESS("queue_types.classic|quorum|stream.enabled", "true", "queue types cannot be turned off"),
     IGNORED("exchange_types.local_random.enabled", "exchange types cannot be turned on or off"),
     IGNORED("runtime_parameters.limits.*", "Warren has no such limit for the whole cluster"),
-    REFUSED_UNLESS("management.disable_basic_auth|oauth_enabled", "false",
-                   "the HTTP API uses basic authentication only"),
     REFUSED_UNLESS("management.restrictions.*.disabled", "false", "the HTTP API has no such restriction"),
-    IGNORED("management.oauth_disable_basic_auth|oauth_provider_url|oauth_client_id|oauth_client_secret|"
-            "oauth_response_type|oauth_metadata_url|oauth_scopes|oauth_initiated_logon_type",
-            "OAuth 2 is not enabled"),
-    IGNORED("management.oauth_resource_servers|oauth_authorization_endpoint_params|"
-            "oauth_token_endpoint_params.**",
-            "OAuth 2 is not enabled"),
 
     // TLS
     REFUSED("trust_store.**", "Warren trusts client certificates by their authority only"),
@@ -151,7 +142,6 @@ const struct foreign_key foreign_keys[] = {
     IGNORED_UNLESS("reverse_dns_lookups", "false", "Warren shows clients by their numeric address"),
     IGNORED("channel_tx_message_max", "a transaction is limited by its size in memory"),
     IGNORED("listeners.startup_delay", "listeners open as soon as the node is ready"),
-    IGNORED("initial_frame_max", "the frame limit before negotiation is fixed"),
     IGNORED("net_ticktime|cluster_keepalive_interval", "Warren's failure detector has fixed timing"),
 
     // Erlang and RabbitMQ's internals

@@ -186,6 +186,16 @@ static const char *match(const char *pattern_text, const char *name)
     return wild ? wild : "";
 }
 
+struct span key_wildcard(const struct key_match *m, bool is_last)
+{
+    struct span pattern = span_str(strchr(m->key->name, '*')), rest = span_str(m->rest), found = {0};
+    while (pattern.len > 0 && (is_last || !found.ptr)) {
+        const struct span segment = take(&rest, '.');
+        found = take(&pattern, '.').ptr[0] == '*' ? segment : found;
+    }
+    return found;
+}
+
 bool key_find(const struct config_sections *all, const char *name, struct key_match *out)
 {
     for (const struct config_section *s = all->rows; s->keys; s++) {

@@ -8,6 +8,7 @@
 
 enum config_kind {
     CONFIG_TEXT,      // char *, not empty
+    CONFIG_ANY_TEXT,  // char *, which may be empty
     CONFIG_PATTERN,   // char *, a regular expression, which may be empty
     CONFIG_SECRET,    // char *, never shown
     CONFIG_FILE,      // char *, a path that must be readable
@@ -24,8 +25,14 @@ enum config_kind {
     CONFIG_WORDS,     // config_list of the words of one value, which commas or spaces separate
     CONFIG_LIST,      // config_list of the values, ordered by key; limited to `choices` if there are any
     CONFIG_NAMES,     // config_list of the last segments of those keys whose value is true
+    CONFIG_MAP,       // config_groups of config_entry, named by what the key's last wildcard matched
+    CONFIG_FILE_MAP,  // likewise, and each value is a path that must be readable
     CONFIG_LISTENER,  // config_list of "host:port"
     CONFIG_CALL,      // parsed by `call`; `choices` describes the valid values
+};
+
+struct config_entry {
+    char *name, *value;
 };
 
 // `rest` is the part of the key that the wildcard matched, or "". Returns false if the value is not valid.
@@ -52,6 +59,7 @@ struct config_key {
 #define KEY_AT(type, f) .offset = _Generic(((CONFIG_OWNER *)0)->f, type : offsetof(CONFIG_OWNER, f))
 // clang-format off
 #define KEY_TEXT(f) {CONFIG_TEXT, KEY_AT(char *, f)}
+#define KEY_ANY_TEXT(f) {CONFIG_ANY_TEXT, KEY_AT(char *, f)}
 #define KEY_PATTERN(f) {CONFIG_PATTERN, KEY_AT(char *, f)}
 #define KEY_SECRET(f) {CONFIG_SECRET, KEY_AT(char *, f)}
 #define KEY_FILE(f) {CONFIG_FILE, KEY_AT(char *, f)}
@@ -69,6 +77,8 @@ struct config_key {
 #define KEY_WORDS(f) {CONFIG_WORDS, KEY_AT(struct config_list, f)}
 #define KEY_LIST(f, words) {CONFIG_LIST, KEY_AT(struct config_list, f), .choices = (words)}
 #define KEY_NAMES(f) {CONFIG_NAMES, KEY_AT(struct config_list, f), .choices = "false|true"}
+#define KEY_MAP(f) {CONFIG_MAP, KEY_AT(struct config_groups, f)}
+#define KEY_FILE_MAP(f) {CONFIG_FILE_MAP, KEY_AT(struct config_groups, f)}
 #define KEY_LISTENER(f) {CONFIG_LISTENER, KEY_AT(struct config_list, f)}
 #define KEY_CALL(fn, expected) {CONFIG_CALL, .choices = (expected), .call = (fn)}
 #define KEY_END {.name = NULL}
@@ -142,6 +152,8 @@ struct key_match {
     const char *rest;  // Points into the key that was looked up.
 };
 
+// The segment that the key's first or last `*` matched, with its backslashes.
+struct span key_wildcard(const struct key_match *m, bool is_last);
 bool key_find(const struct config_sections *all, const char *name, struct key_match *out);
 const struct foreign_key *key_find_foreign(const struct config_sections *all, const char *name);
 // The current name of a key that RabbitMQ also knows by an older one, or `name` itself.

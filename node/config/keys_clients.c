@@ -27,6 +27,8 @@ const struct config_key config_client_keys[] = {
     {"ssl_handshake_timeout", KEY_U32(tls_handshake_timeout_ms, 100, 3600000), "5000",
      "The time in ms that a client has for the PROXY header and the TLS handshake."},
     {"heartbeat", KEY_U32(heartbeat_s, 0, UINT16_MAX), "60", "The heartbeat timeout in seconds to propose."},
+    {"initial_frame_max", KEY_U32(initial_frame_max, 4096, 128 << 10), "8192",
+     "The largest AMQP frame before the login, which must hold the token. AMQP 1.0 allows at least 16 KiB."},
     {"frame_max", KEY_CALL(set_frame_max, "a size from 0 to 1GiB"), "131072",
      "The largest frame to propose. 0 means no limit."},
     {"channel_max", KEY_U32(channel_max, 0, UINT16_MAX), "2047",

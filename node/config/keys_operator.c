@@ -62,6 +62,8 @@ static bool set_queue_filter(struct node_config *c, const char *rest, const char
 const struct config_key config_operator_keys[] = {
     {"prometheus.tcp.listener", KEY_CALL(set_prometheus_listener, "address:port or none"), NULL,
      "The plain Prometheus listener, in one key."},
+    {"management.disable_basic_auth", KEY_BOOL(is_basic_auth_disabled), "false",
+     "The HTTP API and the console take bearer tokens only."},
     {"management.path_prefix", KEY_TEXT(management_path_prefix), NULL,
      "A path to put before all routes of the HTTP API and the console."},
     {"management.http.max_body_size", KEY_U64(http_body_max_bytes, 1, INT32_MAX), "20000000",

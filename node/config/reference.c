@@ -4,9 +4,12 @@
 
 static void put_name(struct buf *out, const char *prefix, const char *name)
 {
-    const int stem_len = (int)strcspn(name, "*");
-    const char *star = name + stem_len;
-    buf_printf(out, "`%s%.*s%s%s`", prefix, stem_len, name, *star ? "NAME" : "", star + strspn(star, "*"));
+    buf_printf(out, "`%s", prefix);
+    for (size_t n; *name; name += n + strspn(name + n, "*")) {
+        n = strcspn(name, "*");
+        buf_printf(out, "%.*s%s", (int)n, name, name[n] ? "NAME" : "");
+    }
+    buf_u8(out, '`');
 }
 
 static void put_row(struct buf *out, const struct config_section *section, const struct config_key *k)

@@ -81,6 +81,12 @@ static void store_words(struct node_config *c, const char *value, struct config_
     }
 }
 
+static char *wildcard_name(struct node_config *c, const struct key_match *m, bool is_last)
+{
+    const struct span name = key_wildcard(m, is_last);
+    return unescaped(c, config_text(c, "%.*s", (int)name.len, (const char *)name.ptr));
+}
+
 // The struct that has the key's field.
 static char *owner_of(struct node_config *c, const struct key_match *m)
 {
@@ -88,9 +94,7 @@ static char *owner_of(struct node_config *c, const struct key_match *m)
     if (m->section->group_bytes == 0) {
         return at;
     }
-    const int name_len = (int)(strlen(m->rest) - strlen(m->key->name + 1));
-    char *name = unescaped(c, config_text(c, "%.*s", name_len, m->rest));
-    return config_group_named(c, (void *)at, name, m->section->group_bytes);
+    return config_group_named(c, (void *)at, wildcard_name(c, m, false), m->section->group_bytes);
 }
 
 // `value` belongs to the configuration. Returns false if it is not valid.
@@ -102,7 +106,9 @@ static bool store(struct node_config *c, const struct key_match *m, char *value)
         return type->call(c, unescaped(c, m->rest), value);
     }
     const int choice = type->choices ? choice_index(span_str(type->choices), span_str(value)) : 0;
-    if (choice < 0 || (value[0] == '\0' && type->kind != CONFIG_PATTERN && type->kind != CONFIG_WORDS)) {
+    const bool may_be_empty =
+        type->kind == CONFIG_ANY_TEXT || type->kind == CONFIG_PATTERN || type->kind == CONFIG_WORDS;
+    if (choice < 0 || (value[0] == '\0' && !may_be_empty)) {
         return false;
     }
     switch (type->kind) {
@@ -130,6 +136,12 @@ static bool store(struct node_config *c, const struct key_match *m, char *value)
             config_list_add(c, field, unescaped(c, m->rest));
         }
         return true;
+    case CONFIG_MAP:
+    case CONFIG_FILE_MAP: {
+        struct config_entry *entry = config_group_named(c, field, wildcard_name(c, m, true), sizeof(*entry));
+        entry->value = value;
+        return true;
+    }
     case CONFIG_LISTENER:
     case CONFIG_LIST:
         value = type->kind == CONFIG_LISTENER ? value_address(c, value) : value;
@@ -160,6 +172,7 @@ void value_describe(const struct config_type *type, struct buf *out)
         }
     } else {
         static const char *const names[CONFIG_CALL] = {[CONFIG_FILE] = "a path",
+                                                       [CONFIG_FILE_MAP] = "a path",
                                                        [CONFIG_PATTERN] = "a regular expression",
                                                        [CONFIG_INTEGER] = "a whole number",
                                                        [CONFIG_DURATION] =
@@ -173,7 +186,8 @@ void value_describe(const struct config_type *type, struct buf *out)
 static bool is_free_text(const struct config_key *key)
 {
     const enum config_kind kind = key->type.kind;
-    return kind == CONFIG_TEXT || kind == CONFIG_PATTERN || kind == CONFIG_SECRET || kind == CONFIG_FILE;
+    return kind == CONFIG_TEXT || kind == CONFIG_ANY_TEXT || kind == CONFIG_PATTERN ||
+           kind == CONFIG_SECRET || kind == CONFIG_FILE || kind == CONFIG_MAP || kind == CONFIG_FILE_MAP;
 }
 
 // RabbitMQ ends an unquoted value at any '#'. Warren has always kept one that stands inside a word, and
@@ -219,7 +233,7 @@ enum rc value_apply(struct loader *l, const struct key_match *m, struct config_s
         loader_warn(l, s->origin, "the double quotes are part of the pattern '%s'; use single quotes",
                     s->key);
     }
-    if (type->kind == CONFIG_FILE && access(s->value, R_OK) != 0) {
+    if ((type->kind == CONFIG_FILE || type->kind == CONFIG_FILE_MAP) && access(s->value, R_OK) != 0) {
         return loader_fail(l, s->origin, "cannot read %s, the value of '%s': %s (running as uid %u)",
                            s->value, s->key, strerror(errno), (unsigned)geteuid());
     }

@@ -127,9 +127,9 @@ static json_t *read_password(struct command *c)
                     : cli_error(EXIT_USAGE, "Error (argument validation): the password is not UTF-8 text");
 }
 
-static json_t *read_body(struct command *c)
+static json_t *read_body(struct command *c, const char *given)
 {
-    const char *path = command_arg(c, 0) && strcmp(command_arg(c, 0), "-") != 0 ? command_arg(c, 0) : NULL;
+    const char *path = given && strcmp(given, "-") != 0 ? given : NULL;
     const char *name = path ? path : "standard input";
     FILE *f = path ? fopen(path, "r") : stdin;
     if (!f) {
@@ -218,7 +218,8 @@ static json_t *save_object(struct command *c, const struct target *t, json_t *an
 
 static json_t *run_on_node(struct command *c)
 {
-    json_t *answer = c->op->flags & MGMT_READS_FILE ? read_body(c) : NULL;
+    const char *key_file = json_string_value(json_object_get(json_object_get(c->request, "options"), "pem-file"));
+    json_t *answer = key_file ? read_body(c, key_file) : c->op->flags & MGMT_READS_FILE ? read_body(c, command_arg(c, 0)) : NULL;
     if (answer) {
         return answer;
     }

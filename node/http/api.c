@@ -10,8 +10,9 @@
 #include <strings.h>
 
 static const struct http_route *const tables[] = {
-    http_node_routes,       http_access_routes,  http_topology_routes, http_client_routes, http_health_routes,
-    http_definition_routes, http_message_routes, http_login_routes,    http_event_routes};
+    http_node_routes,   http_access_routes,     http_topology_routes, http_client_routes,
+    http_health_routes, http_definition_routes, http_message_routes,  http_login_routes,
+    http_event_routes,  http_sign_in_routes};
 
 // ---- Origins ----
 
@@ -38,8 +39,7 @@ static void set_common_headers(struct http_request *r)
     http_set_header(r, "Cache-Control", "no-cache");
     http_set_header(r, "Vary", "origin");
     http_set_header(r, "X-Content-Type-Options", "nosniff");
-    http_set_header(r, "Content-Security-Policy",
-                    "default-src 'self'; img-src 'self' data:; object-src 'none'; frame-ancestors 'none'");
+    http_set_header(r, "Content-Security-Policy", HTTP_CONTENT_POLICY);
     const char *origin = http_header(r, "Origin");
     if (origin && is_allowed_origin(r, origin)) {
         http_set_header(r, "Access-Control-Allow-Origin", origin);
@@ -155,7 +155,9 @@ static void begin(struct http_request *r)
         return;
     }
     if (!http_strip_prefix(r, "api")) {
-        route_console(r, prefix);
+        if (!sign_in_route(r)) {
+            route_console(r, prefix);
+        }
         return;
     }
     const plugin_set plugins = mgmt_plugins(r->server->config->mgmt);

@@ -18,11 +18,18 @@ struct login {
     struct mgmt_user user;
 };
 
+static bool takes_passwords(const struct http_request *r)
+{
+    return r->server->site != &http_api_site || !r->server->config->node->is_basic_auth_disabled;
+}
+
 static void refuse_login(struct http_request *r, const char *error, const char *reason)
 {
     // This header would make a browser show its own login dialog over the console's.
     if (!http_header(r, "X-Requested-With")) {
-        http_set_header(r, "WWW-Authenticate", "Basic realm=\"RabbitMQ Management\"");
+        http_set_header(r, "WWW-Authenticate",
+                        takes_passwords(r) ? "Basic realm=\"RabbitMQ Management\""
+                                           : "Bearer realm=\"RabbitMQ Management\"");
     }
     http_fail_as(r, 401, error, reason);
 }
@@ -68,10 +75,23 @@ static void check_login(void *arg)
                span_of(all.ptr + name_len + 1, all.len - name_len - 1), on_login_answer, l);
 }
 
+static void start_login(struct http_request *r, struct buf *credentials, http_step_fn *next)
+{
+    struct login *l = mem_alloc(sizeof(*l));
+    *l = (struct login){.request = r, .next = next, .credentials = *credentials};
+    r->server->config->post_to_mgmt(r->server->config->ctx, check_login, l);
+}
+
+// A bearer token is the password of a user without a name.
 void http_login(struct http_request *r, http_step_fn *next)
 {
     const char *header = http_header(r, "Authorization");
     struct buf credentials = {0};
+    if (header && strncasecmp(header, "Bearer ", 7) == 0 && r->server->config->oauth2) {
+        buf_printf(&credentials, ":%s", header + 7 + strspn(header + 7, " "));
+        start_login(r, &credentials, next);
+        return;
+    }
     if (!header || strncasecmp(header, "Basic ", 6) != 0 ||
         !base64_decode(span_str(header + 6), &credentials) || credentials.len == 0 ||
         !memchr(credentials.ptr, ':', credentials.len)) {
@@ -84,9 +104,13 @@ void http_login(struct http_request *r, http_step_fn *next)
 
 void http_login_as(struct http_request *r, struct buf *credentials, http_step_fn *next)
 {
-    struct login *l = mem_alloc(sizeof(*l));
-    *l = (struct login){.request = r, .next = next, .credentials = *credentials};
-    r->server->config->post_to_mgmt(r->server->config->ctx, check_login, l);
+    if (takes_passwords(r)) {
+        start_login(r, credentials, next);
+        return;
+    }
+    OPENSSL_cleanse(credentials->ptr, credentials->len);
+    buf_deinit(credentials);
+    refuse_login(r, "not_authorised", "HTTP access denied: basic auth disabled");
 }
 
 // ---- Operations ----

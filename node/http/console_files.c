@@ -65,6 +65,7 @@ void route_console(struct http_request *r, const char *prefix)
     } else if (is_folder && !r->has_trailing_slash) {
         redirect_to_folder(r, prefix);
     } else {
+        sign_in_set_policy(r);
         respond_file(r, &file);
     }
 }

@@ -8,6 +8,7 @@
 #include "node/net/socket_pool.h"
 
 struct http;
+struct oauth2;
 
 struct http_config {
     const struct node_config *node;
@@ -16,6 +17,7 @@ struct http_config {
     struct socket_pool *pool;  // Of this loop. It is told to serve the two protocols below.
     struct quota *sockets;     // Of the node.
     struct mgmt *mgmt;
+    const struct oauth2 *oauth2;  // NULL unless a chain has that back end.
     // Run a function on worker 0, or on the HTTP thread. Any thread.
     void (*post_to_mgmt)(void *ctx, void (*fn)(void *arg), void *arg);
     void (*post_to_http)(void *ctx, void (*fn)(void *arg), void *arg);

@@ -10,6 +10,7 @@ enum { HTTP_SEGMENTS_MAX = 12 };
 enum { HTTP_SMALL_BODY_BYTES = 16 << 10 };
 #define HTTP_CHUNKED UINT64_MAX  // In place of the length of a body.
 
+struct fetch;
 struct http_route;
 
 enum http_stage {
@@ -43,6 +44,7 @@ struct http_request {
     const struct http_route *route;
     json_t *params, *json, *kept, *sampled;
     void (*next)(struct http_request *r);
+    struct fetch *fetch;  // An outbound request for which it waits. It is cancelled when the node stops.
 
     enum http_stage stage;
     bool is_suspended;

@@ -41,6 +41,7 @@ extern const struct http_route http_node_routes[], http_access_routes[], http_to
     http_client_routes[], http_health_routes[], http_definition_routes[], http_message_routes[],
     http_login_routes[];
 extern const struct http_route http_event_routes[];
+extern const struct http_route http_sign_in_routes[];
 // The tables of the client protocols, up to a NULL. They are searched after those above.
 extern const struct http_route *const http_protocol_routes[];
 
@@ -71,6 +72,13 @@ void route_run(struct http_request *r);
 
 // console_files.c: answers a request outside /api. `prefix` has been dropped from its path.
 void route_console(struct http_request *r, const char *prefix);
+
+// sign_in.c. Answers a request outside /api if it is part of signing in, and otherwise returns false.
+bool sign_in_route(struct http_request *r);
+// Lets the console's page reach the providers, in addition to what this policy allows.
+void sign_in_set_policy(struct http_request *r);
+#define HTTP_CONTENT_POLICY                                                                                  \
+    "default-src 'self'; img-src 'self' data:; object-src 'none'; frame-ancestors 'none'"
 
 // samples.c: the parameters *_age and *_incr.
 MUST_USE bool samples_check(struct http_request *r);  // False if one is not valid (answered).

@@ -124,11 +124,16 @@ static void on_creator_permitted(struct http_request *r, json_t *answer)
     }
 }
 
-// As in RabbitMQ, whoever creates a vhost over HTTP gets all permissions in it.
+// As in RabbitMQ, whoever creates a vhost over HTTP gets all permissions in it. A user of another back end
+// does not, since a stored user of the same name would be somebody else.
 static void on_vhost_put(struct http_request *r, json_t *answer)
 {
     if (!json_is_true(json_object_get(answer, "created"))) {
         route_changed(r, answer);
+        return;
+    }
+    if (json_object_get(r->user.principal, "grants")) {
+        http_respond(r, 201, NULL, NULL);
         return;
     }
     json_t *operation = http_operation(r, "set_permissions");

@@ -5,6 +5,7 @@
 // connection, which is what keeps a request alive until it is answered.
 #include "node/base/mem.h"
 #include "node/http/request.h"
+#include "node/net/fetch.h"
 #include <microhttpd.h>
 #include <netinet/in.h>
 #include <stdlib.h>
@@ -294,6 +295,9 @@ void http_server_destroy(struct http_server *s)
     list_each(item, &s->requests)
     {
         struct http_request *r = list_entry(item, struct http_request, link);
+        if (r->fetch) {
+            fetch_cancel(r->fetch);
+        }
         if (r->is_suspended || r->charges.next) {  // The daemon cannot stop with a suspended connection.
             http_fail(r, 503, "the node is stopping");
         }

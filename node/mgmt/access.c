@@ -107,7 +107,8 @@ static bool describe_request(struct mgmt_request *r, struct buf *line)
         json_t *value = json_object_getn(options, (const char *)item.name.ptr, item.name.len);
         if (item.is_option && value) {
             buf_printf(line, " --%.*s", (int)item.name.len, (const char *)item.name.ptr);
-            if (item.value.len > 0 && !span_equal(item.value, span_str("PASSWORD"))) {
+            if (item.value.len > 0 && !span_equal(item.value, span_str("PASSWORD")) &&
+                !span_equal(item.value, span_str("VALUE"))) {
                 add_value(line, value);
             }
         }

@@ -80,7 +80,8 @@ json_t *caller_principal_json(const struct principal *p)
     }
     struct grant g;
     for (size_t i = 0; p->grants && grants_at(p->grants, i, &g); i++) {
-        json_array_append_new(grants, json_pack("[i, s, s, s?]", g.access, g.vhost, g.name, g.key));
+        json_array_append_new(
+            grants, json_pack("[i, s, s, s?, b]", g.access, g.vhost, g.name, g.key, g.has_wildcards));
     }
     return json_pack("{s:o, s:o*, s:o*}", "tags", tags, "grants", grants, "subject",
                      subject_json(auth_subject_of(p)));
@@ -106,6 +107,7 @@ static void read_principal(json_t *object, struct span name, struct principal *p
         if (json_unpack(item, "[i, s, s, o]", &access, &g.vhost, &g.name, &key) == 0) {
             g.access = (enum broker_access)access;
             g.key = json_string_value(key);
+            g.has_wildcards = json_is_true(json_array_get(item, 4));
             (void)!principal_grant(p, &g);
         }
     }

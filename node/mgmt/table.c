@@ -31,6 +31,7 @@ enum { CHANGE_TIMEOUT_S = 10, READ_TIMEOUT_S = 60, REPEATED_MAX = 256 };
     X(mgmt_cli_check_ops) \
     X(mgmt_user_ops) \
     X(mgmt_auth_backend_ops) \
+    X(mgmt_signing_key_ops) \
     X(mgmt_permission_ops) \
     X(mgmt_vhost_ops) \
     X(mgmt_policy_ops) \

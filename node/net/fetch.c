@@ -32,8 +32,8 @@ struct fetch {
     struct fetcher *fetcher;
     enum fetch_state state;
     bool is_cancelled;
-    uint64_t deadline_ms;          // Monotonic.
-    struct fetch_request request;  // Its URL and form are in `text`.
+    uint64_t start_ms, deadline_ms;  // Monotonic.
+    struct fetch_request request;    // Its URL and form are in `text`.
     struct transfer transfer;
     size_t text_bytes;
     char text[];
@@ -116,7 +116,9 @@ static int take_waiting(struct fetcher *f, struct list *taken)
     list_each(item, &f->waiting)
     {
         struct fetch *r = list_entry(item, struct fetch, link);
-        if (f->running_count < FETCH_RUNNING_MAX || r->deadline_ms <= now) {
+        if (r->start_ms > now) {
+            next = r->start_ms < next ? r->start_ms : next;
+        } else if (f->running_count < FETCH_RUNNING_MAX || r->deadline_ms <= now) {
             leave_queue(r);
             list_add_tail(taken, &r->link);
             r->state = FETCH_RUNNING;
@@ -249,7 +251,8 @@ struct fetch *fetch_start(struct fetcher *f, const struct fetch_request *request
     const size_t url_bytes = strlen(request->url) + 1, text_bytes = url_bytes + request->form.len;
     struct fetch *r = mem_zalloc(sizeof(*r) + text_bytes);
     r->fetcher = f;
-    r->deadline_ms = now_ms() + request->timeout_ms;
+    r->start_ms = now_ms() + request->delay_ms;
+    r->deadline_ms = r->start_ms + request->timeout_ms;
     r->request = *request;
     r->text_bytes = text_bytes;
     r->request.url = memcpy(r->text, request->url, url_bytes);
@@ -272,6 +275,23 @@ struct fetch *fetch_start(struct fetcher *f, const struct fetch_request *request
     }
     f->setup.curl.curl_multi_wakeup(f->multi);
     return r;
+}
+
+bool fetch_hasten(struct fetch *r, uint32_t delay_ms)
+{
+    struct fetcher *f = r->fetcher;
+    const uint64_t start_ms = now_ms() + delay_ms;
+    pthread_mutex_lock(&f->lock);
+    const bool is_waiting = r->state == FETCH_WAITING, is_sooner = is_waiting && start_ms < r->start_ms;
+    if (is_sooner) {
+        r->start_ms = start_ms;
+        r->deadline_ms = start_ms + r->request.timeout_ms;
+    }
+    pthread_mutex_unlock(&f->lock);
+    if (is_sooner) {
+        f->setup.curl.curl_multi_wakeup(f->multi);
+    }
+    return is_waiting;
 }
 
 void fetch_cancel(struct fetch *r)

@@ -50,6 +50,7 @@ struct fetch_request {
     const char *url;
     bool is_post;                 // `form` is then sent as application/x-www-form-urlencoded.
     struct span form;             // Already encoded.
+    uint32_t delay_ms;            // It starts this much later, and so does its deadline.
     uint32_t timeout_ms;          // For all of it: waiting, connecting, retries and the answer. Not 0.
     uint32_t connect_timeout_ms;  // 0: only `timeout_ms` counts.
     uint32_t answer_bytes_max;
@@ -67,5 +68,7 @@ struct fetch_request {
 
 // Returns NULL if too many requests are waiting. The handle is valid until `done` is called.
 MUST_USE struct fetch *fetch_start(struct fetcher *f, const struct fetch_request *request);
+// Shortens the delay to at most `delay_ms` from now. Returns false if the request has started.
+bool fetch_hasten(struct fetch *fetch, uint32_t delay_ms);
 // On the request's worker, before `done`, which is then not called.
 void fetch_cancel(struct fetch *fetch);

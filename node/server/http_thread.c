@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/http_thread.h"
+#include "node/auth/oauth2/oauth2.h"
 #include "node/base/log.h"
 #include "node/http/http.h"
 #include "node/server/node.h"
@@ -75,6 +76,7 @@ enum rc http_thread_start(struct node *n, struct http_thread **out)
                                                 .pool = t->pool,
                                                 .sockets = &n->listeners.sockets,
                                                 .mgmt = n->mgmt,
+                                                .oauth2 = auth_node_shared(n->auth, &oauth2_backend),
                                                 .post_to_mgmt = post_to_mgmt,
                                                 .post_to_http = post_to_http,
                                                 .ctx = t});

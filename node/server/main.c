@@ -9,6 +9,7 @@
 #include "node/server/supervisor.h"
 #include <sched.h>
 #include <malloc.h>
+#include <openssl/crypto.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdio.h>
@@ -178,6 +179,7 @@ static void block_hangups(void)
 int main(int argc, char **argv)
 {
     block_hangups();
+    OPENSSL_init_crypto(OPENSSL_INIT_NO_ATEXIT, NULL);  // The threads of back ends still use it at the exit.
     pthread_setname_np(pthread_self(), "warren");  // After a start of its own it is named for the link it was started through.
     struct node *n = mem_zalloc(sizeof(*n));
     n->argv = argv;

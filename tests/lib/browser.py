@@ -16,8 +16,9 @@ FLAGS = ["--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--d
 
 
 class Browser:
-    def __init__(self, port, downloads, prefix=""):
+    def __init__(self, port, downloads, prefix="", trusts_anyone=False):
         options = webdriver.ChromeOptions()
+        options.accept_insecure_certs = trusts_anyone
         options.binary_location = shutil.which("chromium")
         for flag in FLAGS + (["--no-sandbox"] if os.geteuid() == 0 else []):
             options.add_argument(flag)

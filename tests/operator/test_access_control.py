@@ -3,6 +3,7 @@ import base64
 import hashlib
 import json
 import re
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from access_probes import PROBES, PROTOCOLS, Refused
 from auth_service import AuthService
 from http_api import Api, path
 from tenants import Tenant, connect, depth, refusal
+from tokens import Key
 from waiting import wait_until
 from warren import Cluster
 
@@ -370,7 +372,17 @@ def stored_permissions():
     )
 
 
-BACKENDS = [internal, http, cache, stored_password, stored_permissions]
+@contextmanager
+def oauth2():
+    key = Key("key")
+    scopes = [f"{access}:%2F/{word}*/{TOPIC_PREFIX}*" for access, words in PREFIXES.items() for word in words]
+    conf = "auth_backends.1 = internal\nauth_backends.2 = oauth2\nauth_oauth2.resource_server_id = mq\n"
+    token = key.token(sub="probe", aud="mq", scope=[f"mq.{scope}" for scope in [*scopes, "tag:management"]])
+    with tempfile.TemporaryDirectory() as directory:
+        yield Login(conf + key.setting(directory), user="ignored", password=token)
+
+
+BACKENDS = [internal, oauth2, http, cache, stored_password, stored_permissions]
 
 
 @pytest.fixture(scope="module", params=BACKENDS, ids=lambda backend: backend.__name__)

@@ -56,6 +56,8 @@ list_unresponsive_queues --queue-timeout 0
 ? consistent_hash_exchange_ring_state wide
 add_user ann secret
 change_password ann other
+? add_signing_key k --json {}
+? add_uaa_key k --json {}
 authenticate_user ann other
 clear_password ann
 set_user_tags ann management

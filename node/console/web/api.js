@@ -1,8 +1,9 @@
 // Requests to the HTTP API. The login is kept for this browser tab only.
+import { accessToken, dropTokens, hasTokens, keepTokens, signOutAddress } from "./sign_in.js";
 
 const LOGIN_KEY = "warren.login";
 
-/** Sends "change" after every attempted change, and "logout" when the login is gone. */
+/** Sends "change" after every attempted change, and "logout", with a notice, when the login is gone. */
 export const events = new EventTarget();
 
 export class ApiError extends Error {
@@ -34,10 +35,14 @@ async function reasonOf(response) {
     return response.status === 404 ? "It does not exist." : String(body.reason ?? response.statusText);
 }
 
+const authorization = async () =>
+    hasTokens() ? `Bearer ${await accessToken()}` : `Basic ${sessionStorage.getItem(LOGIN_KEY)}`;
+
 /**
  * @param {string} method
  * @param {string} target Below /api.
- * @param {{body?: unknown, signal?: AbortSignal, login?: string}} options A Blob is sent as it is.
+ * @param {{body?: unknown, signal?: AbortSignal, login?: string}} options A Blob is sent as it is. `login` is
+ *     an Authorization header to try.
  */
 export async function request(method, target, { body, signal, login } = {}) {
     // A browser resolves these segments, even encoded ones, and would address another object.
@@ -57,7 +62,7 @@ export async function request(method, target, { body, signal, login } = {}) {
         signal,
         credentials: "omit",
         headers: {
-            "Authorization": `Basic ${login ?? sessionStorage.getItem(LOGIN_KEY)}`,
+            "Authorization": login ?? (await authorization()),
             "Content-Type": "application/json",
             "X-Requested-With": "XMLHttpRequest",
         },
@@ -72,7 +77,7 @@ export async function request(method, target, { body, signal, login } = {}) {
     // The status 401 also means a missing permission. Only "whoami" tells that the login is at fault.
     if (response.status === 401 && !login) {
         if (target === "whoami") {
-            logOut();
+            endSession(hasTokens() ? "Your sign-in has ended." : "");
         } else {
             request("GET", "whoami").catch(() => {});
         }
@@ -106,16 +111,36 @@ export async function requireUnused(target) {
     }
 }
 
-export const hasLogin = () => sessionStorage.getItem(LOGIN_KEY) !== null;
+export const hasLogin = () => hasTokens() || sessionStorage.getItem(LOGIN_KEY) !== null;
 
 /** @param {string} user @param {string} password */
 export async function logIn(user, password) {
     const login = btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)));
-    await request("GET", "whoami", { login });
+    await request("GET", "whoami", { login: `Basic ${login}` });
+    dropTokens();
     sessionStorage.setItem(LOGIN_KEY, login);
 }
 
-export function logOut() {
+/** @param {import("./sign_in.js").Tokens} tokens */
+export async function logInWithTokens(tokens) {
+    await request("GET", "whoami", { login: `Bearer ${tokens.access}` });
     sessionStorage.removeItem(LOGIN_KEY);
-    events.dispatchEvent(new Event("logout"));
+    keepTokens(tokens);
+}
+
+/** @param {string} notice */
+function endSession(notice) {
+    if (hasLogin()) {
+        sessionStorage.removeItem(LOGIN_KEY);
+        dropTokens();
+        events.dispatchEvent(new CustomEvent("logout", { detail: notice }));
+    }
+}
+
+export function logOut() {
+    const address = signOutAddress();
+    endSession("");
+    if (address) {
+        location.assign(address);
+    }
 }

@@ -30,6 +30,24 @@ interface Flow extends QueueTotals {
     message_stats?: MessageStats;
 }
 
+interface ResourceServer {
+    id: string;
+    label: string;
+    idp_initiated: boolean;
+    has_secret: boolean;
+    provider_url?: string;
+    metadata_url?: string;
+    endpoints: Partial<Record<"issuer" | `${"authorization" | "token" | "end_session"}_endpoint`, string>>;
+    client_id?: string;
+    scopes: string;
+    authorization_params: Record<string, string>;
+    token_params?: Record<string, string>;
+}
+interface SignInSettings {
+    password_form: boolean;
+    resource_servers: ResourceServer[];
+}
+
 interface Finding {
     severity: "critical" | "warning" | "note";
     problem: string;

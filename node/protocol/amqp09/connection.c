@@ -70,8 +70,8 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
     session_init(&c->session, s->config.sessions, &protocol, peer);
     c->state = CONNECTION_HEADER;
     c->need = AMQP_HEADER_BYTES;
-    c->payload_max = INITIAL_FRAME_MAX;
-    c->frame_max = INITIAL_FRAME_MAX;
+    c->frame_max = s->config.initial_frame_max != 0 ? s->config.initial_frame_max : INITIAL_FRAME_MAX;
+    c->payload_max = c->frame_max;
     c->is_reading = true;
     c->state_deadline = amqp09_later(s, s->config.handshake_timeout_ms);
     c->beat_send_at = c->beat_check_at = c->stall_check_at = UINT64_MAX;

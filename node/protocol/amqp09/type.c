@@ -19,6 +19,7 @@ static void *start(const struct protocol_setup *setup)
         .has_consumers_max = settings->consumers_per_channel_max != CONFIG_UNLIMITED,
         .consumers_max = settings->consumers_per_channel_max,
         .frame_max = settings->frame_max,
+        .initial_frame_max = settings->initial_frame_max,
         .heartbeat_s = (uint16_t)settings->heartbeat_s,
         .handshake_timeout_ms = settings->handshake_timeout_ms,
     };

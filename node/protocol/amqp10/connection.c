@@ -136,7 +136,9 @@ static size_t handle_next(struct amqp10_client *c, struct span input, bool *is_h
         return AMQP10_HEADER_BYTES;
     }
     struct amqp10_frame f;
-    const uint32_t size_max = c->state == AMQP10_AWAITS_LOGIN ? HANDSHAKE_FRAME_MAX : AMQP10_FRAME_MAX;
+    const uint32_t configured = c->service->node->initial_frame_max;
+    const uint32_t login_max = configured > HANDSHAKE_FRAME_MAX ? configured : HANDSHAKE_FRAME_MAX;
+    const uint32_t size_max = c->state == AMQP10_AWAITS_LOGIN ? login_max : AMQP10_FRAME_MAX;
     const enum rc rc = amqp10_frame_read(input, size_max, &f);
     if (rc == RC_INVALID) {
         amqp10_close(c, AMQP10_FRAMING_ERROR, "the frame has a wrong size, data offset or type");

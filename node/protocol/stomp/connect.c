@@ -249,7 +249,8 @@ static void describe(const struct session *session, struct session_details *out)
 
 static void close_session(struct session *session, const char *reason)
 {
-    stomp_abort(client_of(session), "connection_forced", reason);
+    stomp_abort(client_of(session), session->has_expired ? "Credential expired" : "connection_forced",
+                reason);
     stomp_close(client_of(session));
 }
 

@@ -7,7 +7,6 @@
 #include <stdlib.h>
 
 enum {
-    FRAME_MAX_BEFORE_OPEN = 8192,
     // A connection that waits is read until this much input waits with it.
     INPUT_WAITING_BYTES = 64 << 10,
     // Commands wait while this much of their answers is unsent.
@@ -134,7 +133,7 @@ static bool takes_frames(const struct stream_client *c)
 
 static uint32_t size_max(const struct stream_client *c)
 {
-    return c->state < CLIENT_OPEN ? FRAME_MAX_BEFORE_OPEN : c->frame_max;
+    return c->state < CLIENT_OPEN ? c->server->config.initial_frame_max : c->frame_max;
 }
 
 // Handles the whole frames at the front of `bytes`, and returns how many bytes it is done with.

@@ -80,6 +80,11 @@ static void answer_new_login(struct stream_client *c, enum login_result result)
         log_warning("connection %s: %s", c->session.name, error.text);
         client_refuse(c, STREAM_CODE_VHOST_ACCESS);
     }
+    // The pause before a refusal slows down guessing passwords. A client with a token must reconnect soon.
+    if (c->state == CLIENT_REFUSING && auth_renews(&c->session.user)) {
+        client_respond(c, c->refusal);
+        client_disconnect(c, NULL);
+    }
 }
 
 static void answer_first_login(struct stream_client *c, enum login_result result)

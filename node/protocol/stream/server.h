@@ -24,6 +24,7 @@ struct stream_server_config {
     const char *node_name;
     struct stream_endpoint advertised[STREAM_ENDPOINT_KINDS];
     uint32_t frame_max, heartbeat_s;  // What Tune offers.
+    uint32_t initial_frame_max;       // Until the connection is open.
     uint32_t initial_credits, credits_for_unblocking;
     uint32_t partitions_max;
     uint32_t sub_batch_bytes_max;

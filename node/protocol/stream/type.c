@@ -11,7 +11,7 @@ struct stream_settings {
     char *advertised_tls_host;
     uint32_t advertised_port;  // 0: the port of the first listener.
     uint32_t advertised_tls_port;
-    uint32_t frame_max;
+    uint32_t frame_max, initial_frame_max;
     uint32_t heartbeat_s;
     uint32_t initial_credits;
     uint32_t credits_for_unblocking;
@@ -29,6 +29,8 @@ static const struct config_key keys[] = {
     {"advertised_tls_host", KEY_TEXT(advertised_tls_host), NULL, "The advertised host for TLS clients."},
     {"advertised_tls_port", KEY_U32(advertised_tls_port, 1, UINT16_MAX), NULL,
      "The advertised port for TLS clients."},
+    {"initial_frame_max", KEY_U32(initial_frame_max, 4096, 128 << 10), "8192",
+     "The largest frame before the connection is open, which must hold the token."},
     {"frame_max", KEY_U32(frame_max, 0, INT32_MAX), "1048576",
      "The largest frame to propose. 0 means no limit."},
     {"heartbeat", KEY_U32(heartbeat_s, 0, INT32_MAX), "60", "The heartbeat timeout in seconds to propose."},
@@ -48,7 +50,6 @@ static const struct foreign_key foreign[] = {
     FOREIGN_IGNORED_UNLESS("ssl_cert_login", "false", "certificate logins use the EXTERNAL mechanism"),
     FOREIGN_REFUSED("data_dir", "all data is kept in warren.data_dir; mount or link its subdirectories"),
     FOREIGN_IGNORED("replication.**", "streams replicate over the cluster port"),
-    FOREIGN_IGNORED("initial_frame_max", "the frame limit before negotiation is fixed"),
     FOREIGN_IGNORED(FOREIGN_TCP_OPTIONS, FOREIGN_ERLANG),
     FOREIGN_IGNORED("tcp_listen_options.linger.on|timeout", FOREIGN_ERLANG),
     FOREIGN_IGNORED("num_acceptors.tcp|ssl", FOREIGN_ERLANG),
@@ -118,6 +119,7 @@ static void *start(const struct protocol_setup *setup)
         .advertised = {advertised(node_name, own->advertised_host, own->advertised_port, setup->port),
                        advertised(node_name, tls_host, own->advertised_tls_port, setup->tls_port)},
         .frame_max = own->frame_max,
+        .initial_frame_max = own->initial_frame_max,
         .heartbeat_s = own->heartbeat_s,
         .initial_credits = own->initial_credits,
         .credits_for_unblocking = own->credits_for_unblocking,

@@ -207,6 +207,21 @@ START_TEST(the_deadline_holds_for_running_and_for_waiting_requests)
 }
 END_TEST
 
+START_TEST(a_delayed_request_starts_when_it_is_hastened)
+{
+    struct fetch_request request = usual();
+    request.delay_ms = AN_HOUR_MS;
+    struct fetch *delayed = start(request);
+    ck_assert(!is_readable(listener, 50));
+    ck_assert(fetch_hasten(delayed, 10));
+    const int fd = accept_request();
+    ck_assert(!fetch_hasten(delayed, 0));
+    answer(fd, "200 OK", "");
+    run_posted();
+    ck_assert_uint_eq(last.status, 200);
+}
+END_TEST
+
 START_TEST(requests_beyond_the_bounds_are_refused_until_others_end)
 {
     static struct fetch *all[FETCH_RUNNING_MAX + FETCH_WAITING_MAX];
@@ -259,6 +274,7 @@ int main(void)
     tcase_add_test(t, an_answer_above_the_limit_is_an_error);
     tcase_add_test(t, a_request_that_is_dropped_is_sent_again_as_often_as_it_says);
     tcase_add_test(t, the_deadline_holds_for_running_and_for_waiting_requests);
+    tcase_add_test(t, a_delayed_request_starts_when_it_is_hastened);
     tcase_add_test(t, requests_beyond_the_bounds_are_refused_until_others_end);
     tcase_add_test(t, a_cancelled_request_closes_its_connection_and_is_never_done);
     return suite_run("fetch", t);

@@ -1,17 +1,37 @@
-import { useState } from "react";
-import { logIn } from "../api.js";
+import { useEffect, useState } from "react";
+import { logIn, logInWithTokens } from "../api.js";
+import { finishSignIn, isSigningIn, signInSettings, startSignIn } from "../sign_in.js";
 import { Field, Form } from "../ui/form.jsx";
 import { Brand, Notice } from "../ui/layout.jsx";
 
-/** @type {Record<string, string | undefined>} */
-const EXPLANATIONS = {
-    "Not_Authorized": "The user name or password is wrong.",
-    "Not management user": "This user has no tag that allows it to use the console.",
-};
+const PASSWORDS_ONLY = { password_form: true, resource_servers: [] };
 
-/** @param {{onLogin: () => void}} props */
-export function Login({ onLogin }) {
-    const [error, setError] = useState("");
+/** @param {Error} failure @param {string} refused */
+function explain(failure, refused) {
+    if (failure.message === "Not management user") {
+        return "This user has no tag that allows it to use the console.";
+    }
+    return failure.message === "Not_Authorized" ? refused : failure.message;
+}
+
+/** @param {{onLogin: () => void, notice: string}} props The notice says why the last session has ended. */
+export function Login({ onLogin, notice }) {
+    const [error, setError] = useState(notice);
+    const [settings, setSettings] = useState(/** @type {SignInSettings | null} */ (null));
+
+    useEffect(() => {
+        const showChoices = () => signInSettings().then(setSettings, () => setSettings(PASSWORDS_ONLY));
+        if (!isSigningIn()) {
+            showChoices();
+            return;
+        }
+        finishSignIn()
+            .then(logInWithTokens)
+            .then(onLogin, (failure) => {
+                setError(explain(failure, "The node has refused the provider's token. Its log says why."));
+                showChoices();
+            });
+    }, [onLogin]);
 
     /** @param {React.FormEvent<HTMLFormElement>} event */
     function submit(event) {
@@ -19,20 +39,50 @@ export function Login({ onLogin }) {
         const form = new Form(event.currentTarget);
         setError("");
         logIn(form.text("user"), form.text("password")).then(onLogin, (failure) =>
-            setError(EXPLANATIONS[failure.message] ?? failure.message),
+            setError(explain(failure, "The user name or password is wrong.")),
         );
     }
 
+    /** @param {ResourceServer} server */
+    function signIn(server) {
+        setError("");
+        startSignIn(server).catch((failure) => setError(failure.message));
+    }
+
+    if (!settings) {
+        return <div className="login">Loading…</div>;
+    }
+    const { password_form: hasForm, resource_servers: servers } = settings;
     return (
         <main className="login">
             <form className="card" onSubmit={submit}>
                 <h1>
                     <Brand />
                 </h1>
-                <Field label="User name" name="user" autoComplete="username" required autoFocus />
-                <Field label="Password" name="password" type="password" autoComplete="current-password" />
+                {servers.map((server) => (
+                    <button key={server.id} type="button" className="primary" onClick={() => signIn(server)}>
+                        {servers.length > 1 || server.label !== server.id
+                            ? `Sign in: ${server.label}`
+                            : "Sign in with your provider"}
+                    </button>
+                ))}
+                {hasForm && servers.length > 0 && <div className="divider">or</div>}
+                {hasForm && (
+                    <>
+                        <Field label="User name" name="user" autoComplete="username" required autoFocus />
+                        <Field
+                            label="Password"
+                            name="password"
+                            type="password"
+                            autoComplete="current-password"
+                        />
+                    </>
+                )}
+                {!hasForm && servers.length === 0 && (
+                    <Notice>This node takes no passwords, and has no provider to sign in with.</Notice>
+                )}
                 {error && <Notice>{error}</Notice>}
-                <button className="primary">Log in</button>
+                {hasForm && <button className={servers.length > 0 ? undefined : "primary"}>Log in</button>}
             </form>
         </main>
     );

@@ -1,0 +1,384 @@
+"""Where the keys for tokens come from: files, discovery and downloads. Also the settings, and chains."""
+import contextlib
+import json
+import re
+import time
+
+import pytest
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec, rsa
+
+from amqp_raw import Broker
+from certificates import Identity
+from doctor import await_finding, await_no_problems
+from http_api import Api
+from identity_provider import DISCOVERY, Provider
+from lone_node import Node, round_trip
+from raw_client import CAPABILITIES
+from tokens import Key, rsa_key
+from waiting import wait_until
+from warren import Cluster
+
+BASE = "auth_backends.1 = oauth2\nauth_oauth2.resource_server_id = rabbitmq\n"
+PAUSE_S = 2  # Between two downloads.
+
+
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory):
+    return Identity(tmp_path_factory.mktemp("certificates"), "authority")
+
+
+@pytest.fixture
+def provider(authority):
+    with Provider(authority.issue("provider", hosts=["127.0.0.1"])) as running:
+        yield running
+
+
+def trusting(authority, provider, prefix="auth_oauth2"):
+    return f"{prefix}.issuer = {provider.issuer}\n{prefix}.https.cacertfile = {authority.cert}\n"
+
+
+@contextlib.contextmanager
+def running(box, conf):
+    with Node(box, conf) as node:
+        yield node.start()
+        assert node.stop() == 0 and "eyJ" not in node.log()
+
+
+def begin_login(port, token, user="x"):
+    client = Broker(port, "").connect()
+    client.is_quiet = True
+    client.push(b"AMQP\0\0\x09\x01")
+    client.recv()
+    client.send(
+        0,
+        "connection.start-ok",
+        client_properties={"capabilities": CAPABILITIES},
+        mechanism="PLAIN",
+        response=f"\0{user}\0{token}".encode(),
+        locale="en_US",
+    )
+    return client
+
+
+def is_admitted(client):
+    answer = client.recv()
+    client.drop()
+    return bool(answer) and answer.name == "connection.tune"
+
+
+def logs_in(node, token, user="x"):
+    return is_admitted(begin_login(node.port, token, user))
+
+
+def await_login(node, token):
+    """On a slow machine, a download may miss its deadline."""
+    wait_until(lambda: logs_in(node, token), "a login", details=node.log)
+
+
+# ---- downloads ----
+
+
+def test_keys_are_discovered_and_rotated_with_few_downloads(box, authority, provider):
+    with running(box, BASE + trusting(authority, provider)) as node:
+        old, new = provider.keys[0], Key("second", "EdDSA")
+        await_login(node, provider.token())
+        downloads = len(provider.received("/keys"))
+        round_trip(node.connect(password=provider.token(groups=["g" * 4500])))  # It has more than 6 kB.
+        assert len(provider.received("/keys")) == downloads
+
+        started = time.monotonic()
+        strangers = [begin_login(node.port, provider.token(Key(f"stranger-{i}"))) for i in range(30)]
+        for client in strangers[20:]:
+            client.drop()
+        assert not any(is_admitted(client) for client in strangers[:20])
+        provider.keys = [new]
+        await_login(node, provider.token(new))
+        assert len(provider.received("/keys")) - downloads <= 1 + (time.monotonic() - started) / PAUSE_S
+        assert not logs_in(node, provider.token(old))
+        node.await_log("there is no key 'first'")
+
+
+def test_the_issuer_is_checked(box, authority, provider):
+    provider.overrides[DISCOVERY] = lambda values: (
+        200,
+        {**provider.describe(values)[1], "issuer": "https://own"},
+    )
+    conf = BASE + trusting(authority, provider) + "auth_oauth2.token_issuers.1 = https://sts/tenant/\n"
+    with running(box, conf) as node:
+        for issuer in (provider.issuer, provider.issuer + "/", "https://own", "https://sts/tenant/"):
+            await_login(node, provider.token(iss=issuer))
+        for issuer in (None, provider.origin, provider.issuer + "2", [provider.issuer]):
+            assert not logs_in(node, provider.token(iss=issuer))
+        node.await_log(f"the token's iss '{provider.origin}' is not the issuer")
+
+
+def test_a_provider_that_fails_is_reported_and_its_keys_keep_working(authority, provider):
+    conf = (
+        BASE
+        + trusting(authority, provider)
+        + "auth_backends.2 = internal\nwarren.auth_oauth2.key_refresh_interval = 2\n"
+    )
+    with Cluster(1, conf) as cluster:
+
+        def accepts(token):
+            return is_admitted(begin_login(cluster.port("n1"), token))
+
+        def state():
+            return next(row for row in Api(cluster).get("auth/backends") if row["name"] == "oauth2")
+
+        old = provider.token()
+        wait_until(lambda: accepts(old))
+        provider.overrides["/keys"] = lambda _: (503, {})
+        assert "/keys: HTTP status 503" in await_finding(cluster, "auth_backend")["problem"]
+        assert accepts(old) and not accepts(provider.token(Key("unknown")))
+        assert accepts(old) and state()["state"] == "failing"
+
+        provider.keys = [Key("next")]
+        provider.overrides.clear()
+        await_no_problems(cluster)  # No login has asked for this download.
+        assert "503" in state()["last_error"]
+        assert accepts(provider.token()) and not accepts(old)
+
+
+def test_a_provider_that_hangs_delays_nobody_else(box, authority, provider, tmp_path):
+    static = Key("static")
+    provider.may_answer.clear()
+    with running(box, BASE + trusting(authority, provider) + static.setting(tmp_path)) as node:
+        waiting = begin_login(node.port, provider.token())
+        round_trip(node.connect(password=provider.token(static)))
+        assert not is_admitted(waiting)
+        node.await_log("timed out")
+        begin_login(node.port, provider.token())  # The node stops while this one waits.
+
+
+def test_what_a_provider_answers_is_checked(box, authority, provider):
+    key, secret = provider.keys[0], Key("oct", "HS256", private="secret")
+    other_host = Provider(authority.issue("elsewhere", hosts=["example.org"]))
+    revoked = authority.issue("revoked", hosts=["127.0.0.1"])
+    answers = {
+        "moved": ((302, f"{provider.origin}/keys"), "HTTP status 302"),
+        "page": ((200, "<html>"), 'not JSON with a list of "keys"'),
+        "large": ((200, {"keys": [key.jwk()], "more": "x" * (1 << 20)}), "larger than 1048576 bytes"),
+        "secret": ((200, {"keys": [{"kty": "oct", "kid": "oct", "k": "c2VjcmV0"}]}), "must not be published"),
+        "encryption": ((200, {"keys": [key.jwk(use="enc")]}), "not meant for signatures"),
+        "mixed": (
+            (200, {"keys": [7, {"kty": "new"}, rsa_key().jwk(kid="first"), key.jwk(alg="ES256")]}),
+            None,
+        ),
+        "plain": ((200, {"jwks_uri": provider.origin.replace("https", "http")}), "that uses HTTPS"),
+    }
+    provider.overrides = {
+        f"/{name}": lambda _, answer=answer: answer for name, (answer, _) in answers.items()
+    }
+    with other_host, Provider(revoked) as withdrawn:
+        trust = f"https.cacertfile = {authority.cert}"
+        cases = {
+            name: ([f"jwks_uri = {provider.origin}/{name}?code=hush", trust], error)
+            for name, (_, error) in answers.items()
+        }
+        cases["plain"] = (
+            [
+                f"issuer = {provider.origin}/",
+                "discovery_endpoint_path = /plain",
+                trust,
+                "discovery_endpoint_params.appid = a&b",
+            ],
+            answers["plain"][1],
+        )
+        cases["untrusted"] = ([f"jwks_uri = {provider.origin}/keys"], "SSL certificate problem")
+        cases["unverified"] = ([f"jwks_uri = {provider.origin}/keys", "https.verify = verify_none"], None)
+        cases["host"] = (
+            [f"jwks_uri = {other_host.origin}/keys", trust, "https.hostname_verification = none"],
+            "no alternative certificate subject name",
+        )
+        cases["revoked"] = (
+            [f"jwks_uri = {withdrawn.origin}/keys", trust, f"https.crlfile = {authority.revoke(revoked)}"],
+            "certificate revoked",
+        )
+        conf = "auth_backends.1 = oauth2\n" + "".join(
+            f"auth_oauth2.resource_servers.{name}.oauth_provider_id = {name}\n"
+            + "".join(f"auth_oauth2.oauth_providers.{name}.{line}\n" for line in lines)
+            for name, (lines, _) in cases.items()
+        )
+        with running(box, conf) as node:
+            left = set(cases)
+
+            def all_are_as_expected():
+                tokens = {name: (secret if name == "secret" else key).token(aud=name) for name in left}
+                clients = {name: begin_login(node.port, token, name) for name, token in tokens.items()}
+                for name, client in clients.items():
+                    error, admitted = cases[name][1], is_admitted(client)
+                    assert not (error and admitted), name
+                    if admitted or error and re.search(f"user '{name}'.*{re.escape(error)}", node.log()):
+                        left.remove(name)
+                return not left
+
+            wait_until(
+                all_are_as_expected,
+                "each provider's outcome",
+                details=lambda: f"{left}\n{node.log()[-3000:]}",
+            )
+            assert {"appid": "a&b"} in provider.received("/plain") and "hush" not in node.log()
+            assert "is not verified" in node.log()
+            assert "--provider" in node.ctl("add_signing_key", "k", "--pem", key.pem(), check=False).stderr
+            node.ctl("add_signing_key", key.kid, "--pem", key.pem(), "--provider", "page")
+            assert logs_in(node, key.token(aud="page"))
+
+
+# ---- key files and settings ----
+
+
+def test_keys_are_read_in_every_usual_form(box, authority, tmp_path):
+    key, signer = rsa_key(), authority.issue("signer")
+    pem, form = serialization.Encoding.PEM, serialization.PrivateFormat
+    head, *lines, foot = key.pem().splitlines()
+    files = {
+        "pkcs1": key.private.public_key().public_bytes(pem, serialization.PublicFormat.PKCS1),
+        "private": key.private.private_bytes(pem, form.PKCS8, serialization.NoEncryption()),
+        "traditional": key.private.private_bytes(pem, form.TraditionalOpenSSL, serialization.NoEncryption()),
+        "windows": b"\xef\xbb\xbf" + key.pem().replace(b"\n", b"\r\n").rstrip(),
+        "indented": b"The realm's key:\n\n  " + key.pem().replace(b"\n", b" \n\n  "),
+        "one.line": b"\n".join([head, b"".join(lines), foot]),
+        "jwk": b"\n" + json.dumps(key.jwk(), indent=2).encode(),
+    }
+    conf = BASE + f"auth_oauth2.signing_keys.certificate = {signer.cert}\n"
+    for name, content in files.items():
+        (tmp_path / name).write_bytes(content)
+        conf += "auth_oauth2.signing_keys." + name.replace(".", "\\.") + f" = {tmp_path / name}\n"
+    with running(box, conf) as node:
+        assert [name for name in files if not logs_in(node, key.token(headers={"kid": name}))] == []
+        assert logs_in(node, Key("certificate", private=signer.private).token())
+        assert not logs_in(node, key.token(headers={"kid": None}))
+        node.await_log("no kid, and default_key is not set")
+        with open(f"/proc/{node.process.pid}/maps") as f:
+            assert "libcurl" not in f.read()
+
+
+def test_wrong_settings_stop_the_start_by_name(box, authority, tmp_path):
+    def key_file(name, content):
+        (tmp_path / name).write_bytes(content)
+        return f"auth_oauth2.signing_keys.k = {tmp_path / name}"
+
+    issuer, console = "auth_oauth2.issuer = https://127.0.0.1/\n", "management.oauth_enabled = true\n"
+    cases = [
+        (
+            "auth_oauth2.jwks_uri = http://127.0.0.1/keys",
+            "'auth_oauth2.jwks_uri' must be an address that starts",
+        ),
+        ("auth_oauth2.oauth_providers.p.issuer = https://me:pw@127.0.0.1", "providers.p.issuer' must be an"),
+        ("auth_oauth2.algorithms.1 = none", "(expected RS256"),
+        ("auth_oauth2.https.depth = -1", "from 0 to 255"),
+        ("auth_oauth2.https.crl_check = peer", "https.crlfile"),
+        ("auth_oauth2.isuer = x", "did you mean 'auth_oauth2.issuer'"),
+        ("auth_oauth2.default_oauth_provider = p", "no keys under 'auth_oauth2.oauth_providers.p'"),
+        ("auth_oauth2.scope_aliases.1.alias = a", "'auth_oauth2.scope_aliases.1.alias' is half of an alias"),
+        (
+            "auth_oauth2.resource_servers.a.id = b\nauth_oauth2.resource_servers.b.id = b",
+            "two resource servers",
+        ),
+        ("auth_oauth2.signing_keys.k = /no/such/file", "cannot read /no/such/file"),
+        (key_file("empty", b""), "expected a public key"),
+        (key_file("cut", Key("k").pem()[:90]), "expected a public key"),
+        (key_file("utf16", Key("k").pem().decode().encode("utf-16")), "save it as UTF-8"),
+        (key_file("set", json.dumps({"keys": [Key("k").jwk()]}).encode()), "a set of keys"),
+        (
+            key_file("small", Key("k", private=rsa.generate_private_key(65537, 1024)).pem()),
+            "8192 bits, not 1024",
+        ),
+        (
+            key_file("curve", Key("k", private=ec.generate_private_key(ec.SECP256K1())).pem()),
+            "type must be RSA, EC",
+        ),
+        (f"auth_oauth2.signing_keys.k = {authority.issue('locked', password='x').key}", "has a password"),
+        (issuer + console, "needs 'management.oauth_client_id'"),
+        (issuer + console + "management.oauth_response_type = token", "(expected code)"),
+        (
+            issuer + console + "management.oauth_provider_url = javascript:1",
+            "'management.oauth_provider_url' must",
+        ),
+        (issuer + console + "management.oauth_resource_servers.x.label = X", "has the id 'x'"),
+        (
+            console + "management.oauth_client_id = a\nmanagement.oauth_client_secret = b\n"
+            "management.oauth_provider_url = https://127.0.0.1",
+            "needs 'issuer' or 'token_endpoint'",
+        ),
+    ]
+    node = Node(box)
+    for conf, error in [(BASE + lines, error) for lines, error in cases] + [
+        ("auth_backends.1 = oauth2", "needs 'auth_oauth2.resource_server_id'")
+    ]:
+        node.configure(conf + "\n")
+        done = node.run("--check-config")
+        assert (
+            done.returncode == 78 and error in done.stderr and "warren.conf, line" in done.stderr
+        ), done.stderr
+
+
+def test_checks_can_be_turned_off_and_algorithms_restricted(box, tmp_path):
+    key = Key("k")
+    conf = (
+        BASE + key.setting(tmp_path) + rsa_key().setting(tmp_path) + "auth_oauth2.algorithms.1 = ES256\n"
+        "auth_oauth2.verify_aud = false\nauth_oauth2.require_exp = false\nwarren.auth_oauth2.clock_skew = 0\n"
+        "auth_oauth2.token_issuers.1 = a\nauth_oauth2.verify_iss = false\n"
+        "auth_oauth2.resource_servers.strict.verify_aud = true\n"
+        "auth_oauth2.resource_servers.strict.require_exp = true\n"
+    )
+    with running(box, conf) as node:
+        assert logs_in(node, key.token(aud=None, exp=None)) and logs_in(node, key.token(aud="other", iss="b"))
+        assert logs_in(node, key.token(aud="strict"))
+        refused = [
+            key.token(aud="strict", exp=None),
+            key.token(lasts_s=-1),
+            key.token(nbf=time.time() + 59),
+            rsa_key().token(),
+            key.token(groups="g" * 8192),
+        ]  # The last exceeds initial_frame_max.
+        assert not any(logs_in(node, token) for token in refused)
+
+
+# ---- chains ----
+
+
+def test_a_token_without_scopes_gets_the_permissions_of_another_back_end(box, tmp_path):
+    key = Key("k")
+    conf = (
+        "auth_backends.1.authn = rabbit_auth_backend_oauth2\nauth_backends.1.authz = internal\n"
+        "auth_oauth2.resource_server_id = rabbitmq\n" + key.setting(tmp_path)
+    )
+    with running(box, conf) as node:
+        assert not logs_in(
+            node, key.token(), "guest"
+        )  # There is no user alice, and the given name is ignored.
+        node.ctl("add_user", "alice", "unused")
+        node.ctl("set_permissions", "alice", ".*", ".*", ".*")
+        round_trip(node.connect(user="", password=key.token(scope=None)))
+
+
+def test_a_token_expires_and_renews_behind_the_cache(box, tmp_path):
+    key = Key("k")
+    conf = (
+        "auth_backends.1 = cache\nauth_cache.cached_backend = oauth2\nauth_cache.cache_ttl = 3600000\n"
+        "auth_oauth2.resource_server_id = rabbitmq\n" + key.setting(tmp_path)
+    )
+    with running(box, conf) as node:
+
+        def login(token):
+            return Broker(node.port, "").connect().login(response=f"\0x\0{token}".encode())
+
+        limited = key.token(scope="rabbitmq.configure:*/{vhost}* rabbitmq.write:*/*")
+        for _ in range(2):  # The second login is answered from the cache.
+            client = login(limited)
+            assert client.call(1, "queue.declare", queue="/q", durable=True).name == "queue.declare-ok"
+            client.publish("amq.topic", "key")
+            assert client.recv().reply_code == 403
+        renewal = client.call(0, "connection.update-secret", new_secret=key.token(lasts_s=-1), reason="")
+        assert renewal.reply_code == 530
+
+        for lasts_s in (1.5 * 2**i for i in range(6)):
+            token = key.token(lasts_s)
+            with contextlib.suppress(AssertionError, AttributeError, OSError):  # It has expired too soon.
+                clients = [login(token), login(token)]
+                break
+        assert [client.recv().reply_code for client in clients] == [320, 320]
+        assert not logs_in(node, token)
