@@ -4,24 +4,32 @@
 // A listing looks at vhosts in many places and cannot wait in any of them. So the back end is asked about the
 // vhosts before the operation starts. Its answers are put into the request's principal, and go with the
 // request to other nodes. A vhost without an answer is hidden.
+#include "node/base/slice.h"
 #include "node/broker/users.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/internal.h"
+
+enum { VHOSTS_PER_TURN = 256 };
 
 static json_t *principal_of(struct mgmt_request *r)
 {
     return json_object_get(json_object_get(r->request, "caller"), "principal");
 }
 
-static void on_answered(struct grants_wait *w)
+static void resume(void *ctx)
 {
-    struct mgmt_request *r = container_of(w, struct mgmt_request, access);
+    struct mgmt_request *r = ctx;
     if (!r->done || request_left_ms(r) == 0) {
         mgmt_fail(r, RC_DENIED, EXIT_UNAVAILABLE,
                   "the user's authentication back end did not answer in time");
     } else {
         r->resume(r);
     }
+}
+
+static void on_answered(struct grants_wait *w)
+{
+    resume(container_of(w, struct mgmt_request, access));
 }
 
 bool request_must_wait(struct mgmt_request *r)
@@ -33,6 +41,7 @@ bool request_must_wait(struct mgmt_request *r)
 struct survey {
     struct mgmt_request *request;
     json_t *known;
+    uint32_t unknown;  // Vhosts without an answer at the start of this turn.
     bool is_waiting;
 };
 
@@ -40,7 +49,7 @@ static void look_at(void *ctx, struct broker_vhost *v, struct span name)
 {
     struct survey *s = ctx;
     struct mgmt_request *r = s->request;
-    if (json_object_getn(s->known, (const char *)name.ptr, name.len)) {
+    if (json_object_getn(s->known, (const char *)name.ptr, name.len) || ++s->unknown > VHOSTS_PER_TURN) {
         return;
     }
     const bool may_enter = broker_may_enter(r->mgmt->broker, request_caller(r), v);
@@ -61,7 +70,7 @@ bool access_awaits_vhosts(struct mgmt_request *r)
     if (!json_is_object(json_object_get(principal_of(r), "vhosts"))) {
         json_object_set_new(principal_of(r), "vhosts", json_object());
     }
-    struct survey s = {r, json_object_get(principal_of(r), "vhosts"), false};
+    struct survey s = {r, json_object_get(principal_of(r), "vhosts"), 0, false};
     const struct span name = span_str(request_option(r, "vhost", "/"));
     struct broker_vhost *v = broker_vhost_find(r->mgmt->broker, name);
     if (!access_is_in_one_vhost(r)) {
@@ -69,7 +78,10 @@ bool access_awaits_vhosts(struct mgmt_request *r)
     } else if (v) {
         look_at(&s, v, name);
     }
-    return s.is_waiting;
+    if (!s.is_waiting && s.unknown > VHOSTS_PER_TURN) {
+        slice_defer("permissions of a request", resume, r);
+    }
+    return s.is_waiting || s.unknown > VHOSTS_PER_TURN;
 }
 
 bool access_may_enter(struct mgmt_request *r, struct broker_vhost *v)

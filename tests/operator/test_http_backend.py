@@ -1,5 +1,7 @@
 """The HTTP authentication back end, the chain and the cache. The requests are RabbitMQ 4.3's."""
+import base64
 import json
+import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
@@ -150,7 +152,7 @@ def test_a_user_of_the_service_gets_nothing_of_a_stored_user_of_that_name(nodes,
 
 def test_the_http_api_shows_only_the_vhosts_that_the_service_allows(nodes, service):
     admin, api = Api(nodes), Api(nodes, login="viewer:secret")
-    vhosts = [f"v{number}" for number in range(200)]  # More than are asked about at once.
+    vhosts = [f"v{number}" for number in range(300)]  # More than are looked at in one turn.
     admin.expect(204, "POST", "definitions", {"vhosts": [{"name": name} for name in vhosts]})
     for vhost in ("v7", "v8"):
         admin.put(path("permissions", vhost, "guest"), {"configure": ".*", "write": "", "read": ""})
@@ -160,6 +162,9 @@ def test_the_http_api_shows_only_the_vhosts_that_the_service_allows(nodes, servi
     assert [row["vhost"] for row in api.get("queues")] == ["v7"]
     assert api.get("overview")["object_totals"]["queues"] == 1
     api.expect(401, "GET", "queues/v8")
+    with connect(nodes, "n2", "v7", "viewer", "secret"):  # Its rows come from the other node.
+        [row] = api.get("vhosts/v7/connections")
+        assert row["node"].startswith("n2") and api.get("overview")["object_totals"]["connections"] == 1
     api.expect(401, "DELETE", "queues/v7/q/contents")
     assert api.publish("q", "m", "v7") == {"routed": True}
     api.expect(204, "DELETE", "queues/v7/q")
@@ -178,6 +183,31 @@ def test_an_import_of_definitions_and_a_request_for_another_node_work_for_a_user
     assert isinstance(api.get(path("auth", "attempts", other)), list)
     service.add("operator", tags="management")
     api.expect(401, "GET", path("auth", "attempts", other))
+
+
+def test_a_request_that_is_passed_to_another_node_is_checked_there(nodes, service):
+    account = service.add("passed", tags="management", vhost="^/$", read="^passed-on$")
+    for name in ("passed-on", "passed-over"):
+        nodes.declare("n2", name)
+    fields = [base64.b64encode(text).decode() for text in (b"passed", b"management", b"", b"", b"", b"")]
+    subject = {"backend": "http", "cached": False, "fields": fields}
+
+    def purge(queue, vhost="/", **changed):
+        """The request is the one that the HTTP API makes (docs/management-protocol.md)."""
+        caller = {
+            "user": "passed",
+            "principal": {"tags": ["management"], "grants": [], "subject": subject | changed},
+        }
+        request = {"verb": "purge_queue", "args": [queue], "options": {"vhost": vhost}, "caller": caller}
+        with socket.socket(socket.AF_UNIX) as control:
+            control.settimeout(LIMIT_S)
+            control.connect(f"{nodes.root}/n1/control.sock")
+            control.sendall(json.dumps(request | {"node": "n2@localhost"}).encode() + b"\n")
+            return json.loads(control.makefile().readline()).get("cause", "done")
+
+    assert (purge("passed-on"), purge("passed-over")) == ("done", "denied")
+    assert len(account.asked("vhost")) == 2  # The second node does not ask about it again.
+    assert purge("passed-on", backend="ldap") == purge("passed-on", fields=["?"]) == "denied"
 
 
 def test_a_failing_service_is_shown_to_operators_without_the_password(nodes, service):
@@ -292,6 +322,15 @@ def test_a_client_that_reconnects_causes_no_request_until_the_cache_is_cleared(c
         cached.ctl("n1", "clear_auth_backend_cache")
         assert not logs_in(cached, "returning", node="n2")
         assert refusal(lambda: channel.basic_publish("amq.topic", "k", b""))[0] == 403
+
+
+def test_a_listing_finds_all_its_vhosts_in_the_cache(service):
+    account = service.add("lister", tags="management")
+    with Cluster(1, CACHE + service.conf() + "auth_cache.cache_ttl = 3600000\n") as node:
+        Api(node).expect(204, "POST", "definitions", {"vhosts": [{"name": str(n)} for n in range(299)]})
+        for _ in range(2):
+            assert len(Api(node, login="lister:secret").get("vhosts?disable_stats=true")) == 300
+        assert len(account.requests) == 301
 
 
 def test_the_cache_keeps_to_its_size(cached, service):

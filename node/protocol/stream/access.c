@@ -8,6 +8,7 @@
 enum { BARRIER_TIMEOUT_MS = 1000 };
 // A command may name thousands of streams. Those that a back end has not decided on by then are refused.
 #define ACCESS_WAIT_NS (60 * NS_PER_S)
+enum { ASKED_CHECKS_MAX = 4000 };  // So are those beyond this, because a connection keeps no more answers.
 
 static void on_barrier(void *ctx, const struct meta_result *result)
 {
@@ -43,6 +44,9 @@ bool client_waits_for_access(struct stream_client *c)
 bool client_may(struct stream_client *c, enum broker_access access, enum access_subject subject,
                 struct span name)
 {
+    if (grants_are_asked(c->session.user.grants) && ++c->request.asked_checks > ASKED_CHECKS_MAX) {
+        return false;
+    }
     struct broker_vhost *vhost = session_vhost(&c->session);
     return vhost && broker_allowed(c->server->config.broker, session_caller(&c->session), vhost, access,
                                    subject, name);

@@ -122,6 +122,7 @@ static void dispatch(struct stream_client *c, struct span frame)
     } else {
         c->request.key = command.key;
         c->request.correlation = command.correlation;
+        c->request.asked_checks = 0;
         COMMANDS[command.key].handle(c, &command);
     }
 }

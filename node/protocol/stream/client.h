@@ -60,6 +60,7 @@ struct client_request {
     bool has_barrier;            // A read barrier has passed, or failed, since the command arrived.
     uint64_t leader_until_ns;    // When Metadata stops waiting for leaders; 0 before it has waited.
     uint64_t access_until_ns;    // When it stops waiting for back ends; 0 before it has waited.
+    uint32_t asked_checks;       // Of this attempt, if a back end decides on them.
     struct stream_query *query;  // What it waits for, if that is a query.
     enum stream_code success;    // Its response code if the broker's operation succeeds.
 };

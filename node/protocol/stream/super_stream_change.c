@@ -261,7 +261,9 @@ bool super_stream_create(struct broker *b, const struct super_stream_request *re
         return refuse(refusal, SUPER_STREAM_INVALID, "'%s' is not a valid name for a super stream",
                       escape_name(request->name).text);
     }
-    if (!is_permitted(b, request, refusal) || !are_partitions_valid(request, refusal) ||
+    // The number of partitions is checked first, because it bounds the work on their permissions.
+    if ((request->partitions_count > request->partitions_max && !are_partitions_valid(request, refusal)) ||
+        !is_permitted(b, request, refusal) || !are_partitions_valid(request, refusal) ||
         !are_names_free(broker_vhost_find(b, request->vhost), request, refusal)) {
         return false;
     }
