@@ -82,6 +82,7 @@ struct broker_vhost {
     struct Warren__VhostRecord *record;
     struct map exchanges, queues, permissions, topic_permissions;
     struct policies policies;
+    struct map parameters;  // Component -> a map of its parameters by name (vhost_parameters.c).
     // Bindings whose destination is not there: its name -> a list of them. Index 1 is for queues.
     struct map waiting[2];
     struct list idle_exchanges;         // Auto-delete exchanges that have lost their last binding.
@@ -105,6 +106,8 @@ struct broker {
     struct meta_subscriber subscriber;
     struct map vhosts, users, nodes, parameters;
     struct map records;  // record.h
+    struct map links;    // link_records.h
+    struct list watchers;  // watch.h
     uint64_t access_version;
     struct map draining;  // Name of a node in maintenance mode -> generation that told of it (uint64_t)
     struct map replicas_by_node, leads_by_node;  // node id -> queues with a member, a first member there (a
@@ -206,6 +209,13 @@ void permission_record_put(struct meta_command *c, const struct broker_permissio
 void parameter_told(struct broker *b, struct span name, const struct meta_change *c);
 void parameters_deinit(struct broker *b);
 
+// vhost_parameters.c, link_records.c, watch.c
+void vhost_parameter_told(struct broker_vhost *v, const struct meta_change *c);
+void vhost_parameters_deinit(struct broker_vhost *v);
+void link_record_told(struct broker *b, const struct meta_change *c);
+void link_records_deinit(struct broker *b);
+void watchers_tell(struct broker *b, const struct meta_change *c);  // NULL: everything has been loaded.
+
 // policies.c
 bool policies_hold_back(void *broker);  // For meta_subscriber.is_busy.
 void policies_init(struct broker_vhost *v);
@@ -221,6 +231,9 @@ struct meta_path path_placement(struct span name);
 struct meta_path path_user(struct span name);
 struct meta_path path_vhost(struct span vhost);
 struct meta_path path_parameter(struct span name);
+#define PATH_PARAMETERS "runtime_params"
+#define PATH_LINKS "links"
+struct meta_path path_vhost_parameter(const char *vhost, const char *component, struct span name);
 #define PATH_POLICY "policy:"
 #define PATH_OPERATOR_POLICY "operator:"
 #define PATH_POLICY_VERSION "policy_version"

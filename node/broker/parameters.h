@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Global parameters: named JSON values that the whole cluster shares. The cluster's name is one of them.
+// Parameters: named JSON values of the whole cluster, such as its name, or of one vhost.
 // broker.h says on which thread these functions run, how long lookups stay valid and how operations answer.
 #pragma once
 #include "node/broker/broker.h"
@@ -17,3 +17,29 @@ MUST_USE bool broker_parameter_check(const char *name, const json_t *value, stru
 // A NULL value deletes the parameter, which must exist.
 void broker_parameter_put(struct broker *b, const char *name, const json_t *value, broker_done_fn *done,
                           void *ctx);
+
+// ---- runtime parameters that are stored as they were given (vhost_parameters.c) ----
+// They define links. Their values are checked above this layer (node/link/link.h).
+
+struct broker_parameter {
+    const char *component, *name;
+    const json_t *value;
+    const char *author;       // The user who set it. Empty for an operator.
+    bool is_author_external;  // A stored user of that name is somebody else.
+    uint64_t version;         // Rises with every change.
+};
+typedef void broker_parameter_fn(void *ctx, const struct broker_parameter *p);
+
+const struct broker_parameter *broker_vhost_parameter_find(struct broker_vhost *v, const char *component,
+                                                           const char *name);
+// A NULL component visits all of them.
+void broker_vhost_parameter_each(struct broker_vhost *v, const char *component, broker_parameter_fn *each,
+                                 void *ctx);
+// Counts those of a component, or all if that is NULL.
+uint32_t broker_vhost_parameter_count(const struct broker_vhost *v, const char *component);
+// Needs CLUSTER_LEVEL_FOURTH.
+void broker_vhost_parameter_put(struct broker *b, const char *vhost, const struct broker_parameter *p,
+                                broker_done_fn *done, void *ctx);
+// With a `version` other than 0, only that version is deleted.
+void broker_vhost_parameter_delete(struct broker *b, const char *vhost, const char *component,
+                                   const char *name, uint64_t version, broker_done_fn *done, void *ctx);

@@ -2,6 +2,8 @@
 // Where things stand in the metadata store (the layout is RabbitMQ's).
 //
 //   nodes/NODE                                   NodeRecord
+//   links/KEY                                    LinkRecord
+//   links/KEY/state                              JSON
 //   node_placement/NODE                          PlacementRecord
 //   users/USER                                   UserRecord
 //   runtime_params/NAME                          ParameterRecord
@@ -11,6 +13,7 @@
 //   vhosts/V/operator:NAME                       PolicyRecord
 //   vhosts/V/policy:NAME                         PolicyRecord
 //   vhosts/V/policy_version                      empty; only its version counts (policies.c)
+//   vhosts/V/runtime_params/COMPONENT/NAME       ParameterRecord
 //   vhosts/V/exchanges/X                         ExchangeRecord
 //   vhosts/V/exchanges/X/bindings/KIND/DST/LEAF  BindingRecord, kept while the destination is; KIND = queue | exchange
 //   vhosts/V/queues/Q                            8 bytes of ids, QueueRecord
@@ -65,6 +68,13 @@ struct meta_path path_in_vhost(struct span vhost, struct span leaf)
 static struct meta_path below_vhost(struct span vhost, const char *kind, struct span name)
 {
     return (struct meta_path){.depth = 4, .names = {span_str("vhosts"), vhost, span_str(kind), name}};
+}
+
+struct meta_path path_vhost_parameter(const char *vhost, const char *component, struct span name)
+{
+    struct meta_path p = below_vhost(span_str(vhost), PATH_PARAMETERS, span_str(component));
+    p.names[p.depth++] = name;
+    return p;
 }
 
 struct meta_path path_permission(struct span vhost, struct span user)

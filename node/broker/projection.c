@@ -61,7 +61,7 @@ static void on_change_in_vhost(struct broker *b, const struct meta_change *c)
     const bool is_permission = is_named(p, 4, 2, "user_permissions") || is_named(p, 5, 2, "topic_permissions");
     if (is_permission) {
         note_access(b, c);
-    } else if (p->depth == 3) {
+    } else if (p->depth == 3 || is_named(p, 5, 2, PATH_PARAMETERS)) {
         records_note(b, c);
     }
     struct broker_vhost *v = broker_vhost_find(b, p->names[1]);
@@ -76,6 +76,8 @@ static void on_change_in_vhost(struct broker *b, const struct meta_change *c)
         binding_told(v, c);
     } else if (is_permission) {
         permission_told(v, p->names[3], p->depth == 5 ? &p->names[4] : NULL, c);
+    } else if (is_named(p, 5, 2, PATH_PARAMETERS)) {
+        vhost_parameter_told(v, c);
     } else if (p->depth == 3) {
         on_policy_change(v, p->names[2], c);
     }
@@ -87,6 +89,12 @@ static void on_change(void *ctx, const struct meta_change *c)
     const struct meta_path *p = c->path;
     if (is_named(p, 3, 0, BROKER_UNROUTED_ROOT)) {
         return;
+    }
+    if (is_named(p, 2, 0, PATH_LINKS) || is_named(p, 3, 0, PATH_LINKS)) {
+        records_note(b, c);
+        link_record_told(b, c);
+        watchers_tell(b, c);
+        return;  // No route depends on these, and they change often.
     }
     if (c->is_local && broker_is_observed(b)) {
         b->observer->changing(b->observer->ctx, c);
@@ -116,6 +124,7 @@ static void on_change(void *ctx, const struct meta_change *c)
         nodes_placement_change(b, p->names[1]);
         membership_nodes_changed(b);
     }
+    watchers_tell(b, c);
 }
 
 // ---- dropping what a reset did not tell again ----
@@ -172,6 +181,7 @@ static void on_loaded(void *ctx, uint64_t index)
     b->is_resetting = false;
     b->version++;
     tell_of_nodes(b);
+    watchers_tell(b, NULL);
 }
 
 // A snapshot replaced the tree and everything is told again. What exists stays in use meanwhile, so that queues go on
@@ -199,6 +209,8 @@ struct broker *broker_create(const struct broker_config *config)
     map_init_bytes(&b->users);
     map_init_bytes(&b->parameters);
     map_init_bytes(&b->records);
+    map_init_bytes(&b->links);
+    list_init(&b->watchers);
     nodes_init(b);
     map_init_u64(&b->replicas_by_node);
     map_init_u64(&b->leads_by_node);
@@ -222,6 +234,7 @@ void broker_destroy(struct broker *b)
     users_deinit(b);
     parameters_deinit(b);
     records_deinit(b);
+    link_records_deinit(b);
     nodes_deinit(b);
     membership_deinit(b);
     map_deinit(&b->vhosts);

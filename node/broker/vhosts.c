@@ -13,6 +13,7 @@ static struct broker_vhost *vhost_create(struct broker *b, struct span name)
     map_init_borrowed(&v->queues);
     map_init_bytes(&v->permissions);
     map_init_bytes(&v->topic_permissions);
+    map_init_bytes(&v->parameters);
     exchanges_init(v);
     policies_init(v);
     map_put_bytes(&b->vhosts, name, v);
@@ -29,6 +30,7 @@ void vhost_free(struct broker_vhost *v)
     history_vhost_forget(span_str(v->name));
     exchanges_deinit(v);
     policies_deinit(v);
+    vhost_parameters_deinit(v);
     permissions_free(&v->permissions);
     permissions_free(&v->topic_permissions);
     warren__vhost_record__free_unpacked(v->record, NULL);

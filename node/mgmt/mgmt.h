@@ -20,6 +20,7 @@
 
 struct budget;
 struct exec;
+struct links;
 struct mgmt;
 struct monitor;
 struct node_config;
@@ -77,6 +78,7 @@ struct mgmt_config {
     // A worker's client connections (NULL: not yet), to be used on that worker.
     struct session_service *(*sessions)(void *ctx, uint32_t worker);
     void *(*protocol_service)(void *ctx, uint32_t worker, uint32_t protocol);  // Likewise, by its number.
+    struct links *(*links)(void *ctx, uint32_t worker);  // Likewise, its shovels and federation links.
     // Which worker owns a group; what a worker has (to be used on that worker).
     uint32_t (*worker_of)(void *ctx, uint64_t group);
     struct queue_service *(*queues)(void *ctx, uint32_t worker);

@@ -11,6 +11,7 @@
 #include "node/server/node.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/link/supervisor.h"
 #include <stdlib.h>
 #include <time.h>
 
@@ -138,7 +139,7 @@ static void turn_leaders(struct node_worker *w, uint64_t now)
 {
     struct drain *d = &w->drain;
     d->left = hand_over_all(w);
-    if (d->left == 0 || now >= d->until) {
+    if ((d->left == 0 && !links_are_busy(w->links)) || now >= d->until) {
         if (d->left > 0) {
             log_warning("worker %u: %u groups were not handed over in time", w->number, d->left);
         }

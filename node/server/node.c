@@ -517,6 +517,7 @@ enum rc node_start(struct node *n, struct buf *error)
         .host_of = host_of,
         .broker_of = broker_of,
         .protocol_service = protocols_service_of,
+        .links = worker_links_of,
         .stop = request_stop,
         .app = app_change,
         .is_app_stopped = n->app.is_stopped,

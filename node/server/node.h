@@ -27,6 +27,7 @@
 #include "node/server/events.h"
 #include "node/server/executor.h"
 #include "node/server/leader_log.h"
+#include "node/server/links.h"
 #include "node/server/listeners.h"
 #include "node/server/protocols.h"
 #include "node/server/queue_drivers.h"
@@ -73,6 +74,7 @@ struct node_worker {
     struct host_watcher courier_watcher;
     _Atomic(struct session_service *) shared_sessions;  // The same for other workers: release, acquire.
     void *protocols[PROTOCOLS_MAX];  // Their services, by number.
+    struct links *links;
     struct socket_pool *sockets;
     _Atomic bool shared_is_accepting;  // Worker 0 may hand it clients (relaxed; the worker checks again).
     _Atomic(struct queue_service *) shared_queues;  // The same, for the other workers (release, acquire).

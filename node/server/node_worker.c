@@ -313,6 +313,7 @@ void node_worker_attach(struct node_worker *w)
     events_attach(n->events, w->sessions);
     queue_hooks_attach(w);
     protocols_attach(w);
+    worker_links_attach(w);
     alarm_attach(w);
     net_share_listen(n->share, w->number, host_net_upcalls(w->host));
     net_share_own_links(n->share, w->number, worker_loop(w->worker));
@@ -425,6 +426,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, queue_service_turn(w->queues));
         turn_doing("output to clients and other nodes");
         session_service_turn(w->sessions);
+        worker_links_turn(w);
         if (w->number == 0) {
             net_share_flush(n->share);
         } else {
@@ -457,6 +459,7 @@ uint64_t node_worker_turn(void *ctx)
         next = earlier(next, queue_drivers_next(w->queues));
         next = earlier(next, protocols_next(w));
         next = earlier(next, events_next(n->events, w->number));
+        next = earlier(next, worker_links_next(w));
         host_forget_time(w->host);
     }
     return next;

@@ -3,6 +3,7 @@
 // thread, which follow the value as it is when they look, so changes that overlap end in the latest state.
 #include "node/server/switches.h"
 #include "node/base/log.h"
+#include "node/link/supervisor.h"
 #include "node/plugin/plugin_file.h"
 #include "node/server/http_thread.h"
 #include "node/server/node.h"
@@ -80,6 +81,9 @@ static void visit_worker(void *arg)
     struct node *n = c->node;
     if (n->workers[c->worker].sockets) {
         listeners_drop_disabled(n, n->workers[c->worker].sockets);
+    }
+    if (n->workers[c->worker].links) {
+        links_plugins_changed(n->workers[c->worker].links);
     }
     struct http_thread *http = atomic_load(&n->shared_http);
     if (++c->worker < n->workers_count) {

@@ -69,6 +69,7 @@ void definitions_input_deinit(struct mgmt *c, struct definitions_input *in);
 typedef void definitions_refused_fn(void *ctx, enum definitions_section section, json_t *entry,
                                     struct span why);
 struct definitions_check {
+    struct mgmt *mgmt;
     struct broker *broker;
     json_t *document;
     bool is_backup;  // No max-queues applies to the queues of a backup.

@@ -26,6 +26,7 @@ struct plan {
     struct map users;             // The names in the document.
     struct map vhosts;            // name -> struct planned_vhost, made on first use.
     int64_t room[COUNTED_KINDS];  // What the limits of the cluster still allow.
+    json_t *link_parameters;      // As `planned` in struct entry_put.
     struct buf arguments, why;
 };
 
@@ -219,7 +220,8 @@ static bool check_binding(struct plan *p, struct planned_vhost *v, json_t *entry
 // For the sections whose entry_put function can check without writing.
 static bool check_alone(struct plan *p, enum definitions_section s, json_t *entry)
 {
-    struct entry_put put = {.broker = p->check.broker, .why = p->why};
+    struct entry_put put = {
+        .mgmt = p->check.mgmt, .broker = p->check.broker, .planned = p->link_parameters, .why = p->why};
     const bool ok = definitions_sections[s].put(&put, entry);
     p->why = put.why;
     return ok;
@@ -279,6 +281,7 @@ static void end_check(void *ctx)
     }
     map_deinit(&p->vhosts);
     map_deinit(&p->users);
+    json_decref(p->link_parameters);
     buf_deinit(&p->arguments);
     buf_deinit(&p->why);
     p->check.done(p->check.ctx);
@@ -312,7 +315,7 @@ static bool check_next(void *ctx)
 void definitions_check(const struct definitions_check *check)
 {
     struct plan *p = mem_alloc(sizeof(*p));
-    *p = (struct plan){.check = *check};
+    *p = (struct plan){.check = *check, .link_parameters = json_object()};
     for (enum broker_counted kind = 0; kind < COUNTED_KINDS; kind++) {
         p->room[kind] = broker_room(check->broker, kind);
     }

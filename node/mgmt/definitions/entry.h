@@ -11,6 +11,11 @@
 #include "node/broker/vhosts.h"
 #include "node/mgmt/json.h"
 
+struct broker_parameter;
+struct link_component;
+struct mgmt;
+struct mgmt_request;
+
 enum { ENTRY_TABLE_BYTES_MAX = META_PAYLOAD_MAX / 2 };  // It must fit into a record of the metadata store.
 
 // ---- from the broker (entry_get.c); all return new references ----
@@ -19,7 +24,8 @@ json_t *entry_of_user(const struct broker_user_info *u);
 json_t *entry_of_vhost(const struct broker_vhost *v);
 json_t *entry_of_permission(const struct broker_permission *p);
 json_t *entry_of_policy(const char *vhost, const struct broker_policy *p);
-// Appends the runtime parameters of a vhost to an array: its limits and its operator policies.
+// Appends the runtime parameters of a vhost to an array: its limits, operator policies, shovels and
+// upstreams.
 void entry_add_parameters(json_t *array, struct broker_vhost *v);
 // The same array for the global parameters.
 json_t *entry_global_parameters(struct broker *b);
@@ -28,8 +34,12 @@ json_t *entry_global_parameters(struct broker *b);
 
 // What to do with an entry.
 struct entry_put {
+    struct mgmt *mgmt;
     struct broker *broker;
     struct events *events;      // For the field "tracing" of a vhost. Needed unless `done` is NULL.
+    // Its caller becomes the author of a link. NULL in an import, where the entry names the author.
+    struct mgmt_request *request;
+    json_t *planned;  // While a document is checked: its new link parameters so far, by component. Or NULL.
     enum broker_put how;        // For users and vhosts.
     struct broker_caller user;  // Whose permissions apply to exchanges, queues and bindings.
     bool is_import;             // The entry is part of a document, and does not count as a use of its queue.
@@ -51,6 +61,15 @@ entry_put_fn entry_put_parameter, entry_put_global_parameter;
 // Deletes a runtime parameter. Returns false if no parameter can have that component and name.
 MUST_USE bool entry_delete_parameter(struct broker *b, const char *vhost, const char *component,
                                      const char *name, broker_done_fn *done, void *ctx);
+
+// ---- the parameters that define links (entry_link.c) ----
+
+// The part of entry_put_parameter for such a component.
+MUST_USE bool entry_put_link_parameter(struct entry_put *put, json_t *entry,
+                                       const struct link_component *component, const char *vhost,
+                                       const char *name);
+// Adds who has set the parameter, so that an import gives the link no more access than it had.
+void entry_set_author(json_t *entry, const struct broker_parameter *p);
 
 // ---- exchanges, queues and bindings (entry_topology.c) ----
 

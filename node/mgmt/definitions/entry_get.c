@@ -87,6 +87,13 @@ static void add_operator_policy(void *ctx, const struct broker_policy *p)
     add_parameter(ctx, "operator_policy", p->name, policy_value(p));
 }
 
+static void add_link_parameter(void *ctx, const struct broker_parameter *p)
+{
+    struct parameter_list *list = ctx;
+    add_parameter(list, p->component, p->name, json_deep_copy(p->value));
+    entry_set_author(json_array_get(list->array, json_array_size(list->array) - 1), p);
+}
+
 void entry_add_parameters(json_t *array, struct broker_vhost *v)
 {
     const struct broker_vhost_info *info = broker_vhost_info(v);
@@ -96,6 +103,7 @@ void entry_add_parameters(json_t *array, struct broker_vhost *v)
                       limits_json(info->max_connections, "max-queues", info->max_queues));
     }
     broker_policy_each(v, true, add_operator_policy, &list);
+    broker_vhost_parameter_each(v, NULL, add_link_parameter, &list);
 }
 
 static void add_global_parameter(void *ctx, struct span name, const json_t *value)

@@ -4,6 +4,7 @@
 #include "node/broker/parameters.h"
 #include "node/broker/rules.h"
 #include "node/event/tracing.h"
+#include "node/link/link.h"
 #include "node/mgmt/definitions/entry.h"
 #include <errno.h>
 #include <openssl/evp.h>
@@ -301,7 +302,7 @@ bool entry_put_operator_policy(struct entry_put *put, json_t *entry)
 }
 
 // ---- parameters ----
-// A runtime parameter is another way to name a policy or the limits of a vhost. No other component exists.
+// A runtime parameter defines links, or is another way to name a policy or the limits of a vhost.
 
 // The value replaces all limits of the vhost.
 static bool put_vhost_limits(struct entry_put *put, const char *vhost, json_t *value)
@@ -352,11 +353,17 @@ bool entry_put_parameter(struct entry_put *put, json_t *entry)
     if (names_limits(component, name)) {
         return put_vhost_limits(put, vhost, json_object_get(entry, "value"));
     }
+    if (link_component_find(component)) {
+        return entry_put_link_parameter(put, entry, link_component_find(component), vhost, name);
+    }
     if (strcmp(component, "vhost-limits") == 0) {
         buf_printf(&put->why, "the only parameter of the component vhost-limits is named 'limits'");
     } else {
-        buf_printf(&put->why, "component %s not found: Warren has policy, operator_policy and vhost-limits",
-                   component);
+        buf_printf(&put->why, "component %s not found: Warren has ", component);
+        for (uint32_t i = 0; link_component_at(i); i++) {
+            buf_printf(&put->why, "%s, ", link_component_at(i)->name);
+        }
+        buf_printf(&put->why, "policy, operator_policy and vhost-limits");
     }
     return false;
 }
@@ -367,6 +374,10 @@ bool entry_delete_parameter(struct broker *b, const char *vhost, const char *com
     bool is_operator;
     if (names_policy(component, &is_operator)) {
         broker_policy_delete(b, vhost, name, is_operator, done, ctx);
+        return true;
+    }
+    if (link_component_find(component)) {
+        broker_vhost_parameter_delete(b, vhost, component, name, 0, done, ctx);
         return true;
     }
     return names_limits(component, name) &&

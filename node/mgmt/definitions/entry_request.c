@@ -7,8 +7,13 @@
 void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
                        int invalid_exit, broker_done_fn *done)
 {
-    struct entry_put p = {
-        .broker = r->mgmt->broker, .how = how, .user = request_caller(r), .done = done, .ctx = r};
+    struct entry_put p = {.mgmt = r->mgmt,
+                          .broker = r->mgmt->broker,
+                          .request = r,
+                          .how = how,
+                          .user = request_caller(r),
+                          .done = done,
+                          .ctx = r};
     p.events = mgmt_events(r->mgmt);
     if (!put(&p, entry)) {
         mgmt_fail(r, RC_INVALID, invalid_exit, "Validation failed: %.*s", (int)p.why.len, (char *)p.why.ptr);

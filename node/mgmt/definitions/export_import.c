@@ -162,7 +162,8 @@ static void write_next(struct import *im)
     }
     struct write *w = mem_alloc(sizeof(*w));
     *w = (struct write){im, index};
-    struct entry_put put = {.broker = im->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
+    struct entry_put put = {
+        .mgmt = im->mgmt, .broker = im->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
     put.is_spread = im->failures || request_flag(im->request, "spread");
     put.restored_at_ms = im->failures ? host_wall_ms(im->mgmt->config.host) : 0;
     put.events = mgmt_events(im->mgmt);
@@ -267,7 +268,8 @@ static void on_read(void *ctx)
                 !request_skip_protected_users(r, json_object_get(in->document, "users"), &in->why))) {
         on_checked(im);
     } else {
-        definitions_check(&(struct definitions_check){.broker = im->mgmt->broker,
+        definitions_check(&(struct definitions_check){.mgmt = im->mgmt,
+                                                      .broker = im->mgmt->broker,
                                                       .document = in->document,
                                                       .is_backup = in->is_backup,
                                                       .refused = in->is_backup ? note_failure : NULL,

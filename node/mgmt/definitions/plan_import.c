@@ -78,7 +78,8 @@ static void on_checked(void *ctx)
 static void on_compared(void *ctx)
 {
     struct planning *p = ctx;
-    definitions_check(&(struct definitions_check){.broker = p->request->mgmt->broker,
+    definitions_check(&(struct definitions_check){.mgmt = p->request->mgmt,
+                                                  .broker = p->request->mgmt->broker,
                                                   .document = p->input.document,
                                                   .refused = on_unsupported,
                                                   .done = on_checked,

@@ -235,8 +235,8 @@ static const struct mgmt_op ops[] = {
     {.name = "set_parameter",
      .run = set_parameter,
      .usage = "COMPONENT NAME VALUE",
-     .help =
-         "Sets a runtime parameter to a JSON value. COMPONENT is policy, operator_policy or vhost-limits.",
+     .help = "Sets a runtime parameter to a JSON value. COMPONENT is shovel, federation-upstream, "
+             "federation-upstream-set, policy, operator_policy or vhost-limits.",
      .banner = "Setting runtime parameter \"{1}\" for component \"{0}\" in vhost \"{vhost}\" ...",
      .access = MGMT_POLICYMAKER,
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},

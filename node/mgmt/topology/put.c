@@ -4,6 +4,7 @@
 // The request's body is the entry. An object in a vhost goes to the request's vhost, whatever the entry says,
 // because that is where the caller's access was checked. The answer has "created": true or false.
 #include "node/broker/parameters.h"
+#include "node/link/link.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include <stdlib.h>
@@ -58,6 +59,10 @@ static bool parameter_exists(struct broker *b, struct broker_vhost *v, json_t *e
     if (span_equal(component, span_str("vhost-limits"))) {
         const struct broker_vhost_info *info = broker_vhost_info(v);
         return info->max_connections != BROKER_NO_LIMIT || info->max_queues != BROKER_NO_LIMIT;
+    }
+    const char *name = json_string_value(json_object_get(entry, "name"));
+    if (name && component.len > 0 && link_component_find((const char *)component.ptr)) {
+        return broker_vhost_parameter_find(v, (const char *)component.ptr, name) != NULL;
     }
     return (span_equal(component, span_str("policy")) ? policy_exists : operator_policy_exists)(b, v, entry);
 }

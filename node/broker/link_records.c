@@ -1,0 +1,168 @@
+// SPDX-License-Identifier: Apache-2.0
+// The projection of the records of links, and changes to them (link_records.h).
+#include "node/broker/link_records.h"
+#include "node/base/map_cursor.h"
+#include "node/broker/record.h"
+#include <stdlib.h>
+
+struct link_record {
+    struct broker_link pub;  // First. It points into the other fields.
+    char *key;
+    Warren__LinkRecord *fields;
+};
+
+static void record_free(struct link_record *l)
+{
+    if (l) {
+        warren__link_record__free_unpacked(l->fields, NULL);
+        free(l->key);
+        free(l);
+    }
+}
+
+void link_record_told(struct broker *b, const struct meta_change *c)
+{
+    if (c->path->depth != 2) {
+        return;  // The state is read from the kept records.
+    }
+    const struct span key = c->path->names[1];
+    struct link_record *old = map_get_bytes(&b->links, key);
+    Warren__LinkRecord *r =
+        c->is_deleted ? NULL : warren__link_record__unpack(NULL, c->payload.len, c->payload.ptr);
+    if (r) {
+        struct link_record *l = mem_alloc(sizeof(*l));
+        *l = (struct link_record){.key = mem_strndup(key.ptr, key.len), .fields = r};
+        l->pub = (struct broker_link){.key = l->key,
+                                      .kind = r->kind,
+                                      .vhost = r->vhost,
+                                      .upstream = r->upstream,
+                                      .source = r->source,
+                                      .name = span_of(r->name.data, r->name.len),
+                                      .node_id = r->node_id,
+                                      .incarnation = r->incarnation,
+                                      .is_released = r->is_released,
+                                      .epoch = r->epoch,
+                                      .definition = r->definition,
+                                      .author = r->author,
+                                      .is_author_external = r->is_author_external,
+                                      .version = c->version};
+        map_put_bytes(&b->links, key, l);
+    } else {
+        map_remove_bytes(&b->links, key);
+    }
+    record_free(old);
+}
+
+void link_records_deinit(struct broker *b)
+{
+    uint32_t pos = 0;
+    for (struct link_record *l; (l = map_next(&b->links, &pos, NULL, NULL));) {
+        record_free(l);
+    }
+    map_deinit(&b->links);
+}
+
+// ---- lookups ----
+
+static struct meta_path path_link(const struct broker_link *l)
+{
+    return (struct meta_path){.depth = 2, .names = {span_str(PATH_LINKS), span_str(l->key)}};
+}
+
+static struct meta_path path_state(const struct broker_link *l)
+{
+    return (struct meta_path){.depth = 3,
+                              .names = {span_str(PATH_LINKS), span_str(l->key), span_str("state")}};
+}
+
+const struct broker_link *broker_link_find(struct broker *b, struct span key)
+{
+    return map_get_bytes(&b->links, key);
+}
+
+uint32_t broker_link_count(const struct broker *b)
+{
+    return map_count(&b->links);
+}
+
+void broker_link_cursor_open(struct broker *b, struct map_cursor *cursor)
+{
+    map_cursor_open(cursor, &b->links);
+}
+
+struct span broker_link_state(struct broker *b, const struct broker_link *l)
+{
+    const struct meta_path path = path_state(l);
+    return record_find(b, &path);
+}
+
+// ---- changes ----
+
+static void on_committed(struct op *op, const struct meta_result *r)
+{
+    if (r->rc == RC_OK) {
+        op_ok(op);
+    } else {
+        op_refuse(op, r->rc, 406, "the link's record was not changed: %s", rc_text(r->rc));
+    }
+}
+
+static void submit(struct broker *b, struct meta_command *c, broker_done_fn *done, void *ctx)
+{
+    struct op *op = op_create(b, NULL, span_str(""), done, ctx);
+    op->committed = on_committed;
+    op_submit(op, c);
+}
+
+void broker_link_put(struct broker *b, const struct broker_link *l, struct broker_link_put how,
+                     broker_done_fn *done, void *ctx)
+{
+    Warren__LinkRecord r = WARREN__LINK_RECORD__INIT;
+    r.kind = record_text(l->kind);
+    r.vhost = record_text(l->vhost);
+    r.name = record_bytes(l->name);
+    r.upstream = record_text(l->upstream);
+    r.source = record_text(l->source);
+    r.node_id = l->node_id;
+    r.incarnation = l->incarnation;
+    r.is_released = l->is_released;
+    r.epoch = l->epoch;
+    r.definition = record_text(l->definition);
+    r.author = record_text(l->author);
+    r.is_author_external = l->is_author_external;
+    const struct meta_path path = path_link(l), state = path_state(l);
+    struct buf payload = {0};
+    record_merge(&payload, record_find(b, &path), &r.base, RECORD_KNOWN_FIELDS);
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_put(&c, &path, buf_span(&payload), l->version != 0 ? META_IF_VERSION : META_IF_ABSENT, l->version);
+    if (how.component) {
+        const struct meta_path parameter = path_vhost_parameter(l->vhost, how.component, l->name);
+        meta_keep_while(&c, &parameter, false);
+    }
+    if (how.drops_state) {
+        meta_delete(&c, &state, META_IF_ANY, 0);
+    }
+    buf_deinit(&payload);
+    submit(b, &c, done, ctx);
+}
+
+void broker_link_delete(struct broker *b, const struct broker_link *l, broker_done_fn *done, void *ctx)
+{
+    const struct meta_path path = path_link(l);
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_delete(&c, &path, META_IF_VERSION, l->version);
+    submit(b, &c, done, ctx);
+}
+
+void broker_link_save(struct broker *b, const struct broker_link *l, struct span state, broker_done_fn *done,
+                      void *ctx)
+{
+    const struct meta_path owner = path_link(l), path = path_state(l);
+    struct meta_command c;
+    meta_command_init(&c);
+    meta_require(&c, &owner, META_IF_VERSION, l->version);
+    meta_put(&c, &path, state, META_IF_ANY, 0);
+    submit(b, &c, done, ctx);
+}

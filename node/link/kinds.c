@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// The tables of the kinds of links, and of the parameters that define them (link.h).
+#include "node/link/link.h"
+
+static const struct link_kind *const kinds[] = {
+    NULL,
+};
+
+static const struct link_component *const components[] = {
+    NULL,
+};
+
+const struct link_kind *link_kind_at(uint32_t number)
+{
+    return number < sizeof(kinds) / sizeof(kinds[0]) ? kinds[number] : NULL;
+}
+
+const struct link_component *link_component_at(uint32_t number)
+{
+    return number < sizeof(components) / sizeof(components[0]) ? components[number] : NULL;
+}
+
+const struct link_component *link_component_find(const char *name)
+{
+    const struct link_component *c;
+    for (uint32_t i = 0; (c = link_component_at(i)) && strcmp(c->name, name) != 0; i++) {
+    }
+    return c;
+}

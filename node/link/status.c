@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+// The state of links, for listings, metrics and doctor (supervisor.h).
+#include "node/broker/nodes.h"
+#include "node/link/supervisor_parts.h"
+
+struct first_node {
+    const struct links *links;
+    bool is_other;
+};
+
+static void note_if_earlier(void *ctx, const struct broker_node *n)
+{
+    struct first_node *first = ctx;
+    first->is_other |=
+        n->node_id < first->links->config.node_id && links_node_is_up(first->links, n->node_id);
+}
+
+static const char *why_without_owner(const struct links *s, const struct link_entry *e)
+{
+    if (!s->config.has_plugin(s->config.ctx, e->kind->plugin)) {
+        return "no node has taken the link, and its plugin is disabled on this node";
+    }
+    if (!s->is_serving || s->is_leaving) {
+        return "no node has taken the link, and this node is in maintenance mode or is leaving the cluster";
+    }
+    return e->error;
+}
+
+void links_each(struct links *s, link_status_fn *each, void *ctx)
+{
+    struct first_node first = {.links = s};
+    broker_node_each(s->broker, note_if_earlier, &first);
+    uint32_t pos = 0;
+    for (const struct link_entry *e; (e = map_next(&s->entries, &pos, NULL, NULL));) {
+        const struct broker_link *record = broker_link_find(s->broker, span_str(e->key));
+        const bool is_ours = links_own(s, record);
+        const bool has_owner = record && !record->is_released && links_node_is_up(s, record->node_id);
+        if (e->is_wanted && (is_ours || (!has_owner && !first.is_other))) {
+            each(ctx, &(struct link_status){.kind = e->kind,
+                                            .id = &e->pub.id,
+                                            .key = e->key,
+                                            .has_owner = is_ours,
+                                            .condition = e->condition,
+                                            .is_stalled = e->is_stalled,
+                                            .epoch = record ? record->epoch : 0,
+                                            .error = is_ours ? e->error : why_without_owner(s, e),
+                                            .since_ms = e->since_ms,
+                                            .error_ms = e->error_ms,
+                                            .progress_ms = e->progress_ms,
+                                            .moved = e->moved});
+        }
+    }
+}
+
+void links_describe(struct links *s, const struct link_status *status, json_t *row)
+{
+    const struct link_entry *e = map_get_bytes(&s->entries, span_str(status->key));
+    struct link_plan plan = {0};
+    if (e->phase == ATTEMPT_RUNNING || e->phase == ATTEMPT_FINISHING) {
+        e->kind->describe(&e->pub.id, e->definition, &e->pub, row);
+    } else if (e->kind->plan(e->pub.context, &e->pub.id, &plan)) {
+        e->kind->describe(&e->pub.id, plan.definition, NULL, row);
+        json_decref(plan.definition);
+    }
+}

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/server/links.h"
+#include "node/link/supervisor.h"
+#include "node/server/node.h"
+
+static bool has_plugin(void *node, const char *name)
+{
+    return (node_switches.plugins(node) & plugin_named(span_str(name))) != 0;
+}
+
+void worker_links_attach(struct node_worker *w)
+{
+    struct node *n = w->node;
+    const struct link_context context = {
+        .settings = &n->config, .broker = w->broker, .sessions = w->sessions, .clock = env_system_clock()};
+    w->links = links_create(&(struct links_config){.context = context,
+                                                   .host = w->host,
+                                                   .metastore = n->cluster.metastore,
+                                                   .node_id = n->cluster.identity.node_id,
+                                                   .incarnation = n->cluster.identity.incarnation,
+                                                   .worker = w->number,
+                                                   .workers = n->workers_count,
+                                                   .has_plugin = has_plugin,
+                                                   .ctx = n});
+}
+
+void worker_links_turn(struct node_worker *w)
+{
+    const bool is_up = atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed);
+    links_turn(w->links, is_up && w->drain.phase == DRAIN_NONE);
+}
+
+uint64_t worker_links_next(const struct node_worker *w)
+{
+    return links_next(w->links);
+}
+
+struct links *worker_links_of(void *node, uint32_t worker)
+{
+    return ((struct node *)node)->workers[worker].links;
+}
