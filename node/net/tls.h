@@ -22,6 +22,10 @@ struct tls_error {
 // `options` must outlive the context. A certificate that is not valid now is an error. Reads files.
 MUST_USE enum rc tls_context_create(const struct config_tls *options, struct tls_context **out,
                                     struct tls_error *error);
+// The same for connections to other servers. It needs no certfile, and without a cacertfile it trusts the
+// system's authorities. It cannot be reloaded or listed, and `options` is only read during the call.
+MUST_USE enum rc tls_context_create_outbound(const struct config_tls *options, struct tls_context **out,
+                                             struct tls_error *error);
 void tls_context_destroy(struct tls_context *c);
 // Reads the files again. After an error the context keeps what it had.
 MUST_USE enum rc tls_context_reload(struct tls_context *c, struct tls_error *error);
@@ -47,6 +51,9 @@ void tls_context_each_certificate(struct tls_context *c,
 // Turns a plain transport into a TLS one. With a `host` this side is the client, and the server's certificate
 // must be valid for that host. With NULL it is the server.
 void tls_start(struct tls_context *c, struct transport *t, const char *host);
+// The same for a client that may skip the verification, and may name `host` to the server (RFC 6066, SNI).
+void tls_start_outbound(struct tls_context *c, struct transport *t, const char *host, bool is_verified,
+                        bool names_host);
 // Returns RC_OK when the handshake is complete, RC_PENDING with t->want, or RC_NOT_CONNECTED.
 MUST_USE enum rc tls_handshake(struct transport *t);
 // Why a call returned RC_NOT_CONNECTED. NULL if the other side merely went away, or the transport is plain.

@@ -237,6 +237,49 @@ enum rc tls_context_create(const struct config_tls *options, struct tls_context 
     return RC_OK;
 }
 
+// Reading the system's authorities takes tens of milliseconds and a megabyte, so all contexts share them.
+static X509_STORE *system_authorities;
+
+static void load_system_authorities(void)
+{
+    system_authorities = X509_STORE_new();
+    if (system_authorities && X509_STORE_set_default_paths(system_authorities) != 1) {
+        ERR_clear_error();  // No certificate will verify, and the handshake says so.
+    }
+}
+
+static enum rc configure_outbound(SSL_CTX *ctx, const struct config_tls *o, struct tls_error *error)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    if (!ctx) {
+        return fail(error, "certfile", "OpenSSL cannot be set up: %s", tls_take_error());
+    }
+    TRY(set_protocol(ctx, o, error));
+    if (o->certfile) {
+        TRY(load_identity(ctx, o, error));
+    }
+    SSL_CTX_set_verify_depth(ctx, (int)o->depth);
+    if (o->is_peer_verified && !o->cacertfile && pthread_once(&once, load_system_authorities) == 0) {
+        SSL_CTX_set1_verify_cert_store(ctx, system_authorities);
+    }
+    return load_trust(ctx, &(struct config_tls){.cacertfile = o->cacertfile}, error);
+}
+
+enum rc tls_context_create_outbound(const struct config_tls *options, struct tls_context **out,
+                                    struct tls_error *error)
+{
+    struct tls_context *c = mem_zalloc(sizeof(*c));
+    pthread_mutex_init(&c->lock, NULL);
+    c->current = SSL_CTX_new(TLS_client_method());
+    const enum rc rc = configure_outbound(c->current, options, error);
+    if (rc != RC_OK) {
+        tls_context_destroy(c);
+        return rc;
+    }
+    *out = c;
+    return RC_OK;
+}
+
 void tls_context_destroy(struct tls_context *c)
 {
     SSL_CTX_free(c->current);

@@ -6,6 +6,7 @@
 // renegotiation is off, a read never has to write in order to go on, nor a write to read.
 #include "node/base/mem.h"
 #include "node/net/tls_internal.h"
+#include <arpa/inet.h>
 #include <errno.h>
 #include <openssl/err.h>
 #include <unistd.h>
@@ -58,6 +59,13 @@ static int on_verify(int is_valid, X509_STORE_CTX *store)
     set_failure(SSL_get_app_data(ssl), "TLS rejected the certificate ", subject, why);
     free(subject);
     return is_valid;
+}
+
+static int accept_any(int is_valid, X509_STORE_CTX *store)
+{
+    (void)is_valid;
+    (void)store;
+    return 1;
 }
 
 // Turns the result of a failed OpenSSL call into the transport's terms.
@@ -196,6 +204,21 @@ void tls_start(struct tls_context *c, struct transport *t, const char *host)
         SSL_set_connect_state(s->ssl);
     } else {
         SSL_set_accept_state(s->ssl);
+    }
+}
+
+void tls_start_outbound(struct tls_context *c, struct transport *t, const char *host, bool is_verified,
+                        bool names_host)
+{
+    tls_start(c, t, host);
+    const struct tls_session *s = t->session;
+    struct in6_addr address;
+    const bool is_address = inet_pton(AF_INET, host, &address) == 1 || inet_pton(AF_INET6, host, &address) == 1;
+    if (!s->is_ended && !is_verified) {
+        SSL_set_verify(s->ssl, SSL_VERIFY_NONE, accept_any);
+    }
+    if (!s->is_ended && names_host && !is_address) {
+        SSL_set_tlsext_host_name(s->ssl, host);
     }
 }
 

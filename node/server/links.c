@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/server/links.h"
+#include "node/link/end.h"
 #include "node/link/supervisor.h"
 #include "node/server/node.h"
 
@@ -11,8 +12,16 @@ static bool has_plugin(void *node, const char *name)
 void worker_links_attach(struct node_worker *w)
 {
     struct node *n = w->node;
-    const struct link_context context = {
-        .settings = &n->config, .broker = w->broker, .sessions = w->sessions, .clock = env_system_clock()};
+    w->link_ends = link_ends_create(
+        &(struct link_ends_config){.loop = worker_loop(w->worker),
+                                   .sessions = w->sessions,
+                                   .message_bytes_max = n->config.max_message_size,
+                                   .properties_bytes_max = message_properties_max(n->config.frame_max)});
+    const struct link_context context = {.settings = &n->config,
+                                         .broker = w->broker,
+                                         .sessions = w->sessions,
+                                         .clock = env_system_clock(),
+                                         .ends = w->link_ends};
     w->links = links_create(&(struct links_config){.context = context,
                                                    .host = w->host,
                                                    .metastore = n->cluster.metastore,
@@ -28,11 +37,13 @@ void worker_links_turn(struct node_worker *w)
 {
     const bool is_up = atomic_load_explicit(&w->shared_is_fenced, memory_order_relaxed);
     links_turn(w->links, is_up && w->drain.phase == DRAIN_NONE);
+    link_ends_turn(w->link_ends);
 }
 
 uint64_t worker_links_next(const struct node_worker *w)
 {
-    return links_next(w->links);
+    const uint64_t links_at = links_next(w->links), ends_at = link_ends_next(w->link_ends);
+    return links_at < ends_at ? links_at : ends_at;
 }
 
 struct links *worker_links_of(void *node, uint32_t worker)

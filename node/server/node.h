@@ -75,6 +75,7 @@ struct node_worker {
     _Atomic(struct session_service *) shared_sessions;  // The same for other workers: release, acquire.
     void *protocols[PROTOCOLS_MAX];  // Their services, by number.
     struct links *links;
+    struct link_ends *link_ends;
     struct socket_pool *sockets;
     _Atomic bool shared_is_accepting;  // Worker 0 may hand it clients (relaxed; the worker checks again).
     _Atomic(struct queue_service *) shared_queues;  // The same, for the other workers (release, acquire).

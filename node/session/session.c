@@ -147,7 +147,7 @@ bool session_open(struct session *session, struct span vhost, struct session_err
     if (!v) {
         return session_refuse(error, NOT_ALLOWED, "vhost %.*s not found", SPAN_TEXT(vhost));
     }
-    if (!broker_may_enter(b, session_caller(session), v)) {
+    if (session->user_name.len > 0 && !broker_may_enter(b, session_caller(session), v)) {
         return session_refuse(error, NOT_ALLOWED, "access to vhost '%.*s' refused for user '%s'%s",
                               SPAN_TEXT(vhost), session->user.name, grants_refusal(session->user.grants));
     }
@@ -196,7 +196,7 @@ void session_recheck(struct session *session)
         return;
     }
     char reason[400];
-    if (!auth_reload(session->service->auth, &session->user)) {
+    if (session->user_name.len > 0 && !auth_reload(session->service->auth, &session->user)) {
         snprintf(reason, sizeof(reason), "user '%s' is deleted", session->user.name);
         session_close(session, reason);
     } else if (session->is_open && !session_vhost(session)) {
@@ -269,7 +269,7 @@ bool session_check_access(struct broker *b, struct broker_vhost *v, struct span 
 bool session_require(struct session *session, enum broker_access access, const char *kind, struct span name,
                      struct session_error *error)
 {
-    assert(session->is_open && session->user_name.len > 0);
+    assert(session->is_open && session->is_logged_in);
     return session_check_access(session->service->config.broker, session_vhost(session), session->vhost_name,
                                 session_caller(session), access, kind, name, error);
 }

@@ -212,6 +212,9 @@ MUST_USE enum login_result session_login_password(struct session *session, struc
 MUST_USE enum login_result session_login_certificate(struct session *session);
 // The same with a new secret alone. It is ignored, with LOGIN_OK, if the user's back end renews nothing.
 MUST_USE enum login_result session_renew(struct session *session, struct span secret);
+// Logs the session in as a stored user without asking for credentials, for the local end of a link. An empty
+// name stands for the operator, who may do everything.
+void session_assume(struct session *session, struct span name);
 static inline struct broker_caller session_caller(const struct session *session)
 {
     return (struct broker_caller){.name = session->user_name, .grants = session->user.grants};

@@ -132,6 +132,14 @@ enum login_result session_login_certificate(struct session *session)
     return conclude(session, result, &user);
 }
 
+void session_assume(struct session *session, struct span name)
+{
+    assert(!session->is_logged_in);
+    auth_assume(session->service->config.broker, name, &session->user);
+    session->user_name = span_str(session->user.name);
+    session->is_logged_in = true;
+}
+
 enum login_result session_renew(struct session *session, struct span secret)
 {
     assert(session->is_logged_in);

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+// The state of an end in this cluster. For the local*.c files only.
+//
+// It is a session like a client's, so it is listed, limited, checked and closed like one.
+#pragma once
+#include "node/link/end/driver.h"
+#include "node/session/publisher.h"
+#include "node/session/subscription.h"
+#include "node/session/topology.h"
+
+// A local end counts its messages with those of AMQP 0-9-1, the first protocol, as RabbitMQ's does.
+#define LOCAL_METRICS ((enum metrics_protocol)0)
+
+// A cancelled consumer stays until its deliveries are settled.
+struct local_consumer {
+    struct local_end *owner;
+    struct subscription subscription;
+    uint64_t first_tag, last_tag;  // Of its deliveries; both are 0 before the first.
+    uint64_t first_number;         // The queue's number for the delivery with `first_tag`.
+    uint64_t unsettled;
+    bool is_cancelled;
+};
+
+struct local_end {
+    struct link_end *end;
+    struct session session;
+    struct topology_call call;
+    struct local_end **exchange_call;
+    struct buf queue_name;  // Of the queue that is being declared.
+    struct buf client_properties;
+    bool has_begun;
+
+    struct map consumers;           // struct local_consumer, by its address
+    struct local_consumer *active;  // The one that is not cancelled, or NULL.
+    struct publisher *publisher;
+    struct number_set unroutable;  // Mandatory publishes without a route, until the publisher confirms them.
+    bool is_full, trusts_user_id;
+};
+
+// local_messages.c
+void local_consume(struct local_end *l, const struct broker_queue *q, const struct link_request *r);
+void local_cancel(struct local_end *l);
+void local_check_access(struct local_end *l);
+void local_messages_deinit(struct local_end *l);
+void local_settle(void *driver, struct number_range tags, enum link_settle how);
+void local_pause_changed(void *driver);
+void local_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory);
+enum link_pressure local_pressure(const void *driver);

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+// The changes that a link makes to the properties of a message on its way. Pure, like message.h.
+#pragma once
+#include "node/link/end.h"
+
+// Zeroed at first and reused for every message, so that no message allocates.
+struct link_edit {
+    // The message's properties, which the caller may change, except for the headers.
+    struct content_properties properties;
+    struct span original;
+    struct buf added, table, header;
+    struct buf removed;  // const char *
+};
+void link_edit_deinit(struct link_edit *e);
+
+// Starts editing a header in any encoding.
+void link_edit_begin(struct link_edit *e, struct span header);
+// Returns the table to which new headers are appended with table_put. They replace those of the same name.
+static inline struct buf *link_edit_added(struct link_edit *e)
+{
+    return &e->added;
+}
+// Puts `table` first in the array `key`, which is created if the message has no such array.
+void link_edit_prepend(struct link_edit *e, const char *key, struct span table);
+// `key` is borrowed until link_edit_end.
+void link_edit_remove(struct link_edit *e, const char *key);
+// Returns the new header, which is valid until the next link_edit_begin.
+struct span link_edit_end(struct link_edit *e);
