@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // exchange.declare, exchange.delete, bind and unbind (data-plane §1.10): checks in RabbitMQ's order, one command each.
 #include "node/broker/exchange_type.h"
+#include "node/broker/replicas.h"
 #include "node/broker/record.h"
 #include "node/broker/op.h"
 #include "node/broker/rules.h"
@@ -206,6 +207,10 @@ static void exchange_declare_again(struct op *op)
     const bool is_delaying = span_equal(op->type, span_str(EXCHANGE_DELAYED_NAME));
     if (!exchange_type_check_arguments(type, op->arguments, &why)) {
         op_refuse(op, RC_INVALID, 406, "%.*s", SPAN_ARGS(why));
+    } else if (exchange_kind(type)->is_of_fourth_level && !broker_is_at_fourth_level(op->broker)) {
+        if (!op_fence_first(op)) {
+            op_refuse_until_upgraded(op, "the exchanges of federation");
+        }
     } else if ((!exchange_kind(type)->is_of_third_level && !is_delaying) || broker_is_at_third_level(op->broker)) {
         exchange_create_submit(op);
     } else if (!op_fence_first(op)) {

@@ -95,6 +95,7 @@ static const struct exchange_kind *const kinds[EXCHANGE_TYPES] = {
     [EXCHANGE_MODULUS_HASH] = &modulus_hash_exchange,
     [EXCHANGE_RANDOM] = &random_exchange,
     [EXCHANGE_LOCAL_RANDOM] = &local_random_exchange,
+    [EXCHANGE_FEDERATION_UPSTREAM] = &federation_upstream_exchange,
 };
 
 const struct exchange_kind *exchange_kind(enum exchange_type type)

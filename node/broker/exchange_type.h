@@ -37,6 +37,7 @@ static inline bool routing_step(struct routing *r, uint32_t key)
 struct exchange_kind {
     const char *name;
     bool is_of_third_level;  // It cannot be declared before CLUSTER_LEVEL_THIRD.
+    bool is_of_fourth_level;
     bool (*check_arguments)(struct span arguments, struct buf *why);
     // `queue` is the type of the destination, or NULL if that is an exchange.
     bool (*check_binding)(struct span key, struct span arguments, const enum queue_type *queue,
@@ -49,7 +50,7 @@ struct exchange_kind {
 const struct exchange_kind *exchange_kind(enum exchange_type type);
 
 extern const struct exchange_kind topic_exchange, headers_exchange, consistent_hash_exchange,
-    modulus_hash_exchange, random_exchange, local_random_exchange;
+    modulus_hash_exchange, random_exchange, local_random_exchange, federation_upstream_exchange;
 
 // Bindings in no particular order. A binding is in at most one set; adding and removing take constant time.
 struct binding_set {

@@ -13,8 +13,9 @@ enum exchange_type {
     EXCHANGE_MODULUS_HASH,
     EXCHANGE_RANDOM,
     EXCHANGE_LOCAL_RANDOM,
+    EXCHANGE_FEDERATION_UPSTREAM,
 };
-enum { EXCHANGE_TYPES = EXCHANGE_LOCAL_RANDOM + 1 };
+enum { EXCHANGE_TYPES = EXCHANGE_FEDERATION_UPSTREAM + 1 };
 
 // An exchange of this type routes as the type in its argument x-delayed-type does, and delays the messages
 // that have the header x-delay (docs/delayed-messages.md).
@@ -62,6 +63,12 @@ void broker_queue_binding_each(const struct broker_queue *q,
 // The weight of a binding of a consistent-hash exchange, or 0 if it is not the one that counts for its
 // destination.
 uint32_t broker_binding_weight(struct broker_vhost *v, const struct broker_binding *b);
+
+// For an iteration over the bindings from an exchange that may pause. It ends early if the exchange is
+// deleted.
+struct map_cursor;
+void broker_binding_cursor_open(const struct broker_exchange *x, struct map_cursor *cursor);
+bool broker_binding_next(struct map_cursor *cursor, struct broker_binding *out);
 
 struct broker_exchange_declare {
     struct span name, type;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Lookups and listings over the projection: what sessions and administration read. Nothing here changes anything.
+#include "node/base/map_cursor.h"
 #include "node/broker/internal.h"
 
 const struct broker_exchange *broker_exchange_find(struct broker_vhost *v, struct span name)
@@ -40,6 +41,20 @@ void broker_queue_binding_each(const struct broker_queue *q, void (*each)(void *
         const struct binding *b = list_entry(item, struct binding, in_destination);
         each(ctx, &(struct broker_binding){b->source->pub.name, b->destination, b->key, b->arguments, .to_queue = true});
     }
+}
+
+void broker_binding_cursor_open(const struct broker_exchange *x, struct map_cursor *cursor)
+{
+    map_cursor_open(cursor, &container_of(x, struct exchange, pub)->by_leaf);
+}
+
+bool broker_binding_next(struct map_cursor *cursor, struct broker_binding *out)
+{
+    const struct binding *b = map_cursor_next(cursor);
+    if (b) {
+        *out = (struct broker_binding){b->source->pub.name, b->destination, b->key, b->arguments, b->is_to_queue};
+    }
+    return b != NULL;
 }
 
 bool broker_is_at_third_level(const struct broker *b)

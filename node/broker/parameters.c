@@ -62,8 +62,8 @@ bool broker_parameter_check(const char *name, const json_t *value, struct buf *w
     return record_check_name("a parameter name", name, META_NAME_MAX, why);
 }
 
-void broker_parameter_put(struct broker *b, const char *name, const json_t *value, broker_done_fn *done,
-                          void *ctx)
+static void put(struct broker *b, const char *name, const json_t *value, enum broker_put how,
+                broker_done_fn *done, void *ctx)
 {
     struct buf why = {0};
     if (value && !broker_parameter_check(name, value, &why)) {
@@ -75,8 +75,20 @@ void broker_parameter_put(struct broker *b, const char *name, const json_t *valu
     r.json = record_text(json);
     const struct record_edit edit = {.path = path_parameter(span_str(name)),
                                      .fields = value ? &r.base : NULL,
-                                     .how = value ? PUT_ANY : PUT_EXISTING,
+                                     .how = how,
                                      .feature = "global parameters"};
     record_edit(b, &edit, done, ctx);
     free(json);
+}
+
+void broker_parameter_put(struct broker *b, const char *name, const json_t *value, broker_done_fn *done,
+                          void *ctx)
+{
+    put(b, name, value, value ? PUT_ANY : PUT_EXISTING, done, ctx);
+}
+
+void broker_parameter_put_new(struct broker *b, const char *name, const json_t *value, broker_done_fn *done,
+                              void *ctx)
+{
+    put(b, name, value, PUT_NEW, done, ctx);
 }

@@ -17,6 +17,9 @@ MUST_USE bool broker_parameter_check(const char *name, const json_t *value, stru
 // A NULL value deletes the parameter, which must exist.
 void broker_parameter_put(struct broker *b, const char *name, const json_t *value, broker_done_fn *done,
                           void *ctx);
+// Fails with RC_EXISTS if the parameter has been set.
+void broker_parameter_put_new(struct broker *b, const char *name, const json_t *value, broker_done_fn *done,
+                              void *ctx);
 
 // ---- runtime parameters that are stored as they were given (vhost_parameters.c) ----
 // They define links. Their values are checked above this layer (node/link/link.h).

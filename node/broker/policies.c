@@ -44,6 +44,7 @@ struct policy {
     char *name;
     Warren__PolicyRecord *record;
     struct pattern pattern;
+    struct pattern *upstreams;  // Of federation-upstream-pattern, or NULL.
     uint32_t targets;
     bool has_warned;
     uint64_t told;                // The generation of the projection that last told of it.
@@ -63,6 +64,14 @@ static uint32_t targets_named(const char *apply_to)
            (is_all || strcmp(apply_to, "exchanges") == 0 ? EXCHANGES : 0);
 }
 
+// Gives the text, or NULL if the definition has none.
+static char *upstream_pattern_of(struct span definition)
+{
+    struct span text;
+    return table_find_string(definition, POLICY_UPSTREAM_PATTERN, &text) ? mem_strndup(text.ptr, text.len)
+                                                                         : NULL;
+}
+
 static struct policy *policy_create(struct span name, bool is_operator, struct span payload)
 {
     Warren__PolicyRecord *r = warren__policy_record__unpack(NULL, payload.len, payload.ptr);
@@ -79,6 +88,12 @@ static struct policy *policy_create(struct span name, bool is_operator, struct s
                                     .priority = r->priority,
                                     .definition = span_of(r->definition.data, r->definition.len),
                                     .is_operator = is_operator};
+    char *upstreams = upstream_pattern_of(p->pub.definition);
+    if (upstreams) {
+        p->upstreams = mem_alloc(sizeof(*p->upstreams));
+        pattern_init(p->upstreams, upstreams);
+        free(upstreams);
+    }
     p->targets = targets_named(r->apply_to);
     for (unsigned type = 0; type < queue_type_count(); type++) {
         if (!policy_definition_fits(type, p->pub.definition)) {
@@ -93,6 +108,10 @@ static void policy_free(struct policy *p)
     pattern_deinit(&p->pattern);
     free(p->added_by);
     free(p->retired_by);
+    if (p->upstreams) {
+        pattern_deinit(p->upstreams);
+        free(p->upstreams);
+    }
     warren__policy_record__free_unpacked(p->record, NULL);
     free(p->name);
     free(p);
@@ -200,6 +219,18 @@ const struct broker_policy *broker_policy_for_exchange(struct broker_vhost *v, s
 const struct broker_policy *broker_exchange_policy(const struct broker_exchange *x)
 {
     return broker_policy_for_exchange(container_of(x, struct exchange, pub)->vhost, x->name);
+}
+
+bool broker_policy_federates(const struct broker_policy *p)
+{
+    return p && policy_federation_keys(p->definition) > 0;
+}
+
+bool broker_policy_admits_upstream(struct broker_vhost *v, const struct broker_policy *p,
+                                   const char *upstream)
+{
+    struct pattern *pattern = container_of(p, const struct policy, pub)->upstreams;
+    return !pattern || pattern_matches(&v->broker->matcher, pattern, span_str(upstream));
 }
 
 void vhost_queue_settings(struct broker_vhost *v, enum queue_type type, struct span name,
@@ -457,6 +488,27 @@ void policies_deinit(struct broker_vhost *v)
 
 // ---- changes ----
 
+static bool check_federation(const struct broker_policy *p, struct buf *why)
+{
+    if (broker_policy_federates(p) && strcmp(p->apply_to, "all") != 0) {
+        bool reaches_any = targets_named(p->apply_to) & EXCHANGES;
+        for (unsigned type = 0; type < queue_type_count(); type++) {
+            reaches_any |= (targets_named(p->apply_to) >> type & 1) && !queue_type_traits(type)->is_log;
+        }
+        if (!reaches_any) {
+            buf_printf(why, "%s cannot be federated", p->apply_to);
+            return false;
+        }
+    }
+    char *upstreams = upstream_pattern_of(p->definition);
+    const size_t before = why->len;
+    buf_printf(why, POLICY_UPSTREAM_PATTERN ": ");
+    const bool is_valid = !upstreams || pattern_check(upstreams, why);
+    why->len = is_valid ? before : why->len;
+    free(upstreams);
+    return is_valid;
+}
+
 bool broker_policy_check(const struct broker_policy *p, struct buf *why)
 {
     if (targets_named(p->apply_to) == 0) {
@@ -468,6 +520,7 @@ bool broker_policy_check(const struct broker_policy *p, struct buf *why)
     }
     return record_check_name("a policy name", p->name, POLICY_NAME_MAX, why) &&
            pattern_check(p->pattern, why) && policy_check_definition(p->definition, p->is_operator, why) &&
+           check_federation(p, why) &&
            policy_check_engine_reach(targets_named(p->apply_to), p->definition, why) &&
            policy_check_sync_reach(targets_named(p->apply_to), p->definition, why);
 }
@@ -516,9 +569,10 @@ static void edit_policy(struct broker *b, const char *vhost, const char *name, b
     const ProtobufCMessage *fields = r ? &r->base : NULL;
     const char *new_key =
         r ? policy_key_of_fourth_level(span_of(r->definition.data, r->definition.len)) : NULL;
-    const char *feature = !new_key                            ? "policies"
-                          : strcmp(new_key, POLICY_SYNC) == 0 ? "policies with " POLICY_SYNC
-                                                              : "policies with " POLICY_ENGINE;
+    const char *feature = !new_key                              ? "policies"
+                          : strcmp(new_key, POLICY_SYNC) == 0   ? "policies with " POLICY_SYNC
+                          : strcmp(new_key, POLICY_ENGINE) == 0 ? "policies with " POLICY_ENGINE
+                                                                : "policies for federation";
     struct buf leaf = {0};
     const struct record_edit edit = {.path = path_policy(vhost, name, is_operator, &leaf),
                                      .fields = fields,

@@ -25,6 +25,11 @@ void broker_policy_each_matching(struct broker_vhost *v, const struct broker_que
 // The one that applies, or NULL. policy_merge gives the effective definition of the two kinds.
 const struct broker_policy *broker_queue_policy(const struct broker_queue *q, bool is_operator);
 const struct broker_policy *broker_exchange_policy(const struct broker_exchange *x);
+// Whether the policy selects any upstreams to federate from.
+bool broker_policy_federates(const struct broker_policy *p);  // Accepts NULL.
+// False if the policy has a federation-upstream-pattern that does not match the name.
+bool broker_policy_admits_upstream(struct broker_vhost *v, const struct broker_policy *p,
+                                   const char *upstream);
 
 MUST_USE bool broker_policy_check(const struct broker_policy *p, struct buf *why);
 void broker_policy_put(struct broker *b, const char *vhost, const struct broker_policy *p,

@@ -109,13 +109,9 @@ static bool visit_policy(struct broker_walk *w, bool is_operator)
 
 static bool visit_binding(struct broker_walk *w)
 {
-    const struct binding *b = map_cursor_next(&w->bindings);
-    if (b) {
-        w->visitor.binding(w->ctx, &(struct broker_binding){.source = b->source->pub.name,
-                                                            .destination = b->destination,
-                                                            .key = b->key,
-                                                            .arguments = b->arguments,
-                                                            .to_queue = b->is_to_queue});
+    struct broker_binding b;
+    if (broker_binding_next(&w->bindings, &b)) {
+        w->visitor.binding(w->ctx, &b);
         return true;
     }
     const struct exchange *x = map_cursor_next(&w->objects);

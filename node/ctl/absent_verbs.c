@@ -14,7 +14,6 @@ static const struct {
      "variables."},
     {"set_channel_interceptor_priorities", "It orders Erlang modules."},
     {"shovel_status restart_shovel delete_shovel", "Warren lacks the plugin rabbitmq_shovel."},
-    {"federation_status restart_federation_link", "Warren lacks the plugin rabbitmq_federation."},
     {"list_trust_store_certificates refresh_trust_store", "Warren lacks the plugin rabbitmq_trust_store."},
 };
 enum { COUNT = sizeof(absent) / sizeof(absent[0]) };

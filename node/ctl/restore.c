@@ -37,6 +37,7 @@ struct restore {
     struct restore_plan plan;
     struct backup_totals totals;
     struct buf warning;
+    json_t *links;  // A document with the shovels and upstreams.
 };
 
 static struct content *contents_of(const struct restore *r, size_t *count)
@@ -268,10 +269,20 @@ static json_t *make_plan(struct restore *r)
     return error;
 }
 
+// Gives the links that are to be restored once the messages are in place.
+static json_t *hold_links(struct restore *r)
+{
+    json_t *kept = definitions_take_links(r->plan.kept), *all = definitions_take_links(r->definitions);
+    const bool overwrites = command_has_flag(r->target->command, "overwrite");
+    json_decref(overwrites ? kept : all);
+    return overwrites ? all : kept;
+}
+
 static json_t *restore_definitions(struct restore *r)
 {
     const struct command *c = r->target->command;
     json_t *error = make_plan(r);
+    r->links = error ? NULL : hold_links(r);
     if (error || json_array_size(r->plan.differences) == 0) {
         return error ? error : import(r, r->plan.kept, r->failures);
     }
@@ -388,6 +399,7 @@ static json_t *run(struct restore *r)
     }
     answer = restore_definitions(r);
     answer = answer ? answer : load_contents(r);
+    answer = answer ? answer : import(r, r->links, r->failures);
     answer = answer ? answer : answer_restored(r);
     if (r->warning.len > 0) {  // Beside an error, it may say why a queue is missing.
         json_object_set_new(answer, "warning", json_span(buf_span(&r->warning)));
@@ -413,6 +425,7 @@ json_t *restore_run(struct target *t)
     }
     buf_deinit(&r.contents);
     json_decref(r.definitions);
+    json_decref(r.links);
     json_decref(r.failures);
     json_decref(r.totals.missing);
     buf_deinit(&r.warning);

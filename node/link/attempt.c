@@ -103,6 +103,7 @@ void link_attempt_finish(struct link_entry *e)
 {
     assert(e->phase == ATTEMPT_RUNNING);
     e->phase = ATTEMPT_FINISHING;
+    link_entry_set_condition(e, LINK_IS_STARTING);
     e->deadline_ns = links_after(e->links, LINK_FINISH_MS);
     e->has_finished = !e->kind->finish;
     if (e->kind->finish) {
@@ -166,6 +167,14 @@ void link_stalled(struct link *l, const char *format, ...)
     e->is_stalled = true;
 }
 
+void link_warn(struct link *l, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    report(entry_of(l), "needs attention", format, args);
+    va_end(args);
+}
+
 void link_fail(struct link *l, const char *format, ...)
 {
     struct link_entry *e = entry_of(l);
@@ -184,16 +193,6 @@ void link_finished(struct link *l)
 {
     struct link_entry *e = entry_of(l);
     e->has_finished = true;
-    link_entry_due(e);
-}
-
-void link_complete(struct link *l)
-{
-    struct link_entry *e = entry_of(l);
-    if (!e->is_complete) {
-        log_info("%s has done its work", link_entry_title(e).text);
-    }
-    e->is_complete = true;
     link_entry_due(e);
 }
 

@@ -30,8 +30,6 @@ struct link_ends_config {
     void *ctx;
 };
 struct link_ends *link_ends_create(const struct link_ends_config *config);
-// All ends must have been closed. The memory is freed in the loop's next turns.
-void link_ends_destroy(struct link_ends *ends);
 // Runs in every loop turn, after session_service_turn. It runs callbacks and deadlines, and writes each
 // socket once.
 void link_ends_turn(struct link_ends *ends);
@@ -78,7 +76,8 @@ struct link_end_callbacks {
     // The rest may be NULL for an end that does not consume, or does not publish.
     void (*deliver)(void *ctx, struct link_end *end, const struct link_delivery *d);
     // The publishes first..last have this outcome. Each number is reported once, in any order.
-    void (*confirmed)(void *ctx, struct link_end *end, uint64_t first, uint64_t last, enum link_outcome outcome);
+    void (*confirmed)(void *ctx, struct link_end *end, uint64_t first, uint64_t last,
+                      enum link_outcome outcome);
     // link_end_pressure has changed, other than by a publish.
     void (*pressure_changed)(void *ctx, struct link_end *end);
 };
@@ -156,16 +155,16 @@ struct link_request {
 
 struct link_answer {
     enum link_action action;
-    uint16_t code;     // 0, or the reply code of the refusal, such as 404.
-    const char *text;  // Of the refusal.
+    uint16_t code;                 // 0, or the reply code of the refusal, such as 404.
+    const char *text;              // Of the refusal.
     struct span queue;             // Of a declared queue: its name,
     uint32_t messages, consumers;  // its ready messages and its consumers.
 };
 typedef void link_answer_fn(void *ctx, struct link_end *end, const struct link_answer *answer);
 
 // Requests run one at a time, in order, and a refusal does not stop the next. `done` runs once with `ctx`,
-// unless the end fails or is closed first. It may be NULL, and then a refusal fails the end. The caller bounds
-// the number of requests that wait.
+// unless the end fails or is closed first. It may be NULL, and then a refusal fails the end. The caller
+// bounds the number of requests that wait.
 void link_end_request(struct link_end *end, const struct link_request *request, link_answer_fn *done,
                       void *ctx);
 

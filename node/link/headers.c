@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rewrites the properties of a message (headers.h). A tagged header keeps its tag and the protocol's own part.
+// Rewrites the properties of a message (headers.h). A tagged header keeps its tag and the protocol's own
+// part.
 #include "node/link/headers.h"
 #include "proto/amqp09/table.h"
 

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // The tables of the kinds of links, and of the parameters that define them (link.h).
-#include "node/link/link.h"
+#include "node/link/federation/federation.h"
 
 static const struct link_kind *const kinds[] = {
-    NULL,
+    &federated_exchange_kind,
+    &federated_queue_kind,
 };
 
 static const struct link_component *const components[] = {
-    NULL,
+    &federation_upstream_component,
+    &federation_upstream_set_component,
 };
 
 const struct link_kind *link_kind_at(uint32_t number)

@@ -23,6 +23,8 @@ struct link_context {
     struct session_service *sessions;
     const struct clock *clock;
     struct link_ends *ends;
+    bool (*has_plugin)(void *ctx, const char *name);  // Whether it is enabled on this node.
+    void *ctx;
 };
 
 // What identifies a link among those of its kind.
@@ -126,13 +128,12 @@ void link_moved(struct link *l, uint64_t messages);
 // The link stays up but cannot move messages, for example because they have no route. The text is shown as
 // its last error, and the link counts as stalled until the next link_moved. No text may contain a password.
 void link_stalled(struct link *l, const char *format, ...) __attribute__((format(printf, 2, 3)));
+// Something that an operator should know, although the link works. It is logged and shown as the last error.
+void link_warn(struct link *l, const char *format, ...) __attribute__((format(printf, 2, 3)));
 // Ends the attempt: `stop` follows, and `start` again after the delay. Only the first reason is kept.
 void link_fail(struct link *l, const char *format, ...) __attribute__((format(printf, 2, 3)));
 // Answers `finish` or `retire`.
 void link_finished(struct link *l);
-// The link's work is done for good. It is stopped, and its parameter is deleted unless that has changed. A
-// link from the configuration file stays down.
-void link_complete(struct link *l);
 // Sets or moves the one timer of the link, in monotonic ns. UINT64_MAX cancels it.
 void link_wake_at(struct link *l, uint64_t at_ns);
 

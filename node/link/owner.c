@@ -284,6 +284,10 @@ static bool review_attempt(const struct review *r)
         link_attempt_finish(e);
     }
     if (e->phase == ATTEMPT_FINISHING && (e->has_finished || e->has_failed || has_come(r, e->deadline_ns))) {
+        if (!e->has_finished) {
+            log_notice("%s did not finish its messages before it stopped, so some may arrive twice",
+                       link_entry_title(e).text);
+        }
         return false;
     }
     pass_on_events(r);
@@ -362,7 +366,7 @@ void link_entry_review(struct link_entry *e)
                        .record = broker_link_find(s->broker, span_str(e->key)),
                        .now = links_now(s),
                        .may_run = s->is_serving && !s->is_leaving &&
-                                  s->config.has_plugin(s->config.ctx, e->kind->plugin)};
+                                  s->config.context.has_plugin(s->config.context.ctx, e->kind->plugin)};
     make_plan(&r);
     if (e->phase != ATTEMPT_NONE && !review_attempt(&r)) {
         link_attempt_stop(e);

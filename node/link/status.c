@@ -17,7 +17,7 @@ static void note_if_earlier(void *ctx, const struct broker_node *n)
 
 static const char *why_without_owner(const struct links *s, const struct link_entry *e)
 {
-    if (!s->config.has_plugin(s->config.ctx, e->kind->plugin)) {
+    if (!s->config.context.has_plugin(s->config.context.ctx, e->kind->plugin)) {
         return "no node has taken the link, and its plugin is disabled on this node";
     }
     if (!s->is_serving || s->is_leaving) {
@@ -42,7 +42,9 @@ void links_each(struct links *s, link_status_fn *each, void *ctx)
                                             .has_owner = is_ours,
                                             .condition = e->condition,
                                             .is_stalled = e->is_stalled,
-                                            .epoch = record ? record->epoch : 0,
+                                            .epoch = is_ours  ? e->pub.epoch
+                                                     : record ? record->epoch
+                                                              : 0,
                                             .error = is_ours ? e->error : why_without_owner(s, e),
                                             .since_ms = e->since_ms,
                                             .error_ms = e->error_ms,

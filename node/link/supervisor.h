@@ -18,8 +18,6 @@ struct links_config {
     uint32_t node_id;
     uint64_t incarnation;
     uint32_t worker, workers;
-    bool (*has_plugin)(void *ctx, const char *name);
-    void *ctx;
 };
 // The supervisor lives as long as the process.
 struct links *links_create(const struct links_config *config);

@@ -295,7 +295,8 @@ static bool read_uri(struct span text, struct link_uri *uri, struct buf *why)
     authority = cut(&authority, '/');
     const struct span query = cut(&authority, '?'), path = cut(&authority, '/');
     if (has_byte(query, '@') || has_byte(path, '@')) {
-        return refuse(why, "it has an @ behind its host; write @ as %40, and / and ? in a password as %2F and %3F");
+        return refuse(
+            why, "it has an @ behind its host; write @ as %40, and / and ? in a password as %2F and %3F");
     }
     struct span host = cut_at(&authority, authority.len ? memrchr(authority.ptr, '@', authority.len) : NULL);
     if (host.ptr) {
@@ -336,8 +337,8 @@ bool link_uri_parse(struct span text, struct link_uri *out, struct buf *why)
 
 void link_uri_deinit(struct link_uri *uri)
 {
-    char *const texts[] = {uri->shown,   uri->host,         uri->user,        uri->password,
-                           uri->vhost,   uri->cacertfile,   uri->certfile,    uri->keyfile,
+    char *const texts[] = {uri->shown,    uri->host,         uri->user,       uri->password,
+                           uri->vhost,    uri->cacertfile,   uri->certfile,   uri->keyfile,
                            uri->hostname, uri->key_password, uri->server_name};
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
         forget(texts[i]);
@@ -353,4 +354,17 @@ void link_uri_put_shown(struct buf *to, struct span text)
     buf_printf(to, "%s", is_valid ? uri.shown : "(a URI that is not valid)");
     link_uri_deinit(&uri);
     buf_deinit(&why);
+}
+
+void link_uri_put_local(struct buf *to, struct span vhost)
+{
+    buf_printf(to, "amqp:///");
+    for (size_t i = 0; i < vhost.len; i++) {
+        const uint8_t c = vhost.ptr[i];
+        if (c < 0x80 && (isalnum(c) || c == '-' || c == '.' || c == '_')) {
+            buf_u8(to, c);
+        } else {
+            buf_printf(to, "%%%02X", c);
+        }
+    }
 }

@@ -39,6 +39,8 @@ struct link_uri {
 // Returns false, and appends the reason to `why`, if the URI is not valid. There is nothing to free then.
 MUST_USE bool link_uri_parse(struct span text, struct link_uri *out, struct buf *why);
 void link_uri_deinit(struct link_uri *uri);
+// Appends the URI of a vhost of this cluster.
+void link_uri_put_local(struct buf *to, struct span vhost);
 // Appends what may be shown of any text, valid or not.
 void link_uri_put_shown(struct buf *to, struct span text);
 

@@ -56,12 +56,14 @@ static const struct mgmt_op migrate_ops[] = {
     {.name = "migrate",
      .usage =
          "--from URL [--password-file PATH] [--amqp URL] [--cacert PATH] [--overwrite] [--keep-existing] "
-         "[--skip-unsupported] [--definitions-only]",
+         "[--skip-unsupported] [--definitions-only] [--links WHEN]",
      .help =
          "Imports the definitions of a running RabbitMQ, moves its queued messages and copies its streams. "
          "URL is its HTTP API, such as http://admin@rabbit:15672. The password comes from the file, from "
          "WARREN_MIGRATE_PASSWORD or from standard input. --dry-run lists what would move and what is not "
-         "supported, and -p chooses one vhost. After an interruption, run it again.",
+         "supported, and -p chooses one vhost. After an interruption, run it again. WHEN says when shovels "
+         "and "
+         "federation upstreams are imported: last (the default, after the messages), now or never.",
      .flags = MGMT_IN_CLI},
 };
 MGMT_SUBJECT(mgmt_cli_migrate_ops, "Definitions", migrate_ops);

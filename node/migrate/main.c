@@ -46,9 +46,11 @@ static json_t *migrate(const struct command *c)
         migration_transfer(&m, json_array_get(m.queues, i));
     }
     migration_clear_progress(&m);
+    answer = answer ? answer : migration_import_links(&m);
     answer = answer ? answer : report_of(&m, refusal);
     json_decref(m.rows);
     json_decref(m.queues);
+    json_decref(m.links);
     address_deinit(&m.address);
     target_deinit(&m.target);
     return answer;

@@ -12,6 +12,8 @@ struct migration {
     json_t *queues;  // The definitions of the source's queues whose messages are to be moved.
     // Under this name a stream in Warren remembers how far it has been copied from this source.
     char reference[256];
+    json_t *links;  // A document with the shovels and upstreams that are yet to be imported, or NULL.
+    bool imports_links_first;
     size_t incomplete;  // Queues and streams that need another run.
     bool is_cut_off;    // One of the brokers cannot be reached, so the other queues are not tried.
     uint64_t progress_at_ms;
@@ -37,6 +39,17 @@ void migration_clear_progress(struct migration *m);
 // `queues`. Returns an error answer or NULL. If objects need a decision, nothing is imported and `refusal`
 // is given the reason.
 json_t *migration_definitions(struct migration *m, json_t **refusal);
+// Imports a document and reports its warnings. Returns an error answer or NULL.
+json_t *migration_import(struct migration *m, json_t *document);
+
+// ---- links.c; those with a result return an error answer or NULL ----
+
+json_t *migration_check_links_option(const struct migration *m);
+// Removes what the federation links of other brokers keep at the source.
+void migration_drop_federation_buffers(struct migration *m, json_t *document);
+// Takes the shovels and upstreams out of the document and reports them. Those to be imported go to `links`.
+void migration_hold_links(struct migration *m, json_t *document, bool is_definitions_only);
+json_t *migration_import_links(struct migration *m);
 
 // ---- transfer.c ----
 

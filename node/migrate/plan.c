@@ -181,6 +181,18 @@ static json_t *ask_with_document(struct migration *m, const char *verb, json_t *
     return answer;
 }
 
+json_t *migration_import(struct migration *m, json_t *document)
+{
+    json_t *answer =
+        ask_with_document(m, "import_definitions", json_pack("{s:s}", "spread", "true"), document);
+    report_warnings(m, json_object_get(answer, "warnings"));
+    if (!answer_is_ok(answer)) {
+        return answer;
+    }
+    json_decref(answer);
+    return NULL;
+}
+
 static void choose_queues(struct migration *m, json_t *queues, json_t *left_out)
 {
     for (size_t i = 0; !has_flag(m, "definitions-only") && i < json_array_size(queues); i++) {
@@ -203,14 +215,12 @@ static json_t *plan_and_import(struct migration *m, json_t *document, json_t **r
     *refusal = report_findings(m, json_object_get(plan, "findings"), left_out);
     choose_queues(m, json_object_get(document, "queues"), left_out);
     if (m->command->is_dry_run || !*refusal) {
+        migration_hold_links(m, json_object_get(plan, "document"), has_flag(m, "definitions-only"));
         report_imports(m, json_object_get(plan, "document"));
     }
     if (!m->command->is_dry_run && !*refusal) {
-        json_t *imported = ask_with_document(m, "import_definitions", json_pack("{s:s}", "spread", "true"),
-                                             json_object_get(plan, "document"));
-        report_warnings(m, json_object_get(imported, "warnings"));
-        error = answer_is_ok(imported) ? NULL : json_incref(imported);
-        json_decref(imported);
+        error = migration_import(m, json_object_get(plan, "document"));
+        error = error || !m->imports_links_first ? error : migration_import_links(m);
     }
     json_decref(left_out);
     json_decref(answer);
@@ -224,7 +234,8 @@ json_t *migration_definitions(struct migration *m, json_t **refusal)
     }
     const char *vhost = command_option(m->command, "vhost");
     struct survey s = {0};
-    json_t *error = read_source(m, &s);
+    json_t *error = migration_check_links_option(m);
+    error = error ? error : read_source(m, &s);
     if (!error && !has_flag(m, "definitions-only")) {
         error = address_find_amqp(&m->address, s.overview);
     }
@@ -239,6 +250,7 @@ json_t *migration_definitions(struct migration *m, json_t **refusal)
         snprintf(m->reference, sizeof(m->reference), "warren-migrate %s",
                  text_at(s.overview, "cluster_name"));
         report_exclusive_queues(m, s.queues, vhost);
+        migration_drop_federation_buffers(m, s.document);
         error = plan_and_import(m, s.document, refusal);
     }
     json_decref(s.overview);

@@ -213,7 +213,8 @@ void tls_start_outbound(struct tls_context *c, struct transport *t, const char *
     tls_start(c, t, host);
     const struct tls_session *s = t->session;
     struct in6_addr address;
-    const bool is_address = inet_pton(AF_INET, host, &address) == 1 || inet_pton(AF_INET6, host, &address) == 1;
+    const bool is_address =
+        inet_pton(AF_INET, host, &address) == 1 || inet_pton(AF_INET6, host, &address) == 1;
     if (!s->is_ended && !is_verified) {
         SSL_set_verify(s->ssl, SSL_VERIFY_NONE, accept_any);
     }

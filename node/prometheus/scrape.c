@@ -41,6 +41,10 @@ static const struct {
     [TABLE_EXCHANGES] = {1, true},
     [TABLE_VHOSTS] = {1},
     [TABLE_BINDINGS] = {BINDINGS_COLUMNS},
+    [TABLE_LINKS] = {LINKS_COLUMNS, true},
+    [TABLE_FEDERATION_LINKS] = {1},
+    [TABLE_DYNAMIC_SHOVELS] = {1},
+    [TABLE_STATIC_SHOVELS] = {1},
 };
 
 static uint32_t width_of(enum table t)
@@ -132,6 +136,7 @@ static void begin_worker(void *arg, uint32_t worker)
     s->worker = worker;
     collect_worker(s);
     collect_clients(s);
+    collect_links(s);
     collect_queues_begin(s);
 }
 

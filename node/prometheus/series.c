@@ -240,6 +240,15 @@ static const struct series all[] = {
     COUNTER("rabbitmq_exchange_messages_published_total", EXCHANGES, 0, "exchange_metrics",
             "Messages that this node's clients published to the exchange."),
 
+    // Shovels and federation
+    GAUGE("rabbitmq_federation_links", FEDERATION_LINKS, 0, NO_FAMILY, "Federation links on this node."),
+    GAUGE("rabbitmq_shovel_dynamic", DYNAMIC_SHOVELS, 0, NO_FAMILY, "Dynamic shovels on this node."),
+    GAUGE("rabbitmq_shovel_static", STATIC_SHOVELS, 0, NO_FAMILY, "Static shovels on this node."),
+    GAUGE("warren_links_down", LINKS, LINKS_DOWN, NO_FAMILY, "Shovels and federation links that are not running."),
+    GAUGE("warren_links_stalled", LINKS, LINKS_STALLED, NO_FAMILY, "Links whose destination refuses messages."),
+    COUNTER("warren_link_messages_total", LINKS, LINKS_MOVED, NO_FAMILY,
+            "Messages that links have moved since this node became their owner."),
+
     // The same on every node
     GAUGE("rabbitmq_cluster_vhost_status", VHOSTS, 0, "vhost_status", "1 for each vhost."),
     GAUGE("rabbitmq_cluster_exchange_bindings", BINDINGS, BINDINGS_COUNT, "exchange_bindings",

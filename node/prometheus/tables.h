@@ -13,36 +13,40 @@
 enum table {
     TABLE_IDENTITY,
     TABLE_BUILD,
-    TABLE_NODE,             // None.
-    TABLE_WORKERS,          // worker
-    TABLE_BUDGETS,          // worker, kind
-    TABLE_AUTH_BACKENDS,    // backend
-    TABLE_AUTH_OUTCOMES,    // backend, outcome
-    TABLE_SYNC_BUCKETS,     // le
-    TABLE_PROTOCOLS,        // protocol
-    TABLE_SIZE_BUCKETS,     // protocol, le
-    TABLE_DELIVERIES,       // protocol, queue_type
-    TABLE_DEAD_LETTERS,     // queue_type, dead_letter_strategy; a column for each enum message_death_reason
-    TABLE_DROPS,            // queue_type, reason
-    TABLE_WAL,              // module, ra_system
-    TABLE_COMMIT_LATENCY,   // ra_system
-    TABLE_RAFT,             // module and ra_system, or vhost and queue
-    TABLE_QUEUE_INFO,       // vhost, queue, queue_type, membership
-    TABLE_QUEUES,           // vhost, queue
-    TABLE_QUEUE_LAG,        // vhost, queue
-    TABLE_QUEUE_FLOWS,      // vhost, queue; a column for each enum metrics_flow
-    TABLE_QUEUE_DROPS,      // vhost, queue, reason
-    TABLE_QUEUE_DEATHS,     // vhost, queue, reason
-    TABLE_STREAM_SEGMENTS,  // vhost, queue
-    TABLE_STREAM_EPOCHS,    // vhost, queue
-    TABLE_STREAM_LAG,       // vhost, queue
-    TABLE_CONSUMER_LAG,     // vhost, queue
-    TABLE_CONNECTIONS,      // channel
-    TABLE_CHANNELS,         // channel
-    TABLE_EXCHANGES,        // vhost, exchange
-    TABLE_VHOSTS,           // vhost
-    TABLE_BINDINGS,         // vhost, exchange, type
-    TABLE_OWN_COUNTERS,     // protocol; one table for each protocol, with a column for each of its counters
+    TABLE_NODE,              // None.
+    TABLE_WORKERS,           // worker
+    TABLE_BUDGETS,           // worker, kind
+    TABLE_AUTH_BACKENDS,     // backend
+    TABLE_AUTH_OUTCOMES,     // backend, outcome
+    TABLE_SYNC_BUCKETS,      // le
+    TABLE_PROTOCOLS,         // protocol
+    TABLE_SIZE_BUCKETS,      // protocol, le
+    TABLE_DELIVERIES,        // protocol, queue_type
+    TABLE_DEAD_LETTERS,      // queue_type, dead_letter_strategy; a column for each enum message_death_reason
+    TABLE_DROPS,             // queue_type, reason
+    TABLE_WAL,               // module, ra_system
+    TABLE_COMMIT_LATENCY,    // ra_system
+    TABLE_RAFT,              // module and ra_system, or vhost and queue
+    TABLE_QUEUE_INFO,        // vhost, queue, queue_type, membership
+    TABLE_QUEUES,            // vhost, queue
+    TABLE_QUEUE_LAG,         // vhost, queue
+    TABLE_QUEUE_FLOWS,       // vhost, queue; a column for each enum metrics_flow
+    TABLE_QUEUE_DROPS,       // vhost, queue, reason
+    TABLE_QUEUE_DEATHS,      // vhost, queue, reason
+    TABLE_STREAM_SEGMENTS,   // vhost, queue
+    TABLE_STREAM_EPOCHS,     // vhost, queue
+    TABLE_STREAM_LAG,        // vhost, queue
+    TABLE_CONSUMER_LAG,      // vhost, queue
+    TABLE_CONNECTIONS,       // channel
+    TABLE_CHANNELS,          // channel
+    TABLE_EXCHANGES,         // vhost, exchange
+    TABLE_VHOSTS,            // vhost
+    TABLE_BINDINGS,          // vhost, exchange, type
+    TABLE_LINKS,             // kind, vhost, name, upstream
+    TABLE_FEDERATION_LINKS,  // status
+    TABLE_DYNAMIC_SHOVELS,   // status
+    TABLE_STATIC_SHOVELS,    // status
+    TABLE_OWN_COUNTERS,      // protocol; one table for each protocol, with a column for each of its counters
     TABLES = TABLE_OWN_COUNTERS + PROTOCOLS_MAX
 };
 
@@ -98,6 +102,7 @@ enum { SHARE_USED, SHARE_LIMIT, SHARE_COLUMNS };
 enum { BACKEND_IS_FAILING, BACKEND_WAITING, BACKEND_WAITED_US, BACKEND_COLUMNS };
 enum { WAL_FILES, WAL_BYTES, WAL_BATCHES, WAL_COLUMNS };
 enum { RAFT_TERM, RAFT_SNAPSHOT, RAFT_APPLIED, RAFT_COMMIT, RAFT_WRITTEN, RAFT_LATENCY_US, RAFT_COLUMNS };
+enum { LINKS_DOWN, LINKS_STALLED, LINKS_MOVED, LINKS_COLUMNS };
 enum { BINDINGS_COUNT, BINDINGS_EXCHANGE, BINDINGS_COLUMNS };
 
 enum queue_column {
@@ -193,6 +198,10 @@ void collect_clients(struct scrape *s);      // On each worker.
 void collect_clients_end(struct scrape *s);  // On worker 0, after all workers.
 // Follows collect_clients. Adds one exchange's counters, or returns false.
 bool collect_exchanges_step(struct scrape *s);
+
+// ---- collect_links.c ----
+
+void collect_links(struct scrape *s);  // On each worker.
 
 // ---- collect_node.c ----
 

@@ -47,6 +47,12 @@ MUST_USE bool policy_check_sync_reach(unsigned types, struct span definition, st
 const char *policy_argument_of_fourth_level(struct span arguments);
 const char *policy_key_of_fourth_level(struct span definition);
 
+// A policy may have one of these keys. They concern node/link, and not the queue itself.
+#define POLICY_UPSTREAM "federation-upstream"
+#define POLICY_UPSTREAM_SET "federation-upstream-set"
+#define POLICY_UPSTREAM_PATTERN "federation-upstream-pattern"
+uint32_t policy_federation_keys(struct span definition);  // How many of them it has.
+
 // What decides the behaviour of one queue. The definitions are empty if no policy matches.
 struct policy_sources {
     enum queue_type type;

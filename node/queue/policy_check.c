@@ -123,9 +123,20 @@ const char *policy_argument_of_fourth_level(struct span arguments)
 
 // ---- definitions ----
 
+uint32_t policy_federation_keys(struct span definition)
+{
+    struct table_value v;
+    return (uint32_t)table_find(definition, POLICY_UPSTREAM, &v) +
+           table_find(definition, POLICY_UPSTREAM_SET, &v) +
+           table_find(definition, POLICY_UPSTREAM_PATTERN, &v);
+}
+
 const char *policy_key_of_fourth_level(struct span definition)
 {
     struct table_value v;
+    if (policy_federation_keys(definition) > 0) {
+        return POLICY_UPSTREAM;
+    }
     if (policy_engine_in(definition, POLICY_ENGINE) != QUEUE_ENGINE_DEFAULT) {
         return POLICY_ENGINE;
     }
@@ -159,8 +170,6 @@ static void explain_unknown_key(struct span key, const struct policy_key *k, str
                k && k->noun ? "operator " : "");
     if (span_starts_with(key, "ha-")) {
         buf_printf(why, ": classic queues are not mirrored; use quorum queues");
-    } else if (span_starts_with(key, "federation-")) {
-        buf_printf(why, ": Warren has no federation");
     } else if (span_equal(key, span_str("queue-master-locator"))) {
         buf_printf(why, ": use queue-leader-locator");
     } else if (k && !k->noun) {
@@ -214,6 +223,11 @@ bool policy_check_definition(struct span definition, bool is_operator, struct bu
             buf_printf(why, " is not a valid %s", k->noun);
             return false;
         }
+    }
+    if (policy_federation_keys(definition) > 1) {
+        buf_printf(why, "cannot specify " POLICY_UPSTREAM ", " POLICY_UPSTREAM_SET
+                        " or " POLICY_UPSTREAM_PATTERN " together");
+        return false;
     }
     return check_retry(definition, why);
 }

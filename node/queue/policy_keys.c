@@ -89,10 +89,13 @@ const struct policy_key policy_keys[] = {
     {"x-queue-sync", "queue-sync value. Must be one of: commit, interval", .kind = KEY_CHOICE,
      .choices = queue_syncs, .wrong_choice = "expected commit or interval", .excludes_others = true,
      .with_policy = RULE_SECOND, .with_operator_policy = RULE_SECOND},
-    // The last two are no arguments of any queue type.
+    // The rest are no arguments of any queue type.
     {"x-target-group-size", "qq target count value", 1, INT64_MAX, .policy_types = CLASSIC,
      .excludes_others = true, .fits_with_raft = true, .is_policy_only = true, .with_operator_policy = RULE_LARGER},
     {"x-alternate-exchange", "alternate exchange name", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM, "federation upstream name", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM_SET, "federation upstream set name", .kind = KEY_NAME, .is_policy_only = true},
+    {"x-" POLICY_UPSTREAM_PATTERN, "federation upstream pattern", .kind = KEY_NAME, .is_policy_only = true},
     {0},
 };
 // clang-format on

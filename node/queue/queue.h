@@ -244,6 +244,7 @@ struct queue_info {
     uint64_t dead_letters;      // Messages that wait to be dead-lettered. They are not among `ready`.
     struct queue_counters counters;
     uint32_t leader_node;  // Who answered; 0: nobody did.
+    bool has_waiting_consumer;  // A consumer whose priority is not negative could take a message now.
 };
 typedef void queue_info_fn(void *ctx, enum rc rc, const struct queue_info *info);
 void queue_info_get(struct queue_service *q, const struct queue_target *t, uint32_t timeout_ms,

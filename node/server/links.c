@@ -21,16 +21,16 @@ void worker_links_attach(struct node_worker *w)
                                          .broker = w->broker,
                                          .sessions = w->sessions,
                                          .clock = env_system_clock(),
-                                         .ends = w->link_ends};
+                                         .ends = w->link_ends,
+                                         .has_plugin = has_plugin,
+                                         .ctx = n};
     w->links = links_create(&(struct links_config){.context = context,
                                                    .host = w->host,
                                                    .metastore = n->cluster.metastore,
                                                    .node_id = n->cluster.identity.node_id,
                                                    .incarnation = n->cluster.identity.incarnation,
                                                    .worker = w->number,
-                                                   .workers = n->workers_count,
-                                                   .has_plugin = has_plugin,
-                                                   .ctx = n});
+                                                   .workers = n->workers_count});
 }
 
 void worker_links_turn(struct node_worker *w)

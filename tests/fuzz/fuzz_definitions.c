@@ -3,6 +3,8 @@
 // links: all
 #include "node/base/slice.h"
 #include "node/broker/broker.h"
+#include "node/config/config.h"
+#include "node/link/link.h"
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "tests/fuzz/fuzz_main.h"
 
@@ -26,7 +28,11 @@ static const char *const entries[SECTIONS] = {
     [SECTION_POLICIES] = "{'vhost':'v','name':'p','pattern':'^q','apply-to':'queues','priority':1,"
                          "'definition':{'max-length':3,'ha-mode':'all','max-age':'1D'}}",
     [SECTION_PARAMETERS] = "{'vhost':'v','component':'operator_policy','name':'o',"
-                           "'value':{'pattern':'q','definition':{'message-ttl':5}}}",
+                           "'value':{'pattern':'q','definition':{'message-ttl':5}}},"
+                           "{'vhost':'v','component':'federation-upstream','name':'u','value':{'uri':['amqp:/"
+                           "/a:b@h:1/v?heartbeat=1'],'max-hops':2}},"
+                           "{'vhost':'v','component':'federation-upstream-set','name':'s','value':[{'"
+                           "upstream':'u','ack-mode':'no-ack'}]}",
     [SECTION_QUEUES] =
         "{'vhost':'v','name':'q','durable':true,'arguments':{'x-queue-type':'classic','x-expires':9}}",
     [SECTION_BINDINGS] = "{'vhost':'v','source':'x','destination':'q','destination_type':'queue',"
@@ -91,8 +97,18 @@ static void on_checked(void *ctx)
     (void)ctx;
 }
 
+static bool has_plugin(void *ctx, const char *name)
+{
+    (void)ctx;
+    (void)name;
+    return true;
+}
+
 static void run_check(struct definitions_check check)
 {
+    static const struct node_config settings;
+    check.links =
+        &(struct link_context){.settings = &settings, .broker = check.broker, .has_plugin = has_plugin};
     check.done = on_checked;
     definitions_check(&check);
     while (slice_has_tasks()) {

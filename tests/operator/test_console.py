@@ -10,6 +10,7 @@ from selenium.webdriver.common.keys import Keys
 
 from auth_service import AuthService
 from browser import Browser
+from federation import Site
 from history import next_sample
 from http_api import Api, path
 from stream_client import Chunk
@@ -18,8 +19,8 @@ from waiting import wait_until
 from warren import Cluster
 
 MARKUP = "<img src=x onerror=alert(1)>"
-PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "connections", "channels", "consumers",
-         "super-streams", "stream-publishers", "stream-consumers",
+PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "federation", "connections", "channels",
+         "consumers", "super-streams", "stream-publishers", "stream-consumers",
          "vhosts", "users", "permissions", "authentication", "limits", "tracing", "definitions"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
@@ -388,6 +389,32 @@ def test_access_is_administered_exported_and_imported(page, api):
     page.see("anna", "nav")
     page.open("policies")
     assert page.texts("section > header button") == ["Add policy"]
+
+
+def test_federation_shows_a_links_error_and_never_its_password(page, api, cluster):
+    page.expected = [404]
+    origin = Site(cluster, "origin")
+    page.open("federation")
+    page.act("Add upstream", name=MARKUP, vhost="/", uri=origin.uri(login="guest:s3cret"))
+    policy = {"pattern": r"^amq\.fanout$", "definition": {"federation-upstream": MARKUP}}
+    api.put("policies/%2F/federate", policy)
+    page.see("ACCESS_REFUSED")
+    assert MARKUP in page.text() and "s3cret" not in page.driver.page_source
+
+    page.click("Edit", card("Upstreams"))
+    page.add_entry("Settings", "max-hops", "2")
+    page.submit()
+    target = path("parameters", "federation-upstream", "/", MARKUP)
+    assert api.get(target)["value"] == {"uri": origin.uri(login="guest:s3cret"), "max-hops": 2}
+    page.act("Edit", card("Upstreams"), uri=origin.uri())
+    page.see("running")
+    [link] = api.get("federation-links")
+    page.act("Restart", card("Links"))
+    wait_until(lambda: [k["epoch"] for k in api.get("federation-links")] == [link["epoch"] + 1])
+    page.act("Delete", card("Upstreams"))
+    page.see("Add an upstream")
+    api.expect(204, "DELETE", "policies/%2F/federate")
+    origin.delete("vhosts", "origin")
 
 
 def test_a_user_sees_only_what_its_tag_allows_and_is_logged_out_when_deleted(page, api):

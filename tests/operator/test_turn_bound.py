@@ -102,6 +102,13 @@ clear_policy all
 set_parameter vhost-limits limits '{"max-queues": 1000000}'
 put_parameter < {"component": "vhost-limits", "name": "limits", "value": {"max-queues": 2000000}}
 clear_parameter vhost-limits limits
+set_parameter federation-upstream u '{"uri": "amqp://"}'
+set_policy federate ^q1$ '{"federation-upstream": "u"}' --priority 9
+list_links
+federation_status
+? restart_federation_link 0
+clear_policy federate
+clear_parameter federation-upstream u
 set_global_parameter g 1
 put_global_parameter < {"name": "g", "value": 2}
 clear_global_parameter g

@@ -5,6 +5,7 @@ import { ClusterMapPage } from "./pages/cluster_map.jsx";
 import { ConnectionPage, ConnectionsPage } from "./pages/connections.jsx";
 import { DefinitionsPage } from "./pages/definitions.jsx";
 import { ExchangePage, ExchangesPage } from "./pages/exchanges.jsx";
+import { FederationPage } from "./pages/federation.jsx";
 import { LimitsPage } from "./pages/limits.jsx";
 import { NodesPage } from "./pages/nodes.jsx";
 import { OverviewPage } from "./pages/overview.jsx";
@@ -39,6 +40,7 @@ export const MENU = {
         { id: "super-streams", label: "Super streams", page: SuperStreamsPage, detail: SuperStreamPage },
         { id: "exchanges", label: "Exchanges", page: ExchangesPage, detail: ExchangePage },
         { id: "policies", label: "Policies", page: PoliciesPage },
+        { id: "federation", label: "Federation", page: FederationPage },
     ],
     Clients: [
         { id: "connections", label: "Connections", page: ConnectionsPage, detail: ConnectionPage },

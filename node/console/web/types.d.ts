@@ -301,3 +301,28 @@ interface AuthBackend {
     bytes_max: number;
     evictions: number;
 }
+
+interface FederationLink {
+    id: string;
+    vhost: string;
+    node: string;
+    type: "exchange" | "queue";
+    exchange?: string;
+    queue?: string;
+    upstream: string;
+    uri: string;
+    status: string;
+    is_stalled: boolean;
+    moved: number;
+    last_progress_at?: string;
+    last_error?: string;
+    last_error_at?: string;
+}
+
+interface Upstream extends Named {
+    value: Table & { uri: string | string[] };
+}
+
+interface UpstreamSet extends Named {
+    value: Table[];
+}

@@ -81,11 +81,13 @@ static void on_start(struct amqp09_end *a, const struct amqp_connection_start *m
     const char *mechanism = put_login(&a->end->uri, m->mechanisms, &response);
     if (mechanism) {
         put_client_properties(a->end, &properties);
-        amqp_send_connection_start_ok(&a->socket.out, 0,
-                                      &(struct amqp_connection_start_ok){buf_span(&properties), span_str(mechanism),
-                                                                         buf_span(&response), span_str("en_US")});
+        amqp_send_connection_start_ok(
+            &a->socket.out, 0,
+            &(struct amqp_connection_start_ok){buf_span(&properties), span_str(mechanism),
+                                               buf_span(&response), span_str("en_US")});
     } else {
-        end_fail(a->end, 403, "the other side offers only these login mechanisms: %.*s", SPAN_TEXT(m->mechanisms));
+        end_fail(a->end, 403, "the other side offers only these login mechanisms: %.*s",
+                 SPAN_TEXT(m->mechanisms));
     }
     buf_deinit(&properties);
     buf_deinit(&response);
@@ -106,9 +108,11 @@ static void on_tune(struct amqp09_end *a, const struct amqp_connection_tune *m)
         .frame_max = lower_limit(m->frame_max, lower_limit(uri->frame_max, SOCKET_FRAME_MAX)),
         .heartbeat = (uint16_t)(uri->heartbeat_s == 0
                                     ? m->heartbeat
-                                    : lower_limit(m->heartbeat, uri->heartbeat_s < 0 ? HEARTBEAT_S : uri->heartbeat_s))};
+                                    : lower_limit(m->heartbeat,
+                                                  uri->heartbeat_s < 0 ? HEARTBEAT_S : uri->heartbeat_s))};
     if (tuned.frame_max < FRAME_MAX_MIN || tuned.channel_max == 1) {
-        end_fail(a->end, 0, "the other side allows less than 2 channels or frames of %d bytes", FRAME_MAX_MIN);
+        end_fail(a->end, 0, "the other side allows less than 2 channels or frames of %d bytes",
+                 FRAME_MAX_MIN);
         return;
     }
     a->frame_max = tuned.frame_max;
@@ -163,9 +167,9 @@ static void send_topology(struct buf *out, const struct link_request *r)
                                                              .arguments = r->arguments});
         break;
     case LINK_QUEUE_DELETE:
-        amqp_send_queue_delete(
-            out, TOPOLOGY_CHANNEL,
-            &(struct amqp_queue_delete){.queue = r->name, .if_unused = r->if_unused, .if_empty = r->if_empty});
+        amqp_send_queue_delete(out, TOPOLOGY_CHANNEL,
+                               &(struct amqp_queue_delete){
+                                   .queue = r->name, .if_unused = r->if_unused, .if_empty = r->if_empty});
         break;
     case LINK_QUEUE_BIND:
         amqp_send_queue_bind(out, TOPOLOGY_CHANNEL,
@@ -186,16 +190,18 @@ static void send_topology(struct buf *out, const struct link_request *r)
                                                                    .arguments = r->arguments});
         break;
     case LINK_EXCHANGE_DELETE:
-        amqp_send_exchange_delete(out, TOPOLOGY_CHANNEL,
-                                  &(struct amqp_exchange_delete){.exchange = r->name, .if_unused = r->if_unused});
+        amqp_send_exchange_delete(
+            out, TOPOLOGY_CHANNEL,
+            &(struct amqp_exchange_delete){.exchange = r->name, .if_unused = r->if_unused});
         break;
     case LINK_EXCHANGE_BIND:
         amqp_send_exchange_bind(out, TOPOLOGY_CHANNEL, &bind);
         break;
     default:
         assert(r->action == LINK_EXCHANGE_UNBIND);
-        amqp_send_exchange_unbind(out, TOPOLOGY_CHANNEL,
-                                  &(struct amqp_exchange_unbind){0, r->name, r->source, r->key, false, r->arguments});
+        amqp_send_exchange_unbind(
+            out, TOPOLOGY_CHANNEL,
+            &(struct amqp_exchange_unbind){0, r->name, r->source, r->key, false, r->arguments});
     }
 }
 
@@ -211,7 +217,8 @@ static void request(void *driver, const struct link_request *r)
             &(struct amqp_basic_consume){
                 .queue = r->name, .consumer_tag = r->key, .no_ack = r->is_no_ack, .arguments = r->arguments});
     } else if (r->action == LINK_CANCEL) {
-        amqp_send_basic_cancel(out, DATA_CHANNEL, &(struct amqp_basic_cancel){buf_span(&a->consumer_tag), false});
+        amqp_send_basic_cancel(out, DATA_CHANNEL,
+                               &(struct amqp_basic_cancel){buf_span(&a->consumer_tag), false});
     } else {
         if (!a->has_topology_channel) {
             amqp_send_channel_open(out, TOPOLOGY_CHANNEL, &(struct amqp_channel_open){0});
@@ -308,7 +315,8 @@ static bool on_channel_method(struct amqp09_end *a, uint16_t channel, const stru
         return true;  // What follows these requests is sent without waiting.
     } else if (m->id == AMQP_CHANNEL_FLOW_ID) {
         a->is_flow_off = channel == DATA_CHANNEL ? !m->channel_flow.active : a->is_flow_off;
-        amqp_send_channel_flow_ok(&a->socket.out, channel, &(struct amqp_channel_flow_ok){m->channel_flow.active});
+        amqp_send_channel_flow_ok(&a->socket.out, channel,
+                                  &(struct amqp_channel_flow_ok){m->channel_flow.active});
     } else if (channel == DATA_CHANNEL && (m->id == AMQP_BASIC_DELIVER_ID || m->id == AMQP_BASIC_RETURN_ID)) {
         return amqp09_on_content_method(a, m);
     } else if (channel == DATA_CHANNEL && m->id == AMQP_BASIC_ACK_ID) {
@@ -402,7 +410,7 @@ static void pause_changed(void *driver)
 static enum link_pressure pressure(const void *driver)
 {
     const struct amqp09_end *a = driver;
-    return a->is_blocked || a->is_flow_off ? LINK_BLOCKED
+    return a->is_blocked || a->is_flow_off  ? LINK_BLOCKED
            : end_socket_is_full(&a->socket) ? LINK_FULL
                                             : LINK_WRITABLE;
 }
@@ -413,7 +421,8 @@ static void close_connection(void *driver)
     amqp09_send_settled(a);
     amqp_send_connection_close(
         &a->socket.out, 0,
-        &(struct amqp_connection_close){.reply_code = REPLY_SUCCESS, .reply_text = span_str("the link has stopped")});
+        &(struct amqp_connection_close){.reply_code = REPLY_SUCCESS,
+                                        .reply_text = span_str("the link has stopped")});
 }
 
 static void free_driver(void *driver)

@@ -29,7 +29,7 @@ struct amqp09_end {
     // Settled deliveries that the peer has not been told of. `last` is 0 if there are none.
     struct number_range settled;
     enum link_settle settled_how;
-    bool is_settled_lowest;  // No delivery before them is unsettled.
+    bool is_settled_lowest;             // No delivery before them is unsettled.
     struct number_window fingerprints;  // Of the unconfirmed publishes.
     uint64_t returns;
     uint64_t returned_through;  // No later publish is marked as returned.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The messages of a remote AMQP 0-9-1 end: deliveries and their acknowledgements, publishes and their confirms.
+// The messages of a remote AMQP 0-9-1 end: deliveries and their acknowledgements, publishes and their
+// confirms.
 //
 // basic.return does not say which publish it is about. So each unconfirmed publish has a fingerprint, and a
 // return marks all that match it. Of identical messages, one that was routed may therefore be reported as
@@ -41,8 +42,9 @@ void amqp09_publish(void *driver, const struct link_message *m, uint64_t number,
     }
     struct end_socket *s = &a->socket;
     amqp_send_basic_publish(&s->out, DATA_CHANNEL,
-                            &(struct amqp_basic_publish){
-                                .exchange = m->exchange, .routing_key = m->routing_key, .mandatory = is_mandatory});
+                            &(struct amqp_basic_publish){.exchange = m->exchange,
+                                                         .routing_key = m->routing_key,
+                                                         .mandatory = is_mandatory});
     content_frames_put(&s->out, DATA_CHANNEL, a->frame_max, parts.header, parts.body);
     s->largest_send = parts.body.len > s->largest_send ? parts.body.len : s->largest_send;
     end_wake(a->end);
@@ -66,8 +68,9 @@ static bool mark_returned(struct amqp09_end *a, uint64_t fingerprint, uint64_t m
 static void on_return(struct amqp09_end *a, const struct link_message *m)
 {
     const uint64_t fingerprint = fingerprint_of(m);
-    if (++a->returns > a->end->published || (!mark_returned(a, fingerprint, ~(uint64_t)IS_RETURNED) &&
-                                             !mark_returned(a, fingerprint, WITHOUT_PROPERTIES | IS_MANDATORY))) {
+    if (++a->returns > a->end->published ||
+        (!mark_returned(a, fingerprint, ~(uint64_t)IS_RETURNED) &&
+         !mark_returned(a, fingerprint, WITHOUT_PROPERTIES | IS_MANDATORY))) {
         end_fail(a->end, 0, "the other side returned a message that is not waiting for a confirm");
     }
     a->returned_through = a->end->published;

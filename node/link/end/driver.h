@@ -73,10 +73,10 @@ struct link_end {
 
     bool is_open, is_asking, is_paused;
     bool is_consuming, is_no_ack;
-    bool has_failed;  // The attempt has. `error` says why.
+    bool has_failed;   // The attempt has. `error` says why.
     bool is_reported;  // The owner has been told of that.
-    bool is_closed;   // By the owner.
-    bool is_closing;  // The driver has been told.
+    bool is_closed;    // By the owner.
+    bool is_closing;   // The driver has been told.
 };
 
 static inline uint64_t end_now(const struct link_end *end)

@@ -2,6 +2,7 @@
 // The life of an end, whatever its kind (end.h, driver.h).
 #include "node/base/escape.h"
 #include "node/base/utf8.h"
+#include "node/broker/vhosts.h"
 #include "node/link/end/driver.h"
 #include "proto/amqp10/sections.h"
 #include <stdarg.h>
@@ -28,7 +29,8 @@ static struct span copy_of(struct span s)
 bool end_is_amqp10_message(struct span bytes)
 {
     struct amqp10_sections sections;
-    return amqp10_sections_read(bytes, &sections) == RC_OK && sections.body.len > 0 && !sections.is_out_of_order;
+    return amqp10_sections_read(bytes, &sections) == RC_OK && sections.body.len > 0 &&
+           !sections.is_out_of_order;
 }
 
 // ---- access ----
@@ -95,11 +97,28 @@ static bool read_uri(struct broker *b, enum link_protocol protocol, struct span 
     return !objection;
 }
 
+// A URI with a user is judged by that user's permissions, when the end opens.
+static bool may_enter(struct broker *b, const struct link_uri *uri, struct broker_caller definer,
+                      struct buf *why)
+{
+    if (!b || uri->user || definer.name.len == 0) {
+        return true;
+    }
+    struct broker_vhost *v = broker_vhost_find(b, link_uri_vhost(uri));
+    if (!v || !broker_may_enter(b, definer, v)) {
+        buf_printf(why, "user '%s' may not connect to vhost '%s'", escape_name(definer.name).text,
+                   escape_name(link_uri_vhost(uri)).text);
+        return false;
+    }
+    return true;
+}
+
 bool link_end_check_uri(struct broker *b, enum link_protocol protocol, struct span uri,
                         struct broker_caller definer, struct buf *why)
 {
     struct link_uri parsed;
-    const bool is_valid = read_uri(b, protocol, uri, definer, &parsed, why);
+    const bool is_valid = read_uri(b, protocol, uri, definer, &parsed, why) &&
+                          (!is_local(protocol, &parsed) || may_enter(b, &parsed, definer, why));
     link_uri_deinit(&parsed);
     return is_valid;
 }
@@ -118,8 +137,10 @@ static void put_error(const struct link_end *end, struct span text, struct link_
 {
     struct buf clean = {0};
     const char *secret = end->uri.password;
-    const size_t secret_len = secret && !(end->uri.user && strcmp(secret, end->uri.user) == 0) ? strlen(secret) : 0;
-    for (const uint8_t *at; secret_len > 3 && text.len > 0 && (at = memmem(text.ptr, text.len, secret, secret_len));) {
+    const size_t secret_len =
+        secret && !(end->uri.user && strcmp(secret, end->uri.user) == 0) ? strlen(secret) : 0;
+    for (const uint8_t *at;
+         secret_len > 3 && text.len > 0 && (at = memmem(text.ptr, text.len, secret, secret_len));) {
         escape_text(&clean, span_of(text.ptr, (size_t)(at - text.ptr)));
         buf_printf(&clean, "***");
         text = span_of(at + secret_len, text.len - (size_t)(at - text.ptr) - secret_len);
@@ -229,8 +250,8 @@ struct link_end *link_end_open(struct link_ends *ends, const struct link_end_con
     end->ends = ends;
     end->config = *config;
     end->config.name = copy_of(config->name);
-    end->config.definer =
-        (struct broker_caller){.name = copy_of(config->definer.name), .grants = grants_hold(config->definer.grants)};
+    end->config.definer = (struct broker_caller){.name = copy_of(config->definer.name),
+                                                 .grants = grants_hold(config->definer.grants)};
     struct span *uris = mem_alloc(config->uris_count * sizeof(*uris));
     for (uint32_t i = 0; i < config->uris_count; i++) {
         const uint64_t place = rng_below(&ends->rng, i + 1);
@@ -382,7 +403,8 @@ static void try_next_uri(struct link_end *end, uint64_t now_ns)
     const struct link_end_config *c = &end->config;
     struct link_uri uri;
     struct buf why = {0};
-    if (!read_uri(end->ends->shared->broker, c->protocol, c->uris[end->uris_tried++], c->definer, &uri, &why)) {
+    if (!read_uri(end->ends->shared->broker, c->protocol, c->uris[end->uris_tried++], c->definer, &uri,
+                  &why)) {
         // The failure of a valid URI says more, and is kept.
         end_fail(end, 0, "a URI cannot be used: %.*s", SPAN_TEXT(buf_span(&why)));
         end_wake(end);
@@ -404,8 +426,8 @@ static void report_failure(struct link_end *end)
 {
     struct link_error why = {.code = end->error.code};
     char text[2 * sizeof(why.text)];
-    snprintf(text, sizeof(text), "%.300s%s%s", end->uri.shown ? end->uri.shown : "", end->uri.shown ? ": " : "",
-             end->error.text);
+    snprintf(text, sizeof(text), "%.300s%s%s", end->uri.shown ? end->uri.shown : "",
+             end->uri.shown ? ": " : "", end->error.text);
     put_error(end, span_str(text), &why);
     end->is_reported = true;
     end->config.callbacks->failed(end->config.ctx, end, &why);
@@ -506,8 +528,8 @@ static void on_timer(struct timer *t)
 
 static void trim_scratch(struct link_ends *ends, size_t keep)
 {
-    struct buf *const buffers[] = {&ends->received.body,  &ends->received.header, &ends->sent.body,
-                                   &ends->sent.header,    &ends->received_header, &ends->sent_header,
+    struct buf *const buffers[] = {&ends->received.body,   &ends->received.header, &ends->sent.body,
+                                   &ends->sent.header,     &ends->received_header, &ends->sent_header,
                                    &ends->sent_properties, &ends->sent_message};
     for (size_t i = 0; i < sizeof(buffers) / sizeof(buffers[0]); i++) {
         buffers[i]->len = 0;
@@ -549,17 +571,4 @@ struct link_ends *link_ends_create(const struct link_ends_config *config)
     ends->shared->random(&seed, sizeof(seed));
     rng_seed(&ends->rng, seed);
     return ends;
-}
-
-void link_ends_destroy(struct link_ends *ends)
-{
-    while (!list_is_empty(&ends->all)) {
-        end_free(list_entry(ends->all.next, struct link_end, link));
-    }
-    timer_heap_deinit(&ends->timers);
-    trim_scratch(ends, 0);
-    convert_buffers_deinit(&ends->received);
-    convert_buffers_deinit(&ends->sent);
-    free(ends->input);
-    free(ends);
 }

@@ -47,7 +47,8 @@ static void log_in(struct local_end *l)
 {
     const struct link_uri *uri = &l->end->uri;
     if (uri->password) {
-        login_done(&l->session, session_login_password(&l->session, span_str(uri->user), span_str(uri->password)));
+        login_done(&l->session,
+                   session_login_password(&l->session, span_str(uri->user), span_str(uri->password)));
     } else {
         session_assume(&l->session, uri->user ? span_str(uri->user) : l->end->config.definer.name);
         open_vhost(l);
@@ -58,7 +59,9 @@ static void describe(const struct session *session, struct session_details *out)
 {
     const struct local_end *l = end_of(session);
     const enum link_pressure pressure = local_pressure(l);
-    out->state = !l->publisher || pressure == LINK_WRITABLE ? "running" : pressure == LINK_FULL ? "flow" : "blocked";
+    out->state = !l->publisher || pressure == LINK_WRITABLE ? "running"
+                 : pressure == LINK_FULL                    ? "flow"
+                                                            : "blocked";
     out->client_name = l->end->config.name;
     out->client_properties = buf_span(&l->client_properties);
 }
@@ -108,7 +111,8 @@ static void on_answered(struct topology_call *call, const struct broker_result *
 {
     struct local_end *l = container_of(call, struct local_end, call);
     const struct link_answer counts = {.queue = buf_span(&l->queue_name),
-                                       .messages = (uint32_t)(r->messages < UINT32_MAX ? r->messages : UINT32_MAX),
+                                       .messages =
+                                           (uint32_t)(r->messages < UINT32_MAX ? r->messages : UINT32_MAX),
                                        .consumers = (uint32_t)r->consumers};
     end_answer(l->end, r->rc == RC_OK ? 0 : r->code, span_str(r->rc == RC_OK ? "" : r->text), &counts);
 }
@@ -154,11 +158,14 @@ static void change_exchange(struct local_end *l, const struct link_request *r)
     }
     l->exchange_call = mem_alloc(sizeof(*l->exchange_call));
     *l->exchange_call = l;
-    const struct broker_exchange_declare d = {r->name, r->key, r->is_passive, r->is_durable, r->is_auto_delete, r->is_internal, r->arguments};
+    const struct broker_exchange_declare d = {r->name,           r->key,         r->is_passive, r->is_durable,
+                                              r->is_auto_delete, r->is_internal, r->arguments};
     if (r->action == LINK_EXCHANGE_DECLARE) {
-        broker_exchange_declare(broker_of(l), v, session_caller(&l->session), &d, on_exchange_changed, l->exchange_call);
+        broker_exchange_declare(broker_of(l), v, session_caller(&l->session), &d, on_exchange_changed,
+                                l->exchange_call);
     } else {
-        broker_exchange_delete(broker_of(l), v, session_caller(&l->session), r->name, r->if_unused, on_exchange_changed, l->exchange_call);
+        broker_exchange_delete(broker_of(l), v, session_caller(&l->session), r->name, r->if_unused,
+                               on_exchange_changed, l->exchange_call);
     }
 }
 
@@ -204,15 +211,15 @@ static void request(void *driver, const struct link_request *r)
         change_exchange(l, r);
     } else {
         assert(r->action != LINK_ATTACH_TARGET);
-        topology_bind(
-            &l->call, &l->session,
-            (struct broker_bind){.source = r->source,
-                                 .destination = r->name,
-                                 .key = r->key,
-                                 .arguments = r->arguments,
-                                 .to_queue = r->action == LINK_QUEUE_BIND || r->action == LINK_QUEUE_UNBIND,
-                                 .is_unbind = r->action == LINK_QUEUE_UNBIND || r->action == LINK_EXCHANGE_UNBIND},
-            on_answered);
+        topology_bind(&l->call, &l->session,
+                      (struct broker_bind){
+                          .source = r->source,
+                          .destination = r->name,
+                          .key = r->key,
+                          .arguments = r->arguments,
+                          .to_queue = r->action == LINK_QUEUE_BIND || r->action == LINK_QUEUE_UNBIND,
+                          .is_unbind = r->action == LINK_QUEUE_UNBIND || r->action == LINK_EXCHANGE_UNBIND},
+                      on_answered);
     }
 }
 
@@ -235,8 +242,8 @@ static void *start(struct link_end *end)
     table_put_string(&l->client_properties, "connection_name", end->config.name);
     session_init(&l->session, end->ends->config.sessions, &PROTOCOL,
                  &(struct client_peer){.is_loopback = end_is_privileged(end)});
-    snprintf(l->session.name, sizeof(l->session.name), "<%.100s.%u.%llu>", cluster->node_name, cluster->worker,
-             (unsigned long long)l->session.id);
+    snprintf(l->session.name, sizeof(l->session.name), "<%.100s.%u.%llu>", cluster->node_name,
+             cluster->worker, (unsigned long long)l->session.id);
     return l;
 }
 

@@ -87,11 +87,12 @@ void local_consume(struct local_end *l, const struct broker_queue *q, const stru
 {
     static const struct subscription_callbacks CALLBACKS = {
         .started = on_started, .deliver = on_deliver, .lost = on_lost, .takes = on_takes};
-    const struct subscription_config config = {.callbacks = &CALLBACKS,
-                                               .protocol = LOCAL_METRICS,
-                                               .consume = {.prefetch = r->prefetch,
-                                                           .tag = r->key.len > 0 ? r->key : span_str(l->session.name),
-                                                           .arguments = r->arguments}};
+    const struct subscription_config config = {
+        .callbacks = &CALLBACKS,
+        .protocol = LOCAL_METRICS,
+        .consume = {.prefetch = r->prefetch,
+                    .tag = r->key.len > 0 ? r->key : span_str(l->session.name),
+                    .arguments = r->arguments}};
     struct local_consumer *c = mem_zalloc(sizeof(*c));
     struct session_error error;
     if (!subscription_start(&c->subscription, &l->session, q, &config, &error)) {
@@ -171,20 +172,22 @@ static void on_full(void *ctx, bool is_full)
 static void decide_trust(struct local_end *l)
 {
     const struct link_end *end = l->end;
-    l->trusts_user_id = l->session.user_name.len == 0 || (end->config.trusts_user_id && end_is_privileged(end));
+    l->trusts_user_id =
+        l->session.user_name.len == 0 || (end->config.trusts_user_id && end_is_privileged(end));
 }
 
 static void start_publisher(struct local_end *l)
 {
     decide_trust(l);
-    l->publisher = publisher_create(l->session.service,
-                                    &(struct publisher_config){.vhost = l->session.vhost_name,
-                                                               .user = session_caller(&l->session),
-                                                               .protocol = LOCAL_METRICS,
-                                                               .confirmed = l->end->config.confirms ? on_confirmed : NULL,
-                                                               .is_cumulative = true,
-                                                               .full = on_full,
-                                                               .ctx = l});
+    l->publisher = publisher_create(
+        l->session.service,
+        &(struct publisher_config){.vhost = l->session.vhost_name,
+                                   .user = session_caller(&l->session),
+                                   .protocol = LOCAL_METRICS,
+                                   .confirmed = l->end->config.confirms ? on_confirmed : NULL,
+                                   .is_cumulative = true,
+                                   .full = on_full,
+                                   .ctx = l});
 }
 
 // The properties of a tagged message are checked like any, and then get their tag back.
@@ -232,7 +235,8 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
     }
     assert(result.number == (l->end->config.confirms ? number : 0));
     if (result.routed == 0) {
-        metrics_client(LOCAL_METRICS, is_mandatory ? METRIC_UNROUTABLE_RETURNED : METRIC_UNROUTABLE_DROPPED, 1);
+        metrics_client(LOCAL_METRICS, is_mandatory ? METRIC_UNROUTABLE_RETURNED : METRIC_UNROUTABLE_DROPPED,
+                       1);
         if (is_mandatory) {
             number_set_add(&l->unroutable, number);
         }
@@ -242,7 +246,9 @@ void local_publish(void *driver, const struct link_message *m, uint64_t number, 
 enum link_pressure local_pressure(const void *driver)
 {
     const struct local_end *l = driver;
-    return session_service_alarms(l->session.service) != 0 ? LINK_BLOCKED : l->is_full ? LINK_FULL : LINK_WRITABLE;
+    return session_service_alarms(l->session.service) != 0 ? LINK_BLOCKED
+           : l->is_full                                    ? LINK_FULL
+                                                           : LINK_WRITABLE;
 }
 
 // ---- both ----

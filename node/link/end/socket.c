@@ -13,7 +13,8 @@ enum {
     OUTPUT_BYTES_MAX = 1 << 20,  // The end is full from here on, or earlier if memory is short.
     // A peer that makes us answer without reading the answers fails at this, plus the largest message.
     UNREAD_BYTES_MAX = 8 << 20,
-    // A large message holds memory that others may need, so it must arrive at this rate after a first allowance.
+    // A large message holds memory that others may need, so it must arrive at this rate after a first
+    // allowance.
     PARTIAL_BYTES_PER_MS = 16,
     PARTIAL_FIRST_MS = 30000,
     STARVED_RETRY_MS = 50,
@@ -272,13 +273,15 @@ uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
         return UINT64_MAX;
     }
     if (is_polled(s)) {
-        socket_watch(s, s->transport.fd, (s->is_held ? 0 : UV_READABLE) | (waiting_bytes(s) ? UV_WRITABLE : 0));
+        socket_watch(s, s->transport.fd,
+                     (s->is_held ? 0 : UV_READABLE) | (waiting_bytes(s) ? UV_WRITABLE : 0));
     }
     if (!s->is_held && (!is_polled(s) || transport_has_buffered(&s->transport))) {
         next_ns = now_ns;
     }
     next_ns = earlier(next_ns, s->send_ns > 0 ? s->sent_at + s->send_ns : UINT64_MAX);
-    next_ns = earlier(next_ns, s->is_starved ? now_ns + (uint64_t)STARVED_RETRY_MS * END_NS_PER_MS : UINT64_MAX);
+    next_ns =
+        earlier(next_ns, s->is_starved ? now_ns + (uint64_t)STARVED_RETRY_MS * END_NS_PER_MS : UINT64_MAX);
     return earlier(next_ns, charge_buffers(s, now_ns));
 }
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The outbound socket of a remote end: name resolution, TCP, TLS, buffers and heartbeats. Every failure goes to
-// end_fail. For the files of node/link/end only.
+// The outbound socket of a remote end: name resolution, TCP, TLS, buffers and heartbeats. Every failure goes
+// to end_fail. For the files of node/link/end only.
 #pragma once
 #include "consensus/peer/lookup.h"
 #include "node/base/transport.h"
@@ -18,7 +18,13 @@ struct socket_wire {
     void (*put_heartbeat)(struct buf *to);
 };
 
-enum socket_step { SOCKET_LOADING_TLS, SOCKET_RESOLVING, SOCKET_CONNECTING, SOCKET_HANDSHAKING, SOCKET_READY };
+enum socket_step {
+    SOCKET_LOADING_TLS,
+    SOCKET_RESOLVING,
+    SOCKET_CONNECTING,
+    SOCKET_HANDSHAKING,
+    SOCKET_READY
+};
 
 // Embedded in a driver, which appends to `out` at any time, and then calls end_wake.
 struct end_socket {

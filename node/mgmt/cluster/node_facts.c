@@ -92,7 +92,9 @@ json_t *node_facts_exchange_types(void)
     for (int t = 0; t <= EXCHANGE_TYPES; t++) {
         const char *name =
             t < EXCHANGE_TYPES ? exchange_type_name((enum exchange_type)t) : EXCHANGE_DELAYED_NAME;
-        json_array_append_new(types, feature(name, " exchange", true));
+        if (t != EXCHANGE_FEDERATION_UPSTREAM) {  // Only federation links declare it.
+            json_array_append_new(types, feature(name, " exchange", true));
+        }
     }
     return types;
 }

@@ -40,6 +40,11 @@ MUST_USE bool definitions_merge(json_t *all, json_t *more, struct buf *why);
 MUST_USE bool definitions_prepare(json_t *document, const char *vhost, json_t *warnings, struct buf *why);
 // The same for the definitions of a backup, whose queues stay as they are.
 MUST_USE bool definitions_prepare_backup(json_t *document, json_t *warnings, struct buf *why);
+// Whether an entry of the section of parameters defines links. A link declares the queues that it misses and
+// moves messages at once, so these entries are written after everything else.
+bool definitions_is_link(json_t *parameter);
+// Moves them into a new document.
+json_t *definitions_take_links(json_t *document);
 // Appends where an entry stands and what it names, such as "queues[3] 'orders' in vhost '/': ".
 void definitions_describe(enum definitions_section section, size_t index, json_t *entry, struct buf *to);
 void definitions_warn(json_t *warnings, enum definitions_section section, size_t index, json_t *entry,
@@ -69,7 +74,7 @@ void definitions_input_deinit(struct mgmt *c, struct definitions_input *in);
 typedef void definitions_refused_fn(void *ctx, enum definitions_section section, json_t *entry,
                                     struct span why);
 struct definitions_check {
-    struct mgmt *mgmt;
+    const struct link_context *links;
     struct broker *broker;
     json_t *document;
     bool is_backup;  // No max-queues applies to the queues of a backup.

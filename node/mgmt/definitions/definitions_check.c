@@ -221,7 +221,7 @@ static bool check_binding(struct plan *p, struct planned_vhost *v, json_t *entry
 static bool check_alone(struct plan *p, enum definitions_section s, json_t *entry)
 {
     struct entry_put put = {
-        .mgmt = p->check.mgmt, .broker = p->check.broker, .planned = p->link_parameters, .why = p->why};
+        .links = p->check.links, .broker = p->check.broker, .planned = p->link_parameters, .why = p->why};
     const bool ok = definitions_sections[s].put(&put, entry);
     p->why = put.why;
     return ok;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // From the text of a definitions file to a document that is ready to be checked (definitions.h).
+#include "node/link/link.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/parse.h"
 
@@ -49,6 +50,23 @@ static const char *text_of(json_t *entry, const char *key)
 {
     const char *text = json_string_value(json_object_get(entry, key));
     return text ? text : "";
+}
+
+bool definitions_is_link(json_t *parameter)
+{
+    return link_component_find(text_of(parameter, "component")) != NULL;
+}
+
+json_t *definitions_take_links(json_t *document)
+{
+    const char *key = definitions_sections[SECTION_PARAMETERS].key;
+    json_t *parameters = json_object_get(document, key), *links = json_array(), *others = json_array();
+    for (size_t i = 0; i < json_array_size(parameters); i++) {
+        json_t *entry = json_array_get(parameters, i);
+        json_array_append(definitions_is_link(entry) ? links : others, entry);
+    }
+    json_object_set_new(document, key, others);
+    return json_pack("{s:o}", key, links);
 }
 
 void definitions_describe(enum definitions_section section, size_t index, json_t *entry, struct buf *to)
@@ -157,6 +175,11 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
     case SECTION_POLICIES:
         return upgrade_policy(entry, is_skipped);
     case SECTION_PARAMETERS:
+        if (strcmp(component, "federation-upstream") == 0 &&
+            json_object_del(json_object_get(entry, "value"), "ha-policy") == 0) {
+            return "its ha-policy was removed, because classic queues are not mirrored; use queue-type "
+                   "instead";
+        }
         return strcmp(component, "policy") == 0 || strcmp(component, "operator_policy") == 0
                    ? upgrade_policy(json_object_get(entry, "value"), is_skipped)
                    : NULL;

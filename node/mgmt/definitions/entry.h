@@ -13,7 +13,7 @@
 
 struct broker_parameter;
 struct link_component;
-struct mgmt;
+struct link_context;
 struct mgmt_request;
 
 enum { ENTRY_TABLE_BYTES_MAX = META_PAYLOAD_MAX / 2 };  // It must fit into a record of the metadata store.
@@ -34,9 +34,9 @@ json_t *entry_global_parameters(struct broker *b);
 
 // What to do with an entry.
 struct entry_put {
-    struct mgmt *mgmt;
     struct broker *broker;
-    struct events *events;      // For the field "tracing" of a vhost. Needed unless `done` is NULL.
+    const struct link_context *links;  // For the parameters that define links.
+    struct events *events;             // For the field "tracing" of a vhost. Needed unless `done` is NULL.
     // Its caller becomes the author of a link. NULL in an import, where the entry names the author.
     struct mgmt_request *request;
     json_t *planned;  // While a document is checked: its new link parameters so far, by component. Or NULL.
@@ -64,6 +64,8 @@ MUST_USE bool entry_delete_parameter(struct broker *b, const char *vhost, const 
 
 // ---- the parameters that define links (entry_link.c) ----
 
+struct mgmt;
+const struct link_context *entry_link_context(struct mgmt *c);
 // The part of entry_put_parameter for such a component.
 MUST_USE bool entry_put_link_parameter(struct entry_put *put, json_t *entry,
                                        const struct link_component *component, const char *vhost,

@@ -40,7 +40,7 @@ static bool check_limit(struct entry_put *put, const struct link_component *comp
     if (v && broker_vhost_parameter_find(v, component->name, name)) {
         return true;
     }
-    const int64_t configured = component->limit ? component->limit(put->mgmt->config.settings) : -1;
+    const int64_t configured = component->limit ? component->limit(put->links->settings) : -1;
     const int64_t limit = configured >= 0 && configured < LINKS_MAX ? configured : LINKS_MAX;
     const int64_t planned = json_integer_value(json_object_get(put->planned, component->name));
     struct tally tally = {component->name, planned};
@@ -74,7 +74,7 @@ static bool read_author(struct entry_put *put, json_t *entry, struct broker_para
 static bool check_value(struct entry_put *put, const struct link_component *component, const char *vhost,
                         const struct broker_parameter *p)
 {
-    if (!(mgmt_plugins(put->mgmt) & plugin_named(span_str(component->plugin)))) {
+    if (!put->links->has_plugin(put->links->ctx, component->plugin)) {
         buf_printf(&put->why, "component %s not found: the plugin %s is disabled on this node",
                    component->name, component->plugin);
         return false;
@@ -91,8 +91,7 @@ static bool check_value(struct entry_put *put, const struct link_component *comp
     // An import restores a link even if its author has lost access since. The link then reports that itself.
     const struct broker_caller user =
         put->request && p->author[0] != '\0' ? request_caller(put->request) : BROKER_ITSELF;
-    const struct mgmt_config *config = &put->mgmt->config;
-    return component->check(links_context(config->links(config->ctx, 0)), vhost, p->value, user, &put->why);
+    return component->check(put->links, vhost, p->value, user, &put->why);
 }
 
 bool entry_put_link_parameter(struct entry_put *put, json_t *entry, const struct link_component *component,
@@ -108,4 +107,9 @@ bool entry_put_link_parameter(struct entry_put *put, json_t *entry, const struct
         broker_vhost_parameter_put(put->broker, vhost, &p, put->done, put->ctx);
     }
     return true;
+}
+
+const struct link_context *entry_link_context(struct mgmt *c)
+{
+    return links_context(c->config.links(c->config.ctx, 0));
 }

@@ -7,7 +7,7 @@
 void request_put_entry(struct mgmt_request *r, entry_put_fn *put, json_t *entry, enum broker_put how,
                        int invalid_exit, broker_done_fn *done)
 {
-    struct entry_put p = {.mgmt = r->mgmt,
+    struct entry_put p = {.links = entry_link_context(r->mgmt),
                           .broker = r->mgmt->broker,
                           .request = r,
                           .how = how,

@@ -23,7 +23,8 @@ struct import {
     struct definitions_input input;  // Its digest is stored at the end.
     json_t *failures;                // Of a restore; NULL in an import.
     enum definitions_section section;
-    size_t next;  // In the section.
+    size_t next;       // In the section.
+    bool is_at_links;  // The second pass over the parameters, which comes last.
     uint32_t in_flight;
     enum rc rc;  // Of the first failure, which `why` explains.
     struct buf why;
@@ -153,7 +154,8 @@ static void write_next(struct import *im)
 {
     const size_t index = im->next++;
     json_t *entry = json_array_get(entries_of(im), index);
-    if (json_is_null(entry)) {
+    if (json_is_null(entry) ||
+        (im->section == SECTION_PARAMETERS && definitions_is_link(entry) != im->is_at_links)) {
         return;
     }
     if (request_left_ms(im->request) == 0) {
@@ -162,8 +164,11 @@ static void write_next(struct import *im)
     }
     struct write *w = mem_alloc(sizeof(*w));
     *w = (struct write){im, index};
-    struct entry_put put = {
-        .mgmt = im->mgmt, .broker = im->mgmt->broker, .is_import = true, .done = on_written, .ctx = w};
+    struct entry_put put = {.links = entry_link_context(im->mgmt),
+                            .broker = im->mgmt->broker,
+                            .is_import = true,
+                            .done = on_written,
+                            .ctx = w};
     put.is_spread = im->failures || request_flag(im->request, "spread");
     put.restored_at_ms = im->failures ? host_wall_ms(im->mgmt->config.host) : 0;
     put.events = mgmt_events(im->mgmt);
@@ -194,9 +199,20 @@ static void on_event_exchange(void *ctx, const struct broker_result *r)
     advance(im);
 }
 
+static void next_section(struct import *im)
+{
+    im->next = 0;
+    if (im->is_at_links) {
+        im->section = SECTIONS;
+    } else if (++im->section == SECTIONS) {
+        im->section = SECTION_PARAMETERS;
+        im->is_at_links = true;
+    }
+}
+
 static void advance(struct import *im)
 {
-    for (; im->section < SECTIONS; im->section++, im->next = 0) {
+    for (; im->section < SECTIONS; next_section(im)) {
         const size_t count = json_array_size(entries_of(im));
         // No file lists the event exchange, and its vhost may have been made a moment ago.
         if (im->section == SECTION_EXCHANGES && im->rc == RC_OK && !im->has_event_exchange) {
@@ -268,7 +284,7 @@ static void on_read(void *ctx)
                 !request_skip_protected_users(r, json_object_get(in->document, "users"), &in->why))) {
         on_checked(im);
     } else {
-        definitions_check(&(struct definitions_check){.mgmt = im->mgmt,
+        definitions_check(&(struct definitions_check){.links = entry_link_context(im->mgmt),
                                                       .broker = im->mgmt->broker,
                                                       .document = in->document,
                                                       .is_backup = in->is_backup,

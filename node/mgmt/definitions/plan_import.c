@@ -78,7 +78,7 @@ static void on_checked(void *ctx)
 static void on_compared(void *ctx)
 {
     struct planning *p = ctx;
-    definitions_check(&(struct definitions_check){.mgmt = p->request->mgmt,
+    definitions_check(&(struct definitions_check){.links = entry_link_context(p->request->mgmt),
                                                   .broker = p->request->mgmt->broker,
                                                   .document = p->input.document,
                                                   .refused = on_unsupported,

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // doctor: says what is wrong or at risk in the cluster, and the command that mends each finding.
 //
-// It asks every node for its state once, and then applies the rules of doctor_nodes.c and doctor_queues.c.
+// It asks every node for its state once, and then applies the rules of the other doctor_*.c files.
 #include "node/mgmt/health/doctor.h"
 #include "node/base/mem.h"
 #include <stdarg.h>
@@ -65,6 +65,7 @@ static void finish(struct doctor *d)
                           "findings", findings));
     json_decref(d->statuses);
     json_decref(d->facts);
+    json_decref(d->links);
     free(d);
 }
 
@@ -77,6 +78,7 @@ static void on_answers(void *ctx)
     cluster_view_get(d->request->mgmt, &d->view);
     doctor_check_majority(d);
     doctor_check_nodes(d);
+    doctor_check_links(d);
     doctor_check_queues(d, finish);
 }
 
@@ -92,6 +94,12 @@ static void on_facts(void *ctx, uint32_t node_id, json_t *answer)
     json_object_set(d->facts, node_name_of(d->request->mgmt, node_id), json_object_get(answer, "object"));
 }
 
+static void on_links(void *ctx, uint32_t node_id, json_t *answer)
+{
+    (void)node_id;
+    json_array_extend(((struct doctor *)ctx)->links, json_object_get(answer, "rows"));
+}
+
 static void ask_all(struct doctor *d, const char *verb, uint32_t timeout_ms, mgmt_node_answer_fn *each)
 {
     d->waiting++;
@@ -105,6 +113,7 @@ static void doctor(struct mgmt_request *r)
     *d = (struct doctor){.request = r,
                          .statuses = json_object(),
                          .facts = json_object(),
+                         .links = json_array(),
                          .findings = {json_array(), json_array(), json_array()}};
     const char *why = node_not_running(r->mgmt);
     if (why) {
@@ -114,6 +123,10 @@ static void doctor(struct mgmt_request *r)
     }
     const uint32_t timeout_ms = request_node_timeout_ms(r), half_left_ms = request_left_ms(r) / 2;
     ask_all(d, "status", timeout_ms / 2, on_status);
+    if (request_has_access(r, MGMT_MONITORING)) {
+        d->waiting++;
+        mgmt_ask_all(r->mgmt, doctor_links_request(), timeout_ms / 2, on_links, on_answers, d);
+    }
     // A node answers this once it has tried its disks.
     ask_all(d, "local_health", timeout_ms < half_left_ms ? timeout_ms : half_left_ms, on_facts);
 }

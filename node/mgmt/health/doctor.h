@@ -14,6 +14,7 @@ struct doctor {
     struct cluster_view view;
     json_t *statuses;  // The answers to status, by node name.
     json_t *facts;     // Those to local_health. A node of an earlier release has none.
+    json_t *links;     // The rows that doctor_links_request has brought.
     json_t *findings[SEVERITIES];
     uint32_t waiting;  // Questions to all nodes that are under way.
 };
@@ -47,6 +48,10 @@ void doctor_check_events(struct doctor *d, const char *node, json_t *facts);
 
 // doctor_queues.c: applies the rules to each queue that the caller may see, and then calls `done`.
 void doctor_check_queues(struct doctor *d, void (*done)(struct doctor *d));
+
+// doctor_links.c
+json_t *doctor_links_request(void);  // For every node.
+void doctor_check_links(struct doctor *d);
 
 // local_health.c: the certificates that this node uses, with the seconds until each begins and ends. New
 // array.

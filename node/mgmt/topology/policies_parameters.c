@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about policies, operator policies, runtime parameters and global parameters.
 #include "node/broker/parameters.h"
+#include "node/link/uri.h"
 #include "node/mgmt/cluster/node_facts.h"
 #include "node/mgmt/definitions/entry_request.h"
 
@@ -149,11 +150,32 @@ static void add_parameter_rows(struct mgmt_rows *out, json_t *parameters)
     json_decref(parameters);
 }
 
+// Takes a string or an array of strings.
+static void hide_credentials(json_t *uris)
+{
+    for (size_t i = 0; i < json_array_size(uris); i++) {
+        hide_credentials(json_array_get(uris, i));
+    }
+    if (json_is_string(uris)) {
+        struct buf shown = {0};
+        link_uri_put_shown(&shown, json_bytes(uris));
+        json_string_setn_nocheck(uris, shown.len > 0 ? (const char *)shown.ptr : "", shown.len);
+        buf_deinit(&shown);
+    }
+}
+
+// The HTTP API gives a value as it was set, because tools read it, change it and write it back.
 static void parameter_rows(struct mgmt_rows *out, struct broker_vhost *v, struct span name)
 {
     (void)name;
     json_t *parameters = json_array();
     entry_add_parameters(parameters, v);
+    for (size_t i = 0; !request_is_http(out->request) && i < json_array_size(parameters); i++) {
+        json_t *value = json_object_get(json_array_get(parameters, i), "value");
+        hide_credentials(json_object_get(value, "uri"));
+        hide_credentials(json_object_get(value, "src-uri"));
+        hide_credentials(json_object_get(value, "dest-uri"));
+    }
     add_parameter_rows(out, parameters);
 }
 
@@ -249,7 +271,8 @@ static const struct mgmt_op ops[] = {
      .flags = MGMT_IN_VHOST | MGMT_WRITES_METADATA},
     {.name = "list_parameters",
      .listing = &parameters,
-     .help = "Lists the runtime parameters of a vhost, other than its policies.",
+     .help = "Lists the runtime parameters of a vhost, other than its policies. URIs are shown without their "
+             "credentials and query; export_definitions has them.",
      .banner = "Listing runtime parameters for vhost \"{vhost}\" ...",
      .access = MGMT_POLICYMAKER,
      .flags = MGMT_IN_VHOST},

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // SUBSCRIBE and UNSUBSCRIBE. Their filters are handled one after the other, because each may need a queue and
 // a binding. SUBACK is sent once the session is stored and every node routes to the new subscriptions.
+#include "node/broker/policies.h"
 #include "node/protocol/mqtt/client.h"
 
 enum { DEDUPLICATION_WINDOW_MS = 600000, EXPIRES_MAX_S = 315360000, ACCESS_REFUSED = 403, LEVEL_BYTES = 96 };
@@ -282,10 +283,13 @@ static void subscribe(struct mqtt_client *c)
 {
     const struct mqtt_request *r = c->request;
     struct mqtt_subscription *sub = find(c, r->filter);
-    const bool is_direct = !c->is_stored && (r->options & MQTT_OPTION_QOS) == 0 &&
-                           !mqtt_filter_is_shared(r->filter) && (!sub || sub->node);
     const struct broker_exchange *x =
         broker_exchange_find(session_vhost(&c->session), span_str(c->service->settings.exchange));
+    // A federation link can only pass on a subscription that has a binding.
+    const bool may_be_direct =
+        sub ? sub->node != NULL : !x || !broker_policy_federates(broker_exchange_policy(x));
+    const bool is_direct = may_be_direct && !c->is_stored && (r->options & MQTT_OPTION_QOS) == 0 &&
+                           !mqtt_filter_is_shared(r->filter);
     if (!mqtt_may_subscribe(c, r->filter, is_direct)) {
         answer_filter(c, MQTT_NOT_AUTHORIZED);
     } else if (!sub && !has_room(c)) {

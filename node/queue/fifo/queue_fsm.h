@@ -239,6 +239,7 @@ const struct queue_settings *queue_fsm_dead_settings(const struct queue_fsm *f, 
 uint32_t queue_fsm_remove_dead(struct queue_fsm *f, struct span indexes);
 uint64_t queue_fsm_live_count(const struct queue_fsm *f);  // The messages whose log entries are still needed.
 uint64_t queue_fsm_persistent_count(const struct queue_fsm *f);  // Those of them that are not transient.
+bool queue_fsm_has_waiting_consumer(const struct queue_fsm *f);  // As in struct queue_info.
 bool queue_fsm_has_consumers(const struct queue_fsm *f);  // That are not cancelled.
 // The queue's time at which a tick will expire a message, end a delay or forget the last id; INT64_MAX if none will.
 int64_t queue_fsm_due(const struct queue_fsm *f);

@@ -198,6 +198,20 @@ bool queue_fsm_has_consumers(const struct queue_fsm *f)
     return f->busy && f->busy->attached_count > 0;
 }
 
+bool queue_fsm_has_waiting_consumer(const struct queue_fsm *f)
+{
+    if (!f->busy) {
+        return false;
+    }
+    list_each (l, &f->busy->classes) {
+        const struct queue_class *k = list_entry(l, struct queue_class, link);
+        if (k->priority < 0 || !list_is_empty(&k->waiting)) {
+            return k->priority >= 0;
+        }
+    }
+    return false;
+}
+
 // An exclusive consumer is the only one, so it is enough to look at the first. Quorum queues ignore the flag.
 static bool is_in_exclusive_use(const struct queue_fsm *f, bool wants_exclusive)
 {

@@ -527,6 +527,7 @@ bool queue_replica_info(struct queue_service *q, uint64_t group, struct queue_in
         .counters = queue_fsm_extra(f)->counters,
         .ready_bytes = f->ready_bytes + queue_fsm_extra(f)->delayed_bytes,  // As in RabbitMQ.
         .unacked_bytes = f->unacked_bytes,
+        .has_waiting_consumer = queue_fsm_has_waiting_consumer(f),
     };
     if (status) {
         group_status(r->handle, status);

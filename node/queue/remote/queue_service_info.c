@@ -70,6 +70,7 @@ void queue_question_serve(struct queue_replica *r, struct queue_lane *lane, cons
     buf_u64(&lane->out, info.dead_letters);
     queue_counters_write(&lane->out, &info.counters);
     buf_u64(&lane->out, info.counters.dropped[QUEUE_DROP_DAMAGED]);
+    buf_u8(&lane->out, info.has_waiting_consumer);
     queue_lane_end(lane, at);
 }
 
@@ -87,6 +88,7 @@ static void read_newer_counts(struct reader *r, struct queue_info *info)
     if (reader_left(r) > 0) {
         info->counters.dropped[QUEUE_DROP_DAMAGED] = reader_u64(r);
     }
+    info->has_waiting_consumer = reader_left(r) > 0 && reader_u8(r) != 0;
 }
 
 static void answer(struct queue_question *y, enum rc rc, const struct queue_info *info)

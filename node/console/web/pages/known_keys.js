@@ -18,7 +18,28 @@ const SHARED = {
 
 export const EXCHANGE_ARGUMENTS = { "alternate-exchange": "string" };
 
-export const POLICY_KEYS = { ...EXCHANGE_ARGUMENTS, ...SHARED };
+export const POLICY_KEYS = {
+    ...EXCHANGE_ARGUMENTS,
+    ...SHARED,
+    "federation-upstream": "string",
+    "federation-upstream-pattern": "string",
+    "federation-upstream-set": "string",
+};
+
+export const UPSTREAM_KEYS = {
+    "ack-mode": "string",
+    "consumer-tag": "string",
+    "exchange": "string",
+    "expires": "number",
+    "max-hops": "number",
+    "message-ttl": "number",
+    "prefetch-count": "number",
+    "queue": "string",
+    "queue-type": "string",
+    "reconnect-delay": "number",
+    "resource-cleanup-mode": "string",
+    "trust-user-id": "boolean",
+};
 
 export const QUEUE_ARGUMENTS = {
     ...Object.fromEntries(Object.entries(SHARED).map(([key, type]) => [`x-${key}`, type])),

@@ -1,0 +1,198 @@
+// Federation: the state of the links, and the upstreams that they come from.
+import { change, inVhost, path, requireUnused } from "../api.js";
+import { count, duration, UNKNOWN } from "../format.js";
+import { usePoll } from "../poll.js";
+import { useSession } from "../session.js";
+import { Action, Delete } from "../ui/action.jsx";
+import { Field, Pairs, VhostSelect } from "../ui/form.jsx";
+import { Card, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
+import { Table } from "../ui/table.jsx";
+import { UPSTREAM_KEYS } from "./known_keys.js";
+
+const UPSTREAMS = "parameters/federation-upstream";
+const SETS = "parameters/federation-upstream-set";
+
+/** @param {string} [time] */
+const ago = (time) => (time ? `${duration(Date.now() - Date.parse(time))} ago` : UNKNOWN);
+
+/** The credentials and the query may hold passwords. @param {string} uri */
+const withoutSecrets = (uri) => uri.replace(/\/\/.*@/s, "//").replace(/\?.*/s, "");
+
+/** @param {FederationLink} link */
+const stateOf = (link) => (link.status === "error" ? "down" : link.is_stalled ? "stalled" : link.status);
+
+/** @param {{link: FederationLink}} props */
+function Restart({ link }) {
+    async function run() {
+        const node = link.node || "none";
+        await change("DELETE", path`federation-links/vhost/${link.vhost}/${link.id}/${node}/restart`);
+        return "The link is restarting.";
+    }
+    return (
+        <Action label="Restart" title={`Restart the link of ${link.exchange ?? link.queue}`} run={run}>
+            <p>It connects again. Its messages wait upstream meanwhile.</p>
+        </Action>
+    );
+}
+
+function LinksCard() {
+    const { may, vhost } = useSession();
+    /** @type {import("../poll.js").Polled<FederationLink[]>} */
+    const polled = usePoll(inVhost("federation-links", vhost));
+    /** @type {import("../ui/table.jsx").Column<FederationLink>[]} */
+    const columns = [
+        { label: "Name", cell: (l) => <b>{l.exchange ?? l.queue}</b> },
+        { label: "Type", cell: (l) => l.type },
+        { label: "Vhost", cell: (l) => l.vhost },
+        { label: "Upstream", cell: (l) => <span title={l.uri}>{l.upstream}</span> },
+        { label: "State", cell: (l) => <State state={stateOf(l)} /> },
+        { label: "Node", cell: (l) => l.node || UNKNOWN },
+        { label: "Moved", isNumber: true, cell: (l) => count(l.moved) },
+        { label: "Last message", cell: (l) => ago(l.last_progress_at) },
+        {
+            label: "Last error",
+            cell: (l) =>
+                l.last_error && (
+                    <>
+                        {l.last_error} <span className="muted">{ago(l.last_error_at)}</span>
+                    </>
+                ),
+        },
+        { label: "", isHidden: !may("policymaker"), cell: (l) => <Restart link={l} /> },
+    ];
+    /** @param {FederationLink} l */
+    const order = (l) => `${stateOf(l) === "running"} ${l.vhost} ${l.exchange ?? l.queue} ${l.id}`;
+    return (
+        <Card title="Links">
+            <Loaded from={polled}>
+                {(rows) => (
+                    <Table
+                        rows={[...rows].sort((a, b) => order(a).localeCompare(order(b)))}
+                        columns={columns}
+                        identify={(l) => [l.id, l.node]}
+                        empty="There are none. Add an upstream, and a policy that names it."
+                    />
+                )}
+            </Loaded>
+        </Card>
+    );
+}
+
+/** Adds an upstream, or edits the given one. @param {{upstream?: Upstream}} props */
+function EditUpstream({ upstream }) {
+    const { uri: storedUri, ...settings } = upstream?.value ?? {};
+    /** @param {import("../ui/form.jsx").Form} form */
+    async function run(form) {
+        const name = upstream?.name ?? form.text("name");
+        const target = UPSTREAMS + path`/${form.text("vhost")}/${name}`;
+        if (!upstream) {
+            await requireUnused(target);
+        }
+        const uris = form.text("uri").split(/\s+/).filter(Boolean);
+        const uri = uris.length > 1 ? uris : (uris[0] ?? storedUri);
+        await change("PUT", target, { value: { ...form.table("settings"), uri } });
+        return `Saved ${name}.`;
+    }
+    return (
+        <Action
+            label={upstream ? "Edit" : "Add upstream"}
+            title={upstream && `Edit ${upstream.name}`}
+            verb="Save"
+            run={run}
+        >
+            {!upstream && <Field label="Name" name="name" required />}
+            <VhostSelect fixed={upstream?.vhost} />
+            <Field
+                label="URI"
+                name="uri"
+                required={!upstream}
+                placeholder={upstream ? "Unchanged" : "amqp://user:password@host/vhost"}
+                hint="Separate the URIs of several nodes with spaces."
+            />
+            <Pairs label="Settings" name="settings" initial={settings} known={UPSTREAM_KEYS} />
+        </Action>
+    );
+}
+
+function UpstreamsCard() {
+    const { vhost } = useSession();
+    /** @type {import("../poll.js").Polled<Upstream[]>} */
+    const polled = usePoll(inVhost(UPSTREAMS, vhost));
+    /** @param {Upstream} u */
+    const settings = (u) => Object.fromEntries(Object.entries(u.value).filter(([key]) => key !== "uri"));
+    /** @type {import("../ui/table.jsx").Column<Upstream>[]} */
+    const columns = [
+        { label: "Name", cell: (u) => <b>{u.name}</b> },
+        { label: "Vhost", cell: (u) => u.vhost },
+        { label: "URI", cell: (u) => <code>{[u.value.uri].flat().map(withoutSecrets).join(" ")}</code> },
+        { label: "Settings", cell: (u) => pairs(settings(u)) },
+        {
+            label: "",
+            cell: (u) => (
+                <>
+                    <EditUpstream upstream={u} />
+                    <Delete what={`upstream ${u.name}`} target={UPSTREAMS + path`/${u.vhost}/${u.name}`}>
+                        Its links stop, and delete their buffer queues with the messages in them.
+                    </Delete>
+                </>
+            ),
+        },
+    ];
+    return (
+        <Card title="Upstreams" action={<EditUpstream />}>
+            <Loaded from={polled}>
+                {(rows) => (
+                    <Table
+                        rows={rows}
+                        columns={columns}
+                        identify={(u) => [u.vhost, u.name]}
+                        empty="There are none."
+                    />
+                )}
+            </Loaded>
+        </Card>
+    );
+}
+
+function SetsCard() {
+    const { vhost } = useSession();
+    /** @type {import("../poll.js").Polled<UpstreamSet[]>} */
+    const { data: sets } = usePoll(inVhost(SETS, vhost));
+    /** @type {import("../ui/table.jsx").Column<UpstreamSet>[]} */
+    const columns = [
+        { label: "Name", cell: (s) => <b>{s.name}</b> },
+        { label: "Vhost", cell: (s) => s.vhost },
+        { label: "Members", cell: (s) => s.value.map((member, i) => <div key={i}>{pairs(member)}</div>) },
+        {
+            label: "",
+            cell: (s) => (
+                <Delete what={`set ${s.name}`} target={SETS + path`/${s.vhost}/${s.name}`}>
+                    Its links stop, and delete their buffer queues with the messages in them.
+                </Delete>
+            ),
+        },
+    ];
+    return sets?.length ? (
+        <Card title="Sets of upstreams">
+            <Table rows={sets} columns={columns} identify={(s) => [s.vhost, s.name]} empty="" />
+        </Card>
+    ) : null;
+}
+
+export function FederationPage() {
+    const { may } = useSession();
+    return (
+        <>
+            <Heading
+                title="Federation"
+                note="A policy that names an upstream gives each matching exchange or queue a link to it."
+            />
+            {may("monitoring") && <LinksCard />}
+            {may("policymaker") && <UpstreamsCard />}
+            {may("policymaker") && <SetsCard />}
+            {!may("monitoring") && !may("policymaker") && (
+                <p className="empty">This page needs the tag monitoring or policymaker.</p>
+            )}
+        </>
+    );
+}

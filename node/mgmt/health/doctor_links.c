@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+// doctor's rules about shovels and federation links (doctor.h).
+#include "node/base/escape.h"
+#include "node/mgmt/health/doctor.h"
+
+enum column { KIND, VHOST, NAME, UPSTREAM, STATE, ERROR };
+
+json_t *doctor_links_request(void)
+{
+    return json_pack("{s:s, s:[s], s:{}, s:[s, s, s, s, s, s], s:s}", "verb", "local_rows", "args",
+                     "list_links", "options", "columns", "kind", "vhost", "name", "upstream", "state",
+                     "last_error", "style", "cli");
+}
+
+static struct span cell(json_t *row, enum column column)
+{
+    return json_bytes(json_array_get(row, column));
+}
+
+// A link that is starting counts as down if it has failed before.
+static bool is_down(json_t *row)
+{
+    return span_equal(cell(row, STATE), span_str("down")) ||
+           (span_equal(cell(row, STATE), span_str("starting")) && cell(row, ERROR).len > 0);
+}
+
+static bool is_stalled(json_t *row)
+{
+    return span_equal(cell(row, STATE), span_str("stalled"));
+}
+
+static void report(struct doctor *d, bool (*is_affected)(json_t *row), struct finding f, const char *problem)
+{
+    json_t *first = NULL;
+    size_t count = 0;
+    for (size_t i = 0; i < json_array_size(d->links); i++) {
+        json_t *row = json_array_get(d->links, i);
+        if (is_affected(row) && count++ == 0) {
+            first = row;
+        }
+    }
+    if (!first) {
+        return;
+    }
+    struct buf text = {0};
+    buf_printf(&text, "The %.*s link '%s'", SPAN_TEXT(cell(first, KIND)),
+               escape_name(cell(first, NAME)).text);
+    if (cell(first, VHOST).len > 0) {
+        buf_printf(&text, " in vhost '%s'", escape_name(cell(first, VHOST)).text);
+    }
+    if (cell(first, UPSTREAM).len > 0) {
+        buf_printf(&text, " from upstream '%s'", escape_name(cell(first, UPSTREAM)).text);
+    }
+    buf_printf(&text, " %s", problem);
+    if (count > 1) {
+        buf_printf(&text, ", like %zu more", count - 1);
+    }
+    buf_printf(&text, ": ");
+    escape_text(&text, cell(first, ERROR));
+    f.severity = SEVERITY_WARNING;
+    f.inspect = json_string("warrenctl list_links");
+    doctor_report(d, f, "%.*s.", SPAN_TEXT(buf_span(&text)));
+    buf_deinit(&text);
+}
+
+void doctor_check_links(struct doctor *d)
+{
+    report(
+        d, is_down,
+        (struct finding){.check = "link_down",
+                         .advice = "correct the link's definition or bring its other broker back, and see"},
+        "is down");
+    report(d, is_stalled,
+           (struct finding){
+               .check = "link_stalled",
+               .advice = "make the destination accept the messages, which wait at their source, and see"},
+           "moves no messages");
+}
