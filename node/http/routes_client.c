@@ -28,6 +28,23 @@ static void get_channel(struct http_request *r)
     listing_find(r, add_consumers);
 }
 
+static void on_own_consumers(struct http_request *r, json_t *answer)
+{
+    if (!http_fail_with(r, answer)) {
+        listing_respond(r, listing_objects(r, answer, "channel_details.connection_name=:name"));
+    }
+}
+
+static void list_own_consumers(struct http_request *r)
+{
+    http_ask(r, listing_sorted_operation(r, "list_consumers"), on_own_consumers);
+}
+
+static void consumers_of_connection(struct http_request *r)
+{
+    listing_find(r, list_own_consumers);
+}
+
 static void on_channels(struct http_request *r, json_t *answer)
 {
     if (!http_fail_with(r, answer)) {
@@ -65,6 +82,7 @@ const struct http_route http_client_routes[] = {
      .paging = ROUTE_PAGED},
     {"DELETE", "connections/username/:user", route_close, "close_all_user_connections",
      .inputs = "user"},
+    {"GET", "connections/:name/consumers", consumers_of_connection, .verb = "list_connections"},
     {"GET", "connections/:name/channels", channels_of_connection, .verb = "list_connections"},
     {"GET", "connections/:name/sessions", sessions_of_connection, .verb = "list_connections"},
     {"GET", "channels", route_list, .verb = "list_channels"},

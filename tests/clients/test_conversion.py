@@ -3,7 +3,7 @@
 record_conversion.py records RabbitMQ's results in conversion.json.
 """
 import json
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
@@ -103,6 +103,10 @@ def test_the_bare_message_survives_dead_lettering_and_a_restore_in_every_queue_t
                 assert (b"x-stream-offset" in annotations) == target.endswith("stream"), target
 
     check()
+    with closing(conversion.Amqp09(node.port("n1"), "/")) as old:  # A table has no place for the uuid.
+        old.call(1, "basic.consume", queue="published-classic")
+        assert old.receive()["header z"] == "S:'z'"
+        old.call(0, "connection.close")
     node.ctl("n1", "backup", tmp_path / "backup")
     with node.connect("n1") as amqp:
         for target in targets:

@@ -581,6 +581,9 @@ def test_a_connection_is_listed_counted_and_closed(node, connect, name):
         "n1", "list_stomp_connections"
     )
     assert f"T_{name}" in [c["consumer_tag"] for c in node.json("n1", "list_consumers")]
+    connect().call("SUBSCRIBE", destination=name, id="other")
+    own = Api(node).get(path("connections", row["name"], "consumers"))
+    assert [c["consumer_tag"] for c in own] == [f"T_{name}"]
     for metric in "rabbitmq_global_messages_received_total", "rabbitmq_global_messages_delivered_total":
         wait_until(lambda: Scrape(node.port("n1", "prometheus")).total(metric, protocol="stomp") > 0, metric)
     Api(node).expect(204, "DELETE", path("connections", row["name"]))
@@ -632,3 +635,51 @@ def test_warren_perf_counts_every_message_and_removes_its_queue(node, flags):
     wait_until(
         lambda: not any(name.startswith("warren-perf") for name in queue_names(node)), "the queue to go"
     )
+
+
+def test_a_stream_is_declared_with_its_arguments_and_filtered(node, connect, name):
+    arguments = {"x-queue-type": "stream", "x-max-age": "1D", "x-stream-max-segment-size-bytes": 1000000,
+                 "x-stream-filter-size-bytes": 32}
+    sender = connect()
+    for value in ("red", "green", None, "blue", "red"):
+        sender.call("SEND", str(value).encode(), destination=name, x_stream_filter_value=value, **arguments)
+    assert Api(node).get(path("queues", "/", name))["arguments"] == arguments
+    source = dict(destination=f"/amq/queue/{name}", id=1, ack="client", prefetch_count=10)
+    for headers, bodies in (
+        ({"x_stream_offset": "first", "x_stream_filter": "red,blue"}, [b"red", b"blue", b"red"]),
+        ({"x_stream_offset": "timestamp=1", "x_stream_filter": "blue", "x_stream_match_unfiltered": "true"},
+         [b"None", b"blue"]),
+    ):
+        client = connect()
+        client.call("SUBSCRIBE", **source, **headers)
+        assert [client.expect("MESSAGE").body for _ in bodies] == bodies
+
+
+def test_the_consumer_with_the_higher_priority_is_served_first(connect, name):
+    low, high = connect(), connect()
+    low.call("SUBSCRIBE", destination=name, id=1, x_priority=-1)
+    high.call("SUBSCRIBE", destination=name, id=1, x_priority=1, ack="client", prefetch_count=2)
+    for body in b"1", b"2", b"3":
+        low.call("SEND", body, destination=name)
+    assert [client.expect("MESSAGE").body for client in (high, high, low)] == [b"1", b"2", b"3"]
+
+
+def test_a_durable_subscription_resumes_after_a_restore(node, connect, name, tmp_path):
+    node.ctl("n1", "add_vhost", name)
+    node.ctl("n1", "set_permissions", "-p", name, "guest", ".*", ".*", ".*")
+    subscription = dict(destination="/topic/a.*", id="kept", durable="true", auto_delete="false")
+    client = connect(host=name)
+    client.call("SUBSCRIBE", **subscription)
+    client.call("UNSUBSCRIBE", id="kept")
+    client.call("SUBSCRIBE", destination="/topic/other", id="transient")
+    client.call("SEND", b"before", destination="/topic/a.b", **HEADERS)
+    node.ctl("n1", "backup", tmp_path / "backup")
+    node.ctl("n1", "delete_vhost", name)
+    node.ctl("n1", "restore", tmp_path / "backup", "--keep-existing")
+    assert len(node.json("n1", "list_queues", "-p", name, "name")) == 1
+    client = connect(host=name)
+    client.call("SEND", b"after", destination="/topic/a.c", priority=HEADERS["priority"])
+    client.call("SUBSCRIBE", **subscription)
+    before, after = client.expect("MESSAGE"), client.expect("MESSAGE")
+    assert (before.body, before.headers["destination"], after.body) == (b"before", "/topic/a.b", b"after")
+    assert HEADERS.items() <= before.headers.items()

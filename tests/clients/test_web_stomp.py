@@ -1,5 +1,6 @@
 """WebSocket with STOMP in it (docs/websocket.md), and the settings of STOMP's listeners."""
 import json
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -64,9 +65,7 @@ def test_stompjs_works_in_a_browser(node, port, tmp_path):
     [("v10.stomp, v11.stomp", "v11.stomp"), ("v12.stomp,v10.stomp", "v12.stomp"), ("chat", None)],
 )
 def test_the_highest_offered_subprotocol_is_named(port, offered, chosen):
-    link = WebSocket(
-        port, "/ws?a=b", {"Sec-WebSocket-Protocol": offered, "Sec-WebSocket-Extensions": "permessage-deflate"}
-    )
+    link = WebSocket(port, "/ws?a=b", {"Sec-WebSocket-Protocol": offered})
     assert (link.status, link.headers.get("Sec-WebSocket-Protocol")) == (101, chosen)
     Client(link).connect().close()
 
@@ -259,3 +258,45 @@ def test_an_idle_websocket_and_an_endless_transaction_are_closed(box):
                         break
                 assert i > 1 and answer.headers["message"] == "resource_error"
                 assert client.read() is None
+
+
+def test_a_frame_that_grows_in_small_messages_is_cut_off(port):
+    with Client(WebSocket(port)).connect() as client:
+        client.link.write(b"SEND\ndestination:/topic/a\n\n")
+        for _ in range(301):
+            client.link.write(b"x" * 1000)
+        assert client.error().headers["message"] == "Frame too large"
+
+
+def test_a_client_that_leaves_before_connect_causes_no_warning(node, port):
+    before = node.do("logs", "n1").stdout
+    for says_goodbye in False, True:
+        with Client(WebSocket(port)) as client:
+            if says_goodbye:
+                client.link.write(b"\x03\xe8", CLOSE)
+                assert (client.read(), client.link.close_status) == (None, 1000)
+    Client(WebSocket(port)).connect().call("DISCONNECT")
+    added = set(node.do("logs", "n1").stdout.splitlines()) - set(before.splitlines())
+    assert not [line for line in added if "[error]" in line or "[warning]" in line and "connection" in line]
+
+
+def test_a_client_that_asks_for_receipts_and_never_reads_is_closed(node, port):
+    """The broker waits 30 s. The client's unacknowledged message then goes to another consumer."""
+    def stall(link, queue):
+        with Client(link).connect() as client:
+            client.call("SEND", b"held", destination=queue)
+            client.call("SUBSCRIBE", destination=queue, id=1, ack="client")
+            client.expect("MESSAGE")
+            frames = client.encode("SEND", destination="/topic/nowhere", receipt="r" * 250) * 500
+            link.socket.settimeout(10 * LIMIT_S)
+            with pytest.raises(ConnectionError):
+                while True:
+                    link.write(frames)
+        with Client(node.port("n1", "stomp")).connect() as other:
+            other.call("SUBSCRIBE", destination=queue, id=1)
+            return other.expect("MESSAGE").headers["redelivered"]
+
+    links = [Tcp(node.port("n1", "stomp")), WebSocket(port)]
+    with ThreadPoolExecutor() as pool:
+        assert list(pool.map(stall, links, ["/queue/stalled", "/queue/stalled-web"])) == ["true", "true"]
+    node.await_log("n1", "the client has read nothing for 30 s")

@@ -117,6 +117,10 @@ def test_every_node_of_the_compose_file_has_a_valid_configuration(tmp_path):
             values = run(WARREN, "--check-config", tmp_path / "warren.conf", env=env)
             assert f"= warren@{service['hostname']} " in values
             assert f"stream.advertised_port = {service['ports'][1].split(':')[1]} " in values
+            inner = {port.split(":")[2] for port in service["ports"]}
+            for key, port in (("stomp.listeners.tcp.default", "61613"), ("web_stomp.tcp.port", "15674"),
+                              ("mqtt.listeners.tcp.default", "1883"), ("web_mqtt.tcp.port", "15675")):
+                assert f"\n{key} = {port} " in values and port in inner
 
 
 def test_the_kubernetes_manifests_fit_each_other_and_the_programs():

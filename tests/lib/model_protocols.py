@@ -39,7 +39,7 @@ class ConservationOverProtocols(Conservation):
         self.used: Counter[str] = Counter()
         self.unseen: list[int] = []  # What the MQTT subscriber is still to get.
         super().__init__(cluster, seed)
-        with self.subscriber() as client:
+        with self.subscriber(is_new=True) as client:
             assert client.subscribe(f"model-{seed}/#", 1) == 1
 
     def connect(self, node: str) -> None:
@@ -57,9 +57,9 @@ class ConservationOverProtocols(Conservation):
     def stomp(self) -> stomp_raw.Client:
         return stomp_raw.Client(self.cluster.port(self.node, "stomp")).connect()
 
-    def subscriber(self) -> Mqtt:
+    def subscriber(self, is_new: bool = False) -> Mqtt:
         port = self.cluster.port(self.node, "mqtt")
-        return Mqtt(port, f"model-{self.seed}", clean=False, session_expiry=3600)
+        return Mqtt(port, f"model-{self.seed}", clean=is_new, session_expiry=3600)
 
     # ---- publishing: each returns whether the message was confirmed ----
 

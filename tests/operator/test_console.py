@@ -8,6 +8,7 @@ import pika
 import pytest
 from selenium.webdriver.common.keys import Keys
 
+import stomp_raw
 from auth_service import AuthService
 from browser import Browser
 from federation import Site
@@ -23,6 +24,12 @@ PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "federation", "c
          "consumers", "super-streams", "stream-publishers", "stream-consumers",
          "vhosts", "users", "permissions", "authentication", "limits", "tracing", "definitions"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, env=stomp_raw.PROTOCOLS) as running:
+        yield running
 
 
 @pytest.fixture(scope="module")
@@ -336,6 +343,21 @@ def test_a_client_is_followed_from_its_consumer_to_its_connection_and_closed(pag
     page.act("Close connection")
     with pytest.raises(pika.exceptions.ConnectionClosedByBroker):
         connection.sleep(30)
+    page.see("No client is connected")
+
+
+def test_a_stomp_client_is_followed_from_its_consumer_to_its_connection_and_closed(page, cluster):
+    page.expected = [404]
+    with stomp_raw.Client(stomp_raw.WebSocket(cluster.port("n2", "web_stomp"))).connect() as client:
+        client.call("SUBSCRIBE", destination="/topic/news", id=MARKUP, x_queue_name="news")
+        page.open("queues", "/", "news")
+        page.see(f"T_{MARKUP}")
+        page.open("consumers")
+        page.find(f'{row(f"T_{MARKUP}")}//a[contains(@href, "connections")]').click()
+        page.see("Web STOMP 1.2")
+        page.see(f"T_{MARKUP}")
+        page.act("Close connection")
+        assert client.error().headers["message"] == "connection_forced"
     page.see("No client is connected")
 
 

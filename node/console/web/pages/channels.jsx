@@ -82,7 +82,7 @@ export function Consumers({ rows }) {
                 rows={rows}
                 columns={CONSUMER_COLUMNS}
                 identify={identifyConsumer}
-                empty="There are no AMQP consumers."
+                empty="There are no AMQP, MQTT or STOMP consumers."
             />
         </Card>
     );

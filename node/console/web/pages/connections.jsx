@@ -8,7 +8,7 @@ import { Action } from "../ui/action.jsx";
 import { ConnectionCharts } from "../ui/chart.jsx";
 import { Badge, Card, Facts, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { PagedTable, rateColumn, Table } from "../ui/table.jsx";
-import { CHANNEL_COLUMNS } from "./channels.jsx";
+import { CHANNEL_COLUMNS, Consumers } from "./channels.jsx";
 import { ClientsOfConnection } from "./stream_clients.jsx";
 
 const FIELDS = "name,user_provided_name,vhost,user,node,state,protocol,ssl,channels," +
@@ -76,6 +76,13 @@ function Close({ target }) {
     );
 }
 
+/** @param {{target: string}} props */
+function Subscriptions({ target }) {
+    /** @type {import("../poll.js").Polled<Consumer[]>} */
+    const consumers = usePoll(`${target}/consumers`);
+    return <Loaded from={consumers}>{(rows) => <Consumers rows={rows} />}</Loaded>;
+}
+
 /** @param {{names: string[]}} props */
 export function ConnectionPage({ names: [name] }) {
     const { user, may } = useSession();
@@ -118,7 +125,9 @@ export function ConnectionPage({ names: [name] }) {
                                 </div>
                             </Card>
                         </div>
-                        {c.protocol === "Stream" && c.vhost ? (
+                        {/MQTT|STOMP/.test(c.protocol) ? (
+                            <Subscriptions target={target} />
+                        ) : c.protocol === "Stream" && c.vhost ? (
                             <ClientsOfConnection connection={c} />
                         ) : (
                             <Card title="Channels">

@@ -1,0 +1,35 @@
+"""`make cluster` starts a cluster that speaks every protocol."""
+import os
+import subprocess
+
+import sandbox
+from amqp10_client import Client as Amqp10
+from mqtt_raw import Mqtt
+from stomp_raw import Client, WebSocket
+from waiting import wait_until
+from warren import Cluster, top
+
+
+def test_every_node_of_make_cluster_speaks_every_protocol():
+    cluster = Cluster(3)
+    env = {key: value for key, value in cluster.env.items() if not key.startswith(("MAKE", "MFLAGS"))}
+
+    def make(target):
+        command = ["make", "--old-file=all", f"B={os.path.relpath(sandbox.BUILD, top)}", target]
+        subprocess.run(command, cwd=top, env=env, check=True, stdin=subprocess.DEVNULL)
+
+    try:
+        make("cluster")
+        for node in ("n1", "n2", "n3"):
+            wait_until(lambda: cluster.json(node, "cluster_status")["cluster_level"] >= 4, "level 4")
+            for link in cluster.port(node, "stomp"), WebSocket(cluster.port(node, "web_stomp")):
+                with Client(link).connect() as client:
+                    client.call("DISCONNECT")
+            with Mqtt(cluster.port(node, "mqtt")) as mqtt, Amqp10(cluster.port(node)).open().begin():
+                mqtt.ping()
+            web = WebSocket(cluster.port(node, "web_mqtt"), headers={"Sec-WebSocket-Protocol": "mqtt"})
+            with Client(web):
+                assert web.status == 101
+    finally:
+        make("cluster-reset")
+        cluster.sandbox.release()
