@@ -112,8 +112,8 @@ static void accept_upgrade(struct websocket *w, struct websocket_upgrade *u)
     struct buf text = {0};
     struct span user = {0}, password = {0};
     const bool has_http_login = config_of(w)->has_http_login;
-    if (has_http_login && u->credentials.ptr && !websocket_upgrade_login(u, &text, &user, &password)) {
-        refuse(w, 400, "the basic credentials are malformed");
+    if (has_http_login && u->scheme.ptr && !websocket_upgrade_login(u, &text, &user, &password)) {
+        refuse(w, 400, "the header Authorization has neither basic credentials nor a bearer token");
     } else {
         w->reader.has_deflate = u->has_deflate = u->has_deflate && config_of(w)->has_compression;
         // All connections share one deflater, so a client that needs a smaller window gets no compression.

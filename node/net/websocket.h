@@ -17,7 +17,7 @@ struct websocket_profile {
     // text if possible. NULL: the protocol is binary, its output is cut anywhere, and text is refused.
     size_t (*frame_bytes)(struct span output);
     // With use_http_auth, this is called right after create(). The spans are borrowed, and have no `ptr` if
-    // the request had no basic credentials.
+    // the request had no credentials.
     void (*take_http_login)(void *connection, struct span user, struct span password);
 };
 

@@ -122,7 +122,8 @@ int websocket_upgrade_read(struct span request, const char *const *subprotocols,
             }
         } else if (is_word(name, "Authorization")) {
             struct span rest = value;
-            out->credentials = is_word(take(&rest, ' '), "Basic") ? take(&rest, '\n') : out->credentials;
+            out->scheme = take(&rest, ' ');
+            out->credentials = take(&rest, '\n');
         } else if (is_word(name, "Origin")) {
             if (out->origin.ptr) {
                 return 400;
@@ -140,6 +141,11 @@ bool websocket_upgrade_login(const struct websocket_upgrade *u, struct buf *text
                              struct span *password)
 {
     const struct span encoded = u->credentials;
+    if (!is_word(u->scheme, "Basic")) {
+        *user = span_str("");
+        *password = encoded;
+        return is_word(u->scheme, "Bearer");
+    }
     buf_reserve(text, encoded.len + 1);
     uint8_t *start = text->ptr + text->len;
     int len = EVP_DecodeBlock(start, encoded.ptr, (int)encoded.len);

@@ -7,18 +7,19 @@
 struct websocket_upgrade {
     struct span path;  // Without the query.
     struct span key;
-    struct span origin;       // `ptr` is NULL without that header.
-    const char *subprotocol;  // The first of ours that the client offers, or NULL.
-    struct span credentials;  // Of basic authentication, in base64. `ptr` is NULL if there are none.
-    bool has_deflate;         // The client offers permessage-deflate in a form that we accept.
-    uint8_t window_bits;      // That offer's limit on our window, or 0.
+    struct span origin;               // `ptr` is NULL without that header.
+    const char *subprotocol;          // The first of ours that the client offers, or NULL.
+    struct span scheme, credentials;  // Of the header Authorization. `scheme.ptr` is NULL without it.
+    bool has_deflate;                 // The client offers permessage-deflate in a form that we accept.
+    uint8_t window_bits;              // That offer's limit on our window, or 0.
 };
 
 // Reads a request up to and including its empty line. `subprotocols` ends with NULL. Returns the HTTP status
 // of the answer: 101, 400, 405 or 426.
 int websocket_upgrade_read(struct span request, const char *const *subprotocols,
                            struct websocket_upgrade *out);
-// Appends the decoded `credentials` to `text`, and points into it. Returns false if they are malformed.
+// Reads basic credentials, which it decodes into `text`, or a bearer token, which is the password of a user
+// without a name. Returns false for anything else.
 MUST_USE bool websocket_upgrade_login(const struct websocket_upgrade *u, struct buf *text, struct span *user,
                                       struct span *password);
 void websocket_upgrade_accept(struct buf *to, const struct websocket_upgrade *u);

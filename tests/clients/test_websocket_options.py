@@ -6,7 +6,7 @@ import zlib
 import pytest
 
 from stomp_raw import BINARY, COMPRESSED, CONTINUATION, PING, PONG, TEXT, Client, WebSocket
-from turns import no_stall
+from turns import TURN_MAX_MS, no_stall
 from warren import Cluster
 
 DEFLATE = {"Sec-WebSocket-Extensions": "permessage-deflate; client_max_window_bits"}
@@ -94,8 +94,9 @@ def test_a_small_message_cannot_expand_beyond_the_limits(node, port):
     with no_stall(node), Client(WebSocket(port, headers=DEFLATE)) as client:
         client.link.write(deflate(b"a" * 1_000_000, 200), BINARY | COMPRESSED)
         assert client.error().headers["message"] == "Frame too large"
-    # Heartbeats are no frame, so only the limit on messages ends them.
-    with no_stall(node), Client(WebSocket(port, headers=DEFLATE)).connect() as client:
+    # Heartbeats are no frame, so only the limit on messages ends them. The worker is busy for seconds, in
+    # which a virtual machine may be paused and charged for it. Without slices, it would be one turn.
+    with no_stall(node, 5 * TURN_MAX_MS), Client(WebSocket(port, headers=DEFLATE)).connect() as client:
         client.link.write(deflate(b"\n" * 1_000_000, MESSAGE_MAX // 1_000_000 + 1), BINARY | COMPRESSED)
         assert (client.read(), client.link.close_status) == (None, 1009)
 
@@ -124,9 +125,10 @@ def test_the_http_login_replaces_that_of_connect(node, port):
             client.call("SEND", destination="/topic/login", user_id=user)
             other = "guest" if user == "web" else "web"
             assert client.refused("SEND", destination="/topic/login", user_id=other) == "precondition_failed"
-    with Client(WebSocket(port, headers=basic("web:wrong"))) as client:
-        client.send("CONNECT", login="guest", passcode="guest")
-        assert client.error().headers["message"] == "Bad CONNECT"
-    for headers in (basic("no colon"), {"Authorization": "Basic !!!!"}, {"Authorization": "Basic"}):
+    for headers in (basic("web:wrong"), {"Authorization": "Bearer guest"}):
         with Client(WebSocket(port, headers=headers)) as client:
+            client.send("CONNECT", login="guest", passcode="guest")
+            assert client.error().headers["message"] == "Bad CONNECT"
+    for value in (basic("no colon")["Authorization"], "Basic !!!!", "Basic", "Digest a=b", ""):
+        with Client(WebSocket(port, headers={"Authorization": value})) as client:
             assert client.link.status == 400
