@@ -101,6 +101,14 @@ struct sweep {
     uint32_t vhost, exchange, binding, queue, record;
 };
 
+// The values of broker.version after some of the changes (route_changes.c).
+enum { ROUTE_CHANGE_SLOTS = 1024 };
+struct route_changes {
+    uint64_t narrow_version;  // The last change that affected only some routing keys,
+    uint64_t wide_version;    // and the last one before it that affected all.
+    uint64_t by_key[ROUTE_CHANGE_SLOTS];
+};
+
 struct broker {
     struct broker_config config;
     struct meta_subscriber subscriber;
@@ -115,6 +123,7 @@ struct broker {
     struct map moved_by_node;  // node id -> queues it leads, less those (likewise, signed); as it says itself
     struct map coming_by_node;  // node id -> queues being declared here whose first member will be there (likewise)
     uint64_t version;
+    struct route_changes changes;
     uint64_t generation;  // Raised by each reset.
     bool is_loaded, is_closing;
     bool has_unread;  // broker_has_unread.
@@ -159,6 +168,11 @@ struct exchange *vhost_exchange(struct broker_vhost *v, struct span name);
 bool exchange_has_binding(const struct exchange *x, bool is_to_queue, struct span destination, struct span leaf);
 void resolve_waiting(struct broker_vhost *v, struct span name, bool is_queue);  // A destination came.
 void forget_destination(struct list *incoming);
+
+// route_changes.c. Each raises broker.version. Raising it in any other way affects all cached routes.
+void route_changes_count_narrow(struct broker *b);                       // By itself, this affects no route.
+void route_changes_note_queue(struct broker_vhost *v, struct span name);  // It has come or is going.
+void route_changes_note_binding(const struct binding *binding);          // It or its destination does.
 
 // projection_queue.c
 uint32_t node_replica_count(struct broker *b, uint32_t node_id);

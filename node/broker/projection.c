@@ -99,8 +99,13 @@ static void on_change(void *ctx, const struct meta_change *c)
     if (c->is_local && broker_is_observed(b)) {
         b->observer->changing(b->observer->ctx, c);
     }
-    b->version++;
-    if (p->depth > 2 && span_equal(p->names[0], span_str("vhosts"))) {
+    const bool is_in_vhost = p->depth > 2 && span_equal(p->names[0], span_str("vhosts"));
+    if (is_in_vhost && (is_named(p, 4, 2, "queues") || is_named(p, 8, 2, "exchanges"))) {
+        route_changes_count_narrow(b);
+    } else {
+        b->version++;
+    }
+    if (is_in_vhost) {
         on_change_in_vhost(b, c);
     } else if (is_named(p, 2, 0, "vhosts")) {
         note_access(b, c);

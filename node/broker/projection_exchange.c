@@ -30,6 +30,7 @@ static void wait_for_destination(struct binding *b)
 
 static void find_destination(struct binding *b)
 {
+    route_changes_note_binding(b);
     if (b->is_to_queue && (b->to_queue = vhost_queue(b->source->vhost, b->destination))) {
         list_add_tail(&b->to_queue->incoming, &b->in_destination);
     } else if (!b->is_to_queue && (b->to_exchange = vhost_exchange(b->source->vhost, b->destination))) {
@@ -61,6 +62,7 @@ void forget_destination(struct list *incoming)
 {
     for (struct list *item; (item = list_pop(incoming));) {
         struct binding *b = list_entry(item, struct binding, in_destination);
+        route_changes_note_binding(b);
         b->to_queue = NULL;
         b->to_exchange = NULL;
         wait_for_destination(b);
@@ -116,6 +118,7 @@ static void binding_free(struct binding *b)
     if (exchange_kind(x->pub.type)->remove) {
         exchange_kind(x->pub.type)->remove(x, b);
     }
+    route_changes_note_binding(b);
     leave_destination(b);
     list_remove(&b->in_source);
     if (x->pub.is_auto_delete && list_is_empty(&x->bindings)) {

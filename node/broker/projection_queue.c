@@ -412,6 +412,7 @@ void queue_remove(struct broker_vhost *v, struct queue *q)
     }
     queue_record_note(b, q->pub.target->group, NULL, (struct span){0});
     map_remove_bytes(&v->queues, q->pub.name);
+    route_changes_note_queue(v, q->pub.name);
     count_replicas(b, q->pub.target, -1);
     if (!b->is_closing && queue_type_traits(q->pub.type)->has_driver) {
         queue_driver_deleted(b->config.queues, q->pub.target);
@@ -449,6 +450,7 @@ void queue_told(struct broker_vhost *v, struct span name, const struct meta_chan
     q->told = (uint32_t)b->generation;
     q->vhost = v;
     map_put_bytes(&v->queues, q->pub.name, q);
+    route_changes_note_queue(v, q->pub.name);
     count_replicas(b, q->pub.target, 1);
     resolve_waiting(v, name, true);
     start_replica(b, q, b->is_loaded);

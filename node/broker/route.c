@@ -134,6 +134,7 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
         }
     }
     uint32_t delaying = 0;
+    const bool passes_topic = b->route_topics.len > 0 || put_off.len > 0;
     if (put_off.len > 0) {
         delaying = route_delaying(&w, buf_span(&put_off));
         buf_deinit(&put_off);
@@ -148,6 +149,7 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     }
     *out = (struct broker_route){
         .count = b->route_count, .delaying = delaying, .is_cacheable = w.is_cacheable, .queues = b->route};
+    out->passes_topic = passes_topic;
     out->topics = (const struct broker_exchange **)b->route_topics.ptr;
     out->topics_count = (uint32_t)(b->route_topics.len / sizeof(struct exchange *));
 }

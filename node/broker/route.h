@@ -14,8 +14,9 @@ enum {
 struct broker_route {
     uint32_t count;
     uint32_t delaying;  // The last so many queues are reached through an exchange that delays.
-    // The same exchange and keys give the same result for as long as broker_version stays the same.
+    // The same exchange and keys give the same result for as long as broker_route_is_unchanged says so.
     bool is_cacheable;
+    bool passes_topic;   // It may pass a topic exchange.
     bool is_too_costly;  // The keys needed more than BROKER_ROUTE_KEY_STEPS_MAX, and the route is empty.
     const struct broker_queue **queues;  // Each once. Borrowed until the next broker_route on this worker.
     // The topic exchanges that the message passes without a delay. Borrowed likewise.
@@ -27,5 +28,10 @@ struct broker_route {
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
                   const struct span *keys, uint32_t keys_count, struct span headers, struct span properties,
                   struct broker_route *out);
+// Whether the cacheable route of one key, and the permission to use it, are certainly what they were at that
+// broker_version. Queues, and bindings of direct and topic exchanges, affect only the keys that they may
+// match.
+bool broker_route_is_unchanged(const struct broker *b, struct span vhost, struct span key, bool passes_topic,
+                               uint64_t version);
 // The generator that the random exchange types draw from. From the same state they pick the same bindings.
 struct rng *broker_route_rng(struct broker *b);

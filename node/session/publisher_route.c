@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // From an exchange and a routing key to queue sessions, with a cache.
 //
-// A cached route also means that the user may publish with that key to that exchange. All of this depends
-// only on the broker's version, so one comparison tells whether it still holds. Routes that depend on more
-// than the key, such as those through a headers exchange, are computed for every message.
+// A cached route also means that the user may publish with that key to that exchange. One comparison
+// tells that it still holds while the broker's version is the same. Otherwise the broker is asked whether the
+// changes concern that key. Routes that depend on more than the key, such as those through a headers
+// exchange, are computed for every message.
 #include "node/broker/route.h"
 #include "node/broker/vhosts.h"
 #include "node/session/publisher_parts.h"
@@ -29,13 +30,14 @@ enum {
 
 struct cached_route {
     uint64_t hash;
-    uint64_t version;              // The broker_version that it was computed at.
+    uint64_t version;              // The last broker_version at which it was known to hold.
     uint64_t generation;           // generation_of the publisher at that time; 0: the slot is empty.
     uint8_t key[ROUTE_KEY_BYTES];  // The exchange, then the routing key.
     uint16_t exchange_len, key_len;
     uint32_t queues_count, queues_cap;
     uint32_t delaying;                // As in struct publisher_route.
     bool is_relayed;                  // Likewise.
+    bool passes_topic;                // As in struct broker_route.
     struct publisher_queue **queues;  // The array is owned. It is not used if there is `shared`.
     struct shared_route *shared;      // Held while the slot is not empty.
 };
@@ -85,6 +87,20 @@ static bool is_of(const struct cached_route *r, uint64_t hash, struct span excha
 {
     return r->hash == hash && span_equal(span_of(r->key, r->exchange_len), exchange) &&
            span_equal(span_of(r->key + r->exchange_len, r->key_len), key);
+}
+
+static bool still_holds(const struct publisher *p, struct cached_route *r)
+{
+    const struct broker *b = p->service->config.broker;
+    const uint64_t version = broker_version(b);
+    if (r->generation != generation_of(p) ||
+        (r->version != version &&
+         !broker_route_is_unchanged(b, p->config.vhost, span_of(r->key + r->exchange_len, r->key_len),
+                                    r->passes_topic, r->version))) {
+        return false;
+    }
+    r->version = version;
+    return true;
 }
 
 static void remember(const struct publisher *p, struct cached_route *to, uint64_t hash, struct span exchange,
@@ -321,8 +337,7 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     if (can_cache) {
         hash = hash_bytes(exchange) * 31 + hash_bytes(key);
         slot = &p->routes[hash & (p->routes_cap - 1)];
-        const bool is_live = slot->generation == generation_of(p) &&
-                             slot->version == broker_version(p->service->config.broker);
+        const bool is_live = still_holds(p, slot);
         if (is_live && is_of(slot, hash, exchange, key) && fits_budget(p, slot->queues_count, &m->message)) {
             return route_of(slot, m, 0, route, error);
         }
@@ -350,6 +365,7 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     }
     open_sessions(p, &found, m, slot);
     slot->is_relayed = is_relayed(p->service, &found);
+    slot->passes_topic = found.passes_topic;
     if (found.is_cacheable && can_cache && replies == 0) {
         remember(p, slot, hash, exchange, key);
     }

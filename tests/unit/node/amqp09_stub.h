@@ -394,6 +394,15 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     *out = (struct broker_route){.queues = b->route, .count = n, .is_cacheable = !b->has_headers_exchange};
 }
 
+bool broker_route_is_unchanged(const struct broker *b, struct span vhost, struct span key, bool passes_topic,
+                               uint64_t version)
+{
+    (void)vhost;
+    (void)key;
+    (void)passes_topic;
+    return version == b->version;
+}
+
 static void stub_op_add(broker_done_fn *done, void *ctx)
 {
     assert(stub.ops_count < STUB_OPS);

@@ -463,6 +463,70 @@ START_TEST(a_queue_record_of_a_later_version_is_remembered_as_unread)
 }
 END_TEST
 
+static bool is_unchanged(const char *key, bool passes_topic, uint64_t version)
+{
+    return broker_route_is_unchanged(b, span_str("/"), span_str(key), passes_topic, version);
+}
+
+START_TEST(a_subscription_leaves_the_cached_routes_of_other_keys_alone)
+{
+    exchange("t", "topic", NULL);
+    exchange("f", "fanout", NULL);
+    uint64_t before = broker_version(b);
+    queue("a");
+    bind_key("t", "a", "devices.1.#");
+    ck_assert(is_unchanged("devices.2.state", true, before) && is_unchanged("devices", true, before));
+    ck_assert(!is_unchanged("devices.1.state", true, before) && !is_unchanged("devices.1", true, before));
+    ck_assert(!is_unchanged("a", false, before));
+    before = broker_version(b);
+    tell(path_queue(span_str("/"), span_str("a")), span_str(""), true);
+    ck_assert(is_unchanged("devices.2.state", true, before) && !is_unchanged("devices.1.x", true, before));
+    queue("b");
+    bind_key("t", "b", "#");
+    ck_assert(is_unchanged("other", false, before) && !is_unchanged("other", true, before));
+    bind_key("f", "b", "");
+    queue("c");
+    ck_assert(!is_unchanged("other", false, before) && is_unchanged("other", true, broker_version(b)));
+}
+END_TEST
+
+START_TEST(a_route_that_is_called_unchanged_is_unchanged)
+{
+    static const char *const sources[] = {"t", "d", "u", ""}, *const names[] = {"a", "b", "c", "u"};
+    static const char *const keys[] = {"", "a", "b", "a.b", "a.", "a..b", "#", "a.#", "*.b", "a.*", "a..#"};
+    enum { KEYS = sizeof(keys) / sizeof(keys[0]) };
+    exchange("u", "topic", NULL);
+    exchange("t", "topic", NULL);
+    exchange("d", "direct", "u");
+    struct rng rng;
+    rng_seed(&rng, 1);
+    uint32_t kept = 0;
+    for (int i = 0; i < 20000; i++) {
+        const char *source = sources[rng_next(&rng) % 4], *name = names[rng_next(&rng) % 4];
+        const struct span key = span_str(keys[rng_next(&rng) % KEYS]);
+        struct broker_route route;
+        broker_route(b, vhost(), broker_exchange_find(vhost(), span_str(source)), &key, 1, span_str(""),
+                     span_str(""), &route);
+        char before[16];
+        snprintf(before, sizeof(before), "%.15s", ROUTED(source, (const char *)key.ptr));
+        const uint64_t version = broker_version(b), choice = rng_next(&rng) % 12;
+        if (choice == 0) {
+            queue(name);
+        } else if (choice == 1) {
+            tell(path_queue(span_str("/"), span_str(name)), span_str(""), true);
+        } else {
+            bind_args(sources[rng_next(&rng) % 3], name[0] == 'u' ? "exchange" : "queue", name,
+                      keys[rng_next(&rng) % KEYS], span_str(""), choice > 3);
+        }
+        if (broker_route_is_unchanged(b, span_str("/"), key, route.passes_topic, version)) {
+            ck_assert_str_eq(ROUTED(source, (const char *)key.ptr), before);
+            kept++;
+        }
+    }
+    ck_assert_uint_gt(kept, 10000);
+}
+END_TEST
+
 int main(void)
 {
     Suite *s = suite_create("broker_route");
@@ -483,6 +547,8 @@ int main(void)
     tcase_add_test(t, a_retired_node_id_leads_to_the_node_that_took_its_place);
     tcase_add_test(t, maintenance_mode_is_known_whichever_record_is_told_first);
     tcase_add_test(t, a_queue_record_of_a_later_version_is_remembered_as_unread);
+    tcase_add_test(t, a_subscription_leaves_the_cached_routes_of_other_keys_alone);
+    tcase_add_test(t, a_route_that_is_called_unchanged_is_unchanged);
     suite_add_tcase(s, t);
     SRunner *r = srunner_create(s);
     srunner_run_all(r, CK_NORMAL);
