@@ -12,18 +12,33 @@ enum { CONDITIONS_TIMEOUT_MS = 5000 };
 
 static void delete_again(struct op *op);
 
+// The guard comes first, because the queue's deletion may take that record with it.
+static void begin_command(const struct op *op, struct meta_command *c)
+{
+    meta_command_init(c);
+    if (op->guard_depth > 0) {
+        const struct meta_path guard = {op->guard_depth, {op->guard[0], op->guard[1], op->guard[2]}};
+        meta_require(c, &guard, op->guard_version != 0 ? META_IF_VERSION : META_IF_ABSENT, op->guard_version);
+    }
+}
+
 void op_submit_queue_delete(struct op *op, const struct queue *q)
 {
     struct meta_path path = path_queue(span_str(op->vhost), op->name);
     struct meta_command c;
-    meta_command_init(&c);
+    begin_command(op, &c);
     meta_delete(&c, &path, META_IF_VERSION, q->version);
     op_submit(op, &c);
 }
 
 static void deleted(struct op *op, const struct meta_result *r)
 {
-    if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {
+    if (op->guard_depth > 0 && r->failed_op == 0 &&
+        (r->rc == RC_CONFLICT || r->rc == RC_EXISTS || r->rc == RC_NOT_FOUND)) {
+        op_refuse(op, RC_STALE, 406,
+                  "queue '%.*s' in vhost '%s' is kept, because a client may have begun to use it",
+                  SPAN_ARGS(op->name), op->vhost);
+    } else if (r->rc == RC_OK || r->rc == RC_NOT_FOUND) {
         op_ok_without_idle(op);
     } else if ((r->rc == RC_CONFLICT || r->rc == RC_EXISTS) && ++op->declared < OP_DECLARE_MAX) {
         delete_again(op);  // The record has changed, or belongs to another queue now: check again.
@@ -95,7 +110,7 @@ static void delete_unknown(struct op *op)
 {
     struct meta_path path = path_queue(span_str(op->vhost), op->name);
     struct meta_command c;
-    meta_command_init(&c);
+    begin_command(op, &c);
     if (broker_has_unread(op->broker)) {
         meta_delete(&c, &path, META_IF_ANY, 0);
     } else {
@@ -153,6 +168,11 @@ void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker
     op->wants_counts = d->wants_counts;
     op->is_operator = d->is_operator;
     op->connection = d->connection;
+    for (; d->guard && op->guard_depth < d->guard->depth; op->guard_depth++) {
+        assert(op->guard_depth < sizeof(op->guard) / sizeof(op->guard[0]));
+        op->guard[op->guard_depth] = op_copy(op, d->guard->names[op->guard_depth]);
+    }
+    op->guard_version = d->guard_version;
     op->committed = deleted;
     op->check_again = delete_if_allowed;
     delete_if_allowed(op);

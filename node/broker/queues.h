@@ -56,6 +56,11 @@ struct broker_queue_delete {
     bool wants_counts;  // Ask the queue for the result's `messages` first.
     bool is_operator;   // Also delete a queue that a connection owns, or whose node is down.
     uint64_t connection;
+    // Unless NULL, the deletion fails with RC_STALE if this record of the metadata store does not have
+    // `guard_version` at that moment. 0 stands for its absence. The path is copied, and has at most three
+    // names.
+    const struct meta_path *guard;
+    uint64_t guard_version;
 };
 // Deleting a queue that does not exist succeeds.
 void broker_queue_delete(struct broker *b, struct broker_vhost *v, struct broker_caller user,
