@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// `warrenctl backup`: the definitions, and then one queue after another.
+// `warrenctl backup`: the definitions, one queue after another, and what MQTT has stored in each vhost.
 #include "node/ctl/backup.h"
 #include "node/mgmt/json.h"
 
@@ -11,6 +11,7 @@ struct backup {
     struct target *target;
     struct backup_file file;
     struct backup_totals totals;
+    bool has_mqtt;     // The node knows the requests for it.
     uint64_t damaged;  // Messages that their queues could not read.
 };
 
@@ -99,6 +100,29 @@ static json_t *save_queue(struct backup *b, json_t *queue)
     }
 }
 
+// Returns an error answer, or NULL. A vhost that has been deleted meanwhile has nothing.
+static json_t *save_mqtt(struct backup *b, json_t *vhost)
+{
+    json_t *subject = json_pack("{s:O}", "vhost", json_object_get(vhost, "name")), *cursor = NULL,
+           *error = NULL;
+    do {
+        json_t *request = backup_request(b->target, "backup_mqtt", subject);
+        json_array_append_new(json_object_get(request, "args"), cursor);
+        json_t *answer = backup_ask(b->target, request);
+        const struct span batch = json_attachment(answer);
+        if (!backup_is_ok(answer) && !backup_is_not_found(answer)) {
+            error = backup_queue_error(failed, vhost, json_incref(answer));
+        } else if (batch.len > 0 && !backup_file_write(&b->file, BACKUP_MQTT, batch)) {
+            error = backup_file_error(&b->file, failed);
+        }
+        b->totals.mqtt_records += (uint64_t)json_integer_value(json_object_get(answer, "messages"));
+        cursor = error ? NULL : json_incref(json_object_get(answer, "cursor"));
+        json_decref(answer);
+    } while (cursor);
+    json_decref(subject);
+    return error;
+}
+
 // `left_out` comes from a node of version 0.2.
 static json_t *answer_saved(const struct backup *b, json_int_t left_out)
 {
@@ -133,6 +157,13 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
             return error;
         }
     }
+    json_t *vhosts = json_object_get(definitions, "vhosts");
+    for (size_t i = 0; b->has_mqtt && i < json_array_size(vhosts); i++) {
+        json_t *error = save_mqtt(b, json_array_get(vhosts, i));
+        if (error) {
+            return error;
+        }
+    }
     if (!backup_file_write(&b->file, BACKUP_END, span_str("")) || !backup_file_commit(&b->file)) {
         return backup_file_error(&b->file, failed);
     }
@@ -147,7 +178,9 @@ json_t *backup_run(struct target *t)
     }
     json_t *definitions = json_object_get(answer, "object"), *result = backup_select_vhost(t, definitions);
     if (!result) {
-        struct backup b = {.target = t, .totals.missing = json_array()};
+        struct backup b = {.target = t,
+                           .totals.missing = json_array(),
+                           .has_mqtt = json_object_get(answer, "format") != NULL};
         result = backup_file_create(&b.file, command_arg(t->command, 0))
                      ? save(&b, definitions, json_integer_value(json_object_get(answer, "left_out")))
                      : backup_file_error(&b.file, failed);

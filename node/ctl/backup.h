@@ -12,6 +12,7 @@ json_t *restore_run(struct target *t);
 
 struct backup_totals {
     uint64_t queues, messages;  // Queues and streams that have content.
+    uint64_t mqtt_records;      // Retained messages and sessions.
     json_t *missing;            // The queues whose content is not in the backup, each with its "error".
 };
 

@@ -151,13 +151,19 @@ bool backup_is_selected(const struct target *t, json_t *entry)
 json_t *backup_answer(const char *done, const struct backup_totals *totals, uint64_t bytes,
                       struct span warning)
 {
+    char mqtt[80] = "";
+    if (totals->mqtt_records > 0) {
+        snprintf(mqtt, sizeof(mqtt), ", and %llu retained messages and sessions of MQTT",
+                 (unsigned long long)totals->mqtt_records);
+    }
     return json_pack(
-        "{s:i, s:o, s:o*, s:{s:s, s:I, s:I, s:I, s:O*}}", "exit", EXIT_OK, "message",
-        json_sprintf("%s the definitions and %llu messages of %llu queues and streams (%.1f MB).", done,
-                     (unsigned long long)totals->messages, (unsigned long long)totals->queues,
+        "{s:i, s:o, s:o*, s:{s:s, s:I, s:I, s:I, s:o*, s:O*}}", "exit", EXIT_OK, "message",
+        json_sprintf("%s the definitions and %llu messages of %llu queues and streams%s (%.1f MB).", done,
+                     (unsigned long long)totals->messages, (unsigned long long)totals->queues, mqtt,
                      (double)bytes / 1e6),
         "warning", warning.len > 0 ? json_span(warning) : NULL, "object", "result", "ok", "queues",
         (json_int_t)totals->queues, "messages", (json_int_t)totals->messages, "bytes", (json_int_t)bytes,
+        "mqtt_records", totals->mqtt_records > 0 ? json_integer((json_int_t)totals->mqtt_records) : NULL,
         "missing", json_array_size(totals->missing) > 0 ? totals->missing : NULL);
 }
 

@@ -179,7 +179,7 @@ bool backup_file_read(struct backup_file *f, enum backup_record *kind)
         return false;
     }
     f->at.crc = sum(f->at.crc, &head, f->payload.ptr);
-    if (f->at.crc != head.crc || head.kind < BACKUP_DEFINITIONS || head.kind > BACKUP_MISSING) {
+    if (f->at.crc != head.crc || head.kind < BACKUP_DEFINITIONS || head.kind > BACKUP_MQTT) {
         return refuse(f, "damaged in the record", start);
     }
     *kind = (enum backup_record)head.kind;

@@ -13,6 +13,7 @@ enum backup_record {
     BACKUP_END = 5,
     BACKUP_IDS = 6,
     BACKUP_MISSING = 7,  // Names a queue or stream whose content could not be saved.
+    BACKUP_MQTT = 8,     // Retained messages or sessions of one vhost.
 };
 
 // A place between two records.

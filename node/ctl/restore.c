@@ -3,8 +3,10 @@
 // then reads the file again to load the messages. An object that fails is noted, and the others go on.
 //
 // Streams are loaded first, because a message that expires into one would take an offset that the backup
-// needs. Dead letters come last, so that they arrive behind what their targets held.
+// needs. Dead letters come last, so that they arrive behind what their targets held. Only MQTT's
+// sessions follow them, because those may publish their wills.
 #include "node/ctl/backup.h"
+#include "node/message/mqtt_record.h"
 #include "node/mgmt/definitions/definitions.h"
 #include <stdlib.h>
 
@@ -33,6 +35,7 @@ struct restore {
     struct backup_file file;
     json_t *definitions;
     struct buf contents;  // struct content.
+    struct buf mqtt;      // struct backup_mark: where the selected batches of MQTT's records begin.
     json_t *failures;     // For backup_list.
     struct restore_plan plan;
     struct backup_totals totals;
@@ -99,7 +102,31 @@ static bool note_batch(struct restore *r, enum backup_record kind)
     return backup_batch_check(buf_span(&r->file.payload), content, &c->counts);
 }
 
-static bool verify_record(struct restore *r, enum backup_record kind)
+// Gives an entry that names the vhost of the batch that was read last, or NULL if that is malformed.
+static json_t *read_mqtt_batch(const struct restore *r, struct mqtt_batch *batch)
+{
+    if (!mqtt_batch_read(buf_span(&r->file.payload), batch)) {
+        return NULL;
+    }
+    return json_pack("{s:s, s:o}", "section",
+                     batch->kind == MQTT_SESSIONS ? "sessions of MQTT" : "retained messages", "vhost",
+                     json_span(batch->vhost));
+}
+
+static bool note_mqtt(struct restore *r, struct backup_mark start)
+{
+    struct mqtt_batch batch;
+    json_t *entry = read_mqtt_batch(r, &batch);
+    const bool is_valid = entry != NULL;
+    if (is_valid && backup_is_selected(r->target, entry)) {
+        buf_bytes(&r->mqtt, &start, sizeof(start));
+        r->totals.mqtt_records += batch.count;
+    }
+    json_decref(entry);
+    return is_valid;
+}
+
+static bool verify_record(struct restore *r, enum backup_record kind, struct backup_mark start)
 {
     if ((kind == BACKUP_DEFINITIONS) != (r->definitions == NULL)) {
         return false;
@@ -111,6 +138,8 @@ static bool verify_record(struct restore *r, enum backup_record kind)
     case BACKUP_QUEUE:
     case BACKUP_MISSING:
         return note_queue(r, kind);
+    case BACKUP_MQTT:
+        return note_mqtt(r, start);
     case BACKUP_END:
         return true;
     default:
@@ -121,13 +150,13 @@ static bool verify_record(struct restore *r, enum backup_record kind)
 static bool verify(struct restore *r)
 {
     for (enum backup_record kind = BACKUP_DEFINITIONS; kind != BACKUP_END;) {
-        const uint64_t position = r->file.at.position;
+        const struct backup_mark start = r->file.at;
         if (!backup_file_read(&r->file, &kind)) {
             return false;
         }
-        if (!verify_record(r, kind)) {
+        if (!verify_record(r, kind, start)) {
             buf_printf(&r->file.error, "%s has a malformed record at byte %llu", r->file.path,
-                       (unsigned long long)position);
+                       (unsigned long long)start.position);
             return false;
         }
     }
@@ -364,6 +393,48 @@ static json_t *load_contents(struct restore *r)
     return error;
 }
 
+// Takes `entry`, which names the batch that was read last. Adds the records that exist already to `*kept`.
+static json_t *load_mqtt_batch(struct restore *r, json_t *entry, uint64_t *kept)
+{
+    json_t *request = backup_request(r->target, "restore_mqtt", entry), *error = NULL;
+    if (command_has_flag(r->target->command, "overwrite")) {
+        json_object_set_new(json_object_get(request, "options"), "overwrite", json_string("true"));
+    }
+    json_attach(request, buf_span(&r->file.payload));
+    json_t *answer = backup_ask(r->target, request);
+    r->totals.mqtt_records += (uint64_t)json_integer_value(json_object_get(answer, "written"));
+    *kept += (uint64_t)json_integer_value(json_object_get(answer, "kept"));
+    if (backup_is_about_queue(answer)) {
+        json_object_set(entry, "error", json_object_get(answer, "error"));
+        json_array_append(r->failures, entry);
+    } else if (!backup_is_ok(answer)) {
+        error = backup_queue_error(stopped, entry, json_incref(answer));
+    }
+    json_decref(answer);
+    json_decref(entry);
+    return error;
+}
+
+static json_t *load_mqtt(struct restore *r)
+{
+    json_t *error = NULL;
+    uint64_t kept = 0;
+    r->totals.mqtt_records = 0;
+    for (size_t at = 0; at < r->mqtt.len && !error; at += sizeof(r->file.at)) {
+        memcpy(&r->file.at, r->mqtt.ptr + at, sizeof(r->file.at));
+        enum backup_record kind;
+        struct mqtt_batch batch;
+        json_t *entry = backup_file_read(&r->file, &kind) ? read_mqtt_batch(r, &batch) : NULL;
+        error = entry ? load_mqtt_batch(r, entry, &kept) : backup_file_error(&r->file, stopped);
+    }
+    if (kept > 0) {
+        buf_printf(&r->warning,
+                   "%llu retained messages and sessions of MQTT exist already, and were left as they are\n",
+                   (unsigned long long)kept);
+    }
+    return error;
+}
+
 static json_t *answer_restored(const struct restore *r)
 {
     json_t *answer = backup_answer("Restored", &r->totals, r->file.size, buf_span(&r->warning));
@@ -399,6 +470,7 @@ static json_t *run(struct restore *r)
     }
     answer = restore_definitions(r);
     answer = answer ? answer : load_contents(r);
+    answer = answer ? answer : load_mqtt(r);
     answer = answer ? answer : import(r, r->links, r->failures);
     answer = answer ? answer : answer_restored(r);
     if (r->warning.len > 0) {  // Beside an error, it may say why a queue is missing.
@@ -424,6 +496,7 @@ json_t *restore_run(struct target *t)
         json_decref(all[i].queue);
     }
     buf_deinit(&r.contents);
+    buf_deinit(&r.mqtt);
     json_decref(r.definitions);
     json_decref(r.links);
     json_decref(r.failures);

@@ -190,7 +190,7 @@ bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_b
     if (message_find_original(m.header, m.body, MESSAGE_MQTT, &own_header, &payload) &&
         mqtt_message_read(own_header, payload, out)) {
         // The topic holds unless dead-lettering has given the message another key.
-        if (span_equal(mqtt_key_of(out->topic, MQTT_KEY_PLAIN, buffers->topic), m.routing_key)) {
+        if (mqtt_topic_has_key(out->topic, m.routing_key, buffers->topic)) {
             return true;
         }
     } else if (message_encoding_of(m.header) != MESSAGE_AMQP10 || !mqtt_amqp10_read(&m, buffers, out)) {
@@ -202,7 +202,7 @@ bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_b
         *out = (struct mqtt_message){
             .qos = p.delivery_mode == 2, .properties = buf_span(&buffers->properties), .payload = m.body};
     }
-    if (m.routing_key.len > sizeof(buffers->topic)) {
+    if (m.routing_key.len > MQTT_TOPIC_BYTES_MAX) {
         return false;
     }
     out->topic = mqtt_topic_of(m.routing_key, buffers->topic);

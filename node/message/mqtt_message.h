@@ -4,7 +4,7 @@
 #pragma once
 #include "node/message/message.h"
 
-enum { MESSAGE_MQTT = 2, MQTT_TOPIC_BYTES_MAX = UINT8_MAX };
+enum { MESSAGE_MQTT = 2, MQTT_TOPIC_BYTES_MAX = 4096 };
 
 // Names one message for ever: a random number of the connection that first took it, and a counter.
 struct mqtt_message_id {
@@ -33,7 +33,7 @@ struct mqtt_message_buffers {
     struct span exchange;  // That of MQTT. A reply address on it becomes a Response Topic.
     struct convert_buffers converted;
     struct buf properties;
-    uint8_t topic[MQTT_TOPIC_BYTES_MAX];
+    uint8_t topic[MQTT_TOPIC_BYTES_MAX + 2];  // See mqtt_sparkplug_escape.
 };
 // Reads a stored message of any encoding. Returns false if its routing key cannot be a topic name.
 MUST_USE bool mqtt_message_of(const struct convert_message *stored, struct mqtt_message_buffers *buffers,

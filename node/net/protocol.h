@@ -10,6 +10,7 @@
 #include "node/base/span.h"
 
 struct client_socket;
+struct config_cert_login;
 
 enum { CLIENT_HOST_BYTES = 64 };
 
@@ -96,6 +97,10 @@ struct protocol {
 // connection is destroyed when input() returns, and the guest's is given all input from the first byte.
 enum { CLIENT_FIRST_BYTES = 64 };
 bool client_socket_pass_on(struct client_socket *socket);
+
+// Gives that name from the client's verified certificate, or NULL if there is no such certificate or name.
+char *client_socket_certificate_name(const struct client_socket *socket,
+                                     const struct config_cert_login *which);
 
 // Has the kernel acknowledge the input now. Call it after a small request that gets no answer: a client that
 // uses Nagle's algorithm holds its next one back until the delayed acknowledgement comes, 40 ms later.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Reading names and dates from certificates.
 #include "node/base/mem.h"
+#include "node/net/client_socket.h"
 #include "node/net/proxy_header.h"
 #include "node/net/tls_internal.h"
 #include <ctype.h>
@@ -118,6 +119,13 @@ static char *login_name(X509 *certificate, const struct config_cert_login *login
     }
     return strcmp(login->from, "common_name") == 0 ? common_name(certificate)
                                                    : alternative_name(certificate, login);
+}
+
+char *client_socket_certificate_name(const struct client_socket *socket,
+                                     const struct config_cert_login *which)
+{
+    const bool is_verified = socket->tls && socket->tls->subject;
+    return is_verified ? login_name(SSL_get0_peer_certificate(tls_ssl_of(&socket->transport)), which) : NULL;
 }
 
 static void copy_in_lower_case(char *to, size_t size, const char *from, size_t len)

@@ -298,6 +298,11 @@ static void fill_output(struct websocket *w)
         w->protocol->output_taken(w->inner, taken);
     }
     if (w->socket->phase == SOCKET_ENDING && !w->protocol->has_output(w->inner)) {
+        const struct websocket_profile *profile = w->socket->endpoint->websocket;
+        if (w->status == WEBSOCKET_NORMAL && profile->has_broken_protocol &&
+            profile->has_broken_protocol(w->inner)) {
+            w->status = WEBSOCKET_PROTOCOL_ERROR;
+        }
         const uint8_t status[] = {(uint8_t)(w->status >> 8), (uint8_t)w->status};
         websocket_frame_put(&w->out, WEBSOCKET_CLOSE, span_of(status, sizeof(status)));
         w->has_close_frame = true;

@@ -19,6 +19,8 @@ struct websocket_profile {
     // With use_http_auth, this is called right after create(). The spans are borrowed, and have no `ptr` if
     // the request had no credentials.
     void (*take_http_login)(void *connection, struct span user, struct span password);
+    // Whether the protocol has closed because the client broke it, which gives the status 1002. May be NULL.
+    bool (*has_broken_protocol)(const void *connection);
 };
 
 // The socket pool puts this in the place of the protocol of an endpoint that has a profile.

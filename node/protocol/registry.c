@@ -38,7 +38,35 @@ const struct config_listeners *protocol_listeners(const struct node_config *c, u
     return !prefix ? NULL : prefix[0] == '\0' ? &c->amqp : &c->protocols[number].listeners;
 }
 
+static uint32_t later_versions(uint32_t number)
+{
+    uint32_t count = 0;
+    while (types[number]->version_labels && types[number]->version_labels[count + 1]) {
+        count++;
+    }
+    return count;
+}
+
+// The first version has the protocol's own number, and the others have the free ones behind the last
+// protocol.
+enum metrics_protocol protocol_version_metrics(enum metrics_protocol number, uint32_t version)
+{
+    uint32_t first_free = COUNT;
+    for (uint32_t i = 0; i < number; i++) {
+        first_free += later_versions(i);
+    }
+    assert(version <= later_versions(number) && first_free + version <= METRICS_HTTP);
+    return version == 0 ? number : first_free + version - 1;
+}
+
 const char *protocol_metrics_label(enum metrics_protocol number)
 {
-    return number == METRICS_HTTP ? "http" : (int)number < (int)COUNT ? types[number]->metrics_label : NULL;
+    for (uint32_t i = 0; i < COUNT; i++) {
+        for (uint32_t version = 0; version <= later_versions(i); version++) {
+            if (protocol_version_metrics(i, version) == number) {
+                return types[i]->version_labels ? types[i]->version_labels[version] : types[i]->metrics_label;
+            }
+        }
+    }
+    return number == METRICS_HTTP ? "http" : NULL;
 }

@@ -43,6 +43,8 @@ struct protocol_type {
     // Further names that check_protocol_listener accepts, separated by spaces. May be NULL.
     const char *aliases, *tls_aliases;
     const char *metrics_label;
+    // Unless NULL, the common metrics have these labels instead, up to a NULL. See protocol_version_metrics.
+    const char *const *version_labels;
     struct config_protocol config;
     bool is_default_port_optional;  // The node starts even if another program has the default port.
     bool reaches_only_streams;      // Its metrics have no rows for the other queue types.
@@ -77,3 +79,5 @@ uint32_t protocol_number(const char *name);  // There must be a protocol of that
 const struct config_listeners *protocol_listeners(const struct node_config *c, uint32_t number);
 // Returns NULL if nothing counts under that number.
 const char *protocol_metrics_label(enum metrics_protocol number);
+// The number under which a protocol counts for the entry `version` of its version_labels.
+enum metrics_protocol protocol_version_metrics(enum metrics_protocol number, uint32_t version);

@@ -100,3 +100,60 @@ struct span mqtt_filter_of(struct span escaped_key, uint8_t *to)
 {
     return translate(escaped_key, ".*/", "/+.", to);
 }
+
+// ---- Sparkplug and long topics ----
+
+static size_t skip_digits(struct span text, size_t at)
+{
+    while (at < text.len && text.ptr[at] >= '0' && text.ptr[at] <= '9') {
+        at++;
+    }
+    return at;
+}
+
+// Replaces `from` in a first level that is "spAv" or "spBv", digits, `from` and digits.
+static struct span replace_in_version(struct span text, const char *from, const char *by, uint8_t *to)
+{
+    if (!span_starts_with(text, "spAv") && !span_starts_with(text, "spBv")) {
+        return text;
+    }
+    const size_t major = strlen("spBv"), at = skip_digits(text, major), minor = at + strlen(from);
+    if (at == major || !span_starts_with(span_of(text.ptr + at, text.len - at), from)) {
+        return text;
+    }
+    const size_t end = skip_digits(text, minor), by_len = strlen(by);
+    if (end == minor || end == text.len || text.ptr[end] != '/') {
+        return text;
+    }
+    memmove(to + at + by_len, text.ptr + minor, text.len - minor);
+    memmove(to, text.ptr, at);
+    memmove(to + at, by, by_len);
+    return span_of(to, at + by_len + text.len - minor);
+}
+
+struct span mqtt_sparkplug_escape(struct span topic_or_filter, uint8_t *to)
+{
+    return replace_in_version(topic_or_filter, ".", "___", to);
+}
+
+struct span mqtt_sparkplug_unescape(struct span topic_or_filter, uint8_t *to)
+{
+    return replace_in_version(topic_or_filter, "___", ".", to);
+}
+
+struct span mqtt_key_cut(struct span routing_key)
+{
+    size_t len = routing_key.len < MQTT_KEY_BYTES_MAX ? routing_key.len : MQTT_KEY_BYTES_MAX;
+    while (len > 0 && len < routing_key.len && (routing_key.ptr[len] & 0xC0) == 0x80) {
+        len--;  // Do not cut a UTF-8 sequence.
+    }
+    return span_of(routing_key.ptr, len);
+}
+
+bool mqtt_topic_has_key(struct span topic, struct span routing_key, uint8_t *scratch)
+{
+    return span_equal(mqtt_key_cut(mqtt_key_of(topic, MQTT_KEY_PLAIN, scratch)), routing_key) ||
+           span_equal(
+               mqtt_key_cut(mqtt_key_of(mqtt_sparkplug_escape(topic, scratch), MQTT_KEY_PLAIN, scratch)),
+               routing_key);
+}

@@ -25,3 +25,15 @@ enum mqtt_key_form {
 struct span mqtt_key_of(struct span topic_or_filter, enum mqtt_key_form form, uint8_t *to);
 struct span mqtt_topic_of(struct span routing_key, uint8_t *to);
 struct span mqtt_filter_of(struct span escaped_key, uint8_t *to);
+
+// With `mqtt.sparkplug`, the dot in a first level such as "spBv1.0" is three underscores in a key. Both
+// return any other topic or filter as it is. `to` may be the text's own memory, and needs room for two more
+// bytes.
+struct span mqtt_sparkplug_escape(struct span topic_or_filter, uint8_t *to);
+struct span mqtt_sparkplug_unescape(struct span topic_or_filter, uint8_t *to);
+
+// AMQP 0-9-1 cannot carry a longer key, so a message keeps only so much of its own.
+enum { MQTT_KEY_BYTES_MAX = UINT8_MAX };
+struct span mqtt_key_cut(struct span routing_key);
+// Whether a message with this topic was published with this key. `scratch` is as `to` above.
+bool mqtt_topic_has_key(struct span topic, struct span routing_key, uint8_t *scratch);

@@ -3,6 +3,8 @@ import json
 import queue
 import socket
 import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import paho.mqtt.client as paho
 import pika
@@ -136,6 +138,23 @@ def test_filters_match_as_the_specification_says(connect, qos):
     assert {f: [m.topic for m in s.receive_until(b"end")] for f, s in subscribers.items()} == expected
     for s in subscribers.values():
         s.disconnect()
+
+
+@pytest.mark.parametrize(("qos", "session"), [(0, {}), (1, {}), (0, LASTING), (2, LASTING)])
+def test_long_topics_and_filters_work(cluster, connect, qos, session):
+    front = f"{'é' * 150}/{qos}.{len(session)}"
+    topics = [f"{front}/a/x", f"long/{'b' * 4000}/x"]
+    with connect("n2", **session) as s, connect("n1") as p, cluster.connect("n1") as amqp:
+        channel = amqp.channel()
+        name = channel.queue_declare("", exclusive=True).method.queue
+        channel.queue_bind(name, "amq.topic", "#.a.x")
+        assert [s.subscribe(f, qos) for f in (f"{front}/a/+", f"{front}/b", "long/+/x")] == [qos] * 3
+        s.unsubscribe(f"{front}/b")
+        for topic in (f"{front}/b", *topics):
+            p.publish(topic)
+        assert [s.receive().topic for _ in topics] == topics
+        assert channel.basic_get(name)[0].routing_key == "é" * 127
+        s.disconnect(session_expiry=0)
 
 
 def test_a_qos_0_subscriber_has_no_queue_and_is_listed(cluster, connect):
@@ -390,13 +409,18 @@ def test_a_subscriber_that_does_not_read_loses_messages_and_delays_nobody(cluste
         wait_until(drops, step_s=0.2)
 
 
+def test_a_wrong_login_is_refused_after_three_seconds(connect):
+    def refusal(login):
+        began = time.monotonic()
+        return connect("n1", **login).connack.reason, time.monotonic() - began >= 2.9
+
+    logins = [{"password": "wrong", "version": v} for v in (3, 4, 5)]
+    logins += [{"password": None}, {"user": "nowhere:guest"}]
+    with ThreadPoolExecutor(len(logins)) as pool:
+        assert list(pool.map(refusal, logins)) == [(reason, True) for reason in (4, 4, 0x86, 0x86, 0x86)]
+
+
 def test_connect_is_refused_with_the_right_code(connect):
-    assert [connect("n1", password="wrong", version=v).connack.reason for v in (3, 4, 5)] == [4, 4, 0x86]
-    assert (
-        connect("n1", password=None).connack.reason
-        == connect("n1", user="nowhere:guest").connack.reason
-        == 0x86
-    )
     assert connect("n1", version=4, clean=False).connack.reason == 2
     assert connect("n1", version=6).connack.reason == 1
     assert connect("n1", auth_method="SCRAM").connack.reason == 0x8C
@@ -423,7 +447,8 @@ def test_connect_is_refused_with_the_right_code(connect):
         (packet(3, text("a") + b"\0\0\0", 2), 0x82),
         (packet(3, text(b"\xff") + b"\0"), 0x81),
         (packet(3, text("a/+") + b"\0"), 0x90),
-        (packet(3, text("a" * 256) + b"\0"), 0x90),
+        (packet(3, text("b" * 4097) + b"\0"), 0x90),
+        (packet(3, text("c/" * 256) + b"\0"), 0x90),
         (packet(3, text("") + b"\0"), 0x82),
         (packet(3, text("a") + b"\3\x23\0\x11"), 0x94),
         (packet(8, b"\0\1\0", 2), 0x82),
@@ -475,7 +500,7 @@ def test_vhosts_are_separate_and_take_their_records_with_them(cluster, connect):
         here.publish("apart", b"here")
         assert here.receive().payload == b"here"
         api.expect(204, "DELETE", "vhosts/other")
-        there.end()
+        assert there.end() == 0x98
     api.put("vhosts/other")
     wait_until(lambda: connect("n1", user="other:guest").connack.reason == 0)
     with connect("n1", "twin", user="other:guest", **LASTING) as there:
@@ -483,16 +508,6 @@ def test_vhosts_are_separate_and_take_their_records_with_them(cluster, connect):
         there.subscribe("apart")
         there.publish("apart", b"new")
         assert there.receive().payload == b"new"
-
-
-def test_a_queue_from_a_backup_becomes_a_session(cluster, connect):
-    with cluster.connect("n1") as amqp, connect("n1") as p:
-        channel = amqp.channel()
-        channel.queue_declare("mqtt-subscription-restoredqos1", durable=True)
-        channel.queue_bind("mqtt-subscription-restoredqos1", "amq.topic", "restored.*")
-        p.publish("restored/a", b"x")
-    with connect("n2", "restored", version=4, clean=False) as c:
-        assert c.connack.present and c.receive().topic == "restored/a"
 
 
 def test_a_message_finds_a_binding_that_another_worker_has_just_made(cluster, connect):
@@ -506,8 +521,9 @@ def test_a_message_finds_a_binding_that_another_worker_has_just_made(cluster, co
         wait_until(lambda: channel.queue_declare("just-bound", passive=True).method.message_count == 20)
 
 
-def test_an_alarm_holds_publishes(cluster, connect):
-    with connect("n1", "alarmed") as p:
+def test_an_alarm_holds_publishes_and_wills(cluster, connect):
+    with connect("n1", "alarmed") as p, connect("n1") as s:
+        s.subscribe("alarmed/will")
         cluster.ctl("n1", "set_vm_memory_high_watermark", "absolute", "1")
         try:
             wait_until(lambda: Api(cluster).request("GET", "health/checks/alarms").status == 503)
@@ -518,9 +534,15 @@ def test_an_alarm_holds_publishes(cluster, connect):
 
             wait_until(is_blocked)
             p.send_message("alarmed", qos=1)
+            for session in ({}, LASTING):
+                connect("n1", will={"topic": "alarmed/will", "payload": "late"}, **session).disconnect(4)
+            time.sleep(0.5)
+            s.ping()
+            assert not s.early
         finally:
             cluster.ctl("n1", "set_vm_memory_high_watermark", "0.6")
         p.expect(PUBACK)
+        assert s.receive().payload == s.receive().payload == b"late"
 
 
 def test_amqp_1_0_clients_exchange_messages_with_mqtt_clients(cluster, connect):

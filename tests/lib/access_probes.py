@@ -230,4 +230,4 @@ class Http(Probe):
         )
 
 
-PROBES = (Amqp091, Stream, Stomp, Http)
+PROBES = (Amqp091, Mqtt, Stream, Stomp, Http)

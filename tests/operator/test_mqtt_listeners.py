@@ -31,6 +31,8 @@ mqtt.listeners.ssl.1 = 127.0.0.1:{tls_port}
 mqtt.listeners.tcp.1 = 127.0.0.1:{mapped_port}
 mqtt.proxy_protocol = true
 mqtt.ssl_cert_login = true
+mqtt.ssl_cert_client_id_from = subject_alternative_name
+mqtt.ssl_cert_login_san_index = 1
 mqtt.allow_anonymous = false
 mqtt.disconnect_on_unauthorized = false
 mqtt.max_packet_size_unauthenticated = 200
@@ -48,9 +50,11 @@ mqtt.session_store.max_size_bytes = 1
         api.put("permissions/%2F/sensor", {"configure": ".*", "write": "^$", "read": ".*"})
         api.put("global-parameters/mqtt_port_to_vhost_mapping", {"value": {str(mapped_port): "mapped"}})
         nameless = {"user": None, "password": None}
-        with accepted(
-            tls_port, "a", tls=ca.client_context(ca.issue("sensor")), **nameless, **via_proxy(tls_port)
-        ) as sensor, accepted(mapped_port, "b", **via_proxy(mapped_port)):
+        certified = {"tls": ca.client_context(ca.issue("sensor", hosts=("z", "a"))), **via_proxy(tls_port)}
+        with accepted(tls_port, "a", **nameless, **certified) as sensor, accepted(
+            mapped_port, "b", **via_proxy(mapped_port)
+        ):
+            assert [Mqtt(tls_port, name, **certified).connack.reason for name in ("z", "")] == [0x85, 0x85]
             assert sensor.publish("x") == sensor.subscribe("x") == 0x87
             sensor.ping()
             columns = ("client_id", "user", "vhost", "peer_host", "ssl")

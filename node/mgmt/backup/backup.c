@@ -233,8 +233,8 @@ static void backup_read(struct mgmt_request *r)
 
 static void on_exported(void *ctx, json_t *document, size_t left_out)
 {
-    mgmt_answer(ctx, json_pack("{s:i, s:o, s:I}", "exit", EXIT_OK, "object", document, "left_out",
-                               (json_int_t)left_out));
+    mgmt_answer(ctx, json_pack("{s:i, s:o, s:I, s:i}", "exit", EXIT_OK, "object", document, "left_out",
+                               (json_int_t)left_out, "format", BACKUP_VERSION));
 }
 
 // Unlike export_definitions it passes a read barrier, so no queue that has confirmed a message is missing.

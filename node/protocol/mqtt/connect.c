@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // CONNECT and DISCONNECT. A CONNECT logs in, opens the vhost, claims the client id in the whole cluster,
 // passes a read barrier, begins the session (session_state.c), and is then accepted.
+#include "node/base/log.h"
 #include "node/broker/parameters.h"
 #include "node/protocol/mqtt/client.h"
 #include <inttypes.h>
 #include <stdio.h>
+
+enum { REFUSAL_DELAY_MS = 3000 };  // It slows the guessing of passwords.
 
 static struct span mapped_vhost(struct mqtt_client *c, const char *parameter, const char *key)
 {
@@ -43,7 +46,7 @@ static enum login_result log_in(struct mqtt_client *c)
     const bool is_certified = is_nameless && settings->uses_certificate && tls && tls->login_name;
     struct span user = p->user;
     choose_vhost(c, is_certified, &user);
-    session_introduce(&c->session, buf_span(&c->request->vhost), p->client_id);
+    session_introduce(&c->session, buf_span(&c->request->vhost), span_str(c->id));
     if (is_certified) {
         return session_login_certificate(&c->session);
     }
@@ -82,9 +85,23 @@ static bool keep_will(struct mqtt_client *c)
                                          .publisher = c->publisher_number,
                                          .id = {c->nonce, ++c->serial},
                                          .topic = will->topic,
-                                         .properties = will->properties,
+                                         .properties = mqtt_annotate(c->service, will->properties, c->id),
                                          .payload = will->payload});
     return true;
+}
+
+// The connection stays blocked until then.
+static void refuse_login_later(struct mqtt_client *c)
+{
+    mqtt_block(c, mqtt_refuse_login);
+    c->is_refused = true;
+    c->deadline_ns = mqtt_now_ns(c->service) + (uint64_t)REFUSAL_DELAY_MS * MQTT_NS_PER_MS;
+    client_socket_want_flush(c->socket);
+}
+
+void mqtt_refuse_login(struct mqtt_client *c)
+{
+    mqtt_close(c, MQTT_BAD_LOGIN, "the login was refused, or the vhost does not exist");
 }
 
 // An unknown vhost is answered like a wrong password, so that vhosts cannot be discovered.
@@ -97,18 +114,17 @@ static enum mqtt_reason why_not_opened(struct mqtt_client *c)
                                                     : MQTT_NOT_AUTHORIZED;
 }
 
-static void after_login(struct mqtt_client *c)
+static void after_opening(struct mqtt_client *c)
 {
     struct mqtt_service *s = c->service;
-    struct session_error error;
-    if (!session_open(&c->session, buf_span(&c->request->vhost), &error)) {
-        mqtt_close(c, why_not_opened(c), error.text);
+    if (c->request->packet.connect.has_will && !keep_will(c)) {
+        if (!mqtt_must_wait(c, after_opening)) {
+            mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may not publish the will");
+        }
         return;
     }
-    c->key = mqtt_key_for(c->session.vhost_name, span_str(c->id));
-    c->publisher_number = mqtt_key_number(&c->key);
-    if (c->request->packet.connect.has_will && !keep_will(c)) {
-        mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may not publish the will");
+    if (!mqtt_keep(c, 2 * strlen(c->id) + c->will.cap)) {
+        mqtt_close(c, MQTT_QUOTA_EXCEEDED, "there is no memory for so large a will or client id");
         return;
     }
     c->same_key = map_get_bytes(&s->clients, mqtt_key_span(&c->key));
@@ -118,19 +134,37 @@ static void after_login(struct mqtt_client *c)
     mqtt_peers_claim(c);
 }
 
+static void after_login(struct mqtt_client *c)
+{
+    struct session_error error;
+    if (session_open(&c->session, buf_span(&c->request->vhost), &error)) {
+        c->key = mqtt_key_for(c->session.vhost_name, span_str(c->id));
+        c->publisher_number = mqtt_key_number(&c->key);
+        after_opening(c);
+    } else if (!mqtt_must_wait(c, after_login)) {
+        const enum mqtt_reason reason = why_not_opened(c);
+        if (reason == MQTT_BAD_LOGIN) {
+            log_warning("connection %s: %s", c->session.name, error.text);
+            refuse_login_later(c);
+        } else {
+            mqtt_close(c, reason, error.text);
+        }
+    }
+}
+
 void mqtt_login_done(struct session *session, enum login_result result)
 {
     struct mqtt_client *c = container_of(session, struct mqtt_client, session);
     if (result == LOGIN_PENDING || c->is_closed) {
         return;
     }
-    metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
+    metrics_client(c->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     if (result == LOGIN_OK) {
-        c->step_needs = 0;
-        mqtt_schedule(c);
+        mqtt_unblock(c);
+    } else if (result == LOGIN_REFUSED_REMOTE) {
+        mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may connect only over loopback");
     } else {
-        mqtt_close(c, result == LOGIN_REFUSED_REMOTE ? MQTT_NOT_AUTHORIZED : MQTT_BAD_LOGIN,
-                   "the login was refused");
+        refuse_login_later(c);
     }
 }
 
@@ -162,25 +196,36 @@ static void read_settings(struct mqtt_client *c)
     c->id = mem_strndup(id.ptr, id.len);
 }
 
+// As in RabbitMQ, a client without a certificate, or whose certificate lacks the name, may have any id.
+static bool id_fits_certificate(const struct mqtt_client *c, struct span id)
+{
+    const struct config_cert_login *where = &c->service->settings.id_in_certificate;
+    char *name = where->from ? client_socket_certificate_name(c->socket, where) : NULL;
+    const bool fits = !name || span_equal(id, span_str(name));
+    free(name);
+    return fits;
+}
+
 void mqtt_connect(struct mqtt_client *c)
 {
     const struct mqtt_packet *p = &c->request->packet;
     struct mqtt_property method;
     c->session.protocol = mqtt_session_protocol(c->version, c->session.peer.is_websocket);
+    c->metrics = c->service->metrics[c->version - MQTT_31];
     if (!session_service_has_level(c->service->sessions, CLUSTER_LEVEL_FOURTH)) {
         mqtt_close(c, MQTT_UNAVAILABLE, "MQTT needs every node of the cluster to run 0.3.0 or later");
     } else if (mqtt_properties_find(p->properties, MQTT_AUTH_METHOD, &method)) {
         mqtt_close(c, MQTT_BAD_AUTH_METHOD, "enhanced authentication is not supported");
     } else if (p->connect.client_id.len == 0 && c->version != MQTT_5 && !p->connect.is_clean) {
         mqtt_close(c, MQTT_BAD_CLIENT_ID, "a lasting session needs a client id");
+    } else if (!id_fits_certificate(c, p->connect.client_id)) {
+        mqtt_close(c, MQTT_BAD_CLIENT_ID, "the client id is not the one in the client's certificate");
     } else if (p->connect.has_will &&
-               (!mqtt_topic_is_valid(p->publish.topic) || p->publish.topic.len > MQTT_TOPIC_BYTES_MAX)) {
-        mqtt_close(c, MQTT_BAD_TOPIC, "the will's topic is not valid, or is longer than 255 bytes");
+               (!mqtt_topic_is_valid(p->publish.topic) || !mqtt_topic_fits(p->publish.topic))) {
+        mqtt_close(c, MQTT_BAD_TOPIC, "the will's topic is not valid, or is too long");
     } else {
         read_settings(c);
-        // The end of a session cancels its login without a callback, so this must not use mqtt_wait.
-        c->step = after_login;
-        c->step_needs = UINT64_MAX;
+        mqtt_block(c, after_login);  // The end of a session cancels its login without a callback.
         mqtt_login_done(&c->session, log_in(c));
     }
 }
@@ -221,6 +266,9 @@ void mqtt_disconnect(struct mqtt_client *c, const struct mqtt_packet *p)
 
 void mqtt_lose_session(struct mqtt_client *c)
 {
+    if (!session_vhost(&c->session)) {
+        mqtt_close(c, MQTT_ADMINISTRATIVE, "the vhost is deleted");
+    }
     c->service->counters[MQTT_COUNT_TAKEOVERS] += !c->is_closed;
     mqtt_close(c, MQTT_TAKEN_OVER, "another connection has its client id");
 }

@@ -10,6 +10,7 @@ enum {
     CONTROL_BYTES_MAX = 1 << 20,    // Of any packet but PUBLISH.
     PACKETS_PER_TURN = 2048,        // Then other connections get their turn.
     STEPS_PER_TURN = 128,
+    KEPT_BYTES_FREE = 4 << 10,  // A client may keep so much however short memory is.
     CHECK_MS = 250,
     STALL_MS = 30000,  // Without progress, for a client that holds what others need.
 };
@@ -35,10 +36,33 @@ void mqtt_resume(struct mqtt_client *c, enum rc rc)
     mqtt_schedule(c);
 }
 
+void mqtt_block(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    c->step = step;
+    c->step_needs = UINT64_MAX;
+}
+
+void mqtt_unblock(struct mqtt_client *c)
+{
+    if (c->step_needs == UINT64_MAX) {
+        c->step_needs = 0;
+        mqtt_schedule(c);
+    }
+}
+
+bool mqtt_must_wait(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    const bool must_wait = session_must_wait(&c->session);
+    if (must_wait) {
+        mqtt_block(c, step);
+    }
+    return must_wait;
+}
+
 void mqtt_broker_done(void *ctx, const struct broker_result *r)
 {
     struct mqtt_client *c = ctx;
-    if (r->rc != RC_OK) {
+    if (r->rc != RC_OK && r->rc != RC_STALE) {
         log_warning("connection %s: %s", c->session.name, r->text);
     }
     c->code = r->code;
@@ -62,6 +86,15 @@ void mqtt_request_free(struct mqtt_client *c)
         free(r);
         c->request = NULL;
     }
+}
+
+// What is above the target stays free for subscriptions.
+bool mqtt_keep(struct mqtt_client *c, uint64_t bytes)
+{
+    struct budget *b = c->service->shared->budget;
+    budget_set(b, BUDGET_ROUTES, &c->kept_charged, c->kept_charged + bytes);
+    return c->kept_charged <= KEPT_BYTES_FREE ||
+           b->accounts[BUDGET_ROUTES].used <= b->accounts[BUDGET_ROUTES].target;
 }
 
 // ---- output ----
@@ -126,6 +159,9 @@ static void output_taken(void *connection, size_t bytes)
 {
     struct mqtt_client *c = connection;
     session_count_bytes(&c->session, HISTORY_SENT, bytes);
+    if (c->waiting_direct > 0) {
+        c->waiting_direct -= c->waiting_direct * bytes / (c->out.len - c->out_pos);
+    }
     c->out_pos += bytes;
     c->moved_at_ns = c->check_at_ns != UINT64_MAX ? mqtt_now_ns(c->service) : 0;
     c->reply_bytes -= bytes < c->reply_bytes ? bytes : c->reply_bytes;
@@ -159,6 +195,8 @@ void mqtt_close(struct mqtt_client *c, enum mqtt_reason reason, const char *why)
         log_warning("connection %s: closing the MQTT connection (0x%02X): %s", c->session.name, reason, why);
         // Before 5.0, a malformed CONNECT gets no answer (MQTT 3.1.1 §3.1.4).
         const bool is_malformed = reason == MQTT_MALFORMED || reason == MQTT_PROTOCOL_ERROR;
+        c->has_broken_protocol = is_malformed || reason == MQTT_BAD_TOPIC || reason == MQTT_BAD_ALIAS ||
+                                 reason == MQTT_TOO_LARGE || reason == MQTT_RECEIVE_MAX_EXCEEDED;
         if (c->is_open) {
             mqtt_put_disconnect(&c->out, c->version, reason);
         } else if (c->version == MQTT_5 || reason == MQTT_BAD_VERSION || (c->version != 0 && !is_malformed)) {
@@ -211,6 +249,7 @@ static void client_free(struct mqtt_client *c)
     map_deinit(&c->own_aliases);
     session_deinit(&c->session);
     list_remove(&c->due_link);
+    budget_release(c->service->shared->budget, BUDGET_ROUTES, c->kept_charged);
     buf_deinit(&c->will);
     free(c->id);
     free(c);
@@ -417,7 +456,7 @@ void mqtt_clients_turn(struct mqtt_service *s)
 static bool hangup(void *connection, enum hangup how)
 {
     struct mqtt_client *c = connection;
-    if (c->is_closed || (how != HANGUP_UNREAD && !c->step && !c->is_held)) {
+    if (c->is_closed || c->is_refused || (how != HANGUP_UNREAD && !c->step && !c->is_held)) {
         return false;
     }
     if (!c->has_hung_up) {
@@ -470,7 +509,9 @@ static void tick(void *connection)
     if (now < c->deadline_ns) {
         return;
     }
-    if (!c->is_open) {
+    if (c->is_refused) {
+        mqtt_refuse_login(c);
+    } else if (!c->is_open) {
         mqtt_close(c, MQTT_UNAVAILABLE, "the connection was not established within mqtt.login_timeout");
     } else if (c->is_held && !c->has_hung_up && c->reply_bytes <= REPLY_BYTES_MAX) {
         renew_deadline(c);  // It is the broker that does not read.
@@ -495,6 +536,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     map_init_u64(&c->sources);
     map_init_bytes(&c->own_aliases);
     map_init_u64(&c->flights_by_id);
+    map_init_u64(&c->inherited);
     session_init(&c->session, s->sessions, mqtt_session_protocol(0, peer->is_websocket), peer);
     return c;
 }

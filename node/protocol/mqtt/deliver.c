@@ -1,33 +1,40 @@
 // SPDX-License-Identifier: Apache-2.0
 // Messages for the client: from its queues, from direct subscriptions and from the retained ones.
 //
-// A session has one queue for all its own subscriptions. Which of them a message matches is decided when it
-// is delivered, so overlapping subscriptions give one delivery at the highest of their QoS.
+// Which subscriptions a message matches is decided when it is delivered. Overlapping subscriptions give one
+// delivery at the highest of their QoS, so a copy in the queue for QoS 0 is dropped if the other queue has
+// one.
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
 #include "node/protocol/mqtt/trace.h"
 
-enum { RETAINED_PER_TURN = 512 };
+enum { RETAINED_PER_TURN = 512, NOT_FOUND = 404 };
+enum { QOS0_PREFETCH = 256 };  // Such a message is acknowledged as soon as it is in the output.
 enum { ALIAS_BYTES_MAX = 5 };  // The property, and one more byte for each of two lengths.
 
 // What the matching subscriptions ask for. Their ids are in mqtt_service.subscription_ids.
 struct wish {
     bool is_matched, is_queued, keeps_retain;
     uint8_t qos;
+    // By the QoS of a session's queue: one of them is bound to it, or once was.
+    bool is_bound[MQTT_SESSION_QUEUES], was_bound[MQTT_SESSION_QUEUES];
 };
 
 static void add_wish(struct wish *w, const struct mqtt_subscription *sub, const struct mqtt_message *m)
 {
-    if ((sub->options & MQTT_OPTION_NO_LOCAL) && m->publisher == sub->client->publisher_number) {
+    if ((sub->terms.options & MQTT_OPTION_NO_LOCAL) && m->publisher == sub->client->publisher_number) {
         return;
     }
-    const uint8_t qos = sub->options & MQTT_OPTION_QOS;
+    const uint8_t qos = sub->terms.options & MQTT_OPTION_QOS;
     w->is_matched = true;
     w->is_queued |= !sub->node;
-    w->keeps_retain |= (sub->options & MQTT_OPTION_RETAIN_AS_PUBLISHED) != 0;
+    w->is_bound[mqtt_queue_qos(&sub->terms)] |= !sub->node;
+    w->was_bound[!mqtt_queue_qos(&sub->terms)] |= (sub->terms.flags & MQTT_HAS_MOVED) != 0;
+    w->keeps_retain |= (sub->terms.options & MQTT_OPTION_RETAIN_AS_PUBLISHED) != 0;
     w->qos = qos > w->qos ? qos : w->qos;
-    if (sub->id != 0) {
-        mqtt_properties_put_number(&sub->client->service->subscription_ids, MQTT_SUBSCRIPTION_ID, sub->id);
+    if (sub->terms.id != 0) {
+        mqtt_properties_put_number(&sub->client->service->subscription_ids, MQTT_SUBSCRIPTION_ID,
+                                   sub->terms.id);
     }
 }
 
@@ -37,13 +44,20 @@ static struct wish no_wish(struct mqtt_client *c)
     return (struct wish){0};
 }
 
+static bool matches(const struct mqtt_terms *t, struct span topic)
+{
+    uint8_t undotted[MQTT_TOPIC_BYTES_MAX];
+    return mqtt_filter_matches(t->filter, topic) ||
+           ((t->flags & MQTT_MATCHES_KEY) && mqtt_filter_matches(t->filter, mqtt_topic_of(topic, undotted)));
+}
+
 static struct wish own_wish(struct mqtt_client *c, const struct mqtt_message *m)
 {
     struct wish w = no_wish(c);
     list_each(item, &c->subscriptions)
     {
         const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        if (!sub->source && mqtt_filter_matches(sub->filter, m->topic)) {
+        if (!sub->source && matches(&sub->terms, m->topic)) {
             add_wish(&w, sub, m);
         }
     }
@@ -68,11 +82,12 @@ static struct span properties_for(struct mqtt_service *s, const struct mqtt_mess
     return buf_span(&s->properties);
 }
 
-// The first topics keep their aliases for the whole connection.
+// The first short topics keep their aliases for the whole connection.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p)
 {
     uintptr_t alias = c->own_aliases_max > 0 ? (uintptr_t)map_get_bytes(&c->own_aliases, p->topic) : 0;
-    if ((alias == 0 && map_count(&c->own_aliases) == c->own_aliases_max) ||
+    if ((alias == 0 &&
+         (map_count(&c->own_aliases) == c->own_aliases_max || p->topic.len > MQTT_KEY_BYTES_MAX)) ||
         mqtt_publish_size(c->version, p) + ALIAS_BYTES_MAX > c->packet_bytes_max) {
         mqtt_put_publish(&c->out, c->version, p);
         return;
@@ -122,6 +137,18 @@ static bool lacks_memory_for(const struct mqtt_client *c, uint64_t bytes)
     return bytes >= BUDGET_WINDOW_MIN && budget_is_spent(c->service->shared->budget, BUDGET_OUTPUT);
 }
 
+// mqtt.mailbox_soft_limit counts messages, but only once the socket has had its turn to take them.
+static bool is_too_slow(struct mqtt_client *c)
+{
+    const struct mqtt_service *s = c->service;
+    if (s->settings.waiting_direct_max == 0) {
+        return mqtt_output_is_full(c);
+    }
+    c->waiting_since_turn = c->waiting_direct == 0 ? s->turns : c->waiting_since_turn;
+    return (c->waiting_direct >= s->settings.waiting_direct_max && c->waiting_since_turn != s->turns) ||
+           c->out.len - c->out_pos >= budget_window(s->shared->budget, BUDGET_OUTPUT, UINT64_MAX);
+}
+
 // A message that also matches a subscription with a queue comes that way.
 void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
 {
@@ -129,7 +156,7 @@ void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
     if (c->is_closed || !w.is_matched || w.is_queued) {
         return;
     }
-    if (mqtt_output_is_full(c) || lacks_memory_for(c, m->properties.len + m->payload.len)) {
+    if (is_too_slow(c) || lacks_memory_for(c, m->properties.len + m->payload.len)) {
         c->service->counters[MQTT_COUNT_DROPPED]++;
     } else {
         c->service->counters[MQTT_COUNT_DIRECT]++;
@@ -138,6 +165,7 @@ void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
             mqtt_trace_direct(c, m);
         }
         send_message(c, m, &w, &(struct mqtt_origin){0});
+        c->waiting_direct += c->service->settings.waiting_direct_max > 0 && c->out.len > 0;
     }
 }
 
@@ -163,7 +191,7 @@ static uint64_t fingerprint_of(const struct mqtt_source *source, const struct mq
 {
     const uint64_t content = m->id.connection != 0 ? hash_u64(m->id.connection) + m->id.serial
                                                    : hash_u64(hash_bytes(m->topic)) + hash_bytes(m->payload);
-    return hash_u64(hash_u64(source->consumer.group) ^ content) | 1;
+    return hash_u64(hash_bytes(source->consumer.queue_name) ^ content) | 1;
 }
 
 static struct wish wish_for(const struct mqtt_source *source, const struct queue_message *stored,
@@ -172,16 +200,18 @@ static struct wish wish_for(const struct mqtt_source *source, const struct queue
     struct mqtt_client *c = source->client;
     if (source->shared) {
         struct wish w = no_wish(c);
-        if (mqtt_filter_matches(mqtt_filter_unshared(source->shared->filter), m->topic)) {
+        if (mqtt_filter_matches(mqtt_filter_unshared(source->shared->terms.filter), m->topic)) {
             add_wish(&w, source->shared, m);
         }
         return w;
     }
-    const struct wish w = own_wish(c, m);
+    struct wish w = own_wish(c, m);
+    const uint8_t qos = source == c->own[1];
     if (!w.is_matched && !span_equal(stored->exchange, span_str(c->service->settings.exchange))) {
-        return (struct wish){
-            .is_matched = true, .is_queued = true, .qos = 1};  // It was sent to the queue itself.
+        return (struct wish){.is_queued = true, .qos = qos};  // It was sent to the queue itself.
     }
+    w.is_queued = w.was_bound[qos] || (w.is_bound[qos] && (qos == 1 || !w.is_bound[1]));
+    w.qos = qos == 0 ? 0 : w.qos;
     return w;
 }
 
@@ -195,13 +225,14 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
     source->untaken_bytes += stored->body.len;
     c->has_untaken = true;
     mqtt_schedule(c);
-    if (c->is_closed || (source != c->own && !source->shared)) {
+    if (c->is_closed || (source->shared_filter.len > 0 && !source->shared)) {
         return;  // It goes back when the source ends.
     }
     struct mqtt_message m;
-    if (!mqtt_message_of(&(struct convert_message){stored->exchange, stored->routing_key, stored->header,
-                                                   .body = stored->body},
-                         &c->service->delivered, &m)) {
+    if (!mqtt_read_delivered(c->service,
+                             &(struct convert_message){stored->exchange, stored->routing_key, stored->header,
+                                                       .body = stored->body},
+                             &m)) {
         c->service->counters[MQTT_COUNT_DROPPED]++;
         mqtt_settle(&origin, QUEUE_DISCARD);
         return;
@@ -212,6 +243,7 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
         return;
     }
     origin.fingerprint = c->is_stored ? fingerprint_of(source, &m) : 0;
+    origin.is_unique = m.id.connection != 0;
     send_message(c, &m, &w, &origin);
     if (mqtt_output_is_full(c)) {
         set_paused(c, true);
@@ -229,25 +261,39 @@ static bool on_takes(struct subscription *consumer, uint64_t bytes)
     return !c->is_paused;
 }
 
+static bool is_joining(const struct mqtt_source *source)
+{
+    const struct mqtt_request *r = source->client->request;
+    return r && r->joining && r->joining == source->shared;
+}
+
 static void on_started(struct subscription *consumer)
 {
-    (void)consumer;
+    if (is_joining(source_of(consumer))) {
+        mqtt_unblock(source_of(consumer)->client);
+    }
 }
 
 static void on_lost(struct subscription *consumer, const struct session_error *why)
 {
-    mqtt_close(source_of(consumer)->client, MQTT_FAILED, why->text);
+    struct mqtt_client *c = source_of(consumer)->client;
+    if (is_joining(source_of(consumer))) {
+        mqtt_unblock(c);
+    } else {
+        mqtt_close(c, why->code == NOT_FOUND ? MQTT_ADMINISTRATIVE : MQTT_FAILED, why->text);
+    }
 }
 
 struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,
-                                      struct mqtt_subscription *shared)
+                                      struct mqtt_subscription *shared, uint8_t qos)
 {
     static const struct subscription_callbacks callbacks = {
         .started = on_started, .deliver = on_deliver, .lost = on_lost, .takes = on_takes};
     struct mqtt_source *source = mem_zalloc(sizeof(*source));
-    const struct subscription_config config = {.callbacks = &callbacks,
-                                               .protocol = c->service->metrics,
-                                               .consume = {.prefetch = c->window, .tag = span_str("mqtt")}};
+    const struct subscription_config config = {
+        .callbacks = &callbacks,
+        .protocol = c->metrics,
+        .consume = {.prefetch = qos == 0 ? QOS0_PREFETCH : c->window, .tag = span_str("mqtt")}};
     struct broker_result why;
     struct session_error error;
     const bool is_refused = broker_queue_refuses(c->service->shared->broker, q, c->session.id, &why);
@@ -259,7 +305,7 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
     source->client = c;
     source->shared = shared;
     if (shared) {
-        buf_span_bytes(&source->shared_filter, shared->filter);
+        buf_span_bytes(&source->shared_filter, shared->terms.filter);
     }
     list_init(&source->wait.link);
     map_put(&c->sources, (uintptr_t)source, source);
@@ -287,8 +333,9 @@ void mqtt_source_end(struct mqtt_source *source, bool is_abandoned)
     mqtt_flights_forget_source(c, source);
     if (source->shared) {
         source->shared->source = NULL;
-    } else if (source == c->own) {
-        c->own = NULL;
+    }
+    for (uint8_t qos = 0; qos <= 1; qos++) {
+        c->own[qos] = c->own[qos] == source ? NULL : c->own[qos];
     }
     source->is_abandoned = is_abandoned;
     list_remove(&source->wait.link);
@@ -304,10 +351,10 @@ void mqtt_source_end(struct mqtt_source *source, bool is_abandoned)
 static void send_retained(struct mqtt_subscription *sub, const struct mqtt_record *record)
 {
     struct mqtt_client *c = sub->client;
-    struct span vhost;
     struct mqtt_message m;
-    if (!record || !mqtt_retained_read(record, &vhost, &m) || !span_equal(vhost, c->session.vhost_name) ||
-        !mqtt_filter_matches(sub->filter, m.topic) || mqtt_message_has_expired(c->service, &m)) {
+    if (!record || !mqtt_retained_read(record->payload, &m) ||
+        !mqtt_filter_matches(sub->terms.filter, m.topic) ||
+        (m.has_expiry && mqtt_message_expires_at(&m) <= mqtt_wall_ms(c->service))) {
         return;
     }
     struct wish w = no_wish(c);
@@ -324,12 +371,12 @@ static void retained_step(struct mqtt_subscription *sub)
     struct mqtt_client *c = sub->client;
     struct mqtt_service *s = c->service;
     const struct mqtt_record *record;
-    if (mqtt_topic_is_valid(sub->filter)) {
-        const struct mqtt_key key = mqtt_key_for(c->session.vhost_name, sub->filter);
-        record = mqtt_store_find(s, MQTT_RETAINED, &key);
+    if (mqtt_topic_is_valid(sub->terms.filter)) {
+        const struct mqtt_key key = mqtt_key_for(c->session.vhost_name, sub->terms.filter);
+        record = mqtt_store_find(s, c->session.vhost_name, MQTT_RETAINED, &key);
     } else {
         if (!sub->is_scanning) {
-            map_cursor_open(&sub->retained, &s->store.records[MQTT_RETAINED]);
+            mqtt_store_open(s, c->session.vhost_name, MQTT_RETAINED, &sub->retained);
         }
         record = map_cursor_next(&sub->retained);
         sub->is_scanning = record != NULL;
@@ -367,7 +414,7 @@ static void send_retained_messages(struct mqtt_client *c)
 
 void mqtt_deliveries_turn(struct mqtt_client *c)
 {
-    if (!mqtt_output_is_full(c)) {
+    if (c->is_open && !mqtt_output_is_full(c)) {
         set_paused(c, c->is_starved);
         uint32_t pos = 0;
         for (struct mqtt_source *source;

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/protocol/mqtt/client.h"
 
-enum { BATCH_BYTES = 256 << 10 };   // A batch for another worker is sent at once when it has this size.
-enum { STEPS_PER_TURN = 200000 };   // A step is one node of the tree, or one filter that is compared.
+enum { BATCH_BYTES = 256 << 10 };  // A batch for another worker is sent at once when it has this size.
+// A step is one node of the tree, one filter that is compared, or so many bytes that are copied.
+enum { STEPS_PER_TURN = 200000, STEP_BYTES = 64 };
+enum { INTEREST_BYTES_MAX = 64 };   // Of a first level, because the key of a long topic is cut.
 enum { BACKLOG_BYTES = 16 << 20 };  // Further messages are dropped.
 
 struct mqtt_node {
@@ -12,32 +14,25 @@ struct mqtt_node {
     struct span key;  // It lies behind this struct.
 };
 
-struct node_key {
-    const struct mqtt_node *parent;
-    uint8_t level[MQTT_TOPIC_BYTES_MAX];
-};
-
-static struct span key_of(struct node_key *storage, const struct mqtt_node *parent, struct span level)
+// The result is valid until the next call.
+static struct span key_of(struct mqtt_direct *d, const struct mqtt_node *parent, struct span level)
 {
-    assert(level.len <= sizeof(storage->level));
-    storage->parent = parent;
-    memcpy(storage->level, level.ptr, level.len);
-    return span_of(storage, offsetof(struct node_key, level) + level.len);
+    d->key.len = 0;
+    buf_u64(&d->key, (uintptr_t)parent);
+    buf_span_bytes(&d->key, level);
+    return buf_span(&d->key);
 }
 
-static struct mqtt_node *child_of(const struct mqtt_direct *d, const struct mqtt_node *parent,
-                                  struct span level)
+static struct mqtt_node *child_of(struct mqtt_direct *d, const struct mqtt_node *parent, struct span level)
 {
-    struct node_key key;
-    return map_get_bytes(&d->nodes, key_of(&key, parent, level));
+    return map_get_bytes(&d->nodes, key_of(d, parent, level));
 }
 
 static struct mqtt_node *child_hold(struct mqtt_direct *d, struct mqtt_node *parent, struct span level)
 {
     struct mqtt_node *node = child_of(d, parent, level);
     if (!node) {
-        struct node_key storage;
-        const struct span key = key_of(&storage, parent, level);
+        const struct span key = key_of(d, parent, level);
         node = mem_alloc(sizeof(*node) + key.len);
         *node = (struct mqtt_node){.parent = parent, .key = span_of(node + 1, key.len)};
         memcpy(node + 1, key.ptr, key.len);
@@ -48,11 +43,13 @@ static struct mqtt_node *child_hold(struct mqtt_direct *d, struct mqtt_node *par
     return node;
 }
 
-// Takes a topic, a filter or a routing key. A dot ends the first level too, so that all three agree.
+// Takes a topic, a filter or a routing key. A dot, and what stands for it under mqtt.sparkplug, end the
+// first level too, so that all three agree.
 static unsigned interest_of(struct span vhost, struct span text)
 {
     size_t len = 0;
-    while (len < text.len && !memchr("/.+#", text.ptr[len], 4)) {
+    while (len < text.len && len < INTEREST_BYTES_MAX && !memchr("/.+#", text.ptr[len], 4) &&
+           !span_starts_with(span_of(text.ptr + len, text.len - len), "___")) {
         len++;
     }
     return (unsigned)(hash_u64(hash_bytes(vhost) + hash_bytes(span_of(text.ptr, len))) % MQTT_INTEREST_BITS);
@@ -69,12 +66,12 @@ void mqtt_direct_add(struct mqtt_subscription *sub)
     struct mqtt_direct *d = &sub->client->service->direct;
     const struct span vhost = sub->client->session.vhost_name;
     sub->node = child_hold(d, NULL, vhost);
-    struct mqtt_levels levels = {.rest = sub->filter};
+    struct mqtt_levels levels = {.rest = sub->terms.filter};
     for (struct span level; mqtt_levels_next(&levels, &level);) {
         sub->node = child_hold(d, sub->node, level);
     }
     list_add_tail(&sub->node->subscriptions, &sub->direct_link);
-    d->counts[interest_of(vhost, sub->filter)]++;
+    d->counts[interest_of(vhost, sub->terms.filter)]++;
 }
 
 void mqtt_direct_remove(struct mqtt_subscription *sub)
@@ -83,7 +80,7 @@ void mqtt_direct_remove(struct mqtt_subscription *sub)
         return;
     }
     struct mqtt_direct *d = &sub->client->service->direct;
-    d->counts[interest_of(sub->client->session.vhost_name, sub->filter)]--;
+    d->counts[interest_of(sub->client->session.vhost_name, sub->terms.filter)]--;
     list_remove(&sub->direct_link);
     while (sub->node) {
         struct mqtt_node *node = sub->node;
@@ -119,6 +116,7 @@ bool mqtt_direct_may_match(const struct mqtt_service *s, struct span vhost, stru
 struct match {
     struct mqtt_service *service;
     struct mqtt_message message;
+    uint64_t copy_steps;  // For each subscriber.
 };
 
 static void deliver_to(const struct match *m, const struct mqtt_node *node)
@@ -131,7 +129,7 @@ static void deliver_to(const struct match *m, const struct mqtt_node *node)
         struct mqtt_client *c = list_entry(item, struct mqtt_subscription, direct_link)->client;
         m->service->direct.steps++;
         if (c->last_direct != m->service->direct.messages) {
-            m->service->direct.steps += c->subscriptions_count;
+            m->service->direct.steps += c->subscriptions_count + m->copy_steps;
             c->last_direct = m->service->direct.messages;
             mqtt_deliver_direct(c, &m->message);
         }
@@ -160,7 +158,8 @@ static void deliver_here(struct mqtt_service *s, struct span vhost, const struct
     const struct mqtt_node *root = child_of(&s->direct, NULL, vhost);
     struct match m = {.service = s};
     s->direct.steps++;
-    if (root && mqtt_message_of(stored, &s->delivered, &m.message)) {
+    if (root && mqtt_read_delivered(s, stored, &m.message)) {
+        m.copy_steps = (stored->header.len + stored->body.len) / STEP_BYTES;
         s->direct.messages++;
         match_below(&m, root, (struct mqtt_levels){.rest = m.message.topic});
     }
@@ -242,7 +241,7 @@ void mqtt_direct_receive(struct mqtt_service *s, struct span messages)
 void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m)
 {
     struct mqtt_service *s = service;
-    if (m->routing_keys[0].len > MQTT_TOPIC_BYTES_MAX) {
+    if (m->routing_keys[0].len > MQTT_KEY_BYTES_MAX) {
         return;  // It cannot be a topic.
     }
     if (map_count(&s->direct.nodes) > 0 && m->body_more.len == 0) {

@@ -22,6 +22,7 @@ struct mqtt_direct {
     struct buf backlog;                   // Messages that wait for a later turn, from backlog_pos on.
     size_t backlog_pos;
     uint64_t backlog_charged;
+    struct buf key;     // Scratch memory.
     uint64_t deferred;  // Counts the messages that had to wait.
 };
 

@@ -1,217 +1,295 @@
 // SPDX-License-Identifier: Apache-2.0
-// What happens to stored sessions and retained messages while no client is there.
+// A record that needs attention at some time has a timer on every node, and the live node with the lowest id
+// acts on it. If two nodes do so at once, the conditions of their writes let only one of them succeed.
 //
-// The first worker of the live node with the lowest id looks through the records a few times a second. If two
-// nodes do so at once, the conditions of their writes let only one of them act.
+// An expired session ends in steps, so that another node can go on after any of them: its record is marked as
+// ended, each queue is deleted on the condition that the record is unchanged, and then the record goes. A
+// client that returns meanwhile replaces the record, and so keeps whatever queue it declares.
 #include "node/base/slice.h"
 #include "node/broker/nodes.h"
 #include "node/protocol/mqtt/client.h"
 
 enum {
-    SWEEP_PAUSE_MS = 200,
-    SWEEP_PAUSE_NS_PER_RECORD = 20000,  // This keeps the sweeps to about one percent of the worker's time.
-    SWEEP_RECORDS_PER_TURN = 1000,
-    SWEEP_WRITES_MAX = 256,
-    COUNT_TIMEOUT_MS = 10000,
+    RECORDS_PER_TURN = 1000,
+    WRITES_MAX = 256,
+    POSTPONE_MS = 1000,    // For a record that another node should deal with, or whose will an alarm holds.
+    RETRY_MS = 12000,      // A write has failed by then.
+    SLEEP_MAX_MS = 60000,  // The wall clock may be set meanwhile.
+};
+static const int64_t NEVER = INT64_MAX;
+
+struct owner {
+    uint32_t node_id;
+    uint64_t incarnation;
+    uint32_t sessions;
+    bool is_lost;
 };
 
-static bool is_over(const struct mqtt_service *s, const struct mqtt_session_record *r, uint32_t seconds)
+// ---- when a record is due ----
+
+static int64_t after_going_offline(const struct mqtt_session_record *r, uint32_t seconds)
 {
-    return r->offline_since_ms != 0 && seconds != UINT32_MAX &&
-           mqtt_wall_ms(s) - r->offline_since_ms >= seconds * INT64_C(1000);
+    return r->offline_since_ms == 0 || seconds == UINT32_MAX ? NEVER
+           : seconds == 0                                    ? 0  // Whatever this node's clock says.
+                                                             : r->offline_since_ms + seconds * INT64_C(1000);
+}
+
+static int64_t will_due_at(const struct mqtt_session_record *r)
+{
+    return r->will.len > 0 ? after_going_offline(r, mqtt_will_delay_s(r->will)) : NEVER;
 }
 
 bool mqtt_session_has_expired(const struct mqtt_service *s, const struct mqtt_session_record *r)
 {
-    return is_over(s, r, r->expiry_s) || (r->offline_since_ms != 0 && r->expiry_s == 0);
+    return after_going_offline(r, r->expiry_s) <= mqtt_wall_ms(s);
 }
 
-static bool has_lost_its_node(const struct mqtt_service *s, const struct mqtt_session_record *r)
+bool mqtt_will_is_due(const struct mqtt_service *s, const struct mqtt_session_record *r)
+{
+    return will_due_at(r) <= mqtt_wall_ms(s);
+}
+
+static uint64_t owner_key(const struct mqtt_session_record *r)
+{
+    return hash_u64(r->incarnation) + r->node_id;
+}
+
+static int64_t due_at(const struct mqtt_service *s, const struct mqtt_record *record)
+{
+    struct mqtt_session_record r;
+    struct mqtt_message m;
+    if (record->kind == MQTT_RETAINED) {
+        return mqtt_retained_read(record->payload, &m) && m.has_expiry ? mqtt_message_expires_at(&m) : NEVER;
+    }
+    if (record->kind != MQTT_SESSIONS || !mqtt_session_record_read(record->payload, &r)) {
+        return NEVER;
+    }
+    if (r.offline_since_ms == 0) {
+        return ((const struct owner *)map_get(&s->expiry.owners, owner_key(&r)))->is_lost ? 0 : NEVER;
+    }
+    const int64_t expiry_ms = after_going_offline(&r, r.expiry_s), will_ms = will_due_at(&r);
+    return will_ms < expiry_ms ? will_ms : expiry_ms;
+}
+
+static void set_timer(struct mqtt_service *s, struct mqtt_record *record, int64_t at_ms)
+{
+    timer_set(&s->expiry.timers, &record->timer,
+              at_ms == NEVER ? UINT64_MAX
+              : at_ms > 0    ? (uint64_t)at_ms
+                             : 1);
+}
+
+static void count_in_owner(struct mqtt_expiry *e, const struct mqtt_record *record, bool is_added)
+{
+    struct mqtt_session_record r;
+    if (record->kind != MQTT_SESSIONS || !mqtt_session_record_read(record->payload, &r) ||
+        r.offline_since_ms != 0) {
+        return;
+    }
+    struct owner *owner = map_get(&e->owners, owner_key(&r));
+    if (!owner) {
+        owner = mem_alloc(sizeof(*owner));
+        *owner = (struct owner){.node_id = r.node_id, .incarnation = r.incarnation};
+        map_put(&e->owners, owner_key(&r), owner);
+    }
+    if (is_added) {
+        owner->sessions++;
+    } else if (--owner->sessions == 0) {
+        free(map_remove(&e->owners, owner_key(&r)));
+    }
+}
+
+void mqtt_expiry_add(struct mqtt_service *s, struct mqtt_record *record)
+{
+    if (s->shared->cluster.worker == 0) {
+        count_in_owner(&s->expiry, record, true);
+        set_timer(s, record, due_at(s, record));
+    }
+}
+
+void mqtt_expiry_remove(struct mqtt_service *s, struct mqtt_record *record)
+{
+    if (s->shared->cluster.worker == 0) {
+        timer_cancel(&s->expiry.timers, &record->timer);
+        count_in_owner(&s->expiry, record, false);
+    }
+}
+
+// ---- sessions whose node is lost ----
+
+// As queue_node_ends_at.
+static uint64_t owner_ends_at(const struct mqtt_service *s, const struct owner *owner)
 {
     const struct session_cluster *own = &s->shared->cluster;
-    if (r->node_id == own->node_id) {
-        return r->incarnation != own->incarnation;
+    if (owner->node_id == own->node_id) {
+        return owner->incarnation != own->incarnation ? 0 : UINT64_MAX;
     }
-    return broker_node_is_retired(s->shared->broker, r->node_id) ||
-           queue_node_ends_at(s->shared->queues, r->node_id, r->incarnation) <= mqtt_now_ns(s);
+    return broker_node_is_retired(s->shared->broker, owner->node_id)
+               ? 0
+               : queue_node_ends_at(s->shared->queues, owner->node_id, owner->incarnation);
 }
+
+struct orphan_search {
+    struct mqtt_service *service;
+    struct map_cursor vhosts, sessions;
+};
+
+static bool look_for_orphan(void *ctx)
+{
+    struct orphan_search *search = ctx;
+    struct mqtt_record *record = map_cursor_next(&search->sessions);
+    if (record && due_at(search->service, record) == 0) {
+        set_timer(search->service, record, 0);
+    }
+    const struct mqtt_vhost_records *next = record ? NULL : map_cursor_next(&search->vhosts);
+    if (next) {
+        map_cursor_open(&search->sessions, &next->records[MQTT_SESSIONS]);
+    }
+    return record || next;
+}
+
+static void watch_owners(struct mqtt_service *s)
+{
+    bool has_new_orphans = false;
+    uint32_t pos = 0;
+    for (struct owner *owner; (owner = map_next(&s->expiry.owners, &pos, NULL, NULL));) {
+        const uint64_t ends_at = owner_ends_at(s, owner);
+        const bool is_lost = ends_at != UINT64_MAX && ends_at <= mqtt_now_ns(s);
+        has_new_orphans |= is_lost && !owner->is_lost;
+        owner->is_lost = is_lost;
+    }
+    if (has_new_orphans) {
+        struct orphan_search *search = mem_zalloc(sizeof(*search));
+        search->service = s;
+        map_cursor_open(&search->vhosts, &s->store.vhosts);
+        slice_start("looking for the MQTT sessions of a lost node", look_for_orphan, free, search);
+    }
+}
+
+// ---- acting on a record ----
 
 static void on_written(void *ctx, const struct meta_result *result)
 {
-    (void)result;  // The next sweep tries again.
-    ((struct mqtt_service *)ctx)->store.sweep_writes--;
+    (void)result;  // A record that has not changed is due again after RETRY_MS.
+    ((struct mqtt_service *)ctx)->expiry.writes--;
 }
 
-static void sweep_session(struct mqtt_service *s, const struct mqtt_record *old)
+struct queue_deletion {
+    struct mqtt_service *service;
+    struct mqtt_key key;
+    struct buf vhost;
+};
+
+static void on_queue_deleted(void *ctx, const struct broker_result *result)
+{
+    struct queue_deletion *d = ctx;
+    struct mqtt_record *record = mqtt_store_find(d->service, buf_span(&d->vhost), MQTT_SESSIONS, &d->key);
+    if (record && result->rc == RC_OK) {
+        set_timer(d->service, record, due_at(d->service, record));
+    }
+    d->service->expiry.writes--;
+    buf_deinit(&d->vhost);
+    free(d);
+}
+
+static void end_session(struct mqtt_service *s, const struct mqtt_record *old, struct mqtt_session_record *r)
+{
+    struct broker_vhost *v = broker_vhost_find(s->shared->broker, r->vhost);
+    const struct broker_queue *q = mqtt_session_queue(v, r->client_id, 0);
+    q = q ? q : mqtt_session_queue(v, r->client_id, 1);
+    if (q && r->expiry_s == 0 && r->will.len == 0 && r->subscriptions.len == 0) {
+        struct queue_deletion *d = mem_alloc(sizeof(*d));
+        *d = (struct queue_deletion){.service = s, .key = old->key};
+        buf_span_bytes(&d->vhost, r->vhost);
+        mqtt_session_queue_delete(s, v, q, &old->key, on_queue_deleted, d);
+        return;
+    }
+    r->expiry_s = 0;
+    r->will.len = r->subscriptions.len = 0;
+    mqtt_session_write(s,
+                       &(struct mqtt_session_change){.key = &old->key,
+                                                     .old = old,
+                                                     .record = q ? r : NULL,
+                                                     .publishes_will = true,
+                                                     .leaves_shared_queues = true},
+                       on_written, s);
+}
+
+// Returns false if it has started no write.
+static bool act_on_session(struct mqtt_service *s, const struct mqtt_record *old)
 {
     struct mqtt_session_record r;
-    if (!mqtt_session_record_read(old->payload, &r)) {
-        return;
+    const bool is_read = mqtt_session_record_read(old->payload, &r);
+    assert(is_read);
+    const bool is_orphaned = r.offline_since_ms == 0;
+    const bool must_keep_will = r.will.len > 0 && session_service_alarms(s->sessions) != 0;
+    r.offline_since_ms = is_orphaned ? mqtt_wall_ms(s) : r.offline_since_ms;
+    if (must_keep_will && !is_orphaned) {
+        return false;
     }
-    struct mqtt_session_change change = {.key = &old->key, .old = old, .record = &r};
-    const bool is_orphaned = r.offline_since_ms == 0 && has_lost_its_node(s, &r);
-    if (is_orphaned) {
-        r.offline_since_ms = mqtt_wall_ms(s);
+    if (!must_keep_will && mqtt_session_has_expired(s, &r)) {
+        end_session(s, old, &r);
+        return true;
     }
-    if (mqtt_session_has_expired(s, &r)) {
-        change.record = NULL;
-        change.publishes_will = change.leaves_shared_queues = change.deletes_queue = true;
-    } else if (r.will.len > 0 && is_over(s, &r, mqtt_will_delay_s(r.will))) {
-        r.will.len = 0;
-        change.publishes_will = true;
-    } else if (!is_orphaned) {
-        return;
-    }
-    s->store.sweep_writes++;
-    mqtt_session_write(s, &change, on_written, s);
+    const bool publishes_will = !must_keep_will && mqtt_will_is_due(s, &r);
+    r.will.len = publishes_will ? 0 : r.will.len;
+    mqtt_session_write(s,
+                       &(struct mqtt_session_change){
+                           .key = &old->key, .old = old, .record = &r, .publishes_will = publishes_will},
+                       on_written, s);
+    return true;
 }
 
-static void sweep_retained(struct mqtt_service *s, const struct mqtt_record *record)
+// Returns when to look at the record again.
+static int64_t act_on(struct mqtt_service *s, const struct mqtt_record *record, int64_t now_ms)
 {
-    struct span vhost;
-    struct mqtt_message m;
-    if (mqtt_retained_read(record, &vhost, &m) && mqtt_message_has_expired(s, &m)) {
-        s->store.sweep_writes++;
-        mqtt_store_delete(s, MQTT_RETAINED, record, on_written, s);
+    const int64_t at_ms = due_at(s, record);
+    if (at_ms > now_ms) {
+        return at_ms;
     }
-}
-
-static uint64_t records_count(const struct mqtt_store *store)
-{
-    return (uint64_t)map_count(&store->records[MQTT_SESSIONS]) + map_count(&store->records[MQTT_RETAINED]);
-}
-
-uint64_t mqtt_expiry_next(const struct mqtt_service *s)
-{
-    const struct mqtt_store *store = &s->store;
-    if (store->is_sweeping) {
-        return store->sweep_writes < SWEEP_WRITES_MAX ? 0 : UINT64_MAX;
+    if (!mqtt_is_first_live_node(s) || (record->kind == MQTT_SESSIONS && !act_on_session(s, record))) {
+        return now_ms + POSTPONE_MS;
     }
-    const bool is_needed = s->shared->cluster.worker == 0 && store->is_loaded && records_count(store) > 0;
-    return is_needed && store->sweep_writes == 0 ? store->sweep_at_ns : UINT64_MAX;
-}
-
-static void pause_sweeps(struct mqtt_service *s)
-{
-    s->store.is_sweeping = false;
-    s->store.sweep_at_ns = mqtt_now_ns(s) + (uint64_t)SWEEP_PAUSE_MS * MQTT_NS_PER_MS +
-                           records_count(&s->store) * SWEEP_PAUSE_NS_PER_RECORD;
+    if (record->kind == MQTT_RETAINED) {
+        mqtt_store_delete(s, record, on_written, s);
+    }
+    s->expiry.writes++;
+    return now_ms + RETRY_MS;
 }
 
 void mqtt_expiry_turn(struct mqtt_service *s)
 {
-    struct mqtt_store *store = &s->store;
-    const uint64_t due_ns = mqtt_expiry_next(s);
-    if (due_ns == UINT64_MAX || due_ns > mqtt_now_ns(s)) {
+    struct mqtt_expiry *e = &s->expiry;
+    if (!s->store.is_loaded) {
         return;
     }
-    if (!store->is_sweeping && !mqtt_is_first_live_node(s)) {
-        pause_sweeps(s);
-        return;
-    }
-    for (enum mqtt_record_kind kind = 0; !store->is_sweeping && kind < MQTT_RECORD_KINDS; kind++) {
-        map_cursor_open(&store->sweeps[kind], &store->records[kind]);
-    }
-    store->is_sweeping = true;
-    for (int i = 0; i < SWEEP_RECORDS_PER_TURN && store->sweep_writes < SWEEP_WRITES_MAX; i++) {
-        const struct mqtt_record *record;
-        if ((record = map_cursor_next(&store->sweeps[MQTT_SESSIONS]))) {
-            sweep_session(s, record);
-        } else if ((record = map_cursor_next(&store->sweeps[MQTT_RETAINED]))) {
-            sweep_retained(s, record);
-        } else {
-            pause_sweeps(s);
-            return;
-        }
+    watch_owners(s);
+    const int64_t now_ms = timer_heap_next(&e->timers) != UINT64_MAX ? mqtt_wall_ms(s) : 0;
+    struct timer *t;
+    for (int i = 0; i < RECORDS_PER_TURN && e->writes < WRITES_MAX &&
+                    (t = timer_heap_first_due(&e->timers, (uint64_t)now_ms));
+         i++) {
+        struct mqtt_record *record = container_of(t, struct mqtt_record, timer);
+        set_timer(s, record, act_on(s, record, now_ms));
     }
 }
 
-// ---- the queues of shared subscriptions ----
-
-struct search {
-    struct mqtt_service *service;
-    struct map_cursor sessions;
-    struct buf vhost, filter;
-    uint64_t group;  // Of the queue whose consumers are being counted.
-    bool is_found;
-};
-
-static bool search_step(void *ctx)
+uint64_t mqtt_expiry_next(const struct mqtt_service *s)
 {
-    struct search *search = ctx;
-    const struct mqtt_record *record = map_cursor_next(&search->sessions);
-    struct mqtt_session_record session;
-    if (record && mqtt_session_record_read(record->payload, &session) &&
-        span_equal(session.vhost, buf_span(&search->vhost))) {
-        struct reader r = reader_of(session.subscriptions);
-        uint8_t options;
-        uint32_t id;
-        for (struct span filter; mqtt_stored_subscription_next(&r, &filter, &options, &id);) {
-            search->is_found |= span_equal(filter, buf_span(&search->filter));
-        }
+    const struct mqtt_expiry *e = &s->expiry;
+    uint64_t next_ns = UINT64_MAX;
+    if (!s->store.is_loaded) {
+        return next_ns;
     }
-    return record && !search->is_found;
-}
-
-static void search_free(void *ctx, const struct broker_result *result)
-{
-    (void)result;  // A queue that stays is deleted by its x-expires.
-    struct search *search = ctx;
-    buf_deinit(&search->vhost);
-    buf_deinit(&search->filter);
-    free(search);
-}
-
-static const struct broker_queue *queue_of(const struct search *search, struct broker_vhost **v)
-{
-    const struct mqtt_name name = mqtt_shared_queue_name(buf_span(&search->filter));
-    *v = broker_vhost_find(search->service->shared->broker, buf_span(&search->vhost));
-    return *v ? broker_queue_find(*v, span_str(name.text)) : NULL;
-}
-
-// Not every queue type can be deleted on the condition that it is unused, so its consumers are counted first.
-// A member that joins between the two is disconnected, and gets a new queue when it comes back.
-static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
-{
-    struct search *search = ctx;
-    struct broker_vhost *v;
-    const struct broker_queue *q = rc == RC_OK && info->consumers == 0 ? queue_of(search, &v) : NULL;
-    if (q && q->target->group == search->group) {
-        broker_queue_delete(search->service->shared->broker, v, BROKER_ITSELF,
-                            &(struct broker_queue_delete){.name = q->name}, search_free, search);
-    } else {
-        search_free(search, NULL);
+    const uint64_t due_ms = timer_heap_next(&e->timers);
+    if (due_ms != UINT64_MAX && e->writes < WRITES_MAX) {
+        const uint64_t now_ms = (uint64_t)mqtt_wall_ms(s), left_ms = due_ms > now_ms ? due_ms - now_ms : 0;
+        next_ns = mqtt_now_ns(s) + (left_ms < SLEEP_MAX_MS ? left_ms : SLEEP_MAX_MS) * MQTT_NS_PER_MS;
     }
-}
-
-static void search_done(void *ctx)
-{
-    struct search *search = ctx;
-    map_cursor_close(&search->sessions);
-    struct broker_vhost *v;
-    const struct broker_queue *q = search->is_found ? NULL : queue_of(search, &v);
-    if (q) {
-        search->group = q->target->group;
-        queue_info_get(search->service->shared->queues, q->target, COUNT_TIMEOUT_MS, on_counted, search);
-    } else {
-        search_free(search, NULL);
+    uint32_t pos = 0;
+    for (const struct owner *owner; (owner = map_next(&e->owners, &pos, NULL, NULL));) {
+        const uint64_t ends_at = owner->is_lost ? UINT64_MAX : owner_ends_at(s, owner);
+        next_ns = ends_at < next_ns ? ends_at : next_ns;
     }
-}
-
-// A lasting member may just have subscribed through another node, so the search follows a read barrier.
-static void search_start(void *ctx, const struct broker_result *result)
-{
-    (void)result;
-    struct search *search = ctx;
-    map_cursor_open(&search->sessions, &search->service->store.records[MQTT_SESSIONS]);
-    slice_start("looking for members of a shared MQTT subscription", search_step, search_done, search);
-}
-
-void mqtt_shared_queue_abandon(struct mqtt_service *s, struct span vhost, struct span filter)
-{
-    struct search *search = mem_zalloc(sizeof(*search));
-    search->service = s;
-    buf_span_bytes(&search->vhost, vhost);
-    buf_span_bytes(&search->filter, filter);
-    broker_read_barrier(s->shared->broker, search_start, search);
+    return next_ns;
 }

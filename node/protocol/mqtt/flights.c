@@ -19,7 +19,7 @@ enum {
     INHERITED_SPARE = 256
 };  // So many inherited flights are kept beyond mqtt.prefetch. The oldest go first.
 
-// The values are stored.
+// Those that are stored have the values of mqtt_record.h.
 enum state {
     SENT,      // Or in mqtt_client.unsent.
     RECEIVED,  // PUBREC has come.
@@ -28,6 +28,9 @@ enum state {
     RELEASED,  // PUBREL is sent.
     COMPLETE,  // Only the fingerprint is left.
 };
+static_assert((int)SENT == MQTT_FLIGHT_SENT && (int)RECEIVED == MQTT_FLIGHT_RECEIVED &&
+                  (int)COMPLETE == MQTT_FLIGHT_COMPLETE,
+              "the stored states");
 
 struct mqtt_flight {
     struct list link;
@@ -76,9 +79,11 @@ void mqtt_settle(const struct mqtt_origin *origin, enum queue_settle how)
 
 // ---- sending ----
 
+// A message that has come back from a backup is not marked as redelivered.
 static struct mqtt_flight *find_inherited(struct mqtt_client *c, const struct mqtt_origin *origin)
 {
-    if (c->inherited_count == 0 || !origin->is_redelivered) {
+    if (c->inherited_count == 0 || !(origin->is_redelivered || origin->is_unique) ||
+        !map_get(&c->inherited, origin->fingerprint)) {
         return NULL;
     }
     list_each(item, &c->flights)
@@ -127,6 +132,7 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "all packet ids are in use");
         return;
     }
+    const bool is_redelivered = origin->is_redelivered || f;
     if (f) {
         list_remove(&f->link);
         f->is_inherited = false;
@@ -135,9 +141,10 @@ void mqtt_flight_start(struct mqtt_client *c, struct mqtt_publish *p, const stru
         f = flight_create(c, p->qos);
     }
     f->origin = *origin;
+    f->origin.is_redelivered = is_redelivered;
     p->id = f->id;
     p->qos = f->qos;
-    p->is_duplicate = origin->is_redelivered;
+    p->is_duplicate = is_redelivered;
     if (list_is_empty(&c->unsent) && may_send(c, f)) {
         mqtt_send_publish(c, p);
         note_sent(c, f);
@@ -341,6 +348,7 @@ void mqtt_flights_load(struct mqtt_client *c, struct span stored)
         f->origin.fingerprint = reader_u64(&r);
         f->is_inherited = true;
         c->inherited_count++;
+        map_put(&c->inherited, f->origin.fingerprint, c);
         list_add_tail(&c->flights, &f->link);
         if (f->id != 0) {
             map_put(&c->flights_by_id, f->id, f);
@@ -360,4 +368,5 @@ void mqtt_flights_deinit(struct mqtt_client *c)
         flight_free(c, list_entry(item, struct mqtt_flight, link));
     }
     map_deinit(&c->flights_by_id);
+    map_deinit(&c->inherited);
 }

@@ -41,6 +41,11 @@ static void close_session(struct session *session, const char *reason)
                reason);
 }
 
+static void access_answered(struct session *session)
+{
+    mqtt_unblock(client_of(session));
+}
+
 static void access_changed(struct session *session)
 {
     struct mqtt_client *c = client_of(session);
@@ -50,7 +55,7 @@ static void access_changed(struct session *session)
     list_each(item, &c->subscriptions)
     {
         const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        if (!mqtt_may_subscribe(c, sub->filter, sub->node != NULL)) {
+        if (!mqtt_may_subscribe(c, &sub->terms)) {
             mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may no longer have one of its subscriptions");
             return;
         }
@@ -84,8 +89,8 @@ static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, 
 #define PROTOCOL(text)                                                                                       \
     {                                                                                                        \
         .name = (text), .describe = describe, .close = close_session, .login_done = mqtt_login_done,         \
-        .access_changed = access_changed, .alarms_changed = alarms_changed, .cursor_open = cursor_open,      \
-        .cursor_step = cursor_step                                                                           \
+        .access_answered = access_answered, .access_changed = access_changed,                                \
+        .alarms_changed = alarms_changed, .cursor_open = cursor_open, .cursor_step = cursor_step             \
     }
 
 const struct session_protocol *mqtt_session_protocol(uint8_t version, bool is_websocket)

@@ -192,6 +192,12 @@ static void acknowledge(struct mqtt_client *c, const struct mqtt_publish *p, uin
     }
 }
 
+// The PUBLISH is still at the front of the input.
+static void after_answer(struct mqtt_client *c)
+{
+    (void)c;
+}
+
 static void after_barrier(struct mqtt_client *c)
 {
     c->has_barrier = true;
@@ -206,25 +212,29 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
             publisher_create(s->sessions, &(struct publisher_config){.vhost = c->session.vhost_name,
                                                                      .user = session_caller(&c->session),
                                                                      .session = &c->session,
-                                                                     .protocol = s->metrics,
+                                                                     .protocol = c->metrics,
                                                                      .confirmed = on_confirmed,
                                                                      .has_checked_keys = true,
                                                                      .full = on_full,
                                                                      .ctx = c});
     }
     struct publish_result result;
-    const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && !c->has_barrier, &result);
+    struct session_error error;
+    const enum rc rc = mqtt_route(s, c->publisher, m, p->qos > 0 && !c->has_barrier, &result, &error);
+    if (rc == RC_DENIED && mqtt_must_wait(c, after_answer)) {
+        return false;
+    }
     if (rc == RC_PENDING) {
         mqtt_wait(c, after_barrier);
         broker_read_barrier(s->shared->broker, mqtt_broker_done, c);
         return false;
     }
     if (rc != RC_OK) {
-        mqtt_close(c, MQTT_NOT_ACCEPTED, "a message cannot be published");
+        mqtt_close(c, MQTT_NOT_ACCEPTED, error.text);
         return true;
     }
     const bool is_wanted = result.routed > 0 || mqtt_direct_may_match(s, c->session.vhost_name, m->topic);
-    metrics_client(s->metrics, METRIC_UNROUTABLE_DROPPED, !is_wanted);
+    metrics_client(c->metrics, METRIC_UNROUTABLE_DROPPED, !is_wanted);
     acknowledge(c, p, result.number, is_wanted ? MQTT_SUCCESS : MQTT_NO_SUBSCRIBERS);
     return true;
 }
@@ -240,14 +250,18 @@ static bool resolve_topic(struct mqtt_client *c, const struct mqtt_publish *p, s
     *topic = p->topic;
     if (has_alias && (alias.number == 0 || alias.number > aliases_max)) {
         mqtt_close(c, MQTT_BAD_ALIAS, "a topic alias is out of range");
-    } else if (topic->len > 0 && (topic->len > MQTT_TOPIC_BYTES_MAX || !mqtt_topic_is_valid(*topic))) {
-        mqtt_close(c, MQTT_BAD_TOPIC, "a topic has a wildcard, or is longer than 255 bytes");
+    } else if (topic->len > 0 && (!mqtt_topic_fits(*topic) || !mqtt_topic_is_valid(*topic))) {
+        mqtt_close(c, MQTT_BAD_TOPIC, "a topic has a wildcard, or is too long");
     } else if (has_alias) {
         c->aliases = c->aliases ? c->aliases : mem_zalloc(aliases_max * sizeof(*c->aliases));
         struct buf *known = &c->aliases[alias.number - 1];
         if (topic->len > 0) {
+            const size_t before = known->cap;
             known->len = 0;
             buf_span_bytes(known, *topic);
+            if (known->cap > before && !mqtt_keep(c, known->cap - before)) {
+                mqtt_close(c, MQTT_QUOTA_EXCEEDED, "there is no memory for the topic of an alias");
+            }
         }
         *topic = buf_span(known);
     }
@@ -271,7 +285,7 @@ static bool is_allowed(struct mqtt_client *c, struct span topic)
     }
     c->allowed_version = version;
     c->allowed_topic.len = 0;
-    buf_span_bytes(&c->allowed_topic, topic);
+    buf_span_bytes(&c->allowed_topic, topic.len <= MQTT_KEY_BYTES_MAX ? topic : span_str(""));
     return true;
 }
 
@@ -315,14 +329,15 @@ static struct mqtt_message message_of(struct mqtt_client *c, const struct mqtt_p
                                  .id =
                                      receipt ? receipt->id : (struct mqtt_message_id){c->nonce, ++c->serial},
                                  .topic = topic,
-                                 .properties = p->properties,
+                                 .properties = mqtt_annotate(c->service, p->properties, c->id),
                                  .payload = p->payload};
 }
 
 // A retained message is stored before it is routed, so a new subscriber gets it one way or the other.
 static bool publish(struct mqtt_client *c, const struct mqtt_publish *p, const struct mqtt_message *m)
 {
-    if (!p->is_retained || c->has_retained) {
+    if (!p->is_retained || c->has_retained ||
+        !mqtt_exchange_takes_messages(c->service, session_vhost(&c->session))) {
         return route(c, p, m);
     }
     if (mqtt_retain(c->service, c->session.vhost_name, m, mqtt_meta_done, c)) {
@@ -349,7 +364,7 @@ static bool handle_checked(struct mqtt_client *c, const struct mqtt_publish *p, 
             mqtt_close(c, MQTT_RECEIVE_MAX_EXCEEDED, "too many QoS 2 messages are not released");
             return true;
         }
-        if (c->is_stored && mqtt_sessions_are_overfull(c->service)) {
+        if (c->is_stored && mqtt_sessions_are_overfull(c->service, c->session.vhost_name)) {
             mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is exceeded");
             return true;
         }
@@ -378,6 +393,9 @@ bool mqtt_handle_publish(struct mqtt_client *c, const struct mqtt_publish *p, st
     if (p->payload.len > c->service->message_bytes_max) {
         mqtt_close(c, MQTT_TOO_LARGE, "a message is larger than max_message_size");
     } else if (!is_allowed(c, topic)) {
+        if (mqtt_must_wait(c, after_answer)) {
+            return false;
+        }
         refuse(c, p, topic, MQTT_NOT_AUTHORIZED);
     } else if (!handle_checked(c, p, topic, later_input)) {
         return false;

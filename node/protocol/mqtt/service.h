@@ -1,16 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 // The MQTT service of one worker: its settings, its clients, and what they share. Owner thread: the worker's.
 #pragma once
+#include "node/config/types.h"
 #include "node/message/mqtt_message.h"
 #include "node/protocol/mqtt/direct.h"
+#include "node/protocol/mqtt/expiry.h"
 #include "node/protocol/mqtt/peers.h"
-#include "node/protocol/mqtt/store.h"
 #include "node/session/publisher.h"
+#include "proto/mqtt/topic.h"
 
 enum {
     MQTT_SUBSCRIPTIONS_MAX = 1000,  // Of one session. Further ones are refused.
     MQTT_RECEIVE_MAX_OWN = 1024,    // A client's publishes that are not fully acknowledged.
     MQTT_OUTPUT_BYTES = 1 << 20,    // No further message is added while so much waits for a client's socket.
+    MQTT_SESSION_QUEUES = 2,        // One for QoS 0, and one for the higher levels.
+    MQTT_VERSIONS = 3,
     MQTT_NS_PER_MS = 1000000,
 };
 
@@ -20,8 +24,11 @@ struct mqtt_settings {
     uint32_t prefetch, session_expiry_max_s, login_timeout_ms, topic_aliases_max;
     uint32_t unauthenticated_packet_bytes_max, packet_bytes_max;
     uint32_t retained_max;
+    uint32_t waiting_direct_max;                 // 0: only their size is limited.
+    struct config_cert_login id_in_certificate;  // Without `from`, client ids are not compared with it.
     uint64_t retained_bytes_max, sessions_bytes_max;
     bool allows_anonymous, uses_certificate, disconnects_unauthorized;
+    bool has_sparkplug, adds_client_id;
 };
 
 enum mqtt_counter {
@@ -38,18 +45,21 @@ struct mqtt_service {
     struct metastore *metastore;
     struct mqtt_settings settings;
     uint64_t message_bytes_max;
-    size_t properties_bytes_max;  // As in struct client_message.
-    enum metrics_protocol metrics;
+    size_t properties_bytes_max;                   // As in struct client_message.
+    enum metrics_protocol metrics[MQTT_VERSIONS];  // From 3.1 on.
+    uint64_t turns;
     struct list due;     // mqtt_client.due_link: they have something to do in the next turn.
     struct map clients;  // The key of a session -> a chain of clients, by mqtt_client.same_key.
+    struct list wills;   // They wait for the end of an alarm (will.c).
     struct mqtt_store store;
+    struct mqtt_expiry expiry;
     struct mqtt_peers peers;
     struct mqtt_direct direct;
     uint64_t counters[MQTT_COUNTERS];
 
     // Scratch memory.
     struct mqtt_message_buffers delivered;
-    struct buf own_header, properties, aliased_properties, subscription_ids;
+    struct buf own_header, properties, aliased_properties, subscription_ids, annotated_properties;
 };
 
 static inline uint64_t mqtt_now_ns(const struct mqtt_service *s)
@@ -71,31 +81,49 @@ struct mqtt_name {
 // The key of a client id, or of a topic, in a vhost.
 struct mqtt_key mqtt_key_for(struct span vhost, struct span name);
 uint64_t mqtt_key_number(const struct mqtt_key *key);  // Never 0.
-// A session has only the queue for QoS 1. The name for QoS 0 is used to check permissions.
 struct mqtt_name mqtt_session_queue_name(struct span client_id, uint8_t qos);
 struct mqtt_name mqtt_shared_queue_name(struct span shared_filter);
 
+// ---- keys.c: topics and filters must be within mqtt_topic_fits ----
+
+struct mqtt_key_storage {
+    uint8_t bytes[MQTT_TOPIC_BYTES_MAX + 2];
+};
+// The whole key, by which a message is routed and permissions are checked.
+struct span mqtt_routing_key(const struct mqtt_service *s, struct span topic_or_filter,
+                             enum mqtt_key_form form, struct mqtt_key_storage *to);
+// It has at most MQTT_KEY_BYTES_MAX, and so may match more than the filter does.
+struct span mqtt_binding_key(const struct mqtt_service *s, struct span filter, struct mqtt_key_storage *to);
+// Takes any key. The result need not be a valid filter.
+struct span mqtt_filter_of_binding(const struct mqtt_service *s, struct span key,
+                                   struct mqtt_key_storage *to);
+// As mqtt_message_of, with the service's buffers.
+MUST_USE bool mqtt_read_delivered(struct mqtt_service *s, const struct convert_message *stored,
+                                  struct mqtt_message *out);
+
 // ---- route.c ----
 
+// Whether the vhost, which may be NULL, has the exchange, and clients may publish to it.
+bool mqtt_exchange_takes_messages(const struct mqtt_service *s, struct broker_vhost *v);
+// The properties of a client's message, with its client id if the settings ask for that. The result is valid
+// until the next call.
+struct span mqtt_annotate(struct mqtt_service *s, struct span properties, const char *client_id);
 // Whether the user may write to the exchange and the topic.
 bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
                       struct span topic);
 // Publishes a message that mqtt_may_publish has allowed. With `may_wait`, it returns RC_PENDING and publishes
-// nothing if the message has no queue while this worker lacks committed metadata. A refusal is logged.
+// nothing if the message has no queue while this worker lacks committed metadata. Any other failure fills in
+// `error`.
 MUST_USE enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m,
-                            bool may_wait, struct publish_result *result);
+                            bool may_wait, struct publish_result *result, struct session_error *error);
 
-// A will is kept as bytes: its delay in seconds (u32), a user name (str8), and the message's own header and
-// payload (str32). Without a name, no permission is checked when it is published.
-void mqtt_will_put(struct buf *to, uint32_t delay_s, struct span user, const struct mqtt_message *m);
-uint32_t mqtt_will_delay_s(struct span will);
+// ---- will.c ----
+
 void mqtt_will_publish(struct mqtt_service *s, struct span vhost, struct span client_id, struct span will);
+bool mqtt_wills_are_ready(const struct mqtt_service *s);  // Some have waited for an alarm that is over.
+void mqtt_wills_turn(struct mqtt_service *s);
 
-// ---- expiry.c ----
+// ---- shared.c ----
 
-// Publishes the wills that are due, and deletes expired sessions and retained messages.
-void mqtt_expiry_turn(struct mqtt_service *s);
-uint64_t mqtt_expiry_next(const struct mqtt_service *s);
-bool mqtt_session_has_expired(const struct mqtt_service *s, const struct mqtt_session_record *r);
 // Deletes the queue of a shared subscription, unless it has a consumer or a stored session has the filter.
 void mqtt_shared_queue_abandon(struct mqtt_service *s, struct span vhost, struct span filter);

@@ -6,12 +6,13 @@
 // has no record, and writes nothing.
 #include "node/protocol/mqtt/client.h"
 
-enum { BEGIN_ATTEMPTS_MAX = 8, FINAL_WRITES_MAX = 60 };
+enum { BEGIN_ATTEMPTS_MAX = 10, FINAL_WRITES_MAX = 60 };
 
 // Returns NULL unless the stored session belongs to this connection.
 static const struct mqtt_record *own_record(const struct mqtt_client *c, struct mqtt_session_record *out)
 {
-    const struct mqtt_record *record = mqtt_store_find(c->service, MQTT_SESSIONS, &c->key);
+    const struct mqtt_record *record =
+        mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key);
     return record && mqtt_session_record_read(record->payload, out) && out->connection == c->nonce ? record
                                                                                                    : NULL;
 }
@@ -31,12 +32,8 @@ static void load(struct mqtt_client *c)
         mqtt_lose_session(c);
     } else {
         struct reader r = reader_of(record.subscriptions);
-        uint8_t options;
-        uint32_t id;
-        for (struct span filter; mqtt_stored_subscription_next(&r, &filter, &options, &id);) {
-            struct mqtt_subscription *sub = mqtt_subscription_add(c, filter);
-            sub->options = options;
-            sub->id = id;
+        for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
+            mqtt_subscription_add(c, &t)->lacks_binding = !mqtt_queue_of(c, &t);
         }
         mqtt_receipts_load(c, record.receipts);
         mqtt_flights_load(c, record.flights);
@@ -44,62 +41,57 @@ static void load(struct mqtt_client *c)
     }
 }
 
-struct adoption {
-    struct span exchange;
-    struct buf subscriptions;
-    uint32_t count;
-};
-
-static void adopt_binding(void *ctx, const struct broker_binding *binding)
+// Closes the connection, unless a back end has yet to answer.
+static void refuse_or_wait(struct mqtt_client *c, const char *why)
 {
-    struct adoption *a = ctx;
-    uint8_t storage[MQTT_TOPIC_BYTES_MAX];
-    if (!span_equal(binding->source, a->exchange) || binding->key.len > sizeof(storage)) {
-        return;
-    }
-    const struct span filter = mqtt_filter_of(binding->key, storage);
-    if (mqtt_filter_is_valid(filter) && !mqtt_filter_is_shared(filter) &&
-        a->count++ < MQTT_SUBSCRIPTIONS_MAX) {
-        mqtt_stored_subscription_put(&a->subscriptions, filter, 1, 0);
+    if (mqtt_must_wait(c, mqtt_session_begin)) {
+        c->request->attempts--;
+    } else {
+        mqtt_close(c, MQTT_NOT_AUTHORIZED, why);
     }
 }
 
-// Checked before the record is taken over, so that a refused client does not change the session.
-static bool may_inherit(struct mqtt_client *c, struct span subscriptions, bool *needs_queue)
+// Checked before the record is taken over, so that a refused client does not change the session. After a wait
+// for a back end it goes on where it was, provided that the record has the same version.
+static bool may_inherit(struct mqtt_client *c, struct span subscriptions, uint64_t version, bool *needs_queue)
 {
+    struct mqtt_request *request = c->request;
+    request->allowed_count = request->allowed_version == version ? request->allowed_count : 0;
+    request->allowed_version = version;
     struct reader r = reader_of(subscriptions);
-    uint8_t options;
-    uint32_t id;
-    for (struct span filter; mqtt_stored_subscription_next(&r, &filter, &options, &id);) {
-        if (!mqtt_may_subscribe(c, filter, false)) {
+    uint32_t count = 0;
+    for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
+        if (++count > request->allowed_count && !mqtt_may_subscribe(c, &t)) {
+            request->allowed_count = count - 1;
             return false;
         }
-        *needs_queue |= !mqtt_filter_is_shared(filter);
+        *needs_queue |= !mqtt_filter_is_shared(t.filter);
     }
     return true;
 }
 
-// `q` is the session's queue, which is to be kept, or NULL. `previous` is NULL unless it may be continued.
-static void take_record(struct mqtt_client *c, const struct broker_queue *q, const struct mqtt_record *old,
+// `has_queue` tells whether the session has a queue, which is to be kept. `previous` is NULL unless it may be
+// continued.
+static void take_record(struct mqtt_client *c, bool has_queue, const struct mqtt_record *old,
                         const struct mqtt_session_record *previous)
 {
     struct mqtt_service *s = c->service;
     struct mqtt_session_record record = previous ? *previous : (struct mqtt_session_record){0};
-    // A queue without a record has come from a backup or from RabbitMQ, and its bindings are the
-    // subscriptions.
-    struct adoption adoption = {.exchange = span_str(s->settings.exchange)};
-    if (q && !previous) {
-        broker_queue_binding_each(q, adopt_binding, &adoption);
-        record.subscriptions = buf_span(&adoption.subscriptions);
+    // Queues without a record have come with imported definitions, and their bindings are the subscriptions.
+    struct buf adopted = {0};
+    if (has_queue && !previous) {
+        mqtt_adopt_bindings(c, &adopted);
+        record.subscriptions = buf_span(&adopted);
     }
     bool needs_queue = false;
-    if (!may_inherit(c, record.subscriptions, &needs_queue)) {
-        buf_deinit(&adoption.subscriptions);
-        mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may not have the subscriptions of the stored session");
+    if (!may_inherit(c, record.subscriptions, old ? old->version : 0, &needs_queue)) {
+        buf_deinit(&adopted);
+        refuse_or_wait(c, "the user may not have the subscriptions of the stored session");
         return;
     }
-    const bool is_present = c->request->is_present = q || (previous && !needs_queue);
-    const bool is_will_due = !is_present || mqtt_will_delay_s(record.will) == 0;
+    const bool is_present = c->request->is_present = has_queue || (previous && !needs_queue);
+    const bool is_will_due =
+        !is_present || !previous || mqtt_will_delay_s(record.will) == 0 || mqtt_will_is_due(s, &record);
     if (!is_present) {
         record = (struct mqtt_session_record){0};
     }
@@ -112,8 +104,8 @@ static void take_record(struct mqtt_client *c, const struct broker_queue *q, con
     record.expiry_s = c->expiry_s;
     record.will = buf_span(&c->will);
     c->is_stored = is_present || c->expiry_s > 0;
-    if (c->is_stored &&
-        (old ? c->will.len > 0 && mqtt_sessions_are_overfull(s) : mqtt_sessions_are_full(s))) {
+    if (c->is_stored && (old ? c->will.len > 0 && mqtt_sessions_are_overfull(s, record.vhost)
+                             : mqtt_sessions_are_full(s, record.vhost))) {
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "mqtt.session_store.max_size_bytes is reached");
     } else if (c->is_stored || old) {
         mqtt_wait(c, load);
@@ -127,7 +119,27 @@ static void take_record(struct mqtt_client *c, const struct broker_queue *q, con
     } else {
         mqtt_accept(c);
     }
-    buf_deinit(&adoption.subscriptions);
+    buf_deinit(&adopted);
+}
+
+// Returns false if it has closed the connection, or is deleting the queue and will then begin again.
+static bool keeps_queue(struct mqtt_client *c, const struct broker_queue *q, bool is_discarded)
+{
+    struct broker_result why;
+    struct session_error error;
+    const bool is_deleted = is_discarded || q->is_exclusive;
+    if (!session_require(&c->session, is_deleted ? ACCESS_CONFIGURE : ACCESS_READ, "queue", q->name,
+                         &error)) {
+        refuse_or_wait(c, error.text);
+    } else if (is_deleted) {
+        mqtt_wait(c, mqtt_session_begin);
+        mqtt_session_queue_delete(c->service, session_vhost(&c->session), q, &c->key, mqtt_broker_done, c);
+    } else if (broker_queue_refuses(c->service->shared->broker, q, c->session.id, &why)) {
+        mqtt_close(c, MQTT_UNAVAILABLE, why.text);
+    } else {
+        return true;
+    }
+    return false;
 }
 
 void mqtt_session_begin(struct mqtt_client *c)
@@ -138,29 +150,20 @@ void mqtt_session_begin(struct mqtt_client *c)
         mqtt_close(c, MQTT_UNAVAILABLE, "the client's earlier session cannot be replaced");
         return;
     }
-    const struct mqtt_record *old = mqtt_store_find(s, MQTT_SESSIONS, &c->key);
+    const struct mqtt_record *old = mqtt_store_find(s, c->session.vhost_name, MQTT_SESSIONS, &c->key);
     struct mqtt_session_record previous;
     const bool is_discarded = c->request->packet.connect.is_clean ||
                               (old && (!mqtt_session_record_read(old->payload, &previous) ||
                                        previous.expiry_s == 0 || mqtt_session_has_expired(s, &previous)));
-    const struct mqtt_name name = mqtt_session_queue_name(span_str(c->id), 1);
-    const struct broker_queue *q = broker_queue_find(v, span_str(name.text));
-    struct broker_result why;
-    struct session_error error;
-    const bool deletes_queue = q && (is_discarded || q->is_exclusive);
-    if (q && !session_require(&c->session, deletes_queue ? ACCESS_CONFIGURE : ACCESS_READ, "queue", q->name,
-                              &error)) {
-        mqtt_close(c, MQTT_NOT_AUTHORIZED, error.text);
-    } else if (deletes_queue) {
-        mqtt_wait(c, mqtt_session_begin);
-        broker_queue_delete(s->shared->broker, v, BROKER_ITSELF,
-                            &(struct broker_queue_delete){.name = q->name, .is_operator = true},
-                            mqtt_broker_done, c);
-    } else if (q && broker_queue_refuses(s->shared->broker, q, c->session.id, &why)) {
-        mqtt_close(c, MQTT_UNAVAILABLE, why.text);
-    } else {
-        take_record(c, q, old, old && !is_discarded ? &previous : NULL);
+    bool has_queue = false;
+    for (uint8_t qos = 0; qos <= 1; qos++) {
+        const struct broker_queue *q = mqtt_session_queue(v, span_str(c->id), qos);
+        if (q && !keeps_queue(c, q, is_discarded)) {
+            return;
+        }
+        has_queue |= q != NULL;
     }
+    take_record(c, has_queue, old, old && !is_discarded ? &previous : NULL);
 }
 
 // ---- changes ----
@@ -203,8 +206,7 @@ static void save(struct mqtt_client *c, const struct mqtt_record *old, struct mq
     if (c->is_open) {
         list_each(item, &c->subscriptions)
         {
-            const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-            mqtt_stored_subscription_put(&subscriptions, sub->filter, sub->options, sub->id);
+            mqtt_terms_put(&subscriptions, &list_entry(item, struct mqtt_subscription, link)->terms);
         }
         mqtt_receipts_put(c, &receipts);
         mqtt_flights_put(c, &flights);

@@ -3,11 +3,11 @@
 // fences a connection that was taken over, and lets exactly one writer publish a will.
 #include "node/protocol/mqtt/client.h"
 
-enum { RECORD_VERSION = 1, WRITE_TIMEOUT_MS = 10000 };
+enum { WRITE_TIMEOUT_MS = 10000 };
 
-static const char *const kind_names[MQTT_RECORD_KINDS] = {"sessions", "retained"};
+static const char *const kind_names[MQTT_RECORD_KINDS] = {"sessions", "retained", "joins"};
 
-static struct meta_path path_of(enum mqtt_record_kind kind, const struct mqtt_key *key)
+struct meta_path mqtt_store_path(enum mqtt_record_kind kind, const struct mqtt_key *key)
 {
     return (struct meta_path){
         3, {span_str(BROKER_UNROUTED_ROOT), span_str(kind_names[kind]), mqtt_key_span(key)}};
@@ -15,32 +15,71 @@ static struct meta_path path_of(enum mqtt_record_kind kind, const struct mqtt_ke
 
 // ---- the worker's copy ----
 
-static void forget(struct mqtt_store *store, enum mqtt_record_kind kind, struct mqtt_record *record)
+static void usage_add(struct mqtt_usage *usage, const struct mqtt_record *record, int sign)
 {
-    store->bytes[kind] -= record->payload.len;
+    usage->count += (uint64_t)sign;
+    usage->bytes += (uint64_t)sign * record->payload.len;
+}
+
+// The caller takes it out of its map.
+static void record_free(struct mqtt_service *s, struct mqtt_vhost_records *v, struct mqtt_record *record)
+{
+    mqtt_expiry_remove(s, record);
+    usage_add(&s->store.usage[record->kind], record, -1);
+    usage_add(&v->usage[record->kind], record, -1);
     free(record);
+}
+
+static void forget_vhost_if_empty(struct mqtt_store *store, struct mqtt_vhost_records *v, struct span name)
+{
+    for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
+        if (v->usage[kind].count > 0) {
+            return;
+        }
+    }
+    for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
+        map_deinit(&v->records[kind]);
+    }
+    free(map_remove_bytes(&store->vhosts, name));
+}
+
+static struct mqtt_vhost_records *vhost_records(struct mqtt_store *store, struct span name)
+{
+    struct mqtt_vhost_records *v = map_get_bytes(&store->vhosts, name);
+    if (!v) {
+        v = mem_zalloc(sizeof(*v));
+        for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
+            map_init_bytes(&v->records[kind]);
+        }
+        map_put_bytes(&store->vhosts, name, v);
+    }
+    return v;
 }
 
 static void note_change(struct mqtt_service *s, enum mqtt_record_kind kind, const struct meta_change *change)
 {
-    struct mqtt_store *store = &s->store;
-    const struct span name = change->path->names[2];
-    struct mqtt_record *old = map_get_bytes(&store->records[kind], name);
+    const struct span name = change->path->names[2], vhost = mqtt_record_vhost(change->payload);
+    struct mqtt_vhost_records *v = vhost_records(&s->store, vhost);
+    struct mqtt_record *old = map_get_bytes(&v->records[kind], name);
     if (old) {
-        forget(store, kind, old);
+        record_free(s, v, old);
     }
     if (change->is_deleted) {
-        map_remove_bytes(&store->records[kind], name);
+        map_remove_bytes(&v->records[kind], name);
+        forget_vhost_if_empty(&s->store, v, vhost);
         return;
     }
     struct mqtt_record *record = mem_alloc(sizeof(*record) + change->payload.len);
-    *record = (struct mqtt_record){.version = change->version,
-                                   .generation = store->generation,
+    *record = (struct mqtt_record){.kind = kind,
+                                   .version = change->version,
+                                   .generation = s->store.generation,
                                    .payload = span_of(record + 1, change->payload.len)};
     memcpy(record->key.digits, name.ptr, name.len);
     memcpy(record + 1, change->payload.ptr, change->payload.len);
-    store->bytes[kind] += record->payload.len;
-    map_put_bytes(&store->records[kind], name, record);
+    usage_add(&s->store.usage[kind], record, 1);
+    usage_add(&v->usage[kind], record, 1);
+    map_put_bytes(&v->records[kind], name, record);
+    mqtt_expiry_add(s, record);
 }
 
 static void on_change(void *ctx, const struct meta_change *change)
@@ -48,16 +87,16 @@ static void on_change(void *ctx, const struct meta_change *change)
     struct mqtt_service *s = ctx;
     const struct meta_path *p = change->path;
     if (p->depth != 3 || !span_equal(p->names[0], span_str(BROKER_UNROUTED_ROOT)) ||
-        p->names[2].len != sizeof(struct mqtt_key) || (change->payload.len == 0 && !change->is_deleted)) {
+        p->names[2].len != sizeof(struct mqtt_key) || change->payload.len == 0) {
         return;
     }
-    if (span_equal(p->names[1], span_str(kind_names[MQTT_RETAINED]))) {
-        note_change(s, MQTT_RETAINED, change);
-    } else if (span_equal(p->names[1], span_str(kind_names[MQTT_SESSIONS]))) {
-        note_change(s, MQTT_SESSIONS, change);
-        for (struct mqtt_client *c = map_get_bytes(&s->clients, p->names[2]); c; c = c->same_key) {
-            mqtt_schedule(c);  // It may have lost its session.
+    for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
+        if (span_equal(p->names[1], span_str(kind_names[kind]))) {
+            note_change(s, kind, change);
         }
+    }
+    for (struct mqtt_client *c = map_get_bytes(&s->clients, p->names[2]); c; c = c->same_key) {
+        mqtt_schedule(c);  // It may have lost its session.
     }
 }
 
@@ -67,39 +106,118 @@ static void on_reset(void *ctx)
     s->store.generation++;
 }
 
+static void drop_unreported(struct mqtt_service *s, struct mqtt_vhost_records *v, struct map *records)
+{
+    uint32_t pos = 0;
+    for (struct mqtt_record *record; (record = map_next(records, &pos, NULL, NULL));) {
+        if (record->generation != s->store.generation) {
+            map_remove_bytes(records, mqtt_key_span(&record->key));
+            record_free(s, v, record);
+        }
+    }
+}
+
 static void on_loaded(void *ctx, uint64_t index)
 {
     (void)index;
-    struct mqtt_store *store = &((struct mqtt_service *)ctx)->store;
-    store->is_loaded = true;
-    for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
-        uint32_t pos = 0;
-        for (struct mqtt_record *record; (record = map_next(&store->records[kind], &pos, NULL, NULL));) {
-            if (record->generation != store->generation) {
-                map_remove_bytes(&store->records[kind], mqtt_key_span(&record->key));
-                forget(store, kind, record);
-            }
+    struct mqtt_service *s = ctx;
+    s->store.is_loaded = true;
+    uint32_t pos = 0;
+    struct span name;
+    for (struct mqtt_vhost_records *v; (v = map_next(&s->store.vhosts, &pos, NULL, &name));) {
+        for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
+            drop_unreported(s, v, &v->records[kind]);
         }
+        forget_vhost_if_empty(&s->store, v, name);
     }
 }
 
 void mqtt_store_init(struct mqtt_service *s)
 {
-    for (enum mqtt_record_kind kind = 0; kind < MQTT_RECORD_KINDS; kind++) {
-        map_init_bytes(&s->store.records[kind]);
-    }
+    map_init_bytes(&s->store.vhosts);
     metastore_subscribe(
         s->metastore, s->shared->cluster.worker,
         &(struct meta_subscriber){.change = on_change, .reset = on_reset, .loaded = on_loaded, .ctx = s});
 }
 
-const struct mqtt_record *mqtt_store_find(const struct mqtt_service *s, enum mqtt_record_kind kind,
-                                          const struct mqtt_key *key)
+struct mqtt_record *mqtt_store_find(const struct mqtt_service *s, struct span vhost,
+                                    enum mqtt_record_kind kind, const struct mqtt_key *key)
 {
-    return map_get_bytes(&s->store.records[kind], mqtt_key_span(key));
+    const struct mqtt_vhost_records *v = map_get_bytes(&s->store.vhosts, vhost);
+    return v ? map_get_bytes(&v->records[kind], mqtt_key_span(key)) : NULL;
 }
 
-static void submit(struct mqtt_service *s, struct meta_command *command, meta_done_fn *done, void *ctx)
+void mqtt_store_open(const struct mqtt_service *s, struct span vhost, enum mqtt_record_kind kind,
+                     struct map_cursor *cursor)
+{
+    const struct mqtt_vhost_records *v = map_get_bytes(&s->store.vhosts, vhost);
+    if (v) {
+        map_cursor_open(cursor, &v->records[kind]);
+    }
+}
+
+struct mqtt_usage mqtt_store_usage(const struct mqtt_service *s, struct span vhost,
+                                   enum mqtt_record_kind kind)
+{
+    const struct mqtt_vhost_records *v = map_get_bytes(&s->store.vhosts, vhost);
+    return v ? v->usage[kind] : (struct mqtt_usage){0};
+}
+
+// ---- limits ----
+
+static void count_vhost(void *ctx, struct broker_vhost *v, struct span name)
+{
+    (void)v;
+    (void)name;
+    ++*(uint64_t *)ctx;
+}
+
+// Whether a vhost may hold `own` of something while the cluster holds `total`. It may always have its equal
+// part of the limit, so no vhost can starve another, and the total stays below twice the limit.
+static bool is_within(const struct mqtt_service *s, uint64_t total, uint64_t own, uint64_t limit)
+{
+    if (total <= limit) {
+        return true;
+    }
+    uint64_t vhosts = 0;
+    broker_vhost_each(s->shared->broker, count_vhost, &vhosts);
+    return own * vhosts <= limit;
+}
+
+static bool sessions_fit(const struct mqtt_service *s, struct span vhost, uint64_t factor)
+{
+    return is_within(s, s->store.usage[MQTT_SESSIONS].bytes / factor + 1,
+                     mqtt_store_usage(s, vhost, MQTT_SESSIONS).bytes / factor + 1,
+                     s->settings.sessions_bytes_max);
+}
+
+bool mqtt_sessions_are_full(const struct mqtt_service *s, struct span vhost)
+{
+    return !sessions_fit(s, vhost, 1);
+}
+
+bool mqtt_sessions_are_overfull(const struct mqtt_service *s, struct span vhost)
+{
+    return !sessions_fit(s, vhost, 2);
+}
+
+// A message may always replace one that is no smaller.
+static bool retained_fits(const struct mqtt_service *s, struct span vhost, const struct mqtt_key *key,
+                          size_t bytes)
+{
+    const struct mqtt_record *old = mqtt_store_find(s, vhost, MQTT_RETAINED, key);
+    const struct mqtt_usage all = s->store.usage[MQTT_RETAINED],
+                            own = mqtt_store_usage(s, vhost, MQTT_RETAINED);
+    const size_t freed = old ? old->payload.len : 0;
+    return bytes <= freed || (bytes <= META_PAYLOAD_MAX &&
+                              is_within(s, all.bytes + bytes - freed, own.bytes + bytes - freed,
+                                        s->settings.retained_bytes_max) &&
+                              (old || is_within(s, all.count + 1, own.count + 1, s->settings.retained_max)));
+}
+
+// ---- writing ----
+
+void mqtt_store_submit(struct mqtt_service *s, struct meta_command *command, meta_done_fn *done, void *ctx)
 {
     metastore_submit(s->metastore, s->shared->cluster.worker, command, WRITE_TIMEOUT_MS, done, ctx);
     meta_command_deinit(command);
@@ -110,114 +228,75 @@ static void keep_while_vhost(struct meta_command *command, struct span vhost)
     meta_keep_while(command, &(struct meta_path){2, {span_str("vhosts"), vhost}}, false);
 }
 
-void mqtt_store_delete(struct mqtt_service *s, enum mqtt_record_kind kind, const struct mqtt_record *record,
-                       meta_done_fn *done, void *ctx)
+void mqtt_store_put(struct meta_command *command, enum mqtt_record_kind kind, const struct mqtt_key *key,
+                    struct span payload)
 {
-    const struct meta_path path = path_of(kind, &record->key);
+    const struct meta_path path = mqtt_store_path(kind, key);
+    meta_put(command, &path, payload, META_IF_ANY, 0);
+    keep_while_vhost(command, mqtt_record_vhost(payload));
+}
+
+void mqtt_store_delete(struct mqtt_service *s, const struct mqtt_record *record, meta_done_fn *done,
+                       void *ctx)
+{
+    const struct meta_path path = mqtt_store_path(record->kind, &record->key);
     struct meta_command command;
     meta_command_init(&command);
     meta_delete(&command, &path, META_IF_VERSION, record->version);
-    submit(s, &command, done, ctx);
+    mqtt_store_submit(s, &command, done, ctx);
+}
+
+void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,
+                     void *ctx)
+{
+    const struct mqtt_key key = mqtt_key_for(vhost, filter);
+    const struct mqtt_name name = mqtt_shared_queue_name(filter);
+    const struct meta_path path = mqtt_store_path(MQTT_JOINS, &key);
+    const struct meta_path queue = {4, {span_str("vhosts"), vhost, span_str("queues"), span_str(name.text)}};
+    struct buf payload = {0};
+    mqtt_joins_put(&payload, vhost);
+    struct meta_command command;
+    meta_command_init(&command);
+    meta_put(&command, &path, buf_span(&payload), META_IF_ANY, 0);
+    meta_keep_while(&command, &queue, false);
+    buf_deinit(&payload);
+    mqtt_store_submit(s, &command, done, ctx);
 }
 
 // ---- sessions ----
 
-static void put_session(struct buf *to, const struct mqtt_session_record *r)
+void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, const struct broker_queue *q,
+                               const struct mqtt_key *key, broker_done_fn *done, void *ctx)
 {
-    buf_u8(to, RECORD_VERSION);
-    buf_str8(to, r->vhost);
-    buf_str16(to, r->client_id);
-    buf_u32(to, r->node_id);
-    buf_u64(to, r->incarnation);
-    buf_u64(to, r->connection);
-    buf_u64(to, (uint64_t)r->offline_since_ms);
-    buf_u32(to, r->expiry_s);
-    buf_str32(to, r->will);
-    buf_str32(to, r->subscriptions);
-    buf_str32(to, r->receipts);
-    buf_str32(to, r->flights);
-}
-
-bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out)
-{
-    struct reader r = reader_of(payload);
-    const uint8_t version = reader_u8(&r);
-    out->vhost = reader_str8(&r);
-    out->client_id = reader_str16(&r);
-    out->node_id = reader_u32(&r);
-    out->incarnation = reader_u64(&r);
-    out->connection = reader_u64(&r);
-    out->offline_since_ms = (int64_t)reader_u64(&r);
-    out->expiry_s = reader_u32(&r);
-    out->will = reader_str32(&r);
-    out->subscriptions = reader_str32(&r);
-    out->receipts = reader_str32(&r);
-    out->flights = reader_str32(&r);
-    return !r.is_bad && version == RECORD_VERSION;
-}
-
-void mqtt_stored_subscription_put(struct buf *to, struct span filter, uint8_t options, uint32_t id)
-{
-    buf_str8(to, filter);
-    buf_u8(to, options);
-    buf_u32(to, id);
-}
-
-bool mqtt_stored_subscription_next(struct reader *r, struct span *filter, uint8_t *options, uint32_t *id)
-{
-    *filter = reader_str8(r);
-    *options = reader_u8(r);
-    *id = reader_u32(r);
-    return !r->is_bad;
-}
-
-bool mqtt_sessions_are_full(const struct mqtt_service *s)
-{
-    return s->store.bytes[MQTT_SESSIONS] >= s->settings.sessions_bytes_max;
-}
-
-bool mqtt_sessions_are_overfull(const struct mqtt_service *s)
-{
-    return s->store.bytes[MQTT_SESSIONS] / 2 >= s->settings.sessions_bytes_max;
+    const struct meta_path guard = mqtt_store_path(MQTT_SESSIONS, key);
+    const struct mqtt_record *record =
+        mqtt_store_find(s, span_str(broker_vhost_info(v)->name), MQTT_SESSIONS, key);
+    broker_queue_delete(s->shared->broker, v, BROKER_ITSELF,
+                        &(struct broker_queue_delete){.name = q->name,
+                                                      .is_operator = true,
+                                                      .guard = &guard,
+                                                      .guard_version = record ? record->version : 0},
+                        done, ctx);
 }
 
 struct session_write {
     struct mqtt_service *service;
     struct buf old;  // The payload that is replaced, if it is needed afterwards.
-    bool publishes_will, leaves_shared_queues, deletes_queue;
+    bool publishes_will, leaves_shared_queues;
     meta_done_fn *done;
     void *ctx;
 };
 
-static void ignore_deletion(void *ctx, const struct broker_result *r)
-{
-    (void)ctx;
-    (void)r;  // A queue that stays is deleted by its x-expires, or by the next clean start.
-}
-
 static void clean_up(const struct session_write *w, const struct mqtt_session_record *old)
 {
-    struct mqtt_service *s = w->service;
     if (w->publishes_will && old->will.len > 0) {
-        mqtt_will_publish(s, old->vhost, old->client_id, old->will);
+        mqtt_will_publish(w->service, old->vhost, old->client_id, old->will);
     }
     struct reader r = reader_of(old->subscriptions);
-    uint8_t options;
-    uint32_t id;
-    for (struct span filter;
-         w->leaves_shared_queues && mqtt_stored_subscription_next(&r, &filter, &options, &id);) {
-        if (mqtt_filter_is_shared(filter)) {
-            mqtt_shared_queue_abandon(s, old->vhost, filter);
+    for (struct mqtt_terms t; w->leaves_shared_queues && mqtt_terms_next(&r, &t);) {
+        if (mqtt_filter_is_shared(t.filter)) {
+            mqtt_shared_queue_abandon(w->service, old->vhost, t.filter);
         }
-    }
-    const struct mqtt_key key = mqtt_key_for(old->vhost, old->client_id);
-    const struct mqtt_name name = mqtt_session_queue_name(old->client_id, 1);
-    struct broker_vhost *v = broker_vhost_find(s->shared->broker, old->vhost);
-    if (w->deletes_queue && v && broker_queue_find(v, span_str(name.text)) &&
-        !mqtt_store_find(s, MQTT_SESSIONS, &key)) {
-        broker_queue_delete(s->shared->broker, v, BROKER_ITSELF,
-                            &(struct broker_queue_delete){.name = span_str(name.text), .is_operator = true},
-                            ignore_deletion, NULL);
     }
 }
 
@@ -241,20 +320,19 @@ void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change
     *w = (struct session_write){.service = s,
                                 .publishes_will = change->publishes_will,
                                 .leaves_shared_queues = change->leaves_shared_queues,
-                                .deletes_queue = change->deletes_queue,
                                 .done = done,
                                 .ctx = ctx};
-    if (old && (w->publishes_will || w->leaves_shared_queues || w->deletes_queue)) {
+    if (old && (w->publishes_will || w->leaves_shared_queues)) {
         buf_span_bytes(&w->old, old->payload);
     }
     if (!change->record) {
         assert(old);
-        mqtt_store_delete(s, MQTT_SESSIONS, old, on_session_written, w);
+        mqtt_store_delete(s, old, on_session_written, w);
         return;
     }
-    const struct meta_path path = path_of(MQTT_SESSIONS, change->key);
+    const struct meta_path path = mqtt_store_path(MQTT_SESSIONS, change->key);
     struct buf payload = {0};
-    put_session(&payload, change->record);
+    mqtt_session_record_put(&payload, change->record);
     struct meta_command command;
     meta_command_init(&command);
     meta_put(&command, &path, buf_span(&payload), old ? META_IF_VERSION : META_IF_ABSENT,
@@ -263,58 +341,32 @@ void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change
         keep_while_vhost(&command, change->record->vhost);
     }
     buf_deinit(&payload);
-    submit(s, &command, on_session_written, w);
+    mqtt_store_submit(s, &command, on_session_written, w);
 }
 
 // ---- retained messages ----
 
-static bool fits(const struct mqtt_service *s, const struct mqtt_record *old, size_t bytes)
-{
-    const uint64_t others = s->store.bytes[MQTT_RETAINED] - (old ? old->payload.len : 0);
-    return bytes <= META_PAYLOAD_MAX && others + bytes <= s->settings.retained_bytes_max &&
-           (old || map_count(&s->store.records[MQTT_RETAINED]) < s->settings.retained_max);
-}
-
 bool mqtt_retain(struct mqtt_service *s, struct span vhost, const struct mqtt_message *m, meta_done_fn *done,
                  void *ctx)
 {
-    const struct mqtt_key key = mqtt_key_for(vhost, m->topic);
-    const struct meta_path path = path_of(MQTT_RETAINED, &key);
-    s->own_header.len = 0;
-    mqtt_message_put_header(&s->own_header, m);
-    struct buf payload = {0};
-    buf_u8(&payload, RECORD_VERSION);
-    buf_str8(&payload, vhost);
-    buf_str32(&payload, buf_span(&s->own_header));
-    if (m->payload.len > 0 &&
-        !fits(s, mqtt_store_find(s, MQTT_RETAINED, &key), payload.len + m->payload.len)) {
-        buf_deinit(&payload);
+    if (m->payload.len > META_PAYLOAD_MAX) {
         return false;
     }
-    struct meta_command command;
-    meta_command_init(&command);
-    if (m->payload.len > 0) {
-        buf_span_bytes(&payload, m->payload);
-        meta_put(&command, &path, buf_span(&payload), META_IF_ANY, 0);
-        keep_while_vhost(&command, vhost);
-    } else {
-        meta_delete(&command, &path, META_IF_ANY, 0);
+    const struct mqtt_key key = mqtt_key_for(vhost, m->topic);
+    struct buf payload = {0};
+    mqtt_retained_put(&payload, vhost, m);
+    const bool is_allowed = m->payload.len == 0 || retained_fits(s, vhost, &key, payload.len);
+    if (is_allowed) {
+        const struct meta_path path = mqtt_store_path(MQTT_RETAINED, &key);
+        struct meta_command command;
+        meta_command_init(&command);
+        if (m->payload.len > 0) {
+            mqtt_store_put(&command, MQTT_RETAINED, &key, buf_span(&payload));
+        } else {
+            meta_delete(&command, &path, META_IF_ANY, 0);
+        }
+        mqtt_store_submit(s, &command, done, ctx);
     }
     buf_deinit(&payload);
-    submit(s, &command, done, ctx);
-    return true;
-}
-
-bool mqtt_retained_read(const struct mqtt_record *record, struct span *vhost, struct mqtt_message *out)
-{
-    struct reader r = reader_of(record->payload);
-    const uint8_t version = reader_u8(&r);
-    *vhost = reader_str8(&r);
-    const struct span own_header = reader_str32(&r);
-    return version == RECORD_VERSION && mqtt_message_read(own_header, reader_span(&r, reader_left(&r)), out);
-}
-
-bool mqtt_message_has_expired(const struct mqtt_service *s, const struct mqtt_message *m)
-{
-    return m->has_expiry && mqtt_wall_ms(s) - m->published_at_ms > m->expiry_s * INT64_C(1000);
+    return is_allowed;
 }

@@ -4,7 +4,9 @@
 #pragma once
 #include "metastore/metastore.h"
 #include "node/base/map_cursor.h"
-#include "node/message/mqtt_message.h"
+#include "node/base/timer_heap.h"
+#include "node/broker/queues.h"
+#include "node/message/mqtt_record.h"
 
 struct mqtt_service;
 
@@ -20,59 +22,65 @@ static inline struct span mqtt_key_span(const struct mqtt_key *key)
 // Valid until the next change of the metadata.
 struct mqtt_record {
     struct mqtt_key key;
+    enum mqtt_record_kind kind;
+    struct timer timer;  // Belongs to expiry.c.
     uint64_t version;
     uint64_t generation;  // The store's, when it was last reported.
     struct span payload;  // It lies behind this struct.
 };
 
-enum mqtt_record_kind { MQTT_SESSIONS, MQTT_RETAINED, MQTT_RECORD_KINDS };
+struct mqtt_usage {
+    uint64_t count, bytes;  // Of records, and of their payloads.
+};
+
+// It exists while it has a record.
+struct mqtt_vhost_records {
+    struct map records[MQTT_RECORD_KINDS];  // Key -> struct mqtt_record
+    struct mqtt_usage usage[MQTT_RECORD_KINDS];
+};
 
 struct mqtt_store {
-    struct map records[MQTT_RECORD_KINDS];  // Key -> struct mqtt_record
-    uint64_t bytes[MQTT_RECORD_KINDS];      // Of their payloads.
-    uint64_t generation;                    // Raised when a snapshot replaces the metadata.
+    struct map vhosts;  // Name -> struct mqtt_vhost_records
+    struct mqtt_usage usage[MQTT_RECORD_KINDS];
+    uint64_t generation;  // Raised when a snapshot replaces the metadata.
     bool is_loaded;
-
-    // The state of expiry.c.
-    struct map_cursor sweeps[MQTT_RECORD_KINDS];
-    uint64_t sweep_at_ns;
-    uint32_t sweep_writes;  // Those that have no answer yet.
-    bool is_sweeping;
 };
 void mqtt_store_init(struct mqtt_service *s);
-const struct mqtt_record *mqtt_store_find(const struct mqtt_service *s, enum mqtt_record_kind kind,
-                                          const struct mqtt_key *key);
+struct mqtt_record *mqtt_store_find(const struct mqtt_service *s, struct span vhost,
+                                    enum mqtt_record_kind kind, const struct mqtt_key *key);
+// Opens the cursor on these records. It stays closed if the vhost has none.
+void mqtt_store_open(const struct mqtt_service *s, struct span vhost, enum mqtt_record_kind kind,
+                     struct map_cursor *cursor);
+struct mqtt_usage mqtt_store_usage(const struct mqtt_service *s, struct span vhost,
+                                   enum mqtt_record_kind kind);
+struct meta_path mqtt_store_path(enum mqtt_record_kind kind, const struct mqtt_key *key);
+// Adds a write of a record, which lives as long as its vhost, to a command.
+void mqtt_store_put(struct meta_command *command, enum mqtt_record_kind kind, const struct mqtt_key *key,
+                    struct span payload);
+void mqtt_store_submit(struct mqtt_service *s, struct meta_command *command, meta_done_fn *done, void *ctx);
 // Deletes the record if it has not changed meanwhile.
-void mqtt_store_delete(struct mqtt_service *s, enum mqtt_record_kind kind, const struct mqtt_record *record,
-                       meta_done_fn *done, void *ctx);
+void mqtt_store_delete(struct mqtt_service *s, const struct mqtt_record *record, meta_done_fn *done,
+                       void *ctx);
+// Changes the record of joins of a shared subscription. It fails with RC_NOT_FOUND if there is no queue.
+void mqtt_store_join(struct mqtt_service *s, struct span vhost, struct span filter, meta_done_fn *done,
+                     void *ctx);
 
 // ---- sessions ----
 
-struct mqtt_session_record {
-    struct span vhost, client_id;
-    uint32_t node_id;  // With the next two, the connection that owns the session, or owned it last.
-    uint64_t incarnation, connection;
-    int64_t offline_since_ms;  // 0 while it is connected.
-    uint32_t expiry_s;         // UINT32_MAX: it never expires.
-    struct span will;          // Empty if there is none.
-    struct span subscriptions, receipts, flights;
-};
-MUST_USE bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out);
-// `subscriptions` is a sequence of these.
-void mqtt_stored_subscription_put(struct buf *to, struct span filter, uint8_t options, uint32_t id);
-bool mqtt_stored_subscription_next(struct reader *r, struct span *filter, uint8_t *options, uint32_t *id);
-
-// Whether new sessions, and new subscriptions of stored ones, must be refused.
-bool mqtt_sessions_are_full(const struct mqtt_service *s);
+// Whether new sessions, and new subscriptions of stored ones, must be refused in a vhost.
+bool mqtt_sessions_are_full(const struct mqtt_service *s, struct span vhost);
 // Whether the stored ones have grown to twice that limit, and may take no further will or packet id.
-bool mqtt_sessions_are_overfull(const struct mqtt_service *s);
+bool mqtt_sessions_are_overfull(const struct mqtt_service *s, struct span vhost);
+// Deletes a queue of a session, unless its record, or the absence of one, changes first (RC_STALE).
+void mqtt_session_queue_delete(struct mqtt_service *s, struct broker_vhost *v, const struct broker_queue *q,
+                               const struct mqtt_key *key, broker_done_fn *done, void *ctx);
 
 struct mqtt_session_change {
     const struct mqtt_key *key;
     const struct mqtt_record *old;             // The change fails unless this is what is stored. May be NULL.
     const struct mqtt_session_record *record;  // NULL deletes the old one.
     // What the one writer that succeeds does with the old session.
-    bool publishes_will, leaves_shared_queues, deletes_queue;
+    bool publishes_will, leaves_shared_queues;
 };
 void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change *change, meta_done_fn *done,
                         void *ctx);
@@ -83,6 +91,3 @@ void mqtt_session_write(struct mqtt_service *s, const struct mqtt_session_change
 // does not allow it.
 MUST_USE bool mqtt_retain(struct mqtt_service *s, struct span vhost, const struct mqtt_message *m,
                           meta_done_fn *done, void *ctx);
-MUST_USE bool mqtt_retained_read(const struct mqtt_record *record, struct span *vhost,
-                                 struct mqtt_message *out);
-bool mqtt_message_has_expired(const struct mqtt_service *s, const struct mqtt_message *m);

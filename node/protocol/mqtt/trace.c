@@ -3,17 +3,17 @@
 
 void mqtt_trace_direct(struct mqtt_client *c, const struct mqtt_message *m)
 {
-    struct buf own = {0}, header = {0}, key = {0};
+    struct buf own = {0}, header = {0};
+    struct mqtt_key_storage key;
     mqtt_message_put_header(&own, m);
     message_header_begin(&header, MESSAGE_MQTT, buf_span(&own));
     const struct mqtt_name queue = mqtt_session_queue_name(span_str(c->id), 0);
     const struct queue_message message = {
         .exchange = span_str(c->service->settings.exchange),
-        .routing_key = mqtt_key_of(m->topic, MQTT_KEY_PLAIN, buf_extend(&key, m->topic.len + 1)),
+        .routing_key = mqtt_key_cut(mqtt_routing_key(c->service, m->topic, MQTT_KEY_PLAIN, &key)),
         .header = buf_span(&header),
         .body = m->payload};
     session_observe_delivery(&c->session, 0, span_str(queue.text), &message);
     buf_deinit(&own);
     buf_deinit(&header);
-    buf_deinit(&key);
 }

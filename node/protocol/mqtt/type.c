@@ -12,10 +12,26 @@ static const struct config_key keys[] = {
     {"allow_anonymous", KEY_BOOL(allows_anonymous), "true",
      "Logs a client without a name and a password in as `anonymous_login_user`."},
     {"ssl_cert_login", KEY_BOOL(uses_certificate), "false", "Logs such a client in by its certificate."},
+    {"ssl_cert_client_id_from",
+     KEY_CHOICE(id_in_certificate.from,
+                "distinguished_name|common_name|subject_alternative_name|subject_alt_name"),
+     NULL, "The name in a client's certificate that must be its client id. By default any id is accepted."},
+    {"ssl_cert_login_san_type", KEY_CHOICE(id_in_certificate.san_type, "dns|ip|email|uri|other_name"), "dns",
+     "The type of that alternative name."},
+    {"ssl_cert_login_san_index", KEY_U32(id_in_certificate.san_index, 0, UINT16_MAX), "0",
+     "Its position among the names of that type."},
     {"vhost", KEY_TEXT(vhost), "/", "The vhost of clients that have no other."},
     {"exchange", KEY_TEXT(exchange), "amq.topic",
      "The topic exchange of MQTT. It must be the same on all nodes."},
     {"prefetch", KEY_U32(prefetch, 1, 10000), "10", "The most unacknowledged deliveries to a client."},
+    {"mailbox_soft_limit", KEY_U32(waiting_direct_max, 0, INT32_MAX), "0",
+     "A subscriber without a queue loses messages while so many wait for its socket. With 0, it does while "
+     "1 MiB waits."},
+    {"sparkplug", KEY_BOOL(has_sparkplug), "false",
+     "Writes the dot in a first level such as `spBv1.0` as `___` in routing keys. It must be the same on all "
+     "nodes."},
+    {"message_interceptors.incoming.set_client_id_annotation.enabled", KEY_BOOL(adds_client_id), "false",
+     "Adds `x-opt-mqtt-client-id` to every message from an MQTT client."},
     {"max_session_expiry_interval_seconds", KEY_LIMIT(session_expiry_max_s, 0), "86400",
      "The longest time for which a session outlasts its connection."},
     {"durable_queue_type", KEY_CHOICE(durable_queue_type, "classic|quorum"), NULL,
@@ -31,7 +47,8 @@ static const struct config_key keys[] = {
     {"topic_alias_maximum", KEY_U32(topic_aliases_max, 0, 1024), "16",
      "The most topic aliases of a client, in each direction."},
     {"retained_message_store.max_messages", KEY_LIMIT(retained_max, 0), "100000",
-     "The most retained messages in the cluster."},
+     "The most retained messages in the cluster. A vhost may always have its equal part of this and the next "
+     "two limits."},
     {"retained_message_store.max_size_bytes", KEY_U64(retained_bytes_max, 0, UINT64_MAX), "32MiB",
      "Their greatest total size. Every worker keeps a copy in memory."},
     {"session_store.max_size_bytes", KEY_U64(sessions_bytes_max, 0, UINT64_MAX), "64MiB",
@@ -46,15 +63,10 @@ static const struct foreign_key foreign[] = {
     FOREIGN_IGNORED("num_acceptors.tcp|ssl", FOREIGN_ERLANG),
     FOREIGN_IGNORED("retained_message_store|retained_message_store_dets_sync_interval",
                     "retained messages are kept in the metadata store"),
-    FOREIGN_IGNORED("mailbox_soft_limit", "a slow subscriber's limit is counted in bytes"),
     FOREIGN_IGNORED("subscription_ttl", "mqtt.max_session_expiry_interval_seconds has replaced it"),
     FOREIGN_IGNORED("default_user|default_pass",
                     "anonymous_login_user and anonymous_login_pass have replaced it"),
-    FOREIGN_IGNORED_UNLESS("sparkplug", "false", "MQTT subscribers always get a topic with its dots"),
-    FOREIGN_IGNORED("message_interceptors.**", "MQTT messages get no annotations"),
-    FOREIGN_REFUSED("ssl_cert_client_id_from", "a client id cannot be compared with the certificate"),
-    FOREIGN_IGNORED("ssl_cert_login_san_type|ssl_cert_login_san_index",
-                    "it belongs to mqtt.ssl_cert_client_id_from"),
+    FOREIGN_IGNORED("message_interceptors.**", "MQTT has no other interceptor than set_client_id_annotation"),
     {.name = NULL},
 };
 
@@ -67,8 +79,12 @@ static void *start(const struct protocol_setup *setup)
     s->settings = *(const struct mqtt_settings *)setup->own_settings;
     s->message_bytes_max = setup->settings->max_message_size;
     s->properties_bytes_max = message_properties_max(setup->settings->frame_max);
-    s->metrics = setup->metrics;
+    for (uint32_t i = 0; i < MQTT_VERSIONS; i++) {
+        s->metrics[i] = protocol_version_metrics(setup->metrics, i);
+    }
     list_init(&s->due);
+    list_init(&s->wills);
+    map_init_u64(&s->expiry.owners);
     map_init_bytes(&s->clients);
     map_init_borrowed(&s->direct.nodes);
     mqtt_store_init(s);
@@ -86,11 +102,13 @@ static void turn_begin(void *service)
     mqtt_direct_turn(service);
     mqtt_clients_turn(service);
     mqtt_expiry_turn(service);
+    mqtt_wills_turn(service);
 }
 
 static uint64_t turn_end(void *service)
 {
     struct mqtt_service *s = service;
+    s->turns++;
     mqtt_peers_turn(s);
     return session_service_next(s->sessions);  // It has packets to send.
 }
@@ -99,7 +117,7 @@ static uint64_t next(const void *service)
 {
     const struct mqtt_service *s = service;
     const uint64_t peers_ns = mqtt_peers_next(s), expiry_ns = mqtt_expiry_next(s);
-    const bool has_work = !list_is_empty(&s->due) || s->direct.backlog.len > 0;
+    const bool has_work = !list_is_empty(&s->due) || s->direct.backlog.len > 0 || mqtt_wills_are_ready(s);
     return has_work ? 0 : peers_ns < expiry_ns ? peers_ns : expiry_ns;
 }
 
@@ -118,12 +136,21 @@ static const struct protocol_counter counters[] = {
      MQTT_COUNT_TAKEOVERS},
 };
 
-extern const struct mgmt_subject mgmt_mqtt_ops;
-static const struct mgmt_subject *const verbs[] = {&mgmt_mqtt_ops, NULL};
+extern const struct mgmt_subject mgmt_mqtt_ops, mgmt_mqtt_backup_ops;
+static const struct mgmt_subject *const verbs[] = {&mgmt_mqtt_ops, &mgmt_mqtt_backup_ops, NULL};
+
+static const char *const version_labels[MQTT_VERSIONS + 1] = {"mqtt310", "mqtt311", "mqtt50", NULL};
+
+static bool has_broken_protocol(const void *connection)
+{
+    return ((const struct mqtt_client *)connection)->has_broken_protocol;
+}
 
 static const char *const subprotocols[] = {"mqtt", "mqttv3.1", NULL};
-static const struct websocket_profile websocket = {
-    .plugin = "rabbitmq_web_mqtt", .subprotocols = subprotocols, .needs_subprotocol = true};
+static const struct websocket_profile websocket = {.plugin = "rabbitmq_web_mqtt",
+                                                   .subprotocols = subprotocols,
+                                                   .needs_subprotocol = true,
+                                                   .has_broken_protocol = has_broken_protocol};
 
 static const struct plugin plugins[] = {
     {.name = "rabbitmq_mqtt", .description = "MQTT 3.1, 3.1.1 and 5.0"},
@@ -137,6 +164,7 @@ const struct protocol_type mqtt_protocol_type = {
     .aliases = "mqtt3.1 mqtt3.1.1 mqtt5 mqtt5.0 mqtt31 mqtt311 mqtt50",
     .tls_aliases = "mqtts mqtt/tls mqtt+ssl mqtt+tls",
     .metrics_label = "mqtt",
+    .version_labels = version_labels,
     .config = {.prefix = "mqtt.",
                .title = "MQTT",
                .default_port = "1883",

@@ -1,0 +1,236 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/message/mqtt_record.h"
+#include "metastore/metastore.h"
+#include "proto/mqtt/packet.h"
+#include "proto/mqtt/topic.h"
+
+enum { RECORD_VERSION = 1, RECEIPT_BYTES = 19 };
+
+bool mqtt_topic_fits(struct span topic_or_filter)
+{
+    if (topic_or_filter.len < MQTT_TOPIC_LEVELS_MAX) {
+        return true;
+    }
+    size_t levels = 1;
+    for (size_t i = 0; i < topic_or_filter.len && i < MQTT_TOPIC_BYTES_MAX; i++) {
+        levels += topic_or_filter.ptr[i] == '/' || topic_or_filter.ptr[i] == '.';
+    }
+    return topic_or_filter.len <= MQTT_TOPIC_BYTES_MAX && levels <= MQTT_TOPIC_LEVELS_MAX;
+}
+
+// Every kind of record begins with its version and its vhost.
+struct span mqtt_record_vhost(struct span payload)
+{
+    struct reader r = reader_of(payload);
+    reader_u8(&r);
+    return reader_str8(&r);
+}
+
+void mqtt_joins_put(struct buf *to, struct span vhost)
+{
+    buf_u8(to, RECORD_VERSION);
+    buf_str8(to, vhost);
+}
+
+// ---- sessions ----
+
+void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r)
+{
+    buf_u8(to, RECORD_VERSION);
+    buf_str8(to, r->vhost);
+    buf_str16(to, r->client_id);
+    buf_u32(to, r->node_id);
+    buf_u64(to, r->incarnation);
+    buf_u64(to, r->connection);
+    buf_u64(to, (uint64_t)r->offline_since_ms);
+    buf_u32(to, r->expiry_s);
+    buf_str32(to, r->will);
+    buf_str32(to, r->subscriptions);
+    buf_str32(to, r->receipts);
+    buf_str32(to, r->flights);
+}
+
+bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out)
+{
+    struct reader r = reader_of(payload);
+    const uint8_t version = reader_u8(&r);
+    out->vhost = reader_str8(&r);
+    out->client_id = reader_str16(&r);
+    out->node_id = reader_u32(&r);
+    out->incarnation = reader_u64(&r);
+    out->connection = reader_u64(&r);
+    out->offline_since_ms = (int64_t)reader_u64(&r);
+    out->expiry_s = reader_u32(&r);
+    out->will = reader_str32(&r);
+    out->subscriptions = reader_str32(&r);
+    out->receipts = reader_str32(&r);
+    out->flights = reader_str32(&r);
+    return !r.is_bad && version == RECORD_VERSION;
+}
+
+void mqtt_terms_put(struct buf *to, const struct mqtt_terms *t)
+{
+    buf_str16(to, t->filter);
+    buf_u8(to, t->options);
+    buf_u8(to, t->flags);
+    buf_u32(to, t->id);
+}
+
+bool mqtt_terms_next(struct reader *r, struct mqtt_terms *out)
+{
+    out->filter = reader_str16(r);
+    out->options = reader_u8(r);
+    out->flags = reader_u8(r);
+    out->id = reader_u32(r);
+    return !r->is_bad;
+}
+
+void mqtt_will_put(struct buf *to, uint32_t delay_s, struct span user, const struct mqtt_message *m)
+{
+    struct buf own_header = {0};
+    mqtt_message_put_header(&own_header, m);
+    buf_u32(to, delay_s);
+    buf_str8(to, user);
+    buf_str32(to, buf_span(&own_header));
+    buf_str32(to, m->payload);
+    buf_deinit(&own_header);
+}
+
+uint32_t mqtt_will_delay_s(struct span will)
+{
+    struct reader r = reader_of(will);
+    return reader_u32(&r);
+}
+
+bool mqtt_will_read(struct span will, struct span *user, struct mqtt_message *out)
+{
+    struct reader r = reader_of(will);
+    reader_u32(&r);
+    *user = reader_str8(&r);
+    const struct span own_header = reader_str32(&r), payload = reader_str32(&r);
+    return reader_end(&r) == RC_OK && mqtt_message_read(own_header, payload, out);
+}
+
+// ---- retained messages ----
+
+void mqtt_retained_put(struct buf *to, struct span vhost, const struct mqtt_message *m)
+{
+    buf_u8(to, RECORD_VERSION);
+    buf_str8(to, vhost);
+    const size_t at = to->len;
+    buf_u32(to, 0);
+    mqtt_message_put_header(to, m);
+    buf_patch_u32(to, at, (uint32_t)(to->len - at - sizeof(uint32_t)));
+    buf_span_bytes(to, m->payload);
+}
+
+bool mqtt_retained_read(struct span payload, struct mqtt_message *out)
+{
+    struct reader r = reader_of(payload);
+    const uint8_t version = reader_u8(&r);
+    reader_str8(&r);
+    const struct span own_header = reader_str32(&r);
+    return version == RECORD_VERSION && mqtt_message_read(own_header, reader_span(&r, reader_left(&r)), out);
+}
+
+int64_t mqtt_message_expires_at(const struct mqtt_message *m)
+{
+    const int64_t lifetime_ms = m->expiry_s * INT64_C(1000) + 1;
+    return m->published_at_ms < INT64_MAX - lifetime_ms ? m->published_at_ms + lifetime_ms : INT64_MAX;
+}
+
+// ---- backups ----
+
+void mqtt_batch_put_head(struct buf *to, const struct mqtt_batch *b)
+{
+    buf_str8(to, b->vhost);
+    buf_u8(to, (uint8_t)b->kind);
+    buf_u64(to, (uint64_t)b->saved_at_ms);
+}
+
+static bool flights_are_valid(struct span stored)
+{
+    uint8_t is_used[UINT16_MAX / 8 + 1] = {0};
+    struct reader r = reader_of(stored);
+    while (!r.is_bad && reader_left(&r) > 0) {
+        const uint16_t id = reader_u16(&r);
+        const uint8_t qos = reader_u8(&r), state = reader_u8(&r), bit = (uint8_t)(1 << id % 8);
+        reader_u64(&r);
+        r.is_bad |=
+            qos < 1 || qos > 2 ||
+            (state != MQTT_FLIGHT_SENT && state != MQTT_FLIGHT_RECEIVED && state != MQTT_FLIGHT_COMPLETE) ||
+            (id == 0) != (state == MQTT_FLIGHT_COMPLETE) || (id != 0 && (is_used[id / 8] & bit));
+        is_used[id / 8] |= bit;
+    }
+    return !r.is_bad;
+}
+
+static bool subscriptions_are_valid(struct span stored)
+{
+    struct reader r = reader_of(stored);
+    for (struct mqtt_terms t; reader_left(&r) > 0 && mqtt_terms_next(&r, &t);) {
+        r.is_bad |= !mqtt_topic_fits(t.filter) || !mqtt_filter_is_valid(t.filter) ||
+                    !mqtt_text_is_valid(t.filter) || (t.options & MQTT_OPTION_QOS) > 2 ||
+                    t.id > MQTT_VARINT_MAX;
+    }
+    return !r.is_bad;
+}
+
+static bool session_is_valid(struct span payload)
+{
+    struct mqtt_session_record r;
+    struct span user;
+    struct mqtt_message will;
+    return mqtt_session_record_read(payload, &r) && r.client_id.len > 0 && mqtt_text_is_valid(r.client_id) &&
+           r.offline_since_ms >= 0 && subscriptions_are_valid(r.subscriptions) &&
+           r.receipts.len % RECEIPT_BYTES == 0 && flights_are_valid(r.flights) &&
+           (r.will.len == 0 || (mqtt_will_read(r.will, &user, &will) && mqtt_topic_fits(will.topic)));
+}
+
+bool mqtt_batch_read(struct span bytes, struct mqtt_batch *out)
+{
+    struct reader r = reader_of(bytes);
+    *out = (struct mqtt_batch){.vhost = reader_str8(&r)};
+    out->kind = reader_u8(&r);
+    out->saved_at_ms = (int64_t)reader_u64(&r);
+    out->records = reader_span(&r, reader_left(&r));
+    if (r.is_bad || out->kind > MQTT_RETAINED || out->saved_at_ms < 0 || !mqtt_text_is_valid(out->vhost)) {
+        return false;
+    }
+    for (r = reader_of(out->records); !r.is_bad && reader_left(&r) > 0; out->count++) {
+        const struct span payload = reader_str32(&r);
+        struct mqtt_message m;
+        r.is_bad |=
+            payload.len > META_PAYLOAD_MAX || !span_equal(mqtt_record_vhost(payload), out->vhost) ||
+            !(out->kind == MQTT_SESSIONS ? session_is_valid(payload) : mqtt_retained_read(payload, &m));
+    }
+    return !r.is_bad;
+}
+
+// The time between the backup and the restore does not count towards an expiry or the delay of a will.
+static int64_t restored_time(const struct mqtt_batch *b, int64_t at_ms, int64_t now_ms)
+{
+    const int64_t age_ms = at_ms < b->saved_at_ms ? b->saved_at_ms - at_ms : 0;
+    return age_ms < now_ms ? now_ms - age_ms : 1;
+}
+
+// A session that was connected is restored as if it had just lost its node.
+struct span mqtt_batch_restore(const struct mqtt_batch *b, struct span payload, int64_t now_ms,
+                               struct buf *to)
+{
+    struct mqtt_message m;
+    if (b->kind == MQTT_RETAINED && mqtt_retained_read(payload, &m)) {
+        m.published_at_ms = restored_time(b, m.published_at_ms, now_ms);
+        mqtt_retained_put(to, b->vhost, &m);
+        return m.topic;
+    }
+    struct mqtt_session_record r;
+    const bool is_read = mqtt_session_record_read(payload, &r);
+    assert(is_read);
+    r.offline_since_ms =
+        restored_time(b, r.offline_since_ms != 0 ? r.offline_since_ms : b->saved_at_ms, now_ms);
+    r.node_id = 0;
+    r.incarnation = r.connection = 0;
+    mqtt_session_record_put(to, &r);
+    return r.client_id;
+}

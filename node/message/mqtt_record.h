@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+// The bytes of MQTT's records in the metadata store, and of their batches in a backup (docs/formats.md).
+// Every function is pure, and what it reads points into its input.
+#pragma once
+#include "node/base/reader.h"
+#include "node/message/mqtt_message.h"
+
+enum { MQTT_TOPIC_LEVELS_MAX = 256 };  // It bounds the work of routing, for which a dot ends a level too.
+// Whether it is within that limit and MQTT_TOPIC_BYTES_MAX.
+bool mqtt_topic_fits(struct span topic_or_filter);
+
+// A record of joins changes whenever a client joins a shared subscription (shared.c). Backups
+// store the first two values.
+enum mqtt_record_kind { MQTT_SESSIONS, MQTT_RETAINED, MQTT_JOINS, MQTT_RECORD_KINDS };
+struct span mqtt_record_vhost(struct span payload);
+void mqtt_joins_put(struct buf *to, struct span vhost);
+
+// ---- sessions ----
+
+struct mqtt_session_record {
+    struct span vhost, client_id;
+    uint32_t node_id;  // With the next two, the connection that owns the session, or owned it last.
+    uint64_t incarnation, connection;
+    int64_t offline_since_ms;  // 0 while it is connected.
+    uint32_t expiry_s;         // UINT32_MAX: it never expires.
+    struct span will;          // Empty if there is none.
+    struct span subscriptions, receipts, flights;
+};
+MUST_USE bool mqtt_session_record_read(struct span payload, struct mqtt_session_record *out);
+void mqtt_session_record_put(struct buf *to, const struct mqtt_session_record *r);
+
+// What a subscription asks for. `subscriptions` is a sequence of these.
+struct mqtt_terms {
+    struct span filter;
+    uint32_t id;  // The Subscription Identifier, or 0.
+    uint8_t options, flags;
+};
+// The flags. Their values are stored.
+enum {
+    MQTT_IN_QOS0_QUEUE =
+        1,                 // It is bound to the session's queue for QoS 0, or would be if it were not direct.
+    MQTT_HAS_MOVED = 2,    // It was once bound to the other queue, which may still have messages for it.
+    MQTT_MATCHES_KEY = 4,  // It was read from a binding, so a slash in its filter may stand for a dot.
+};
+static inline uint8_t mqtt_queue_qos(const struct mqtt_terms *t)
+{
+    return t->flags & MQTT_IN_QOS0_QUEUE ? 0 : 1;
+}
+void mqtt_terms_put(struct buf *to, const struct mqtt_terms *t);
+bool mqtt_terms_next(struct reader *r, struct mqtt_terms *out);
+
+enum { MQTT_FLIGHT_SENT = 0, MQTT_FLIGHT_RECEIVED = 1, MQTT_FLIGHT_COMPLETE = 5 };  // States in `flights`.
+
+// A will is kept as bytes: its delay in seconds (u32), a user name (str8), and the message's own header and
+// payload (str32). Without a name, no permission is checked when it is published.
+void mqtt_will_put(struct buf *to, uint32_t delay_s, struct span user, const struct mqtt_message *m);
+uint32_t mqtt_will_delay_s(struct span will);
+MUST_USE bool mqtt_will_read(struct span will, struct span *user, struct mqtt_message *out);
+
+// ---- retained messages ----
+
+void mqtt_retained_put(struct buf *to, struct span vhost, const struct mqtt_message *m);
+MUST_USE bool mqtt_retained_read(struct span payload, struct mqtt_message *out);
+int64_t mqtt_message_expires_at(const struct mqtt_message *m);  // It must have an expiry.
+
+// ---- backups ----
+
+struct mqtt_batch {
+    struct span vhost;
+    enum mqtt_record_kind kind;
+    int64_t saved_at_ms;
+    struct span records;  // Each is a payload behind its length (u32).
+    uint64_t count;       // Of them. It is not stored.
+};
+void mqtt_batch_put_head(struct buf *to, const struct mqtt_batch *b);
+// Checks every part of every record, because the node trusts what it finds in the metadata store.
+MUST_USE bool mqtt_batch_read(struct span bytes, struct mqtt_batch *out);
+// Appends a record of a batch as it is to be restored at that time, and returns its topic or client id.
+struct span mqtt_batch_restore(const struct mqtt_batch *b, struct span payload, int64_t now_ms,
+                               struct buf *to);

@@ -1,0 +1,271 @@
+// SPDX-License-Identifier: Apache-2.0
+// The queues of subscriptions and their bindings, which have the names and arguments that RabbitMQ gives
+// them. A session's record says what it has subscribed to. The arguments are read only if there is no record.
+#include "node/protocol/mqtt/client.h"
+
+#define OPTIONS_ARGUMENT "x-mqtt-subscription-opts"
+
+enum { DEDUPLICATION_WINDOW_MS = 600000, EXPIRES_MAX_S = 315360000, RETAIN_HANDLING_SHIFT = 4 };
+
+struct mqtt_name mqtt_queue_name_of(const struct mqtt_client *c, const struct mqtt_terms *t)
+{
+    return mqtt_filter_is_shared(t->filter) ? mqtt_shared_queue_name(t->filter)
+                                            : mqtt_session_queue_name(span_str(c->id), mqtt_queue_qos(t));
+}
+
+const struct broker_queue *mqtt_queue_of(struct mqtt_client *c, const struct mqtt_terms *t)
+{
+    struct broker_vhost *v = session_vhost(&c->session);
+    const struct mqtt_name name = mqtt_queue_name_of(c, t);
+    return v ? broker_queue_find(v, span_str(name.text)) : NULL;
+}
+
+const struct broker_queue *mqtt_session_queue(struct broker_vhost *v, struct span client_id, uint8_t qos)
+{
+    const struct mqtt_name name = mqtt_session_queue_name(client_id, qos);
+    return v ? broker_queue_find(v, span_str(name.text)) : NULL;
+}
+
+// ---- declaring ----
+
+// The queue of a stored session outlives it only if its record is lost, and x-expires then removes it.
+static void put_durable_arguments(const struct mqtt_client *c, struct buf *to)
+{
+    const struct mqtt_settings *settings = &c->service->settings;
+    const char *fallback = queue_type_name(queue_type_fallback());
+    const char *type = settings->durable_queue_type ? settings->durable_queue_type : fallback;
+    table_put_text(to, "x-queue-type", type);
+    if (strcmp(type, fallback) != 0) {
+        table_put_i64(to, "x-delivery-limit", -1);  // A client that reconnects often must not lose messages.
+    }
+    if (settings->session_expiry_max_s < EXPIRES_MAX_S) {
+        table_put_i64(to, "x-expires", (settings->session_expiry_max_s + INT64_C(60)) * 1000);
+    }
+}
+
+void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    const struct mqtt_terms *t = &c->request->terms;
+    const bool is_durable = c->is_stored || mqtt_filter_is_shared(t->filter);
+    const struct mqtt_name name = mqtt_queue_name_of(c, t);
+    struct buf arguments = {0};
+    if (is_durable) {
+        put_durable_arguments(c, &arguments);
+    }
+    if ((t->options & MQTT_OPTION_QOS) == 2) {
+        table_put_i64(&arguments, "x-deduplication-window", DEDUPLICATION_WINDOW_MS);
+    }
+    mqtt_wait(c, step);
+    broker_queue_declare(c->service->shared->broker, session_vhost(&c->session), session_caller(&c->session),
+                         &(struct broker_queue_declare){.name = span_str(name.text),
+                                                        .is_durable = is_durable,
+                                                        .is_exclusive = !is_durable,
+                                                        .arguments = buf_span(&arguments),
+                                                        .connection = c->session.id},
+                         mqtt_broker_done, c);
+    buf_deinit(&arguments);
+}
+
+// ---- the arguments of a binding ----
+
+static void put_number(struct buf *to, const char *key, enum table_type type, uint32_t number)
+{
+    table_put(to, span_str(key), &(struct table_value){.type = type, .u = number});
+}
+
+static void put_arguments(struct buf *to, const struct mqtt_terms *t, struct span key)
+{
+    table_put_string(to, "x-binding-key", key);
+    const size_t at = table_begin_table(to, OPTIONS_ARGUMENT);
+    if (t->id != 0) {
+        put_number(to, "id", TABLE_U32, t->id);
+    }
+    table_put_bool(to, "no-local", t->options & MQTT_OPTION_NO_LOCAL);
+    put_number(to, "qos", TABLE_U8, t->options & MQTT_OPTION_QOS);
+    table_put_bool(to, "retain-as-published", t->options & MQTT_OPTION_RETAIN_AS_PUBLISHED);
+    put_number(to, "retain-handling", TABLE_U8, t->options >> RETAIN_HANDLING_SHIFT);
+    table_end(to, at);
+}
+
+static uint32_t number_in(struct span table, const char *key, uint32_t most, uint32_t otherwise)
+{
+    struct table_value value;
+    int64_t number;
+    return table_find(table, key, &value) && table_value_integer(&value, &number) && number >= 0 &&
+                   number <= most
+               ? (uint32_t)number
+               : otherwise;
+}
+
+static uint32_t option_in(struct span table, const char *key, uint32_t option)
+{
+    bool is_set = false;
+    return table_find_bool(table, key, &is_set) && is_set ? option : 0;
+}
+
+// Returns false, and leaves the options and the identifier as they are, if the arguments have none.
+static bool read_arguments(struct span arguments, struct mqtt_terms *t)
+{
+    struct table_value v;
+    if (!table_find(arguments, OPTIONS_ARGUMENT, &v) || v.type != TABLE_TABLE) {
+        return false;
+    }
+    t->id = number_in(v.bytes, "id", MQTT_VARINT_MAX, 0);
+    t->options = (uint8_t)(number_in(v.bytes, "qos", 2, mqtt_queue_qos(t)) |
+                           option_in(v.bytes, "no-local", MQTT_OPTION_NO_LOCAL) |
+                           option_in(v.bytes, "retain-as-published", MQTT_OPTION_RETAIN_AS_PUBLISHED) |
+                           number_in(v.bytes, "retain-handling", 2, 0) << RETAIN_HANDLING_SHIFT);
+    return true;
+}
+
+// ---- binding ----
+
+// The topic permission has been checked with the client id, which the broker's own check lacks.
+static void change_binding(struct mqtt_client *c, const struct broker_binding *binding, bool is_unbind,
+                           mqtt_step_fn *step)
+{
+    mqtt_wait(c, step);
+    broker_bind(c->service->shared->broker, session_vhost(&c->session), BROKER_ITSELF,
+                &(struct broker_bind){.source = span_str(c->service->settings.exchange),
+                                      .destination = binding->destination,
+                                      .key = binding->key,
+                                      .arguments = binding->arguments,
+                                      .to_queue = true,
+                                      .is_unbind = is_unbind,
+                                      .connection = c->session.id},
+                mqtt_broker_done, c);
+}
+
+// The members of a shared subscription have options of their own, so its binding has none.
+void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    const struct mqtt_terms *t = &c->request->terms;
+    const struct mqtt_name name = mqtt_queue_name_of(c, t);
+    struct mqtt_key_storage storage;
+    const struct span key = mqtt_binding_key(c->service, t->filter, &storage);
+    struct buf arguments = {0};
+    if (c->version == MQTT_5 && !mqtt_filter_is_shared(t->filter)) {
+        put_arguments(&arguments, t, key);
+    }
+    change_binding(c,
+                   &(struct broker_binding){
+                       .destination = span_str(name.text), .key = key, .arguments = buf_span(&arguments)},
+                   false, step);
+    buf_deinit(&arguments);
+}
+
+struct stale_search {
+    struct mqtt_client *client;
+    struct span key;
+    uint8_t qos;  // Of the queue.
+    struct broker_binding found;
+    bool is_found;
+};
+
+// Several filters can have one key: long ones, and those that differ only in "*" and "+".
+static bool is_wanted(const struct stale_search *search, struct span arguments)
+{
+    const struct mqtt_client *c = search->client;
+    bool is_used = false;
+    list_each(item, &c->subscriptions)
+    {
+        const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
+        const struct mqtt_terms *t = &sub->terms;
+        struct mqtt_key_storage storage;
+        if (sub->node || sub->source || mqtt_queue_qos(t) != search->qos) {
+            continue;
+        }
+        if (span_equal(t->filter, c->request->terms.filter)) {
+            struct mqtt_terms bound = *t;
+            return read_arguments(arguments, &bound) == (c->version == MQTT_5) &&
+                   bound.options == t->options && bound.id == t->id;
+        }
+        is_used = is_used || span_equal(mqtt_binding_key(c->service, t->filter, &storage), search->key);
+    }
+    return is_used;
+}
+
+static void look_at_binding(void *ctx, const struct broker_binding *binding)
+{
+    struct stale_search *search = ctx;
+    if (!search->is_found && span_equal(binding->key, search->key) &&
+        span_equal(binding->source, span_str(search->client->service->settings.exchange)) &&
+        !is_wanted(search, binding->arguments)) {
+        search->found = *binding;
+        search->is_found = true;
+    }
+}
+
+static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
+{
+    struct mqtt_key_storage storage;
+    struct stale_search search = {.client = c,
+                                  .key = mqtt_binding_key(c->service, c->request->terms.filter, &storage)};
+    for (; search.qos < MQTT_SESSION_QUEUES; search.qos++) {
+        const struct broker_queue *q =
+            c->own[search.qos] ? mqtt_session_queue(session_vhost(&c->session), span_str(c->id), search.qos)
+                               : NULL;
+        if (q) {
+            broker_queue_binding_each(q, look_at_binding, &search);
+        }
+    }
+    *out = search.found;
+    return search.is_found;
+}
+
+bool mqtt_has_stale_binding(struct mqtt_client *c)
+{
+    struct broker_binding binding;
+    return find_stale(c, &binding);
+}
+
+bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    struct broker_binding binding;
+    const bool is_found = find_stale(c, &binding);
+    if (is_found) {
+        change_binding(c, &binding, true, step);
+    }
+    return is_found;
+}
+
+// ---- queues without a record ----
+
+struct adoption {
+    struct mqtt_service *service;
+    struct buf *subscriptions;
+    struct map filters;  // Those that it has so far.
+    uint8_t qos;         // Of the queue.
+};
+
+static void adopt_binding(void *ctx, const struct broker_binding *binding)
+{
+    struct adoption *a = ctx;
+    if (map_count(&a->filters) == MQTT_SUBSCRIPTIONS_MAX ||
+        !span_equal(binding->source, span_str(a->service->settings.exchange))) {
+        return;
+    }
+    struct mqtt_key_storage storage;
+    struct mqtt_terms t = {.filter = mqtt_filter_of_binding(a->service, binding->key, &storage),
+                           .options = a->qos,
+                           .flags = MQTT_MATCHES_KEY | (a->qos == 0 ? MQTT_IN_QOS0_QUEUE : 0)};
+    if (mqtt_filter_is_valid(t.filter) && mqtt_topic_fits(t.filter) && !mqtt_filter_is_shared(t.filter) &&
+        !map_get_bytes(&a->filters, t.filter)) {
+        map_put_bytes(&a->filters, t.filter, a);
+        (void)read_arguments(binding->arguments, &t);  // Before 5.0 there are none.
+        mqtt_terms_put(a->subscriptions, &t);
+    }
+}
+
+void mqtt_adopt_bindings(struct mqtt_client *c, struct buf *subscriptions)
+{
+    struct adoption a = {.service = c->service, .subscriptions = subscriptions};
+    map_init_bytes(&a.filters);
+    for (a.qos = MQTT_SESSION_QUEUES; a.qos-- > 0;) {
+        const struct broker_queue *q = mqtt_session_queue(session_vhost(&c->session), span_str(c->id), a.qos);
+        if (q) {
+            broker_queue_binding_each(q, adopt_binding, &a);
+        }
+    }
+    map_deinit(&a.filters);
+}

@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+// What happens to stored sessions and retained messages while no client is there: wills are published, and
+// what has expired is deleted. Owner thread: the worker's. Only the first worker of a node has anything to
+// do.
+#pragma once
+#include "node/protocol/mqtt/store.h"
+
+struct mqtt_expiry {
+    struct timer_heap timers;  // mqtt_record.timer, in milliseconds of the wall clock.
+    struct map owners;         // A run of a node that has connected sessions -> struct owner
+    uint32_t writes;           // Those that have no answer yet.
+};
+
+// The store calls these for each record that it gets, and before it frees one.
+void mqtt_expiry_add(struct mqtt_service *s, struct mqtt_record *record);
+void mqtt_expiry_remove(struct mqtt_service *s, struct mqtt_record *record);
+void mqtt_expiry_turn(struct mqtt_service *s);
+uint64_t mqtt_expiry_next(const struct mqtt_service *s);
+
+bool mqtt_session_has_expired(const struct mqtt_service *s, const struct mqtt_session_record *r);
+bool mqtt_will_is_due(const struct mqtt_service *s, const struct mqtt_session_record *r);

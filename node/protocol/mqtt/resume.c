@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+// Consuming from the queues of the subscriptions that a connection has inherited. A queue that has been
+// deleted meanwhile is declared and bound again.
+#include "node/protocol/mqtt/client.h"
+
+static void after_binding(struct mqtt_client *c)
+{
+    if (c->rc == RC_OK) {
+        mqtt_subscriptions_resume(c);
+    } else {
+        mqtt_close(c, MQTT_UNAVAILABLE, "a subscription cannot be bound again");
+    }
+}
+
+static void after_declaring(struct mqtt_client *c)
+{
+    if (mqtt_queue_of(c, &c->request->terms)) {
+        mqtt_bind(c, after_binding);
+    } else {
+        mqtt_close(c, MQTT_UNAVAILABLE, "the queue of a subscription cannot be declared again");
+    }
+}
+
+// Returns true if it has begun with a subscription.
+static bool restore_next(struct mqtt_client *c)
+{
+    list_each(item, &c->subscriptions)
+    {
+        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
+        if (!sub->lacks_binding) {
+            continue;
+        }
+        sub->lacks_binding = false;
+        c->request->terms = sub->terms;
+        if (mqtt_queue_of(c, &sub->terms)) {
+            mqtt_bind(c, after_binding);
+        } else {
+            mqtt_declare(c, after_declaring);
+        }
+        return true;
+    }
+    return false;
+}
+
+// Returns false if it has closed the connection, or waits for a back end.
+static bool may_read(struct mqtt_client *c, const struct broker_queue *q)
+{
+    struct session_error error;
+    if (session_require(&c->session, ACCESS_READ, "queue", q->name, &error)) {
+        return true;
+    }
+    if (!mqtt_must_wait(c, mqtt_subscriptions_resume)) {
+        mqtt_close(c, MQTT_NOT_AUTHORIZED, error.text);
+    }
+    return false;
+}
+
+void mqtt_subscriptions_resume(struct mqtt_client *c)
+{
+    if (!session_vhost(&c->session)) {
+        mqtt_close(c, MQTT_UNAVAILABLE, "the vhost is deleted");
+        return;
+    }
+    if (restore_next(c)) {
+        return;
+    }
+    c->is_paused = true;  // No message may come before CONNACK.
+    // A queue may still hold messages after the last UNSUBSCRIBE, and must not expire while the client is
+    // here.
+    for (uint8_t qos = 0; qos <= 1; qos++) {
+        const struct broker_queue *q = mqtt_session_queue(session_vhost(&c->session), span_str(c->id), qos);
+        if (q && !c->own[qos]) {
+            if (!may_read(c, q)) {
+                return;
+            }
+            c->own[qos] = mqtt_source_start(c, q, NULL, qos);
+        }
+    }
+    list_each(item, &c->subscriptions)
+    {
+        struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
+        const bool is_new_source = !sub->source && mqtt_filter_is_shared(sub->terms.filter);
+        const struct broker_queue *q = is_new_source ? mqtt_queue_of(c, &sub->terms) : NULL;
+        if (q && !may_read(c, q)) {
+            return;
+        }
+        if (!mqtt_subscription_consume(sub)) {
+            mqtt_close(c, MQTT_UNAVAILABLE, "a queue of the session is not available");
+            return;
+        }
+    }
+    mqtt_accept(c);
+}

@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+// Deleting the queue of a shared subscription when its last member has left.
+//
+// A member is a consumer of the queue, or a stored session that has the filter. Both take time to look for,
+// and a client may join meanwhile. So a client that joins first becomes a consumer and then writes the
+// queue's record of joins (subscribe.c). This file reads that record before it looks, and deletes the queue
+// only on the condition that the record is unchanged. If the deletion wins, the client starts again before
+// its SUBACK.
+//
+// A lasting member is in its session's record before it stops consuming, so consumers are counted first.
+#include "node/base/slice.h"
+#include "node/protocol/mqtt/client.h"
+
+enum { ANSWER_TIMEOUT_MS = 10000 };
+
+struct search {
+    struct mqtt_service *service;
+    struct buf vhost, filter;
+    struct mqtt_key key;
+    uint64_t joins_version;  // 0: there was no record.
+    uint64_t group;          // Of the queue.
+    struct map_cursor sessions;
+    bool is_found;
+};
+
+static void search_end(void *ctx, const struct broker_result *result)
+{
+    (void)result;  // A queue that stays is deleted when its next member leaves, or by its x-expires.
+    struct search *search = ctx;
+    buf_deinit(&search->vhost);
+    buf_deinit(&search->filter);
+    free(search);
+}
+
+static const struct broker_queue *queue_of(const struct search *search, struct broker_vhost **v)
+{
+    const struct mqtt_name name = mqtt_shared_queue_name(buf_span(&search->filter));
+    *v = broker_vhost_find(search->service->shared->broker, buf_span(&search->vhost));
+    return *v ? broker_queue_find(*v, span_str(name.text)) : NULL;
+}
+
+static void barrier_then(struct search *search, meta_done_fn *done)
+{
+    const struct mqtt_service *s = search->service;
+    metastore_fence(s->metastore, s->shared->cluster.worker, ANSWER_TIMEOUT_MS, done, search);
+}
+
+static bool look_at_session(void *ctx)
+{
+    struct search *search = ctx;
+    const struct mqtt_record *record = map_cursor_next(&search->sessions);
+    struct mqtt_session_record session;
+    if (record && mqtt_session_record_read(record->payload, &session)) {
+        struct reader r = reader_of(session.subscriptions);
+        for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
+            search->is_found |= span_equal(t.filter, buf_span(&search->filter));
+        }
+    }
+    return record && !search->is_found;
+}
+
+static void delete_unless_found(void *ctx)
+{
+    struct search *search = ctx;
+    map_cursor_close(&search->sessions);
+    struct broker_vhost *v;
+    const struct broker_queue *q = search->is_found ? NULL : queue_of(search, &v);
+    if (!q || q->target->group != search->group) {
+        search_end(search, NULL);
+        return;
+    }
+    const struct meta_path guard = mqtt_store_path(MQTT_JOINS, &search->key);
+    broker_queue_delete(search->service->shared->broker, v, BROKER_ITSELF,
+                        &(struct broker_queue_delete){
+                            .name = q->name, .guard = &guard, .guard_version = search->joins_version},
+                        search_end, search);
+}
+
+static void look_at_sessions(void *ctx, const struct meta_result *barrier)
+{
+    struct search *search = ctx;
+    if (barrier->rc != RC_OK) {
+        search_end(search, NULL);
+        return;
+    }
+    mqtt_store_open(search->service, buf_span(&search->vhost), MQTT_SESSIONS, &search->sessions);
+    slice_start("looking for members of a shared MQTT subscription", look_at_session, delete_unless_found,
+                search);
+}
+
+static void on_counted(void *ctx, enum rc rc, const struct queue_info *info)
+{
+    if (rc == RC_OK && info->consumers == 0) {
+        barrier_then(ctx, look_at_sessions);
+    } else {
+        search_end(ctx, NULL);
+    }
+}
+
+static void count_consumers(void *ctx, const struct meta_result *barrier)
+{
+    struct search *search = ctx;
+    struct broker_vhost *v;
+    const struct broker_queue *q = barrier->rc == RC_OK ? queue_of(search, &v) : NULL;
+    if (!q) {
+        search_end(search, NULL);
+        return;
+    }
+    const struct mqtt_record *joins =
+        mqtt_store_find(search->service, buf_span(&search->vhost), MQTT_JOINS, &search->key);
+    search->joins_version = joins ? joins->version : 0;
+    search->group = q->target->group;
+    queue_info_get(search->service->shared->queues, q->target, ANSWER_TIMEOUT_MS, on_counted, search);
+}
+
+void mqtt_shared_queue_abandon(struct mqtt_service *s, struct span vhost, struct span filter)
+{
+    struct search *search = mem_zalloc(sizeof(*search));
+    search->service = s;
+    search->key = mqtt_key_for(vhost, filter);
+    buf_span_bytes(&search->vhost, vhost);
+    buf_span_bytes(&search->filter, filter);
+    barrier_then(search, count_consumers);
+}

@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+// MQTT's records in a backup. What is restored from a valid batch must be valid again.
+// links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
+#include "node/message/mqtt_record.h"
+
+static void restore(struct span bytes)
+{
+    static struct buf payload, again;
+    struct mqtt_batch batch, restored;
+    if (!mqtt_batch_read(bytes, &batch)) {
+        return;
+    }
+    again.len = 0;
+    mqtt_batch_put_head(&again, &batch);
+    for (struct reader r = reader_of(batch.records); reader_left(&r) > 0;) {
+        payload.len = 0;
+        assert(mqtt_batch_restore(&batch, reader_str32(&r), 1000000, &payload).len > 0);
+        buf_str32(&again, buf_span(&payload));
+    }
+    assert(mqtt_batch_read(buf_span(&again), &restored) && restored.count == batch.count);
+}
+
+// The input is also tried as each part of a session, which a fuzzer would take long to reach.
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    static struct buf payload, batch;
+    restore(span_of(data, size));
+    for (size_t i = 0; i < 4; i++) {
+        struct mqtt_session_record r = {.vhost = span_str("/"), .client_id = span_str("c")};
+        struct span *const parts[] = {&r.will, &r.subscriptions, &r.receipts, &r.flights};
+        *parts[i] = span_of(data, size);
+        payload.len = batch.len = 0;
+        mqtt_session_record_put(&payload, &r);
+        mqtt_batch_put_head(&batch, &(struct mqtt_batch){.vhost = r.vhost, .kind = MQTT_SESSIONS});
+        buf_str32(&batch, buf_span(&payload));
+        restore(buf_span(&batch));
+    }
+    return 0;
+}
