@@ -26,7 +26,6 @@ struct fetcher_config {
     // NULL: servers are verified against the system's authorities, as they are without a `cacertfile`.
     // `certfile` is the client's certificate. Note that a zeroed struct verifies nothing.
     const struct config_tls *tls;
-    bool is_host_unchecked;  // A verified certificate need not be for the URL's host.
     bool is_https_only;
     const char *proxy;  // A URL, or NULL.
 };

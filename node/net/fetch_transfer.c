@@ -86,7 +86,7 @@ static CURLcode set_tls_options(const struct transfer_setup *s, CURL *easy)
     const bool is_verified = !tls || tls->is_peer_verified;
     CURLcode code = CURLE_OK;
     SET(CURLOPT_SSL_VERIFYPEER, (long)is_verified);
-    SET(CURLOPT_SSL_VERIFYHOST, is_verified && !s->config.is_host_unchecked ? 2L : 0L);
+    SET(CURLOPT_SSL_VERIFYHOST, is_verified ? 2L : 0L);
     SET(CURLOPT_SSLVERSION, tls_versions(tls));
     if (!tls) {
         return code;

@@ -5,6 +5,7 @@ import time
 
 import jwt
 import pytest
+from cryptography.hazmat.primitives.asymmetric import ed448
 
 import amqp10_client
 import oauth2_cases
@@ -18,6 +19,7 @@ from waiting import wait_until
 from warren import Cluster
 
 KEYS = [rsa_key(), *(Key(algorithm, algorithm) for algorithm in ("ES256", "ES384", "ES512", "EdDSA"))]
+KEYS.append(Key("Ed448", "EdDSA", ed448.Ed448PrivateKey.generate()))
 KEY = KEYS[1]
 SECRET = Key("shared", "HS256", private="a secret that the provider shares")
 ADMINISTRATOR = f"{EVERYTHING} rabbitmq.tag:administrator"
@@ -132,7 +134,7 @@ def test_a_bad_token_is_refused_and_the_log_says_why(nodes):
         ("needs an extension", KEY.token(headers={"crit": ["x"], "x": 1})),
         ("the token is encrypted", by_hand({"alg": "RSA-OAEP", "enc": "A256GCM"})),
         ("the token is malformed", by_hand({"alg": "RS256", "kid": "rsa"}, claims=b"W10")),
-        ("aud does not contain the resource_server_id", KEY.token(aud=["rabbit", 7, ["rabbitmq"]])),
+        ('resource_server_id; it is ["rabbit",7.0,["rabbitmq"]]', KEY.token(aud=["rabbit", 7, ["rabbitmq"]])),
         ("has expired; it is for 'alice'", KEY.token(lasts_s=-1)),
         ("has expired; it is for 'bob'", KEY.token(exp=0, sub="bob")),
         ("not valid yet", KEY.token(nbf=time.time() + 1800)),

@@ -2,6 +2,7 @@
 import contextlib
 import json
 import re
+import socket
 import time
 
 import pytest
@@ -69,6 +70,10 @@ def is_admitted(client):
 
 def logs_in(node, token, user="x"):
     return is_admitted(begin_login(node.port, token, user))
+
+
+def login(node, token):
+    return Broker(node.port, "").connect().login(response=f"\0x\0{token}".encode())
 
 
 def await_login(node, token):
@@ -141,6 +146,18 @@ def test_a_provider_that_fails_is_reported_and_its_keys_keep_working(authority, 
         assert accepts(provider.token()) and not accepts(old)
 
 
+def test_downloads_go_through_the_configured_proxy(box, provider):
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        conf = f"auth_oauth2.jwks_url = {provider.origin}/keys\n"
+        conf += f"auth_oauth2.https.proxy = http://me:hush@127.0.0.1:{proxy.getsockname()[1]}\n"
+        proxy.settimeout(60)
+        with running(box, BASE + conf) as node, proxy.accept()[0] as client:
+            assert client.makefile().readline().split()[:2] == ["CONNECT", provider.origin.split("/")[2]]
+            client.sendall(b"HTTP/1.1 403 Forbidden\r\n\r\n")
+            node.await_log("'oauth2' has failed")
+            assert provider.requests == [] and "hush" not in node.log() + node.ctl("environment").stdout
+
+
 def test_a_provider_that_hangs_delays_nobody_else(box, authority, provider, tmp_path):
     static = Key("static")
     provider.may_answer.clear()
@@ -156,6 +173,10 @@ def test_what_a_provider_answers_is_checked(box, authority, provider):
     key, secret = provider.keys[0], Key("oct", "HS256", private="secret")
     other_host = Provider(authority.issue("elsewhere", hosts=["example.org"]))
     revoked = authority.issue("revoked", hosts=["127.0.0.1"])
+    intermediate = authority.issue("intermediate", is_authority=True)
+    chained = intermediate.issue("chained", hosts=["127.0.0.1"])
+    with open(chained.cert, "a") as chain, open(intermediate.cert) as issuer:
+        chain.write(issuer.read())
     answers = {
         "moved": ((302, f"{provider.origin}/keys"), "HTTP status 302"),
         "page": ((200, "<html>"), 'not JSON with a list of "keys"'),
@@ -171,7 +192,8 @@ def test_what_a_provider_answers_is_checked(box, authority, provider):
     provider.overrides = {
         f"/{name}": lambda _, answer=answer: answer for name, (answer, _) in answers.items()
     }
-    with other_host, Provider(revoked) as withdrawn:
+    with other_host, Provider(revoked) as withdrawn, Provider(chained) as deep:
+        deep.keys = provider.keys
         trust = f"https.cacertfile = {authority.cert}"
         cases = {
             name: ([f"jwks_uri = {provider.origin}/{name}?code=hush", trust], error)
@@ -186,6 +208,8 @@ def test_what_a_provider_answers_is_checked(box, authority, provider):
             ],
             answers["plain"][1],
         )
+        cases["deep"] = ([f"jwks_uri = {deep.origin}/keys", trust, "https.depth = 1"], None)
+        cases["shallow"] = ([f"jwks_uri = {deep.origin}/keys", trust, "https.depth = 0"], "chain too long")
         cases["untrusted"] = ([f"jwks_uri = {provider.origin}/keys"], "SSL certificate problem")
         cases["unverified"] = ([f"jwks_uri = {provider.origin}/keys", "https.verify = verify_none"], None)
         cases["host"] = (
@@ -315,6 +339,31 @@ def test_wrong_settings_stop_the_start_by_name(box, authority, tmp_path):
         ), done.stderr
 
 
+def test_settings_that_are_probably_mistakes_get_a_warning(box):
+    node = Node(
+        box,
+        BASE
+        + """
+auth_oauth2.scope_prefix = ""
+auth_oauth2.default_oauth_provider = used
+auth_oauth2.oauth_providers.used.discovery_endpoint_path = p
+auth_oauth2.oauth_providers.spare.issuer = https://127.0.0.1
+auth_oauth2.https.peer_verification = verify_none
+management.oauth_client_id = console
+""",
+    )
+    done = node.run("--check-config")
+    warnings = [
+        "quotes are part of the value of 'auth_oauth2.scope_prefix'",
+        "no token can be verified",
+        "is not verified",
+        "keys for discovery have no effect",
+        "uses the provider of 'auth_oauth2.oauth_providers.spare.*'",
+        "'management.oauth_enabled' is false",
+    ]
+    assert done.returncode == 0 and [text for text in warnings if text not in done.stderr] == []
+
+
 def test_checks_can_be_turned_off_and_algorithms_restricted(box, tmp_path):
     key = Key("k")
     conf = (
@@ -340,10 +389,15 @@ def test_checks_can_be_turned_off_and_algorithms_restricted(box, tmp_path):
 # ---- chains ----
 
 
-def test_a_token_without_scopes_gets_the_permissions_of_another_back_end(box, tmp_path):
+@pytest.mark.parametrize(
+    "chain",
+    ["auth_backends.1", "auth_backends.1 = cache\nauth_cache.cache_ttl = 3600000\nauth_cache.cached_backend"],
+    ids=["split", "cached"],
+)
+def test_a_token_without_scopes_gets_the_permissions_of_another_back_end(box, tmp_path, chain):
     key = Key("k")
     conf = (
-        "auth_backends.1.authn = rabbit_auth_backend_oauth2\nauth_backends.1.authz = internal\n"
+        f"{chain}.authn = rabbit_auth_backend_oauth2\n{chain.split()[-1]}.authz = internal\n"
         "auth_oauth2.resource_server_id = rabbitmq\n" + key.setting(tmp_path)
     )
     with running(box, conf) as node:
@@ -353,6 +407,24 @@ def test_a_token_without_scopes_gets_the_permissions_of_another_back_end(box, tm
         node.ctl("add_user", "alice", "unused")
         node.ctl("set_permissions", "alice", ".*", ".*", ".*")
         round_trip(node.connect(user="", password=key.token(scope=None)))
+        renewed = login(node, key.token(scope=None))
+        for name, answer in [("alice", "connection.update-secret-ok"), ("guest", "connection.close")]:
+            assert (
+                renewed.call(0, "connection.update-secret", new_secret=key.token(sub=name), reason="").name
+                == answer
+            )
+        token, clients = short_lived(node, key, scope=None)
+        assert [client.recv().reply_code for client in clients] == [320, 320]
+        assert not logs_in(node, token)
+
+
+def short_lived(node, key, **claims):
+    """Gives a token and two connections with it. The lifetime grows until the machine is fast enough."""
+    for lasts_s in (1.5 * 2**i for i in range(6)):
+        token = key.token(lasts_s, **claims)
+        with contextlib.suppress(AssertionError, AttributeError, OSError):
+            return token, [login(node, token), login(node, token)]
+    pytest.fail("no login has succeeded")
 
 
 def test_a_token_expires_and_renews_behind_the_cache(box, tmp_path):
@@ -362,23 +434,15 @@ def test_a_token_expires_and_renews_behind_the_cache(box, tmp_path):
         "auth_oauth2.resource_server_id = rabbitmq\n" + key.setting(tmp_path)
     )
     with running(box, conf) as node:
-
-        def login(token):
-            return Broker(node.port, "").connect().login(response=f"\0x\0{token}".encode())
-
         limited = key.token(scope="rabbitmq.configure:*/{vhost}* rabbitmq.write:*/*")
-        for _ in range(2):  # The second login is answered from the cache.
-            client = login(limited)
+        for _ in range(2):
+            client = login(node, limited)
             assert client.call(1, "queue.declare", queue="/q", durable=True).name == "queue.declare-ok"
             client.publish("amq.topic", "key")
             assert client.recv().reply_code == 403
         renewal = client.call(0, "connection.update-secret", new_secret=key.token(lasts_s=-1), reason="")
         assert renewal.reply_code == 530
 
-        for lasts_s in (1.5 * 2**i for i in range(6)):
-            token = key.token(lasts_s)
-            with contextlib.suppress(AssertionError, AttributeError, OSError):  # It has expired too soon.
-                clients = [login(token), login(token)]
-                break
+        token, clients = short_lived(node, key)
         assert [client.recv().reply_code for client in clients] == [320, 320]
         assert not logs_in(node, token)

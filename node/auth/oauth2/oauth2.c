@@ -13,7 +13,7 @@
 
 enum {
     LOGIN_TIMEOUT_MS = 8000,  // The pause and one request, within a client's default time for its handshake.
-    SHOWN_BYTES_MAX = 100,    // Of a key id or an issuer in a reason.
+    SHOWN_BYTES_MAX = 100,    // Of a claim or a key id in a reason.
 };
 
 struct oauth2 {
@@ -133,7 +133,7 @@ static enum auth_verdict examine(const struct oauth2 *o, struct auth_query *q, s
     struct token t;
     uint32_t server = 0;
     const char *refusal = token_parse(&t, q->secret);
-    refusal = refusal ? refusal : claims_find_server(o->settings, t.claims, &server);
+    const char *misdirection = refusal ? NULL : claims_find_server(o->settings, t.claims, &server);
     const struct provider_settings *p =
         ((struct server_settings *)o->settings->servers.items[server])->provider;
     const char *id = t.key_id ? t.key_id : p->default_key ? p->default_key : "";
@@ -141,6 +141,11 @@ static enum auth_verdict examine(const struct oauth2 *o, struct auth_query *q, s
     enum auth_verdict verdict;
     if (refusal) {
         verdict = auth_because(q, AUTH_REFUSED, "%s", refusal);
+    } else if (misdirection) {
+        char *audience = json_dumps(json_object_get(t.claims, "aud"), JSON_ENCODE_ANY | JSON_COMPACT);
+        verdict = auth_because(q, AUTH_REFUSED, "%s; it is %s", misdirection,
+                               shown(audience ? audience : "missing").text);
+        free(audience);
     } else if (p->algorithms.count > 0 && !config_list_has(&p->algorithms, span_str(t.algorithm))) {
         verdict = auth_because(q, AUTH_REFUSED, "the token's algorithm %s is not in algorithms", t.algorithm);
     } else if ((key = provider_find_key(o->providers[server], id, t.algorithm))) {

@@ -305,12 +305,27 @@ static enum rc derive_console(struct loader *l, struct oauth2_settings *all)
                                  "'auth_oauth2.issuer' or 'management.oauth_provider_url'");
 }
 
+// Most of these values are free text, in which the quotes would only make every token fail.
+static void warn_of_double_quotes(struct loader *l)
+{
+    for (uint32_t i = 0; i < l->config->settings_count; i++) {
+        const struct config_setting *s = &l->config->settings[i];
+        const struct span key = span_str(s->key);
+        if ((span_starts_with(key, "auth_oauth2.") || span_starts_with(key, "management.oauth_")) &&
+            s->is_bare && s->value[0] == '"') {
+            loader_warn(l, s->origin, "the double quotes are part of the value of '%s'; use single quotes",
+                        s->key);
+        }
+    }
+}
+
 enum rc oauth2_derive(struct loader *l, void *settings)
 {
     struct oauth2_settings *all = settings;
     if (l->sources->is_lenient) {
         return RC_OK;  // warrenctl only wants to find the node.
     }
+    warn_of_double_quotes(l);
     TRY(derive_servers(l, all));
     TRY(derive_provider(l, &all->provider, "auth_oauth2."));
     for (uint32_t i = 0; i < all->providers.count; i++) {
