@@ -120,6 +120,9 @@ static enum login_result admit(struct login_attempt *l, struct auth_reply *reply
         let_backend_decide(l, reply, p);
     } else if (!p->grants) {
         p->grants = grants_create();
+    } else if (!grants_charge(p->grants, config->budget)) {
+        return refuse(l, LOGIN_REFUSED, span_str(p->name),
+                      "the node's memory for long lists of permissions is used up by other connections");
     }
     login_sources_count(&l->auth->sources, l->protocol, l->address, span_str(p->name), true);
     if (l->wait->decided) {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/broker/grants.h"
+#include "node/base/budget.h"
 #include "node/base/mem.h"
 #include "node/broker/pattern.h"
 #include "node/broker/wildcard.h"
@@ -44,6 +45,9 @@ void grants_release(struct grants *g)
     if (g->authority) {
         g->authority->destroy(g->authority);
     }
+    if (g->budget) {
+        budget_release(g->budget, BUDGET_ACCESS, g->charged);
+    }
     buf_deinit(&g->list);
     free(g);
 }
@@ -69,14 +73,37 @@ bool grants_add(struct grants *g, const struct grant *grant)
     return true;
 }
 
+bool grants_charge(struct grants *g, struct budget *budget)
+{
+    enum { ALLOCATION_BYTES = 24 };  // What malloc adds to a short text.
+    assert(!g->budget);
+    uint64_t bytes = g->list.cap;
+    const struct rule *r;
+    for (size_t i = 0; (r = rule_at(g, i)); i++) {
+        bytes += strlen(r->vhost.text) + strlen(r->name.text) + (r->key.text ? strlen(r->key.text) : 0) +
+                 (size_t)3 * ALLOCATION_BYTES;
+    }
+    bytes = bytes > GRANTS_FREE_BYTES ? bytes - GRANTS_FREE_BYTES : 0;
+    if (bytes > budget_left(budget, BUDGET_ACCESS)) {
+        return false;
+    }
+    g->budget = budget;
+    budget_set(budget, BUDGET_ACCESS, &g->charged, bytes);
+    return true;
+}
+
 void grants_replace(struct grants *g, struct grants *from)
 {
     assert(from->holds == 1);
     const struct grants old = *g;
     g->list = from->list;
     g->authority = from->authority;
+    g->budget = from->budget;
+    g->charged = from->charged;
     g->version++;
     from->list = old.list;
+    from->budget = old.budget;
+    from->charged = old.charged;
     from->authority = old.authority;
     if (g->authority) {
         g->authority->moved(g->authority, g);

@@ -11,11 +11,15 @@
 #include "node/base/list.h"
 #include "node/base/rc.h"
 
+struct budget;
 struct grants;
 struct matcher;
 
 enum broker_access { ACCESS_CONFIGURE, ACCESS_WRITE, ACCESS_READ, ACCESS_KINDS };
-enum { GRANTS_MAX = 2048 };
+enum {
+    GRANTS_MAX = 2048,
+    GRANTS_FREE_BYTES = 64 << 10,  // About 200 grants. They count as part of a connection's fixed cost.
+};
 
 // The texts are regular expressions, which match anywhere in a name as those of stored permissions do.
 struct grant {
@@ -70,6 +74,8 @@ struct grants {
     uint64_t version;             // Rises when a check that succeeded must be made again.
     struct buf list;              // Private to grants.c.
     struct authority *authority;  // Owned. NULL if the list decides.
+    struct budget *budget;        // Of `charged`, or NULL.
+    uint64_t charged;
 };
 
 // Who asks for something. All parts are borrowed.
@@ -87,6 +93,9 @@ struct grants *grants_hold(struct grants *g);
 void grants_release(struct grants *g);
 // Copies the grant. Returns false if a pattern is not valid or the list is full.
 MUST_USE bool grants_add(struct grants *g, const struct grant *grant);
+// Charges what a finished list takes beyond GRANTS_FREE_BYTES, for as long as it exists. Returns false, and
+// charges nothing, if the account lacks that much.
+MUST_USE bool grants_charge(struct grants *g, struct budget *budget);
 // Gives `g` the list of `from`, for everyone who holds it, and releases `from`.
 void grants_replace(struct grants *g, struct grants *from);
 // Returns false behind the last one.

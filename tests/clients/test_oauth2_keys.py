@@ -386,6 +386,27 @@ def test_checks_can_be_turned_off_and_algorithms_restricted(box, tmp_path):
         assert not any(logs_in(node, token) for token in refused)
 
 
+def test_tokens_with_many_scopes_share_a_bound_on_memory(box, tmp_path):
+    key = Key("k")
+    conf = "initial_frame_max = 65536\nvm_memory_high_watermark.absolute = 512MiB\nwarren.workers = 1\n"
+    large = key.token(scope=[f"rabbitmq.read:*/{i}" for i in range(2048)])
+    with running(box, BASE + conf + key.setting(tmp_path)) as node:
+        holders = []
+        while logs_in(node, large) and len(holders) < 100:
+            holders.append(begin_login(node.port, large))
+            holders[-1].recv()
+        assert 2 < len(holders) < 100 and logs_in(node, key.token())
+        node.await_log("memory for long lists of permissions")
+        for client in holders:
+            client.drop()
+        await_login(node, large)
+        client = login(node, key.token())
+        for _ in range(len(holders) + 2):  # Each renewal gives back what the token before it took.
+            assert client.call(0, "connection.update-secret", new_secret=large, reason="").name.endswith(
+                "-ok"
+            )
+
+
 # ---- chains ----
 
 
