@@ -98,7 +98,7 @@ $(B)/obj/%.o: %.c | $(PB_H)
 
 # One command from nothing to a running cluster.
 cluster: all
-	@WARREN_PROTOCOLS="stomp web_stomp mqtt web_mqtt" deploy/local-cluster start-all 3
+	@WARREN_PROTOCOLS="stomp web_stomp mqtt web_mqtt web_amqp" deploy/local-cluster start-all 3
 	@deploy/local-cluster status
 	@echo; echo "Connect with amqp://guest:guest@127.0.0.1:5672 (n1), 5673 (n2), 5674 (n3). Stop it with: make cluster-stop"
 	@echo "The web console is at http://127.0.0.1:15672 (user guest, password guest)."

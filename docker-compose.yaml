@@ -37,6 +37,7 @@ services:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N1:-15681}:15674"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_MQTT_PORT_N1:-1883}:1883"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_MQTT_PORT_N1:-15686}:15675"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_AMQP_PORT_N1:-15678}:15678"
     volumes:
       - n1:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro
@@ -55,6 +56,7 @@ services:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N2:-15682}:15674"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_MQTT_PORT_N2:-1884}:1883"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_MQTT_PORT_N2:-15687}:15675"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_AMQP_PORT_N2:-15679}:15678"
     volumes:
       - n2:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro
@@ -73,6 +75,7 @@ services:
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_STOMP_PORT_N3:-15683}:15674"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_MQTT_PORT_N3:-1885}:1883"
       - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_MQTT_PORT_N3:-15688}:15675"
+      - "${WARREN_LISTEN:-127.0.0.1}:${WARREN_WEB_AMQP_PORT_N3:-15680}:15678"
     volumes:
       - n3:/var/lib/warren
       - ./deploy/compose.conf:/etc/warren/warren.conf:ro

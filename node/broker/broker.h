@@ -94,8 +94,10 @@ struct broker_result {
     enum rc rc;            // RC_OK or the kind of failure.
     uint16_t code;         // AMQP reply code (0 if RC_OK).
     bool is_connection_error;  // Else a channel error.
+    bool is_created;       // A declaration has made a new queue.
     char text[256];        // Explanation part of the reply text.
     uint64_t messages, consumers;  // Of a queue that was declared or deleted with `wants_counts`; else 0.
+    uint32_t leader_node;          // The node that has reported the counts of a declared queue, or 0.
 };
 
 // Every operation checks, in RabbitMQ's order: names, permissions (user), existence, equivalence. `user` may

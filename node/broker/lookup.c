@@ -57,6 +57,27 @@ bool broker_binding_next(struct map_cursor *cursor, struct broker_binding *out)
     return b != NULL;
 }
 
+size_t broker_binding_each_like(struct broker_vhost *v, const struct broker_binding *like,
+                                void (*each)(void *ctx, const struct broker_binding *x), void *ctx)
+{
+    struct queue *q = like->to_queue ? vhost_queue(v, like->destination) : NULL;
+    struct exchange *x = like->to_queue ? NULL : vhost_exchange(v, like->destination);
+    const struct exchange *source = vhost_exchange(v, like->source);
+    size_t count = 0;
+    if (!source || (!q && !x)) {
+        return count;
+    }
+    list_each(item, q ? &q->incoming : &x->incoming)
+    {
+        const struct binding *b = list_entry(item, struct binding, in_destination);
+        count++;
+        if (b->source == source && span_equal(b->key, like->key)) {
+            each(ctx, &(struct broker_binding){like->source, b->destination, b->key, b->arguments, like->to_queue});
+        }
+    }
+    return count;
+}
+
 bool broker_is_at_third_level(const struct broker *b)
 {
     return metastore_level(b->config.metastore, b->config.worker) >= CLUSTER_LEVEL_THIRD;

@@ -100,7 +100,8 @@ void op_fail(struct op *op, enum rc rc, uint16_t code, bool is_connection_error,
 
 void op_ok(struct op *op)
 {
-    op->result = (struct broker_result){.rc = RC_OK, .messages = op->result.messages, .consumers = op->result.consumers};
+    op->result = (struct broker_result){.rc = RC_OK, .messages = op->result.messages, .consumers = op->result.consumers,
+                                        .is_created = op->result.is_created, .leader_node = op->result.leader_node};
     end(op);
 }
 

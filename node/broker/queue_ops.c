@@ -266,6 +266,7 @@ static void counted(void *ctx, enum rc rc, const struct queue_info *info)
     if (!q || !op_finds_queue_down(op, q)) {
         op->result.messages = info->ready;
         op->result.consumers = info->active_consumers;
+        op->result.leader_node = info->leader_node;
         op_ok(op);
     }
 }
@@ -293,6 +294,7 @@ static void created(struct op *op, const struct meta_result *r)
                                  (r->rc == RC_NOT_FOUND && r->failed_op > 0);
     if (r->rc == RC_OK) {
         metrics_churn(METRIC_QUEUE_CREATED);
+        op->result.is_created = true;
         op_ok(op);
     } else if (has_met_another && ++op->declared < OP_DECLARE_MAX) {
         // Somebody was faster: compare with theirs, if it is still there.

@@ -129,6 +129,7 @@ struct node_config {
     uint32_t heartbeat_s;
     uint32_t channel_max;  // 0: no limit.
     uint32_t frame_max, initial_frame_max;
+    uint32_t sessions_per_connection_max, links_per_session_max;  // Of AMQP 1.0.
     uint32_t channels_per_node_max;      // Or CONFIG_UNLIMITED.
     uint32_t consumers_per_channel_max;  // Or CONFIG_UNLIMITED.
     uint64_t max_message_size;

@@ -135,8 +135,6 @@ const struct foreign_key foreign_keys[] = {
     IGNORED("shovel|federation|aws.**", plugin),
     IGNORED("tracing.username|password", "a trace reads its messages inside the node, and needs no login"),
     IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),
-    IGNORED("session_max_per_connection|link_max_per_session",
-            "AMQP 1.0 has fixed limits of 64 sessions and 256 links"),
     IGNORED("product.name|version", "Warren's product name and banner are fixed"),
     IGNORED("motd_file", "Warren's product name and banner are fixed"),
     IGNORED_UNLESS("reverse_dns_lookups", "false", "Warren shows clients by their numeric address"),

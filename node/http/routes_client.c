@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for connections, channels and consumers.
 #include "node/http/route.h"
+#include "node/mgmt/json.h"
 
 void route_close(struct http_request *r)
 {
@@ -62,14 +63,31 @@ static void channels_of_connection(struct http_request *r)
     listing_find(r, list_channels);
 }
 
-static void refuse_sessions(struct http_request *r)
+static void on_sessions(struct http_request *r, json_t *answer)
 {
-    http_fail(r, 400, "only a connection of AMQP 1.0 has sessions, and Warren does not list them");
+    if (http_fail_with(r, answer)) {
+        return;
+    }
+    json_t *connections = listing_objects(r, answer, "name=:name");
+    json_t *sessions = json_object_get(json_array_get(connections, 0), "sessions");
+    if (sessions) {
+        listing_respond(r, json_incref(sessions));
+    } else {
+        http_fail(r, 400, "only a connection of AMQP 1.0 has sessions");
+    }
+    json_decref(connections);
+}
+
+static void list_sessions(struct http_request *r)
+{
+    json_t *operation = listing_operation(r, "list_amqp10_connections");
+    json_object_set_new(operation, "where", json_pack("{s:o}", "name", json_span(route_name(r, "name"))));
+    http_ask(r, operation, on_sessions);
 }
 
 static void sessions_of_connection(struct http_request *r)
 {
-    listing_find(r, refuse_sessions);
+    listing_find(r, list_sessions);
 }
 
 // clang-format off

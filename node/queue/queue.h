@@ -111,6 +111,9 @@ struct queue_callbacks {
     // Whether a consumer that acknowledges may have another delivery. If not, the session gives back all that the queue has
     // set aside for it, and it gets no more except by queue_credit.h. NULL: it always may.
     bool (*admits)(void *ctx, struct queue_session *s, uint32_t consumer);
+    // Whether the consumer is the single active one. It is called some time after consume_done, after each change, and
+    // again after an election. Needs CLUSTER_LEVEL_FOURTH and a queue that is no log. May be NULL.
+    void (*activity)(void *ctx, struct queue_session *s, uint32_t consumer, bool is_active);
 };
 
 struct queue_session *queue_session_open(struct queue_service *q, const struct queue_target *t,
@@ -178,6 +181,8 @@ uint64_t queue_session_publish(struct queue_session *s, const struct queue_publi
 bool queue_session_is_full(const struct queue_session *s);
 // Inside the `settled` callback: the publish was rejected because the queue's node is down, and has certainly not arrived.
 bool queue_session_was_unsent(const struct queue_session *s, uint64_t seq);
+// Likewise: the queue itself has rejected the publishes, because it is at a limit.
+bool queue_session_was_refused(const struct queue_session *s);
 
 struct queue_consume {
     uint32_t consumer;      // Chosen by the channel, and used only once in the session.

@@ -26,6 +26,9 @@ struct publisher_config {
     // (is_rejected). A queue that is deleted meanwhile counts as reached, and a message without a queue is
     // confirmed too. The callback may publish and may destroy the publisher. NULL: nothing is confirmed.
     void (*confirmed)(void *ctx, uint64_t number, bool is_multiple, bool is_rejected);
+    // A queue has not taken the message `number`, because it is at a limit or else unavailable. This comes
+    // before `confirmed`, once for each such queue. It must not use the publisher. May be NULL.
+    void (*refused)(void *ctx, uint64_t number, struct span queue, bool is_at_limit);
     // If set, one call with is_multiple may stand for all open numbers up to its own. If not, every number is
     // reported by itself.
     bool is_cumulative;

@@ -45,6 +45,7 @@ void publisher_mark_delayed(struct queue_publish *m, int64_t delay_ms, struct bu
 // shared session it goes to shared_copy_settled.
 void publisher_queue_published(const struct publisher *from, struct publisher_queue *pq, uint64_t session_seq,
                                uint64_t token);
+void publisher_tell_refused(const struct publisher *p, uint64_t number, const struct publisher_queue *by);
 // A reason for the publisher to be full has come or gone.
 void publisher_count_full(struct publisher *p, bool is_full);
 void publisher_queue_drop(struct publisher_queue *pq);

@@ -123,6 +123,14 @@ void publisher_trim(struct publisher *p)
 
 // ---- callbacks of the sessions ------------------------------------------------------------------
 
+void publisher_tell_refused(const struct publisher *p, uint64_t number, const struct publisher_queue *by)
+{
+    if (p->config.refused && !p->is_destroyed && number != 0) {
+        p->config.refused(p->config.ctx, number, by->name,
+                          publisher_queue_is_open(by) && queue_session_was_refused(by->session));
+    }
+}
+
 static void settle_next(struct publisher_queue *pq, bool is_rejected)
 {
     const uint64_t number = pq->numbers[++pq->settled & (pq->numbers_cap - 1)];
@@ -130,10 +138,13 @@ static void settle_next(struct publisher_queue *pq, bool is_rejected)
         return;
     }
     if (is_shared(pq)) {
-        shared_copy_settled(number, is_rejected);
-    } else {
-        confirms_settle(&pq->publisher->confirms, number, is_rejected);
+        shared_copy_settled(number, is_rejected ? pq : NULL);
+        return;
     }
+    if (is_rejected) {
+        publisher_tell_refused(pq->publisher, number, pq);
+    }
+    confirms_settle(&pq->publisher->confirms, number, is_rejected);
 }
 
 void publisher_queue_settled(void *ctx, struct queue_session *s, uint64_t through, const uint64_t *rejected,

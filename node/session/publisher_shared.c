@@ -97,10 +97,13 @@ static void outcome_release(struct outcome *o)
     }
 }
 
-void shared_copy_settled(uint64_t token, bool is_rejected)
+void shared_copy_settled(uint64_t token, const struct publisher_queue *refuser)
 {
     struct outcome *o = (struct outcome *)(uintptr_t)token;
-    o->is_rejected |= is_rejected;
+    if (refuser) {
+        o->is_rejected = true;
+        publisher_tell_refused(o->publisher, o->number, refuser);
+    }
     o->publisher->sender.bytes -= o->copy_bytes;
     o->publisher->sender.copies--;
     outcome_release(o);

@@ -71,4 +71,5 @@ void shared_sender_deinit(struct shared_sender *sender);
 void shared_send(struct publisher *p, const struct publisher_route *route, struct queue_publish *m,
                  struct block *block, uint64_t number);
 // A copy has its outcome. `token` is what was given to publisher_queue_published for it.
-void shared_copy_settled(uint64_t token, bool is_rejected);
+// `refuser` is the queue if it has not taken the copy, and otherwise NULL.
+void shared_copy_settled(uint64_t token, const struct publisher_queue *refuser);

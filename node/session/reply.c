@@ -186,7 +186,9 @@ static void receive_reply(struct session_service *s, const Cluster__CourierHead 
     m.header = reader_span(&r, head->properties_bytes);
     m.body = reader_span(&r, reader_left(&r));
     if (c && !r.is_bad && !c->deliver(c, &m)) {
-        note_drop(s, "the requester does not read, or its frame_max is too small for the properties");
+        note_drop(
+            s,
+            "the requester does not read, has no credit, or its frame_max is too small for the properties");
     }
 }
 

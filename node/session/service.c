@@ -42,6 +42,7 @@ void session_service_destroy(struct session_service *s)
     assert(list_is_empty(&s->sessions));
     map_deinit(&s->by_id);
     timer_heap_deinit(&s->expiries);
+    timer_heap_deinit(&s->purges);
     shared_sessions_deinit(s);
     auth_destroy(s->auth);  // Publishers have held grants until now.
     replies_deinit(&s->replies);
@@ -99,6 +100,7 @@ void session_service_turn(struct session_service *s)
     const uint64_t now = clock_mono_ns(s->config.clock);
     auth_turn(s->auth);
     timer_heap_fire(&s->expiries, now, session_expiry_due);
+    timer_heap_fire(&s->purges, now, topology_purge_due);
     replies_expire(&s->replies, now);
     if (now >= s->report_at) {
         quotas_report(s, now);
@@ -116,6 +118,7 @@ uint64_t session_service_next(const struct session_service *s)
     const uint64_t login_at = auth_next(s->auth), expiry_at = timer_heap_next(&s->expiries);
     next = login_at < next ? login_at : next;
     next = expiry_at < next ? expiry_at : next;
+    next = timer_heap_next(&s->purges) < next ? timer_heap_next(&s->purges) : next;
     const uint64_t shared_at = shared_sessions_next(s);
     next = shared_at < next ? shared_at : next;
     const uint64_t retry_at =

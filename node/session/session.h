@@ -106,6 +106,7 @@ struct session_details {
     uint64_t recv_oct, recv_cnt, send_oct, send_cnt, send_pend;
     struct span client_properties;  // An AMQP 0-9-1 field table without its length.
     struct span client_name;        // The name that the client gave the connection; may be empty.
+    struct span container_id;       // Of AMQP 1.0; otherwise empty.
 };
 void session_describe(const struct session *session, struct session_details *out);
 // `each` may close the session that it is given.

@@ -98,17 +98,6 @@ static void on_cancel_done(void *ctx, struct queue_session *queue, uint32_t cons
     (void)consumer;
 }
 
-static void on_consumer_lost(void *ctx, struct queue_session *queue, uint32_t consumer)
-{
-    struct subscription *s = ctx;
-    (void)queue;
-    (void)consumer;
-    struct session_error why;
-    session_refuse(&why, 404, "queue '%.*s' in vhost '%.*s' has been deleted or is unavailable",
-                   SPAN_TEXT(s->queue_name), SPAN_TEXT(s->session->vhost_name));
-    lose(s, &why);
-}
-
 static void on_timed_out(void *ctx, struct queue_session *queue, uint32_t consumer, uint64_t timeout_ms)
 {
     struct subscription *s = ctx;
@@ -121,11 +110,41 @@ static void on_timed_out(void *ctx, struct queue_session *queue, uint32_t consum
     lose(s, &why);
 }
 
+static void lose_queue(struct subscription *s, bool is_deleted)
+{
+    struct session_error why;
+    s->is_queue_deleted = is_deleted;
+    session_refuse(&why, 404, "queue '%.*s' in vhost '%.*s' has been deleted or is unavailable",
+                   SPAN_TEXT(s->queue_name), SPAN_TEXT(s->session->vhost_name));
+    lose(s, &why);
+}
+
+// Unless the queue is a log, `ended` follows and says why.
+static void on_consumer_lost(void *ctx, struct queue_session *queue, uint32_t consumer)
+{
+    struct subscription *s = ctx;
+    (void)queue;
+    (void)consumer;
+    if (queue_type_traits(s->type)->is_log) {
+        lose_queue(s, true);
+    }
+}
+
 static void on_ended(void *ctx, struct queue_session *queue, bool is_deleted)
 {
-    (void)is_deleted;
+    (void)queue;
     ((struct subscription *)ctx)->is_queue_gone = true;
-    on_consumer_lost(ctx, queue, SUBSCRIPTION_CONSUMER);
+    lose_queue(ctx, is_deleted);
+}
+
+static void on_activity(void *ctx, struct queue_session *queue, uint32_t consumer, bool is_active)
+{
+    struct subscription *s = ctx;
+    (void)queue;
+    (void)consumer;
+    if (s->callbacks->activity && s->is_started && !s->is_lost) {
+        s->callbacks->activity(s, is_active);
+    }
 }
 
 static const struct queue_callbacks callbacks = {.deliver = on_deliver,
@@ -134,6 +153,7 @@ static const struct queue_callbacks callbacks = {.deliver = on_deliver,
                                                  .cancel_done = on_cancel_done,
                                                  .consumer_lost = on_consumer_lost,
                                                  .consumer_timed_out = on_timed_out,
+                                                 .activity = on_activity,
                                                  .ended = on_ended};
 
 // Copies `from` to `*at` and moves that on.

@@ -19,7 +19,8 @@ struct subscription_callbacks {
     void (*deliver)(struct subscription *s, const struct queue_message *m);
     // The queue has refused the consumer or taken it away. No callback follows. Call subscription_end.
     void (*lost)(struct subscription *s, const struct session_error *why);
-    bool (*takes)(struct subscription *s, uint64_t bytes);  // As in struct queue_callbacks. May be NULL.
+    bool (*takes)(struct subscription *s, uint64_t bytes);     // As in struct queue_callbacks. May be NULL.
+    void (*activity)(struct subscription *s, bool is_active);  // Likewise.
     // Whether the owner's filter passes over this message of a log. It then counts as no delivery. It must
     // not end the subscription. May be NULL.
     bool (*passes_over)(struct subscription *s, const struct queue_message *m);
@@ -44,7 +45,8 @@ struct subscription {
     enum metrics_protocol protocol : 8;
     bool is_no_ack : 1, is_exclusive : 1;
     bool is_started : 1, is_lost : 1;
-    bool is_queue_gone : 1;  // `queue` takes no more commands.
+    bool is_queue_gone : 1;     // `queue` takes no more commands.
+    bool is_queue_deleted : 1;  // It is lost because the queue was deleted.
 };
 
 // Starts consuming from `q`, as found by topology_queue_find. If it returns false, nothing is to be ended.

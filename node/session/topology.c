@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Requests to the broker on behalf of a session (topology.h).
 #include "node/session/topology.h"
+#include "node/session/reply.h"
 #include "node/session/service.h"
 #include <stdio.h>
 #include <stdlib.h>
+
+static const uint64_t PURGE_CHECK_NS = 500000000;
 
 // Freed by the broker's answer, which may come after the connection has ended.
 struct topology_request {
@@ -13,6 +16,8 @@ struct topology_request {
     const char *deed;  // For the audit log, with `name`. May be NULL.
     struct buf name;
     bool is_vhost_gone;
+    struct queue_session *purged;  // While a purge is under way,
+    struct timer check;            // with the next look at whether its queue has a leader.
 };
 
 static struct broker *broker_of(const struct session *session)
@@ -64,11 +69,23 @@ static struct broker_vhost *begin_in_vhost(struct topology_call *call, struct se
     return v;
 }
 
+// Closing the queue session keeps a purge that is not applied yet from being sent again.
+static void end_purge(struct topology_request *request, const struct broker_result *r)
+{
+    timer_cancel(&request->session->service->purges, &request->check);
+    queue_session_close(request->purged);
+    answered(request, r);
+}
+
 void topology_abandon(struct topology_call *call)
 {
-    if (call->request) {
-        call->request->call = NULL;
+    struct topology_request *request = call->request;
+    if (request) {
+        request->call = NULL;
         call->request = NULL;
+    }
+    if (request && request->purged) {
+        end_purge(request, NULL);
     }
 }
 
@@ -102,6 +119,85 @@ void topology_bind(struct topology_call *call, struct session *session, struct b
         d.connection = session->id;
         broker_bind(broker_of(session), v, session_caller(session), &d, answered, call->request);
     }
+}
+
+void topology_exchange_declare(struct topology_call *call, struct session *session,
+                               const struct broker_exchange_declare *d, topology_done_fn *done)
+{
+    struct broker_vhost *v = begin_in_vhost(call, session, done);
+    if (v) {
+        broker_exchange_declare(broker_of(session), v, session_caller(session), d, answered, call->request);
+    }
+}
+
+void topology_exchange_delete(struct topology_call *call, struct session *session, struct span name,
+                              topology_done_fn *done)
+{
+    struct broker_vhost *v = begin_in_vhost(call, session, done);
+    if (v) {
+        call->request->deed = "deleted exchange";
+        buf_span_bytes(&call->request->name, name);
+        broker_exchange_delete(broker_of(session), v, session_caller(session), name, false, answered,
+                               call->request);
+    }
+}
+
+static void on_purged(void *ctx, struct queue_session *s, uint64_t token, uint64_t count)
+{
+    (void)s;
+    (void)token;
+    end_purge(ctx, &(struct broker_result){.messages = count});
+}
+
+static void on_purge_ended(void *ctx, struct queue_session *s, bool is_deleted)
+{
+    (void)s;
+    end_purge(ctx, &(struct broker_result){.rc = is_deleted ? RC_NOT_FOUND : RC_NOT_CONNECTED,
+                                           .code = is_deleted ? 404 : 541,
+                                           .text = "the queue has been deleted or is unavailable"});
+}
+
+static void check_purge_later(struct topology_request *request)
+{
+    struct session_service *s = request->session->service;
+    timer_set(&s->purges, &request->check, clock_mono_ns(s->config.clock) + PURGE_CHECK_NS);
+}
+
+void topology_purge_due(struct timer *t)
+{
+    struct topology_request *request = container_of(t, struct topology_request, check);
+    if (queue_session_is_led(request->purged)) {
+        check_purge_later(request);
+    } else {
+        end_purge(request, &(struct broker_result){.rc = RC_NO_QUORUM,
+                                                   .text = "the queue has no majority of its replicas"});
+    }
+}
+
+void topology_queue_purge(struct topology_call *call, struct session *session, const struct broker_queue *q,
+                          topology_done_fn *done)
+{
+    static const struct queue_callbacks callbacks = {.purge_done = on_purged, .ended = on_purge_ended};
+    struct topology_request *request = begin(call, session, done);
+    request->deed = "purged queue";
+    buf_span_bytes(&request->name, q->name);
+    request->purged = queue_session_open(session->service->config.queues, q->target, &callbacks, request);
+    queue_session_purge(request->purged, 1);
+    check_purge_later(request);
+}
+
+static void on_probed(void *ctx, bool exists)
+{
+    static const struct broker_result found = {.consumers = 1};
+    static const struct broker_result missing = {
+        .rc = RC_NOT_FOUND, .code = 404, .text = "the reply address has no consumer"};
+    answered(ctx, exists ? &found : &missing);
+}
+
+void topology_reply_probe(struct topology_call *call, struct session *session, struct span address,
+                          topology_done_fn *done)
+{
+    reply_probe(session, address, on_probed, begin(call, session, done));
 }
 
 static void succeeded(void *ctx, const struct broker_result *r)

@@ -36,6 +36,18 @@ void topology_queue_delete(struct topology_call *call, struct session *session, 
 void topology_bind(struct topology_call *call, struct session *session, struct broker_bind d,
                    topology_done_fn *done);
 
+void topology_exchange_declare(struct topology_call *call, struct session *session,
+                               const struct broker_exchange_declare *d, topology_done_fn *done);
+void topology_exchange_delete(struct topology_call *call, struct session *session, struct span name,
+                              topology_done_fn *done);
+// Removes the ready messages of a queue that is no log, and counts them in the result's `messages`. The
+// caller checks the permission. It fails with 541 once the queue has had no leader for some seconds.
+void topology_queue_purge(struct topology_call *call, struct session *session, const struct broker_queue *q,
+                          topology_done_fn *done);
+// Succeeds if the address of direct reply-to (reply.h) has its consumer, and otherwise fails with 404.
+void topology_reply_probe(struct topology_call *call, struct session *session, struct span address,
+                          topology_done_fn *done);
+
 // Succeeds once this worker knows all that was committed before the call. A queue or exchange may just have
 // been declared through another node, so wait for this and look again before you report that there is none.
 void topology_read_barrier(struct topology_call *call, struct session *session, topology_done_fn *done);

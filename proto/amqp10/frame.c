@@ -204,7 +204,17 @@ void amqp10_add_symbols(struct amqp10_writer *w, const char *const *names)
     amqp10_end_array(w->to, at, count);
 }
 
-void amqp10_add_error(struct amqp10_writer *w, const char *condition, const char *description)
+void amqp10_put_text(struct buf *to, struct span text)
+{
+    const bool is_valid = utf8_is_valid(text);
+    amqp10_put_length(to, AMQP10_STRING, text.len);
+    for (size_t i = 0; i < text.len; i++) {
+        buf_u8(to, is_valid || text.ptr[i] < 0x80 ? text.ptr[i] : '?');
+    }
+}
+
+void amqp10_add_error_with(struct amqp10_writer *w, const char *condition, const char *description,
+                           struct span info)
 {
     if (!condition) {
         amqp10_add_nulls(w, 1);
@@ -212,12 +222,14 @@ void amqp10_add_error(struct amqp10_writer *w, const char *condition, const char
     }
     struct amqp10_writer error = amqp10_composite_begin(amqp10_field(w), AMQP10_ERROR);
     amqp10_put_symbol(amqp10_field(&error), condition);
-    // A description quotes names, which may be cut short or be no UTF-8 at all.
-    const struct span text = span_str(description);
-    const bool is_valid = utf8_is_valid(text);
-    amqp10_put_length(amqp10_field(&error), AMQP10_STRING, text.len);
-    for (size_t i = 0; i < text.len; i++) {
-        buf_u8(w->to, is_valid || text.ptr[i] < 0x80 ? text.ptr[i] : '?');
+    amqp10_put_text(amqp10_field(&error), span_str(description));  // It may quote names that are cut short.
+    if (info.len > 0) {
+        amqp10_add_encoded(&error, info);
     }
     amqp10_composite_end(&error);
+}
+
+void amqp10_add_error(struct amqp10_writer *w, const char *condition, const char *description)
+{
+    amqp10_add_error_with(w, condition, description, span_of(NULL, 0));
 }

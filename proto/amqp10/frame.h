@@ -36,8 +36,8 @@ enum amqp10_code {
 };
 
 // The positions of the fields that are read.
-enum { OPEN_CONTAINER, OPEN_HOSTNAME, OPEN_FRAME_MAX, OPEN_CHANNEL_MAX, OPEN_IDLE_MS };
-enum { BEGIN_REMOTE_CHANNEL, BEGIN_NEXT_OUTGOING, BEGIN_INCOMING_WINDOW };
+enum { OPEN_CONTAINER, OPEN_HOSTNAME, OPEN_FRAME_MAX, OPEN_CHANNEL_MAX, OPEN_IDLE_MS, OPEN_PROPERTIES = 9 };
+enum { BEGIN_REMOTE_CHANNEL, BEGIN_NEXT_OUTGOING, BEGIN_INCOMING_WINDOW, BEGIN_OUTGOING_WINDOW };
 enum {
     ATTACH_NAME,
     ATTACH_HANDLE,
@@ -54,7 +54,8 @@ enum {
 enum {
     FLOW_NEXT_INCOMING,
     FLOW_INCOMING_WINDOW,
-    FLOW_HANDLE = 4,
+    FLOW_OUTGOING_WINDOW = 3,
+    FLOW_HANDLE,
     FLOW_DELIVERY_COUNT,
     FLOW_CREDIT,
     FLOW_DRAIN = 8,
@@ -73,7 +74,7 @@ enum {
 enum { DISPOSITION_IS_RECEIVER, DISPOSITION_FIRST, DISPOSITION_LAST, DISPOSITION_SETTLED, DISPOSITION_STATE };
 enum { DETACH_HANDLE, DETACH_CLOSED };
 enum { MODIFIED_FAILED, MODIFIED_UNDELIVERABLE, MODIFIED_ANNOTATIONS };
-enum { TERMINUS_ADDRESS, TERMINUS_DYNAMIC = 4, TARGET_CAPABILITIES = 6 };
+enum { TERMINUS_ADDRESS, TERMINUS_DURABLE, TERMINUS_EXPIRY, TERMINUS_DYNAMIC = 4, TARGET_CAPABILITIES = 6 };
 enum { SOURCE_DISTRIBUTION = 6, SOURCE_FILTER, SOURCE_CAPABILITIES = 10 };
 enum { SASL_INIT_MECHANISM, SASL_INIT_RESPONSE };
 enum amqp10_send_mode { AMQP10_UNSETTLED, AMQP10_SETTLED, AMQP10_MIXED };
@@ -133,3 +134,8 @@ void amqp10_add_encoded(struct amqp10_writer *w, struct span encoded);       // 
 void amqp10_add_symbols(struct amqp10_writer *w, const char *const *names);  // An array, up to a NULL.
 // An error, or a null if `condition` is NULL.
 void amqp10_add_error(struct amqp10_writer *w, const char *condition, const char *description);
+// The same with an encoded map as its `info`, unless that is empty.
+void amqp10_add_error_with(struct amqp10_writer *w, const char *condition, const char *description,
+                           struct span info);
+// Writes a string. If `text` is not UTF-8, its bytes outside ASCII become question marks.
+void amqp10_put_text(struct buf *to, struct span text);

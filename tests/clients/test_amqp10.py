@@ -17,10 +17,11 @@ from proton.utils import BlockingConnection
 import amqp10
 from amqp10_client import Client, condition, described, split, stream_filter, uint
 from certificates import Identity
+from commands import run
 from http_api import Api
 from lone_node import Node
 from metrics import Scrape
-from waiting import wait_until
+from waiting import LIMIT_S, wait_until
 from warren import Cluster, build, release_build
 
 TYPES = ["classic", "quorum", "stream"]
@@ -195,11 +196,25 @@ def test_link_properties_set_the_priority_and_the_timeout(nodes):
         attach(1, "rabbitmq:consumer-timeout", uint(1000))
         fill(nodes, queue, 1)
         c.flow(1, 0, 1)
-        assert bodies([c.receive()]) == [0]
-        assert condition(c.expect("detach")) == "amqp:precondition-failed"
+        overdue = c.receive()
+        released = c.expect("disposition").fields
+        assert released[:4] == [False, overdue.id, overdue.id, False] and released[4].name == "released"
+        assert c.drain(1, 1, 1) == ([], 2)
+        c.flow(1, 2, 1)
+        c.settle(overdue, "accepted")  # It is too late for that.
+        again = c.receive()
+        assert bodies([again]) == [0] and split(again.message)[0][3:] == [False, 0]
+        c.settle(again, "accepted")
+        c.flow(1, 3, 1)
         attach(2, "rabbitmq:priority", ("int", 5))
-        c.flow(2, 0, 1)
-        assert bodies([c.receive()]) == [0]
+        c.flow(2, 0, 1, echo=True)
+        c.expect("flow")
+        c.flow(2, 0, 1, echo=True)  # The queue has applied the credit before it counts again.
+        c.expect("flow")
+        fill(nodes, queue, 1)
+        while (frame := c.read()).name != "transfer":
+            pass
+        assert frame.fields[0] == 2
 
 
 @pytest.mark.parametrize("kind", TYPES)
@@ -225,6 +240,24 @@ def test_outcomes_of_a_publish(nodes):
                                    ("bare", "rejected", "amqp:precondition-failed")):
             got = c.publish(link, amqp10.message(b"m", properties=[None, None, to]))
             assert (got.name, condition(got) if got.fields else None) == (outcome, error), to
+        got = c.publish(link, amqp10.message(b"m", properties=[None, None, f"/queues/{queue}"]))
+        assert got.fields[0].fields[2] == {b"queue": queue.encode(), b"reason": b"maxlen"}
+
+
+def test_a_rejection_names_the_full_one_of_many_queues(nodes):
+    with nodes.connect("n1") as amqp, connect(nodes) as c:
+        channel = amqp.channel()
+        for i in range(12):
+            limit = {"x-max-length": 0, "x-overflow": "reject-publish"} if i == 7 else None
+            channel.queue_declare(f"wide-{i}", exclusive=True, arguments=limit)
+            channel.queue_bind(f"wide-{i}", "amq.direct", "wide")
+        link = c.sender("/exchanges/amq.direct/wide")
+
+        def rejection():
+            outcome = c.publish(link, amqp10.message(b"m"))
+            return outcome.name == "rejected" and outcome.fields[0].fields[2]
+
+        assert wait_until(rejection, "the bindings") == {b"queue": b"wide-7", b"reason": b"maxlen"}
 
 
 def test_a_message_finds_a_binding_that_another_worker_has_just_made(nodes):
@@ -275,7 +308,7 @@ def test_large_messages_obey_the_frame_size_and_the_session_window(nodes, kind):
     (False, described("target", "bare"), "invalid-field"),
     (False, described("target", "/queues/%zz"), "invalid-field"),
     (False, described("target", "/queues/" + "q" * 256), "invalid-field"),
-    (False, described("target", "/management"), "not-implemented"),
+    (False, described("target", "/management"), "invalid-field"),
     (False, described("coordinator"), "not-implemented"),
     (True, described("source", None, None, None, None, True), "not-implemented"),
 ])
@@ -416,11 +449,16 @@ class Traffic(MessagingHandler):
         self.url, self.address = f"amqp://guest:guest@127.0.0.1:{port}", f"/queues/{queue}"
         self.count, self.midway = count, midway
         self.sent, self.accepted, self.received = 0, 0, set()
+        self.timer = None
 
     def on_start(self, event):
         connection = event.container.connect(self.url, allowed_mechs="PLAIN", allow_insecure_mechs=True,
                                              reconnect=False)
         event.container.create_receiver(connection, self.address, name="in")
+        self.timer = event.container.schedule(2 * LIMIT_S, self)
+
+    def on_timer_task(self, event):
+        event.container.stop()
 
     def on_link_opened(self, event):
         if event.receiver:
@@ -443,6 +481,7 @@ class Traffic(MessagingHandler):
 
     def close_if_done(self, event):
         if self.accepted == len(self.received) == self.count:
+            self.timer.cancel()
             event.connection.close()
 
 
@@ -456,6 +495,22 @@ def test_proton_loses_nothing_when_the_leader_is_killed(own_cluster, kind):
     traffic = Traffic(own_cluster.port(other), queue, 1500, lambda: os.kill(pid, signal.SIGKILL))
     Container(traffic).run()
     assert traffic.accepted == 1500 and traffic.received == set(range(1500))
+
+
+@pytest.mark.parametrize("kind, scheme", [("quorum", "amqp"), ("stream", "ws")])
+def test_rhea_loses_nothing_when_the_leader_is_killed(kind, scheme):
+    with Cluster(3, env={"WARREN_PROTOCOLS": "web_amqp"}) as cluster:
+        await_level(cluster)
+        queue = declare(cluster, kind)
+        leader = wait_until(lambda: cluster.leader("n1", queue), "a leader")
+        port = cluster.port("n3" if leader == "n2" else "n2", "web_amqp" if scheme == "ws" else "amqp")
+        seen = json.loads(run("node", "tests/clients/rhea_client.js", f"{scheme}://127.0.0.1:{port}/ws",
+                              queue,
+                              1500, cluster.pid(leader), timeout=2 * LIMIT_S))
+    assert seen["status"] == ["1", "200", 3] and sorted(seen["accepted"]) == list(range(1500))
+    assert {number for number, _ in seen["got"]} == set(range(1500))
+    first = [number for number, is_first in seen["got"] if is_first]
+    assert first == sorted(set(first))
 
 
 def test_credit_holds_while_the_leader_moves(nodes):

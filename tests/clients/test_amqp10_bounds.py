@@ -173,3 +173,16 @@ def test_many_properties_are_delivered_and_too_many_are_rejected(node):
         assert c.publish(link, message(range(20000))).name == "accepted"
         c.flow(c.receiver("/queues/q"), 0, 1)
         assert c.receive().message.endswith(message(range(20000)))
+
+
+def test_the_links_of_one_client_leave_input_memory_to_others(node):
+    share = 32 * MIB // 100 * 6
+    shrink_shares(node)
+    with connect(node) as greedy, connect(node) as c:
+        for handle in range(256):
+            greedy.send("attach", "n" * 1000, uint(handle), False, None, None, None, described("target"))
+        assert condition(wait_until(lambda: (f := greedy.read()).name == "detach" and f, "a refusal")) == (
+            "amqp:resource-limit-exceeded")
+        assert used(node, "input") < share // 2
+        for _ in range(20):
+            c.sender(None)

@@ -133,6 +133,12 @@ class Amqp10(Probe):
         if not self.expect("attach").fields[5 if is_receiver else 6]:
             self.expect("an error")
 
+    def declare(self, name):
+        answer = amqp10_client.Management(self.client)("PUT", f"/queues/{name}-amqp10", {})
+        is_refused = not isinstance(answer, amqp10_client.Response)
+        judge(amqp10_client.condition(answer) if is_refused else answer.status, 201,
+              "amqp:unauthorized-access")
+
     def send_to(self, address):
         self.attach(False, address)
         self.expect("flow")
@@ -230,4 +236,4 @@ class Http(Probe):
         )
 
 
-PROBES = (Amqp091, Mqtt, Stream, Stomp, Http)
+PROBES = (Amqp091, Amqp10, Mqtt, Stream, Stomp, Http)

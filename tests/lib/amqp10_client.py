@@ -15,6 +15,7 @@ WIDE_WINDOW = 1 << 30
 
 Described = namedtuple("Described", "name fields payload", defaults=[b""])
 Delivery = namedtuple("Delivery", "id message")
+Response = namedtuple("Response", "status body encoded id")
 
 
 def uint(number):
@@ -64,8 +65,11 @@ def condition(frame):
 
 class Client:
     def __init__(self, port, login="guest:guest", wrap=lambda plain: plain):
-        self.socket = wrap(socket.create_connection(("127.0.0.1", port), timeout=120))
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        """`port` may also be something that works like a connected socket."""
+        self.socket = port
+        if isinstance(port, int):
+            self.socket = wrap(socket.create_connection(("127.0.0.1", port), timeout=120))
+            self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.input = self.socket.makefile("rb")
         self.frames_in = self.frames_out = self.next_id = self.next_handle = 0
         self.window = WIDE_WINDOW
@@ -82,9 +86,9 @@ class Client:
         self.input.close()
         self.socket.close()
 
-    def open(self, host=None, frame_max=None, idle_ms=None):
+    def open(self, host=None, frame_max=None, idle_ms=None, properties=None):
         self.socket.sendall(HEADER)
-        self.send("open", "test", host, uint(frame_max), None, uint(idle_ms))
+        self.send("open", "test", host, uint(frame_max), None, uint(idle_ms), *[None] * 4, properties)
         assert self.input.read(8) == HEADER
         self.opened = self.expect("open")
         return self
@@ -172,3 +176,50 @@ class Client:
                 deliveries.append(Delivery(frame.fields[1], frame.payload))
         assert frame.name == "flow" and frame.fields[6] == 0 and frame.fields[8], frame
         return deliveries, frame.fields[5]
+
+
+class Management:
+    """A pair of management links, attached as RabbitMQ's own clients do it."""
+
+    def __init__(self, client, credit=1000):
+        self.client, self.count = client, 0
+        self.sender, self.receiver = client.next_handle, client.next_handle + 1
+        client.next_handle += 2
+        ends = described("source", "/management"), described("target", "/management")
+        for handle in (self.sender, self.receiver):
+            client.send("attach", f"pair-{self.sender}", uint(handle), handle == self.receiver, ("ubyte", 1),
+                        ("ubyte", 0), *ends, None, None, uint(0), None, None, None,
+                        {("symbol", "paired"): True})
+            self.attached = client.expect("attach")
+            if handle == self.sender:
+                assert client.expect("flow").fields[6] == 8
+        client.flow(self.receiver, 0, credit)
+
+    def send(self, method, path, body=None):
+        self.count += 1
+        message = (amqp10.section("properties", [("ulong", self.count), None, path, method, "$me"]) +
+                   amqp10.section("amqp-value", body))
+        self.client.send("transfer", uint(self.sender), uint(self.client.next_id), b"tag", uint(0), True,
+                         payload=message)
+        self.client.next_id += 1
+
+    def answer(self):
+        """The status, the body, the encoded body and the id of the request. An `end` is returned as it is."""
+        while (frame := self.client.read()).name in ("flow", "empty"):
+            pass
+        if frame.name != "transfer":
+            return frame
+        assert frame.fields[4], frame
+        message = frame.payload
+        while frame.fields[5:6] == [True]:
+            frame = self.client.expect("transfer")
+            message += frame.payload
+        properties, at = decode(message, 0)
+        application, at = decode(message, at)
+        assert application.fields == {b"http:response": b"1.1"}
+        return Response(int(properties.fields[3]), decode(message, at)[0].fields, message[at + 3:],
+                        properties.fields[5])
+
+    def __call__(self, method, path, body=None):
+        self.send(method, path, body)
+        return self.answer()

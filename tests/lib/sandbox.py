@@ -10,7 +10,8 @@ BLOCK = 200
 # These ranges avoid the broker's default ports and the kernel's ephemeral ones.
 BASES = [*range(16000, 25400, BLOCK), *range(26000, 32600, BLOCK), *range(10000, 15400, BLOCK)]
 # The order matches `port` in deploy/local-cluster, which takes the first 90 ports of a block.
-KINDS = ("amqp", "stream", "http", "prometheus", "cluster", "stomp", "mqtt", "web_stomp", "web_mqtt")
+KINDS = ("amqp", "stream", "http", "prometheus", "cluster", "stomp", "mqtt", "web_stomp", "web_mqtt",
+         "web_amqp")
 
 
 def is_unused(port):

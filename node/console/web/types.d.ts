@@ -203,6 +203,26 @@ interface Connection extends Named {
     send_oct?: number;
     connected_at?: number;
     client_properties?: Table;
+    container_id?: string;
+}
+
+interface SessionLink {
+    handle: number;
+    link_name: string;
+    delivery_count: number;
+    credit: number;
+    source_address?: string;
+    target_address?: string | null;
+    unconfirmed_messages?: number;
+}
+
+interface AmqpSession {
+    channel_number: number;
+    incoming_window: number;
+    remote_incoming_window: number;
+    outgoing_unsettled_deliveries: number;
+    incoming_links: SessionLink[];
+    outgoing_links: SessionLink[];
 }
 
 interface Channel extends Named {

@@ -78,6 +78,9 @@ json_t *connection_row(const struct mgmt_rows *out, const struct session *s)
     if (d.client_name.len > 0) {
         json_object_set_new(row, "user_provided_name", json_span(d.client_name));
     }
+    if (d.container_id.len > 0) {
+        json_object_set_new(row, "container_id", json_span(d.container_id));
+    }
     if (mgmt_rows_wants(out, "client_properties")) {
         json_object_set_new(row, "client_properties", mgmt_rows_table(out, d.client_properties));
     }

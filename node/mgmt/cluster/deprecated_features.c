@@ -21,6 +21,7 @@ static const struct feature {
     const char *name, *phase, *description;
     bool (*is_used_by)(const struct broker_queue *q);  // NULL if no queue shows its use.
 } features[] = {
+    {"amqp_address_v1", denied, "Version 1 addresses in AMQP 1.0, such as a bare queue name", NULL},
     {"classic_queue_mirroring", removed, "Policies that mirror classic queues", NULL},
     {"global_qos", denied, "A prefetch limit that the consumers of a channel share", NULL},
     {"management_metrics_collection", permitted, "Statistics in the HTTP API and the console", NULL},

@@ -11,12 +11,11 @@ static int hex_digit(uint8_t c)
     return c >= '0' && c <= '9' ? c - '0' : lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
 }
 
-// Percent-decodes `text` up to its next slash, and leaves that in place.
-static bool take_segment(struct span *text, uint8_t to[UINT8_MAX], uint8_t *len)
+bool amqp10_take_segment(struct span *text, char end, bool is_form, uint8_t to[UINT8_MAX], uint8_t *len)
 {
     size_t at = 0;
-    for (; at < text->len && text->ptr[at] != '/'; at++) {
-        int byte = text->ptr[at];
+    for (*len = 0; at < text->len && text->ptr[at] != (uint8_t)end; at++) {
+        int byte = is_form && text->ptr[at] == '+' ? ' ' : text->ptr[at];
         if (byte == '%') {
             if (text->len - at < 3 || hex_digit(text->ptr[at + 1]) < 0 || hex_digit(text->ptr[at + 2]) < 0) {
                 return false;
@@ -29,28 +28,88 @@ static bool take_segment(struct span *text, uint8_t to[UINT8_MAX], uint8_t *len)
         }
         to[(*len)++] = (uint8_t)byte;
     }
-    *text = span_of(text->ptr + at, text->len - at);
+    *text = at > 0 ? span_of(text->ptr + at, text->len - at) : *text;
     return true;
 }
 
-static bool take_prefix(struct span *text, const char *prefix)
+bool amqp10_take_prefix(struct span *text, const char *prefix)
 {
     const bool is_there = span_starts_with(*text, prefix);
     *text = is_there ? span_of(text->ptr + strlen(prefix), text->len - strlen(prefix)) : *text;
     return is_there;
 }
 
+static bool take_key(struct span *text, struct amqp10_address *out)
+{
+    return amqp10_take_segment(text, '/', false, out->key, &out->key_len) && text->len == 0;
+}
+
 bool amqp10_address_read(struct span text, struct amqp10_address *out)
 {
     out->exchange_len = out->key_len = 0;
-    if (take_prefix(&text, "/queues/")) {
-        return take_segment(&text, out->key, &out->key_len) && out->key_len > 0 && text.len == 0;
+    out->takes_subject = false;
+    if (amqp10_take_prefix(&text, "/queues/")) {
+        return take_key(&text, out) && out->key_len > 0;
     }
-    if (!take_prefix(&text, "/exchanges/") || !take_segment(&text, out->exchange, &out->exchange_len) ||
+    if (!amqp10_take_prefix(&text, "/exchanges/") ||
+        !amqp10_take_segment(&text, '/', false, out->exchange, &out->exchange_len) ||
         out->exchange_len == 0 || span_equal(amqp10_exchange_of(out), span_str("amq.default"))) {
         return false;
     }
-    return !take_prefix(&text, "/") || (take_segment(&text, out->key, &out->key_len) && text.len == 0);
+    return !amqp10_take_prefix(&text, "/") || take_key(&text, out);
+}
+
+// In a version 1 address, %2F is the only escape.
+static bool take_v1_name(struct span *text, bool ends_at_slash, uint8_t to[UINT8_MAX], uint8_t *len)
+{
+    for (*len = 0; text->len > 0 && !(ends_at_slash && text->ptr[0] == '/');) {
+        if (*len == UINT8_MAX) {
+            return false;
+        }
+        const bool is_slash = amqp10_take_prefix(text, "%2F");
+        to[(*len)++] = is_slash ? '/' : text->ptr[0];
+        *text = is_slash ? *text : span_of(text->ptr + 1, text->len - 1);
+    }
+    return true;
+}
+
+static bool read_v1_exchange(struct span text, bool is_source, struct amqp10_address *out)
+{
+    static const char TOPIC[] = "amq.topic";
+    if (amqp10_take_prefix(&text, "/topic/")) {
+        out->exchange_len = sizeof(TOPIC) - 1;
+        memcpy(out->exchange, TOPIC, out->exchange_len);
+    } else if (amqp10_take_prefix(&text, "/exchange/") &&
+               take_v1_name(&text, true, out->exchange, &out->exchange_len)) {
+        amqp10_take_prefix(&text, "/");
+    } else {
+        return false;
+    }
+    if (span_equal(amqp10_exchange_of(out), span_str("amq.default"))) {
+        out->exchange_len = 0;
+    }
+    out->takes_subject = !is_source && text.len == 0;
+    return take_v1_name(&text, true, out->key, &out->key_len) && text.len == 0 &&
+           (!is_source || out->exchange_len > 0);
+}
+
+bool amqp10_address_read_v1(struct span text, bool is_source, struct amqp10_address *out,
+                            enum amqp10_node *node)
+{
+    *out = (struct amqp10_address){0};
+    *node = AMQP10_NODE_NAMED;
+    if (span_equal(text, span_str("/queue"))) {
+        out->takes_subject = true;
+        return !is_source;
+    }
+    const bool is_bare = !span_starts_with(text, "/");
+    const bool must_exist = amqp10_take_prefix(&text, "/amq/queue/");
+    if (is_bare || must_exist || amqp10_take_prefix(&text, "/queue/")) {
+        *node = must_exist ? AMQP10_NODE_NAMED : AMQP10_NODE_DECLARED;
+        return take_v1_name(&text, !is_bare, out->key, &out->key_len) && text.len == 0 && out->key_len > 0;
+    }
+    *node = is_source ? AMQP10_NODE_BOUND : AMQP10_NODE_NAMED;
+    return read_v1_exchange(text, is_source, out);
 }
 
 static bool is_integer(const struct amqp10_value *v)

@@ -15,7 +15,8 @@ enum {
     PARTIAL_BYTES_SPARE = 8 << 20,  // which may always have this much beside one message of the largest size.
     PARTIAL_GROWTH_MIN = 1 << 20,   // Less than this does not count as progress.
     LARGE_MESSAGE_BYTES = 128 << 10,
-    UNSETTLED_ALWAYS = 1024,  // A connection may have this many, however short memory is.
+    LINK_BYTES_ALWAYS = 64 << 10,  // The links of a connection may take this much until the share is spent.
+    UNSETTLED_ALWAYS = 1024,       // A connection may have this many, however short memory is.
 };
 
 static bool is_spent(const struct amqp10_service *s, enum budget_kind kind)
@@ -91,6 +92,14 @@ void amqp10_partial_changed(struct amqp10_link *l)
     if (c->partial_bytes == 0 && c->service->finishing == c) {
         c->service->finishing = NULL;
     }
+}
+
+// A third of what is left is a quarter of the whole share for the first connection that takes all it may.
+bool amqp10_has_room_for_link(const struct amqp10_client *c)
+{
+    const uint64_t left = budget_left(c->service->shared->budget, BUDGET_INPUT);
+    return c->link_bytes == 0 ||
+           (left > 0 && (c->link_bytes < LINK_BYTES_ALWAYS || c->link_bytes < left / 3));
 }
 
 // ---- to the client ----

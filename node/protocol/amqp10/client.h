@@ -6,6 +6,7 @@
 #pragma once
 #include "node/config/config.h"
 #include "node/session/publisher.h"
+#include "node/session/reply.h"
 #include "node/session/subscription.h"
 #include "node/session/topology.h"
 #include "proto/amqp10/filter.h"
@@ -14,8 +15,6 @@
 
 enum {
     AMQP10_FRAME_MAX = 128 << 10,
-    AMQP10_SESSIONS_MAX = 64,
-    AMQP10_LINKS_MAX = 256,       // In one session.
     AMQP10_OUTPUT_MAX = 1 << 20,  // Deliveries pause while a client has not taken this much.
     AMQP10_UNSETTLED_BYTES = 96,  // The record of a delivery, with its entry in the session's map.
 };
@@ -28,6 +27,7 @@ enum {
 #define AMQP10_NOT_ALLOWED "amqp:not-allowed"
 #define AMQP10_NOT_IMPLEMENTED "amqp:not-implemented"
 #define AMQP10_OVER_LIMIT "amqp:resource-limit-exceeded"
+#define AMQP10_PRECONDITION_FAILED "amqp:precondition-failed"
 #define AMQP10_TOO_LARGE "amqp:link:message-size-exceeded"
 #define AMQP10_UNAUTHORIZED "amqp:unauthorized-access"
 
@@ -62,15 +62,16 @@ struct amqp10_client {
     struct client_socket *socket;
     enum amqp10_state state;
     struct list due_link;
-    struct buf in, out, container;
-    size_t out_pos;  // The socket has taken `out` up to here.
+    struct buf in, out;
+    struct buf container, properties;  // From its `open`. The properties are a field table.
+    size_t out_pos;                    // The socket has taken `out` up to here.
     uint64_t in_charged, out_charged;
     uint64_t held_bytes;  // Of the deliveries that its links could not send yet.
     uint64_t deadline_at, drain_at, received_at, sent_at;
     uint64_t received_count, sent_count;
     uint32_t frame_max, idle_ms;  // The client's.
     bool is_reading;
-    struct amqp10_session *sessions[AMQP10_SESSIONS_MAX];  // By channel, which is the same on both sides.
+    struct map sessions;   // By channel, which is the same on both sides.
     struct map consumers;  // The links that deliver, by their address in memory.
     struct list stalled;   // Links that wait for room in the output or in a session's window.
     struct list draining;  // Links that have a `drain_at`.
@@ -79,6 +80,8 @@ struct amqp10_client {
     struct list waiting_link;
     struct list partials;  // Links with an unfinished message.
     uint64_t partial_bytes, unsettled_count, transfer_count;
+    uint64_t link_bytes;      // What its links are charged for themselves.
+    uint32_t detached_count;  // Links that have ended, and that the client has not detached yet.
     uint64_t check_at, checked_sent, checked_transfers;
     uint32_t unread_checks, held_checks;  // Checks in a row that have seen no progress.
     uint32_t abandoned_count;  // Receivers that have ended before their queue answered, since the last check.
@@ -89,11 +92,15 @@ struct amqp10_client {
     const struct amqp10_link *overdrawn_link;  // NULL once that link has ended.
     uint64_t overdrawn_number;
 
-    // A frame that needs an answer from the broker stays in `in`, and is handled again with `is_answered`.
+    // A frame that needs answers from the broker stays in `in`, and is handled again after each.
     struct topology_call call;
-    bool is_answered;
-    struct session_error answer;  // Its code is 0 on success.
-    char dynamic_name[48];        // Of the queue that the frame has asked for.
+    uint32_t answers;             // How many the frame has had.
+    struct broker_result answer;  // The last one. Its code is 0 on success.
+    struct buf dynamic_name;      // Of the queue that the frame has asked for.
+    bool is_renewing;             // The frame waits for the check of a new token.
+    bool has_new_token;           // After the frame, the connection is closed unless the token was accepted
+    bool is_token_accepted;       // and lets its user stay in the vhost.
+    bool awaits_access;           // A back end is deciding on a permission. No frame is handled meanwhile.
 };
 
 struct amqp10_session {
@@ -104,12 +111,25 @@ struct amqp10_session {
     struct map unsettled;  // Our deliveries, by delivery id.
     uint32_t next_incoming, incoming_window;
     uint32_t next_outgoing, remote_window, next_delivery;
+    uint32_t remote_outgoing_window;  // As last announced. It is only listed.
 };
 
 // An exchange and a routing key. The address of a queue has the default exchange.
 struct amqp10_address {
     uint8_t exchange[UINT8_MAX], key[UINT8_MAX];
     uint8_t exchange_len, key_len;
+    bool takes_subject;  // The key is the subject of each message.
+};
+
+// What is at our end of a link.
+enum amqp10_node {
+    AMQP10_NODE_NAMED,       // An exchange or a queue that exists.
+    AMQP10_NODE_ANONYMOUS,   // Each message names one.
+    AMQP10_NODE_DECLARED,    // A queue that is declared if it is missing.
+    AMQP10_NODE_DYNAMIC,     // A new queue, which is deleted with the link.
+    AMQP10_NODE_BOUND,       // The same, bound to the exchange of the address.
+    AMQP10_NODE_MANAGEMENT,  // The management node.
+    AMQP10_NODE_REPLY,       // A new address of direct reply-to.
 };
 
 enum amqp10_drain {
@@ -124,10 +144,14 @@ struct amqp10_link {
     struct amqp10_session *session;
     uint32_t handle;
     bool is_consumer;  // The client receives.
-    bool is_detached, is_dynamic, is_anonymous;
+    bool is_detached;
+    bool owns_queue;  // The queue of `address` is deleted with the link.
+    enum amqp10_node node;
     enum amqp10_send_mode mode;
     struct amqp10_address address;
-    struct buf answer;  // Our `attach`, until it is sent.
+    struct buf answer;              // Our `attach`, until it is sent.
+    struct buf name, address_text;  // Empty if the link was refused.
+    struct amqp10_link *pair;       // The other one of a pair of management links, while both are attached.
     uint32_t delivery_count, credit;
     struct list due_link;
     struct buf message;  // The delivery that is partly received, or not wholly sent.
@@ -160,6 +184,14 @@ struct amqp10_link {
     uint64_t filter_steps;         // Since the link last ran.
     bool has_reached_end;          // During this drain, the filter has passed over the last message.
     struct amqp10_count *count;    // The request for the queue's ready messages, if one is under way.
+    bool has_activity;             // The queue has said whether this is its single active consumer,
+    bool is_active;                // and this is what it said.
+    bool is_timed_out;             // It has no subscription until the client has settled its deliveries,
+    struct buf arguments;          // and then gets a new one with these arguments.
+
+    // To the client, without a queue (direct.c). `message` holds all that are not sent, each with its length.
+    uint32_t unsent_count;
+    struct reply_consumer *reply;
 };
 
 static inline struct span amqp10_exchange_of(const struct amqp10_address *a)
@@ -170,6 +202,11 @@ static inline struct span amqp10_exchange_of(const struct amqp10_address *a)
 static inline struct span amqp10_key_of(const struct amqp10_address *a)
 {
     return span_of(a->key, a->key_len);
+}
+
+static inline bool amqp10_is_direct(const struct amqp10_link *l)
+{
+    return l->is_consumer && (l->node == AMQP10_NODE_MANAGEMENT || l->node == AMQP10_NODE_REPLY);
 }
 
 static inline uint64_t amqp10_now(const struct amqp10_client *c)
@@ -199,21 +236,30 @@ bool amqp10_may_receive(struct amqp10_client *c, bool has_more);
 void amqp10_wake_waiting(struct amqp10_service *s);
 uint64_t amqp10_partial_max(const struct amqp10_service *s);  // For all unfinished messages of a connection.
 void amqp10_partial_changed(struct amqp10_link *l);
+bool amqp10_has_room_for_link(const struct amqp10_client *c);
 // Whether a delivery of this size must wait for memory.
 bool amqp10_is_short_of_output(const struct amqp10_client *c, uint64_t message_bytes);
 uint64_t amqp10_check_at(const struct amqp10_client *c);
 void amqp10_check(struct amqp10_client *c);
 
 // handshake.c
-extern const struct session_protocol amqp10_session_protocol;
+extern const struct session_protocol amqp10_session_protocols[2];  // Without and with WebSocket.
 void amqp10_on_header(struct amqp10_client *c, struct span header);
-void amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f);
+bool amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f);
 void amqp10_send_open(struct amqp10_client *c);
+// Counts as an answer to the frame, at once or later. The connection is closed after the frame if it is
+// refused.
+void amqp10_renew(struct amqp10_client *c, struct span token);
+void amqp10_conclude_renewal(struct amqp10_client *c);  // Between two frames.
+// Call it after a failed check of a permission. If it returns true, nothing was refused, and the frame must
+// be handled again.
+bool amqp10_awaits_access(struct amqp10_client *c);
 
 // session.c. A function that handles a frame returns false if the frame must be handled again later.
 bool amqp10_on_session_frame(struct amqp10_client *c, const struct amqp10_frame *f);
 struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_code code);
 void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, bool is_drained);
+uint32_t amqp10_announced_window(const struct amqp10_session *s);
 void amqp10_session_open_window(struct amqp10_session *s);
 void amqp10_session_stop(struct amqp10_session *s);
 void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text);
@@ -233,7 +279,14 @@ void amqp10_link_free(struct amqp10_link *l);
 const char *amqp10_condition_of(const struct session_error *error);
 
 // address.c
+// Percent-decodes `text` up to the byte `end`, and leaves that in place. False: it is malformed or too long.
+MUST_USE bool amqp10_take_segment(struct span *text, char end, bool is_form, uint8_t to[UINT8_MAX],
+                                  uint8_t *len);
+bool amqp10_take_prefix(struct span *text, const char *prefix);
 MUST_USE bool amqp10_address_read(struct span text, struct amqp10_address *out);
+// Reads a version 1 address, and says what it names.
+MUST_USE bool amqp10_address_read_v1(struct span text, bool is_source, struct amqp10_address *out,
+                                     enum amqp10_node *node);
 // Turns the filters of a source into consumer arguments. Those that are in force are added to `echo` as a
 // map, with those that `expressions` was made of.
 void amqp10_filters_read(const struct amqp10_value *filters, const struct amqp10_filter *expressions,
@@ -255,12 +308,28 @@ void amqp10_publish_report(struct amqp10_link *l);
 // consume.c
 MUST_USE bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, struct span name,
                                    struct span arguments, struct session_error *error);
+// Sends frames of `message` from `held_pos` on, for as long as it may. Returns true once it is complete.
+bool amqp10_send_frames(struct amqp10_link *l, struct span message);
 void amqp10_consume_run(struct amqp10_link *l);
 void amqp10_consume_stop(struct amqp10_link *l);
 void amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *disposition);
 void amqp10_wake_stalled(struct amqp10_client *c);
 
+// direct.c
+// Sends the message settled, as soon as the link's credit and the session's window allow.
+void amqp10_direct_send(struct amqp10_link *l, struct span message);
+bool amqp10_direct_has_credit(const struct amqp10_link *l);  // For one more than those that wait.
+void amqp10_direct_run(struct amqp10_link *l);
+void amqp10_reply_start(struct amqp10_link *l);
+void amqp10_direct_stop(struct amqp10_link *l);
+
+// management.c
+void amqp10_management_pair(struct amqp10_link *l);
+// Handles a request on the link. Returns false if it must be called again after an answer.
+bool amqp10_on_request(struct amqp10_link *l, struct span message);
+
 // credit.c
+void amqp10_credit_answer(struct amqp10_link *l);  // Answers a drain or an echo with nothing left to deliver.
 void amqp10_credit_on_flow(struct amqp10_link *l, const struct amqp10_composite *flow);
 void amqp10_credit_on_delivery(struct amqp10_link *l);
 void amqp10_credit_run(struct amqp10_link *l);

@@ -3,7 +3,6 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/protocol/amqp10/client.h"
-#include <stdio.h>
 
 enum {
     HANDSHAKE_FRAME_MAX = 16 << 10,  // Before the login. It leaves room for a token.
@@ -14,7 +13,7 @@ enum {
 
 static void charge(struct amqp10_client *c)
 {
-    budget_set(c->service->shared->budget, BUDGET_INPUT, &c->in_charged, c->in.cap);
+    budget_set(c->service->shared->budget, BUDGET_INPUT, &c->in_charged, c->in.cap + c->properties.cap);
     budget_set(c->service->shared->budget, BUDGET_OUTPUT, &c->out_charged, c->out.cap);
 }
 
@@ -43,9 +42,9 @@ void amqp10_send(struct amqp10_client *c, struct amqp10_writer *w)
 void amqp10_answered(struct topology_call *call, const struct broker_result *r)
 {
     struct amqp10_client *c = container_of(call, struct amqp10_client, call);
-    c->is_answered = true;
+    c->answers++;
+    c->answer = *r;
     c->answer.code = r->rc == RC_OK ? 0 : r->code;
-    snprintf(c->answer.text, sizeof(c->answer.text), "%s", r->text);
     amqp10_go_on(c);
 }
 
@@ -54,10 +53,9 @@ void amqp10_answered(struct topology_call *call, const struct broker_result *r)
 static void release(struct amqp10_client *c)
 {
     topology_abandon(&c->call);
-    for (int i = 0; i < AMQP10_SESSIONS_MAX; i++) {
-        if (c->sessions[i]) {
-            amqp10_session_stop(c->sessions[i]);
-        }
+    struct amqp10_session *s;
+    for (uint32_t pos = 0; (s = map_next(&c->sessions, &pos, NULL, NULL));) {
+        amqp10_session_stop(s);
     }
     if (c->state == AMQP10_RUNNING) {
         topology_release(NULL, &c->session, NULL);
@@ -66,10 +64,9 @@ static void release(struct amqp10_client *c)
 
 static void free_sessions(struct amqp10_client *c)
 {
-    for (int i = 0; i < AMQP10_SESSIONS_MAX; i++) {
-        if (c->sessions[i]) {
-            amqp10_session_free(c->sessions[i]);
-        }
+    struct amqp10_session *s;
+    for (uint32_t pos = 0; (s = map_next(&c->sessions, &pos, NULL, NULL));) {
+        amqp10_session_free(s);
     }
 }
 
@@ -113,7 +110,7 @@ static bool handle_frame(struct amqp10_client *c, const struct amqp10_frame *f)
     } else if (f->body.code == AMQP10_NOTHING) {
         return true;
     } else if (c->state < AMQP10_RUNNING) {
-        amqp10_on_handshake_frame(c, f);
+        return amqp10_on_handshake_frame(c, f);
     } else if (f->body.code == AMQP10_CLOSE) {
         amqp10_close(c, NULL, NULL);
         amqp10_close_socket(c, false);
@@ -152,7 +149,7 @@ static size_t handle_next(struct amqp10_client *c, struct span input, bool *is_h
     if (f.size == 0 || *is_held) {
         return 0;
     }
-    c->is_answered = false;
+    c->answers = 0;
     return f.size;
 }
 
@@ -168,8 +165,12 @@ static struct span handle_input(struct amqp10_client *c, struct span input)
     bool is_held = false;
     c->steps = 0;
     for (size_t used = 1; used > 0;) {
-        is_held = c->state == AMQP10_CLOSED || c->state == AMQP10_LOGGING_IN ||
-                  topology_is_waiting(&c->call) || is_output_stuck(c) || c->steps > STEPS_MAX;
+        if (c->has_new_token && c->answers == 0 && !c->awaits_access) {
+            amqp10_conclude_renewal(c);
+        }
+        is_held = c->state == AMQP10_CLOSED || c->awaits_access || c->state == AMQP10_LOGGING_IN ||
+                  c->is_renewing || topology_is_waiting(&c->call) || is_output_stuck(c) ||
+                  c->steps > STEPS_MAX;
         used = is_held || input.len == 0 ? 0 : handle_next(c, input, &is_held);
         input = used > 0 ? span_of(input.ptr + used, input.len - used) : input;
     }
@@ -316,7 +317,8 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     list_init(&c->stalled);
     list_init(&c->draining);
     map_init_u64(&c->consumers);
-    session_init(&c->session, c->service->sessions, &amqp10_session_protocol, peer);
+    map_init_u64(&c->sessions);
+    session_init(&c->session, c->service->sessions, &amqp10_session_protocols[peer->is_websocket], peer);
     return c;
 }
 
@@ -333,6 +335,9 @@ static void destroy(void *connection)
     buf_deinit(&c->in);
     buf_deinit(&c->out);
     buf_deinit(&c->container);
+    buf_deinit(&c->properties);
+    buf_deinit(&c->dynamic_name);
+    map_deinit(&c->sessions);
     budget_release(c->service->shared->budget, BUDGET_INPUT, c->in_charged);
     budget_release(c->service->shared->budget, BUDGET_OUTPUT, c->out_charged);
     free(c);

@@ -91,8 +91,7 @@ static void add_delivery(struct amqp10_link *l, struct amqp10_writer *w)
     }
 }
 
-// Sends frames from `held_pos` on, for as long as it may. Returns true once the message is complete.
-static bool send_frames(struct amqp10_link *l, struct span message)
+bool amqp10_send_frames(struct amqp10_link *l, struct span message)
 {
     struct amqp10_session *s = l->session;
     const size_t most = s->client->frame_max - TRANSFER_HEAD_BYTES;
@@ -125,13 +124,37 @@ static bool send_frames(struct amqp10_link *l, struct span message)
     return true;
 }
 
+// After a timeout the link delivers again once the client has settled all that it held.
+static void resume(struct amqp10_link *l)
+{
+    if (!list_is_empty(&l->unsettled)) {
+        amqp10_credit_answer(l);
+        return;
+    }
+    struct session_error error;
+    const struct broker_queue *q =
+        topology_queue_find(&l->session->client->session, amqp10_key_of(&l->address), &error);
+    if (q && amqp10_consume_start(l, q, buf_span(&l->name), buf_span(&l->arguments), &error)) {
+        l->is_timed_out = false;
+        buf_deinit(&l->arguments);
+    } else if (error.code == 403 && amqp10_awaits_access(l->session->client)) {
+        list_remove(&l->stalled_link);
+        list_add_tail(&l->session->client->stalled, &l->stalled_link);
+    } else {
+        amqp10_link_refuse(l, &error);
+    }
+}
+
 void amqp10_consume_run(struct amqp10_link *l)
 {
+    if (l->is_timed_out) {
+        resume(l);
+    }
     if (!l->subscription.is_started) {
         return;
     }
     l->filter_steps = 0;
-    if (l->message.len > 0 && send_frames(l, buf_span(&l->message))) {
+    if (l->message.len > 0 && amqp10_send_frames(l, buf_span(&l->message))) {
         l->message.len = 0;
         buf_shrink(&l->message, 0);
         amqp10_link_charge(l);
@@ -174,7 +197,7 @@ static void on_deliver(struct subscription *s, const struct queue_message *m)
     }
     l->held_number = m->number;
     l->held_body_bytes = m->body.len;
-    if (!send_frames(l, buf_span(message))) {
+    if (!amqp10_send_frames(l, buf_span(message))) {
         l->message = *message;
         *message = (struct buf){0};
         amqp10_link_charge(l);
@@ -201,11 +224,81 @@ static void on_started(struct subscription *s)
     amqp10_link_due(link_of(s));
 }
 
+static void send_outcome(struct amqp10_session *s, uint32_t first, uint32_t last, enum amqp10_code code,
+                         bool is_settled)
+{
+    struct amqp10_writer w = amqp10_session_frame(s, AMQP10_DISPOSITION);
+    amqp10_add_flag(&w, false);
+    amqp10_add_number(&w, AMQP10_UINT, first);
+    amqp10_add_number(&w, AMQP10_UINT, last);
+    amqp10_add_flag(&w, is_settled);
+    struct amqp10_writer outcome = amqp10_composite_begin(amqp10_field(&w), code);
+    amqp10_composite_end(&outcome);
+    amqp10_send(s->client, &w);
+}
+
+static void end_subscription(struct amqp10_link *l)
+{
+    if (l->message.len > 0) {
+        subscription_settle(&l->subscription, l->held_number, l->held_number, QUEUE_UNSEEN);
+    }
+    l->session->client->abandoned_count += !l->subscription.is_started && !l->subscription.is_lost;
+    amqp10_credit_stop(l);
+    list_remove(&l->stalled_link);
+    map_remove(&l->session->client->consumers, (uintptr_t)l);
+    subscription_end(&l->subscription, NULL);
+}
+
+// The queue has cancelled the consumer. All its deliveries go back, and the client is told so.
+static void time_out(struct amqp10_link *l)
+{
+    uint32_t first = 0, count = 0;
+    list_each(item, &l->unsettled)
+    {
+        const struct unsettled *u = list_entry(item, struct unsettled, link);
+        subscription_settle(&l->subscription, u->number, u->number, QUEUE_RELEASE);
+        if (count > 0 && u->id != first + count) {
+            send_outcome(l->session, first, first + count - 1, AMQP10_RELEASED, false);
+            count = 0;
+        }
+        first = count++ == 0 ? u->id : first;
+    }
+    if (count > 0) {
+        send_outcome(l->session, first, first + count - 1, AMQP10_RELEASED, false);
+    }
+    buf_span_bytes(&l->arguments, l->subscription.arguments);
+    end_subscription(l);
+    l->subscription = (struct subscription){0};
+    l->is_timed_out = true;
+    l->is_paused = false;
+    l->granted = 0;
+    buf_deinit(&l->message);
+    amqp10_link_charge(l);
+    amqp10_link_due(l);
+}
+
 static void on_lost(struct subscription *s, const struct session_error *why)
 {
     struct amqp10_link *l = link_of(s);
-    const bool is_deleted = why->code == 404 && s->is_started;
-    amqp10_link_fail(l, is_deleted ? "amqp:resource-deleted" : amqp10_condition_of(why), why->text);
+    if (why->code == 406 && s->is_started && !l->is_log && l->held_pos == 0) {
+        time_out(l);
+        return;
+    }
+    if (why->code != 404 || !s->is_started) {
+        amqp10_link_fail(l, amqp10_condition_of(why), why->text);
+        return;
+    }
+    amqp10_link_fail(l, s->is_queue_deleted ? "amqp:resource-deleted" : AMQP10_ILLEGAL_STATE, why->text);
+}
+
+static void on_activity(struct subscription *s, bool is_active)
+{
+    struct amqp10_link *l = link_of(s);
+    if (!l->has_activity || l->is_active != is_active) {
+        l->has_activity = true;
+        l->is_active = is_active;
+        amqp10_send_flow(l->session, l, false);
+    }
 }
 
 // A queue's consumer starts with a prefetch count of 1, which the next command in its log takes away again.
@@ -216,6 +309,7 @@ bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, s
                                                             .deliver = on_deliver,
                                                             .lost = on_lost,
                                                             .takes = on_takes,
+                                                            .activity = on_activity,
                                                             .passes_over = amqp10_filtering_passes_over};
     struct amqp10_client *c = l->session->client;
     name.len = name.len < UINT8_MAX ? name.len : UINT8_MAX;
@@ -266,22 +360,14 @@ static void trim_unsettled(struct amqp10_session *s)
 void amqp10_consume_stop(struct amqp10_link *l)
 {
     amqp10_filtering_stop(l);
-    if (!l->subscription.queue) {
-        return;
-    }
-    if (l->message.len > 0) {
-        subscription_settle(&l->subscription, l->held_number, l->held_number, QUEUE_UNSEEN);
-    }
     for (struct list *item; (item = list_pop(&l->unsettled));) {
         forget(list_entry(item, struct unsettled, link));
     }
     trim_unsettled(l->session);
-    l->session->client->abandoned_count += !l->subscription.is_started && !l->subscription.is_lost;
-    amqp10_credit_stop(l);
-    list_remove(&l->stalled_link);
-    map_remove(&l->session->client->consumers, (uintptr_t)l);
-    subscription_end(&l->subscription, NULL);
-    amqp10_wake_stalled(l->session->client);
+    if (l->subscription.queue) {
+        end_subscription(l);
+        amqp10_wake_stalled(l->session->client);
+    }
 }
 
 // ---- dispositions ----
@@ -303,6 +389,9 @@ static enum queue_settle settle_of(const struct amqp10_composite *state)
 static void settle(struct unsettled *u, enum queue_settle how)
 {
     subscription_settle(&u->owner->subscription, u->number, u->number, how);
+    if (u->owner->is_timed_out) {
+        amqp10_link_due(u->owner);
+    }
     forget(u);
 }
 
@@ -346,14 +435,7 @@ void amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composi
         settle_range(s, first, last - first, settle_of(&state));
     } else if (state.code >= AMQP10_ACCEPTED) {
         settle_range(s, first, last - first, settle_of(&state));
-        struct amqp10_writer w = amqp10_session_frame(s, AMQP10_DISPOSITION);
-        amqp10_add_flag(&w, false);
-        amqp10_add_number(&w, AMQP10_UINT, first);
-        amqp10_add_number(&w, AMQP10_UINT, last);
-        amqp10_add_flag(&w, true);
-        struct amqp10_writer outcome = amqp10_composite_begin(amqp10_field(&w), state.code);
-        amqp10_composite_end(&outcome);
-        amqp10_send(s->client, &w);
+        send_outcome(s, first, last, state.code, true);
     }
     trim_unsettled(s);
     if (s->client->is_starved && !amqp10_is_short_of_output(s->client, 0)) {

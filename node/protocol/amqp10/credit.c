@@ -147,6 +147,18 @@ static void run_rounds(struct amqp10_link *l)
     }
 }
 
+void amqp10_credit_answer(struct amqp10_link *l)
+{
+    if (l->wants_drain) {
+        l->delivery_count += l->credit;
+        l->credit = 0;
+    }
+    if (l->wants_drain || l->wants_echo) {
+        amqp10_send_flow(l->session, l, l->wants_drain);
+    }
+    l->wants_drain = l->wants_echo = false;
+}
+
 // The answer must not overtake a message, so nothing happens while one is partly sent or could be sent.
 static void run_drain(struct amqp10_link *l)
 {
@@ -159,10 +171,7 @@ static void run_drain(struct amqp10_link *l)
     if (l->credit == 0 || l->drain == AMQP10_DRAIN_DONE) {
         end_round(l, AMQP10_DRAIN_NONE);
         take_back(l);
-        l->delivery_count += l->credit;
-        l->credit = 0;
-        l->wants_drain = l->wants_echo = false;
-        amqp10_send_flow(l->session, l, true);
+        amqp10_credit_answer(l);
     }
 }
 

@@ -2,11 +2,12 @@
 // SASL and `open`, and what node/session asks of a connection.
 #include "node/base/version.h"
 #include "node/broker/parameters.h"
+#include "node/message/convert_values.h"
 #include "node/protocol/amqp10/client.h"
 #include <stdio.h>
 
 enum { SASL_OK, SASL_AUTH };
-enum { IDLE_MIN_MS = 1000, CONTAINER_KEPT_BYTES = 255 };
+enum { IDLE_MIN_MS = 1000, CONTAINER_KEPT_BYTES = 255, PROPERTIES_KEPT_BYTES = 16 << 10 };
 #define VHOST_PREFIX "vhost:"
 
 static struct amqp10_client *client_of(const struct session *session)
@@ -46,9 +47,53 @@ void amqp10_on_header(struct amqp10_client *c, struct span header)
     }
 }
 
+static void renewed(struct amqp10_client *c, enum login_result result)
+{
+    c->is_renewing = result == LOGIN_PENDING;
+    if (!c->is_renewing) {
+        c->has_new_token = true;
+        c->is_token_accepted = result == LOGIN_OK;
+        amqp10_answered(&c->call, &(struct broker_result){.rc = RC_OK});
+    }
+}
+
+void amqp10_renew(struct amqp10_client *c, struct span token)
+{
+    renewed(c, session_renew(&c->session, token));
+}
+
+void amqp10_conclude_renewal(struct amqp10_client *c)
+{
+    struct session_error error;
+    if (c->is_token_accepted && session_refresh(&c->session, &error)) {
+        c->has_new_token = false;
+    } else if (!c->is_token_accepted || !amqp10_awaits_access(c)) {
+        c->has_new_token = false;
+        amqp10_close(c, AMQP10_UNAUTHORIZED, "the new token was refused");
+    }
+}
+
+bool amqp10_awaits_access(struct amqp10_client *c)
+{
+    c->awaits_access = c->awaits_access || session_must_wait(&c->session);
+    return c->awaits_access;
+}
+
+static void access_answered(struct session *session)
+{
+    struct amqp10_client *c = client_of(session);
+    c->awaits_access = false;
+    amqp10_wake_stalled(c);
+    amqp10_go_on(c);
+}
+
 static void login_done(struct session *session, enum login_result result)
 {
     struct amqp10_client *c = client_of(session);
+    if (c->is_renewing) {
+        renewed(c, result);
+        return;
+    }
     if (result == LOGIN_PENDING || c->state != AMQP10_LOGGING_IN) {
         return;
     }
@@ -72,14 +117,14 @@ static void put_property(struct buf *to, const char *key, struct span value)
 
 void amqp10_send_open(struct amqp10_client *c)
 {
-    static const char *const capabilities[] = {"ANONYMOUS-RELAY", NULL};
+    static const char *const capabilities[] = {"LINK_PAIR_V1_0", "ANONYMOUS-RELAY", NULL};
     const struct session_service_config *shared = c->service->shared;
     const struct span cluster = broker_cluster_name(shared->broker);
     struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_OPEN);
     amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_STRING, cluster));
     amqp10_add_nulls(&w, 1);
     amqp10_add_number(&w, AMQP10_UINT, AMQP10_FRAME_MAX);
-    amqp10_add_number(&w, AMQP10_USHORT, AMQP10_SESSIONS_MAX - 1);
+    amqp10_add_number(&w, AMQP10_USHORT, c->service->node->sessions_per_connection_max - 1);
     amqp10_add_number(&w, AMQP10_UINT, c->service->node->heartbeat_s * UINT64_C(1000) / 2);
     amqp10_add_nulls(&w, 2);
     amqp10_add_symbols(&w, capabilities);
@@ -89,8 +134,24 @@ void amqp10_send_open(struct amqp10_client *c)
     put_property(w.to, "cluster_name", cluster);
     put_property(w.to, "product", span_str("RabbitMQ"));
     put_property(w.to, "version", span_str(RABBITMQ_VERSION));
-    amqp10_end(w.to, at, AMQP10_MAP, 2 * 4);
+    put_property(w.to, "platform", span_str("Warren"));
+    put_property(w.to, "copyright", span_str("Copyright (c) the Warren authors"));
+    put_property(w.to, "information", span_str("Warren " WARREN_VERSION ", Apache License 2.0"));
+    amqp10_end(w.to, at, AMQP10_MAP, 2 * 7);
     amqp10_send(c, &w);
+}
+
+static void keep_properties(struct amqp10_client *c, const struct amqp10_value *properties)
+{
+    if (properties->bytes.len > PROPERTIES_KEPT_BYTES) {
+        return;
+    }
+    struct amqp10_items items = amqp10_items_of(properties);
+    for (struct amqp10_value key, value; amqp10_next(&items, &key) && amqp10_next(&items, &value);) {
+        if (key.type == AMQP10_SYMBOL || key.type == AMQP10_STRING) {
+            convert_put_table_entry(&c->properties, key.bytes, &value);
+        }
+    }
 }
 
 static void on_open(struct amqp10_client *c, const struct amqp10_composite *open)
@@ -114,10 +175,13 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
         amqp10_close(c, AMQP10_NOT_ALLOWED,
                      "AMQP 1.0 is not available until every node of the cluster runs this version of Warren");
     } else if (!session_open(&c->session, vhost, &error)) {
-        amqp10_close(c, AMQP10_NOT_ALLOWED, error.text);
+        if (!amqp10_awaits_access(c)) {
+            amqp10_close(c, AMQP10_NOT_ALLOWED, error.text);
+        }
     } else {
         const struct span container = open->fields[OPEN_CONTAINER].bytes;
         buf_bytes(&c->container, container.ptr, container.len <= CONTAINER_KEPT_BYTES ? container.len : 0);
+        keep_properties(c, &open->fields[OPEN_PROPERTIES]);
         c->frame_max = frame_max < AMQP10_FRAME_MAX ? frame_max : AMQP10_FRAME_MAX;
         c->idle_ms = idle_ms;
         c->deadline_at = UINT64_MAX;
@@ -126,7 +190,7 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
     }
 }
 
-void amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f)
+bool amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f)
 {
     if (c->state == AMQP10_AWAITS_LOGIN && f->body.code == AMQP10_SASL_INIT) {
         c->state = AMQP10_LOGGING_IN;
@@ -137,6 +201,7 @@ void amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_fram
     } else {
         amqp10_close(c, AMQP10_ILLEGAL_STATE, "the frame does not belong to the handshake");
     }
+    return !c->awaits_access;
 }
 
 // ---- the session ----
@@ -146,7 +211,7 @@ static void describe(const struct session *session, struct session_details *out)
     const struct amqp10_client *c = client_of(session);
     out->state = c->state < AMQP10_RUNNING ? "starting" : c->state > AMQP10_RUNNING ? "closing" : "running";
     out->channels = session->channels;
-    out->channel_max = AMQP10_SESSIONS_MAX - 1;
+    out->channel_max = c->service->node->sessions_per_connection_max - 1;
     out->frame_max = c->frame_max;
     out->heartbeat_s = c->service->node->heartbeat_s;
     out->recv_oct = session->bytes.totals[HISTORY_RECEIVED];
@@ -154,7 +219,11 @@ static void describe(const struct session *session, struct session_details *out)
     out->recv_cnt = c->received_count;
     out->send_cnt = c->sent_count;
     out->send_pend = amqp10_output_waiting(c);
-    out->client_name = buf_span(&c->container);
+    out->client_properties = buf_span(&c->properties);
+    out->container_id = buf_span(&c->container);
+    if (!table_find_string(out->client_properties, "connection_name", &out->client_name)) {
+        out->client_name = out->container_id;
+    }
 }
 
 static void close_session(struct session *session, const char *reason)
@@ -165,14 +234,28 @@ static void close_session(struct session *session, const char *reason)
                  error.text);
 }
 
-// A publisher checks its permissions with every message.
+// A link without an address is checked with every message.
+static bool is_allowed(struct amqp10_link *l, struct session_error *error)
+{
+    if (l->is_consumer) {
+        return subscription_is_allowed(&l->subscription, error);
+    }
+    const struct span exchange = amqp10_exchange_of(&l->address);
+    return !l->publisher || l->node == AMQP10_NODE_ANONYMOUS ||
+           session_require(&l->session->client->session, ACCESS_WRITE, "exchange",
+                           exchange.len > 0 ? exchange : span_str("amq.default"), error);
+}
+
 static void access_changed(struct session *session)
 {
     struct session_error error;
+    struct amqp10_session *s;
     struct amqp10_link *l;
-    for (uint32_t pos = 0; (l = map_next(&client_of(session)->consumers, &pos, NULL, NULL));) {
-        if (!subscription_is_allowed(&l->subscription, &error)) {
-            amqp10_link_refuse(l, &error);
+    for (uint32_t pos = 0; (s = map_next(&client_of(session)->sessions, &pos, NULL, NULL));) {
+        for (uint32_t at = 0; (l = map_next(&s->links, &at, NULL, NULL));) {
+            if (!is_allowed(l, &error)) {
+                amqp10_link_refuse(l, &error);
+            }
         }
     }
 }
@@ -180,11 +263,11 @@ static void access_changed(struct session *session)
 static void alarms_changed(struct session *session, uint32_t alarms)
 {
     (void)alarms;
-    struct amqp10_client *c = client_of(session);
-    for (int i = 0; i < AMQP10_SESSIONS_MAX; i++) {
-        if (c->sessions[i] && !c->sessions[i]->is_ended) {
-            amqp10_session_open_window(c->sessions[i]);
-            amqp10_send_flow(c->sessions[i], NULL, false);
+    struct amqp10_session *s;
+    for (uint32_t pos = 0; (s = map_next(&client_of(session)->sessions, &pos, NULL, NULL));) {
+        if (!s->is_ended) {
+            amqp10_session_open_window(s);
+            amqp10_send_flow(s, NULL, false);
         }
     }
 }
@@ -205,11 +288,11 @@ static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, 
     return l != NULL;
 }
 
-const struct session_protocol amqp10_session_protocol = {.name = "AMQP 1-0",
-                                                         .describe = describe,
-                                                         .close = close_session,
-                                                         .login_done = login_done,
-                                                         .access_changed = access_changed,
-                                                         .alarms_changed = alarms_changed,
-                                                         .cursor_open = cursor_open,
-                                                         .cursor_step = cursor_step};
+#define SESSION_PROTOCOL(listed)                                                                             \
+    {                                                                                                        \
+        .name = (listed), .describe = describe, .close = close_session, .login_done = login_done,            \
+        .access_answered = access_answered, .access_changed = access_changed,                                \
+        .alarms_changed = alarms_changed, .cursor_open = cursor_open, .cursor_step = cursor_step             \
+    }
+const struct session_protocol amqp10_session_protocols[2] = {SESSION_PROTOCOL("AMQP 1-0"),
+                                                             SESSION_PROTOCOL("Web AMQP 1-0")};

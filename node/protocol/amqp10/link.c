@@ -1,24 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Attaching, refusing and detaching links (OASIS AMQP 1.0, part 2, section 2.6).
 #include "node/base/mem.h"
-#include "node/protocol/amqp10/client.h"
-#include "node/session/service.h"
-#include <inttypes.h>
-#include <stdio.h>
+#include "node/message/convert_values.h"
+#include "node/protocol/amqp10/terminus.h"
 
-enum { NAME_MAX_BYTES = 1024, ABANDONED_MAX = 256 };
-
-// One `attach` while it is checked.
-struct request {
-    struct amqp10_session *session;
-    const struct amqp10_composite *attach;
-    struct amqp10_composite terminus;  // The source of a consumer, or the target of a publisher.
-    bool is_consumer, is_dynamic, is_anonymous;
-    struct amqp10_address address;
-    const struct broker_queue *queue;
-    const char *condition;  // Of a refusal that has no reply code.
-    struct session_error error;
-};
+enum { NAME_MAX_BYTES = 1024, ABANDONED_MAX = 256, DETACHED_MAX = 256, PUBLISHER_BYTES = 2048 };
 
 const char *amqp10_condition_of(const struct session_error *error)
 {
@@ -30,7 +16,7 @@ const char *amqp10_condition_of(const struct session_error *error)
     case 405:
         return "amqp:resource-locked";
     case 406:
-        return "amqp:precondition-failed";
+        return AMQP10_PRECONDITION_FAILED;
     case 540:
         return AMQP10_NOT_IMPLEMENTED;
     default:
@@ -57,19 +43,21 @@ void amqp10_link_charge(struct amqp10_link *l)
         amqp10_partial_changed(l);
     }
     budget_set(budget, l->is_consumer ? BUDGET_OUTPUT : BUDGET_PARTIAL, &l->message_charged, l->message.cap);
-    budget_set(budget, BUDGET_INPUT, &l->own_charged,
-               sizeof(*l) + l->answer.cap + l->subscription.tag.len + l->subscription.arguments.len +
-                   amqp10_filter_bytes(l->filter));
+    const uint64_t own = sizeof(*l) + l->answer.cap + l->name.cap + l->address_text.cap + l->arguments.cap +
+                         l->subscription.tag.len + l->subscription.arguments.len +
+                         amqp10_filter_bytes(l->filter) + (l->publisher ? PUBLISHER_BYTES : 0);
+    c->link_bytes += own - l->own_charged;
+    budget_set(budget, BUDGET_INPUT, &l->own_charged, own);
 }
 
-static struct amqp10_link *link_create(const struct request *r)
+static struct amqp10_link *link_create(const struct amqp10_attach *r)
 {
     struct amqp10_link *l = mem_zalloc(sizeof(*l));
     l->session = r->session;
     l->handle = amqp10_uint(r->attach, ATTACH_HANDLE);
     l->is_consumer = r->is_consumer;
-    l->is_dynamic = r->is_dynamic;
-    l->is_anonymous = r->is_anonymous;
+    l->node = r->node;
+    l->owns_queue = r->owns_queue;
     l->address = r->address;
     l->mode =
         amqp10_has(r->attach, ATTACH_SEND_MODE) ? amqp10_uint(r->attach, ATTACH_SEND_MODE) : AMQP10_MIXED;
@@ -93,8 +81,14 @@ void amqp10_link_stop(struct amqp10_link *l)
         return;
     }
     l->is_detached = true;
+    c->detached_count++;
     list_remove(&l->due_link);
     amqp10_consume_stop(l);
+    amqp10_direct_stop(l);
+    if (l->pair) {
+        l->pair->pair = NULL;
+        l->pair = NULL;
+    }
     if (l->publisher) {
         publisher_destroy(l->publisher);
         l->publisher = NULL;
@@ -102,7 +96,7 @@ void amqp10_link_stop(struct amqp10_link *l)
     if (c->overdrawn_link == l) {
         c->overdrawn_link = NULL;
     }
-    if (l->is_dynamic) {
+    if (l->owns_queue) {
         struct topology_call call = {0};
         topology_queue_delete(&call, &c->session,
                               (struct broker_queue_delete){.name = amqp10_key_of(&l->address)}, NULL);
@@ -120,10 +114,16 @@ void amqp10_link_stop(struct amqp10_link *l)
 void amqp10_link_free(struct amqp10_link *l)
 {
     amqp10_link_stop(l);
-    budget_release(l->session->client->service->shared->budget, BUDGET_INPUT, l->own_charged);
+    struct amqp10_client *c = l->session->client;
+    c->detached_count--;
+    c->link_bytes -= l->own_charged;
+    budget_release(c->service->shared->budget, BUDGET_INPUT, l->own_charged);
     map_remove(&l->session->links, l->handle);
     map_deinit(&l->unconfirmed);
     buf_deinit(&l->answer);
+    buf_deinit(&l->name);
+    buf_deinit(&l->address_text);
+    buf_deinit(&l->arguments);
     buf_deinit(&l->message);
     free(l);
 }
@@ -180,21 +180,24 @@ void amqp10_on_detach(struct amqp10_link *l, const struct amqp10_composite *fram
 // ---- our `attach` ----
 
 // `filters` is the encoded map of the filters in force.
-static void add_terminus(struct amqp10_writer *outer, const struct request *r, struct span filters)
+static void add_terminus(struct amqp10_writer *outer, const struct amqp10_link *l,
+                         const struct amqp10_attach *r, struct span filters)
 {
     static const char *const outcomes[] = {"amqp:accepted:list", "amqp:rejected:list", "amqp:released:list",
                                            "amqp:modified:list", NULL};
     struct amqp10_writer w = amqp10_composite_begin(amqp10_field(outer), r->terminus.code);
-    if (r->is_dynamic) {
-        char address[UINT8_MAX];
-        snprintf(address, sizeof(address), "/queues/%s", r->session->client->dynamic_name);
-        amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_STRING, span_str(address)));
+    const bool is_dynamic = r->node == AMQP10_NODE_DYNAMIC || r->node == AMQP10_NODE_REPLY;
+    if (r->node == AMQP10_NODE_ANONYMOUS) {
+        amqp10_add_nulls(&w, 1);
     } else {
-        amqp10_add_encoded(&w, r->terminus.encoded[TERMINUS_ADDRESS]);
+        amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_STRING, buf_span(&l->address_text)));
     }
-    amqp10_add_nulls(&w, 3);
-    amqp10_add_flag(&w, r->is_dynamic);
-    if (r->is_consumer) {
+    amqp10_add_nulls(&w, 1);
+    amqp10_put(amqp10_field(&w),
+               amqp10_bytes(is_dynamic ? AMQP10_SYMBOL : AMQP10_NULL, span_str("link-detach")));
+    amqp10_add_nulls(&w, 1);
+    amqp10_add_flag(&w, is_dynamic);
+    if (r->queue) {
         amqp10_add_nulls(&w, 1);
         amqp10_put_symbol(amqp10_field(&w), queue_type_traits(r->queue->type)->is_log ? "copy" : "move");
         amqp10_add_encoded(&w, filters);
@@ -206,7 +209,8 @@ static void add_terminus(struct amqp10_writer *outer, const struct request *r, s
 }
 
 // A refusal has a null in place of our terminus, and repeats the client's settle modes.
-static void write_answer(struct amqp10_link *l, const struct request *r, bool is_refused, struct span filters)
+static void write_answer(struct amqp10_link *l, const struct amqp10_attach *r, bool is_refused,
+                         struct span filters)
 {
     l->answer.len = 0;
     struct amqp10_writer w = amqp10_frame_begin(&l->answer, l->session->channel, AMQP10_ATTACH);
@@ -221,7 +225,7 @@ static void write_answer(struct amqp10_link *l, const struct request *r, bool is
         } else if (is_refused) {
             amqp10_add_nulls(&w, 1);
         } else {
-            add_terminus(&w, r, filters);
+            add_terminus(&w, l, r, filters);
         }
     }
     amqp10_add_nulls(&w, 2);
@@ -231,128 +235,53 @@ static void write_answer(struct amqp10_link *l, const struct request *r, bool is
     if (l->is_log && !is_refused) {
         amqp10_add_symbols(&w, (const char *const[]){"AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0", NULL});
     }
+    if (l->node == AMQP10_NODE_MANAGEMENT && !is_refused) {
+        amqp10_add_nulls(&w, ATTACH_PROPERTIES - w.count);
+        const size_t at = amqp10_begin(amqp10_field(&w));
+        amqp10_put_symbol(w.to, "paired");
+        amqp10_put_flag(w.to, true);
+        amqp10_end(w.to, at, AMQP10_MAP, 2);
+    }
     amqp10_frame_end(&w, span_of(NULL, 0));
 }
 
 // ---- the client's `attach` ----
 
-static bool refuse(struct request *r, const char *condition, const char *text)
-{
-    r->condition = condition;
-    return session_refuse(&r->error, 0, "%s", text);
-}
-
-static bool has_capability(const struct request *r, const char *name)
-{
-    const struct amqp10_value *all =
-        &r->terminus.fields[r->is_consumer ? SOURCE_CAPABILITIES : TARGET_CAPABILITIES];
-    struct amqp10_items items = amqp10_items_of(all);
-    bool is_there = all->type == AMQP10_SYMBOL && span_equal(all->bytes, span_str(name));
-    for (struct amqp10_value item; amqp10_next(&items, &item);) {
-        is_there |= span_equal(item.bytes, span_str(name));
-    }
-    return is_there;
-}
-
-static bool check_fields(struct request *r)
+static bool check_fields(struct amqp10_attach *r)
 {
     const struct amqp10_composite *a = r->attach;
-    const struct amqp10_service *service = r->session->client->service;
     if (amqp10_composite_read(a->encoded[r->is_consumer ? ATTACH_SOURCE : ATTACH_TARGET], &r->terminus) !=
         RC_OK) {
-        return refuse(r, AMQP10_DECODE_ERROR, "the source or target does not decode");
+        return amqp10_attach_refuse(r, AMQP10_DECODE_ERROR, "the source or target does not decode");
     }
     if (r->terminus.code == AMQP10_UNKNOWN) {
-        return refuse(r, AMQP10_NOT_IMPLEMENTED, "transactions are not supported");
+        return amqp10_attach_refuse(r, AMQP10_NOT_IMPLEMENTED, "transactions are not supported");
     }
     if (amqp10_uint(a, ATTACH_RECEIVE_MODE) != 0 || a->fields[ATTACH_UNSETTLED].count > 0) {
-        return refuse(r, AMQP10_NOT_IMPLEMENTED,
-                      "rcv-settle-mode second and link recovery are not supported");
+        return amqp10_attach_refuse(r, AMQP10_NOT_IMPLEMENTED,
+                                    "rcv-settle-mode second and link recovery are not supported");
     }
     if (r->terminus.code != (r->is_consumer ? AMQP10_SOURCE : AMQP10_TARGET) ||
         amqp10_uint(a, ATTACH_SEND_MODE) > AMQP10_MIXED ||
         a->fields[ATTACH_NAME].bytes.len > NAME_MAX_BYTES) {
-        return refuse(r, AMQP10_INVALID_FIELD,
-                      "the link has no terminus, a wrong settle mode or too long a name");
+        return amqp10_attach_refuse(r, AMQP10_INVALID_FIELD,
+                                    "the link has no terminus, a wrong settle mode or too long a name");
     }
     // Once a dynamic queue has been declared, only its link can delete it.
-    if (budget_is_spent(service->shared->budget, BUDGET_INPUT) && map_count(&r->session->links) > 0 &&
-        !r->session->client->is_answered) {
-        return refuse(r, AMQP10_OVER_LIMIT, "the node has no memory for another link");
+    if (r->session->client->answers == 0 && !amqp10_has_room_for_link(r->session->client)) {
+        return amqp10_attach_refuse(r, AMQP10_OVER_LIMIT,
+                                    "the connection has no memory left for another link");
     }
     return true;
-}
-
-static bool check_address(struct request *r)
-{
-    const struct span address = r->terminus.fields[TERMINUS_ADDRESS].bytes;
-    if (amqp10_uint(&r->terminus, TERMINUS_DYNAMIC)) {
-        return has_capability(r, "temporary-queue") ||
-               refuse(r, AMQP10_NOT_IMPLEMENTED, "a dynamic terminus needs the capability temporary-queue");
-    }
-    if (span_equal(address, span_str("/management"))) {
-        return refuse(r, AMQP10_NOT_IMPLEMENTED,
-                      "management over AMQP 1.0 is not supported; use the HTTP API");
-    }
-    r->is_anonymous = !r->is_consumer && !amqp10_has(&r->terminus, TERMINUS_ADDRESS);
-    if (!r->is_anonymous &&
-        (!amqp10_address_read(address, &r->address) || (r->is_consumer && r->address.exchange_len > 0))) {
-        return refuse(r, AMQP10_INVALID_FIELD,
-                      r->is_consumer ? "the address of a source must be /queues/QUEUE"
-                                     : "the address of a target must be /queues/QUEUE, /exchanges/EXCHANGE, "
-                                       "/exchanges/EXCHANGE/KEY or null");
-    }
-    return true;
-}
-
-// Returns false while it waits for the broker, too.
-static bool declare_dynamic(struct request *r)
-{
-    struct amqp10_client *c = r->session->client;
-    if (!c->is_answered) {
-        uint64_t random[2];
-        c->service->shared->random(random, sizeof(random));
-        snprintf(c->dynamic_name, sizeof(c->dynamic_name), "amq.dyn-%016" PRIx64 "%016" PRIx64, random[0],
-                 random[1]);
-        const struct broker_queue_declare d = {
-            .name = span_str(c->dynamic_name), .is_exclusive = true, .is_server_named = true};
-        topology_queue_declare(&c->call, &c->session, d, amqp10_answered);
-        return false;
-    }
-    r->error = c->answer;
-    r->is_dynamic = c->answer.code == 0;
-    r->address.key_len = (uint8_t)strlen(c->dynamic_name);
-    memcpy(r->address.key, c->dynamic_name, r->address.key_len);
-    return r->is_dynamic;
-}
-
-static bool find_node(struct request *r)
-{
-    struct session *session = &r->session->client->session;
-    const struct span exchange = amqp10_exchange_of(&r->address), key = amqp10_key_of(&r->address);
-    if (r->is_consumer) {
-        return session_require(session, ACCESS_READ, "queue", key, &r->error) &&
-               (r->queue = topology_queue_find(session, key, &r->error)) != NULL;
-    }
-    if (!session_require(session, ACCESS_WRITE, "exchange",
-                         exchange.len > 0 ? exchange : span_str("amq.default"), &r->error)) {
-        return false;
-    }
-    struct broker_vhost *v = session_vhost(session);
-    if (exchange.len > 0 ? broker_exchange_find(v, exchange) != NULL : broker_queue_find(v, key) != NULL) {
-        return true;
-    }
-    return session_refuse(&r->error, 404, "no %s '%.*s' in vhost '%.*s'",
-                          exchange.len > 0 ? "exchange" : "queue",
-                          SPAN_TEXT(exchange.len > 0 ? exchange : key), SPAN_TEXT(session->vhost_name));
 }
 
 // Only a log applies filters, and only those that are applied are echoed.
-static bool start_consumer(struct amqp10_link *l, struct request *r)
+static bool start_consumer(struct amqp10_link *l, struct amqp10_attach *r)
 {
     l->is_log = queue_type_traits(r->queue->type)->is_log;
     if (!l->is_log && span_equal(r->terminus.fields[SOURCE_DISTRIBUTION].bytes, span_str("copy"))) {
-        return refuse(r, AMQP10_NOT_IMPLEMENTED, "only a stream has the distribution mode copy");
+        return amqp10_attach_refuse(r, AMQP10_NOT_IMPLEMENTED,
+                                    "only a stream has the distribution mode copy");
     }
     struct buf arguments = {0}, filters = {0};
     if (l->is_log && r->terminus.fields[SOURCE_FILTER].count > 0) {
@@ -372,10 +301,43 @@ static bool start_consumer(struct amqp10_link *l, struct request *r)
     return is_started;
 }
 
+static void set_names(struct amqp10_link *l, const struct amqp10_attach *r)
+{
+    buf_span_bytes(&l->name, r->attach->fields[ATTACH_NAME].bytes);
+    if (l->node == AMQP10_NODE_DYNAMIC || l->node == AMQP10_NODE_REPLY) {
+        buf_span_bytes(&l->address_text, span_str("/queues/"));
+        convert_put_percent_encoded(&l->address_text, amqp10_key_of(&l->address));
+    } else {
+        buf_span_bytes(&l->address_text, r->terminus.fields[TERMINUS_ADDRESS].bytes);
+    }
+}
+
+// A receiver on a queue is answered when the queue has its consumer.
+static bool start(struct amqp10_link *l, struct amqp10_attach *r)
+{
+    if (l->node == AMQP10_NODE_REPLY) {
+        amqp10_reply_start(l);
+    }
+    set_names(l, r);
+    if (r->queue) {
+        return start_consumer(l, r);
+    }
+    if (l->node == AMQP10_NODE_MANAGEMENT) {
+        amqp10_management_pair(l);
+    } else if (!l->is_consumer) {
+        amqp10_publish_start(l);
+    }
+    l->mode = l->is_consumer ? AMQP10_SETTLED : l->mode;
+    write_answer(l, r, false, span_of(NULL, 0));
+    amqp10_link_answer(l);
+    amqp10_link_due(l);
+    return true;
+}
+
 bool amqp10_on_attach(struct amqp10_session *s, const struct amqp10_composite *attach)
 {
     struct amqp10_client *c = s->client;
-    if (amqp10_uint(attach, ATTACH_HANDLE) >= AMQP10_LINKS_MAX) {
+    if (amqp10_uint(attach, ATTACH_HANDLE) >= c->service->node->links_per_session_max) {
         amqp10_close(c, AMQP10_FRAMING_ERROR, "the handle is above handle-max");
         return true;
     }
@@ -386,29 +348,24 @@ bool amqp10_on_attach(struct amqp10_session *s, const struct amqp10_composite *a
     if (c->abandoned_count >= ABANDONED_MAX) {
         return false;  // Each has left commands for its queue, which the client has not waited for.
     }
-    struct request r = {
-        .session = s, .attach = attach, .is_consumer = amqp10_uint(attach, ATTACH_IS_RECEIVER)};
-    const bool is_found = check_fields(&r) && check_address(&r) &&
-                          (!amqp10_uint(&r.terminus, TERMINUS_DYNAMIC) || declare_dynamic(&r)) &&
-                          (r.is_anonymous || find_node(&r));
-    if (!is_found && r.error.code == 404 && !c->is_answered) {
-        topology_read_barrier(&c->call, &c->session, amqp10_answered);
+    if (c->detached_count >= DETACHED_MAX && c->answers == 0 && !amqp10_has_room_for_link(c)) {
+        amqp10_close(c, AMQP10_OVER_LIMIT, "the client does not detach the links that were refused");
+        return true;
     }
-    if (topology_is_waiting(&c->call)) {
+    struct amqp10_attach r = {
+        .session = s, .attach = attach, .is_consumer = amqp10_uint(attach, ATTACH_IS_RECEIVER)};
+    const bool is_found = check_fields(&r) && amqp10_terminus_find(&r);
+    if (topology_is_waiting(&c->call) || (!is_found && r.error.code == 403 && amqp10_awaits_access(c))) {
         return false;
     }
     struct amqp10_link *l = link_create(&r);
-    if (!is_found || (r.is_consumer && !start_consumer(l, &r))) {
+    if (!is_found || !start(l, &r)) {
         write_answer(l, &r, true, span_of(NULL, 0));
         if (r.condition) {
             amqp10_link_fail(l, r.condition, r.error.text);
         } else {
             amqp10_link_refuse(l, &r.error);
         }
-    } else if (!r.is_consumer) {
-        write_answer(l, &r, false, span_of(NULL, 0));
-        amqp10_publish_start(l);
-        amqp10_link_answer(l);
     }
     return true;
 }

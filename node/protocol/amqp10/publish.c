@@ -8,11 +8,18 @@
 
 enum {
     CREDIT = 170,
+    MANAGEMENT_CREDIT = 8,
     METADATA_BYTES_MAX = 256 << 10,  // Bounds the work of a conversion, which sorts the keys.
 };
 
+// Why a message is rejected.
+struct fault {
+    const char *condition, *text;
+    struct span info;  // An encoded map, or empty.
+};
+
 static void send_outcome(struct amqp10_link *l, uint32_t first, uint32_t last, enum amqp10_code code,
-                         const char *condition, const char *text)
+                         const struct fault *fault)
 {
     struct amqp10_writer w = amqp10_session_frame(l->session, AMQP10_DISPOSITION);
     amqp10_add_flag(&w, true);
@@ -20,8 +27,8 @@ static void send_outcome(struct amqp10_link *l, uint32_t first, uint32_t last, e
     amqp10_add_number(&w, AMQP10_UINT, last);
     amqp10_add_flag(&w, true);
     struct amqp10_writer outcome = amqp10_composite_begin(amqp10_field(&w), code);
-    if (condition) {
-        amqp10_add_error(&outcome, condition, text);
+    if (fault) {
+        amqp10_add_error_with(&outcome, fault->condition, fault->text, fault->info);
     }
     amqp10_composite_end(&outcome);
     amqp10_send(l->session->client, &w);
@@ -30,8 +37,7 @@ static void send_outcome(struct amqp10_link *l, uint32_t first, uint32_t last, e
 void amqp10_publish_report(struct amqp10_link *l)
 {
     if (l->accepted_count > 0) {
-        send_outcome(l, l->accepted_first, l->accepted_first + l->accepted_count - 1, AMQP10_ACCEPTED, NULL,
-                     NULL);
+        send_outcome(l, l->accepted_first, l->accepted_first + l->accepted_count - 1, AMQP10_ACCEPTED, NULL);
         l->accepted_count = 0;
     }
 }
@@ -39,10 +45,34 @@ void amqp10_publish_report(struct amqp10_link *l)
 void amqp10_publish_run(struct amqp10_link *l)
 {
     amqp10_publish_report(l);
-    if (l->credit <= CREDIT / 2 && !l->is_full && publisher_unconfirmed(l->publisher) < CREDIT) {
-        l->credit = CREDIT;
+    const uint32_t most = l->publisher ? CREDIT : MANAGEMENT_CREDIT;
+    const bool has_room = l->publisher ? !l->is_full && publisher_unconfirmed(l->publisher) < CREDIT
+                                       : !l->pair || l->pair->unsent_count == 0;
+    if (l->credit <= most / 2 && has_room) {
+        l->credit = most;
         amqp10_send_flow(l->session, l, false);
     }
+}
+
+static void on_refused(void *ctx, uint64_t number, struct span queue, bool is_at_limit)
+{
+    struct amqp10_link *l = ctx;
+    const uintptr_t kept = (uintptr_t)map_remove(&l->unconfirmed, number);
+    if (kept == 0) {
+        return;
+    }
+    struct buf info = {0};
+    const size_t at = amqp10_begin(&info);
+    amqp10_put_symbol(&info, "queue");
+    amqp10_put_text(&info, queue);
+    amqp10_put_symbol(&info, "reason");
+    amqp10_put_symbol(&info, is_at_limit ? "maxlen" : "unavailable");
+    amqp10_end(&info, at, AMQP10_MAP, 4);
+    const struct fault fault = {.condition = is_at_limit ? AMQP10_OVER_LIMIT : AMQP10_PRECONDITION_FAILED,
+                                .text = is_at_limit ? "a queue is full" : "a queue is unavailable",
+                                .info = buf_span(&info)};
+    send_outcome(l, (uint32_t)(kept - 1), (uint32_t)(kept - 1), AMQP10_REJECTED, &fault);
+    buf_deinit(&info);
 }
 
 static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
@@ -58,7 +88,9 @@ static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_r
     }
     amqp10_link_due(l);
     if (kept != 0 && is_rejected) {
-        send_outcome(l, id, id, AMQP10_REJECTED, AMQP10_OVER_LIMIT, "a queue is full or unavailable");
+        send_outcome(
+            l, id, id, AMQP10_REJECTED,
+            &(struct fault){.condition = AMQP10_PRECONDITION_FAILED, .text = "a queue is unavailable"});
     } else if (kept != 0) {
         if (id != l->accepted_first + l->accepted_count) {
             amqp10_publish_report(l);
@@ -87,9 +119,9 @@ void amqp10_publish_start(struct amqp10_link *l)
                                                                           .session = &c->session,
                                                                           .protocol = c->service->metrics,
                                                                           .confirmed = on_confirmed,
+                                                                          .refused = on_refused,
                                                                           .full = on_full,
                                                                           .ctx = l});
-    amqp10_link_due(l);
 }
 
 // ---- a whole message ----
@@ -100,7 +132,8 @@ static void reject(struct amqp10_link *l, const char *condition, const char *tex
     if (l->is_incoming_settled) {
         amqp10_link_fail(l, condition, text);
     } else {
-        send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_REJECTED, condition, text);
+        send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_REJECTED,
+                     &(struct fault){.condition = condition, .text = text});
     }
 }
 
@@ -113,6 +146,21 @@ static bool are_annotations_valid(const struct amqp10_value *annotations)
         }
     }
     return !items.r.is_bad;
+}
+
+static const struct amqp10_address *with_subject(struct amqp10_link *l, struct span subject,
+                                                 struct amqp10_address *storage)
+{
+    if (subject.len > sizeof(storage->key)) {
+        reject(l, AMQP10_PRECONDITION_FAILED, "the subject is too long for a routing key");
+        return NULL;
+    }
+    *storage = l->address;
+    storage->key_len = (uint8_t)subject.len;
+    if (subject.len > 0) {
+        memcpy(storage->key, subject.ptr, subject.len);
+    }
+    return storage;
 }
 
 // Checks the message and finds its address. Returns NULL once it has refused the message.
@@ -133,7 +181,7 @@ static const struct amqp10_address *check_message(struct amqp10_link *l, struct 
     if (sections.annotations.bytes.len + sections.properties.bytes.len +
             sections.application_properties.bytes.len >
         METADATA_BYTES_MAX) {
-        reject(l, "amqp:precondition-failed", "the properties and annotations are larger than 256 KiB");
+        reject(l, AMQP10_PRECONDITION_FAILED, "the properties and annotations are larger than 256 KiB");
         return NULL;
     }
     if (!are_annotations_valid(&sections.annotations)) {
@@ -141,24 +189,28 @@ static const struct amqp10_address *check_message(struct amqp10_link *l, struct 
                          "the key of an annotation must be a symbol that begins with x-");
         return NULL;
     }
-    struct amqp10_value fields[AMQP10_TO + 1];
-    amqp10_fields_read(&sections.properties, fields, AMQP10_TO + 1);
+    struct amqp10_value fields[AMQP10_SUBJECT + 1];
+    amqp10_fields_read(&sections.properties, fields, AMQP10_SUBJECT + 1);
     if (fields[AMQP10_USER_ID].bytes.len > 0 && !session->user.is_impersonator &&
         !span_equal(fields[AMQP10_USER_ID].bytes, session->user_name)) {
         amqp10_link_fail(l, AMQP10_UNAUTHORIZED, "the user-id property is not the authenticated user");
         return NULL;
     }
-    if (l->is_anonymous && !amqp10_address_read(fields[AMQP10_TO].bytes, storage)) {
-        reject(l, "amqp:precondition-failed", "a message on a link without an address needs a valid `to`");
+    if (l->address.takes_subject) {
+        return with_subject(l, fields[AMQP10_SUBJECT].bytes, storage);
+    }
+    if (l->node == AMQP10_NODE_ANONYMOUS && !amqp10_address_read(fields[AMQP10_TO].bytes, storage)) {
+        reject(l, AMQP10_PRECONDITION_FAILED, "a message on a link without an address needs a valid `to`");
         return NULL;
     }
-    return l->is_anonymous ? storage : &l->address;
+    return l->node == AMQP10_NODE_ANONYMOUS ? storage : &l->address;
 }
 
 static bool is_queue_missing(struct amqp10_client *c, const struct amqp10_address *address)
 {
     struct broker_vhost *v = session_vhost(&c->session);
-    return address->exchange_len == 0 && v && !broker_queue_find(v, amqp10_key_of(address));
+    return address->exchange_len == 0 && v && !broker_queue_find(v, amqp10_key_of(address)) &&
+           !reply_is_address(amqp10_key_of(address));
 }
 
 static void on_unroutable(struct amqp10_link *l)
@@ -166,9 +218,10 @@ static void on_unroutable(struct amqp10_link *l)
     metrics_client(l->session->client->service->metrics,
                    l->is_incoming_settled ? METRIC_UNROUTABLE_DROPPED : METRIC_UNROUTABLE_RETURNED, 1);
     if (!l->is_incoming_settled) {
-        send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_RELEASED, NULL, NULL);
+        send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_RELEASED, NULL);
     }
-    if (!l->is_anonymous && is_queue_missing(l->session->client, &l->address)) {
+    if (l->node != AMQP10_NODE_ANONYMOUS && !l->address.takes_subject &&
+        is_queue_missing(l->session->client, &l->address)) {
         amqp10_link_fail(l, "amqp:resource-deleted", "the queue has been deleted");
     }
 }
@@ -192,7 +245,7 @@ static bool publish(struct amqp10_link *l, struct span message)
     if (!address) {
         return true;
     }
-    if (l->is_anonymous && !c->is_answered && is_queue_missing(c, address)) {
+    if (address == &storage && c->answers == 0 && is_queue_missing(c, address)) {
         topology_read_barrier(&c->call, &c->session, amqp10_answered);
         return false;
     }
@@ -205,13 +258,16 @@ static bool publish(struct amqp10_link *l, struct span message)
     struct publish_result result;
     const bool is_prepared =
         publication_prepare_encoded(c->service->sessions, MESSAGE_AMQP10, &in, &publication, &error);
-    if (is_prepared && !c->is_answered && may_miss_binding(l, &publication)) {
+    if (is_prepared && c->answers == 0 && may_miss_binding(l, &publication)) {
         topology_read_barrier(&c->call, &c->session, amqp10_answered);
         return false;
     }
     const enum publish_status status =
         is_prepared ? publisher_publish(l->publisher, &publication, &result, &error) : PUBLISH_REFUSED;
-    if (status == PUBLISH_NO_EXCHANGE && !c->is_answered) {
+    if (status == PUBLISH_REFUSED && error.code == 403 && amqp10_awaits_access(c)) {
+        return false;
+    }
+    if (status == PUBLISH_NO_EXCHANGE && c->answers == 0) {
         topology_read_barrier(&c->call, &c->session, amqp10_answered);
         return false;
     }
@@ -230,6 +286,15 @@ static bool publish(struct amqp10_link *l, struct span message)
         map_put(&l->unconfirmed, result.number, (void *)((uintptr_t)l->incoming_id + 1));
     }
     return true;
+}
+
+static bool request(struct amqp10_link *l, struct span message)
+{
+    const bool is_done = amqp10_on_request(l, message);
+    if (is_done && !l->is_incoming_settled && !l->is_detached) {
+        send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_ACCEPTED, NULL);
+    }
+    return is_done;
 }
 
 // ---- its frames ----
@@ -295,9 +360,11 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
     if (before > 0) {
         buf_span_bytes(&l->message, f->payload);
     }
-    l->is_receiving = !is_aborted && !publish(l, before > 0 ? buf_span(&l->message) : f->payload);
+    const struct span message = before > 0 ? buf_span(&l->message) : f->payload;
+    const bool is_done = is_aborted || (l->publisher ? publish(l, message) : request(l, message));
+    l->is_receiving = !is_done && !l->is_detached;
     l->message.len = l->is_receiving ? before : 0;
     buf_shrink(&l->message, 0);
     amqp10_link_charge(l);
-    return !l->is_receiving;
+    return is_done;
 }

@@ -13,7 +13,7 @@ static bool has_alarm(const struct amqp10_session *s)
 
 // During an alarm the client is told that the window is closed. What is left of it is still honoured, because
 // those transfers may be on their way.
-static uint32_t announced_window(const struct amqp10_session *s)
+uint32_t amqp10_announced_window(const struct amqp10_session *s)
 {
     return has_alarm(s) ? 0 : s->incoming_window;
 }
@@ -32,7 +32,7 @@ void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, boo
 {
     struct amqp10_writer w = amqp10_session_frame(s, AMQP10_FLOW);
     amqp10_add_number(&w, AMQP10_UINT, s->next_incoming);
-    amqp10_add_number(&w, AMQP10_UINT, announced_window(s));
+    amqp10_add_number(&w, AMQP10_UINT, amqp10_announced_window(s));
     amqp10_add_number(&w, AMQP10_UINT, s->next_outgoing);
     amqp10_add_number(&w, AMQP10_UINT, UINT32_MAX);
     if (l) {
@@ -41,6 +41,13 @@ void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, boo
         amqp10_add_number(&w, AMQP10_UINT, l->credit);
         amqp10_add_number(&w, AMQP10_UINT, l->available);
         amqp10_add_flag(&w, is_drained);
+    }
+    if (l && l->has_activity) {
+        amqp10_add_flag(&w, false);
+        const size_t at = amqp10_begin(amqp10_field(&w));
+        amqp10_put_symbol(w.to, "rabbitmq:active");
+        amqp10_put_flag(w.to, l->is_active);
+        amqp10_end(w.to, at, AMQP10_MAP, 2);
     }
     amqp10_send(s->client, &w);
 }
@@ -79,7 +86,7 @@ void amqp10_session_free(struct amqp10_session *s)
         amqp10_link_free(l);
     }
     session_channel_remove(&s->client->session, s->channel);
-    s->client->sessions[s->channel] = NULL;
+    map_remove(&s->client->sessions, s->channel);
     map_deinit(&s->links);
     map_deinit(&s->unsettled);
     free(s);
@@ -88,7 +95,7 @@ void amqp10_session_free(struct amqp10_session *s)
 static void on_begin(struct amqp10_client *c, uint16_t channel, const struct amqp10_composite *begin)
 {
     struct session_error error;
-    if (c->sessions[channel] || amqp10_has(begin, BEGIN_REMOTE_CHANNEL)) {
+    if (map_get(&c->sessions, channel) || amqp10_has(begin, BEGIN_REMOTE_CHANNEL)) {
         amqp10_close(c, AMQP10_ILLEGAL_STATE, "the channel is in use, or `begin` answers nothing");
         return;
     }
@@ -96,20 +103,22 @@ static void on_begin(struct amqp10_client *c, uint16_t channel, const struct amq
         amqp10_close(c, AMQP10_OVER_LIMIT, error.text);
         return;
     }
-    struct amqp10_session *s = c->sessions[channel] = mem_zalloc(sizeof(*s));
+    struct amqp10_session *s = mem_zalloc(sizeof(*s));
+    map_put(&c->sessions, channel, s);
     s->client = c;
     s->channel = channel;
     s->next_incoming = amqp10_uint(begin, BEGIN_NEXT_OUTGOING);
     s->remote_window = amqp10_uint(begin, BEGIN_INCOMING_WINDOW);
+    s->remote_outgoing_window = amqp10_uint(begin, BEGIN_OUTGOING_WINDOW);
     map_init_u64(&s->links);
     map_init_u64(&s->unsettled);
     amqp10_session_open_window(s);
     struct amqp10_writer w = amqp10_session_frame(s, AMQP10_BEGIN);
     amqp10_add_number(&w, AMQP10_USHORT, channel);
     amqp10_add_number(&w, AMQP10_UINT, s->next_outgoing);
-    amqp10_add_number(&w, AMQP10_UINT, announced_window(s));
+    amqp10_add_number(&w, AMQP10_UINT, amqp10_announced_window(s));
     amqp10_add_number(&w, AMQP10_UINT, UINT32_MAX);
-    amqp10_add_number(&w, AMQP10_UINT, AMQP10_LINKS_MAX - 1);
+    amqp10_add_number(&w, AMQP10_UINT, c->service->node->links_per_session_max - 1);
     amqp10_send(c, &w);
 }
 
@@ -129,6 +138,7 @@ static void on_flow(struct amqp10_session *s, const struct amqp10_composite *flo
     const uint32_t window = amqp10_uint(flow, FLOW_INCOMING_WINDOW);
     const bool was_closed = s->remote_window == 0;
     s->remote_window = window > unseen ? window - unseen : 0;
+    s->remote_outgoing_window = amqp10_uint(flow, FLOW_OUTGOING_WINDOW);
     if (was_closed && s->remote_window > 0) {
         amqp10_wake_stalled(s->client);
     }
@@ -188,8 +198,8 @@ static bool on_link_frame(struct amqp10_session *s, const struct amqp10_frame *f
 
 bool amqp10_on_session_frame(struct amqp10_client *c, const struct amqp10_frame *f)
 {
-    struct amqp10_session *s = f->channel < AMQP10_SESSIONS_MAX ? c->sessions[f->channel] : NULL;
-    if (f->channel >= AMQP10_SESSIONS_MAX) {
+    struct amqp10_session *s = map_get(&c->sessions, f->channel);
+    if (f->channel >= c->service->node->sessions_per_connection_max) {
         amqp10_close(c, AMQP10_FRAMING_ERROR, "the channel is above channel-max");
     } else if (f->body.code == AMQP10_BEGIN) {
         on_begin(c, f->channel, &f->body);

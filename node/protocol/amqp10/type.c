@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// AMQP 1.0 in the registry of protocols. It is a guest on the ports of AMQP 0-9-1.
+// AMQP 1.0 in the registry of protocols. It is a guest on the ports of AMQP 0-9-1, and has its own only for
+// WebSocket.
 #include "node/base/mem.h"
+#include "node/net/websocket.h"
+#include "node/plugin/plugin.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/protocol/registry.h"
 
@@ -27,7 +30,9 @@ static void run_links(struct amqp10_service *s)
     list_splice(&due, &s->due_links);
     for (struct list *item; (item = list_pop(&due));) {
         struct amqp10_link *l = list_entry(item, struct amqp10_link, due_link);
-        if (l->is_consumer) {
+        if (amqp10_is_direct(l)) {
+            amqp10_direct_run(l);
+        } else if (l->is_consumer) {
             amqp10_consume_run(l);
         } else {
             amqp10_publish_run(l);
@@ -65,13 +70,33 @@ static uint64_t next(const void *service)
     return list_is_empty(&s->due_clients) && list_is_empty(&s->due_links) ? UINT64_MAX : 0;
 }
 
+// The second name is that of a draft of the OASIS binding, which some clients still offer alone.
+static const char *const subprotocols[] = {"amqp", "AMQPWSB10", NULL};
+static const struct websocket_profile websocket = {
+    .plugin = "rabbitmq_web_amqp", .subprotocols = subprotocols, .needs_subprotocol = true};
+
+static const struct plugin plugins[] = {
+    {.name = "rabbitmq_web_amqp", .description = "AMQP 1.0 over WebSocket"},
+    {0},
+};
+
+extern const struct mgmt_subject mgmt_amqp10_ops;
+static const struct mgmt_subject *const verbs[] = {&mgmt_amqp10_ops, NULL};
+
 const struct protocol_type amqp10_protocol_type = {
     .name = "amqp10",
     .purpose = "AMQP 1.0",
     .metrics_label = "amqp10",
+    .config = {.websocket = {.prefix = "web_amqp.",
+                             .tls_prefix = "web_amqp.ssl.",
+                             .title = "AMQP 1.0 over WebSocket",
+                             .default_port = 15678}},
     .wire = &amqp10_protocol,
+    .websocket = &websocket,
     .start = start,
     .turn_begin = turn_begin,
     .turn_end = turn_end,
     .next = next,
+    .plugins = plugins,
+    .verbs = verbs,
 };

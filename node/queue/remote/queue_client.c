@@ -441,6 +441,11 @@ bool queue_session_was_unsent(const struct queue_session *s, uint64_t seq)
     return s->head.ops == &session_ops && s->state != SESSION_ATTACHED && seq > s->in_doubt;
 }
 
+bool queue_session_was_refused(const struct queue_session *s)
+{
+    return s->head.ops == &session_ops && s->state == SESSION_ATTACHED;
+}
+
 uint64_t queue_session_number(const struct queue_session *s)
 {
     return s->head.ops == &session_ops ? s->id.counter : 0;

@@ -8,6 +8,7 @@ import { Action } from "../ui/action.jsx";
 import { ConnectionCharts } from "../ui/chart.jsx";
 import { Badge, Card, Facts, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { PagedTable, rateColumn, Table } from "../ui/table.jsx";
+import { SessionsOfConnection } from "./amqp_sessions.jsx";
 import { CHANNEL_COLUMNS, Consumers } from "./channels.jsx";
 import { ClientsOfConnection } from "./stream_clients.jsx";
 
@@ -111,6 +112,7 @@ export function ConnectionPage({ names: [name] }) {
                                         "Virtual host": c.vhost,
                                         "Node": c.node,
                                         "Protocol": c.protocol,
+                                        ...(c.container_id && { "Container id": c.container_id }),
                                         "TLS": c.ssl_protocol || "no",
                                         "Heartbeat": c.timeout ? `${c.timeout} s` : "off",
                                         "Open for": c.connected_at && duration(Date.now() - c.connected_at),
@@ -129,6 +131,8 @@ export function ConnectionPage({ names: [name] }) {
                             <Subscriptions target={target} />
                         ) : c.protocol === "Stream" && c.vhost ? (
                             <ClientsOfConnection connection={c} />
+                        ) : c.protocol.endsWith("AMQP 1-0") ? (
+                            <SessionsOfConnection name={name} />
                         ) : (
                             <Card title="Channels">
                                 <Loaded from={channels}>
