@@ -135,6 +135,7 @@ void link_running(struct link *l)
     struct link_entry *e = entry_of(l);
     log_info("%s is running", link_entry_title(e).text);
     link_entry_set_condition(e, LINK_IS_RUNNING);
+    link_entry_emit_status(e);
 }
 
 void link_moved(struct link *l, uint64_t messages)

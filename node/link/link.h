@@ -65,6 +65,8 @@ struct link_kind {
     // Each link is the parameter of this component that has the link's name. May be NULL. The link's saved
     // state is then deleted together with the parameter.
     const char *component;
+    // The routing keys of its events (docs/events.md), and the status that they give a link that is down.
+    const char *status_event, *removed_event, *down_status;
 
     // These name the links that may exist, and any of them may be NULL. `plan` has the last word. The links
     // of `component` are found without them.

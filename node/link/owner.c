@@ -41,8 +41,12 @@ static void make_plan(struct review *r)
 {
     struct link_entry *e = r->entry;
     struct link_plan plan = {0};
+    const bool was_owned = e->is_wanted && e->pub.epoch != 0;
     e->is_wanted = e->kind->plan(e->pub.context, &e->pub.id, &plan);
     if (!e->is_wanted) {
+        if (was_owned) {
+            link_entry_emit_removed(e);
+        }
         return;
     }
     r->definition = plan.definition;
@@ -233,6 +237,9 @@ static void note_failure(const struct review *r)
     e->start_after_ns =
         delay_ms == 0 && e->phase != ATTEMPT_RETIRING ? UINT64_MAX : links_after(r->links, delay_ms);
     link_entry_set_condition(e, LINK_IS_DOWN);
+    if (e->phase != ATTEMPT_RETIRING && !e->is_complete && e->is_wanted) {
+        link_entry_emit_status(e);
+    }
 }
 
 static void pass_on_events(const struct review *r)
@@ -264,6 +271,7 @@ static bool review_attempt(const struct review *r)
     if (!links_have_lease(r->links)) {
         link_fail(&e->pub, "the node cannot reach a majority of the cluster, so another may run the link");
         link_entry_set_condition(e, LINK_IS_DOWN);
+        link_entry_emit_status(e);
         return false;
     }
     if (e->phase == ATTEMPT_RETIRING && !e->has_finished && !has_come(r, e->deadline_ns) && !e->has_failed) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The state of links, for listings, metrics and doctor (supervisor.h).
+// The state of links, for listings, metrics, doctor and events (supervisor.h).
 #include "node/broker/nodes.h"
+#include "node/event/events.h"
 #include "node/link/supervisor_parts.h"
 
 struct first_node {
@@ -64,4 +65,47 @@ void links_describe(struct links *s, const struct link_status *status, json_t *r
         e->kind->describe(&e->pub.id, plan.definition, NULL, row);
         json_decref(plan.definition);
     }
+}
+
+const char *link_status_word(const struct link_kind *kind, enum link_condition condition)
+{
+    return condition == LINK_IS_DOWN      ? kind->down_status
+           : condition == LINK_IS_RUNNING ? "running"
+                                          : "starting";
+}
+
+// ---- events ----
+
+// A link that has been removed has no `status`.
+static void emit(const struct link_entry *e, const char *key, const char *status)
+{
+    struct session_service *sessions = e->pub.context->sessions;
+    if (!key || !events_wanted(sessions)) {
+        return;
+    }
+    struct buf fields = {0};
+    table_put_text(&fields, "id", e->key);
+    table_put_text(&fields, "vhost", e->pub.id.vhost);
+    table_put_string(&fields, "name", e->pub.id.name);
+    table_put_text(&fields, "kind", e->kind->name);
+    if (e->pub.id.upstream[0] != '\0') {
+        table_put_text(&fields, "upstream", e->pub.id.upstream);
+    }
+    if (status) {
+        table_put_text(&fields, "status", status);
+    }
+    if (status && e->condition == LINK_IS_DOWN && e->error) {
+        table_put_text(&fields, "error", e->error);
+    }
+    events_emit(sessions, key, &fields);
+}
+
+void link_entry_emit_status(const struct link_entry *e)
+{
+    emit(e, e->kind->status_event, link_status_word(e->kind, e->condition));
+}
+
+void link_entry_emit_removed(const struct link_entry *e)
+{
+    emit(e, e->kind->removed_event, NULL);
 }

@@ -59,6 +59,9 @@ void links_each(struct links *s, link_status_fn *each, void *ctx);
 // Adds the kind's own fields to a row. It may only be called inside `each`.
 void links_describe(struct links *s, const struct link_status *status, json_t *row);
 
+// The condition in the words of RabbitMQ.
+const char *link_status_word(const struct link_kind *kind, enum link_condition condition);
+
 void link_key(const struct link_kind *kind, const struct link_name *id, char key[LINK_KEY_BYTES + 1]);
 // Makes the owner of a link start it anew, on any worker of any node. Returns false, and does not call
 // `done`, if there is no link with that key.

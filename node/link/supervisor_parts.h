@@ -125,6 +125,10 @@ struct link_title {
 };
 struct link_title link_entry_title(const struct link_entry *e);
 
+// status.c: the events of a link that this node owns. Both do nothing unless somebody listens.
+void link_entry_emit_status(const struct link_entry *e);
+void link_entry_emit_removed(const struct link_entry *e);
+
 // revoke.c
 void link_revoker_init(struct links *s);
 void link_revoker_wake(struct links *s);

@@ -4,10 +4,6 @@
 #include "node/link/supervisor.h"
 #include "node/prometheus/tables.h"
 
-// RabbitMQ's words for each condition.
-static const char *const federation_states[LINK_CONDITIONS] = {"starting", "running", "error"};
-static const char *const shovel_states[LINK_CONDITIONS] = {"starting", "running", "terminated"};
-
 static void add_link(void *ctx, const struct link_status *status)
 {
     struct scrape *s = ctx;
@@ -18,8 +14,7 @@ static void add_link(void *ctx, const struct link_status *status)
                                                             : TABLE_DYNAMIC_SHOVELS;
     const char *plugin = is_federation ? "rabbitmq_federation_prometheus" : "rabbitmq_shovel_prometheus";
     if (mgmt_plugins(s->mgmt) & plugin_named(span_str(plugin))) {
-        const char *state = (is_federation ? federation_states : shovel_states)[status->condition];
-        rows_label(&s->tables[table], "status", span_str(state));
+        rows_label(&s->tables[table], "status", span_str(link_status_word(status->kind, status->condition)));
         rows_merge(&s->tables[table], &(uint64_t){1});
     }
 

@@ -266,6 +266,43 @@ def test_a_switch_that_was_cut_short_is_completed_without_stale_bindings(up, dow
     assert up.names("exchanges") == [buffer + " B"]
 
 
+def test_an_upstream_without_the_exchange_type_gets_a_fanout_and_the_link_counts_hops(up, down):
+    up.broker.ctl("n1", "disable", "rabbitmq_federation")
+    try:
+        refusal = up.api.expect(
+            400, "PUT", "parameters/federation-upstream/%2F/u", {"value": {"uri": "amqp://"}}
+        )
+        assert "is disabled on this node" in refusal["reason"]
+        federate_exchange(up, down)
+    finally:
+        up.broker.ctl("n1", "enable", "rabbitmq_federation_management", "rabbitmq_federation_prometheus")
+    assert up.api.get(path("exchanges", up.vhost, up.names("exchanges")[0]))["type"] == "fanout"
+    up.publish("x", "k", b"travelled", headers={"x-received-from": [{"cluster-name": "third"}]})
+    up.publish("x", "k", b"fresh")
+    assert down.bodies("q", b"fresh") == [b"fresh"]
+    wait_until(lambda: up.api.get(path("queues", up.vhost, up.names("queues")[0])).get("messages") == 0)
+
+
+def test_a_link_reports_its_state_as_events(up, down):
+    for node in NODES:
+        down.broker.ctl(node, "enable", "rabbitmq_event_exchange")
+    root = Site(down.broker, "/")
+    root.queue("events", "amq.rabbitmq.event", "federation.#")
+    federate_exchange(up, down)
+    down.upstream("u", up.uri(login=f"guest:{SECRET}"), reconnect_delay=0, resource_cleanup_mode="never")
+    down.await_links(1, check=lambda link: link["status"] == "error")
+    down.delete("policies", down.vhost, "federate")
+    wait_until(lambda: root.ready("events") >= 3, "three events")
+    events = root.api.take("events")
+    root.delete("queues", "/", "events")
+    assert [(e["routing_key"], e["properties"]["headers"].get("status")) for e in events] == [
+        ("federation.link.status", "running"),
+        ("federation.link.status", "error"),
+        ("federation.link.removed", None),
+    ]
+    assert "ACCESS_REFUSED" in events[1]["properties"]["headers"]["error"] and SECRET not in str(events)
+
+
 def test_cleanup_mode_never_keeps_the_buffer(up, down):
     federate_exchange(up, down, resource_cleanup_mode="never")
     [buffer] = up.names("queues")
@@ -461,7 +498,9 @@ def test_a_link_has_only_the_access_of_the_user_who_defined_it(sites, up, down):
     )
     up.put("users/link", {"password": "link", "tags": ""})
     up.put(path("permissions", up.vhost, "link"), EVERYTHING)
-    maker.put(target, {"value": {"uri": up.uri(login="link:link"), "reconnect-delay": 0.2}})
+    maker.put(
+        target, {"value": {"uri": up.uri(login="link:link"), "reconnect-delay": 0.01, "queue-type": "quorum"}}
+    )
     maker.expect(401, "GET", "federation-links")
     down.exchange("x")
     down.queue("q", "x")
@@ -469,6 +508,9 @@ def test_a_link_has_only_the_access_of_the_user_who_defined_it(sites, up, down):
     up.await_keys("x", "#")
     up.publish("x", "k", b"guarded")
     down.await_links(1, check=lambda k: "refused for user 'maker'" in k.get("last_error", ""))
+    # The failures do not count towards the buffer's delivery limit of 20.
+    attempt = f"user 'link' authenticated and granted access to vhost '{up.vhost}'"
+    wait_until(lambda: up.broker.do("logs", "n1").stdout.count(attempt) > 25, "many attempts")
 
     # An export and an import by an administrator leave the link with its author's access.
     exported = down.api.get(path("definitions", down.vhost))

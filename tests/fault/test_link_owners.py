@@ -2,7 +2,8 @@
 
 The other broker is one Warren node. To use a running RabbitMQ with the federation and management plugins, set
 FEDERATION_PEER to its AMQP and HTTP ports on 127.0.0.1, such as "5672,15672", and FEDERATION_PEER_KILL and
-FEDERATION_PEER_START to shell commands that kill and start it.
+FEDERATION_PEER_START to shell commands that kill and start it. Give it a cluster name first, because
+without one it looks up its host name for every federated message.
 """
 import os
 import subprocess

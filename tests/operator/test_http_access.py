@@ -25,6 +25,8 @@ RULES = [
     (r"GET (auth/hash_password|users/:user/queues)", ANY),
     (r"GET (version|health/checks/(is-in-service|below-node|ready-to|reached-target))", PUBLIC),
     (r"GET (nodes|cluster-map|auth|health/checks/quorum-queues-without)", MONITORING),
+    (r"GET (links|federation-links)", MONITORING),
+    (r"DELETE federation-links", POLICYMAKER),
     (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),
     (r"GET (vhosts(/:name)?$|vhosts/:vhost/(connections|channels)|vhost-limits|(operator-)?policies)", ANY),
     (r"(PUT|DELETE) policies|\w+ parameters|GET global-parameters", POLICYMAKER),

@@ -53,10 +53,11 @@ static void report(struct doctor *d, bool (*is_affected)(json_t *row), struct fi
     }
     buf_printf(&text, " %s", problem);
     if (count > 1) {
-        buf_printf(&text, ", like %zu more", count - 1);
+        buf_printf(&text, " (%zu links are affected)", count);
     }
     buf_printf(&text, ": ");
     escape_text(&text, cell(first, ERROR));
+    text.len -= text.ptr[text.len - 1] == '.';
     f.severity = SEVERITY_WARNING;
     f.inspect = json_string("warrenctl list_links");
     doctor_report(d, f, "%.*s.", SPAN_TEXT(buf_span(&text)));

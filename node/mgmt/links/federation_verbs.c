@@ -7,7 +7,7 @@
 static bool complete_row(struct mgmt_rows *out, const struct link_status *s, json_t *row)
 {
     const bool is_down = s->condition == LINK_IS_DOWN || (!s->has_owner && s->error);
-    const char *status = is_down ? "error" : s->condition == LINK_IS_RUNNING ? "running" : "starting";
+    const char *status = link_status_word(s->kind, is_down ? LINK_IS_DOWN : s->condition);
     json_object_set_new(row, "status", json_string(status));
     json_object_set(row, "last_changed", json_object_get(row, "timestamp"));
     if (is_down) {

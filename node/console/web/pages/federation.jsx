@@ -13,7 +13,7 @@ const UPSTREAMS = "parameters/federation-upstream";
 const SETS = "parameters/federation-upstream-set";
 
 /** @param {string} [time] */
-const ago = (time) => (time ? `${duration(Date.now() - Date.parse(time))} ago` : UNKNOWN);
+const ago = (time) => (time ? `${duration(Date.now() - Date.parse(time))} ago` : "");
 
 /** The credentials and the query may hold passwords. @param {string} uri */
 const withoutSecrets = (uri) => uri.replace(/\/\/.*@/s, "//").replace(/\?.*/s, "");
@@ -41,20 +41,36 @@ function LinksCard() {
     const polled = usePoll(inVhost("federation-links", vhost));
     /** @type {import("../ui/table.jsx").Column<FederationLink>[]} */
     const columns = [
-        { label: "Name", cell: (l) => <b>{l.exchange ?? l.queue}</b> },
-        { label: "Type", cell: (l) => l.type },
+        {
+            label: "Name",
+            cell: (l) => (
+                <>
+                    <b>{l.exchange ?? l.queue}</b>
+                    <div className="muted">{l.type}</div>
+                </>
+            ),
+        },
         { label: "Vhost", cell: (l) => l.vhost },
         { label: "Upstream", cell: (l) => <span title={l.uri}>{l.upstream}</span> },
         { label: "State", cell: (l) => <State state={stateOf(l)} /> },
         { label: "Node", cell: (l) => l.node || UNKNOWN },
-        { label: "Moved", isNumber: true, cell: (l) => count(l.moved) },
-        { label: "Last message", cell: (l) => ago(l.last_progress_at) },
+        {
+            label: "Moved",
+            isNumber: true,
+            cell: (l) => (
+                <>
+                    {count(l.moved)}
+                    <div className="muted">{ago(l.last_progress_at)}</div>
+                </>
+            ),
+        },
         {
             label: "Last error",
             cell: (l) =>
                 l.last_error && (
                     <>
-                        {l.last_error} <span className="muted">{ago(l.last_error_at)}</span>
+                        {l.last_error}
+                        <div className="muted">{ago(l.last_error_at)}</div>
                     </>
                 ),
         },
