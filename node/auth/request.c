@@ -91,7 +91,8 @@ static void reply_unpack(struct span packed, struct auth_reply *out)
     out->hides_name = reader_u8(&r);
     out->keeps_secret = reader_u8(&r);
     const struct span reason = reader_str8(&r);
-    snprintf(out->reason, sizeof(out->reason), "%.*s", (int)reason.len, (const char *)reason.ptr);
+    snprintf(out->reason, sizeof(out->reason), "%.*s", (int)reason.len,
+             reason.ptr ? (const char *)reason.ptr : "");
     buf_span_bytes(&out->identity, reader_str32(&r));
     struct principal *p = &out->principal;
     principal_set_name(p, reader_str8(&r));
