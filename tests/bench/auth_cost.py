@@ -19,7 +19,7 @@ CONF = """warren.workers = 1
           auth_backends.1 = internal
           auth_backends.2 = cache
           auth_cache.cached_backend = http
-          auth_cache.cache_ttl = 500
+          mqtt.prefetch = 1000
           warren.auth.permission_ttl = 2000
        """
 # For each scheme of a URI, the kind of port and the flags of warren-perf.

@@ -9,6 +9,7 @@ from access_probes import PROBES, PROTOCOLS, Refused
 from auth_service import AuthService
 from http_api import Api
 from metrics import Scrape
+from mqtt_raw import Mqtt
 from stomp_raw import Client as Stomp
 from stream_client import Code, MetadataUpdate, StreamClient
 from tenants import connect, depth, refusal
@@ -261,3 +262,23 @@ def test_a_stream_publisher_loses_a_withdrawn_permission_and_an_idle_client_hold
         account.write = "^$"
         wait_until(lambda: client.publish(1, 2, [b"m"]) or client.poll(MetadataUpdate, timeout=0.1))
         wait_until(lambda: share(hasty, "access") < 1000)
+
+
+def test_an_mqtt_will_and_a_resumed_session_are_asked_about(node, service):
+    account = service.add("gadget", topic="^own")
+
+    def gadget(**more):
+        return Mqtt(node.port("n1", "mqtt"), "gadget", clean=False, user="gadget", password="secret", **more)
+
+    with Mqtt(node.port("n1", "mqtt")) as watcher:
+        watcher.subscribe("own/will", 1)
+        with gadget(will={"topic": "own/will", "payload": b"gone"}, session_expiry=600) as client:
+            assert client.subscribe("own/in", 1) == 1
+        assert watcher.receive().payload == b"gone"
+        watcher.publish("own/in", b"kept")
+    with gadget(session_expiry=600) as client:
+        assert client.connack.present and client.receive().payload == b"kept"
+    account.read = "^$"
+    refused = gadget(session_expiry=600)
+    assert refused.connack.reason == 0x87
+    refused.end()

@@ -15,6 +15,7 @@ from certificates import Identity
 from doctor import await_finding
 from http_api import Api, path
 from metrics import Scrape
+from mqtt_raw import Mqtt
 from tenants import connect, refusal
 from waiting import LIMIT_S, wait_until
 from warren import Cluster
@@ -85,6 +86,20 @@ def test_the_requests_have_the_fields_of_rabbitmqs(nodes, service):
     assert service.last[0] == "GET"
     whoami = Api(nodes, login="a b:secret").get("whoami")
     assert whoami == {"name": "a b", "tags": ["management", "x"], "is_internal_user": False}
+
+
+def test_the_service_is_told_an_mqtt_clients_id(nodes, service):
+    account = service.add("device")
+    with Mqtt(nodes.port("n1", "mqtt"), "sensor-7", user="device", password="secret") as client:
+        assert client.subscribe("a/+", 1) == 1
+    assert account.asked("user") == [
+        {"username": "device", "password": "secret", "vhost": "/", "client_id": "sensor-7"}
+    ]
+    assert {fields["client_id"] for fields in account.asked("vhost") + account.asked("resource")} == {
+        "sensor-7"
+    }
+    [topic] = account.asked("topic")
+    assert (topic["routing_key"], topic["variable_map.client_id"]) == ("a.*", "sensor-7")
 
 
 def test_names_and_passwords_stay_text(nodes, service):
@@ -208,6 +223,14 @@ def test_a_request_that_is_passed_to_another_node_is_checked_there(nodes, servic
     assert (purge("passed-on"), purge("passed-over")) == ("done", "denied")
     assert len(account.asked("vhost")) == 2  # The second node does not ask about it again.
     assert purge("passed-on", backend="ldap") == purge("passed-on", fields=["?"]) == "denied"
+
+
+def test_only_an_administrator_of_the_service_may_define_an_upstream(nodes, service):
+    account = service.add("linker", tags="policymaker")
+    api, target = Api(nodes, login="linker:secret"), "parameters/federation-upstream/%2F/up"
+    assert "external" in api.expect(400, "PUT", target, {"value": {"uri": "amqp://"}})["reason"]
+    account.tags = "administrator"
+    api.put(target, {"value": {"uri": "amqp://"}})
 
 
 def test_a_failing_service_is_shown_to_operators_without_the_password(nodes, service):
