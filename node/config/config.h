@@ -11,6 +11,7 @@
 #include "node/base/rc.h"
 #include "node/config/backends.h"
 #include "node/config/rules.h"
+#include "node/config/shovels.h"
 
 enum { CONFIG_PEERS_MAX = 64 };
 
@@ -156,6 +157,7 @@ struct node_config {
     bool is_unchanged_definitions_skipped;
 
     struct config_rules rules;
+    struct config_shovels shovels;
 
     // Queues
     char *default_queue_type;

@@ -132,7 +132,9 @@ const struct foreign_key foreign_keys[] = {
             "Warren has no separate metrics collector"),
 
     // Features that Warren does not have
-    IGNORED("shovel|federation|aws.**", plugin),
+    IGNORED("shovel.local.max_credit", "a local shovel is bounded by its prefetch count"),
+    IGNORED_UNLESS("shovel.operating_mode", "standard", "Warren has one way of running shovels"),
+    IGNORED("federation|aws.**", plugin),
     IGNORED("tracing.username|password", "a trace reads its messages inside the node, and needs no login"),
     IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),
     IGNORED("product.name|version", "Warren's product name and banner are fixed"),

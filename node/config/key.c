@@ -33,6 +33,8 @@ static const struct config_section after_backends[] = {
     {NULL, "default_limits.vhosts.", AT(rules.limits), config_default_limits_keys,
      sizeof(struct config_default_limits)},
     {"Queues", "", 0, .keys = config_queue_keys},
+    {"Shovels", "", AT(shovels), .keys = config_shovels_keys},
+    {NULL, "warren.shovels.", AT(shovels.statics), config_shovel_keys, sizeof(struct config_shovel)},
     {"Memory and disk", "", 0, .keys = config_resource_keys},
     {"Logging", "log.", 0, .keys = config_log_keys},
     {"Events and tracing", "", AT(events), .keys = config_event_keys},

@@ -98,7 +98,7 @@ struct config_section {
 // All tables in the order of the reference. The rows end with one whose `keys` is NULL.
 struct config_sections {
     struct config_section
-        rows[36 + 5 * CONFIG_PROTOCOLS_MAX + CONFIG_BACKENDS_MAX * CONFIG_BACKEND_SECTIONS_MAX];
+        rows[38 + 5 * CONFIG_PROTOCOLS_MAX + CONFIG_BACKENDS_MAX * CONFIG_BACKEND_SECTIONS_MAX];
     // The tables of foreign keys in the order in which they are searched, up to one whose `keys` is NULL.
     struct foreign_section {
         const char *prefix;
@@ -120,6 +120,7 @@ extern const struct config_key config_cluster_tls_keys[], config_websocket_keys[
     config_websocket_text_keys[];
 extern const struct config_key config_rule_keys[], config_default_user_keys[], config_default_policy_keys[];
 extern const struct config_key config_default_limits_keys[];
+extern const struct config_key config_shovels_keys[], config_shovel_keys[];
 extern const struct config_key config_chain_keys[], config_cached_backend_keys[], config_auth_keys[];
 extern const struct config_key config_event_keys[];
 

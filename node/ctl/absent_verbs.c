@@ -13,7 +13,6 @@ static const struct {
      "It is about encrypted Erlang terms, whose passphrase is in advanced.config. Pass secrets in "
      "variables."},
     {"set_channel_interceptor_priorities", "It orders Erlang modules."},
-    {"shovel_status restart_shovel delete_shovel", "Warren lacks the plugin rabbitmq_shovel."},
     {"list_trust_store_certificates refresh_trust_store", "Warren lacks the plugin rabbitmq_trust_store."},
 };
 enum { COUNT = sizeof(absent) / sizeof(absent[0]) };

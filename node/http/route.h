@@ -42,7 +42,7 @@ extern const struct http_route http_node_routes[], http_access_routes[], http_to
     http_login_routes[];
 extern const struct http_route http_event_routes[];
 extern const struct http_route http_sign_in_routes[];
-extern const struct http_route http_federation_routes[];
+extern const struct http_route http_federation_routes[], http_shovel_routes[];
 // The tables of the client protocols, up to a NULL. They are searched after those above.
 extern const struct http_route *const http_protocol_routes[];
 

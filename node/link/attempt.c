@@ -197,6 +197,16 @@ void link_finished(struct link *l)
     link_entry_due(e);
 }
 
+void link_complete(struct link *l)
+{
+    struct link_entry *e = entry_of(l);
+    if (!e->is_complete) {
+        log_info("%s has done its work", link_entry_title(e).text);
+    }
+    e->is_complete = true;
+    link_entry_due(e);
+}
+
 void link_wake_at(struct link *l, uint64_t at_ns)
 {
     struct link_entry *e = entry_of(l);

@@ -78,7 +78,7 @@ struct link_end_callbacks {
     // The publishes first..last have this outcome. Each number is reported once, in any order.
     void (*confirmed)(void *ctx, struct link_end *end, uint64_t first, uint64_t last,
                       enum link_outcome outcome);
-    // link_end_pressure has changed, other than by a publish.
+    // link_end_pressure may have changed.
     void (*pressure_changed)(void *ctx, struct link_end *end);
 };
 
@@ -109,6 +109,9 @@ void link_end_close(struct link_end *end);
 MUST_USE bool link_end_check_uri(struct broker *b, enum link_protocol protocol, struct span uri,
                                  struct broker_caller definer, struct buf *why);
 
+// Checks the arguments of LINK_ATTACH_TARGET likewise.
+MUST_USE bool link_end_check_sections(struct span sections, struct buf *why);
+
 // ---- after `opened` -----------------------------------------------------------------------------
 
 struct link_peer {
@@ -135,8 +138,9 @@ enum link_action {
     LINK_CONSUME,
     // Deliveries may come until the answer. Those that are unsettled can still be settled.
     LINK_CANCEL,
-    // AMQP 1.0 only: `name` is the address to which the end publishes. That protocol has only this action
-    // and the two before it.
+    // AMQP 1.0 only: `name` is the address to which the end publishes. The arguments may have the tables
+    // "properties", "application-properties" and "message-annotations", whose values are set in every
+    // message. That protocol has only this action and the two before it, and any refusal fails its end.
     LINK_ATTACH_TARGET,
 };
 
@@ -148,8 +152,8 @@ struct link_request {
     struct span key;        // A binding's routing key, an exchange's type, or a consumer's tag.
     struct span arguments;  // A field table without its length.
     bool is_passive, is_durable, is_exclusive, is_auto_delete, is_internal;
-    bool if_unused, if_empty;
-    uint16_t prefetch;  // 0: no limit.
+    bool if_unused, if_empty;  // For queues only.
+    uint16_t prefetch;         // 0: no limit.
     bool is_no_ack;
 };
 
@@ -185,7 +189,9 @@ enum link_pressure {
     LINK_BLOCKED,  // The broker has a resource alarm.
 };
 // Look after every publish. The end accepts messages in any state, but the owner must pause their source.
-enum link_pressure link_end_pressure(const struct link_end *end);
+enum link_pressure link_end_pressure(struct link_end *end);
+// Whether `failed` is about to be called, or has been. What is published then is dropped.
+bool link_end_has_failed(const struct link_end *end);
 // Copies the message, converting it if the peer needs that, and returns its number, which is consecutive
 // from 1. A message that the broker refuses, as for a missing exchange or permission, fails the end.
 uint64_t link_end_publish(struct link_end *end, const struct link_message *m, bool is_mandatory);

@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // The tables of the kinds of links, and of the parameters that define them (link.h).
 #include "node/link/federation/federation.h"
+#include "node/link/shovel/shovel.h"
 
 static const struct link_kind *const kinds[] = {
     &federated_exchange_kind,
     &federated_queue_kind,
+    &shovel_kind,
 };
 
 static const struct link_component *const components[] = {
     &federation_upstream_component,
     &federation_upstream_set_component,
+    &shovel_component,
 };
 
 const struct link_kind *link_kind_at(uint32_t number)

@@ -136,6 +136,9 @@ void link_warn(struct link *l, const char *format, ...) __attribute__((format(pr
 void link_fail(struct link *l, const char *format, ...) __attribute__((format(printf, 2, 3)));
 // Answers `finish` or `retire`.
 void link_finished(struct link *l);
+// The link's work is done for good. It is stopped, and its parameter is deleted unless that has changed. A
+// link from the configuration file stays down.
+void link_complete(struct link *l);
 // Sets or moves the one timer of the link, in monotonic ns. UINT64_MAX cancels it.
 void link_wake_at(struct link *l, uint64_t at_ns);
 

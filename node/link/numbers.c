@@ -7,16 +7,16 @@ static struct number_range *ranges_of(const struct number_set *s, size_t *count)
     return (struct number_range *)s->ranges.ptr;
 }
 
-void number_set_add(struct number_set *s, uint64_t number)
+void number_set_add_range(struct number_set *s, struct number_range r)
 {
     size_t count;
     struct number_range *ranges = ranges_of(s, &count);
-    assert(count == 0 || number > ranges[count - 1].last);
-    s->count++;
-    if (count > 0 && ranges[count - 1].last + 1 == number) {
-        ranges[count - 1].last = number;
+    assert(count == 0 || r.first > ranges[count - 1].last);
+    s->count += r.last - r.first + 1;
+    if (count > 0 && ranges[count - 1].last + 1 == r.first) {
+        ranges[count - 1].last = r.last;
     } else {
-        buf_bytes(&s->ranges, &(struct number_range){number, number}, sizeof(struct number_range));
+        buf_bytes(&s->ranges, &r, sizeof(r));
     }
 }
 

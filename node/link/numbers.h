@@ -13,8 +13,12 @@ struct number_set {
     struct buf ranges;  // struct number_range
     uint64_t count;
 };
-// `number` must be above all that the set holds.
-void number_set_add(struct number_set *s, uint64_t number);
+// What is added must be above all that the set holds.
+void number_set_add_range(struct number_set *s, struct number_range r);
+static inline void number_set_add(struct number_set *s, uint64_t number)
+{
+    number_set_add_range(s, (struct number_range){number, number});
+}
 // Removes the lowest run of members that lies within first..last. Returns false if there is none.
 bool number_set_take(struct number_set *s, uint64_t first, uint64_t last, struct number_range *out);
 // Returns `otherwise` if the set is empty.

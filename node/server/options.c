@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/broker/rules.h"
+#include "node/link/shovel/shovel.h"
 #include "node/net/trial_ca.h"
 #include "node/protocol/registry.h"
 #include "node/queue/queue_type.h"
@@ -191,7 +192,8 @@ void options_apply(int argc, char **argv, struct node_config *c, struct tls_set 
     parse(argc, argv, &o);
     static struct buf warnings, error;
     if (node_config_load(c, &o.sources, &warnings, &error) != RC_OK ||
-        broker_rules_check(c, &warnings, &error) != RC_OK || tls_set_init(tls, c, &error) != RC_OK) {
+        broker_rules_check(c, &warnings, &error) != RC_OK || !shovels_check_config(c, &error) ||
+        tls_set_init(tls, c, &error) != RC_OK) {
         report(&o, LOG_CRITICAL, buf_span(&error));
         exit(EX_CONFIG);
     }

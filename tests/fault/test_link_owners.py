@@ -6,50 +6,23 @@ FEDERATION_PEER_START to shell commands that kill and start it. Give it a cluste
 without one it looks up its host name for every federated message.
 """
 import os
-import subprocess
 import time
 
-import pika
 import pytest
 
 from federation import Site
-from http_api import Api, path
+from http_api import path
+from outside_broker import OutsideBroker
 from waiting import wait_until
 from warren import Cluster, Consumer, Publisher, log_phrase, report_time
 
 NODES = ["n1", "n2", "n3"]
 
 
-class RabbitMQ:
-    """The part of Cluster that these tests use."""
-
-    def __init__(self, ports):
-        self.ports = dict(zip(("amqp", "http"), map(int, ports.split(","))))
-
-    def port(self, _, kind="amqp"):
-        return self.ports[kind]
-
-    def do(self, verb, _):
-        if verb != "await":
-            subprocess.run(os.environ[f"FEDERATION_PEER_{verb.upper()}"], shell=True, check=True)
-        else:
-            wait_until(self.is_up, "RabbitMQ", limit_s=300, step_s=0.5)
-
-    def is_up(self):
-        try:
-            self.connect("n1").close()
-            return Api(self).request("GET", "federation-links").status == 200
-        except (OSError, pika.exceptions.AMQPError):
-            return False
-
-    parameters = Cluster.parameters
-    connect = Cluster.connect
-
-
 @pytest.fixture(scope="module")
 def peer():
     if "FEDERATION_PEER" in os.environ:
-        yield RabbitMQ(os.environ["FEDERATION_PEER"])
+        yield OutsideBroker("FEDERATION_PEER", "federation-links")
     else:
         with Cluster(1, conf="cluster_name = peer\n") as running:
             yield running

@@ -20,8 +20,8 @@ from waiting import wait_until
 from warren import Cluster
 
 MARKUP = "<img src=x onerror=alert(1)>"
-PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "federation", "connections", "channels",
-         "consumers", "super-streams", "stream-publishers", "stream-consumers",
+PAGES = ["", "map", "nodes", "queues", "exchanges", "policies", "shovels", "federation", "connections",
+         "channels", "consumers", "super-streams", "stream-publishers", "stream-consumers",
          "vhosts", "users", "permissions", "authentication", "limits", "tracing", "definitions"]
 EVERYTHING = {"configure": ".*", "write": ".*", "read": ".*"}
 
@@ -411,6 +411,31 @@ def test_access_is_administered_exported_and_imported(page, api):
     page.see("anna", "nav")
     page.open("policies")
     assert page.texts("section > header button") == ["Add policy"]
+
+
+def test_shovels_show_their_error_and_move_messages(page, api, cluster):
+    page.expected = [404]
+    site = Site(cluster, "/")
+    site.queue("to-move")
+    site.publish("", "to-move", b"1", b"2")
+    page.open("shovels")
+    page.act("Add shovel", name=MARKUP, vhost="/", **{"src-uri": "amqp://", "src-queue": "to-move",
+                                                      "dest-uri": site.uri(login="guest:s3cret"),
+                                                      "dest-queue": MARKUP})
+    page.see("ACCESS_REFUSED")
+    assert MARKUP in page.text() and "s3cret" not in page.driver.page_source
+    [shovel] = api.get("shovels")
+    page.act("Restart")
+    wait_until(lambda: [s["epoch"] for s in api.get("shovels")] == [shovel["epoch"] + 1])
+    page.act("Delete")
+    page.see("There are no shovels")
+
+    page.open("queues", "/", "to-move")
+    page.act("Move messages", destination="moved")
+    wait_until(lambda: api.get("parameters/shovel") == [])
+    assert (site.ready("to-move"), site.ready("moved")) == (0, 2)
+    for queue in ("to-move", "moved"):
+        site.delete("queues", "/", queue)
 
 
 def test_federation_shows_a_links_error_and_never_its_password(page, api, cluster):

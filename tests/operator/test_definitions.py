@@ -203,7 +203,7 @@ WRONG = [
     ),
     ({"topic_permissions": [{**V, "user": "new", "exchange": "x", "write": "", "read": ""}]}, "exchange 'x'"),
     ({"policies": [{**V, "name": "p", "pattern": "", "definition": {"expires": 0}}]}, "queue expiry"),
-    ({"parameters": [{**V, "component": "shovel", "name": "s", "value": {}}]}, "component shovel"),
+    ({"parameters": [{**V, "component": "shovel", "name": "s", "value": {}}]}, "'src-uri' is required"),
     ({"exchanges": [{**V, "name": "x", "type": "x-jms-topic"}]}, "unknown exchange type"),
     ({"exchanges": [{**V, "name": "x", "type": "x-delayed-message"}]}, "x-delayed-type"),
     ({"queues": [{"vhost": "nope", "name": "q"}]}, "the vhost is neither"),

@@ -178,7 +178,7 @@ def test_policies_that_changed_while_a_node_was_down_apply_when_it_is_back():
         (("set_policy", "p", "", '{"expires": 1}', "--apply-to", "topics"), "apply-to 'topics'"),
         (("set_operator_policy", "p", "", '{"dead-letter-exchange": "x"}'), "dead-letter-exchange"),
         (("clear_policy", "nope"), "does not exist"),
-        (("set_parameter", "shovel", "s", "{}"), "component shovel not found"),
+        (("set_parameter", "shovel", "s", "{}"), "'src-uri' is required"),
         (("clear_parameter", "shovel", "s"), "does not exist"),
         (("set_global_parameter", "cluster_name", "5"), "string"),
         (("clear_global_parameter", "nope"), "does not exist"),

@@ -109,6 +109,10 @@ federation_status
 ? restart_federation_link 0
 clear_policy federate
 clear_parameter federation-upstream u
+set_parameter shovel s '{"src-uri": "amqp://", "src-queue": "s", "dest-uri": "amqp://"}'
+shovel_status
+? restart_shovel s
+delete_shovel s
 set_global_parameter g 1
 put_global_parameter < {"name": "g", "value": 2}
 clear_global_parameter g

@@ -13,6 +13,7 @@ import { PermissionsPage } from "./pages/permissions.jsx";
 import { PoliciesPage } from "./pages/policies.jsx";
 import { QueuePage } from "./pages/queue.jsx";
 import { QueuesPage } from "./pages/queues.jsx";
+import { ShovelsPage } from "./pages/shovels.jsx";
 import { StreamConsumersPage, StreamPublishersPage } from "./pages/stream_clients.jsx";
 import { SuperStreamPage, SuperStreamsPage } from "./pages/super_streams.jsx";
 import { TracingPage } from "./pages/tracing.jsx";
@@ -40,6 +41,7 @@ export const MENU = {
         { id: "super-streams", label: "Super streams", page: SuperStreamsPage, detail: SuperStreamPage },
         { id: "exchanges", label: "Exchanges", page: ExchangesPage, detail: ExchangePage },
         { id: "policies", label: "Policies", page: PoliciesPage },
+        { id: "shovels", label: "Shovels", page: ShovelsPage },
         { id: "federation", label: "Federation", page: FederationPage },
     ],
     Clients: [

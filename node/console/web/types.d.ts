@@ -322,6 +322,26 @@ interface AuthBackend {
     evictions: number;
 }
 
+interface Shovel extends Named {
+    id: string;
+    node: string;
+    state: string;
+    blocked_status?: string;
+    is_stalled: boolean;
+    src_uri: string;
+    src_queue?: string;
+    src_exchange?: string;
+    src_address?: string;
+    dest_uri: string;
+    dest_queue?: string;
+    dest_exchange?: string;
+    dest_address?: string;
+    moved: number;
+    last_progress_at?: string;
+    last_error?: string;
+    last_error_at?: string;
+}
+
 interface FederationLink {
     id: string;
     vhost: string;

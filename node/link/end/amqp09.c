@@ -190,9 +190,7 @@ static void send_topology(struct buf *out, const struct link_request *r)
                                                                    .arguments = r->arguments});
         break;
     case LINK_EXCHANGE_DELETE:
-        amqp_send_exchange_delete(
-            out, TOPOLOGY_CHANNEL,
-            &(struct amqp_exchange_delete){.exchange = r->name, .if_unused = r->if_unused});
+        amqp_send_exchange_delete(out, TOPOLOGY_CHANNEL, &(struct amqp_exchange_delete){.exchange = r->name});
         break;
     case LINK_EXCHANGE_BIND:
         amqp_send_exchange_bind(out, TOPOLOGY_CHANNEL, &bind);

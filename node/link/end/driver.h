@@ -49,7 +49,7 @@ struct end_driver {
     void (*close)(void *driver);
     void (*free)(void *driver);
 };
-extern const struct end_driver end_amqp09_driver, end_local_driver;
+extern const struct end_driver end_amqp09_driver, end_amqp10_driver, end_local_driver;
 
 // Drivers only read these fields.
 struct link_end {
@@ -69,7 +69,8 @@ struct link_end {
 
     uint64_t delivered, published;  // The last tag and the last number.
     struct number_set unsettled, unconfirmed;
-    enum link_pressure pressure;  // As the owner last knew it.
+    enum link_pressure pressure;  // As it was last reported.
+    bool was_unwritable;          // link_end_pressure has said so since.
 
     bool is_open, is_asking, is_paused;
     bool is_consuming, is_no_ack;

@@ -318,7 +318,7 @@ void link_end_pause(struct link_end *end, bool is_paused)
     }
 }
 
-enum link_pressure link_end_pressure(const struct link_end *end)
+static enum link_pressure pressure_of(const struct link_end *end)
 {
     if (!is_usable(end)) {
         return LINK_FULL;
@@ -326,6 +326,18 @@ enum link_pressure link_end_pressure(const struct link_end *end)
     const enum link_pressure own = end->ops->pressure(end->driver);
     const uint64_t window = end->published + 1 - number_set_lowest(&end->unconfirmed, end->published + 1);
     return own == LINK_WRITABLE && window >= END_UNCONFIRMED_MAX ? LINK_FULL : own;
+}
+
+enum link_pressure link_end_pressure(struct link_end *end)
+{
+    const enum link_pressure pressure = pressure_of(end);
+    end->was_unwritable |= pressure != LINK_WRITABLE;
+    return pressure;
+}
+
+bool link_end_has_failed(const struct link_end *end)
+{
+    return end->has_failed;
 }
 
 uint64_t link_end_publish(struct link_end *end, const struct link_message *m, bool is_mandatory)
@@ -337,8 +349,6 @@ uint64_t link_end_publish(struct link_end *end, const struct link_message *m, bo
             number_set_add(&end->unconfirmed, number);
         }
         end->ops->publish(end->driver, m, number, is_mandatory && end->config.confirms);
-        const enum link_pressure pressure = link_end_pressure(end);
-        end->pressure = pressure == LINK_WRITABLE ? end->pressure : pressure;
     }
     return number;
 }
@@ -418,7 +428,9 @@ static void try_next_uri(struct link_end *end, uint64_t now_ns)
     end->peer.vhost = link_uri_vhost(&end->uri);
     end->peer.is_local = is_local(c->protocol, &uri);
     end->deadline_ns = now_ns + (uint64_t)uri.connection_timeout_ms * END_NS_PER_MS;
-    end->ops = end->peer.is_local ? &end_local_driver : &end_amqp09_driver;
+    end->ops = end->peer.is_local           ? &end_local_driver
+               : c->protocol == LINK_AMQP10 ? &end_amqp10_driver
+                                            : &end_amqp09_driver;
     end->driver = end->ops->start(end);
 }
 
@@ -471,9 +483,11 @@ static void run_open(struct link_end *end, uint64_t now_ns)
 
 static void report_pressure(struct link_end *end)
 {
-    const enum link_pressure pressure = link_end_pressure(end);
-    if (pressure != end->pressure && is_listening(end) && end->config.callbacks->pressure_changed) {
+    const enum link_pressure pressure = pressure_of(end);
+    const bool is_news = pressure != end->pressure || (pressure == LINK_WRITABLE && end->was_unwritable);
+    if (is_news && is_listening(end) && end->config.callbacks->pressure_changed) {
         end->pressure = pressure;
+        end->was_unwritable = false;
         end->config.callbacks->pressure_changed(end->config.ctx, end);
     }
 }

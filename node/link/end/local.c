@@ -139,36 +139,6 @@ static void declare_queue(struct local_end *l, const struct link_request *r)
                            on_answered);
 }
 
-static void on_exchange_changed(void *ctx, const struct broker_result *r)
-{
-    struct local_end *l = *(struct local_end **)ctx;
-    free(ctx);
-    if (l) {
-        l->exchange_call = NULL;
-        end_answer(l->end, r->rc == RC_OK ? 0 : r->code ? r->code : 541, span_str(r->text), NULL);
-    }
-}
-
-static void change_exchange(struct local_end *l, const struct link_request *r)
-{
-    struct broker_vhost *v = session_vhost(&l->session);
-    if (!v) {
-        end_fail(l->end, CONNECTION_FORCED, "the vhost is deleted");
-        return;
-    }
-    l->exchange_call = mem_alloc(sizeof(*l->exchange_call));
-    *l->exchange_call = l;
-    const struct broker_exchange_declare d = {r->name,           r->key,         r->is_passive, r->is_durable,
-                                              r->is_auto_delete, r->is_internal, r->arguments};
-    if (r->action == LINK_EXCHANGE_DECLARE) {
-        broker_exchange_declare(broker_of(l), v, session_caller(&l->session), &d, on_exchange_changed,
-                                l->exchange_call);
-    } else {
-        broker_exchange_delete(broker_of(l), v, session_caller(&l->session), r->name, r->if_unused,
-                               on_exchange_changed, l->exchange_call);
-    }
-}
-
 static void consume(struct local_end *l, bool has_barrier);
 
 static void on_barrier(struct topology_call *call, const struct broker_result *r)
@@ -207,8 +177,18 @@ static void request(void *driver, const struct link_request *r)
             &l->call, &l->session,
             (struct broker_queue_delete){.name = r->name, .if_unused = r->if_unused, .if_empty = r->if_empty},
             on_answered);
-    } else if (r->action == LINK_EXCHANGE_DECLARE || r->action == LINK_EXCHANGE_DELETE) {
-        change_exchange(l, r);
+    } else if (r->action == LINK_EXCHANGE_DECLARE) {
+        topology_exchange_declare(&l->call, &l->session,
+                                  &(struct broker_exchange_declare){.name = r->name,
+                                                                    .type = r->key,
+                                                                    .is_passive = r->is_passive,
+                                                                    .is_durable = r->is_durable,
+                                                                    .is_auto_delete = r->is_auto_delete,
+                                                                    .is_internal = r->is_internal,
+                                                                    .arguments = r->arguments},
+                                  on_answered);
+    } else if (r->action == LINK_EXCHANGE_DELETE) {
+        topology_exchange_delete(&l->call, &l->session, r->name, on_answered);
     } else {
         assert(r->action != LINK_ATTACH_TARGET);
         topology_bind(&l->call, &l->session,
@@ -268,9 +248,6 @@ static void free_driver(void *driver)
 {
     struct local_end *l = driver;
     topology_abandon(&l->call);
-    if (l->exchange_call) {
-        *l->exchange_call = NULL;
-    }
     local_messages_deinit(l);
     topology_release(NULL, &l->session, NULL);
     session_deinit(&l->session);

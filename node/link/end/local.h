@@ -25,7 +25,6 @@ struct local_end {
     struct link_end *end;
     struct session session;
     struct topology_call call;
-    struct local_end **exchange_call;
     struct buf queue_name;  // Of the queue that is being declared.
     struct buf client_properties;
     bool has_begun;

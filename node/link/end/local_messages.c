@@ -183,6 +183,7 @@ static void start_publisher(struct local_end *l)
         l->session.service,
         &(struct publisher_config){.vhost = l->session.vhost_name,
                                    .user = session_caller(&l->session),
+                                   .session = &l->session,
                                    .protocol = LOCAL_METRICS,
                                    .confirmed = l->end->config.confirms ? on_confirmed : NULL,
                                    .is_cumulative = true,

@@ -1,6 +1,6 @@
 // Federation: the state of the links, and the upstreams that they come from.
 import { change, inVhost, path, requireUnused } from "../api.js";
-import { count, duration, UNKNOWN } from "../format.js";
+import { count, UNKNOWN } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
@@ -8,12 +8,10 @@ import { Field, Pairs, VhostSelect } from "../ui/form.jsx";
 import { Card, Heading, Loaded, pairs, State } from "../ui/layout.jsx";
 import { Table } from "../ui/table.jsx";
 import { UPSTREAM_KEYS } from "./known_keys.js";
+import { ago, LastError } from "./link_parts.jsx";
 
 const UPSTREAMS = "parameters/federation-upstream";
 const SETS = "parameters/federation-upstream-set";
-
-/** @param {string} [time] */
-const ago = (time) => (time ? `${duration(Date.now() - Date.parse(time))} ago` : "");
 
 /** The credentials and the query may hold passwords. @param {string} uri */
 const withoutSecrets = (uri) => uri.replace(/\/\/.*@/s, "//").replace(/\?.*/s, "");
@@ -64,16 +62,7 @@ function LinksCard() {
                 </>
             ),
         },
-        {
-            label: "Last error",
-            cell: (l) =>
-                l.last_error && (
-                    <>
-                        {l.last_error}
-                        <div className="muted">{ago(l.last_error_at)}</div>
-                    </>
-                ),
-        },
+        { label: "Last error", cell: (l) => <LastError of={l} /> },
         { label: "", isHidden: !may("policymaker"), cell: (l) => <Restart link={l} /> },
     ];
     /** @param {FederationLink} l */

@@ -15,6 +15,7 @@ import { Browse } from "./browse.jsx";
 import { Consumers } from "./channels.jsx";
 import { GetMessages, Messages, Publish } from "./messages.jsx";
 import { Replicas } from "./replicas.jsx";
+import { MoveMessages } from "./shovels.jsx";
 import { ClientsOfStream } from "./stream_clients.jsx";
 
 /** @param {Queue} queue */
@@ -112,6 +113,7 @@ export function QueuePage({ names: [vhost, name = ""] }) {
             <Heading title={name} back={["queues", "Queues and streams"]} note={note}>
                 {known && <Publish vhost={vhost} exchange="" queue={name} />}
                 {known && !isLog && <GetMessages queue={known} onMessages={setMessages} />}
+                {known && !isLog && <MoveMessages queue={known} />}
                 {known && !isLog && <Purge queue={known} />}
                 {known && <DeleteQueue queue={known} />}
             </Heading>

@@ -1,0 +1,437 @@
+// SPDX-License-Identifier: Apache-2.0
+// A remote AMQP 1.0 end: SASL, the connection, the session and attaching links (amqp10.h).
+#include "node/link/end/amqp10.h"
+#include "node/base/version.h"
+#include "proto/amqp09/table.h"
+#include "proto/amqp10/sections.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+#define OFFSET_FILTER "rabbitmq:stream-offset-spec"
+enum { IDLE_TIMEOUT_MS = 20000, HEARTBEAT_MIN_MS = 100, OPEN_PEER_PROPERTIES = 9, DETACH_CAUSE = 2 };
+
+static struct amqp10_end *end_of(struct end_socket *s)
+{
+    return container_of(s, struct amqp10_end, socket);
+}
+
+static void add_text(struct amqp10_writer *w, struct span text)
+{
+    amqp10_put(amqp10_field(w), amqp10_bytes(AMQP10_STRING, text));
+}
+
+// Reads a described list that proto/amqp10 has no layout for. Returns its code, or 0 if it is malformed.
+static uint64_t read_list(struct span encoded, struct amqp10_value *fields, uint32_t count)
+{
+    struct reader r = reader_of(encoded);
+    struct amqp10_value descriptor, list = {0};
+    const bool is_valid = amqp10_read_descriptor(&r, &descriptor) && amqp10_read(&r, &list);
+    list = is_valid ? list : (struct amqp10_value){0};
+    amqp10_fields_read(&list, fields, count);
+    return !is_valid ? 0 : descriptor.type == AMQP10_ULONG ? descriptor.number : AMQP10_UNKNOWN;
+}
+
+// ---- opening ----
+
+static enum link_mechanism mechanism_of(const struct link_uri *uri)
+{
+    return uri->mechanisms_count > 0 ? uri->mechanisms[0] : uri->user ? LINK_PLAIN : LINK_ANONYMOUS;
+}
+
+static void send_open(struct amqp10_end *a)
+{
+    const struct link_uri *uri = &a->end->uri;
+    const uint64_t idle_ms = uri->idle_timeout_ms >= 0 ? (uint64_t)uri->idle_timeout_ms
+                             : uri->heartbeat_s > 0    ? (uint64_t)uri->heartbeat_s * 2000
+                                                       : IDLE_TIMEOUT_MS;
+    struct buf *out = &a->socket.out;
+    buf_bytes(out, AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES);
+    struct amqp10_writer w = amqp10_frame_begin(out, 0, AMQP10_OPEN);
+    add_text(&w, a->end->config.name);
+    add_text(&w, span_str(uri->hostname ? uri->hostname : uri->host));
+    amqp10_add_number(&w, AMQP10_UINT,
+                      uri->frame_max > 0 && uri->frame_max < SOCKET_FRAME_MAX ? uri->frame_max
+                                                                              : SOCKET_FRAME_MAX);
+    amqp10_add_number(&w, AMQP10_USHORT, 0);
+    amqp10_add_number(&w, idle_ms > 1 ? AMQP10_UINT : AMQP10_NULL,
+                      idle_ms / 2);  // Half, as section 2.4.5 advises.
+    amqp10_add_nulls(&w, 4);
+    const size_t at = amqp10_begin(amqp10_field(&w));
+    amqp10_put_symbol(out, "product");
+    amqp10_put(out, amqp10_bytes(AMQP10_STRING, span_str("Warren")));
+    amqp10_put_symbol(out, "version");
+    amqp10_put(out, amqp10_bytes(AMQP10_STRING, span_str(WARREN_VERSION)));
+    amqp10_end(out, at, AMQP10_MAP, 4);
+    amqp10_frame_end(&w, span_of(NULL, 0));
+
+    w = amqp10_frame_begin(out, 0, AMQP10_BEGIN);
+    amqp10_add_nulls(&w, 1);
+    amqp10_add_number(&w, AMQP10_UINT, 0);
+    amqp10_add_number(&w, AMQP10_UINT, INT32_MAX);
+    amqp10_add_number(&w, AMQP10_UINT, INT32_MAX);
+    amqp10_frame_end(&w, span_of(NULL, 0));
+    a->idle_ns = idle_ms > 1 ? idle_ms * END_NS_PER_MS : 0;
+    a->step = AWAIT_HEADER;
+}
+
+static void send_login(struct amqp10_end *a, const struct amqp10_value *offered)
+{
+    const struct link_uri *uri = &a->end->uri;
+    const enum link_mechanism mechanism = mechanism_of(uri);
+    const char *name = mechanism == LINK_ANONYMOUS  ? "ANONYMOUS"
+                       : mechanism == LINK_EXTERNAL ? "EXTERNAL"
+                                                    : "PLAIN";
+    bool is_offered = offered->type == AMQP10_SYMBOL && span_equal(offered->bytes, span_str(name));
+    struct amqp10_items items = amqp10_items_of(offered);
+    struct amqp10_value item;
+    for (int i = 0; i < UINT8_MAX && amqp10_next(&items, &item); i++) {
+        is_offered |= span_equal(item.bytes, span_str(name));
+    }
+    if (!is_offered) {
+        end_fail(a->end, 403, "the other side does not offer the login mechanism %s", name);
+        return;
+    }
+    struct buf response = {0};
+    if (name[0] == 'P') {
+        buf_printf(&response, "%c%s%c%s", 0, uri->user ? uri->user : "guest", 0,
+                   uri->password ? uri->password : "guest");
+    }
+    struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_SASL_INIT);
+    amqp10_put_symbol(amqp10_field(&w), name);
+    amqp10_put(amqp10_field(&w), amqp10_bytes(AMQP10_BINARY, buf_span(&response)));
+    amqp10_frame_end(&w, span_of(NULL, 0));
+    buf_deinit(&response);
+    a->step = AWAIT_OUTCOME;
+}
+
+static void on_sasl(struct amqp10_end *a, struct span frame)
+{
+    const size_t body_at = (size_t)frame.ptr[4] * 4;  // amqp10_frame_read has checked it.
+    struct amqp10_value field;
+    const uint64_t code = read_list(span_of(frame.ptr + body_at, frame.len - body_at), &field, 1);
+    if (a->step == AWAIT_MECHANISMS && (code == AMQP10_SASL_MECHANISMS || code == AMQP10_UNKNOWN)) {
+        send_login(a, &field);
+    } else if (a->step == AWAIT_OUTCOME && field.type == AMQP10_UBYTE && field.number == 0) {
+        send_open(a);
+    } else {
+        end_fail(a->end, 403, "the login was refused");
+    }
+}
+
+static void on_open(struct amqp10_end *a, const struct amqp10_composite *open)
+{
+    const uint32_t frame_max =
+        amqp10_has(open, OPEN_FRAME_MAX) ? amqp10_uint(open, OPEN_FRAME_MAX) : UINT32_MAX;
+    const uint64_t send_ms = amqp10_uint(open, OPEN_IDLE_MS) / 2;
+    if (frame_max < AMQP10_FRAME_MAX_MIN) {
+        end_fail(a->end, 0, "the other side allows only frames of %u bytes", frame_max);
+    }
+    a->frame_max = frame_max < SOCKET_FRAME_MAX ? frame_max : SOCKET_FRAME_MAX;
+    a->socket.silence_ns = a->idle_ns;
+    a->socket.send_ns = amqp10_uint(open, OPEN_IDLE_MS) == 0
+                            ? 0
+                            : (send_ms > HEARTBEAT_MIN_MS ? send_ms : HEARTBEAT_MIN_MS) * END_NS_PER_MS;
+    const struct amqp10_value name = amqp10_find(&open->fields[OPEN_PEER_PROPERTIES], "cluster_name");
+    end_describe_peer(a->end, name.type == AMQP10_STRING ? name.bytes : span_str(""), span_str(""));
+    a->step = AWAIT_BEGIN;
+}
+
+// ---- attaching ----
+
+static void put_offset_filter(struct buf *to, const struct table_value *offset)
+{
+    int64_t number;
+    const size_t at = amqp10_begin(to);
+    amqp10_put_symbol(to, OFFSET_FILTER);
+    buf_u8(to, 0);  // A described value.
+    amqp10_put_symbol(to, OFFSET_FILTER);
+    amqp10_put(
+        to, table_value_integer(offset, &number)
+                ? amqp10_number(AMQP10_ULONG, (uint64_t)number)
+                : amqp10_bytes(AMQP10_STRING, offset->type == TABLE_STRING ? offset->bytes : span_str("")));
+    amqp10_end(to, at, AMQP10_MAP, 2);
+}
+
+static void add_terminus(struct amqp10_writer *w, enum amqp10_code code, const struct link_request *r)
+{
+    struct amqp10_writer t = amqp10_composite_begin(amqp10_field(w), code);
+    struct table_value offset;
+    if (r) {
+        add_text(&t, r->name);
+    }
+    if (r && code == AMQP10_SOURCE && table_find(r->arguments, "x-stream-offset", &offset)) {
+        amqp10_add_nulls(&t, SOURCE_FILTER - 1);
+        put_offset_filter(amqp10_field(&t), &offset);
+    }
+    amqp10_composite_end(&t);
+}
+
+static void send_attach(struct amqp10_end *a, const struct link_request *r, uint32_t handle)
+{
+    const bool is_receiver = r->action == LINK_CONSUME;
+    const bool is_settled = is_receiver ? r->is_no_ack : !a->end->config.confirms;
+    char name[48];
+    snprintf(name, sizeof(name), "%s-%016llx", is_receiver ? "receiver" : "sender",
+             (unsigned long long)rng_next(&a->end->ends->rng));
+    struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_ATTACH);
+    add_text(&w, r->key.len > 0 ? r->key : span_str(name));
+    amqp10_add_number(&w, AMQP10_UINT, handle);
+    amqp10_add_flag(&w, is_receiver);
+    amqp10_add_number(&w, AMQP10_UBYTE, is_settled ? AMQP10_SETTLED : AMQP10_UNSETTLED);
+    amqp10_add_number(&w, AMQP10_UBYTE, 0);
+    add_terminus(&w, AMQP10_SOURCE, is_receiver ? r : NULL);
+    add_terminus(&w, AMQP10_TARGET, is_receiver ? NULL : r);
+    amqp10_add_nulls(&w, 2);
+    amqp10_add_number(&w, is_receiver ? AMQP10_NULL : AMQP10_UINT, 0);
+    struct table_value v;
+    int64_t priority;
+    if (is_receiver && table_find(r->arguments, "x-priority", &v) && table_value_integer(&v, &priority)) {
+        amqp10_add_nulls(&w, ATTACH_PROPERTIES - ATTACH_MESSAGE_MAX);
+        const size_t at = amqp10_begin(amqp10_field(&w));
+        amqp10_put_symbol(w.to, "rabbitmq:priority");
+        amqp10_put(w.to, amqp10_number(AMQP10_INT, (uint64_t)(int64_t)(int32_t)priority));
+        amqp10_end(w.to, at, AMQP10_MAP, 2);
+    }
+    amqp10_frame_end(&w, span_of(NULL, 0));
+}
+
+// A cancel only withdraws the credit, because a detach would release the unsettled deliveries.
+static void request(void *driver, const struct link_request *r)
+{
+    struct amqp10_end *a = driver;
+    amqp10_end_flush(a);
+    if (r->action == LINK_CANCEL) {
+        a->is_receiving = false;
+        a->receiver.credit = 0;
+        amqp10_end_send_flow(a, &a->receiver, true);
+    } else if (r->action == LINK_CONSUME) {
+        if (a->receiver.is_attached) {
+            struct amqp10_writer w = amqp10_frame_begin(&a->socket.out, 0, AMQP10_DETACH);
+            amqp10_add_number(&w, AMQP10_UINT, a->receiver.handle);
+            amqp10_add_flag(&w, true);
+            amqp10_frame_end(&w, span_of(NULL, 0));
+            a->is_detaching = true;
+        } else {
+            send_attach(a, r, a->receiver.handle);
+        }
+    } else {
+        assert(r->action == LINK_ATTACH_TARGET && a->sections.len == 0);
+        buf_span_bytes(&a->sections, r->arguments);
+        send_attach(a, r, a->sender.handle);
+    }
+}
+
+static bool lacks_filter(const struct link_request *r, const struct amqp10_composite *source)
+{
+    struct table_value offset;
+    return table_find(r->arguments, "x-stream-offset", &offset) &&
+           amqp10_find(&source->fields[SOURCE_FILTER], OFFSET_FILTER).type == AMQP10_NULL;
+}
+
+static void on_attach(struct amqp10_end *a, const struct amqp10_composite *m)
+{
+    const bool is_sender = amqp10_uint(m, ATTACH_IS_RECEIVER);
+    struct amqp10_terminus *t = is_sender ? &a->sender : &a->receiver;
+    const struct link_request *r = end_asked(a->end);
+    struct amqp10_composite terminus;
+    if (!r || r->action != (is_sender ? LINK_ATTACH_TARGET : LINK_CONSUME) || t->is_attached ||
+        amqp10_composite_read(m->encoded[is_sender ? ATTACH_TARGET : ATTACH_SOURCE], &terminus) != RC_OK) {
+        end_fail(a->end, 0, "the other side sent an unexpected attach");
+        return;
+    }
+    *t = (struct amqp10_terminus){.is_attached = true,
+                                  .handle = t->handle,
+                                  .peer_handle = amqp10_uint(m, ATTACH_HANDLE),
+                                  .delivery_count = is_sender ? 0 : amqp10_uint(m, ATTACH_DELIVERY_COUNT)};
+    if (terminus.code == AMQP10_NOTHING) {
+        return;  // A refusal. The detach that follows says why.
+    }
+    if (is_sender) {
+        a->message_max = m->fields[ATTACH_MESSAGE_MAX].number;
+    } else if (lacks_filter(r, &terminus)) {
+        end_answer(a->end, 406, span_str("the source does not support x-stream-offset"), NULL);
+        return;
+    } else {
+        a->is_receiving = true;
+        a->prefetch = r->prefetch > 0 ? r->prefetch : UINT16_MAX;
+    }
+    end_answer(a->end, 0, span_str(""), NULL);
+}
+
+// ---- endings ----
+
+// Returns the reply code of AMQP 0-9-1 that comes closest.
+static uint16_t explain(struct span error, const char *what, char *text, size_t size)
+{
+    struct amqp10_value fields[2];
+    read_list(error, fields, 2);
+    const struct span condition = fields[0].type == AMQP10_SYMBOL ? fields[0].bytes : span_str("no reason");
+    const struct span description = fields[1].type == AMQP10_STRING ? fields[1].bytes : span_str("");
+    snprintf(text, size, "the other side ended the %s: %.*s %.*s", what, SPAN_TEXT(condition),
+             SPAN_TEXT(description));
+    return span_equal(condition, span_str("amqp:not-found"))             ? 404
+           : span_equal(condition, span_str("amqp:unauthorized-access")) ? 403
+                                                                         : 406;
+}
+
+static void on_ending(struct amqp10_end *a, const struct amqp10_composite *m)
+{
+    const bool is_detach = m->code == AMQP10_DETACH;
+    const bool is_receiver =
+        is_detach && a->receiver.is_attached && amqp10_uint(m, DETACH_HANDLE) == a->receiver.peer_handle;
+    const struct link_request *r = end_asked(a->end);
+    if (is_receiver && a->is_detaching && r) {
+        a->is_detaching = a->receiver.is_attached = false;
+        send_attach(a, r, a->receiver.handle);
+        return;
+    }
+    char text[sizeof(a->end->error.text)];
+    const uint16_t code = explain(m->encoded[is_detach ? DETACH_CAUSE : 0],
+                                  is_detach               ? "link"
+                                  : m->code == AMQP10_END ? "session"
+                                                          : "connection",
+                                  text, sizeof(text));
+    if (r && r->action != LINK_CANCEL) {
+        end_answer(a->end, code, span_str(text), NULL);
+    }
+    end_fail(a->end, code, "%s", text);
+}
+
+// ---- frames ----
+
+static bool on_frame(struct amqp10_end *a, const struct amqp10_frame *f)
+{
+    const struct amqp10_composite *m = &f->body;
+    const bool is_begun = a->step == IS_BEGUN;
+    if (m->code == AMQP10_TRANSFER && is_begun) {
+        return amqp10_end_on_transfer(a, f);
+    }
+    if (m->code == AMQP10_DISPOSITION && is_begun) {
+        amqp10_end_on_disposition(a, m);
+    } else if (m->code == AMQP10_FLOW && is_begun) {
+        amqp10_end_on_flow(a, m);
+    } else if (m->code == AMQP10_ATTACH && is_begun) {
+        on_attach(a, m);
+    } else if (m->code == AMQP10_DETACH || m->code == AMQP10_END || m->code == AMQP10_CLOSE) {
+        on_ending(a, m);
+    } else if (m->code == AMQP10_OPEN && a->step == AWAIT_OPEN) {
+        on_open(a, m);
+    } else if (m->code == AMQP10_BEGIN && a->step == AWAIT_BEGIN) {
+        a->next_incoming = amqp10_uint(m, BEGIN_NEXT_OUTGOING);
+        a->peer_window = amqp10_uint(m, BEGIN_INCOMING_WINDOW);
+        a->step = IS_BEGUN;
+        end_opened(a->end);
+    } else if (m->code != AMQP10_NOTHING) {
+        end_fail(a->end, 0, "the other side sent an unexpected frame with the code 0x%x", m->code);
+    }
+    return true;
+}
+
+static size_t take_header(struct amqp10_end *a, struct span input)
+{
+    const bool is_sasl = a->step == AWAIT_SASL_HEADER;
+    if (input.len < AMQP10_HEADER_BYTES) {
+        return 0;
+    }
+    if (memcmp(input.ptr, is_sasl ? AMQP10_SASL_HEADER : AMQP10_PROTOCOL_HEADER, AMQP10_HEADER_BYTES) != 0) {
+        end_fail(a->end, 0, "the other side does not speak AMQP 1.0 %s SASL on this port",
+                 is_sasl ? "with" : "without");
+    }
+    a->step = is_sasl ? AWAIT_MECHANISMS : AWAIT_OPEN;
+    return AMQP10_HEADER_BYTES;
+}
+
+static size_t take_frame(struct end_socket *s, struct span input)
+{
+    struct amqp10_end *a = end_of(s);
+    struct amqp10_frame f;
+    if (a->step == AWAIT_SASL_HEADER || a->step == AWAIT_HEADER) {
+        return take_header(a, input);
+    }
+    if (amqp10_frame_read(input, SOCKET_FRAME_MAX, &f) != RC_OK ||
+        (f.size > 0 && f.is_sasl != (a->step < AWAIT_HEADER))) {
+        end_fail(a->end, 0, "the other side sent a frame that is too large or does not decode");
+        return 0;
+    }
+    if (f.size > 0 && f.is_sasl) {
+        on_sasl(a, span_of(input.ptr, f.size));
+    } else if (f.size > 0) {
+        s->is_held = !on_frame(a, &f);
+    }
+    return s->is_held ? 0 : f.size;
+}
+
+// ---- the driver ----
+
+static void before_write(struct end_socket *s)
+{
+    amqp10_end_flush(end_of(s));
+}
+
+static void *start(struct link_end *end)
+{
+    static const struct socket_wire WIRE = {
+        .frame = take_frame, .before_write = before_write, .put_heartbeat = amqp10_put_empty_frame};
+    struct amqp10_end *a = mem_zalloc(sizeof(*a));
+    a->end = end;
+    a->receiver.handle = 1;
+    end_socket_start(&a->socket, end, &WIRE);
+    if (mechanism_of(&end->uri) == LINK_NO_SASL) {
+        send_open(a);
+    } else {
+        buf_bytes(&a->socket.out, AMQP10_SASL_HEADER, AMQP10_HEADER_BYTES);
+    }
+    return a;
+}
+
+static uint64_t run(void *driver, uint64_t now_ns)
+{
+    return end_socket_run(&((struct amqp10_end *)driver)->socket, now_ns);
+}
+
+static void pause_changed(void *driver)
+{
+    struct amqp10_end *a = driver;
+    if (!a->end->is_paused) {
+        end_socket_resume(&a->socket);
+    }
+}
+
+// A broker with a resource alarm leaves the session's window closed.
+static enum link_pressure pressure(const void *driver)
+{
+    const struct amqp10_end *a = driver;
+    if (a->peer_window == 0 && a->end->unconfirmed.count == 0 && a->held.len == 0) {
+        return LINK_BLOCKED;
+    }
+    const bool is_full = a->peer_window == 0 || a->sender.credit == 0 || a->held.len > 0;
+    return is_full || end_socket_is_full(&a->socket) ? LINK_FULL : LINK_WRITABLE;
+}
+
+static void close_connection(void *driver)
+{
+    struct amqp10_end *a = driver;
+    a->is_closing = true;
+    amqp10_end_flush(a);
+}
+
+static void free_driver(void *driver)
+{
+    struct amqp10_end *a = driver;
+    budget_set(a->end->ends->shared->budget, BUDGET_OUTPUT, &a->held_charged, 0);
+    end_socket_deinit(&a->socket);
+    buf_deinit(&a->message);
+    buf_deinit(&a->sections);
+    buf_deinit(&a->held);
+    free(a);
+}
+
+const struct end_driver end_amqp10_driver = {.start = start,
+                                             .run = run,
+                                             .request = request,
+                                             .settle = amqp10_end_settle,
+                                             .pause_changed = pause_changed,
+                                             .publish = amqp10_end_publish,
+                                             .pressure = pressure,
+                                             .close = close_connection,
+                                             .free = free_driver};

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+// The state of a remote AMQP 1.0 end (OASIS AMQP 1.0, parts 2 and 5). For the amqp10*.c files only.
+//
+// It has one session, with at most one receiving link and one sending link.
+#pragma once
+#include "node/link/end/socket.h"
+#include "proto/amqp10/frame.h"
+
+enum amqp10_step {
+    AWAIT_SASL_HEADER,
+    AWAIT_MECHANISMS,
+    AWAIT_OUTCOME,
+    AWAIT_HEADER,
+    AWAIT_OPEN,
+    AWAIT_BEGIN,
+    IS_BEGUN
+};
+
+struct amqp10_terminus {
+    bool is_attached;  // The peer has answered our attach.
+    uint32_t handle, peer_handle;
+    uint32_t delivery_count, credit;
+};
+
+struct amqp10_end {
+    struct end_socket socket;
+    struct link_end *end;
+    enum amqp10_step step;
+    uint32_t frame_max;  // The peer's.
+    uint64_t idle_ns;    // The silence that we allow.
+    bool is_closing, has_sent_close;
+    uint32_t next_incoming, next_outgoing, peer_window;
+
+    struct amqp10_terminus receiver;
+    bool is_detaching;  // An earlier receiver waits for the peer's detach.
+    bool is_receiving;  // The receiver is given credit.
+    uint16_t prefetch;
+    uint32_t id_offset;  // A delivery's id is its tag plus this.
+    bool is_in_message;
+    struct buf message;           // Unless it fits one frame.
+    struct number_range settled;  // Not yet sent. `last` is 0 if there are none.
+    enum link_settle settled_how;
+
+    struct amqp10_terminus sender;
+    uint64_t message_max;  // The peer's; 0: no limit.
+    struct buf sections;   // As given to LINK_ATTACH_TARGET.
+    struct buf held;  // Frames without credit or window, each behind a byte that is 1 if it starts a message.
+    size_t held_sent;
+    uint64_t held_charged;
+};
+
+// amqp10_messages.c
+bool amqp10_end_on_transfer(struct amqp10_end *a, const struct amqp10_frame *f);  // False: it must wait.
+void amqp10_end_on_disposition(struct amqp10_end *a, const struct amqp10_composite *d);
+void amqp10_end_on_flow(struct amqp10_end *a, const struct amqp10_composite *f);
+void amqp10_end_send_flow(struct amqp10_end *a, const struct amqp10_terminus *t, bool wants_echo);
+// Sends the dispositions, the credit and the held frames that are due.
+void amqp10_end_flush(struct amqp10_end *a);
+void amqp10_end_settle(void *driver, struct number_range tags, enum link_settle how);
+void amqp10_end_publish(void *driver, const struct link_message *m, uint64_t number, bool is_mandatory);
+
+// amqp10_sections.c
+// Appends `message` with the values of `sections` (end.h), and with `id` unless that is empty or it has one.
+// Returns false, and appends nothing, if that would change nothing.
+bool amqp10_end_rewrite(struct span message, struct span sections, struct span id, struct buf *to);

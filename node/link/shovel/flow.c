@@ -1,0 +1,441 @@
+// SPDX-License-Identifier: Apache-2.0
+// Moving a shovel's messages: forwarding, acknowledging, retrying and counting (run.h).
+//
+// A delivery is published inside its callback, and the source is paused whenever the next one could not be,
+// so the shovel keeps no message. One that the destination refuses stays unsettled at the source. After a
+// backoff the shovel lets its publishes drain, and then has all that are unsettled delivered again.
+#include "node/link/shovel/run.h"
+
+enum {
+    RETRY_FIRST_MS = 100,
+    RETRY_MAX_MS = 5000,
+    // RabbitMQ closes a connection that is not read for 30 s, and counts its deliveries as failed. So a
+    // remote source is read on while the destination stays blocked. The prefetch count bounds what comes.
+    IGNORE_AFTER_MS = 10000,
+    SAVE_MS = 100,
+    EMPTY_CHECKS = 3,  // A source that is empty so often in a row has given its messages to somebody else.
+};
+
+// What stands in `tags` once a publish has its outcome.
+static const uint64_t ARRIVED = 0, FAILED = UINT64_MAX;
+
+static uint64_t lesser(uint64_t a, uint64_t b)
+{
+    return a < b ? a : b;
+}
+
+static bool has_offsets(const struct shovel *s)
+{
+    return s->source_kind == SOURCE_LOG || s->source_kind == SOURCE_PROBED;
+}
+
+void shovel_arm(struct shovel *s)
+{
+    link_wake_at(s->link, lesser(lesser(lesser(s->retry_at, s->ignore_at), lesser(s->save_at, s->check_at)),
+                                 s->delete_at));
+}
+
+static void set_timer(struct shovel *s, uint64_t *which, uint64_t at_ns)
+{
+    *which = at_ns;
+    shovel_arm(s);
+}
+
+// ---- the saved state ----
+
+uint64_t shovel_resume_offset(const struct shovel *s)
+{
+    const struct shovel_position *p = &s->position;
+    const uint64_t oldest =
+        number_window_count(&s->offsets) > 0 ? *number_window_at(&s->offsets, s->offsets.first) : p->next;
+    return lesser(oldest,
+                  lesser(number_set_lowest(&p->failed, p->next), number_set_lowest(&p->retried, p->next)));
+}
+
+void shovel_save(struct shovel *s)
+{
+    const bool has_position = s->position.is_known && s->source_kind == SOURCE_LOG;
+    if (!has_position && s->remaining < 0) {
+        return;
+    }
+    json_t *state = json_object();
+    if (has_position) {
+        json_object_set_new(state, "offset", json_integer((json_int_t)shovel_resume_offset(s)));
+    }
+    if (s->remaining >= 0) {
+        json_object_set_new(state, "remaining", json_integer(s->remaining));
+    }
+    link_save(s->link, state);
+}
+
+static void save_soon(struct shovel *s)
+{
+    if (s->save_at == UINT64_MAX && (has_offsets(s) || s->remaining >= 0)) {
+        set_timer(s, &s->save_at, shovel_after(s, SAVE_MS));
+    }
+}
+
+// Progress is reported late during retries, or it would clear the report of the stall.
+static void count_arrived(struct shovel *s, uint64_t count)
+{
+    s->forwarded += count;
+    s->remaining -= s->remaining > 0 ? (int64_t)count : 0;
+    if (s->retry_ms == 0) {
+        link_moved(s->link, count);
+    } else {
+        s->unreported += count;
+    }
+    save_soon(s);
+}
+
+// ---- pausing and retrying ----
+
+static void on_cancelled(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    (void)a;
+    link_end_settle(end, 1, UINT64_MAX, LINK_REQUEUE);
+    if (!s->is_over) {
+        shovel_consume(s);
+    }
+}
+
+static void retry(struct shovel *s)
+{
+    s->is_retry_due = s->has_failures = s->is_ignoring = false;
+    if (s->retry_ms > 0) {
+        s->retry_ms = (uint32_t)lesser(2 * (uint64_t)s->retry_ms, RETRY_MAX_MS);
+        set_timer(s, &s->retry_at, shovel_after(s, s->retry_ms));
+    }
+    if (s->source_kind != SOURCE_LOG) {
+        link_end_settle(s->source, 1, UINT64_MAX, LINK_REQUEUE);
+        return;
+    }
+    struct shovel_position *p = &s->position;
+    const struct number_set emptied = {
+        .ranges = {.ptr = p->retried.ranges.ptr, .cap = p->retried.ranges.cap}};
+    for (struct number_range r; number_set_take(&p->retried, 0, UINT64_MAX, &r);) {
+        number_set_add_range(&p->failed, r);  // They lie behind all that were read.
+    }
+    p->retried = p->failed;
+    p->failed = emptied;
+    p->is_retrying = s->is_rewinding = true;
+    link_end_request(s->source, &(struct link_request){.action = LINK_CANCEL}, on_cancelled, s);
+}
+
+// Nothing new is taken from a stream while a message has failed, or every retry would have to read further.
+static bool is_held_by_failure(const struct shovel *s)
+{
+    const struct shovel_position *p = &s->position;
+    return s->source_kind == SOURCE_LOG && (s->has_failures || p->is_retrying) && p->read >= p->next;
+}
+
+static bool must_pause(const struct shovel *s, enum link_pressure pressure)
+{
+    if (s->is_rewinding || s->is_ignoring) {
+        return false;
+    }
+    return pressure != LINK_WRITABLE || s->is_over || s->is_finishing || s->is_expired || s->is_retry_due ||
+           s->source_kind == SOURCE_PROBED || is_held_by_failure(s) ||
+           (s->remaining >= 0 && s->unconfirmed >= (uint64_t)s->remaining);
+}
+
+static void watch_blockage(struct shovel *s, enum link_pressure pressure)
+{
+    const bool is_blocked = pressure == LINK_BLOCKED;
+    const bool may_ignore =
+        is_blocked && !s->is_ignoring && s->has_read && s->definition.ack_mode != ACK_NEVER &&
+        s->definition.source.protocol != LINK_AMQP10 && !link_end_peer(s->source)->is_local;
+    if (may_ignore != (s->ignore_at != UINT64_MAX)) {
+        set_timer(s, &s->ignore_at, may_ignore ? shovel_after(s, IGNORE_AFTER_MS) : UINT64_MAX);
+    }
+    s->is_retry_due |= s->is_ignoring && !is_blocked;
+}
+
+void shovel_update(struct shovel *s)
+{
+    if (!s->is_running) {
+        return;
+    }
+    const enum link_pressure pressure = link_end_pressure(s->destination);
+    if (s->awaits_destination && pressure != LINK_BLOCKED && !s->is_over) {
+        s->awaits_destination = false;
+        shovel_consume(s);
+    }
+    watch_blockage(s, pressure);
+    if (s->unconfirmed == 0 && !s->is_over) {
+        s->position.is_retrying &= s->is_rewinding || s->position.read < s->position.next;
+        if (s->remaining == 0 || s->is_expired) {
+            s->is_over = true;
+            link_complete(s->link);
+        } else if (s->is_finishing) {
+            s->is_over = true;
+            link_finished(s->link);
+        } else if (s->is_retry_due && !s->is_rewinding && s->source_kind != SOURCE_PROBED &&
+                   pressure != LINK_BLOCKED) {
+            retry(s);
+        }
+    }
+    link_end_pause(s->source, must_pause(s, pressure));
+}
+
+static void report_stall(struct shovel *s, enum link_outcome outcome)
+{
+    const struct shovel_side *to = &s->definition.destination;
+    const char *kind = to->queue ? "queue" : to->address ? "address" : to->exchange ? "exchange" : NULL;
+    const char *name = to->queue ? to->queue : to->address ? to->address : to->exchange;
+    struct buf place = {0};
+    if (kind) {
+        buf_printf(&place, " (%s '%s')", kind, name);
+    }
+    link_stalled(s->link, "%s%.*s; they stay at the source and are tried again",
+                 outcome == LINK_UNROUTABLE ? "messages have no route at the destination"
+                                            : "the destination rejects messages",
+                 (int)place.len, kind ? (const char *)place.ptr : "");
+    buf_deinit(&place);
+}
+
+static void note_failure(struct shovel *s, enum link_outcome outcome)
+{
+    if (s->retry_ms == 0) {
+        s->retry_ms = RETRY_FIRST_MS;
+        set_timer(s, &s->retry_at, shovel_after(s, s->retry_ms));
+    }
+    if (!s->has_failures) {
+        report_stall(s, outcome);
+    }
+    s->has_failures = true;
+}
+
+// ---- deliveries ----
+
+static bool find_offset(const struct link_message *m, uint64_t *offset)
+{
+    struct table_value v;
+    int64_t number = -1;
+    const bool is_found = table_find(message_headers_of(m->header), SHOVEL_OFFSET, &v) &&
+                          table_value_integer(&v, &number) && number >= 0 && number < INT64_MAX;
+    *offset = (uint64_t)number;
+    return is_found;
+}
+
+// The header may also be left over from a stream that the message was in before.
+static void infer_source(struct shovel *s, const struct link_message *first)
+{
+    struct table_value v;
+    uint64_t offset;
+    if (!find_offset(first, &offset)) {
+        s->source_kind = SOURCE_QUEUE;
+    } else if (table_find(buf_span(&s->definition.consumer_arguments), SHOVEL_OFFSET, &v)) {
+        s->source_kind = SOURCE_LOG;
+    } else {
+        shovel_probe(s);
+    }
+}
+
+// Returns false if the message at this offset has arrived already.
+static bool advance(struct shovel_position *p, uint64_t offset)
+{
+    struct number_range r;
+    while (offset > 0 && number_set_take(&p->retried, 0, offset - 1, &r)) {
+        // The stream's retention has removed these meanwhile.
+    }
+    const bool is_new = !p->is_retrying || offset >= p->next;
+    p->is_known = true;
+    p->read = offset + 1;
+    p->next = is_new ? offset + 1 : p->next;
+    return is_new || number_set_take(&p->retried, offset, offset, &r);
+}
+
+static void forward(struct shovel *s, const struct link_delivery *d, uint64_t offset)
+{
+    const struct link_message m = shovel_rewrite(s, &d->message, offset);
+    const uint64_t number = link_end_publish(s->destination, &m, true);
+    if (s->definition.ack_mode == ACK_ON_CONFIRM) {
+        s->unconfirmed++;
+        number_window_add(&s->tags, number, d->tag);
+        if (has_offsets(s)) {
+            number_window_add(&s->offsets, number, offset);
+        }
+    } else if (link_end_has_failed(s->destination)) {
+        s->position.next = offset;
+    } else {
+        link_end_settle(s->source, d->tag, d->tag, LINK_ACK);
+        count_arrived(s, 1);
+    }
+}
+
+void shovel_on_deliver(void *ctx, struct link_end *end, const struct link_delivery *d)
+{
+    struct shovel *s = ctx;
+    if (s->is_rewinding || s->is_ignoring) {
+        return;
+    }
+    if (s->source_kind == SOURCE_UNKNOWN) {
+        infer_source(s, &d->message);
+    }
+    uint64_t offset = 0;
+    if (has_offsets(s) &&
+        (!find_offset(&d->message, &offset) || (s->has_read && offset < s->position.read))) {
+        shovel_fail(s, "the source stream delivers messages without offsets, or out of order");
+    } else if (s->definition.stamp == STAMP_BY_OFFSET && !has_offsets(s)) {
+        shovel_fail(s, "dest-stamp-message-id is 'offset', but the source is not a stream");
+    } else if (has_offsets(s) && !advance(&s->position, offset)) {
+        link_end_settle(end, d->tag, d->tag, LINK_ACK);
+    } else {
+        forward(s, d, offset);
+    }
+    s->has_read = true;
+    shovel_update(s);
+}
+
+// ---- confirms ----
+
+static void acknowledge(struct shovel *s, const uint64_t *tags, uint64_t count)
+{
+    for (uint64_t from = 0, to = 1; from < count; to++) {
+        if (to == count || tags[to] != tags[to - 1] + 1) {
+            link_end_settle(s->source, tags[from], tags[to - 1], LINK_ACK);
+            from = to;
+        }
+    }
+}
+
+static void drop_outcomes(struct shovel *s)
+{
+    const uint64_t end = s->tags.first + number_window_count(&s->tags);
+    const uint64_t offsets_end = s->offsets.first + number_window_count(&s->offsets);
+    uint64_t number = s->tags.first;
+    for (const uint64_t *tag = number_window_at(&s->tags, number);
+         number < end && (*tag == ARRIVED || *tag == FAILED); number++, tag++) {
+        if (*tag == FAILED && number < offsets_end) {
+            number_set_add(&s->position.failed, *number_window_at(&s->offsets, number));
+        }
+    }
+    number_window_drop_below(&s->tags, number);
+    number_window_drop_below(&s->offsets, number);
+}
+
+void shovel_on_confirmed(void *ctx, struct link_end *end, uint64_t first, uint64_t last,
+                         enum link_outcome outcome)
+{
+    struct shovel *s = ctx;
+    (void)end;
+    const uint64_t count = last - first + 1;
+    uint64_t *tags = number_window_at(&s->tags, first);
+    if (outcome != LINK_CONFIRMED) {
+        note_failure(s, outcome);
+    }
+    // A stream's acknowledgement only frees the consumer's credit, which a retry needs.
+    if (outcome == LINK_CONFIRMED || s->source_kind == SOURCE_LOG) {
+        acknowledge(s, tags, count);
+    }
+    for (uint64_t i = 0; i < count; i++) {
+        tags[i] = outcome == LINK_CONFIRMED ? ARRIVED : FAILED;
+    }
+    s->unconfirmed -= count;
+    drop_outcomes(s);
+    if (outcome == LINK_CONFIRMED) {
+        count_arrived(s, count);
+    }
+    shovel_update(s);
+}
+
+// ---- timers ----
+
+static void on_length(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    (void)end;
+    const bool is_idle = s->unconfirmed == 0 && s->retry_ms == 0 && s->forwarded == s->forwarded_at_check &&
+                         link_end_pressure(s->destination) == LINK_WRITABLE && !s->is_ignoring;
+    s->empty_checks = is_idle && a->code == 0 && a->messages == 0 ? s->empty_checks + 1 : 0;
+    s->forwarded_at_check = s->forwarded;
+    s->remaining = s->empty_checks >= EMPTY_CHECKS ? 0 : s->remaining;
+    set_timer(s, &s->check_at, shovel_after(s, SHOVEL_CHECK_MS));
+    shovel_update(s);
+}
+
+static bool has_come(uint64_t *at_ns, uint64_t now_ns)
+{
+    const bool is_due = now_ns >= *at_ns;
+    *at_ns = is_due ? UINT64_MAX : *at_ns;
+    return is_due;
+}
+
+static void on_retry_time(struct shovel *s)
+{
+    if (s->has_failures) {
+        s->is_retry_due = true;
+    } else if (s->position.is_retrying) {
+        s->retry_at = shovel_after(s, s->retry_ms);
+    } else {
+        s->retry_ms = 0;
+        link_moved(s->link, s->unreported);
+        s->unreported = 0;
+    }
+}
+
+void shovel_wake(struct link *l)
+{
+    struct shovel *s = l->run;
+    const uint64_t now_ns = shovel_after(s, 0);
+    if (has_come(&s->save_at, now_ns)) {
+        shovel_save(s);
+    }
+    if (has_come(&s->retry_at, now_ns)) {
+        on_retry_time(s);
+    }
+    s->is_ignoring |= has_come(&s->ignore_at, now_ns);
+    if (has_come(&s->check_at, now_ns)) {
+        link_end_request(s->source,
+                         &(struct link_request){
+                             .action = LINK_QUEUE_DECLARE, .name = buf_span(&s->queue), .is_passive = true},
+                         on_length, s);
+    }
+    if (has_come(&s->delete_at, now_ns)) {
+        if (s->is_expired) {
+            link_complete(l);  // The last confirms have not come.
+        }
+        s->is_expired = true;
+        s->delete_at = shovel_after(s, LINK_FINISH_MS);
+    }
+    shovel_arm(s);
+    shovel_update(s);
+}
+
+void shovel_finish(struct link *l)
+{
+    struct shovel *s = l->run;
+    s->is_finishing = true;
+    if (!s->is_running || s->is_over) {
+        s->is_over = true;
+        link_finished(l);
+    }
+    shovel_update(s);
+}
+
+// ---- status ----
+
+static json_t *json_remaining(const struct shovel *s, uint64_t less)
+{
+    return s->remaining < 0 ? json_string("unlimited") : json_integer(s->remaining - (json_int_t)less);
+}
+
+void shovel_describe(const struct shovel *s, json_t *row)
+{
+    if (!s->is_running) {
+        return;
+    }
+    static const char *const STATUS[] = {
+        [LINK_WRITABLE] = "running", [LINK_FULL] = "flow", [LINK_BLOCKED] = "blocked"};
+    json_object_update_new(
+        row, json_pack("{s:s, s:s, s:s, s:I, s:I, s:o, s:o}", "src_uri", link_end_peer(s->source)->uri,
+                       "dest_uri", link_end_peer(s->destination)->uri, "blocked_status",
+                       STATUS[link_end_pressure(s->destination)], "forwarded", (json_int_t)s->forwarded,
+                       "pending", (json_int_t)s->unconfirmed, "remaining", json_remaining(s, 0),
+                       "remaining_unacked", json_remaining(s, s->unconfirmed)));
+    if (s->source_kind == SOURCE_LOG && s->position.is_known) {
+        json_object_set_new(row, "next_offset", json_integer((json_int_t)shovel_resume_offset(s)));
+    }
+}

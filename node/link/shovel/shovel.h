@@ -1,0 +1,10 @@
+// SPDX-License-Identifier: Apache-2.0
+// Shovels (docs/shovels.md): the kind of link, and the parameter that defines the dynamic ones.
+#pragma once
+#include "node/link/link.h"
+
+extern const struct link_kind shovel_kind;
+extern const struct link_component shovel_component;
+
+// Checks the shovels of the configuration file. Returns false, with the reason in `why`, if one is not valid.
+MUST_USE bool shovels_check_config(const struct node_config *settings, struct buf *why);

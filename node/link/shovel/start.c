@@ -1,0 +1,316 @@
+// SPDX-License-Identifier: Apache-2.0
+// Starting and stopping a shovel: its two ends, its queues and its consumer (run.h).
+//
+// The shovel consumes only once the destination is known to exist, so that a shovel that cannot work does not
+// take and return the same messages again and again.
+#include "node/link/shovel/run.h"
+#include <stdio.h>
+#include <stdlib.h>
+
+enum { ACCESS_REFUSED = 403, NOT_FOUND = 404, PRECONDITION_FAILED = 406 };
+
+static struct span span_or_empty(const char *text)
+{
+    return span_str(text ? text : "");
+}
+
+static const struct shovel_side *side_of(const struct shovel *s, const struct link_end *end)
+{
+    return end == s->destination ? &s->definition.destination : &s->definition.source;
+}
+
+void shovel_fail(struct shovel *s, const char *why)
+{
+    s->is_over = true;
+    link_fail(s->link, "%s", why);
+}
+
+static void fail(struct shovel *s, const struct link_end *end, const char *uri, const char *text)
+{
+    char why[1024];
+    snprintf(why, sizeof(why), "%s %.300s%s%s", end == s->destination ? "destination" : "source", uri,
+             uri[0] ? ": " : "", text);
+    shovel_fail(s, why);
+}
+
+static bool is_refused(struct shovel *s, const struct link_end *end, const struct link_answer *a)
+{
+    if (a->code != 0) {
+        fail(s, end, link_end_peer(end)->uri, a->text);
+    }
+    return a->code != 0;
+}
+
+static void on_failed(void *ctx, struct link_end *end, const struct link_error *why)
+{
+    fail(ctx, end, "", why->text);
+}
+
+// ---- the consumer ----
+
+static void begin_running(struct shovel *s)
+{
+    const struct shovel_definition *d = &s->definition;
+    s->is_running = true;
+    s->check_at = d->deletes_after_length ? shovel_after(s, SHOVEL_CHECK_MS) : UINT64_MAX;
+    s->delete_at = d->delete_after_s > 0 ? shovel_after(s, d->delete_after_s * 1000) : UINT64_MAX;
+    shovel_arm(s);
+    link_running(s->link);
+}
+
+static void on_consuming(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    if (a->code == PRECONDITION_FAILED && s->position.is_known && !s->has_read) {
+        s->position.is_known = false;  // A queue has taken the place of the stream.
+        s->source_kind = SOURCE_UNKNOWN;
+        shovel_consume(s);
+        return;
+    }
+    if (is_refused(s, end, a)) {
+        return;
+    }
+    s->is_rewinding = false;
+    if (!s->is_running) {
+        begin_running(s);
+    }
+    shovel_update(s);
+}
+
+void shovel_consume(struct shovel *s)
+{
+    static const char *const REPLACED[] = {SHOVEL_OFFSET};
+    const struct shovel_definition *d = &s->definition;
+    struct buf arguments = {0};
+    table_put_sorted(&arguments, buf_span(&d->consumer_arguments), REPLACED, s->position.is_known);
+    if (s->position.is_known) {
+        s->position.read = shovel_resume_offset(s);
+        table_put_i64(&arguments, SHOVEL_OFFSET, (int64_t)s->position.read);
+    }
+    // Without acknowledgements, what is delivered beyond the queue's length at the start would be lost.
+    const bool is_no_ack = d->ack_mode == ACK_NEVER && s->remaining < 0;
+    const bool is_nearly_done = s->remaining > 0 && s->remaining < d->prefetch;
+    link_end_request(s->source,
+                     &(struct link_request){.action = LINK_CONSUME,
+                                            .name = buf_span(&s->queue),
+                                            .key = span_or_empty(d->consumer_name),
+                                            .arguments = buf_span(&arguments),
+                                            .prefetch = is_nearly_done ? (uint16_t)s->remaining : d->prefetch,
+                                            .is_no_ack = is_no_ack},
+                     on_consuming, s);
+    buf_deinit(&arguments);
+}
+
+static void on_ready(struct shovel *s, const struct link_end *end)
+{
+    *(end == s->source ? &s->is_source_ready : &s->is_destination_ready) = true;
+    if (!s->is_source_ready || !s->is_destination_ready || s->is_over) {
+        return;
+    }
+    shovel_prepare_headers(s);
+    if (s->remaining == 0) {
+        link_complete(s->link);
+    } else if (link_end_pressure(s->destination) == LINK_BLOCKED) {
+        s->awaits_destination = true;
+        begin_running(s);
+    } else {
+        shovel_consume(s);
+    }
+}
+
+// ---- queues ----
+
+static void on_checked(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    if (!is_refused(ctx, end, a)) {
+        on_ready(ctx, end);
+    }
+}
+
+static void on_declared(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    const struct shovel_side *side = side_of(s, end);
+    if (is_refused(s, end, a)) {
+        return;
+    }
+    if (end == s->source && s->definition.deletes_after_length && s->remaining < 0) {
+        s->remaining = a->messages;
+        shovel_save(s);
+    }
+    if (end == s->source && side->exchange) {
+        buf_span_bytes(&s->queue, a->queue);
+        link_end_request(end,
+                         &(struct link_request){.action = LINK_QUEUE_BIND,
+                                                .name = a->queue,
+                                                .source = span_str(side->exchange),
+                                                .key = span_or_empty(side->key)},
+                         on_checked, s);
+    } else {
+        on_ready(s, end);
+    }
+}
+
+static void on_looked(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    const struct shovel_side *side = side_of(s, end);
+    if (a->code == NOT_FOUND && side->queue && !side->is_predeclared) {
+        link_end_request(end,
+                         &(struct link_request){.action = LINK_QUEUE_DECLARE,
+                                                .name = span_str(side->queue),
+                                                .is_durable = true,
+                                                .arguments = buf_span(&side->queue_arguments)},
+                         on_declared, s);
+    } else if (a->code == ACCESS_REFUSED && end == s->destination && side->queue) {
+        on_ready(s, end);  // Publishing needs no permission on the queue.
+    } else {
+        on_declared(s, end, a);
+    }
+}
+
+static void on_opened(void *ctx, struct link_end *end)
+{
+    struct shovel *s = ctx;
+    const struct shovel_side *side = side_of(s, end);
+    if (side->queue) {
+        link_end_request(end,
+                         &(struct link_request){
+                             .action = LINK_QUEUE_DECLARE, .name = span_str(side->queue), .is_passive = true},
+                         on_looked, s);
+    } else if (end == s->source && side->exchange) {
+        link_end_request(end, &(struct link_request){.action = LINK_QUEUE_DECLARE, .is_exclusive = true},
+                         on_declared, s);
+    } else if (side->exchange && side->exchange[0] != '\0') {
+        link_end_request(end,
+                         &(struct link_request){.action = LINK_EXCHANGE_DECLARE,
+                                                .name = span_str(side->exchange),
+                                                .key = span_str("direct"),
+                                                .is_passive = true},
+                         on_checked, s);
+    } else if (end == s->destination && side->address) {
+        link_end_request(end,
+                         &(struct link_request){.action = LINK_ATTACH_TARGET,
+                                                .name = span_str(side->address),
+                                                .arguments = buf_span(&s->definition.sections)},
+                         on_checked, s);
+    } else {
+        on_ready(s, end);
+    }
+}
+
+// ---- the ends ----
+
+static void on_pressure_changed(void *ctx, struct link_end *end)
+{
+    (void)end;
+    shovel_update(ctx);
+}
+
+static struct link_end *open_end(struct shovel *s, const struct shovel_side *side,
+                                 const struct link_end_callbacks *callbacks)
+{
+    const bool confirms = side == &s->definition.destination && s->definition.ack_mode == ACK_ON_CONFIRM;
+    return link_end_open(s->link->context->ends, &(struct link_end_config){.protocol = side->protocol,
+                                                                           .uris = side->uris,
+                                                                           .uris_count = side->uris_count,
+                                                                           .name = buf_span(&s->shown_name),
+                                                                           .definer = s->link->user,
+                                                                           .confirms = confirms,
+                                                                           .trusts_user_id = true,
+                                                                           .callbacks = callbacks,
+                                                                           .ctx = s});
+}
+
+static void on_probed(void *ctx, struct link_end *end, const struct link_answer *a)
+{
+    struct shovel *s = ctx;
+    if (a->code != 0 && a->code != PRECONDITION_FAILED && a->code != ACCESS_REFUSED) {
+        is_refused(s, end, a);
+        return;
+    }
+    s->source_kind = a->code == 0 ? SOURCE_LOG : SOURCE_QUEUE;
+    link_end_close(s->probe);
+    s->probe = NULL;
+    shovel_update(s);
+}
+
+static void on_probe_opened(void *ctx, struct link_end *end)
+{
+    struct shovel *s = ctx;
+    struct buf arguments = {0};
+    table_put_text(&arguments, SHOVEL_OFFSET, "next");
+    link_end_pause(end, true);
+    link_end_request(end,
+                     &(struct link_request){.action = LINK_CONSUME,
+                                            .name = buf_span(&s->queue),
+                                            .arguments = buf_span(&arguments),
+                                            .prefetch = 1},
+                     on_probed, s);
+    buf_deinit(&arguments);
+}
+
+// It has a connection of its own, because cancelling the shovel's consumer could delete an auto-delete queue.
+void shovel_probe(struct shovel *s)
+{
+    static const struct link_end_callbacks CALLBACKS = {.opened = on_probe_opened, .failed = on_failed};
+    s->source_kind = SOURCE_PROBED;
+    s->probe = open_end(s, &s->definition.source, &CALLBACKS);
+}
+
+static void restore(struct shovel *s, const json_t *state)
+{
+    const struct shovel_definition *d = &s->definition;
+    const json_t *offset = json_object_get(state, "offset"), *remaining = json_object_get(state, "remaining");
+    s->remaining = remaining ? json_integer_value(remaining) : d->delete_after;
+    s->position.is_known = offset != NULL;
+    s->position.next = (uint64_t)json_integer_value(offset);
+    s->source_kind = offset ? SOURCE_LOG : d->source.exchange ? SOURCE_QUEUE : SOURCE_UNKNOWN;
+}
+
+void shovel_start(struct link *l)
+{
+    static const struct link_end_callbacks CALLBACKS = {.opened = on_opened,
+                                                        .failed = on_failed,
+                                                        .deliver = shovel_on_deliver,
+                                                        .confirmed = shovel_on_confirmed,
+                                                        .pressure_changed = on_pressure_changed};
+    struct shovel *s = l->run = mem_zalloc(sizeof(*s));
+    s->link = l;
+    s->remaining = -1;
+    s->retry_at = s->ignore_at = s->save_at = s->check_at = s->delete_at = UINT64_MAX;
+    struct buf why = {0};
+    if (shovel_definition_read(l->definition, l->context->settings, &s->definition, &why)) {
+        const struct shovel_side *source = &s->definition.source;
+        restore(s, link_state(l));
+        buf_span_bytes(&s->queue, span_or_empty(source->queue ? source->queue : source->address));
+        buf_printf(&s->shown_name, "Shovel %.*s", (int)l->id.name.len, (const char *)l->id.name.ptr);
+        s->source = open_end(s, source, &CALLBACKS);
+        s->destination = open_end(s, &s->definition.destination, &CALLBACKS);
+    } else {
+        s->is_over = true;
+        link_fail(l, "its definition is not valid: %.*s", (int)why.len, (const char *)why.ptr);
+    }
+    buf_deinit(&why);
+}
+
+void shovel_stop(struct link *l)
+{
+    struct shovel *s = l->run;
+    shovel_save(s);
+    link_end_close(s->probe);
+    link_end_close(s->source);
+    link_end_close(s->destination);
+    shovel_message_deinit(s);
+    shovel_definition_deinit(&s->definition);
+    struct buf *const buffers[] = {&s->queue,
+                                   &s->shown_name,
+                                   &s->tags.values,
+                                   &s->offsets.values,
+                                   &s->position.failed.ranges,
+                                   &s->position.retried.ranges};
+    for (size_t i = 0; i < sizeof(buffers) / sizeof(buffers[0]); i++) {
+        buf_deinit(buffers[i]);
+    }
+    free(s);
+}
