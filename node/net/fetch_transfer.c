@@ -114,13 +114,17 @@ static CURLcode set_options(const struct transfer_setup *s, struct transfer *t,
     SET(CURLOPT_PRIVATE, t);
     SET(CURLOPT_ERRORBUFFER, t->error);
     SET(CURLOPT_URL, request->url);
+#if CURL_AT_LEAST_VERSION(7, 87, 0)
     SET(CURLOPT_PROTOCOLS_STR, s->config.is_https_only ? "https" : "http,https");
+    SET(CURLOPT_QUICK_EXIT, 1L);  // Otherwise ending a transfer waits for a slow lookup of its host.
+#else
+    SET(CURLOPT_PROTOCOLS, (long)(CURLPROTO_HTTPS | (s->config.is_https_only ? 0 : CURLPROTO_HTTP)));
+#endif
     SET(CURLOPT_PROXY, s->config.proxy ? s->config.proxy : "");
     SET(CURLOPT_NOPROXY, "");
     SET(CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
     SET(CURLOPT_USERAGENT, "Warren/" WARREN_VERSION);
     SET(CURLOPT_NOSIGNAL, 1L);
-    SET(CURLOPT_QUICK_EXIT, 1L);  // Otherwise ending a transfer waits for a slow lookup of its host.
     SET(CURLOPT_TCP_KEEPALIVE, 1L);
     SET(CURLOPT_TIMEOUT_MS, (long)timeout_ms);
     SET(CURLOPT_CONNECTTIMEOUT_MS, (long)request->connect_timeout_ms);

@@ -221,14 +221,17 @@ def test_a_renewed_token_outlasts_the_first_one(nodes):
         try:
             assert update_secret(renewed["amqp09"], second).name == "connection.update-secret-ok"
             assert renewed["stream"].authenticate(plain(second)) == Code.OK
-            return witness and (renewed, witness)
+            management = amqp10_client.Management(renewed["amqp10"].begin())
+            assert management("PUT", "/auth/tokens", second.encode()).status == 204
+            return witness and (renewed, management, witness)
         except (AssertionError, OSError, TypeError, AttributeError):
             assert jwt.decode(first, options={"verify_signature": False})["exp"] < time.time()
 
-    renewed, witness = before_expiry(attempt)
+    renewed, management, witness = before_expiry(attempt)
     assert witness["amqp09"].recv().reply_code == 320
     assert renewed["amqp09"].call(1, "basic.get", queue="orders").name == "basic.get-empty"
     assert renewed["stream"].create("renewed") == Code.OK
+    assert management("GET", "/queues/orders").status == 200
     for client in (renewed["mqtt"], witness["mqtt"]):
         assert client.end() == 0xA0
 
@@ -248,6 +251,8 @@ def test_a_failed_renewal_closes_the_connection(nodes, claims, code):
     with pytest.raises(ConnectionError):
         while True:
             clients["stream"].wait()
+    amqp10_client.Management(clients["amqp10"].begin())("PUT", "/auth/tokens", token.encode())
+    assert amqp10_client.condition(clients["amqp10"].expect("close")) == "amqp:unauthorized-access"
     clients["mqtt"].disconnect()
     clients["stomp"].close()
 
@@ -275,6 +280,16 @@ def test_a_renewal_replaces_the_tags_and_the_permissions(nodes):
     client.publish("amq.topic", "us.alice", props={"user_id": "bob"}, channel=3)
     assert client.recv().reply_code == 406
     client.drop()
+
+
+def test_a_renewal_ends_the_amqp10_links_that_it_no_longer_allows(nodes):
+    with amqp10_client.Client(nodes.port("n1"), f"x:{KEY.token()}") as client:
+        management = amqp10_client.Management(client.open().begin())
+        client.receiver("/queues/team")
+        management.send("PUT", "/auth/tokens", KEY.token(scope="rabbitmq.read:*/orders").encode())
+        while (frame := client.read()).name in ("flow", "transfer"):
+            pass
+        assert amqp10_client.condition(frame) == "amqp:unauthorized-access"
 
 
 # ---- the HTTP API ----
