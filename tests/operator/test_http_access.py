@@ -27,7 +27,7 @@ RULES = [
     (r"GET shovels", MONITORING),
     (r"DELETE shovels", POLICYMAKER),
     (r"GET (nodes|cluster-map|auth|health/checks/quorum-queues-without)", MONITORING),
-    (r"GET (links|federation-links)", MONITORING),
+    (r"GET (links|federation-links|event-status)", MONITORING),
     (r"DELETE federation-links", POLICYMAKER),
     (r"GET (overview|whoami|extensions|cluster-name|feature-flags|deprecated|health|aliveness)", ANY),
     (r"GET (vhosts(/:name)?$|vhosts/:vhost/(connections|channels)|vhost-limits|(operator-)?policies)", ANY),
@@ -47,11 +47,12 @@ VALUES = {":vhost": "own", ":component": "policy", ":limit": "max-connections", 
           ":unit": "days", ":port": "1", ":node": "n1@localhost"}
 BODY = {"tags": "", "password": "p", "value": 1, "users": ["absent"], "node": "n1@localhost", "name": "x",
         "strategy": "all", "routing_key": "k", "payload": "", "payload_encoding": "string", "count": 1,
-        "ackmode": "ack_requeue_true", "encoding": "auto", "target": "x"}
+        "ackmode": "ack_requeue_true", "encoding": "auto", "target": "x", "format": "text", "pattern": "x"}
 
 
 @pytest.fixture(scope="module")
 def users(single):
+    single.ctl("n1", "enable", "rabbitmq_tracing")
     admin = Api(single)
     everything = {"configure": ".*", "write": ".*", "read": ".*"}
     admin.put("vhosts/own")

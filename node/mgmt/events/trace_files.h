@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The files that traces write, in the directory tracing.directory. Thread: worker 0, which never waits for
+// The files that traces write, in the directory tracing.dir. Thread: worker 0, which never waits for
 // them.
 #pragma once
 #include "node/event/tracing.h"
