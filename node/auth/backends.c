@@ -12,6 +12,7 @@
     X(internal) \
     X(http) \
     X(oauth2) \
+    X(ldap) \
     SAMPLE_BACKENDS(X)
 // clang-format on
 

@@ -49,7 +49,6 @@ const struct foreign_key foreign_websocket_keys[] = {
 
 const struct foreign_key foreign_keys[] = {
     // Access
-    IGNORED("auth_ldap.**", FOREIGN_UNUSED_BACKEND),
     IGNORED("auth_cache.cache_module", "Warren has one kind of cache"),
     REFUSED("default_policies.operator.*.classic_queues.ha_mode|ha_params|ha_sync_mode",
             "classic queues are not mirrored; use quorum queues for replication"),

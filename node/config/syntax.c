@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The syntax of rabbitmq.conf: `key = value` lines, `#` comments, single quotes, `include` and $(NAME).
+// The syntax of rabbitmq.conf: `key = value` lines, `#` comments, quotes, `include` and $(NAME).
 //
 // A line may end in LF, CRLF or CR. Messages never quote a line that cannot be parsed, because it may hold a
 // password.
@@ -12,6 +12,7 @@ enum {
     VALUE_BYTES_MAX = 1 << 16,  // After expansion.
 };
 
+static const char long_quote[] = "'''";  // Its value may span lines.
 static const char byte_order_mark[] = "\xEF\xBB\xBF";
 static const char no_break_space[] = "\xC2\xA0";  // Comes with text that is copied from web pages.
 
@@ -75,6 +76,34 @@ static char *between_quotes(char *text)
     return NULL;
 }
 
+// Returns what follows the opening long quote if the value of `line` has one, and otherwise NULL. A password
+// such as '''a' is in ordinary quotes.
+static const char *behind_long_quote(char *line)
+{
+    char *equals = strchr(line, '=');
+    char *value = equals && *skip_blanks(line) != '#' ? skip_blanks(equals + 1) : NULL;
+    if (!value || strncmp(value, long_quote, 3) != 0) {
+        return NULL;
+    }
+    const char *rest = value + 3, *last = strrchr(rest, '\'');
+    const bool ends_in_quote = last && strchr("#", *skip_blanks((char *)last + 1));
+    return strstr(rest, long_quote) || !ends_in_quote ? rest : NULL;
+}
+
+// Returns the trimmed text up to the closing long quote, or NULL unless a comment at most follows that.
+static char *before_long_quote(char *text)
+{
+    char *end = strstr(text, long_quote);
+    while (end && end[3] == '\'') {
+        end++;
+    }
+    if (!end || !strchr("#", *skip_blanks(end + 3))) {
+        return NULL;
+    }
+    *end = '\0';
+    return trim(text);
+}
+
 static bool is_key(const char *text)
 {
     for (const char *at = text; *at; at++) {
@@ -96,6 +125,7 @@ static enum rc parse_line(struct loader *l, const char *path, char *line, const 
     if (line[0] == '[' || line[0] == '{' || line[0] == '%') {
         return loader_fail(l, origin, "expected 'key = value'; sections and Erlang terms are not supported");
     }
+    const bool is_long = behind_long_quote(line) != NULL;
     char *equals = strchr(line, '=');
     if (equals) {
         *equals = '\0';
@@ -108,7 +138,10 @@ static enum rc parse_line(struct loader *l, const char *path, char *line, const 
         return loader_fail(l, origin, "there are more than %d settings", SETTINGS_MAX);
     }
     char *value = skip_blanks(equals + 1);
-    const char *quoted = between_quotes(value);
+    const char *quoted = is_long ? before_long_quote(value + 3) : between_quotes(value);
+    if (is_long && !quoted) {
+        return loader_fail(l, origin, "a value that starts with ''' must end with ''' at the end of a line");
+    }
     struct config_setting *s =
         setting_put(l->config, key_canonical(key), quoted ? quoted : without_comment(value), origin);
     s->is_bare = !quoted;
@@ -116,19 +149,34 @@ static enum rc parse_line(struct loader *l, const char *path, char *line, const 
     return RC_OK;
 }
 
+// Appends the line at `at` and a NUL, which out->len does not count. Returns where the next line starts.
+static size_t read_line(struct span text, size_t at, struct buf *out)
+{
+    for (; at < text.len && text.ptr[at] != '\n' && text.ptr[at] != '\r'; at++) {
+        buf_u8(out, text.ptr[at]);
+    }
+    buf_u8(out, 0);
+    out->len--;
+    return at + (at + 1 < text.len && text.ptr[at] == '\r' && text.ptr[at + 1] == '\n' ? 2 : 1);
+}
+
 enum rc syntax_parse(struct loader *l, const char *path, struct span text)
 {
     struct buf line = {0};
     enum rc rc = RC_OK;
     size_t at = 0;
-    for (uint32_t number = 1; rc == RC_OK && at < text.len; number++) {
+    for (uint32_t next = 1; rc == RC_OK && at < text.len; next++) {
+        const uint32_t number = next;
         line.len = 0;
-        for (; at < text.len && text.ptr[at] != '\n' && text.ptr[at] != '\r'; at++) {
-            buf_u8(&line, text.ptr[at]);
+        at = read_line(text, at, &line);
+        const char *rest = behind_long_quote((char *)line.ptr);
+        for (; rest && !strstr(rest, long_quote) && at < text.len; next++) {
+            buf_u8(&line, '\n');
+            const size_t start = line.len;
+            at = read_line(text, at, &line);
+            rest = (const char *)line.ptr + start;
         }
-        at += at + 1 < text.len && text.ptr[at] == '\r' && text.ptr[at + 1] == '\n' ? 2 : 1;
-        buf_u8(&line, 0);
-        if (strlen((char *)line.ptr) + 1 < line.len) {
+        if (strlen((char *)line.ptr) < line.len) {
             rc = loader_fail(l, config_text(l->config, "%s, line %u", path, number),
                              "the file contains a NUL byte; if it is UTF-16, save it as UTF-8");
             break;

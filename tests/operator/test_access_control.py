@@ -14,6 +14,7 @@ import pytest
 from access_probes import PROBES, PROTOCOLS, Refused
 from auth_service import AuthService
 from http_api import Api, path
+from ldap_server import GROUPS, LdapServer, dn_of, group, person
 from tenants import Tenant, connect, depth, refusal
 from tokens import Key
 from waiting import wait_until
@@ -382,7 +383,26 @@ def oauth2():
         yield Login(conf + key.setting(directory), user="ignored", password=token)
 
 
-BACKENDS = [internal, oauth2, http, cache, stored_password, stored_permissions]
+@contextmanager
+def ldap():
+    def matches(variable, pattern):
+        return f'{{match, "${{{variable}}}", {json.dumps(pattern)}}}'
+
+    member = f'{{in_group, "cn=probes,{GROUPS}"}}'
+    rows = ", ".join(f"{{permission, {access}, {matches('name', p)}}}" for access, p in PATTERNS.items())
+    queries = {
+        "tags": f"[{{management, {member}}}]",
+        "vhost_access": f"{{'and', [{member}, {matches('vhost', '^/$')}]}}",
+        "resource_access": f"{{'and', [{member}, {{for, [{rows}]}}]}}",
+        "topic_access": matches("routing_key", f"^{TOPIC_PREFIX}"),
+    }
+    conf = "auth_backends.1 = internal\nauth_backends.2 = ldap\n"
+    conf += "".join(f"auth_ldap.queries.{key} = {query}\n" for key, query in queries.items())
+    with LdapServer([person("probe"), group("probes", dn_of("probe"))]) as server:
+        yield Login(conf + server.conf())
+
+
+BACKENDS = [internal, oauth2, ldap, http, cache, stored_password, stored_permissions]
 
 
 @pytest.fixture(scope="module", params=BACKENDS, ids=lambda backend: backend.__name__)

@@ -29,6 +29,8 @@ START_TEST(quotes_protect_spaces_and_hash_signs)
         {"default_pass = a = b", "a = b"},   {"default_pass = \"a b\"", "\"a b\""},
         {"default_pass = 'abc", "'abc"},     {"default_pass = 'it's'", "it's"},
         {"default_pass = {a:b}$", "{a:b}$"}, {"default_pass = not-encrypted:x", "not-encrypted:x"},
+        {"default_pass = '''a'", "''a"},     {"default_pass = '''\r\n a #\r\n\r\n'b'''' # c", "a #\n\n'b'"},
+        {"default_pass = '''a'''", "a"},     {"# a = '''\ndefault_pass = a", "a"},
     };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
         accepted(cases[i][0]);
