@@ -614,6 +614,11 @@ uint64_t queue_session_publish(struct queue_session *s, const struct queue_publi
     }
     return s->published;
 }
+bool queue_session_was_refused(const struct queue_session *s)
+{
+    (void)s;
+    return false;
+}
 bool queue_session_is_full(const struct queue_session *s)
 {
     return s->is_full;
