@@ -269,11 +269,14 @@ def test_of_mixed_messages_only_those_without_a_route_are_tried_again(near, far)
 
 
 @pytest.mark.parametrize("kind", ["quorum", "stream"])
-def test_rejected_messages_are_sent_again_and_no_others(near, far, kind):
-    near.queue("in", kind=kind)
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_rejected_messages_are_sent_again_and_no_others(near, far, kind, protocol):
+    giver = near if protocol == "local" else far
+    giver.queue("in", kind=kind)
     far.queue("out", kind="classic", max_length=30, overflow="reject-publish")
-    near.publish("", "in", *numbered(100))
-    push(near, far, src_consumer_args={"x-stream-offset": "first"} if kind == "stream" else {},
+    giver.publish("", "in", *numbered(100))
+    push(near, far, **({"src_queue": None} | giver.side("src", protocol, "in")),
+         src_consumer_args={"x-stream-offset": "first"} if kind == "stream" else {},
          src_prefetch_count=40)
     near.await_reason("s", "rejects")
     taken = []
@@ -386,6 +389,17 @@ def test_a_stream_source_resumes_from_its_confirmed_offset(near, far, protocol, 
     near.shovel("s", **keys, src_prefetch_count=5)
     giver.publish("", "in", b"5")
     assert near.bodies("out", b"5") == numbered(6)
+
+
+def test_the_position_is_dropped_when_the_source_changes(near, far):
+    other = ShovelSite(far.broker, far.vhost + "2")
+    for count, site in ((3, far), (5, other)):
+        site.queue("in", kind="stream")
+        site.publish("", "in", *numbered(count))
+        pull(near, site, "amqp10", src_consumer_args={"x-stream-offset": "first"})
+        near.await_shovel("s", lambda row: row.get("next_offset") == count)
+    assert near.ready("out") == 8
+    other.delete("vhosts", other.vhost)
 
 
 @pytest.mark.parametrize("protocol", ["amqp091", "amqp10"])
@@ -647,11 +661,35 @@ def test_a_peer_that_stops_is_found_by_its_heartbeats(near, far):
 
 @pytest.mark.parametrize("protocol", ["amqp091", "amqp10"])
 def test_a_message_above_the_size_limit_stays_at_the_source(near, far, protocol):
-    far.queue("in")
-    far.fill("in", [bytes(1000001)])
+    far.queue("in", delivery_limit=0)
+    far.fill("in", [bytes(1000001), bytes(2000000), b"behind them"])
     pull(near, far, protocol, reconnect_delay=0)
     near.await_reason("s", "max_message_size")
-    far.await_ready("in", 1)
+    wait_until(lambda: far.api.get(path("vhosts", far.vhost, "connections")) == [], "the connection to end")
+    far.await_ready("in", 3)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["quorum", "stream"])
+def test_a_remote_source_is_read_on_during_a_long_alarm_and_loses_nothing(near, far, kind):
+    far.queue("in", kind=kind, **({"delivery_limit": 0} if kind == "quorum" else {}))
+    pull(near, far)
+    near.await_shovel("s")
+    far.publish("", "in", b"0")
+    near.await_ready("out", 1)
+    near.broker.ctl("n1", "set_disk_free_limit", "1000000GB")
+    try:
+        near.await_shovel("s", lambda row: row["blocked_status"] == "blocked")
+        far.publish("", "in", *(body.ljust(100000) for body in numbered(300, 1)))
+
+        def received():
+            return far.api.get(path("vhosts", far.vhost, "connections"))[0]["send_oct"]
+
+        wait_until(lambda: received() > 300 * 100000, "the shovel to read on", step_s=0.5)
+        assert near.ready("out") == 1
+    finally:
+        near.broker.ctl("n1", "set_disk_free_limit", "1MB")
+    assert [body.strip() for body in near.bodies("out", b"300".ljust(100000))] == numbered(301)
 
 
 @pytest.mark.long

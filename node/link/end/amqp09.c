@@ -277,6 +277,7 @@ static void on_channel_close(struct amqp09_end *a, uint16_t channel, const struc
     if (channel == DATA_CHANNEL) {
         a->settled.last = 0;
         a->step = CONTENT_NONE;
+        a->body.len = a->skipped_bytes = 0;
         open_data_channel(a);
     } else {
         a->has_topology_channel = false;

@@ -23,7 +23,8 @@ struct amqp09_end {
     bool is_return, is_redelivered;
     struct buf head;  // Its exchange, routing key and properties.
     uint64_t body_size;
-    struct buf body;  // Unless it fits one frame.
+    uint64_t skipped_bytes;  // What is still to come of a body that is too large.
+    struct buf body;         // Unless it fits one frame.
 
     uint64_t tag_base;  // Deliveries on earlier incarnations of the data channel.
     // Settled deliveries that the peer has not been told of. `last` is 0 if there are none.

@@ -8,6 +8,7 @@
 #include "node/base/crc32c.h"
 #include "node/link/end/amqp09.h"
 #include "proto/amqp09/content.h"
+#include <stdio.h>
 
 // The high half of a fingerprint covers the route and the body, and the low half the properties.
 static const uint64_t WITHOUT_PROPERTIES = 0xffffffff00000000;
@@ -162,8 +163,12 @@ bool amqp09_on_content_header(struct amqp09_end *a, struct span payload)
         return true;
     }
     if (header.body_size > bytes_max) {
-        end_fail(a->end, 406, "a message of %llu bytes is larger than max_message_size (%llu)",
+        char why[128];
+        snprintf(why, sizeof(why), "a message of %llu bytes is larger than max_message_size (%llu)",
                  (unsigned long long)header.body_size, (unsigned long long)bytes_max);
+        end_give_up(a->end, why);
+        a->skipped_bytes = header.body_size;
+        a->step = CONTENT_BODY;
         return true;
     }
     if (must_wait(a) || !end_socket_reserve(&a->socket, header.body_size)) {
@@ -180,7 +185,12 @@ bool amqp09_on_content_header(struct amqp09_end *a, struct span payload)
 
 bool amqp09_on_content_body(struct amqp09_end *a, struct span payload)
 {
-    if (payload.len > a->body_size - a->body.len) {
+    if (a->skipped_bytes > 0) {
+        a->skipped_bytes -= payload.len < a->skipped_bytes ? payload.len : a->skipped_bytes;
+        if (a->skipped_bytes == 0) {
+            finish_content(a, span_of(NULL, 0));
+        }
+    } else if (payload.len > a->body_size - a->body.len) {
         end_fail(a->end, 0, "the other side sent a longer body than it announced");
     } else if (a->body.len + payload.len == a->body_size && must_wait(a)) {
         return false;

@@ -221,11 +221,13 @@ static void request(void *driver, const struct link_request *r)
     }
 }
 
+// RabbitMQ echoes the filter even for a queue, which it tells from a stream by the distribution mode.
 static bool lacks_filter(const struct link_request *r, const struct amqp10_composite *source)
 {
     struct table_value offset;
     return table_find(r->arguments, "x-stream-offset", &offset) &&
-           amqp10_find(&source->fields[SOURCE_FILTER], OFFSET_FILTER).type == AMQP10_NULL;
+           (amqp10_find(&source->fields[SOURCE_FILTER], OFFSET_FILTER).type == AMQP10_NULL ||
+            span_equal(source->fields[SOURCE_DISTRIBUTION].bytes, span_str("move")));
 }
 
 static void on_attach(struct amqp10_end *a, const struct amqp10_composite *m)

@@ -93,8 +93,8 @@ static void deliver(struct amqp10_end *a, struct span message)
     if (amqp10_sections_read(message, &s) != RC_OK || s.body.len == 0 || s.is_out_of_order ||
         s.annotations.bytes.len + s.properties.bytes.len + s.application_properties.bytes.len >
             METADATA_BYTES_MAX) {
-        end_fail(a->end, 406,
-                 "a message does not decode, has no body, or has more than 256 KiB of properties");
+        end_give_up(a->end, "a message does not decode, has no body, or has more than 256 KiB of properties");
+        end_deliver(a->end, &(struct link_message){0}, false);
         return;
     }
     struct amqp10_value header[AMQP10_HEADER_FIELDS], properties[AMQP10_SUBJECT + 1];
@@ -137,23 +137,22 @@ bool amqp10_end_on_transfer(struct amqp10_end *a, const struct amqp10_frame *f)
         return true;
     }
     if (bytes > bytes_max) {
-        end_fail(a->end, 406, "a message is larger than max_message_size (%llu)",
-                 (unsigned long long)bytes_max);
-        return true;
+        end_give_up(a->end, "a message is larger than max_message_size");
     }
-    if (a->end->is_paused || !end_socket_reserve(&a->socket, bytes)) {
+    const struct span payload = a->end->has_given_up ? span_of(NULL, 0) : f->payload;
+    if (a->end->is_paused || !end_socket_reserve(&a->socket, a->message.len + payload.len)) {
         return false;
     }
     a->next_incoming++;
     const bool is_whole = !a->is_in_message;
     a->is_in_message = amqp10_uint(&f->body, TRANSFER_MORE);
     if (a->is_in_message || !is_whole) {
-        buf_span_bytes(&a->message, f->payload);
+        buf_span_bytes(&a->message, payload);
     }
     if (!a->is_in_message) {
         a->receiver.delivery_count++;
         a->receiver.credit -= a->receiver.credit > 0;
-        deliver(a, is_whole ? f->payload : buf_span(&a->message));
+        deliver(a, is_whole ? payload : buf_span(&a->message));
         a->message.len = 0;
         buf_shrink(&a->message, 0);
         end_socket_release(&a->socket);

@@ -74,10 +74,11 @@ struct link_end {
 
     bool is_open, is_asking, is_paused;
     bool is_consuming, is_no_ack;
-    bool has_failed;   // The attempt has. `error` says why.
-    bool is_reported;  // The owner has been told of that.
-    bool is_closed;    // By the owner.
-    bool is_closing;   // The driver has been told.
+    bool has_failed;    // The attempt has. `error` says why.
+    bool has_given_up;  // `error` says why.
+    bool is_reported;   // The owner has been told of that.
+    bool is_closed;     // By the owner.
+    bool is_closing;    // The driver has been told.
 };
 
 static inline uint64_t end_now(const struct link_end *end)
@@ -90,6 +91,11 @@ void end_wake(struct link_end *end);
 // Ends the attempt in the next turn. Only the first reason counts. Any function of a driver may call it.
 void end_fail(struct link_end *end, uint16_t code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+// For a delivery that cannot be passed on. The owner is told that the end has failed, but the connection
+// stays until it is closed in good order. Dropping it would count against the delivery limit of every
+// unsettled message, again with each attempt. The driver must still read the delivery and pass it to
+// end_deliver.
+void end_give_up(struct link_end *end, const char *why);
 // Whether the user who defined the link is the operator or an administrator.
 bool end_is_privileged(const struct link_end *end);
 

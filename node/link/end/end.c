@@ -157,7 +157,9 @@ static void put_error(const struct link_end *end, struct span text, struct link_
 
 void end_fail(struct link_end *end, uint16_t code, const char *format, ...)
 {
-    if (end->has_failed) {
+    if (end->has_failed || end->has_given_up) {
+        end->has_failed = true;
+        end_wake(end);
         return;
     }
     char text[2 * sizeof(end->error.text)];
@@ -171,9 +173,19 @@ void end_fail(struct link_end *end, uint16_t code, const char *format, ...)
     end_wake(end);
 }
 
+void end_give_up(struct link_end *end, const char *why)
+{
+    if (!end->has_failed && !end->has_given_up) {
+        end->has_given_up = true;
+        end->error.code = 406;
+        put_error(end, span_str(why), &end->error);
+        end_wake(end);
+    }
+}
+
 static bool is_listening(const struct link_end *end)
 {
-    return !end->has_failed && !end->is_closed;
+    return !end->has_failed && !end->has_given_up && !end->is_closed;
 }
 
 void end_opened(struct link_end *end)
@@ -527,7 +539,7 @@ static void end_run(struct link_end *end, uint64_t now_ns)
     }
     if (!end->driver && !end->is_open && end->uris_tried < end->config.uris_count) {
         try_next_uri(end, now_ns);
-    } else if (!end->driver && !end->is_reported) {
+    } else if ((!end->driver || end->has_given_up) && !end->is_reported && !end->is_closed) {
         report_failure(end);
     }
     if (end->driver) {

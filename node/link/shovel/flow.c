@@ -323,12 +323,10 @@ void shovel_on_confirmed(void *ctx, struct link_end *end, uint64_t first, uint64
     (void)end;
     const uint64_t count = last - first + 1;
     uint64_t *tags = number_window_at(&s->tags, first);
-    if (outcome != LINK_CONFIRMED) {
-        note_failure(s, outcome);
-    }
-    // A stream's acknowledgement only frees the consumer's credit, which a retry needs.
-    if (outcome == LINK_CONFIRMED || s->source_kind == SOURCE_LOG) {
+    if (outcome == LINK_CONFIRMED) {
         acknowledge(s, tags, count);
+    } else {
+        note_failure(s, outcome);
     }
     for (uint64_t i = 0; i < count; i++) {
         tags[i] = outcome == LINK_CONFIRMED ? ARRIVED : FAILED;

@@ -133,6 +133,24 @@ static json_t *shown_uris(const json_t *uris)
     return text;
 }
 
+// Gives where the URIs lead. In AMQP 1.0 that includes the vhost, which is a part of the query.
+static json_t *places_of(const json_t *uris)
+{
+    json_t *places = json_pack("[o]", shown_uris(uris));
+    struct buf why = {0};
+    for (size_t i = 0; i < (json_is_array(uris) ? json_array_size(uris) : 1); i++) {
+        const json_t *text = json_is_array(uris) ? json_array_get(uris, i) : uris;
+        struct link_uri uri;
+        if (link_uri_parse(span_of(json_string_value(text), json_string_length(text)), &uri, &why) &&
+            uri.hostname) {
+            json_array_append_new(places, json_string_nocheck(uri.hostname));
+        }
+        link_uri_deinit(&uri);
+    }
+    buf_deinit(&why);
+    return places;
+}
+
 // A stream's position outlasts a new password or a tuning of the shovel, but not a new source or destination.
 static bool continues(const json_t *before, const json_t *after)
 {
@@ -143,8 +161,8 @@ static bool continues(const json_t *before, const json_t *after)
         for (size_t k = 0; k < sizeof(TUNING) / sizeof(TUNING[0]); k++) {
             json_object_del(both[i], TUNING[k]);
         }
-        json_object_set_new(both[i], "src-uri", shown_uris(json_object_get(both[i], "src-uri")));
-        json_object_set_new(both[i], "dest-uri", shown_uris(json_object_get(both[i], "dest-uri")));
+        json_object_set_new(both[i], "src-uri", places_of(json_object_get(both[i], "src-uri")));
+        json_object_set_new(both[i], "dest-uri", places_of(json_object_get(both[i], "dest-uri")));
     }
     const bool is_same = json_equal(both[0], both[1]);
     json_decref(both[0]);
