@@ -1,6 +1,6 @@
 // Shovels: their state, a form that defines one, and "Move messages" on a queue's page.
 import { change, inVhost, path, requireUnused } from "../api.js";
-import { count, UNKNOWN } from "../format.js";
+import { count } from "../format.js";
 import { usePoll } from "../poll.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
@@ -35,15 +35,17 @@ function stateOf({ state, is_stalled: isStalled, blocked_status: flow }) {
     return flow === "blocked" ? "blocked" : isStalled ? "stalled" : state;
 }
 
-/** @param {{uri: string, queue?: string, exchange?: string}} props */
-function Place({ uri, queue, exchange }) {
-    return (
-        <>
-            <div>{queue ?? (exchange === undefined ? "as published" : `exchange ${exchange}`)}</div>
-            <div className="muted">{uri}</div>
-        </>
-    );
-}
+/** @param {React.ReactNode} first @param {string} second */
+const twoLines = (first, second) => (
+    <>
+        <div>{first}</div>
+        <div className="muted">{second}</div>
+    </>
+);
+
+/** @param {string} uri @param {string} [queue] @param {string} [exchange] */
+const place = (uri, queue, exchange) =>
+    twoLines(queue ?? (exchange === undefined ? "as published" : `exchange ${exchange}`), uri);
 
 /** @param {{shovel: Shovel}} props */
 function Controls({ shovel: { vhost, name } }) {
@@ -120,24 +122,14 @@ function ShovelTable() {
     const polled = usePoll(inVhost("shovels", vhost));
     /** @type {import("../ui/table.jsx").Column<Shovel>[]} */
     const columns = [
-        { label: "Name", cell: (s) => <b>{s.name}</b> },
-        { label: "Vhost", cell: (s) => s.vhost || <span className="muted">static</span> },
-        {
-            label: "Source",
-            cell: (s) => (
-                <Place uri={s.src_uri} queue={s.src_queue ?? s.src_address} exchange={s.src_exchange} />
-            ),
-        },
+        { label: "Name", cell: (s) => twoLines(<b>{s.name}</b>, s.vhost ? `in ${s.vhost}` : "static") },
+        { label: "Source", cell: (s) => place(s.src_uri, s.src_queue ?? s.src_address, s.src_exchange) },
         {
             label: "Destination",
-            cell: (s) => (
-                <Place uri={s.dest_uri} queue={s.dest_queue ?? s.dest_address} exchange={s.dest_exchange} />
-            ),
+            cell: (s) => place(s.dest_uri, s.dest_queue ?? s.dest_address, s.dest_exchange),
         },
-        { label: "State", cell: (s) => <State state={stateOf(s)} /> },
-        { label: "Node", cell: (s) => s.node || UNKNOWN },
-        { label: "Moved", isNumber: true, cell: (s) => count(s.moved) },
-        { label: "Last message", cell: (s) => ago(s.last_progress_at) },
+        { label: "State", cell: (s) => twoLines(<State state={stateOf(s)} />, s.node) },
+        { label: "Moved", isNumber: true, cell: (s) => twoLines(count(s.moved), ago(s.last_progress_at)) },
         { label: "Last error", cell: (s) => <LastError of={s} /> },
         {
             label: "",
