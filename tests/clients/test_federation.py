@@ -335,6 +335,25 @@ def test_a_full_downstream_queue_stalls_the_link_and_loses_nothing(up, down):
     down.await_links(1, check=lambda k: not k["is_stalled"])
 
 
+def test_a_resource_alarm_downstream_keeps_the_messages_upstream(up, down):
+    federate_exchange(up, down, prefetch_count=2)
+    [buffer] = up.names("queues")
+    bodies = [b"%d" % i for i in range(20)]
+    down.broker.ctl("n2", "set_disk_free_limit", "1000000GB")
+    try:
+        wait_until(
+            lambda: all(
+                Api(down.broker, n).request("GET", "health/checks/alarms").status == 503 for n in NODES
+            )
+        )
+        up.publish("x", "k", *bodies)
+        time.sleep(1)
+        assert down.ready("q") == 0 and up.ready(buffer) >= 18
+    finally:
+        down.broker.ctl("n2", "set_disk_free_limit", "50MB")
+    assert down.bodies("q", bodies[-1]) == bodies
+
+
 def test_sets_and_patterns_select_upstreams(up, down):
     for name in ("x", "internal"):
         down.put(path("exchanges", down.vhost, name), {"type": "fanout", "internal": name == "internal"})
