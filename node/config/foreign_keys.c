@@ -133,7 +133,8 @@ const struct foreign_key foreign_keys[] = {
     // Features that Warren does not have
     IGNORED("shovel.local.max_credit", "a local shovel is bounded by its prefetch count"),
     IGNORED_UNLESS("shovel.operating_mode", "standard", "Warren has one way of running shovels"),
-    IGNORED("federation|aws.**", plugin),
+    IGNORED("federation.**", "a federation link has a fixed time to stop"),
+    IGNORED("aws.**", plugin),
     IGNORED("tracing.username|password", "a trace reads its messages inside the node, and needs no login"),
     IGNORED("amqp_client|amqp10_client|message_interceptors|channel_interceptor.**", plugin),
     IGNORED("product.name|version", "Warren's product name and banner are fixed"),

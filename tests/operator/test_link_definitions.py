@@ -54,7 +54,10 @@ def other():
 
 def test_the_links_of_rabbitmq_run_and_are_exported_as_they_came(single, imported):
     edge, origin = Site(single, "edge"), Site(single, "origin")
-    assert links_of(edge.api.get("definitions")) == links_of(imported)
+    exported = edge.api.get("definitions")
+    assert links_of(exported) == links_of(imported)
+    assert len(origin.names("exchanges")) == 2
+    assert "federation: " not in json.dumps([exported["exchanges"], exported["bindings"]])
     assert edge.api.get(path("queues", "edge", "outbox"))["arguments"]["x-max-length"] == 1000
     origin.publish("events", "order.1", b"plain")
     assert edge.bodies("audit", b"plain") == [b"plain"]
@@ -126,7 +129,7 @@ def test_a_restored_shovel_starts_when_the_messages_are_in_place(single, other, 
 
 
 def test_migrate_imports_links_last_and_leaves_the_buffers_of_others(single, other, imported):
-    def migrate(*options):
+    def migrate(*options, exit_code=0):
         done = subprocess.run(
             [
                 os.path.join(build, "warrenctl"),
@@ -144,16 +147,17 @@ def test_migrate_imports_links_last_and_leaves_the_buffers_of_others(single, oth
             capture_output=True,
             text=True,
         )
-        assert done.returncode == 0 and "guest:guest" not in done.stdout, done.stdout + done.stderr
+        assert done.returncode == exit_code and "guest:guest" not in done.stdout, done.stdout + done.stderr
         return {(row["kind"], row["name"]): row["action"] for row in json.loads(done.stdout)}
 
     links = [(entry["component"], entry["name"]) for entry in imported["parameters"]]
-    for options, action in (
-        (["--definitions-only"], "later"),
-        (["--links", "never"], "skip"),
-        (["--dry-run"], "import"),
+    # A queue is incomplete, with exit code 75, for as long as a shovel at the source consumes it.
+    for options, action, exit_code in (
+        (["--definitions-only"], "later", 0),
+        (["--links", "never"], "skip", 75),
+        (["--dry-run"], "import", 0),
     ):
-        report = migrate(*options)
+        report = migrate(*options, exit_code=exit_code)
         assert [report[link] for link in links] == [action] * 4
         assert Api(other).get("parameters") == []
     buffers = Site(single, "origin").names("queues")
@@ -163,6 +167,9 @@ def test_migrate_imports_links_last_and_leaves_the_buffers_of_others(single, oth
     migrate("--definitions-only", "--links", "now", "-p", "edge")
     assert links_of(Api(other).get("definitions")) == links_of(imported)
     Api(other).expect(204, "DELETE", "parameters/shovel/edge/outbox")
-    assert migrate()["shovel", "outbox"] == "import"
+    assert migrate(exit_code=75)["shovel", "outbox"] == "import"
+    Api(single).expect(204, "DELETE", "parameters/shovel/edge/outbox")
+    wait_until(lambda: Site(single, "edge").consumers("outbox") == 0, "the source's shovel to stop")
+    migrate()
     await_running(other, 4)
     Api(other).expect(204, "DELETE", "vhosts/edge")

@@ -73,10 +73,16 @@ static void add_policy(void *ctx, const struct broker_policy *p)
     add(e, SECTION_POLICIES, entry_of_policy(e->vhost_name, p));
 }
 
+// In another cluster, the intermediate exchange of a federation link would fill a buffer that nobody drains.
+static bool is_of_a_link(const struct export *e, const struct broker_exchange *x)
+{
+    return !e->is_backup && x && x->type == EXCHANGE_FEDERATION_UPSTREAM;
+}
+
 static void add_exchange(void *ctx, const struct broker_exchange *x)
 {
     struct export *e = ctx;
-    if (x && x->name.len > 0 && !span_starts_with(x->name, "amq.") &&
+    if (x && x->name.len > 0 && !is_of_a_link(e, x) && !span_starts_with(x->name, "amq.") &&
         is_first_sight(&e->exchanges, x->name) && can_export(e, "name", x->name)) {
         add(e, SECTION_EXCHANGES, entry_of_exchange(e->vhost_name, x, e->is_backup));
     }
@@ -114,21 +120,22 @@ static void add_queue(void *ctx, const struct broker_queue *q)
 static bool enter_source(void *ctx, const struct broker_exchange *x)
 {
     add_exchange(ctx, x);
-    return x->name.len > 0;
+    return x->name.len > 0 && !is_of_a_link(ctx, x);
 }
 
 static void add_binding(void *ctx, const struct broker_binding *b)
 {
     struct export *e = ctx;
     const struct broker_queue *q = b->to_queue ? broker_queue_find(e->vhost, b->destination) : NULL;
-    if ((b->to_queue && !is_declarable(e, q)) || !can_export(e, "source", b->source) ||
+    const struct broker_exchange *x = b->to_queue ? NULL : broker_exchange_find(e->vhost, b->destination);
+    if ((b->to_queue && !is_declarable(e, q)) || is_of_a_link(e, x) || !can_export(e, "source", b->source) ||
         !can_export(e, "destination", b->destination) || !can_export(e, "binding key", b->key)) {
         return;
     }
     if (q) {
         add_queue(e, q);
     } else {
-        add_exchange(e, broker_exchange_find(e->vhost, b->destination));
+        add_exchange(e, x);
     }
     add(e, SECTION_BINDINGS, entry_of_binding(e->vhost_name, b));
 }
