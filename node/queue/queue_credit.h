@@ -12,7 +12,8 @@
 // The consumer runs by this prefetch count from now on, and loses what it was granted. 0 means no limit.
 void queue_session_set_prefetch(struct queue_session *s, uint32_t consumer, uint32_t prefetch);
 // The consumer has no credit and no prefetch count from now on, and the queue takes back what it has set
-// aside for it. This works for every type that is no log, in a session that is transactional (queue.h).
+// aside for it. This works for every type that is no log. The consumer then never gets more than it is
+// granted, whatever an election makes of early deliveries.
 void queue_session_revoke(struct queue_session *s, uint32_t consumer);
 // After that, or after a refusal: the consumer may get `count` more messages.
 void queue_session_grant(struct queue_session *s, uint32_t consumer, uint32_t count);

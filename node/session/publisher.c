@@ -140,7 +140,10 @@ enum publish_status publisher_publish(struct publisher *p, const struct publicat
     *result = (struct publish_result){0};
     if (status == PUBLISH_OK) {
         struct queue_publish message = m->message;
+        const struct session_relay *relay = &p->service->relay;
         result->routed = route.count + route.replies;
+        result->is_relayed = result->routed == 0 && route.is_relayed &&
+                             relay->may_match(relay->ctx, p->config.vhost, message.routing_keys[0]);
         result->number = publisher_send(p, &route, &message, NULL);
     }
     return status;

@@ -11,6 +11,8 @@ struct session_relay {
     struct span exchange;  // Borrowed. The name applies to every vhost.
     // Runs inside a publish, so it must not publish.
     void (*published)(void *ctx, struct span vhost, const struct queue_publish *m);
+    // False if certainly no such subscriber in the cluster wants a message with this routing key.
+    bool (*may_match)(const void *ctx, struct span vhost, struct span key);
     void (*received)(void *ctx, uint32_t node, const Cluster__CourierHead *head, struct span payload);
     void *ctx;
 };

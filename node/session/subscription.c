@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // One consumer on a queue session of its own (subscription.h).
 #include "node/session/subscription.h"
+#include "node/queue/queue_modify.h"
 #include "node/session/service.h"
 #include <stdlib.h>
 
@@ -225,6 +226,16 @@ void subscription_settle(struct subscription *s, uint64_t first, uint64_t last, 
         if (how == QUEUE_ACK) {
             count(s, METRIC_ACK, last - first + 1);
         }
+    }
+}
+
+void subscription_modify(struct subscription *s, uint64_t number, enum queue_settle how,
+                         const struct queue_modification *m)
+{
+    if (is_usable(s) && !queue_type_traits(s->type)->is_log) {
+        queue_session_modify(s->queue, SUBSCRIPTION_CONSUMER, number, number, how, m);
+    } else {
+        subscription_settle(s, number, number, how);
     }
 }
 

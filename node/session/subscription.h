@@ -60,6 +60,10 @@ bool subscription_end(struct subscription *s, struct queue_wait *w);
 
 // These do nothing once the queue is gone or the subscription has ended. See queue.h.
 void subscription_settle(struct subscription *s, uint64_t first, uint64_t last, enum queue_settle how);
+// A log ignores the modification.
+struct queue_modification;
+void subscription_modify(struct subscription *s, uint64_t number, enum queue_settle how,
+                         const struct queue_modification *m);
 void subscription_taken(struct subscription *s, uint64_t bytes);
 void subscription_pause(struct subscription *s, bool is_paused);
 

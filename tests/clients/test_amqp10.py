@@ -172,8 +172,6 @@ def test_outcomes_requeue_count_and_dead_letter(nodes):
         _, annotations, bare = split(delivery.message)
         assert bare == BARE and queue.encode() in annotations[b"x-opt-deaths"]
         assert annotations[b"x-first-death-reason"] == b"rejected"
-        c.settle(delivery, "modified", False, False, {("symbol", "x-note"): "n"})
-        assert condition(c.expect("end")) == "amqp:not-implemented"
     with connect(nodes) as c:
         link = c.receiver(f"/queues/{dead}")
         c.flow(link, 0, 1)

@@ -204,6 +204,25 @@ def test_the_limits_on_sessions_and_links_are_settings(nodes):
         assert condition(c.expect("close")) == "amqp:connection:framing-error"
 
 
+def test_queues_and_exchanges_count_the_messages(nodes):
+    with connect(nodes) as c:
+        manage = Management(c)
+        manage("PUT", "/queues/counted", typed("quorum"))
+        manage("PUT", "/exchanges/counted", {})
+        manage("POST", "/bindings",
+               {"source": "counted", "destination_queue": "counted", "binding_key": "", "arguments": {}})
+        assert c.publish(c.sender("/exchanges/counted"), amqp10.message(b"m")).name == "accepted"
+        c.flow(c.receiver("/queues/counted"), 0, 1)
+        c.settle(c.receive(), "accepted")
+
+        def counts(kind, *names):
+            stats = Api(nodes).get(path(kind, "/", "counted")).get("message_stats", {})
+            return [stats.get(name) for name in names]
+
+        wait_until(lambda: counts("queues", "publish", "deliver", "ack") == [1, 1, 1], "the queue's counts")
+        wait_until(lambda: counts("exchanges", "publish_in", "publish_out") == [1, 1], "the exchange")
+
+
 def test_sessions_and_links_are_listed(nodes, tmp_path):
     api = Api(nodes, "n2")
     properties = {("symbol", "connection_name"): "orders", ("symbol", "product"): "test"}

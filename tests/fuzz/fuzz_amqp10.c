@@ -2,6 +2,7 @@
 // links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
 // Any bytes as a message in a stream, and as AMQP 0-9-1 properties. Converting either must give something
 // valid in the other format, and converting that back must keep the body.
+#include "node/message/annotate.h"
 #include "node/message/mqtt_message.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"
@@ -76,8 +77,33 @@ static void store_tagged(struct span message)
     buf_deinit(&stored);
 }
 
+// The same bytes serve as the message, as entries, and as the value of an entry.
+static void annotate(struct span bytes)
+{
+    struct buf own = {0}, entries = {0}, merged = {0}, storage = {0};
+    buf_str8(&entries, span_str("x-added"));
+    buf_str16(&entries, bytes.len < UINT8_MAX ? bytes : span_str("A"));
+    annotate_merge(&merged, buf_span(&entries), annotate_is_valid(bytes) ? bytes : span_of(NULL, 0));
+    assert(annotate_is_valid(buf_span(&merged)));
+    struct content_properties none = {0};
+    message_header_begin(&own, MESSAGE_AMQP10, span_of(NULL, 0));
+    content_properties_put(&own, &none);
+    struct span header = buf_span(&own), body = bytes;
+    annotate_message(&header, &body, buf_span(&merged), 0, &storage);
+    struct amqp10_sections before, after;
+    if (amqp10_sections_read(bytes, &before) == RC_OK) {
+        const enum rc rc = amqp10_sections_read(body, &after);
+        assert(rc == RC_OK && span_equal(before.bare, after.bare));
+    }
+    buf_deinit(&own);
+    buf_deinit(&entries);
+    buf_deinit(&merged);
+    buf_deinit(&storage);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
+    annotate(span_of(data, size));
     store_tagged(span_of(data, size));
     struct convert_buffers buffers = {0};
     struct convert_message m;

@@ -153,6 +153,16 @@ static bool has_children(const struct tree_copy *t, const char *path)
     return false;
 }
 
+// The only nodes below "c" are the queues c/VHOST/q/NAME.
+static uint64_t count_queues(const struct tree_copy *t, const char *above)
+{
+    uint64_t count = 0;
+    for (uint32_t i = 0; i < t->count; i++) {
+        count += is_below(t->nodes[i].path, above);
+    }
+    return count;
+}
+
 static enum rc model_check(struct tree_copy *t, const char *path, enum meta_if condition, uint64_t version)
 {
     const struct model_node *n = copy_find(t, path);
@@ -165,9 +175,10 @@ static enum rc model_check(struct tree_copy *t, const char *path, enum meta_if c
         return !n ? RC_NOT_FOUND : n->version == version ? RC_OK : RC_CONFLICT;
     case META_IF_NO_CHILDREN:
         return has_children(t, path) ? RC_CONFLICT : RC_OK;
-    case META_IF_ANY:
-    case META_IF_CHILDREN_MAX:  // The model's commands have no such conditions.
+    case META_IF_CHILDREN_MAX:
     case META_IF_TOTAL_MAX:
+        return count_queues(t, condition == META_IF_TOTAL_MAX ? "c" : path) > version ? RC_CONFLICT : RC_OK;
+    case META_IF_ANY:
         break;
     }
     return RC_OK;
@@ -427,8 +438,31 @@ static uint64_t some_version(struct sim *s, struct sim_node *n, const char *path
     return sim_chance(s, 5) || !k ? 1 + rng_below(&s->rng, 5) : k->version;
 }
 
+// Creates a queue as the broker does under the limits of its vhost and of the cluster, or deletes one.
+static void add_counted(struct sim *s, struct meta_command *c)
+{
+    enum { VHOSTS = 3, NAMES = 4, VHOST_QUEUES_MAX = 2, QUEUES_MAX = 4 };
+    char text[PATH_MAX_BYTES], buffer[PATH_MAX_BYTES];
+    const uint32_t vhost = (uint32_t)rng_below(&s->rng, VHOSTS), name = (uint32_t)rng_below(&s->rng, NAMES);
+    snprintf(text, sizeof(text), "c/%u/q/%u", vhost, name);
+    struct meta_path path = path_of(buffer, text);
+    if (sim_chance(s, 4)) {
+        meta_delete(c, &path, META_IF_ANY, 0);
+        return;
+    }
+    meta_put(c, &path, span_str("queue"), META_IF_ABSENT, 0);
+    path.depth--;
+    meta_require(c, &path, META_IF_CHILDREN_MAX, VHOST_QUEUES_MAX);
+    path = path_of(buffer, "c/q");
+    meta_require(c, &path, META_IF_TOTAL_MAX, QUEUES_MAX);
+}
+
 static void add_op(struct sim *s, struct sim_node *n, struct meta_command *c)
 {
+    if (sim_chance(s, 4)) {
+        add_counted(s, c);
+        return;
+    }
     char text[PATH_MAX_BYTES], buffer[PATH_MAX_BYTES], other[PATH_MAX_BYTES];
     uint8_t payload[PAYLOAD_MAX];
     const uint64_t unique = rng_next(&s->rng);

@@ -141,6 +141,7 @@ void sim_queue_start(struct sim *s)
             x->books[i]->slot = i;
             draw_settings(s, &x->books[i]->settings);
             sim_delay_draw(s, x->books[i]);
+            x->books[i]->has_credit = sim_chance(s, 3);
         }
     }
 }

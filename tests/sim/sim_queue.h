@@ -35,6 +35,7 @@ struct message {
     uint64_t due_at;          // It is not seen before this; 0: it has no delay.
     int64_t stamp_ms;         // Of its entry.
     uint32_t message_id;      // The id of the first message with the same message-id property.
+    uint32_t annotation;      // The value of the last modification that was committed for it; 0: none.
     uint32_t same_id;         // The next of those; 0: none.
 };
 
@@ -44,6 +45,8 @@ struct book {
     uint32_t count, cap;
     struct queue_settings settings;
     bool has_delays;
+    bool has_credit;            // Some consumers run by absolute credit, and some settles modify their messages.
+    struct buf modifications;   // By their value, from 1 (sim_queue_credit.c).
     struct channel *drainer;
     struct queue_fsm state;  // What is committed (sim_queue_early.c).
     bool has_state;
@@ -59,6 +62,8 @@ struct held {
 struct sim_consumer {
     uint32_t id;            // 0: unused (but for the first: gets).
     bool is_no_ack, is_ready, is_cancelled;
+    bool is_counted;        // It runs by absolute credit,
+    uint32_t credit;        // of which this much is left.
     uint32_t prefetch, held;
     uint64_t last;          // Delivery number.
     uint64_t untaken;       // Bytes not yet said to be taken.
@@ -123,6 +128,14 @@ void sim_queue_committed(struct sim *s, uint32_t slot, const struct entry *e);
 void sim_early_committed(struct sim *s, struct book *b, const struct entry *e);
 bool sim_early_is_void(const struct book *b, const struct sim_delivery *d);
 void sim_early_free(struct book *b);
+
+// sim_queue_credit.c
+void sim_credit_start(struct channel *c, struct sim_consumer *k);  // Right after its consume.
+void sim_credit_change(struct channel *c);
+void sim_credit_use(struct channel *c, struct sim_consumer *k);  // For a delivery.
+void sim_credit_settle(struct channel *c, const struct held *h, enum queue_settle how);
+void sim_credit_committed(struct book *b, const struct queue_command *c);  // Before the book's state applies it.
+const char *sim_credit_what_is_wrong(struct sim *s, const struct book *b, const struct message *m, struct span header, bool is_dead);
 
 // sim_queue_expiry.c
 void sim_expiry_draw(struct sim *s, struct queue_settings *q);

@@ -132,8 +132,9 @@ static bool check_content(const struct channel *c, const struct queue_message *m
         return false;
     }
     encode_header(known->message_id, header);
-    return m->exchange.len == 2 && m->routing_key.len == 1 + *id % 3 && m->header.len == sizeof(header) &&
-           memcmp(m->header.ptr, header, sizeof(header)) == 0 &&
+    const bool has_header = known->annotation != 0 ? span_equal(message_id_of(m->header), span_of(header + 3, 3))
+                                                   : span_equal(m->header, span_of(header, sizeof(header)));
+    return m->exchange.len == 2 && m->routing_key.len == 1 + *id % 3 && has_header &&
            memcmp(m->body.ptr + BODY_HEAD, filler + *id % 256, m->body.len - BODY_HEAD) == 0;
 }
 
@@ -164,9 +165,10 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
     } else if (m->delivery_count > m->acquired_count) {
         wrong = "failed more often than it was taken";
     } else if (m->number <= k->last || !k->is_ready ||
-               (m->number != k->last + 1 && !sim_early_is_void(c->book, &before_this))) {
+               (m->number != k->last + 1 && !k->is_counted && !sim_early_is_void(c->book, &before_this))) {
         wrong = "has a delivery number out of order";
-    } else if (!is_flagged && x->due_at == 0) {
+    } else if (!is_flagged && x->due_at == 0 && (!c->book->has_credit || c->book->settings.is_single_active)) {
+        // What one consumer's credit no longer covers may go to another, which has had later messages.
         const uintptr_t before = (uintptr_t)map_get(&k->fifo, x->publisher);
         if (before >= x->number) {
             wrong = "overtook an earlier one of its publisher";
@@ -174,6 +176,7 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
         map_put(&k->fifo, x->publisher, (void *)(uintptr_t)x->number);
     }
     wrong = wrong ? wrong : sim_delay_what_is_wrong(s, c->book, x);
+    wrong = wrong ? wrong : sim_credit_what_is_wrong(s, c->book, x, m->header, false);
     if (wrong) {
         sim_violation(s,
                       "channel %u on node %u, consumer %u, queue %llu: message %u (entry %llu) %s (number "
@@ -267,6 +270,9 @@ static void on_deliver(void *ctx, struct queue_session *q, uint32_t consumer, co
         return;
     }
     k->untaken += m->body.len;
+    if (k->is_counted && c->session) {
+        sim_credit_use(c, k);
+    }
     take(c, k, m);
 }
 
@@ -446,7 +452,7 @@ static void settle_some(struct channel *c)
             m->settler = how == QUEUE_ACK || how == QUEUE_DISCARD ? c : NULL;
             m->is_discarded = how == QUEUE_DISCARD;
         }
-        queue_session_settle(c->session, h.consumer, h.number, h.number, how);
+        sim_credit_settle(c, &h, how);
     }
     c->held.len = kept * sizeof(*held);
 }
@@ -490,6 +496,9 @@ static void consume(struct channel *c, uint32_t prefetch, bool is_no_ack)
                                             .priority = sim_chance(c->node->sim, 4) ? 5 : 0,
                                             .tag = span_of((const uint8_t *)"tag", 3)};
             queue_session_consume(c->session, &q);
+            if (c->book->has_credit && !is_no_ack && (c == c->book->drainer || !sim_chance(c->node->sim, 3))) {
+                sim_credit_start(c, k);
+            }
             return;
         }
     }
@@ -533,6 +542,7 @@ static void act(struct channel *c)
     }
     if (c->is_consumer) {
         consume_some(c);
+        sim_credit_change(c);
     }
     if (c->is_getter && sim_chance(s, 2) && c->tokens - c->tokens_answered < 3) {
         c->tokens++;
@@ -746,6 +756,7 @@ void sim_channels_free(struct sim *s)
     for (uint32_t i = 0; i < SIM_GROUPS_MAX; i++) {
         if (x->books[i]) {
             sim_early_free(x->books[i]);
+            buf_deinit(&x->books[i]->modifications);
             free(x->books[i]->messages);
             free(x->books[i]);
         }

@@ -59,6 +59,10 @@ void sim_early_committed(struct sim *s, struct book *b, const struct entry *e)
         queue_fsm_init(&b->state, &settings);
         b->has_state = true;
     }
+    struct queue_command c;
+    if (e->kind == RECORD_ENTRY && b->has_credit && queue_command_decode(e->payload, &c) == RC_OK) {
+        sim_credit_committed(b, &c);
+    }
     if (e->kind == RECORD_ENTRY) {
         queue_fsm_apply(&b->state, e->index, e->payload, NULL);
     } else if (e->kind == RECORD_NOOP) {

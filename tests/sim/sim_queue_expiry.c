@@ -130,6 +130,7 @@ static void forward(void *forwarder, const struct stored_message *m, uint64_t to
     struct message *x = &f->book->messages[id - 1];
     const char *wrong = what_is_wrong(s, x, m->annotations, is_retried);
     wrong = wrong ? wrong : sim_delay_what_is_wrong(s, f->book, x);
+    wrong = wrong ? wrong : sim_credit_what_is_wrong(s, f->book, x, m->header, true);
     if (wrong) {
         sim_violation(s, "queue %llu: message %u (entry %llu) %s", queue, id, (unsigned long long)x->index,
                       wrong);

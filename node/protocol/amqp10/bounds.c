@@ -50,6 +50,11 @@ bool amqp10_may_receive(struct amqp10_client *c, bool has_more)
     return true;
 }
 
+bool amqp10_may_modify(struct amqp10_client *c)
+{
+    return !is_spent(c->service, BUDGET_PUBLISHES) || wait_in(c, &c->service->awaiting_publishes);
+}
+
 static void wake(struct list *waiting)
 {
     for (struct list *item; (item = list_pop(waiting));) {

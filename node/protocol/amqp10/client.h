@@ -233,6 +233,7 @@ topology_done_fn amqp10_answered;
 // bounds.c
 // Whether a transfer may be handled now. If not, the connection is continued when that may have changed.
 bool amqp10_may_receive(struct amqp10_client *c, bool has_more);
+bool amqp10_may_modify(struct amqp10_client *c);  // The same for a disposition with annotations.
 void amqp10_wake_waiting(struct amqp10_service *s);
 uint64_t amqp10_partial_max(const struct amqp10_service *s);  // For all unfinished messages of a connection.
 void amqp10_partial_changed(struct amqp10_link *l);
@@ -312,8 +313,14 @@ MUST_USE bool amqp10_consume_start(struct amqp10_link *l, const struct broker_qu
 bool amqp10_send_frames(struct amqp10_link *l, struct span message);
 void amqp10_consume_run(struct amqp10_link *l);
 void amqp10_consume_stop(struct amqp10_link *l);
-void amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *disposition);
 void amqp10_wake_stalled(struct amqp10_client *c);
+
+// unsettled.c
+void amqp10_unsettled_add(struct amqp10_link *l, uint32_t id);  // The delivery `held_number`.
+void amqp10_unsettled_release(
+    struct amqp10_link *l);  // Requeues them all and tells the client, who must still settle them.
+void amqp10_unsettled_clear(struct amqp10_link *l);
+bool amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *disposition);
 
 // direct.c
 // Sends the message settled, as soon as the link's credit and the session's window allow.

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Links on which the client receives: deliveries and their dispositions.
+// Links on which the client receives: starting, delivering and stopping.
 //
 // A link holds at most one message that it could not send wholly, and pauses its queue session meanwhile.
-#include "node/base/mem.h"
 #include "node/message/message_amqp10.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/queue/queue_credit.h"
@@ -10,14 +9,6 @@
 enum {
     TRANSFER_HEAD_BYTES = 64,  // More than a transfer frame needs before its payload.
     LOG_UNSETTLED_MAX = 65535,
-    UNSETTLED_SLOTS_KEPT = 1024,
-};
-
-struct unsettled {
-    struct list link;  // amqp10_link.unsettled
-    struct amqp10_link *owner;
-    uint64_t number;
-    uint32_t id;
 };
 
 static struct amqp10_link *link_of(struct subscription *s)
@@ -82,12 +73,7 @@ static void add_delivery(struct amqp10_link *l, struct amqp10_writer *w)
                amqp10_bytes(AMQP10_BINARY, span_of(&l->held_number, sizeof(l->held_number))));
     amqp10_add_number(w, AMQP10_UINT, 0);
     if (l->mode != AMQP10_SETTLED) {
-        struct unsettled *u = mem_alloc(sizeof(*u));
-        *u = (struct unsettled){.owner = l, .number = l->held_number, .id = id};
-        list_add_tail(&l->unsettled, &u->link);
-        map_put(&s->unsettled, id, u);
-        s->client->unsettled_count++;
-        budget_charge(s->client->service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
+        amqp10_unsettled_add(l, id);
     }
 }
 
@@ -224,19 +210,6 @@ static void on_started(struct subscription *s)
     amqp10_link_due(link_of(s));
 }
 
-static void send_outcome(struct amqp10_session *s, uint32_t first, uint32_t last, enum amqp10_code code,
-                         bool is_settled)
-{
-    struct amqp10_writer w = amqp10_session_frame(s, AMQP10_DISPOSITION);
-    amqp10_add_flag(&w, false);
-    amqp10_add_number(&w, AMQP10_UINT, first);
-    amqp10_add_number(&w, AMQP10_UINT, last);
-    amqp10_add_flag(&w, is_settled);
-    struct amqp10_writer outcome = amqp10_composite_begin(amqp10_field(&w), code);
-    amqp10_composite_end(&outcome);
-    amqp10_send(s->client, &w);
-}
-
 static void end_subscription(struct amqp10_link *l)
 {
     if (l->message.len > 0) {
@@ -252,20 +225,7 @@ static void end_subscription(struct amqp10_link *l)
 // The queue has cancelled the consumer. All its deliveries go back, and the client is told so.
 static void time_out(struct amqp10_link *l)
 {
-    uint32_t first = 0, count = 0;
-    list_each(item, &l->unsettled)
-    {
-        const struct unsettled *u = list_entry(item, struct unsettled, link);
-        subscription_settle(&l->subscription, u->number, u->number, QUEUE_RELEASE);
-        if (count > 0 && u->id != first + count) {
-            send_outcome(l->session, first, first + count - 1, AMQP10_RELEASED, false);
-            count = 0;
-        }
-        first = count++ == 0 ? u->id : first;
-    }
-    if (count > 0) {
-        send_outcome(l->session, first, first + count - 1, AMQP10_RELEASED, false);
-    }
+    amqp10_unsettled_release(l);
     buf_span_bytes(&l->arguments, l->subscription.arguments);
     end_subscription(l);
     l->subscription = (struct subscription){0};
@@ -320,8 +280,10 @@ bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, s
     if (!subscription_start(&l->subscription, &c->session, q, &config, error)) {
         return false;
     }
+    if (l->mode == AMQP10_SETTLED) {
+        queue_session_set_transactional(l->subscription.queue);  // An early delivery may come twice.
+    }
     if (!l->is_log) {
-        queue_session_set_transactional(l->subscription.queue);
         queue_session_revoke(l->subscription.queue, SUBSCRIPTION_CONSUMER);
     }
     l->subscription.prefetch = 0;
@@ -330,115 +292,12 @@ bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, s
     return true;
 }
 
-static void forget(struct unsettled *u)
-{
-    struct amqp10_client *c = u->owner->session->client;
-    c->unsettled_count--;
-    budget_release(c->service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
-    map_remove(&u->owner->session->unsettled, u->id);
-    list_remove(&u->link);
-    free(u);
-}
-
-// A map keeps its largest size, which is no longer charged.
-static void trim_unsettled(struct amqp10_session *s)
-{
-    if (s->unsettled.entries_cap <= UNSETTLED_SLOTS_KEPT ||
-        map_count(&s->unsettled) > s->unsettled.entries_cap / 8) {
-        return;
-    }
-    struct map smaller;
-    map_init_u64(&smaller);
-    struct unsettled *u;
-    for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, NULL, NULL));) {
-        map_put(&smaller, u->id, u);
-    }
-    map_deinit(&s->unsettled);
-    s->unsettled = smaller;
-}
-
 void amqp10_consume_stop(struct amqp10_link *l)
 {
     amqp10_filtering_stop(l);
-    for (struct list *item; (item = list_pop(&l->unsettled));) {
-        forget(list_entry(item, struct unsettled, link));
-    }
-    trim_unsettled(l->session);
+    amqp10_unsettled_clear(l);
     if (l->subscription.queue) {
         end_subscription(l);
         amqp10_wake_stalled(l->session->client);
-    }
-}
-
-// ---- dispositions ----
-
-// Without an outcome, the source's default one applies.
-static enum queue_settle settle_of(const struct amqp10_composite *state)
-{
-    const bool is_modified = state->code == AMQP10_MODIFIED;
-    const bool has_failed = is_modified && amqp10_uint(state, MODIFIED_FAILED);
-    if (is_modified && amqp10_uint(state, MODIFIED_UNDELIVERABLE)) {
-        return has_failed ? QUEUE_REJECT : QUEUE_DISCARD;
-    }
-    return state->code == AMQP10_ACCEPTED   ? QUEUE_ACK
-           : state->code == AMQP10_REJECTED ? QUEUE_REJECT
-           : has_failed                     ? QUEUE_RETURN
-                                            : QUEUE_RELEASE;
-}
-
-static void settle(struct unsettled *u, enum queue_settle how)
-{
-    subscription_settle(&u->owner->subscription, u->number, u->number, how);
-    if (u->owner->is_timed_out) {
-        amqp10_link_due(u->owner);
-    }
-    forget(u);
-}
-
-// The range may be far larger than the number of deliveries.
-static void settle_range(struct amqp10_session *s, uint32_t first, uint32_t width, enum queue_settle how)
-{
-    struct unsettled *u;
-    if (width < map_count(&s->unsettled)) {
-        s->client->steps += width;
-        for (uint32_t i = 0; i <= width; i++) {
-            if ((u = map_get(&s->unsettled, (uint32_t)(first + i)))) {
-                settle(u, how);
-            }
-        }
-        return;
-    }
-    s->client->steps += s->unsettled.entries_len;
-    for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, NULL, NULL));) {
-        if (u->id - first <= width) {
-            settle(u, how);
-        }
-    }
-}
-
-void amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *d)
-{
-    if (!amqp10_uint(d, DISPOSITION_IS_RECEIVER)) {
-        return;  // We settle what we receive with its outcome, so the sender has nothing to add.
-    }
-    const uint32_t first = amqp10_uint(d, DISPOSITION_FIRST);
-    const uint32_t last = amqp10_has(d, DISPOSITION_LAST) ? amqp10_uint(d, DISPOSITION_LAST) : first;
-    const bool is_settled = amqp10_uint(d, DISPOSITION_SETTLED);
-    struct amqp10_composite state;
-    if (amqp10_composite_read(d->encoded[DISPOSITION_STATE], &state) != RC_OK || last - first > INT32_MAX ||
-        (state.code != AMQP10_NOTHING && (state.code < AMQP10_RECEIVED || state.code > AMQP10_MODIFIED))) {
-        amqp10_session_fail(s, AMQP10_INVALID_FIELD, "the disposition has a wrong range or an unknown state");
-    } else if (state.code == AMQP10_MODIFIED && state.fields[MODIFIED_ANNOTATIONS].count > 0) {
-        amqp10_session_fail(s, AMQP10_NOT_IMPLEMENTED,
-                            "annotations in the outcome `modified` are not supported");
-    } else if (is_settled) {
-        settle_range(s, first, last - first, settle_of(&state));
-    } else if (state.code >= AMQP10_ACCEPTED) {
-        settle_range(s, first, last - first, settle_of(&state));
-        send_outcome(s, first, last, state.code, true);
-    }
-    trim_unsettled(s);
-    if (s->client->is_starved && !amqp10_is_short_of_output(s->client, 0)) {
-        amqp10_wake_stalled(s->client);
     }
 }

@@ -9,6 +9,7 @@
 enum {
     CREDIT = 170,
     MANAGEMENT_CREDIT = 8,
+    UNCONFIRMED_MAX = 4096,          // Enough for a link to keep a replicated queue busy during a commit.
     METADATA_BYTES_MAX = 256 << 10,  // Bounds the work of a conversion, which sorts the keys.
 };
 
@@ -46,7 +47,7 @@ void amqp10_publish_run(struct amqp10_link *l)
 {
     amqp10_publish_report(l);
     const uint32_t most = l->publisher ? CREDIT : MANAGEMENT_CREDIT;
-    const bool has_room = l->publisher ? !l->is_full && publisher_unconfirmed(l->publisher) < CREDIT
+    const bool has_room = l->publisher ? !l->is_full && publisher_unconfirmed(l->publisher) < UNCONFIRMED_MAX
                                        : !l->pair || l->pair->unsent_count == 0;
     if (l->credit <= most / 2 && has_room) {
         l->credit = most;
@@ -280,7 +281,7 @@ static bool publish(struct amqp10_link *l, struct span message)
         amqp10_link_refuse(l, &error);
     } else if (status != PUBLISH_OK) {
         reject(l, amqp10_condition_of(&error), error.text);
-    } else if (result.routed == 0) {
+    } else if (result.routed == 0 && !result.is_relayed) {
         on_unroutable(l);
     } else if (!l->is_incoming_settled) {
         map_put(&l->unconfirmed, result.number, (void *)((uintptr_t)l->incoming_id + 1));

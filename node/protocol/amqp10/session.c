@@ -186,8 +186,7 @@ static bool on_link_frame(struct amqp10_session *s, const struct amqp10_frame *f
         on_flow(s, &f->body);
         return true;
     case AMQP10_DISPOSITION:
-        amqp10_on_disposition(s, &f->body);
-        return true;
+        return amqp10_on_disposition(s, &f->body);
     default:
         if ((l = find_link(s, amqp10_uint(&f->body, DETACH_HANDLE)))) {
             amqp10_on_detach(l, &f->body);

@@ -76,6 +76,7 @@ static const struct websocket_profile websocket = {
     .plugin = "rabbitmq_web_amqp", .subprotocols = subprotocols, .needs_subprotocol = true};
 
 static const struct plugin plugins[] = {
+    {.name = "rabbitmq_amqp1_0", .description = "No effect, because AMQP 1.0 is always on"},
     {.name = "rabbitmq_web_amqp", .description = "AMQP 1.0 over WebSocket"},
     {0},
 };

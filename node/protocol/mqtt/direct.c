@@ -101,8 +101,9 @@ uint64_t mqtt_direct_interests(const struct mqtt_direct *d)
     return interests;
 }
 
-bool mqtt_direct_may_match(const struct mqtt_service *s, struct span vhost, struct span topic)
+bool mqtt_direct_may_match(const void *service, struct span vhost, struct span topic)
 {
+    const struct mqtt_service *s = service;
     uint64_t interests = mqtt_direct_interests(&s->direct);
     uint32_t pos = 0;
     for (const struct mqtt_peer *peer; (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {

@@ -6,6 +6,7 @@
 // costs the same for any body. Messages are taken apart only when they are delivered.
 #include "node/queue/fifo/queue_command.h"
 #include "node/base/block.h"
+#include "node/message/annotate.h"
 #include "proto/record.h"
 
 enum queue_stream queue_command_stream(uint8_t kind)
@@ -54,6 +55,13 @@ static enum rc decode_settle(struct reader *r, struct queue_command *out)
     }
     out->settle.ranges = reader_span(r, reader_left(r));
     return RC_OK;
+}
+
+static enum rc decode_modification(struct reader *r, struct queue_modification *out)
+{
+    out->delay_ms = (int64_t)reader_u64(r);
+    out->annotations = reader_str32(r);
+    return !r->is_bad && out->delay_ms >= -1 && annotate_is_valid(out->annotations) ? RC_OK : RC_MALFORMED;
 }
 
 static enum rc decode_configure(struct reader *r, struct queue_settings *s)
@@ -106,6 +114,7 @@ static enum rc decode_by_kind(struct reader *r, struct queue_command *out)
     case QUEUE_COMMAND_CREDIT:
         return decode_credit(r, out);
     case QUEUE_COMMAND_SETTLE:
+        TRY(out->fixed.flags & QUEUE_FLAG_MODIFIES ? decode_modification(r, &out->settle.modification) : RC_OK);
         return decode_settle(r, out);
     case QUEUE_COMMAND_CANCEL:
         out->cancel_consumer = reader_u32(r);

@@ -6,7 +6,7 @@
 #pragma once
 #include "node/base/buf.h"
 #include "node/base/reader.h"
-#include "node/queue/queue.h"
+#include "node/queue/queue_modify.h"
 
 enum { QUEUE_COMMAND_VERSION = 1 };
 
@@ -87,6 +87,8 @@ enum queue_command_flag {
     // Set by the leader from CLUSTER_LEVEL_FOURTH on. A command without it does exactly what version 0.2 made of it.
     QUEUE_FLAG_FOURTH_LEVEL = 128,
     QUEUE_FLAG_IS_RETRIED = 256,  // ENQUEUE: see queue_publish.is_retried. Ignored without QUEUE_FLAG_FOURTH_LEVEL.
+    // SETTLE, from CLUSTER_LEVEL_FOURTH on: a struct queue_modification comes first, as an i64 and a string with a u32 length.
+    QUEUE_FLAG_MODIFIES = 512,
     // GET: it was answered early and is being sent again, so it takes nothing. Ignored without QUEUE_FLAG_FOURTH_LEVEL.
     QUEUE_FLAG_IS_ANSWERED = 2048,
     QUEUE_FLAG_TRANSACTIONAL = 4096,  // Control commands: the leader delivers nothing early to this session.
@@ -144,6 +146,7 @@ struct queue_command {
         struct {
             struct span ranges;  // Whole queue_settle_wire, not aligned.
             uint32_t count;
+            struct queue_modification modification;  // Only of a SETTLE with QUEUE_FLAG_MODIFIES.
         } settle;
         uint8_t replication;
         uint32_t ahead_max;

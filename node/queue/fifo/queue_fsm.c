@@ -19,6 +19,7 @@ void queue_effects_reset(struct queue_effects *fx)
 {
     fx->count = 0;
     fx->poisoned = fx->removed = 0;
+    fx->has_dropped_annotations = false;
     fx->round++;
 }
 
@@ -92,6 +93,7 @@ void queue_fsm_deinit(struct queue_fsm *f)
         queue_ids_clear(&f->extra->ids);
         queue_bucket_clear(&f->extra->dead);
         queue_dead_clear_formers(f->extra);
+        queue_added_clear(&f->extra->added);
         free(f->extra->window);
         free(f->extra);
     }
@@ -123,9 +125,20 @@ static void apply_settle(struct queue_fsm *f, const struct queue_command *c, str
         memcpy(&w, c->settle.ranges.ptr + i * sizeof(w), sizeof(w));
         struct queue_fsm_consumer *consumer = queue_fsm_consumer_find(s, w.consumer);
         if (consumer && w.how <= (f->is_fourth_level ? QUEUE_WITHHELD : QUEUE_REJECT)) {
+            if (f->extra && f->extra->modification) {
+                queue_added_put(f, consumer, &w, f->extra->modification->annotations, fx);
+            }
             queue_consumer_settle(f, consumer, &w, fx);
         }
     }
+}
+
+static void apply_modifying(struct queue_fsm *f, const struct queue_command *c, struct queue_fsm_session *s,
+                            struct queue_effects *fx)
+{
+    queue_fsm_make_extra(f)->modification = &c->settle.modification;
+    apply_settle(f, c, s, fx);
+    f->extra->modification = NULL;
 }
 
 static void apply_window(struct queue_fsm *f, const struct queue_command *c, struct queue_fsm_session *s,
@@ -184,7 +197,11 @@ static void apply_control(struct queue_fsm *f, const struct queue_command *c, st
         }
         return;
     case QUEUE_COMMAND_SETTLE:
-        apply_settle(f, c, s, fx);
+        if ((c->fixed.flags & QUEUE_FLAG_MODIFIES) && f->is_fourth_level && !f->settings.is_classic) {
+            apply_modifying(f, c, s, fx);
+        } else {
+            apply_settle(f, c, s, fx);
+        }
         return;
     case QUEUE_COMMAND_CANCEL:
         consumer = queue_fsm_consumer_find(s, c->cancel_consumer);
@@ -388,6 +405,7 @@ void queue_fsm_check(const struct queue_fsm *f)
     assert(extra->window_count > 0 || extra->dead_bytes == 0);
     assert(extra->dead.count == 0 || extra->window_count == QUEUE_DEAD_WINDOW);
     assert(queue_dead_is_consistent(f));
+    assert(map_count(&extra->added.by_index) <= queue_fsm_live_count(f));
     assert(f->transient_count <= queue_fsm_live_count(f));
     assert(f->transient_count > 0 || f->transient_bytes == 0);
     assert(count == f->ready_count);

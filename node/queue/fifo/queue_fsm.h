@@ -133,6 +133,13 @@ struct queue_unsynced {
     bool is_on;            // Commands may be applied before they are synced.
 };
 
+// The annotations that consumers have added to messages (queue_fsm_modify.c).
+struct queue_added {
+    struct map by_index;  // Zeroed while there are none.
+    uint64_t bytes;
+};
+enum { QUEUE_ADDED_BYTES_MAX = 16 << 20 };
+
 // What only some queues need. It is made on first use.
 struct queue_extra {
     struct queue_heap requeued;  // Ready messages that are back at their original position; the key is the priority.
@@ -150,6 +157,8 @@ struct queue_extra {
     uint32_t formers_count;
     int64_t clock_offset_ms;           // From the last tick.
     struct queue_unsynced unsynced;
+    struct queue_added added;
+    const struct queue_modification *modification;  // Not state: that of the settle which is being applied, or NULL.
     struct queue_counters counters;
 };
 
@@ -206,6 +215,7 @@ struct queue_effects {
     uint64_t round;
     uint32_t poisoned;  // Messages that were dropped at the delivery limit in this round.
     uint32_t removed;   // Messages that QUEUE_COMMAND_REMOVE took out in this round.
+    bool has_dropped_annotations;  // In this round, because of QUEUE_ADDED_BYTES_MAX.
 };
 void queue_effects_init(struct queue_effects *fx);
 void queue_effects_reset(struct queue_effects *fx);  // Starts the next round.
@@ -231,6 +241,8 @@ void queue_fsm_new_term(struct queue_fsm *f);
 void queue_fsm_restart(struct queue_fsm *f);
 
 const struct queue_extra *queue_fsm_extra(const struct queue_fsm *f);  // Never NULL.
+// The annotations that consumers have added to the message at this index, or none. Borrowed until the next change.
+struct span queue_fsm_added(const struct queue_fsm *f, uint64_t index);
 uint64_t queue_fsm_dead_count(const struct queue_fsm *f);
 // The settings under which the dead letter at `position` (0: the oldest) has died. Borrowed until the next change.
 const struct queue_settings *queue_fsm_dead_settings(const struct queue_fsm *f, uint64_t position);

@@ -52,6 +52,9 @@ uint64_t queue_fsm_size(const struct queue_fsm *f, queue_ref ref)
 
 void queue_fsm_drop(struct queue_fsm *f, queue_ref ref)
 {
+    if (f->extra && f->extra->added.bytes > 0) {
+        queue_added_forget(&f->extra->added, queue_ref_index(ref));
+    }
     if (ref & QUEUE_REF_TRANSIENT) {
         f->transient_count--;
         f->transient_bytes -= queue_fsm_size(f, ref);
@@ -379,8 +382,9 @@ uint64_t queue_fsm_purge(struct queue_fsm *f, const struct queue_command *c)
         }
         f->extra->delayed_bytes = 0;
     }
-    // Without large or transient messages there is nothing to undo for each one.
-    if (!f->big && f->transient_count == 0 && queue_fsm_extra(f)->requeued.count == 0) {
+    // Without large, transient or annotated messages there is nothing to undo for each one.
+    if (!f->big && f->transient_count == 0 && queue_fsm_extra(f)->requeued.count == 0 &&
+        queue_fsm_extra(f)->added.bytes == 0) {
         queue_ready_clear(&f->ready);
         queue_returns_clear(&f->returns);
         f->ready_count = f->ready_bytes = 0;

@@ -36,6 +36,15 @@ void queue_fsm_shorten_ttl(struct queue_fsm *f, int64_t ttl_ms);         // No m
 void queue_fsm_tick(struct queue_fsm *f, int64_t clock_offset_ms, struct queue_effects *fx);
 bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed);  // False: no delay applies.
 
+// queue_fsm_modify.c
+// Before the consumer's deliveries in this range are settled.
+void queue_added_put(struct queue_fsm *f, const struct queue_fsm_consumer *c, const struct queue_settle_wire *w,
+                     struct span annotations, struct queue_effects *fx);
+void queue_added_forget(struct queue_added *added, uint64_t index);
+void queue_added_clear(struct queue_added *added);
+void queue_added_freeze(const struct queue_added *added, struct buf *chunks);  // Appends each chunk as a string.
+MUST_USE enum rc queue_added_restore(struct queue_fsm *f, struct reader *in);  // Behind the tag.
+
 // queue_fsm_remove.c
 void queue_fsm_remove(struct queue_fsm *f, const struct queue_command *c, struct queue_effects *fx);
 
@@ -86,7 +95,7 @@ MUST_USE enum rc queue_extra_restore(struct queue_fsm *f, struct reader *in);  /
 
 // queue_fsm_snapshot_lists.c
 // The other tags are in queue_fsm_snapshot.c.
-enum { QUEUE_TAG_SCHEDULED = 4, QUEUE_TAG_IDS = 5, QUEUE_TAG_FORMER = 6, QUEUE_TAG_EXCEPTIONS = 10 };
+enum { QUEUE_TAG_SCHEDULED = 4, QUEUE_TAG_IDS = 5, QUEUE_TAG_FORMER = 6, QUEUE_TAG_EXCEPTIONS = 10, QUEUE_TAG_ADDED = 18 };
 struct queue_lists {
     struct queue_scheduled *scheduled;
     size_t scheduled_count, scheduled_at;
@@ -94,7 +103,7 @@ struct queue_lists {
     uint32_t ids_at;
     uint64_t exceptions[3];  // The allowance, and the number of damaged messages.
     bool has_exceptions;     // One of them is not 0, and they are still to be written.
-    struct buf formers;  // One chunk for each, as a string.
+    struct buf formers;  // One chunk for each, as a string. Those of the added annotations follow.
     size_t formers_at;
 };
 void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to);

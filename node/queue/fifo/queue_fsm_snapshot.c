@@ -353,7 +353,7 @@ uint64_t queue_fsm_size_estimate(const struct queue_fsm *f)
     const struct queue_extra *extra = queue_fsm_extra(f);
     n += (f->may_expire ? f->ready_count * 8 : 0) + extra->requeued.count * 24ull + extra->delayed.count * 32ull +
          queue_fsm_dead_count(f) * 16 + extra->schedule.count * sizeof(struct queue_scheduled) +
-         extra->ids.count * sizeof(struct queue_id);
+         extra->ids.count * sizeof(struct queue_id) + extra->added.bytes;
     if (f->busy) {
         n += f->busy->sessions_count * 80ull + f->busy->consumers_count * 80ull;
     }
@@ -438,6 +438,8 @@ enum rc queue_restore_chunk(struct queue_restore *r, struct span chunk)
         return queue_lists_restore_exceptions(r->fsm, &in);
     case QUEUE_TAG_FORMER:
         return queue_lists_restore_former(r->fsm, &in);
+    case QUEUE_TAG_ADDED:
+        return queue_added_restore(r->fsm, &in);
     case TAG_PART:
         buf_span_bytes(&r->rest, reader_span(&in, reader_left(&in)));
         return RC_OK;

@@ -69,7 +69,7 @@ bool queue_extra_encode(const struct queue_fsm *f, struct buf *to)
         put_busy(to, f->busy);
     }
     const bool has_chunks = extra->schedule.count > 0 || extra->allowance.count > 0 ||
-                            extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
+                            extra->added.bytes > 0 || extra->counters.dropped[QUEUE_DROP_DAMAGED] > 0;
     for (size_t at = start; at < to->len; at++) {
         if (to->ptr[at] != 0 || has_chunks) {
             return true;

@@ -31,6 +31,7 @@ void queue_lists_freeze(const struct queue_fsm *f, struct queue_lists *to)
         buf_str32(&to->formers, buf_span(&chunk));
         buf_deinit(&chunk);
     }
+    queue_added_freeze(&extra->added, &to->formers);
 }
 
 void queue_lists_free(struct queue_lists *l)

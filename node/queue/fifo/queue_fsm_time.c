@@ -165,15 +165,28 @@ int64_t queue_fsm_due(const struct queue_fsm *f)
     return due;
 }
 
-bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed)
+// Returns 0 if no delay applies.
+static int64_t delay_of(const struct queue_fsm *f, struct queue_returned m, bool is_failed)
 {
     const struct queue_settings *s = &f->settings;
+    const struct queue_modification *asked = queue_fsm_extra(f)->modification;
+    if (asked && asked->delay_ms >= 0) {
+        return asked->delay_ms;
+    }
     if (!(s->retry & (is_failed ? QUEUE_RETRY_FAILED : QUEUE_RETRY_RETURNED)) || s->retry_min_ms <= 0) {
-        return false;
+        return 0;
     }
     const int64_t max = s->retry_max_ms > 0 ? s->retry_max_ms : s->retry_min_ms;
     const int64_t times = m.failed > 1 ? m.failed : 1;
-    const int64_t delay = times > max / s->retry_min_ms ? max : times * s->retry_min_ms;
+    return times > max / s->retry_min_ms ? max : times * s->retry_min_ms;
+}
+
+bool queue_fsm_delay(struct queue_fsm *f, struct queue_returned m, bool is_failed)
+{
+    const int64_t delay = delay_of(f, m, is_failed);
+    if (delay == 0) {
+        return false;
+    }
     const int64_t due = delay < QUEUE_TIME_MAX - f->stamp_ms ? f->stamp_ms + delay + 1 : QUEUE_TIME_MAX;
     struct queue_extra *extra = queue_fsm_make_extra(f);
     queue_heap_push(&extra->delayed, (uint64_t)due, m);

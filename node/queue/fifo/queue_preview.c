@@ -69,6 +69,7 @@ bool queue_preview_init(struct queue_preview *p, struct queue_fsm *f, uint32_t r
                                 .omits_ids = extra.ids.count > IDS_MAX};
     const struct queue_load scheduled = {.count = extra.schedule.count, .bytes = extra.schedule.bytes};
     extra.schedule = (struct queue_schedule){0};
+    extra.added = (struct queue_added){0};  // They decide nothing, and deliveries take them from the state.
     extra.ids = p->omits_ids ? (struct queue_ids){0} : extra.ids;
     struct queue_fsm view = *f;
     view.extra = f->extra ? &extra : NULL;
@@ -104,11 +105,13 @@ static bool is_supported(const struct queue_preview *p, const struct queue_comma
         // A delayed message that becomes ready here could be sent without ever being among the ready ones.
         return !p->omits_ids && c->enqueue.fixed.restored == QUEUE_NOT_RESTORED &&
                p->omitted_due_ms > now_ms && queue_fsm_schedule_due(&p->fsm) > now_ms;
+    case QUEUE_COMMAND_SETTLE:
+        // The message could be sent again before the state has its annotations.
+        return !(c->fixed.flags & QUEUE_FLAG_MODIFIES);
     case QUEUE_COMMAND_OPEN:
     case QUEUE_COMMAND_END:
     case QUEUE_COMMAND_CHECKOUT:
     case QUEUE_COMMAND_CREDIT:
-    case QUEUE_COMMAND_SETTLE:
     case QUEUE_COMMAND_CANCEL:
     case QUEUE_COMMAND_GET:
     case QUEUE_COMMAND_CONTINUE:

@@ -107,6 +107,7 @@ void queue_session_destroy(struct queue_session *s)
     queue_pending_deinit(&s->pending[QUEUE_STREAM_PUBLISH]);
     queue_pending_deinit(&s->pending[QUEUE_STREAM_CONTROL]);
     free(s->settles);
+    buf_deinit(&s->modification);
     s->service->metrics.sessions--;
     free(s);
 }
@@ -189,8 +190,6 @@ static struct queue_client_consumer *consumer_add(struct queue_session *s, uint3
     return c;
 }
 
-static void push_settles(struct queue_session *s);
-
 static void session_consume(struct queue_session *s, const struct queue_consume *c)
 {
     assert(c->consumer > 0);
@@ -198,7 +197,7 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
     if (s->state == SESSION_ENDED) {
         return;
     }
-    push_settles(s);  // What was given back before is what it gets first.
+    queue_settles_push(s);  // What was given back before is what it gets first.
     struct queue_client_consumer *consumer = consumer_add(s, c->consumer);
     consumer->is_no_ack = c->is_no_ack;
     consumer->is_single_active = c->is_single_active;
@@ -216,7 +215,7 @@ static void session_consume(struct queue_session *s, const struct queue_consume 
 
 void queue_client_hand_over(struct queue_session *s, struct queue_client_consumer *c, uint64_t overdue)
 {
-    push_settles(s);  // An acknowledgement that was handed in must not find its message given back.
+    queue_settles_push(s);  // An acknowledgement that was handed in must not find its message given back.
     c->is_cancelling = c->is_muted = true;
     const struct queue_settle_wire ranges[] = {
         {.first = 1, .last = overdue, .consumer = c->id, .how = QUEUE_RELEASE},
@@ -267,51 +266,6 @@ static void session_get(struct queue_session *s, uint64_t token, bool is_no_ack)
 static void session_purge(struct queue_session *s, uint64_t token)
 {
     query_add(s, QUEUE_COMMAND_PURGE, token, false);
-}
-
-static void release_prefetch(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last)
-{
-    struct queue_client_consumer *c = s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
-    if (!c || c->held == 0) {
-        return;
-    }
-    c->held -= last - first < c->held ? (uint32_t)(last - first) + 1 : c->held;
-    if (c->awaits_room) {
-        c->awaits_room = false;
-        c->wants_resume = true;
-        queue_session_mark_consumer(s, c);
-    }
-}
-
-static void session_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last, enum queue_settle how)
-{
-    assert(first <= last);
-    if (s->state == SESSION_ENDED) {
-        return;
-    }
-    s->service->metrics.settled++;
-    release_prefetch(s, consumer, first, last);
-    if (how > QUEUE_DISCARD && !queue_service_is_third_level(s->service)) {
-        how = how == QUEUE_UNSEEN ? QUEUE_RELEASE : QUEUE_DISCARD;  // The nearest that an older replica knows.
-    }
-    // Neighbours join; looking at the last few is enough for acknowledgements that alternate between consumers.
-    for (uint32_t i = s->settles_count, tries = 4; i > 0 && tries > 0; i--, tries--) {
-        struct queue_settle_wire *w = &s->settles[i - 1];
-        if (w->consumer == consumer) {
-            if (w->how == how && w->last + 1 == first) {
-                w->last = last;
-                return;
-            }
-            break;  // Order among one consumer's settles is kept.
-        }
-    }
-    if (s->settles_count == s->settles_cap) {
-        s->settles_cap = s->settles_cap ? s->settles_cap * 2 : 8;
-        s->settles = mem_realloc(s->settles, s->settles_cap * sizeof(*s->settles));
-    }
-    s->settles[s->settles_count++] =
-        (struct queue_settle_wire){.first = first, .last = last, .consumer = consumer, .how = (uint32_t)how};
-    queue_session_mark(s);
 }
 
 static void session_taken(struct queue_session *s, uint32_t consumer, uint64_t bytes)
@@ -386,7 +340,7 @@ static void session_close(struct queue_session *s)
     if (s->state == SESSION_ATTACHED && (s->settles_count > 0 || s->pending[QUEUE_STREAM_CONTROL].count > 0)) {
         // The end waits for the acknowledgements, and the leader does not hurry those by itself.
         const uint32_t ranges = 0;
-        push_settles(s);
+        queue_settles_push(s);
         queue_client_push(s, QUEUE_COMMAND_SETTLE, 0, 0, span_of(&ranges, sizeof(ranges)));
     }
     queue_session_mark(s);
@@ -410,7 +364,7 @@ void queue_session_end_waits(struct queue_session *s)
 
 static bool session_sync(struct queue_session *s, struct queue_wait *w)
 {
-    push_settles(s);
+    queue_settles_push(s);
     w->publish_seq = queue_pending_last(&s->pending[QUEUE_STREAM_PUBLISH]);
     w->control_seq = queue_pending_last(&s->pending[QUEUE_STREAM_CONTROL]);
     if (is_applied(s, w)) {
@@ -462,31 +416,12 @@ static const struct queue_session_ops session_ops = {
     .cancel = session_cancel,
     .get = session_get,
     .purge = session_purge,
-    .settle = session_settle,
+    .settle = queue_settles_add,
     .taken = session_taken,
     .pause = session_pause,
 };
 
 // ---- a turn --------------------------------------------------------------------------------------------------------
-
-static void push_settles(struct queue_session *s)
-{
-    uint32_t at = 0;
-    while (at < s->settles_count) {
-        uint32_t n = s->settles_count - at < QUEUE_SETTLE_RANGES ? s->settles_count - at : QUEUE_SETTLE_RANGES;
-        struct queue_pending *pending = &s->pending[QUEUE_STREAM_CONTROL];
-        struct buf *scratch = &s->service->scratch;
-        scratch->len = 0;
-        queue_command_head(scratch, QUEUE_COMMAND_SETTLE, control_flags(s), s->id, queue_pending_last(pending) + 1,
-                           s->applied[QUEUE_STREAM_PUBLISH]);
-        buf_u32(scratch, n);
-        buf_bytes(scratch, s->settles + at, n * sizeof(*s->settles));
-        memcpy(queue_pending_push(pending, (uint32_t)scratch->len, QUEUE_COMMAND_SETTLE, 0), scratch->ptr,
-               scratch->len);
-        at += n;
-    }
-    s->settles_count = 0;
-}
 
 static void send_taken(struct queue_session *s, struct queue_client_consumer *c)
 {
@@ -690,7 +625,7 @@ void queue_session_turn(struct queue_session *s)
         s->sent[QUEUE_STREAM_CONTROL] == s->applied[QUEUE_STREAM_CONTROL]) {
         s->asked_at = queue_service_now(s->service);  // Nobody owes us anything yet.
     }
-    push_settles(s);
+    queue_settles_push(s);
     flow_control(s);
     if (!s->is_closing) {
         push_query(s);

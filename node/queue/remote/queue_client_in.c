@@ -161,6 +161,9 @@ static void controls_applied(struct queue_session *s, uint64_t through)
             queue_client_hand_over(s, map_get(&s->consumers, item.aux), 0);
         }
     }
+    if (s->has_modified) {
+        queue_session_charge(s, s->service->config.budget);
+    }
     if (s->sent[QUEUE_STREAM_CONTROL] < s->applied[QUEUE_STREAM_CONTROL]) {
         s->sent[QUEUE_STREAM_CONTROL] = s->applied[QUEUE_STREAM_CONTROL];
     }
@@ -419,6 +422,10 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
         queue_credit_withhold(s, c);
         return;
     }
+    if (c->is_counted && c->allowed == 0) {
+        queue_credit_withhold(s, c);  // Early deliveries of a former leader have used credit that the queue still has.
+        return;
+    }
     if (c->prefetch > 0 && c->held >= c->prefetch) {
         c->awaits_room = true;  // The client holds early deliveries of a former leader, which the queue does not know.
         return;
@@ -447,6 +454,7 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
     }
     c->last = m->number;
     c->held += c->prefetch > 0;
+    c->allowed -= c->is_counted;
     bool is_no_ack = c->is_no_ack;
     size_push(c, (uint32_t)m->body.len);
     s->cb.deliver(s->head.ctx, s, consumer, m);
@@ -582,6 +590,9 @@ void queue_client_item(struct queue_service *q, const struct queue_item *item)
         break;
     case QUEUE_ITEM_TIMED_OUT:
         is_good = item_timed_out(s, item, &r);
+        break;
+    case QUEUE_ITEM_ACTIVE:
+        queue_client_active(s, item->attach, reader_u32(&r));
         break;
     case QUEUE_ITEM_QUERY:
         is_good = read_query(s, item->attach, &r);

@@ -29,6 +29,7 @@ static uint64_t push_window(struct queue_session *s, struct queue_client_consume
     buf_deinit(&body);
     c->has_credit = credit > 0;
     c->uncredited = c->unsent_grant = 0;
+    c->allowed = 0;
     return seq;
 }
 
@@ -40,6 +41,7 @@ void queue_session_set_prefetch(struct queue_session *s, uint32_t consumer, uint
     }
     push_window(s, c, prefetch, prefetch == 0 ? LIMIT_PREFETCH_UNLIMITED : 0, NULL);
     c->prefetch = prefetch;
+    c->is_counted = false;
     if (c->awaits_room) {
         c->awaits_room = false;
         c->wants_resume = true;
@@ -59,6 +61,7 @@ void queue_session_revoke(struct queue_session *s, uint32_t consumer)
     struct queue_client_consumer *c = find_running(s, consumer);
     if (c) {
         c->prefetch = 0;
+        c->is_counted = true;
         queue_credit_withhold(s, c);
     }
 }
@@ -78,6 +81,7 @@ void queue_session_grant(struct queue_session *s, uint32_t consumer, uint32_t co
     struct queue_client_consumer *c = find_running(s, consumer);
     if (c) {
         c->unsent_grant += count;
+        c->allowed += count;
         queue_session_mark_consumer(s, c);
     }
 }

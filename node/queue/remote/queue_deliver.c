@@ -387,6 +387,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
     struct queue_server *v = c->server;
     struct queue_replica *r = v->replica;
     struct open_item item = {0};
+    struct buf annotated = {0};
     const struct queue_unsettled *u;
     while (may_send(c) && (u = delivery_after(c, c->cursor)) != NULL) {
         const bool is_early = u->number >= c->fsm->next_number;
@@ -440,8 +441,12 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         const uint32_t earlier = u->acquired > 0 ? m.delivery_count : 0;
         m.acquired_count = earlier + u->acquired;
         m.delivery_count = earlier + u->failed;
+        if (u->acquired > 0) {
+            queue_added_apply(r, queue_ref_index(u->ref), &m.header, &m.body, &annotated);
+        }
         send(c, &m, &item);
     }
+    buf_deinit(&annotated);
     if (!v->local) {
         close_item(v->lane, &item);
     }

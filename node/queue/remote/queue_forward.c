@@ -206,6 +206,8 @@ static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t po
         w->lost++;
         return true;
     }
+    struct buf annotated = {0};
+    queue_added_apply(w->replica, flight->index, &m.header, &m.body, &annotated);
     record_death(w, letter->death, &m);
     const struct queue_settings *at_death = queue_fsm_dead_settings(f, position);
     struct addressed a = address(w, &m, at_death);
@@ -213,6 +215,7 @@ static bool start(struct queue_forwarding *w, struct flight *flight, uint32_t po
         a = address(w, &m, &f->settings);  // It has no target to belong to, and the policy may be the repair.
     }
     start_addressed(w, flight, &a);
+    buf_deinit(&annotated);
     return true;
 }
 

@@ -52,6 +52,17 @@ void queue_unused_renew(struct queue_replica *r);
 bool queue_unused_is_ending(const struct queue_replica *r);  // Its deletion is certain.
 uint64_t queue_unused_turn(struct queue_replica *r, uint64_t now);
 
+// queue_activity.c: telling sessions which consumer is the single active one. Both follow the answers of a
+// flush.
+void queue_activity_tell(struct queue_server *v);  // If it has news for that session.
+void queue_activity_note(struct queue_replica *r);
+
+// queue_added.c: the annotations that consumers have added.
+// Puts those of the message at `index` into its header and body, which may then lie in `storage`.
+void queue_added_apply(const struct queue_replica *r, uint64_t index, struct span *header, struct span *body,
+                       struct buf *storage);
+void queue_added_log_dropped(struct queue_replica *r);
+
 // queue_damaged.c: messages that the log gives with RECORD_FLAG_DAMAGED.
 bool queue_damaged_is_taken(void *replica, const struct entry *e);  // For fsm_ops.takes_damaged.
 // Logs the loss and proposes to drop the message. Returns false if the group takes no command now. Below

@@ -78,6 +78,7 @@ struct queue_client_consumer {
     bool is_single_active; // As in struct queue_consume.
     bool is_muted;         // Its cancel gives back all deliveries behind `last`, so none of them may be passed on.
     bool is_withdrawn;     // The session has cancelled it by itself, so the channel hears no more of it.
+    bool is_counted;       // It gets only what it is granted, and of that `allowed` is left.
     bool awaits_room;      // A delivery was dropped because the client holds `prefetch` messages.
     uint32_t prefetch;     // 0: no limit.
     uint32_t held;         // Deliveries that the client has not settled.
@@ -91,6 +92,7 @@ struct queue_client_consumer {
     uint64_t waiting;      // Bytes delivered and not taken.
     uint64_t carry;        // Bytes taken that do not make up the front message yet.
     uint32_t uncredited;   // Messages taken since the last credit command.
+    uint64_t allowed;
     uint32_t unsent_grant; // queue_credit.c: messages granted in this turn.
     uint64_t granted_seq;  // Of the command with the latest grant.
     uint64_t withheld_seq; // Unless 0, no delivery is passed on until this command is applied.
@@ -128,6 +130,7 @@ struct queue_session {
     bool is_full;                 // From a publish that fills its window until `writable` is called.
     bool is_paused;
     bool is_pause_dirty;          // is_paused was not sent.
+    bool has_modified;            // Its control commands may be large, so they are charged too.
     bool needs_query;             // Applied but the answer is missing: attach again.
     uint32_t attach;
     uint64_t traces;              // Bit n % 64: nobody has said that attach n left no trace. Older ones: is_traced.
@@ -146,6 +149,7 @@ struct queue_session {
     struct list due_consumers;
     struct queue_settle_wire *settles;
     uint32_t settles_count, settles_cap;
+    struct buf modification;      // Encoded. Unless it is empty, it belongs to all of `settles`.
     struct list queries;          // First may be handed in.
     struct list waits;            // struct queue_wait, in the order in which they end.
 };
@@ -154,7 +158,8 @@ struct queue_session {
 static inline uint64_t queue_session_charge(struct queue_session *s, struct budget *budget)
 {
     const struct queue_pending *p = &s->pending[QUEUE_STREAM_PUBLISH];
-    budget_set(budget, BUDGET_PUBLISHES, &s->charged, p->bytes + (uint64_t)p->count * QUEUE_PENDING_ITEM_BYTES);
+    const uint64_t control_bytes = s->has_modified ? s->pending[QUEUE_STREAM_CONTROL].bytes : 0;
+    budget_set(budget, BUDGET_PUBLISHES, &s->charged, p->bytes + (uint64_t)p->count * QUEUE_PENDING_ITEM_BYTES + control_bytes);
     return budget_window(budget, BUDGET_PUBLISHES, LIMIT_SESSION_BYTES);
 }
 
@@ -212,6 +217,7 @@ void queue_client_expect(struct queue_session *s, uint32_t attach, uint32_t stre
 // Before the answer that covers their checkouts. `refusals` is an array of struct queue_refusal; it need not be aligned.
 void queue_client_refusals(struct queue_session *s, uint32_t attach, struct span refusals);
 void queue_client_timed_out(struct queue_session *s, uint32_t attach, const struct queue_timeout_wire *w);
+void queue_client_active(struct queue_session *s, uint32_t attach, uint32_t consumer);  // As QUEUE_ITEM_ACTIVE.
 void queue_client_item(struct queue_service *q, const struct queue_item *item);
 
 // Cancels the consumer and, in the same command, gives back what it has not seen and its deliveries up to `overdue`.
@@ -223,6 +229,10 @@ void queue_client_tell_ended(struct queue_session *s, bool is_deleted);  // Call
 
 // Encodes a control command at the end of its sequence, and returns its seq. `body` follows the fixed part.
 uint64_t queue_client_push(struct queue_session *s, enum queue_command_kind kind, uint16_t flags, uint32_t aux, struct span body);
+
+// queue_settles.c
+void queue_settles_add(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last, enum queue_settle how);
+void queue_settles_push(struct queue_session *s);  // Encodes them at the end of the control sequence.
 
 // queue_credit.c
 void queue_credit_withhold(struct queue_session *s, struct queue_client_consumer *c);  // `admits` has refused a delivery.
@@ -296,6 +306,7 @@ struct queue_server {
     bool is_paused;
     bool takes_early;             // Its last control command here says that it is not transactional.
     bool send_applied, send_query;
+    uint32_t told_active, told_newest;  // queue_activity.c: the consumers that it was last told about; 0: none.
     uint64_t accepted[QUEUE_STREAMS];  // Proposed, or held.
     uint64_t proposed_index;           // Of the last one accepted; 0 if it is held.
     struct list consumers;
@@ -317,6 +328,7 @@ struct queue_serving {  // What a leader needs for sessions.
     uint64_t timeouts_at;           // When to look for consumers that have timed out.
     uint64_t timeouts_version;      // Of the settings, at the last look.
     struct queue_capacity capacity;
+    struct queue_session_id active_session;  // queue_activity.c: of the single active consumer at the last flush.
 };
 
 struct queue_leading {
@@ -498,7 +510,8 @@ struct queue_service {
     struct queue_barriers barriers;
     enum queue_stop_step stop_step;
     uint32_t nodes_changes;           // Counts the calls of queue_service_nodes_changed.
-    uint64_t poisoned_log_at;  // No queue logs drops at its delivery limit before this.
+    uint64_t poisoned_log_at;  // No queue logs drops at its delivery limit before this,
+    uint64_t added_log_at;     // or annotations that it has dropped before this.
     bool wants_turn;         // Something came up since the last turn.
     bool is_held_first;      // Fairness between local sessions and held publishes of others, turn about.
     bool is_stopping;

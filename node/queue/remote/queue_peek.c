@@ -2,10 +2,12 @@
 // The message is read where it lies: in memory, or in the log's files on the read thread.
 #include "node/queue/queue_peek.h"
 #include "node/base/mem.h"
-#include "node/queue/fifo/queue_command.h"
+#include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
 
 struct peek {
+    struct queue_service *service;
+    uint64_t group;
     struct queue_peek found;
     struct glog_read read;
     queue_peek_fn *done;
@@ -15,10 +17,15 @@ struct peek {
 static void finish(struct peek *p, enum rc rc, struct span payload)
 {
     struct stored_message m;
-    struct buf keys = {0};
+    struct buf keys = {0}, annotated = {0};
     rc = rc == RC_OK ? queue_stored_message_decode(payload, &keys, &m) : rc;
+    const struct queue_replica *r = rc == RC_OK ? map_get(&p->service->replicas, p->group) : NULL;
+    if (r) {
+        queue_added_apply(r, p->found.index, &m.header, &m.body, &annotated);
+    }
     p->done(p->ctx, rc, rc == RC_OK ? &m : NULL, p->found.delivery_count);
     buf_deinit(&keys);
+    buf_deinit(&annotated);
     free(p);
 }
 
@@ -40,7 +47,7 @@ void queue_peek_read(struct queue_service *q, uint64_t group, uint64_t position,
                      void *ctx)
 {
     struct peek *p = mem_alloc(sizeof(*p));
-    *p = (struct peek){.done = done, .ctx = ctx};
+    *p = (struct peek){.service = q, .group = group, .done = done, .ctx = ctx};
     struct group *g = queue_replica_group(q, group);
     struct entry e = {0};
     enum rc rc = queue_replica_peek(q, group, position, &p->found);

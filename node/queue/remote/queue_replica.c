@@ -327,6 +327,8 @@ void queue_replica_attach(struct queue_replica *r, struct queue_session *local, 
     }
     if (v->fsm) {
         set_cursors(v, cursors, count);
+        v->told_active = v->told_newest = 0;
+        server_mark(v);
         answer_attached(v);
         queue_replica_mark(r);
     }
@@ -674,6 +676,9 @@ void queue_replica_effects(struct queue_replica *r, struct queue_effects *fx)
     if (fx->poisoned > 0) {
         queue_lead_duties(r)->poisoned += fx->poisoned;
     }
+    if (fx->has_dropped_annotations) {
+        queue_added_log_dropped(r);
+    }
     for (uint32_t i = 0; i < fx->count && r->leading; i++) {
         const struct queue_effect *e = &fx->items[i];
         struct queue_server *v = e->user;
@@ -742,7 +747,9 @@ void queue_replica_flush(struct queue_replica *r)
         if (v->fsm && v->send_applied) {
             answer_applied(v);
         }
+        queue_activity_tell(v);
     }
+    queue_activity_note(r);
     queue_ahead_advance(r);
     queue_capacity_note(r);
     list_splice(&round, &l->dirty_consumers);

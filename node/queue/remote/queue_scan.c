@@ -25,7 +25,7 @@ struct queue_scan {
     bool is_waiting;          // For the barrier or the read thread, which then frees a closed scan.
     bool is_closed, is_drained;
     struct glog_read read;
-    struct buf keys;
+    struct buf keys, annotated;
     uint32_t at, count;  // pending[at..count) were taken from the view and not given yet.
     struct queue_viewed pending[QUEUE_SCAN_BATCH];
     uint64_t indexes[QUEUE_SCAN_BATCH];
@@ -45,6 +45,7 @@ void queue_scan_close(struct queue_scan *s)
     s->is_closed = true;
     if (!s->is_waiting) {
         buf_deinit(&s->keys);
+        buf_deinit(&s->annotated);
         free(s);
     }
 }
@@ -154,6 +155,7 @@ static enum rc give(struct queue_scan *s, struct span payload)
     if (queue_stored_message_decode(payload, &s->keys, &m.message) != RC_OK) {
         return RC_CORRUPT;
     }
+    queue_added_apply(s->replica, m.id, &m.message.header, &m.message.body, &s->annotated);
     s->at++;
     s->position = m.id;
     return s->options.each(s->options.ctx, &m) ? RC_MORE : RC_OK;

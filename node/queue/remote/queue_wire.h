@@ -30,6 +30,8 @@ enum queue_item_type {
     // From CLUSTER_LEVEL_THIRD on.
     QUEUE_ITEM_TIMED_OUT = 25,   // queue_timeout_wire.
     QUEUE_ITEM_REFUSALS = 26,    // u8 ATTACHED or APPLIED, u32 length, struct queue_refusal...; then the body of that type.
+    // From CLUSTER_LEVEL_FOURTH on.
+    QUEUE_ITEM_ACTIVE = 27,      // u32: the consumer of this session that is the single active one; 0: none.
 };
 
 struct queue_item_wire {

@@ -1,0 +1,226 @@
+// SPDX-License-Identifier: Apache-2.0
+// The deliveries that the client has not settled, and its dispositions.
+#include "node/base/mem.h"
+#include "node/message/annotate.h"
+#include "node/protocol/amqp10/client.h"
+#include "node/queue/queue_modify.h"
+
+enum { UNSETTLED_SLOTS_KEPT = 1024, MODIFICATION_STEPS = 64 };
+
+struct unsettled {
+    struct list link;  // amqp10_link.unsettled
+    struct amqp10_link *owner;
+    uint64_t number;
+    uint32_t id;
+};
+
+// What a disposition does to each of its deliveries.
+struct outcome {
+    enum queue_settle how;
+    const struct queue_modification *modification;  // NULL unless it has annotations.
+};
+
+void amqp10_unsettled_add(struct amqp10_link *l, uint32_t id)
+{
+    struct amqp10_session *s = l->session;
+    struct unsettled *u = mem_alloc(sizeof(*u));
+    *u = (struct unsettled){.owner = l, .number = l->held_number, .id = id};
+    list_add_tail(&l->unsettled, &u->link);
+    map_put(&s->unsettled, id, u);
+    s->client->unsettled_count++;
+    budget_charge(s->client->service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
+}
+
+static void forget(struct unsettled *u)
+{
+    struct amqp10_client *c = u->owner->session->client;
+    c->unsettled_count--;
+    budget_release(c->service->shared->budget, BUDGET_OUTPUT, AMQP10_UNSETTLED_BYTES);
+    map_remove(&u->owner->session->unsettled, u->id);
+    list_remove(&u->link);
+    free(u);
+}
+
+// A map keeps its largest size, which is no longer charged.
+static void trim_unsettled(struct amqp10_session *s)
+{
+    if (s->unsettled.entries_cap <= UNSETTLED_SLOTS_KEPT ||
+        map_count(&s->unsettled) > s->unsettled.entries_cap / 8) {
+        return;
+    }
+    struct map smaller;
+    map_init_u64(&smaller);
+    struct unsettled *u;
+    for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, NULL, NULL));) {
+        map_put(&smaller, u->id, u);
+    }
+    map_deinit(&s->unsettled);
+    s->unsettled = smaller;
+}
+
+void amqp10_unsettled_clear(struct amqp10_link *l)
+{
+    for (struct list *item; (item = list_pop(&l->unsettled));) {
+        forget(list_entry(item, struct unsettled, link));
+    }
+    trim_unsettled(l->session);
+}
+
+static void send_outcome(struct amqp10_session *s, uint32_t first, uint32_t last, enum amqp10_code code,
+                         bool is_settled)
+{
+    struct amqp10_writer w = amqp10_session_frame(s, AMQP10_DISPOSITION);
+    amqp10_add_flag(&w, false);
+    amqp10_add_number(&w, AMQP10_UINT, first);
+    amqp10_add_number(&w, AMQP10_UINT, last);
+    amqp10_add_flag(&w, is_settled);
+    struct amqp10_writer outcome = amqp10_composite_begin(amqp10_field(&w), code);
+    amqp10_composite_end(&outcome);
+    amqp10_send(s->client, &w);
+}
+
+void amqp10_unsettled_release(struct amqp10_link *l)
+{
+    uint32_t first = 0, count = 0;
+    list_each(item, &l->unsettled)
+    {
+        const struct unsettled *u = list_entry(item, struct unsettled, link);
+        subscription_settle(&l->subscription, u->number, u->number, QUEUE_RELEASE);
+        if (count > 0 && u->id != first + count) {
+            send_outcome(l->session, first, first + count - 1, AMQP10_RELEASED, false);
+            count = 0;
+        }
+        first = count++ == 0 ? u->id : first;
+    }
+    if (count > 0) {
+        send_outcome(l->session, first, first + count - 1, AMQP10_RELEASED, false);
+    }
+}
+
+// ---- dispositions ----
+
+// Without an outcome, the source's default one applies.
+static enum queue_settle settle_of(const struct amqp10_composite *state)
+{
+    const bool is_modified = state->code == AMQP10_MODIFIED;
+    const bool has_failed = is_modified && amqp10_uint(state, MODIFIED_FAILED);
+    if (is_modified && amqp10_uint(state, MODIFIED_UNDELIVERABLE)) {
+        return has_failed ? QUEUE_REJECT : QUEUE_DISCARD;
+    }
+    return state->code == AMQP10_ACCEPTED   ? QUEUE_ACK
+           : state->code == AMQP10_REJECTED ? QUEUE_REJECT
+           : has_failed                     ? QUEUE_RETURN
+                                            : QUEUE_RELEASE;
+}
+
+static void settle(struct unsettled *u, const struct outcome *outcome)
+{
+    if (outcome->modification) {
+        u->owner->session->client->steps += MODIFICATION_STEPS;
+        subscription_modify(&u->owner->subscription, u->number, outcome->how, outcome->modification);
+    } else {
+        subscription_settle(&u->owner->subscription, u->number, u->number, outcome->how);
+    }
+    if (u->owner->is_timed_out) {
+        amqp10_link_due(u->owner);
+    }
+    forget(u);
+}
+
+// The range may be far larger than the number of deliveries.
+static void settle_range(struct amqp10_session *s, uint32_t first, uint32_t width,
+                         const struct outcome *outcome)
+{
+    struct unsettled *u;
+    if (width < map_count(&s->unsettled)) {
+        s->client->steps += width;
+        for (uint32_t i = 0; i <= width; i++) {
+            if ((u = map_get(&s->unsettled, (uint32_t)(first + i)))) {
+                settle(u, outcome);
+            }
+        }
+        return;
+    }
+    s->client->steps += s->unsettled.entries_len;
+    for (uint32_t pos = 0; (u = map_next(&s->unsettled, &pos, NULL, NULL));) {
+        if (u->id - first <= width) {
+            settle(u, outcome);
+        }
+    }
+}
+
+// Returns why the annotations of `modified` are refused, or NULL.
+static const char *read_modification(const struct amqp10_client *c, const struct amqp10_value *map,
+                                     struct buf *entries, struct queue_modification *out)
+{
+    static const char LIMITS[] = "an outcome may have 64 different annotations of 16 KiB in all";
+    struct amqp10_items items = amqp10_items_of(map);
+    for (struct amqp10_value key, value; amqp10_next(&items, &key);) {
+        const struct span encoded = amqp10_next_encoded(&items, &value);
+        if (key.type != AMQP10_SYMBOL || !span_starts_with(key.bytes, "x-") || key.bytes.len > UINT8_MAX) {
+            return "the key of an annotation must be a symbol that begins with x-, of at most 255 bytes";
+        }
+        if (encoded.len == 0 || encoded.len > ANNOTATE_BYTES_MAX) {
+            return encoded.len == 0 ? "an annotation does not decode" : LIMITS;
+        }
+        buf_str8(entries, key.bytes);
+        buf_str16(entries, encoded);
+    }
+    *out = (struct queue_modification){.annotations = buf_span(entries), .delay_ms = -1};
+    const struct amqp10_value time = amqp10_find(map, "x-opt-delivery-time");
+    if (time.type == AMQP10_TIMESTAMP || time.type == AMQP10_LONG || time.type == AMQP10_ULONG) {
+        const int64_t now_ms = clock_wall_ms(c->service->shared->clock);
+        out->delay_ms = (int64_t)time.number > now_ms ? (int64_t)time.number - now_ms : 0;
+    } else if (time.type != AMQP10_NULL) {
+        return "x-opt-delivery-time must be a timestamp";
+    }
+    return items.r.is_bad                        ? "an annotation does not decode"
+           : annotate_is_valid(out->annotations) ? NULL
+                                                 : LIMITS;
+}
+
+static void apply_state(struct amqp10_session *s, uint32_t first, uint32_t last, bool is_settled,
+                        const struct amqp10_composite *state)
+{
+    struct outcome outcome = {.how = settle_of(state)};
+    struct queue_modification modification;
+    struct buf entries = {0};
+    const char *fault = NULL;
+    if (state->fields[MODIFIED_ANNOTATIONS].count > 0) {
+        fault = read_modification(s->client, &state->fields[MODIFIED_ANNOTATIONS], &entries, &modification);
+        outcome.modification = &modification;
+    }
+    if (fault) {
+        amqp10_session_fail(s, AMQP10_INVALID_FIELD, fault);
+    } else {
+        settle_range(s, first, last - first, &outcome);
+    }
+    if (!fault && !is_settled) {
+        send_outcome(s, first, last, state->code, true);
+    }
+    buf_deinit(&entries);
+}
+
+bool amqp10_on_disposition(struct amqp10_session *s, const struct amqp10_composite *d)
+{
+    if (!amqp10_uint(d, DISPOSITION_IS_RECEIVER)) {
+        return true;  // We settle what we receive with its outcome, so the sender has nothing to add.
+    }
+    const uint32_t first = amqp10_uint(d, DISPOSITION_FIRST);
+    const uint32_t last = amqp10_has(d, DISPOSITION_LAST) ? amqp10_uint(d, DISPOSITION_LAST) : first;
+    const bool is_settled = amqp10_uint(d, DISPOSITION_SETTLED);
+    struct amqp10_composite state;
+    if (amqp10_composite_read(d->encoded[DISPOSITION_STATE], &state) != RC_OK || last - first > INT32_MAX ||
+        (state.code != AMQP10_NOTHING && (state.code < AMQP10_RECEIVED || state.code > AMQP10_MODIFIED))) {
+        amqp10_session_fail(s, AMQP10_INVALID_FIELD, "the disposition has a wrong range or an unknown state");
+    } else if (state.fields[MODIFIED_ANNOTATIONS].count > 0 && !amqp10_may_modify(s->client)) {
+        return false;
+    } else if (is_settled || state.code >= AMQP10_ACCEPTED) {
+        apply_state(s, first, last, is_settled, &state);
+    }
+    trim_unsettled(s);
+    if (s->client->is_starved && !amqp10_is_short_of_output(s->client, 0)) {
+        amqp10_wake_stalled(s->client);
+    }
+    return true;
+}

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+// A settle that also changes the message, as the outcome `modified` of AMQP 1.0 does.
+//
+// Only for a queue that is no log, at CLUSTER_LEVEL_FOURTH. A classic queue ignores the change. Thread: the
+// session's worker.
+#pragma once
+#include "node/queue/queue.h"
+
+struct queue_modification {
+    struct span annotations;  // Valid entries (node/message/annotate.h). They stay with the message.
+    int64_t delay_ms;         // A requeued message is ready after this long. -1: as the queue's settings say.
+};
+
+// As queue_session_settle. The commands are charged to BUDGET_PUBLISHES until they are applied.
+void queue_session_modify(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
+                          enum queue_settle how, const struct queue_modification *m);
