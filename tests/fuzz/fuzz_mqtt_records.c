@@ -2,6 +2,7 @@
 // MQTT's records in a backup. What is restored from a valid batch must be valid again.
 // links: node/message proto/mqtt proto/amqp10 proto/amqp09 node/base
 #include "node/message/mqtt_record.h"
+#include "tests/fuzz/fuzz_main.h"
 
 static void restore(struct span bytes)
 {
@@ -37,3 +38,26 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     return 0;
 }
+
+#ifndef FUZZ_ENGINE
+static void fuzz_valid(struct buf *to, struct rng *rng)
+{
+    static struct buf will, subscriptions, payload;
+    will.len = subscriptions.len = payload.len = 0;
+    const struct mqtt_batch batch = {.vhost = span_str("/"), .kind = rng_below(rng, 2), .saved_at_ms = 5000};
+    const struct mqtt_message m = {.topic = span_str("a/b"), .has_expiry = true, .payload = span_str("x")};
+    if (batch.kind == MQTT_RETAINED) {
+        mqtt_retained_put(&payload, batch.vhost, &m);
+    } else {
+        mqtt_will_put(&will, 1, span_str("user"), &m);
+        mqtt_terms_put(&subscriptions, &(struct mqtt_terms){.filter = span_str("a/+"), .options = 1});
+        mqtt_session_record_put(&payload,
+                                &(struct mqtt_session_record){.vhost = batch.vhost,
+                                                              .client_id = span_str("c"),
+                                                              .will = buf_span(&will),
+                                                              .subscriptions = buf_span(&subscriptions)});
+    }
+    mqtt_batch_put_head(to, &batch);
+    buf_str32(to, buf_span(&payload));
+}
+#endif
