@@ -19,6 +19,8 @@ IN_FLIGHT = 100  # More would overflow a listener's backlog, and TCP would wait 
 WARM_UP = 100
 ACCEPTED = b"\x20\x02\x00\x00"
 SPARE_FILES = 100
+SOURCE_ADDRESSES = 16
+IP_BIND_ADDRESS_NO_PORT = 24
 
 
 def memory(pid: int) -> int:
@@ -33,6 +35,16 @@ def connect_packet(number: int) -> bytes:
     return packet(CONNECT, fields + text(f"idle-{number}") + text("guest") + text("guest"))
 
 
+def open_socket(port: int, number: int) -> socket.socket:
+    """With one source address, the kernel's search for a free port would take longer than the broker."""
+    client = socket.socket()
+    client.settimeout(60)
+    client.setsockopt(socket.IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, 1)
+    client.bind((f"127.0.0.{number % SOURCE_ADDRESSES + 1}", 0))
+    client.connect(("127.0.0.1", port))
+    return client
+
+
 def subscribe_all(port: int, numbers: range, qos: int) -> list[socket.socket]:
     """Each client subscribes to a topic of its own once it has been accepted."""
     done: list[socket.socket] = []
@@ -41,7 +53,7 @@ def subscribe_all(port: int, numbers: range, qos: int) -> list[socket.socket]:
     with selectors.DefaultSelector() as selector:
         while len(done) < len(numbers):
             while waiting and len(selector.get_map()) < IN_FLIGHT:
-                client = socket.create_connection(("127.0.0.1", port), 60)
+                client = open_socket(port, waiting[-1])
                 client.sendall(connect_packet(waiting[-1]))
                 selector.register(client, selectors.EVENT_READ, (client, waiting.pop(), bytearray()))
             events = selector.select(60)
