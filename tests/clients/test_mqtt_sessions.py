@@ -212,3 +212,17 @@ def test_a_backup_has_retained_messages_wills_and_packet_ids(cluster, connect, t
     with connect("n2", **login) as s:
         s.subscribe("large/0")
         assert s.receive().payload == large["large/0"]
+
+
+def test_puback_tells_a_full_queue_from_one_that_is_down(cluster, connect):
+    with cluster.connect("n3") as amqp:
+        channel = amqp.channel()
+        for name, more in (("full", {"x-max-length": 0, "x-overflow": "reject-publish"}), ("down", {})):
+            channel.queue_declare(name, durable=True, arguments={"x-queue-type": "classic", **more})
+            channel.queue_bind(name, "amq.topic", f"refused.{name}")
+    with connect("n1") as p, connect("n1", version=4) as old:
+        assert p.publish("refused/full") == 0x97
+        old.send_message("refused/full", qos=1)
+        assert old.publish("refused/down") == 0  # The first message gets no PUBACK.
+        cluster.do("kill", "n3")
+        assert p.publish("refused/down") == 0x83

@@ -32,6 +32,7 @@ PROPERTIES = {
     "subscription_id": (11, "v"),
     "session_expiry": (17, "I"),
     "assigned_id": (18, "s"),
+    "server_keep_alive": (19, "H"),
     "auth_method": (21, "s"),
     "will_delay": (24, "I"),
     "receive_max": (33, "H"),

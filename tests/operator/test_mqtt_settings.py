@@ -16,6 +16,7 @@ CONF = """\
 vm_memory_high_watermark.absolute = 512MiB
 mqtt.exchange = things
 mqtt.sparkplug = true
+mqtt.max_keep_alive_seconds = 3000
 mqtt.mailbox_soft_limit = 20
 mqtt.message_interceptors.incoming.set_client_id_annotation.enabled = true
 mqtt.retained_message_store.max_messages = 6
@@ -112,6 +113,11 @@ def test_large_wills_are_charged_and_refused_when_memory_is_short(node):
     for c in clients:
         c.disconnect()
     wait_until(lambda: used() < 60000)
+
+
+def test_a_long_keep_alive_is_shortened(node):
+    answers = [connect(node, keep_alive=seconds).connack for seconds in (0, 3000, 3001)]
+    assert [a.properties.get("server_keep_alive") for a in answers] == [3000, None, 3000]
 
 
 def test_metrics_have_a_label_for_each_version(node):

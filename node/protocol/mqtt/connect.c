@@ -187,6 +187,10 @@ static void read_settings(struct mqtt_client *c)
     c->own_aliases_max =
         at_most(mqtt_properties_number(p->properties, MQTT_TOPIC_ALIAS_MAX, 0), settings->topic_aliases_max);
     c->keep_alive_s = p->connect.keep_alive_s;
+    if (c->version == MQTT_5 && settings->keep_alive_max_s > 0) {
+        c->keep_alive_s =
+            (uint16_t)at_most(c->keep_alive_s > 0 ? c->keep_alive_s : UINT16_MAX, settings->keep_alive_max_s);
+    }
     uint64_t random[3];
     c->service->shared->random(random, sizeof(random));
     c->nonce = random[0] | UINT64_C(1) << 63;  // The tokens of other rounds stay below this.
@@ -240,6 +244,9 @@ void mqtt_accept(struct mqtt_client *c)
     mqtt_properties_put_number(properties, MQTT_RECEIVE_MAX, MQTT_RECEIVE_MAX_OWN);
     mqtt_properties_put_number(properties, MQTT_PACKET_SIZE_MAX, settings->packet_bytes_max);
     mqtt_properties_put_number(properties, MQTT_TOPIC_ALIAS_MAX, settings->topic_aliases_max);
+    if (c->keep_alive_s != r->packet.connect.keep_alive_s) {
+        mqtt_properties_put_number(properties, MQTT_SERVER_KEEP_ALIVE, c->keep_alive_s);
+    }
     if (r->packet.connect.client_id.len == 0) {
         mqtt_property_put(properties,
                           &(struct mqtt_property){.id = MQTT_ASSIGNED_CLIENT_ID, .bytes = span_str(c->id)});

@@ -147,29 +147,46 @@ bool mqtt_handle_pubrel(struct mqtt_client *c, uint16_t id)
 
 // ---- routing ----
 
+// Returns NULL if the client is closed.
+static struct ack *find_ack(const struct mqtt_client *c, uint64_t number)
+{
+    struct ack *acks = acks_begin(c);
+    for (size_t i = 0; !c->is_closed && i < acks_count(c) && acks[i].number <= number; i++) {
+        if (acks[i].number == number) {
+            return &acks[i];
+        }
+    }
+    return NULL;
+}
+
+static void on_refused(void *ctx, uint64_t number, struct span queue, bool is_at_limit)
+{
+    (void)queue;
+    struct ack *a = find_ack(ctx, number);
+    if (a && is_at_limit) {
+        a->reason = MQTT_QUOTA_EXCEEDED;
+    }
+}
+
 static void on_confirmed(void *ctx, uint64_t number, bool is_multiple, bool is_rejected)
 {
     (void)is_multiple;
     struct mqtt_client *c = ctx;
-    struct ack *acks = acks_begin(c);
-    for (size_t i = 0; !c->is_closed && i < acks_count(c) && acks[i].number <= number; i++) {
-        struct ack *a = &acks[i];
-        if (a->number != number) {
-            continue;
-        }
-        a->number = 0;
-        a->reason = is_rejected ? MQTT_QUOTA_EXCEEDED : a->reason;
-        struct receipt *receipt = a->type == MQTT_PUBREC ? map_get(&c->receipts, a->id) : NULL;
-        if (receipt && is_rejected && c->version == MQTT_5) {
-            a->change = receipt_remove(c, a->id);
-        } else if (receipt) {
-            receipt->is_routed = !is_rejected;
-        }
-        mqtt_acks_send(c);
-        if (c->is_held) {
-            mqtt_schedule(c);
-        }
+    struct ack *a = find_ack(c, number);
+    if (!a) {
         return;
+    }
+    a->number = 0;
+    a->reason = is_rejected && a->reason != MQTT_QUOTA_EXCEEDED ? MQTT_NOT_ACCEPTED : a->reason;
+    struct receipt *receipt = a->type == MQTT_PUBREC ? map_get(&c->receipts, a->id) : NULL;
+    if (receipt && is_rejected && c->version == MQTT_5) {
+        a->change = receipt_remove(c, a->id);
+    } else if (receipt) {
+        receipt->is_routed = !is_rejected;
+    }
+    mqtt_acks_send(c);
+    if (c->is_held) {
+        mqtt_schedule(c);
     }
 }
 
@@ -214,6 +231,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
                                                                      .session = &c->session,
                                                                      .protocol = c->metrics,
                                                                      .confirmed = on_confirmed,
+                                                                     .refused = on_refused,
                                                                      .has_checked_keys = true,
                                                                      .full = on_full,
                                                                      .ctx = c});

@@ -23,7 +23,7 @@ struct mqtt_settings {
     char *durable_queue_type;  // NULL: the type that queues have without x-queue-type.
     uint32_t prefetch, session_expiry_max_s, login_timeout_ms, topic_aliases_max;
     uint32_t unauthenticated_packet_bytes_max, packet_bytes_max;
-    uint32_t retained_max;
+    uint32_t retained_max, keep_alive_max_s;
     uint32_t waiting_direct_max;                 // 0: only their size is limited.
     struct config_cert_login id_in_certificate;  // Without `from`, client ids are not compared with it.
     uint64_t retained_bytes_max, sessions_bytes_max;

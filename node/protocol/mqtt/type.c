@@ -38,6 +38,8 @@ static const struct config_key keys[] = {
      "The type of the queues of lasting sessions and shared subscriptions. The default is classic."},
     {"login_timeout", KEY_U32(login_timeout_ms, 100, INT32_MAX), "10000",
      "The time in ms that a client has to connect."},
+    {"max_keep_alive_seconds", KEY_U32(keep_alive_max_s, 0, UINT16_MAX), "0",
+     "Unless 0, a 5.0 client that asks for a longer keep alive, or for none, is given this one."},
     {"disconnect_on_unauthorized", KEY_BOOL(disconnects_unauthorized), "true",
      "Closes a connection that publishes or subscribes without permission."},
     {"max_packet_size_unauthenticated", KEY_U32(unauthenticated_packet_bytes_max, 32, 256 << 10), "65536",
