@@ -19,6 +19,13 @@ NODES = ["n1", "n2", "n3"]
 
 
 @pytest.fixture(scope="module")
+def cluster():
+    keys = {"src-uri": "amqp://", "src-queue": "static-in", "dest-uri": "amqp://", "dest-queue": "static-out"}
+    with Cluster(3, conf="".join(f"warren.shovels.fixed.{k} = {v}\n" for k, v in keys.items())) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
 def peer():
     if "SHOVEL_PEER" in os.environ:
         yield OutsideBroker("SHOVEL_PEER", "shovels")
@@ -177,3 +184,12 @@ def test_a_shovel_from_an_exchange_runs_once_after_changes_and_drains_through_ev
     wait_until(lambda: len(ours.names("queues", "amq.gen-")) == 1, "one queue of the shovel")
     ours.publish("x", "k", b"once", b"end")
     assert ours.bodies("out", b"end") == [b"once", b"end"]
+
+
+def test_a_static_shovel_of_all_nodes_runs_once(cluster):
+    site = ShovelSite(cluster, "/")
+    wait_until(lambda: [row["state"] for row in site.api.get("shovels")
+                        if row["type"] == "static"] == ["running"])
+    wait_until(lambda: site.consumers("static-in") == 1, "one consumer", limit_s=120)
+    site.publish("", "static-in", b"once", b"end")
+    assert site.bodies("static-out", b"end") == [b"once", b"end"]

@@ -245,8 +245,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         link_end_pause(end, false);
     }
     link_end_close(end);
-    link_ends_turn(ends);
-    assert(link_ends_next(ends) == UINT64_MAX);
+    for (size_t ms = 0; link_ends_next(ends) != UINT64_MAX; ms++) {
+        assert(ms <= END_CLOSE_MS + 2);
+        run.now_ns += END_NS_PER_MS;
+        link_ends_turn(ends);
+    }
     for (enum budget_kind kind = 0; kind < BUDGET_KINDS; kind++) {
         assert(budget.accounts[kind].used == 0);
     }

@@ -55,7 +55,9 @@ uint64_t shovel_resume_offset(const struct shovel *s)
 void shovel_save(struct shovel *s)
 {
     const bool has_position = s->position.is_known && s->source_kind == SOURCE_LOG;
-    if (!has_position && s->remaining < 0) {
+    // A saved offset stays until a delivery has shown what the source is.
+    if (!has_position &&
+        (s->remaining < 0 || (!s->has_read && json_object_get(link_state(s->link), "offset")))) {
         return;
     }
     json_t *state = json_object();
