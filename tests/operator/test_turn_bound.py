@@ -42,6 +42,7 @@ check_protocol_listener amqp
 ? doctor
 ? reload_certificates
 enable rabbitmq_management
+? list_trace_files
 disable rabbitmq_peer_discovery_k8s
 is_enabled rabbitmq_management
 ? set rabbitmq_absent
@@ -86,6 +87,7 @@ trace_on -p other
 trace_off -p other
 ? start_trace none
 ? stop_trace none
+? read_trace_file none.log
 ? delete_trace_file none.log
 consume_event_stream --duration 0
 delete_vhost other
@@ -204,7 +206,7 @@ SCRAPES = ["/metrics", "/metrics/per-object", "/metrics/memory-breakdown",
 def all_verbs():
     """The table of operations. A verb that starts with "local_" is one node's part of another verb."""
     verbs = set(subprocess.check_output([f"{build}/warrenctl", "autocomplete", ""], text=True).split())
-    for source in pathlib.Path(top, "node/mgmt").rglob("*.c"):
+    for source in pathlib.Path(top, "node").rglob("*.c"):
         verbs.update(re.findall(r'\{\.name = "(\w+)",[^{}]*MGMT_INTERNAL', source.read_text()))
     return {verb for verb in verbs if not verb.startswith("local_")}
 
