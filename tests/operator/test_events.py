@@ -184,6 +184,19 @@ def test_no_event_has_a_password_a_hash_or_a_token(cluster):
         "(hidden)"]
 
 
+def test_the_event_of_an_upstream_has_its_uri_without_the_password(cluster):
+    api = Api(cluster)
+    target = "parameters/federation-upstream/%2F/origin"
+    cluster.ctl("n1", "enable", "rabbitmq_federation")
+    with listening(cluster, "parameter.*") as listener:
+        api.put(target, {"value": {"uri": "amqp://me:hush@127.0.0.1/v"}})
+        api.expect(204, "DELETE", target)
+        got = collect(listener, lambda key, _: key == "parameter.cleared")
+    assert [(key, h["component"], h["vhost"], h["name"], h.get("value")) for key, h in got] == [
+        ("parameter.set", "federation-upstream", "/", "origin", {"uri": "amqp://127.0.0.1/v"}),
+        ("parameter.cleared", "federation-upstream", "/", "origin", None)]
+
+
 @pytest.mark.parametrize("kind", ["classic", "quorum", "stream"])
 def test_every_queue_type_takes_events(cluster, kind):
     with scenario.connect(cluster, "n3") as connection:
