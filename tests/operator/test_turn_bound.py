@@ -85,10 +85,13 @@ enable_vhost_deletion_protection /
 disable_vhost_deletion_protection /
 trace_on -p other
 trace_off -p other
-? start_trace none
-? stop_trace none
-? read_trace_file none.log
-? delete_trace_file none.log
+enable rabbitmq_tracing
+start_trace one
+list_traces
+list_trace_files
+? read_trace_file one.log
+stop_trace one
+delete_trace_file one.log
 consume_event_stream --duration 0
 delete_vhost other
 set_vhost_limits '{"max-queues": 1000000}'
