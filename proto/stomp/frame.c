@@ -146,7 +146,9 @@ const char *stomp_frame_read(struct span bytes, enum stomp_version version, stru
 {
     out->command = take_line(&bytes);
     out->headers_count = 0;
-    const bool is_escaped = version > STOMP_1_0 && !span_equal(out->command, span_str("CONNECT"));
+    // The frames that log in have no escapes. They are read again after a wait, when the version is known.
+    const bool is_escaped = version > STOMP_1_0 && !span_equal(out->command, span_str("CONNECT")) &&
+                            !span_equal(out->command, span_str("STOMP"));
     scratch->len = 0;
     uint32_t lines = 0;
     for (struct span line; out->command.len > 0 && (line = take_line(&bytes)).len > 0;) {

@@ -187,6 +187,17 @@ def test_a_transaction_waits_in_its_middle(node, service):
         assert bodies(reader, "tx") == [b"tx.4", b"tx.5"]
 
 
+@pytest.mark.parametrize("command", ["CONNECT", "STOMP"])
+def test_a_stomp_login_that_waits_may_have_a_backslash(node, service, command):
+    """stomp.py logs in with the frame STOMP, and does not escape its headers."""
+    name = f"CORP\\alice-{command}"
+    service.add(name)
+    with Stomp(node.port("n1", "stomp")) as client:
+        client.link.write(f"{command}\naccept-version:1.2\nlogin:{name}\npasscode:secret\n\n\0".encode())
+        client.expect("CONNECTED")
+        client.call("SEND", destination="/topic/login", user_id=name)
+
+
 def test_a_stream_command_may_need_many_answers(node, service):
     account = service.add("wide", read="[^3]$", write="[^3]$")
     names = [f"wide-{number}" for number in range(300)]
