@@ -66,7 +66,12 @@ static void put_header(struct buf *to, struct span key, const struct table_value
     for (size_t i = 0; i < key.len; i++) {
         buf_u8(&name, is_annotation && key.ptr[i] == '_' ? '-' : key.ptr[i]);
     }
+    const size_t at = to->len;
     table_put(to, buf_span(&name), v);
+    if (table_check(span_of(to->ptr + at, to->len - at)) != RC_OK) {  // A client's table is one level deeper.
+        to->len = at;
+        table_put(to, buf_span(&name), &(struct table_value){.type = TABLE_VOID});
+    }
     buf_deinit(&name);
 }
 

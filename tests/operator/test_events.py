@@ -13,7 +13,7 @@ from event_scenario import EVENTS, Listener
 from http_api import Api
 from lone_node import Node
 from metrics import Scrape
-from waiting import wait_until
+from waiting import LIMIT_S, wait_until
 from warren import Cluster, build
 
 ACTOR = "user_who_performed_action"
@@ -285,3 +285,21 @@ def test_definitions_at_boot_may_bind_to_the_exchange_and_amqp_1_0_gets_annotati
         node.start()
         wait_until(lambda: EVENTS in node.ctl("list_exchanges", "-p", "audit", check=False).stdout,
                    "the vhost")
+
+
+def test_a_field_that_would_nest_the_headers_too_deeply_is_void(box):
+    """No client could publish such a message, so nothing that reads a queue expects one."""
+    properties = {"a": 1}
+    for _ in range(63):
+        properties = {"a": properties}
+    with Node(box, PLUGIN + "event_exchange.protocol = amqp_1_0\n") as node:
+        address = {"host": "127.0.0.1", "port": node.start().port}
+        wait_until(lambda: EVENTS in node.ctl("list_exchanges").stdout, "the exchange")
+        with pika.BlockingConnection(pika.ConnectionParameters(**address)) as connection:
+            channel = connection.channel()
+            channel.queue_declare("deep", durable=True)
+            channel.queue_bind("deep", EVENTS, "connection.created")
+            wait_until(lambda: "running" in node.ctl("event_status").stdout, "the binding")
+            pika.BlockingConnection(pika.ConnectionParameters(**address, client_properties=properties)).close()
+            event = next(channel.consume("deep", inactivity_timeout=LIMIT_S))[1]
+            assert event.headers["x-opt-user"] == "guest" and event.headers["x-opt-client-properties"] is None
