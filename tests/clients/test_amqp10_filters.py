@@ -18,7 +18,7 @@ import filter_cases
 import sandbox
 from amqp10_client import Client, split, stream_filter
 from filter_cases import FIRST, application, sql
-from turns import no_stall
+from turns import TURN_MAX_MS, no_stall
 from waiting import LIMIT_S, wait_until
 
 PERF = str(Path(sandbox.BUILD, "warren-perf"))
@@ -101,6 +101,18 @@ def test_a_long_search_holds_no_turn_and_a_drain_waits_for_it(nodes):
     with no_stall(nodes, nodes=["n2"]), connect(nodes, "n2") as c:
         deliveries, _ = c.drain(c.receiver("/queues/long", FIRST | costly), 0, 5)
         assert [offset_of(delivery) for delivery in deliveries] == [count + 1]
+
+
+def test_many_costly_searches_do_not_share_one_turn(nodes):
+    nodes.declare("n1", "wide", {"x-queue-type": "stream", "x-initial-cluster-size": 1})
+    publish(nodes, "wide", text="a" * 1500)
+    publish(nodes, "wide", text="a" * 600 + "b")
+    costly = sql("text LIKE '%" + "_" * 500 + "b'")
+    with no_stall(nodes, 2 * TURN_MAX_MS, ["n1"]), connect(nodes) as c:
+        links = [c.receiver("/queues/wide", FIRST | costly) for _ in range(100)]
+        for link in links:
+            c.flow(link, 0, 1)
+        assert [offset_of(c.receive()) for _ in links] == [1] * len(links)
 
 
 def test_a_drain_ends_although_messages_that_do_not_match_keep_coming(nodes):

@@ -242,14 +242,27 @@ void stream_sessions_destroy(struct stream_sessions *all)
     free(all);
 }
 
+// A consumer with a costly filter may take milliseconds for one message, and a client can have thousands of
+// them. The sessions that are left when the time is up come first in the next turn. The time is not that of
+// turn_has_time, which other work may have used up.
 void stream_sessions_turn(struct stream_sessions *all)
 {
+    static const uint64_t SLICE_NS = 10000000;
+    if (list_is_empty(&all->due)) {
+        return;
+    }
+    const uint64_t until_ns = clock_mono_ns(all->clock) + SLICE_NS;
     struct list due;
     list_init(&due);
     list_splice(&due, &all->due);
     for (struct list *l; (l = list_pop(&due)) != NULL;) {
         session_run(list_entry(l, struct stream_session, due_link));
+        if (clock_mono_ns(all->clock) >= until_ns) {
+            break;
+        }
     }
+    list_splice(&due, &all->due);
+    list_splice(&all->due, &due);
 }
 
 uint64_t stream_sessions_next(const struct stream_sessions *all)
