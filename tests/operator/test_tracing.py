@@ -11,6 +11,7 @@ import event_scenario as scenario
 from event_scenario import TRACE, Listener
 from http_api import Api, path
 from metrics import Scrape
+from mqtt_raw import Mqtt
 from waiting import wait_until
 from warren import Cluster
 
@@ -103,6 +104,20 @@ def test_copies_can_go_to_every_queue_type_and_are_not_traced_again(cluster, api
         assert (method.routing_key, copied) == ("publish.amq.direct", body)
     channel.cancel()
     channel.queue_delete("copies")
+
+
+def test_a_copy_that_reaches_mqtt_without_a_queue_is_not_traced_again(cluster, channel):
+    channel.exchange_bind("amq.topic", TRACE, "#")
+    try:
+        with Mqtt(cluster.port("n1", "mqtt"), "watcher", version=4) as client:
+            client.subscribe("#", 0)
+            cluster.ctl("n1", "trace_on")
+            for body in (b"first", b"second", b"third"):
+                channel.basic_publish("amq.direct", "k", body)
+                copy = client.receive()
+                assert (copy.topic, copy.payload) == ("publish/amq/direct", body)
+    finally:
+        channel.exchange_unbind("amq.topic", TRACE, "#")
 
 
 def test_a_transaction_and_a_direct_reply_are_traced(cluster, channel):

@@ -266,7 +266,7 @@ struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker
 void mqtt_source_end(struct mqtt_source *source, bool is_abandoned);
 // Appends a PUBLISH to the output, with a topic alias if the client takes them.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p);
-void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m);
+void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);
 void mqtt_deliveries_turn(struct mqtt_client *c);
 
 // ---- flights.c ----

@@ -150,7 +150,7 @@ static bool is_too_slow(struct mqtt_client *c)
 }
 
 // A message that also matches a subscription with a queue comes that way.
-void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
+void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
 {
     const struct wish w = own_wish(c, m);
     if (c->is_closed || !w.is_matched || w.is_queued) {
@@ -162,7 +162,7 @@ void mqtt_deliver_direct(struct mqtt_client *c, const struct mqtt_message *m)
         c->service->counters[MQTT_COUNT_DIRECT]++;
         history_vhost_count(c->session.history, METRIC_DELIVER_NO_ACK, 1);
         if (session_is_tracing(&c->session)) {
-            mqtt_trace_direct(c, m);
+            mqtt_trace_direct(c, exchange, m);
         }
         send_message(c, m, &w, &(struct mqtt_origin){0});
         c->waiting_direct += c->service->settings.waiting_direct_max > 0 && c->out.len > 0;

@@ -116,6 +116,7 @@ bool mqtt_direct_may_match(const void *service, struct span vhost, struct span t
 
 struct match {
     struct mqtt_service *service;
+    struct span exchange;  // To which the message was published.
     struct mqtt_message message;
     uint64_t copy_steps;  // For each subscriber.
 };
@@ -132,7 +133,7 @@ static void deliver_to(const struct match *m, const struct mqtt_node *node)
         if (c->last_direct != m->service->direct.messages) {
             m->service->direct.steps += c->subscriptions_count + m->copy_steps;
             c->last_direct = m->service->direct.messages;
-            mqtt_deliver_direct(c, &m->message);
+            mqtt_deliver_direct(c, m->exchange, &m->message);
         }
     }
 }
@@ -157,7 +158,7 @@ static void match_below(const struct match *m, const struct mqtt_node *node, str
 static void deliver_here(struct mqtt_service *s, struct span vhost, const struct convert_message *stored)
 {
     const struct mqtt_node *root = child_of(&s->direct, NULL, vhost);
-    struct match m = {.service = s};
+    struct match m = {.service = s, .exchange = stored->exchange};
     s->direct.steps++;
     if (root && mqtt_read_delivered(s, stored, &m.message)) {
         m.copy_steps = (stored->header.len + stored->body.len) / STEP_BYTES;
@@ -169,6 +170,7 @@ static void deliver_here(struct mqtt_service *s, struct span vhost, const struct
 static void put_message(struct buf *to, struct span vhost, const struct queue_publish *m)
 {
     buf_str8(to, vhost);
+    buf_str8(to, m->exchange);
     buf_str8(to, m->routing_keys[0]);
     buf_str32(to, m->header);
     buf_u32(to, (uint32_t)(m->body.len + m->body_more.len));
@@ -179,7 +181,8 @@ static void put_message(struct buf *to, struct span vhost, const struct queue_pu
 static struct convert_message read_message(struct reader *r, struct span *vhost)
 {
     *vhost = reader_str8(r);
-    struct convert_message m = {.routing_key = reader_str8(r)};
+    struct convert_message m = {.exchange = reader_str8(r)};
+    m.routing_key = reader_str8(r);
     m.header = reader_str32(r);
     m.body = reader_str32(r);
     return m;
@@ -200,7 +203,8 @@ static void deliver_or_defer(struct mqtt_service *s, struct span vhost, const st
     }
     struct span key = m->routing_key;
     put_message(&d->backlog, vhost,
-                &(struct queue_publish){.routing_keys = &key, .header = m->header, .body = m->body});
+                &(struct queue_publish){
+                    .exchange = m->exchange, .routing_keys = &key, .header = m->header, .body = m->body});
     budget_set(s->shared->budget, BUDGET_OUTPUT, &d->backlog_charged, d->backlog.cap);
 }
 
@@ -247,8 +251,7 @@ void mqtt_direct_publish(void *service, struct span vhost, const struct queue_pu
     }
     if (map_count(&s->direct.nodes) > 0 && m->body_more.len == 0) {
         deliver_or_defer(s, vhost,
-                         &(struct convert_message){
-                             .routing_key = m->routing_keys[0], .header = m->header, .body = m->body});
+                         &(struct convert_message){m->exchange, m->routing_keys[0], m->header, .body = m->body});
     } else if (map_count(&s->direct.nodes) > 0) {
         struct buf joined = {0};
         put_message(&joined, vhost, m);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/protocol/mqtt/trace.h"
 
-void mqtt_trace_direct(struct mqtt_client *c, const struct mqtt_message *m)
+void mqtt_trace_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m)
 {
     struct buf own = {0}, header = {0};
     struct mqtt_key_storage key;
@@ -9,7 +9,7 @@ void mqtt_trace_direct(struct mqtt_client *c, const struct mqtt_message *m)
     message_header_begin(&header, MESSAGE_MQTT, buf_span(&own));
     const struct mqtt_name queue = mqtt_session_queue_name(span_str(c->id), 0);
     const struct queue_message message = {
-        .exchange = span_str(c->service->settings.exchange),
+        .exchange = exchange,
         .routing_key = mqtt_key_cut(mqtt_routing_key(c->service, m->topic, MQTT_KEY_PLAIN, &key)),
         .header = buf_span(&header),
         .body = m->payload};
