@@ -136,6 +136,7 @@ void convert_put_application_properties(struct buf *to, struct span headers)
 }
 
 // A message of type "amqp-1.0" was converted from AMQP 1.0 before, and its body is a series of sections.
+// Properties behind them would give the message a user-id that nobody has checked.
 static bool has_encoded_body(const struct convert_message *m, const struct content_properties *p)
 {
     if (!span_equal(p->type, span_str(CONVERT_ENCODED_TYPE))) {
@@ -146,7 +147,7 @@ static bool has_encoded_body(const struct convert_message *m, const struct conte
     buf_span_bytes(&body, m->body_more);
     struct amqp10_sections sections;
     const bool is_encoded = body.len > 0 && amqp10_sections_read(buf_span(&body), &sections) == RC_OK &&
-                            sections.body.len == body.len;
+                            sections.body.len == body.len && !sections.is_out_of_order;
     buf_deinit(&body);
     return is_encoded;
 }

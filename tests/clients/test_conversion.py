@@ -6,6 +6,7 @@ import json
 from contextlib import ExitStack, closing
 from pathlib import Path
 
+import pika
 import pytest
 
 import amqp10
@@ -134,3 +135,20 @@ def test_a_reply_finds_its_way_between_mqtt_and_amqp_1_0_even_from_a_dead_letter
         m = asker.receive()
         assert (m.topic, m.payload) == ("to/me", b"answer")
         assert m.properties == {"correlation": b"\xff", "user": [("id", conversion.UUID_URN)]}
+
+
+@pytest.mark.parametrize("kind", ["classic", "stream"])
+def test_an_encoded_body_cannot_bring_a_user_id_along(node, kind):
+    """The type amqp-1.0 says that the body is AMQP 1.0 sections, which are then passed on as they are."""
+    honest = amqp10.section("amqp-value", "text") + amqp10.section("footer", {("symbol", "x-sum"): b"1"})
+    forged = amqp10.section("amqp-value", "text") + amqp10.section("properties", [None, b"admin"])
+    queue = f"encoded-{kind}"
+    with node.connect("n1") as connection, Client(node.port("n1")).open().begin() as client:
+        channel = connection.channel()
+        declare(channel, queue, kind)
+        for body in (honest, forged):
+            channel.basic_publish("", queue, body, pika.BasicProperties(type="amqp-1.0"))
+        client.flow(client.receiver(f"/queues/{queue}", FIRST), 0, 2)
+        assert split(client.receive().message)[2].endswith(honest)
+        bare = split(client.receive().message)[2]
+        assert "amqp-value" not in dict(amqp10.sections(bare)) and amqp10.body(bare) == forged
