@@ -300,6 +300,7 @@ def test_a_field_that_would_nest_the_headers_too_deeply_is_void(box):
             channel.queue_declare("deep", durable=True)
             channel.queue_bind("deep", EVENTS, "connection.created")
             wait_until(lambda: "running" in node.ctl("event_status").stdout, "the binding")
-            pika.BlockingConnection(pika.ConnectionParameters(**address, client_properties=properties)).close()
+            deep = pika.ConnectionParameters(**address, client_properties=properties)
+            pika.BlockingConnection(deep).close()
             event = next(channel.consume("deep", inactivity_timeout=LIMIT_S))[1]
             assert event.headers["x-opt-user"] == "guest" and event.headers["x-opt-client-properties"] is None

@@ -250,8 +250,8 @@ void mqtt_direct_publish(void *service, struct span vhost, const struct queue_pu
         return;  // It cannot be a topic.
     }
     if (map_count(&s->direct.nodes) > 0 && m->body_more.len == 0) {
-        deliver_or_defer(s, vhost,
-                         &(struct convert_message){m->exchange, m->routing_keys[0], m->header, .body = m->body});
+        const struct convert_message whole = {m->exchange, m->routing_keys[0], m->header, .body = m->body};
+        deliver_or_defer(s, vhost, &whole);
     } else if (map_count(&s->direct.nodes) > 0) {
         struct buf joined = {0};
         put_message(&joined, vhost, m);
