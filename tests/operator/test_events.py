@@ -9,12 +9,12 @@ import pytest
 import amqp10_client
 import doctor
 import event_scenario as scenario
-from event_scenario import EVENTS, Listener
+from event_scenario import EVENTS, TRACE, Listener
 from http_api import Api
 from lone_node import Node
 from metrics import Scrape
 from waiting import LIMIT_S, wait_until
-from warren import Cluster, build
+from warren import Cluster, build, release_build
 
 ACTOR = "user_who_performed_action"
 PLUGIN = "warren.enabled_plugins = rabbitmq_event_exchange\n"
@@ -234,6 +234,22 @@ def test_a_client_cannot_publish_an_event(cluster):
         channel = connection.channel()
         channel.confirm_delivery()
         channel.basic_publish(EVENTS, "user.created", b"")
+
+
+def test_an_upgraded_node_sends_events_and_copies_to_a_node_of_0_2_0():
+    upgraded = {"WARREN_BUILD": build}
+    with Cluster(3, env={"WARREN_BUILD": release_build("98634b1")}) as mixed:
+        for step in ("stop", "start", "await"):
+            mixed.do(step, "n1", env=upgraded)
+        mixed.do("ctl", "n1", "enable", "rabbitmq_event_exchange", env=upgraded)
+        mixed.do("ctl", "n1", "trace_on", env=upgraded)
+        with listening(mixed, "queue.created") as events, Listener(mixed, TRACE, node="n2") as copies:
+            with scenario.connect(mixed) as connection:
+                channel = connection.channel()
+                channel.queue_declare("new", durable=True)
+                channel.basic_publish("", "new", b"traced")
+            assert wait_until(events.take, "an event")[0][1].headers["name"] == "new"
+            assert wait_until(copies.take, "a copy")[0][2] == b"traced"
 
 
 # ---- One node ----
