@@ -37,6 +37,9 @@ void sim_credit_start(struct channel *c, struct sim_consumer *k)
 void sim_credit_change(struct channel *c)
 {
     struct sim *s = c->node->sim;
+    if (c->is_rushing) {
+        return;  // Any change during an election would hide the credit that it leaves over.
+    }
     for (struct sim_consumer *k = &c->consumers[1]; k < &c->consumers[SIM_CONSUMERS]; k++) {
         if (k->is_counted && !k->is_cancelled && sim_chance(s, 8)) {
             k->credit = 0;
@@ -52,8 +55,18 @@ void sim_credit_use(struct channel *c, struct sim_consumer *k)
 {
     if (k->credit == 0) {
         sim_violation(c->node->sim, "channel %u: consumer %u gets more than its credit", c->number, k->id);
-    } else if (--k->credit == 0 && (c == c->book->drainer || c->is_rushing)) {
-        grant(c, k, c->is_rushing ? (uint32_t)sim_range(c->node->sim, 1, 4) : DRAIN_GRANT);
+    } else if (--k->credit == 0 && c == c->book->drainer) {
+        grant(c, k, DRAIN_GRANT);
+    }
+}
+
+// A grant that an election loses is sent again, although early deliveries have used it.
+static void grant_at_settle(struct channel *c, uint32_t consumer)
+{
+    for (struct sim_consumer *k = &c->consumers[1]; k < &c->consumers[SIM_CONSUMERS]; k++) {
+        if (k->id == consumer && k->is_counted && k->credit == 0 && c->is_rushing) {
+            grant(c, k, (uint32_t)sim_range(c->node->sim, 1, 4));
+        }
     }
 }
 
@@ -62,6 +75,7 @@ void sim_credit_use(struct channel *c, struct sim_consumer *k)
 void sim_credit_settle(struct channel *c, const struct held *h, enum queue_settle how)
 {
     struct sim *s = c->node->sim;
+    grant_at_settle(c, h->consumer);
     if (!c->book->has_credit || how == QUEUE_ACK || sim_chance(s, 3)) {
         queue_session_settle(c->session, h->consumer, h->number, h->number, how);
         return;
