@@ -68,12 +68,13 @@ def test_the_image_follows_the_conventions_of_rabbitmqs(image, box, arguments):
     run(*mounts, *command, "rabbitmq-plugins", "enable", "--offline", "rabbitmq_management")
     command += arguments
     with Node(box) as node:
-        # Nothing listens at this address. The attempt shows that the node can load libcurl.
-        tokens = ("auth_backends.1 = internal\nauth_backends.2 = oauth2\n"
+        # Nothing listens at these addresses. The node starts only if it can load libcurl and libldap.
+        logins = ("auth_backends.1 = internal\nauth_backends.2 = oauth2\nauth_backends.3 = ldap\n"
+                  f"auth_ldap.servers.1 = 127.0.0.1\nauth_ldap.port = {box.spare_port()}\n"
                   "auth_oauth2.resource_server_id = mq\n"
                   f"auth_oauth2.jwks_uri = https://127.0.0.1:{box.spare_port()}/keys\n")
         basics = re.sub(r"warren.data_dir.*\n", "", node.basics)
-        (image / "etc/rabbitmq/rabbitmq.conf").write_text(basics + tokens)
+        (image / "etc/rabbitmq/rabbitmq.conf").write_text(basics + logins)
         node.command = lambda: [*mounts, *volume, *command]
         node.launch()
         node.await_log(f"node {node.name} is up")

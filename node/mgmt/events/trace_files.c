@@ -154,7 +154,7 @@ static json_t *read_directory(struct file_job *j)
     json_t *rows = json_array();
     struct dirent **entries = NULL;
     const int directory = open(text_of(&j->directory), O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    const int count = directory >= 0 ? scandirat(directory, ".", &entries, NULL, alphasort) : -1;
+    const int count = directory >= 0 ? scandir(text_of(&j->directory), &entries, NULL, alphasort) : -1;
     if (count < 0 && errno != ENOENT) {
         fail(j, "read", &j->directory);
     }
