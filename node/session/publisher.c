@@ -90,7 +90,7 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
 {
     const uint64_t number =
         p->config.confirmed ? confirms_add(&p->confirms, route->shared ? 1 : route->count) : 0;
-    if (p->config.user.name.len > 0) {
+    if (p->config.user.name.len > 0 || p->config.session) {
         count_message(p, m, route->count + route->replies);
         if (p->service->observer.is_tracing) {
             p->service->observer.published(p->service->observer.ctx, &p->config, route, m);

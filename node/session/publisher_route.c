@@ -148,7 +148,7 @@ static enum publish_status find_source(struct publisher *p, struct span exchange
                        SPAN_TEXT(vhost));
         return PUBLISH_NO_EXCHANGE;
     }
-    if (out->exchange->is_internal && p->config.user.name.len > 0) {
+    if (out->exchange->is_internal && (p->config.user.name.len > 0 || p->config.session)) {
         session_refuse(error, ACCESS_REFUSED, "cannot publish to internal exchange '%.*s' in vhost '%.*s'",
                        SPAN_TEXT(exchange), SPAN_TEXT(vhost));
         return PUBLISH_REFUSED;
