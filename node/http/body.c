@@ -94,8 +94,11 @@ static void parse_object(struct http_request *r)
                   ? json_object()
                   : json_loadb((const char *)text.ptr, text.len, JSON_DECODE_ANY | JSON_ALLOW_NUL, &error);
     if (!r->json) {
-        http_fail(r, 400, "the body is not JSON: %s (line %d, column %d)", error.text, error.line,
-                  error.column);
+        struct buf why = {0};
+        document_explain(&error, &why);
+        http_fail(r, 400, "the body is not JSON: %.*s (line %d, column %d)", SPAN_TEXT(buf_span(&why)),
+                  error.line, error.column);
+        buf_deinit(&why);
     } else if (!json_is_object(r->json)) {
         http_fail(r, 400, "the body must be a JSON object");
     }

@@ -109,6 +109,9 @@ void link_end_close(struct link_end *end);
 MUST_USE bool link_end_check_uri(struct broker *b, enum link_protocol protocol, struct span uri,
                                  struct broker_caller definer, struct buf *why);
 
+// Whether the user is the operator or a stored administrator.
+bool link_user_is_privileged(struct broker *b, struct broker_caller user);
+
 // Checks the arguments of LINK_ATTACH_TARGET likewise.
 MUST_USE bool link_end_check_sections(struct span sections, struct buf *why);
 

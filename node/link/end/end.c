@@ -12,6 +12,7 @@
 enum {
     PASSES_PER_TURN = 4,  // One end's run often makes another one due.
     SCRATCH_BYTES_KEPT = 256 << 10,
+    SHOWN_URI_BYTES_MAX = 300,  // In an error, whose reason needs the rest.
 };
 
 struct queued_request {
@@ -35,7 +36,7 @@ bool end_is_amqp10_message(struct span bytes)
 
 // ---- access ----
 
-static bool is_privileged(struct broker *b, struct broker_caller user)
+bool link_user_is_privileged(struct broker *b, struct broker_caller user)
 {
     if (user.name.len == 0 || user.grants) {
         return user.name.len == 0;
@@ -49,7 +50,7 @@ static bool is_privileged(struct broker *b, struct broker_caller user)
 
 bool end_is_privileged(const struct link_end *end)
 {
-    return is_privileged(end->ends->shared->broker, end->config.definer);
+    return link_user_is_privileged(end->ends->shared->broker, end->config.definer);
 }
 
 static bool is_local(enum link_protocol protocol, const struct link_uri *uri)
@@ -76,7 +77,7 @@ static const char *objection_to(struct broker *b, enum link_protocol protocol, c
     }
     const bool names_other_user = is_local(protocol, uri) && uri->user && !uri->password &&
                                   !span_equal(span_str(uri->user), definer.name);
-    if (!b || !(link_uri_names_files(uri) || names_other_user) || is_privileged(b, definer)) {
+    if (!b || !(link_uri_names_files(uri) || names_other_user) || link_user_is_privileged(b, definer)) {
         return NULL;
     }
     return names_other_user ? "only an administrator may name another user without the password"
@@ -132,6 +133,18 @@ void end_wake(struct link_end *end)
     }
 }
 
+// Takes `text`, and cuts it at the end of a character if it is too long.
+static void set_error_text(struct link_error *to, struct buf *text)
+{
+    text->len = text->len < sizeof(to->text) ? text->len : sizeof(to->text) - 1;
+    while (!utf8_is_valid(buf_span(text))) {
+        text->len--;
+    }
+    buf_u8(text, 0);
+    memcpy(to->text, text->ptr, text->len);
+    buf_deinit(text);
+}
+
 // The text may quote a peer, so it is made printable, and loses the URI's password if the peer has echoed it.
 static void put_error(const struct link_end *end, struct span text, struct link_error *to)
 {
@@ -146,13 +159,7 @@ static void put_error(const struct link_end *end, struct span text, struct link_
         text = span_of(at + secret_len, text.len - (size_t)(at - text.ptr) - secret_len);
     }
     escape_text(&clean, text);
-    clean.len = clean.len < sizeof(to->text) ? clean.len : sizeof(to->text) - 1;
-    while (!utf8_is_valid(buf_span(&clean))) {
-        clean.len--;
-    }
-    buf_u8(&clean, 0);
-    memcpy(to->text, clean.ptr, clean.len);
-    buf_deinit(&clean);
+    set_error_text(to, &clean);
 }
 
 void end_fail(struct link_end *end, uint16_t code, const char *format, ...)
@@ -446,13 +453,17 @@ static void try_next_uri(struct link_end *end, uint64_t now_ns)
     end->driver = end->ops->start(end);
 }
 
+// The address is not searched for the password. Status rows show it too, so a gap would give that away.
 static void report_failure(struct link_end *end)
 {
     struct link_error why = {.code = end->error.code};
-    char text[2 * sizeof(why.text)];
-    snprintf(text, sizeof(text), "%.300s%s%s", end->uri.shown ? end->uri.shown : "",
-             end->uri.shown ? ": " : "", end->error.text);
-    put_error(end, span_str(text), &why);
+    struct buf text = {0};
+    if (end->uri.shown) {
+        escape_text(&text, span_of(end->uri.shown, strnlen(end->uri.shown, SHOWN_URI_BYTES_MAX)));
+        buf_printf(&text, ": ");
+    }
+    buf_span_bytes(&text, span_str(end->error.text));
+    set_error_text(&why, &text);
     end->is_reported = true;
     end->config.callbacks->failed(end->config.ctx, end, &why);
 }

@@ -111,7 +111,8 @@ static bool check_key(const char *name, const json_t *value, struct buf *why)
             return is_valid;
         }
     }
-    buf_printf(why, "'%s' is not a key of an upstream", escape_name(span_str(name)).text);
+    buf_printf(why, "'%s' is not a key of an upstream",
+               strchr(name, ':') ? "(a URI)" : escape_name(span_str(name)).text);
     return false;
 }
 
