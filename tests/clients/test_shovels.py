@@ -4,6 +4,7 @@ The keys, headers and status fields that are expected here are those of RabbitMQ
 """
 import json
 import os
+import re
 import socket
 import subprocess
 import threading
@@ -246,6 +247,60 @@ def test_a_message_without_a_route_stays_at_the_source_and_the_status_says_why(n
     assert [body for _, _, body in taken] == numbered(20)
     stats = near.api.get(path("queues", near.vhost, "in")).get("message_stats", {})
     assert stats.get("redeliver", 0) <= 20 * (10 + time.monotonic() - started), "it retries in a hot loop"
+
+
+@pytest.mark.parametrize("protocol", ["amqp091", "amqp10"])
+def test_retries_do_not_count_towards_the_delivery_limit_of_a_remote_source(near, far, protocol):
+    far.queue("in", delivery_limit=0)
+    near.exchange("x")
+    far.fill("in", numbered(3))
+    near.shovel("s", **far.side("src", protocol, "in"), dest_uri=near.local, dest_exchange="x")
+    near.await_reason("s", "no route")
+    wait_until(lambda: far.api.get(path("queues", far.vhost, "in")).get("message_stats", {})
+               .get("redeliver", 0) >= 6, "two retries")
+    near.delete("shovels", "vhost", near.vhost, "s", "restart")
+    near.queue("out", "x")
+    assert sorted(near.bodies("out", b"2")) == numbered(3)
+
+
+def test_an_operators_shovel_publishes_like_a_client(near):
+    near.put(path("exchanges", near.vhost, "x"), {"type": "fanout", "internal": True})
+    near.queue("out", "x")
+    near.queue("in")
+    near.fill("in", [b"one"])
+    value = {"src-uri": near.local, "src-queue": "in", "dest-uri": near.local, "dest-exchange": "x"}
+    near.broker.ctl("n1", "set_parameter", "-p", near.vhost, "shovel", "s", json.dumps(value))
+    near.await_reason("s", "cannot publish to internal exchange")
+    near.exchange("open")
+    near.queue("out", "open")
+    value["dest-exchange"] = "open"
+    near.broker.ctl("n1", "set_parameter", "-p", near.vhost, "shovel", "s", json.dumps(value))
+    assert near.bodies("out", b"one") == [b"one"]
+    wait_until(lambda: near.api.get(path("exchanges", near.vhost, "open")).get("message_stats", {})
+               .get("publish_in") == 1, "the exchange to count the message")
+
+
+@pytest.mark.parametrize("keys, unused", [
+    ({"dest_exchange_key": "k"}, "dest-exchange-key"),
+    ({"src_exchange_key": "k"}, "src-exchange-key"),
+    ({"dest_queue": None, "dest_exchange": "", "dest_exchange_key": "out",
+      "dest_queue_args": {"x-max-length": 1}}, "dest-queue-args"),
+])
+def test_keys_that_rabbitmq_accepts_without_using_them_give_a_warning(near, keys, unused):
+    near.queue("out")
+    near.shovel("s", **({"src_uri": near.local, "src_queue": "in", "dest_uri": near.local,
+                         "dest_queue": "out", "reconnect_delay": 0.5} | keys))
+    row = near.await_shovel("s")
+    assert f"'{unused}' has no effect" in row["last_error"]
+    assert re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d", row["timestamp"])
+    near.fill("in", numbered(3))
+    assert near.bodies("out", b"2") == numbered(3)
+
+
+def test_an_error_does_not_give_away_a_password_that_is_also_a_part_of_the_address(near, far):
+    push(near, far, dest_uri=far.uri(login="nobody:127.0.0.1"), reconnect_delay=0)
+    row = near.await_reason("s", "refused")
+    assert row["dest_uri"] in row["reason"]
 
 
 def test_of_mixed_messages_only_those_without_a_route_are_tried_again(near, far):

@@ -9,7 +9,7 @@
 
 enum { PREFETCH = 1000, ADDRESS_BYTES_MAX = 1024 };
 
-enum value_kind { URIS, NAME, ADDRESS, CHOICE, NUMBER, FLAG, OBJECT, COUNT_OR_CHOICE };
+enum value_kind { URIS, NAME, ADDRESS, CHOICE, NUMBER, SECONDS, FLAG, OBJECT, COUNT_OR_CHOICE };
 enum dialect { ANY_PROTOCOL, NOT_AMQP10, ONLY_AMQP10 };
 
 #define PROTOCOLS "amqp091|amqp10|local"  // In the order of enum link_protocol.
@@ -50,7 +50,7 @@ static const struct key {
     {"dest-add-timestamp-header", FLAG, .old_name = "add-timestamp-header"},
     {"dest-stamp-message-id", CHOICE, .choices = "none|offset|content"},
     {"ack-mode", CHOICE, .choices = "on-confirm|on-publish|no-ack"},
-    {"reconnect-delay", .kind = NUMBER},
+    {"reconnect-delay", .kind = SECONDS},
 };
 
 // The texts among the properties of AMQP 0-9-1.
@@ -135,6 +135,9 @@ static bool check_form(const struct key *k, const char *name, const json_t *v, s
     case NUMBER:
         return is_number(v, INT32_MAX) ||
                refuse(why, "'%s' must be a whole number from 0 to %d", name, INT32_MAX);
+    case SECONDS:
+        return (json_is_number(v) && json_number_value(v) >= 0 && json_number_value(v) <= INT32_MAX) ||
+               refuse(why, "'%s' must be a number of seconds from 0 to %d", name, INT32_MAX);
     case FLAG:
         return json_is_boolean(v) || refuse(why, "'%s' must be true or false", name);
     case OBJECT:  // RabbitMQ exports an empty object as an empty list.
@@ -245,15 +248,17 @@ static bool read_side(const json_t *value, const struct node_config *settings, s
     const json_t *predeclared = get_of(value, side, "predeclared"),
                  *arguments = get_of(value, side, "queue-args");
     side->is_predeclared = predeclared ? json_is_true(predeclared) : settings->shovels.is_predeclared;
-    if (side->queue && (side->exchange || (side->key && side->key[0]))) {
-        return refuse(why, "'%s-queue' cannot be used with '%s-exchange%s'", prefix, prefix,
-                      side->exchange ? "" : "-key");
+    if (side->queue && side->exchange) {
+        return refuse(why, "'%s-queue' cannot be used with '%s-exchange'", prefix, prefix);
     }
     if (side->queue && !side->queue[0]) {
         return refuse(why, "'%s-queue' is empty", prefix);
     }
-    if (!side->queue && json_object_size(arguments) > 0) {
-        return refuse(why, "'%s-queue-args' needs '%s-queue'", prefix, prefix);
+    // RabbitMQ accepts these, so its exports may have them.
+    if (side->queue && side->key && side->key[0]) {
+        side->unused = "exchange-key";
+    } else if (!side->queue && json_object_size(arguments) > 0) {
+        side->unused = "queue-args";
     }
     return read_table(arguments, prefix[0] == 's' ? "src-queue-args" : "dest-queue-args",
                       &side->queue_arguments, why);
@@ -383,7 +388,6 @@ bool shovel_definition_read(const json_t *value, const struct node_config *setti
     }
     d->prefetch = (uint16_t)(prefetch == 0 ? UINT16_MAX : prefetch);
     d->ack_mode = (enum shovel_ack_mode)get_choice(value, "ack-mode");
-    d->reconnect_delay_s = get_number(value, "reconnect-delay", SHOVEL_RECONNECT_DELAY_S);
     d->consumer_name = json_string_value(get(value, "src-consumer-name"));
     d->adds_forward_headers = json_is_true(get(value, "dest-add-forward-headers"));
     d->adds_timestamp = json_is_true(get(value, "dest-add-timestamp-header"));

@@ -18,6 +18,7 @@ struct shovel_side {
     const char *queue, *exchange, *key, *address;
     struct buf queue_arguments;
     bool is_predeclared;
+    const char *unused;  // The end of a key that is given but has no effect on this side, or NULL.
 };
 
 // Texts point into the JSON value. Buffers are field tables without their length.
@@ -25,7 +26,6 @@ struct shovel_definition {
     struct shovel_side source, destination;
     enum shovel_ack_mode ack_mode;
     uint16_t prefetch;
-    uint64_t reconnect_delay_s;
     int64_t delete_after;  // A number of messages; -1 if there is none.
     bool deletes_after_length;
     uint64_t delete_after_s;  // 0: never.

@@ -173,7 +173,7 @@ static bool continues(const json_t *before, const json_t *after)
 static uint64_t reconnect_delay_ms(const json_t *definition)
 {
     const json_t *delay = json_object_get(definition, "reconnect-delay");
-    return (delay ? (uint64_t)json_integer_value(delay) : SHOVEL_RECONNECT_DELAY_S) * 1000;
+    return delay ? (uint64_t)(json_number_value(delay) * 1000 + 0.999) : SHOVEL_RECONNECT_DELAY_S * 1000ull;
 }
 
 static void describe_side(const json_t *definition, const char *prefix, json_t *row)

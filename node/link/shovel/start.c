@@ -48,9 +48,19 @@ static void on_failed(void *ctx, struct link_end *end, const struct link_error *
 
 // ---- the consumer ----
 
+static void warn_if_unused(struct shovel *s, const struct shovel_side *side)
+{
+    if (side->unused) {
+        link_warn(s->link, "'%s-%s' has no effect %s '%s-queue'", side->prefix, side->unused,
+                  side->queue ? "with" : "without", side->prefix);
+    }
+}
+
 static void begin_running(struct shovel *s)
 {
     const struct shovel_definition *d = &s->definition;
+    warn_if_unused(s, &d->source);
+    warn_if_unused(s, &d->destination);
     s->is_running = true;
     s->check_at = d->deletes_after_length ? shovel_after(s, SHOVEL_CHECK_MS) : UINT64_MAX;
     s->delete_at = d->delete_after_s > 0 ? shovel_after(s, d->delete_after_s * 1000) : UINT64_MAX;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The rows of links (link_rows.h), and list_links, which shows the links of all kinds.
 #include "node/mgmt/links/link_rows.h"
+#include <time.h>
 
 struct visit {
     struct mgmt_rows *out;
@@ -16,6 +17,17 @@ static void set_time(json_t *row, const char *key, int64_t ms)
     }
 }
 
+// RabbitMQ gives this one time as "2025-01-31 23:59:59". Ours is in UTC.
+static json_t *json_timestamp(int64_t ms)
+{
+    const time_t seconds = (time_t)(ms / 1000);
+    struct tm utc = {0};
+    char text[40];
+    gmtime_r(&seconds, &utc);
+    strftime(text, sizeof(text), "%Y-%m-%d %H:%M:%S", &utc);
+    return json_string(text);
+}
+
 static void add_row(void *ctx, const struct link_status *s)
 {
     const struct visit *v = ctx;
@@ -27,7 +39,7 @@ static void add_row(void *ctx, const struct link_status *s)
         json_pack("{s:s, s:o, s:s, s:I, s:b, s:o*, s:I}", "node", node, "vhost", json_text(s->id->vhost),
                   "id", s->key, "epoch", (json_int_t)s->epoch, "is_stalled", s->is_stalled, "last_error",
                   s->error ? json_text(s->error) : NULL, "moved", (json_int_t)s->moved);
-    set_time(row, "timestamp", s->since_ms);
+    json_object_set_new(row, "timestamp", json_timestamp(s->since_ms));
     set_time(row, "last_error_at", s->error_ms);
     set_time(row, "last_progress_at", s->progress_ms);
     links_describe(v->links, s, row);
