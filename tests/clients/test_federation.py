@@ -3,6 +3,9 @@
 The names, arguments and headers that are expected here are those that RabbitMQ 4.3 uses.
 """
 import json
+import socket
+import socketserver
+import threading
 import time
 
 import pika
@@ -283,6 +286,44 @@ def test_an_upstream_without_the_exchange_type_gets_a_fanout_and_the_link_counts
     wait_until(lambda: up.api.get(path("queues", up.vhost, up.names("queues")[0])).get("messages") == 0)
 
 
+class OlderBroker(socketserver.BaseRequestHandler):
+    """A proxy that closes the connection over the exchange type, as RabbitMQ 3 does without the plugin."""
+
+    def answer(self, broker):
+        while data := broker.recv(65536):
+            self.request.sendall(data)
+
+    def handle(self):
+        with socket.create_connection(("127.0.0.1", self.server.broker_port)) as broker:
+            threading.Thread(target=self.answer, args=(broker,), daemon=True).start()
+            while (data := self.request.recv(65536)) and b"x-federation-upstream" not in data:
+                broker.sendall(data)
+            if data:
+                self.server.refusals += 1
+                close = pika.spec.Connection.Close(503, "COMMAND_INVALID - unknown exchange type", 40, 10)
+                self.request.sendall(pika.frame.Method(0, close).marshal())
+                self.request.recv(65536)
+            broker.shutdown(socket.SHUT_RDWR)
+
+
+def test_an_upstream_that_closes_the_connection_over_the_exchange_type_gets_a_fanout(up, down):
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), OlderBroker) as proxy:
+        proxy.broker_port, proxy.refusals, proxy.daemon_threads = up.broker.port("n1"), 0, True
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        try:
+            down.exchange("x")
+            down.queue("q", "x")
+            down.upstream("u", up.uri().replace(f":{proxy.broker_port}/", f":{proxy.server_address[1]}/"))
+            down.policy("^x$")
+            down.await_links(1)
+            [intermediate] = up.names("exchanges")
+            assert up.api.get(path("exchanges", up.vhost, intermediate))["type"] == "fanout"
+            up.publish("x", "k", b"plain")
+            assert down.bodies("q", b"plain") == [b"plain"] and proxy.refusals == 1
+        finally:
+            proxy.shutdown()
+
+
 def test_a_link_reports_its_state_as_events(up, down):
     for node in NODES:
         down.broker.ctl(node, "enable", "rabbitmq_event_exchange")
@@ -352,6 +393,75 @@ def test_a_resource_alarm_downstream_keeps_the_messages_upstream(up, down):
     finally:
         down.broker.ctl("n2", "set_disk_free_limit", "50MB")
     assert down.bodies("q", bodies[-1]) == bodies
+
+
+def test_the_upstream_is_read_on_during_a_long_alarm_and_loses_nothing(up, down):
+    """RabbitMQ closes a connection that is not read, which counts towards the buffer's delivery limit."""
+    federate_exchange(up, down, queue_type="quorum")
+    up.put(path("policies", up.vhost, "strict"), {"pattern": "", "definition": {"delivery-limit": 0}})
+    bodies = [(b"%d" % i).ljust(100000) for i in range(200)]
+    down.broker.ctl("n2", "set_disk_free_limit", "1000000GB")
+    try:
+        wait_until(
+            lambda: all(
+                Api(down.broker, n).request("GET", "health/checks/alarms").status == 503 for n in NODES
+            )
+        )
+        up.publish("x", "k", *bodies)
+
+        def sent():
+            return max(c["send_oct"] for c in up.api.get(path("vhosts", up.vhost, "connections")))
+
+        wait_until(lambda: sent() > 200 * 100000, "the link to read on", step_s=0.5)
+        assert down.ready("q") == 0
+    finally:
+        down.broker.ctl("n2", "set_disk_free_limit", "50MB")
+    assert [body.strip() for body in down.bodies("q", bodies[-1])] == [body.strip() for body in bodies]
+
+
+def test_a_message_that_fails_the_link_is_not_acknowledged_on_publish(up, down):
+    down.put("users/reader", {"password": "reader", "tags": "policymaker"})
+    down.put(path("permissions", down.vhost, "reader"), EVERYTHING | {"write": "^$"})
+    up.put("users/link", {"password": "link", "tags": ""})
+    up.put(path("permissions", up.vhost, "link"), EVERYTHING)
+    value = {"uri": up.uri(login="link:link"), "ack-mode": "on-publish", "reconnect-delay": 0.2}
+    Api(down.broker, login="reader:reader").put(
+        path("parameters", "federation-upstream", down.vhost, "u"), {"value": value}
+    )
+    down.exchange("x")
+    down.queue("q", "x")
+    down.policy("^x$")
+    up.await_keys("x", "#")
+    up.publish("x", "k", b"first")
+    down.await_links(1, check=lambda link: "refused for user 'reader'" in link.get("last_error", ""))
+    down.put(path("permissions", down.vhost, "reader"), EVERYTHING)
+    up.publish("x", "k", b"last")
+    assert down.bodies("q", b"last") == [b"first", b"last"]
+
+
+@pytest.mark.parametrize("override", [{"exchange": "private"}, {"trust-user-id": True}])
+def test_a_set_cannot_widen_the_upstream_of_another_user(sites, down, override):
+    origin = sites(down.broker, "-origin")
+    for name in ("public", "private"):
+        origin.exchange(name)
+    down.put("users/setter", {"password": "setter", "tags": "policymaker"})
+    down.put(path("permissions", down.vhost, "setter"), EVERYTHING)
+    setter = Api(down.broker, login="setter:setter")
+    down.exchange("x")
+    down.queue("q", "x")
+    down.upstream("u", "amqp:///" + path(origin.vhost), exchange="public")
+    target = path("parameters", "federation-upstream-set", down.vhost, "s")
+    setter.put(target, {"value": [{"upstream": "u"} | override]})
+    down.policy("^x$", upstream_set="s")
+    [link] = down.await_links(1, check=lambda link: link["status"] != "starting")
+    assert link["status"] == "error" and "only an administrator" in link["error"]
+    assert origin.names("queues") == []
+
+    setter.expect(204, "PUT", target, {"value": [{"upstream": "u", "exchange": "public", "max-hops": 2}]})
+    down.await_links(1)
+    down.put("users/setter", {"password": "setter", "tags": "administrator"})
+    setter.expect(204, "PUT", target, {"value": [{"upstream": "u", "prefetch-count": 7} | override]})
+    wait_until(lambda: [c["prefetch_count"] for c in origin.api.get(path("consumers", origin.vhost))] == [7])
 
 
 def test_sets_and_patterns_select_upstreams(up, down):
@@ -546,6 +656,7 @@ def test_a_link_has_only_the_access_of_the_user_who_defined_it(sites, up, down):
         ("upstream", {}, "'uri'"),
         ("upstream", "amqp://", "must be an object"),
         ("upstream", {"uri": []}, "'uri' must be"),
+        ("upstream", {"uri": "amqp://", f"amqp://a:{SECRET}@h": 1}, "is not a key"),
         ("upstream", {"uri": ["amqp://", 1]}, "'uri' must be"),
         ("upstream", {"uri": f"http://a:{SECRET}@h"}, "'uri': "),
         ("upstream", {"uri": "amqp://h", "max_hops": 1}, "'max_hops' is not a key"),
@@ -587,6 +698,12 @@ def test_a_wrong_parameter_is_refused_by_name(far, component, value, reason):
 def test_a_wrong_policy_is_refused(far, definition, apply_to, reason):
     policy = {"pattern": "", "apply-to": apply_to, "definition": definition}
     assert reason in Api(far).expect(400, "PUT", "policies/%2F/bad", policy)["reason"]
+
+
+def test_a_body_that_is_not_json_is_not_quoted(far):
+    body = b'{"value": {"uri" "amqp://a:%s@h"}}' % SECRET.encode()
+    reason = Api(far).expect(400, "PUT", "parameters/federation-upstream/%2F/u", body)["reason"]
+    assert "is not JSON" in reason and SECRET not in reason
 
 
 def test_the_helper_exchange_type_needs_max_hops(far):

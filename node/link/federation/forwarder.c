@@ -2,7 +2,13 @@
 // Carries messages from the upstream to the downstream (forwarder.h).
 #include "node/link/federation/forwarder.h"
 
-enum { REFUSED_PAUSE_MS = 1000, SHORT_STRING_MAX = 255 };
+enum {
+    REFUSED_PAUSE_MS = 1000,
+    // RabbitMQ closes a connection that is not read for 30 s, and counts its deliveries as failed. So a
+    // remote upstream is read on while the downstream takes nothing. The prefetch count bounds what comes.
+    IGNORE_AFTER_MS = 10000,
+    SHORT_STRING_MAX = 255,
+};
 
 uint64_t forwarder_now(const struct forwarder *f)
 {
@@ -11,7 +17,8 @@ uint64_t forwarder_now(const struct forwarder *f)
 
 static void set_timer(struct forwarder *f)
 {
-    link_wake_at(f->link, f->wake_at_ns < f->resume_at_ns ? f->wake_at_ns : f->resume_at_ns);
+    const uint64_t own_ns = f->ignore_at_ns < f->resume_at_ns ? f->ignore_at_ns : f->resume_at_ns;
+    link_wake_at(f->link, f->wake_at_ns < own_ns ? f->wake_at_ns : own_ns);
 }
 
 void forwarder_wake_at(struct forwarder *f, uint64_t at_ns)
@@ -30,11 +37,30 @@ bool forwarder_succeeded(struct forwarder *f, const struct link_answer *answer, 
 
 // ---- messages ----
 
+static void stop_ignoring(struct forwarder *f)
+{
+    if (f->first_ignored != 0) {
+        link_end_settle(f->from, f->first_ignored, UINT64_MAX, LINK_REQUEUE);
+    }
+    f->first_ignored = 0;
+    f->is_ignoring = false;
+    f->ignore_at_ns = UINT64_MAX;
+}
+
 static void follow_pressure(struct forwarder *f)
 {
-    if (f->opening == 0) {
-        link_end_pause(f->from, f->resume_at_ns != UINT64_MAX || link_end_pressure(f->to) != LINK_WRITABLE);
+    if (f->opening > 0) {
+        return;
     }
+    const bool is_writable = link_end_pressure(f->to) == LINK_WRITABLE;
+    if (is_writable) {
+        stop_ignoring(f);
+    } else if (!f->is_ignoring && f->ignore_at_ns == UINT64_MAX && f->upstream.ack_mode != UPSTREAM_NO_ACK &&
+               !link_end_peer(f->from)->is_local) {
+        f->ignore_at_ns = forwarder_now(f) + IGNORE_AFTER_MS * 1000000ull;
+        set_timer(f);
+    }
+    link_end_pause(f->from, !f->is_ignoring && (f->resume_at_ns != UINT64_MAX || !is_writable));
 }
 
 static void finish_if_settled(struct forwarder *f)
@@ -47,6 +73,10 @@ static void finish_if_settled(struct forwarder *f)
 static void on_deliver(void *ctx, struct link_end *end, const struct link_delivery *d)
 {
     struct forwarder *f = ctx;
+    if (f->is_ignoring) {
+        f->first_ignored = f->first_ignored != 0 ? f->first_ignored : d->tag;
+        return;
+    }
     struct link_message m = d->message;
     link_edit_begin(&f->edit, m.header);
     if (!f->upstream.trusts_user_id) {
@@ -60,6 +90,9 @@ static void on_deliver(void *ctx, struct link_end *end, const struct link_delive
         if (f->upstream.ack_mode == UPSTREAM_ON_CONFIRM) {
             map_put(&f->unconfirmed, number, (void *)(uintptr_t)d->tag);
             return;
+        }
+        if (link_end_has_failed(f->to)) {
+            return;  // The delivery goes back when the link stops.
         }
         link_moved(f->link, 1);
     }
@@ -111,6 +144,11 @@ void forwarder_wake(struct link *l)
     const uint64_t now = forwarder_now(f);
     if (now >= f->resume_at_ns) {
         f->resume_at_ns = UINT64_MAX;
+        follow_pressure(f);
+    }
+    if (now >= f->ignore_at_ns) {
+        f->ignore_at_ns = UINT64_MAX;
+        f->is_ignoring = true;
         follow_pressure(f);
     }
     if (now >= f->wake_at_ns) {
@@ -226,9 +264,16 @@ void forwarder_start(struct forwarder *f, struct link *l, const struct forwarder
     f->link = l;
     f->ops = ops;
     f->opening = has_downstream ? 2 : 1;
-    f->resume_at_ns = f->wake_at_ns = UINT64_MAX;
+    f->resume_at_ns = f->ignore_at_ns = f->wake_at_ns = UINT64_MAX;
     map_init_u64(&f->unconfirmed);
     upstream_read(l->definition, &l->id, ops->source_key, &f->upstream);
+    if (has_downstream && upstream_is_misused(l->context->broker, l->definition)) {
+        link_fail(l,
+                  "only an administrator or the user who defined the upstream may override its '%s' or "
+                  "'trust-user-id' in a set",
+                  ops->source_key);
+        return;
+    }
     struct buf name = {0}, local = {0};
     buf_printf(&name, "Federation link (upstream: %s, policy: %s)", l->id.upstream, f->upstream.policy);
     struct link_end_config config = {.protocol = LINK_AMQP09,

@@ -37,6 +37,9 @@ struct forwarder {
     bool is_finishing;       // It must not start a consumer or new requests.
     struct map unconfirmed;  // The number of a publish -> the tag of its delivery, in the pointer.
     uint64_t resume_at_ns;   // After the downstream has refused a message. UINT64_MAX otherwise.
+    uint64_t ignore_at_ns;   // While the downstream takes nothing. UINT64_MAX otherwise.
+    bool is_ignoring;        // That time has come, so deliveries are read and stay unsettled.
+    uint64_t first_ignored;  // The tag of the first of them, or 0.
     uint64_t wake_at_ns;
     struct link_edit edit;
     struct buf scratch;

@@ -4,10 +4,12 @@
 #include "node/base/mem.h"
 #include "node/broker/parameters.h"
 #include "node/broker/vhosts.h"
+#include "node/link/end.h"
 #include "node/queue/policy.h"
 #include <stdlib.h>
 
 enum { DEFAULT_PREFETCH = 1000, DEFAULT_DELAY_MS = 5000 };
+#define WIDENED_BY "widened-by"
 
 static struct span text_of(const json_t *value)
 {
@@ -31,11 +33,12 @@ void upstream_read(const json_t *definition, const struct link_name *id, const c
 {
     const struct span source = text_of(json_object_get(definition, source_key));
     const struct span queue_type = text_of(json_object_get(definition, "queue-type"));
+    const int64_t prefetch = integer_or(definition, "prefetch-count", DEFAULT_PREFETCH);
     *out = (struct upstream){
         .policy = (const char *)text_of(json_object_get(definition, "policy")).ptr,
         .source = source.len > 0 ? source : id->name,
         .consumer_tag = text_of(json_object_get(definition, "consumer-tag")),
-        .prefetch = (uint16_t)integer_or(definition, "prefetch-count", DEFAULT_PREFETCH),
+        .prefetch = (uint16_t)(prefetch == 0 ? UINT16_MAX : prefetch),
         .ack_mode = has_text(definition, "ack-mode", "no-ack")       ? UPSTREAM_NO_ACK
                     : has_text(definition, "ack-mode", "on-publish") ? UPSTREAM_ON_PUBLISH
                                                                      : UPSTREAM_ON_CONFIRM,
@@ -58,6 +61,13 @@ uint64_t upstream_reconnect_delay_ms(const json_t *definition)
     return json_is_number(seconds) ? (uint64_t)(json_number_value(seconds) * 1000 + 0.999) : DEFAULT_DELAY_MS;
 }
 
+bool upstream_is_misused(struct broker *b, const json_t *definition)
+{
+    const json_t *user = json_object_get(definition, WIDENED_BY);
+    return user && !(json_is_string(user) &&
+                     link_user_is_privileged(b, (struct broker_caller){.name = text_of(user)}));
+}
+
 bool upstream_any_in(const struct broker_vhost *v)
 {
     return v && broker_vhost_parameter_count(v, federation_upstream_component.name) > 0;
@@ -65,8 +75,9 @@ bool upstream_any_in(const struct broker_vhost *v)
 
 // ---- which upstreams a policy selects ----
 
-// `member` is the entry of a set that names the upstream, or NULL.
-typedef void selected_fn(void *ctx, const struct broker_parameter *upstream, const json_t *member);
+// `member` is the entry of `set` that names the upstream. Both are NULL if there is no set.
+typedef void selected_fn(void *ctx, const struct broker_parameter *upstream,
+                         const struct broker_parameter *set, const json_t *member);
 
 struct selection {
     struct broker_vhost *vhost;
@@ -76,7 +87,8 @@ struct selection {
     void *ctx;
 };
 
-static void select_named(const struct selection *s, struct span name, const json_t *member)
+static void select_named(const struct selection *s, struct span name, const struct broker_parameter *set,
+                         const json_t *member)
 {
     if (s->only && !span_equal(name, span_str(s->only))) {
         return;
@@ -86,7 +98,7 @@ static void select_named(const struct selection *s, struct span name, const json
         broker_vhost_parameter_find(s->vhost, federation_upstream_component.name, text);
     free(text);
     if (upstream) {
-        s->each(s->ctx, upstream, member);
+        s->each(s->ctx, upstream, set, member);
     }
 }
 
@@ -94,7 +106,7 @@ static void select_if_matching(void *ctx, const struct broker_parameter *upstrea
 {
     const struct selection *s = ctx;
     if (broker_policy_admits_upstream(s->vhost, s->policy, upstream->name)) {
-        s->each(s->ctx, upstream, NULL);
+        s->each(s->ctx, upstream, NULL, NULL);
     }
 }
 
@@ -116,7 +128,7 @@ static void select_members(const struct selection *s, struct span name)
     free(text);
     for (size_t i = 0; set && i < json_array_size(set->value); i++) {
         const json_t *member = json_array_get(set->value, i);
-        select_named(s, text_of(json_object_get(member, "upstream")), member);
+        select_named(s, text_of(json_object_get(member, "upstream")), set, member);
     }
 }
 
@@ -125,7 +137,7 @@ static void select_upstreams(struct selection *s)
     struct span value;
     const struct span definition = s->policy ? s->policy->definition : span_str("");
     if (table_find_string(definition, POLICY_UPSTREAM, &value)) {
-        select_named(s, value, NULL);
+        select_named(s, value, NULL, NULL);
     } else if (table_find_string(definition, POLICY_UPSTREAM_PATTERN, &value)) {
         select_all_matching(s);
     } else if (table_find_string(definition, POLICY_UPSTREAM_SET, &value)) {
@@ -150,8 +162,10 @@ struct naming {
     void *ctx;
 };
 
-static void name_link(void *ctx, const struct broker_parameter *upstream, const json_t *member)
+static void name_link(void *ctx, const struct broker_parameter *upstream, const struct broker_parameter *set,
+                      const json_t *member)
 {
+    (void)set;
     struct naming *n = ctx;
     n->id.upstream = upstream->name;
     n->id.source = source_of(member, n->source_key);
@@ -171,7 +185,24 @@ struct planning {
     struct link_plan *plan;
 };
 
-static void plan_link(void *ctx, const struct broker_parameter *upstream, const json_t *member)
+// Whether the member reads another exchange or queue than the upstream would, or lets user ids through.
+static bool widens(const struct planning *p, const json_t *upstream, const json_t *member)
+{
+    const json_t *overriding = json_object_get(member, p->source_key);
+    const struct span own = text_of(json_object_get(upstream, p->source_key)), other = text_of(overriding);
+    return (overriding &&
+            !span_equal(own.len > 0 ? own : p->id->name, other.len > 0 ? other : p->id->name)) ||
+           (json_is_true(json_object_get(member, "trust-user-id")) &&
+            !json_is_true(json_object_get(upstream, "trust-user-id")));
+}
+
+static bool is_of_other_user(const struct broker_parameter *set, const struct broker_parameter *upstream)
+{
+    return set->is_author_external || (set->author[0] != '\0' && strcmp(set->author, upstream->author) != 0);
+}
+
+static void plan_link(void *ctx, const struct broker_parameter *upstream, const struct broker_parameter *set,
+                      const json_t *member)
 {
     const struct planning *p = ctx;
     if (!p->plan->definition && strcmp(source_of(member, p->source_key), p->id->source) == 0) {
@@ -179,6 +210,10 @@ static void plan_link(void *ctx, const struct broker_parameter *upstream, const 
         if (member) {
             json_object_update_new(p->plan->definition, json_deep_copy(member));
             json_object_del(p->plan->definition, "upstream");
+        }
+        if (member && is_of_other_user(set, upstream) && widens(p, upstream->value, member)) {
+            json_t *name = set->is_author_external ? NULL : json_string(set->author);
+            json_object_set_new(p->plan->definition, WIDENED_BY, name ? name : json_null());
         }
     }
 }

@@ -2,7 +2,8 @@
 // Upstreams, sets of upstreams, and the links that a policy makes of them (docs/federation.md).
 //
 // The definition of a federation link is the value of its upstream, with the keys that a set overrides, and
-// with the name of the policy under "policy". Thread: the worker's.
+// with the name of the policy under "policy". If another user's set widens what the upstream gives access to,
+// "widened-by" has that user's name, or null for a user of an external back end. Thread: the worker's.
 #pragma once
 #include "node/broker/policies.h"
 #include "node/link/federation/federation.h"
@@ -17,7 +18,7 @@ struct upstream {
     const char *policy;
     struct span source;        // The upstream exchange or queue.
     struct span consumer_tag;  // Empty for the default.
-    uint16_t prefetch;
+    uint16_t prefetch;         // Never 0.
     enum upstream_ack_mode ack_mode;
     bool trusts_user_id;
     // The rest is for exchanges.
@@ -29,6 +30,9 @@ struct upstream {
 // `source_key` is "exchange" or "queue", here and below.
 void upstream_read(const json_t *definition, const struct link_name *id, const char *source_key,
                    struct upstream *out);
+
+// A link has the access of the user who defined its upstream, so others must not point it elsewhere.
+bool upstream_is_misused(struct broker *b, const json_t *definition);
 
 // Names the links that a policy, which may be NULL, gives to the exchange or queue of this name.
 void upstream_each_link(struct broker_vhost *v, const struct broker_policy *policy, struct span name,
