@@ -152,7 +152,7 @@ struct search {
     struct links *links;
     const struct link_kind *kind;
     const char *vhost;
-    bool has_records;  // Such links always get an entry, since their number is bounded already.
+    bool is_bounded;  // Links with a record, a parameter or a setting of their own always get an entry.
 };
 
 static void note_link(void *ctx, const struct link_name *id)
@@ -165,7 +165,7 @@ static void note_link(void *ctx, const struct link_name *id)
         return;
     }
     struct link_entry *e = map_get_bytes(&s->entries, span_str(key));
-    if (e || search->has_records || map_count(&s->entries) <= LINKS_MAX) {
+    if (e || search->is_bounded || map_count(&s->entries) <= LINKS_MAX) {
         link_entry_due(e ? e : entry_create(s, search->kind, id, key));
     } else {
         s->has_overflowed = true;
@@ -175,7 +175,7 @@ static void note_link(void *ctx, const struct link_name *id)
 // A record of a kind that this version does not know is left to the nodes that do.
 static void note_record(struct links *s, const struct broker_link *record)
 {
-    struct search search = {.links = s, .has_records = true};
+    struct search search = {.links = s, .is_bounded = true};
     for (uint32_t i = 0; (search.kind = link_kind_at(i)); i++) {
         if (strcmp(search.kind->name, record->kind) == 0) {
             note_link(&search,
@@ -204,7 +204,7 @@ static void note_object(struct links *s, struct broker_vhost *v, struct span nam
 static bool scan_vhost(void *ctx, struct broker_vhost *v, struct span name)
 {
     (void)name;
-    struct search search = {.links = ctx, .vhost = broker_vhost_info(v)->name};
+    struct search search = {.links = ctx, .vhost = broker_vhost_info(v)->name, .is_bounded = true};
     uint32_t others = broker_vhost_parameter_count(v, NULL);
     for (uint32_t i = 0; (search.kind = link_kind_at(i)); i++) {
         if (search.kind->component) {
@@ -250,7 +250,7 @@ static void note_everything(struct links *s)
     for (const struct broker_link *record; (record = map_cursor_next(&records));) {
         note_record(s, record);
     }
-    struct search search = {.links = s};
+    struct search search = {.links = s, .is_bounded = true};
     for (uint32_t i = 0; (search.kind = link_kind_at(i)); i++) {
         if (search.kind->each_configured) {
             search.kind->each_configured(&s->config.context, note_link, &search);
@@ -281,7 +281,7 @@ static void note_topology(struct links *s, const struct broker_change *c)
 
 static void note_changed_parameter(struct links *s, struct broker_vhost *v, const struct broker_change *c)
 {
-    struct search search = {.links = s};
+    struct search search = {.links = s, .is_bounded = true};
     for (uint32_t i = 0; v && (search.kind = link_kind_at(i)); i++) {
         if (search.kind->component && span_equal(c->component, span_str(search.kind->component))) {
             note_link(&search, &(struct link_name){.vhost = broker_vhost_info(v)->name, .name = c->name});
