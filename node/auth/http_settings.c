@@ -25,6 +25,7 @@ static const struct config_key keys[] = {
      "The trusted authorities, in PEM. The default is the system's."},
     {"ssl_options.verify", KEY_SWITCH(tls.is_peer_verified, "verify_none|verify_peer"), "verify_peer",
      "Whether the service's certificate must be valid and be for its host."},
+    {"ssl_options.depth", KEY_U32(tls.depth, 0, 255), "10", "The most intermediate certificates."},
     {"ssl_options.certfile", KEY_FILE(tls.certfile), NULL, "A client certificate to present, in PEM."},
     {"ssl_options.keyfile", KEY_FILE(tls.keyfile), NULL, "Its private key."},
     {"ssl_options.password", KEY_SECRET(tls.password), NULL, "The password of that key."},
@@ -51,11 +52,12 @@ const struct foreign_key http_foreign_keys[] = {
                            "Warren reads revocation lists from auth_http.ssl_options.crlfile"),
     FOREIGN_IGNORED_UNLESS("auth_http.ssl_options.hostname_verification", "wildcard",
                            "a certificate must be for the URL's host, and may name it with a wildcard"),
-    FOREIGN_IGNORED("auth_http.ssl_options.sni", "Warren sends and checks the host of the URL"),
+    FOREIGN_REFUSED("auth_http.ssl_options.sni",
+                    "Warren sends and checks the host of the URL, so put the name there"),
     FOREIGN_IGNORED("auth_http.ssl_options.dh|dhfile|fail_if_no_peer_cert|honor_cipher_order|honor_ecc_order|"
                     "client_renegotiation",
                     "it is an option of servers"),
-    FOREIGN_IGNORED("auth_http.ssl_options.depth|log_alert|reuse_sessions|secure_renegotiate",
+    FOREIGN_IGNORED("auth_http.ssl_options.log_alert|reuse_sessions|secure_renegotiate",
                     "the HTTP client does not have that option"),
     {.name = NULL},
 };

@@ -49,7 +49,10 @@ const struct foreign_key foreign_websocket_keys[] = {
 
 const struct foreign_key foreign_keys[] = {
     // Access
-    IGNORED("auth_cache.cache_module", "Warren has one kind of cache"),
+    REFUSED_UNLESS("auth_cache.cache_module",
+                   "rabbit_auth_cache_ets|rabbit_auth_cache_dict|rabbit_auth_cache_ets_segmented|"
+                   "rabbit_auth_cache_ets_segmented_stateless",
+                   "Warren's cache replaces RabbitMQ's own modules, and no other can be loaded"),
     REFUSED("default_policies.operator.*.classic_queues.ha_mode|ha_params|ha_sync_mode",
             "classic queues are not mirrored; use quorum queues for replication"),
     REFUSED_UNLESS("definitions.import_backend",

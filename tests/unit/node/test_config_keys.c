@@ -97,6 +97,9 @@ START_TEST(the_keys_of_a_back_end_count_only_while_a_chain_uses_it)
     refused("auth_backends.1 = http\nauth_http.user_pth = http://a", "did you mean 'auth_http.user_path'?");
     refused("auth_backends.1 = http\nauth_http.user_path = a/b",
             "line 2: the value of 'auth_http.user_path'");
+    refused("auth_backends.1 = http\nauth_http.ssl_options.sni = other.example", "auth_http.ssl_options.sni");
+    accepted("auth_backends.1 = cache\nauth_cache.cache_module = rabbit_auth_cache_ets_segmented");
+    refused("auth_backends.1 = cache\nauth_cache.cache_module = my_cache", "auth_cache.cache_module");
 }
 END_TEST
 
