@@ -36,6 +36,7 @@ struct login_origin {
     const char *address;     // The client's.
     struct span vhost, client_id;  // If the client has named them with its credentials.
     bool is_http;                  // The HTTP API may have a chain of its own.
+    uint32_t handshake_ms;         // The client is dropped unless it is through by then. 0: it is not.
 };
 
 enum login_result {

@@ -39,6 +39,8 @@ struct auth_query {
     struct span address;    // The client's IP address. Empty in questions about resources and topics.
     struct span client_id;  // Empty unless the protocol has one.
 
+    uint32_t limit_ms;  // If not 0, the client cannot wait longer, and a longer `timeout_ms` is cut to this.
+
     // A login.
     struct span vhost;      // Empty unless the protocol names it before the login, as MQTT does.
     bool is_certified;      // TLS has proven the name, and there is no secret.

@@ -4,12 +4,20 @@
 //
 // A step may be split: one back end checks the credentials, and then another gives the permissions. Both must
 // accept, and the user gets the tags of both.
+//
+// The back ends share the time of the client's handshake, so that one which hangs is given up while the later
+// ones can still be asked and the client can still be answered.
 #include "node/auth/chain.h"
 #include "node/auth/request.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/utf8.h"
 #include <stdio.h>
 #include <stdlib.h>
+
+#define NS_PER_MS UINT64_C(1000000)
+
+enum { HANDSHAKE_SHARE_PERCENT = 80 };  // The rest is for the client's own round trips.
 
 struct login_attempt {
     struct auth_request request;
@@ -25,6 +33,8 @@ struct login_attempt {
     const char *how;
     const char *protocol, *address;  // As in struct login_origin. The address is in `text`.
     bool is_loopback;
+    uint32_t handshake_ms;  // As in struct login_origin.
+    uint64_t started_ns;
     size_t text_bytes;
     char text[];  // The connection's name and the address with their NULs, and the client's other words.
 };
@@ -37,6 +47,15 @@ const struct login_config *chain_login_config(const struct auth *a)
 static const struct auth_backend *backend_of(const struct auth *a, struct config_chain_part part)
 {
     return a->config.node->backends[part.backend];
+}
+
+// What is left of the back ends' time, but at least a tenth of the handshake's. 0 if there is no limit.
+static uint32_t time_left_ms(const struct login_attempt *l)
+{
+    const uint64_t all = (uint64_t)l->handshake_ms * HANDSHAKE_SHARE_PERCENT / 100;
+    const uint64_t least = ((uint64_t)l->handshake_ms + 9) / 10;
+    const uint64_t used = (clock_mono_ns(l->auth->config.clock) - l->started_ns) / NS_PER_MS;
+    return (uint32_t)(used + least < all ? all - used : least);
 }
 
 static void login_free(struct login_attempt *l)
@@ -90,18 +109,20 @@ static void let_backend_decide(struct login_attempt *l, const struct auth_reply 
                                          .client_id = l->asked.client_id,
                                          .identity = buf_span(&reply->identity),
                                          .sealed_secret = buf_span(&sealed)};
-    decisions_attach(l->auth, l->step->authz, &subject, p);
+    decisions_attach(l->auth, l->step->authz, &subject, time_left_ms(l), p);
     buf_deinit(&tags);
     buf_deinit(&sealed);
 }
 
-// An empty name would stand for the broker itself, so it is refused whatever the back end says.
+// An empty name would stand for the broker itself, so it is refused whatever the back end says. So is one
+// that is not UTF-8, because management requests are JSON, in which it would become another name or the empty
+// one.
 static enum login_result admit(struct login_attempt *l, struct auth_reply *reply, struct principal *user)
 {
     struct principal *p = &reply->principal;
     const struct auth_config *config = &l->auth->config;
     l->reason[0] = '\0';
-    if (p->name[0] == '\0') {
+    if (p->name[0] == '\0' || (!reply->uses_stored_permissions && !utf8_is_valid(span_str(p->name)))) {
         return refuse(l, LOGIN_REFUSED, given_name(l), "the name is not valid");
     }
     if (p->expires_at_ms != 0 && p->expires_at_ms <= clock_wall_ms(config->clock)) {
@@ -192,9 +213,22 @@ bool auth_reload(struct auth *a, struct principal *user)
 
 // ---- the steps ----
 
+// The back ends that may have to be waited for, from the one that is asked next. It is at least 1.
+static uint32_t count_waits(const struct login_attempt *l)
+{
+    uint32_t count = 0;
+    for (const struct config_chain_step *s = l->step; s < l->end; s++) {
+        count += backend_of(l->auth, s->authn)->cancel && !(s == l->step && l->is_verified);
+        count += backend_of(l->auth, s->authz)->cancel && s->authz.backend != s->authn.backend;
+    }
+    return count > 0 ? count : 1;
+}
+
 static void ask(struct login_attempt *l, struct auth_reply *reply)
 {
     struct auth_query asked = l->asked;
+    const uint32_t waits = count_waits(l);
+    asked.limit_ms = (time_left_ms(l) + waits - 1) / waits;
     asked.is_authenticated = l->is_verified;
     asked.name = l->is_verified ? span_str(l->verified.name) : asked.name;
     auth_request_start(l->auth, l->is_verified ? l->step->authz : l->step->authn, &asked, &l->request, reply);
@@ -301,7 +335,9 @@ enum login_result chain_ask(struct auth *a, const struct login_origin *origin, c
                                 .asked.is_certified = c->is_certified,
                                 .how = how,
                                 .protocol = origin->protocol,
-                                .is_loopback = origin->is_loopback};
+                                .is_loopback = origin->is_loopback,
+                                .handshake_ms = origin->handshake_ms,
+                                .started_ns = clock_mono_ns(a->config.clock)};
     keep(l, connection);
     l->address = (const char *)keep(l, address).ptr;
     l->asked.address = span_str(l->address);

@@ -51,6 +51,7 @@ struct decisions {
     struct config_chain_part part;
     struct auth_subject subject;  // Its spans point into `text`.
     struct buf text;
+    uint32_t limit_ms;  // For the next question, as in struct auth_query.
 
     struct map by_key;
     struct list open, decided;  // Both from the least to the most recent.
@@ -201,9 +202,11 @@ static void ask(struct decision *e, const struct access_question *question)
                                      .address =
                                          question->subject == SUBJECT_VHOST ? s->address : span_str(""),
                                      .client_id = s->client_id,
+                                     .limit_ms = d->limit_ms,
                                      .question = question,
                                      .tags = s->tags,
                                      .identity = s->identity};
+    d->limit_ms = 0;
     struct auth_reply reply;
     auth_request_start(d->auth, d->part, &asked, &e->request, &reply);
     secret_wipe(&secret);
@@ -363,7 +366,7 @@ static void keep_subject(struct decisions *d)
 }
 
 void decisions_attach(struct auth *a, struct config_chain_part part, const struct auth_subject *subject,
-                      struct principal *user)
+                      uint32_t opening_ms, struct principal *user)
 {
     grants_release(user->grants);
     user->grants = grants_create();
@@ -372,7 +375,8 @@ void decisions_attach(struct auth *a, struct config_chain_part part, const struc
                             .auth = a,
                             .grants = user->grants,
                             .part = part,
-                            .subject = *subject};
+                            .subject = *subject,
+                            .limit_ms = opening_ms};
     keep_subject(d);
     map_init_borrowed(&d->by_key);
     list_init(&d->open);
@@ -396,7 +400,7 @@ void auth_adopt(struct auth *a, const struct auth_subject *subject, struct princ
         const struct auth_backend *b = node->backends[i];
         if (node->config->used >> i & 1 && b->ask && strcmp(b->config.name, subject->backend) == 0) {
             const bool is_cached = subject->is_cached && node->config->is_cache_used;
-            decisions_attach(a, (struct config_chain_part){i, is_cached}, subject, user);
+            decisions_attach(a, (struct config_chain_part){i, is_cached}, subject, 0, user);
         }
     }
 }

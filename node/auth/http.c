@@ -92,10 +92,17 @@ static enum auth_verdict add_tags(struct auth_query *q, struct span text)
     return AUTH_ACCEPTED;
 }
 
+// A service may repeat the password, or the request in which it is encoded.
+static bool may_reveal(struct span text, struct span secret)
+{
+    return secret.len > 0 && (memmem(text.ptr, text.len, secret.ptr, secret.len) ||
+                              memmem(text.ptr, text.len, "password=", strlen("password=")));
+}
+
 static enum auth_verdict deny(const struct exchange *x, struct span reason)
 {
     struct auth_query *q = x->query;
-    const bool has_secret = q->secret.len > 0 && memmem(reason.ptr, reason.len, q->secret.ptr, q->secret.len);
+    const bool has_secret = may_reveal(reason, q->secret);
     size_t len = 0;
     // Clients expect one line of valid text, so the reason is cut at anything but printable ASCII.
     while (!has_secret && len < reason.len && reason.ptr[len] >= ' ' && reason.ptr[len] <= '~') {

@@ -117,7 +117,7 @@ static struct auth_health *health_of(const struct call *c)
     return &c->auth->config.node->health[c->part.backend];
 }
 
-// Everything that a back end can see goes into `text`, so equal texts get equal answers.
+// Everything that an answer can depend on goes into `text`, so equal texts get equal answers.
 static struct call *call_create(struct auth *a, struct config_chain_part part, const struct auth_query *asked)
 {
     struct call *c = mem_alloc(sizeof(*c));
@@ -243,8 +243,13 @@ static void remember(struct call *c, const struct auth_reply *reply)
 
 // ---- requests ----
 
-static void join(struct call *c, struct auth_request *r, struct auth_reply *reply)
+// Equal requests share one deadline, which is the earliest that any of them needs.
+static void join(struct call *c, uint32_t limit_ms, struct auth_request *r, struct auth_reply *reply)
 {
+    const uint64_t until_ns = clock_mono_ns(c->auth->config.clock) + limit_ms * NS_PER_MS;
+    if (limit_ms > 0 && timer_set_if_earlier(&c->auth->call_timers, &c->timer, until_ns)) {
+        c->query.timeout_ms = (uint32_t)((until_ns - c->started_ns) / NS_PER_MS);
+    }
     r->call = c;
     list_add_tail(&c->requests, &r->link);
     *reply = (struct auth_reply){.verdict = AUTH_LATER};
@@ -261,7 +266,7 @@ static bool is_known(struct call *c, struct auth_request *r, struct auth_reply *
     struct call *equal = map_get_bytes(&c->auth->calls, span_of(c->digest, sizeof(c->digest)));
     if (equal) {
         auth_health_count(health_of(c), OUTCOME_JOINED, NULL);
-        join(equal, r, reply);
+        join(equal, c->query.limit_ms, r, reply);
     }
     return equal != NULL;
 }
@@ -279,7 +284,7 @@ void auth_request_start(struct auth *a, struct config_chain_part part, const str
     c->verdict = (asked->question ? backend->ask : backend->check)(a->states[part.backend], &c->query);
     if (c->verdict == AUTH_LATER) {
         begin_wait(c);
-        join(c, r, reply);
+        join(c, asked->limit_ms, r, reply);
         return;
     }
     count_answer(c);

@@ -42,6 +42,7 @@ struct auth {
 void auth_calls_turn(struct auth *a, uint64_t now_ns);
 void decisions_turn(struct auth *a, uint64_t now_ns);
 
-// decisions.c: gives `user` grants that ask this back end. The subject is copied.
+// decisions.c: gives `user` grants that ask this back end. The subject is copied. The first question opens
+// the vhost, and may take `opening_ms` unless that is 0.
 void decisions_attach(struct auth *a, struct config_chain_part part, const struct auth_subject *subject,
-                      struct principal *user);
+                      uint32_t opening_ms, struct principal *user);

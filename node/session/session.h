@@ -166,6 +166,7 @@ struct session {
     const char *mechanism;    // "" before the login.
     struct principal user;
     struct login_wait login;
+    uint32_t handshake_ms;               // The protocol's time for logging in and opening, or 0.
     struct grants_wait access;           // For session_must_wait.
     struct span login_vhost, client_id;  // Owned; empty without session_introduce.
     struct timer expiry;                 // Set while `user` has an expiry.

@@ -14,7 +14,8 @@ static struct login_origin origin_of(const struct session *session)
                                  .protocol = session->protocol->name,
                                  .address = session->peer.peer_host,
                                  .vhost = session->login_vhost,
-                                 .client_id = session->client_id};
+                                 .client_id = session->client_id,
+                                 .handshake_ms = session->is_open ? 0 : session->handshake_ms};
 }
 
 void session_introduce(struct session *session, struct span vhost, struct span client_id)

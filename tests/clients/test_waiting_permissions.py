@@ -239,6 +239,22 @@ def test_a_silent_service_denies_at_the_deadline_on_every_protocol(hasty, servic
     assert row["timed_out"] + row["failed"] > 0 and row["waiting"] == 0
 
 
+def test_a_silent_service_leaves_time_for_the_rest_of_the_handshake(service):
+    """By default a request may take longer than a handshake."""
+    conf = "auth_backends.1 = http\nauth_backends.2 = internal\n" + service.conf()
+    probes = PROBES[:-1]
+    with Cluster(1, conf, env=PROTOCOLS) as node, Gate("user") as login, Gate("vhost") as vhost:
+        node.ctl("n1", "add_user", "stored", "secret")
+        node.ctl("n1", "set_permissions", "stored", ".*", ".*", ".*")
+        service.add("stored", answer=login)
+        service.add("shut-out", answer=vhost)
+        with ThreadPoolExecutor(2 * len(probes)) as pool:
+            passed_on = pool.map(lambda probe: attempt(node, probe, "stored"), probes)
+            refused = pool.map(lambda probe: attempt(node, probe, "shut-out"), probes)
+            assert all(list(passed_on)) and not any(list(refused))
+        assert {"name": "http", "state": "failing"} in node.json("n1", "list_auth_backends", "name", "state")
+
+
 @pytest.mark.parametrize("probe", PROBES[:-1], ids=lambda probe: probe.__name__)
 @pytest.mark.parametrize("subject", ["vhost", "resource"])
 def test_a_connection_that_is_closed_while_it_waits_leaves_nothing_behind(node, service, probe, subject):

@@ -1,9 +1,11 @@
 """The HTTP authentication back end, the chain and the cache. The requests are RabbitMQ 4.3's."""
 import base64
+import http.client
 import json
 import socket
 import ssl
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from threading import Event
 
 import pika
@@ -165,6 +167,19 @@ def test_a_user_of_the_service_gets_nothing_of_a_stored_user_of_that_name(nodes,
     assert nodes.ctl("n1", "authenticate_user", "guest", "third", check=False).returncode == 65
 
 
+@pytest.mark.parametrize("name", [b"\xff", b"guest\xff", b"\xe9t\xe9"])
+def test_a_name_that_is_not_utf8_is_refused_although_the_service_would_take_it(nodes, service, name):
+    """Such a name has no faithful form in JSON, where it could become another name or none."""
+    service.add(name.decode(errors="replace"), tags="management")
+    client = http.client.HTTPConnection("127.0.0.1", nodes.port("n1", "http"), timeout=LIMIT_S)
+    for target in ("/api/users", "/api/whoami"):
+        login = base64.b64encode(name + b":secret").decode()
+        client.request("GET", target, headers={"Authorization": f"Basic {login}"})
+        answer = client.getresponse()
+        assert (answer.status, json.load(answer)) == (401, {"error": "not_authorized", "reason": "Not_Authorized"})
+    client.close()
+
+
 def test_the_http_api_shows_only_the_vhosts_that_the_service_allows(nodes, service):
     admin, api = Api(nodes), Api(nodes, login="viewer:secret")
     vhosts = [f"v{number}" for number in range(300)]  # More than are looked at in one turn.
@@ -235,7 +250,9 @@ def test_only_an_administrator_of_the_service_may_define_an_upstream(nodes, serv
 
 def test_a_failing_service_is_shown_to_operators_without_the_password(nodes, service):
     password = "pass-word-4711"
-    for answer in (f"deny {password} is wrong", f"no route for ?password={password}", (503, password)):
+    encoded = password.replace("-", "%2D")
+    for answer in (f"deny {password} is wrong", f"deny no row for ?password={encoded}",
+                   f"no route for ?password={password}", (503, password)):
         service.add("unlucky", answer=lambda *_, answer=answer: answer)
         assert not logs_in(nodes, "unlucky", password)
     row = backend_row(nodes)
@@ -256,7 +273,7 @@ def test_a_failing_service_is_shown_to_operators_without_the_password(nodes, ser
         nodes.ctl("n1", "report", check=False),
         nodes.ctl("n1", "list_auth_backends"),
     ]
-    assert not any(password in output.stdout for output in shown)
+    assert not any(password in output.stdout or encoded in output.stdout for output in shown)
     service.add("unlucky")
     assert logs_in(nodes, "unlucky") and backend_row(nodes)["state"] == "running"
 
@@ -290,6 +307,22 @@ def test_https_is_verified_and_post_keeps_the_password_out_of_the_url(tmp_path):
                 node.do("stop", "n1"), node.do("start", "n1"), node.do("await", "n1")  # It keeps connections.
                 assert not logs_in(node, "u", "a&b=c d")
                 assert "certificate" in backend_row(node)["last_error"]
+
+
+def test_the_services_certificate_may_come_from_an_intermediate_authority(tmp_path):
+    root = Identity(tmp_path, "ca")
+    intermediate = root.issue("intermediate", is_authority=True)
+    leaf = intermediate.issue("service", hosts=("127.0.0.1",))
+    chain = root.write("chain.pem", Path(leaf.cert).read_bytes() + Path(intermediate.cert).read_bytes())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(chain, leaf.key)
+    with AuthService(tls=context) as service:
+        service.add("u")
+        conf = CHAIN + service.conf() + f"auth_http.ssl_options.cacertfile = {root.cert}\n"
+        with Cluster(1, conf) as node:
+            assert logs_in(node, "u")
+        with Cluster(1, conf + "auth_http.ssl_options.depth = 0\n") as node:
+            assert not logs_in(node, "u") and "certificate" in backend_row(node)["last_error"]
 
 
 def test_a_split_step_needs_both_back_ends_and_the_http_api_has_its_own_chain(service):

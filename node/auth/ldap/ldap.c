@@ -278,9 +278,13 @@ static struct request *request_create(const struct service *s, enum ldap_purpose
 
 static enum auth_verdict submit(struct request *r, struct auth_query *q)
 {
+    // The servers share the time, so the pool must know if the client has less.
+    const uint32_t most_ms = q->limit_ms > 2 * LATE_TIMER_MS ? q->limit_ms - LATE_TIMER_MS : q->limit_ms;
+    const uint32_t own_ms = r->service->client.settings->timeout_ms;
+    const uint32_t timeout_ms = most_ms > 0 && most_ms < own_ms ? most_ms : own_ms;
     q->ctx = r;
-    q->timeout_ms = r->service->client.settings->timeout_ms + LATE_TIMER_MS;
-    const char *refusal = ldap_pool_submit(r->service->pool, &r->job, q);
+    q->timeout_ms = timeout_ms + LATE_TIMER_MS;
+    const char *refusal = ldap_pool_submit(r->service->pool, &r->job, q, timeout_ms);
     if (!refusal) {
         return AUTH_LATER;
     }

@@ -219,13 +219,14 @@ static const char *assign(struct ldap_pool *p, struct ldap_job *job)
     return NULL;
 }
 
-const char *ldap_pool_submit(struct ldap_pool *p, struct ldap_job *job, struct auth_query *q)
+const char *ldap_pool_submit(struct ldap_pool *p, struct ldap_job *job, struct auth_query *q,
+                             uint32_t timeout_ms)
 {
     if (p->client->settings->servers.count == 0) {
         return "auth_ldap.servers is none";
     }
     job->query = q;
-    job->deadline_ns = now_ns(p) + p->client->settings->timeout_ms * NS_PER_MS;
+    job->deadline_ns = now_ns(p) + timeout_ms * NS_PER_MS;
     pthread_mutex_lock(&p->lock);
     const char *refusal = assign(p, job);
     pthread_mutex_unlock(&p->lock);

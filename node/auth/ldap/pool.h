@@ -26,5 +26,6 @@ struct ldap_pool;
 
 struct ldap_pool *ldap_pool_create(const struct ldap_client *client);
 // On the query's worker. Returns NULL, or why the job was not taken.
-const char *ldap_pool_submit(struct ldap_pool *p, struct ldap_job *job, struct auth_query *q);
+const char *ldap_pool_submit(struct ldap_pool *p, struct ldap_job *job, struct auth_query *q,
+                             uint32_t timeout_ms);
 void ldap_pool_cancel(struct ldap_pool *p, struct ldap_job *job);

@@ -68,6 +68,7 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
     c->metrics = s->config.metrics;
     c->io = *io;
     session_init(&c->session, s->config.sessions, &protocol, peer);
+    c->session.handshake_ms = s->config.handshake_timeout_ms;
     c->state = CONNECTION_HEADER;
     c->need = AMQP_HEADER_BYTES;
     c->frame_max = s->config.initial_frame_max != 0 ? s->config.initial_frame_max : INITIAL_FRAME_MAX;

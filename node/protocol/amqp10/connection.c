@@ -319,6 +319,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     map_init_u64(&c->consumers);
     map_init_u64(&c->sessions);
     session_init(&c->session, c->service->sessions, &amqp10_session_protocols[peer->is_websocket], peer);
+    c->session.handshake_ms = c->service->node->handshake_timeout_ms;
     return c;
 }
 

@@ -306,6 +306,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
     map_init_bytes(&c->subscriptions);
     map_init_bytes(&c->transactions);
     session_init(&c->session, c->service->sessions, &stomp_sessions[peer->is_websocket][STOMP_1_0], peer);
+    c->session.handshake_ms = c->service->settings->login_timeout_ms;
     stomp_set_deadline(c, c->service->settings->login_timeout_ms);
     return c;
 }

@@ -3,7 +3,8 @@
 #include "node/base/log.h"
 #include "node/protocol/stream/client.h"
 
-#define HANDSHAKE_STEP_NS (10 * NS_PER_S)
+#define HANDSHAKE_STEP_MS 10000
+#define HANDSHAKE_STEP_NS (HANDSHAKE_STEP_MS * NS_PER_S / 1000)
 #define REFUSAL_DELAY_NS (3 * NS_PER_S)
 #define CLOSING_NS (5 * NS_PER_S)
 // How long commands that were received may still wait after the client has closed its side.
@@ -25,6 +26,7 @@ void client_enter(struct stream_client *c, enum client_state state)
 {
     assert(state >= c->state);
     c->state = state;
+    c->session.handshake_ms = HANDSHAKE_STEP_MS;
     c->state_until_ns = state < CLIENT_OPEN        ? client_now(c) + HANDSHAKE_STEP_NS
                         : state == CLIENT_REFUSING ? client_now(c) + REFUSAL_DELAY_NS
                         : state == CLIENT_CLOSING  ? client_now(c) + CLOSING_NS
