@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives.asymmetric import ed448
 import amqp10_client
 import oauth2_cases
 import stomp_raw
+from access_probes import PROBES, Refused
 from http_api import Api, path
 from mqtt_raw import Mqtt
 from raw_client import CAPABILITIES, connect, login
@@ -154,6 +155,13 @@ def test_a_bad_token_is_refused_and_the_log_says_why(nodes):
     nodes.await_log("n1", "user '(hidden)'")
     log = nodes.do("logs", "n1").stdout
     assert [reason for reason, _ in cases if reason not in log] == []
+
+
+@pytest.mark.parametrize("probe", PROBES, ids=lambda probe: probe.__name__)
+def test_a_token_that_is_given_as_the_name_is_not_logged(nodes, probe):
+    with pytest.raises(Refused), probe(nodes, KEY.token(), "x", "/"):
+        pass
+    assert "eyJ" not in nodes.do("logs", "n1").stdout + nodes.ctl("n1", "report", check=False).stdout
 
 
 def test_tokens_at_the_limits_are_accepted(nodes):

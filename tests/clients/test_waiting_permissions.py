@@ -240,8 +240,8 @@ def test_a_silent_service_denies_at_the_deadline_on_every_protocol(hasty, servic
 
 
 def test_a_silent_service_leaves_time_for_the_rest_of_the_handshake(service):
-    """By default a request may take longer than a handshake."""
-    conf = "auth_backends.1 = http\nauth_backends.2 = internal\n" + service.conf()
+    """By default one request may take longer than a handshake, and here two steps hang."""
+    conf = "auth_backends.1 = http\nauth_backends.2 = http\nauth_backends.3 = internal\n" + service.conf()
     probes = PROBES[:-1]
     with Cluster(1, conf, env=PROTOCOLS) as node, Gate("user") as login, Gate("vhost") as vhost:
         node.ctl("n1", "add_user", "stored", "secret")
@@ -309,3 +309,22 @@ def test_an_mqtt_will_and_a_resumed_session_are_asked_about(node, service):
     refused = gadget(session_expiry=600)
     assert refused.connack.reason == 0x87
     refused.end()
+
+
+def test_an_mqtt_subscription_waits_for_permissions_that_are_dropped_in_its_middle(node, service):
+    service.add("forgetful")
+    is_done = Event()
+
+    def forget():
+        while not is_done.is_set():
+            node.ctl("n1", "clear_auth_backend_cache")
+
+    with ThreadPoolExecutor(1) as pool:
+        forgetting = pool.submit(forget)
+        try:
+            for number in range(20):  # Each declares and binds queues between its checks.
+                with Mqtt(node.port("n1", "mqtt"), f"f{number}", user="forgetful", password="secret") as client:
+                    assert client.subscribe("a", 1) == client.subscribe(f"$share/g{number}/a", 1) == 1
+        finally:
+            is_done.set()
+        forgetting.result()
