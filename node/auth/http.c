@@ -173,6 +173,7 @@ static enum auth_verdict send_form(const struct service *s, struct auth_query *q
     const struct fetch_request request = {.url = (const char *)url.ptr,
                                           .is_post = settings->is_post,
                                           .form = settings->is_post ? buf_span(form) : span_str(""),
+                                          .owner = q->name,
                                           .timeout_ms = settings->request_timeout_ms,
                                           .connect_timeout_ms = settings->connection_timeout_ms,
                                           .answer_bytes_max = ANSWER_BYTES_MAX,

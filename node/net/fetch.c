@@ -6,13 +6,17 @@
 // that delivers it, which frees it whether or not it was cancelled in the meantime.
 #include "node/net/fetch.h"
 #include "node/base/list.h"
+#include "node/base/map.h"
 #include "node/net/fetch_transfer.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <time.h>
 
-enum { IDLE_POLL_MS = 3600 * 1000 };
+enum {
+    IDLE_POLL_MS = 3600 * 1000,
+    OWNER_SLOTS = 4096  // Owners whose hashes meet in one slot share their limit. Slot 0 has no limit.
+};
 
 enum fetch_state { FETCH_WAITING, FETCH_RUNNING, FETCH_FINISHED };
 
@@ -23,6 +27,7 @@ struct fetcher {
     pthread_mutex_t lock;
     struct list waiting, running;  // fetch.link
     uint32_t waiting_count, running_count;
+    uint16_t running_by_owner[OWNER_SLOTS];
     size_t waiting_bytes;
     bool is_stopping;
 };
@@ -32,6 +37,7 @@ struct fetch {
     struct fetcher *fetcher;
     enum fetch_state state;
     bool is_cancelled;
+    uint16_t owner_slot;
     uint64_t start_ms, deadline_ms;  // Monotonic.
     struct fetch_request request;    // Its URL and form are in `text`.
     struct transfer transfer;
@@ -82,6 +88,7 @@ static void finish(struct fetcher *f, struct fetch *r)
     pthread_mutex_lock(&f->lock);
     list_remove(&r->link);
     f->running_count--;
+    f->running_by_owner[r->owner_slot]--;
     r->state = FETCH_FINISHED;
     const bool is_posted = request.post && !r->is_cancelled;
     if (is_posted) {
@@ -106,6 +113,12 @@ static void begin(struct fetcher *f, struct fetch *r)
     }
 }
 
+static bool may_run(const struct fetcher *f, const struct fetch *r)
+{
+    return f->running_count < FETCH_RUNNING_MAX &&
+           (r->owner_slot == 0 || f->running_by_owner[r->owner_slot] < FETCH_OWNER_RUNNING_MAX);
+}
+
 // Moves the requests that can start, or whose time is over, to `taken`. Returns the time until the next
 // deadline of those that still wait.
 static int take_waiting(struct fetcher *f, struct list *taken)
@@ -118,11 +131,12 @@ static int take_waiting(struct fetcher *f, struct list *taken)
         struct fetch *r = list_entry(item, struct fetch, link);
         if (r->start_ms > now) {
             next = r->start_ms < next ? r->start_ms : next;
-        } else if (f->running_count < FETCH_RUNNING_MAX || r->deadline_ms <= now) {
+        } else if (may_run(f, r) || r->deadline_ms <= now) {
             leave_queue(r);
             list_add_tail(taken, &r->link);
             r->state = FETCH_RUNNING;
             f->running_count++;
+            f->running_by_owner[r->owner_slot]++;
         } else if (r->deadline_ms < next) {
             next = r->deadline_ms;
         }
@@ -254,6 +268,9 @@ struct fetch *fetch_start(struct fetcher *f, const struct fetch_request *request
     r->start_ms = now_ms() + request->delay_ms;
     r->deadline_ms = r->start_ms + request->timeout_ms;
     r->request = *request;
+    r->request.owner = (struct span){0};  // It is borrowed.
+    r->owner_slot =
+        request->owner.len > 0 ? (uint16_t)(1 + hash_bytes(request->owner) % (OWNER_SLOTS - 1)) : 0;
     r->text_bytes = text_bytes;
     r->request.url = memcpy(r->text, request->url, url_bytes);
     r->request.form.ptr = (uint8_t *)r->text + url_bytes;

@@ -12,7 +12,8 @@
 #include "node/config/types.h"
 
 enum {
-    FETCH_RUNNING_MAX = 32,            // Requests on the network, each with a socket. Further ones wait.
+    FETCH_RUNNING_MAX = 128,           // Requests on the network, each with a socket. Further ones wait.
+    FETCH_OWNER_RUNNING_MAX = 32,      // Those of one owner, so that its slow requests leave room for others.
     FETCH_WAITING_MAX = 4096,          // Requests that wait. Further ones are refused.
     FETCH_WAITING_BYTES_MAX = 8 << 20  // Their URLs and bodies.
 };
@@ -49,6 +50,7 @@ struct fetch_request {
     const char *url;
     bool is_post;                 // `form` is then sent as application/x-www-form-urlencoded.
     struct span form;             // Already encoded.
+    struct span owner;            // Whom it is for, such as a user's name. Empty: nobody in particular.
     uint32_t delay_ms;            // It starts this much later, and so does its deadline.
     uint32_t timeout_ms;          // For all of it: waiting, connecting, retries and the answer. Not 0.
     uint32_t connect_timeout_ms;  // 0: only `timeout_ms` counts.

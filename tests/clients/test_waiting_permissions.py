@@ -1,5 +1,6 @@
 """Permission checks that wait for a back end: what goes on meanwhile, and what happens with the answer."""
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from threading import Event
 
 import pika
@@ -313,7 +314,7 @@ def test_an_mqtt_will_and_a_resumed_session_are_asked_about(node, service):
 
 def test_an_mqtt_subscription_waits_for_permissions_that_are_dropped_in_its_middle(node, service):
     service.add("forgetful")
-    is_done = Event()
+    port, is_done = node.port("n1", "mqtt"), Event()
 
     def forget():
         while not is_done.is_set():
@@ -323,8 +324,25 @@ def test_an_mqtt_subscription_waits_for_permissions_that_are_dropped_in_its_midd
         forgetting = pool.submit(forget)
         try:
             for number in range(20):  # Each declares and binds queues between its checks.
-                with Mqtt(node.port("n1", "mqtt"), f"f{number}", user="forgetful", password="secret") as client:
+                with Mqtt(port, f"f{number}", user="forgetful", password="secret") as client:
                     assert client.subscribe("a", 1) == client.subscribe(f"$share/g{number}/a", 1) == 1
         finally:
             is_done.set()
         forgetting.result()
+
+
+def test_a_user_about_whom_the_service_is_silent_delays_no_other_user_of_it(node, service):
+    service.add("bystander")
+    with Gate("topic") as gate, ExitStack() as connections:
+        account = service.add("stuck", answer=gate)
+        clients = [connections.enter_context(connect(node, "n1", "/", "stuck", "secret")) for _ in range(9)]
+        for number, client in enumerate(clients):  # Together they have 144 questions.
+            properties = pika.BasicProperties(headers={"CC": [f"{number}.{key}" for key in range(15)]})
+            client.channel().basic_publish("amq.topic", str(number), b"", properties)
+        try:
+            wait_until(lambda: len(account.asked("topic")) >= 32)
+            assert attempt(node, PROBES[0], "bystander")
+            assert len(account.asked("topic")) == 32
+        finally:
+            gate.opened.set()
+    assert len(account.asked("topic")) == 144

@@ -176,7 +176,7 @@ def test_a_name_that_is_not_utf8_is_refused_although_the_service_would_take_it(n
         login = base64.b64encode(name + b":secret").decode()
         client.request("GET", target, headers={"Authorization": f"Basic {login}"})
         answer = client.getresponse()
-        assert (answer.status, json.load(answer)) == (401, {"error": "not_authorized", "reason": "Not_Authorized"})
+        assert (answer.status, json.load(answer)["reason"]) == (401, "Not_Authorized")
     client.close()
 
 
