@@ -25,8 +25,6 @@ struct chunk_buf *chunk_buf_adopt(struct buf *b)
     atomic_init(&buf->shared_refs, 1);
     buf->len = b->len - sizeof(*buf);
     buf->cap = b->cap - sizeof(*buf);
-    buf->file = NULL;
-    buf->file_position = 0;
     *b = (struct buf){0};
     return buf;
 }
@@ -56,14 +54,11 @@ struct chunk_buf *chunk_buf_hold(struct chunk_buf *buf)
     return buf;
 }
 
-struct disk_file *chunk_buf_release(struct chunk_buf *buf)
+void chunk_buf_release(struct chunk_buf *buf)
 {
-    if (buf == NULL || atomic_fetch_sub_explicit(&buf->shared_refs, 1, memory_order_acq_rel) > 1) {
-        return NULL;
+    if (buf != NULL && atomic_fetch_sub_explicit(&buf->shared_refs, 1, memory_order_acq_rel) == 1) {
+        free(buf);
     }
-    struct disk_file *file = buf->file;
-    free(buf);
-    return file;
 }
 
 enum rc chunk_decode_head(struct span bytes, struct chunk *out)

@@ -39,10 +39,6 @@ struct chunk {
 struct chunk_buf {
     _Atomic uint32_t shared_refs;  // Released with acq_rel, so that the last owner frees after all reads.
     size_t len, cap;
-    // If set, `bytes` holds only the header and Bloom filter of consecutive chunks, the first of which lies
-    // at `file_position` in this file. The last owner must close the file.
-    struct disk_file *file;
-    uint64_t file_position;
     uint8_t bytes[];
 };
 
@@ -58,8 +54,7 @@ struct chunk_buf *chunk_buf_adopt(struct buf *b);
 // Appends `n` uninitialized bytes to a buffer that has one owner, moving it if it has to grow.
 uint8_t *chunk_buf_extend(struct chunk_buf **buf, size_t n);
 struct chunk_buf *chunk_buf_hold(struct chunk_buf *buf);
-// Accepts NULL. Returns the buffer's file if this was the last reference, for the caller to close.
-struct disk_file *chunk_buf_release(struct chunk_buf *buf);
+void chunk_buf_release(struct chunk_buf *buf);  // Accepts NULL.
 
 static inline struct chunk_slice chunk_slice_of(struct chunk_buf *buf)
 {

@@ -8,9 +8,6 @@
 enum {
     UNWRITTEN_BYTES_MAX = 32 << 20,  // Above this, leaders and followers stop taking chunks.
     CHECKPOINTS_MAX = 2,             // The background executor has other users, which must not starve.
-    // Of the node. A client decides how long one stays open, and the WAL stops the node if it finds none
-    // free.
-    LENT_FILES_MAX = 64,
 };
 #define TICK_NS (CHUNKLOG_SECOND_NS / 4)
 
@@ -161,58 +158,6 @@ void chunk_store_end_start(struct chunk_store *store)
 {
     struct chunk_job *j = chunk_job_create(store, NULL, sizeof(*j), close_inventory, NULL);
     exec_submit(store->config.write, &j->job);
-}
-
-// ---- lent descriptors ----
-
-bool chunk_store_count_lent(struct chunk_store *store)
-{
-    _Atomic uint32_t *lent = store->config.shared_lent_files;
-    if (lent == NULL || atomic_fetch_add_explicit(lent, 1, memory_order_relaxed) < LENT_FILES_MAX) {
-        return true;
-    }
-    atomic_fetch_sub_explicit(lent, 1, memory_order_relaxed);
-    return false;
-}
-
-void chunk_store_close_lent(struct chunk_store *store, struct disk_file *file)
-{
-    store->config.disk->close(file);
-    if (store->config.shared_lent_files != NULL) {
-        atomic_fetch_sub_explicit(store->config.shared_lent_files, 1, memory_order_relaxed);
-    }
-}
-
-struct close_job {
-    struct chunk_job head;
-    struct disk_file *file;
-};
-
-// Closing the last descriptor of a removed segment frees its blocks, which is too slow for an event loop.
-static enum rc close_file(struct chunk_job *job)
-{
-    struct close_job *j = (struct close_job *)job;
-    if (j->file != NULL) {
-        chunk_store_close_lent(job->store, j->file);
-        j->file = NULL;
-    }
-    return RC_OK;
-}
-
-static void close_dispose(struct chunk_job *job)
-{
-    job->rc = close_file(job);
-}
-
-void chunk_store_release(struct chunk_store *store, struct chunk_buf *buf)
-{
-    struct disk_file *file = chunk_buf_release(buf);
-    if (file != NULL) {
-        struct close_job *j = chunk_job_create(store, NULL, sizeof(*j), close_file, NULL);
-        j->head.dispose = close_dispose;
-        j->file = file;
-        exec_submit(store->config.read, &j->head.job);
-    }
 }
 
 // ---- deleting logs ----

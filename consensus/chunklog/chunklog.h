@@ -25,8 +25,6 @@ struct chunk_store_config {
     uint64_t used;            // From chunk_used_read.
     uint32_t open_logs_max;   // Logs that keep their two descriptors between writes.
     uint64_t cache_bytes;     // Committed chunks kept in memory for readers and followers.
-    // How many descriptors reads have lent, counted for all stores of the node (relaxed). NULL: no bound.
-    _Atomic uint32_t *shared_lent_files;
 };
 
 struct chunk_store *chunk_store_create(const struct chunk_store_config *config);
@@ -43,8 +41,6 @@ bool chunk_store_is_full(const struct chunk_store *store);
 bool chunk_store_has_failed(const struct chunk_store *store);
 // When a job last found the disk full, or 0. Such a job is repeated every second.
 uint64_t chunk_store_no_space_at(const struct chunk_store *store);
-// Releases a buffer that may hold a descriptor, which is then closed in the background.
-void chunk_store_release(struct chunk_store *store, struct chunk_buf *buf);
 // Declares that no earlier run of the node had a replica with a higher id. It matters only if the node has no
 // record of its own (chunk_used.h). Call it before the first log is opened.
 void chunk_store_assume_used(struct chunk_store *store, uint64_t replica);
@@ -152,9 +148,6 @@ struct chunklog_read {
     enum chunklog_read_kind kind;
     uint64_t from;
     uint32_t max_bytes;  // At least one chunk is read, whatever its size.
-    // Up to this many bytes of large chunks may be given as ranges of a file instead (see struct chunk_buf),
-    // unless the node has lent too many descriptors.
-    uint32_t lend_bytes;
 };
 
 struct chunklog_result {

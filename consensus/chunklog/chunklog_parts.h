@@ -121,9 +121,6 @@ struct chunk_store {
 void *chunk_job_create(struct chunk_store *store, struct chunklog *log, size_t bytes,
                        enum rc (*work)(struct chunk_job *job), void (*finish)(struct chunk_job *job));
 void chunklog_delete_files(const struct chunklog *log);
-// Any thread. Counts a descriptor that is about to be lent, or returns false if the node has lent too many.
-bool chunk_store_count_lent(struct chunk_store *store);
-void chunk_store_close_lent(struct chunk_store *store, struct disk_file *file);
 
 // chunk_inventory.c
 struct known_segments chunklog_known_segments(const struct chunklog *log);  // The caller frees `firsts`.

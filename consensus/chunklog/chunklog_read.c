@@ -2,18 +2,12 @@
 // Reading a log, from its ring or from its files.
 //
 // A read from the files opens the segment, verifies every chunk that it returns, and closes the segment
-// again, unless the result is a range of it. A damaged chunk ends the result before it, and is reported only
+// again. A damaged chunk ends the result before it, and is reported only
 // by a read that starts at it.
 #include "consensus/chunklog/chunklog_parts.h"
 #include <stdlib.h>
 
-enum {
-    READ_CHUNKS_MAX = 1024,
-    // Below this average size, a system call per chunk costs more than the copy that sendfile saves.
-    LEND_CHUNK_BYTES_MIN = 32 << 10,
-    // Chunks that stay in the file are verified in pieces that fit the CPU's cache.
-    VERIFY_BYTES = 256 << 10,
-};
+enum { READ_CHUNKS_MAX = 1024 };
 
 // ---- from memory ----
 
@@ -120,35 +114,6 @@ static uint32_t read_run(struct open_segment *s, struct chunk_run run, struct ch
     return verify(buf, run.first, run.records, run.count);
 }
 
-// Like read_run, but keeps only the chunks' heads, in a new buffer that takes the segment's descriptor.
-static uint32_t lend_run(struct open_segment *s, struct chunk_run run, struct chunk_buf **out)
-{
-    struct chunk_buf *heads = chunk_buf_create(CHUNK_HEAD_MAX), *scratch = chunk_buf_create(VERIFY_BYTES);
-    struct chunk_run rest = run;
-    for (bool is_intact = true; is_intact && rest.count > 0;) {
-        const struct chunk_run piece = run_prefix(rest, VERIFY_BYTES);
-        scratch->len = 0;
-        chunk_buf_extend(&scratch, piece.bytes);
-        const uint32_t good = read_run(s, piece, scratch);
-        struct chunk c;
-        for (size_t at = 0; chunk_decode_head(span_of(scratch->bytes + at, scratch->len - at), &c) == RC_OK;
-             at += c.size) {
-            memcpy(chunk_buf_extend(&heads, chunk_head_bytes(&c)), scratch->bytes + at, chunk_head_bytes(&c));
-        }
-        is_intact = good == piece.count;
-        rest.first += good;
-        rest.records += good;
-        rest.count -= good;
-        rest.position += scratch->len;
-    }
-    chunk_buf_release(scratch);
-    heads->file = s->data;
-    heads->file_position = run.position;
-    s->data = NULL;
-    *out = heads;
-    return run.count - rest.count;
-}
-
 // Reads the index records of the chunks from `run->first` on, until they cover `bytes`.
 static enum rc load_records(struct open_segment *s, size_t bytes, struct index_record *records,
                             struct chunk_run *run)
@@ -179,18 +144,10 @@ static enum rc read_chunks(struct read_job *j, struct open_segment *s)
         return RC_STALE;
     }
     struct index_record records[READ_CHUNKS_MAX];
-    TRY(load_records(s, read->lend_bytes > read->max_bytes ? read->lend_bytes : read->max_bytes, records,
-                     &run));
-    const struct chunk_run lent = run_prefix(run, read->lend_bytes);
-    uint32_t count;
-    if (read->lend_bytes > 0 && lent.bytes / lent.count >= LEND_CHUNK_BYTES_MIN &&
-        chunk_store_count_lent(j->head.store)) {
-        count = lend_run(s, lent, &j->result.buf);
-    } else {
-        run = run_prefix(run, read->max_bytes);
-        j->result.buf = chunk_buf_create(run.bytes);
-        count = read_run(s, run, j->result.buf);
-    }
+    TRY(load_records(s, read->max_bytes, records, &run));
+    run = run_prefix(run, read->max_bytes);
+    j->result.buf = chunk_buf_create(run.bytes);
+    const uint32_t count = read_run(s, run, j->result.buf);
     if (count == 0) {
         j->result.damaged_index = run.first;
         return RC_CORRUPT;
@@ -293,16 +250,11 @@ static void read_finish(struct chunk_job *job)
     }
     j->result.segment_last = j->last_index;
     j->done(j->ctx, &j->result);
-    chunk_store_release(job->store, j->result.buf);
-    j->result.buf = NULL;
 }
 
 static void read_dispose(struct chunk_job *job)
 {
-    struct disk_file *file = chunk_buf_release(((struct read_job *)job)->result.buf);
-    if (file != NULL) {
-        chunk_store_close_lent(job->store, file);
-    }
+    chunk_buf_release(((struct read_job *)job)->result.buf);
 }
 
 // Returns the first segment that can hold what the read asks for, or else the newest one.

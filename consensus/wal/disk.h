@@ -40,8 +40,6 @@ struct disk {
     // disks).
     enum rc (*fill)(struct disk_file *f, uint64_t from, uint64_t to, uint64_t bytes, uint64_t *next);
     enum rc (*size)(struct disk_file *f, uint64_t *out);
-    // The descriptor of an open file, for sendfile. May be NULL (simulated disks).
-    int (*descriptor)(struct disk_file *f);
     enum rc (*truncate)(struct disk_file *f, uint64_t bytes);
     enum rc (*rename)(struct disk *d, const char *from, const char *to);
     enum rc (*unlink)(struct disk *d, const char *path);

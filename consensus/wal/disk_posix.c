@@ -342,11 +342,6 @@ static enum rc posix_size(struct disk_file *f, uint64_t *out)
     return RC_OK;
 }
 
-static int posix_descriptor(struct disk_file *f)
-{
-    return f->fd;
-}
-
 static enum rc posix_truncate(struct disk_file *f, uint64_t bytes)
 {
     if (is_failed(f->disk)) {
@@ -538,7 +533,6 @@ enum rc disk_posix_open(const char *root, struct disk **out)
         .will_read = posix_will_read,
         .fill = posix_fill,
         .size = posix_size,
-        .descriptor = posix_descriptor,
         .truncate = posix_truncate,
         .rename = posix_rename,
         .unlink = posix_unlink,

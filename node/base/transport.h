@@ -27,8 +27,6 @@ struct transport_ops {
     // Writes from the front of `count` (1..TRANSPORT_IOV_MAX) ranges. RC_OK (*taken > 0, may be less than all),
     // RC_PENDING, RC_NOT_CONNECTED. After RC_PENDING the next call must offer the same bytes again, in any cutting.
     enum rc (*writev)(struct transport *t, const struct iovec *iov, int count, size_t *taken);
-    // Sends from a file without copying. RC_UNSUPPORTED if this transport cannot: the caller reads and writes instead.
-    enum rc (*sendfile)(struct transport *t, int file_fd, uint64_t offset, size_t len, size_t *taken);
     // Bytes already taken off the socket that read would give without the fd becoming readable (TLS records).
     bool (*has_buffered)(const struct transport *t);
     // Closes the fd and frees what belongs to the transport. The owner has stopped watching the fd.
@@ -53,10 +51,6 @@ static inline enum rc transport_read(struct transport *t, void *to, size_t len, 
 static inline enum rc transport_writev(struct transport *t, const struct iovec *iov, int count, size_t *taken)
 {
     return t->ops->writev(t, iov, count, taken);
-}
-static inline enum rc transport_sendfile(struct transport *t, int file_fd, uint64_t offset, size_t len, size_t *taken)
-{
-    return t->ops->sendfile(t, file_fd, offset, len, taken);
 }
 static inline bool transport_has_buffered(const struct transport *t)
 {

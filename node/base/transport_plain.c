@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Plain TCP behind the transport table (transport.h): thin covers over recv, sendmsg and sendfile that turn errno
+// Plain TCP behind the transport table (transport.h): thin covers over recv and sendmsg that turn errno
 // into result codes. Interrupted calls are repeated; a peer that went away never raises SIGPIPE.
 #include "node/base/transport.h"
 #include <assert.h>
 #include <errno.h>
-#include <sys/sendfile.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -49,17 +48,6 @@ static enum rc plain_writev(struct transport *t, const struct iovec *iov, int co
     return n >= 0 ? RC_OK : failed(t, TRANSPORT_WANT_WRITE);
 }
 
-static enum rc plain_sendfile(struct transport *t, int file_fd, uint64_t offset, size_t len, size_t *taken)
-{
-    off_t at = (off_t)offset;
-    ssize_t n;
-    do {
-        n = sendfile(t->fd, file_fd, &at, len);
-    } while (n < 0 && errno == EINTR);
-    *taken = n > 0 ? (size_t)n : 0;
-    return n >= 0 ? RC_OK : failed(t, TRANSPORT_WANT_WRITE);
-}
-
 static bool plain_has_buffered(const struct transport *t)
 {
     (void)t;
@@ -78,7 +66,6 @@ void transport_init_plain(struct transport *t, int fd)
         .name = "tcp",
         .read = plain_read,
         .writev = plain_writev,
-        .sendfile = plain_sendfile,
         .has_buffered = plain_has_buffered,
         .close = plain_close,
     };

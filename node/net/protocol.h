@@ -40,12 +40,9 @@ struct client_peer {
     const struct client_tls *tls;  // NULL on a plain connection. Valid until destroy().
 };
 
-// One piece of output: bytes in memory, or a range of a file, which is sent with sendfile where possible.
 struct output_part {
-    const void *ptr;  // NULL for a range of a file.
-    size_t len;       // Greater than 0.
-    int file_fd;      // Used if ptr is NULL. It must stay open until the range is taken.
-    uint64_t file_offset;
+    const void *ptr;
+    size_t len;  // Greater than 0.
 };
 
 enum hangup {

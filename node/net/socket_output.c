@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Writing a connection's output: runs of memory with one writev each, ranges of files with sendfile.
+// Writing a connection's output.
 #include "node/net/client_socket.h"
 #include <netinet/tcp.h>
 
@@ -8,70 +8,26 @@ enum {
     OUTPUT_TURN_BYTES = 1 << 20,  // Then other sockets get their turn.
 };
 
-// Shortens the list to what one turn may write.
-static int limit_parts(struct output_part *parts, int count)
+// Lists what one turn may write.
+static int gather(struct client_socket *s, struct iovec *iov)
 {
-    size_t left = OUTPUT_TURN_BYTES;
-    for (int i = 0; i < count; i++) {
-        if (parts[i].len >= left) {
-            parts[i].len = left;
-            return i + 1;
-        }
-        left -= parts[i].len;
-    }
-    return count;
-}
-
-// Writes the first part, and the memory parts that follow it. Sets `*used` to how many parts those are, or to
-// 0 if the socket took less.
-static enum rc write_run(struct transport *t, const struct output_part *parts, int count, int *used,
-                         size_t *taken)
-{
-    if (!parts[0].ptr) {
-        const enum rc rc = transport_sendfile(t, parts[0].file_fd, parts[0].file_offset, parts[0].len, taken);
-        *used = *taken == parts[0].len;
-        return rc == RC_OK && *taken == 0 ? RC_IO : rc;  // The file ends before the range does.
-    }
-    struct iovec iov[OUTPUT_PARTS];
-    size_t offered = 0;
+    struct output_part parts[OUTPUT_PARTS];
+    const int count = s->protocol->output(s->connection, parts, OUTPUT_PARTS);
     int n = 0;
-    for (; n < count && parts[n].ptr; n++) {
-        iov[n] = (struct iovec){.iov_base = (void *)parts[n].ptr, .iov_len = parts[n].len};
-        offered += parts[n].len;
+    for (size_t left = OUTPUT_TURN_BYTES; n < count && left > 0; n++) {
+        iov[n] = (struct iovec){(void *)parts[n].ptr, parts[n].len < left ? parts[n].len : left};
+        left -= iov[n].iov_len;
     }
-    const enum rc rc = transport_writev(t, iov, n, taken);
-    *used = *taken == offered ? n : 0;
-    return rc;
-}
-
-// While the socket is corked, a small header shares a packet with the file range that follows it.
-static void set_cork(struct client_socket *s, int is_on)
-{
-    (void)setsockopt(s->transport.fd, IPPROTO_TCP, TCP_CORK, &is_on, sizeof(is_on));  // Only saves packets.
+    return n;
 }
 
 bool socket_write_output(struct client_socket *s)
 {
     const struct protocol *protocol = s->protocol;
-    struct output_part parts[OUTPUT_PARTS];
-    const int count = limit_parts(parts, protocol->output(s->connection, parts, OUTPUT_PARTS));
-    bool has_files = false;
-    for (int i = 0; i < count; i++) {
-        has_files |= !parts[i].ptr;
-    }
-    if (has_files) {
-        set_cork(s, 1);
-    }
-    enum rc rc = RC_OK;
+    struct iovec iov[OUTPUT_PARTS];
+    const int count = gather(s, iov);
     size_t total = 0;
-    for (int at = 0, used = 1; at < count && used > 0 && rc == RC_OK; at += used) {
-        size_t taken = 0;
-        rc = write_run(&s->transport, parts + at, count - at, &used, &taken);
-        total += taken;
-    }
-    if (has_files) {
-        set_cork(s, 0);
-    }
+    const enum rc rc = count > 0 ? transport_writev(&s->transport, iov, count, &total) : RC_OK;
     if (total > 0) {
         protocol->output_taken(s->connection, total);
     }

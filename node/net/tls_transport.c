@@ -149,23 +149,6 @@ static enum rc tls_writev(struct transport *t, const struct iovec *iov, int coun
     return rc == RC_PENDING && *taken > 0 ? RC_OK : rc;
 }
 
-// The kernel cannot encrypt for us, so the file is read record by record.
-static enum rc tls_sendfile(struct transport *t, int file_fd, uint64_t offset, size_t len, size_t *taken)
-{
-    uint8_t record[RECORD_BYTES];
-    enum rc rc = RC_OK;
-    *taken = 0;
-    while (rc == RC_OK && *taken < len) {
-        const size_t wanted = len - *taken < RECORD_BYTES ? len - *taken : RECORD_BYTES;
-        if (pread(file_fd, record, wanted, (off_t)(offset + *taken)) != (ssize_t)wanted) {
-            t->sys_error = EIO;
-            return RC_NOT_CONNECTED;
-        }
-        rc = write_record(t, record, wanted, taken);
-    }
-    return rc == RC_PENDING && *taken > 0 ? RC_OK : rc;
-}
-
 static void tls_close(struct transport *t)
 {
     struct tls_session *s = t->session;
@@ -183,7 +166,6 @@ void tls_start(struct tls_context *c, struct transport *t, const char *host)
         .name = "tls",
         .read = tls_read,
         .writev = tls_writev,
-        .sendfile = tls_sendfile,
         .has_buffered = tls_has_buffered,
         .close = tls_close,
     };

@@ -291,7 +291,6 @@ static void fill_output(struct websocket *w)
     const int count = w->protocol->output(w->inner, parts, BATCH_PARTS);
     size_t taken = 0;
     for (int i = 0; i < count && w->out.len < BATCH_BYTES && w->direct_bytes == 0; i++) {
-        assert(parts[i].ptr);
         taken += put_frames(w, span_of(parts[i].ptr, parts[i].len));
     }
     if (taken > 0) {

@@ -108,10 +108,9 @@ struct stream_reader_options {
     uint32_t filters_count;      // 0: every chunk is delivered.
     bool match_unfiltered;       // With filters: also deliver chunks that hold messages without a value.
     bool measures_lag;  // While it is behind, it asks now and then where the stream ends (stream_reader_lag).
-    bool can_sendfile;  // The caller accepts chunks whose data is given as a range of a file.
 };
 
-struct stream_hold;  // Keeps the memory or the descriptor of a chunk alive.
+struct stream_hold;  // Keeps the memory of a chunk alive.
 
 // A committed chunk of messages whose checksums have been verified.
 struct stream_chunk {
@@ -123,9 +122,7 @@ struct stream_chunk {
     uint64_t committed_chunk_id;  // First offset of the newest committed chunk, for Deliver version 2.
     struct span bloom;            // Its filter, which only a backup needs.
     uint32_t data_bytes;
-    const uint8_t *data;     // The entries, in the stream protocol's encoding. NULL if they are in a file:
-    int fd;                  // then this descriptor
-    uint64_t file_position;  // and this position are for transport_sendfile.
+    const uint8_t *data;  // The entries, in the stream protocol's encoding.
     struct stream_hold *hold;
 };
 

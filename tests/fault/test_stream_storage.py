@@ -128,8 +128,8 @@ def test_large_chunks_are_read_from_disk_again_and_again_without_changing_it(sin
     wait_until(lambda: not open_stream_files(single, "n1"))
 
 
-def test_subscriptions_without_credit_share_few_descriptors(single):
-    """Without a bound, they could take the descriptors that the WAL needs, and so stop the node."""
+def test_subscriptions_without_credit_hold_no_descriptors(single):
+    """Otherwise they could take the descriptors that the WAL needs, and so stop the node."""
     bodies = [bytes([n]) * 100_000 for n in range(3)]
     with connect(single) as client:
         stream = new_stream(client)
@@ -140,13 +140,7 @@ def test_subscriptions_without_credit_share_few_descriptors(single):
         for subscription in range(200):
             assert client.subscribe(subscription, stream, credit=1) == Code.OK
             assert client.wait(Chunk).bodies() == bodies[:1]
-        # The node opens some for itself, and more just after a start.
-        wait_until(lambda: len(open_stream_files(single, "n1")) <= 64 + 16, "few open files")
-    wait_until(lambda: not open_stream_files(single, "n1"))
-    with connect(single) as client:  # The descriptors are available again.
-        assert client.subscribe(0, stream, credit=1) == Code.OK
-        client.wait(Chunk)
-        assert open_stream_files(single, "n1")
+        wait_until(lambda: not open_stream_files(single, "n1"), "no open files")
 
 
 def test_deleting_a_stream_removes_its_files(single):

@@ -3,7 +3,7 @@
 #include <stdlib.h>
 
 enum {
-    COPY_BYTES_MAX = 2 << 10,  // Smaller chunks in memory are copied, which is cheaper than holding them.
+    COPY_BYTES_MAX = 2 << 10,  // Smaller chunks are copied, which is cheaper than holding them.
     KEEP_BYTES = 32 << 10,     // An emptied buffer that is larger is freed.
 };
 
@@ -43,14 +43,13 @@ void stream_output_deinit(struct stream_output *o)
 
 void stream_output_add_chunk(struct stream_output *o, const struct stream_chunk *chunk)
 {
-    if (chunk->data_bytes == 0 || (chunk->data && chunk->data_bytes <= COPY_BYTES_MAX)) {
+    if (chunk->data_bytes <= COPY_BYTES_MAX) {
         buf_bytes(&o->frames, chunk->data, chunk->data_bytes);
         return;
     }
     struct held_chunk *c = mem_alloc(sizeof(*c));
-    *c = (struct held_chunk){.position = o->frames.len,
-                             .rest = {chunk->data, chunk->data_bytes, chunk->fd, chunk->file_position},
-                             .hold = stream_hold(chunk)};
+    *c = (struct held_chunk){
+        .position = o->frames.len, .rest = {chunk->data, chunk->data_bytes}, .hold = stream_hold(chunk)};
     list_add_tail(&o->chunks, &c->link);
     o->chunk_bytes += chunk->data_bytes;
 }
@@ -79,8 +78,7 @@ static size_t take_from_chunk(struct stream_output *o, struct held_chunk *c, siz
     const size_t taken = bytes < c->rest.len ? bytes : c->rest.len;
     o->chunk_bytes -= taken;
     c->rest.len -= taken;
-    c->rest.file_offset += taken;
-    c->rest.ptr = c->rest.ptr ? (const uint8_t *)c->rest.ptr + taken : NULL;
+    c->rest.ptr = (const uint8_t *)c->rest.ptr + taken;
     if (c->rest.len == 0) {
         chunk_free(c);
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a connection has yet to send: frames in a buffer, and between them the data of chunks, which stays in
-// the stream's memory or files until the socket has taken it.
+// the stream's memory until the socket has taken it.
 #pragma once
 #include "node/base/buf.h"
 #include "node/net/protocol.h"

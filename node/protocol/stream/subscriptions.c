@@ -204,7 +204,6 @@ static void open_reader(struct subscription *s, struct stream_start start)
         .filters_count = (uint32_t)(filters.len / sizeof(struct span)),
         .match_unfiltered = is_true(&s->properties, "match-unfiltered"),
         .measures_lag = true,
-        .can_sendfile = s->client->session.peer.tls == NULL,
     };
     s->reader = stream_reader_open(s->client->server->config.streams, s->stream, &options, &CALLBACKS, s);
     buf_deinit(&filters);

@@ -41,20 +41,20 @@ struct stream_packet *packet_of_bytes(const struct stream_head_wire *head, struc
     return packet_of_buf(head, buf);
 }
 
-void packet_free(struct stream_service *s, struct stream_packet *p)
+void packet_free(struct stream_packet *p)
 {
     list_remove(&p->link);
     for (uint32_t i = 0; i < p->slices_count; i++) {
-        chunk_store_release(s->store, p->slices[i].buf);
+        chunk_buf_release(p->slices[i].buf);
     }
     free(p);
 }
 
-void packet_free_all(struct stream_service *s, struct list *packets)
+void packet_free_all(struct list *packets)
 {
     list_each(item, packets)
     {
-        packet_free(s, list_entry(item, struct stream_packet, link));
+        packet_free(list_entry(item, struct stream_packet, link));
     }
 }
 
@@ -91,7 +91,7 @@ static void deliver(struct stream_service *s, struct stream_packet *p)
     } else if (p->receiver != NULL) {
         c->post(c->ctx, worker, arrive, p);
     } else {
-        packet_free(s, p);
+        packet_free(p);
     }
 }
 
@@ -154,7 +154,8 @@ static int describe(const struct carrier_packet *carried, struct carrier_envelop
 
 static void release(struct carrier *c, struct carrier_packet *carried)
 {
-    packet_free(service_of(c), container_of(carried, struct stream_packet, carried));
+    (void)c;
+    packet_free(container_of(carried, struct stream_packet, carried));
 }
 
 static bool is_fourth_level(struct carrier *c)

@@ -18,8 +18,7 @@ struct stream_shared {
     uint64_t generation;  // See chunk_boot.h.
     uint64_t used;        // See chunk_used.h.
     uint32_t workers;
-    uint32_t open_logs_max, cache_bytes;  // Of each worker.
-    _Atomic uint32_t shared_lent_files;
+    uint32_t open_logs_max, cache_bytes;                 // Of each worker.
     _Atomic(struct stream_service *) shared_services[];  // Each worker publishes its own (release, acquire).
 };
 
@@ -172,8 +171,7 @@ void *stream_driver_create(enum queue_type type, const struct queue_driver_env *
                   .generation = d->shared->generation,
                   .used = d->shared->used,
                   .open_logs_max = d->shared->open_logs_max,
-                  .cache_bytes = d->shared->cache_bytes,
-                  .shared_lent_files = &d->shared->shared_lent_files},
+                  .cache_bytes = d->shared->cache_bytes},
         .worker_of = worker_of,
         .post = post,
         .peer = peer,

@@ -29,7 +29,7 @@ enum stream_packet_kind {
     // From a client to a replica.
     PACKET_PUBLISH = 16,  // epoch, sequence, round: attempt, last: confirmed sequence. See stream_batch.h.
     PACKET_PUBLISHER_CLOSE = 17,
-    PACKET_READ = 18,  // sequence, value: offset, flag: a file range is welcome.
+    PACKET_READ = 18,  // sequence, value: offset.
     PACKET_READER_CLOSE = 19,
     PACKET_QUERY = 20,  // index: enum stream_question, value and last: arguments. Payload: a reference.
 
@@ -101,8 +101,8 @@ static inline struct stream_address stream_replica_on(uint32_t node)
 struct stream_packet *packet_create(const struct stream_head_wire *head, const struct chunk_slice *slices,
                                     uint32_t count);
 struct stream_packet *packet_of_bytes(const struct stream_head_wire *head, struct span payload);
-void packet_free(struct stream_service *s, struct stream_packet *p);
-void packet_free_all(struct stream_service *s, struct list *packets);
+void packet_free(struct stream_packet *p);
+void packet_free_all(struct list *packets);
 // Takes the packet. If the node is not connected, the packet is dropped and a link reset follows later.
 void packet_send(struct stream_service *s, struct stream_address to, struct stream_packet *p);
 void packet_send_head(struct stream_service *s, struct stream_address to,

@@ -368,7 +368,7 @@ static void reply(struct stream_client *c, struct stream_packet *packet)
 {
     struct stream_publisher *p = publisher_of(c);
     const struct stream_head_wire head = packet->head;
-    packet_free(c->service, packet);
+    packet_free(packet);
     stream_client_wake(c);
     if (head.outcome != OUTCOME_OK) {
         if (head.round == p->attempt) {

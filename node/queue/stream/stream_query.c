@@ -108,7 +108,6 @@ static void finish(struct stream_query *q, enum rc rc, const struct stream_packe
 static void reply(struct stream_client *c, struct stream_packet *p)
 {
     struct stream_query *q = query_of(c);
-    struct stream_service *s = c->service;
     if (p->head.outcome == OUTCOME_OK && !is_action(q)) {
         finish(q, RC_OK, p, "");
     } else if (p->head.round == q->request.round) {
@@ -116,7 +115,7 @@ static void reply(struct stream_client *c, struct stream_packet *p)
         q->ask_at_ns = stream_client_back_off(c);
         stream_client_wake(c);
     }
-    packet_free(s, p);
+    packet_free(p);
 }
 
 // ---- actions ----

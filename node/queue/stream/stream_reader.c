@@ -25,7 +25,6 @@ struct stream_hold {
 struct cursor {
     uint32_t slice;
     size_t at;
-    uint64_t file_skipped;  // Bytes of the file that belong to the chunks before it.
 };
 
 struct stream_reader {
@@ -46,7 +45,7 @@ struct stream_reader {
     size_t held_bytes;
     struct cursor cursor, after;  // In the oldest reply: of `chunk`, and behind it.
     struct stream_chunk chunk;
-    bool has_chunk, is_opened, is_starved, is_closed, can_sendfile;
+    bool has_chunk, is_opened, is_starved, is_closed;
     uint32_t hashes_count;
     uint32_t hashes[];  // Of the filter values; none: everything matches.
 };
@@ -68,7 +67,7 @@ void stream_hold_release(struct stream_hold *hold)
     assert(hold->refs > 0);
     if (--hold->refs == 0) {
         budget_release(hold->service->config.budget, BUDGET_STREAM_READS, hold->packet->bytes);
-        packet_free(hold->service, hold->packet);
+        packet_free(hold->packet);
         free(hold);
     }
 }
@@ -79,11 +78,10 @@ static const uint8_t *next_chunk(const struct stream_packet *p, struct cursor *c
     for (; cursor->slice < p->slices_count; cursor->slice++, cursor->at = 0) {
         const struct chunk_slice *slice = &p->slices[cursor->slice];
         const struct span rest = span_of(slice->bytes.ptr + cursor->at, slice->bytes.len - cursor->at);
-        if (chunk_decode_head(rest, c) != RC_OK || (slice->buf->file == NULL && c->size > rest.len)) {
+        if (chunk_decode_head(rest, c) != RC_OK || c->size > rest.len) {
             continue;
         }
-        cursor->at += slice->buf->file != NULL ? chunk_head_bytes(c) : c->size;
-        cursor->file_skipped += c->size;
+        cursor->at += c->size;
         return rest.ptr;
     }
     return NULL;
@@ -105,23 +103,16 @@ static void present(struct stream_reader *r, struct stream_hold *hold, const uin
 {
     assert(!r->has_chunk);
     assert(r->after.slice < hold->packet->slices_count);
-    const struct chunk_buf *buf = hold->packet->slices[r->after.slice].buf;
     r->chunk = (struct stream_chunk){.first_offset = c->first_offset,
                                      .records = c->records,
                                      .entries = c->entries,
                                      .timestamp_ms = c->timestamp_ms,
                                      .committed_chunk_id = hold->packet->head.value,
                                      .data_bytes = (uint32_t)c->data.len,
-                                     .fd = -1,
+                                     .data = head + chunk_head_bytes(c),
                                      .hold = hold};
     r->chunk.bloom = c->bloom;
     chunk_client_header(head, r->chunk.header);
-    if (buf->file != NULL) {
-        r->chunk.fd = r->client.service->config.store.disk->descriptor(buf->file);
-        r->chunk.file_position = buf->file_position + r->cursor.file_skipped + chunk_head_bytes(c);
-    } else {
-        r->chunk.data = head + chunk_head_bytes(c);
-    }
     r->has_chunk = true;
 }
 
@@ -235,7 +226,6 @@ static void ask(struct stream_reader *r)
         leave_replica(r);
     }
     const struct stream_head_wire head = {.kind = PACKET_READ,
-                                          .flag = r->can_sendfile && node == c->service->config.node_id,
                                           .stream = c->stream->id,
                                           .client = c->id,
                                           .sequence = ++r->sequence,
@@ -292,13 +282,10 @@ static void run(struct stream_client *c)
 static void take_chunks(struct stream_reader *r, struct stream_packet *p)
 {
     struct cursor cursor = {0};
-    for (struct chunk c; next_chunk(p, &cursor, &c) != NULL;) {
+    size_t bytes = 0;
+    for (struct chunk c; next_chunk(p, &cursor, &c) != NULL; bytes += c.size) {
         r->next_offset = c.first_offset + c.records;
     }
-    // Chunks in a file take no memory, so one more such reply is read ahead however large they are.
-    const bool is_in_file = p->slices_count > 0 && p->slices[0].buf->file != NULL;
-    const size_t bytes =
-        is_in_file && cursor.file_skipped > AHEAD_BYTES / 2 ? AHEAD_BYTES / 2 : cursor.file_skipped;
     note_end(r, p->head.value + 1);  // The newest committed chunk has at least one offset.
     struct stream_hold *hold = mem_alloc(sizeof(*hold));
     *hold = (struct stream_hold){.service = r->client.service, .packet = p, .bytes = bytes, .refs = 1};
@@ -323,7 +310,7 @@ static void reply(struct stream_client *c, struct stream_packet *p)
         r->avoid |= bit;
         r->damaged |= p->head.outcome == OUTCOME_DAMAGED ? bit : 0;
     }
-    packet_free(c->service, p);
+    packet_free(p);
 }
 
 static void reroute(struct stream_client *c)
@@ -361,7 +348,6 @@ struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stre
     stream_client_init(&r->client, s, stream, &ops);
     r->callbacks = callbacks;
     r->ctx = ctx;
-    r->can_sendfile = options->can_sendfile && s->config.store.disk->descriptor != NULL;
     r->end_query_at_ns = options->measures_lag ? 0 : UINT64_MAX;
     list_init(&r->holds);
     for (uint32_t i = 0; i < options->filters_count; i++) {

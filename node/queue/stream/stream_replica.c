@@ -467,7 +467,7 @@ void replica_receive(struct stream_replica *r, struct stream_packet *p)
         reconcile(r);
         serve_query(r, p);
     }
-    packet_free(r->service, p);
+    packet_free(p);
 }
 
 // ---- life ----

@@ -7,8 +7,6 @@
 
 enum {
     READ_BYTES = 1 << 20,  // Less if the budget is short, but always a whole chunk.
-    // Chunks that are sent from their file take no memory. A reader that goes on gets more of them at once.
-    LEND_BYTES_MAX = 4 << 20,
 };
 
 struct remote_reader {
@@ -16,7 +14,6 @@ struct remote_reader {
     struct stream_address address;
     struct list in_replica, in_waiting;
     uint64_t sequence, offset;  // Of its last request.
-    uint32_t lend_bytes;        // For the next read from disk; 0: the reader cannot send from a file.
 };
 
 // The context of a disk read that ends in a reply.
@@ -58,7 +55,6 @@ static void serve(struct stream_replica *r, struct remote_reader *reader)
         .kind = CHUNKLOG_READ_OFFSET,
         .from = reader->offset > log->base.end_offset ? reader->offset : log->base.end_offset,
         .max_bytes = (uint32_t)budget_window(r->service->config.budget, BUDGET_STREAM_READS, READ_BYTES),
-        .lend_bytes = reader->lend_bytes,
     };
     if (read.from >= log->committed.end_offset) {
         return;
@@ -100,9 +96,6 @@ void serve_read(struct stream_replica *r, const struct stream_packet *p)
     }
     reader->sequence = p->head.sequence;
     reader->offset = p->head.value;
-    if (p->head.flag && p->node == r->service->config.node_id && reader->lend_bytes < LEND_BYTES_MAX) {
-        reader->lend_bytes += READ_BYTES;
-    }
     list_remove(&reader->in_waiting);
     list_add_tail(&r->waiting_readers, &reader->in_waiting);
     serve(r, reader);

@@ -47,7 +47,7 @@ void stream_service_destroy(struct stream_service *s)
         }
         free(st);
     }
-    packet_free_all(s, &s->inbox);
+    packet_free_all(&s->inbox);
     carrier_deinit(&s->carrier);
     chunk_store_destroy(s->store);
     timer_heap_deinit(&s->timers);
@@ -334,7 +334,7 @@ static void dispatch(struct stream_service *s, struct stream_packet *p)
         }
         replica_refuse(s, p);
     }
-    packet_free(s, p);
+    packet_free(p);
 }
 
 static bool has_work(const struct stream_service *s)

@@ -353,7 +353,7 @@ static void handle(struct stream_replica *r, struct stream_packet *p)
         const struct tracking_item farewell = batch_item(r, p, 0);
         tracking_set(&r->writer->tracking, &farewell);
     }
-    packet_free(r->service, p);
+    packet_free(p);
 }
 
 // ---- loading ----
@@ -446,7 +446,7 @@ void writer_receive(struct stream_replica *r, struct stream_packet *p)
         }
     }
     replica_refuse(s, p);
-    packet_free(s, p);
+    packet_free(p);
 }
 
 static struct stream_packet *undefer(struct stream_replica *r)
@@ -534,13 +534,13 @@ void writer_destroy(struct stream_replica *r)
         return;
     }
     while (!list_is_empty(&w->deferred)) {
-        packet_free(r->service, undefer(r));
+        packet_free(undefer(r));
     }
     list_splice(&w->confirms, &w->answers);
     list_each(item, &w->confirms)
     {
         struct waiter *waiter = list_entry(item, struct waiter, link);
-        packet_free(r->service, waiter->reply);
+        packet_free(waiter->reply);
         free(waiter);
     }
     tracking_deinit(&w->tracking);

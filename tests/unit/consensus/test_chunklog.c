@@ -261,30 +261,24 @@ START_TEST(a_damaged_chunk_is_withheld_until_a_true_copy_repairs_it)
 }
 END_TEST
 
-enum { LARGE_DATA_BYTES = 100000, LARGE_CHUNK_BYTES = CHUNK_BYTES - DATA_BYTES + LARGE_DATA_BYTES };
-
-static void expect_only_heads(void *ctx, const struct chunklog_result *result)
+static void keep_result(void *ctx, const struct chunklog_result *result)
 {
     fx.result = *result;
     if (result->rc == RC_OK) {
-        ck_assert_ptr_nonnull(result->buf->file);
-        ck_assert_uint_eq(result->buf->file_position, SEGMENT_HEADER_BYTES);
-        ck_assert_uint_eq(result->buf->len, result->last_index * CHUNK_HEADER_BYTES);
+        ck_assert_uint_eq(result->buf->len, result->last_index * CHUNK_BYTES);
     }
 }
 
-// The four chunks are verified in two pieces. Chunk _i + 1 is damaged, if there is one.
-START_TEST(a_range_of_the_file_ends_before_a_damaged_chunk)
+// Chunk _i + 1 is damaged, if there is one.
+START_TEST(a_read_ends_before_a_damaged_chunk)
 {
     set_up(CHUNKLOG_SYNC_NONE, 1);
-    fx.data_bytes = LARGE_DATA_BYTES;
     commit_through(4, 1);
     if (_i < 4) {
-        flip(1, CHUNK_FILE_SEGMENT,
-             SEGMENT_HEADER_BYTES + (uint64_t)_i * LARGE_CHUNK_BYTES + LARGE_DATA_BYTES);
+        flip(1, CHUNK_FILE_SEGMENT, SEGMENT_HEADER_BYTES + (uint64_t)_i * CHUNK_BYTES + DATA_BYTES);
     }
-    const struct chunklog_read read = {.kind = CHUNKLOG_READ_OFFSET, .max_bytes = 1, .lend_bytes = 1 << 20};
-    chunklog_read(fx.log, &read, expect_only_heads, "", 1);
+    const struct chunklog_read read = {.kind = CHUNKLOG_READ_OFFSET, .max_bytes = 1 << 20};
+    chunklog_read(fx.log, &read, keep_result, "", 1);
     settle();
     ck_assert_int_eq(fx.result.rc, _i == 0 ? RC_CORRUPT : RC_OK);
     ck_assert_uint_eq(_i == 0 ? fx.result.damaged_index - 1 : fx.result.last_index, (uint64_t)_i);
@@ -292,21 +286,12 @@ START_TEST(a_range_of_the_file_ends_before_a_damaged_chunk)
 }
 END_TEST
 
-static void expect_two_whole_chunks(void *ctx, const struct chunklog_result *result)
-{
-    fx.result = *result;
-    ck_assert_int_eq(result->rc, RC_OK);
-    ck_assert_ptr_null(result->buf->file);
-    ck_assert_uint_eq(result->buf->len, 2 * CHUNK_BYTES);
-}
-
-START_TEST(small_chunks_are_copied_and_only_up_to_the_bound_for_memory)
+START_TEST(a_read_ends_at_its_bound)
 {
     set_up(CHUNKLOG_SYNC_NONE, 1);
     commit_through(4, 1);
-    const struct chunklog_read read = {
-        .kind = CHUNKLOG_READ_OFFSET, .max_bytes = 2 * CHUNK_BYTES, .lend_bytes = 1 << 20};
-    chunklog_read(fx.log, &read, expect_two_whole_chunks, "", 1);
+    const struct chunklog_read read = {.kind = CHUNKLOG_READ_OFFSET, .max_bytes = 2 * CHUNK_BYTES};
+    chunklog_read(fx.log, &read, keep_result, "", 1);
     settle();
     ck_assert_uint_eq(fx.result.last_index, 2);
     tear_down();
@@ -485,8 +470,8 @@ int main(void)
     TCase *tc = tcase_create("chunk log");
     tcase_add_test(tc, chunks_are_found_by_offset_and_by_time);
     tcase_add_test(tc, a_read_by_offset_stops_at_the_commit_index);
-    tcase_add_loop_test(tc, a_range_of_the_file_ends_before_a_damaged_chunk, 0, 5);
-    tcase_add_test(tc, small_chunks_are_copied_and_only_up_to_the_bound_for_memory);
+    tcase_add_loop_test(tc, a_read_ends_before_a_damaged_chunk, 0, 5);
+    tcase_add_test(tc, a_read_ends_at_its_bound);
     tcase_add_test(tc, a_killed_process_finds_everything_and_its_epochs);
     tcase_add_loop_test(tc, a_write_that_a_kill_tore_leaves_the_log_complete, 0, 6);
     tcase_add_loop_test(tc, a_damaged_chunk_without_an_index_makes_the_log_incomplete, 0, 9);
