@@ -7,6 +7,7 @@
 #include "node/base/mem.h"
 #include <netdb.h>
 #include <pthread.h>
+#include <stdatomic.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/socket.h>
@@ -17,6 +18,8 @@ struct lookup {
     uint16_t port;
     int fd;  // The thread's end.
 };
+
+static _Atomic uint32_t shared_running;  // Relaxed: a gauge.
 
 static void take(struct lookup_answer *to, const struct addrinfo *a, uint16_t port)
 {
@@ -49,6 +52,7 @@ static void *thread_main(void *arg)
     close(l->fd);
     free(l->host);
     free(l);
+    atomic_fetch_sub_explicit(&shared_running, 1, memory_order_relaxed);
     return NULL;
 }
 
@@ -61,7 +65,9 @@ enum rc lookup_begin(const char *host, uint16_t port, int *fd)
     struct lookup *l = mem_alloc(sizeof(*l));
     *l = (struct lookup){.host = mem_strndup(host, strlen(host)), .port = port, .fd = ends[1]};
     pthread_t thread;
+    atomic_fetch_add_explicit(&shared_running, 1, memory_order_relaxed);
     if (pthread_create(&thread, NULL, thread_main, l) != 0) {
+        atomic_fetch_sub_explicit(&shared_running, 1, memory_order_relaxed);
         close(ends[0]);
         close(ends[1]);
         free(l->host);
@@ -79,4 +85,9 @@ void lookup_end(int fd, struct lookup_answer *out)
         out->count = 0;
     }
     close(fd);
+}
+
+uint32_t lookup_running(void)
+{
+    return atomic_load_explicit(&shared_running, memory_order_relaxed);
 }

@@ -20,3 +20,5 @@ struct lookup_answer {
 MUST_USE enum rc lookup_begin(const char *host, uint16_t port, int *fd);
 // Takes the answer and closes `fd`.
 void lookup_end(int fd, struct lookup_answer *out);
+// How many threads of the process are looking a name up, including those that were given up.
+uint32_t lookup_running(void);

@@ -748,6 +748,27 @@ def test_a_remote_source_is_read_on_during_a_long_alarm_and_loses_nothing(near, 
 
 
 @pytest.mark.long
+def test_a_remote_source_is_read_on_while_the_destination_hangs(near, far):
+    near.queue("in", kind="quorum", delivery_limit=0)
+    sides = near.side("src", "amqp091", "in") | far.side("dest", "amqp091", "out")
+    near.shovel("s", **sides | {"dest_uri": far.uri() + "?heartbeat=600"})
+    near.await_shovel("s")
+    near.publish("", "in", b"0")
+    far.await_ready("out", 1)
+    far.broker.do("pause", "n1")
+    try:
+        near.publish("", "in", *(body.ljust(100000) for body in numbered(300, 1)))
+
+        def received():
+            return max(c["send_oct"] for c in near.api.get(path("vhosts", near.vhost, "connections")))
+
+        wait_until(lambda: received() > 300 * 100000, "the shovel to read on", step_s=0.5)
+    finally:
+        far.broker.do("resume", "n1")
+    assert [body.strip() for body in far.bodies("out", b"300".ljust(100000))] == numbered(301)
+
+
+@pytest.mark.long
 def test_amqp10_moves_more_than_65535_messages(near, far):
     far.queue("in", kind="classic")
     far.queue("out", kind="classic")

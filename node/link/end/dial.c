@@ -92,6 +92,9 @@ static void connect_next(struct end_socket *s, int error)
     end_fail(s->end, 0, "cannot connect: %s", strerror(error));
 }
 
+// Each lookup holds a thread until the name service answers, even if its link has given up.
+enum { LOOKUPS_MAX = 256 };
+
 static void resolve(struct end_socket *s)
 {
     const struct link_uri *uri = &s->end->uri;
@@ -100,6 +103,8 @@ static void resolve(struct end_socket *s)
         uv_ip6_addr(uri->host, uri->port, first) == 0) {
         s->addresses.count = 1;
         connect_next(s, 0);
+    } else if (lookup_running() >= LOOKUPS_MAX) {
+        end_fail(s->end, 0, "cannot look the host up: %d lookups wait for the name service", LOOKUPS_MAX);
     } else if (lookup_begin(uri->host, uri->port, &s->lookup_fd) == RC_OK) {
         s->step = SOCKET_RESOLVING;
         socket_watch(s, s->lookup_fd, UV_READABLE);

@@ -10,7 +10,7 @@ enum {
     RETRY_FIRST_MS = 100,
     RETRY_MAX_MS = 5000,
     // RabbitMQ closes a connection that is not read for 30 s, and counts its deliveries as failed. So a
-    // remote source is read on while the destination stays blocked. The prefetch count bounds what comes.
+    // remote source is read on while the destination takes nothing. The prefetch count bounds what comes.
     IGNORE_AFTER_MS = 10000,
     SAVE_MS = 100,
     EMPTY_CHECKS = 3,  // A source that is empty so often in a row has given its messages to somebody else.
@@ -144,7 +144,7 @@ static bool must_pause(const struct shovel *s, enum link_pressure pressure)
 
 static void watch_blockage(struct shovel *s, enum link_pressure pressure)
 {
-    const bool is_blocked = pressure == LINK_BLOCKED;
+    const bool is_blocked = pressure != LINK_WRITABLE;
     const bool may_ignore =
         is_blocked && !s->is_ignoring && s->has_read && s->definition.ack_mode != ACK_NEVER &&
         s->definition.source.protocol != LINK_AMQP10 && !link_end_peer(s->source)->is_local;
