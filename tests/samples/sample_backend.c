@@ -54,7 +54,7 @@ static bool give_rights(struct auth_query *q, const char *pattern, const char *t
     principal_add_tag(&q->principal, span_str("management"));
     bool is_valid = true;
     for (enum broker_access access = 0; is_valid && access < ACCESS_KINDS; access++) {
-        is_valid = principal_grant(&q->principal, &(struct grant){access, "^/$", pattern, NULL});
+        is_valid = principal_grant(&q->principal, &(struct grant){access, "^/$", pattern, NULL, false});
     }
     return is_valid;
 }
