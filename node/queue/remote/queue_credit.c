@@ -95,8 +95,11 @@ static uint64_t push_credit(struct queue_session *s, const struct queue_client_c
 // A consumer without a prefetch count has its credit topped up as its socket takes the deliveries.
 void queue_credit_send(struct queue_session *s, struct queue_client_consumer *c)
 {
-    if (c->unsent_grant > 0 && find_running(s, c->id)) {
-        c->granted_seq = push_credit(s, c, c->unsent_grant);
+    // The leader takes QUEUE_CREDIT_STEP or more for a top-up, for which it starts no early deliveries.
+    while (c->unsent_grant > 0 && find_running(s, c->id)) {
+        const uint32_t count = c->unsent_grant < QUEUE_CREDIT_STEP ? c->unsent_grant : QUEUE_CREDIT_STEP - 1;
+        c->granted_seq = push_credit(s, c, count);
+        c->unsent_grant -= count;
     }
     c->unsent_grant = 0;
     if (c->has_credit && c->uncredited >= QUEUE_CREDIT_STEP && !c->is_cancelling) {
