@@ -374,8 +374,9 @@ def test_frames_in_any_order_harm_no_other_connection(nodes):
 
 def test_logins_vhosts_and_permissions(nodes):
     api, queue = Api(nodes), declare(nodes)
+    began = time.monotonic()
     with Client(nodes.port("n1"), "guest:wrong") as c:
-        assert c.outcome == 1 and c.read() is None
+        assert c.outcome == 1 and c.read() is None and time.monotonic() - began > 2.9
     with Client(nodes.port("n1")).open("vhost:missing") as c:
         assert condition(c.expect("close")) == "amqp:not-allowed"
     api.put("/api/users/reader", {"password": "secret", "tags": ""})
@@ -551,6 +552,46 @@ def await_window(c):
     window = c.begun.fields[2]
     while window == 0:
         window = c.expect("flow").fields[1]
+
+
+def send_unroutable(c, link, count, size):
+    """Returns the largest window and the largest credit that the node has announced meanwhile."""
+    message, window, credit = amqp10.message(bytes(size)), 0, 0
+    for _ in range(count):
+        c.transfer(link, message, part=len(message))
+        while (frame := c.read()).name == "flow":
+            window, credit = max(window, frame.fields[1]), max([credit, *frame.fields[6:7]])
+        assert frame.fields[4].name == "released"
+    return window, credit
+
+
+def test_credit_and_window_grow_for_small_messages_only(single):
+    await_level(single)
+    with connect(single) as c:
+        await_window(c)
+        link = c.sender("/exchanges/amq.direct/nowhere")
+        assert send_unroutable(c, link, 450, 30000) == (400, 170)
+        window, credit = send_unroutable(c, link, 6000, 10)
+        assert 2000 < window <= 4096 and 2000 < credit <= 4096
+
+
+def test_a_grown_window_lets_no_more_bytes_in_during_an_alarm(single):
+    await_level(single)
+    with connect(single) as c, ThreadPoolExecutor() as pool:
+        await_window(c)
+        link = c.sender("/exchanges/amq.direct/nowhere")
+        send_unroutable(c, link, 2000, 10)
+        single.ctl("n1", "set_disk_free_limit", "1000000GB")
+        try:
+            while c.expect("flow").fields[1] > 0:
+                pass
+            send_unroutable(c, link, 404, 130000)  # The last one passes 400 frames of 128 KiB.
+            waiting = pool.submit(send_unroutable, c, link, 1, 10)
+            with pytest.raises(TimeoutError):
+                waiting.result(timeout=0.5)
+        finally:
+            single.ctl("n1", "set_disk_free_limit", "50MB")
+        waiting.result()
 
 
 def test_a_backup_keeps_the_bare_message(single, tmp_path):

@@ -3,7 +3,7 @@ import pika
 import pytest
 
 import amqp10
-from amqp10_client import Client, Management, condition, described, split, uint
+from amqp10_client import Client, Management, condition, described, split, stream_filter, uint
 from browser import Browser
 from http_api import Api, path
 from waiting import wait_until
@@ -221,6 +221,25 @@ def test_queues_and_exchanges_count_the_messages(nodes):
 
         wait_until(lambda: counts("queues", "publish", "deliver", "ack") == [1, 1, 1], "the queue's counts")
         wait_until(lambda: counts("exchanges", "publish_in", "publish_out") == [1, 1], "the exchange")
+
+
+def test_the_filters_in_force_are_listed_as_rabbitmq_lists_them(nodes):
+    given = {"rabbitmq:stream-offset-spec": ("timestamp", 1700000000000),
+             "rabbitmq:stream-filter": ["a", "b"], "rabbitmq:stream-match-unfiltered": True,
+             "amqp:properties-filter": {("symbol", "subject"): "x"}, "unknown": 1}
+    filters = {key: item for name, value in given.items() for key, item in stream_filter(name, value).items()}
+    expression = b"\0" + amqp10.encode(("ulong", 0x120)) + amqp10.encode("a = 1")
+    api, properties = Api(nodes, "n2"), {("symbol", "connection_name"): "filtered"}
+    with Client(nodes.port("n1")).open(properties=properties).begin() as c:
+        Management(c)("PUT", "/queues/filtered", typed("stream"))
+        c.receiver("/queues/filtered", filters)
+        c.receiver("/queues/filtered", {("symbol", "sql-filter"): ("raw", expression)})
+        row, = [row for row in api.get("/api/connections") if row.get("user_provided_name") == "filtered"]
+        session, = api.get(path("connections", row["name"], "sessions"))
+    values = [1700000000000, ["a", "b"], True, [{"key": "subject", "value": "x"}]]
+    assert [link["filter"] for link in session["outgoing_links"]] == [
+        [], [{"name": name, "descriptor": name, "value": value} for name, value in zip(given, values)],
+        [{"name": "sql-filter", "descriptor": 288, "value": "a = 1"}]]
 
 
 def test_sessions_and_links_are_listed(nodes, tmp_path):

@@ -17,6 +17,9 @@ enum {
     LARGE_MESSAGE_BYTES = 128 << 10,
     LINK_BYTES_ALWAYS = 64 << 10,  // The links of a connection may take this much until the share is spent.
     UNSETTLED_ALWAYS = 1024,       // A connection may have this many, however short memory is.
+    ALLOWANCE_MAX = 4096,
+    ALLOWANCE_BYTES = 4 << 20,
+    SIZE_DECAY = 256,  // The largest size is forgotten by this fraction with each smaller one.
 };
 
 static bool is_spent(const struct amqp10_service *s, enum budget_kind kind)
@@ -25,6 +28,23 @@ static bool is_spent(const struct amqp10_service *s, enum budget_kind kind)
 }
 
 // ---- from the client ----
+
+void amqp10_traffic_add(struct amqp10_traffic *t, size_t bytes)
+{
+    const uint32_t remembered = t->bytes_max - t->bytes_max / SIZE_DECAY;
+    t->bytes_max = bytes > remembered ? (uint32_t)bytes : remembered;
+    t->count += t->count < ALLOWANCE_MAX;
+}
+
+// With a small allowance, a fast sender waits for a round trip after each few messages, and the queue writes
+// them in small batches. So it grows with what the client has sent, as far as such messages fit into memory.
+uint32_t amqp10_allowance(const struct amqp10_client *c, const struct amqp10_traffic *t, uint32_t least)
+{
+    const uint64_t bytes = budget_window(c->service->shared->budget, BUDGET_PUBLISHES, ALLOWANCE_BYTES);
+    const uint32_t fitting = (uint32_t)bytes / (t->bytes_max + 1);
+    const uint32_t most = fitting < t->count ? fitting : t->count;
+    return most > least ? most : least;
+}
 
 static bool wait_in(struct amqp10_client *c, struct list *waiting)
 {

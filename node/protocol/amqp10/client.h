@@ -71,6 +71,7 @@ struct amqp10_client {
     uint64_t received_count, sent_count;
     uint32_t frame_max, idle_ms;  // The client's.
     bool is_reading;
+    bool is_refused;       // Its login has failed, which it is told at `deadline_at`.
     struct map sessions;   // By channel, which is the same on both sides.
     struct map consumers;  // The links that deliver, by their address in memory.
     struct list stalled;   // Links that wait for room in the output or in a session's window.
@@ -103,6 +104,12 @@ struct amqp10_client {
     bool awaits_access;           // A back end is deciding on a permission. No frame is handled meanwhile.
 };
 
+// What a client has sent so far: the messages of a link, or the transfer frames of a session.
+struct amqp10_traffic {
+    uint32_t count;      // It stops at the largest allowance.
+    uint32_t bytes_max;  // The size of the largest one of late.
+};
+
 struct amqp10_session {
     struct amqp10_client *client;
     uint16_t channel;
@@ -112,6 +119,8 @@ struct amqp10_session {
     uint32_t next_incoming, incoming_window;
     uint32_t next_outgoing, remote_window, next_delivery;
     uint32_t remote_outgoing_window;  // As last announced. It is only listed.
+    struct amqp10_traffic received;
+    uint64_t alarm_bytes;  // Of the transfers that it has taken during the present alarm.
 };
 
 // An exchange and a routing key. The address of a queue has the default exchange.
@@ -160,6 +169,7 @@ struct amqp10_link {
     // From the client.
     struct publisher *publisher;
     struct map unconfirmed;  // The delivery id plus one, by the publisher's number.
+    struct amqp10_traffic received;
     uint32_t incoming_id;
     uint32_t accepted_first, accepted_count;  // Delivery ids that are yet to be reported.
     bool is_receiving, is_incoming_settled, is_full;
@@ -180,6 +190,7 @@ struct amqp10_link {
     enum amqp10_drain drain;
     uint64_t drain_at;
     struct queue_wait sync;
+    struct buf filters;            // The map of the filters in force, or empty.
     struct amqp10_filter *filter;  // NULL unless the source has filter expressions.
     uint64_t filter_steps;         // Since the link last ran.
     bool has_reached_end;          // During this drain, the filter has passed over the last message.
@@ -234,6 +245,9 @@ topology_done_fn amqp10_answered;
 // Whether a transfer may be handled now. If not, the connection is continued when that may have changed.
 bool amqp10_may_receive(struct amqp10_client *c, bool has_more);
 bool amqp10_may_modify(struct amqp10_client *c);  // The same for a disposition with annotations.
+void amqp10_traffic_add(struct amqp10_traffic *t, size_t bytes);
+// How many more messages or frames the client may send without waiting for an answer. At least `least`.
+uint32_t amqp10_allowance(const struct amqp10_client *c, const struct amqp10_traffic *t, uint32_t least);
 void amqp10_wake_waiting(struct amqp10_service *s);
 uint64_t amqp10_partial_max(const struct amqp10_service *s);  // For all unfinished messages of a connection.
 void amqp10_partial_changed(struct amqp10_link *l);
@@ -248,6 +262,7 @@ extern const struct session_protocol amqp10_session_protocols[2];  // Without an
 void amqp10_on_header(struct amqp10_client *c, struct span header);
 bool amqp10_on_handshake_frame(struct amqp10_client *c, const struct amqp10_frame *f);
 void amqp10_send_open(struct amqp10_client *c);
+void amqp10_refuse_login(struct amqp10_client *c);
 // Counts as an answer to the frame, at once or later. The connection is closed after the frame if it is
 // refused.
 void amqp10_renew(struct amqp10_client *c, struct span token);

@@ -283,6 +283,8 @@ static void tick(void *connection)
     }
     if (now >= c->deadline_at && c->state == AMQP10_CLOSING) {
         amqp10_close_socket(c, false);
+    } else if (now >= c->deadline_at && c->is_refused) {
+        amqp10_refuse_login(c);
     } else if (now >= c->deadline_at) {
         amqp10_close(c, AMQP10_OVER_LIMIT, "the handshake took longer than handshake_timeout");
     } else if (now >= silent_at(c)) {

@@ -7,11 +7,13 @@
 // A drain goes in rounds. The queue takes back what it was granted and is asked for its ready messages. If
 // there are any, it is granted that many, and the next round starts when they have come. Other consumers may
 // take them first, so a round that brings nothing for a while is the last one.
+#include "node/base/limits.h"
 #include "node/base/mem.h"
 #include "node/protocol/amqp10/client.h"
 #include "node/queue/queue_credit.h"
 
-enum { GRANT_MAX = 256, COUNT_TIMEOUT_MS = 5000, DRAIN_IDLE_MS = 1000, LOG_DRAIN_IDLE_MS = 250 };
+enum { GRANT_MAX = LIMIT_PREFETCH_UNLIMITED };
+enum { COUNT_TIMEOUT_MS = 5000, DRAIN_IDLE_MS = 1000, LOG_DRAIN_IDLE_MS = 250 };
 
 // Freed by the queue's answer, which may come after the link has ended.
 struct amqp10_count {

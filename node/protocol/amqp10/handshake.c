@@ -8,6 +8,7 @@
 
 enum { SASL_OK, SASL_AUTH };
 enum { IDLE_MIN_MS = 1000, CONTAINER_KEPT_BYTES = 255, PROPERTIES_KEPT_BYTES = 16 << 10 };
+enum { REFUSAL_DELAY_MS = 3000 };  // It slows the guessing of passwords.
 #define VHOST_PREFIX "vhost:"
 
 static struct amqp10_client *client_of(const struct session *session)
@@ -87,6 +88,19 @@ static void access_answered(struct session *session)
     amqp10_go_on(c);
 }
 
+static void send_outcome(struct amqp10_client *c, uint8_t code)
+{
+    struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_SASL_OUTCOME);
+    amqp10_add_number(&w, AMQP10_UBYTE, code);
+    amqp10_send(c, &w);
+}
+
+void amqp10_refuse_login(struct amqp10_client *c)
+{
+    send_outcome(c, SASL_AUTH);
+    amqp10_close(c, NULL, NULL);
+}
+
 static void login_done(struct session *session, enum login_result result)
 {
     struct amqp10_client *c = client_of(session);
@@ -98,14 +112,14 @@ static void login_done(struct session *session, enum login_result result)
         return;
     }
     metrics_client(c->service->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
-    struct amqp10_writer w = amqp10_frame_begin(&c->out, 0, AMQP10_SASL_OUTCOME);
-    amqp10_add_number(&w, AMQP10_UBYTE, result == LOGIN_OK ? SASL_OK : SASL_AUTH);
-    amqp10_send(c, &w);
     if (result == LOGIN_OK) {
+        send_outcome(c, SASL_OK);
         c->state = AMQP10_AWAITS_HEADER;
         amqp10_go_on(c);
     } else {
-        amqp10_close(c, NULL, NULL);
+        c->is_refused = true;
+        c->deadline_at = amqp10_now(c) + REFUSAL_DELAY_MS * AMQP10_NS_PER_MS;
+        client_socket_want_flush(c->socket);
     }
 }
 
@@ -270,6 +284,7 @@ static void alarms_changed(struct session *session, uint32_t alarms)
             amqp10_send_flow(s, NULL, false);
         }
     }
+    amqp10_go_on(client_of(session));
 }
 
 static void cursor_open(struct channel_cursor *at, const struct session *session)

@@ -44,7 +44,7 @@ void amqp10_link_charge(struct amqp10_link *l)
     }
     budget_set(budget, l->is_consumer ? BUDGET_OUTPUT : BUDGET_PARTIAL, &l->message_charged, l->message.cap);
     const uint64_t own = sizeof(*l) + l->answer.cap + l->name.cap + l->address_text.cap + l->arguments.cap +
-                         l->subscription.tag.len + l->subscription.arguments.len +
+                         l->subscription.tag.len + l->subscription.arguments.len + l->filters.cap +
                          amqp10_filter_bytes(l->filter) + (l->publisher ? PUBLISHER_BYTES : 0);
     c->link_bytes += own - l->own_charged;
     budget_set(budget, BUDGET_INPUT, &l->own_charged, own);
@@ -124,6 +124,7 @@ void amqp10_link_free(struct amqp10_link *l)
     buf_deinit(&l->name);
     buf_deinit(&l->address_text);
     buf_deinit(&l->arguments);
+    buf_deinit(&l->filters);
     buf_deinit(&l->message);
     free(l);
 }
@@ -283,21 +284,22 @@ static bool start_consumer(struct amqp10_link *l, struct amqp10_attach *r)
         return amqp10_attach_refuse(r, AMQP10_NOT_IMPLEMENTED,
                                     "only a stream has the distribution mode copy");
     }
-    struct buf arguments = {0}, filters = {0};
+    struct buf arguments = {0};
     if (l->is_log && r->terminus.fields[SOURCE_FILTER].count > 0) {
         amqp10_filtering_start(l, &r->terminus.fields[SOURCE_FILTER]);
-        amqp10_filters_read(&r->terminus.fields[SOURCE_FILTER], l->filter, &arguments, &filters);
+        amqp10_filters_read(&r->terminus.fields[SOURCE_FILTER], l->filter, &arguments, &l->filters);
     }
     amqp10_link_properties_read(&r->attach->fields[ATTACH_PROPERTIES], &arguments);
     const bool is_started = amqp10_consume_start(l, r->queue, r->attach->fields[ATTACH_NAME].bytes,
                                                  buf_span(&arguments), &r->error);
-    if (is_started) {
+    if (!is_started) {
+        buf_deinit(&l->filters);
+    } else {
         l->mode = l->mode == AMQP10_MIXED ? AMQP10_UNSETTLED : l->mode;
-        write_answer(l, r, false, buf_span(&filters));
+        write_answer(l, r, false, buf_span(&l->filters));
         amqp10_link_charge(l);
     }
     buf_deinit(&arguments);
-    buf_deinit(&filters);
     return is_started;
 }
 

@@ -7,7 +7,7 @@
 #include "proto/amqp10/sections.h"
 
 enum {
-    CREDIT = 170,
+    CREDIT_MIN = 170,
     MANAGEMENT_CREDIT = 8,
     UNCONFIRMED_MAX = 4096,          // Enough for a link to keep a replicated queue busy during a commit.
     METADATA_BYTES_MAX = 256 << 10,  // Bounds the work of a conversion, which sorts the keys.
@@ -46,7 +46,8 @@ void amqp10_publish_report(struct amqp10_link *l)
 void amqp10_publish_run(struct amqp10_link *l)
 {
     amqp10_publish_report(l);
-    const uint32_t most = l->publisher ? CREDIT : MANAGEMENT_CREDIT;
+    const uint32_t most =
+        l->publisher ? amqp10_allowance(l->session->client, &l->received, CREDIT_MIN) : MANAGEMENT_CREDIT;
     const bool has_room = l->publisher ? !l->is_full && publisher_unconfirmed(l->publisher) < UNCONFIRMED_MAX
                                        : !l->pair || l->pair->unsent_count == 0;
     if (l->credit <= most / 2 && has_room) {
@@ -363,6 +364,9 @@ bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f)
     }
     const struct span message = before > 0 ? buf_span(&l->message) : f->payload;
     const bool is_done = is_aborted || (l->publisher ? publish(l, message) : request(l, message));
+    if (is_done) {
+        amqp10_traffic_add(&l->received, before + f->payload.len);
+    }
     l->is_receiving = !is_done && !l->is_detached;
     l->message.len = l->is_receiving ? before : 0;
     buf_shrink(&l->message, 0);

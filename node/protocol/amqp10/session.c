@@ -4,7 +4,7 @@
 #include "node/base/mem.h"
 #include "node/protocol/amqp10/client.h"
 
-enum { INCOMING_WINDOW = 400 };
+enum { WINDOW_MIN = 400, ALARM_BYTES_MAX = WINDOW_MIN * AMQP10_FRAME_MAX };
 
 static bool has_alarm(const struct amqp10_session *s)
 {
@@ -18,9 +18,18 @@ uint32_t amqp10_announced_window(const struct amqp10_session *s)
     return has_alarm(s) ? 0 : s->incoming_window;
 }
 
+static uint32_t full_window(const struct amqp10_session *s)
+{
+    return amqp10_allowance(s->client, &s->received, WINDOW_MIN);
+}
+
+// The window never shrinks, because the client may have used it already.
 void amqp10_session_open_window(struct amqp10_session *s)
 {
-    s->incoming_window = has_alarm(s) ? s->incoming_window : INCOMING_WINDOW;
+    if (!has_alarm(s)) {
+        s->incoming_window = s->incoming_window > full_window(s) ? s->incoming_window : full_window(s);
+        s->alarm_bytes = 0;
+    }
 }
 
 struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_code code)
@@ -160,6 +169,9 @@ static bool on_transfer(struct amqp10_session *s, const struct amqp10_frame *f)
         amqp10_session_fail(s, "amqp:session:window-violation", "the incoming window is closed");
         return true;
     }
+    if (s->alarm_bytes >= ALARM_BYTES_MAX) {
+        return false;  // The window has grown with small frames, and is now used for large ones.
+    }
     struct amqp10_link *l = find_link(s, amqp10_uint(&f->body, TRANSFER_HANDLE));
     if (l && l->is_consumer) {
         amqp10_link_fail(l, AMQP10_ILLEGAL_STATE, "a receiver cannot send a transfer");
@@ -167,7 +179,11 @@ static bool on_transfer(struct amqp10_session *s, const struct amqp10_frame *f)
         return false;
     }
     s->next_incoming++;
-    if (--s->incoming_window <= INCOMING_WINDOW / 2 && !s->is_ended && !has_alarm(s)) {
+    s->incoming_window--;
+    amqp10_traffic_add(&s->received, f->payload.len);
+    if (has_alarm(s)) {
+        s->alarm_bytes += f->payload.len;
+    } else if (s->incoming_window <= full_window(s) / 2 && !s->is_ended) {
         amqp10_session_open_window(s);
         amqp10_send_flow(s, NULL, false);
     }

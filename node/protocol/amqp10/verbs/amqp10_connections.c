@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The listing of AMQP 1.0 connections with their sessions and links.
+#include "node/message/convert_values.h"
 #include "node/mgmt/clients/connections.h"
 #include "node/protocol/amqp10/client.h"
 
@@ -23,6 +24,52 @@ static json_t *incoming_row(const struct amqp10_link *l)
     return row;
 }
 
+static json_t *plain_value(const struct amqp10_value *v)
+{
+    if (v->type == AMQP10_TIMESTAMP) {
+        return json_integer((json_int_t)v->number);
+    }
+    struct buf table = {0};
+    convert_put_table_entry(&table, span_str("value"), v);
+    json_t *object = json_table_object(buf_span(&table));
+    json_t *value = json_incref(json_object_get(object, "value"));
+    json_decref(object);
+    buf_deinit(&table);
+    return value ? value : json_null();
+}
+
+static json_t *filter_value(const struct amqp10_value *v)
+{
+    if (v->type != AMQP10_MAP) {
+        return plain_value(v);
+    }
+    json_t *pairs = json_array();
+    struct amqp10_items items = amqp10_items_of(v);
+    for (struct amqp10_value key, value; amqp10_next(&items, &key) && amqp10_next(&items, &value);) {
+        json_array_append_new(
+            pairs, json_pack("{s:o, s:o}", "key", plain_value(&key), "value", plain_value(&value)));
+    }
+    return pairs;
+}
+
+static json_t *filter_rows(const struct amqp10_link *l)
+{
+    json_t *rows = json_array();
+    struct reader all = reader_of(buf_span(&l->filters));
+    struct amqp10_value map, name, descriptor, value;
+    if (l->filters.len == 0 || !amqp10_read(&all, &map)) {
+        return rows;
+    }
+    for (struct amqp10_items items = amqp10_items_of(&map); amqp10_next(&items, &name);) {
+        struct reader r = reader_of(amqp10_next_encoded(&items, &value));
+        if (amqp10_read_descriptor(&r, &descriptor) && amqp10_read(&r, &value)) {
+            json_array_append_new(rows, json_pack("{s:o, s:o, s:o}", "name", plain_value(&name), "descriptor",
+                                                  plain_value(&descriptor), "value", filter_value(&value)));
+        }
+    }
+    return rows;
+}
+
 static json_t *outgoing_row(const struct amqp10_link *l)
 {
     const bool has_limit = l->message_max > 0 && l->message_max <= INT64_MAX;
@@ -33,6 +80,7 @@ static json_t *outgoing_row(const struct amqp10_link *l)
                        l->mode == AMQP10_SETTLED, "max_message_size",
                        has_limit ? json_integer((json_int_t)l->message_max) : json_string("unlimited"),
                        "consumer_timeout", l->is_timed_out));
+    json_object_set_new(row, "filter", filter_rows(l));
     return row;
 }
 
