@@ -96,8 +96,8 @@ static bool cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, 
 const struct session_protocol *mqtt_session_protocol(uint8_t version, bool is_websocket)
 {
     static const struct session_protocol protocols[2][4] = {
-        {PROTOCOL("MQTT"), PROTOCOL("MQTT 3-1-0"), PROTOCOL("MQTT 3-1-1"), PROTOCOL("MQTT 5-0")},
-        {PROTOCOL("Web MQTT"), PROTOCOL("Web MQTT 3-1-0"), PROTOCOL("Web MQTT 3-1-1"),
+        {PROTOCOL("MQTT"), PROTOCOL("MQTT 3-1"), PROTOCOL("MQTT 3-1-1"), PROTOCOL("MQTT 5-0")},
+        {PROTOCOL("Web MQTT"), PROTOCOL("Web MQTT 3-1"), PROTOCOL("Web MQTT 3-1-1"),
          PROTOCOL("Web MQTT 5-0")}};
     return &protocols[is_websocket][version == 0 ? 0 : version - MQTT_31 + 1];
 }
