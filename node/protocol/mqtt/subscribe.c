@@ -5,6 +5,8 @@
 #include "node/protocol/mqtt/client.h"
 
 enum { ACCESS_REFUSED = 403, LEVEL_BYTES = 96, JOIN_ATTEMPTS_MAX = 8 };
+// Of all filters of a lasting session. The rest of its record is for its will and its packet ids.
+enum { STORED_FILTER_BYTES_MAX = META_PAYLOAD_MAX / 2 };
 
 // Each level may need a node in the tree of direct subscriptions.
 static uint64_t memory_of(struct span filter)
@@ -17,11 +19,20 @@ static uint64_t memory_of(struct span filter)
     return bytes;
 }
 
-// A client may always have one subscription.
-static bool has_room(const struct mqtt_client *c)
+static bool can_store(const struct mqtt_client *c, struct span filter)
 {
-    return c->subscriptions_count < MQTT_SUBSCRIPTIONS_MAX &&
-           !(c->is_stored && mqtt_sessions_are_full(c->service, c->session.vhost_name)) &&
+    size_t bytes = filter.len;
+    list_each(item, &c->subscriptions)
+    {
+        bytes += list_entry(item, struct mqtt_subscription, link)->terms.filter.len;
+    }
+    return bytes <= STORED_FILTER_BYTES_MAX && !mqtt_sessions_are_full(c->service, c->session.vhost_name);
+}
+
+// A client may always have one subscription.
+static bool has_room(const struct mqtt_client *c, struct span filter)
+{
+    return c->subscriptions_count < MQTT_SUBSCRIPTIONS_MAX && (!c->is_stored || can_store(c, filter)) &&
            (c->subscriptions_count == 0 || !budget_is_spent(c->service->shared->budget, BUDGET_ROUTES));
 }
 
@@ -315,7 +326,7 @@ static void subscribe(struct mqtt_client *c)
     if (!is_allowed(c, subscribe)) {
         return;
     }
-    if (!sub && !has_room(c)) {
+    if (!sub && !has_room(c, t->filter)) {
         answer_filter(c, MQTT_QUOTA_EXCEEDED);
     } else if (!x || x->type != EXCHANGE_TOPIC) {
         answer_filter(c, MQTT_NOT_ACCEPTED);
