@@ -382,6 +382,53 @@ def test_the_limits_of_a_client_are_kept(connect):
         assert s.receive().payload == b"2"
 
 
+def test_a_burst_keeps_its_order_and_does_not_wait_for_a_subscriber(connect):
+    numbers = range(1, 2001)
+    with connect("n1") as stalled, connect("n1") as c, ThreadPoolExecutor(1) as pool:
+        assert stalled.subscribe("burst", 1) == c.subscribe("burst", 1) == 1
+        publishers = [connect("n1") for _ in range(3)]  # One of them shares a worker with the subscriber.
+        for p in publishers:
+            received = pool.submit(lambda: [int(c.receive().payload) for _ in numbers])
+            for n in numbers:
+                p.send_message("burst", b"%200d" % n, qos=1)
+            assert [p.expect(PUBACK).id for _ in numbers] == received.result() == list(numbers)
+            p.disconnect()
+
+
+def test_only_a_large_packet_is_charged_as_an_unfinished_message(cluster, connect):
+    def used():
+        metrics = Scrape(cluster.port("n1", "prometheus"))
+        return metrics.total("warren_memory_share_used_bytes", kind="partial_messages")
+
+    large = packet(PUBLISH, text("unfinished") + b"\0\1\0" + bytes(600000), 2)
+    ping = packet(mqtt_raw.PINGREQ)
+    with connect("n1") as c:
+        c.socket.sendall(large[:-1])
+        wait_until(lambda: used() >= 600000)
+        c.socket.sendall(large[-1:] + ping[:1])
+        c.expect(PUBACK)
+        wait_until(lambda: used() == 0, "the beginning of a small packet to be charged as input")
+        c.socket.sendall(ping[1:])
+        c.expect(mqtt_raw.PINGRESP)
+
+
+def test_a_lasting_session_is_refused_filters_that_its_record_cannot_hold(connect):
+    filters = [f"{n:03}/" + "x" * 4092 for n in range(129)]
+    with connect("n1", "wordy", **LASTING) as c:
+        c.send(mqtt_raw.SUBSCRIBE, b"\0\1\0" + b"".join(text(f) + b"\1" for f in filters), 2)
+        assert list(c.expect(mqtt_raw.SUBACK).payload) == [1] * 128 + [0x97]
+        assert c.unsubscribe(filters[0]) == [0]
+        assert c.subscribe(filters[-1], 1) == 1
+        c.disconnect(session_expiry=0)
+
+
+def test_each_version_is_listed_under_the_name_that_rabbitmq_gives_it(cluster, connect):
+    with connect("n1", "v3", version=3), connect("n1", "v4", version=4), connect("n1", "v5"):
+        listed = Api(cluster).get("connections")
+        names = {c["client_properties"].get("client_id"): c["protocol"] for c in listed}
+        assert [names[i] for i in ("v3", "v4", "v5")] == ["MQTT 3-1", "MQTT 3-1-1", "MQTT 5-0"]
+
+
 def test_the_broker_uses_as_many_topic_aliases_as_the_client_takes(connect):
     with connect("n1", alias_max=1) as c:
         c.subscribe("alias/+", 1)

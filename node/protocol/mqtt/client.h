@@ -49,6 +49,7 @@ struct mqtt_client {
 
     // connection.c
     struct buf in, out;
+    size_t in_pos;       // So much of `in` has been handled.
     size_t out_pos;      // The socket has taken so much of `out`.
     size_t reply_bytes;  // About how much of `out` is not messages.
     uint64_t in_charged, partial_charged, out_charged;

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // The bytes of a connection, the dispatch of its packets, and its end.
+#include "node/base/limits.h"
 #include "node/base/log.h"
 #include "node/protocol/mqtt/client.h"
 
 enum {
     REPLY_BYTES_MAX = 64 << 10,     // A client that leaves more replies unread is not read either.
-    PARTIAL_BYTES_MIN = 128 << 10,  // More input than this counts as a message that is still arriving.
+    PARTIAL_BYTES_MIN = 128 << 10,  // A larger packet is charged as a message that is still arriving.
     HANGUP_GRACE_MS = 30000,        // For handling what a client sent before it closed its side.
     CONTROL_BYTES_MAX = 1 << 20,    // Of any packet but PUBLISH.
     PACKETS_PER_TURN = 2048,        // Then other connections get their turn.
@@ -108,10 +109,21 @@ void mqtt_watch(struct mqtt_client *c)
     }
 }
 
+static struct span unhandled_input(const struct mqtt_client *c)
+{
+    return c->in.len > 0 ? span_of(c->in.ptr + c->in_pos, c->in.len - c->in_pos) : span_str("");
+}
+
+static bool starts_with_large_packet(struct span input)
+{
+    size_t size;
+    return mqtt_packet_size(input, &size) == RC_OK && size > PARTIAL_BYTES_MIN;
+}
+
 static void charge(struct mqtt_client *c)
 {
     struct budget *b = c->service->shared->budget;
-    const bool is_large = c->in.cap > PARTIAL_BYTES_MIN;
+    const bool is_large = c->in.cap > PARTIAL_BYTES_MIN && starts_with_large_packet(unhandled_input(c));
     budget_set(b, BUDGET_INPUT, &c->in_charged, is_large ? 0 : c->in.cap);
     budget_set(b, BUDGET_PARTIAL, &c->partial_charged, is_large ? c->in.cap : 0);
     budget_set(b, BUDGET_OUTPUT, &c->out_charged, c->out.cap);
@@ -277,6 +289,7 @@ static void destroy(void *connection)
     buf_deinit(&c->in);
     buf_deinit(&c->out);
     c->in = c->out = (struct buf){0};
+    c->in_pos = 0;
     charge(c);
     mqtt_schedule(c);
 }
@@ -341,8 +354,11 @@ static struct span handle_packets(struct mqtt_client *c, struct span rest)
     const struct budget *budget = c->service->shared->budget;
     c->is_held = false;
     const uint64_t deferred_before = c->service->direct.deferred;
-    for (uint32_t count = 0; rest.len > 0 && !c->is_closed && !c->is_held; count++) {
-        if (count == PACKETS_PER_TURN || c->service->direct.deferred != deferred_before) {
+    const uint32_t publishes_max = mqtt_pacing_limit(c->service, c->nonce);
+    for (uint32_t count = 0, publishes = 0; rest.len > 0 && !c->is_closed && !c->is_held; count++) {
+        publishes += rest.ptr[0] >> 4 == MQTT_PUBLISH;
+        if (count == PACKETS_PER_TURN || publishes > publishes_max ||
+            c->service->direct.deferred != deferred_before) {
             c->is_held = true;
             mqtt_schedule(c);
             break;
@@ -361,7 +377,8 @@ static struct span handle_packets(struct mqtt_client *c, struct span rest)
         } else if (rc == RC_OK && size > CONTROL_BYTES_MAX && rest.ptr[0] >> 4 != MQTT_PUBLISH) {
             mqtt_close(c, MQTT_TOO_LARGE, "a packet other than PUBLISH is larger than 1 MiB");
         } else if (rc == RC_MORE || size > rest.len) {
-            if (c->partial_charged > 0 && budget_is_spent(budget, BUDGET_PARTIAL) &&
+            if (c->partial_charged > 0 && starts_with_large_packet(rest) &&
+                budget_is_spent(budget, BUDGET_PARTIAL) &&
                 budget->accounts[BUDGET_PARTIAL].used > c->partial_charged) {
                 mqtt_close(c, MQTT_BUSY, "too many large packets are arriving at once");
             }
@@ -376,14 +393,21 @@ static struct span handle_packets(struct mqtt_client *c, struct span rest)
     return rest;
 }
 
+// A held client keeps what it has handled, because it would otherwise move all its input in every turn.
 static void handle_buffered(struct mqtt_client *c)
 {
-    const struct span rest = handle_packets(c, buf_span(&c->in));
-    if (rest.len == 0) {
+    const struct span rest = handle_packets(c, unhandled_input(c));
+    c->in_pos = c->in.len - rest.len;
+    if (rest.len == 0 || (c->in_pos > 0 && c->in.cap > (size_t)2 * LIMIT_CONNECTION_READ_BYTES)) {
+        struct buf smaller = {0};
+        buf_span_bytes(&smaller, rest);
         buf_deinit(&c->in);
-        c->in = (struct buf){0};
-    } else if (rest.len < c->in.len) {
-        buf_consume(&c->in, c->in.len - rest.len);
+        c->in = smaller;
+        c->in_pos = 0;
+    } else if (c->in_pos > 0 && !c->is_held) {
+        buf_consume(&c->in, c->in_pos);
+        c->in_pos = 0;
+        budget_trim(c->service->shared->budget, BUDGET_INPUT, &c->in);
     }
 }
 

@@ -245,6 +245,9 @@ static void on_deliver(struct subscription *consumer, const struct queue_message
     origin.fingerprint = c->is_stored ? fingerprint_of(source, &m) : 0;
     origin.is_unique = m.id.connection != 0;
     send_message(c, &m, &w, &origin);
+    if (c->sent_count >= c->window) {
+        mqtt_pacing_note(c->service, m.id.connection);
+    }
     if (mqtt_output_is_full(c)) {
         set_paused(c, true);
     }

@@ -14,6 +14,7 @@ enum {
     MQTT_RECEIVE_MAX_OWN = 1024,    // A client's publishes that are not fully acknowledged.
     MQTT_OUTPUT_BYTES = 1 << 20,    // No further message is added while so much waits for a client's socket.
     MQTT_SESSION_QUEUES = 2,        // One for QoS 0, and one for the higher levels.
+    MQTT_PACED_SLOTS = 64,
     MQTT_VERSIONS = 3,
     MQTT_NS_PER_MS = 1000000,
 };
@@ -39,6 +40,11 @@ enum mqtt_counter {
     MQTT_COUNTERS
 };
 
+struct mqtt_paced {
+    uint64_t connection;  // As in struct mqtt_message_id.
+    uint64_t until_turn;
+};
+
 struct mqtt_service {
     struct session_service *sessions;
     const struct session_service_config *shared;
@@ -55,6 +61,7 @@ struct mqtt_service {
     struct mqtt_expiry expiry;
     struct mqtt_peers peers;
     struct mqtt_direct direct;
+    struct mqtt_paced paced[MQTT_PACED_SLOTS];
     uint64_t counters[MQTT_COUNTERS];
 
     // Scratch memory.
@@ -116,6 +123,13 @@ bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct bro
 // `error`.
 MUST_USE enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqtt_message *m,
                             bool may_wait, struct publish_result *result, struct session_error *error);
+
+// ---- pacing.c ----
+
+// A message from that connection has filled a subscriber's window. 0 stands for another protocol.
+void mqtt_pacing_note(struct mqtt_service *s, uint64_t connection);
+// The most PUBLISH packets of that connection to handle in this turn.
+uint32_t mqtt_pacing_limit(const struct mqtt_service *s, uint64_t connection);
 
 // ---- will.c ----
 
