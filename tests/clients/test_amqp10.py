@@ -15,7 +15,7 @@ from proton.reactor import Container
 from proton.utils import BlockingConnection
 
 import amqp10
-from amqp10_client import Client, condition, described, split, stream_filter, uint
+from amqp10_client import HEADER, Client, Management, condition, described, split, stream_filter, uint
 from certificates import Identity
 from commands import run
 from http_api import Api
@@ -372,14 +372,33 @@ def test_frames_in_any_order_harm_no_other_connection(nodes):
     assert all(nodes.takes_clients(node) for node in ("n1", "n2", "n3"))
 
 
+@pytest.mark.parametrize("ending, fields", [("detach", [uint(0), True]), ("end", []), ("close", [])])
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_the_messages_are_back_when_the_end_of_a_receiver_is_answered(nodes, kind, ending, fields):
+    queue = declare(nodes, kind)
+    fill(nodes, queue, 5)
+    with connect(nodes) as other:
+        manage = Management(other)
+        for _ in range(5):
+            with connect(nodes) as c:
+                c.flow(c.receiver(f"/queues/{queue}"), 0, 5)
+                assert len([c.receive() for _ in range(5)]) == 5
+                c.send(ending, *fields)
+                c.expect(ending)
+                assert manage("GET", f"/queues/{queue}").body[b"message_count"] == 5
+
+
 def test_logins_vhosts_and_permissions(nodes):
     api, queue = Api(nodes), declare(nodes)
     began = time.monotonic()
     with Client(nodes.port("n1"), "guest:wrong") as c:
         assert c.outcome == 1 and c.read() is None and time.monotonic() - began > 2.9
-    with Client(nodes.port("n1")).open("vhost:missing") as c:
-        assert condition(c.expect("close")) == "amqp:not-allowed"
     api.put("/api/users/reader", {"password": "secret", "tags": ""})
+    for login, host in (("guest:guest", "vhost:missing"), ("reader:secret", "vhost:/")):
+        with Client(nodes.port("n1"), login) as c:
+            c.socket.sendall(HEADER)
+            c.send("open", "test", host)
+            assert c.input.read() == HEADER
     api.put("/api/permissions/%2F/reader", {"configure": "", "write": "", "read": ".*"})
     with connect(nodes, login="reader:secret") as c:
         c.send("attach", "l", uint(0), False, None, None, None, described("target", f"/queues/{queue}"))

@@ -112,7 +112,10 @@ class Amqp10(Probe):
         self.client = amqp10_client.Client(self.cluster.port("n1"), f"{self.user}:{self.password}")
         self.close = self.client.__exit__
         judge(self.client.outcome, 0, 1)
-        self.client.open(f"vhost:{self.vhost}")
+        self.client.socket.sendall(amqp10_client.HEADER)
+        self.client.send("open", "probe", f"vhost:{self.vhost}")
+        assert self.client.input.read(8) == amqp10_client.HEADER
+        judge(self.client.read() is not None, True, False)
         self.client.send("begin", None, *map(amqp10_client.uint, (0, 100, 100)))
         self.expect("begin")
 

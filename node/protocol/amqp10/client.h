@@ -190,6 +190,7 @@ struct amqp10_link {
     enum amqp10_drain drain;
     uint64_t drain_at;
     struct queue_wait sync;
+    uint64_t finish_at;            // It waits no longer for its messages to go back.
     struct buf filters;            // The map of the filters in force, or empty.
     struct amqp10_filter *filter;  // NULL unless the source has filter expressions.
     uint64_t filter_steps;         // Since the link last ran.
@@ -277,6 +278,7 @@ struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_
 void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, bool is_drained);
 uint32_t amqp10_announced_window(const struct amqp10_session *s);
 void amqp10_session_open_window(struct amqp10_session *s);
+bool amqp10_session_finish(struct amqp10_session *s);  // amqp10_consume_finish for all its links.
 void amqp10_session_stop(struct amqp10_session *s);
 void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text);
 void amqp10_session_free(struct amqp10_session *s);
@@ -327,6 +329,9 @@ MUST_USE bool amqp10_consume_start(struct amqp10_link *l, const struct broker_qu
 // Sends frames of `message` from `held_pos` on, for as long as it may. Returns true once it is complete.
 bool amqp10_send_frames(struct amqp10_link *l, struct span message);
 void amqp10_consume_run(struct amqp10_link *l);
+// Gives back the messages of a link that the client ends. Returns false while the queue has not applied that,
+// and the frame must then be handled again.
+bool amqp10_consume_finish(struct amqp10_link *l);
 void amqp10_consume_stop(struct amqp10_link *l);
 void amqp10_wake_stalled(struct amqp10_client *c);
 

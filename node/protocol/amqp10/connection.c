@@ -103,6 +103,16 @@ void amqp10_close(struct amqp10_client *c, const char *condition, const char *te
 
 // ---- input ----
 
+static bool finish_sessions(struct amqp10_client *c)
+{
+    bool is_done = true;
+    struct amqp10_session *s;
+    for (uint32_t pos = 0; (s = map_next(&c->sessions, &pos, NULL, NULL));) {
+        is_done &= amqp10_session_finish(s);
+    }
+    return is_done;
+}
+
 static bool handle_frame(struct amqp10_client *c, const struct amqp10_frame *f)
 {
     if (f->is_sasl != (c->state == AMQP10_AWAITS_LOGIN)) {
@@ -112,6 +122,9 @@ static bool handle_frame(struct amqp10_client *c, const struct amqp10_frame *f)
     } else if (c->state < AMQP10_RUNNING) {
         return amqp10_on_handshake_frame(c, f);
     } else if (f->body.code == AMQP10_CLOSE) {
+        if (!finish_sessions(c)) {
+            return false;
+        }
         amqp10_close(c, NULL, NULL);
         amqp10_close_socket(c, false);
         free_sessions(c);

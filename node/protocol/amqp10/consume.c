@@ -9,6 +9,7 @@
 enum {
     TRANSFER_HEAD_BYTES = 64,  // More than a transfer frame needs before its payload.
     LOG_UNSETTLED_MAX = 65535,
+    FINISH_WAIT_MS = 3000,
 };
 
 static struct amqp10_link *link_of(struct subscription *s)
@@ -210,7 +211,8 @@ static void on_started(struct subscription *s)
     amqp10_link_due(link_of(s));
 }
 
-static void end_subscription(struct amqp10_link *l)
+// `w` may be NULL.
+static void end_subscription(struct amqp10_link *l, struct queue_wait *w)
 {
     if (l->message.len > 0) {
         subscription_settle(&l->subscription, l->held_number, l->held_number, QUEUE_UNSEEN);
@@ -219,7 +221,9 @@ static void end_subscription(struct amqp10_link *l)
     amqp10_credit_stop(l);
     list_remove(&l->stalled_link);
     map_remove(&l->session->client->consumers, (uintptr_t)l);
-    subscription_end(&l->subscription, NULL);
+    if (!subscription_end(&l->subscription, w) && w) {
+        list_init(&w->link);
+    }
 }
 
 // The queue has cancelled the consumer. All its deliveries go back, and the client is told so.
@@ -227,7 +231,7 @@ static void time_out(struct amqp10_link *l)
 {
     amqp10_unsettled_release(l);
     buf_span_bytes(&l->arguments, l->subscription.arguments);
-    end_subscription(l);
+    end_subscription(l, NULL);
     l->subscription = (struct subscription){0};
     l->is_timed_out = true;
     l->is_paused = false;
@@ -292,12 +296,32 @@ bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, s
     return true;
 }
 
+static void on_finished(struct queue_wait *w)
+{
+    amqp10_go_on(container_of(w, struct amqp10_link, sync)->session->client);
+}
+
+bool amqp10_consume_finish(struct amqp10_link *l)
+{
+    const uint64_t now = amqp10_now(l->session->client);
+    if (l->subscription.queue && l->subscription.is_started && !l->is_log) {
+        l->sync.done = on_finished;
+        l->finish_at = now + FINISH_WAIT_MS * AMQP10_NS_PER_MS;
+        end_subscription(l, &l->sync);
+        l->subscription = (struct subscription){0};
+    }
+    return list_is_empty(&l->sync.link) || now >= l->finish_at;
+}
+
 void amqp10_consume_stop(struct amqp10_link *l)
 {
     amqp10_filtering_stop(l);
     amqp10_unsettled_clear(l);
+    list_remove(&l->sync.link);
     if (l->subscription.queue) {
-        end_subscription(l);
+        end_subscription(l, NULL);
+    }
+    if (l->is_consumer) {
         amqp10_wake_stalled(l->session->client);
     }
 }

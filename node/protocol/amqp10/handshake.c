@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // SASL and `open`, and what node/session asks of a connection.
+#include "node/base/log.h"
 #include "node/base/version.h"
 #include "node/broker/parameters.h"
+#include "node/broker/users.h"
+#include "node/broker/vhosts.h"
 #include "node/message/convert_values.h"
 #include "node/protocol/amqp10/client.h"
 #include <stdio.h>
@@ -168,6 +171,20 @@ static void keep_properties(struct amqp10_client *c, const struct amqp10_value *
     }
 }
 
+// After `open` and `close`, RabbitMQ's Python client reconnects for ever and reports no error. That suits a
+// limit on connections, but not a vhost that is missing or forbidden.
+static void refuse_vhost(struct amqp10_client *c, struct span vhost, const char *reason)
+{
+    struct broker *b = c->service->shared->broker;
+    struct broker_vhost *v = broker_vhost_find(b, vhost);
+    if (v && broker_may_enter(b, session_caller(&c->session), v)) {
+        amqp10_close(c, AMQP10_NOT_ALLOWED, reason);
+    } else {
+        log_warning("connection %s: closing: %s", c->session.name, reason);
+        amqp10_close_socket(c, false);
+    }
+}
+
 static void on_open(struct amqp10_client *c, const struct amqp10_composite *open)
 {
     const struct span host = open->fields[OPEN_HOSTNAME].bytes;
@@ -190,7 +207,7 @@ static void on_open(struct amqp10_client *c, const struct amqp10_composite *open
                      "AMQP 1.0 is not available until every node of the cluster runs this version of Warren");
     } else if (!session_open(&c->session, vhost, &error)) {
         if (!amqp10_awaits_access(c)) {
-            amqp10_close(c, AMQP10_NOT_ALLOWED, error.text);
+            refuse_vhost(c, vhost, error.text);
         }
     } else {
         const struct span container = open->fields[OPEN_CONTAINER].bytes;

@@ -61,6 +61,16 @@ void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, boo
     amqp10_send(s->client, &w);
 }
 
+bool amqp10_session_finish(struct amqp10_session *s)
+{
+    bool is_done = true;
+    struct amqp10_link *l;
+    for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
+        is_done &= amqp10_consume_finish(l);
+    }
+    return is_done;
+}
+
 void amqp10_session_stop(struct amqp10_session *s)
 {
     if (s->is_ended) {
@@ -205,6 +215,9 @@ static bool on_link_frame(struct amqp10_session *s, const struct amqp10_frame *f
         return amqp10_on_disposition(s, &f->body);
     default:
         if ((l = find_link(s, amqp10_uint(&f->body, DETACH_HANDLE)))) {
+            if (!amqp10_consume_finish(l)) {
+                return false;
+            }
             amqp10_on_detach(l, &f->body);
         }
         return true;
@@ -221,6 +234,9 @@ bool amqp10_on_session_frame(struct amqp10_client *c, const struct amqp10_frame 
     } else if (!s || f->body.code < AMQP10_ATTACH || f->body.code > AMQP10_END) {
         amqp10_close(c, AMQP10_ILLEGAL_STATE, "the frame is not expected on this channel");
     } else if (f->body.code == AMQP10_END) {
+        if (!amqp10_session_finish(s)) {
+            return false;
+        }
         amqp10_session_fail(s, NULL, NULL);
         amqp10_session_free(s);
     } else if (!s->is_ended) {
