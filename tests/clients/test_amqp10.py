@@ -388,6 +388,22 @@ def test_the_messages_are_back_when_the_end_of_a_receiver_is_answered(nodes, kin
                 assert manage("GET", f"/queues/{queue}").body[b"message_count"] == 5
 
 
+def test_an_echo_does_not_overtake_a_message_that_is_partly_sent(nodes):
+    queue = declare(nodes)
+    with Client(nodes.port("n1")).open().begin(window=1) as c:
+        assert c.publish(c.sender(f"/queues/{queue}"), amqp10.message(bytes(200000))).name == "accepted"
+        link = c.receiver(f"/queues/{queue}")
+        c.flow(link, 0, 1)
+        assert c.expect("transfer").fields[5]
+        c.window = 0
+        c.flow(link, 1, 0, echo=True)
+        with connect(nodes) as other:
+            Management(other)("GET", f"/queues/{queue}")  # This takes as long as the count for the echo.
+        c.window = 1
+        c.flow()
+        assert [c.read().name for _ in range(2)] == ["transfer", "flow"]
+
+
 def test_logins_vhosts_and_permissions(nodes):
     api, queue = Api(nodes), declare(nodes)
     began = time.monotonic()

@@ -222,7 +222,8 @@ void amqp10_credit_run(struct amqp10_link *l)
     if (l->wants_echo && !l->has_count && !l->count) {
         count_ready(l);
     }
-    if (l->wants_echo && l->has_count) {
+    // A client that has taken its credit away expects no transfer behind the answer.
+    if (l->wants_echo && l->has_count && l->held_pos == 0) {
         l->wants_echo = false;
         amqp10_send_flow(l->session, l, false);
     }
