@@ -72,6 +72,7 @@ def own():
     ports = sandbox.take()
     port = ports.spare_port()
     conf = f"sample.listeners.tcp.1 = 127.0.0.1:{port}\nsample.prefetch = 3\nsample.max_connections = 2\n"
+    conf += "auth_backends.1 = internal\nauth_backends.2 = sample\n"
     with Cluster(1, conf=conf, env={"WARREN_BUILD": SAMPLES}) as running:
         running.sample_port = port
         yield running
