@@ -132,6 +132,24 @@ def test_changing_credit_keeps_the_order_and_marks_nothing_as_redelivered(nodes,
         assert all(split(d.message)[0][3] for d in got)
 
 
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+def test_attaching_and_changing_credit_keep_the_order_of_requeued_messages(nodes, kind):
+    queue = declare(nodes, kind)
+    fill(nodes, queue, 40)
+    with nodes.connect("n1") as connection:
+        channel = connection.channel()
+        tags = [channel.basic_get(queue)[0].delivery_tag for _ in range(30)]
+        channel.basic_nack(tags[-1], multiple=True)
+    rng = random.Random(2)
+    with connect(nodes, "n2") as c:
+        link, got = c.receiver(f"/queues/{queue}"), []
+        while len(got) < 40:
+            c.flow(link, len(got), rng.randrange(12))
+            c.flow(link, len(got), rng.randrange(1, 4))
+            got.append(c.receive())
+        assert bodies(got) == list(range(40))
+
+
 def test_a_stream_is_read_from_an_offset_and_drains(nodes):
     queue = declare(nodes, "stream")
     fill(nodes, queue, 5)

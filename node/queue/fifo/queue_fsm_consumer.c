@@ -352,11 +352,15 @@ static void settle_one(struct queue_fsm *f, struct queue_unsettled *u, enum queu
 void queue_consumer_settle(struct queue_fsm *f, struct queue_fsm_consumer *c,
                            const struct queue_settle_wire *w, struct queue_effects *fx)
 {
+    const uint32_t returned_before = f->returns.count;
     for (uint32_t i = lower_bound(c, w->first); i < c->len && c->unsettled[i].number <= w->last; i++) {
         if (c->unsettled[i].ref != 0) {
             settle_one(f, &c->unsettled[i], (enum queue_settle)w->how, fx);
             c->held--;
         }
+    }
+    if (w->how == QUEUE_WITHHELD) {  // No client has had them, so they are still the next to be delivered.
+        queue_returns_put_first(&f->returns, f->returns.count - returned_before);
     }
     give_memory_back(c);
     queue_consumer_refresh(f, c);

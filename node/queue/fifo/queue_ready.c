@@ -324,6 +324,16 @@ void queue_returns_push(struct queue_returns *r, struct queue_returned m)
     r->items[(r->head + r->count++) & (r->cap - 1)] = m;
 }
 
+void queue_returns_put_first(struct queue_returns *r, uint32_t count)
+{
+    assert(count <= r->count);
+    for (uint32_t i = 0; i < count; i++) {
+        const struct queue_returned last = *queue_returns_at(r, r->count - 1);
+        r->head = (r->head + r->cap - 1) & (r->cap - 1);
+        r->items[r->head] = last;
+    }
+}
+
 struct queue_returned *queue_returns_at(const struct queue_returns *r, uint32_t i)
 {
     assert(i < r->count);
