@@ -114,6 +114,8 @@ class Broker:
                 self.die(queue, queue.ready.pop(0), "maxlen")
             else:
                 break
+        # A message that waits only behind requeued ones expires too, but at the queue's next tick.
+        self.is_ambiguous |= next((m.is_expired for m in queue.ready if not m.is_returned), False)
         if limit is None or "overflow" not in queue.policy:
             queue.is_rejecting = False
         else:
