@@ -68,8 +68,9 @@ def test_compressed_messages_may_be_cut_anywhere_and_mixed_with_others(port):
         packed = deflate(frames[0])
         for at in range(len(packed)):
             link.write(packed[at:at + 1], CONTINUATION if at else TEXT | COMPRESSED, is_final=False)
-        link.write(b"between", PING)
-        assert link.message() == (PONG, b"between")
+            if at == len(packed) // 2:  # The SEND is not whole yet, so no MESSAGE can precede the answer.
+                link.write(b"between", PING)
+                assert link.message() == (PONG, b"between")
         link.write(b"", CONTINUATION)
         link.write(zlib.compress(frames[1], wbits=-15) + b"\0", TEXT | COMPRESSED)  # RFC 7692, 7.2.3.4.
         link.write(frames[2])
