@@ -56,7 +56,7 @@ def test_a_long_costly_pattern_is_given_up(single, api, pattern):
 def test_a_costly_policy_is_applied_in_slices(single, api):
     api.put("queues/%2F/orders.dlq", {"durable": True, "arguments": {"x-queue-type": "classic"}})
     policy = {"pattern": "([a-z0-9]+[.-]?)+(dlq|dead)$", "definition": {"max-length": 1}}
-    with no_stall(single):
+    with no_stall(single, 2 * TURN_MAX_MS):
         api.put("policies/%2F/costly", policy)
         matched = [q["name"] for q in api.get("queues?columns=name,policy") if q["policy"]]
         for text in ("old", "new"):
