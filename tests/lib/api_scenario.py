@@ -257,6 +257,9 @@ class Scenario:
         change("POST", "queues/quorum/replicas/on/{node}/grow",
                {"vhost_pattern": f"^{NAME}$", "queue_pattern": "^quorum$", "strategy": "all"})
         change("POST", "queues/quorum/{v}/quorum/replicas/add", {"node": self.names["node"]})
+        change("DELETE", "queues/quorum/{v}/quorum/replicas/delete", {"node": "absent@nowhere"})
+        change("DELETE", "queues/quorum/replicas/on/absent@nowhere/shrink")
+        change("POST", "queues/{v}/idle-classic/actions", {"action": "sync"})
 
     def remove(self):
         """Deletes one object of each kind twice, so that the answer for a missing one is recorded too."""

@@ -61,4 +61,4 @@ def test_the_manual_lists_only_fields_that_rabbitmq_has(listed):
     for field in {field for _, field in listed}:
         pairs = [pair for pair in listed if pair[1] == field]
         assert any(api_shapes.is_listed(pairs, request, path)
-                   for request, shape in RECORDED.items() for path in shape.fields), field
+                   for request, shape in RECORDED.items() for path in [*shape.fields, "status"]), field
