@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whole nodes in the simulator, as their clients and operators see them.
+//
+// The nodes run node/server unchanged on a simulated kernel. A workload talks to them over sockets and
+// through node/mgmt, and never touches their memory. It takes time, random choices, timers, violations and
+// the story from tests/sim/sim.h, on world_sim(w): `now`, sim_at, sim_chance, sim_range, sim_trace,
+// sim_violation and sim_log. A timer cannot be cancelled, so it should carry a generation number that its
+// owner checks.
+//
+// Every callback is an event of its own. None is called from within a call to this interface.
+// A run has these phases:
+//   1. The nodes form a cluster, and all of them open their listeners.
+//   2. `start`. There are no faults until the workload calls world_begin_faults.
+//   3. Load and faults, for the time given to world_begin_faults.
+//   4. All faults end, and every node that is down starts. Then `calm`.
+//   5. Once `is_done` holds, `finish`. Every share of memory on every node must then return to zero.
+//   6. `destroy`, which also follows a violation in any phase after `create`.
+#pragma once
+#include "tests/sim/sim.h"
+#include <jansson.h>
+
+struct world;
+struct world_socket;
+
+// Nodes are numbered from 1. Node 2 is named "n2@n2", and its host "n2" has the address 10.0.0.2. Each
+// listens on these ports, also on its own loopback address. The user guest, with the password guest, may log
+// in from anywhere.
+enum { WORLD_NODES_MAX = 3 };
+enum world_port {
+    WORLD_AMQP = 5672,  // AMQP 0-9-1 and 1.0.
+    WORLD_STREAM = 5552,
+    WORLD_MQTT = 1883,
+    WORLD_STOMP = 61613,
+};
+
+struct sim *world_sim(struct world *w);
+uint32_t world_nodes_count(const struct world *w);  // 1 or 3.
+const char *world_node_name(const struct world *w, uint32_t node);
+const char *world_node_host(const struct world *w, uint32_t node);
+uint32_t world_any_node(struct world *w);  // A random one, which may be down.
+
+// ---- the workload -----------------------------------------------------------------------------------------
+
+struct world_workload {
+    const char *name;
+    // Before any node starts. Returns the `state` of the other hooks. It may call the functions under
+    // "set-up".
+    void *(*create)(struct world *w);
+    void (*start)(void *state);
+    // The faults have ended. Nodes may still be starting. Clients should finish their work and drain the
+    // queues.
+    void (*calm)(void *state);
+    // Asked every 50 ms after `calm`. It must hold within WORLD_SETTLE_S, by when all clients have closed
+    // their sockets and the queues are empty. If it returns false, it may say in `why` what it waits for.
+    bool (*is_done)(void *state, struct buf *why);
+    void (*finish)(void *state);  // The last checks.
+    // Frees the state. The sockets are gone already, and no timer or callback follows.
+    void (*destroy)(void *state);
+};
+enum { WORLD_SETTLE_S = 180 };
+
+// The workload of a seed. The clients define it (tests/sim/clients).
+const struct world_workload *world_workload_of(uint64_t seed);
+
+// ---- set-up: only within `create` -------------------------------------------------------------------------
+
+// Adds a line in the syntax of rabbitmq.conf to every node's configuration.
+void world_configure(struct world *w, const char *format, ...) __attribute__((format(printf, 2, 3)));
+void world_set_nodes_count(struct world *w, uint32_t count);  // Overrides the seed's choice.
+
+// The kinds of fault. Each seed draws which of them it injects at random, and how often.
+enum world_fault {
+    WORLD_KILL = 1 << 0,         // The process dies. Its sockets are reset, and what it wrote stays.
+    WORLD_POWER_CUT = 1 << 1,    // The machine dies in silence. Writes that were not synced are lost or torn.
+    WORLD_RESTART = 1 << 2,      // An orderly stop, as on SIGTERM, and a start.
+    WORLD_PAUSE = 1 << 3,        // No thread of the node runs. Its kernel still takes bytes.
+    WORLD_CUT_OFF = 1 << 4,      // No bytes pass between the node and the others. Clients still reach it.
+    WORLD_BROKEN_LINK = 1 << 5,  // The same between two nodes only.
+    WORLD_MEMORY_ALARM = 1 << 6,
+    WORLD_DISK_ALARM = 1 << 7,
+    WORLD_PEER_RESET = 1 << 8,    // A connection that a node has opened is reset: to a peer, or of a link.
+    WORLD_TRANSFER = 1 << 9,      // An operator moves leaders.
+    WORLD_MAINTENANCE = 1 << 10,  // An operator drains a node, which closes its clients, and revives it.
+    WORLD_COMMANDS = 1 << 11,     // An operator lists and inspects things.
+    WORLD_ALL_FAULTS = (1 << 12) - 1,
+};
+// These kinds are not injected at random in this seed. The workload can still ask for them.
+void world_forbid(struct world *w, uint32_t faults);
+
+// ---- faults -----------------------------------------------------------------------------------------------
+
+// Starts phase 3, which lasts `duration_ns`. Idle time is cheap. Call it once, when the topology is declared.
+void world_begin_faults(struct world *w, uint64_t duration_ns);
+bool world_is_calm(const struct world *w);  // From phase 4 on.
+
+// Injects a fault now, and ends it after `duration_ns` or when phase 4 begins. For the first three kinds that
+// is the time for which the node stays down. `other` is the second node of WORLD_BROKEN_LINK, and otherwise
+// 0. Returns false, and does nothing, from phase 4 on or if the fault does not apply, as to a node that is
+// down.
+bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32_t other,
+                  uint64_t duration_ns);
+
+// What only an omniscient observer knows, for checks that depend on it.
+bool world_node_is_up(const struct world *w, uint32_t node);       // Its process runs, or is paused.
+uint32_t world_node_faults(const struct world *w, uint32_t node);  // The kinds that affect it now.
+uint64_t world_node_starts(const struct world *w, uint32_t node);  // 1 until its first restart.
+// When one of these kinds last affected the node (0: any node): now if one still does, and 0 if none ever
+// has.
+uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t node);
+// The node on which that queue or stream has its leader, or 0 if none is known.
+uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queue);
+
+// ---- sockets ----------------------------------------------------------------------------------------------
+
+enum world_socket_end {
+    WORLD_REFUSED,       // Nobody listens, or the machine did not answer within a few seconds.
+    WORLD_END_OF_INPUT,  // The node has closed its side, and all that it sent was received.
+    WORLD_RESET,         // Bytes in both directions may have been lost.
+};
+
+struct world_socket_handler {
+    void (*connected)(void *ctx);                    // May be NULL.
+    void (*received)(void *ctx, struct span bytes);  // Pieces of any size, valid during the call.
+    // Nothing more arrives. The owner must still call world_socket_close or world_socket_reset, here or
+    // later. A client that does not read is not told until it reads again. After a power cut, it is told only
+    // once it sends to the machine that has come back, so it needs its own heartbeats or deadlines.
+    void (*ended)(void *ctx, enum world_socket_end how);
+    void (*drained)(
+        void *ctx);  // May be NULL. world_socket_unsent has returned to 0 after the socket was full.
+};
+
+// `handler` must outlive the socket. Bytes may be sent at once.
+struct world_socket *world_connect(struct world *w, uint32_t node, enum world_port port,
+                                   const struct world_socket_handler *handler, void *ctx);
+// Takes all the bytes. Those that do not fit into the socket's small buffers wait in the client.
+void world_socket_send(struct world_socket *s, struct span bytes);
+size_t world_socket_unsent(const struct world_socket *s);  // How many wait in the client.
+void world_socket_set_reading(struct world_socket *s, bool is_on);
+// Half-closes after what was sent. The client still receives.
+void world_socket_shutdown(struct world_socket *s);
+
+// Each of these three frees the socket. No callback follows, and they may be called from one.
+// Closes after what was sent. As in TCP, bytes that the client has not read, or that arrive later, cause a
+// reset.
+void world_socket_close(struct world_socket *s);
+void world_socket_reset(struct world_socket *s);  // What has not arrived yet may be lost.
+void world_socket_abandon(
+    struct world_socket *s);  // The client's machine vanishes. The node is told nothing.
+
+// ---- operators --------------------------------------------------------------------------------------------
+
+// `answer` is borrowed. It is NULL if the node was down, or went down before it answered.
+typedef void world_answer_fn(void *ctx, const json_t *answer);
+// Runs a request of docs/management-protocol.md on that node, and takes `request`. `done` may be NULL.
+void world_command(struct world *w, uint32_t node, json_t *request, world_answer_fn *done, void *ctx);
+// Builds a request from the words of a command line up to a NULL, such as "set_parameter", "--vhost=a",
+// "shovel", "s", "{...}". A word of the form --name=value or --name is an option.
+json_t *world_request(const char *verb, ...) __attribute__((sentinel));
+
+// ---- the report -------------------------------------------------------------------------------------------
+
+// Adds to a named figure of the program's last line, such as "confirms". `name` must be a string literal.
+void world_count(struct world *w, const char *name, uint64_t amount);
