@@ -114,6 +114,18 @@ static void encode_courier(const Cluster__CarrierFrame *e, uint64_t total, struc
 
 // ---- frames ----
 
+bool carrier_legacy_can_encode(const struct carrier_envelope *e)
+{
+    const Cluster__CourierHead *h = e->frame.courier;
+    if (h == NULL) {
+        return true;
+    }
+    if (h->kind == CLUSTER__COURIER_KIND__REPLY || h->kind == CLUSTER__COURIER_KIND__PROBE) {
+        return h->key.len == KEY_BYTES;
+    }
+    return h->kind == CLUSTER__COURIER_KIND__PROBE_ANSWER || h->kind == CLUSTER__COURIER_KIND__QUOTAS;
+}
+
 void carrier_legacy_encode(struct carrier_envelope *e, const struct iovec *raw, int *raw_count,
                            struct buf *out)
 {

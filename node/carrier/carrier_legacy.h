@@ -4,6 +4,8 @@
 #pragma once
 #include "node/carrier/carrier.h"
 
+// Whether 0.2.0 has a layout for this packet. Later kinds of courier packets exist only in the new one.
+bool carrier_legacy_can_encode(const struct carrier_envelope *e);
 // Appends the envelope of a frame of `e->type`. If the layout has the payload in the envelope, that is copied
 // there and `*raw_count` becomes 0.
 void carrier_legacy_encode(struct carrier_envelope *e, const struct iovec *raw, int *raw_count,

@@ -149,11 +149,18 @@ static bool peer_has_level(const struct carrier_link *link, enum net_level level
     return net->level == NULL || net->level(net, link->node) >= level;
 }
 
-static bool needs_legacy(const struct carrier_link *link)
+static bool needs_legacy(const struct carrier_link *link, const struct carrier_envelope *e)
 {
     struct carrier *c = link->carrier;
-    return c->service->legacy_type != 0 &&
-           !(c->service->is_fourth_level(c) && peer_has_level(link, NET_LEVEL_CARRIER));
+    if (c->service->legacy_type == 0 || !carrier_legacy_can_encode(e)) {
+        return false;
+    }
+    if (!c->service->is_fourth_level(c)) {
+        return true;
+    }
+    // A peer that has not greeted this process yet has no level. It is a member, so it knows the cluster's.
+    const bool is_level_known = peer_has_level(link, NET_LEVEL_FIRST);
+    return is_level_known && !peer_has_level(link, NET_LEVEL_CARRIER);
 }
 
 static bool must_yield(const struct carrier_link *link)
@@ -187,7 +194,7 @@ static enum rc send_part(struct carrier_link *link, struct carrier_run *r, struc
     } else {
         e.frame.offset = p->sent;
         e.frame.total = len < p->bytes ? p->bytes : 0;
-        p->is_legacy = p->sent == 0 ? needs_legacy(link) : p->is_legacy;
+        p->is_legacy = p->sent == 0 ? needs_legacy(link, &e) : p->is_legacy;
     }
     TRY(send_frame(link, &e, p, raw, count));
     if (r != NULL) {

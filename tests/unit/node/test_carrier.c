@@ -87,6 +87,33 @@ START_TEST(a_released_probe_gets_a_released_answer)
 }
 END_TEST
 
+static void send_to_peer(Cluster__CourierKind kind)
+{
+    Cluster__CourierHead head = CLUSTER__COURIER_HEAD__INIT;
+    head.kind = kind;
+    struct buf payload = {0};
+    ck_assert(courier_send(stub.sessions, 2, 0, &head, &payload));
+    courier_turn(stub.sessions, 0);
+}
+
+START_TEST(a_peer_that_has_not_greeted_yet_is_not_taken_for_an_old_one)
+{
+    services.peer_level = 0;
+    send_to_peer(_i ? CLUSTER__COURIER_KIND__QUOTAS : CLUSTER__COURIER_KIND__MQTT_HELLO);
+    ck_assert_int_eq(services.sent_type, FRAME_COURIER);
+}
+END_TEST
+
+// This node may have to answer a peer before it has applied the new level, or know only its last process.
+START_TEST(a_packet_without_an_old_layout_is_sent_in_the_new_one)
+{
+    services.is_fourth_level = _i;
+    services.peer_level = _i ? NET_LEVEL_CARRIER - 1 : NET_LEVEL_CARRIER;
+    send_to_peer(CLUSTER__COURIER_KIND__MQTT_ANSWER);
+    ck_assert_int_eq(services.sent_type, FRAME_COURIER);
+}
+END_TEST
+
 // ---- damage ----
 
 START_TEST(no_prefix_of_an_envelope_is_delivered_as_the_packet)
@@ -215,6 +242,8 @@ int main(void)
                         8);
     tcase_add_loop_test(tests, a_reply_arrives_the_same_in_both_layouts, 0, 2);
     tcase_add_test(tests, a_released_probe_gets_a_released_answer);
+    tcase_add_loop_test(tests, a_peer_that_has_not_greeted_yet_is_not_taken_for_an_old_one, 0, 2);
+    tcase_add_loop_test(tests, a_packet_without_an_old_layout_is_sent_in_the_new_one, 0, 2);
     tcase_add_loop_test(tests, no_prefix_of_an_envelope_is_delivered_as_the_packet, 0, EXAMPLES);
     tcase_add_loop_test(tests, good_frames_still_work_after_every_flipped_bit, 0, EXAMPLES);
     tcase_add_loop_test(tests, the_fields_of_heads_have_limits, 0, 2);
