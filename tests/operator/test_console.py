@@ -369,7 +369,9 @@ def test_access_is_administered_exported_and_imported(page, api):
     page.open("users")
     page.act("Add user", name="anna", password="pässword", repeated="pässword", tags="management")
     page.act("Add user", name="anna", password="x", repeated="x", refusal="in use")
+    password_hash = api.get("users/anna")["password_hash"]
     page.act("Edit", row("anna"), tags="policymaker")
+    assert api.get("users/anna")["password_hash"] == password_hash != ""
     page.open("permissions")
     page.act("Set permission", user="anna", vhost="shop", read="^a")
     page.act("Set topic permission", user="anna", vhost="shop", exchange="amq.topic", write="^k")

@@ -110,6 +110,21 @@ def test_older_field_names_are_read(api):
     assert "absent" in api.expect(400, "PUT", "users/lost", body)["reason"]
 
 
+@pytest.mark.parametrize("method, target, body", [
+    ("PUT", "users/lapsed", {"tags": "monitoring"}),
+    ("POST", "definitions", {"users": [{"name": "lapsed", "tags": "monitoring"}]})])
+def test_a_user_that_is_written_without_a_password_loses_it(cluster, api, method, target, body):
+    api.put("users/lapsed", {"password": "p", "tags": "management"})
+    cluster.ctl("n1", "set_user_tags", "lapsed", "policymaker")
+    assert Api(cluster, login="lapsed:p").get("whoami")["tags"] == ["policymaker"]
+    api.expect(204, method, target, body)
+    for password in ("p", ""):
+        Api(cluster, login=f"lapsed:{password}").expect(401, "GET", "whoami")
+    user = api.get("users/lapsed")
+    assert (user["password_hash"], user["tags"]) == ("", ["monitoring"])
+    api.expect(204, "DELETE", "users/lapsed")
+
+
 @pytest.mark.parametrize("kind", ["classic", "quorum"])
 def test_names_with_a_nul_are_used_whole(cluster, api, kind):
     """The objects "a" and "x" would be hit if a name were cut at its NUL."""

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Brokers and their versions write the same object in slightly different ways, so values are normalized
 // before they are compared. A field that the wanted entry leaves out is not compared, unless it is a flag
-// that exports only write when it is set.
+// that exports only write when it is set, or a password.
 #include "node/mgmt/definitions/definitions_diff.h"
 #include "node/mgmt/base64.h"
 #include <stdlib.h>
@@ -120,7 +120,9 @@ static bool has_same_limits(json_t *wanted, json_t *existing)
 static bool is_same(json_t *wanted, json_t *existing, const char *field)
 {
     json_t *given = json_field_at(wanted, span_str(field));
-    const bool is_false_if_absent = strcmp(field, "internal") == 0 || strstr(field, "protected");
+    const bool clears_password = strcmp(field, "password_hash") == 0 && !entry_field(wanted, "password");
+    const bool is_false_if_absent =
+        clears_password || strcmp(field, "internal") == 0 || strstr(field, "protected");
     if ((!given && !is_false_if_absent) || (strstr(field, "type") && is_text(given, "undefined"))) {
         return true;
     }

@@ -82,7 +82,8 @@ static bool read_password(struct entry_put *put, json_t *entry, struct password_
         buf_printf(&put->why, "both 'password' and 'password_hash' are given");
         return false;
     }
-    if (entry_field(entry, "password") || entry_field(entry, "password_hash")) {
+    // As in RabbitMQ, a whole entry without a password clears it. The verbs that change one field keep it.
+    if (put->how == PUT_ANY || entry_field(entry, "password") || entry_field(entry, "password_hash")) {
         *parts |= USER_PASSWORD;
     }
     const bool is_plain =

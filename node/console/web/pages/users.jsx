@@ -1,9 +1,15 @@
-import { change, path, requireUnused } from "../api.js";
+import { change, path, request, requireUnused } from "../api.js";
 import { useSession } from "../session.js";
 import { Action, Delete } from "../ui/action.jsx";
 import { Field } from "../ui/form.jsx";
 import { Badges, Heading } from "../ui/layout.jsx";
 import { PagedTable } from "../ui/table.jsx";
+
+/** A user that is written without a password loses it, so an edit sends its hash back. @param {string} name */
+async function storedPassword(name) {
+    const { password_hash, hashing_algorithm } = await (await request("GET", path`users/${name}`)).json();
+    return { password_hash, hashing_algorithm };
+}
 
 /** Adds a user, or edits the given one. @param {{user?: User}} props */
 function EditUser({ user }) {
@@ -17,7 +23,8 @@ function EditUser({ user }) {
         if (!user) {
             await requireUnused(path`users/${name}`);
         }
-        await change("PUT", path`users/${name}`, { tags: form.words("tags"), ...(password && { password }) });
+        const credentials = password ? { password } : await storedPassword(name);
+        await change("PUT", path`users/${name}`, { tags: form.words("tags"), ...credentials });
         return user ? `Saved ${name}.` : `Added ${name}. Give it permissions next.`;
     }
     return (
