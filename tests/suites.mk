@@ -51,7 +51,7 @@ tsan:
 	@$(MAKE) --no-print-directory B=build/tsan SAN=thread OPT="-O1 -g" sanitized
 
 # The upgrade tests start from the programs of each release, compiled from the repository's history.
-RELEASES := 1a3e3d4 98634b1
+RELEASES := 1a3e3d4 98634b1 d8922e82
 releases: $(RELEASES:%=build/releases/%/build/warren)
 build/releases/%/build/warren: | deps
 	@echo "building release $* for the upgrade tests"

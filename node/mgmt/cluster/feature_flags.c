@@ -58,6 +58,7 @@ static const struct flag {
     {"warren_level_3", CLUSTER_LEVEL_THIRD, OPTIONAL,
      "Cluster level 3: classic queues, streams, policies and vhosts", "warren"},
     {"warren_level_4", CLUSTER_LEVEL_FOURTH, OPTIONAL, "Cluster level 4", "warren"},
+    {"warren_level_5", CLUSTER_LEVEL_FIFTH, OPTIONAL, "Cluster level 5", "warren"},
 #undef ALWAYS
 };
 enum { FLAGS = sizeof(flags) / sizeof(flags[0]) };
