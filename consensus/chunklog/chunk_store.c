@@ -9,7 +9,7 @@ enum {
     UNWRITTEN_BYTES_MAX = 32 << 20,  // Above this, leaders and followers stop taking chunks.
     CHECKPOINTS_MAX = 2,             // The background executor has other users, which must not starve.
 };
-#define TICK_NS (CHUNKLOG_SECOND_NS / 4)
+#define TICK_NS (NS_PER_S / 4)
 
 static void job_run(struct job *job)
 {

@@ -79,7 +79,7 @@ static void record_finish(struct chunk_job *job)
     for (struct list *item; (item = list_pop(&store->unrecorded)) != NULL;) {
         struct chunklog *log = list_entry(item, struct chunklog, in_unrecorded);
         if (job->rc != RC_OK) {
-            chunklog_set_timer(log, &log->retry_at_ns, CHUNKLOG_SECOND_NS);
+            chunklog_set_timer(log, &log->retry_at_ns, NS_PER_S);
         }
         chunklog_wake(log);
     }

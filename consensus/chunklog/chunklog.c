@@ -7,7 +7,7 @@
 #include "consensus/chunklog/chunklog_parts.h"
 #include <stdlib.h>
 
-#define IDLE_NS CHUNKLOG_SECOND_NS  // A log without appends for this long frees its chunks and descriptors.
+#define IDLE_NS NS_PER_S  // A log without appends for this long frees its chunks and descriptors.
 
 struct chunklog *chunklog_open(struct chunk_store *store, const struct chunklog_options *options,
                                const struct chunklog_callbacks *callbacks, void *ctx)
@@ -38,36 +38,20 @@ const struct chunklog_status *chunklog_status(const struct chunklog *log)
 struct cached_chunk *chunklog_cached(const struct chunklog *log, uint64_t index)
 {
     const uint64_t back = log->status.last.index - index;
-    if (index > log->status.last.index || back >= log->cache_count) {
+    if (index > log->status.last.index || back >= log->cache.count) {
         return NULL;
     }
-    return &log->cache[(log->cache_head + log->cache_count - 1 - back) & (log->cache_cap - 1)];
+    return deque_at(&log->cache, log->cache.count - 1 - (uint32_t)back, sizeof(struct cached_chunk));
 }
 
 uint64_t chunklog_memory(const struct chunklog *log)
 {
     uint64_t bytes = sizeof(*log) + log->status.segments * sizeof(log->segments[0]) +
-                     log->cache_cap * sizeof(log->cache[0]);
-    for (uint32_t i = 0; i < log->cache_count; i++) {
+                     log->cache.cap * sizeof(struct cached_chunk);
+    for (uint32_t i = 0; i < log->cache.count; i++) {
         bytes += chunklog_cached(log, log->status.last.index - i)->record.size;
     }
     return bytes;
-}
-
-static struct cached_chunk *cache_push(struct chunklog *log)
-{
-    if (log->cache_count == log->cache_cap) {
-        const uint32_t cap = log->cache_cap == 0 ? 2 : 2 * log->cache_cap;
-        struct cached_chunk *ring = mem_alloc(cap * sizeof(*ring));
-        for (uint32_t i = 0; i < log->cache_count; i++) {
-            ring[i] = log->cache[(log->cache_head + i) & (log->cache_cap - 1)];
-        }
-        free(log->cache);
-        log->cache = ring;
-        log->cache_cap = cap;
-        log->cache_head = 0;
-    }
-    return &log->cache[(log->cache_head + log->cache_count++) & (log->cache_cap - 1)];
 }
 
 // Small chunks cost more in bookkeeping than in bytes.
@@ -78,28 +62,25 @@ static uint64_t cache_cost(const struct cached_chunk *c)
 
 static uint64_t oldest_cached(const struct chunklog *log)
 {
-    return log->status.last.index - log->cache_count + 1;
+    return log->status.last.index - log->cache.count + 1;
 }
 
 static void cache_pop(struct chunklog *log)
 {
-    assert(log->cache_count > 0);
-    struct cached_chunk *c = &log->cache[log->cache_head];
+    struct cached_chunk *c = deque_at(&log->cache, 0, sizeof(*c));
     assert(log->store->cached_bytes >= cache_cost(c));
     log->store->cached_bytes -= cache_cost(c);
     log->store->unwritten_bytes -= oldest_cached(log) > log->status.written ? c->record.size : 0;
     chunk_buf_release(c->slice.buf);
-    log->cache_head = (log->cache_head + 1) & (log->cache_cap - 1);
-    if (--log->cache_count == 0) {
-        free(log->cache);
-        log->cache = NULL;
-        log->cache_cap = log->cache_head = 0;
+    deque_pop(&log->cache, 1);
+    if (log->cache.count == 0) {
+        deque_deinit(&log->cache);
     }
 }
 
 void chunklog_evict(struct chunklog *log, uint64_t store_bytes_max)
 {
-    while (log->cache_count > 0 && log->store->cached_bytes > store_bytes_max &&
+    while (log->cache.count > 0 && log->store->cached_bytes > store_bytes_max &&
            oldest_cached(log) <= log->status.committed.index && oldest_cached(log) <= log->status.written) {
         cache_pop(log);
     }
@@ -107,7 +88,7 @@ void chunklog_evict(struct chunklog *log, uint64_t store_bytes_max)
 
 static void cache_clear(struct chunklog *log)
 {
-    while (log->cache_count > 0) {
+    while (log->cache.count > 0) {
         cache_pop(log);
     }
 }
@@ -168,7 +149,7 @@ void chunklog_append(struct chunklog *log, const struct chunk *c, struct chunk_s
         start_segment(log, c);
     }
     struct segment *segment = &log->segments[s->segments - 1];
-    struct cached_chunk *cached = cache_push(log);
+    struct cached_chunk *cached = deque_push(&log->cache, sizeof(*cached));
     *cached = (struct cached_chunk){
         .slice = {.buf = chunk_buf_hold(slice.buf), .bytes = slice.bytes},
         .record = index_record_of(c, segment->bytes),
@@ -337,7 +318,7 @@ static void step_open(struct chunklog *log)
     struct chunk_store *store = log->store;
     assert(log->status.stored <= log->status.written);
     assert(log->status.written <= log->status.last.index);
-    assert(log->status.last.index - log->status.written <= log->cache_count);
+    assert(log->status.last.index - log->status.written <= log->cache.count);
     if (log->status.written < log->status.last.index && !log->is_writing) {
         chunklog_write(log);
     }

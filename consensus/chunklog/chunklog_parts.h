@@ -3,9 +3,10 @@
 // of what it needs, so no executor thread ever reads a log.
 #pragma once
 #include "consensus/chunklog/chunklog.h"
+#include "node/base/deque.h"
+#include "node/base/units.h"
 
-#define CHUNKLOG_SECOND_NS UINT64_C(1000000000)
-#define CHUNKLOG_CHECKPOINT_NS (30 * CHUNKLOG_SECOND_NS)  // Bounds what recovery verifies after a power loss.
+#define CHUNKLOG_CHECKPOINT_NS (30 * NS_PER_S)  // Bounds what recovery verifies after a power loss.
 
 struct segment {
     struct segment_header header;
@@ -43,8 +44,7 @@ struct chunklog {
     struct segment *segments;         // status.segments of them, oldest first.
 
     // The newest chunks: a ring that ends at status.last. Uncommitted or unwritten ones never leave it.
-    struct cached_chunk *cache;
-    uint32_t cache_head, cache_count, cache_cap;
+    struct deque cache;  // struct cached_chunk
 
     struct chunklog_state state;  // As last written to the state file.
     uint64_t data_synced;         // Chunks up to here are synced, though perhaps not their index records.

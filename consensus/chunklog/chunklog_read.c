@@ -14,9 +14,9 @@ enum { READ_CHUNKS_MAX = 1024 };
 // Returns 0 if the chunk that holds `offset` has left the ring.
 static uint64_t cached_index_of(const struct chunklog *log, uint64_t offset)
 {
-    uint64_t low = log->status.last.index + 1 - log->cache_count, high = log->status.last.index;
+    uint64_t low = log->status.last.index + 1 - log->cache.count, high = log->status.last.index;
     struct chunk oldest;
-    if (log->cache_count == 0 ||
+    if (log->cache.count == 0 ||
         chunk_decode_head(chunklog_cached(log, low)->slice.bytes, &oldest) != RC_OK ||
         offset < oldest.first_offset) {
         return 0;

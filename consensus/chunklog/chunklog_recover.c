@@ -6,6 +6,7 @@
 // not read here: damage in them is found when they are read, and repaired from another replica.
 #include "consensus/chunklog/chunklog_parts.h"
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include <inttypes.h>
 #include <stdlib.h>
 
@@ -28,11 +29,6 @@ struct recover_job {
     bool lacks_file;       // The segment that is being recovered had lost one of its two files.
     bool has_strays;       // Files stay on disk that are no part of the log.
 };
-
-static uint64_t min_u64(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
 
 // Whether a chunk that does not verify may have been acknowledged. Behind the last checkpoint of a log that
 // syncs each commit, a torn write cannot be told from later damage.
@@ -379,7 +375,7 @@ static void recover_finish(struct chunk_job *job)
                   job->id.stream, chunk_bucket_path(job->id.stream).text, rc_text(job->rc));
         log->phase = CHUNKLOG_TO_OPEN;
         log->status.is_complete &= !j->has_lost_chunks;
-        chunklog_set_timer(log, &log->retry_at_ns, 5 * CHUNKLOG_SECOND_NS);
+        chunklog_set_timer(log, &log->retry_at_ns, 5 * NS_PER_S);
         return;
     }
     log->callbacks->opened(log->ctx, job->rc, (const struct term_run *)j->runs.ptr,

@@ -72,7 +72,7 @@ static bool note_synced(struct sync_job *j)
     if (j->head.rc != RC_OK) {
         log_error("stream %" PRIu64 ": cannot sync its files: %s; trying again in a second",
                   j->head.id.stream, rc_text(j->head.rc));
-        chunklog_set_timer(log, &log->retry_at_ns, CHUNKLOG_SECOND_NS);
+        chunklog_set_timer(log, &log->retry_at_ns, NS_PER_S);
         return false;
     }
     if (j->through > log->data_synced) {

@@ -10,7 +10,7 @@
 #include <stdlib.h>
 
 enum { WRITE_CHUNKS_MAX = 1000 };  // Stays below IOV_MAX.
-#define SYNC_INTERVAL_NS CHUNKLOG_SECOND_NS
+#define SYNC_INTERVAL_NS NS_PER_S
 
 // ---- descriptors ----
 
@@ -124,7 +124,7 @@ static void write_finish(struct chunk_job *job)
     if (job->rc != RC_OK) {
         log_error("stream %" PRIu64 ": cannot write chunk %" PRIu64 ": %s; trying again in a second",
                   job->id.stream, j->first_index, rc_text(job->rc));
-        chunklog_set_timer(log, &log->retry_at_ns, CHUNKLOG_SECOND_NS);
+        chunklog_set_timer(log, &log->retry_at_ns, NS_PER_S);
         return;
     }
     log->status.written += j->count;

@@ -11,11 +11,10 @@
 #include "node/auth/request.h"
 #include "node/base/escape.h"
 #include "node/base/log.h"
+#include "node/base/units.h"
 #include "node/base/utf8.h"
 #include <stdio.h>
 #include <stdlib.h>
-
-#define NS_PER_MS UINT64_C(1000000)
 
 enum { HANDSHAKE_SHARE_PERCENT = 80 };  // The rest is for the client's own round trips.
 

@@ -9,10 +9,9 @@
 // One piece of work may need several answers, one after another, and must find them all at once in the end.
 // So nothing that was decided during a run of waits is dropped before that run is over.
 #include "node/auth/request.h"
+#include "node/base/units.h"
 #include <stdio.h>
 #include <stdlib.h>
-
-#define NS_PER_MS UINT64_C(1000000)
 
 enum {
     DECISIONS_MAX = 4096,                    // Beyond this, the one that was used longest ago goes.

@@ -5,11 +5,10 @@
 // ever called back from auth_turn, whatever the back end was doing.
 #include "node/auth/request.h"
 #include "node/base/reader.h"
+#include "node/base/units.h"
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
-
-#define NS_PER_MS UINT64_C(1000000)
 
 struct call {
     struct auth_query query;  // Its spans point into `text`.

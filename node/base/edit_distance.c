@@ -1,11 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/base/edit_distance.h"
+#include "node/base/minmax.h"
 #include <assert.h>
-
-static size_t smaller(size_t a, size_t b)
-{
-    return a < b ? a : b;
-}
 
 size_t edit_distance(struct span a, struct span b)
 {
@@ -19,7 +15,7 @@ size_t edit_distance(struct span a, struct span b)
         for (size_t j = 0; j < b.len; j++) {
             const size_t replaced = diagonal + ((a.ptr[i] | 0x20) != (b.ptr[j] | 0x20));
             diagonal = row[j + 1];
-            row[j + 1] = smaller(replaced, smaller(row[j], row[j + 1]) + 1);
+            row[j + 1] = min_size(replaced, min_size(row[j], row[j + 1]) + 1);
         }
     }
     return row[b.len];

@@ -3,6 +3,7 @@
 // bytes for ever, and its descriptor cannot be made non-blocking because other processes share it. Those are
 // written by a thread from a bounded queue; when the queue is full, lines are dropped and counted.
 #include "node/base/log_output.h"
+#include "node/base/units.h"
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -14,7 +15,6 @@
 #include <unistd.h>
 
 enum { QUEUE_MAX_BYTES = 512 << 10, IDLE_KEEP_BYTES = 16 << 10 };
-#define NS_PER_S UINT64_C(1000000000)
 #define STUCK_NS (NS_PER_S / 4)
 
 static uint64_t now_ns(clockid_t clock)

@@ -7,8 +7,9 @@
 // the newest, and the first one after a given time is the longest since then.
 #include "node/base/turn.h"
 #include "node/base/log.h"
+#include "node/base/units.h"
 
-enum { READ_EVERY_NS = 1000000, NS_PER_MS = 1000000, ACTIVITIES_MAX = 16, RECORDS_MAX = 64 };
+enum { READ_EVERY_NS = 1000000, ACTIVITIES_MAX = 16, RECORDS_MAX = 64 };
 
 struct activity {
     const char *what;

@@ -8,6 +8,7 @@
 //
 // The consistent hash is weighted rendezvous hashing: each destination scores the message, and the best score
 // wins. Adding or removing a destination moves only the messages that it wins.
+#include "node/base/decimal.h"
 #include "node/broker/exchange_type.h"
 #include "node/broker/op.h"
 #include <math.h>
@@ -104,16 +105,12 @@ static uint64_t hash_keys(struct routing *r)
 // Reads an optional sign and digits. Large numbers come out as just beyond the range of weights.
 static bool parse_weight(struct span key, int32_t *weight)
 {
-    const size_t sign = key.len > 0 && (key.ptr[0] == '+' || key.ptr[0] == '-');
-    int32_t n = 0;
-    for (size_t i = sign; i < key.len; i++) {
-        if (key.ptr[i] < '0' || key.ptr[i] > '9') {
-            return false;
-        }
-        n = n > WEIGHT_MAX ? n : n * 10 + (key.ptr[i] - '0');
+    int64_t n = 0;
+    if (!decimal_parse_signed_capped(key, WEIGHT_MAX + 1, &n)) {
+        return false;
     }
-    *weight = sign && key.ptr[0] == '-' ? -n : n;
-    return key.len > sign;
+    *weight = (int32_t)n;
+    return true;
 }
 
 static bool check_weight(struct span key, struct span arguments, const enum queue_type *queue,

@@ -7,6 +7,7 @@
 // code.
 #include "node/broker/pattern.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/pattern_split.h"
 #include <stdlib.h>
 
@@ -169,11 +170,6 @@ static enum pattern_result run(struct matcher *m, const struct pattern *p, struc
     return has_given_up ? PATTERN_GAVE_UP : found >= 0 ? PATTERN_MATCH : PATTERN_NO_MATCH;
 }
 
-static uint64_t smaller(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 enum pattern_result pattern_match(struct matcher *m, struct pattern *p, struct span name, uint64_t *reserve)
 {
     if (p->options == 0 && strcmp(p->text, ".*") == 0) {
@@ -184,7 +180,7 @@ enum pattern_result pattern_match(struct matcher *m, struct pattern *p, struct s
     }
     const uint64_t most = p->halves ? LARGE_STEPS_MAX : PATTERN_STEPS_MAX;
     const uint64_t free_steps = PATTERN_FREE_STEPS + (p->halves ? LIST_STEPS_PER_BYTE * strlen(p->text) : 0);
-    struct count c = {.steps_max = smaller(free_steps + *reserve, most)};
+    struct count c = {.steps_max = min_u64(free_steps + *reserve, most)};
     const enum pattern_result result = run(m, p, name, &c);
     const uint64_t steps = result == PATTERN_GAVE_UP ? c.steps_max : c.steps;
     m->steps += steps;

@@ -7,6 +7,7 @@
 #include "node/broker/repair.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/membership.h"
 #include "node/broker/op.h"
 #include "node/broker/walk.h"
@@ -53,14 +54,9 @@ struct repair {
     uint64_t scan_at, reconcile_at, retry_at, review_at;  // UINT64_MAX: not wanted.
 };
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static void set_soon(struct broker *b, uint64_t *at, uint64_t delay_ms)
 {
-    *at = earlier(*at, membership_now(b) + delay_ms * NS_PER_MS);
+    *at = min_u64(*at, membership_now(b) + delay_ms * NS_PER_MS);
 }
 
 static bool is_move(struct replica_move move)
@@ -355,7 +351,7 @@ static void scan_queue(void *ctx, const struct broker_queue *scanned)
 static void scan_turn(struct broker *b, const struct planner_cluster *c, uint64_t now)
 {
     struct repair *r = b->repair;
-    if (r->scan == NULL && now >= earlier(r->scan_at, r->reconcile_at)) {
+    if (r->scan == NULL && now >= min_u64(r->scan_at, r->reconcile_at)) {
         r->scan_reconciles = now >= r->reconcile_at;
         r->scan_at = UINT64_MAX;
         r->reconcile_at =
@@ -394,7 +390,7 @@ static uint64_t next_turn(const struct repair *r)
     if (r->scan != NULL || (!list_is_empty(&r->due) && r->writes < WRITES_AT_ONCE)) {
         return 0;
     }
-    return earlier(earlier(r->scan_at, r->reconcile_at), earlier(r->retry_at, r->review_at));
+    return min_u64(min_u64(r->scan_at, r->reconcile_at), min_u64(r->retry_at, r->review_at));
 }
 
 uint64_t repair_turn(struct broker *b, uint64_t now)

@@ -2,7 +2,7 @@
 // The stars cut a pattern into pieces of plain text. The first piece must start the name and the last must
 // end it. Each of the others is taken at its first occurrence, which leaves the most room for the rest.
 #include "node/broker/wildcard.h"
-#include <ctype.h>
+#include "node/base/percent.h"
 
 enum { PIECE_BYTES_MAX = 4096 };  // No name or topic is longer, so a longer piece cannot match.
 
@@ -16,25 +16,11 @@ void wildcard_quote(struct buf *pattern, struct span text)
     for (size_t i = 0; i < text.len; i++) {
         const uint8_t c = text.ptr[i];
         if (c <= ' ' || c > '~' || c == '*' || c == '%' || c == '{') {
-            buf_printf(pattern, "%%%02X", c);
+            percent_put(pattern, c);
         } else {
             buf_u8(pattern, c);
         }
     }
-}
-
-static int digit_value(uint8_t c)
-{
-    return isdigit(c) ? c - '0' : tolower(c) - 'a' + 10;
-}
-
-bool wildcard_read_escape(struct span text, uint8_t *byte)
-{
-    if (text.len < 3 || text.ptr[0] != '%' || !isxdigit(text.ptr[1]) || !isxdigit(text.ptr[2])) {
-        return false;
-    }
-    *byte = (uint8_t)(digit_value(text.ptr[1]) * 16 + digit_value(text.ptr[2]));
-    return true;
 }
 
 // Decodes the pattern up to its next star or its end. Returns false if that is more than `max` bytes.
@@ -45,7 +31,7 @@ static bool read_piece(struct span *pattern, struct span vhost, size_t max, stru
     while (pattern->len > 0 && pattern->ptr[0] != '*') {
         uint8_t byte = pattern->ptr[0];
         const bool is_vhost = byte == '{' && span_starts_with(*pattern, WILDCARD_VHOST);
-        const size_t used = is_vhost ? strlen(WILDCARD_VHOST) : wildcard_read_escape(*pattern, &byte) ? 3 : 1;
+        const size_t used = is_vhost ? strlen(WILDCARD_VHOST) : percent_read(*pattern, &byte) ? 3 : 1;
         const struct span text = is_vhost ? vhost : span_of(&byte, 1);
         if (text.len > max - out->len) {
             return false;

@@ -10,6 +10,4 @@
 
 // Appends a pattern in printable ASCII that matches exactly `text`.
 void wildcard_quote(struct buf *pattern, struct span text);
-// Reads the `%XX` at the front of `text`. Returns false if there is none.
-bool wildcard_read_escape(struct span text, uint8_t *byte);
 bool wildcard_matches(const char *pattern, struct span vhost, struct span name);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/ctl/local_verbs.h"
+#include "node/base/base64.h"
 #include "node/base/escape.h"
 #include "node/broker/password.h"
 #include "node/ctl/backup.h"
@@ -9,7 +10,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
-#include <openssl/evp.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -308,10 +308,9 @@ static json_t *hash_password(struct target *t)
                          "Error (argument validation): the algorithms are sha256, sha512 and md5");
     }
     const struct password_hash hash = password_hash(algorithm, span_str(command_arg(t->command, 0)));
-    unsigned char text[2 * PASSWORD_HASH_BYTES_MAX];
-    EVP_EncodeBlock(text, hash.bytes, (int)hash.len);
-    return json_pack("{s:i, s:{s:s, s:s}}", "exit", EXIT_OK, "object", "result", "ok", "value",
-                     (const char *)text);
+    char text[BASE64_TEXT_BYTES(PASSWORD_HASH_BYTES_MAX)];
+    base64_write(span_of(hash.bytes, hash.len), text);
+    return json_pack("{s:i, s:{s:s, s:s}}", "exit", EXIT_OK, "object", "result", "ok", "value", text);
 }
 
 json_t *local_verbs_run(struct target *t)

@@ -3,6 +3,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/event/parts.h"
@@ -196,11 +197,6 @@ void events_turn(struct events *e, uint32_t worker)
     taps_turn(&e->workers[worker]);
 }
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 uint64_t events_next(struct events *e, uint32_t worker)
 {
     if (taps_have_work(&e->workers[worker]) || (worker == 0 && outbox_has_work(&e->outbox))) {
@@ -211,7 +207,7 @@ uint64_t events_next(struct events *e, uint32_t worker)
     }
     const bool will_retry =
         !e->is_declaring && e->declare_at_ns != 0 && e->declare_at_ns > clock_mono_ns(e->config.clock);
-    return earlier(earlier(e->traces_expire_at_ns, e->watch.until_ns != 0 ? e->watch.until_ns : UINT64_MAX),
+    return min_u64(min_u64(e->traces_expire_at_ns, e->watch.until_ns != 0 ? e->watch.until_ns : UINT64_MAX),
                    will_retry ? e->declare_at_ns : UINT64_MAX);
 }
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The two things that a request needs worker 0 for: logging in, and running an operation.
+#include "node/base/base64.h"
 #include "node/base/mem.h"
 #include "node/http/request.h"
-#include "node/mgmt/base64.h"
 #include "node/mgmt/json.h"
 #include <openssl/crypto.h>
 #include <stdlib.h>

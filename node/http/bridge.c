@@ -5,6 +5,8 @@
 // HTTP share the listeners, limits, OpenSSL settings and certificate reload of the other protocols. The
 // bridge also keeps the deadlines that the library lacks, and the limit on a site's connections.
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
+#include "node/base/units.h"
 #include "node/http/server.h"
 #include <errno.h>
 #include <stdlib.h>
@@ -20,7 +22,6 @@ enum {
     // A connection takes three descriptors, so one site can take a quarter of the node's.
     SOCKETS_PER_CONNECTION = 12,
 };
-#define NS_PER_S UINT64_C(1000000000)
 
 struct bridge {
     struct http_server *server;
@@ -275,26 +276,21 @@ static bool bridge_has_output(const void *connection)
     return ((const struct bridge *)connection)->to_client.len > 0;
 }
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static uint64_t discard_end_ns(const struct bridge *b)
 {
     return b->discard_until_ns == 0 ? UINT64_MAX
-                                    : earlier(b->discard_until_ns, b->input_ns + DISCARD_QUIET_S * NS_PER_S);
+                                    : min_u64(b->discard_until_ns, b->input_ns + DISCARD_QUIET_S * NS_PER_S);
 }
 
 static uint64_t drop_deadline_ns(const struct bridge *b)
 {
-    return earlier(b->phase_deadline_ns,
+    return min_u64(b->phase_deadline_ns,
                    b->to_client.len > 0 ? b->progress_ns + HTTP_IDLE_S * NS_PER_S : UINT64_MAX);
 }
 
 static uint64_t bridge_deadline(const void *connection)
 {
-    return earlier(drop_deadline_ns(connection), discard_end_ns(connection));
+    return min_u64(drop_deadline_ns(connection), discard_end_ns(connection));
 }
 
 static void bridge_tick(void *connection)

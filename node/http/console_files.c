@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Serves the files of the web console. They hold no data, so they need no login.
+#include "node/base/percent.h"
 #include "node/console/console.h"
 #include "node/http/route.h"
 #include <stdlib.h>
@@ -11,7 +12,7 @@ static void redirect_to_folder(struct http_request *r, const char *prefix)
     buf_u8(&location, '/');
     while (*(prefix += strspn(prefix, "/")) != '\0') {
         const size_t len = strcspn(prefix, "/");
-        http_percent_encode(&location, span_of(prefix, len));
+        percent_encode(&location, span_of(prefix, len), PERCENT_FORM);
         buf_u8(&location, '/');
         prefix += len;
     }

@@ -2,7 +2,6 @@
 // Reading a request and answering it.
 #include "node/http/request.h"
 #include "node/mgmt/json.h"
-#include <ctype.h>
 #include <microhttpd.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -40,15 +39,6 @@ bool http_strip_prefix(struct http_request *r, const char *prefix)
     r->segments_count -= matched;
     memmove(r->segments, r->segments + matched, r->segments_count * sizeof(r->segments[0]));
     return true;
-}
-
-void http_percent_encode(struct buf *out, struct span text)
-{
-    for (size_t i = 0; i < text.len; i++) {
-        const uint8_t c = text.ptr[i];
-        const bool is_plain = c < 128 && (isalnum(c) || c == '-' || c == '.' || c == '_');
-        buf_printf(out, is_plain ? "%c" : "%%%02X", c);
-    }
 }
 
 // ---- Answers ----

@@ -96,6 +96,3 @@ void http_fail_too_large(struct http_request *r);
 void http_not_found(struct http_request *r);
 // If the operation failed, answers with the status for its cause and returns true.
 bool http_fail_with(struct http_request *r, json_t *answer);
-
-// Appends `text` with every byte but letters, digits and "-._" percent-encoded.
-void http_percent_encode(struct buf *out, struct span text);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Export and import of definitions. An import is a JSON body, or the field "file" of a form.
+#include "node/base/percent.h"
 #include "node/http/route.h"
 #include "node/mgmt/json.h"
 #include <openssl/sha.h>
@@ -19,7 +20,7 @@ static void set_file_name(struct http_request *r, const char *name)
 {
     struct buf header = {0};
     buf_printf(&header, "attachment; filename=");
-    http_percent_encode(&header, span_str(name));
+    percent_encode(&header, span_str(name), PERCENT_FORM);
     buf_u8(&header, '\0');
     http_set_header(r, "Content-Disposition", (const char *)header.ptr);
     buf_deinit(&header);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Routes for exchanges, queues and bindings, and for publishing and getting messages.
+#include "node/base/percent.h"
 #include "node/http/route.h"
 #include "node/mgmt/definitions/entry.h"
 #include "node/mgmt/topology/binding_key.h"
@@ -164,9 +165,9 @@ static void on_bound(struct http_request *r, json_t *answer)
     struct buf arguments = {0}, key = {0}, location = {0};
     if (entry_table(r->kept, "arguments", &arguments, &key)) {
         binding_key_put(&key, json_bytes(json_object_get(r->kept, "routing_key")), buf_span(&arguments));
-        http_percent_encode(&location, route_name(r, "destination"));
+        percent_encode(&location, route_name(r, "destination"), PERCENT_FORM);
         buf_u8(&location, '/');
-        http_percent_encode(&location, buf_span(&key));
+        percent_encode(&location, buf_span(&key), PERCENT_FORM);
         buf_u8(&location, '\0');
         http_set_header(r, "Location", (const char *)location.ptr);
     }

@@ -5,6 +5,7 @@
 // so it starts a scan in slices. Both only create entries and make them due: owner.c decides from the
 // projection as it is at the review, so a scan that has been overtaken does no harm.
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
 #include "node/base/turn.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
@@ -474,11 +475,6 @@ void links_turn(struct links *s, bool is_serving)
     }
 }
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 uint64_t links_next(const struct links *s)
 {
     if (is_idle(s)) {
@@ -488,7 +484,7 @@ uint64_t links_next(const struct links *s)
         s->had_lease != (links_now(s) < s->lease_until_ns)) {
         return 0;
     }
-    const uint64_t lease = earlier(needs_renewal(s) ? s->renew_at_ns : UINT64_MAX,
+    const uint64_t lease = min_u64(needs_renewal(s) ? s->renew_at_ns : UINT64_MAX,
                                    s->attempts > 0 ? s->lease_until_ns : UINT64_MAX);
-    return earlier(earlier(lease, timer_heap_next(&s->timers)), link_revoker_next(s));
+    return min_u64(min_u64(lease, timer_heap_next(&s->timers)), link_revoker_next(s));
 }

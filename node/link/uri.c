@@ -4,7 +4,9 @@
 // A password with an unescaped "/" or "?" would be taken for a host, a path or a query, and then be shown. So
 // an "@" behind the host is an error, and no error quotes a value.
 #include "node/link/uri.h"
+#include "node/base/decimal.h"
 #include "node/base/mem.h"
+#include "node/base/percent.h"
 #include "node/base/reader.h"
 #include "node/base/utf8.h"
 #include <ctype.h>
@@ -40,11 +42,6 @@ static struct span cut(struct span *text, char separator)
     return cut_at(text, text->len > 0 ? memchr(text->ptr, separator, text->len) : NULL);
 }
 
-static int hex_value(uint8_t digit)
-{
-    return !isxdigit(digit) ? -1 : isdigit(digit) ? digit - '0' : tolower(digit) - 'a' + 10;
-}
-
 static void forget(char *secret)
 {
     if (secret) {
@@ -58,14 +55,9 @@ static bool decode(struct span text, char **out, struct buf *why)
 {
     forget(*out);
     *out = mem_zalloc(text.len + 1);
-    struct reader r = reader_of(text);
-    for (size_t len = 0; reader_left(&r) > 0; len++) {
-        int byte = reader_u8(&r);
-        if (byte == '%') {
-            const int high = hex_value(reader_u8(&r)), low = hex_value(reader_u8(&r));
-            byte = high < 0 || low < 0 ? 0 : high * 16 + low;
-        }
-        if (byte == 0) {
+    for (size_t len = 0; text.len > 0; len++) {
+        uint8_t byte = 0;
+        if (!percent_take(&text, &byte) || byte == 0) {
             return refuse(why, "it has a % that is not followed by two hexadecimal digits, or a NUL");
         }
         (*out)[len] = (char)byte;
@@ -76,14 +68,11 @@ static bool decode(struct span text, char **out, struct buf *why)
 static bool read_number(struct span text, uint32_t least, uint32_t most, uint32_t *out)
 {
     uint64_t n = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        if (!isdigit(text.ptr[i]) || n > most) {
-            return false;
-        }
-        n = n * 10 + (text.ptr[i] - '0');
+    if (!decimal_parse(text, most, &n) || n < least) {
+        return false;
     }
     *out = (uint32_t)n;
-    return text.len > 0 && n >= least && n <= most;
+    return true;
 }
 
 // ---- the query ----
@@ -359,12 +348,5 @@ void link_uri_put_shown(struct buf *to, struct span text)
 void link_uri_put_local(struct buf *to, struct span vhost)
 {
     buf_printf(to, "amqp:///");
-    for (size_t i = 0; i < vhost.len; i++) {
-        const uint8_t c = vhost.ptr[i];
-        if (c < 0x80 && (isalnum(c) || c == '-' || c == '.' || c == '_')) {
-            buf_u8(to, c);
-        } else {
-            buf_printf(to, "%%%02X", c);
-        }
-    }
+    percent_encode(to, vhost, PERCENT_FORM);
 }

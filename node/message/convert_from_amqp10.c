@@ -165,7 +165,7 @@ static void take_properties(struct conversion *c, const struct amqp10_value *pro
     set_text(c, PROPERTY_APP_ID, &p->app_id, &fields[AMQP10_GROUP_ID]);
     if (fields[AMQP10_CREATION_TIME].type == AMQP10_TIMESTAMP) {
         p->flags |= PROPERTY_TIMESTAMP;
-        p->timestamp = (uint64_t)((int64_t)fields[AMQP10_CREATION_TIME].number / CONVERT_MS_PER_S);
+        p->timestamp = (uint64_t)((int64_t)fields[AMQP10_CREATION_TIME].number / MS_PER_S);
     }
 }
 

@@ -1,19 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // The text forms of AMQP 1.0's uuids and addresses (convert_values.h).
+#include "node/base/percent.h"
 #include "node/message/convert_values.h"
-#include <ctype.h>
-#include <stdlib.h>
 
 #define UUID_URN "urn:uuid:"
 enum { UUID_TEXT_BYTES = 36 };
 
 static bool read_hex_byte(struct reader *r, uint8_t *out)
 {
-    char digits[3] = {0};
-    digits[0] = (char)reader_u8(r);
-    digits[1] = (char)reader_u8(r);
-    *out = (uint8_t)strtoul(digits, NULL, 16);
-    return isxdigit((uint8_t)digits[0]) && isxdigit((uint8_t)digits[1]);
+    const uint8_t high = reader_u8(r);
+    return percent_hex_pair(high, reader_u8(r), out);
 }
 
 // RFC 4122, section 3.
@@ -42,18 +38,6 @@ void convert_put_uuid_urn(struct buf *to, struct span uuid)
     buf_span_bytes(to, span_str(UUID_URN));
     for (size_t i = 0; i < uuid.len; i++) {
         buf_printf(to, "%s%02x", has_dash_before(i) ? "-" : "", uuid.ptr[i]);
-    }
-}
-
-void convert_put_percent_encoded(struct buf *to, struct span name)
-{
-    for (size_t i = 0; i < name.len; i++) {
-        const uint8_t c = name.ptr[i];
-        if (isalnum(c) || c == '-' || c == '.' || c == '_' || c == '~') {
-            buf_u8(to, c);
-        } else {
-            buf_printf(to, "%%%02X", c);
-        }
     }
 }
 

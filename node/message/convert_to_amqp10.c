@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // AMQP 0-9-1 to AMQP 1.0. Headers that begin with "x-" become message annotations, and other headers become
 // application properties, which cannot hold arrays or tables.
+#include "node/base/percent.h"
 #include "node/message/convert.h"
 #include "node/message/convert_values.h"
 #include "proto/amqp09/content.h"
@@ -92,7 +93,7 @@ static void put_properties(struct buf *to, const struct content_properties *p)
     struct buf address = {0};
     if (p->flags & PROPERTY_REPLY_TO) {
         buf_span_bytes(&address, span_str(CONVERT_QUEUE_ADDRESS));
-        convert_put_percent_encoded(&address, p->reply_to);
+        percent_encode(&address, p->reply_to, PERCENT_UNRESERVED);
     }
     const struct amqp10_value fields[AMQP10_PROPERTY_FIELDS] = {
         [AMQP10_MESSAGE_ID] =
@@ -106,7 +107,7 @@ static void put_properties(struct buf *to, const struct content_properties *p)
         [AMQP10_CONTENT_ENCODING] =
             optional(p, PROPERTY_CONTENT_ENCODING, amqp10_bytes(AMQP10_SYMBOL, p->content_encoding)),
         [AMQP10_CREATION_TIME] =
-            optional(p, PROPERTY_TIMESTAMP, amqp10_number(AMQP10_TIMESTAMP, p->timestamp * CONVERT_MS_PER_S)),
+            optional(p, PROPERTY_TIMESTAMP, amqp10_number(AMQP10_TIMESTAMP, p->timestamp * MS_PER_S)),
         [AMQP10_GROUP_ID] = optional(p, PROPERTY_APP_ID, amqp10_bytes(AMQP10_STRING, p->app_id)),
     };
     amqp10_fields_put(to, AMQP10_PROPERTIES, fields, AMQP10_PROPERTY_FIELDS);

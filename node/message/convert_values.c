@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/message/convert_values.h"
+#include "node/base/decimal.h"
 #include "node/base/utf8.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -20,13 +21,10 @@ bool convert_is_text(struct span bytes)
 struct amqp10_value convert_parse_uint(struct span text)
 {
     uint64_t number = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        number = number * 10 + (uint8_t)(text.ptr[i] - '0');
-        if (text.ptr[i] < '0' || text.ptr[i] > '9' || number > UINT32_MAX) {
-            return amqp10_number(AMQP10_NULL, 0);
-        }
+    if (!decimal_parse(text, UINT32_MAX, &number)) {
+        return amqp10_number(AMQP10_NULL, 0);
     }
-    return amqp10_number(text.len > 0 ? AMQP10_UINT : AMQP10_NULL, number);
+    return amqp10_number(AMQP10_UINT, number);
 }
 
 // ---- AMQP 0-9-1 to AMQP 1.0 ----
@@ -67,7 +65,7 @@ static struct amqp10_value scalar_to_amqp10(const struct table_value *v)
     case TABLE_U32:
         return amqp10_number(AMQP10_UINT, v->u);
     case TABLE_TIMESTAMP:
-        return amqp10_number(AMQP10_TIMESTAMP, v->u * CONVERT_MS_PER_S);
+        return amqp10_number(AMQP10_TIMESTAMP, v->u * MS_PER_S);
     case TABLE_F32: {
         uint32_t bits;
         memcpy(&bits, &v->f32, sizeof(bits));
@@ -140,7 +138,7 @@ static bool scalar_to_table(const struct amqp10_value *v, struct table_value *ou
     if (v->type == AMQP10_BOOL) {
         out->b = v->number != 0;
     } else if (v->type == AMQP10_TIMESTAMP) {
-        out->u = (uint64_t)((int64_t)v->number / CONVERT_MS_PER_S);
+        out->u = (uint64_t)((int64_t)v->number / MS_PER_S);
     } else if (v->type >= AMQP10_UUID) {
         out->bytes = v->bytes;
     }

@@ -2,12 +2,13 @@
 // Converts header values between AMQP 0-9-1 field tables and the AMQP 1.0 type system. Internal to the
 // files of this folder.
 #pragma once
+#include "node/base/units.h"
 #include "node/message/convert.h"
 #include "proto/amqp09/table.h"
 #include "proto/amqp10/value.h"
 #include "proto/properties.h"
 
-enum { CONVERT_SHORT_STRING_MAX = 255, CONVERT_MS_PER_S = 1000, CONVERT_UUID_BYTES = 16 };
+enum { CONVERT_SHORT_STRING_MAX = 255, CONVERT_UUID_BYTES = 16 };
 
 #define CONVERT_QUEUE_ADDRESS "/queues/"
 #define CONVERT_ORIGINAL "x-opt-warren-original"  // See stream_form.c.
@@ -16,8 +17,6 @@ enum { CONVERT_SHORT_STRING_MAX = 255, CONVERT_MS_PER_S = 1000, CONVERT_UUID_BYT
 // An id in the form "urn:uuid:..." becomes a uuid, whose bytes are kept in `uuid`. Any other gets `type`.
 struct amqp10_value convert_read_id(struct span id, enum amqp10_type type, uint8_t uuid[CONVERT_UUID_BYTES]);
 void convert_put_uuid_urn(struct buf *to, struct span uuid);
-// A name or key as a part of an AMQP 1.0 address (RFC 3986).
-void convert_put_percent_encoded(struct buf *to, struct span name);
 // Decodes up to the end or behind the next slash. Returns false if the part is malformed or no short string.
 bool convert_read_address_part(struct reader *r, struct buf *to);
 

@@ -2,6 +2,7 @@
 // Converts between MQTT and AMQP 1.0 without the detour through AMQP 0-9-1, which has no place for a binary
 // correlation id or for a reply address on an exchange.
 #include "node/message/mqtt_amqp10.h"
+#include "node/base/percent.h"
 #include "node/message/convert_values.h"
 #include "proto/amqp10/frame.h"
 #include "proto/amqp10/sections.h"
@@ -35,9 +36,9 @@ static void put_reply_address(struct buf *to, const struct convert_message *m, s
                           table_find_string(headers, "x-first-death-exchange", &exchange);
     struct buf key = {0};
     buf_span_bytes(to, span_str(EXCHANGE_ADDRESS));
-    convert_put_percent_encoded(to, has_died ? exchange : m->exchange);
+    percent_encode(to, has_died ? exchange : m->exchange, PERCENT_UNRESERVED);
     buf_u8(to, '/');
-    convert_put_percent_encoded(to, mqtt_key_of(topic, MQTT_KEY_PLAIN, buf_extend(&key, topic.len)));
+    percent_encode(to, mqtt_key_of(topic, MQTT_KEY_PLAIN, buf_extend(&key, topic.len)), PERCENT_UNRESERVED);
     buf_deinit(&key);
 }
 
@@ -123,7 +124,7 @@ static bool text_of(const struct amqp10_value *v, struct buf *storage, struct sp
     } else if (v->type >= AMQP10_BYTE && v->type <= AMQP10_LONG) {
         buf_printf(storage, "%" PRId64, (int64_t)v->number);
     } else if (v->type == AMQP10_TIMESTAMP) {
-        buf_printf(storage, "%" PRId64, (int64_t)v->number / CONVERT_MS_PER_S);
+        buf_printf(storage, "%" PRId64, (int64_t)v->number / MS_PER_S);
     } else if (v->type == AMQP10_FLOAT) {
         memcpy(&single, &v->number, sizeof(single));
         buf_printf(storage, MQTT_FLOAT_FORMAT, (double)single);

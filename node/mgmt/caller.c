@@ -7,8 +7,8 @@
 //
 // If a back end is asked about the permissions, the list of grants is empty and the principal has what it
 // takes to ask. A node that does not use that back end allows nothing.
+#include "node/base/base64.h"
 #include "node/base/mem.h"
-#include "node/mgmt/base64.h"
 #include "node/mgmt/internal.h"
 #include "node/session/session.h"
 #include <stdlib.h>

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/json.h"
+#include "node/base/base64.h"
 #include "node/base/mem.h"
-#include "node/mgmt/base64.h"
 #include "proto/amqp09/table.h"
 #include <math.h>
 #include <stdio.h>

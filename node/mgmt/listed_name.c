@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/listed_name.h"
+#include "node/base/base64.h"
 #include "node/base/utf8.h"
-#include "node/mgmt/base64.h"
 
 // Returns false unless `name` is what a listing shows for bytes that are not UTF-8.
 static bool decode(struct span name, struct buf *bytes)

@@ -5,6 +5,8 @@
 // do not ask for parts and cannot receive more than one frame. A long answer is encoded and parsed on the
 // management thread.
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
+#include "node/base/units.h"
 #include "node/mgmt/internal.h"
 #include "node/mgmt/remote_out.h"
 #include "node/mgmt/walk.h"
@@ -15,7 +17,6 @@ enum {
     SHORT_REQUEST_BYTES = 16 << 10,  // Such a request is sent even when memory is short.
     PART_TIMEOUT_MS = 5000,          // Each part that arrives buys the next one this much time.
 };
-#define NS_PER_MS UINT64_C(1000000)
 
 struct remote {
     struct map calls;  // Request id -> struct call.
@@ -259,11 +260,6 @@ static void on_frame(void *ctx, uint32_t node_id, enum net_lane lane, const stru
 
 // ---- Time and life ----
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 // Ends at most one call, since its callback may start others and so change the map.
 static uint64_t expire_call(struct mgmt *c, uint64_t now_ns)
 {
@@ -284,7 +280,7 @@ static uint64_t expire_call(struct mgmt *c, uint64_t now_ns)
             finish(call);
             return now_ns;
         }
-        next = earlier(next, call->deadline_ns);
+        next = min_u64(next, call->deadline_ns);
     }
     return next;
 }
@@ -306,7 +302,7 @@ static uint64_t resume_waiting(struct mgmt *c, uint64_t now_ns)
         if (to->until_ns <= now_ns) {
             drop_waiting(to);
         } else if (remote_out_is_full(&c->remote->out, to->node_id)) {
-            next = earlier(next, to->until_ns);
+            next = min_u64(next, to->until_ns);
         } else {
             list_remove(&to->link);
             slice_defer("another node's request", run_request, to);
@@ -319,8 +315,8 @@ static uint64_t resume_waiting(struct mgmt *c, uint64_t now_ns)
 uint64_t remote_turn(struct mgmt *c, uint64_t now_ns)
 {
     uint64_t next = map_count(&c->remote->calls) > 0 ? expire_call(c, now_ns) : UINT64_MAX;
-    next = earlier(next, remote_out_turn(&c->remote->out, now_ns));
-    return earlier(next, resume_waiting(c, now_ns));
+    next = min_u64(next, remote_out_turn(&c->remote->out, now_ns));
+    return min_u64(next, resume_waiting(c, now_ns));
 }
 
 void remote_init(struct mgmt *c)

@@ -3,13 +3,13 @@
 // one is a run of its own, so that short ones pass it.
 #include "node/mgmt/remote_out.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include <stdlib.h>
 
 enum {
     LONG_FRAME_BYTES = 16 << 10,  // Such a frame waits while the lane has this much unsent.
     RETRY_MS = 5,
 };
-#define NS_PER_MS UINT64_C(1000000)
 
 struct outgoing {
     struct carrier_packet packet;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Reading a request and answering it (operation.h).
+#include "node/base/units.h"
 #include "node/broker/vhosts.h"
 #include "node/mgmt/document.h"
 #include "node/mgmt/internal.h"
@@ -10,7 +11,6 @@
 #include <stdlib.h>
 
 enum { TEXT_MAX_BYTES = 4096, PROGRESS_EVERY_MS = 500 };
-#define NS_PER_MS UINT64_C(1000000)
 
 size_t request_args_count(struct mgmt_request *r)
 {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/migrate/batch.h"
-#include "node/mgmt/base64.h"
+#include "node/base/base64.h"
 #include "node/mgmt/json.h"
 #include "proto/amqp09/content.h"
 #include "proto/amqp09/table.h"

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Frames are read one by one, so that a message's properties are passed on as the bytes that the broker sent.
 #include "node/migrate/source.h"
+#include "node/base/units.h"
 #include <amqp_ssl_socket.h>
 #include <amqp_tcp_socket.h>
 #include <openssl/ssl.h>
@@ -8,7 +9,7 @@
 #include <stdio.h>
 #include <sys/time.h>
 
-enum { CHANNEL = 1, HEARTBEAT_S = 120, FRAME_MAX_BYTES = 1 << 20, MS_PER_S = 1000, US_PER_MS = 1000 };
+enum { CHANNEL = 1, HEARTBEAT_S = 120, FRAME_MAX_BYTES = 1 << 20 };
 static const char CONSUMER_TAG[] = "warren-migrate";
 
 static struct timeval timeval_of(uint32_t ms)

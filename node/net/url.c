@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/net/url.h"
+#include "node/base/percent.h"
 #include <ctype.h>
 #include <strings.h>
 
@@ -24,18 +25,10 @@ bool url_is_https(const char *url)
     return url_origin(url).len > 0 && strncasecmp(url, "https://", 8) == 0;
 }
 
-static void add_encoded(struct buf *out, struct span text)
-{
-    for (size_t i = 0; i < text.len; i++) {
-        const uint8_t c = text.ptr[i];
-        buf_printf(out, isalnum(c) || c == '-' || c == '.' || c == '_' ? "%c" : "%%%02X", c);
-    }
-}
-
 void url_add_parameter(struct buf *form, struct span name, struct span value)
 {
     buf_bytes(form, "&", form->len > 0);
-    add_encoded(form, name);
+    percent_encode(form, name, PERCENT_FORM);
     buf_u8(form, '=');
-    add_encoded(form, value);
+    percent_encode(form, value, PERCENT_FORM);
 }

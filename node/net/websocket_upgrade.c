@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The opening handshake of WebSocket (websocket_upgrade.h).
 #include "node/net/websocket_upgrade.h"
-#include <openssl/evp.h>
+#include "node/base/base64.h"
 #include <openssl/sha.h>
 #include <strings.h>
 
@@ -146,17 +146,15 @@ bool websocket_upgrade_login(const struct websocket_upgrade *u, struct buf *text
         *password = encoded;
         return is_word(u->scheme, "Bearer");
     }
-    buf_reserve(text, encoded.len + 1);
-    uint8_t *start = text->ptr + text->len;
-    int len = EVP_DecodeBlock(start, encoded.ptr, (int)encoded.len);
-    for (size_t i = encoded.len; len > 0 && i > 0 && encoded.ptr[i - 1] == '='; i--) {
-        len--;  // OpenSSL counts the padding.
+    const size_t from = text->len;
+    if (!base64_decode(encoded, text) || text->len == from) {
+        return false;
     }
-    const uint8_t *colon = len > 0 ? memchr(start, ':', (size_t)len) : NULL;
+    const struct span both = span_of(text->ptr + from, text->len - from);
+    const uint8_t *colon = memchr(both.ptr, ':', both.len);
     if (colon) {
-        text->len += (size_t)len;
-        *user = span_of(start, (size_t)(colon - start));
-        *password = span_of(colon + 1, (size_t)len - user->len - 1);
+        *user = span_of(both.ptr, (size_t)(colon - both.ptr));
+        *password = span_of(colon + 1, both.len - user->len - 1);
     }
     return colon != NULL;
 }
@@ -164,15 +162,16 @@ bool websocket_upgrade_login(const struct websocket_upgrade *u, struct buf *text
 void websocket_upgrade_accept(struct buf *to, const struct websocket_upgrade *u)
 {
     static const char guid[] = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
-    uint8_t text[KEY_CHARS + sizeof(guid)], digest[SHA_DIGEST_LENGTH], accept[32];
+    uint8_t text[KEY_CHARS + sizeof(guid)], digest[SHA_DIGEST_LENGTH];
+    char accept[BASE64_TEXT_BYTES(SHA_DIGEST_LENGTH)];
     memcpy(text, u->key.ptr, KEY_CHARS);
     memcpy(text + KEY_CHARS, guid, sizeof(guid));
     SHA1(text, sizeof(text) - 1, digest);
-    EVP_EncodeBlock(accept, digest, sizeof(digest));
+    base64_write(span_of(digest, sizeof(digest)), accept);
     buf_printf(to,
                "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
                "Sec-WebSocket-Accept: %s\r\n",
-               (const char *)accept);
+               accept);
     if (u->subprotocol) {
         buf_printf(to, "Sec-WebSocket-Protocol: %s\r\n", u->subprotocol);
     }

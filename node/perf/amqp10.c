@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // What warren-perf does over AMQP 1.0. A connection has one session with one link to the address of a queue.
 // Queues are declared and deleted over AMQP 0-9-1, which has the same port.
+#include "node/base/percent.h"
 #include "node/perf/perf.h"
 #include "proto/amqp10/frame.h"
 #include "proto/amqp10/sections.h"
-#include <ctype.h>
 #include <stdio.h>
 
 enum {
@@ -306,9 +306,7 @@ static void add_terminus(struct perf_client *c, struct amqp10_writer *w, enum am
     if ((code == AMQP10_TARGET) == c->is_producer) {
         struct buf address = {0};
         buf_span_bytes(&address, span_str("/queues/"));
-        for (const uint8_t *at = (const uint8_t *)c->queue; *at; at++) {
-            buf_printf(&address, isalnum(*at) || strchr("-._~", *at) ? "%c" : "%%%02X", *at);
-        }
+        percent_encode(&address, span_str(c->queue), PERCENT_UNRESERVED);
         add_text(&terminus, AMQP10_STRING, buf_span(&address));
         buf_deinit(&address);
         if (!c->is_producer && c->run->options->offset) {

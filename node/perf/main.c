@@ -2,13 +2,14 @@
 // warren-perf: sets up the queues and the clients, runs the load, and cleans up (docs/performance.md).
 #include "node/base/env.h"
 #include "node/base/mem.h"
+#include "node/base/minmax.h"
+#include "node/base/units.h"
 #include "node/perf/perf.h"
 #include <poll.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 
-#define SECOND_NS 1000000000ull
 enum { OUTPUT_BYTES = 256 << 10 };  // What a producer writes at a time.
 
 static volatile sig_atomic_t is_interrupted;
@@ -16,11 +17,6 @@ static volatile sig_atomic_t is_interrupted;
 static void on_signal(int number)
 {
     is_interrupted = number;
-}
-
-static uint64_t least(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
 }
 
 // Connects the `index`th client of its kind. It takes the URIs and the queues in turn.
@@ -50,7 +46,7 @@ static void for_each_queue(struct perf_run *run, const struct perf_protocol *pro
                            void (*action)(struct perf_client *c, const char *queue))
 {
     const struct perf_options *o = run->options;
-    for (uint64_t first = 0; first < least(o->uris_count, o->queues); first++) {
+    for (uint64_t first = 0; first < min_u64(o->uris_count, o->queues); first++) {
         struct perf_client c;
         connect_client(&c, run, protocol, first);
         for (uint64_t i = first; i < o->queues; i += o->uris_count) {
@@ -65,15 +61,15 @@ static void for_each_queue(struct perf_run *run, const struct perf_protocol *pro
 static uint64_t produce(struct perf_client *c, uint64_t began_ns)
 {
     const struct perf_options *o = c->run->options;
-    uint64_t until = least(o->publish_limit ? o->publish_limit : UINT64_MAX, c->allowed_until);
-    until = o->confirm ? least(until, c->first_unconfirmed + o->confirm) : until;
+    uint64_t until = min_u64(o->publish_limit ? o->publish_limit : UINT64_MAX, c->allowed_until);
+    until = o->confirm ? min_u64(until, c->first_unconfirmed + o->confirm) : until;
     if (c->socket.out.len > 0 || c->sent >= until) {
         return c->socket.out.len > 0 ? 0 : UINT64_MAX;
     }
     perf_stamp(c->run);
-    const double interval_ns = o->rate ? (double)SECOND_NS / (double)o->rate : 0;
+    const double interval_ns = o->rate ? (double)NS_PER_S / (double)o->rate : 0;
     if (o->rate) {
-        until = least(until, (uint64_t)((double)(c->run->now_ns - began_ns) / interval_ns) + 1);
+        until = min_u64(until, (uint64_t)((double)(c->run->now_ns - began_ns) / interval_ns) + 1);
     }
     while (c->sent < until && c->socket.out.len < OUTPUT_BYTES) {
         o->protocol->publish(c, until - c->sent);
@@ -102,20 +98,20 @@ static double run_load(struct perf_run *run, struct perf_client *clients, size_t
 {
     struct pollfd *polls = mem_zalloc(count * sizeof(*polls));
     const uint64_t began = perf_now();
-    const uint64_t end = run->options->seconds ? began + run->options->seconds * SECOND_NS : UINT64_MAX;
-    uint64_t now = began, printed = began, print_at = began + SECOND_NS;
+    const uint64_t end = run->options->seconds ? began + run->options->seconds * NS_PER_S : UINT64_MAX;
+    uint64_t now = began, printed = began, print_at = began + NS_PER_S;
     while (!is_interrupted && now < end && !is_finished(run, clients, count)) {
-        uint64_t wake = least(end, print_at);
+        uint64_t wake = min_u64(end, print_at);
         for (size_t i = 0; i < count; i++) {
             struct perf_client *c = &clients[i];
             const uint64_t due = c->is_producer ? produce(c, began) : UINT64_MAX;
             load_socket_write(&c->socket);
-            wake = c->socket.out.len > 0 ? wake : least(wake, due);
+            wake = c->socket.out.len > 0 ? wake : min_u64(wake, due);
             polls[i] = load_socket_poll(&c->socket);
         }
         now = perf_now();
         const uint64_t wait = wake > now ? wake - now : 0;
-        ppoll(polls, count, &(struct timespec){(time_t)(wait / SECOND_NS), (long)(wait % SECOND_NS)}, NULL);
+        ppoll(polls, count, &(struct timespec){(time_t)(wait / NS_PER_S), (long)(wait % NS_PER_S)}, NULL);
         for (size_t i = 0; i < count; i++) {
             if (polls[i].revents & ~POLLOUT) {
                 load_socket_read(&clients[i].socket);
@@ -123,13 +119,13 @@ static double run_load(struct perf_run *run, struct perf_client *clients, size_t
         }
         now = perf_now();
         if (now >= print_at) {
-            perf_print_second(run, (double)(now - began) / SECOND_NS, (double)(now - printed) / SECOND_NS);
+            perf_print_second(run, (double)(now - began) / NS_PER_S, (double)(now - printed) / NS_PER_S);
             printed = now;
-            print_at = now - (now - began) % SECOND_NS + SECOND_NS;
+            print_at = now - (now - began) % NS_PER_S + NS_PER_S;
         }
     }
     free(polls);
-    return (double)(perf_now() - began) / SECOND_NS;
+    return (double)(perf_now() - began) / NS_PER_S;
 }
 
 int main(int argc, char **argv)

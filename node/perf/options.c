@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The command line. Flags that RabbitMQ's PerfTest also has keep its names.
+#include "node/base/percent.h"
 #include "node/base/version.h"
 #include "node/perf/perf.h"
 #include <ctype.h>
@@ -92,17 +93,12 @@ static uint64_t number(int flag, unsigned long long min, unsigned long long max)
 static const char *percent_decoded(char *text)
 {
     char *to = text;
-    for (const char *from = text; *from; from++) {
-        if (*from != '%') {
-            *to++ = *from;
-            continue;
-        }
-        if (!isxdigit((unsigned char)from[1]) || !isxdigit((unsigned char)from[2]) ||
-            !strncmp(from, "%00", 3)) {
+    for (struct span rest = span_str(text); rest.len > 0;) {
+        uint8_t byte = 0;
+        if (!percent_take(&rest, &byte) || byte == 0) {
             refuse("a '%%' in a URI must be followed by two hexadecimal digits other than 00");
         }
-        *to++ = (char)strtol((char[]){from[1], from[2], 0}, NULL, 16);
-        from += 2;
+        *to++ = (char)byte;
     }
     *to = 0;
     if (to - text >= PERF_NAME_BYTES) {

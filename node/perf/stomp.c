@@ -3,6 +3,7 @@
 //
 // STOMP has no frames that only declare or delete. A queue is declared by its first SEND or SUBSCRIBE, and is
 // deleted as a durable subscription.
+#include "node/base/decimal.h"
 #include "node/perf/perf.h"
 #include "proto/stomp/frame.h"
 #include <inttypes.h>
@@ -95,7 +96,7 @@ static size_t read_frame(void *ctx, struct span input)
         on_message(c, &f);
     } else if (span_equal(f.command, span_str("ERROR"))) {
         perf_fail(c, "%.*s", (int)f.body.len, (const char *)f.body.ptr);
-    } else if (stomp_number(stomp_header(&f, "receipt-id"), UINT64_MAX, &number)) {
+    } else if (decimal_parse(stomp_header(&f, "receipt-id"), UINT64_MAX, &number)) {
         perf_confirmed(c, number, true);
     } else {
         c->awaited = 0;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Every queue argument and policy key of RabbitMQ 4.3, and how to read their values.
 #include "node/queue/policy_keys.h"
+#include "node/base/decimal.h"
 
 #define TEN_YEARS_MS 315360000000
 
@@ -152,13 +153,9 @@ int64_t policy_age_ms(const struct table_value *value)
     }
     // Longer ages are cut to one that no stream will reach and that can be added to any time.
     const int64_t unit_ms = seconds[unit - units] * 1000, count_max = 100 * TEN_YEARS_MS / unit_ms;
-    int64_t count = 0;
-    for (size_t i = 0; i + 1 < text.len; i++) {
-        if (text.ptr[i] < '0' || text.ptr[i] > '9') {
-            return 0;
-        }
-        count = count * 10 + (text.ptr[i] - '0');
-        count = count < count_max ? count : count_max;
+    uint64_t count = 0;
+    if (!decimal_parse_capped(span_of(text.ptr, text.len - 1), (uint64_t)count_max, &count)) {
+        return 0;
     }
-    return count * unit_ms;
+    return (int64_t)count * unit_ms;
 }

@@ -4,10 +4,9 @@
 // replicas depose it as if it were unreachable.
 #include "node/server/stream_stalls.h"
 #include "node/base/log.h"
+#include "node/base/units.h"
 #include "node/server/node.h"
 #include <stdlib.h>
-
-#define MS UINT64_C(1000000)
 
 enum {
     CHECK_MS = 50,
@@ -72,7 +71,7 @@ static void judge(const struct check *c, uint32_t node_id, const char *name, uin
     struct stream_stalls *stalls = &c->node->drivers.stalls;
     struct node_stall *known = find(stalls, node_id);
     const uint64_t age_ms = wal_age_ms > stream_age_ms ? wal_age_ms : stream_age_ms;
-    const bool is_recent = known != NULL && c->now_ns < known->began_ns + RECENT_MS * MS;
+    const bool is_recent = known != NULL && c->now_ns < known->began_ns + RECENT_MS * NS_PER_MS;
     if (known != NULL && known->is_stalled) {
         if (age_ms < RECOVERED_MS) {
             known->is_stalled = false;
@@ -97,9 +96,9 @@ void stream_stalls_turn(struct node *n, uint64_t now_ns)
     if (now_ns < n->drivers.stalls.check_at_ns) {
         return;
     }
-    n->drivers.stalls.check_at_ns = now_ns + CHECK_MS * MS;
+    n->drivers.stalls.check_at_ns = now_ns + CHECK_MS * NS_PER_MS;
     struct check c = {.node = n, .now_ns = now_ns};
     peer_net_each(n->cluster.peers, judge_peer, &c);
-    judge(&c, n->cluster.identity.node_id, n->config.node_name, wal_thread_age_ns(n->wal) / MS,
-          drivers_stall_age_ns(n) / MS);
+    judge(&c, n->cluster.identity.node_id, n->config.node_name, wal_thread_age_ns(n->wal) / NS_PER_MS,
+          drivers_stall_age_ns(n) / NS_PER_MS);
 }

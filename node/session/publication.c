@@ -3,6 +3,7 @@
 // CC and BCC routing keys, and brings the properties into the form in which they are stored.
 //
 // Properties that are already in that form are not copied.
+#include "node/base/decimal.h"
 #include "node/session/publisher.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
@@ -25,25 +26,21 @@ struct draft {
 static bool read_expiration(struct draft *d, struct session_error *error)
 {
     const struct span e = d->properties.expiration;
-    size_t at = e.len > 0 && (e.ptr[0] == '+' || e.ptr[0] == '-'), first = at;
-    const bool is_negative = at > 0 && e.ptr[0] == '-';
+    size_t first = e.len > 0 && (e.ptr[0] == '+' || e.ptr[0] == '-');
+    const size_t at = first + decimal_digits(span_of(e.ptr + first, e.len - first));
     int64_t value = 0;
-    while (at < e.len && e.ptr[at] >= '0' && e.ptr[at] <= '9') {
-        value = value <= EXPIRATION_MAX_MS ? value * 10 + (e.ptr[at] - '0') : value;
-        at++;
-    }
-    const size_t digits = at - first;
+    const bool has_digits = decimal_parse_signed_capped(span_of(e.ptr, at), EXPIRATION_MAX_MS + 1, &value);
     while (first + 1 < at && e.ptr[first] == '0') {
         first++;
     }
     char reason[300];
     const struct span number = span_of(e.ptr + first, at - first);
-    if (digits == 0) {
+    if (!has_digits) {
         snprintf(reason, sizeof(reason), "no_integer");
     } else if (at < e.len) {
         snprintf(reason, sizeof(reason), "{leftover_string,\"%.*s\"}", (int)(e.len - at),
                  (const char *)e.ptr + at);
-    } else if (is_negative && value > 0) {
+    } else if (value < 0) {
         snprintf(reason, sizeof(reason), "{value_negative,-%.*s}", SPAN_TEXT(number));
     } else if (value > EXPIRATION_MAX_MS) {
         snprintf(reason, sizeof(reason), "{value_too_large,%.*s}", SPAN_TEXT(number));

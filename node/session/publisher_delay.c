@@ -1,26 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // The header x-delay (docs/delayed-messages.md). It is looked at only if the route has a queue that delays.
+#include "node/base/decimal.h"
 #include "node/session/publisher_parts.h"
 #include "proto/amqp09/table.h"
 
 enum { PRECONDITION_FAILED = 406 };
 static const char *const DELAY_HEADER = "x-delay";
 static const int64_t DELAY_MAX_MS = 315360000000;  // Ten years, as for a TTL.
-
-// Values beyond the maximum are not read exactly.
-static bool read_digits(struct span text, int64_t *out)
-{
-    const size_t first = text.len > 0 && (text.ptr[0] == '+' || text.ptr[0] == '-');
-    int64_t value = 0;
-    for (size_t at = first; at < text.len; at++) {
-        if (text.ptr[at] < '0' || text.ptr[at] > '9') {
-            return false;
-        }
-        value = value <= DELAY_MAX_MS ? value * 10 + (text.ptr[at] - '0') : value;
-    }
-    *out = first > 0 && text.ptr[0] == '-' ? -value : value;
-    return text.len > first;
-}
 
 // Rounds up, so that the message is not early. Returns false for a NaN and beyond the maximum.
 static bool read_real(double value, int64_t *out)
@@ -40,7 +26,7 @@ static bool read_delay(const struct table_value *v, int64_t *out)
         *out = 0;
         return true;
     case TABLE_STRING:
-        return read_digits(v->bytes, out);
+        return decimal_parse_signed_capped(v->bytes, DELAY_MAX_MS + 1, out);
     case TABLE_F32:
         return read_real(v->f32, out);
     case TABLE_F64:

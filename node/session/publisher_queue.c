@@ -8,7 +8,7 @@
 #include "node/session/publisher_parts.h"
 #include <stdlib.h>
 
-enum { NUMBERS_LEAST = 16, NUMBERS_KEPT = 32 };  // A larger ring is freed when it is empty.
+enum { NUMBERS_KEPT = 32 };  // A larger ring is freed when it is empty.
 
 static void finish_later(struct publisher_queue *pq)
 {
@@ -60,7 +60,7 @@ static void free_if_unused(struct publisher_queue *pq)
     list_remove(&pq->link);
     list_remove(&pq->dying_link);
     free((void *)pq->name.ptr);
-    free(pq->numbers);
+    deque_deinit(&pq->numbers);
     free(pq);
 }
 
@@ -133,7 +133,9 @@ void publisher_tell_refused(const struct publisher *p, uint64_t number, const st
 
 static void settle_next(struct publisher_queue *pq, bool is_rejected)
 {
-    const uint64_t number = pq->numbers[++pq->settled & (pq->numbers_cap - 1)];
+    const uint64_t number = *(uint64_t *)deque_at(&pq->numbers, 0, sizeof(number));
+    deque_pop(&pq->numbers, 1);
+    pq->settled++;
     if (number == 0) {
         return;
     }
@@ -163,10 +165,8 @@ void publisher_queue_settled(void *ctx, struct queue_session *s, uint64_t throug
         }
         settle_next(pq, next < rejected_count && rejected[next] == pq->settled + 1);
     }
-    if (pq->settled == pq->published && pq->numbers_cap > NUMBERS_KEPT) {
-        free(pq->numbers);
-        pq->numbers = NULL;
-        pq->numbers_cap = 0;
+    if (pq->settled == pq->published && pq->numbers.cap > NUMBERS_KEPT) {
+        deque_deinit(&pq->numbers);
     }
     publisher_note_outcomes(pq->publisher);
 }
@@ -259,31 +259,16 @@ void publisher_queues_rotate(struct publisher *p)
     }
 }
 
-static void numbers_grow(struct publisher_queue *pq)
-{
-    const uint32_t cap = pq->numbers_cap == 0 ? NUMBERS_LEAST : pq->numbers_cap * 4;
-    uint64_t *numbers = mem_alloc(cap * sizeof(*numbers));
-    for (uint64_t seq = pq->settled + 1; seq <= pq->published; seq++) {
-        numbers[seq & (cap - 1)] = pq->numbers[seq & (pq->numbers_cap - 1)];
-    }
-    free(pq->numbers);
-    pq->numbers = numbers;
-    pq->numbers_cap = cap;
-}
-
 void publisher_queue_published(const struct publisher *from, struct publisher_queue *pq, uint64_t session_seq,
                                uint64_t token)
 {
     assert(session_seq == pq->published + 1);
-    if (pq->published - pq->settled == pq->numbers_cap) {
-        numbers_grow(pq);
-    }
     pq->published = session_seq;
     pq->was_used = true;
     if (from->has_published) {
         metrics_flow(from->config.protocol, pq->type, pq->group, METRIC_PUBLISH, 1);
     }
-    pq->numbers[session_seq & (pq->numbers_cap - 1)] = token;
+    *(uint64_t *)deque_push(&pq->numbers, sizeof(uint64_t)) = token;
     if (!pq->is_full && queue_session_is_full(pq->session)) {
         set_full(pq, true);
     }

@@ -9,6 +9,7 @@
 //
 // Thread: the worker's.
 #pragma once
+#include "node/base/deque.h"
 #include "node/session/publisher.h"
 
 struct block;
@@ -26,10 +27,9 @@ struct publisher_queue {
     struct queue_session *session;  // NULL once it is closed.
     uint64_t group;
     enum queue_type type;
-    struct span name;             // Owned.
-    uint64_t *numbers;            // Ring: the confirm number of each publish without an outcome; 0 for none.
-    uint32_t numbers_cap;         // A power of two, or 0.
-    uint32_t holds;               // The owner's references, such as consumers and unacknowledged deliveries.
+    struct span name;      // Owned.
+    struct deque numbers;  // uint64_t: the confirm number of each publish without an outcome; 0 for none.
+    uint32_t holds;        // The owner's references, such as consumers and unacknowledged deliveries.
     uint64_t settled, published;  // Sequence numbers of the session: with an outcome, and handed in.
     bool is_ended;                // The session was ended by the queue's side.
     bool is_deleted;              // It ended because the queue was deleted.

@@ -1,25 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // STOMP frames (frame.h).
 #include "proto/stomp/frame.h"
+#include "node/base/decimal.h"
 
 static const char LENGTH_PREFIX[] = "content-length:";
 
 static struct span without_return(struct span line)
 {
     return span_of(line.ptr, line.len - (line.len > 0 && line.ptr[line.len - 1] == '\r'));
-}
-
-bool stomp_number(struct span text, uint64_t max, uint64_t *out)
-{
-    *out = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        const uint64_t digit = (uint64_t)text.ptr[i] - '0';
-        if (digit > 9 || digit > max || *out > (max - digit) / 10) {
-            return false;
-        }
-        *out = *out * 10 + digit;
-    }
-    return text.len > 0;
 }
 
 // ---- finding the end ----
@@ -59,8 +47,8 @@ static enum rc scan_head(struct stomp_scan *scan, struct span input)
         } else if (!scan->has_length && span_starts_with(line, LENGTH_PREFIX)) {
             const size_t skipped = strlen(LENGTH_PREFIX);
             scan->has_length = true;
-            if (!stomp_number(span_of(line.ptr + skipped, line.len - skipped), INT64_MAX,
-                              &scan->body_bytes)) {
+            if (!decimal_parse(span_of(line.ptr + skipped, line.len - skipped), INT64_MAX,
+                               &scan->body_bytes)) {
                 return malformed(scan, "content-length is not a number");
             }
         }

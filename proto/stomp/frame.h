@@ -38,8 +38,6 @@ const char *stomp_frame_read(struct span bytes, enum stomp_version version, stru
                              struct stomp_frame *out);
 // `ptr` is NULL if there is no such header.
 struct span stomp_header(const struct stomp_frame *f, const char *name);
-// Reads decimal digits and nothing else. Returns false if the number is above `max`.
-MUST_USE bool stomp_number(struct span text, uint64_t max, uint64_t *out);
 
 // To write a frame, call these in this order.
 void stomp_put_command(struct buf *to, const char *command);

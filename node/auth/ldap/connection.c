@@ -5,6 +5,7 @@
 #include "node/base/escape.h"
 #include "node/base/library.h"
 #include "node/base/log.h"
+#include "node/base/units.h"
 #include <errno.h>
 #include <ldap.h>
 #include <netdb.h>
@@ -14,7 +15,7 @@
 #include <poll.h>
 #include <stdio.h>
 
-enum { ANSWER_BYTES_MAX = 4 << 20, NS_PER_MS = 1000000 };
+enum { ANSWER_BYTES_MAX = 4 << 20 };
 
 // clang-format off
 #define FUNCTIONS(X) \

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/auth/ldap/pool.h"
 #include "node/base/mem.h"
+#include "node/base/units.h"
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
-
-#define NS_PER_MS UINT64_C(1000000)
 
 enum {
     STACK_BYTES = 512 << 10,

@@ -3,6 +3,7 @@
 // replaced, and a claim is quoted, so nothing in a claim can widen a permission.
 #include "node/auth/oauth2/scopes.h"
 #include "node/auth/oauth2/token.h"
+#include "node/base/percent.h"
 #include "node/broker/wildcard.h"
 
 // `rest` starts with "{".
@@ -33,7 +34,7 @@ bool scope_part_pattern(struct span part, const json_t *claims, struct buf *out)
             continue;
         }
         uint8_t byte = first == '+' ? ' ' : first;  // As in a form, and as in RabbitMQ.
-        if (first == '%' && !wildcard_read_escape(part, &byte)) {
+        if (first == '%' && !percent_read(part, &byte)) {
             return false;
         }
         if (first == '*') {

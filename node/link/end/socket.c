@@ -4,6 +4,7 @@
 // Input is read into memory that the worker's ends share, and handled in place. Only a frame that is cut off
 // or held is copied. Output gathers during a loop turn and is written once.
 #include "node/link/end/socket.h"
+#include "node/base/minmax.h"
 #include "node/net/tls.h"
 #include <stdlib.h>
 #include <uv.h>
@@ -203,11 +204,6 @@ static void write_output(struct end_socket *s, uint64_t now_ns)
 
 // ---- the turn ----
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static uint64_t check_silence(struct end_socket *s, uint64_t now_ns)
 {
     const uint64_t silent_at = s->silence_ns > 0 && !s->is_held ? s->received_at + s->silence_ns : UINT64_MAX;
@@ -221,7 +217,7 @@ static uint64_t check_silence(struct end_socket *s, uint64_t now_ns)
     } else if (now_ns >= slow_at) {
         end_fail(s->end, 0, "a large message arrives too slowly");
     }
-    return earlier(silent_at, slow_at);
+    return min_u64(silent_at, slow_at);
 }
 
 static uint64_t charge_buffers(struct end_socket *s, uint64_t now_ns)
@@ -279,10 +275,10 @@ uint64_t end_socket_run(struct end_socket *s, uint64_t now_ns)
     if (!s->is_held && (!is_polled(s) || transport_has_buffered(&s->transport))) {
         next_ns = now_ns;
     }
-    next_ns = earlier(next_ns, s->send_ns > 0 ? s->sent_at + s->send_ns : UINT64_MAX);
+    next_ns = min_u64(next_ns, s->send_ns > 0 ? s->sent_at + s->send_ns : UINT64_MAX);
     next_ns =
-        earlier(next_ns, s->is_starved ? now_ns + (uint64_t)STARVED_RETRY_MS * END_NS_PER_MS : UINT64_MAX);
-    return earlier(next_ns, charge_buffers(s, now_ns));
+        min_u64(next_ns, s->is_starved ? now_ns + (uint64_t)STARVED_RETRY_MS * END_NS_PER_MS : UINT64_MAX);
+    return min_u64(next_ns, charge_buffers(s, now_ns));
 }
 
 void end_socket_start(struct end_socket *s, struct link_end *end, const struct socket_wire *wire)

@@ -4,6 +4,7 @@
 // A delivery is published inside its callback, and the source is paused whenever the next one could not be,
 // so the shovel keeps no message. One that the destination refuses stays unsettled at the source. After a
 // backoff the shovel lets its publishes drain, and then has all that are unsettled delivered again.
+#include "node/base/minmax.h"
 #include "node/link/shovel/run.h"
 
 enum {
@@ -19,11 +20,6 @@ enum {
 // What stands in `tags` once a publish has its outcome.
 static const uint64_t ARRIVED = 0, FAILED = UINT64_MAX;
 
-static uint64_t lesser(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static bool has_offsets(const struct shovel *s)
 {
     return s->source_kind == SOURCE_LOG || s->source_kind == SOURCE_PROBED;
@@ -31,8 +27,9 @@ static bool has_offsets(const struct shovel *s)
 
 void shovel_arm(struct shovel *s)
 {
-    link_wake_at(s->link, lesser(lesser(lesser(s->retry_at, s->ignore_at), lesser(s->save_at, s->check_at)),
-                                 s->delete_at));
+    link_wake_at(
+        s->link,
+        min_u64(min_u64(min_u64(s->retry_at, s->ignore_at), min_u64(s->save_at, s->check_at)), s->delete_at));
 }
 
 static void set_timer(struct shovel *s, uint64_t *which, uint64_t at_ns)
@@ -48,8 +45,8 @@ uint64_t shovel_resume_offset(const struct shovel *s)
     const struct shovel_position *p = &s->position;
     const uint64_t oldest =
         number_window_count(&s->offsets) > 0 ? *number_window_at(&s->offsets, s->offsets.first) : p->next;
-    return lesser(oldest,
-                  lesser(number_set_lowest(&p->failed, p->next), number_set_lowest(&p->retried, p->next)));
+    return min_u64(oldest,
+                   min_u64(number_set_lowest(&p->failed, p->next), number_set_lowest(&p->retried, p->next)));
 }
 
 void shovel_save(struct shovel *s)
@@ -106,7 +103,7 @@ static void retry(struct shovel *s)
 {
     s->is_retry_due = s->has_failures = s->is_ignoring = false;
     if (s->retry_ms > 0) {
-        s->retry_ms = (uint32_t)lesser(2 * (uint64_t)s->retry_ms, RETRY_MAX_MS);
+        s->retry_ms = (uint32_t)min_u64(2 * (uint64_t)s->retry_ms, RETRY_MAX_MS);
         set_timer(s, &s->retry_at, shovel_after(s, s->retry_ms));
     }
     if (s->source_kind != SOURCE_LOG) {

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The state of a running shovel. For the files of node/link/shovel only.
 #pragma once
+#include "node/base/units.h"
 #include "node/link/headers.h"
 #include "node/link/numbers.h"
 #include "node/link/shovel/definition.h"
 
 #define SHOVEL_OFFSET "x-stream-offset"
-enum { SHOVEL_NS_PER_MS = 1000000, SHOVEL_CHECK_MS = 1000 };
+enum { SHOVEL_CHECK_MS = 1000 };
 
 // Clients cannot ask for a queue's type, so it is inferred: a stream's deliveries have an offset, and only a
 // stream accepts a consumer that names one.
@@ -90,5 +91,5 @@ void shovel_message_deinit(struct shovel *s);
 
 static inline uint64_t shovel_after(const struct shovel *s, uint64_t ms)
 {
-    return clock_mono_ns(s->link->context->clock) + ms * SHOVEL_NS_PER_MS;
+    return clock_mono_ns(s->link->context->clock) + ms * NS_PER_MS;
 }

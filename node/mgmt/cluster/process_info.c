@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Verbs about the node's process: how it was started, what its TLS library offers, its log and its heap.
+#include "node/base/base64.h"
 #include "node/base/log.h"
 #include "node/base/trim.h"
 #include "node/config/config.h"
@@ -66,15 +67,16 @@ static void os_env(struct mgmt_request *r)
 static void cookie_hash(struct mgmt_request *r)
 {
     const char *secret = r->mgmt->config.settings->cluster_secret;
-    unsigned char sum[EVP_MAX_MD_SIZE], text[2 * EVP_MAX_MD_SIZE];
+    unsigned char sum[EVP_MAX_MD_SIZE];
+    char text[BASE64_TEXT_BYTES(EVP_MAX_MD_SIZE)];
     unsigned len = 0;
     if (!secret || EVP_Digest(secret, strlen(secret), sum, &len, EVP_md5(), NULL) != 1) {
         mgmt_error(r, EXIT_UNAVAILABLE,
                    secret ? "the TLS library has no MD5" : "the node has no cluster secret");
         return;
     }
-    EVP_EncodeBlock(text, sum, (int)len);
-    mgmt_object(r, json_pack("{s:s, s:s}", "result", "ok", "value", (const char *)text));
+    base64_write(span_of(sum, len), text);
+    mgmt_object(r, json_pack("{s:s, s:s}", "result", "ok", "value", text));
 }
 
 static void tls_versions(struct mgmt_request *r)

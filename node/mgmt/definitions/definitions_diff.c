@@ -3,7 +3,7 @@
 // before they are compared. A field that the wanted entry leaves out is not compared, unless it is a flag
 // that exports only write when it is set, or a password.
 #include "node/mgmt/definitions/definitions_diff.h"
-#include "node/mgmt/base64.h"
+#include "node/base/base64.h"
 #include <stdlib.h>
 
 enum { FIELDS_MAX = 7 };

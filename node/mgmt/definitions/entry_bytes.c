@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Names and arguments that JSON cannot hold (entry.h). They get a further field, which RabbitMQ ignores.
-#include "node/mgmt/base64.h"
+#include "node/base/base64.h"
 #include "node/mgmt/definitions/entry.h"
 #include <stdio.h>
 

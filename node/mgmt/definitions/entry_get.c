@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // The broker's objects as entries (entry.h).
+#include "node/base/base64.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/entry.h"
-#include <openssl/evp.h>
 
 static json_t *tags_json(const char *const *tags, uint32_t count)
 {
@@ -27,8 +27,8 @@ static json_t *limits_json(int64_t max_connections, const char *other_name, int6
 
 json_t *entry_of_user(const struct broker_user_info *u)
 {
-    unsigned char hash[2 * PASSWORD_HASH_BYTES_MAX];
-    EVP_EncodeBlock(hash, u->password.bytes, (int)u->password.len);
+    char hash[BASE64_TEXT_BYTES(PASSWORD_HASH_BYTES_MAX)];
+    base64_write(span_of(u->password.bytes, u->password.len), hash);
     return json_pack("{s:o, s:s, s:s, s:o, s:o}", "name", json_text(u->name), "password_hash", hash,
                      "hashing_algorithm", password_algorithm_name(u->password.algorithm), "tags",
                      tags_json(u->tags, u->tags_count), "limits",

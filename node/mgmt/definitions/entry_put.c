@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Checking entries and writing them to the broker (entry.h).
+#include "node/base/base64.h"
 #include "node/base/mem.h"
 #include "node/broker/parameters.h"
 #include "node/broker/rules.h"
@@ -7,7 +8,6 @@
 #include "node/link/link.h"
 #include "node/mgmt/definitions/entry.h"
 #include <errno.h>
-#include <openssl/evp.h>
 #include <stdlib.h>
 
 // ---- limits ----
@@ -48,21 +48,17 @@ static bool read_limits(json_t *limits, const struct limit_key keys[2], uint32_t
 
 static bool decode_hash(const char *base64, struct password_hash *out, struct buf *why)
 {
-    unsigned char bytes[PASSWORD_HASH_BYTES_MAX + 3];
-    const size_t len = strlen(base64);
-    int decoded = len / 4 * 3 <= sizeof(bytes) && len % 4 == 0
-                      ? EVP_DecodeBlock(bytes, (const unsigned char *)base64, (int)len)
-                      : -1;
-    for (size_t i = len; i > 0 && base64[i - 1] == '='; i--) {
-        decoded--;
+    struct buf bytes = {0};
+    const bool is_hash = base64_decode(span_str(base64), &bytes) && bytes.len <= PASSWORD_HASH_BYTES_MAX;
+    out->len = is_hash ? (uint32_t)bytes.len : 0;
+    if (out->len > 0) {
+        memcpy(out->bytes, bytes.ptr, out->len);
     }
-    if (decoded < 0 || decoded > PASSWORD_HASH_BYTES_MAX) {
+    if (!is_hash) {
         buf_printf(why, "the password hash is not the base64 of a salt and a digest");
-        return false;
     }
-    out->len = (uint32_t)decoded;
-    memcpy(out->bytes, bytes, out->len);
-    return true;
+    buf_deinit(&bytes);
+    return is_hash;
 }
 
 static bool read_password(struct entry_put *put, json_t *entry, struct password_hash *out, uint32_t *parts)

@@ -5,8 +5,8 @@
 //
 // With --reference the target is a stream, which drops the sequences that it already has.
 // streams/load_position.c gives the last of them.
+#include "node/base/base64.h"
 #include "node/config/config.h"
-#include "node/mgmt/base64.h"
 #include "node/mgmt/messages/appender.h"
 #include "node/mgmt/messages/load_record.h"
 #include "node/mgmt/streams/stream_request.h"

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/messages/properties.h"
+#include "node/base/base64.h"
 #include "node/message/message.h"
-#include "node/mgmt/base64.h"
 #include "node/mgmt/definitions/entry.h"
 #include <stddef.h>
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Publishes one message and waits for its confirm.
+#include "node/base/base64.h"
 #include "node/base/mem.h"
 #include "node/config/config.h"
-#include "node/mgmt/base64.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/definitions/entry_request.h"
 #include "node/mgmt/messages/properties.h"

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/queues/ask_leader.h"
+#include "node/base/units.h"
 #include "node/mgmt/internal.h"
 #include <stdio.h>
 #include <stdlib.h>
 
 enum { SEARCH_MS = 9000, AGAIN_MS = 20, PATIENCE_MS = 25000, GRACE_MS = 500 };
-#define NS_PER_MS UINT64_C(1000000)
 
 struct question {
     struct mgmt *mgmt;

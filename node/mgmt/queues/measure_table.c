@@ -4,9 +4,9 @@
 // the group, the mask of its measures, a value for each bit, the consumer tag and the parts. All numbers are
 // varints.
 #include "node/mgmt/queues/measure_table.h"
+#include "node/base/base64.h"
 #include "node/base/mem.h"
 #include "node/broker/queues.h"
-#include "node/mgmt/base64.h"
 #include "node/mgmt/varint.h"
 #include "node/mgmt/walk.h"
 #include <stdlib.h>

@@ -4,14 +4,15 @@
 // bit set by a leader, and one value for each bit of the mask. Values of zero are left out. The table keeps
 // the records as they came and decodes them on demand.
 #include "node/mgmt/queues/queue_stats.h"
+#include "node/base/base64.h"
 #include "node/base/mem.h"
 #include "node/broker/nodes.h"
 #include "node/broker/queues.h"
 #include "node/broker/vhosts.h"
+#include "node/mgmt/json.h"
 #include "node/mgmt/listing.h"
 #include "node/mgmt/varint.h"
 #include <math.h>
-#include <openssl/evp.h>
 #include <stdlib.h>
 
 enum {
@@ -216,12 +217,8 @@ static bool add_next(void *ctx)
 static void answer_local_stats(void *ctx)
 {
     struct local_stats *l = ctx;
-    unsigned char *text = mem_alloc(l->records.len * 4 / 3 + 8);
-    const int n = EVP_EncodeBlock(text, l->records.ptr, (int)l->records.len);
-    mgmt_object(l->request,
-                json_pack("{s:o, s:I}", "records", json_stringn_nocheck((const char *)text, (size_t)n),
-                          "bytes", (json_int_t)l->records.len));
-    free(text);
+    mgmt_object(l->request, json_pack("{s:o, s:I}", "records", json_base64(buf_span(&l->records)), "bytes",
+                                      (json_int_t)l->records.len));
     buf_deinit(&l->records);
     buf_deinit(&l->led);
     buf_deinit(&l->used);
@@ -456,12 +453,8 @@ static void on_node(void *ctx, uint32_t node_id, json_t *answer)
         return;
     }
     const size_t from = t->records.len;
-    buf_reserve(&t->records, json_string_length(text) + 1);
-    const int decoded = EVP_DecodeBlock(t->records.ptr + from, (const unsigned char *)json_string_value(text),
-                                        (int)json_string_length(text));
-    const json_int_t bytes = json_integer_value(json_object_get(object, "bytes"));
-    if (bytes > 0 && bytes <= decoded) {
-        t->records.len += (size_t)bytes;
+    const struct span encoded = span_of(json_string_value(text), json_string_length(text));
+    if (base64_decode(encoded, &t->records) && t->records.len > from) {
         buf_bytes(&t->unindexed, &(struct piece){from, t->records.len, node_id}, sizeof(struct piece));
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/mgmt/topology/binding_key.h"
+#include "node/base/percent.h"
 #include "proto/amqp09/table.h"
-#include <ctype.h>
 #include <openssl/sha.h>
 
 enum { HASH_BYTES = 8 };
@@ -9,9 +9,11 @@ enum { HASH_BYTES = 8 };
 void binding_key_put(struct buf *out, struct span routing_key, struct span arguments)
 {
     for (size_t i = 0; i < routing_key.len; i++) {
-        const uint8_t c = routing_key.ptr[i];
-        const bool is_plain = c < 128 && (isalnum(c) || c == '-' || c == '.' || c == '_' || c == ' ');
-        buf_printf(out, is_plain ? "%c" : "%%%02X", c == ' ' ? '+' : c);
+        if (routing_key.ptr[i] == ' ') {
+            buf_u8(out, '+');
+        } else {
+            percent_encode(out, span_of(&routing_key.ptr[i], 1), PERCENT_FORM);
+        }
     }
     if (arguments.len > 0 || routing_key.len == 0) {
         buf_u8(out, '~');

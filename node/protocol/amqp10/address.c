@@ -1,34 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 // What an `attach` says in RabbitMQ's terms: addresses, stream filters and consumer properties.
+#include "node/base/percent.h"
+#include "node/base/units.h"
 #include "node/protocol/amqp10/client.h"
 #include "proto/amqp09/table.h"
 
-enum { MS_PER_S = 1000 };
-
-static int hex_digit(uint8_t c)
-{
-    const int lower = c | 0x20;
-    return c >= '0' && c <= '9' ? c - '0' : lower >= 'a' && lower <= 'f' ? lower - 'a' + 10 : -1;
-}
-
 bool amqp10_take_segment(struct span *text, char end, bool is_form, uint8_t to[UINT8_MAX], uint8_t *len)
 {
-    size_t at = 0;
-    for (*len = 0; at < text->len && text->ptr[at] != (uint8_t)end; at++) {
-        int byte = is_form && text->ptr[at] == '+' ? ' ' : text->ptr[at];
-        if (byte == '%') {
-            if (text->len - at < 3 || hex_digit(text->ptr[at + 1]) < 0 || hex_digit(text->ptr[at + 2]) < 0) {
-                return false;
-            }
-            byte = hex_digit(text->ptr[at + 1]) * 16 + hex_digit(text->ptr[at + 2]);
-            at += 2;
-        }
-        if (*len == UINT8_MAX) {
+    struct span rest = *text;
+    for (*len = 0; rest.len > 0 && rest.ptr[0] != (uint8_t)end;) {
+        const bool is_space = is_form && rest.ptr[0] == '+';
+        uint8_t byte = 0;
+        if (!percent_take(&rest, &byte) || *len == UINT8_MAX) {
             return false;
         }
-        to[(*len)++] = (uint8_t)byte;
+        to[(*len)++] = is_space ? ' ' : byte;
     }
-    *text = at > 0 ? span_of(text->ptr + at, text->len - at) : *text;
+    *text = rest;
     return true;
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Attaching, refusing and detaching links (OASIS AMQP 1.0, part 2, section 2.6).
 #include "node/base/mem.h"
+#include "node/base/percent.h"
 #include "node/message/convert_values.h"
 #include "node/protocol/amqp10/terminus.h"
 
@@ -308,7 +309,7 @@ static void set_names(struct amqp10_link *l, const struct amqp10_attach *r)
     buf_span_bytes(&l->name, r->attach->fields[ATTACH_NAME].bytes);
     if (l->node == AMQP10_NODE_DYNAMIC || l->node == AMQP10_NODE_REPLY) {
         buf_span_bytes(&l->address_text, span_str("/queues/"));
-        convert_put_percent_encoded(&l->address_text, amqp10_key_of(&l->address));
+        percent_encode(&l->address_text, amqp10_key_of(&l->address), PERCENT_UNRESERVED);
     } else {
         buf_span_bytes(&l->address_text, r->terminus.fields[TERMINUS_ADDRESS].bytes);
     }

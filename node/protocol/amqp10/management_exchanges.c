@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Management requests about exchanges and bindings.
+#include "node/base/percent.h"
 #include "node/message/convert_values.h"
 #include "node/protocol/amqp10/management.h"
 #include <openssl/sha.h>
@@ -159,11 +160,11 @@ static void put_binding(void *ctx, const struct broker_binding *b)
     char hash[2 * HASH_BYTES + 1];
     struct buf location = {0};
     buf_printf(&location, "/bindings/src=");
-    convert_put_percent_encoded(&location, b->source);
+    percent_encode(&location, b->source, PERCENT_UNRESERVED);
     buf_printf(&location, b->to_queue ? ";dstq=" : ";dste=");
-    convert_put_percent_encoded(&location, b->destination);
+    percent_encode(&location, b->destination, PERCENT_UNRESERVED);
     buf_printf(&location, ";key=");
-    convert_put_percent_encoded(&location, b->key);
+    percent_encode(&location, b->key, PERCENT_UNRESERVED);
     buf_printf(&location, ";args=");
     buf_span_bytes(&location, hash_of(b, hash));
     const size_t at = amqp10_begin(&r->response);

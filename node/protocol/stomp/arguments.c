@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Headers as the typed arguments of queues and consumers. The broker checks their ranges.
+#include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/protocol/stomp/client.h"
 #include "node/queue/policy_keys.h"
@@ -50,7 +51,7 @@ static bool put_argument(struct stomp_client *c, const struct stomp_frame *f, co
     }
     const size_t sign = span_starts_with(text, "-");
     uint64_t number;
-    if (!stomp_number(span_of(text.ptr + sign, text.len - sign), INT64_MAX, &number)) {
+    if (!decimal_parse(span_of(text.ptr + sign, text.len - sign), INT64_MAX, &number)) {
         return refuse(c, name, text, "an integer");
     }
     table_put_i64(table, name, sign ? -(int64_t)number : (int64_t)number);
@@ -82,7 +83,7 @@ static bool put_offset(struct stomp_client *c, struct span text, struct buf *tab
     }
     const size_t skipped = strlen(is_time ? "timestamp=" : "offset=");
     uint64_t number;
-    if (!stomp_number(span_of(text.ptr + skipped, text.len - skipped), INT64_MAX, &number)) {
+    if (!decimal_parse(span_of(text.ptr + skipped, text.len - skipped), INT64_MAX, &number)) {
         return refuse(c, name, text, "first, last, next, offset=N or timestamp=SECONDS");
     }
     if (is_time) {

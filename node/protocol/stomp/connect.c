@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // CONNECT and DISCONNECT, and what node/session asks of a STOMP connection.
+#include "node/base/decimal.h"
 #include "node/base/reader.h"
 #include "node/base/version.h"
 #include "node/config/config.h"
@@ -52,8 +53,8 @@ static uint32_t whole_seconds(uint64_t ms)
 static bool read_heartbeats(struct stomp_client *c, struct span text, uint32_t *send_ms, uint32_t *receive_ms)
 {
     uint64_t sends = 0, expects = 0;
-    if (text.ptr && (!stomp_number(take_item(&text), UINT32_MAX, &sends) ||
-                     !stomp_number(take_item(&text), UINT32_MAX, &expects) || text.len > 0)) {
+    if (text.ptr && (!decimal_parse(take_item(&text), UINT32_MAX, &sends) ||
+                     !decimal_parse(take_item(&text), UINT32_MAX, &expects) || text.len > 0)) {
         stomp_fail(c, "Invalid header", "'heart-beat' must be two numbers with a comma between them");
         return false;
     }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // MESSAGE, ACK and NACK. A message's id is "TAG@@SESSION@@NUMBER", with the consumer tag of its subscription.
+#include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/protocol/stomp/client.h"
 #include <inttypes.h>
@@ -111,7 +112,7 @@ static struct stomp_subscription *find_delivery(struct stomp_client *c, struct s
     const size_t tag_len = digits_at - session_len - 4;
     struct stomp_subscription *s = map_get_bytes(&c->subscriptions, span_of(id.ptr, tag_len));
     if (!s || memcmp(id.ptr + tag_len + 2, c->session_id, session_len) != 0 ||
-        !stomp_number(span_of(id.ptr + digits_at, id.len - digits_at), s->tag_base + s->delivered, number) ||
+        !decimal_parse(span_of(id.ptr + digits_at, id.len - digits_at), s->tag_base + s->delivered, number) ||
         *number <= s->tag_base) {
         return NULL;
     }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Destinations, and the queues that SEND and SUBSCRIBE declare for them.
+#include "node/base/base64.h"
 #include "node/base/escape.h"
 #include "node/base/utf8.h"
 #include "node/protocol/stomp/client.h"
@@ -128,10 +129,10 @@ void stomp_destination_put(const struct stomp_service *s, struct span exchange, 
 // In base64url without padding.
 static void put_encoded(struct buf *to, const char *prefix, const uint8_t bits[NAME_BITS_BYTES])
 {
-    uint8_t text[32];
-    EVP_EncodeBlock(text, bits, NAME_BITS_BYTES);
+    char text[BASE64_TEXT_BYTES(NAME_BITS_BYTES)];
+    base64_write(span_of(bits, NAME_BITS_BYTES), text);
     buf_span_bytes(to, span_str(prefix));
-    for (const uint8_t *at = text; *at != '='; at++) {
+    for (const uint8_t *at = (const uint8_t *)text; *at != '='; at++) {
         buf_u8(to, *at == '+' ? '-' : *at == '/' ? '_' : *at);
     }
 }

@@ -3,6 +3,7 @@
 //
 // A subscription's consumer tag is a prefix and a name: "T_" and its id, "Q_" and its destination if it has
 // no id, or "R_" and the /temp-queue/ destination whose replies it gets.
+#include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/config/config.h"
 #include "node/protocol/stomp/client.h"
@@ -166,7 +167,7 @@ static bool read_request(struct stomp_client *c, const struct stomp_frame *f, st
                                                        : STOMP_ACK_AUTO;
     if (ack.ptr && r->ack == STOMP_ACK_AUTO && !stomp_is_word(ack, "auto")) {
         stomp_fail(c, "Invalid header", "'ack' must be auto, client or client-individual");
-    } else if (prefetch.ptr && !stomp_number(prefetch, UINT16_MAX, &r->prefetch)) {
+    } else if (prefetch.ptr && !decimal_parse(prefetch, UINT16_MAX, &r->prefetch)) {
         stomp_fail(c, "Invalid header", "'prefetch-count' must be a number from 0 to 65535");
     } else if (r->id.len > STOMP_ID_MAX) {
         stomp_fail(c, "Invalid header", "a subscription needs an 'id' of at most %d bytes", STOMP_ID_MAX);

@@ -7,11 +7,9 @@
 // Thread: the worker's.
 #pragma once
 #include "node/base/map.h"
+#include "node/base/units.h"
 #include "node/protocol/stream/output.h"
 #include "node/protocol/stream/server.h"
-
-#define NS_PER_MS UINT64_C(1000000)
-#define NS_PER_S UINT64_C(1000000000)
 
 enum {
     // No further chunk is added to the output while this much of it is unsent.

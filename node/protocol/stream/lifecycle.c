@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A connection's states, deadlines and heartbeats, and the ways in which it ends.
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/protocol/stream/client.h"
 
 #define HANDSHAKE_STEP_MS 10000
@@ -91,11 +92,6 @@ bool client_hangup(void *connection, enum hangup how)
 
 // ---- time ----
 
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
 static bool has_heartbeats(const struct stream_client *c)
 {
     return c->heartbeat_s > 0 && (c->state == CLIENT_AWAITS_OPEN || c->state == CLIENT_OPEN);
@@ -117,8 +113,8 @@ static uint64_t silence_until_ns(const struct stream_client *c)
 uint64_t client_deadline(const void *connection)
 {
     const struct stream_client *c = connection;
-    return earlier(earlier(c->state_until_ns, earlier(c->wait_until_ns, c->update_until_ns)),
-                   earlier(heartbeat_due_ns(c), silence_until_ns(c)));
+    return min_u64(min_u64(c->state_until_ns, min_u64(c->wait_until_ns, c->update_until_ns)),
+                   min_u64(heartbeat_due_ns(c), silence_until_ns(c)));
 }
 
 void client_tick(void *connection)

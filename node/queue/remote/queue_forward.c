@@ -6,7 +6,9 @@
 // most once: copy the message, commit that the letter leaves, then publish; a failure is counted.
 //
 // A letter is routed before either step. If all its targets are down it stays in the queue, where it is safe.
+#include "node/base/backoff.h"
 #include "node/base/log.h"
+#include "node/base/minmax.h"
 #include "node/queue/remote/queue_forward_parts.h"
 #include <stdlib.h>
 
@@ -20,11 +22,6 @@ enum {
 };
 #define WARN_INTERVAL_NS 60000000000ull
 static const char *const TARGET_IS_DOWN = "the node of a target is down";
-
-static uint64_t earlier(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
 
 static void set_bytes(struct queue_forwarding *w, struct flight *flight, uint64_t bytes)
 {
@@ -49,7 +46,7 @@ static void retry_later(struct queue_forwarding *w, struct flight *flight, enum 
     const uint64_t now = queue_service_now(w->service);
     flight->state = state;
     if (w->retry_at == 0) {
-        w->retry_ns = earlier(w->retry_ns == 0 ? RETRY_MIN_NS : 2 * w->retry_ns, RETRY_MAX_NS);
+        w->retry_ns = backoff_next(w->retry_ns, RETRY_MIN_NS, RETRY_MAX_NS);
         w->retry_at = now + w->retry_ns;
     }
     if (now >= w->warn_at) {
@@ -365,7 +362,7 @@ uint64_t queue_forwarding_run(struct queue_forwarding *w, bool may_start, uint64
         start_window(w, may_start, is_retry);
         start_leaving(w);
     }
-    return earlier(w->retry_at != 0 ? w->retry_at : UINT64_MAX,
+    return min_u64(w->retry_at != 0 ? w->retry_at : UINT64_MAX,
                    w->awaits_barrier ? now + QUEUE_BARRIER_POLL_NS : UINT64_MAX);
 }
 
@@ -445,7 +442,7 @@ uint64_t queue_forward_turn(struct queue_replica *r, uint64_t now)
     }
     w->settings_version = version;
     const uint64_t run_at = queue_forwarding_run(w, !queue_forward_is_paused(r, now), now);
-    const uint64_t wake_at = earlier(run_at, queue_forward_transfer_turn(r, now));
+    const uint64_t wake_at = min_u64(run_at, queue_forward_transfer_turn(r, now));
     if (has_letters || map_count(&w->flights) + w->lost + w->cycles > 0) {
         w->busy_at = now;
         return wake_at;

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // What publishers, readers and queries have in common, and the small calls that need no replica.
+#include "node/base/backoff.h"
 #include "node/queue/stream/stream_parts.h"
 
-#define BACK_OFF_FIRST_NS (5 * STREAM_MS)
+#define BACK_OFF_FIRST_NS (5 * NS_PER_MS)
 enum { BACK_OFF_DOUBLINGS = 6 };
 
 static void on_timer(struct stream_timer *timer)
@@ -54,9 +55,7 @@ void stream_reroute_clients(struct stream *st)
 
 uint64_t stream_client_back_off(struct stream_client *c)
 {
-    const uint32_t doublings = c->failures < BACK_OFF_DOUBLINGS ? c->failures : BACK_OFF_DOUBLINGS;
-    c->failures++;
-    return c->service->now_ns + (BACK_OFF_FIRST_NS << doublings);
+    return c->service->now_ns + backoff_after(c->failures++, BACK_OFF_FIRST_NS, BACK_OFF_DOUBLINGS);
 }
 
 uint32_t stream_reachable_leader(const struct stream *st)

@@ -11,12 +11,12 @@
 #include "node/queue/stream/stream_replica.h"
 #include <stdlib.h>
 
-#define REPEAT_NS (500 * STREAM_MS)
+#define REPEAT_NS (500 * NS_PER_MS)
 #define COMPLAINT_VALID_NS (3 * REPEAT_NS)
-#define GRACE_NS (100 * STREAM_MS)            // For the report of a voter whose node is running.
-#define FIRST_CHOICE_NS (1000 * STREAM_MS)    // After this, a voter acts although another one should have.
-#define STALLED_CHOICE_NS (3000 * STREAM_MS)  // A voter with a stalled disk leaves the others this long.
-#define WARN_NS (5000 * STREAM_MS)
+#define GRACE_NS (100 * NS_PER_MS)            // For the report of a voter whose node is running.
+#define FIRST_CHOICE_NS (1000 * NS_PER_MS)    // After this, a voter acts although another one should have.
+#define STALLED_CHOICE_NS (3000 * NS_PER_MS)  // A voter with a stalled disk leaves the others this long.
+#define WARN_NS (5000 * NS_PER_MS)
 
 // The last that one voter has said. It is kept by node, because it may belong to a grant that has not
 // arrived.

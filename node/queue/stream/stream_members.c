@@ -8,9 +8,9 @@
 #include "node/base/log.h"
 #include "node/queue/stream/stream_replica.h"
 
-#define PAUSE_NS (1000 * STREAM_MS)  // Publishes wait at most this long for others to catch up.
-#define PROMOTE_RETRY_NS (1000 * STREAM_MS)
-#define MOVE_RETRY_NS (200 * STREAM_MS)
+#define PAUSE_NS (1000 * NS_PER_MS)  // Publishes wait at most this long for others to catch up.
+#define PROMOTE_RETRY_NS (1000 * NS_PER_MS)
+#define MOVE_RETRY_NS (200 * NS_PER_MS)
 enum { PAUSE_LAG_CHUNKS = 1024 };  // They do not wait for a replica that is further behind.
 
 static bool can_change(const struct stream_replica *r)

@@ -3,11 +3,11 @@
 #pragma once
 #include "node/base/map.h"
 #include "node/base/timer_heap.h"
+#include "node/base/units.h"
 #include "node/queue/queue_report.h"
 #include "node/queue/stream/stream_packet.h"
 #include "node/queue/stream/stream_service.h"
 
-#define STREAM_MS UINT64_C(1000000)
 #define STREAM_QUERY_TIMEOUT_MS 10000
 
 struct stream_timer {

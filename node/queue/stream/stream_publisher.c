@@ -18,8 +18,8 @@ enum {
     SIMPLE_HEAD_BYTES = 4,
     SUB_BATCH_HEAD_BYTES = 11,
 };
-#define STALL_NS (5000 * STREAM_MS)    // Without any confirm for this long, a new attempt begins.
-#define LINGER_NS (60000 * STREAM_MS)  // A closed publisher gives up after this long.
+#define STALL_NS (5000 * NS_PER_MS)    // Without any confirm for this long, a new attempt begins.
+#define LINGER_NS (60000 * NS_PER_MS)  // A closed publisher gives up after this long.
 
 struct batch {
     struct list link;

@@ -253,7 +253,7 @@ static struct stream_query *create(struct stream_service *s, uint64_t stream, en
     stream_client_init(&q->client, s, stream, &ops);
     q->request = (struct stream_head_wire){
         .kind = PACKET_QUERY, .stream = stream, .client = q->client.id, .index = question};
-    q->deadline_ns = s->now_ns + STREAM_QUERY_TIMEOUT_MS * STREAM_MS;
+    q->deadline_ns = s->now_ns + STREAM_QUERY_TIMEOUT_MS * NS_PER_MS;
     q->ctx = ctx;
     q->reference_len = (uint8_t)reference.len;
     if (reference.len > 0) {
@@ -299,7 +299,7 @@ struct stream_query *stream_query_stats(struct stream_service *s, uint64_t strea
 {
     struct stream_query *q = create(s, stream, QUESTION_STATS, span_of(NULL, 0), ctx);
     q->node = node;
-    q->deadline_ns = s->now_ns + timeout_ms * STREAM_MS;
+    q->deadline_ns = s->now_ns + timeout_ms * NS_PER_MS;
     q->done.stats = done;
     return q;
 }

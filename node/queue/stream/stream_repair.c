@@ -7,8 +7,8 @@
 #include <stdlib.h>
 
 enum { DAMAGES_MAX = 8 };  // A further one replaces the oldest, which is found again later.
-#define ASK_AGAIN_NS (500 * STREAM_MS)
-#define UNREADABLE_NS (10000 * STREAM_MS)  // A read error must last this long, since it may be temporary.
+#define ASK_AGAIN_NS (500 * NS_PER_MS)
+#define UNREADABLE_NS (10000 * NS_PER_MS)  // A read error must last this long, since it may be temporary.
 
 struct damage {
     uint64_t index;

@@ -11,8 +11,8 @@
 #include <inttypes.h>
 #include <stdlib.h>
 
-#define GRANT_RETRY_NS (100 * STREAM_MS)
-#define REOPEN_RETRY_NS (10000 * STREAM_MS)
+#define GRANT_RETRY_NS (100 * NS_PER_MS)
+#define REOPEN_RETRY_NS (10000 * NS_PER_MS)
 enum { AGE_CHECK_MS_MIN = 1000, AGE_CHECK_MS_MAX = 10000 };
 
 void replica_wake(struct stream_replica *r)
@@ -336,7 +336,7 @@ static void retain(struct stream_replica *r)
         int64_t check_ms = settings->max_age_ms / 10;
         check_ms = check_ms < AGE_CHECK_MS_MIN ? AGE_CHECK_MS_MIN : check_ms;
         check_ms = check_ms > AGE_CHECK_MS_MAX ? AGE_CHECK_MS_MAX : check_ms;
-        replica_wake_at(r, r->service->now_ns + (uint64_t)check_ms * STREAM_MS);
+        replica_wake_at(r, r->service->now_ns + (uint64_t)check_ms * NS_PER_MS);
     }
     // Restored messages keep their timestamps, but their age counts from the restore.
     oldest_ms = oldest_ms < settings->restored_at_ms ? INT64_MIN : oldest_ms;

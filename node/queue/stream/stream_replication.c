@@ -9,7 +9,7 @@ enum {
     WINDOW_BYTES = 8 << 20,  // Sent to one follower and not acknowledged.
     FEED_READS_MAX = 4,      // Per worker, so that filling many replicas leaves the disk to readers too.
 };
-#define READ_RETRY_NS (100 * STREAM_MS)
+#define READ_RETRY_NS (100 * NS_PER_MS)
 
 // ---- the leader ----
 

@@ -8,9 +8,9 @@ enum {
     READ_COST_BYTES = 64 << 10,  // A smaller read counts as this much, for its seeks and system calls.
     REST_FACTOR = 10,            // The rest between two passes, as a multiple of the last pass.
 };
-#define FIRST_PASS_NS (15000 * STREAM_MS)
-#define REST_MIN_NS (60000 * STREAM_MS)
-#define REST_MAX_NS (24 * 3600000 * STREAM_MS)
+#define FIRST_PASS_NS (15000 * NS_PER_MS)
+#define REST_MIN_NS (60000 * NS_PER_MS)
+#define REST_MAX_NS (24 * 3600000 * NS_PER_MS)
 
 static void on_read(void *ctx, const struct chunklog_result *result)
 {
@@ -27,7 +27,7 @@ static void on_read(void *ctx, const struct chunklog_result *result)
     s->counters.scrubbed_bytes += bytes;
     const uint64_t cost = bytes > READ_COST_BYTES ? bytes : READ_COST_BYTES;
     stream_timer_set(s, &s->scrub.timer,
-                     clock_mono_ns(s->config.store.clock) + cost * 1000 * STREAM_MS / s->config.scrub_rate);
+                     clock_mono_ns(s->config.store.clock) + cost * 1000 * NS_PER_MS / s->config.scrub_rate);
 }
 
 static void rest(struct stream_service *s)

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "node/queue/stream/stream_session_arguments.h"
+#include "node/base/units.h"
 #include "node/queue/policy_keys.h"
 #include "proto/amqp09/table.h"
-
-enum { MS_PER_S = 1000 };
 
 static const char OFFSET[] = "x-stream-offset";
 static const char FILTER[] = "x-stream-filter";

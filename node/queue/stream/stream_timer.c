@@ -2,7 +2,7 @@
 // The timers of one worker's stream service.
 #include "node/queue/stream/stream_parts.h"
 
-#define GRAIN_NS (5 * STREAM_MS)  // Timers that follow each other closely fire together.
+#define GRAIN_NS (5 * NS_PER_MS)  // Timers that follow each other closely fire together.
 
 void stream_timer_init(struct stream_timer *t, void (*fire)(struct stream_timer *timer))
 {

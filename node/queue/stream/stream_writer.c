@@ -17,8 +17,8 @@ enum {
     SEGMENT_CHUNKS_MAX = 256000,
     SNAPSHOT_CHUNKS = 512,  // Bounds the trailers that a new leader reads.
 };
-#define IDLE_NS (5000 * STREAM_MS)
-#define LOAD_RETRY_NS (100 * STREAM_MS)
+#define IDLE_NS (5000 * NS_PER_MS)
+#define LOAD_RETRY_NS (100 * NS_PER_MS)
 
 // A confirm or an answer that waits for a chunk to be committed.
 struct waiter {

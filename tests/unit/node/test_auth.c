@@ -2,10 +2,9 @@
 // links: node/protocol/amqp09 node/session node/message proto/amqp09 node/base
 // Logins through a back end that the test answers for, over AMQP 0-9-1 and with a clock that the test moves.
 #include "node/auth/backend.h"
+#include "node/base/units.h"
 #include "tests/unit/node/amqp09_client.h"
 #include "tests/unit/suite.h"
-
-#define NS_PER_MS UINT64_C(1000000)
 
 static struct test_client client, *const t = &client;
 static struct auth_query *asked;  // The query that waits for the test's answer.

@@ -1,13 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/mgmt/base64.h"
+#include "node/base/base64.h"
 #include <limits.h>
 #include <openssl/evp.h>
 
-void base64_encode(struct span bytes, struct buf *out)
+size_t base64_write(struct span bytes, char *text)
 {
     assert(bytes.len < INT_MAX / 4 * 3);
-    buf_reserve(out, bytes.len / 3 * 4 + 5);
-    out->len += (size_t)EVP_EncodeBlock(out->ptr + out->len, bytes.ptr, (int)bytes.len);
+    return (size_t)EVP_EncodeBlock((unsigned char *)text, bytes.ptr, (int)bytes.len);
+}
+
+void base64_encode(struct span bytes, struct buf *out)
+{
+    buf_reserve(out, BASE64_TEXT_BYTES(bytes.len));
+    out->len += base64_write(bytes, (char *)out->ptr + out->len);
 }
 
 bool base64_decode(struct span text, struct buf *out)
