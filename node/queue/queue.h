@@ -39,7 +39,7 @@ static inline void queue_target_copy(struct queue_target *to, const struct queue
 }
 
 struct queue_message {
-    uint64_t number;        // Delivery number, consecutive per consumer, from 1.
+    uint64_t number;        // Delivery number: 1, 2, 3 and so on for each consumer, also across elections.
     uint32_t acquired_count;  // Times it came back before: redelivered if > 0 (x-acquired-count).
     uint32_t delivery_count;  // Failed deliveries before (x-delivery-count).
     bool was_delivered;     // Redelivered too: it came back as QUEUE_UNSEEN, or was dead-lettered after a delivery.
@@ -76,6 +76,18 @@ enum queue_settle {
     QUEUE_REJECT,    // basic.reject without requeue: as QUEUE_DISCARD, and the dead letter shows a failed delivery.
     QUEUE_WITHHELD,  // As QUEUE_UNSEEN, and it is not marked as redelivered. Only for queue_credit.h.
 };
+
+// Why a session and its consumers end. The deliveries that they still hold go back to the queue.
+enum queue_end {
+    QUEUE_END_CANCELLED,     // The client has ended this consumer and stays connected: a detach or an unsubscribe.
+    QUEUE_END_REVOKED,       // The broker has ended this consumer alone, such as after a timeout.
+    QUEUE_END_DISCONNECTED,  // The client's channel, session or connection has ended, in good order or not.
+    QUEUE_END_LINK_STOPPED,  // A shovel or federation link has stopped or failed.
+    QUEUE_END_FINISHED,      // The broker's own work is over, such as a get through the HTTP API.
+    QUEUE_ENDS
+};
+// Whether that counts as a failed delivery of each of them (docs/quorum-queues.md).
+bool queue_end_is_failure(enum queue_end cause);
 
 enum { QUEUE_LARGE_DELIVERY_BYTES = 128 << 10 };
 
@@ -118,10 +130,10 @@ struct queue_callbacks {
 
 struct queue_session *queue_session_open(struct queue_service *q, const struct queue_target *t,
                                          const struct queue_callbacks *cb, void *ctx);
-// Ends the session: what its consumers hold goes back with a failure (channel closed) in the queue's own time. Publishes are
+// Ends the session: what its consumers hold goes back as `cause` says, in the queue's own time. Publishes are
 // still sent; of gets, purges and consumers only those take place that a log may hold already.
 // Deliveries that the `deliver` callback never saw go back without a count.
-void queue_session_close(struct queue_session *s);
+void queue_session_close(struct queue_session *s, enum queue_end cause);
 
 // Owned by the caller. To give up waiting, take `link` out of its list with list_remove.
 struct queue_wait {
@@ -134,7 +146,7 @@ struct queue_wait {
 bool queue_session_sync(struct queue_session *s, struct queue_wait *w);
 // Closes the session and calls w->done once the queue has applied everything, the return of its deliveries included, or
 // is gone. Returns false, and calls nothing, if there is nothing to wait for.
-bool queue_session_close_then(struct queue_session *s, struct queue_wait *w);
+bool queue_session_close_then(struct queue_session *s, enum queue_end cause, struct queue_wait *w);
 // The number by which the leader knows this session (queue_consumer_info). 0 for a type with a driver.
 uint64_t queue_session_number(const struct queue_session *s);
 // False: no leader has answered for longer than elections take (QUEUE_LEADERLESS_NS), so there is no majority, and what was
@@ -204,7 +216,8 @@ void queue_session_consume(struct queue_session *s, const struct queue_consume *
 void queue_session_cancel(struct queue_session *s, uint32_t consumer);
 void queue_session_get(struct queue_session *s, uint64_t token, bool is_no_ack);  // Unsettled gets are consumer 0.
 void queue_session_purge(struct queue_session *s, uint64_t token);
-// Settles deliveries first..last of a consumer. Calls in one loop turn are joined into one command.
+// Settles deliveries first..last of a consumer, none of which the caller has settled before. Calls in one loop turn are
+// joined into one command.
 void queue_session_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
                           enum queue_settle how);
 // The client's socket took `bytes` of this consumer's deliveries (flow control, decision 9). Bodies count; frames and

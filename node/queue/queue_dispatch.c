@@ -39,19 +39,30 @@ bool queue_session_sync(struct queue_session *s, struct queue_wait *w)
     return head_of(s)->ops->sync && head_of(s)->ops->sync(s, w);
 }
 
-bool queue_session_close_then(struct queue_session *s, struct queue_wait *w)
+bool queue_session_close_then(struct queue_session *s, enum queue_end cause, struct queue_wait *w)
 {
     list_init(&w->link);
     if (head_of(s)->ops->close_then) {
-        return head_of(s)->ops->close_then(s, w);
+        return head_of(s)->ops->close_then(s, cause, w);
     }
-    queue_session_close(s);
+    queue_session_close(s, cause);
     return false;
 }
 
-void queue_session_close(struct queue_session *s)
+void queue_session_close(struct queue_session *s, enum queue_end cause)
 {
-    head_of(s)->ops->close(s);
+    head_of(s)->ops->close(s, cause);
+}
+
+// A message may be what has ended a client's connection. In all other cases nothing points to the message.
+bool queue_end_is_failure(enum queue_end cause)
+{
+    static const bool is_failure[QUEUE_ENDS] = {
+        [QUEUE_END_CANCELLED] = false,    [QUEUE_END_REVOKED] = false,  [QUEUE_END_DISCONNECTED] = true,
+        [QUEUE_END_LINK_STOPPED] = false, [QUEUE_END_FINISHED] = false,
+    };
+    assert((unsigned)cause < QUEUE_ENDS);
+    return is_failure[cause];
 }
 
 bool queue_session_is_led(const struct queue_session *s)

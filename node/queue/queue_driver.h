@@ -16,7 +16,7 @@
 
 // Each function has the contract of the function in queue.h that is named queue_session_NAME.
 struct queue_session_ops {
-    void (*close)(struct queue_session *s);
+    void (*close)(struct queue_session *s, enum queue_end cause);
     bool (*is_led)(const struct queue_session *s);
     uint64_t (*publish)(struct queue_session *s, const struct queue_publish *p);
     bool (*is_full)(const struct queue_session *s);
@@ -30,7 +30,7 @@ struct queue_session_ops {
     void (*pause)(struct queue_session *s, bool is_paused);
     // Both may be NULL if the type never has anything to wait for.
     bool (*sync)(struct queue_session *s, struct queue_wait *w);
-    bool (*close_then)(struct queue_session *s, struct queue_wait *w);
+    bool (*close_then)(struct queue_session *s, enum queue_end cause, struct queue_wait *w);
     // As queue_import_part and queue_import_numbered. A session that imports has only these and `close`.
     uint64_t (*import_part)(struct queue_session *s, struct span part);
     uint64_t (*import_numbered)(struct queue_session *s, uint64_t sequence, const struct queue_publish *p);

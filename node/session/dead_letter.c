@@ -112,7 +112,7 @@ static void on_settled(void *ctx, struct queue_session *session, uint64_t throug
 
 static void target_free(struct target *t)
 {
-    queue_session_close(t->session);
+    queue_session_close(t->session, QUEUE_END_FINISHED);
     map_remove(&t->forwarder->targets, t->group);
     buf_deinit(&t->letters);
     free(t);

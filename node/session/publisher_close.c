@@ -37,7 +37,7 @@ static void close_queue(void *ctx, struct publisher_queue *pq)
     }
     struct queue_closing *q = &c->queues[c->count];
     *q = (struct queue_closing){.wait.done = queue_closed, .all = c, .has_publishes = has_publishes};
-    c->count += queue_session_close_then(pq->session, &q->wait);
+    c->count += queue_session_close_then(pq->session, QUEUE_END_DISCONNECTED, &q->wait);
     pq->session = NULL;
 }
 

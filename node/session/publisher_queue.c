@@ -47,7 +47,7 @@ static void unlist(struct publisher_queue *pq)
 static void close_session(struct publisher_queue *pq)
 {
     if (pq->session) {
-        queue_session_close(pq->session);
+        queue_session_close(pq->session, QUEUE_END_DISCONNECTED);
         pq->session = NULL;
     }
 }

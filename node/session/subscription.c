@@ -195,16 +195,16 @@ bool subscription_start(struct subscription *s, struct session *session, const s
     return true;
 }
 
-bool subscription_end(struct subscription *s, struct queue_wait *w)
+bool subscription_end(struct subscription *s, enum queue_end cause, struct queue_wait *w)
 {
     if (!s->queue) {
         return false;
     }
     bool is_waiting = false;
     if (w && is_usable(s) && queue_session_is_led(s->queue)) {
-        is_waiting = queue_session_close_then(s->queue, w);
+        is_waiting = queue_session_close_then(s->queue, cause, w);
     } else {
-        queue_session_close(s->queue);
+        queue_session_close(s->queue, cause);
     }
     if (starting == s) {
         starting = NULL;

@@ -53,10 +53,10 @@ struct subscription {
 MUST_USE bool subscription_start(struct subscription *s, struct session *session,
                                  const struct broker_queue *q, const struct subscription_config *config,
                                  struct session_error *error);
-// Gives back what is unsettled. No callback follows. Harmless if it has not started or has ended. With `w` it
-// is like queue_session_close_then, but does not wait for a queue without a leader. Otherwise it returns
-// false.
-bool subscription_end(struct subscription *s, struct queue_wait *w);
+// Gives back what is unsettled, as `cause` says. No callback follows. Harmless if it has not started or has
+// ended. With `w` it is like queue_session_close_then, but does not wait for a queue without a leader.
+// Otherwise it returns false.
+bool subscription_end(struct subscription *s, enum queue_end cause, struct queue_wait *w);
 
 // These do nothing once the queue is gone or the subscription has ended. See queue.h.
 void subscription_settle(struct subscription *s, uint64_t first, uint64_t last, enum queue_settle how);

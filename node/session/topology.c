@@ -73,7 +73,7 @@ static struct broker_vhost *begin_in_vhost(struct topology_call *call, struct se
 static void end_purge(struct topology_request *request, const struct broker_result *r)
 {
     timer_cancel(&request->session->service->purges, &request->check);
-    queue_session_close(request->purged);
+    queue_session_close(request->purged, QUEUE_END_FINISHED);
     answered(request, r);
 }
 

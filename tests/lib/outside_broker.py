@@ -10,15 +10,16 @@ from warren import Cluster
 
 
 class OutsideBroker:
-    """The variable NAME holds its AMQP and HTTP ports, and NAME_KILL and NAME_START hold shell commands.
+    """The variable NAME holds its AMQP and HTTP ports, which those of STOMP and MQTT may follow.
 
+    NAME_KILL and NAME_START hold shell commands.
     It counts as up once `route` of its HTTP API answers.
     """
     nodes = 1
 
     def __init__(self, name, route):
         self.name, self.route = name, route
-        self.ports = dict(zip(("amqp", "http"), map(int, os.environ[name].split(","))))
+        self.ports = dict(zip(("amqp", "http", "stomp", "mqtt"), map(int, os.environ[name].split(","))))
 
     def port(self, _, kind="amqp"):
         return self.ports[kind]

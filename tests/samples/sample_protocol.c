@@ -327,7 +327,7 @@ static void *create(void *service, struct client_socket *socket, const struct cl
 static void destroy(void *connection)
 {
     struct client *c = connection;
-    subscription_end(&c->subscription, NULL);
+    subscription_end(&c->subscription, QUEUE_END_DISCONNECTED, NULL);
     if (c->publisher) {
         publisher_destroy(c->publisher);
     }

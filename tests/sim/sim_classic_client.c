@@ -35,7 +35,7 @@ static void channel_close(struct classic_channel *c)
 {
     struct queue_session *session = c->session;
     channel_forget(c);
-    queue_session_close(session);
+    queue_session_close(session, QUEUE_END_DISCONNECTED);
 }
 
 // ---- callbacks ------------------------------------------------------------------------------------------

@@ -55,7 +55,7 @@ struct book {
 
 struct held {
     uint32_t consumer;
-    uint64_t number;
+    uint64_t number, log_number;
     uint32_t message;
 };
 

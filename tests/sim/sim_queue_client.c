@@ -138,10 +138,12 @@ static bool check_content(const struct channel *c, const struct queue_message *m
            memcmp(m->body.ptr + BODY_HEAD, filler + *id % 256, m->body.len - BODY_HEAD) == 0;
 }
 
-static struct sim_delivery delivery_of(const struct channel *c, uint32_t consumer, uint64_t number)
+// The consumer's latest delivery, with the number that it has in the log.
+static struct sim_delivery delivery_of(const struct channel *c, uint32_t consumer)
 {
+    const struct queue_client_consumer *inner = map_get(&c->session->consumers, consumer);
     return (struct sim_delivery){
-        .session = c->session->id, .consumer = consumer, .number = number, .is_transactional = c->is_transactional};
+        .session = c->session->id, .consumer = consumer, .number = inner->last, .is_transactional = c->is_transactional};
 }
 
 static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t id, const struct queue_message *m)
@@ -149,7 +151,6 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
     struct sim *s = c->node->sim;
     struct message *x = message_of(c->book, id);
     const char *wrong = NULL;
-    const struct sim_delivery before_this = delivery_of(c, k->id, m->number - 1);
     const bool is_flagged = m->acquired_count > 0 || m->was_delivered;
     if (x->index == 0) {
         wrong = "was never committed";
@@ -164,8 +165,7 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
         wrong = "comes again after it was acknowledged";
     } else if (m->delivery_count > m->acquired_count) {
         wrong = "failed more often than it was taken";
-    } else if (m->number <= k->last || !k->is_ready ||
-               (m->number != k->last + 1 && !k->is_counted && !sim_early_is_void(c->book, &before_this))) {
+    } else if (m->number != k->last + 1 || !k->is_ready) {
         wrong = "has a delivery number out of order";
     } else if (!is_flagged && x->due_at == 0 && (!c->book->has_credit || c->book->settings.is_single_active)) {
         // What one consumer's credit no longer covers may go to another, which has had later messages.
@@ -187,7 +187,7 @@ static void check_delivery(struct channel *c, struct sim_consumer *k, uint32_t i
                       x->settler ? x->settler->number : 0);
     }
     x->deliveries++;
-    x->last = delivery_of(c, k->id, m->number);
+    x->last = delivery_of(c, k->id);
     x->acquired = m->acquired_count;
     x->owner = NULL;
     x->settler = NULL;
@@ -226,7 +226,7 @@ static void take(struct channel *c, struct sim_consumer *k, const struct queue_m
         }
         x->was_unflagged = true;
     }
-    const struct sim_delivery delivery = delivery_of(c, k->id, m->number);
+    const struct sim_delivery delivery = delivery_of(c, k->id);
     const bool is_void = sim_early_is_void(c->book, &delivery);  // From a leader that has been replaced.
     if (!c->is_broken && !is_void) {
         check_delivery(c, k, id, m);
@@ -241,7 +241,7 @@ static void take(struct channel *c, struct sim_consumer *k, const struct queue_m
         if (++k->held > k->prefetch && k->prefetch > 0) {
             sim_violation(s, "channel %u: consumer %u holds more than its prefetch of %u", c->number, k->id, k->prefetch);
         }
-        const struct held h = {.consumer = k->id, .number = m->number, .message = id};
+        const struct held h = {.consumer = k->id, .number = m->number, .log_number = delivery.number, .message = id};
         buf_bytes(&c->held, &h, sizeof(h));
     }
     s->counters.reads++;
@@ -447,7 +447,7 @@ static void settle_some(struct channel *c)
         if (k) {
             k->held--;
         }
-        if (m->owner == c && !c->is_broken && m->last.consumer == h.consumer && m->last.number == h.number) {
+        if (m->owner == c && !c->is_broken && m->last.consumer == h.consumer && m->last.number == h.log_number) {
             m->owner = NULL;
             m->settler = how == QUEUE_ACK || how == QUEUE_DISCARD ? c : NULL;
             m->is_discarded = how == QUEUE_DISCARD;
@@ -658,7 +658,7 @@ void sim_channel_close(struct channel *c)
         return;
     }
     sim_log(c->node->sim, "channel %u: closed", c->number);
-    queue_session_close(c->session);
+    queue_session_close(c->session, QUEUE_END_DISCONNECTED);
     c->session = NULL;
     c->is_closed = true;
     sim_node_wake(c->node, 0);

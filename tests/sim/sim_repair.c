@@ -192,7 +192,7 @@ static void node_up(struct sim *s, struct sim_node *n)
 static void close_session(struct watched_queue *w)
 {
     if (w->session != NULL) {
-        queue_session_close(w->session);
+        queue_session_close(w->session, QUEUE_END_DISCONNECTED);
         sim_node_wake(w->publisher, 0);
     }
     w->session = NULL;

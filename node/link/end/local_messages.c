@@ -14,7 +14,7 @@ static void consumer_free(struct local_consumer *c)
 {
     c->owner->active = c->owner->active == c ? NULL : c->owner->active;
     map_remove(&c->owner->consumers, (uintptr_t)c);
-    subscription_end(&c->subscription, NULL);
+    subscription_end(&c->subscription, QUEUE_END_LINK_STOPPED, NULL);
     free(c);
 }
 
@@ -263,12 +263,8 @@ void local_check_access(struct local_end *l)
     }
 }
 
-// After a failure too, the deliveries go back without counting towards a delivery limit.
 void local_messages_deinit(struct local_end *l)
 {
-    for (struct number_range r; number_set_take(&l->end->unsettled, 1, UINT64_MAX, &r);) {
-        local_settle(l, r, LINK_REQUEUE);
-    }
     struct local_consumer *c;
     for (uint32_t pos = 0; (c = map_next(&l->consumers, &pos, NULL, NULL));) {
         consumer_free(c);

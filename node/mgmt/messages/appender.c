@@ -48,7 +48,7 @@ static void on_ended(void *ctx, struct queue_session *s, bool is_deleted)
 {
     struct appender *a = ctx;
     const bool was_waiting = appender_is_waiting(a);
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_FINISHED);
     a->session = NULL;
     if (was_waiting ||
         !a->batch.done) {  // A batch that is complete is not spoiled by what happens afterwards.
@@ -117,7 +117,7 @@ struct append_result appender_result(const struct appender *a)
 void appender_close(struct appender *a)
 {
     if (a->session) {
-        queue_session_close(a->session);
+        queue_session_close(a->session, QUEUE_END_FINISHED);
     }
     buf_deinit(&a->confirmed);
     free(a);

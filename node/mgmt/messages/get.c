@@ -55,7 +55,7 @@ static void fail(struct get *g, enum rc cause, const char *text)
     if (g->first != 0) {
         queue_session_settle(g->session, 0, g->first, g->last, QUEUE_UNSEEN);
     }
-    queue_session_close(g->session);
+    queue_session_close(g->session, QUEUE_END_FINISHED);
     mgmt_fail(g->request, cause, EXIT_TEMPFAIL, "%s", text);
     json_decref(g->messages);
     free(g);
@@ -76,7 +76,7 @@ static void finish(struct get *g)
     struct queue_session *session = g->session;
     g->session = NULL;
     g->wait.done = on_settled;
-    if (!queue_session_close_then(session, &g->wait)) {
+    if (!queue_session_close_then(session, QUEUE_END_FINISHED, &g->wait)) {
         on_settled(&g->wait);
     }
 }

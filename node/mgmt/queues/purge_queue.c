@@ -23,7 +23,7 @@ struct purge {
 static void end_purge(struct purge *p)
 {
     mgmt_timer_cancel(&p->timer);
-    queue_session_close(p->session);
+    queue_session_close(p->session, QUEUE_END_FINISHED);
     free(p);
 }
 

@@ -331,7 +331,7 @@ bool amqp10_send_frames(struct amqp10_link *l, struct span message);
 void amqp10_consume_run(struct amqp10_link *l);
 // Gives back the messages of a link that the client ends. Returns false while the queue has not applied that,
 // and the frame must then be handled again.
-bool amqp10_consume_finish(struct amqp10_link *l);
+bool amqp10_consume_finish(struct amqp10_link *l, enum queue_end cause);
 void amqp10_consume_stop(struct amqp10_link *l);
 void amqp10_wake_stalled(struct amqp10_client *c);
 

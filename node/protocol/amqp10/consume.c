@@ -212,7 +212,7 @@ static void on_started(struct subscription *s)
 }
 
 // `w` may be NULL.
-static void end_subscription(struct amqp10_link *l, struct queue_wait *w)
+static void end_subscription(struct amqp10_link *l, enum queue_end cause, struct queue_wait *w)
 {
     if (l->message.len > 0) {
         subscription_settle(&l->subscription, l->held_number, l->held_number, QUEUE_UNSEEN);
@@ -221,7 +221,7 @@ static void end_subscription(struct amqp10_link *l, struct queue_wait *w)
     amqp10_credit_stop(l);
     list_remove(&l->stalled_link);
     map_remove(&l->session->client->consumers, (uintptr_t)l);
-    if (!subscription_end(&l->subscription, w) && w) {
+    if (!subscription_end(&l->subscription, cause, w) && w) {
         list_init(&w->link);
     }
 }
@@ -231,7 +231,7 @@ static void time_out(struct amqp10_link *l)
 {
     amqp10_unsettled_release(l);
     buf_span_bytes(&l->arguments, l->subscription.arguments);
-    end_subscription(l, NULL);
+    end_subscription(l, QUEUE_END_REVOKED, NULL);
     l->subscription = (struct subscription){0};
     l->is_timed_out = true;
     l->is_paused = false;
@@ -301,13 +301,13 @@ static void on_finished(struct queue_wait *w)
     amqp10_go_on(container_of(w, struct amqp10_link, sync)->session->client);
 }
 
-bool amqp10_consume_finish(struct amqp10_link *l)
+bool amqp10_consume_finish(struct amqp10_link *l, enum queue_end cause)
 {
     const uint64_t now = amqp10_now(l->session->client);
     if (l->subscription.queue && l->subscription.is_started && !l->is_log) {
         l->sync.done = on_finished;
         l->finish_at = now + FINISH_WAIT_MS * AMQP10_NS_PER_MS;
-        end_subscription(l, &l->sync);
+        end_subscription(l, cause, &l->sync);
         l->subscription = (struct subscription){0};
     }
     return list_is_empty(&l->sync.link) || now >= l->finish_at;
@@ -319,7 +319,7 @@ void amqp10_consume_stop(struct amqp10_link *l)
     amqp10_unsettled_clear(l);
     list_remove(&l->sync.link);
     if (l->subscription.queue) {
-        end_subscription(l, NULL);
+        end_subscription(l, l->session->is_ended ? QUEUE_END_DISCONNECTED : QUEUE_END_REVOKED, NULL);
     }
     if (l->is_consumer) {
         amqp10_wake_stalled(l->session->client);

@@ -264,7 +264,7 @@ void mqtt_subscriptions_resume(struct mqtt_client *c);
 struct mqtt_source *mqtt_source_start(struct mqtt_client *c, const struct broker_queue *q,
                                       struct mqtt_subscription *shared, uint8_t qos);
 // With `is_abandoned`, the queue of a shared subscription is deleted if this was its last member.
-void mqtt_source_end(struct mqtt_source *source, bool is_abandoned);
+void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_abandoned);
 // Appends a PUBLISH to the output, with a topic alias if the client takes them.
 void mqtt_send_publish(struct mqtt_client *c, const struct mqtt_publish *p);
 void mqtt_deliver_direct(struct mqtt_client *c, struct span exchange, const struct mqtt_message *m);

@@ -236,7 +236,7 @@ static void release(struct mqtt_client *c)
     c->is_released = true;
     uint32_t pos = 0;
     for (struct mqtt_source *source; (source = map_next(&c->sources, &pos, NULL, NULL));) {
-        mqtt_source_end(source, !c->is_stored);
+        mqtt_source_end(source, QUEUE_END_DISCONNECTED, !c->is_stored);
     }
     list_each(item, &c->subscriptions)
     {

@@ -329,7 +329,7 @@ static void on_ended(struct queue_wait *w)
     free(source);
 }
 
-void mqtt_source_end(struct mqtt_source *source, bool is_abandoned)
+void mqtt_source_end(struct mqtt_source *source, enum queue_end cause, bool is_abandoned)
 {
     struct mqtt_client *c = source->client;
     map_remove(&c->sources, (uintptr_t)source);
@@ -344,7 +344,7 @@ void mqtt_source_end(struct mqtt_source *source, bool is_abandoned)
     list_remove(&source->wait.link);
     source->wait.done = on_ended;
     c->ending_sources++;
-    if (!subscription_end(&source->consumer, &source->wait)) {
+    if (!subscription_end(&source->consumer, cause, &source->wait)) {
         on_ended(&source->wait);
     }
 }

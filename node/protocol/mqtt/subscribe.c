@@ -192,7 +192,7 @@ static void give_up_joining(struct mqtt_client *c, bool is_queue_gone)
 {
     struct mqtt_request *r = c->request;
     if (r->joining->source) {
-        mqtt_source_end(r->joining->source, true);
+        mqtt_source_end(r->joining->source, QUEUE_END_REVOKED, true);
     }
     mqtt_subscription_free(r->joining);
     r->joining = NULL;
@@ -345,7 +345,7 @@ static void subscribe(struct mqtt_client *c)
 
 static void after_leaving(struct mqtt_client *c)
 {
-    mqtt_source_end(c->request->left, true);
+    mqtt_source_end(c->request->left, QUEUE_END_CANCELLED, true);
     c->request->left = NULL;
     answer_success(c);
 }

@@ -46,14 +46,14 @@ static void on_caught_up(struct queue_wait *w)
     }
 }
 
-static void end(struct stomp_subscription *s, bool waits)
+static void end(struct stomp_subscription *s, enum queue_end cause, bool waits)
 {
     struct stomp_client *c = s->client;
     (void)map_remove_bytes(&c->subscriptions, s->base.tag);  // The value is `s`.
     c->unacked -= s->ack == STOMP_ACK_CUMULATIVE ? s->delivered - s->settled : map_count(&s->open);
     c->starting = c->starting == s ? NULL : c->starting;
     list_remove(&s->link);
-    if (subscription_end(&s->base, waits ? &s->ending : NULL)) {
+    if (subscription_end(&s->base, cause, waits ? &s->ending : NULL)) {
         list_add_tail(&c->ending, &s->link);
         stomp_set_deadline(c, STOMP_QUEUE_WAIT_MS);
     } else {
@@ -73,7 +73,7 @@ void stomp_subscriptions_end(struct stomp_client *c, bool waits)
     stomp_subscriptions_stop_waiting(c);
     struct stomp_subscription *s;
     for (uint32_t pos = 0; (s = map_next(&c->subscriptions, &pos, NULL, NULL));) {
-        end(s, waits);
+        end(s, QUEUE_END_DISCONNECTED, waits);
     }
 }
 
@@ -267,7 +267,7 @@ static void begin_unsubscribe(struct stomp_client *c, const struct stomp_frame *
         c->step = is_durable && s->has_own_queue ? STEP_DELETE : STEP_AWAIT_AUTO_DELETE;
         c->queue_name.len = 0;
         buf_span_bytes(&c->queue_name, s->base.queue_name);
-        end(s, true);
+        end(s, QUEUE_END_CANCELLED, true);
         stomp_update_pause(c);
     }
 }

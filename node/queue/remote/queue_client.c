@@ -35,6 +35,7 @@ struct queue_session *queue_client_open(void *service, const struct queue_target
     queue_pending_init(&s->pending[QUEUE_STREAM_PUBLISH], PUBLISH_BLOCK, 1);
     queue_pending_init(&s->pending[QUEUE_STREAM_CONTROL], CONTROL_BLOCK, 1);
     map_init_u64(&s->consumers);
+    map_init_u64(&s->cancelled);
     list_init(&s->queries);
     list_init(&s->waits);
     list_init(&s->due_consumers);
@@ -80,6 +81,23 @@ void queue_session_mark_consumer(struct queue_session *s, struct queue_client_co
     queue_session_mark(s);
 }
 
+void queue_client_consumer_free(struct queue_client_consumer *c)
+{
+    queue_numbers_deinit(&c->numbers);
+    free(c->sizes);
+    free(c);
+}
+
+static void free_consumers(struct map *consumers)
+{
+    uint32_t pos = 0;
+    struct queue_client_consumer *c;
+    while ((c = map_next(consumers, &pos, NULL, NULL)) != NULL) {
+        queue_client_consumer_free(c);
+    }
+    map_deinit(consumers);
+}
+
 void queue_session_destroy(struct queue_session *s)
 {
     if (s->server) {
@@ -93,13 +111,8 @@ void queue_session_destroy(struct queue_session *s)
     queue_session_move(s, SESSION_ENDED);
     list_remove(&s->in_link);
     queue_link_put(s->link);
-    uint32_t pos = 0;
-    struct queue_client_consumer *c;
-    while ((c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
-        free(c->sizes);
-        free(c);
-    }
-    map_deinit(&s->consumers);
+    free_consumers(&s->consumers);
+    free_consumers(&s->cancelled);
     list_each (l, &s->queries) {
         free(list_entry(l, struct queue_query, link));
     }
@@ -184,6 +197,7 @@ static struct queue_client_consumer *consumer_add(struct queue_session *s, uint3
 {
     struct queue_client_consumer *c = mem_zalloc(sizeof(*c));
     c->id = id;
+    queue_numbers_init(&c->numbers);
     list_init(&c->due);
     s->has_consumed = true;
     map_put(&s->consumers, (uint64_t)id, c);
@@ -331,10 +345,11 @@ static void give_up_questions(struct queue_session *s)
     queue_pending_deinit(&old);
 }
 
-static void session_close(struct queue_session *s)
+static void session_close(struct queue_session *s, enum queue_end cause)
 {
     assert(!s->is_closing);
     s->is_closing = true;
+    s->end_cause = cause;
     s->needs_query = false;
     give_up_questions(s);
     if (s->state == SESSION_ATTACHED && (s->settles_count > 0 || s->pending[QUEUE_STREAM_CONTROL].count > 0)) {
@@ -374,11 +389,11 @@ static bool session_sync(struct queue_session *s, struct queue_wait *w)
     return true;
 }
 
-static bool session_close_then(struct queue_session *s, struct queue_wait *w)
+static bool session_close_then(struct queue_session *s, enum queue_end cause, struct queue_wait *w)
 {
     // The end of a session that only published changes nothing that a client could see.
     const bool holds_messages = s->has_consumed;
-    session_close(s);
+    session_close(s, cause);
     if (!holds_messages) {
         return session_sync(s, w);
     }
@@ -500,6 +515,18 @@ static void push_query(struct queue_session *s)
     }
 }
 
+static void put_end_ranges(struct buf *body, const struct map *consumers, enum queue_settle how)
+{
+    uint32_t pos = 0;
+    const struct queue_client_consumer *c;
+    while ((c = map_next(consumers, &pos, NULL, NULL)) != NULL) {
+        const struct queue_settle_wire ranges[] = {
+            {.first = 0, .last = c->last, .consumer = c->id, .how = how},
+            {.first = c->last + 1, .last = UINT64_MAX, .consumer = c->id, .how = QUEUE_UNSEEN}};
+        buf_bytes(body, ranges, sizeof(ranges));
+    }
+}
+
 // The end says which deliveries the channel has seen. The queue takes them back in the same step as the consumers, so a
 // message cannot pass from one dying consumer to the next and be counted each time.
 static void push_end(struct queue_session *s)
@@ -509,16 +536,12 @@ static void push_end(struct queue_session *s)
         return;
     }
     struct buf body = {0};
-    if (map_count(&s->consumers) > 0 && queue_service_is_third_level(s->service)) {
-        buf_u32(&body, 2 * map_count(&s->consumers));
-        uint32_t pos = 0;
-        const struct queue_client_consumer *c;
-        while ((c = map_next(&s->consumers, &pos, NULL, NULL)) != NULL) {
-            const struct queue_settle_wire ranges[] = {
-                {.first = 0, .last = c->last, .consumer = c->id, .how = QUEUE_RETURN},
-                {.first = c->last + 1, .last = UINT64_MAX, .consumer = c->id, .how = QUEUE_UNSEEN}};
-            buf_bytes(&body, ranges, sizeof(ranges));
-        }
+    const uint32_t count = map_count(&s->consumers) + map_count(&s->cancelled);
+    if (count > 0 && queue_service_is_third_level(s->service)) {
+        const enum queue_settle how = queue_end_is_failure(s->end_cause) ? QUEUE_RETURN : QUEUE_RELEASE;
+        buf_u32(&body, 2 * count);
+        put_end_ranges(&body, &s->consumers, how);
+        put_end_ranges(&body, &s->cancelled, how);
     }
     s->is_end_sent = true;
     queue_client_push(s, QUEUE_COMMAND_END, 0, 0, buf_span(&body));

@@ -66,14 +66,17 @@ static void cancel_done(struct queue_session *s, uint32_t id)
         return;
     }
     // What the queue set aside for it and the client has not seen goes back: nothing is delivered behind cancel-ok.
-    queue_session_settle(s, id, c->last + 1, UINT64_MAX, QUEUE_UNSEEN);
+    queue_settles_add_logged(s, id, c->last + 1, UINT64_MAX, QUEUE_UNSEEN);
     if (s->recent == c) {
         s->recent = NULL;
     }
     const bool is_withdrawn = c->is_withdrawn;
     list_remove(&c->due);
-    free(c->sizes);
-    free(c);
+    if (queue_numbers_has_unsettled(&c->numbers)) {
+        map_put(&s->cancelled, id, c);
+    } else {
+        queue_client_consumer_free(c);
+    }
     if (!s->is_closing && !is_withdrawn && s->cb.cancel_done) {
         s->cb.cancel_done(s->head.ctx, s, id);
     }
@@ -133,7 +136,7 @@ void queue_client_timed_out(struct queue_session *s, uint32_t attach, const stru
         if (is_news && c->id != 0) {
             withdraw(s, c);
         }
-        queue_session_settle(s, w->consumer, 1, through, QUEUE_RELEASE);
+        queue_settles_add_logged(s, w->consumer, 1, through, QUEUE_RELEASE);
     }
     if (is_news && s->cb.consumer_timed_out) {
         s->cb.consumer_timed_out(s->head.ctx, s, w->consumer, w->timeout_ms);
@@ -326,9 +329,6 @@ static void query_done(struct queue_session *s, struct queue_query *y, enum rc r
         if (!s->is_closing && s->cb.get_done) {
             s->cb.get_done(s->head.ctx, s, done.token, rc, m, done.ready);
         }
-        if (m && done.is_no_ack && !s->is_closing) {
-            queue_session_settle(s, 0, m->number, m->number, QUEUE_ACK);
-        }
     }
     if (!list_is_empty(&s->queries)) {
         queue_session_mark(s);
@@ -389,13 +389,34 @@ static void mark_answered(struct queue_session *s, uint64_t seq)
     }
 }
 
+// The message as its consumer sees it.
+static struct queue_message renumber(struct queue_client_consumer *c, const struct queue_message *m)
+{
+    struct queue_message shown = *m;
+    c->last = m->number;
+    shown.number = queue_numbers_add(&c->numbers, m->number);
+    return shown;
+}
+
+// A channel that could not send the message has given it back, or has closed the session.
+static void acknowledge_sent(struct queue_session *s, const struct queue_client_consumer *c, uint64_t number)
+{
+    if (!s->is_closing && !c->numbers.is_last_settled) {
+        queue_settles_add(s, c->id, number, number, QUEUE_ACK);
+    }
+}
+
 static void got(struct queue_session *s, struct queue_client_consumer *c, const struct queue_message *m)
 {
     struct queue_query *y = list_is_empty(&s->queries) ? NULL : list_entry(s->queries.next, struct queue_query, link);
     if (y && y->is_answered && y->number == m->number) {
-        c->last = m->number;
+        const bool is_no_ack = y->is_no_ack;
+        const struct queue_message shown = renumber(c, m);
         mark_answered(s, y->seq);
-        query_done(s, y, RC_OK, m);
+        query_done(s, y, RC_OK, &shown);
+        if (is_no_ack) {
+            acknowledge_sent(s, c, shown.number);
+        }
     }
 }
 
@@ -452,14 +473,13 @@ void queue_client_deliver(struct queue_session *s, uint32_t attach, uint32_t con
         got(s, c, m);
         return;
     }
-    c->last = m->number;
+    const struct queue_message shown = renumber(c, m);
     c->held += c->prefetch > 0;
     c->allowed -= c->is_counted;
-    bool is_no_ack = c->is_no_ack;
     size_push(c, (uint32_t)m->body.len);
-    s->cb.deliver(s->head.ctx, s, consumer, m);
-    if (is_no_ack && !s->is_closing) {  // Closed meanwhile: the channel could not send it, so it goes back.
-        queue_session_settle(s, consumer, m->number, m->number, QUEUE_ACK);
+    s->cb.deliver(s->head.ctx, s, consumer, &shown);
+    if (c->is_no_ack) {
+        acknowledge_sent(s, c, shown.number);
     }
 }
 

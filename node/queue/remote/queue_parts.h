@@ -9,6 +9,7 @@
 #include "node/queue/fifo/queue_fsm.h"
 #include "node/queue/queue_driver.h"
 #include "node/queue/remote/queue_lane.h"
+#include "node/queue/remote/queue_numbers.h"
 #include "node/queue/remote/queue_pending.h"
 
 enum {
@@ -86,7 +87,8 @@ struct queue_client_consumer {
     struct list due;       // In the session's due_consumers while the leader is to be told something of it.
     bool wants_resume;     // A gap was seen; to be reported in the next turn.
     uint64_t resumed_at;   // When a gap was last reported; 0: nothing is missing.
-    uint64_t last;         // Delivery number.
+    uint64_t last;         // The log's number of its latest delivery.
+    struct queue_numbers numbers;
     uint64_t taken;        // Bytes since attach or resume,
     uint64_t told;         // and what of it the leader was told.
     uint64_t waiting;      // Bytes delivered and not taken.
@@ -121,6 +123,7 @@ struct queue_session {
     struct queue_callbacks cb;
     enum queue_session_state state;
     bool is_closing;              // Mute: no call backs.
+    enum queue_end end_cause;     // Set with is_closing.
     bool is_end_sent;             // END is among the pending commands.
     bool was_open;
     uint8_t attach_doublings;     // Of its attach timeout, since it was last attached.
@@ -145,6 +148,7 @@ struct queue_session {
     uint64_t charged;             // To BUDGET_PUBLISHES, for the pending publishes.
     uint64_t in_doubt;                // No publish above this seq can have arrived through an earlier attach.
     struct map consumers;         // id -> struct queue_client_consumer.
+    struct map cancelled;         // Likewise, for those that are cancelled and still have unsettled deliveries.
     struct queue_client_consumer *recent;
     struct list due_consumers;
     struct queue_settle_wire *settles;
@@ -230,8 +234,12 @@ void queue_client_tell_ended(struct queue_session *s, bool is_deleted);  // Call
 // Encodes a control command at the end of its sequence, and returns its seq. `body` follows the fixed part.
 uint64_t queue_client_push(struct queue_session *s, enum queue_command_kind kind, uint16_t flags, uint32_t aux, struct span body);
 
-// queue_settles.c
+void queue_client_consumer_free(struct queue_client_consumer *c);
+
+// queue_settles.c. The first takes the consumer's delivery numbers, and the second takes the log's.
 void queue_settles_add(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last, enum queue_settle how);
+void queue_settles_add_logged(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
+                              enum queue_settle how);
 void queue_settles_push(struct queue_session *s);  // Encodes them at the end of the control sequence.
 
 // queue_credit.c

@@ -3,10 +3,14 @@
 #include "node/queue/remote/queue_parts.h"
 #include "proto/record.h"
 
+static struct queue_client_consumer *find_consumer(const struct queue_session *s, uint32_t consumer)
+{
+    return s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
+}
+
 static void release_prefetch(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last)
 {
-    struct queue_client_consumer *c =
-        s->recent && s->recent->id == consumer ? s->recent : map_get(&s->consumers, consumer);
+    struct queue_client_consumer *c = find_consumer(s, consumer);
     if (!c || c->held == 0) {
         return;
     }
@@ -52,8 +56,35 @@ static void add_settle(struct queue_session *s, uint32_t consumer, uint64_t firs
     queue_session_mark(s);
 }
 
+// As add_settle, with the numbers that the consumer has seen.
+static void translate_settle(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
+                             enum queue_settle how)
+{
+    struct queue_client_consumer *running = find_consumer(s, consumer);
+    struct queue_client_consumer *c = running ? running : map_get(&s->cancelled, consumer);
+    if (!c) {
+        return;
+    }
+    uint64_t log_first, log_last;
+    while (first <= last && queue_numbers_settle(&c->numbers, &first, last, &log_first, &log_last)) {
+        add_settle(s, consumer, log_first, log_last, how);
+    }
+    if (!running && !queue_numbers_has_unsettled(&c->numbers)) {
+        queue_client_consumer_free(map_remove(&s->cancelled, consumer));
+    }
+}
+
 void queue_settles_add(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
                        enum queue_settle how)
+{
+    if (s->modification.len > 0) {
+        queue_settles_push(s);
+    }
+    translate_settle(s, consumer, first, last, how);
+}
+
+void queue_settles_add_logged(struct queue_session *s, uint32_t consumer, uint64_t first, uint64_t last,
+                              enum queue_settle how)
 {
     if (s->modification.len > 0) {
         queue_settles_push(s);
@@ -74,7 +105,7 @@ void queue_session_modify(struct queue_session *s, uint32_t consumer, uint64_t f
     buf_deinit(&s->modification);
     s->modification = encoded;
     s->has_modified = true;
-    add_settle(s, consumer, first, last, how);
+    translate_settle(s, consumer, first, last, how);
 }
 
 void queue_settles_push(struct queue_session *s)

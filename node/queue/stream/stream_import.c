@@ -46,8 +46,9 @@ static uint64_t import_numbered(struct queue_session *s, uint64_t sequence, cons
     return ++i->sent;
 }
 
-static void import_close(struct queue_session *s)
+static void import_close(struct queue_session *s, enum queue_end cause)
 {
+    (void)cause;
     struct import *i = (void *)s;
     stream_publisher_close(i->publisher);
     buf_deinit(&i->scratch);

@@ -136,16 +136,17 @@ static void session_pause(struct queue_session *session, bool is_paused)
     stream_session_mark_due(s);
 }
 
-static void session_close(struct queue_session *session)
+static void session_close(struct queue_session *session, enum queue_end cause)
 {
+    (void)cause;  // A stream takes nothing back.
     struct stream_session *s = stream_session_of(session);
     s->is_closed = true;
     stream_session_mark_due(s);
 }
 
-static bool session_close_then(struct queue_session *session, struct queue_wait *w)
+static bool session_close_then(struct queue_session *session, enum queue_end cause, struct queue_wait *w)
 {
-    session_close(session);
+    session_close(session, cause);
     return session_sync(session, w);
 }
 

@@ -95,8 +95,9 @@ static void purge(struct queue_session *session, uint64_t token)
     note(session, PURGED, token);
 }
 
-static void close_session(struct queue_session *session)
+static void close_session(struct queue_session *session, enum queue_end cause)
 {
+    (void)cause;
     struct echo_session *s = note(session, CLOSED, 0)->session;
     s->is_silent = true;
     list_remove(&s->link);

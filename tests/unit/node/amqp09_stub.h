@@ -536,8 +536,9 @@ struct queue_session *queue_session_open(struct queue_service *q, const struct q
     q->sessions[q->sessions_count++] = s;
     return s;
 }
-void queue_session_close(struct queue_session *s)
+void queue_session_close(struct queue_session *s, enum queue_end cause)
 {
+    (void)cause;
     assert(!s->is_closed);
     s->is_closed = true;
     stub_log("close %s\n", s->queue->name);
@@ -555,9 +556,9 @@ bool queue_session_sync(struct queue_session *s, struct queue_wait *w)
     assert(!s->is_closed);
     return stub_wait(w);
 }
-bool queue_session_close_then(struct queue_session *s, struct queue_wait *w)
+bool queue_session_close_then(struct queue_session *s, enum queue_end cause, struct queue_wait *w)
 {
-    queue_session_close(s);
+    queue_session_close(s, cause);
     return stub_wait(w);
 }
 // The queues have applied everything.

@@ -17,6 +17,7 @@ static void on_deliver(void *ctx, struct queue_session *s, uint32_t consumer, co
     ck_assert_msg(credit > 0, "the consumer has got more than its credit");
     credit--;
     delivered++;
+    ck_assert_uint_eq(m->number, delivered);
     queue_session_settle(s, consumer, m->number, m->number, QUEUE_ACK);
 }
 

@@ -161,7 +161,7 @@ START_TEST(a_dying_connection_with_30_consumers_costs_a_message_one_count)
     publish(&clients[0], 1, -1);
     rounds(w, 40);
     for (int i = 0; i < 30; i++) {
-        queue_session_close(clients[i].session);
+        queue_session_close(clients[i].session, QUEUE_END_DISCONNECTED);
     }
     rounds(w, 100);
     ck_assert(state()->ready_count == 1 && !state()->busy);
@@ -183,7 +183,7 @@ START_TEST(deliveries_that_were_never_sent_return_behind_the_seen_ones_without_a
     publish(&c, 2, -1);
     rounds(w, 40);
     ck_assert(c.delivered == 1 && state()->unacked_count == 3);
-    queue_session_close(c.session);
+    queue_session_close(c.session, QUEUE_END_DISCONNECTED);
     rounds(w, 40);
     ck_assert(ready_at(1).ref < ready_at(2).ref && ready_at(2).ref < ready_at(3).ref);
     ck_assert(ready_at(1).failed == 1 && ready_at(2).acquired == 0 && ready_at(3).failed == 0);
@@ -215,7 +215,7 @@ START_TEST(a_used_queue_gives_its_machine_back_and_remembers_its_sessions)
     const struct queue_session_id id = c.session->id;
     rounds(w, 40);
     ck_assert_ptr_nonnull(world_replica(w, 1)->fsm);
-    queue_session_close(c.session);
+    queue_session_close(c.session, QUEUE_END_DISCONNECTED);
     rounds(w, 40);
     for (uint32_t node = 1; node <= MEMBERS; node++) {
         struct queue_replica *r = world_replica(w, node);
@@ -471,7 +471,7 @@ START_TEST(nothing_new_enters_the_log_before_every_node_knows_it)
     rounds(w, 50);
     queue_session_settle(c.session, 1, 1, 1, QUEUE_UNSEEN);
     queue_session_settle(c.session, 1, 2, 2, QUEUE_REJECT);
-    queue_session_close(c.session);
+    queue_session_close(c.session, QUEUE_END_DISCONNECTED);
     rounds(w, 50);
     ck_assert(state()->ready_count == 2 && !state()->extra);
     for (uint64_t i = 0; i < w->last; i++) {

@@ -127,7 +127,7 @@ START_TEST(what_was_sent_in_vain_and_given_up_is_not_done_later)
     ck_assert_uint_gt(w->last, w->commit);
     leader_gives_up(w);
     rounds(w, 5000);
-    queue_session_close(asker.s);
+    queue_session_close(asker.s, QUEUE_END_DISCONNECTED);
     rounds(w, 1000);
     majority_is_back(w, 0);
     ck_assert_uint_eq(asker.answers, 0);
@@ -150,7 +150,7 @@ START_TEST(what_a_log_holds_when_it_is_given_up_leaves_nothing_unacked)
     rounds(w, 50);
     leader_gives_up(w);
     rounds(w, 100);
-    queue_session_close(asker.s);
+    queue_session_close(asker.s, QUEUE_END_DISCONNECTED);
     majority_is_back(w, w->last - w->commit);
     ck_assert_uint_eq(asker.answers, 0);
     ck_assert_uint_eq(state(w)->ready_count, kinds[_i] == QUEUE_COMMAND_PURGE ? 0 : MESSAGES);
@@ -173,7 +173,7 @@ START_TEST(consumers_given_up_many_times_use_up_neither_the_delivery_limit_nor_m
         open_at(w, 1 + (uint32_t)i % NODES, &asker);
         ask(asker.s, QUEUE_COMMAND_CHECKOUT);
         rounds(w, 300);
-        queue_session_close(asker.s);
+        queue_session_close(asker.s, QUEUE_END_DISCONNECTED);
     }
     rounds(w, 300);
     uint32_t sessions = 0;
@@ -196,7 +196,7 @@ START_TEST(a_session_closed_before_its_open_was_refused_just_goes)
     struct user first, second;
     open_at(w, node, &first);
     rounds(w, 100);
-    queue_session_close(first.s);
+    queue_session_close(first.s, QUEUE_END_DISCONNECTED);
     rounds(w, 100);
     ck_assert_uint_eq(map_count(&q->sessions), 0);
     q->next_counter--;
@@ -204,7 +204,7 @@ START_TEST(a_session_closed_before_its_open_was_refused_just_goes)
     lose_majority(w);
     rounds(w, 10);
     ck_assert_uint_gt(second.s->attach, 0);
-    queue_session_close(second.s);
+    queue_session_close(second.s, QUEUE_END_DISCONNECTED);
     w->slow_percent = 0;
     rounds(w, 1000);
     ck_assert_uint_eq(map_count(&q->sessions), 0);
@@ -229,7 +229,7 @@ START_TEST(sessions_closed_in_the_middle_of_anything_leave_nothing_behind)
             rounds(w, (int)rng_below(&w->rng, 10));
             ask(askers[i].s, kinds[rng_below(&w->rng, 2)]);
             rounds(w, (int)rng_below(&w->rng, 10));
-            queue_session_close(askers[i].s);
+            queue_session_close(askers[i].s, QUEUE_END_DISCONNECTED);
             world_old_leaders_learn(w);
         }
         w->wild_percent = 0;

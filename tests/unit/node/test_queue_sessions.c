@@ -204,10 +204,10 @@ static void work_finish(struct work *k)
         }
     }
     for (uint32_t i = 0; i < PUBLISHERS; i++) {
-        queue_session_close(k->publishers[i].s);
+        queue_session_close(k->publishers[i].s, QUEUE_END_DISCONNECTED);
     }
     for (uint32_t i = 0; i < CONSUMERS; i++) {
-        queue_session_close(k->consumers[i].s);
+        queue_session_close(k->consumers[i].s, QUEUE_END_DISCONNECTED);
     }
     world_old_leaders_learn(k->w);
     struct queue_replica *r = NULL;
@@ -362,7 +362,7 @@ START_TEST(a_large_publish_of_a_session_that_takes_a_new_counter_has_its_true_su
     }
     ck_assert_uint_eq(settled, COUNT);
     ck_assert_uint_gt(w->in_place, 0);
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     rounds(w, 100);
     world_destroy(w);
 }
@@ -404,7 +404,7 @@ START_TEST(what_was_given_back_before_a_consume_is_what_it_gets_first)
     rounds(w, 100);
     ck_assert_int_eq(taker.first, 'a');
     ck_assert_uint_eq(taker.came_back, 1);
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     rounds(w, 100);
     world_destroy(w);
 }

@@ -24,7 +24,7 @@ static void a_get(void *ctx, struct queue_session *s, uint64_t token, enum rc rc
     a->number = m ? m->number : 0;
     a->acquired = m ? m->acquired_count : 0;
     if (m && a->is_refusing) {
-        queue_session_close(s);
+        queue_session_close(s, QUEUE_END_DISCONNECTED);
     }
 }
 static void a_purge(void *ctx, struct queue_session *s, uint64_t token, uint64_t count)
@@ -54,7 +54,7 @@ static void a_deliver(void *ctx, struct queue_session *s, uint32_t consumer, con
     a->acquired = m->acquired_count;
     a->failed = m->delivery_count;
     if (a->is_refusing) {
-        queue_session_close(s);
+        queue_session_close(s, QUEUE_END_DISCONNECTED);
     }
 }
 static void a_info(void *ctx, enum rc rc, const struct queue_info *info)
@@ -128,7 +128,7 @@ START_TEST(an_untouched_queue_keeps_no_machine)
         ck_assert_uint_eq(queue_replica_state(world_replica(w, node))->ready_count, 1);
         ck_assert_uint_eq(queue_fsm_digest(world_replica(w, node)->fsm), digest);
     }
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
     struct queue_settings settings = settings_plain();
     settings.max_length = 3;
@@ -163,7 +163,7 @@ START_TEST(get_and_purge_come_after_the_publishes_before_them_from_any_node)
     queue_session_get(s, 14, false);
     rounds(w, 40);
     ck_assert(a.was_empty);
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -189,7 +189,7 @@ START_TEST(a_get_whose_answer_is_lost_with_its_leader_is_answered_by_the_next)
             ck_assert_uint_eq(a.gets, 2);
             ck_assert(a.was_empty);
             ck_assert_uint_eq(queue_replica_state(world_replica(w, w->leader))->unacked_count, 1);
-            queue_session_close(s);
+            queue_session_close(s, QUEUE_END_DISCONNECTED);
             world_destroy(w);
         }
     }
@@ -228,8 +228,9 @@ START_TEST(a_get_of_a_message_that_cannot_be_read_is_answered_and_the_next_gets_
     rounds(w, 40);
     ck_assert_uint_eq(a.gets, 3);
     ck_assert_int_eq(a.rc, RC_OK);
-    ck_assert_uint_eq(a.number, 3);
-    queue_session_close(s);
+    ck_assert_uint_eq(a.number, 2);
+    ck_assert_uint_eq(((struct queue_client_consumer *)map_get(&s->consumers, 0))->last, 3);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -247,9 +248,10 @@ START_TEST(a_message_that_cannot_be_read_does_not_hold_up_those_behind_it)
     consume(s, 10);
     rounds(w, 40);
     ck_assert_uint_eq(a.delivered, 2);
-    ck_assert_uint_eq(a.number, 3);
+    ck_assert_uint_eq(a.number, 2);
+    ck_assert_uint_eq(((struct queue_client_consumer *)map_get(&s->consumers, 1))->last, 3);
     ck_assert_uint_eq(w->hosts[_i].q->metrics.gaps, 0);
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -270,7 +272,7 @@ START_TEST(a_no_ack_message_that_the_channel_could_not_send_goes_back)
     rounds(w, 60);
     ck_assert_uint_eq(b.gets + b.delivered, 1);
     ck_assert_uint_eq(queue_replica_state(world_replica(w, 1))->ready_count, 1);
-    queue_session_close(p);
+    queue_session_close(p, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -318,7 +320,7 @@ START_TEST(commands_proposed_twice_because_a_connection_was_renewed_are_applied_
     ck_assert_uint_eq(a.gets, 1);
     ck_assert_uint_eq(a.ready, 10);
     ck_assert_uint_eq(queue_replica_state(world_replica(w, 1))->unacked_count, 1);
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -346,8 +348,8 @@ START_TEST(an_idle_consumer_gets_messages_after_connections_that_broke_one_after
             rounds(w, 30);
             ck_assert_uint_eq(p.settled, 2);
             ck_assert_uint_eq(a.delivered, 2);
-            queue_session_close(s);
-            queue_session_close(publisher);
+            queue_session_close(s, QUEUE_END_DISCONNECTED);
+            queue_session_close(publisher, QUEUE_END_DISCONNECTED);
             world_destroy(w);
         }
     }
@@ -372,7 +374,7 @@ START_TEST(a_command_of_an_earlier_attach_applied_under_a_new_one_stops_nothing)
         publish(s, "m");
         rounds(w, 30);
         ck_assert_uint_eq(a.settled, 3);
-        queue_session_close(s);
+        queue_session_close(s, QUEUE_END_DISCONNECTED);
         world_destroy(w);
     }
 }
@@ -431,7 +433,7 @@ START_TEST(a_dead_nodes_messages_return_at_once_and_a_silent_ones_after_the_time
     ck_assert_uint_eq(b.delivered, 1);
     ck_assert_uint_eq(b.acquired, 1);
     ck_assert_uint_eq(b.failed, 0);
-    queue_session_close(other);
+    queue_session_close(other, QUEUE_END_DISCONNECTED);
     w->is_down[4] = false;
     world_destroy(w);
 }
@@ -448,7 +450,7 @@ START_TEST(a_session_in_doubt_does_not_make_the_others_of_its_queue_attach_anew)
     consume(s, 10);
     rounds(w, 30);
     w->frame_rounds[1][4] = UINT32_MAX;  // That it has ended is not heard.
-    queue_session_close(other);
+    queue_session_close(other, QUEUE_END_DISCONNECTED);
     rounds(w, 30);
     w->frame_rounds[1][4] = 0;
     w->is_unproven = true;
@@ -467,7 +469,7 @@ START_TEST(a_session_in_doubt_does_not_make_the_others_of_its_queue_attach_anew)
     const uint64_t then = w->hosts[4].q->metrics.attaches;
     rounds(w, 300);
     ck_assert_uint_eq(w->hosts[4].q->metrics.attaches, then);  // It knows that it has ended.
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     rounds(w, 30);
     world_destroy(w);
 }
@@ -505,8 +507,8 @@ START_TEST(a_node_declared_down_that_lives_on_loses_its_consumers_and_opens_new_
     rounds(w, 30);
     ck_assert_uint_eq(c.delivered, 1);
     ck_assert_uint_eq(c.acquired, 1);
-    queue_session_close(s);
-    queue_session_close(again);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
+    queue_session_close(again, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -530,7 +532,7 @@ START_TEST(deleting_the_queue_ends_sessions_everywhere)
         ck_assert_uint_eq(a[n].ended, 1);
         ck_assert_uint_eq(a[n].lost, 1);
         ck_assert(a[n].is_deleted);
-        queue_session_close(s[n]);
+        queue_session_close(s[n], QUEUE_END_DISCONNECTED);
     }
     // One that comes late is told as well.
     struct answers late = {0};
@@ -539,7 +541,7 @@ START_TEST(deleting_the_queue_ends_sessions_everywhere)
     rounds(w, 100);
     ck_assert_uint_eq(late.ended, 1);
     ck_assert(late.is_deleted);
-    queue_session_close(l);
+    queue_session_close(l, QUEUE_END_DISCONNECTED);
     rounds(w, 2);
     world_destroy(w);
 }
@@ -553,7 +555,7 @@ START_TEST(a_channel_that_closes_right_after_publishing_loses_nothing)
     for (int i = 0; i < 100; i++) {
         publish(s, "m");
     }
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     rounds(w, 60);
     ck_assert_uint_eq(queue_replica_state(world_replica(w, 1))->ready_count, 100);
     ck_assert_ptr_null(queue_replica_state(world_replica(w, 1))->busy);
@@ -590,8 +592,8 @@ START_TEST(a_remote_consumer_that_takes_nothing_gets_a_window_and_one_message)
     rounds(w, 20);
     ck_assert_uint_gt(b.delivered, (1 << 20) / (100 << 10) + 1 + 3);
     free(body);
-    queue_session_close(p);
-    queue_session_close(s);
+    queue_session_close(p, QUEUE_END_DISCONNECTED);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -616,8 +618,8 @@ START_TEST(the_next_of_a_cold_backlog_is_read_while_the_last_read_is_sent)
     ck_assert_uint_eq(b.number, 1000);
     ck_assert_uint_eq(w->reads_most, 2);
     ck_assert_uint_eq(w->reads_count, 0);
-    queue_session_close(p);
-    queue_session_close(s);
+    queue_session_close(p, QUEUE_END_DISCONNECTED);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -645,8 +647,8 @@ START_TEST(large_messages_of_a_cold_backlog_are_read_one_at_a_time_when_it_is_th
     ck_assert_uint_eq(w->reads_most, 2);  // The small ones behind the third, while that is sent.
     ck_assert_uint_eq(w->read_indexes, 6);
     free(body);
-    queue_session_close(p);
-    queue_session_close(s);
+    queue_session_close(p, QUEUE_END_DISCONNECTED);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -672,8 +674,8 @@ START_TEST(where_many_hold_reads_a_lone_consumer_that_works_on_its_message_holds
     ck_assert_uint_eq(w->read_indexes, 1);
     ck_assert_uint_eq(w->hosts[w->leader].q->cold_count, others);
     w->hosts[w->leader].q->cold_count -= others;
-    queue_session_close(p);
-    queue_session_close(s);
+    queue_session_close(p, QUEUE_END_DISCONNECTED);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -702,7 +704,7 @@ START_TEST(settles_pass_a_full_group_and_a_full_session_says_so)
     rounds(w, 100);
     ck_assert_uint_eq(a.settled, n + 1);
     ck_assert(!queue_session_is_full(s));
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -735,7 +737,7 @@ START_TEST(counts_are_asked_of_the_leader_and_time_out_without_one)
     rounds(w, 5);
     ck_assert_uint_eq(q.infos, NODES + 1);
     ck_assert_int_eq(q.rc, RC_TIMEOUT);
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
@@ -751,7 +753,7 @@ START_TEST(an_idle_service_wants_no_turn)
     for (uint32_t n = 1; n <= NODES; n++) {
         ck_assert_uint_eq(queue_service_turn(w->hosts[n].q), UINT64_MAX);
     }
-    queue_session_close(s);
+    queue_session_close(s, QUEUE_END_DISCONNECTED);
     world_destroy(w);
 }
 END_TEST
