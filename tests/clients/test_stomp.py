@@ -457,6 +457,25 @@ def test_a_transaction_takes_effect_at_its_commit(connect, amqp, name):
     assert (ready(amqp, name), take(amqp, name)[2], ready(amqp, f"{name}-in")) == (1, b"kept", 2)
 
 
+@pytest.mark.parametrize("queue_type", ["classic", "quorum"])
+@pytest.mark.parametrize("settle", [{"command": "ACK"}, {"command": "NACK", "requeue": "false"}], ids=str)
+@pytest.mark.parametrize("order", [1, -1], ids=["send first", "settle first"])
+def test_a_commit_whose_message_is_refused_keeps_the_job(connect, amqp, name, queue_type, settle, order):
+    client, jobs = connect(), f"{name}-jobs"
+    full = dict(destination=name, x_queue_type=queue_type, x_max_length=0, x_overflow="reject-publish")
+    filler = connect()
+    filler.send("SEND", receipt="fill", **full)  # A quorum queue takes one message beyond its limit.
+    filler.read()
+    ids = subscribe_to_three(client, jobs, ack="client-individual", x_queue_type=queue_type)
+    client.send("BEGIN", transaction="t")
+    for frame in [{"command": "SEND", **full}, {"id": ids[0], **settle}][::order]:
+        client.send(transaction="t", **frame)
+    assert client.refused("COMMIT", transaction="t") == "Message refused"
+    successor = connect()
+    successor.call("SUBSCRIBE", destination=f"/amq/queue/{jobs}", id=1)
+    assert successor.expect("MESSAGE").body == b"0"
+
+
 def test_a_consumer_that_does_not_read_holds_little_memory_and_loses_nothing(node, connect, name):
     slow, sender, count = connect(), connect(), 120
     slow.link.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 17)

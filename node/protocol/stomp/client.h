@@ -234,8 +234,9 @@ void stomp_update_pause(struct stomp_client *c);  // Pauses or resumes the subsc
 stomp_handler stomp_begin, stomp_commit, stomp_roll_back;
 // Keeps a frame that has the header `transaction` until the commit.
 void stomp_transaction_add(struct stomp_client *c, const struct stomp_frame *f, struct span bytes);
-// The next frame of the transaction that is being committed. It is empty at the end.
-struct span stomp_commit_peek(const struct stomp_client *c);
+// Finds the next frame of the transaction that is being committed, which is empty at the end. Returns false
+// while the commit waits for confirms.
+bool stomp_commit_peek(struct stomp_client *c, struct span *frame);
 void stomp_commit_advance(struct stomp_client *c);
 void stomp_commit_end(struct stomp_client *c);
 void stomp_transactions_free(struct stomp_client *c);

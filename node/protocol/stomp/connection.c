@@ -150,7 +150,10 @@ static enum rc take_frame(struct stomp_client *c, struct span *rest)
 
 static enum rc take_committed_frame(struct stomp_client *c)
 {
-    const struct span frame = stomp_commit_peek(c);
+    struct span frame;
+    if (!stomp_commit_peek(c, &frame)) {
+        return RC_PENDING;
+    }
     if (frame.len == 0) {
         stomp_commit_end(c);
         stomp_receipt(c);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// BEGIN, COMMIT and ABORT. A transaction keeps its frames as they came, and the commit handles them in order.
+// BEGIN, COMMIT and ABORT. A transaction keeps its frames as they came. The commit handles the SENDs first,
+// and the ACKs and NACKs only when those are confirmed, so a job stays in its queue if its result is refused.
 #include "node/base/escape.h"
 #include "node/base/reader.h"
 #include "node/protocol/stomp/client.h"
@@ -7,16 +8,38 @@
 
 enum { TRANSACTION_OVERHEAD_BYTES = 512 };  // The struct, the id and the place in the map.
 
+enum transaction_state {
+    TRANSACTION_OPEN,
+    TRANSACTION_SENDING,
+    TRANSACTION_CONFIRMING,
+    TRANSACTION_SETTLING,
+};
+
 struct stomp_transaction {
-    struct buf frames;  // Each with its length in front.
-    size_t pos;
+    enum transaction_state state;
+    struct buf sends, settles;  // Each frame has its length in front.
+    struct span rest;           // The frames of the present state that the commit has not handled.
     uint64_t charged;
 };
+
+// A transaction goes through the states in their order, and may be dropped in any.
+static void move(struct stomp_client *c, struct stomp_transaction *t, enum transaction_state next)
+{
+    assert(next == t->state + 1);
+    assert(c->committing == t);
+    assert(t->rest.len == 0);
+    assert(next != TRANSACTION_SETTLING || t->settles.len == 0 ||
+           c->receipts.confirmed == c->receipts.published);
+    t->state = next;
+    if (next != TRANSACTION_CONFIRMING) {
+        t->rest = buf_span(next == TRANSACTION_SENDING ? &t->sends : &t->settles);
+    }
+}
 
 static void charge(struct stomp_client *c, struct stomp_transaction *t)
 {
     budget_set(c->service->shared->budget, BUDGET_TRANSACTIONS, &t->charged,
-               TRANSACTION_OVERHEAD_BYTES + t->frames.cap);
+               TRANSACTION_OVERHEAD_BYTES + t->sends.cap + t->settles.cap);
 }
 
 // Waiting would not help, because only the commit frees the memory.
@@ -31,7 +54,8 @@ static bool has_room(struct stomp_client *c, size_t bytes)
 static void transaction_free(struct stomp_client *c, struct stomp_transaction *t)
 {
     budget_release(c->service->shared->budget, BUDGET_TRANSACTIONS, t->charged);
-    buf_deinit(&t->frames);
+    buf_deinit(&t->sends);
+    buf_deinit(&t->settles);
     free(t);
 }
 
@@ -71,8 +95,13 @@ void stomp_transaction_add(struct stomp_client *c, const struct stomp_frame *f, 
 {
     struct span id;
     struct stomp_transaction *t = find(c, f, &id);
-    if (t && (t->frames.len + sizeof(uint32_t) + bytes.len <= t->frames.cap || has_room(c, bytes.len))) {
-        buf_str32(&t->frames, bytes);
+    if (!t) {
+        return;
+    }
+    assert(t->state == TRANSACTION_OPEN);
+    struct buf *frames = stomp_is_word(f->command, "SEND") ? &t->sends : &t->settles;
+    if (frames->len + sizeof(uint32_t) + bytes.len <= frames->cap || has_room(c, bytes.len)) {
+        buf_str32(frames, bytes);
         charge(c, t);
     }
 }
@@ -80,7 +109,10 @@ void stomp_transaction_add(struct stomp_client *c, const struct stomp_frame *f, 
 bool stomp_commit(struct stomp_client *c, const struct stomp_frame *f)
 {
     struct span id;
-    c->committing = find(c, f, &id) ? map_remove_bytes(&c->transactions, id) : NULL;
+    if (find(c, f, &id)) {
+        c->committing = map_remove_bytes(&c->transactions, id);
+        move(c, c->committing, TRANSACTION_SENDING);
+    }
     return true;
 }
 
@@ -93,19 +125,28 @@ bool stomp_roll_back(struct stomp_client *c, const struct stomp_frame *f)
     return true;
 }
 
-struct span stomp_commit_peek(const struct stomp_client *c)
+bool stomp_commit_peek(struct stomp_client *c, struct span *frame)
 {
-    const struct stomp_transaction *t = c->committing;
-    if (t->pos == t->frames.len) {
-        return (struct span){0};
+    struct stomp_transaction *t = c->committing;
+    if (t->state == TRANSACTION_SENDING && t->rest.len == 0) {
+        move(c, t, TRANSACTION_CONFIRMING);
     }
-    struct reader r = reader_of(span_of(t->frames.ptr + t->pos, t->frames.len - t->pos));
-    return reader_str32(&r);
+    if (t->state == TRANSACTION_CONFIRMING) {
+        if (t->settles.len > 0 && c->receipts.confirmed < c->receipts.published) {
+            return false;
+        }
+        move(c, t, TRANSACTION_SETTLING);
+    }
+    struct reader r = reader_of(t->rest);
+    *frame = t->rest.len > 0 ? reader_str32(&r) : t->rest;
+    return true;
 }
 
 void stomp_commit_advance(struct stomp_client *c)
 {
-    c->committing->pos += sizeof(uint32_t) + stomp_commit_peek(c).len;
+    struct reader r = reader_of(c->committing->rest);
+    reader_str32(&r);
+    c->committing->rest = reader_span(&r, reader_left(&r));
 }
 
 void stomp_commit_end(struct stomp_client *c)
