@@ -58,6 +58,25 @@ static bool resolve_type(struct op *op, enum queue_type *out)
     return true;
 }
 
+// Returns false, as op_allowed does, if a topic permission keeps the user from publishing with the dead letters' key.
+static bool check_dead_letter_key(struct op *op, struct span name)
+{
+    struct broker_vhost *v = op_vhost(op);
+    const struct broker_exchange *exchange = broker_exchange_find(v, name);
+    struct table_value key;
+    if (op->user.len == 0 || !exchange || exchange->type != EXCHANGE_TOPIC ||
+        !table_find(op->arguments, "x-dead-letter-routing-key", &key) || key.type != TABLE_STRING ||
+        broker_topic_allowed(op->broker, op_caller(op), v, ACCESS_WRITE, name, key.bytes)) {
+        return true;
+    }
+    if (!op_waits_for_access(op)) {
+        op_refuse(op, RC_DENIED, 403,
+                  "write access to topic '%.*s' in exchange '%.*s' in vhost '%s' refused for user '%.*s'%s",
+                  SPAN_ARGS(key.bytes), SPAN_ARGS(name), op->vhost, SPAN_ARGS(op->user), grants_refusal(op->grants));
+    }
+    return false;
+}
+
 // Dead-lettering reads from the queue and publishes to the exchange in the declaring user's name.
 static bool check_dead_letter_access(struct op *op)
 {
@@ -72,7 +91,7 @@ static bool check_dead_letter_access(struct op *op)
         return false;
     }
     return op_allowed(op, ACCESS_READ, "queue", op->name) &&
-           op_allowed(op, ACCESS_WRITE, "exchange", exchange.bytes);
+           op_allowed(op, ACCESS_WRITE, "exchange", exchange.bytes) && check_dead_letter_key(op, exchange.bytes);
 }
 
 static bool check_arguments(struct op *op, enum queue_type type)

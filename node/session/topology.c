@@ -227,6 +227,25 @@ const struct broker_queue *topology_queue_find(struct session *session, struct s
     return q;
 }
 
+bool topology_may_bind(struct session *session, const struct broker_bind *d, struct session_error *error)
+{
+    if (!session_require(session, ACCESS_WRITE, d->to_queue ? "queue" : "exchange", d->destination, error) ||
+        !session_require(session, ACCESS_READ, "exchange", d->source, error)) {
+        return false;
+    }
+    struct broker_vhost *v = session_vhost(session);
+    const struct broker_exchange *source = broker_exchange_find(v, d->source);
+    if (!source || source->type != EXCHANGE_TOPIC || session->user_name.len == 0 ||
+        broker_topic_allowed(broker_of(session), session_caller(session), v, ACCESS_READ, d->source,
+                             d->key)) {
+        return true;
+    }
+    return session_refuse(
+        error, 403, "read access to topic '%.*s' in exchange '%.*s' in vhost '%.*s' refused for user '%s'%s",
+        SPAN_TEXT(d->key), SPAN_TEXT(d->source), SPAN_TEXT(session->vhost_name), session->user.name,
+        grants_refusal(session->user.grants));
+}
+
 void topology_await_auto_delete(struct topology_call *call, struct session *session,
                                 const struct broker_queue *q, topology_done_fn *done)
 {

@@ -56,6 +56,11 @@ void topology_read_barrier(struct topology_call *call, struct session *session, 
 const struct broker_queue *topology_queue_find(struct session *session, struct span name,
                                                struct session_error *error);
 
+// Checks what topology_bind would check of the user's permissions, and changes nothing. It fails as
+// session_require does.
+MUST_USE bool topology_may_bind(struct session *session, const struct broker_bind *d,
+                                struct session_error *error);
+
 // Call it when an auto-delete queue has applied the end of a subscription. It succeeds once the queue is
 // gone, or is known to stay.
 void topology_await_auto_delete(struct topology_call *call, struct session *session,

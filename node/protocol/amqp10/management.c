@@ -46,6 +46,14 @@ bool amqp10_request_refuse(struct amqp10_request *r, uint16_t code, const char *
     return amqp10_request_fail(r, code == 404 ? 404 : code == 541 ? 503 : 400, "%s", text);
 }
 
+bool amqp10_request_deny(struct amqp10_request *r, const struct session_error *error)
+{
+    if (error->code == 403 && amqp10_awaits_access(r->client)) {
+        return false;
+    }
+    return amqp10_request_refuse(r, error->code, error->text);
+}
+
 bool amqp10_request_succeeded(struct amqp10_request *r)
 {
     const struct broker_result *a = &r->client->answer;

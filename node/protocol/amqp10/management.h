@@ -22,6 +22,8 @@ bool amqp10_request_fail(struct amqp10_request *r, uint32_t status, const char *
     __attribute__((format(printf, 3, 4)));
 // For a refusal of the broker. A missing permission ends the session instead.
 bool amqp10_request_refuse(struct amqp10_request *r, uint16_t code, const char *text);
+// For a failed check. It refuses the request, unless a back end has yet to decide. Returns false.
+bool amqp10_request_deny(struct amqp10_request *r, const struct session_error *error);
 // Whether the broker's last answer is a success. If not, the request is refused.
 bool amqp10_request_succeeded(struct amqp10_request *r);
 

@@ -50,19 +50,26 @@ void amqp10_exchange_delete(struct amqp10_request *r)
 
 // ---- bindings ----
 
+static bool avoids_default_exchange(struct amqp10_request *r, const struct broker_binding *b)
+{
+    return (b->source.len > 0 && (b->to_queue || b->destination.len > 0)) ||
+           amqp10_request_fail(r, 403, "operation not permitted on the default exchange");
+}
+
+static struct broker_bind change_of(const struct broker_binding *b)
+{
+    return (struct broker_bind){
+        .source = b->source, .destination = b->destination, .key = b->key, .to_queue = b->to_queue};
+}
+
 static void bind(struct amqp10_request *r, const struct broker_binding *b, bool is_unbind)
 {
-    if (b->source.len == 0 || (!b->to_queue && b->destination.len == 0)) {
-        amqp10_request_fail(r, 403, "operation not permitted on the default exchange");
-        return;
+    if (avoids_default_exchange(r, b)) {
+        struct broker_bind d = change_of(b);
+        d.arguments = buf_span(&r->arguments);
+        d.is_unbind = is_unbind;
+        topology_bind(&r->client->call, &r->client->session, d, amqp10_answered);
     }
-    const struct broker_bind d = {.source = b->source,
-                                  .destination = b->destination,
-                                  .key = b->key,
-                                  .arguments = buf_span(&r->arguments),
-                                  .to_queue = b->to_queue,
-                                  .is_unbind = is_unbind};
-    topology_bind(&r->client->call, &r->client->session, d, amqp10_answered);
 }
 
 void amqp10_binding_post(struct amqp10_request *r)
@@ -129,11 +136,20 @@ static bool read_selection(struct amqp10_request *r, bool is_query, struct selec
            amqp10_request_fail(r, 400, "the path needs 'src', 'key', and 'dstq' or 'dste'");
 }
 
-static void visit(struct selection *s, void (*each)(void *ctx, const struct broker_binding *b))
+// Only a user who may make these bindings may learn of them. Returns false if the user may not, or not yet.
+static bool visit(struct selection *s, void (*each)(void *ctx, const struct broker_binding *b))
 {
     struct amqp10_client *c = s->request->client;
-    struct broker_vhost *v = session_vhost(&c->session);
-    c->steps += v ? broker_binding_each_like(v, &s->like, each, s) : 0;
+    const struct broker_bind d = change_of(&s->like);
+    struct session_error error;
+    if (!avoids_default_exchange(s->request, &s->like)) {
+        return false;
+    }
+    if (!topology_may_bind(&c->session, &d, &error)) {
+        return amqp10_request_deny(s->request, &error);
+    }
+    c->steps += broker_binding_each_like(session_vhost(&c->session), &s->like, each, s);
+    return true;
 }
 
 // The hash is empty for a binding without arguments.
@@ -188,12 +204,14 @@ void amqp10_bindings_get(struct amqp10_request *r)
         topology_read_barrier(&r->client->call, &r->client->session, amqp10_answered);
         return;
     }
-    r->status = 200;
     const size_t at = amqp10_begin(&r->response);
-    visit(&s, put_binding);
+    if (!visit(&s, put_binding)) {
+        return;
+    }
     if (r->response.len > BINDINGS_BYTES_MAX) {
         amqp10_request_fail(r, 400, "these bindings take more than 1 MiB; list them with the HTTP API");
     } else {
+        r->status = 200;
         amqp10_end(&r->response, at, AMQP10_LIST, s.count);
     }
 }
@@ -223,8 +241,8 @@ void amqp10_binding_delete(struct amqp10_request *r)
         answer_nothing(r);
         return;
     }
-    if (lookups > 0) {
-        visit(&s, keep_if_named);
+    if (lookups > 0 && !visit(&s, keep_if_named)) {
+        return;
     }
     if (s.count == lookups) {
         bind(r, &s.like, true);

@@ -93,16 +93,27 @@ void amqp10_queue_put(struct amqp10_request *r)
     }
 }
 
+// Any of the three permissions will do, as for a passive declaration.
+static bool may_look(struct amqp10_request *r)
+{
+    struct session *session = &r->client->session;
+    struct session_error error;
+    return session_require(session, ACCESS_READ, "queue", r->name, &error) ||
+           session_require(session, ACCESS_WRITE, "queue", r->name, &error) ||
+           session_require(session, ACCESS_CONFIGURE, "queue", r->name, &error) ||
+           amqp10_request_deny(r, &error);
+}
+
 void amqp10_queue_get(struct amqp10_request *r)
 {
     struct amqp10_client *c = r->client;
     if (c->answers > 0) {
         describe_declared(r);
-    } else if (reply_is_address(r->name)) {
-        topology_reply_probe(&c->call, &c->session, r->name, amqp10_answered);
-    } else {
+    } else if (!reply_is_address(r->name)) {
         const struct broker_queue_declare d = {.name = r->name, .is_passive = true, .wants_counts = true};
         topology_queue_declare(&c->call, &c->session, d, amqp10_answered);
+    } else if (may_look(r)) {
+        topology_reply_probe(&c->call, &c->session, r->name, amqp10_answered);
     }
 }
 
@@ -138,9 +149,7 @@ void amqp10_queue_purge(struct amqp10_request *r)
         answer_count(r);
     } else if (!session_require(&c->session, ACCESS_READ, "queue", r->name, &error) ||
                !(q = topology_queue_find(&c->session, r->name, &error))) {
-        if (error.code != 403 || !amqp10_awaits_access(c)) {
-            amqp10_request_refuse(r, error.code, error.text);
-        }
+        amqp10_request_deny(r, &error);
     } else if (queue_type_traits(q->type)->is_log) {
         amqp10_request_fail(r, 400, "a %s cannot be purged", queue_type_name(q->type));
     } else {

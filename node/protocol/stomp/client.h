@@ -193,7 +193,9 @@ void stomp_destination_put(const struct stomp_service *s, struct span exchange, 
                            struct buf *to);
 bool stomp_is_destination(struct span text);
 void stomp_random_name(const struct stomp_service *s, const char *prefix, struct buf *to);
-// Starts to declare the queue that a frame asks for, and leaves its name in `queue_name`.
+// Leaves the name of the queue that a frame asks for in `queue_name`.
+bool stomp_name_queue(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d);
+// Starts to declare that queue.
 void stomp_declare(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d);
 
 // ---- arguments.c ----

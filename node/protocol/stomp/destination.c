@@ -168,12 +168,22 @@ static void put_durable_name(struct buf *to, struct span key, struct span id)
     }
 }
 
-static bool name_queue(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d,
-                       bool is_durable)
+// The broker drops line breaks from a name, so it would declare another queue than the one that is then used.
+static bool can_be_declared(struct span name)
 {
+    return name.len > 0 && name.len <= STOMP_NAME_MAX && utf8_is_valid(name) &&
+           !memchr(name.ptr, '\n', name.len) && !memchr(name.ptr, '\r', name.len);
+}
+
+bool stomp_name_queue(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d)
+{
+    bool is_durable = false;
+    if (d->kind == STOMP_EXCHANGE && !stomp_is_durable(c, f, &is_durable)) {
+        return false;
+    }
     const struct span chosen = stomp_header(f, "x-queue-name"), id = stomp_header(f, "id");
     c->queue_name.len = 0;
-    if (d->kind == STOMP_QUEUE) {
+    if (d->kind != STOMP_EXCHANGE) {
         buf_span_bytes(&c->queue_name, d->key);
     } else if (is_durable && !id.ptr) {
         stomp_fail(c, "Missing header", "a durable subscription must have the header 'id'");
@@ -185,8 +195,8 @@ static bool name_queue(struct stomp_client *c, const struct stomp_frame *f, cons
         stomp_random_name(c->service, SUBSCRIPTION_PREFIX, &c->queue_name);
     }
     const struct span name = buf_span(&c->queue_name);
-    if (name.len == 0 || name.len > STOMP_NAME_MAX || !utf8_is_valid(name)) {
-        stomp_fail(c, "Invalid header", "the name of a queue must have 1 to 255 bytes of UTF-8");
+    if (d->kind != STOMP_EXISTING_QUEUE && !can_be_declared(name)) {
+        stomp_fail(c, "Invalid header", "the name of a queue must be one line of 1 to 255 bytes of UTF-8");
     }
     return stomp_is_open(c);
 }
@@ -198,7 +208,7 @@ void stomp_declare(struct stomp_client *c, const struct stomp_frame *f, const st
     // On SEND, `persistent` is about the message alone.
     const bool is_read = stomp_is_word(f->command, "SEND") ? stomp_flag(c, f, "durable", &q.is_durable)
                                                            : stomp_is_durable(c, f, &q.is_durable);
-    if (!is_read || !name_queue(c, f, d, q.is_durable)) {
+    if (!is_read) {
         return;
     }
     q.is_exclusive = is_own && !q.is_durable;

@@ -30,7 +30,9 @@ static bool has_queue(struct stomp_client *c, const struct stomp_frame *f, const
     }
     c->step |= HAS_DECLARED;
     map_put_bytes(&c->declared, d->key, c);
-    stomp_declare(c, f, d);
+    if (stomp_name_queue(c, f, d)) {
+        stomp_declare(c, f, d);
+    }
     return false;
 }
 

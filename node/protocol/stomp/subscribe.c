@@ -189,40 +189,45 @@ static bool exists(struct stomp_client *c, const struct stomp_destination *d)
                                             : broker_queue_find(v, d->key) != NULL));
 }
 
-static bool may_read(struct stomp_client *c, const struct stomp_destination *d)
+static struct broker_bind binding_of(const struct stomp_client *c, const struct stomp_destination *d)
 {
-    const bool is_exchange = d->kind == STOMP_EXCHANGE;
+    return (struct broker_bind){
+        .source = d->exchange, .destination = buf_span(&c->queue_name), .key = d->key, .to_queue = true};
+}
+
+static bool may_subscribe(struct stomp_client *c, const struct stomp_destination *d)
+{
+    const struct broker_bind binding = binding_of(c, d);
     struct session_error error;
-    if (!session_require(&c->session, ACCESS_READ, is_exchange ? "exchange" : "queue",
-                         is_exchange ? d->exchange : d->key, &error)) {
+    if ((d->kind == STOMP_EXCHANGE && !topology_may_bind(&c->session, &binding, &error)) ||
+        !session_require(&c->session, ACCESS_READ, "queue", binding.destination, &error)) {
         stomp_refuse_or_wait(c, &error);
         return false;
     }
     return true;
 }
 
-enum { STEP_LOOK, STEP_DECLARE, STEP_BIND, STEP_CONSUME, STEP_STARTED };
+enum { STEP_NAME, STEP_LOOK, STEP_DECLARE, STEP_BIND, STEP_CONSUME, STEP_STARTED };
 
-// Each step may start a request to the broker. The exchange is checked first, so that no queue is left
-// behind.
+// Each step may start a request to the broker. The permissions of the later steps are checked before the
+// queue is declared, so that a refusal leaves no queue behind.
 static void take_step(struct stomp_client *c, const struct stomp_frame *f, const struct request *r)
 {
     const struct stomp_destination *d = &r->destination;
     const uint32_t step = c->step++;
-    if (step == STEP_LOOK && may_read(c, d) && !exists(c, d)) {
+    if (step == STEP_NAME) {
+        stomp_name_queue(c, f, d);
+    } else if (step == STEP_LOOK && !exists(c, d)) {
         topology_read_barrier(&c->call, &c->session, stomp_answered);
-    } else if (step == STEP_DECLARE && d->kind == STOMP_EXISTING_QUEUE) {
-        c->queue_name.len = 0;
-        buf_span_bytes(&c->queue_name, d->key);
-    } else if (step == STEP_DECLARE && !exists(c, d)) {
-        stomp_fail(c, "not_found", "no exchange '%.*s' in vhost '%.*s'", SPAN_TEXT(d->exchange),
-                   SPAN_TEXT(c->session.vhost_name));
-    } else if (step == STEP_DECLARE) {
-        stomp_declare(c, f, d);
+    } else if (step == STEP_DECLARE && may_subscribe(c, d) && d->kind != STOMP_EXISTING_QUEUE) {
+        if (exists(c, d)) {
+            stomp_declare(c, f, d);
+        } else {
+            stomp_fail(c, "not_found", "no exchange '%.*s' in vhost '%.*s'", SPAN_TEXT(d->exchange),
+                       SPAN_TEXT(c->session.vhost_name));
+        }
     } else if (step == STEP_BIND && d->kind == STOMP_EXCHANGE) {
-        const struct broker_bind binding = {
-            .source = d->exchange, .destination = buf_span(&c->queue_name), .key = d->key, .to_queue = true};
-        topology_bind(&c->call, &c->session, binding, stomp_answered);
+        topology_bind(&c->call, &c->session, binding_of(c, d), stomp_answered);
     } else if (step == STEP_CONSUME) {
         const struct queue_consume consume = {.prefetch = (uint32_t)r->prefetch,
                                               .arguments = buf_span(&c->service->table)};
