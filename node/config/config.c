@@ -161,6 +161,7 @@ enum rc node_config_load(struct node_config *c, const struct config_sources *sou
     *c = (struct node_config){0};
     struct loader l = {.config = c, .sources = sources, .warnings = warnings, .error = error};
     TRY(files_read_all(&l));
+    TRY(sources->is_lenient ? RC_OK : other_sources_check(&l));
     TRY(environment_read(&l));
     if (sources->node_name) {
         setting_put(c, "nodename", sources->node_name, "command line");

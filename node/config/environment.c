@@ -30,11 +30,8 @@ static const char *const removed_variables[][2] = {
 };
 static const char removed_tls_endings[] = "CACERTFILE|CERTFILE|DEPTH|FAIL_IF_NO_PEER_CERT|KEYFILE|VERIFY";
 
-static const char *const ignored_variables[] = {
-    "RABBITMQ_ADVANCED_CONFIG_FILE", "RABBITMQ_CONF_ENV_FILE", "RABBITMQ_FEATURE_FLAGS",
-    "RABBITMQ_QUORUM_DIR",           "RABBITMQ_STREAM_DIR",    "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
-    "RABBITMQ_SERVER_ERL_ARGS",
-};
+static const char *const ignored_variables[] = {"RABBITMQ_FEATURE_FLAGS", "RABBITMQ_QUORUM_DIR",
+                                                "RABBITMQ_STREAM_DIR"};
 
 const char *environment_get(const struct loader *l, const char *name)
 {

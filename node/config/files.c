@@ -44,7 +44,7 @@ char *files_read_secret(struct node_config *c, const char *path)
     return secret;
 }
 
-static enum rc fail_to_read(struct loader *l, const char *origin, const char *path, int failure)
+enum rc files_fail_to_read(struct loader *l, const char *origin, const char *path, int failure)
 {
     if (l->sources->is_lenient && !l->sources->path) {
         return RC_OK;
@@ -59,16 +59,35 @@ static enum rc read_file(struct loader *l, const char *path, const char *origin)
     const int failure = files_read_whole(path, &text);
     config_list_add(l->config, &l->config->files, config_text(l->config, "%s", path));
     const enum rc rc =
-        failure ? fail_to_read(l, origin, path, failure) : syntax_parse(l, path, buf_span(&text));
+        failure ? files_fail_to_read(l, origin, path, failure) : syntax_parse(l, path, buf_span(&text));
     buf_deinit(&text);
     return rc;
 }
 
-// A dangling symbolic link and a path that cannot be searched count as present, so that reading them fails.
-static bool is_absent(const char *path)
+bool files_is_absent(const char *path)
 {
     struct stat st;
     return lstat(path, &st) != 0 && (errno == ENOENT || errno == ENOTDIR);
+}
+
+bool files_is_erlang(const char *path)
+{
+    const char *extension = strrchr(path, '.');
+    return extension && strcmp(extension, ".config") == 0;
+}
+
+char *files_identity(struct loader *l, const char *path)
+{
+    struct stat st;
+    if (stat(path, &st) != 0) {
+        return config_text(l->config, "%s", path);
+    }
+    return config_text(l->config, "%llu:%llu", (unsigned long long)st.st_dev, (unsigned long long)st.st_ino);
+}
+
+const char *files_default_directory(const struct loader *l)
+{
+    return l->sources->default_dir ? l->sources->default_dir : "/etc/warren";
 }
 
 static bool is_directory(const char *path)
@@ -94,7 +113,7 @@ static enum rc read_directory(struct loader *l, const char *path, const char *or
     struct dirent **entries;
     const int count = scandir(path, &entries, is_conf_file, alphasort);
     if (count < 0) {
-        return fail_to_read(l, origin, path, errno);
+        return files_fail_to_read(l, origin, path, errno);
     }
     enum rc rc = RC_OK;
     for (int i = 0; i < count; i++) {
@@ -119,12 +138,13 @@ static enum rc read_any(struct loader *l, const char *pattern, const char *origi
     if (is_directory(pattern)) {
         return read_directory(l, pattern, origin);
     }
-    if (!strpbrk(pattern, "*?[") || !is_absent(pattern)) {
+    if (!strpbrk(pattern, "*?[") || !files_is_absent(pattern)) {
         return read_file(l, pattern, origin);
     }
     glob_t found;
     const int result = glob(pattern, 0, is_glob_failure, &found);
-    enum rc rc = result == 0 || result == GLOB_NOMATCH ? RC_OK : fail_to_read(l, origin, pattern, errno);
+    enum rc rc =
+        result == 0 || result == GLOB_NOMATCH ? RC_OK : files_fail_to_read(l, origin, pattern, errno);
     for (size_t i = 0; result == 0 && rc == RC_OK && i < found.gl_pathc; i++) {
         rc = read_file(l, found.gl_pathv[i], origin);
     }
@@ -146,20 +166,6 @@ enum rc files_include(struct loader *l, const char *from, const char *pattern, c
     return rc;
 }
 
-// RabbitMQ's other two files often come along with a copied directory.
-static void warn_of_unread_files(struct loader *l, const char *dir)
-{
-    static const char *const names[] = {"advanced.config", "rabbitmq-env.conf"};
-    for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
-        const char *path = config_text(l->config, "%s/%s", dir, names[i]);
-        struct stat st;
-        if (stat(path, &st) == 0 && st.st_size > 0) {
-            loader_warn(l, path,
-                        "Warren does not read this file; use configuration keys or variables instead");
-        }
-    }
-}
-
 // The main file that the command line or the environment names, or NULL.
 static const char *named_file(struct loader *l)
 {
@@ -172,7 +178,20 @@ static const char *named_file(struct loader *l)
         return NULL;
     }
     const char *with_extension = config_text(l->config, "%s.conf", path);  // RabbitMQ lets it be left out.
-    return (is_absent(path) || is_directory(path)) && !is_absent(with_extension) ? with_extension : path;
+    return (files_is_absent(path) || is_directory(path)) && !files_is_absent(with_extension) ? with_extension
+                                                                                             : path;
+}
+
+// Whether RABBITMQ_CONFIG_FILE names a main file of Erlang terms, which other_sources_check reads.
+static bool is_old_main_file(struct loader *l, const char *path)
+{
+    if (path != environment_text(l, "RABBITMQ_CONFIG_FILE")) {
+        return false;
+    }
+    if (files_is_absent(path)) {
+        return !files_is_erlang(path) && !files_is_absent(config_text(l->config, "%s.config", path));
+    }
+    return files_is_erlang(path);
 }
 
 enum rc files_read_all(struct loader *l)
@@ -180,27 +199,24 @@ enum rc files_read_all(struct loader *l)
     const char *defaults = environment_text(l, "WARREN_DEFAULTS_FILE");
     TRY(defaults ? read_file(l, defaults, "environment variable WARREN_DEFAULTS_FILE") : RC_OK);
     const char *main_file = named_file(l);
-    const char *dir = l->sources->default_dir ? l->sources->default_dir : "/etc/warren";
+    const char *dir = files_default_directory(l);
     if (main_file && is_directory(main_file)) {
         dir = NULL;
         TRY(read_directory(l, main_file, NULL));
     } else if (main_file) {
         dir = directory_of(l, main_file);
-        TRY(read_file(l, main_file, NULL));
+        TRY(is_old_main_file(l, main_file) ? RC_OK : read_file(l, main_file, NULL));
     } else {
         const char *ours = config_text(l->config, "%s/warren.conf", dir);
         const char *theirs = config_text(l->config, "%s/rabbitmq.conf", dir);
-        TRY(is_absent(theirs) ? RC_OK : read_file(l, theirs, NULL));
-        TRY(is_absent(ours) ? RC_OK : read_file(l, ours, NULL));
+        TRY(files_is_absent(theirs) ? RC_OK : read_file(l, theirs, NULL));
+        TRY(files_is_absent(ours) ? RC_OK : read_file(l, ours, NULL));
     }
     l->directory = dir ? dir : main_file;
-    if (dir) {
-        warn_of_unread_files(l, dir);
-    }
     const char *more = environment_text(l, "RABBITMQ_CONFIG_FILES");
     if (more) {
         return read_any(l, more, "environment variable RABBITMQ_CONFIG_FILES");
     }
     const char *conf_d = dir ? config_text(l->config, "%s/conf.d", dir) : NULL;
-    return conf_d && !is_absent(conf_d) ? read_directory(l, conf_d, NULL) : RC_OK;
+    return conf_d && !files_is_absent(conf_d) ? read_directory(l, conf_d, NULL) : RC_OK;
 }

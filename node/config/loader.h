@@ -50,6 +50,22 @@ MUST_USE enum rc files_include(struct loader *l, const char *from, const char *p
 int files_read_whole(const char *path, struct buf *out);
 // Reads the first line of a file that holds a secret. Returns NULL, with errno set, if it cannot.
 char *files_read_secret(struct node_config *c, const char *path);
+MUST_USE enum rc files_fail_to_read(struct loader *l, const char *origin, const char *path, int failure);
+// A dangling symbolic link and a path that cannot be searched count as present, so that reading them fails.
+bool files_is_absent(const char *path);
+bool files_is_erlang(const char *path);                    // By its extension.
+char *files_identity(struct loader *l, const char *path);  // The same text for all paths of one file.
+const char *files_default_directory(const struct loader *l);
+
+// other_sources.c
+// Checks RabbitMQ's other files, and Erlang's arguments. It runs after files_read_all.
+MUST_USE enum rc other_sources_check(struct loader *l);
+
+// erlang_settings.c
+// These fail at the first setting that bears on access, and warn of the others.
+MUST_USE enum rc erlang_settings_check_text(struct loader *l, const char *path, struct span text);
+MUST_USE enum rc erlang_settings_check_file(struct loader *l, const char *path, const char *origin);
+MUST_USE enum rc erlang_settings_check_arguments(struct loader *l, const char *origin, const char *arguments);
 
 // environment.c
 // The value of a variable, or NULL if it is not set.

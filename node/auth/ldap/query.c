@@ -1,13 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // Turns a term into a query. Whatever could only fail or deny later is an error here.
 #include "node/auth/ldap/query.h"
-#include "node/auth/ldap/term.h"
 #include "node/base/escape.h"
 #include "node/base/mem.h"
 #include "node/base/utf8.h"
 #include "node/broker/pattern.h"
 #include "node/broker/users.h"
+#include "node/config/erlang_term.h"
+#include <stdarg.h>
+#include <stdio.h>
 #include <stdlib.h>
+
+enum { EXCERPT_BYTES = 24 };
 
 struct builder {
     struct span source;
@@ -34,9 +38,35 @@ static const struct {
     [FORM_ATTRIBUTE] = {"attribute", 2, 2, "{attribute, DN, Attribute}"},
 };
 
+// Appends the line and the column of byte `at`, the text there, and the message. Returns false.
+__attribute__((format(printf, 4, 5))) static bool fail_at(struct span source, size_t at, struct buf *error,
+                                                          const char *format, ...)
+{
+    size_t line = 1, column = 1, len = 0;
+    for (size_t i = 0; i < at; i++) {
+        line += source.ptr[i] == '\n';
+        column = source.ptr[i] == '\n' ? 1 : column + ((source.ptr[i] & 0xC0) != 0x80);
+    }
+    while (at + len < source.len && len < EXCERPT_BYTES && source.ptr[at + len] != '\n') {
+        len++;
+    }
+    buf_printf(error, "line %zu, column %zu, at %s", line, column, len > 0 ? "`" : "the end");
+    if (len > 0) {
+        escape_text(error, span_of(source.ptr + at, len));
+        buf_u8(error, '`');
+    }
+    char message[256];
+    va_list args;
+    va_start(args, format);
+    vsnprintf(message, sizeof(message), format, args);
+    va_end(args);
+    buf_printf(error, ": %s", message);
+    return false;
+}
+
 static bool expected(const struct builder *b, const struct erlang_term *t, const char *what)
 {
-    return erlang_fail(b->source, t->at, b->error, "expected %s", what);
+    return fail_at(b->source, t->at, b->error, "expected %s", what);
 }
 
 static bool is_word(const struct erlang_term *t, const char *word)
@@ -67,13 +97,13 @@ static enum ldap_form form_of(const struct erlang_term *t)
 
 static bool build_template(const struct builder *b, const struct erlang_term *t, struct ldap_query *q)
 {
-    if (t->type != ERLANG_STRING) {
+    if (t->type != ERLANG_STRING || strlen(t->text) != t->text_len) {
         return expected(b, t, "a string in double quotes");
     }
     q->text = copy(t->text);
     const struct span unknown = ldap_template_check(t->text, b->last);
-    return unknown.len == 0 || erlang_fail(b->source, t->at, b->error, "this query has no variable %.80s",
-                                           escape_name(unknown).text);
+    return unknown.len == 0 ||
+           fail_at(b->source, t->at, b->error, "this query has no variable %.80s", escape_name(unknown).text);
 }
 
 // The arguments are a DN, and optionally an attribute and a scope.
@@ -105,8 +135,8 @@ static bool check_regex(const struct builder *b, const struct erlang_term *t, co
     struct buf regex = {0}, why = {0};
     ldap_template_fill(q->text, PLACE_REGEX, &samples, &regex);
     const bool is_valid = pattern_check((const char *)regex.ptr, &why) ||
-                          erlang_fail(b->source, t->at, b->error, "this is no regular expression: %.*s",
-                                      (int)why.len, (const char *)why.ptr);
+                          fail_at(b->source, t->at, b->error, "this is no regular expression: %.*s",
+                                  (int)why.len, (const char *)why.ptr);
     buf_deinit(&regex);
     buf_deinit(&why);
     return is_valid;
@@ -173,7 +203,7 @@ static bool build_list(const struct builder *b, const struct erlang_term *t, str
         return expected(b, t, "a list in square brackets");
     }
     if (q->form == FORM_TAGS && t->count > USER_TAGS_MAX) {
-        return erlang_fail(b->source, t->at, b->error, "there are more than %d tags", USER_TAGS_MAX);
+        return fail_at(b->source, t->at, b->error, "there are more than %d tags", USER_TAGS_MAX);
     }
     add_parts(q, t->count);
     for (uint32_t i = 0; i < t->count; i++) {
@@ -231,8 +261,9 @@ bool ldap_query_parse(struct span source, enum ldap_purpose purpose, struct ldap
     const struct builder b = {source, last[purpose], error};
     *out = (struct ldap_query){.form = FORM_TAGS};
     struct erlang_term term;
-    if (!erlang_parse(source, &term, error)) {
-        return false;
+    struct erlang_error why;
+    if (!erlang_parse(source, &term, &why)) {
+        return fail_at(source, why.at, error, "%s", why.message);
     }
     const bool is_valid = purpose == PURPOSE_TAGS ? build_list(&b, &term, out) : build(&b, &term, out);
     erlang_term_deinit(&term);

@@ -91,26 +91,6 @@ static enum rc refuse(struct loader *l, const char *key, const char *problem)
     return loader_fail(l, node_config_origin(l->config, name), "'%s' %s", name, problem);
 }
 
-// The default queries allow everything, so a node must not start without those that the operator has written.
-static enum rc check_advanced_config(struct loader *l, const char *path)
-{
-    struct buf text = {0};
-    bool configures_ldap = false, is_comment = false;
-    if (path && files_read_whole(path, &text) == 0) {
-        for (size_t i = 0; i < text.len && !configures_ldap; i++) {
-            is_comment = text.ptr[i] == '%' || (is_comment && text.ptr[i] != '\n');
-            configures_ldap = !is_comment && span_starts_with(span_of(text.ptr + i, text.len - i),
-                                                              "rabbitmq_auth_backend_ldap");
-        }
-    }
-    buf_deinit(&text);
-    return configures_ldap
-               ? loader_fail(l, path,
-                             "Warren does not read this file, so its LDAP settings would not apply; "
-                             "move them to keys such as auth_ldap.queries.vhost_access")
-               : RC_OK;
-}
-
 static enum rc check_connections(struct loader *l, struct ldap_settings *s)
 {
     if (s->servers.count == 0 && !s->has_no_servers) {
@@ -199,9 +179,6 @@ static enum rc check_query(struct loader *l, const struct ldap_settings *s, enum
 
 enum rc ldap_settings_derive(struct loader *l, void *settings)
 {
-    TRY(check_advanced_config(l, environment_text(l, "RABBITMQ_ADVANCED_CONFIG_FILE")));
-    TRY(check_advanced_config(l, l->directory ? config_text(l->config, "%s/advanced.config", l->directory)
-                                              : NULL));
     TRY(check_connections(l, settings));
     TRY(check_login(l, settings));
     for (enum ldap_purpose purpose = 0; purpose < LDAP_PURPOSES; purpose++) {
