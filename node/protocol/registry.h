@@ -11,6 +11,7 @@
 #include "node/config/config.h"
 #include "node/net/protocol.h"
 
+struct connection_set;
 struct host;
 struct metastore;
 struct mgmt_subject;
@@ -25,6 +26,7 @@ struct protocol_setup {
     const struct node_config *settings;
     const void *own_settings;          // The struct that config.keys have filled.
     struct session_service *sessions;  // Its configuration has the broker, the queues and the clock.
+    struct connection_set *connections;
     struct metastore *metastore;
     struct host *host;
     enum metrics_protocol metrics;  // Under which it counts.

@@ -20,6 +20,7 @@
 #include "node/cluster/cluster.h"
 #include "node/ctl/ctl_socket.h"
 #include "node/config/config.h"
+#include "node/connection/connection.h"
 #include "node/net/socket_pool.h"
 #include "node/net/tls_set.h"
 #include "node/server/boot_definitions.h"
@@ -66,6 +67,7 @@ struct node_worker {
     uint32_t number;
     struct worker *worker;
     struct budget budget;
+    struct connection_set connections;  // Of all protocols and links.
     struct host *host;              // These are NULL until the node is a member.
     struct queue_service *queues;
     _Atomic uint64_t shared_no_space_at_ns;  // Of the queue drivers, for the disk alarm (relaxed).

@@ -19,11 +19,13 @@ void protocols_attach(struct node_worker *w)
 {
     const struct node *n = w->node;
     const struct protocol_type *t;
+    connection_set_init(&w->connections, &w->budget, session_service_config(w->sessions)->clock);
     for (uint32_t i = 0; (t = protocol_at(i)); i++) {
         w->protocols[i] =
             t->start(&(struct protocol_setup){.settings = &n->config,
                                               .own_settings = n->config.protocols[i].own,
                                               .sessions = w->sessions,
+                                              .connections = &w->connections,
                                               .metastore = n->cluster.metastore,
                                               .host = w->host,
                                               .metrics = (enum metrics_protocol)i,
@@ -41,6 +43,7 @@ void protocols_turn_begin(struct node_worker *w)
             t->turn_begin(w->protocols[i]);
         }
     }
+    connection_set_turn(&w->connections);
 }
 
 uint64_t protocols_turn_end(struct node_worker *w)
@@ -56,7 +59,7 @@ uint64_t protocols_turn_end(struct node_worker *w)
 
 uint64_t protocols_next(const struct node_worker *w)
 {
-    uint64_t next = UINT64_MAX;
+    uint64_t next = connection_set_next(&w->connections);
     const struct protocol_type *t;
     for (uint32_t i = 0; (t = protocol_at(i)); i++) {
         const uint64_t at = t->next ? t->next(w->protocols[i]) : UINT64_MAX;

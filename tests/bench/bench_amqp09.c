@@ -37,12 +37,12 @@ static double seconds(void)
     return (double)t.tv_sec + (double)t.tv_nsec * 1e-9;
 }
 
-static void drain(struct connection *c)
+static void drain(struct amqp09_client *c)
 {
-    connection_output_taken(c, connection_output(c).len);
+    amqp09_output_taken(c, amqp09_output(c).len);
 }
 
-static void open_connection(struct connection *c)
+static void open_connection(struct amqp09_client *c)
 {
     struct buf in = {0};
     buf_bytes(&in, amqp_header_091, AMQP_HEADER_BYTES);
@@ -54,12 +54,12 @@ static void open_connection(struct connection *c)
     amqp_send_connection_open(&in, 0, &(struct amqp_connection_open){.virtual_host = span_str("/")});
     amqp_send_channel_open(&in, 1, &(struct amqp_channel_open){});
     amqp_send_confirm_select(&in, 1, &(struct amqp_confirm_select){});
-    connection_input(c, buf_span(&in));
+    amqp09_input(c, buf_span(&in));
     drain(c);
     buf_deinit(&in);
 }
 
-static void publish_all(struct amqp09 *s, struct connection *c, uint64_t count, size_t body_len)
+static void publish_all(struct amqp09 *s, struct amqp09_client *c, uint64_t count, size_t body_len)
 {
     struct buf in = {0};
     uint8_t *body = mem_zalloc(body_len + 1);
@@ -78,8 +78,8 @@ static void publish_all(struct amqp09 *s, struct connection *c, uint64_t count, 
         // Reads cut frames anywhere.
         size_t cut = (size_t)(done * 7919 % in.len);
         amqp09_turn_begin(s);
-        connection_input(c, span_of(in.ptr, cut));
-        connection_input(c, span_of(in.ptr + cut, in.len - cut));
+        amqp09_input(c, span_of(in.ptr, cut));
+        amqp09_input(c, span_of(in.ptr + cut, in.len - cut));
         done += batch;
         stub_settle("q", stub_session("q")->published);
         stub_turn_end(s);
@@ -93,7 +93,7 @@ static void publish_all(struct amqp09 *s, struct connection *c, uint64_t count, 
     buf_deinit(&in);
 }
 
-static void deliver_all(struct amqp09 *s, struct connection *c, uint64_t count, size_t body_len)
+static void deliver_all(struct amqp09 *s, struct amqp09_client *c, uint64_t count, size_t body_len)
 {
     enum { BATCH = 512 };
     struct buf in = {0};
@@ -101,7 +101,7 @@ static void deliver_all(struct amqp09 *s, struct connection *c, uint64_t count, 
     memset(body, 'b', body_len);
     amqp_send_basic_consume(
         &in, 1, &(struct amqp_basic_consume){.queue = span_str("q"), .consumer_tag = span_str("ct")});
-    connection_input(c, buf_span(&in));
+    amqp09_input(c, buf_span(&in));
     struct queue_session *q = stub_session("q");
     q->cb->consume_done(q->ctx, q, 1, RC_OK);
     drain(c);
@@ -120,7 +120,7 @@ static void deliver_all(struct amqp09 *s, struct connection *c, uint64_t count, 
         }
         stub_turn_end(s);
         drain(c);
-        connection_input(c, buf_span(&in));
+        amqp09_input(c, buf_span(&in));
     }
     double took = seconds() - start;
     printf("deliver and ack one by one, %zu bytes: %.0f messages/s of CPU (%.2f us each)\n", body_len,
@@ -142,17 +142,17 @@ int main(int argc, char **argv)
                                    .frame_max = 131072};
     struct amqp09 *s = stub_amqp_create(&config);
     struct sink sink = {0};
-    struct connection_io io = {
+    struct amqp09_io io = {
         .want_flush = nothing, .set_reading = nothing_reading, .close = note_close, .ctx = &sink};
-    struct connection *c = connection_create(s, &io, &(struct client_peer){.is_loopback = true});
+    struct amqp09_client *c = amqp09_client_create(s, &io, &(struct client_peer){.is_loopback = true});
     open_connection(c);
     publish_all(s, c, count, body_len);
     deliver_all(s, c, count, body_len);
-    if (sink.is_closed || !connection_is_open(c)) {
+    if (sink.is_closed || !amqp09_is_open(c)) {
         printf("the connection failed\n");
         return 1;
     }
-    connection_destroy(c);
+    amqp09_client_destroy(c);
     stub_amqp_destroy(s);
     stub_deinit();
     return 0;

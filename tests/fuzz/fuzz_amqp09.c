@@ -208,7 +208,7 @@ static void happen(uint8_t what, uint8_t which)
     }
 }
 
-static void run(struct amqp09 *s, struct connection *c, const bool *is_closed, uint8_t start, uint8_t cut,
+static void run(struct amqp09 *s, struct amqp09_client *c, const bool *is_closed, uint8_t start, uint8_t cut,
                 struct span data)
 {
     struct buf in = {0};
@@ -231,9 +231,9 @@ static void run(struct amqp09 *s, struct connection *c, const bool *is_closed, u
         if (in.len > 0) {
             memcpy(exact, in.ptr, in.len);
         }
-        connection_input(c, span_of(exact, half));
+        amqp09_input(c, span_of(exact, half));
         if (!*is_closed) {
-            connection_input(c, span_of(exact + half, in.len - half));
+            amqp09_input(c, span_of(exact + half, in.len - half));
         }
         free(exact);
         in.len = 0;
@@ -242,12 +242,12 @@ static void run(struct amqp09 *s, struct connection *c, const bool *is_closed, u
             happen(reader_u8(&r), reader_u8(&r));
         }
         if (!*is_closed && start == START_FRAMES && reader_u8(&r) == UINT8_MAX) {
-            (void)connection_hangup(c, cut % 3);  // It is destroyed at the end in any case.
+            (void)amqp09_hangup(c, cut % 3);  // It is destroyed at the end in any case.
         }
         stub_turn_end(s);
-        connection_output_taken(c, connection_output(c).len);
+        amqp09_output_taken(c, amqp09_output(c).len);
         stub.now_ns += 100000000;
-        connection_tick(c);
+        amqp09_tick(c);
         if (reader_left(&r) == 0) {
             break;
         }
@@ -274,11 +274,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                                    .max_message_size = 100000};
     struct amqp09 *s = stub_amqp_create(&config);
     bool is_closed = false;
-    struct connection_io io = {
+    struct amqp09_io io = {
         .want_flush = nothing, .set_reading = nothing_reading, .close = note_close, .ctx = &is_closed};
-    struct connection *c = connection_create(s, &io, &(struct client_peer){.is_loopback = true});
+    struct amqp09_client *c = amqp09_client_create(s, &io, &(struct client_peer){.is_loopback = true});
     run(s, c, &is_closed, data[0] % STARTS, data[1], span_of(data + 2, size - 2));
-    connection_destroy(c);
+    amqp09_client_destroy(c);
     amqp09_turn_begin(s);
     while (stub.ops_count > 0) {
         stub_ok();

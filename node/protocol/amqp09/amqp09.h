@@ -7,7 +7,7 @@
 #include "node/session/session.h"
 
 struct amqp09;
-struct connection;
+struct amqp09_client;
 
 struct amqp09_config {
     struct session_service *sessions;

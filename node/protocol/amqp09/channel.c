@@ -10,7 +10,7 @@
 
 // ---- life ---------------------------------------------------------------------------------------
 
-struct channel *channel_create(struct connection *c, uint16_t number)
+struct channel *channel_create(struct amqp09_client *c, uint16_t number)
 {
     struct channel *ch = mem_zalloc(sizeof(*ch));
     ch->connection = c;
@@ -33,12 +33,12 @@ struct channel *channel_create(struct connection *c, uint16_t number)
 // `waiting` grew, or is about to be emptied.
 static void waiting_changed(struct channel *ch, int64_t change)
 {
-    struct connection *c = ch->connection;
+    struct amqp09_client *c = ch->connection;
     c->waiting_bytes += (uint64_t)change;
-    connection_charge_input(c);
+    amqp09_charge_input(c);
     const bool is_over = c->waiting_bytes > budget_window(c->budget, BUDGET_INPUT, CONNECTION_WAITING_BYTES);
     if (is_over != ((c->pauses & PAUSE_WAITING) != 0)) {
-        connection_set_pause(c, PAUSE_WAITING, is_over);
+        amqp09_set_pause(c, PAUSE_WAITING, is_over);
     }
 }
 
@@ -49,7 +49,7 @@ static void waiting_clear(struct channel *ch)
     ch->waiting_pos = 0;
     if (ch->is_waiting_throttled) {
         ch->is_waiting_throttled = false;
-        connection_throttle(ch->connection, -1);
+        amqp09_throttle(ch->connection, -1);
     }
 }
 
@@ -83,12 +83,12 @@ struct amqp09 *channel_service(const struct channel *ch)
 
 struct buf *channel_out(struct channel *ch)
 {
-    return connection_out(ch->connection);
+    return amqp09_out(ch->connection);
 }
 
 void channel_out_done(struct channel *ch)
 {
-    connection_out_done(ch->connection);
+    amqp09_out_done(ch->connection);
 }
 
 // ---- helpers for the methods' files -------------------------------------------------------------
@@ -249,7 +249,7 @@ static void method(struct channel *ch, const struct amqp_method *m)
 void channel_method(struct channel *ch, struct span payload)
 {
     struct amqp_method m;
-    if (connection_read_method(ch->connection, payload, &m)) {
+    if (amqp09_read_method(ch->connection, payload, &m)) {
         method(ch, &m);
     }
     if (ch->pending && ch->pending->awaits_access) {
@@ -325,14 +325,14 @@ void channel_frame(struct channel *ch, uint8_t type, struct span payload)
     waiting_changed(ch, (int64_t)(ch->waiting.len - before));
     if (!ch->is_waiting_throttled && ch->waiting.len - ch->waiting_pos > CHANNEL_WAITING_BYTES) {
         ch->is_waiting_throttled = true;
-        connection_throttle(ch->connection, 1);
+        amqp09_throttle(ch->connection, 1);
     }
 }
 
 void channel_go_on_later(struct channel *ch)
 {
     const bool has_work = ch->waiting.len > 0 || ch->content != CONTENT_NONE || !channel_is_open(ch) ||
-                          ch->connection->state == CONNECTION_LEAVING;
+                          ch->connection->state == AMQP09_LEAVING;
     if (has_work && list_is_empty(&ch->ready_link)) {
         list_add_tail(&channel_service(ch)->ready, &ch->ready_link);
     }
@@ -341,13 +341,13 @@ void channel_go_on_later(struct channel *ch)
 void channel_go_on(struct channel *ch)
 {
     list_remove(&ch->ready_link);
-    connection_note_progress(ch->connection);
+    amqp09_note_progress(ch->connection);
     if (!channel_is_open(ch)) {
         channel_close_go_on(ch);
         return;
     }
     while (!must_wait(ch) && ch->waiting_pos < ch->waiting.len) {
-        if (ch->is_publisher_full && connection_is_open(ch->connection)) {
+        if (ch->is_publisher_full && amqp09_is_open(ch->connection)) {
             break;
         }
         struct reader r =
@@ -369,7 +369,7 @@ void channel_go_on(struct channel *ch)
     if (ch->waiting_pos == ch->waiting.len) {
         waiting_clear(ch);
     }
-    if (ch->connection->state == CONNECTION_LEAVING && !must_wait(ch)) {
+    if (ch->connection->state == AMQP09_LEAVING && !must_wait(ch)) {
         channel_leave(ch, false);
     }
 }

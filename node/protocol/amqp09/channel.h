@@ -128,7 +128,7 @@ struct channel {
     struct list ready_link;       // amqp09.ready
     struct list held_link;        // connection.held
     struct list unroutable_link;  // amqp09.unroutable
-    struct connection *connection;
+    struct amqp09_client *connection;
     uint64_t serial;  // Unique in the worker: numbers are reused, serials are not.
     uint16_t number;
     enum channel_state state;
@@ -197,7 +197,7 @@ static inline void channel_count(struct channel *ch, const struct channel_queue 
 
 // ---- channel.c ----------------------------------------------------------------------------------
 
-struct channel *channel_create(struct connection *c, uint16_t number);
+struct channel *channel_create(struct amqp09_client *c, uint16_t number);
 void channel_free(struct channel *ch);  // Called by amqp09_turn_begin, of released channels.
 // One frame of this channel other than channel.open, in order.
 void channel_frame(struct channel *ch, uint8_t type, struct span payload);

@@ -35,7 +35,7 @@ bool channel_waits_for_access(struct channel *ch, uint32_t method)
         return false;
     }
     op->awaits_access = true;
-    connection_throttle(ch->connection, 1);
+    amqp09_throttle(ch->connection, 1);
     return true;
 }
 
@@ -44,7 +44,7 @@ void channel_end_access_wait(struct operation *op)
     if (op->awaits_access) {
         op->awaits_access = false;
         grants_wait_cancel(&op->access);
-        connection_throttle(op->channel->connection, -1);
+        amqp09_throttle(op->channel->connection, -1);
     }
 }
 

@@ -41,7 +41,7 @@ void channel_release(struct channel *ch)
     }
     channel_take_waiting(ch, NULL);
     ch->state = CHANNEL_GONE;
-    connection_forget_channel(ch->connection, ch);
+    amqp09_forget_channel(ch->connection, ch);
     list_add_tail(&channel_service(ch)->graves, &ch->link);
 }
 
@@ -63,9 +63,9 @@ static void finish_leaving(struct channel *ch)
         send_close_ok(ch);
     }
     channel_release(ch);
-    connection_replay(ch->connection, ch->number, buf_span(&frames));
+    amqp09_replay(ch->connection, ch->number, buf_span(&frames));
     buf_deinit(&frames);
-    connection_leave_go_on(ch->connection);
+    amqp09_leave_go_on(ch->connection);
 }
 
 void channel_close_go_on(struct channel *ch)
@@ -74,7 +74,7 @@ void channel_close_go_on(struct channel *ch)
         return;
     }
     // After an error, close-ok is not awaited from a client that has closed the channel or the connection.
-    if (ch->state == CHANNEL_LEAVING || ch->is_close_owed || ch->connection->state == CONNECTION_LEAVING) {
+    if (ch->state == CHANNEL_LEAVING || ch->is_close_owed || ch->connection->state == AMQP09_LEAVING) {
         finish_leaving(ch);
     }
 }
@@ -110,7 +110,7 @@ static void await_auto_deletes(struct operation *op)
         struct reader r = reader_of(span_of(op->more.ptr + op->more_pos, op->more.len - op->more_pos));
         const struct broker_queue *q = channel_find_queue(ch, reader_str8(&r));
         op->more_pos += r.pos;
-        if (q && !(q->is_exclusive && ch->connection->state == CONNECTION_LEAVING)) {
+        if (q && !(q->is_exclusive && ch->connection->state == AMQP09_LEAVING)) {
             op->done = auto_deleted;
             op->is_external = true;
             broker_queue_consumer_cancelled(channel_service(ch)->shared->broker, q, operation_answered, op);
@@ -151,10 +151,10 @@ static void check_deadline(struct operation *op, uint64_t waited_ms)
     }
     // Without confirms, close-ok is the only sign that the messages have arrived.
     if (ch->state == CHANNEL_LEAVING && op->closing && publisher_closing_has_publishes(op->closing)) {
-        connection_fail(ch->connection, REPLY_INTERNAL_ERROR, AMQP_CHANNEL_CLOSE_ID,
-                        "messages published on channel %u have not reached their queue, which has no "
-                        "majority of its replicas; they may still arrive",
-                        ch->number);
+        amqp09_fail(ch->connection, REPLY_INTERNAL_ERROR, AMQP_CHANNEL_CLOSE_ID,
+                    "messages published on channel %u have not reached their queue, which has no "
+                    "majority of its replicas; they may still arrive",
+                    ch->number);
         return;
     }
     caught_up(op);
@@ -213,7 +213,7 @@ void channel_fail(struct channel *ch, uint16_t code, uint32_t method, const char
     vsnprintf(text, sizeof(text), format, args);
     va_end(args);
     if (reply_is_hard(code)) {
-        connection_fail(ch->connection, code, method, "%s", text);
+        amqp09_fail(ch->connection, code, method, "%s", text);
         return;
     }
     log_info("connection %s, channel %u: closing: %u %s: %s", ch->connection->session.name, ch->number, code,
@@ -240,7 +240,7 @@ void channel_fail_result(struct channel *ch, uint32_t method, const struct broke
     const uint16_t code = r->code ? r->code : REPLY_INTERNAL_ERROR;
     const char *text = r->text[0] ? r->text : rc_text(r->rc);
     if (r->is_connection_error) {
-        connection_fail(ch->connection, code, method, "%s", text);
+        amqp09_fail(ch->connection, code, method, "%s", text);
     } else {
         channel_fail(ch, code, method, "%s", text);
     }

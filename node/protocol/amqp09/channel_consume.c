@@ -327,7 +327,7 @@ void channel_cancel_late(struct operation *op)
 
 void channel_tell_cancel(struct channel *ch, struct span tag)
 {
-    if (ch->connection->state == CONNECTION_RUNNING) {
+    if (ch->connection->state == AMQP09_RUNNING) {
         amqp_send_basic_cancel(channel_out(ch), ch->number,
                                &(struct amqp_basic_cancel){.consumer_tag = tag, .nowait = true});
         channel_out_done(ch);

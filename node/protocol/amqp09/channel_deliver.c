@@ -53,9 +53,9 @@ static uint64_t give_tag(struct channel *ch, struct channel_queue *cq, uint32_t 
     }
     cq->base.holds++;
     ch->shared_unacked += consumer != 0 && cq->can_share_prefetch;
-    const struct connection *c = ch->connection;
+    const struct amqp09_client *c = ch->connection;
     return unacked_add(&ch->unacked, cq, consumer, number,
-                       (uint32_t)(c->send_oct + connection_output_waiting(c)));
+                       (uint32_t)(c->send_oct + amqp09_output_waiting(c)));
 }
 
 static bool is_redelivered(const struct queue_message *m)
@@ -77,7 +77,7 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
 {
     struct channel *ch = channel_of(cq);
     struct consumer *k = channel_consumer(ch, consumer);
-    if (!k || ch->connection->state == CONNECTION_LEAVING) {
+    if (!k || ch->connection->state == AMQP09_LEAVING) {
         // Nobody would take it: the consumer has been cancelled, or the client is closing the connection.
         if (k) {
             channel_consumer_revoke(ch, k);
@@ -101,8 +101,8 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
                                                          .redelivered = is_redelivered(m),
                                                          .exchange = m->exchange,
                                                          .routing_key = m->routing_key});
-    connection_content(ch->connection, ch->number, properties, m->body);
-    connection_mark_delivery(ch->connection, ch, consumer, stored_bytes);
+    amqp09_content(ch->connection, ch->number, properties, m->body);
+    amqp09_mark_delivery(ch->connection, ch, consumer, stored_bytes);
     count_delivery(cq, m, k->is_no_ack ? METRIC_DELIVER_NO_ACK : METRIC_DELIVER);
     if (ch->shared_prefetch) {
         shared_prefetch_delivered(k);
@@ -189,7 +189,7 @@ void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, cons
                                         .exchange = m->exchange,
                                         .routing_key = m->routing_key,
                                         .message_count = ready > UINT32_MAX ? UINT32_MAX : (uint32_t)ready});
-        connection_content(ch->connection, ch->number, properties, m->body);
+        amqp09_content(ch->connection, ch->number, properties, m->body);
         count_delivery(cq, m, op->is_no_ack ? METRIC_GET_NO_ACK : METRIC_GET);
     }
     channel_out_done(ch);

@@ -134,7 +134,7 @@ static void complete(struct channel *ch, struct span body, bool is_last_try);
 // room for a message of the largest size. False: the connection has failed.
 static bool has_room_for_part(struct channel *ch, size_t bytes)
 {
-    const struct connection *c = ch->connection;
+    const struct amqp09_client *c = ch->connection;
     const uint64_t least = channel_service(ch)->config.max_message_size + CONNECTION_WAITING_BYTES;
     const uint64_t share = c->budget->accounts[BUDGET_PARTIAL].limit;
     uint64_t bound = share < CONNECTION_PARTIAL_BYTES ? share : CONNECTION_PARTIAL_BYTES;
@@ -148,9 +148,9 @@ static bool has_room_for_part(struct channel *ch, size_t bytes)
 
 void channel_publish_header(struct channel *ch, struct span payload)
 {
-    struct connection *c = ch->connection;
+    struct amqp09_client *c = ch->connection;
     struct content_header h;
-    connection_note_publish(c);
+    amqp09_note_publish(c);
     if (content_header_read(payload, &h) != RC_OK) {
         channel_fail(ch, REPLY_FRAME_ERROR, PUBLISH, "cannot decode content header of %zu octets",
                      payload.len);
@@ -194,7 +194,7 @@ void channel_publish_header(struct channel *ch, struct span payload)
 
 void channel_publish_body(struct channel *ch, struct span payload)
 {
-    connection_note_publish(ch->connection);
+    amqp09_note_publish(ch->connection);
     const size_t got = ch->body.len - ch->body_room;
     if (payload.len > ch->body_size - got) {
         channel_fail(ch, REPLY_FRAME_ERROR, PUBLISH, "content body frame exceeds remaining content size");

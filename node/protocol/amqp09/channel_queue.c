@@ -64,7 +64,7 @@ static bool takes(void *ctx, struct queue_session *s, uint64_t bytes)
     struct channel_queue *cq = ctx;
     (void)s;
     // A session that is not paused would offer the delivery again at once.
-    return !channel_of(cq) || connection_takes(channel_of(cq)->connection, bytes) || !cq->is_paused;
+    return !channel_of(cq) || amqp09_takes(channel_of(cq)->connection, bytes) || !cq->is_paused;
 }
 
 static bool admits(void *ctx, struct queue_session *s, uint32_t consumer)
@@ -200,7 +200,7 @@ static void set_publisher_full(void *ctx, bool is_full)
     struct channel *ch = ctx;
     if (ch->is_publisher_full != is_full) {
         ch->is_publisher_full = is_full;
-        connection_throttle(ch->connection, is_full ? 1 : -1);
+        amqp09_throttle(ch->connection, is_full ? 1 : -1);
         if (!is_full && ch->publisher) {
             channel_go_on_later(ch);
         }

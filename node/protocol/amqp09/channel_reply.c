@@ -18,10 +18,10 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
 {
     struct channel_reply *reply = container_of(base, struct channel_reply, base);
     struct channel *ch = reply->channel;
-    struct connection *c = ch->connection;
+    struct amqp09_client *c = ch->connection;
     struct queue_message converted;
     m = queue_message_converted(m, &c->service->converted, &converted);
-    if (connection_output_waiting(c) > REPLY_OUTPUT_BYTES ||
+    if (amqp09_output_waiting(c) > REPLY_OUTPUT_BYTES ||
         (c->is_out_full && budget_is_spent(c->budget, BUDGET_OUTPUT)) ||
         !content_header_fits(m->header.len, c->frame_max)) {
         return false;
@@ -31,8 +31,8 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
                                                          .delivery_tag = unacked_skip(&ch->unacked),
                                                          .exchange = m->exchange,
                                                          .routing_key = m->routing_key});
-    connection_content(c, ch->number, m->header, m->body);
-    c->out_deliveries = connection_output_waiting(c);
+    amqp09_content(c, ch->number, m->header, m->body);
+    c->out_deliveries = amqp09_output_waiting(c);
     channel_count_own(ch, METRIC_DELIVER_NO_ACK, 1);
     session_observe_delivery(&c->session, ch->number, m->routing_key, m);
     channel_out_done(ch);

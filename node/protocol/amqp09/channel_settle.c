@@ -120,10 +120,10 @@ void channel_reject(struct channel *ch, const struct amqp_basic_reject *m)
 
 void channel_return_unsent(struct channel *ch)
 {
-    const struct connection *c = ch->connection;
+    const struct amqp09_client *c = ch->connection;
     struct unacked_entry e;
     struct run r = {.channel = ch, .how = QUEUE_UNSEEN};
-    while (unacked_take_last(&ch->unacked, (uint32_t)c->send_oct, connection_output_waiting(c), &e)) {
+    while (unacked_take_last(&ch->unacked, (uint32_t)c->send_oct, amqp09_output_waiting(c), &e)) {
         if (r.queue == e.queue && r.consumer == e.consumer && e.number + 1 == r.first) {
             r.first = e.number;
         } else {

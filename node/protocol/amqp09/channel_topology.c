@@ -25,7 +25,7 @@ static struct broker_vhost *vhost_of(struct channel *ch, uint32_t method)
 {
     struct broker_vhost *v = session_vhost(&ch->connection->session);
     if (!v) {
-        connection_fail(ch->connection, REPLY_CONNECTION_FORCED, method, "vhost '%.*s' is deleted",
+        amqp09_fail(ch->connection, REPLY_CONNECTION_FORCED, method, "vhost '%.*s' is deleted",
                         (int)ch->connection->session.vhost_name.len, (const char *)ch->connection->session.vhost_name.ptr);
     }
     return v;

@@ -28,13 +28,13 @@ enum {
 
 static void forced(struct session *session, const char *reason)
 {
-    connection_fail(container_of(session, struct connection, session), REPLY_CONNECTION_FORCED, 0, "%s", reason);
+    amqp09_fail(container_of(session, struct amqp09_client, session), REPLY_CONNECTION_FORCED, 0, "%s", reason);
 }
 
 static void alarms_changed(struct session *session, uint32_t alarms)
 {
-    struct connection *c = container_of(session, struct connection, session);
-    connection_set_blocked(c, alarms);
+    struct amqp09_client *c = container_of(session, struct amqp09_client, session);
+    amqp09_set_blocked(c, alarms);
     list_each(item, &c->channel_list)
     {
         channel_check_unacked(list_entry(item, struct channel, link));
@@ -43,33 +43,33 @@ static void alarms_changed(struct session *session, uint32_t alarms)
 
 static void access_changed(struct session *session)
 {
-    list_each(item, &container_of(session, struct connection, session)->channel_list)
+    list_each(item, &container_of(session, struct amqp09_client, session)->channel_list)
     {
         channel_consumers_recheck(list_entry(item, struct channel, link));
     }
 }
 
 static const struct session_protocol protocol = {.name = "AMQP 0-9-1",
-                                                 .describe = connection_describe,
+                                                 .describe = amqp09_describe,
                                                  .close = forced,
-                                                 .cursor_open = connection_cursor_open,
-                                                 .cursor_step = connection_cursor_step,
+                                                 .cursor_open = amqp09_cursor_open,
+                                                 .cursor_step = amqp09_cursor_step,
                                                  .login_done = handshake_login_done,
                                                  .access_answered = handshake_access_answered,
                                                  .access_changed = access_changed,
                                                  .alarms_changed = alarms_changed};
 
-struct connection *connection_create(struct amqp09 *s, const struct connection_io *io,
+struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct amqp09_io *io,
                                      const struct client_peer *peer)
 {
-    struct connection *c = mem_zalloc(sizeof(*c));
+    struct amqp09_client *c = mem_zalloc(sizeof(*c));
     c->service = s;
     c->budget = s->shared->budget;
     c->metrics = s->config.metrics;
     c->io = *io;
     session_init(&c->session, s->config.sessions, &protocol, peer);
     c->session.handshake_ms = s->config.handshake_timeout_ms;
-    c->state = CONNECTION_HEADER;
+    c->state = AMQP09_HEADER;
     c->need = AMQP_HEADER_BYTES;
     c->frame_max = s->config.initial_frame_max != 0 ? s->config.initial_frame_max : INITIAL_FRAME_MAX;
     c->payload_max = c->frame_max;
@@ -86,12 +86,12 @@ struct connection *connection_create(struct amqp09 *s, const struct connection_i
     return c;
 }
 
-void connection_destroy(struct connection *c)
+void amqp09_client_destroy(struct amqp09_client *c)
 {
     assert(!c->is_parsing);
-    c->state = CONNECTION_CLOSED;
+    c->state = AMQP09_CLOSED;
     c->is_peer_gone = true;
-    connection_release(c);
+    amqp09_release(c);
     session_end(&c->session);
     if (c->partial_bytes > 0) {
         amqp09_partial_changed(c->service, c, -(int64_t)c->partial_bytes);
@@ -103,7 +103,7 @@ void connection_destroy(struct connection *c)
     map_deinit(&c->channels);
     buf_deinit(&c->rest);
     budget_set(c->budget, BUDGET_INPUT, &c->input_charged, 0);
-    connection_output_drop(c);
+    amqp09_output_drop(c);
     buf_deinit(&c->client_properties);
     buf_deinit(&c->awaited_vhost);
     free(c->marks);
@@ -111,27 +111,27 @@ void connection_destroy(struct connection *c)
     free(c);
 }
 
-const char *connection_state_name(const struct connection *c)
+const char *amqp09_state_name(const struct amqp09_client *c)
 {
     static const char *const names[] = {
-        [CONNECTION_HEADER] = "starting", [CONNECTION_STARTING] = "starting",
-        [CONNECTION_TUNING] = "tuning",   [CONNECTION_OPENING] = "opening",
-        [CONNECTION_RUNNING] = "running", [CONNECTION_CLOSING] = "closing",
-        [CONNECTION_SILENT] = "closing",  [CONNECTION_CLOSED] = "closed",
-        [CONNECTION_LEAVING] = "closing",
+        [AMQP09_HEADER] = "starting", [AMQP09_STARTING] = "starting",
+        [AMQP09_TUNING] = "tuning",   [AMQP09_OPENING] = "opening",
+        [AMQP09_RUNNING] = "running", [AMQP09_CLOSING] = "closing",
+        [AMQP09_SILENT] = "closing",  [AMQP09_CLOSED] = "closed",
+        [AMQP09_LEAVING] = "closing",
     };
-    if (c->state == CONNECTION_RUNNING) {
+    if (c->state == AMQP09_RUNNING) {
         return c->pauses & PAUSE_BLOCKED ? "blocked" : c->pauses || c->throttles ? "flow" : "running";
     }
     return names[c->state];
 }
 
-bool connection_is_open(const struct connection *c)
+bool amqp09_is_open(const struct amqp09_client *c)
 {
-    return c->state == CONNECTION_RUNNING;
+    return c->state == AMQP09_RUNNING;
 }
 
-struct channel *connection_channel(struct connection *c, uint16_t number)
+struct channel *amqp09_channel(struct amqp09_client *c, uint16_t number)
 {
     if (!c->channel_last || c->channel_last->number != number) {
         c->channel_last = map_get(&c->channels, number);
@@ -139,7 +139,7 @@ struct channel *connection_channel(struct connection *c, uint16_t number)
     return c->channel_last;
 }
 
-void connection_forget_channel(struct connection *c, struct channel *ch)
+void amqp09_forget_channel(struct amqp09_client *c, struct channel *ch)
 {
     if (c->channel_last == ch) {
         c->channel_last = NULL;
@@ -173,61 +173,61 @@ static void print_octets(struct buf *to, struct span octets)
 enum { OCTETS_SHOWN = 16 };
 
 // A frame of the wrong kind: its type and how it starts, then `why`.
-static void fail_odd_frame(struct connection *c, uint16_t code, uint8_t type, struct span payload,
+static void fail_odd_frame(struct amqp09_client *c, uint16_t code, uint8_t type, struct span payload,
                            const char *why)
 {
     bool is_long = payload.len > OCTETS_SHOWN;
     struct buf octets;
     buf_init(&octets);
     print_octets(&octets, is_long ? span_of(payload.ptr, OCTETS_SHOWN) : payload);
-    connection_fail(c, code, 0, "type %u, %s octets = %.*s%s", type, is_long ? "first 16" : "all",
+    amqp09_fail(c, code, 0, "type %u, %s octets = %.*s%s", type, is_long ? "first 16" : "all",
                     (int)octets.len, (const char *)octets.ptr, why);
     buf_deinit(&octets);
 }
 
 // The input cannot be framed any more.
-static void fail_frame(struct connection *c, enum rc rc, const struct amqp_frame_fault *fault)
+static void fail_frame(struct amqp09_client *c, enum rc rc, const struct amqp_frame_fault *fault)
 {
     if (rc == RC_TOO_LARGE) {
         uint32_t max =
             c->payload_max > FRAME_FUDGE_BYTES ? c->payload_max - FRAME_FUDGE_BYTES : c->payload_max;
-        connection_fail(c, REPLY_FRAME_ERROR, 0, "type %u, all octets = <<>>: {frame_too_large,%u,%u}",
+        amqp09_fail(c, REPLY_FRAME_ERROR, 0, "type %u, all octets = <<>>: {frame_too_large,%u,%u}",
                         fault->type, fault->size, max);
     } else {
         char why[48];
         snprintf(why, sizeof(why), ": {invalid_frame_end_marker,%u}", fault->end);
         fail_odd_frame(c, REPLY_FRAME_ERROR, fault->type, fault->payload, why);
     }
-    if (c->state == CONNECTION_CLOSING) {
-        c->state = CONNECTION_SILENT;
+    if (c->state == AMQP09_CLOSING) {
+        c->state = AMQP09_SILENT;
         c->state_deadline = amqp09_later(c->service, FRAME_ERROR_DELAY_MS);
     }
 }
 
 // ---- channel 0 ----------------------------------------------------------------------------------
 
-static void method_on_zero(struct connection *c, const struct amqp_method *m)
+static void method_on_zero(struct amqp09_client *c, const struct amqp_method *m)
 {
-    if (m->id == AMQP_CONNECTION_CLOSE_ID && c->state >= CONNECTION_TUNING) {
-        connection_leave(c);
+    if (m->id == AMQP_CONNECTION_CLOSE_ID && c->state >= AMQP09_TUNING) {
+        amqp09_leave(c);
         return;
     }
     switch (c->state) {
-    case CONNECTION_STARTING:
-    case CONNECTION_TUNING:
-    case CONNECTION_OPENING:
+    case AMQP09_STARTING:
+    case AMQP09_TUNING:
+    case AMQP09_OPENING:
         handshake_method(c, m);
         break;
-    case CONNECTION_RUNNING:
+    case AMQP09_RUNNING:
         if (m->id == AMQP_CONNECTION_UPDATE_SECRET_ID) {
             handshake_login_done(&c->session, session_renew(&c->session, m->connection_update_secret.new_secret));
         } else {
-            connection_fail(c, REPLY_CHANNEL_ERROR, m->id, "unexpected method in connection state running");
+            amqp09_fail(c, REPLY_CHANNEL_ERROR, m->id, "unexpected method in connection state running");
         }
         break;
-    case CONNECTION_CLOSING:
+    case AMQP09_CLOSING:
         if (m->id == AMQP_CONNECTION_CLOSE_OK_ID) {
-            connection_close_socket(c, false);
+            amqp09_close_socket(c, false);
         }
         break;
     default:
@@ -236,19 +236,19 @@ static void method_on_zero(struct connection *c, const struct amqp_method *m)
 }
 
 // Reads a method for whoever; false: the connection has failed (or did not care).
-bool connection_read_method(struct connection *c, struct span payload, struct amqp_method *m)
+bool amqp09_read_method(struct amqp09_client *c, struct span payload, struct amqp_method *m)
 {
     enum rc rc = amqp_method_read(payload, m);
     if (rc == RC_OK) {
         return true;
     }
-    if (c->state == CONNECTION_CLOSING) {
+    if (c->state == AMQP09_CLOSING) {
         return false;
     }
     if (rc == RC_NOT_FOUND) {
-        connection_fail(c, REPLY_COMMAND_INVALID, 0, "unknown method %u.%u", m->id >> 16, m->id & 0xFFFF);
+        amqp09_fail(c, REPLY_COMMAND_INVALID, 0, "unknown method %u.%u", m->id >> 16, m->id & 0xFFFF);
     } else if (rc == RC_INVALID) {
-        connection_fail(c, REPLY_FRAME_ERROR, 0, "Malformed UTF-8 in shortstr");
+        amqp09_fail(c, REPLY_FRAME_ERROR, 0, "Malformed UTF-8 in shortstr");
     } else {
         enum { IDS_BYTES = 4 };
         struct reader r = reader_of(payload);
@@ -257,7 +257,7 @@ bool connection_read_method(struct connection *c, struct span payload, struct am
         struct buf octets;
         buf_init(&octets);
         print_octets(&octets, reader_span(&r, len < REPLY_TEXT_BYTES ? len : REPLY_TEXT_BYTES));
-        connection_fail(c, REPLY_FRAME_ERROR, m->id, "cannot decode %.*s", (int)octets.len,
+        amqp09_fail(c, REPLY_FRAME_ERROR, m->id, "cannot decode %.*s", (int)octets.len,
                         (const char *)octets.ptr);
         buf_deinit(&octets);
     }
@@ -266,12 +266,12 @@ bool connection_read_method(struct connection *c, struct span payload, struct am
 
 // ---- frames -------------------------------------------------------------------------------------
 
-static void frame_on_zero(struct connection *c, const struct amqp_frame *f)
+static void frame_on_zero(struct amqp09_client *c, const struct amqp_frame *f)
 {
     struct amqp_method m;
     switch (f->type) {
     case AMQP_FRAME_METHOD:
-        if (connection_read_method(c, f->payload, &m)) {
+        if (amqp09_read_method(c, f->payload, &m)) {
             method_on_zero(c, &m);
         }
         break;
@@ -286,32 +286,32 @@ static void frame_on_zero(struct connection *c, const struct amqp_frame *f)
     }
 }
 
-static void open_channel(struct connection *c, const struct amqp_frame *f)
+static void open_channel(struct amqp09_client *c, const struct amqp_frame *f)
 {
     struct amqp_method m;
     if (f->type != AMQP_FRAME_METHOD) {
-        connection_fail(c, REPLY_UNEXPECTED_FRAME, 0, "expected method frame, got non method frame instead");
+        amqp09_fail(c, REPLY_UNEXPECTED_FRAME, 0, "expected method frame, got non method frame instead");
         return;
     }
-    if (!connection_read_method(c, f->payload, &m)) {
+    if (!amqp09_read_method(c, f->payload, &m)) {
         return;
     }
     if (m.id == AMQP_CHANNEL_CLOSE_OK_ID) {
         return;  // Of a channel that both sides closed at once.
     }
     if (m.id != AMQP_CHANNEL_OPEN_ID) {
-        connection_fail(c, REPLY_CHANNEL_ERROR, m.id, "expected 'channel.open'");
+        amqp09_fail(c, REPLY_CHANNEL_ERROR, m.id, "expected 'channel.open'");
         return;
     }
     if (c->channel_max > 0 && map_count(&c->channels) >= c->channel_max) {
-        connection_fail(c, REPLY_NOT_ALLOWED, 0,
+        amqp09_fail(c, REPLY_NOT_ALLOWED, 0,
                         "number of channels opened (%u) has reached the negotiated channel_max (%u)",
                         map_count(&c->channels), c->channel_max);
         return;
     }
     struct session_error error;
     if (!session_channel_add(&c->session, f->channel, &error)) {
-        connection_fail(c, error.code, 0, "%s", error.text);
+        amqp09_fail(c, error.code, 0, "%s", error.text);
         return;
     }
     struct channel *ch = channel_create(c, f->channel);
@@ -319,9 +319,9 @@ static void open_channel(struct connection *c, const struct amqp_frame *f)
     channel_out_done(ch);
 }
 
-static void channel_or_open(struct connection *c, const struct amqp_frame *f)
+static void channel_or_open(struct amqp09_client *c, const struct amqp_frame *f)
 {
-    struct channel *ch = connection_channel(c, f->channel);
+    struct channel *ch = amqp09_channel(c, f->channel);
     if (ch) {
         channel_frame(ch, f->type, f->payload);
     } else {
@@ -329,9 +329,9 @@ static void channel_or_open(struct connection *c, const struct amqp_frame *f)
     }
 }
 
-static void frame(struct connection *c, const struct amqp_frame *f)
+static void frame(struct amqp09_client *c, const struct amqp_frame *f)
 {
-    if (c->state == CONNECTION_CLOSING) {
+    if (c->state == AMQP09_CLOSING) {
         if (f->channel == 0 && f->type == AMQP_FRAME_METHOD) {
             frame_on_zero(c, f);
         }
@@ -350,14 +350,14 @@ static void frame(struct connection *c, const struct amqp_frame *f)
         fail_odd_frame(c, REPLY_UNEXPECTED_FRAME, f->type, f->payload, "");
         return;
     }
-    if (c->state != CONNECTION_RUNNING) {
+    if (c->state != AMQP09_RUNNING) {
         fail_odd_frame(c, REPLY_UNEXPECTED_FRAME, f->type, f->payload, "");
         return;
     }
     channel_or_open(c, f);
 }
 
-static void hold_contents(struct connection *c)
+static void hold_contents(struct amqp09_client *c)
 {
     list_each(item, &c->held)
     {
@@ -365,28 +365,28 @@ static void hold_contents(struct connection *c)
     }
 }
 
-void connection_replay(struct connection *c, uint16_t channel, struct span frames)
+void amqp09_replay(struct amqp09_client *c, uint16_t channel, struct span frames)
 {
     if (frames.len == 0) {
         return;
     }
     struct reader r = reader_of(frames);
-    while (reader_left(&r) > 0 && (c->state == CONNECTION_RUNNING || c->state == CONNECTION_LEAVING)) {
+    while (reader_left(&r) > 0 && (c->state == AMQP09_RUNNING || c->state == AMQP09_LEAVING)) {
         struct amqp_frame f = {.type = reader_u8(&r), .channel = channel};
         f.payload = reader_str32(&r);
         channel_or_open(c, &f);
     }
     hold_contents(c);
-    struct channel *ch = connection_channel(c, channel);
+    struct channel *ch = amqp09_channel(c, channel);
     if (ch) {
         channel_go_on_later(ch);
     }
 }
 
-static void protocol_header(struct connection *c, const uint8_t *header)
+static void protocol_header(struct amqp09_client *c, const uint8_t *header)
 {
     if (amqp_protocol_of(header) != AMQP_PROTOCOL_0_9_1 && c->io.pass_on && c->io.pass_on(c->io.ctx)) {
-        c->state = CONNECTION_CLOSED;
+        c->state = AMQP09_CLOSED;
         return;
     }
     switch (amqp_protocol_of(header)) {
@@ -394,35 +394,35 @@ static void protocol_header(struct connection *c, const uint8_t *header)
         handshake_begin(c);
         return;
     case AMQP_PROTOCOL_ANSWER_091:
-        buf_bytes(connection_out(c), amqp_header_091, AMQP_HEADER_BYTES);
+        buf_bytes(amqp09_out(c), amqp_header_091, AMQP_HEADER_BYTES);
         break;
     case AMQP_PROTOCOL_1_0_SASL:  // No guest has taken it.
     case AMQP_PROTOCOL_ANSWER_SASL:
-        buf_bytes(connection_out(c), amqp_header_sasl, AMQP_HEADER_BYTES);
+        buf_bytes(amqp09_out(c), amqp_header_sasl, AMQP_HEADER_BYTES);
         break;
     }
-    connection_out_done(c);
+    amqp09_out_done(c);
     log_info("connection %s: not AMQP 0-9-1, closed", c->session.name);
-    connection_close_socket(c, false);
+    amqp09_close_socket(c, false);
 }
 
 // ---- input --------------------------------------------------------------------------------------
 
 // Whether input is thrown away.
-static bool is_deaf(const struct connection *c)
+static bool is_deaf(const struct amqp09_client *c)
 {
-    return c->state == CONNECTION_LEAVING || c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED;
+    return c->state == AMQP09_LEAVING || c->state == AMQP09_SILENT || c->state == AMQP09_CLOSED;
 }
 
 // Parses whole frames from `in`; returns the bytes used. What is left is less than a frame (c->need says how
 // much is wanted), or waits because the connection paused.
-static size_t parse(struct connection *c, struct span in)
+static size_t parse(struct amqp09_client *c, struct span in)
 {
     size_t used_all = 0;
-    while (!is_deaf(c) && !connection_is_paused(c)) {
+    while (!is_deaf(c) && !amqp09_is_paused(c)) {
         struct span left = span_of(in.ptr + used_all, in.len - used_all);
         size_t used = 0;
-        if (c->state == CONNECTION_HEADER) {
+        if (c->state == AMQP09_HEADER) {
             if (left.len < AMQP_HEADER_BYTES) {
                 c->need = AMQP_HEADER_BYTES;
                 break;
@@ -445,7 +445,7 @@ static size_t parse(struct connection *c, struct span in)
         used_all += used;
         frame(c, &f);
     }
-    if (connection_is_paused(c)) {
+    if (amqp09_is_paused(c)) {
         c->need = AMQP_FRAME_HEAD_BYTES;  // Not known: nothing was looked at.
     }
     hold_contents(c);  // The bytes may move or go: whoever points into them copies now.
@@ -456,10 +456,10 @@ static size_t parse(struct connection *c, struct span in)
 }
 
 // Completes the cut-off frame in `rest` with the start of `in`; returns how much of `in` was used.
-static size_t parse_rest(struct connection *c, struct span in)
+static size_t parse_rest(struct amqp09_client *c, struct span in)
 {
     size_t used = 0;
-    while (c->rest.len > 0 && !connection_is_paused(c)) {
+    while (c->rest.len > 0 && !amqp09_is_paused(c)) {
         if (c->rest.len < c->need) {
             size_t n = c->need - c->rest.len < in.len - used ? c->need - c->rest.len : in.len - used;
             if (n == 0) {
@@ -483,15 +483,15 @@ static size_t parse_rest(struct connection *c, struct span in)
 
 // After parsing: what a pause left behind is parsed before anything more is read, or it would grow with every
 // turn in which less is taken than a read brings.
-static void backlog_changed(struct connection *c)
+static void backlog_changed(struct amqp09_client *c)
 {
     budget_trim(c->budget, BUDGET_INPUT, &c->rest);
-    connection_charge_input(c);
-    c->has_backlog = c->rest.len > 0 && connection_is_paused(c);
-    connection_reading_changed(c);
+    amqp09_charge_input(c);
+    c->has_backlog = c->rest.len > 0 && amqp09_is_paused(c);
+    amqp09_reading_changed(c);
 }
 
-void connection_input(struct connection *c, struct span in)
+void amqp09_input(struct amqp09_client *c, struct span in)
 {
     assert(!c->is_parsing);
     c->recv_oct += in.len;
@@ -512,13 +512,13 @@ void connection_input(struct connection *c, struct span in)
     backlog_changed(c);
 }
 
-void connection_resume(struct connection *c)
+void amqp09_resume(struct amqp09_client *c)
 {
     list_remove(&c->resume_link);
     if (is_deaf(c)) {
         c->rest.len = 0;
     }
-    if (connection_is_paused(c) || c->rest.len == 0) {
+    if (amqp09_is_paused(c) || c->rest.len == 0) {
         backlog_changed(c);
         return;
     }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // One AMQP 0-9-1 connection without its socket: bytes in, bytes out, deadlines (data-plane §1.1-§1.5).
 //
-// The driver (listener.c, or a test) reads bytes and hands them to connection_input, writes what
-// connection_output shows, calls connection_tick when connection_deadline has come, and destroys the
-// connection when the socket is gone. Calls back into the driver (struct connection_io) only set flags there;
+// The driver (listener.c, or a test) reads bytes and hands them to amqp09_input, writes what
+// amqp09_output shows, calls amqp09_tick when amqp09_deadline has come, and destroys the
+// connection when the socket is gone. Calls back into the driver (struct amqp09_io) only set flags there;
 // none of them may call into the connection.
 //
-// Thread: the worker's. Ownership: the driver's, from connection_create to connection_destroy.
+// Thread: the worker's. Ownership: the driver's, from amqp09_client_create to connection_destroy.
 #pragma once
 #include "node/protocol/amqp09/amqp09.h"
 #include "node/base/block.h"
@@ -23,7 +23,7 @@
 struct channel;
 struct queue_deletion;  // connection_close.c
 
-struct connection_io {
+struct amqp09_io {
     void (*want_flush)(void *ctx);               // There is output since the last connection_output_taken.
     void (*set_reading)(void *ctx, bool is_on);  // Stop reading the socket / go on.
     // No more will come: write what is left (unless is_abrupt), close the socket, destroy the connection.
@@ -32,16 +32,16 @@ struct connection_io {
     void *ctx;
 };
 
-enum connection_state {
-    CONNECTION_HEADER,    // Nothing or part of the protocol header has come.
-    CONNECTION_STARTING,  // start sent
-    CONNECTION_TUNING,    // tune sent
-    CONNECTION_OPENING,   // tune-ok seen
-    CONNECTION_RUNNING,   // open-ok sent
-    CONNECTION_LEAVING,   // The client has sent close or is gone; channels finish what it sent before.
-    CONNECTION_CLOSING,   // We sent close and wait for close-ok.
-    CONNECTION_SILENT,    // To be dropped without a word at `state_deadline`.
-    CONNECTION_CLOSED,    // io.close was called.
+enum amqp09_state {
+    AMQP09_HEADER,    // Nothing or part of the protocol header has come.
+    AMQP09_STARTING,  // start sent
+    AMQP09_TUNING,    // tune sent
+    AMQP09_OPENING,   // tune-ok seen
+    AMQP09_RUNNING,   // open-ok sent
+    AMQP09_LEAVING,   // The client has sent close or is gone; channels finish what it sent before.
+    AMQP09_CLOSING,   // We sent close and wait for close-ok.
+    AMQP09_SILENT,    // To be dropped without a word at `state_deadline`.
+    AMQP09_CLOSED,    // io.close was called.
 };
 
 // Why the socket is not read: bits of connection.pauses.
@@ -70,7 +70,7 @@ struct output_piece {
     struct span bytes;    // What is left of it.
 };
 
-struct connection {
+struct amqp09_client {
     struct session session;
     struct list link;          // amqp09.connections
     struct list resume_link;   // amqp09.resumed: unpaused, with input left in `rest`.
@@ -79,8 +79,8 @@ struct connection {
     struct amqp09 *service;
     struct budget *budget;  // The worker's.
     enum metrics_protocol metrics;
-    struct connection_io io;
-    enum connection_state state;
+    struct amqp09_io io;
+    enum amqp09_state state;
 
     // Input
     struct buf rest;       // Bytes received and not yet parsed: part of a frame, or everything while paused.
@@ -91,7 +91,7 @@ struct connection {
     bool is_reading;       // As last told to the driver.
     bool has_backlog;      // `rest` was left in a pause: nothing more is read before it was parsed.
     bool is_hung_up;       // The client has closed its side, and input may be left in the kernel.
-    bool is_parsing;       // connection_input is on the stack.
+    bool is_parsing;       // amqp09_input is on the stack.
     struct list held;      // channel.held_link: contents that point into the input being parsed.
     uint64_t partial_bytes;  // Bytes of half-arrived bodies.
     uint64_t waiting_bytes;  // Sum of the channels' channel.waiting.
@@ -153,98 +153,98 @@ struct connection {
 };
 
 // `peer` is copied. The connection reads from the start.
-struct connection *connection_create(struct amqp09 *s, const struct connection_io *io,
+struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct amqp09_io *io,
                                      const struct client_peer *peer);
-void connection_destroy(struct connection *c);
+void amqp09_client_destroy(struct amqp09_client *c);
 
 // Takes all of `in` (what cannot be parsed now is copied).
-void connection_input(struct connection *c, struct span in);
+void amqp09_input(struct amqp09_client *c, struct span in);
 // As `hangup` of struct protocol.
-bool connection_hangup(struct connection *c, enum hangup how);
+bool amqp09_hangup(struct amqp09_client *c, enum hangup how);
 // What is to be written next, and how much of it was. Large bodies lie outside the buffer: the output may be
-// in parts, of which this is the first; connection_output_parts gives up to `max` of them and returns how many.
-struct span connection_output(const struct connection *c);
-int connection_output_parts(const struct connection *c, struct iovec *parts, int max);
-size_t connection_output_waiting(const struct connection *c);  // Bytes of all parts.
-void connection_output_taken(struct connection *c, size_t n);
+// in parts, of which this is the first; amqp09_output_parts gives up to `max` of them and returns how many.
+struct span amqp09_output(const struct amqp09_client *c);
+int amqp09_output_parts(const struct amqp09_client *c, struct iovec *parts, int max);
+size_t amqp09_output_waiting(const struct amqp09_client *c);  // Bytes of all parts.
+void amqp09_output_taken(struct amqp09_client *c, size_t n);
 // Monotonic ns of the next tick; UINT64_MAX: none.
-uint64_t connection_deadline(const struct connection *c);
-void connection_tick(struct connection *c);
+uint64_t amqp09_deadline(const struct amqp09_client *c);
+void amqp09_tick(struct amqp09_client *c);
 
 // ---- for channels and the service ---------------------------------------------------------------
 
 // The output to append frames to; asks for a flush. Finish with connection_out_done.
-static inline struct buf *connection_out(struct connection *c)
+static inline struct buf *amqp09_out(struct amqp09_client *c)
 {
     return &c->out;
 }
-void connection_out_done(struct connection *c);
+void amqp09_out_done(struct amqp09_client *c);
 // Appends the frames of a content; shares a large body that lies in a block.
-void connection_content(struct connection *c, uint16_t channel, struct span properties, struct span body);
-void connection_output_drop(struct connection *c);  // Frees all of it.
+void amqp09_content(struct amqp09_client *c, uint16_t channel, struct span properties, struct span body);
+void amqp09_output_drop(struct amqp09_client *c);  // Frees all of it.
 // As `takes` of struct queue_callbacks. It pauses the deliveries if it refuses.
-bool connection_takes(struct connection *c, uint64_t bytes);
+bool amqp09_takes(struct amqp09_client *c, uint64_t bytes);
 // Resumes the connections that wait for BUDGET_OUTPUT, or closes those that are stuck with it. Returns when it
 // wants to run again.
 uint64_t connections_feed_starved(struct amqp09 *s);
 // Brings the charge for the input up to date.
-static inline void connection_charge_input(struct connection *c)
+static inline void amqp09_charge_input(struct amqp09_client *c)
 {
     budget_set(c->budget, BUDGET_INPUT, &c->input_charged, c->rest.cap + c->waiting_bytes);
 }
 // Records that the output appended last carries `bytes` of a consumer's message.
-void connection_mark_delivery(struct connection *c, const struct channel *ch, uint32_t consumer,
+void amqp09_mark_delivery(struct amqp09_client *c, const struct channel *ch, uint32_t consumer,
                               uint64_t bytes);
 
 // Handles frames that waited on a channel that has ended. They are in the format of channel.waiting.
-void connection_replay(struct connection *c, uint16_t channel, struct span frames);
+void amqp09_replay(struct amqp09_client *c, uint16_t channel, struct span frames);
 // Reads a method frame; false: the connection has failed.
-MUST_USE bool connection_read_method(struct connection *c, struct span payload, struct amqp_method *m);
-bool connection_is_paused(const struct connection *c);  // Nothing is parsed now.
-void connection_reading_changed(struct connection *c);  // Tells the driver if that changed.
-bool connection_is_open(const struct connection *c);    // Running: frames of channels are taken.
+MUST_USE bool amqp09_read_method(struct amqp09_client *c, struct span payload, struct amqp_method *m);
+bool amqp09_is_paused(const struct amqp09_client *c);  // Nothing is parsed now.
+void amqp09_reading_changed(struct amqp09_client *c);  // Tells the driver if that changed.
+bool amqp09_is_open(const struct amqp09_client *c);    // Running: frames of channels are taken.
 // A reason to pause came or went (channels count in `throttles`).
-void connection_set_pause(struct connection *c, uint32_t bit, bool is_on);
-void connection_throttle(struct connection *c, int change);
+void amqp09_set_pause(struct amqp09_client *c, uint32_t bit, bool is_on);
+void amqp09_throttle(struct amqp09_client *c, int change);
 // Parses what was left while paused. Called by amqp09_turn_begin.
-void connection_resume(struct connection *c);
-struct channel *connection_channel(struct connection *c, uint16_t number);  // NULL if there is none.
-void connection_forget_channel(struct connection *c, struct channel *ch);
+void amqp09_resume(struct amqp09_client *c);
+struct channel *amqp09_channel(struct amqp09_client *c, uint16_t number);  // NULL if there is none.
+void amqp09_forget_channel(struct amqp09_client *c, struct channel *ch);
 // A content header or body has come: while an alarm is on the client is told and no longer read.
-void connection_note_publish(struct connection *c);
-void connection_set_blocked(struct connection *c, uint32_t alarms);  // Alarms changed.
-const char *connection_state_name(const struct connection *c);
+void amqp09_note_publish(struct amqp09_client *c);
+void amqp09_set_blocked(struct amqp09_client *c, uint32_t alarms);  // Alarms changed.
+const char *amqp09_state_name(const struct amqp09_client *c);
 // listing.c: the session's `describe`, `cursor_open` and `cursor_step`.
-void connection_describe(const struct session *session, struct session_details *out);
-void connection_cursor_open(struct channel_cursor *at, const struct session *session);
-bool connection_cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
+void amqp09_describe(const struct session *session, struct session_details *out);
+void amqp09_cursor_open(struct channel_cursor *at, const struct session *session);
+bool amqp09_cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
                             void *ctx);
 
 // connection_close.c
 // Closes the connection with an error: connection.close with "NAME - text", channels are gone at once.
 // `method` is the offending method's id or 0.
-void connection_fail(struct connection *c, uint16_t code, uint32_t method, const char *format, ...)
+void amqp09_fail(struct amqp09_client *c, uint16_t code, uint32_t method, const char *format, ...)
     __attribute__((format(printf, 4, 5)));
 // The client has sent connection.close.
-void connection_leave(struct connection *c);
+void amqp09_leave(struct amqp09_client *c);
 // Answers the close once the last channel of a leaving connection is gone.
-void connection_leave_go_on(struct connection *c);
+void amqp09_leave_go_on(struct amqp09_client *c);
 // A channel has moved on. A connection that is leaving gets more time.
-void connection_note_progress(struct connection *c);
+void amqp09_note_progress(struct amqp09_client *c);
 // Ends the channels and asks the driver to close the socket.
-void connection_close_socket(struct connection *c, bool is_abrupt);
+void amqp09_close_socket(struct amqp09_client *c, bool is_abrupt);
 // Ends the channels and whatever else the connection holds in the broker.
-void connection_release(struct connection *c);
+void amqp09_release(struct amqp09_client *c);
 
 // connection_timers.c: starts or stops the checks of a socket that is not read.
-void connection_watch_stall(struct connection *c);
+void amqp09_watch_stall(struct amqp09_client *c);
 
 // connection_handshake.c: methods on channel 0 before the connection runs.
-void handshake_begin(struct connection *c);  // The header was ours: sends start.
-void handshake_method(struct connection *c, const struct amqp_method *m);
+void handshake_begin(struct amqp09_client *c);  // The header was ours: sends start.
+void handshake_method(struct amqp09_client *c, const struct amqp_method *m);
 // Answers start-ok or update-secret. It is also the session's `login_done`.
 void handshake_login_done(struct session *session, enum login_result result);
 void handshake_access_answered(struct session *session);
 // Drops the connection after the silent delay (data-plane §1.2).
-void handshake_release(struct connection *c);  // A pending connection.open is no longer answered.
-void handshake_drop(struct connection *c);
+void handshake_release(struct amqp09_client *c);  // A pending connection.open is no longer answered.
+void handshake_drop(struct amqp09_client *c);

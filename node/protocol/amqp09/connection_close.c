@@ -21,18 +21,18 @@ enum {
 
 // Outlives the connection if the broker answers late.
 struct queue_deletion {
-    struct connection *connection;  // NULL once it does not wait any more.
+    struct amqp09_client *connection;  // NULL once it does not wait any more.
 };
 
 // Returns whether `done` will be called.
-static bool delete_exclusive_queues(struct connection *c, broker_done_fn *done, void *ctx)
+static bool delete_exclusive_queues(struct amqp09_client *c, broker_done_fn *done, void *ctx)
 {
     const bool is_due = c->session.is_open && !c->has_released_queues;
     c->has_released_queues = true;
     return is_due && broker_connection_closed(c->service->shared->broker, c->session.id, done, ctx);
 }
 
-void connection_release(struct connection *c)
+void amqp09_release(struct amqp09_client *c)
 {
     handshake_release(c);
     list_each(item, &c->channel_list)
@@ -48,21 +48,21 @@ void connection_release(struct connection *c)
     }
 }
 
-void connection_close_socket(struct connection *c, bool is_abrupt)
+void amqp09_close_socket(struct amqp09_client *c, bool is_abrupt)
 {
-    if (c->state == CONNECTION_CLOSED) {
+    if (c->state == AMQP09_CLOSED) {
         return;
     }
-    c->state = CONNECTION_CLOSED;
+    c->state = AMQP09_CLOSED;
     c->state_deadline = c->beat_send_at = c->beat_check_at = c->stall_check_at = UINT64_MAX;
     c->is_peer_gone |= is_abrupt;
-    connection_release(c);
+    amqp09_release(c);
     c->io.close(c->io.ctx, c->is_peer_gone);
 }
 
-void connection_fail(struct connection *c, uint16_t code, uint32_t method, const char *format, ...)
+void amqp09_fail(struct amqp09_client *c, uint16_t code, uint32_t method, const char *format, ...)
 {
-    if (c->state == CONNECTION_CLOSING || c->state == CONNECTION_SILENT || c->state == CONNECTION_CLOSED) {
+    if (c->state == AMQP09_CLOSING || c->state == AMQP09_SILENT || c->state == AMQP09_CLOSED) {
         return;
     }
     char text[400];
@@ -71,47 +71,47 @@ void connection_fail(struct connection *c, uint16_t code, uint32_t method, const
     vsnprintf(text, sizeof(text), format, args);
     va_end(args);
     log_warning("connection %s: closing: %u %s: %s", c->session.name, code, reply_name(code), text);
-    if (c->state == CONNECTION_HEADER || c->state == CONNECTION_STARTING) {
+    if (c->state == AMQP09_HEADER || c->state == AMQP09_STARTING) {
         handshake_drop(c);
         return;
     }
-    const bool was_leaving = c->state == CONNECTION_LEAVING;
-    c->state = CONNECTION_CLOSING;
-    connection_release(c);
+    const bool was_leaving = c->state == AMQP09_LEAVING;
+    c->state = AMQP09_CLOSING;
+    amqp09_release(c);
     char reply[REPLY_TEXT_BYTES + 1];
-    amqp_send_connection_close(connection_out(c), 0,
+    amqp_send_connection_close(amqp09_out(c), 0,
                                &(struct amqp_connection_close){.reply_code = code,
                                                                .reply_text = reply_text(reply, code, text),
                                                                .class_id = (uint16_t)(method >> 16),
                                                                .method_id = (uint16_t)method});
-    connection_out_done(c);
+    amqp09_out_done(c);
     if (was_leaving) {
-        connection_close_socket(c, false);  // The client has said its last word.
+        amqp09_close_socket(c, false);  // The client has said its last word.
         return;
     }
     const uint32_t wait_s =
         c->heartbeat_s > 0 && c->heartbeat_s < CLOSE_TIMEOUT_S ? c->heartbeat_s : CLOSE_TIMEOUT_S;
     c->state_deadline = amqp09_later(c->service, (uint64_t)wait_s * 1000);
-    connection_reading_changed(c);
+    amqp09_reading_changed(c);
 }
 
 // ---- leaving ------------------------------------------------------------------------------------
 
 // Some clients report an error if the end of the stream comes right behind close-ok, so the client gets the
 // chance to close the socket first.
-static void answer_close(struct connection *c)
+static void answer_close(struct amqp09_client *c)
 {
-    amqp_send_connection_close_ok(connection_out(c), 0, &(struct amqp_connection_close_ok){});
-    connection_out_done(c);
+    amqp_send_connection_close_ok(amqp09_out(c), 0, &(struct amqp_connection_close_ok){});
+    amqp09_out_done(c);
     if (c->is_peer_gone || c->is_hung_up) {
-        connection_close_socket(c, false);
+        amqp09_close_socket(c, false);
         return;
     }
-    c->state = CONNECTION_SILENT;
+    c->state = AMQP09_SILENT;
     c->state_deadline = amqp09_later(c->service, CLOSED_LINGER_MS);
-    connection_release(c);
+    amqp09_release(c);
     session_end(&c->session);
-    connection_reading_changed(c);
+    amqp09_reading_changed(c);
 }
 
 static void exclusive_queues_deleted(void *ctx, const struct broker_result *r)
@@ -124,38 +124,38 @@ static void exclusive_queues_deleted(void *ctx, const struct broker_result *r)
     free(deletion);
 }
 
-void connection_leave_go_on(struct connection *c)
+void amqp09_leave_go_on(struct amqp09_client *c)
 {
-    if (c->state != CONNECTION_LEAVING || !list_is_empty(&c->channel_list) || c->deletion) {
+    if (c->state != AMQP09_LEAVING || !list_is_empty(&c->channel_list) || c->deletion) {
         return;
     }
     struct queue_deletion *deletion = mem_alloc(sizeof(*deletion));
     deletion->connection = c;
     if (delete_exclusive_queues(c, exclusive_queues_deleted, deletion)) {
         c->deletion = deletion;
-        connection_note_progress(c);
+        amqp09_note_progress(c);
     } else {
         free(deletion);
         answer_close(c);
     }
 }
 
-void connection_note_progress(struct connection *c)
+void amqp09_note_progress(struct amqp09_client *c)
 {
-    if (c->state == CONNECTION_LEAVING) {
+    if (c->state == AMQP09_LEAVING) {
         c->state_deadline = amqp09_later(c->service, LEAVE_TIMEOUT_MS);
     }
 }
 
-void connection_leave(struct connection *c)
+void amqp09_leave(struct amqp09_client *c)
 {
-    if (c->state != CONNECTION_RUNNING) {
+    if (c->state != AMQP09_RUNNING) {
         answer_close(c);
         return;
     }
-    c->state = CONNECTION_LEAVING;
-    connection_note_progress(c);
-    connection_reading_changed(c);
+    c->state = AMQP09_LEAVING;
+    amqp09_note_progress(c);
+    amqp09_reading_changed(c);
     c->io.want_flush(c->io.ctx);  // The driver reads the new deadline.
     // Channels with nothing to work off end in this same turn, so that a message which one of them gives back
     // is not delivered to the next.
@@ -168,21 +168,21 @@ void connection_leave(struct connection *c)
             channel_go_on_later(ch);
         }
     }
-    connection_leave_go_on(c);
+    amqp09_leave_go_on(c);
 }
 
-bool connection_hangup(struct connection *c, enum hangup how)
+bool amqp09_hangup(struct amqp09_client *c, enum hangup how)
 {
-    if (c->state == CONNECTION_LEAVING) {
+    if (c->state == AMQP09_LEAVING) {
         c->is_peer_gone |= how == HANGUP_BROKEN;  // Otherwise the client may still be waiting for close-ok.
         c->is_hung_up = true;
         return true;
     }
-    if (c->state == CONNECTION_SILENT && how == HANGUP_END_OF_INPUT) {
-        connection_close_socket(c, false);  // The last frames may not have been written yet.
+    if (c->state == AMQP09_SILENT && how == HANGUP_END_OF_INPUT) {
+        amqp09_close_socket(c, false);  // The last frames may not have been written yet.
         return true;
     }
-    if (c->state != CONNECTION_RUNNING) {
+    if (c->state != AMQP09_RUNNING) {
         return how == HANGUP_UNREAD && !(c->pauses & PAUSE_LOGIN);
     }
     // A pause for the queues is short, and the rest of the input is read after it. An alarm may last for
@@ -193,6 +193,6 @@ bool connection_hangup(struct connection *c, enum hangup how)
     }
     log_warning("connection %s: client unexpectedly closed TCP connection", c->session.name);
     c->is_peer_gone = true;
-    connection_leave(c);
+    amqp09_leave(c);
     return true;
 }

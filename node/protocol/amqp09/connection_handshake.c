@@ -20,7 +20,7 @@ enum {
 
 // ---- start --------------------------------------------------------------------------------------
 
-static void put_server_properties(const struct connection *c, struct buf *b)
+static void put_server_properties(const struct amqp09_client *c, struct buf *b)
 {
     const struct amqp09_config *config = &c->service->config;
     size_t capabilities = table_begin_table(b, "capabilities");
@@ -42,7 +42,7 @@ static void put_server_properties(const struct connection *c, struct buf *b)
     table_put_text(b, "version", config->version);
 }
 
-void handshake_begin(struct connection *c)
+void handshake_begin(struct amqp09_client *c)
 {
     struct buf properties;
     buf_init(&properties);
@@ -53,27 +53,27 @@ void handshake_begin(struct connection *c)
             buf_printf(&mechanisms, "%s%s", mechanisms.len > 0 ? " " : "", login_mechanism_name(m));
         }
     }
-    amqp_send_connection_start(connection_out(c), 0,
+    amqp_send_connection_start(amqp09_out(c), 0,
                                &(struct amqp_connection_start){.version_major = 0,
                                                                .version_minor = 9,
                                                                .server_properties = buf_span(&properties),
                                                                .mechanisms = buf_span(&mechanisms),
                                                                .locales = span_str("en_US")});
-    connection_out_done(c);
+    amqp09_out_done(c);
     buf_deinit(&properties);
     buf_deinit(&mechanisms);
-    c->state = CONNECTION_STARTING;
+    c->state = AMQP09_STARTING;
 }
 
-void handshake_drop(struct connection *c)
+void handshake_drop(struct amqp09_client *c)
 {
-    c->state = CONNECTION_SILENT;
+    c->state = AMQP09_SILENT;
     c->state_deadline = amqp09_later(c->service, SILENT_CLOSE_DELAY_MS);
 }
 
 // ---- start-ok -----------------------------------------------------------------------------------
 
-static void keep_client_properties(struct connection *c, struct span properties)
+static void keep_client_properties(struct amqp09_client *c, struct span properties)
 {
     buf_span_bytes(&c->client_properties, properties);
     struct span kept = buf_span(&c->client_properties);
@@ -90,11 +90,11 @@ static void keep_client_properties(struct connection *c, struct span properties)
     }
 }
 
-static void refuse_login(struct connection *c)
+static void refuse_login(struct amqp09_client *c)
 {
     if (c->has_close_on_login_failure) {
-        c->state = CONNECTION_TUNING;  // Past the states in which errors are not told.
-        connection_fail(
+        c->state = AMQP09_TUNING;  // Past the states in which errors are not told.
+        amqp09_fail(
             c, REPLY_ACCESS_REFUSED, 0,
             "Login was refused using authentication mechanism %s. For details see the broker logfile.",
             c->session.mechanism);
@@ -103,18 +103,18 @@ static void refuse_login(struct connection *c)
     }
 }
 
-static void send_tune(struct connection *c)
+static void send_tune(struct amqp09_client *c)
 {
     const struct amqp09_config *config = &c->service->config;
-    amqp_send_connection_tune(connection_out(c), 0,
+    amqp_send_connection_tune(amqp09_out(c), 0,
                               &(struct amqp_connection_tune){.channel_max = config->channel_max,
                                                              .frame_max = config->frame_max,
                                                              .heartbeat = config->heartbeat_s});
-    connection_out_done(c);
-    c->state = CONNECTION_TUNING;
+    amqp09_out_done(c);
+    c->state = AMQP09_TUNING;
 }
 
-static void answer_start_ok(struct connection *c, enum login_result result)
+static void answer_start_ok(struct amqp09_client *c, enum login_result result)
 {
     metrics_client(c->metrics, result == LOGIN_OK ? METRIC_AUTH_SUCCEEDED : METRIC_AUTH_FAILED, 1);
     switch (result) {
@@ -134,33 +134,33 @@ static void answer_start_ok(struct connection *c, enum login_result result)
     }
 }
 
-static void answer_update_secret(struct connection *c, enum login_result result)
+static void answer_update_secret(struct amqp09_client *c, enum login_result result)
 {
     struct session_error error = {REPLY_NOT_ALLOWED, "New secret was refused by one of the backends"};
     if (result != LOGIN_OK || !session_refresh(&c->session, &error)) {
         if (result == LOGIN_OK && session_must_wait(&c->session)) {
-            connection_set_pause(c, PAUSE_LOGIN, true);
+            amqp09_set_pause(c, PAUSE_LOGIN, true);
         } else {
-            connection_fail(c, error.code, AMQP_CONNECTION_UPDATE_SECRET_ID, "%s", error.text);
+            amqp09_fail(c, error.code, AMQP_CONNECTION_UPDATE_SECRET_ID, "%s", error.text);
         }
         return;
     }
-    amqp_send_connection_update_secret_ok(connection_out(c), 0, &(struct amqp_connection_update_secret_ok){});
-    connection_out_done(c);
+    amqp_send_connection_update_secret_ok(amqp09_out(c), 0, &(struct amqp_connection_update_secret_ok){});
+    amqp09_out_done(c);
 }
 
 void handshake_login_done(struct session *session, enum login_result result)
 {
-    struct connection *c = container_of(session, struct connection, session);
-    connection_set_pause(c, PAUSE_LOGIN, result == LOGIN_PENDING);
-    if (result != LOGIN_PENDING && c->state == CONNECTION_STARTING) {
+    struct amqp09_client *c = container_of(session, struct amqp09_client, session);
+    amqp09_set_pause(c, PAUSE_LOGIN, result == LOGIN_PENDING);
+    if (result != LOGIN_PENDING && c->state == AMQP09_STARTING) {
         answer_start_ok(c, result);
-    } else if (result != LOGIN_PENDING && c->state == CONNECTION_RUNNING) {
+    } else if (result != LOGIN_PENDING && c->state == AMQP09_RUNNING) {
         answer_update_secret(c, result);
     }
 }
 
-static void start_ok(struct connection *c, const struct amqp_connection_start_ok *m)
+static void start_ok(struct amqp09_client *c, const struct amqp_connection_start_ok *m)
 {
     keep_client_properties(c, m->client_properties);
     handshake_login_done(&c->session, session_login(&c->session, m->mechanism, m->response));
@@ -169,22 +169,22 @@ static void start_ok(struct connection *c, const struct amqp_connection_start_ok
 // ---- tune-ok ------------------------------------------------------------------------------------
 
 // Zero means no limit. False: the connection has failed.
-static bool check_limit(struct connection *c, const char *name, uint32_t asked, uint32_t allowed)
+static bool check_limit(struct amqp09_client *c, const char *name, uint32_t asked, uint32_t allowed)
 {
     if (allowed == 0 || (asked != 0 && asked <= allowed)) {
         return true;
     }
-    connection_fail(c, REPLY_NOT_ALLOWED, AMQP_CONNECTION_TUNE_ID,
+    amqp09_fail(c, REPLY_NOT_ALLOWED, AMQP_CONNECTION_TUNE_ID,
                     "negotiated %s = %u%s is higher than the maximum allowed value (%u)", name, asked,
                     asked == 0 ? " (no limit)" : "", allowed);
     return false;
 }
 
-static void tune_ok(struct connection *c, const struct amqp_connection_tune_ok *m)
+static void tune_ok(struct amqp09_client *c, const struct amqp_connection_tune_ok *m)
 {
     const struct amqp09_config *config = &c->service->config;
     if (m->frame_max != 0 && m->frame_max < FRAME_MAX_LEAST) {
-        connection_fail(c, REPLY_NOT_ALLOWED, AMQP_CONNECTION_TUNE_ID,
+        amqp09_fail(c, REPLY_NOT_ALLOWED, AMQP_CONNECTION_TUNE_ID,
                         "negotiated frame_max = %u is lower than the minimum allowed value (%u)",
                         m->frame_max, FRAME_MAX_LEAST);
         return;
@@ -203,49 +203,49 @@ static void tune_ok(struct connection *c, const struct amqp_connection_tune_ok *
         c->beat_send_at = now + (uint64_t)c->heartbeat_s * 500000000u;
         c->beat_check_at = now + (uint64_t)c->heartbeat_s * 1000000000u;
     }
-    c->state = CONNECTION_OPENING;
+    c->state = AMQP09_OPENING;
 }
 
 // ---- open ---------------------------------------------------------------------------------------
 
 struct pending_open {
-    struct connection *connection;  // NULL once it does not wait any more.
+    struct amqp09_client *connection;  // NULL once it does not wait any more.
     struct buf vhost;
 };
 
-static void answer_open(struct connection *c, struct span vhost)
+static void answer_open(struct amqp09_client *c, struct span vhost)
 {
     struct session_error error;
     if (!session_open(&c->session, vhost, &error)) {
         if (session_must_wait(&c->session)) {
             buf_span_bytes(&c->awaited_vhost, vhost);
-            connection_set_pause(c, PAUSE_LOGIN, true);
+            amqp09_set_pause(c, PAUSE_LOGIN, true);
         } else {
-            connection_fail(c, error.code, AMQP_CONNECTION_OPEN_ID, "%s", error.text);
+            amqp09_fail(c, error.code, AMQP_CONNECTION_OPEN_ID, "%s", error.text);
         }
         return;
     }
-    c->state = CONNECTION_RUNNING;
+    c->state = AMQP09_RUNNING;
     c->state_deadline = UINT64_MAX;
-    amqp_send_connection_open_ok(connection_out(c), 0, &(struct amqp_connection_open_ok){});
-    connection_out_done(c);
+    amqp_send_connection_open_ok(amqp09_out(c), 0, &(struct amqp_connection_open_ok){});
+    amqp09_out_done(c);
 }
 
 void handshake_access_answered(struct session *session)
 {
-    struct connection *c = container_of(session, struct connection, session);
+    struct amqp09_client *c = container_of(session, struct amqp09_client, session);
     struct buf vhost = c->awaited_vhost;
     c->awaited_vhost = (struct buf){0};
-    connection_set_pause(c, PAUSE_LOGIN, false);
-    if (c->state == CONNECTION_OPENING) {
+    amqp09_set_pause(c, PAUSE_LOGIN, false);
+    if (c->state == AMQP09_OPENING) {
         answer_open(c, buf_span(&vhost));
-    } else if (c->state == CONNECTION_RUNNING) {
+    } else if (c->state == AMQP09_RUNNING) {
         answer_update_secret(c, LOGIN_OK);
     }
     buf_deinit(&vhost);
 }
 
-void handshake_release(struct connection *c)
+void handshake_release(struct amqp09_client *c)
 {
     if (c->pending_open) {
         c->pending_open->connection = NULL;
@@ -257,10 +257,10 @@ static void open_after_barrier(void *ctx, const struct broker_result *result)
 {
     (void)result;
     struct pending_open *p = ctx;
-    struct connection *c = p->connection;
+    struct amqp09_client *c = p->connection;
     if (c) {
         c->pending_open = NULL;
-        if (c->state == CONNECTION_OPENING) {
+        if (c->state == AMQP09_OPENING) {
             answer_open(c, buf_span(&p->vhost));
         }
     }
@@ -269,7 +269,7 @@ static void open_after_barrier(void *ctx, const struct broker_result *result)
 }
 
 // The vhost or the permission may just have been made through another node, so a refusal needs a read barrier.
-static void open(struct connection *c, const struct amqp_connection_open *m)
+static void open(struct amqp09_client *c, const struct amqp_connection_open *m)
 {
     struct broker *b = c->service->shared->broker;
     struct broker_vhost *v = broker_vhost_find(b, m->virtual_host);
@@ -283,16 +283,16 @@ static void open(struct connection *c, const struct amqp_connection_open *m)
     broker_read_barrier(b, open_after_barrier, p);
 }
 
-void handshake_method(struct connection *c, const struct amqp_method *m)
+void handshake_method(struct amqp09_client *c, const struct amqp_method *m)
 {
-    if (c->state == CONNECTION_STARTING && m->id == AMQP_CONNECTION_START_OK_ID) {
+    if (c->state == AMQP09_STARTING && m->id == AMQP_CONNECTION_START_OK_ID) {
         start_ok(c, &m->connection_start_ok);
-    } else if (c->state == CONNECTION_TUNING && m->id == AMQP_CONNECTION_TUNE_OK_ID) {
+    } else if (c->state == AMQP09_TUNING && m->id == AMQP_CONNECTION_TUNE_OK_ID) {
         tune_ok(c, &m->connection_tune_ok);
-    } else if (c->state == CONNECTION_OPENING && m->id == AMQP_CONNECTION_OPEN_ID && !c->pending_open) {
+    } else if (c->state == AMQP09_OPENING && m->id == AMQP_CONNECTION_OPEN_ID && !c->pending_open) {
         open(c, &m->connection_open);
     } else {
-        connection_fail(c, REPLY_CHANNEL_ERROR, m->id, "unexpected method in connection state %s",
-                        connection_state_name(c));
+        amqp09_fail(c, REPLY_CHANNEL_ERROR, m->id, "unexpected method in connection state %s",
+                        amqp09_state_name(c));
     }
 }

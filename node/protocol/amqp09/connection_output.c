@@ -31,12 +31,12 @@ enum {
 
 // ---- output -------------------------------------------------------------------------------------
 
-static struct output_piece *piece(const struct connection *c, uint32_t n)
+static struct output_piece *piece(const struct amqp09_client *c, uint32_t n)
 {
     return &c->pieces[(c->pieces_head + n) & (c->pieces_cap - 1)];
 }
 
-int connection_output_parts(const struct connection *c, struct iovec *parts, int max)
+int amqp09_output_parts(const struct amqp09_client *c, struct iovec *parts, int max)
 {
     if (c->is_peer_gone) {
         return 0;
@@ -61,18 +61,18 @@ int connection_output_parts(const struct connection *c, struct iovec *parts, int
     return count;
 }
 
-struct span connection_output(const struct connection *c)
+struct span amqp09_output(const struct amqp09_client *c)
 {
     struct iovec first;
-    return connection_output_parts(c, &first, 1) == 1 ? span_of(first.iov_base, first.iov_len) : span_of(NULL, 0);
+    return amqp09_output_parts(c, &first, 1) == 1 ? span_of(first.iov_base, first.iov_len) : span_of(NULL, 0);
 }
 
-size_t connection_output_waiting(const struct connection *c)
+size_t amqp09_output_waiting(const struct amqp09_client *c)
 {
     return c->out.len - c->out_pos + c->pieces_bytes;
 }
 
-static void piece_add(struct connection *c, struct block *block, struct span bytes)
+static void piece_add(struct amqp09_client *c, struct block *block, struct span bytes)
 {
     if (c->pieces_count == c->pieces_cap) {
         uint32_t cap = c->pieces_cap == 0 ? 16 : c->pieces_cap * 2;
@@ -90,14 +90,14 @@ static void piece_add(struct connection *c, struct block *block, struct span byt
     c->pieces_bytes += bytes.len;
 }
 
-static void piece_drop(struct connection *c)
+static void piece_drop(struct amqp09_client *c)
 {
     block_release(piece(c, 0)->block);
     c->pieces_head = (c->pieces_head + 1) & (c->pieces_cap - 1);
     c->pieces_count--;
 }
 
-void connection_content(struct connection *c, uint16_t channel, struct span properties, struct span body)
+void amqp09_content(struct amqp09_client *c, uint16_t channel, struct span properties, struct span body)
 {
     struct block *b = block_of(body);
     if (b == NULL) {
@@ -118,18 +118,18 @@ void connection_content(struct connection *c, uint16_t channel, struct span prop
     }
 }
 
-static void charge_output(struct connection *c)
+static void charge_output(struct amqp09_client *c)
 {
     budget_set(c->budget, BUDGET_OUTPUT, &c->out_charged, c->out.cap + c->pieces_bytes);
 }
 
-static void size_window(struct connection *c)
+static void size_window(struct amqp09_client *c)
 {
     const uint64_t window = budget_window(c->budget, BUDGET_OUTPUT, LIMIT_CONNECTION_OUTPUT_BYTES);
     c->out_window = window > OUTPUT_WINDOW_MIN ? window : OUTPUT_WINDOW_MIN;
 }
 
-void connection_output_drop(struct connection *c)
+void amqp09_output_drop(struct amqp09_client *c)
 {
     while (c->pieces_count > 0) {
         piece_drop(c);
@@ -144,7 +144,7 @@ void connection_output_drop(struct connection *c)
     charge_output(c);
 }
 
-static void pause_deliveries(struct connection *c, bool is_paused)
+static void pause_deliveries(struct amqp09_client *c, bool is_paused)
 {
     c->is_out_full = is_paused;
     list_each(item, &c->channel_list)
@@ -153,13 +153,13 @@ static void pause_deliveries(struct connection *c, bool is_paused)
     }
 }
 
-static void resume_if_room(struct connection *c)
+static void resume_if_room(struct amqp09_client *c)
 {
-    if (connection_output_waiting(c) > c->out_window / 2) {
+    if (amqp09_output_waiting(c) > c->out_window / 2) {
         return;
     }
     c->out_deliveries = 0;
-    connection_set_pause(c, PAUSE_OUTPUT, false);
+    amqp09_set_pause(c, PAUSE_OUTPUT, false);
     if (list_is_empty(&c->starved_link)) {
         // The queues that are resumed first may fill the window, so they take turns at being first.
         if (budget_is_tight(c->budget, BUDGET_OUTPUT) && !list_is_empty(&c->channel_list)) {
@@ -171,11 +171,11 @@ static void resume_if_room(struct connection *c)
     }
 }
 
-bool connection_takes(struct connection *c, uint64_t bytes)
+bool amqp09_takes(struct amqp09_client *c, uint64_t bytes)
 {
     const uint64_t left = budget_left(c->budget, BUDGET_OUTPUT);
     if (bytes < QUEUE_LARGE_DELIVERY_BYTES || left > 0) {
-        return !c->is_out_full || connection_output_waiting(c) < left;
+        return !c->is_out_full || amqp09_output_waiting(c) < left;
     }
     if (list_is_empty(&c->starved_link)) {
         list_add_tail(&c->service->starved, &c->starved_link);
@@ -186,17 +186,17 @@ bool connection_takes(struct connection *c, uint64_t bytes)
     return false;
 }
 
-static void close_if_stuck(struct connection *c)
+static void close_if_stuck(struct amqp09_client *c)
 {
     const bool is_stuck =
-        connection_output_waiting(c) >= QUEUE_LARGE_DELIVERY_BYTES && c->send_oct == c->stuck_taken_seen;
+        amqp09_output_waiting(c) >= QUEUE_LARGE_DELIVERY_BYTES && c->send_oct == c->stuck_taken_seen;
     c->stuck_seconds = is_stuck ? c->stuck_seconds + 1 : 0;
     c->stuck_taken_seen = c->send_oct;
-    if (c->stuck_seconds >= STUCK_SECONDS_MAX && c->state != CONNECTION_CLOSED) {
+    if (c->stuck_seconds >= STUCK_SECONDS_MAX && c->state != AMQP09_CLOSED) {
         log_warning("connection %s: closing: the client has read nothing for %d s, and other consumers need the "
                     "memory of the %zu bytes that wait for it",
-                    c->session.name, STUCK_SECONDS_MAX, connection_output_waiting(c));
-        connection_close_socket(c, true);
+                    c->session.name, STUCK_SECONDS_MAX, amqp09_output_waiting(c));
+        amqp09_close_socket(c, true);
     }
 }
 
@@ -204,28 +204,28 @@ static void close_if_stuck(struct connection *c)
 uint64_t connections_feed_starved(struct amqp09 *s)
 {
     if (!budget_is_spent(s->shared->budget, BUDGET_OUTPUT)) {
-        resume_if_room(list_entry(list_pop(&s->starved), struct connection, starved_link));
+        resume_if_room(list_entry(list_pop(&s->starved), struct amqp09_client, starved_link));
         return 0;
     }
     if (amqp09_now(s) >= s->stuck_check_at) {
         s->stuck_check_at = amqp09_later(s, STUCK_CHECK_MS);
         list_each(item, &s->connections)
         {
-            close_if_stuck(list_entry(item, struct connection, link));
+            close_if_stuck(list_entry(item, struct amqp09_client, link));
         }
     }
     return s->stuck_check_at;
 }
 
-void connection_out_done(struct connection *c)
+void amqp09_out_done(struct amqp09_client *c)
 {
-    if (!c->is_flush_wanted && c->state != CONNECTION_CLOSED) {
+    if (!c->is_flush_wanted && c->state != AMQP09_CLOSED) {
         c->is_flush_wanted = true;
         size_window(c);
         c->io.want_flush(c->io.ctx);
     }
     charge_output(c);
-    const size_t waiting = connection_output_waiting(c);
+    const size_t waiting = amqp09_output_waiting(c);
     if (waiting <= c->out_window) {
         return;
     }
@@ -233,14 +233,14 @@ void connection_out_done(struct connection *c)
         pause_deliveries(c, true);
     }
     if (waiting > c->out_deliveries + 2 * c->out_window && !(c->pauses & PAUSE_OUTPUT)) {
-        connection_set_pause(c, PAUSE_OUTPUT, true);
+        amqp09_set_pause(c, PAUSE_OUTPUT, true);
     }
 }
 
-void connection_mark_delivery(struct connection *c, const struct channel *ch, uint32_t consumer,
+void amqp09_mark_delivery(struct amqp09_client *c, const struct channel *ch, uint32_t consumer,
                               uint64_t bytes)
 {
-    c->out_deliveries = connection_output_waiting(c);
+    c->out_deliveries = amqp09_output_waiting(c);
     uint64_t end = c->send_oct + c->out_deliveries;
     if (c->marks_count > 0) {
         struct taken_mark *last = &c->marks[(c->marks_head + c->marks_count - 1) & (c->marks_cap - 1)];
@@ -270,7 +270,7 @@ void connection_mark_delivery(struct connection *c, const struct channel *ch, ui
 }
 
 // Tells the queues what the socket took.
-static void report_taken(struct connection *c)
+static void report_taken(struct amqp09_client *c)
 {
     while (c->marks_count > 0 && c->marks[c->marks_head].end <= c->send_oct) {
         const struct taken_mark *m = &c->marks[c->marks_head];
@@ -285,7 +285,7 @@ static void report_taken(struct connection *c)
     }
 }
 
-static void pass_over(struct connection *c, size_t n)
+static void pass_over(struct amqp09_client *c, size_t n)
 {
     while (n > 0) {
         struct output_piece *p = c->pieces_count > 0 ? piece(c, 0) : NULL;
@@ -306,9 +306,9 @@ static void pass_over(struct connection *c, size_t n)
     }
 }
 
-void connection_output_taken(struct connection *c, size_t n)
+void amqp09_output_taken(struct amqp09_client *c, size_t n)
 {
-    assert(n <= connection_output_waiting(c));
+    assert(n <= amqp09_output_waiting(c));
     c->send_oct += n;
     session_count_bytes(&c->session, HISTORY_SENT, n);
     c->send_cnt++;
@@ -323,7 +323,7 @@ void connection_output_taken(struct connection *c, size_t n)
         c->out_gone += c->out_pos;
         c->out_pos = 0;
     }
-    if (connection_output_waiting(c) == 0) {
+    if (amqp09_output_waiting(c) == 0) {
         c->is_flush_wanted = false;
     }
     report_taken(c);
@@ -336,26 +336,26 @@ void connection_output_taken(struct connection *c, size_t n)
 
 // ---- pausing ------------------------------------------------------------------------------------
 
-bool connection_is_paused(const struct connection *c)
+bool amqp09_is_paused(const struct amqp09_client *c)
 {
     // Only a running connection owes anything to others; during close and handshake input is small and looked
     // at, unless the login is waiting.
-    return c->state == CONNECTION_RUNNING ? c->pauses != 0 || c->throttles > 0
-                                          : c->state == CONNECTION_STARTING && (c->pauses & PAUSE_LOGIN);
+    return c->state == AMQP09_RUNNING ? c->pauses != 0 || c->throttles > 0
+                                          : c->state == AMQP09_STARTING && (c->pauses & PAUSE_LOGIN);
 }
 
-void connection_reading_changed(struct connection *c)
+void amqp09_reading_changed(struct amqp09_client *c)
 {
-    bool is_paused = connection_is_paused(c);
+    bool is_paused = amqp09_is_paused(c);
     if (!is_paused && c->has_backlog && list_is_empty(&c->resume_link) && !c->is_parsing) {
-        list_add_tail(&c->service->resumed, &c->resume_link);  // connection_resume comes back here.
+        list_add_tail(&c->service->resumed, &c->resume_link);  // amqp09_resume comes back here.
     }
     bool is_on = !is_paused && !c->has_backlog;
-    if (is_on == c->is_reading || c->state == CONNECTION_CLOSED) {
+    if (is_on == c->is_reading || c->state == AMQP09_CLOSED) {
         return;
     }
     c->is_reading = is_on;
-    connection_watch_stall(c);
+    amqp09_watch_stall(c);
     c->io.set_reading(c->io.ctx, is_on);
     if (is_on) {
         // The monitor was paused with the socket; silence counts from now.
@@ -364,22 +364,22 @@ void connection_reading_changed(struct connection *c)
     }
 }
 
-void connection_set_pause(struct connection *c, uint32_t bit, bool is_on)
+void amqp09_set_pause(struct amqp09_client *c, uint32_t bit, bool is_on)
 {
     c->pauses = is_on ? c->pauses | bit : c->pauses & ~bit;
-    connection_reading_changed(c);
+    amqp09_reading_changed(c);
 }
 
-void connection_throttle(struct connection *c, int change)
+void amqp09_throttle(struct amqp09_client *c, int change)
 {
     assert(change > 0 || c->throttles > 0);
     c->throttles += (uint32_t)change;
-    connection_reading_changed(c);
+    amqp09_reading_changed(c);
 }
 
 // ---- blocked by an alarm (data-plane §1.14) -----------------------------------------------------
 
-void connection_note_publish(struct connection *c)
+void amqp09_note_publish(struct amqp09_client *c)
 {
     uint32_t alarms = session_service_alarms(c->session.service);
     if (alarms == 0 || (c->pauses & PAUSE_BLOCKED)) {
@@ -389,23 +389,23 @@ void connection_note_publish(struct connection *c)
         const char *reason = alarms == SESSION_ALARM_MEMORY ? "low on memory"
                              : alarms == SESSION_ALARM_DISK ? "low on disk"
                                                            : "low on memory & disk";
-        amqp_send_connection_blocked(connection_out(c), 0,
+        amqp_send_connection_blocked(amqp09_out(c), 0,
                                      &(struct amqp_connection_blocked){.reason = span_str(reason)});
-        connection_out_done(c);
+        amqp09_out_done(c);
         c->is_blocked_told = true;
     }
-    connection_set_pause(c, PAUSE_BLOCKED, true);
+    amqp09_set_pause(c, PAUSE_BLOCKED, true);
 }
 
-void connection_set_blocked(struct connection *c, uint32_t alarms)
+void amqp09_set_blocked(struct amqp09_client *c, uint32_t alarms)
 {
     if (alarms != 0 || !(c->pauses & PAUSE_BLOCKED)) {
         return;
     }
     if (c->is_blocked_told) {
-        amqp_send_connection_unblocked(connection_out(c), 0, &(struct amqp_connection_unblocked){});
-        connection_out_done(c);
+        amqp_send_connection_unblocked(amqp09_out(c), 0, &(struct amqp_connection_unblocked){});
+        amqp09_out_done(c);
         c->is_blocked_told = false;
     }
-    connection_set_pause(c, PAUSE_BLOCKED, false);
+    amqp09_set_pause(c, PAUSE_BLOCKED, false);
 }

@@ -28,30 +28,30 @@ static bool pass_on(void *socket)
 
 static void *create(void *service, struct client_socket *socket, const struct client_peer *peer)
 {
-    const struct connection_io io = {
+    const struct amqp09_io io = {
         .want_flush = want_flush, .set_reading = set_reading, .close = close_socket, .pass_on = pass_on, .ctx = socket};
-    return connection_create(service, &io, peer);
+    return amqp09_client_create(service, &io, peer);
 }
 
 static void destroy(void *connection)
 {
-    connection_destroy(connection);
+    amqp09_client_destroy(connection);
 }
 
 static void input(void *connection, struct span bytes)
 {
-    connection_input(connection, bytes);
+    amqp09_input(connection, bytes);
 }
 
 static bool hangup(void *connection, enum hangup how)
 {
-    return connection_hangup(connection, how);
+    return amqp09_hangup(connection, how);
 }
 
 static int output(void *connection, struct output_part *parts, int max)
 {
     struct iovec iov[OUTPUT_PARTS];
-    const int count = connection_output_parts(connection, iov, max < OUTPUT_PARTS ? max : OUTPUT_PARTS);
+    const int count = amqp09_output_parts(connection, iov, max < OUTPUT_PARTS ? max : OUTPUT_PARTS);
     for (int i = 0; i < count; i++) {
         parts[i] = (struct output_part){.ptr = iov[i].iov_base, .len = iov[i].iov_len};
     }
@@ -60,23 +60,23 @@ static int output(void *connection, struct output_part *parts, int max)
 
 static void output_taken(void *connection, size_t bytes)
 {
-    connection_output_taken(connection, bytes);
+    amqp09_output_taken(connection, bytes);
 }
 
 static bool has_output(const void *connection)
 {
-    const struct connection *c = connection;
-    return !c->is_peer_gone && connection_output_waiting(c) > 0;
+    const struct amqp09_client *c = connection;
+    return !c->is_peer_gone && amqp09_output_waiting(c) > 0;
 }
 
 static uint64_t deadline(const void *connection)
 {
-    return connection_deadline(connection);
+    return amqp09_deadline(connection);
 }
 
 static void tick(void *connection)
 {
-    connection_tick(connection);
+    amqp09_tick(connection);
 }
 
 // Queues that learnt what was taken may have something to send or to propose, and paused input may go on.

@@ -2,11 +2,11 @@
 // What there is, for list_connections, list_channels and list_consumers.
 #include "node/protocol/amqp09/service.h"
 
-void connection_describe(const struct session *session, struct session_details *out)
+void amqp09_describe(const struct session *session, struct session_details *out)
 {
-    const struct connection *c = container_of(session, struct connection, session);
+    const struct amqp09_client *c = container_of(session, struct amqp09_client, session);
     *out = (struct session_details){
-        .state = connection_state_name(c),
+        .state = amqp09_state_name(c),
         .channels = map_count(&c->channels),
         .channel_max = c->channel_max,
         .frame_max = c->frame_max,
@@ -15,7 +15,7 @@ void connection_describe(const struct session *session, struct session_details *
         .recv_cnt = c->recv_cnt,
         .send_oct = c->send_oct,
         .send_cnt = c->send_cnt,
-        .send_pend = connection_output_waiting(c),
+        .send_pend = amqp09_output_waiting(c),
         .client_properties = buf_span(&c->client_properties),
         .client_name = c->client_name,
     };
@@ -23,7 +23,7 @@ void connection_describe(const struct session *session, struct session_details *
 
 static void channel_describe(const struct channel *ch, struct channel_info *i)
 {
-    const struct connection *c = ch->connection;
+    const struct amqp09_client *c = ch->connection;
     *i = (struct channel_info){
         .session = &c->session,
         .messages = &ch->messages,
@@ -45,9 +45,9 @@ static void channel_describe(const struct channel *ch, struct channel_info *i)
     channel_tx_counts(ch, &i->messages_uncommitted, &i->acks_uncommitted);
 }
 
-void connection_cursor_open(struct channel_cursor *at, const struct session *session)
+void amqp09_cursor_open(struct channel_cursor *at, const struct session *session)
 {
-    map_cursor_open(&at->channels, &container_of(session, struct connection, session)->channels);
+    map_cursor_open(&at->channels, &container_of(session, struct amqp09_client, session)->channels);
 }
 
 // Returns false if the cursor's channel has no further consumer, or has been closed.
@@ -75,7 +75,7 @@ static bool visit_consumer(struct channel_cursor *at, consumer_info_fn *visit, v
     return k != NULL;
 }
 
-bool connection_cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
+bool amqp09_cursor_step(struct channel_cursor *at, channel_info_fn *on_channel, consumer_info_fn *on_consumer,
                         void *ctx)
 {
     if (on_consumer && visit_consumer(at, on_consumer, ctx)) {

@@ -82,7 +82,7 @@ void amqp09_turn_begin(struct amqp09 *s)
     }
     take(&now, &s->resumed);
     while ((item = list_pop(&now))) {
-        connection_resume(list_entry(item, struct connection, resume_link));
+        amqp09_resume(list_entry(item, struct amqp09_client, resume_link));
     }
     if (!list_is_empty(&s->asked) && amqp09_now(s) >= s->look_at) {
         look_at_asked(s);
@@ -101,7 +101,7 @@ static void resume_partials(struct amqp09 *s)
     const bool is_over = has_too_many_partials(s);
     list_each(item, &s->partials)
     {
-        connection_set_pause(list_entry(item, struct connection, partial_link), PAUSE_PARTIAL, false);
+        amqp09_set_pause(list_entry(item, struct amqp09_client, partial_link), PAUSE_PARTIAL, false);
         if (is_over) {
             break;
         }
@@ -158,12 +158,12 @@ void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to)
     to[n] = 0;
 }
 
-void amqp09_partial_changed(struct amqp09 *s, struct connection *c, int64_t change)
+void amqp09_partial_changed(struct amqp09 *s, struct amqp09_client *c, int64_t change)
 {
     budget_set(s->shared->budget, BUDGET_PARTIAL, &c->partial_bytes, c->partial_bytes + (uint64_t)change);
     if (c->partial_bytes == 0) {
         list_remove(&c->partial_link);
-        connection_set_pause(c, PAUSE_PARTIAL, false);
+        amqp09_set_pause(c, PAUSE_PARTIAL, false);
     } else if (list_is_empty(&c->partial_link)) {
         list_add_tail(&s->partials, &c->partial_link);
     }
@@ -174,7 +174,7 @@ void amqp09_partial_changed(struct amqp09 *s, struct connection *c, int64_t chan
             c->partial_bytes >= BUDGET_WINDOW_MIN && budget_is_spent(s->shared->budget, BUDGET_PUBLISHES);
         if (is_held || (has_too_many_partials(s) && s->partials.next != &c->partial_link)) {
             s->has_held_partials = true;
-            connection_set_pause(c, PAUSE_PARTIAL, true);
+            amqp09_set_pause(c, PAUSE_PARTIAL, true);
         }
     }
 }

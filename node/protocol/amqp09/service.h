@@ -61,4 +61,4 @@ static inline uint64_t amqp09_later(const struct amqp09 *s, uint64_t ms)
 void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to);
 // A connection's half-arrived bodies grew or shrank. Above the worker's bound all but the oldest such
 // connection pause, and all of them do while the publishes that are complete have spent their budget.
-void amqp09_partial_changed(struct amqp09 *s, struct connection *c, int64_t change);
+void amqp09_partial_changed(struct amqp09 *s, struct amqp09_client *c, int64_t change);

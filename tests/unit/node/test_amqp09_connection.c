@@ -31,8 +31,8 @@ static void end(void)
 static void pass(uint64_t ms)
 {
     stub.now_ns += ms * 1000000;
-    if (stub.now_ns >= connection_deadline(t->connection)) {
-        connection_tick(t->connection);
+    if (stub.now_ns >= amqp09_deadline(t->connection)) {
+        amqp09_tick(t->connection);
     }
 }
 
@@ -51,7 +51,7 @@ START_TEST(a_wrong_header_is_answered_and_the_socket_closed)
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
         begin(_i);
         client_bytes(t, rows[i].bytes, 8);
-        struct span out = connection_output(t->connection);
+        struct span out = amqp09_output(t->connection);
         ck_assert_uint_eq(out.len, 8);
         ck_assert_mem_eq(out.ptr, rows[i].answer, 8);
         ck_assert(t->is_closed);
@@ -408,8 +408,8 @@ START_TEST(a_client_that_does_not_answer_our_close_is_dropped)
         EXPECT(t, 0, CONNECTION_CLOSE);
         uint64_t closed_at = stub.now_ns + rows[i].wait_ms * 1000000;
         while (!t->is_closed) {
-            stub.now_ns = connection_deadline(t->connection);
-            connection_tick(t->connection);
+            stub.now_ns = amqp09_deadline(t->connection);
+            amqp09_tick(t->connection);
         }
         ck_assert_uint_eq(stub.now_ns, closed_at);
         client_stop(t);
@@ -425,7 +425,7 @@ START_TEST(close_by_the_client_is_answered_last)
     client_channel(t, 1);
     SEND(t, 0, connection_close, .reply_code = 200, .reply_text = span_str("bye"));
     EXPECT(t, 0, CONNECTION_CLOSE_OK);
-    ck_assert(connection_hangup(t->connection, HANGUP_END_OF_INPUT));
+    ck_assert(amqp09_hangup(t->connection, HANGUP_END_OF_INPUT));
     ck_assert(t->is_closed);
     ck_assert(!t->is_abrupt);
     expect_nothing(t);
@@ -465,8 +465,8 @@ START_TEST(a_client_that_hangs_up_during_a_renewal_is_not_waited_for)
     begin(_i);
     client_open(t, "u");
     handshake_login_done(&t->connection->session, LOGIN_PENDING);
-    ck_assert(connection_hangup(t->connection, HANGUP_UNREAD));
-    ck_assert_int_ne(t->connection->state, CONNECTION_RUNNING);
+    ck_assert(amqp09_hangup(t->connection, HANGUP_UNREAD));
+    ck_assert_int_ne(t->connection->state, AMQP09_RUNNING);
     pass(1000);
     ck_assert(t->is_closed);
     end();
@@ -519,7 +519,7 @@ START_TEST(heartbeat_zero_switches_both_off)
     begin(_i);
     client_login(t, "u", true);
     client_tune_and_open(t, 10, 131072, 0);
-    ck_assert_uint_eq(connection_deadline(t->connection), UINT64_MAX);
+    ck_assert_uint_eq(amqp09_deadline(t->connection), UINT64_MAX);
     end();
 }
 END_TEST

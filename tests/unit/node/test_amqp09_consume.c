@@ -474,15 +474,15 @@ START_TEST(a_large_body_is_shared_until_the_socket_has_taken_it)
         s->cb->deliver(s->ctx, s, 1, &m);
     }
     stub_deliver("q", 1, 4, "behind");
-    ck_assert_uint_eq(connection_output_waiting(t->connection), expected.len);
+    ck_assert_uint_eq(amqp09_output_waiting(t->connection), expected.len);
     ck_assert(s->is_paused);
     ck_assert_uint_lt(t->connection->out.cap, 1 << 20);  // Not copied.
     block_release(block);                                // The output's owners keep it.
     ck_assert_ptr_nonnull(block_find(body.ptr));
     uint32_t size = 1;
-    while (connection_output_waiting(t->connection) > 0) {
+    while (amqp09_output_waiting(t->connection) > 0) {
         struct iovec parts[3];
-        int count = connection_output_parts(t->connection, parts, 3);
+        int count = amqp09_output_parts(t->connection, parts, 3);
         size_t take = 0;
         size = size * 1103515245 + 12345;
         for (int i = 0; i < count && take < size % 300000; i++) {
@@ -491,7 +491,7 @@ START_TEST(a_large_body_is_shared_until_the_socket_has_taken_it)
             buf_bytes(&got, parts[i].iov_base, n);
             take += n;
         }
-        connection_output_taken(t->connection, take);
+        amqp09_output_taken(t->connection, take);
     }
     ck_assert_uint_eq(got.len, expected.len);
     ck_assert_int_eq(memcmp(got.ptr, expected.ptr, got.len), 0);

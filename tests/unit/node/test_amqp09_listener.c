@@ -236,7 +236,7 @@ START_TEST(a_full_queue_holds_the_client_back_and_loses_nothing)
     ck_assert_uint_lt(at, in.len);
     struct queue_session *s = stub_session("q");
     ck_assert_uint_eq(s->published, 10);
-    struct connection *c = list_entry(service->connections.next, struct connection, link);
+    struct amqp09_client *c = list_entry(service->connections.next, struct amqp09_client, link);
     ck_assert_uint_le(c->rest.len, LIMIT_CONNECTION_READ_BYTES + 131072 + 8);
     stub.service.full_after = 0;
     s->is_full = false;

@@ -87,9 +87,9 @@ START_TEST(all_connections_that_wait_for_the_queue_are_refused)
         stub_session("q")->is_leaderless = true;
     }
     struct test_client other = {0}, *const o = &other;
-    const struct connection_io io = {.want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = o};
+    const struct amqp09_io io = {.want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = o};
     *o = (struct test_client){.service = t->service, .is_reading = true, .frame_max = 131072};
-    o->connection = connection_create(t->service, &io, &t->connection->session.peer);
+    o->connection = amqp09_client_create(t->service, &io, &t->connection->session.peer);
     client_open(o, "u");
     client_channel(o, 1);
     SEND(o, 1, basic_get, .queue = span_str("q"));
@@ -97,7 +97,7 @@ START_TEST(all_connections_that_wait_for_the_queue_are_refused)
     pass_ms(10000);
     EXPECT(t, 0, CONNECTION_CLOSE);
     EXPECT(o, 0, CONNECTION_CLOSE);
-    connection_destroy(o->connection);
+    amqp09_client_destroy(o->connection);
     buf_deinit(&o->in);
     buf_deinit(&o->frame);
     end();

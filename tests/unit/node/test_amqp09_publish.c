@@ -510,7 +510,7 @@ START_TEST(input_left_by_a_pause_is_parsed_before_more_is_read)
     struct queue_session *s = NULL;
     for (int rounds = 0; rounds < 200; rounds++) {
         if (t->is_reading) {
-            connection_input(t->connection, buf_span(&read));
+            amqp09_input(t->connection, buf_span(&read));
         }
         ck_assert_uint_le(t->connection->rest.len, read.len);
         s = stub_session("q");
@@ -563,9 +563,9 @@ START_TEST(unfinished_bodies_are_bounded_and_the_oldest_goes_on)
     static struct test_client other_client;
     struct test_client *o = &other_client;
     *o = (struct test_client){.is_reading = true, .frame_max = 131072, .service = t->service};
-    struct connection_io io = {
+    struct amqp09_io io = {
         .want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = o};
-    o->connection = connection_create(t->service, &io, &(struct client_peer){.is_loopback = true});
+    o->connection = amqp09_client_create(t->service, &io, &(struct client_peer){.is_loopback = true});
     client_open(o, "u");
     client_channel(o, 1);
     static char body[901];
@@ -592,7 +592,7 @@ START_TEST(unfinished_bodies_are_bounded_and_the_oldest_goes_on)
     ck_assert_uint_eq(t->service->shared->budget->accounts[BUDGET_PARTIAL].used, 0);
     ck_assert_uint_eq(stub.service.published, 2);
     buf_deinit(&whole);
-    connection_destroy(o->connection);
+    amqp09_client_destroy(o->connection);
     buf_deinit(&o->in);
     buf_deinit(&o->frame);
     end();

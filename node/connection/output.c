@@ -1,0 +1,266 @@
+// SPDX-License-Identifier: Apache-2.0
+// What waits to be written, and the flow control that follows from it.
+//
+// Output waits in one buffer, except for pieces that are shared with whoever else has them in memory. Above
+// the connection's window, which follows BUDGET_OUTPUT, deliveries are paused until half of it has been
+// taken, so a peer that does not read holds up only itself. Its input is still read, because it may be stuck
+// in a write, until two windows of replies wait behind the deliveries.
+//
+// Deliveries that were on their way are still taken while the budget has room. When it is spent, no
+// connection takes a large one. Those that would have to are starved, and set.c finds memory for them.
+#include "node/connection/parts.h"
+#include "node/session/session.h"
+#include <stdlib.h>
+
+enum {
+    WINDOW_MIN = 32 << 10,
+    COMPACT_BYTES = 256 << 10,  // The taken part of the buffer is dropped from this size on.
+};
+
+struct connection_piece {
+    struct connection_piece *next;
+    uint64_t at;        // It goes before the byte of `out` with this number, counted from the very first.
+    struct span bytes;  // What is left of it.
+    void (*release)(void *owner);
+    void *owner;
+};
+
+// ---- pieces ----
+
+void connection_put_shared(struct connection *c, struct span bytes, void (*release)(void *owner), void *owner)
+{
+    if (c->copies_bodies || bytes.len == 0) {
+        buf_span_bytes(&c->out, bytes);
+        release(owner);
+        return;
+    }
+    struct connection_piece *p = mem_alloc(sizeof(*p));
+    *p = (struct connection_piece){
+        .at = c->out_gone + c->out.len, .bytes = bytes, .release = release, .owner = owner};
+    if (c->first_piece) {
+        c->last_piece->next = p;
+    } else {
+        c->first_piece = p;
+    }
+    c->last_piece = p;
+    c->piece_bytes += bytes.len;
+}
+
+static void release_block(void *block)
+{
+    block_release(block);
+}
+
+void connection_put_part(struct connection *c, struct block *block, struct span part)
+{
+    if (block) {
+        connection_put_shared(c, part, release_block, block_hold(block));
+    } else {
+        buf_span_bytes(&c->out, part);
+    }
+}
+
+void connection_put_body(struct connection *c, struct span body)
+{
+    connection_put_part(c, block_of(body), body);
+}
+
+static void drop_piece(struct connection *c)
+{
+    struct connection_piece *p = c->first_piece;
+    c->first_piece = p->next;
+    c->piece_bytes -= p->bytes.len;
+    p->release(p->owner);
+    free(p);
+}
+
+// ---- the charge and the window ----
+
+void connection_charge_output(struct connection *c)
+{
+    budget_set(c->set->budget, BUDGET_OUTPUT, &c->out_charged,
+               c->out.cap + c->piece_bytes + c->withheld_bytes);
+    const bool holds_much = connection_output_waiting(c) + c->withheld_bytes > BUDGET_WINDOW_MIN;
+    if (holds_much == list_is_empty(&c->holding_link)) {
+        list_remove(&c->holding_link);
+        if (holds_much && c->state < CONNECTION_CLOSED) {
+            list_add_tail(&c->set->holding, &c->holding_link);
+            c->stuck_checks = c->withheld_checks = CONNECTION_MOVED;
+        }
+    }
+}
+
+void connection_size_window(struct connection *c)
+{
+    const uint32_t most = c->ops->window_bytes > 0 ? c->ops->window_bytes : LIMIT_CONNECTION_OUTPUT_BYTES;
+    c->window =
+        (uint32_t)max_u64(budget_window(c->set->budget, BUDGET_OUTPUT, most), min_u64(most, WINDOW_MIN));
+}
+
+void connection_drop_output(struct connection *c)
+{
+    c->dropped_bytes += connection_output_waiting(c);
+    while (c->first_piece) {
+        drop_piece(c);
+    }
+    c->out_gone += c->out.len;
+    buf_deinit(&c->out);
+    c->out_pos = 0;
+    connection_charge_output(c);
+}
+
+void connection_keep_withheld(struct connection *c, uint64_t bytes)
+{
+    if (c->state == CONNECTION_DETACHED) {
+        return;
+    }
+    if (bytes < c->withheld_bytes) {
+        c->withheld_checks = CONNECTION_MOVED;
+    }
+    c->withheld_bytes = bytes;
+    connection_charge_output(c);
+}
+
+static void set_full(struct connection *c, bool is_full)
+{
+    if (is_full != c->is_full) {
+        c->is_full = is_full;
+        if (c->ops->room_changed) {
+            c->ops->room_changed(c);
+        }
+    }
+}
+
+void connection_resume_if_room(struct connection *c)
+{
+    if (connection_output_waiting(c) > c->window / 2 || c->peer == PEER_GONE) {
+        return;
+    }
+    c->delivery_bytes = 0;
+    connection_set_pause(c, PAUSE_OUTPUT, false);
+    if (list_is_empty(&c->starved_link)) {
+        set_full(c, false);
+    }
+}
+
+bool connection_takes(struct connection *c, uint64_t bytes)
+{
+    const uint64_t left = budget_left(c->set->budget, BUDGET_OUTPUT);
+    if (bytes < CONNECTION_LARGE_BYTES || left > 0) {
+        return !c->is_full || connection_output_waiting(c) < left;
+    }
+    set_full(c, true);
+    if (list_is_empty(&c->starved_link) && c->state < CONNECTION_CLOSED && c->peer != PEER_GONE) {
+        list_add_tail(&c->set->starved, &c->starved_link);
+    }
+    return false;
+}
+
+// ---- sending ----
+
+void connection_send(struct connection *c)
+{
+    if (c->peer == PEER_GONE) {
+        connection_drop_output(c);
+        set_full(c, true);
+        return;
+    }
+    const size_t waiting = connection_output_waiting(c);
+    if (!c->is_flush_wanted && waiting > 0) {
+        c->is_flush_wanted = true;
+        connection_size_window(c);
+        c->io->want_flush(c->socket);
+    }
+    connection_charge_output(c);
+    if (waiting > c->window) {
+        set_full(c, true);
+        if (waiting > c->delivery_bytes + 2 * (size_t)c->window) {
+            connection_set_pause(c, PAUSE_OUTPUT, true);
+        }
+    }
+}
+
+void connection_send_delivery(struct connection *c)
+{
+    c->delivery_bytes = connection_output_waiting(c);
+    connection_send(c);
+}
+
+// ---- the socket's side ----
+
+int connection_output(const struct connection *c, struct output_part *parts, int max)
+{
+    int count = 0;
+    size_t pos = c->out_pos;
+    for (const struct connection_piece *p = c->first_piece; count < max; p = p->next) {
+        const size_t end = p ? (size_t)(p->at - c->out_gone) : c->out.len;
+        if (end > pos) {
+            parts[count++] = (struct output_part){.ptr = c->out.ptr + pos, .len = end - pos};
+            pos = end;
+        }
+        if (!p || count == max) {
+            break;
+        }
+        parts[count++] = (struct output_part){.ptr = p->bytes.ptr, .len = p->bytes.len};
+    }
+    return count;
+}
+
+static void pass_over(struct connection *c, size_t bytes)
+{
+    while (bytes > 0) {
+        struct connection_piece *p = c->first_piece;
+        const size_t before_piece = (p ? (size_t)(p->at - c->out_gone) : c->out.len) - c->out_pos;
+        if (!p || before_piece > 0) {
+            const size_t n = min_size(bytes, before_piece);
+            c->out_pos += n;
+            bytes -= n;
+        } else if (bytes < p->bytes.len) {
+            p->bytes = span_of(p->bytes.ptr + bytes, p->bytes.len - bytes);
+            c->piece_bytes -= bytes;
+            bytes = 0;
+        } else {
+            bytes -= p->bytes.len;
+            drop_piece(c);
+        }
+    }
+}
+
+static void tidy_buffer(struct connection *c)
+{
+    const bool is_empty = c->out_pos == c->out.len;
+    if (is_empty || (c->out_pos >= COMPACT_BYTES && c->out_pos >= c->out.len / 2)) {
+        buf_consume(&c->out, c->out_pos);
+        c->out_gone += c->out_pos;
+        c->out_pos = 0;
+        buf_shrink(&c->out, c->is_busy ? CONNECTION_KEEP_BYTES : 0);
+        budget_trim(c->set->budget, BUDGET_OUTPUT, &c->out);
+    }
+}
+
+void connection_output_taken(struct connection *c, size_t bytes)
+{
+    assert(bytes <= connection_output_waiting(c));
+    const uint64_t now = connection_now(c);
+    connection_note_traffic(c, ++c->writes, c->sent_at, now);
+    c->sent_at = now;
+    c->sent_bytes += bytes;
+    c->unread_checks = c->stuck_checks = CONNECTION_MOVED;
+    if (!c->is_reading) {
+        connection_note_heard(c, now);  // It is the only sign of life that can reach us.
+    }
+    if (c->session) {
+        session_count_bytes(c->session, HISTORY_SENT, bytes);
+    }
+    pass_over(c, bytes);
+    tidy_buffer(c);
+    c->is_flush_wanted = connection_output_waiting(c) > 0;
+    connection_charge_output(c);
+    connection_size_window(c);
+    if (c->ops->taken) {
+        c->ops->taken(c, bytes);
+    }
+    if (c->is_full) {
+        connection_resume_if_room(c);
+    }
+}

@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the files of node/connection share.
+#pragma once
+#include "node/base/limits.h"
+#include "node/base/minmax.h"
+#include "node/base/units.h"
+#include "node/connection/connection.h"
+
+enum {
+    CONNECTION_CHECK_MS = 1000,
+    CONNECTION_STALL_CHECKS = CONNECTION_STALL_MS / CONNECTION_CHECK_MS,
+    CONNECTION_MOVED =
+        -1,  // For the counts of checks: the next one ends a second in which there was progress.
+    // A busy connection keeps an empty buffer up to this size: a full window and the message that went beyond
+    // it.
+    CONNECTION_KEEP_BYTES = 2 * LIMIT_CONNECTION_OUTPUT_BYTES,
+};
+
+// connection.c
+void connection_check_invariants(const struct connection *c);
+void connection_end_for(struct connection *c, enum connection_cause cause);
+// Tells the protocol of a hangup if nothing that the peer has sent is left to handle.
+void connection_end_if_drained(struct connection *c);
+
+// input.c
+void connection_run(struct connection *c);  // What connection_wake has asked for.
+// Brings the buffer, its charge and the reading of the socket up to date.
+void connection_input_changed(struct connection *c);
+void connection_set_pause(struct connection *c, enum connection_pause reason, bool is_on);
+uint64_t connection_partial_length(const struct connection *c);
+
+// output.c
+void connection_size_window(struct connection *c);
+void connection_charge_output(struct connection *c);
+void connection_drop_output(struct connection *c);
+void connection_resume_if_room(struct connection *c);
+
+// timers.c
+void connection_watch(struct connection *c);  // Starts the check of every second, unless it is running.
+void connection_note_heard(struct connection *c, uint64_t now_ns);
+// There was a read or a write, the `count`th of its kind, and the one before it was at `before_ns`.
+void connection_note_traffic(struct connection *c, uint64_t count, uint64_t before_ns, uint64_t now_ns);
+uint32_t connection_hangup_wait_ms(const struct connection *c);
+
+// set.c
+// Charges the unfinished messages. If they have grown, the connection may be paused.
+void connection_charge_partial(struct connection *c, uint64_t bytes, bool has_grown);
