@@ -56,6 +56,10 @@ struct broker_queue;
 typedef void broker_bound_queue_fn(void *ctx, const struct broker_queue *q, struct span arguments);
 void broker_bound_queue_each(const struct broker_exchange *x, broker_bound_queue_fn *each, void *ctx);
 
+// Calls `each` for every stored user that has a topic permission on the exchange.
+void broker_topic_user_each(struct broker_vhost *v, struct span exchange,
+                            void (*each)(void *ctx, struct span user), void *ctx);
+
 struct broker_queue;
 void broker_queue_binding_each(const struct broker_queue *q,
                                void (*each)(void *ctx, const struct broker_binding *x), void *ctx);

@@ -131,9 +131,8 @@ bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_v
 
 static bool matches_for_client(struct broker *b, const char *text, const char *client_id, struct span key)
 {
-    // An id that is longer than any key cannot occur in one, and would only make the pattern slow to compile.
-    char id[UINT8_MAX + 2];
-    snprintf(id, sizeof(id), "%.*s", UINT8_MAX + 1, client_id);
+    // An id that is longer than the key cannot occur in it, and would only make the pattern slow to compile.
+    char *id = mem_strndup(client_id, strnlen(client_id, key.len + 1));
     struct buf expanded = {0};
     while (*text) {
         if (!expand(&expanded, &text, CLIENT_ID_VARIABLE, id)) {
@@ -146,6 +145,7 @@ static bool matches_for_client(struct broker *b, const char *text, const char *c
     const bool is_match = pattern_matches(&b->matcher, &pattern, key);
     pattern_deinit(&pattern);
     buf_deinit(&expanded);
+    free(id);
     return is_match;
 }
 
@@ -176,6 +176,17 @@ bool broker_has_topic_permission(struct broker_vhost *v, struct span user, struc
 {
     struct topic_key storage;
     return map_get_bytes(&v->topic_permissions, topic_key(&storage, user, exchange)) != NULL;
+}
+
+void broker_topic_user_each(struct broker_vhost *v, struct span exchange,
+                            void (*each)(void *ctx, struct span user), void *ctx)
+{
+    uint32_t pos = 0;
+    for (const struct permission *p; (p = map_next(&v->topic_permissions, &pos, NULL, NULL));) {
+        if (span_equal(span_str(p->exchange), exchange)) {
+            each(ctx, span_str(p->user));
+        }
+    }
 }
 
 struct broker_permission permission_describe(const struct broker_vhost *v, const struct permission *p)

@@ -41,6 +41,8 @@ enum {
         1,                 // It is bound to the session's queue for QoS 0, or would be if it were not direct.
     MQTT_HAS_MOVED = 2,    // It was once bound to the other queue, which may still have messages for it.
     MQTT_MATCHES_KEY = 4,  // It was read from a binding, so a slash in its filter may stand for a dot.
+    MQTT_HAS_PLAIN_KEY = 8,    // The dots of its filter are dots in the key of its binding.
+    MQTT_KEY_IS_CHECKED = 16,  // Its user was allowed the key without those dots. 0.3.0 did not check that.
 };
 static inline uint8_t mqtt_queue_qos(const struct mqtt_terms *t)
 {

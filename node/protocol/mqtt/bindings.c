@@ -7,16 +7,10 @@
 
 enum { DEDUPLICATION_WINDOW_MS = 600000, EXPIRES_MAX_S = 315360000, RETAIN_HANDLING_SHIFT = 4 };
 
-struct mqtt_name mqtt_queue_name_of(const struct mqtt_client *c, const struct mqtt_terms *t)
-{
-    return mqtt_filter_is_shared(t->filter) ? mqtt_shared_queue_name(t->filter)
-                                            : mqtt_session_queue_name(span_str(c->id), mqtt_queue_qos(t));
-}
-
 const struct broker_queue *mqtt_queue_of(struct mqtt_client *c, const struct mqtt_terms *t)
 {
     struct broker_vhost *v = session_vhost(&c->session);
-    const struct mqtt_name name = mqtt_queue_name_of(c, t);
+    const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
     return v ? broker_queue_find(v, span_str(name.text)) : NULL;
 }
 
@@ -47,7 +41,7 @@ void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step)
 {
     const struct mqtt_terms *t = &c->request->terms;
     const bool is_durable = c->is_stored || mqtt_filter_is_shared(t->filter);
-    const struct mqtt_name name = mqtt_queue_name_of(c, t);
+    const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
     struct buf arguments = {0};
     if (is_durable) {
         put_durable_arguments(c, &arguments);
@@ -140,9 +134,9 @@ static void change_binding(struct mqtt_client *c, const struct broker_binding *b
 void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
 {
     const struct mqtt_terms *t = &c->request->terms;
-    const struct mqtt_name name = mqtt_queue_name_of(c, t);
+    const struct mqtt_name name = mqtt_queue_name_of(span_str(c->id), t);
     struct mqtt_key_storage storage;
-    const struct span key = mqtt_binding_key(c->service, t->filter, &storage);
+    const struct span key = mqtt_binding_key(c->service, t, &storage);
     struct buf arguments = {0};
     if (c->version == MQTT_5 && !mqtt_filter_is_shared(t->filter)) {
         put_arguments(&arguments, t, key);
@@ -154,16 +148,51 @@ void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step)
     buf_deinit(&arguments);
 }
 
+struct key_search {
+    struct span exchange, key;
+    bool is_found;
+};
+
+static void compare_key(void *ctx, const struct broker_binding *binding)
+{
+    struct key_search *search = ctx;
+    search->is_found |=
+        span_equal(binding->key, search->key) && span_equal(binding->source, search->exchange);
+}
+
+static bool is_bound(const struct mqtt_service *s, const struct broker_queue *q, const struct mqtt_terms *t)
+{
+    struct mqtt_key_storage storage;
+    struct key_search search = {span_str(s->settings.exchange), mqtt_binding_key(s, t, &storage), false};
+    broker_queue_binding_each(q, compare_key, &search);
+    return search.is_found;
+}
+
+// The key of a filter with a dot depends on the user, and old_bindings.c may have removed that of a long one.
+bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t)
+{
+    const struct broker_queue *q = mqtt_queue_of(c, t);
+    if (!q) {
+        return true;
+    }
+    if (!memchr(t->filter.ptr, '.', t->filter.len) && !mqtt_binding_key_is_cut(c->service, t->filter)) {
+        return false;
+    }
+    const struct mqtt_terms escaped = mqtt_with_other_key(t);
+    return !is_bound(c->service, q, t) ||
+           ((t->flags & MQTT_HAS_PLAIN_KEY) && is_bound(c->service, q, &escaped));
+}
+
 struct stale_search {
     struct mqtt_client *client;
-    struct span key;
-    uint8_t qos;  // Of the queue.
+    struct span keys[2];  // Both forms.
+    uint8_t qos;          // Of the queue.
     struct broker_binding found;
     bool is_found;
 };
 
-// Several filters can have one key: long ones, and those that differ only in "*" and "+".
-static bool is_wanted(const struct stale_search *search, struct span arguments)
+// Several filters can have one key: long ones, and those that differ only in "*" and "+" or in "." and "/".
+static bool is_wanted(const struct stale_search *search, const struct broker_binding *binding)
 {
     const struct mqtt_client *c = search->client;
     bool is_used = false;
@@ -172,15 +201,16 @@ static bool is_wanted(const struct stale_search *search, struct span arguments)
         const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
         const struct mqtt_terms *t = &sub->terms;
         struct mqtt_key_storage storage;
-        if (sub->node || sub->source || mqtt_queue_qos(t) != search->qos) {
+        if (sub->node || mqtt_filter_is_shared(t->filter) || mqtt_queue_qos(t) != search->qos ||
+            !span_equal(mqtt_binding_key(c->service, t, &storage), binding->key)) {
             continue;
         }
         if (span_equal(t->filter, c->request->terms.filter)) {
             struct mqtt_terms bound = *t;
-            return read_arguments(arguments, &bound) == (c->version == MQTT_5) &&
+            return read_arguments(binding->arguments, &bound) == (c->version == MQTT_5) &&
                    bound.options == t->options && bound.id == t->id;
         }
-        is_used = is_used || span_equal(mqtt_binding_key(c->service, t->filter, &storage), search->key);
+        is_used = true;
     }
     return is_used;
 }
@@ -188,9 +218,10 @@ static bool is_wanted(const struct stale_search *search, struct span arguments)
 static void look_at_binding(void *ctx, const struct broker_binding *binding)
 {
     struct stale_search *search = ctx;
-    if (!search->is_found && span_equal(binding->key, search->key) &&
+    if (!search->is_found &&
+        (span_equal(binding->key, search->keys[0]) || span_equal(binding->key, search->keys[1])) &&
         span_equal(binding->source, span_str(search->client->service->settings.exchange)) &&
-        !is_wanted(search, binding->arguments)) {
+        !is_wanted(search, binding)) {
         search->found = *binding;
         search->is_found = true;
     }
@@ -198,13 +229,15 @@ static void look_at_binding(void *ctx, const struct broker_binding *binding)
 
 static bool find_stale(struct mqtt_client *c, struct broker_binding *out)
 {
-    struct mqtt_key_storage storage;
+    const struct mqtt_terms *t = &c->request->terms, other = mqtt_with_other_key(t);
+    struct mqtt_key_storage storage[2];
     struct stale_search search = {.client = c,
-                                  .key = mqtt_binding_key(c->service, c->request->terms.filter, &storage)};
+                                  .keys = {mqtt_binding_key(c->service, t, &storage[0]),
+                                           mqtt_binding_key(c->service, &other, &storage[1])}};
     for (; search.qos < MQTT_SESSION_QUEUES; search.qos++) {
+        const bool is_own = c->own[search.qos] || c->is_stored;
         const struct broker_queue *q =
-            c->own[search.qos] ? mqtt_session_queue(session_vhost(&c->session), span_str(c->id), search.qos)
-                               : NULL;
+            is_own ? mqtt_session_queue(session_vhost(&c->session), span_str(c->id), search.qos) : NULL;
         if (q) {
             broker_queue_binding_each(q, look_at_binding, &search);
         }

@@ -33,6 +33,7 @@ struct mqtt_subscription {
     struct mqtt_client *client;
     struct mqtt_terms terms;  // The filter lies behind this struct.
     bool lacks_binding;       // The session is being resumed, and its queue was gone.
+    bool is_restored;         // resume.c has looked at its binding.
     bool wants_retained;      // The retained messages are still to be sent.
     bool is_scanning;         // A wildcard is being matched against them.
     struct map_cursor retained;
@@ -153,11 +154,6 @@ struct mqtt_request {
     bool is_unauthorized;
 };
 
-static inline bool mqtt_filter_is_shared(struct span filter)
-{
-    return mqtt_filter_unshared(filter).len != filter.len;
-}
-
 static inline struct broker_caller mqtt_caller(const struct mqtt_client *c)
 {
     struct broker_caller caller = session_caller(&c->session);
@@ -231,7 +227,8 @@ void mqtt_publish_deinit(struct mqtt_client *c);
 // ---- subscribe.c ----
 
 void mqtt_handle_filters(struct mqtt_client *c);  // The request is a SUBSCRIBE or an UNSUBSCRIBE.
-bool mqtt_may_subscribe(struct mqtt_client *c, const struct mqtt_terms *t);
+// Whether the client may have the subscription and, unless it is direct, its binding.
+bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct);
 struct mqtt_subscription *mqtt_subscription_add(struct mqtt_client *c, const struct mqtt_terms *t);
 void mqtt_subscription_free(struct mqtt_subscription *sub);
 // Makes sure that the client consumes from the subscription's queue. Returns false if it cannot.
@@ -239,14 +236,15 @@ MUST_USE bool mqtt_subscription_consume(struct mqtt_subscription *sub);
 
 // ---- bindings.c ----
 
-struct mqtt_name mqtt_queue_name_of(const struct mqtt_client *c, const struct mqtt_terms *t);
 // These return NULL if the queue or the vhost does not exist.
 const struct broker_queue *mqtt_queue_of(struct mqtt_client *c, const struct mqtt_terms *t);
 const struct broker_queue *mqtt_session_queue(struct broker_vhost *v, struct span client_id, uint8_t qos);
 // These work on the request's terms, and then run the step. The vhost must exist.
 void mqtt_declare(struct mqtt_client *c, mqtt_step_fn *step);
 void mqtt_bind(struct mqtt_client *c, mqtt_step_fn *step);
-// A binding is stale if it has the key of the request's filter and no subscription of the session needs it.
+// Whether the subscription's queue is gone, or is bound with another form of the key than `t` asks for.
+bool mqtt_needs_binding(struct mqtt_client *c, const struct mqtt_terms *t);
+// A binding is stale if it has a key of the request's filter and no subscription of the session needs it.
 bool mqtt_has_stale_binding(struct mqtt_client *c);
 // Removes one, and then runs the step. Returns false if there is none.
 MUST_USE bool mqtt_unbind_stale(struct mqtt_client *c, mqtt_step_fn *step);

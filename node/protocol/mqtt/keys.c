@@ -12,9 +12,11 @@ struct span mqtt_routing_key(const struct mqtt_service *s, struct span topic_or_
 }
 
 // The key of a long filter ends early with "#". What else it matches is dropped when it is delivered.
-struct span mqtt_binding_key(const struct mqtt_service *s, struct span filter, struct mqtt_key_storage *to)
+struct span mqtt_binding_key(const struct mqtt_service *s, const struct mqtt_terms *t,
+                             struct mqtt_key_storage *to)
 {
-    const struct span key = mqtt_routing_key(s, mqtt_filter_unshared(filter), MQTT_KEY_ESCAPED, to);
+    const enum mqtt_key_form form = t->flags & MQTT_HAS_PLAIN_KEY ? MQTT_KEY_PLAIN : MQTT_KEY_ESCAPED;
+    const struct span key = mqtt_routing_key(s, mqtt_filter_unshared(t->filter), form, to);
     if (key.len <= MQTT_KEY_BYTES_MAX) {
         return key;
     }
@@ -22,6 +24,19 @@ struct span mqtt_binding_key(const struct mqtt_service *s, struct span filter, s
     const size_t kept = dot ? (size_t)(dot - key.ptr) + 1 : 0;
     to->bytes[kept] = '#';
     return span_of(to->bytes, kept + 1);
+}
+
+bool mqtt_binding_key_is_cut(const struct mqtt_service *s, struct span filter)
+{
+    struct mqtt_key_storage key;
+    return mqtt_routing_key(s, mqtt_filter_unshared(filter), MQTT_KEY_PLAIN, &key).len > MQTT_KEY_BYTES_MAX;
+}
+
+struct mqtt_terms mqtt_with_other_key(const struct mqtt_terms *t)
+{
+    struct mqtt_terms other = *t;
+    other.flags ^= MQTT_HAS_PLAIN_KEY;
+    return other;
 }
 
 struct span mqtt_filter_of_binding(const struct mqtt_service *s, struct span key, struct mqtt_key_storage *to)

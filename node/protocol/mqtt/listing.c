@@ -55,7 +55,7 @@ static void access_changed(struct session *session)
     list_each(item, &c->subscriptions)
     {
         const struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        if (!mqtt_may_subscribe(c, &sub->terms)) {
+        if (!mqtt_subscription_is_allowed(c, &sub->terms, sub->node != NULL)) {
             mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may no longer have one of its subscriptions");
             return;
         }

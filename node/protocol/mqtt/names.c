@@ -58,3 +58,9 @@ struct mqtt_name mqtt_shared_queue_name(struct span shared_filter)
     const size_t skipped = strlen("$share/");
     return name_of("mqtt-shared-", span_of(shared_filter.ptr + skipped, shared_filter.len - skipped), "");
 }
+
+struct mqtt_name mqtt_queue_name_of(struct span client_id, const struct mqtt_terms *t)
+{
+    return mqtt_filter_is_shared(t->filter) ? mqtt_shared_queue_name(t->filter)
+                                            : mqtt_session_queue_name(client_id, mqtt_queue_qos(t));
+}

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Consuming from the queues of the subscriptions that a connection has inherited. A queue that has been
-// deleted meanwhile is declared and bound again.
+// deleted meanwhile is declared and bound again, and a binding gets a key that the present user may have.
 #include "node/protocol/mqtt/client.h"
 
 static void after_binding(struct mqtt_client *c)
 {
-    if (c->rc == RC_OK) {
-        mqtt_subscriptions_resume(c);
-    } else {
+    if (c->rc != RC_OK) {
         mqtt_close(c, MQTT_UNAVAILABLE, "a subscription cannot be bound again");
+    } else if (mqtt_filter_is_shared(c->request->terms.filter) || !mqtt_unbind_stale(c, after_binding)) {
+        mqtt_subscriptions_resume(c);
     }
 }
 
@@ -21,16 +21,25 @@ static void after_declaring(struct mqtt_client *c)
     }
 }
 
-// Returns true if it has begun with a subscription.
+// Returns true if it has begun with a subscription, waits for a back end, or has closed the connection.
 static bool restore_next(struct mqtt_client *c)
 {
     list_each(item, &c->subscriptions)
     {
         struct mqtt_subscription *sub = list_entry(item, struct mqtt_subscription, link);
-        if (!sub->lacks_binding) {
+        if (sub->is_restored) {
             continue;
         }
-        sub->lacks_binding = false;
+        if (!mqtt_choose_key(c->service, session_vhost(&c->session), mqtt_caller(c), &sub->terms)) {
+            if (!mqtt_must_wait(c, mqtt_subscriptions_resume)) {
+                mqtt_close(c, MQTT_NOT_AUTHORIZED, "the user may not have a binding of the stored session");
+            }
+            return true;
+        }
+        sub->is_restored = true;
+        if (!sub->lacks_binding && !mqtt_needs_binding(c, &sub->terms)) {
+            continue;
+        }
         c->request->terms = sub->terms;
         if (mqtt_queue_of(c, &sub->terms)) {
             mqtt_bind(c, after_binding);

@@ -11,16 +11,6 @@ bool mqtt_exchange_takes_messages(const struct mqtt_service *s, struct broker_vh
     return x && !x->is_internal;
 }
 
-bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
-                      struct span topic)
-{
-    struct mqtt_key_storage key;
-    const struct span exchange = span_str(s->settings.exchange);
-    return v && broker_allowed(s->shared->broker, user, v, ACCESS_WRITE, SUBJECT_EXCHANGE, exchange) &&
-           broker_topic_allowed(s->shared->broker, user, v, ACCESS_WRITE, exchange,
-                                mqtt_routing_key(s, topic, MQTT_KEY_PLAIN, &key));
-}
-
 // A user property becomes a header or an annotation in the other protocols. The client cannot forge it.
 struct span mqtt_annotate(struct mqtt_service *s, struct span properties, const char *client_id)
 {

@@ -54,9 +54,11 @@ struct mqtt_service {
     size_t properties_bytes_max;                   // As in struct client_message.
     enum metrics_protocol metrics[MQTT_VERSIONS];  // From 3.1 on.
     uint64_t turns;
-    struct list due;     // mqtt_client.due_link: they have something to do in the next turn.
-    struct map clients;  // The key of a session -> a chain of clients, by mqtt_client.same_key.
-    struct list wills;   // They wait for the end of an alarm (will.c).
+    struct list due;       // mqtt_client.due_link: they have something to do in the next turn.
+    struct map clients;    // The key of a session -> a chain of clients, by mqtt_client.same_key.
+    struct list wills;     // They wait for the end of an alarm (will.c).
+    struct map unchecked;  // The key of a session -> its vhost's name (old_bindings.c).
+    bool is_narrowing;     // One of their bindings is being changed.
     struct mqtt_store store;
     struct mqtt_expiry expiry;
     struct mqtt_peers peers;
@@ -90,6 +92,12 @@ struct mqtt_key mqtt_key_for(struct span vhost, struct span name);
 uint64_t mqtt_key_number(const struct mqtt_key *key);  // Never 0.
 struct mqtt_name mqtt_session_queue_name(struct span client_id, uint8_t qos);
 struct mqtt_name mqtt_shared_queue_name(struct span shared_filter);
+struct mqtt_name mqtt_queue_name_of(struct span client_id, const struct mqtt_terms *t);
+
+static inline bool mqtt_filter_is_shared(struct span filter)
+{
+    return mqtt_filter_unshared(filter).len != filter.len;
+}
 
 // ---- keys.c: topics and filters must be within mqtt_topic_fits ----
 
@@ -100,13 +108,37 @@ struct mqtt_key_storage {
 struct span mqtt_routing_key(const struct mqtt_service *s, struct span topic_or_filter,
                              enum mqtt_key_form form, struct mqtt_key_storage *to);
 // It has at most MQTT_KEY_BYTES_MAX, and so may match more than the filter does.
-struct span mqtt_binding_key(const struct mqtt_service *s, struct span filter, struct mqtt_key_storage *to);
+struct span mqtt_binding_key(const struct mqtt_service *s, const struct mqtt_terms *t,
+                             struct mqtt_key_storage *to);
+bool mqtt_binding_key_is_cut(const struct mqtt_service *s, struct span filter);
+// The same subscription with the other form of its key. The forms differ only if the filter has a dot.
+struct mqtt_terms mqtt_with_other_key(const struct mqtt_terms *t);
 // Takes any key. The result need not be a valid filter.
 struct span mqtt_filter_of_binding(const struct mqtt_service *s, struct span key,
                                    struct mqtt_key_storage *to);
 // As mqtt_message_of, with the service's buffers.
 MUST_USE bool mqtt_read_delivered(struct mqtt_service *s, const struct convert_message *stored,
                                   struct mqtt_message *out);
+
+// ---- permissions.c: `v` may be NULL, and the user must have a client id ----
+
+bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
+                      struct span topic);
+// Whether the user may have the subscription, leaving its binding aside.
+bool mqtt_may_subscribe(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
+                        const struct mqtt_terms *t);
+// Whether the user may have the key of the subscription's binding.
+bool mqtt_may_bind(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
+                   const struct mqtt_terms *t);
+// Sets the flags of `t` that name the form of its key. Returns false if the user may have neither form.
+bool mqtt_choose_key(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
+                     struct mqtt_terms *t);
+
+// ---- old_bindings.c ----
+
+void mqtt_old_bindings_note(struct mqtt_service *s, const struct mqtt_record *record);
+bool mqtt_old_bindings_are_due(const struct mqtt_service *s);
+void mqtt_old_bindings_turn(struct mqtt_service *s);
 
 // ---- route.c ----
 
@@ -115,9 +147,6 @@ bool mqtt_exchange_takes_messages(const struct mqtt_service *s, struct broker_vh
 // The properties of a client's message, with its client id if the settings ask for that. The result is valid
 // until the next call.
 struct span mqtt_annotate(struct mqtt_service *s, struct span properties, const char *client_id);
-// Whether the user may write to the exchange and the topic.
-bool mqtt_may_publish(struct mqtt_service *s, struct broker_vhost *v, struct broker_caller user,
-                      struct span topic);
 // Publishes a message that mqtt_may_publish has allowed. With `may_wait`, it returns RC_PENDING and publishes
 // nothing if the message has no queue while this worker lacks committed metadata. Any other failure fills in
 // `error`.

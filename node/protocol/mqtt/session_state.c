@@ -58,10 +58,12 @@ static bool may_inherit(struct mqtt_client *c, struct span subscriptions, uint64
     struct mqtt_request *request = c->request;
     request->allowed_count = request->allowed_version == version ? request->allowed_count : 0;
     request->allowed_version = version;
+    struct broker_vhost *v = session_vhost(&c->session);
     struct reader r = reader_of(subscriptions);
     uint32_t count = 0;
     for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
-        if (++count > request->allowed_count && !mqtt_may_subscribe(c, &t)) {
+        if (++count > request->allowed_count && !(mqtt_may_subscribe(c->service, v, mqtt_caller(c), &t) &&
+                                                  mqtt_choose_key(c->service, v, mqtt_caller(c), &t))) {
             request->allowed_count = count - 1;
             return false;
         }

@@ -80,6 +80,7 @@ static void note_change(struct mqtt_service *s, enum mqtt_record_kind kind, cons
     usage_add(&v->usage[kind], record, 1);
     map_put_bytes(&v->records[kind], name, record);
     mqtt_expiry_add(s, record);
+    mqtt_old_bindings_note(s, record);
 }
 
 static void on_change(void *ctx, const struct meta_change *change)

@@ -70,23 +70,11 @@ static struct mqtt_subscription *find(struct mqtt_client *c, struct span filter)
     return NULL;
 }
 
-// A direct subscription needs the permissions of the queue that RabbitMQ would give it.
-bool mqtt_may_subscribe(struct mqtt_client *c, const struct mqtt_terms *t)
+bool mqtt_subscription_is_allowed(struct mqtt_client *c, const struct mqtt_terms *t, bool is_direct)
 {
-    struct broker *b = c->service->shared->broker;
     struct broker_vhost *v = session_vhost(&c->session);
-    const struct mqtt_name name = mqtt_queue_name_of(c, t);
-    for (enum broker_access access = 0; access < ACCESS_KINDS; access++) {
-        if (!v || !broker_allowed(b, mqtt_caller(c), v, access, SUBJECT_QUEUE, span_str(name.text))) {
-            return false;
-        }
-    }
-    const struct span exchange = span_str(c->service->settings.exchange);
-    struct mqtt_key_storage key;
-    return broker_allowed(b, mqtt_caller(c), v, ACCESS_READ, SUBJECT_EXCHANGE, exchange) &&
-           broker_topic_allowed(
-               b, mqtt_caller(c), v, ACCESS_READ, exchange,
-               mqtt_routing_key(c->service, mqtt_filter_unshared(t->filter), MQTT_KEY_PLAIN, &key));
+    return mqtt_may_subscribe(c->service, v, mqtt_caller(c), t) &&
+           (is_direct || mqtt_may_bind(c->service, v, mqtt_caller(c), t));
 }
 
 static bool consume(struct mqtt_subscription *sub, const struct mqtt_terms *t)
@@ -129,15 +117,21 @@ static void answer_filter(struct mqtt_client *c, uint8_t reason)
     then(c, next_filter);
 }
 
-// Returns false if it has refused the filter, or waits for a back end and will then run the step again.
-static bool is_allowed(struct mqtt_client *c, mqtt_step_fn *step)
+// Refuses the filter, or waits for a back end and then runs the step again.
+static void refuse_or_wait(struct mqtt_client *c, mqtt_step_fn *step)
 {
-    if (mqtt_may_subscribe(c, &c->request->terms)) {
-        return true;
-    }
     if (!mqtt_must_wait(c, step)) {
         answer_filter(c, MQTT_NOT_AUTHORIZED);
     }
+}
+
+// For a subscription with a queue. If it returns false, it has called refuse_or_wait.
+static bool is_allowed(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    if (mqtt_subscription_is_allowed(c, &c->request->terms, false)) {
+        return true;
+    }
+    refuse_or_wait(c, step);
     return false;
 }
 
@@ -323,10 +317,10 @@ static void subscribe(struct mqtt_client *c)
     const bool may_be_direct =
         sub ? sub->node != NULL : !x || !broker_policy_federates(broker_exchange_policy(x));
     const bool is_direct = may_be_direct && !c->is_stored && mqtt_queue_qos(t) == 0;
-    if (!is_allowed(c, subscribe)) {
-        return;
-    }
-    if (!sub && !has_room(c, t->filter)) {
+    if (!mqtt_may_subscribe(c->service, v, mqtt_caller(c), t) ||
+        (!is_direct && !mqtt_choose_key(c->service, v, mqtt_caller(c), t))) {
+        refuse_or_wait(c, subscribe);
+    } else if (!sub && !has_room(c, t->filter)) {
         answer_filter(c, MQTT_QUOTA_EXCEEDED);
     } else if (!x || x->type != EXCHANGE_TOPIC) {
         answer_filter(c, MQTT_NOT_ACCEPTED);

@@ -88,6 +88,7 @@ static void *start(const struct protocol_setup *setup)
     list_init(&s->wills);
     map_init_u64(&s->expiry.owners);
     map_init_bytes(&s->clients);
+    map_init_bytes(&s->unchecked);
     map_init_borrowed(&s->direct.nodes);
     mqtt_store_init(s);
     mqtt_peers_init(s);
@@ -106,6 +107,7 @@ static void turn_begin(void *service)
     mqtt_clients_turn(service);
     mqtt_expiry_turn(service);
     mqtt_wills_turn(service);
+    mqtt_old_bindings_turn(service);
 }
 
 static uint64_t turn_end(void *service)
@@ -120,7 +122,8 @@ static uint64_t next(const void *service)
 {
     const struct mqtt_service *s = service;
     const uint64_t peers_ns = mqtt_peers_next(s), expiry_ns = mqtt_expiry_next(s);
-    const bool has_work = !list_is_empty(&s->due) || s->direct.backlog.len > 0 || mqtt_wills_are_ready(s);
+    const bool has_work = !list_is_empty(&s->due) || s->direct.backlog.len > 0 || mqtt_wills_are_ready(s) ||
+                          mqtt_old_bindings_are_due(s);
     return has_work ? 0 : peers_ns < expiry_ns ? peers_ns : expiry_ns;
 }
 

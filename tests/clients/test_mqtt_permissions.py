@@ -1,0 +1,136 @@
+"""What the broker does in its own name for an MQTT client needs that client's permission (docs/access-control.md)."""
+import pytest
+
+from http_api import Api, path
+from mqtt_raw import Mqtt
+from waiting import wait_until
+from warren import Cluster, build, release_build
+
+LASTING = {"clean": False, "session_expiry": 600}
+NOT_AUTHORIZED, TAKEN_OVER = 0x87, 0x8E
+ENV = {"WARREN_PROTOCOLS": "mqtt"}
+LONG = "x" * 250
+
+
+def connect(cluster, client_id="", **more):
+    return Mqtt(cluster.port("n1", "mqtt"), client_id, **more)
+
+
+def await_mqtt(cluster):
+    wait_until(lambda: connect(cluster).connack.reason == 0, "the node to accept MQTT")
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Cluster(1, env=ENV) as running:
+        await_mqtt(running)
+        yield running
+
+
+def add_user(cluster, name, configure=".*", names=".*", topics=None):
+    api = Api(cluster)
+    api.put(f"users/{name}", {"password": "secret", "tags": ""})
+    api.put(f"permissions/%2F/{name}", {"configure": configure, "write": names, "read": names})
+    if topics:
+        api.put(f"topic-permissions/%2F/{name}", {"exchange": "amq.topic", "write": topics, "read": topics})
+    return {"user": name, "password": "secret"}
+
+
+def binding_keys(cluster, part):
+    rows = Api(cluster).get("exchanges/%2F/amq.topic/bindings/source")
+    return sorted(b["routing_key"] for b in rows if part in b["destination"])
+
+
+def publish_amqp(cluster, *keys):
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for key in keys:
+            channel.basic_publish("amq.topic", key, key.encode())
+
+
+def drain(cluster, queue):
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        return list(iter(lambda: channel.basic_get(queue, auto_ack=True)[2], None))
+
+
+# ---- bindings ----
+
+
+@pytest.mark.parametrize(
+    "name, topic_filter, topic",
+    [
+        ("dotted", f"alice.{LONG}", f"alice.{LONG}"),
+        ("slashed", f"alice/{LONG}", f"alice/{LONG}"),
+        ("wild", f"alice.a/+/{LONG}", f"alice.a/b/{LONG}"),
+        ("longest", "alice." + "x" * 4090, "alice." + "x" * 4090),
+        ("short", "alice.a", "alice.a"),
+        ("shared", f"$share/shared/alice.{LONG}", f"alice.{LONG}"),
+    ],
+    ids=lambda value: value[:8],
+)
+def test_no_message_outside_the_topic_permission_reaches_the_queue(node, name, topic_filter, topic):
+    alice = add_user(node, "alice", topics=r"^({username}|public)\.")
+    with connect(node, name, **LASTING, **alice) as c:
+        assert c.subscribe(topic_filter, 1) == 1
+        c.disconnect()
+    (queue,) = [q["name"] for q in Api(node).get("queues") if name in q["name"]]
+    publish_amqp(node, "bob.secret", "alice/a", "alice/a.b.c")
+    assert drain(node, queue) == []
+    with connect(node, name, **LASTING, **alice) as c:
+        c.publish(topic, b"own")
+        assert c.receive().topic == topic
+        assert c.unsubscribe(topic_filter) == [0]
+    wait_until(lambda: binding_keys(node, name) == [], "the binding to go")
+
+
+@pytest.mark.parametrize("prefix", ["", "$share/g/"])
+@pytest.mark.parametrize("session", [{}, LASTING], ids=["clean", "lasting"])
+def test_a_long_filter_is_refused_if_its_binding_would_be_wider_than_the_permission(node, session, prefix):
+    narrow = add_user(node, "narrow", topics=r"^narrow\.x+$")
+    with connect(node, "narrow", **session, **narrow) as c:
+        assert c.subscribe("narrow/" + "x" * 248, 1) == 1
+        assert c.subscribe(prefix + "narrow/" + "x" * 249, 1) == NOT_AUTHORIZED
+    assert "narrow.#" not in binding_keys(node, "narrow")
+
+
+def test_a_topic_is_refused_if_the_part_that_other_protocols_see_is_not_allowed(node):
+    ending = add_user(node, "ending", topics=r"\.mine$")
+    with connect(node, **ending) as c:
+        assert c.publish("orders/mine") < 0x80
+        assert c.send_message(f"orders/{LONG}/mine") and c.end() == NOT_AUTHORIZED
+
+
+def test_a_long_client_id_counts_in_full_in_a_topic_permission(node):
+    device = add_user(node, "device", topics=r"^{client_id}\.")
+    with connect(node, "d" * 300, **device) as c:
+        assert c.subscribe("d" * 300 + "/a") == 0
+        assert c.subscribe("d" * 256 + "/a") == NOT_AUTHORIZED
+
+
+def test_wide_bindings_that_0_3_0_has_stored_are_narrowed_without_their_client():
+    with Cluster(1, env=ENV | {"WARREN_BUILD": release_build("d8922e82")}) as old:
+        await_mqtt(old)
+        alice = add_user(old, "alice", names="^(amq|mqtt-.*alice)", topics=r"^alice\.")
+        narrow = add_user(old, "narrow", names="^(amq|mqtt-.*narrow)", topics=r"^narrow\.x+$")
+        for name, login in (("alice", alice), ("narrow", narrow), ("guest", {})):
+            with connect(old, name, **LASTING, **login) as c:
+                assert c.subscribe(f"{name}.{LONG}", 1) == 1
+        with connect(old, "group", **LASTING, **alice) as c:
+            assert c.subscribe(f"$share/alice-group/alice.{LONG}", 1) == 1
+        with connect(old, "alice-short", **LASTING, **alice) as c:
+            assert c.subscribe("alice.a", 1) == 1
+        assert binding_keys(old, "mqtt") == ["#"] * 4 + ["alice/a"]
+        old.do("stop", "n1")
+        old.env["WARREN_BUILD"] = build
+        old.do("start", "n1")
+        old.do("await", "n1")
+        wanted = ["#", "alice.#", "alice.#", "alice/a"]
+        wait_until(lambda: binding_keys(old, "mqtt") == wanted, details=lambda: binding_keys(old, "mqtt"))
+        assert binding_keys(old, "guest") == ["#"]
+        assert connect(old, "narrow", **LASTING, **narrow).connack.reason == NOT_AUTHORIZED
+        for name, topic in (("alice", f"alice.{LONG}"), ("alice-short", "alice.a")):
+            with connect(old, name, **LASTING, **alice) as c:
+                assert c.connack.present and c.publish(topic) == 0 and c.receive().topic == topic
+        assert binding_keys(old, "alice-short") == ["alice.a"]
