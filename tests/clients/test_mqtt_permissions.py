@@ -1,7 +1,7 @@
-"""What the broker does in its own name for an MQTT client needs that client's permission (docs/access-control.md)."""
+"""What the broker does in its own name for an MQTT client needs that client's permission."""
 import pytest
 
-from http_api import Api, path
+from http_api import Api
 from mqtt_raw import Mqtt
 from waiting import wait_until
 from warren import Cluster, build, release_build
@@ -29,10 +29,14 @@ def node():
 
 def add_user(cluster, name, configure=".*", names=".*", topics=None):
     api = Api(cluster)
-    api.put(f"users/{name}", {"password": "secret", "tags": ""})
-    api.put(f"permissions/%2F/{name}", {"configure": configure, "write": names, "read": names})
+    puts = {
+        f"users/{name}": {"password": "secret", "tags": ""},
+        f"permissions/%2F/{name}": {"configure": configure, "write": names, "read": names},
+    }
     if topics:
-        api.put(f"topic-permissions/%2F/{name}", {"exchange": "amq.topic", "write": topics, "read": topics})
+        puts[f"topic-permissions/%2F/{name}"] = {"exchange": "amq.topic", "write": topics, "read": topics}
+    for target, body in puts.items():
+        assert api.request("PUT", target, body).status < 300
     return {"user": name, "password": "secret"}
 
 
@@ -99,7 +103,8 @@ def test_a_topic_is_refused_if_the_part_that_other_protocols_see_is_not_allowed(
     ending = add_user(node, "ending", topics=r"\.mine$")
     with connect(node, **ending) as c:
         assert c.publish("orders/mine") < 0x80
-        assert c.send_message(f"orders/{LONG}/mine") and c.end() == NOT_AUTHORIZED
+        c.send_message(f"orders/{LONG}/mine", qos=1)
+        assert c.read().reason == NOT_AUTHORIZED
 
 
 def test_a_long_client_id_counts_in_full_in_a_topic_permission(node):
@@ -134,3 +139,54 @@ def test_wide_bindings_that_0_3_0_has_stored_are_narrowed_without_their_client()
             with connect(old, name, **LASTING, **alice) as c:
                 assert c.connack.present and c.publish(topic) == 0 and c.receive().topic == topic
         assert binding_keys(old, "alice-short") == ["alice.a"]
+
+
+# ---- taking a session over ----
+
+SHARED = "$share/{}/work"
+
+
+def queue_names(cluster):
+    return [q["name"] for q in Api(cluster).get("queues")]
+
+
+@pytest.mark.parametrize("start", [{}, LASTING, {"clean": False}], ids=["clean", "lasting", "ending"])
+@pytest.mark.parametrize("topic_filter", [SHARED, "{}/work"], ids=["shared", "own"])
+@pytest.mark.parametrize("names", ["^$", ".*"], ids=["nothing", "no-configure"])
+def test_a_refused_client_leaves_a_stored_session_as_it_is(node, request, names, topic_filter, start):
+    name = request.node.callspec.id
+    stranger = add_user(node, "stranger", configure="^$", names=names)
+    with connect(node, name, **LASTING) as c:
+        assert c.subscribe(topic_filter.format(name), 1) == 1
+        c.disconnect()
+    with connect(node) as p:
+        assert p.publish("work" if topic_filter == SHARED else f"{name}/work", b"waiting") == 0
+    assert connect(node, name, **start, **stranger).connack.reason == NOT_AUTHORIZED
+    with connect(node, name, **LASTING) as c:
+        assert c.connack.present and c.receive().payload == b"waiting"
+
+
+def test_a_client_without_configure_cannot_let_the_queue_of_a_session_expire(node):
+    reader = add_user(node, "reader", configure="^$")
+    with connect(node, "emptied", **LASTING) as c:
+        assert c.subscribe("emptied", 1) == 1 and c.unsubscribe("emptied") == [0]
+        c.disconnect()
+    assert connect(node, "emptied", clean=False, **reader).connack.reason == NOT_AUTHORIZED
+    assert "mqtt-subscription-emptiedqos1" in queue_names(node)
+
+
+@pytest.mark.parametrize(
+    "session, topic_filter",
+    [(LASTING, "owned"), (LASTING, SHARED), ({}, "owned")],
+    ids=["lasting", "lasting-shared", "clean"],
+)
+def test_a_refused_client_does_not_close_the_owner_of_its_id(node, request, session, topic_filter):
+    name = "owner-" + request.node.callspec.id
+    nobody = add_user(node, "nobody", configure="^$", names="^$")
+    with connect(node, name, **session) as owner:
+        assert owner.subscribe(topic_filter.format(name), 1) == 1
+        for start in ({}, LASTING):
+            assert connect(node, name, **start, **nobody).connack.reason == NOT_AUTHORIZED
+            owner.ping()
+        with connect(node, name):
+            assert owner.end() == TAKEN_OVER

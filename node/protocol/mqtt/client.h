@@ -202,6 +202,9 @@ void mqtt_unregister(struct mqtt_client *c);
 
 // ---- session_state.c ----
 
+// Whether the user may take over what exists under the client id. If not, it has closed the connection, or
+// waits for a back end and will then run the step again.
+MUST_USE bool mqtt_session_is_allowed(struct mqtt_client *c, mqtt_step_fn *step);
 // Takes over or replaces the stored session, and then runs mqtt_accept.
 void mqtt_session_begin(struct mqtt_client *c);
 void mqtt_accept(struct mqtt_client *c);

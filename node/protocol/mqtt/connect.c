@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// CONNECT and DISCONNECT. A CONNECT logs in, opens the vhost, claims the client id in the whole cluster,
-// passes a read barrier, begins the session (session_state.c), and is then accepted.
+// CONNECT and DISCONNECT. A CONNECT logs in, opens the vhost, checks that it may have the client id, claims
+// that in the whole cluster, begins the session (session_state.c), and is then accepted.
 #include "node/base/log.h"
 #include "node/broker/parameters.h"
 #include "node/protocol/mqtt/client.h"
@@ -65,6 +65,20 @@ static void after_claim(struct mqtt_client *c)
     broker_read_barrier(c->service->shared->broker, mqtt_broker_done, c);
 }
 
+// The permissions are checked first, so that a refused client does not close the owner of its id.
+static void claim(struct mqtt_client *c)
+{
+    struct mqtt_service *s = c->service;
+    if (!mqtt_session_is_allowed(c, claim)) {
+        return;
+    }
+    c->same_key = map_get_bytes(&s->clients, mqtt_key_span(&c->key));
+    map_put_bytes(&s->clients, mqtt_key_span(&c->key), c);
+    c->is_registered = c->is_claiming = true;
+    mqtt_wait(c, after_claim);
+    mqtt_peers_claim(c);
+}
+
 // Credentials that bring their own grants cannot be asked later, so such a will is checked only now.
 static bool keep_will(struct mqtt_client *c)
 {
@@ -127,11 +141,8 @@ static void after_opening(struct mqtt_client *c)
         mqtt_close(c, MQTT_QUOTA_EXCEEDED, "there is no memory for so large a will or client id");
         return;
     }
-    c->same_key = map_get_bytes(&s->clients, mqtt_key_span(&c->key));
-    map_put_bytes(&s->clients, mqtt_key_span(&c->key), c);
-    c->is_registered = c->is_claiming = true;
-    mqtt_wait(c, after_claim);
-    mqtt_peers_claim(c);
+    mqtt_wait(c, claim);
+    broker_read_barrier(s->shared->broker, mqtt_broker_done, c);
 }
 
 static void after_login(struct mqtt_client *c)

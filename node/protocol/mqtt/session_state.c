@@ -41,62 +41,135 @@ static void load(struct mqtt_client *c)
     }
 }
 
-// Closes the connection, unless a back end has yet to answer.
-static void refuse_or_wait(struct mqtt_client *c, const char *why)
+// What a CONNECT finds under its client id.
+struct earlier {
+    const struct mqtt_record *stored;   // NULL if there is no record.
+    struct mqtt_session_record record;  // Zero if there is none.
+    bool is_discarded;                  // The session is not continued, and its queues are deleted.
+    const struct broker_queue *queues[MQTT_SESSION_QUEUES];
+    bool keeps_queue;
+    struct buf adopted;  // What `record.subscriptions` points to if there are queues without a record.
+};
+
+static bool is_deleted(const struct earlier *e, const struct broker_queue *q)
 {
-    if (mqtt_must_wait(c, mqtt_session_begin)) {
-        c->request->attempts--;
-    } else {
-        mqtt_close(c, MQTT_NOT_AUTHORIZED, why);
+    return e->is_discarded || q->is_exclusive;
+}
+
+static void find_earlier(struct mqtt_client *c, struct earlier *e)
+{
+    *e =
+        (struct earlier){.stored = mqtt_store_find(c->service, c->session.vhost_name, MQTT_SESSIONS, &c->key),
+                         .is_discarded = c->request->packet.connect.is_clean};
+    if (e->stored && !mqtt_session_record_read(e->stored->payload, &e->record)) {
+        e->record = (struct mqtt_session_record){0};
+    }
+    if (e->stored && (e->record.expiry_s == 0 || mqtt_session_has_expired(c->service, &e->record))) {
+        e->is_discarded = true;
+    }
+    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
+        e->queues[qos] = mqtt_session_queue(session_vhost(&c->session), span_str(c->id), qos);
+        e->keeps_queue |= e->queues[qos] && !is_deleted(e, e->queues[qos]);
+    }
+    // Queues without a record have come with imported definitions, and their bindings are the subscriptions.
+    if (e->keeps_queue && !e->stored) {
+        mqtt_adopt_bindings(c, &e->adopted);
+        e->record.subscriptions = buf_span(&e->adopted);
     }
 }
 
-// Checked before the record is taken over, so that a refused client does not change the session. After a wait
-// for a back end it goes on where it was, provided that the record has the same version.
-static bool may_inherit(struct mqtt_client *c, struct span subscriptions, uint64_t version, bool *needs_queue)
+static bool may_use_queue(struct mqtt_client *c, enum broker_access access, struct span name)
 {
-    struct mqtt_request *request = c->request;
-    request->allowed_count = request->allowed_version == version ? request->allowed_count : 0;
-    request->allowed_version = version;
+    struct session_error error;
+    return session_require(&c->session, access, "queue", name, &error);
+}
+
+// Ending a session may delete the queue of a shared subscription.
+static bool may_take_subscription(struct mqtt_client *c, const struct earlier *e, struct mqtt_terms *t)
+{
+    if (e->is_discarded) {
+        const struct broker_queue *q = mqtt_filter_is_shared(t->filter) ? mqtt_queue_of(c, t) : NULL;
+        return !q || may_use_queue(c, ACCESS_CONFIGURE, q->name);
+    }
     struct broker_vhost *v = session_vhost(&c->session);
-    struct reader r = reader_of(subscriptions);
-    uint32_t count = 0;
-    for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
-        if (++count > request->allowed_count && !(mqtt_may_subscribe(c->service, v, mqtt_caller(c), &t) &&
-                                                  mqtt_choose_key(c->service, v, mqtt_caller(c), &t))) {
-            request->allowed_count = count - 1;
+    return mqtt_may_subscribe(c->service, v, mqtt_caller(c), t) &&
+           mqtt_choose_key(c->service, v, mqtt_caller(c), t);
+}
+
+// Whoever continues a session also decides when it expires, so its queues need the configure permission in
+// any case. After a wait for a back end this goes on where it was, if the record has the same version.
+static bool may_take_over(struct mqtt_client *c, const struct earlier *e)
+{
+    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
+        const struct broker_queue *q = e->queues[qos];
+        if (q && (!may_use_queue(c, ACCESS_CONFIGURE, q->name) ||
+                  (!is_deleted(e, q) && !may_use_queue(c, ACCESS_READ, q->name)))) {
             return false;
         }
-        *needs_queue |= !mqtt_filter_is_shared(t.filter);
+    }
+    struct mqtt_request *request = c->request;
+    const uint64_t version = e->stored ? e->stored->version : 0;
+    const uint32_t allowed_count = request->allowed_version == version ? request->allowed_count : 0;
+    request->allowed_version = version;
+    request->allowed_count = 0;
+    struct reader r = reader_of(e->record.subscriptions);
+    uint32_t count = 0;
+    for (struct mqtt_terms t; mqtt_terms_next(&r, &t); count++) {
+        if (count >= allowed_count && !may_take_subscription(c, e, &t)) {
+            request->allowed_count = count;
+            return false;
+        }
     }
     return true;
 }
 
-// `has_queue` tells whether the session has a queue, which is to be kept. `previous` is NULL unless it may be
-// continued.
-static void take_record(struct mqtt_client *c, bool has_queue, const struct mqtt_record *old,
-                        const struct mqtt_session_record *previous)
+// Returns false if it has closed the connection, or waits for a back end and will then run the step again.
+static bool check_earlier(struct mqtt_client *c, const struct earlier *e, mqtt_step_fn *step)
+{
+    if (!session_vhost(&c->session)) {
+        mqtt_close(c, MQTT_UNAVAILABLE, "the vhost is deleted");
+        return false;
+    }
+    if (may_take_over(c, e)) {
+        return true;
+    }
+    if (!mqtt_must_wait(c, step)) {
+        mqtt_close(c, MQTT_NOT_AUTHORIZED,
+                   "the user may not have the queues or subscriptions of its client id");
+    }
+    return false;
+}
+
+bool mqtt_session_is_allowed(struct mqtt_client *c, mqtt_step_fn *step)
+{
+    struct earlier e;
+    find_earlier(c, &e);
+    const bool is_allowed = check_earlier(c, &e, step);
+    buf_deinit(&e.adopted);
+    return is_allowed;
+}
+
+static bool needs_own_queue(struct span subscriptions)
+{
+    struct reader r = reader_of(subscriptions);
+    for (struct mqtt_terms t; mqtt_terms_next(&r, &t);) {
+        if (!mqtt_filter_is_shared(t.filter)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void take_record(struct mqtt_client *c, const struct earlier *e)
 {
     struct mqtt_service *s = c->service;
-    struct mqtt_session_record record = previous ? *previous : (struct mqtt_session_record){0};
-    // Queues without a record have come with imported definitions, and their bindings are the subscriptions.
-    struct buf adopted = {0};
-    if (has_queue && !previous) {
-        mqtt_adopt_bindings(c, &adopted);
-        record.subscriptions = buf_span(&adopted);
-    }
-    bool needs_queue = false;
-    if (!may_inherit(c, record.subscriptions, old ? old->version : 0, &needs_queue)) {
-        buf_deinit(&adopted);
-        refuse_or_wait(c, "the user may not have the subscriptions of the stored session");
-        return;
-    }
-    const bool is_present = c->request->is_present = has_queue || (previous && !needs_queue);
+    const struct mqtt_record *old = e->stored;
+    const bool is_continued = old && !e->is_discarded;
+    const bool is_present = c->request->is_present =
+        e->keeps_queue || (is_continued && !needs_own_queue(e->record.subscriptions));
     const bool is_will_due =
-        !is_present || !previous || mqtt_will_delay_s(record.will) == 0 || mqtt_will_is_due(s, &record);
-    if (!is_present) {
-        record = (struct mqtt_session_record){0};
-    }
+        !is_present || mqtt_will_delay_s(e->record.will) == 0 || mqtt_will_is_due(s, &e->record);
+    struct mqtt_session_record record = is_present ? e->record : (struct mqtt_session_record){0};
     record.vhost = c->session.vhost_name;
     record.client_id = span_str(c->id);
     record.node_id = s->shared->cluster.node_id;
@@ -121,51 +194,39 @@ static void take_record(struct mqtt_client *c, bool has_queue, const struct mqtt
     } else {
         mqtt_accept(c);
     }
-    buf_deinit(&adopted);
 }
 
-// Returns false if it has closed the connection, or is deleting the queue and will then begin again.
-static bool keeps_queue(struct mqtt_client *c, const struct broker_queue *q, bool is_discarded)
+static void replace_earlier(struct mqtt_client *c, const struct earlier *e)
 {
-    struct broker_result why;
-    struct session_error error;
-    const bool is_deleted = is_discarded || q->is_exclusive;
-    if (!session_require(&c->session, is_deleted ? ACCESS_CONFIGURE : ACCESS_READ, "queue", q->name,
-                         &error)) {
-        refuse_or_wait(c, error.text);
-    } else if (is_deleted) {
-        mqtt_wait(c, mqtt_session_begin);
-        mqtt_session_queue_delete(c->service, session_vhost(&c->session), q, &c->key, mqtt_broker_done, c);
-    } else if (broker_queue_refuses(c->service->shared->broker, q, c->session.id, &why)) {
-        mqtt_close(c, MQTT_UNAVAILABLE, why.text);
-    } else {
-        return true;
+    if (c->request->attempts++ == BEGIN_ATTEMPTS_MAX) {
+        mqtt_close(c, MQTT_UNAVAILABLE, "the client's earlier session cannot be replaced");
+        return;
     }
-    return false;
+    for (uint8_t qos = 0; qos < MQTT_SESSION_QUEUES; qos++) {
+        const struct broker_queue *q = e->queues[qos];
+        struct broker_result why;
+        if (q && is_deleted(e, q)) {
+            mqtt_wait(c, mqtt_session_begin);
+            mqtt_session_queue_delete(c->service, session_vhost(&c->session), q, &c->key, mqtt_broker_done,
+                                      c);
+            return;
+        }
+        if (q && broker_queue_refuses(c->service->shared->broker, q, c->session.id, &why)) {
+            mqtt_close(c, MQTT_UNAVAILABLE, why.text);
+            return;
+        }
+    }
+    take_record(c, e);
 }
 
 void mqtt_session_begin(struct mqtt_client *c)
 {
-    struct mqtt_service *s = c->service;
-    struct broker_vhost *v = session_vhost(&c->session);
-    if (!v || c->request->attempts++ == BEGIN_ATTEMPTS_MAX) {
-        mqtt_close(c, MQTT_UNAVAILABLE, "the client's earlier session cannot be replaced");
-        return;
+    struct earlier e;
+    find_earlier(c, &e);
+    if (check_earlier(c, &e, mqtt_session_begin)) {
+        replace_earlier(c, &e);
     }
-    const struct mqtt_record *old = mqtt_store_find(s, c->session.vhost_name, MQTT_SESSIONS, &c->key);
-    struct mqtt_session_record previous;
-    const bool is_discarded = c->request->packet.connect.is_clean ||
-                              (old && (!mqtt_session_record_read(old->payload, &previous) ||
-                                       previous.expiry_s == 0 || mqtt_session_has_expired(s, &previous)));
-    bool has_queue = false;
-    for (uint8_t qos = 0; qos <= 1; qos++) {
-        const struct broker_queue *q = mqtt_session_queue(v, span_str(c->id), qos);
-        if (q && !keeps_queue(c, q, is_discarded)) {
-            return;
-        }
-        has_queue |= q != NULL;
-    }
-    take_record(c, has_queue, old, old && !is_discarded ? &previous : NULL);
+    buf_deinit(&e.adopted);
 }
 
 // ---- changes ----
