@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // `warrenctl backup`: the definitions, one queue after another, and what MQTT has stored in each vhost.
+//
+// The queues are read as parts of one cut (backup_cut.c). If one of them has dropped out of it, the whole
+// backup starts again. The last attempt saves such a queue as it is then, and says so.
 #include "node/ctl/backup.h"
 #include "node/mgmt/json.h"
 
-enum { ATTEMPTS_MAX = 5, RETRY_MS = 200 };
+enum { ATTEMPTS_MAX = 5, CUTS_MAX = 3, RETRY_MS = 200 };
 
 static const char failed[] = "no backup was written";
 
@@ -11,8 +14,11 @@ struct backup {
     struct target *target;
     struct backup_file file;
     struct backup_totals totals;
-    bool has_mqtt;     // The node knows the requests for it.
-    uint64_t damaged;  // Messages that their queues could not read.
+    struct backup_cut cut;
+    bool is_last_cut;
+    json_t *outside_cut;  // The queues that were saved as of a later moment.
+    bool has_mqtt;        // The node knows the requests for it.
+    uint64_t damaged;     // Messages that their queues could not read.
 };
 
 static bool write_json(struct backup *b, enum backup_record kind, json_t *value)
@@ -26,12 +32,10 @@ static bool write_json(struct backup *b, enum backup_record kind, json_t *value)
 
 static bool write_batch(struct backup *b, json_t *queue, json_t *answer, bool is_first)
 {
-    enum queue_type type;
-    const bool has_driver =
-        queue_type_parse(span_str(json_string_value(json_object_get(queue, "type"))), &type) &&
-        queue_type_traits(type)->has_driver;
     const bool is_ids = json_is_true(json_object_get(answer, "is_ids"));
-    const enum backup_record kind = has_driver ? BACKUP_CHUNKS : is_ids ? BACKUP_IDS : BACKUP_MESSAGES;
+    const enum backup_record kind = backup_has_driver(queue) ? BACKUP_CHUNKS
+                                    : is_ids                 ? BACKUP_IDS
+                                                             : BACKUP_MESSAGES;
     json_t *name = backup_name(queue, NULL);
     const bool is_written = (!is_first || write_json(b, BACKUP_QUEUE, name)) &&
                             backup_file_write(&b->file, kind, json_attachment(answer));
@@ -43,16 +47,15 @@ static bool write_batch(struct backup *b, json_t *queue, json_t *answer, bool is
 }
 
 // Returns the node's error, or NULL. An error of the file is left in b->file.
-static json_t *copy_queue(struct backup *b, json_t *queue)
+static json_t *copy_queue(struct backup *b, json_t *queue, bool is_in_cut)
 {
     const uint64_t start = b->file.at.position;
     json_t *cursor = NULL;
     do {
-        json_t *request = backup_request(b->target, "backup_read", queue);
-        json_array_append_new(json_object_get(request, "args"), cursor);
-        // Batches of a queue that was declared again with another type would not match the definitions.
-        json_object_set(request, "type", json_object_get(queue, "type"));
-        json_t *answer = backup_ask(b->target, request);
+        json_t *answer = is_in_cut && !cursor ? backup_cut_first_batch(&b->cut, queue) : NULL;
+        if (!answer) {
+            answer = backup_read_batch(b->target, queue, cursor, is_in_cut ? b->cut.token : 0);
+        }
         if (!backup_is_ok(answer)) {
             return answer;
         }
@@ -83,8 +86,9 @@ static json_t *save_queue(struct backup *b, json_t *queue)
 {
     const struct backup_mark mark = b->file.at;
     const struct backup_totals totals = b->totals;
+    bool is_in_cut = b->cut.token != 0;
     for (int attempt = 1;; attempt++) {
-        json_t *error = copy_queue(b, queue);
+        json_t *error = copy_queue(b, queue, is_in_cut);
         const bool had_begun = b->file.at.position > mark.position;
         b->totals = error ? totals : b->totals;
         const bool is_intact = error ? backup_file_cut(&b->file, mark) : b->file.error.len == 0;
@@ -92,7 +96,14 @@ static json_t *save_queue(struct backup *b, json_t *queue)
             json_decref(error);
             return is_intact ? NULL : backup_file_error(&b->file, failed);
         }
-        if (!had_begun || attempt == ATTEMPTS_MAX) {
+        if (backup_is_cut_lost(error) && !b->is_last_cut) {
+            return error;
+        }
+        if (backup_is_cut_lost(error)) {
+            is_in_cut = false;
+            json_array_append_new(b->outside_cut,
+                                  backup_name(queue, json_string_value(json_object_get(error, "error"))));
+        } else if (!had_begun || attempt >= ATTEMPTS_MAX) {
             return give_up_queue(b, queue, error);
         }
         json_decref(error);
@@ -123,6 +134,23 @@ static json_t *save_mqtt(struct backup *b, json_t *vhost)
     return error;
 }
 
+static void warn_of_later_moments(const struct backup *b, struct buf *warning)
+{
+    static const char consequence[] = "a message that moved between queues meanwhile may be missing";
+    if (b->cut.is_on_all_nodes && json_array_size(b->outside_cut) == 0) {
+        return;
+    }
+    if (warning->len > 0 && warning->ptr[warning->len - 1] != '\n') {
+        buf_u8(warning, '\n');
+    }
+    if (!b->cut.is_on_all_nodes) {
+        buf_printf(warning, "a node runs a version before 0.4.0, so %s", consequence);
+    } else {
+        buf_printf(warning, "these queues were saved as of a later moment, so %s:", consequence);
+        backup_list(warning, b->outside_cut);
+    }
+}
+
 // `left_out` comes from a node of version 0.2.
 static json_t *answer_saved(const struct backup *b, json_int_t left_out)
 {
@@ -140,7 +168,10 @@ static json_t *answer_saved(const struct backup *b, json_int_t left_out)
         buf_printf(&warning, "the messages of these queues are missing from the backup:");
         backup_list(&warning, b->totals.missing);
     }
+    warn_of_later_moments(b, &warning);
     json_t *answer = backup_answer("Saved", &b->totals, b->file.at.position, buf_span(&warning));
+    const bool is_consistent = b->cut.is_on_all_nodes && json_array_size(b->outside_cut) == 0;
+    json_object_set_new(json_object_get(answer, "object"), "is_consistent", json_boolean(is_consistent));
     buf_deinit(&warning);
     return answer;
 }
@@ -170,24 +201,39 @@ static json_t *save(struct backup *b, json_t *definitions, json_int_t left_out)
     return answer_saved(b, left_out);
 }
 
-json_t *backup_run(struct target *t)
+// Returns the command's answer, or one for which backup_is_cut_lost holds.
+static json_t *attempt(struct target *t, bool is_last)
 {
-    json_t *answer = backup_ask(t, backup_request(t, "backup_definitions", NULL));
+    struct backup b = {.target = t, .is_last_cut = is_last};
+    json_t *answer = backup_cut_begin(&b.cut, t);
     if (!backup_is_ok(answer)) {
+        backup_cut_end(&b.cut, t);
         return answer;
     }
-    json_t *definitions = json_object_get(answer, "object"), *result = backup_select_vhost(t, definitions);
-    if (!result) {
-        struct backup b = {.target = t,
-                           .totals.missing = json_array(),
-                           .has_mqtt = json_object_get(answer, "format") != NULL};
-        result = backup_file_create(&b.file, command_arg(t->command, 0))
-                     ? save(&b, definitions, json_integer_value(json_object_get(answer, "left_out")))
-                     : backup_file_error(&b.file, failed);
-        target_progress_end(t);
-        backup_file_close(&b.file);
-        json_decref(b.totals.missing);
-    }
+    b.totals.missing = json_array();
+    b.outside_cut = json_array();
+    b.has_mqtt = json_object_get(answer, "format") != NULL;
+    json_t *result = backup_file_create(&b.file, command_arg(t->command, 0))
+                         ? save(&b, json_object_get(answer, "object"),
+                                json_integer_value(json_object_get(answer, "left_out")))
+                         : backup_file_error(&b.file, failed);
+    target_progress_end(t);
+    backup_file_close(&b.file);
+    backup_cut_end(&b.cut, t);
+    json_decref(b.totals.missing);
+    json_decref(b.outside_cut);
     json_decref(answer);
     return result;
+}
+
+json_t *backup_run(struct target *t)
+{
+    for (int cuts = 1;; cuts++) {
+        json_t *result = attempt(t, cuts == CUTS_MAX);
+        if (!backup_is_cut_lost(result)) {
+            return result;
+        }
+        json_decref(result);
+        client_pause_ms(RETRY_MS);
+    }
 }

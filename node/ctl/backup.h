@@ -38,6 +38,24 @@ json_t *backup_answer(const char *done, const struct backup_totals *totals, uint
                       struct span warning);
 void backup_progress(struct target *t, const struct backup_totals *totals, uint64_t bytes);
 
+// ---- backup_cut.c: one moment for all queues (docs/backup.md) ----
+
+struct backup_cut {
+    json_int_t token;      // 0 if the asked node is too old for a cut.
+    bool is_on_all_nodes;  // No running node is too old.
+    json_t *positions;     // By restore_key: the answer with each stream's stored offsets.
+};
+// Makes the cut, and gives the answer with the chosen definitions, or an error. The cut must be ended in
+// either case.
+json_t *backup_cut_begin(struct backup_cut *c, struct target *t);
+void backup_cut_end(struct backup_cut *c, struct target *t);
+// Gives the answer that starts a stream's content. It is NULL for other queues.
+json_t *backup_cut_first_batch(const struct backup_cut *c, json_t *queue);
+bool backup_is_cut_lost(json_t *answer);
+bool backup_has_driver(json_t *queue);
+// Takes `cursor`, which may be NULL. `token` may be 0.
+json_t *backup_read_batch(struct target *t, json_t *queue, json_t *cursor, json_int_t token);
+
 // restore_plan.c
 struct restore_plan {
     json_t *differences;  // For backup_list.

@@ -329,6 +329,7 @@ struct mgmt *mgmt_create(const struct mgmt_config *config)
     c->config = *config;
     c->started_ns = clock_mono_ns(env_system_clock());
     list_init(&c->exports);
+    list_init(&c->cuts);
     remote_init(c);
     return c;
 }

@@ -27,6 +27,7 @@ struct mgmt {
     struct timer_heap timers;  // Of struct mgmt_timer.
     struct list exports;    // backup/backup.c: the queues that backups are reading here.
     uint64_t exports_count;
+    struct list cuts;  // backup/backup_cut.c: the backups for which this node keeps messages.
     bool is_rebalancing;
     struct {  // What cluster_log.c has last seen.
         uint64_t next_ns, minority_since_ns;

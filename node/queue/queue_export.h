@@ -23,6 +23,10 @@ struct queue_batch {
 };
 typedef void queue_batch_fn(void *ctx, enum rc rc, const struct queue_batch *batch);
 
+// As the first cursor, this gives only what consumers and publishers have stored about their positions. The
+// end of the queue is then fixed by the next read, which fails with RC_STALE if the queue was declared anew.
+#define QUEUE_EXPORT_POSITIONS "positions"
+
 // A read that is under way. It is valid until `done` is called, which cancelling prevents.
 struct queue_export {
     void (*cancel)(struct queue_export *e);

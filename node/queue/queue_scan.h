@@ -31,6 +31,9 @@ struct queue_scan_options {
     unsigned states;       // Bit n is set to get the messages in state n.
     // Otherwise the scan may end early, so that it needs little memory.
     bool is_whole;
+    // Unless 0, the scan gives the queue's whole part of this cut (queue_cut.h). Opening may fail with
+    // RC_STALE.
+    uint64_t cut;
     bool has_ids;      // For queue_scan_ids.
     bool will_remove;  // A queue has only one such scan at a time.
     // Returns false for a message that need not be read. May be NULL.

@@ -1,4 +1,5 @@
 """warrenctl backup and restore."""
+import json
 import select
 import shutil
 import socket
@@ -257,6 +258,148 @@ def test_a_queue_is_saved_as_of_one_point(cluster, tmp_path, event):
     cluster.ctl("n1", "restore", tmp_path / "file")
     assert numbers_in(cluster, "big") == list(range(total))
     cluster.ctl("n1", "delete_queue", "big")
+
+
+def restored_bodies(cluster, file, queues):
+    """Replaces the queues by what the backup has of them, and gives their messages."""
+    for queue in queues:
+        cluster.ctl("n1", "delete_queue", queue)
+    cluster.ctl("n1", "restore", file)
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        found = {q: list(iter(lambda: channel.basic_get(q, auto_ack=True)[2], None)) for q in queues}
+        for queue in queues:
+            channel.queue_delete(queue)
+    return found
+
+
+def pass_on(cluster, source, target):
+    """Moves one message as a worker does: it publishes, awaits the confirm, and acknowledges."""
+    with cluster.connect("n2") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        method, _, body = channel.basic_get(source)
+        channel.basic_publish("", target, body, pika.BasicProperties(delivery_mode=2))
+        channel.basic_ack(method.delivery_tag)
+
+
+def fill(cluster, queue, *bodies):
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        for body in bodies:
+            channel.basic_publish("", queue, body, pika.BasicProperties(delivery_mode=2))
+
+
+@pytest.mark.parametrize("arguments", [QUORUM, CLASSIC], ids=["quorum", "classic"])
+@pytest.mark.parametrize("event", [None, "checkpoint", "new leader"])
+def test_a_message_that_moves_to_a_saved_queue_is_in_the_backup(cluster, tmp_path, arguments, event):
+    """Before each read, a worker moves the message into the queue that is not about to be read."""
+    if event == "new leader":
+        arguments = arguments | {"x-consensus-engine": "raft"}
+    queues = {"left": "n2", "right": "n3"}
+    for queue, node in queues.items():
+        cluster.declare(node, queue, arguments)
+    fill(cluster, "left", b"job")
+    place, events = ["left"], [event]
+
+    def disturb(request):
+        if b"backup_read" not in request or f'"{place[0]}"'.encode() not in request:
+            return
+        source, target = place[0], "right" if place[0] == "left" else "left"
+        pass_on(cluster, source, target)
+        place[0] = target
+        if event == "checkpoint":
+            cluster.ctl("n1", "force_checkpoint")
+        elif event and events:
+            events.clear()
+            cluster.lead(source, "n1")
+
+    with relay(tmp_path / "relay", socket_of(cluster, "n1"), disturb):
+        result = warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / "file", "--formatter", "json")
+    assert result.returncode == 0, result.stderr
+    assert sum(restored_bodies(cluster, tmp_path / "file", queues).values(), []) == [b"job"]
+    assert json.loads(result.stdout)["is_consistent"]
+
+
+def test_messages_that_pass_through_queues_all_the_time_are_in_every_backup(cluster, tmp_path):
+    queues = [f"ring-{i}" for i in range(4)]
+    for i, queue in enumerate(queues):
+        cluster.declare(f"n{i % 3 + 1}", queue, (QUORUM, CLASSIC)[i % 2])
+    jobs = {b"%d" % i for i in range(8)}
+    fill(cluster, queues[0], *jobs)
+    moved, stop = [], threading.Event()
+
+    def work():
+        with cluster.connect("n2") as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            while not stop.is_set():
+                for source, target in zip(queues, queues[-1:] + queues):  # Against the order of saving.
+                    method, _, body = channel.basic_get(source)
+                    if method:
+                        channel.basic_publish("", target, body, pika.BasicProperties(delivery_mode=2))
+                        channel.basic_ack(method.delivery_tag)
+                        moved.append(body)
+
+    def await_moves(_):
+        before = len(moved)
+        wait_until(lambda: len(moved) > before + 2, step_s=0.005)
+
+    worker = threading.Thread(target=work)
+    worker.start()
+    try:
+        with relay(tmp_path / "relay", socket_of(cluster, "n1"), await_moves):
+            results = [warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / name) for name in "012"]
+    finally:
+        stop.set()
+        worker.join()
+    assert [r.returncode for r in results] == [0] * 3
+    for i in range(3):
+        assert set(sum(restored_bodies(cluster, tmp_path / f"{i}", queues).values(), [])) == jobs
+        for j, queue in enumerate(queues if i < 2 else []):
+            cluster.declare("n1", queue, (QUORUM, CLASSIC)[j % 2])
+
+
+def test_a_stored_offset_is_never_ahead_of_what_its_consumer_has_published(cluster, tmp_path):
+    cluster.declare("n1", "a-results")
+    with StreamClient(cluster.port("n1", "stream")) as client:
+        client.create("z-input")
+        client.declare_publisher(0, "z-input")
+        for i in range(20):
+            client.write(0, i + 1, [b"%d" % i])
+        done = []
+
+        def consume_one(request):
+            fill(cluster, "a-results", b"%d" % len(done))
+            client.store_offset("worker", "z-input", len(done))
+            wait_until(lambda: client.query_offset("worker", "z-input") == (1, len(done)))
+            done.append(request)
+
+        with relay(tmp_path / "relay", socket_of(cluster, "n1"), consume_one):
+            assert warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / "file").returncode == 0
+    cluster.ctl("n1", "delete_queue", "z-input")
+    results = restored_bodies(cluster, tmp_path / "file", ["a-results"])["a-results"]
+    with StreamClient(cluster.port("n1", "stream")) as client:
+        assert client.query_offset("worker", "z-input")[1] < len(results)
+    cluster.ctl("n1", "delete_queue", "z-input")
+
+
+def test_a_queue_whose_leader_keeps_changing_is_saved_with_a_warning(cluster, tmp_path):
+    cluster.declare("n1", "restless")
+    sent = []
+
+    def disturb(request):
+        if b"backup_read" in request and b'"cut":0' not in request.replace(b" ", b""):
+            sent.append(b"%d" % len(sent))
+            fill(cluster, "restless", sent[-1])
+            cluster.lead("restless", ("n2", "n3")[len(sent) % 2])
+
+    with relay(tmp_path / "relay", socket_of(cluster, "n1"), disturb):
+        result = warrenctl("--socket", tmp_path / "relay", "backup", tmp_path / "file", "--formatter", "json")
+    assert result.returncode == 0 and "'restless'" in result.stderr and "later moment" in result.stderr
+    assert not json.loads(result.stdout)["is_consistent"]
+    assert restored_bodies(cluster, tmp_path / "file", ["restless"]) == {"restless": sent}
 
 
 def test_a_failed_backup_leaves_the_older_file(cluster, tmp_path):

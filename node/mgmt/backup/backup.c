@@ -9,8 +9,6 @@
 #include "node/mgmt/queues/ask_leader.h"
 #include <stdlib.h>
 
-enum { IDLE_MS = 60000 };  // A scan that nobody continues is then closed, and stops holding the log.
-
 const struct broker_queue *request_backup_queue(struct mgmt_request *r)
 {
     struct span name;
@@ -47,7 +45,7 @@ struct export
     struct mgmt *mgmt;
     struct mgmt_request *request;  // Waits for the batch; may be NULL.
     struct mgmt_timer idle;
-    uint64_t token, group;
+    uint64_t token, group, cut;
     uint32_t worker;
     int format;
     bool is_filling;  // What follows belongs to the queue's worker meanwhile.
@@ -96,6 +94,7 @@ static void fill(void *arg)
                                   &(struct queue_scan_options){.last = UINT64_MAX,
                                                                .states = MESSAGE_STATES_ALL,
                                                                .is_whole = true,
+                                                               .cut = e->cut,
                                                                .has_ids = e->format > 1,
                                                                .each = on_message,
                                                                .done = on_scan_done,
@@ -144,9 +143,14 @@ static void give_batch(struct export *e)
     json_t *cursor = e->rc == RC_MORE
                          ? json_sprintf("%u:%llu", e->mgmt->config.node_id, (unsigned long long)e->token)
                          : NULL;
-    json_t *answer = e->rc == RC_OK || e->rc == RC_MORE
-                         ? backup_batch_answer(buf_span(&e->batch), e->messages, cursor)
-                         : scan_error_answer(e->rc);
+    json_t *answer = NULL;
+    if (e->rc == RC_OK || e->rc == RC_MORE) {
+        answer = backup_batch_answer(buf_span(&e->batch), e->messages, cursor);
+    } else if (e->rc == RC_STALE) {
+        answer = backup_cut_lost_answer();
+    } else {
+        answer = scan_error_answer(e->rc);
+    }
     json_object_update_new(answer,
                            json_pack("{s:b, s:I}", "is_ids", e->has_ids, "damaged", (json_int_t)e->damaged));
     mgmt_answer(e->request, answer);
@@ -165,7 +169,7 @@ static void on_filled(void *arg)
     if (e->request) {
         give_batch(e);
     } else {
-        mgmt_after(e->mgmt, IDLE_MS, on_idle, e, &e->idle);
+        mgmt_after(e->mgmt, BACKUP_IDLE_MS, on_idle, e, &e->idle);
     }
 }
 
@@ -176,6 +180,7 @@ static void local_backup_open(struct mgmt_request *r)
     e->mgmt = c;
     e->request = r;
     e->format = request_format(r);
+    e->cut = request_backup_cut(r);
     e->token = c->started_ns + ++c->exports_count;  // A token of the previous process must not match.
     e->group = strtoull(request_arg(r, 0), NULL, 10);
     e->worker = c->config.worker_of(c->config.ctx, e->group);
@@ -214,18 +219,22 @@ static void pass_answer(void *ctx, json_t *answer)
 
 static void backup_read(struct mgmt_request *r)
 {
+    backup_cut_renew(r);
     const struct broker_queue *q = request_backup_queue(r);
+    if (!q) {
+        return;
+    }
     const char *cursor = request_arg(r, 0), *colon = cursor ? strchr(cursor, ':') : NULL;
-    if (q && queue_type_traits(q->type)->has_driver) {
+    if (queue_type_traits(q->type)->has_driver) {
         backup_export(r, q);
-    } else if (q && colon) {
+    } else if (colon) {
         mgmt_ask(r->mgmt, (uint32_t)strtoul(cursor, NULL, 10),
                  json_pack("{s:s, s:[s]}", "verb", "local_backup_next", "args", colon + 1), LEADER_ANSWER_MS,
                  pass_answer, r);
-    } else if (q) {
-        json_t *request =
-            json_pack("{s:s, s:i, s:[o]}", "verb", "local_backup_open", "format", request_format(r), "args",
-                      json_sprintf("%llu", (unsigned long long)q->target->group));
+    } else {
+        json_t *request = json_pack("{s:s, s:i, s:I, s:[o]}", "verb", "local_backup_open", "format",
+                                    request_format(r), "cut", (json_int_t)request_backup_cut(r), "args",
+                                    json_sprintf("%llu", (unsigned long long)q->target->group));
         mgmt_ask_leader(r->mgmt, q->target,
                         &(struct leader_question){.request = request, .done = pass_answer, .ctx = r});
     }
@@ -233,8 +242,8 @@ static void backup_read(struct mgmt_request *r)
 
 static void on_exported(void *ctx, json_t *document, size_t left_out)
 {
-    mgmt_answer(ctx, json_pack("{s:i, s:o, s:I, s:i}", "exit", EXIT_OK, "object", document, "left_out",
-                               (json_int_t)left_out, "format", BACKUP_VERSION));
+    mgmt_answer(ctx, json_pack("{s:i, s:o, s:I, s:i, s:b}", "exit", EXIT_OK, "object", document, "left_out",
+                               (json_int_t)left_out, "format", BACKUP_VERSION, "has_cuts", true));
 }
 
 // Unlike export_definitions it passes a read barrier, so no queue that has confirmed a message is missing.

@@ -24,6 +24,8 @@ static void on_batch(void *ctx, enum rc rc, const struct queue_batch *batch)
     if (rc == RC_OK) {
         json_t *cursor = batch->cursor ? json_string(batch->cursor) : NULL;
         mgmt_answer(g->request, backup_batch_answer(batch->parts, batch->messages, cursor));
+    } else if (rc == RC_STALE) {
+        mgmt_answer(g->request, backup_cut_lost_answer());
     } else {
         fail(g, rc);
     }

@@ -19,6 +19,7 @@ void queue_effects_reset(struct queue_effects *fx)
 {
     fx->count = 0;
     fx->poisoned = fx->removed = 0;
+    fx->arrival.ref = 0;
     fx->has_dropped_annotations = false;
     fx->round++;
 }

@@ -209,12 +209,19 @@ struct queue_effect {
     uint64_t value;
 };
 // Owned by the caller; one round = what is pushed between two resets.
+// A message that a command has put into the queue.
+struct queue_arrival {
+    queue_ref ref;     // 0: there was none.
+    int64_t ttl_ms;    // Its own; negative for none.
+    int64_t delay_ms;
+};
 struct queue_effects {
     struct queue_effect *items;
     uint32_t count, cap;
     uint64_t round;
     uint32_t poisoned;  // Messages that were dropped at the delivery limit in this round.
     uint32_t removed;   // Messages that QUEUE_COMMAND_REMOVE took out in this round.
+    struct queue_arrival arrival;  // Of this round.
     bool has_dropped_annotations;  // In this round, because of QUEUE_ADDED_BYTES_MAX.
 };
 void queue_effects_init(struct queue_effects *fx);

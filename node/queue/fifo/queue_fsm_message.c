@@ -243,6 +243,9 @@ bool queue_fsm_enqueue(struct queue_fsm *f, uint64_t index, const struct queue_c
     const queue_ref ref = admit(f, index, c, size);
     const uint32_t priority = priority_of(&f->settings, c);
     const int64_t ttl_ms = f->is_third_level ? c->enqueue.fixed.expiry_ms : -1;
+    if (fx) {
+        fx->arrival = (struct queue_arrival){ref, ttl_ms, f->is_third_level ? c->enqueue.fixed.delay_ms : 0};
+    }
     if (restored) {
         queue_restored_place(f, ref, priority, &c->enqueue.fixed, fx);
     } else if (f->is_third_level && c->enqueue.fixed.delay_ms > 0) {

@@ -4,6 +4,7 @@
 // A bucket is in the order of arrival, unless messages entered it late. Those are copied to the rest, and the
 // lane passes over them: they are the ones that are not above everything before them.
 #include "node/queue/fifo/queue_view.h"
+#include "node/base/minmax.h"
 #include <stdlib.h>
 
 enum { OTHERS_KEPT = 16384 };  // By a view that need not be whole. It holds twice as many while it is made.
@@ -175,6 +176,27 @@ void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const stru
     }
     sort_others(v);
     v->count += v->others.len / sizeof(struct queue_viewed);
+}
+
+static uint64_t time_after(uint64_t time_ms, int64_t ms)
+{
+    return min_u64(time_ms + (uint64_t)ms, QUEUE_TIME_MAX);
+}
+
+void queue_view_append(struct queue_view *v, const struct queue_arrival *a, int64_t stamp_ms)
+{
+    struct queue_viewed m = {.ref = a->ref, .state = QUEUE_IS_READY};
+    uint64_t ready_at = (uint64_t)stamp_ms;
+    if (a->delay_ms > 0) {
+        ready_at = time_after(ready_at, a->delay_ms);
+        m.due_at = ready_at & QUEUE_TIME_MAX;
+        m.state = QUEUE_IS_DELAYED;
+    }
+    if (a->ttl_ms >= 0) {
+        m.expires_at = time_after(ready_at, a->ttl_ms);
+    }
+    buf_bytes(&v->others, &m, sizeof(m));
+    v->count++;
 }
 
 void queue_view_deinit(struct queue_view *v)

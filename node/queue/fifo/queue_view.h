@@ -28,6 +28,8 @@ struct queue_view {
 // Takes the messages that `after`, `last` and `states` of the options select. Without `is_whole`, it lowers
 // v->last rather than copy many references.
 void queue_view_init(struct queue_view *v, const struct queue_fsm *f, const struct queue_scan_options *o);
+// Adds a message that arrived at the queue's time `stamp_ms`, later than all that the view has.
+void queue_view_append(struct queue_view *v, const struct queue_arrival *a, int64_t stamp_ms);
 void queue_view_deinit(struct queue_view *v);
 bool queue_view_next(struct queue_view *v, struct queue_viewed *out);
 // Adds the messages that are left to the live set of a snapshot.

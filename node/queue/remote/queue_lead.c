@@ -6,6 +6,7 @@
 // when there is room. Each of these is proposed once and looked at again when that index is applied.
 #include "node/base/log.h"
 #include "node/base/slab.h"
+#include "node/queue/remote/queue_cuts.h"
 #include "node/queue/remote/queue_leader.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -419,6 +420,7 @@ void queue_replica_lead_stop(struct queue_replica *r, uint32_t hint, bool is_del
     queue_doubts_lead_stop(r);
     queue_heads_forget(r);
     queue_scans_lead_stop(r);
+    queue_cuts_lead_stop(r);
     const bool has_answered_all = r->service->stop_step == QUEUE_STOP_CLOSE && !r->is_leader && r->handle && !group_can_replicate(r->handle);
     struct queue_serving *serving = l->serving;
     while (serving && !list_is_empty(&serving->servers)) {

@@ -501,6 +501,7 @@ struct queue_service {
     bool has_waiting_session;    // Among those that `checked` has passed.
     struct list dirty_leads, leading;
     struct list scans;       // queue_scan.c
+    struct list cuts;        // queue_cut.c
     struct list doubts;      // queue_doubt.c
     struct queue_effects effects;
     const struct queue_replica *applying;     // queue_lengths.c: the replica whose apply is running, or NULL,

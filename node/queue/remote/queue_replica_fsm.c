@@ -9,6 +9,7 @@
 // it is made when a command comes, and given back when it is plain again.
 #include "node/base/log.h"
 #include "node/base/slab.h"
+#include "node/queue/remote/queue_cuts.h"
 #include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
 
@@ -183,8 +184,15 @@ static uint32_t apply(void *ctx, const struct entry *entries, uint32_t n)
                 queue_fsm_prefetch(f, e[PREFETCH_AHEAD].payload);
             }
             uint32_t ignored = f->ignored;
+            const bool has_cuts = !list_is_empty(&r->service->cuts);
+            if (has_cuts) {
+                queue_cuts_applying(r);
+            }
             queue_effects_reset(fx);
             queue_fsm_apply(f, e->index, e->payload, r->leading ? fx : NULL);
+            if (has_cuts) {
+                queue_cuts_applied(r, fx);
+            }
             r->service->metrics.commands_ignored += f->ignored - ignored;
             check_wanted(r);
             if (r->leading && !list_is_empty(&r->service->scans)) {
@@ -239,6 +247,7 @@ static struct fsm_snapshot *snapshot_begin(void *ctx)
     struct queue_replica *r = ctx;
     struct queue_snapshot *s = queue_fsm_freeze(queue_replica_machine(r));
     queue_scans_pin(r, s);
+    queue_cuts_pin(r, s);
     settle(r);
     return (struct fsm_snapshot *)(void *)s;
 }
@@ -264,6 +273,7 @@ static void restore_begin(void *ctx)
     queue_replica_lead_stop(r, 0, false);
     queue_forward_applied(r, NULL);
     queue_forward_disown(r);
+    queue_cuts_restoring(r);
     struct queue_restore *restore = map_get(&r->service->restores, r->group);
     if (!restore) {
         restore = mem_zalloc(sizeof(*restore));
@@ -304,7 +314,7 @@ static uint64_t size_estimate(void *ctx)
 static uint64_t live_count(void *ctx)
 {
     struct queue_replica *r = ctx;
-    return queue_fsm_live_count(queue_replica_state(r)) + queue_scans_pin(r, NULL);
+    return queue_fsm_live_count(queue_replica_state(r)) + queue_scans_pin(r, NULL) + queue_cuts_pin(r, NULL);
 }
 
 const struct fsm_ops *queue_replica_fsm_ops(void)
@@ -332,6 +342,7 @@ const struct fsm_ops *queue_replica_fsm_ops(void)
 
 static void replica_free(struct queue_replica *r)
 {
+    queue_cuts_forget(r);
     map_remove(&r->service->replicas, r->group);
     if (r->is_restoring) {
         struct queue_restore *restore = map_remove(&r->service->restores, r->group);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Scans on the leader (queue_scan.h): a read barrier, a view of the state, and then the log entries of one
 // batch after another, from memory or on the read thread.
-#include "node/queue/fifo/queue_view.h"
+#include "node/queue/remote/queue_cuts.h"
 #include "node/queue/remote/queue_leader.h"
 #include "proto/record.h"
 #include <stdlib.h>
@@ -16,13 +16,11 @@ struct queue_scan {
     struct list link;               // In service->scans while `replica` is set.
     struct queue_replica *replica;  // NULL once it has stopped leading.
     struct queue_scan_options options;
-    struct queue_view view;
-    struct queue_ids ids;
+    struct queue_contents contents;
     uint32_t ids_at;
     uint64_t end, position, removed, damaged;
-    uint64_t removal_index;   // Of the removal that is not applied yet; 0: none.
-    int64_t now_ms, wall_ms;  // The queue's time and the wall clock when the view was made.
-    bool is_waiting;          // For the barrier or the read thread, which then frees a closed scan.
+    uint64_t removal_index;  // Of the removal that is not applied yet; 0: none.
+    bool is_waiting;         // For the barrier or the read thread, which then frees a closed scan.
     bool is_closed, is_drained;
     struct glog_read read;
     struct buf keys, annotated;
@@ -34,8 +32,8 @@ struct queue_scan {
 static void detach(struct queue_scan *s)
 {
     list_remove(&s->link);
-    queue_view_deinit(&s->view);
-    queue_ids_clear(&s->ids);
+    queue_view_deinit(&s->contents.view);
+    queue_ids_clear(&s->contents.ids);
     s->replica = NULL;
 }
 
@@ -67,24 +65,36 @@ static bool resume(struct queue_scan *s)
 
 // ---- opening ----
 
+static void view_contents(struct queue_scan *s)
+{
+    struct queue_replica *r = s->replica;
+    queue_view_init(&s->contents.view, queue_replica_state(r), &s->options);
+    if (s->options.has_ids) {
+        queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->ids, &s->contents.ids);
+    }
+    s->contents.now_ms = queue_clock_now(r);
+    s->contents.wall_ms = host_wall_ms(r->service->config.host);
+}
+
 static void on_barrier(void *ctx, enum rc rc)
 {
     struct queue_scan *s = ctx;
     if (!resume(s)) {
         return;
     }
-    if (rc == RC_OK) {
-        struct queue_replica *r = s->replica;
-        s->options.last = s->options.last < r->applied ? s->options.last : r->applied;
-        queue_view_init(&s->view, queue_replica_state(r), &s->options);
-        if (s->options.has_ids) {
-            queue_ids_freeze(&queue_fsm_extra(queue_replica_state(r))->ids, &s->ids);
-        }
-        s->end = s->view.last;
-        s->now_ms = queue_clock_now(r);
-        s->wall_ms = host_wall_ms(r->service->config.host);
+    if (rc != RC_OK) {
+        s->options.done(s->options.ctx, RC_NOT_LEADER);
+        return;
     }
-    s->options.done(s->options.ctx, rc == RC_OK ? RC_OK : RC_NOT_LEADER);
+    struct queue_replica *r = s->replica;
+    s->options.last = s->options.last < r->applied ? s->options.last : r->applied;
+    if (s->options.cut != 0) {
+        rc = queue_cut_take(r, s->options.cut, &s->contents);
+    } else {
+        view_contents(s);
+    }
+    s->end = s->contents.view.last < s->options.last ? s->contents.view.last : s->options.last;
+    s->options.done(s->options.ctx, rc);
 }
 
 static bool has_remover(const struct queue_replica *r)
@@ -129,7 +139,7 @@ static void refill(struct queue_scan *s)
     for (uint32_t passed = 0; s->count < QUEUE_SCAN_BATCH && passed < PASSED_MAX && !s->is_drained;
          passed++) {
         struct queue_viewed *m = &s->pending[s->count];
-        s->is_drained = !queue_view_next(&s->view, m);
+        s->is_drained = !queue_view_next(&s->contents.view, m);
         if (!s->is_drained && (!o->wants || o->wants(o->ctx, queue_ref_index(m->ref)))) {
             s->indexes[s->count++] = queue_ref_index(m->ref);
         }
@@ -141,17 +151,19 @@ static enum rc give(struct queue_scan *s, struct span payload)
 {
     const struct queue_viewed *v = &s->pending[s->at];
     const int64_t ttl_ms =
-        (int64_t)v->expires_at - ((int64_t)v->due_at > s->now_ms ? (int64_t)v->due_at : s->now_ms);
-    struct queue_scanned m = {.id = queue_ref_index(v->ref),
-                              .state = (enum queue_message_state)v->state,
-                              .reason = (enum message_death_reason)v->reason,
-                              .acquired_count = v->acquired,
-                              .delivery_count = v->failed,
-                              .ttl_ms = v->expires_at == 0 ? -1
-                                        : ttl_ms > 0       ? ttl_ms
-                                                           : 0,
-                              .due_ms = v->due_at != 0 ? (int64_t)v->due_at - s->now_ms + s->wall_ms : 0,
-                              .is_transient = (v->ref & QUEUE_REF_TRANSIENT) != 0};
+        (int64_t)v->expires_at -
+        ((int64_t)v->due_at > s->contents.now_ms ? (int64_t)v->due_at : s->contents.now_ms);
+    struct queue_scanned m = {
+        .id = queue_ref_index(v->ref),
+        .state = (enum queue_message_state)v->state,
+        .reason = (enum message_death_reason)v->reason,
+        .acquired_count = v->acquired,
+        .delivery_count = v->failed,
+        .ttl_ms = v->expires_at == 0 ? -1
+                  : ttl_ms > 0       ? ttl_ms
+                                     : 0,
+        .due_ms = v->due_at != 0 ? (int64_t)v->due_at - s->contents.now_ms + s->contents.wall_ms : 0,
+        .is_transient = (v->ref & QUEUE_REF_TRANSIENT) != 0};
     if (queue_stored_message_decode(payload, &s->keys, &m.message) != RC_OK) {
         return RC_CORRUPT;
     }
@@ -249,13 +261,13 @@ enum rc queue_scan_ids(struct queue_scan *s, struct buf *to, size_t bytes_max)
     if (!s->replica) {
         return RC_NOT_LEADER;
     }
-    while (s->ids_at < s->ids.count && to->len < bytes_max) {
-        struct queue_id id = *queue_ids_at(&s->ids, s->ids_at++);
-        const int64_t age_ms = s->now_ms - (int64_t)id.taken_at;
+    while (s->ids_at < s->contents.ids.count && to->len < bytes_max) {
+        struct queue_id id = *queue_ids_at(&s->contents.ids, s->ids_at++);
+        const int64_t age_ms = s->contents.now_ms - (int64_t)id.taken_at;
         id.taken_at = (uint64_t)(age_ms > 0 ? age_ms : 0) & QUEUE_TIME_MAX;
         buf_bytes(to, &id, sizeof(id));
     }
-    return s->ids_at < s->ids.count ? RC_MORE : RC_OK;
+    return s->ids_at < s->contents.ids.count ? RC_MORE : RC_OK;
 }
 
 // ---- removing ----
@@ -320,12 +332,12 @@ uint64_t queue_scans_pin(const struct queue_replica *r, struct queue_snapshot *s
         if (s->replica != r) {
             continue;
         }
-        count += s->view.count + s->count - s->at;
+        count += s->contents.view.count + s->count - s->at;
         for (uint32_t i = s->at; snapshot && i < s->count; i++) {
             queue_snapshot_pin(snapshot, s->indexes[i]);
         }
         if (snapshot) {
-            queue_view_pin(&s->view, snapshot);
+            queue_view_pin(&s->contents.view, snapshot);
         }
     }
     return count;

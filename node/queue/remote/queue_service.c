@@ -9,6 +9,7 @@
 //
 // A start or a fail-over puts every queue on these lists at once, so each list is served QUEUE_TURN_BATCH at a time.
 #include "node/base/log.h"
+#include "node/queue/remote/queue_cuts.h"
 #include "node/queue/remote/queue_leader.h"
 #include <stdlib.h>
 
@@ -216,6 +217,7 @@ struct queue_service *queue_service_create(const struct queue_service_config *co
     list_init(&q->leading);
     list_init(&q->doubts);
     list_init(&q->scans);
+    list_init(&q->cuts);
     list_init(&q->retired_forwardings);
     q->retired_at = UINT64_MAX;
     queue_effects_init(&q->effects);
@@ -243,6 +245,7 @@ void queue_service_hooks(struct queue_service *q, const struct queue_hooks *hook
 void queue_service_destroy(struct queue_service *q)
 {
     queue_service_hooks(q, NULL);
+    queue_cuts_destroy(q);
     queue_questions_abort(q);
     queue_doubts_abandon(q);
     uint32_t pos = 0;
@@ -388,6 +391,7 @@ uint64_t queue_service_turn(struct queue_service *q)
     }
     queue_lanes_flush(&q->lanes);
     q->wants_turn = false;  // What is left waits for room.
+    queue_cuts_turn(q);
     // Proposals want a host_turn, which may have been before this one.
     return q->metrics.commands_proposed != proposed ? 0 : queue_service_next(q);
 }

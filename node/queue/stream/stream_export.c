@@ -14,6 +14,7 @@
 #include <stdlib.h>
 
 enum { STATS_MS = 10000 };
+static const char AFTER_POSITIONS[] = "stream:";  // With the id, the cursor that follows the positions.
 
 struct reading {
     struct queue_export handle;  // First, so that it converts to the whole.
@@ -22,6 +23,7 @@ struct reading {
     struct stream_query *query;  // At most one of these two is under way.
     struct stream_reader *reader;
     size_t bytes_max;
+    bool wants_positions_only;
     struct buf batch;
     queue_batch_fn *done;
     void *ctx;
@@ -132,7 +134,23 @@ static void on_tracking(void *ctx, enum rc rc, const struct stream_tracked *item
     }
     stream_copy_encode(&(struct stream_copy){.tracking = buf_span(&tracking)}, &g->batch);
     buf_deinit(&tracking);
+    if (g->wants_positions_only) {
+        char cursor[64];
+        snprintf(cursor, sizeof(cursor), "%s%llu", AFTER_POSITIONS, (unsigned long long)g->stream);
+        const struct span parts = count > 0 ? buf_span(&g->batch) : span_str("");
+        g->done(g->ctx, RC_OK, &(struct queue_batch){.parts = parts, .cursor = cursor});
+        release(&g->handle);
+        return;
+    }
     g->query = stream_query_stats(g->service, g->stream, 0, STATS_MS, on_stats, g);
+}
+
+static void on_stats_of_another(void *ctx, enum rc rc, const struct stream_stats *stats)
+{
+    (void)stats;
+    struct reading *g = ctx;
+    g->query = NULL;
+    finish(g, rc == RC_OK ? RC_STALE : rc);
 }
 
 static struct queue_export *read_batch(void *driver, uint64_t stream, const char *cursor, size_t bytes_max,
@@ -145,8 +163,15 @@ static struct queue_export *read_batch(void *driver, uint64_t stream, const char
                           .bytes_max = bytes_max,
                           .done = done,
                           .ctx = ctx};
-    if (!cursor) {
+    if (!cursor || strcmp(cursor, QUEUE_EXPORT_POSITIONS) == 0) {
+        g->wants_positions_only = cursor != NULL;
         g->query = stream_query_tracking(g->service, stream, on_tracking, g);
+        return &g->handle;
+    }
+    if (span_starts_with(span_str(cursor), AFTER_POSITIONS)) {
+        const bool is_same = strtoull(cursor + strlen(AFTER_POSITIONS), NULL, 10) == stream;
+        g->query =
+            stream_query_stats(g->service, stream, 0, STATS_MS, is_same ? on_stats : on_stats_of_another, g);
         return &g->handle;
     }
     char *rest;
