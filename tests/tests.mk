@@ -1,19 +1,32 @@
 # ---- simulator -----------------------------------------------------------------------------------------------
-# make sim SEEDS=n [FIRST=s] [JOBS=j]; make sim SEED=s runs one again.
+# make sim SEEDS=n [FIRST=s] [JOBS=j]; make sim SEED=s runs one again. NODES=1 runs only whole nodes.
 SEEDS ?= 200
 # The world is an archive like any folder's, so that unit tests can use it ("links: ... tests/sim").
 $(eval $(call archive_rule,tests/sim))
-SIM_LIBS := $(B)/lib/tests-sim.a $(foreach d,node/base proto consensus consensus/raft consensus/solo consensus/follow consensus/chunklog consensus/wal consensus/store consensus/host metastore proto/amqp09 node/broker node/message node/queue node/queue/fifo node/queue/remote $(QUEUE_TYPE_DIRS),$(B)/lib/$(subst /,-,$(d)).a) $(B)/lib/gen.a
+$(eval $(call archive_rule,tests/sim/node))
+$(eval $(call archive_rule,tests/sim/clients))
+SIM_LIBS := $(foreach d,sim sim-node sim-node-image sim-clients,$(B)/lib/tests-$(d).a) $(ARCHIVES) $(B)/lib/gen.a
+
+# The whole node as one object, with its own C library calls, libuv and drivers (tests/sim/node/README.md). Those
+# come first, so the archives' members that they replace are left out. Only the image_ functions stay visible.
+OBJCOPY ?= objcopy
+SIM_IMAGE_O := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/sim/node/image/*.c) node/server/main.c)
+$(B)/lib/tests-sim-node-image.a: tests/sim/node/image/image.ld $(SIM_IMAGE_O) $(ARCHIVES) $(B)/lib/gen.a
+	$(LD) -r -T $< --wrap=node_create --wrap=host_turn --wrap=host_wal_done -o $(@:.a=.o) $(SIM_IMAGE_O) \
+	  --start-group $(ARCHIVES) $(B)/lib/gen.a --end-group
+	$(OBJCOPY) --wildcard --keep-global-symbol='image_*' $(@:.a=.o)
+	@rm -f $@; $(AR) rcs $@ $(@:.a=.o) && rm $(@:.a=.o)
 
 $(B)/sim: $(B)/obj/tests/sim/sim_main.o $(SIM_LIBS)
 	$(CC) $(LDFLAGS_ALL) -Wl,--wrap=host_group_add -o $@ $< -Wl,--start-group $(SIM_LIBS) -Wl,--end-group $(LIBS_ALL)
 
+SIM_KIND = $(if $(STREAMS),--streams) $(if $(NODES),--nodes) $(if $(ENGINE),--engine)
 sim: deps
 	@$(MAKE) --no-print-directory -j$$(nproc) B=$(B) SAN=$(SAN) $(B)/sim
 ifdef SEED
-	$(B)/sim $(if $(STREAMS),--streams) --seed $(SEED) $(if $(V),--verbose)
+	$(B)/sim $(SIM_KIND) --seed $(SEED) $(if $(V),--verbose)
 else
-	$(B)/sim $(if $(STREAMS),--streams) --seeds $(SEEDS) $(if $(FIRST),--first $(FIRST)) $(if $(JOBS),--jobs $(JOBS))
+	$(B)/sim $(SIM_KIND) --seeds $(SEEDS) $(if $(FIRST),--first $(FIRST)) $(if $(JOBS),--jobs $(JOBS))
 endif
 
 

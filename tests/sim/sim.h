@@ -255,6 +255,9 @@ void sim_start(struct sim *s);
 bool sim_step(struct sim *s);                     // Next event. False: none left, or violated.
 void sim_run_until(struct sim *s, uint64_t at);   // Virtual time.
 void sim_deinit(struct sim *s);
+// Only the clock, chance and events, for a world that brings its own nodes.
+void sim_init_events(struct sim *s, uint64_t seed);
+void sim_deinit_events(struct sim *s);
 
 void sim_at(struct sim *s, uint64_t delay, void (*fn)(struct sim *s, void *arg, uint64_t n), void *arg, uint64_t n);
 void sim_at_owned(struct sim *s, uint64_t delay, void (*fn)(struct sim *s, void *arg, uint64_t n), void *arg,

@@ -4,13 +4,16 @@
 //   sim --seed S [--verbose]                           one seed, with the hash of its trace
 // With --streams, every seed runs the stream world (sim_stream.h).
 // With --repair, every seed repairs and recovers queues (sim_repair.h).
+// With --nodes, every seed runs whole nodes and their clients (node/world.h); with --engine, none does.
 // The last line of output is JSON. Exit status 1 if anything was violated.
 #include "node/base/log.h"
+#include "tests/sim/node/run.h"
 #include "tests/sim/sim_apps.h"
 #include "tests/sim/sim_classic.h"
 #include "tests/sim/sim_repair.h"
 #include "tests/sim/sim_story.h"
 #include "tests/sim/sim_stream.h"
+#include <limits.h>
 #include <malloc.h>
 #include <signal.h>
 #include <stdlib.h>
@@ -23,10 +26,14 @@ struct report {
     uint64_t seeds;
     uint64_t cost_ns;  // Of a core; of one seed.
     struct sim_counters counters;
+    struct sim_figures figures;
 };
+static_assert(sizeof(struct report) <= PIPE_BUF, "a report is written whole");
 
 static bool is_streams_only;     // Otherwise one seed in seven runs streams.
 static bool is_repair_only;      // Otherwise one seed in fourteen runs repairs.
+static bool is_nodes_only;       // Otherwise one seed in seven runs whole nodes,
+static bool is_engine_only;      // or with this, none.
 static bool is_telling = true;  // The events that led to a violation.
 
 enum {
@@ -81,6 +88,9 @@ static void print_report(const struct report *r, const uint64_t *trace)
            (unsigned long long)c->full_disks, (unsigned long long)c->slept, (unsigned long long)c->woken_last,
            (unsigned long long)(c->led_ns / SIM_MS),
            (unsigned long long)(c->settle_ns / SIM_MS));
+    for (uint32_t i = 0; i < r->figures.count; i++) {
+        printf(",\"%s\":%llu", r->figures.all[i].name, (unsigned long long)r->figures.all[i].value);
+    }
     if (trace) {
         printf(",\"trace\":\"%016llx\"", (unsigned long long)*trace);
     }
@@ -91,6 +101,9 @@ static void add(struct report *to, const struct report *r)
 {
     to->seeds += r->seeds;
     sim_counters_add(&to->counters, &r->counters);
+    for (uint32_t i = 0; i < r->figures.count; i++) {
+        sim_figures_add(&to->figures, r->figures.all[i].name, r->figures.all[i].value);
+    }
 }
 
 static uint64_t cpu_ns(void)
@@ -98,6 +111,11 @@ static uint64_t cpu_ns(void)
     struct timespec t;
     clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &t);
     return (uint64_t)t.tv_sec * 1000000000u + (uint64_t)t.tv_nsec;
+}
+
+static bool runs_whole_nodes(uint64_t seed)
+{
+    return is_nodes_only || (seed % 7 == 2 && !is_streams_only && !is_repair_only && !is_engine_only);
 }
 
 static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct report *r, uint64_t *trace)
@@ -109,7 +127,10 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
     const uint64_t start = cpu_ns();
     const struct sim_app *app = seed % 7 == 6 ? &sim_classic_app : &sim_full_app;
     app = seed % 14 == 11 || is_repair_only ? &sim_repair_app : app;
-    const bool is_ok = (seed % 7 == 5 && !is_repair_only) || is_streams_only
+    const bool is_ok = runs_whole_nodes(seed)
+                           ? world_run(seed, world_workload_of(seed), is_verbose, &r->counters, &r->figures, trace,
+                                       violation, sizeof(violation))
+                       : (seed % 7 == 5 && !is_repair_only) || is_streams_only
                            ? sim_stream_run(seed, is_verbose, &r->counters, trace, violation, sizeof(violation))
                            : sim_run(seed, app, is_verbose, watched, &r->counters, trace, violation, sizeof(violation));
     r->cost_ns = cpu_ns() - start;
@@ -122,6 +143,12 @@ static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct re
         progress->failed = seed;
     }
     return is_ok;
+}
+
+// What `make sim` needs, besides the seed, to run it again.
+static const char *make_variables(void)
+{
+    return is_nodes_only ? "NODES=1 " : is_engine_only ? "ENGINE=1 " : is_streams_only ? "STREAMS=1 " : "";
 }
 
 static void run_telling(uint64_t seed, uint64_t watched)
@@ -166,7 +193,7 @@ static void run_batch(uint64_t first, uint64_t seeds, uint64_t step, int fd)
         progress->done++;
     }
     if (progress->failed != 0 && is_telling && stories++ < STORIES_MAX) {
-        sim_story_print(progress->failed, progress->violation, run_telling);
+        sim_story_print(progress->failed, progress->violation, make_variables(), run_telling);
     }
 }
 
@@ -265,6 +292,14 @@ int main(int argc, char **argv)
             is_repair_only = true;
             continue;
         }
+        if (strcmp(argv[i], "--nodes") == 0) {
+            is_nodes_only = true;
+            continue;
+        }
+        if (strcmp(argv[i], "--engine") == 0) {
+            is_engine_only = true;
+            continue;
+        }
         if (strcmp(argv[i], "--terse") == 0) {
             is_telling = false;
             continue;
@@ -279,7 +314,7 @@ int main(int argc, char **argv)
         } else if (strcmp(argv[i], "--jobs") == 0) {
             jobs = strtoull(value, NULL, 10);
         } else {
-            fprintf(stderr, "usage: sim [--streams|--repair] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
+            fprintf(stderr, "usage: sim [--streams|--repair|--nodes|--engine] [--seeds N] [--first S] [--jobs J] [--terse] | --seed S [--verbose]\n");
             return 2;
         }
         i++;
@@ -300,7 +335,7 @@ int main(int argc, char **argv)
         uint64_t trace = 0;
         const bool is_ok = run_seed(seed, is_verbose, 0, &r, &trace);
         if (!is_ok && !is_verbose) {
-            printf("  what happened: make sim SEED=%llu V=1\n", (unsigned long long)seed);
+            printf("  what happened: make sim %sSEED=%llu V=1\n", make_variables(), (unsigned long long)seed);
         }
         print_report(&r, &trace);
         return is_ok ? 0 : 1;

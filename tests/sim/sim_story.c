@@ -48,7 +48,8 @@ static bool is_telling(const char *line, uint64_t group)
     return !is_file && !strstr(line, "(committed ") && (group == 0 || about == 0 || about == group);
 }
 
-void sim_story_print(uint64_t seed, const char *violation, void (*run)(uint64_t seed, uint64_t watched))
+void sim_story_print(uint64_t seed, const char *violation, const char *variables,
+                     void (*run)(uint64_t seed, uint64_t watched))
 {
     const uint64_t group = group_in(violation);
     int fds[2];
@@ -92,7 +93,7 @@ void sim_story_print(uint64_t seed, const char *violation, void (*run)(uint64_t 
     for (uint64_t i = count > LINES ? count - LINES : 0; i < count; i++) {
         buf_printf(&out, "    %s\n", kept[i % LINES]);
     }
-    buf_printf(&out, "  run it again: make sim SEED=%llu V=1\n", (unsigned long long)seed);
+    buf_printf(&out, "  run it again: make sim %sSEED=%llu V=1\n", variables, (unsigned long long)seed);
     // One write, so that stories told at the same time stay apart.
     fwrite(out.ptr, 1, out.len, stdout);
     fflush(stdout);

@@ -220,14 +220,32 @@ struct sim_node *sim_node_create(struct sim *s)
     return n;
 }
 
-void sim_init(struct sim *s, uint64_t seed, const struct sim_app *app)
+void sim_init_events(struct sim *s, uint64_t seed)
 {
     memset(s, 0, sizeof(*s));
     s->seed = seed;
-    s->app = app;
     s->now = SIM_S;
     rng_seed(&s->rng, seed);
     s->clock = (struct clock){.mono_ns = mono_ns, .wall_ms = wall_ms, .ctx = s};
+}
+
+void sim_deinit_events(struct sim *s)
+{
+    while (s->heap_len > 0) {
+        struct sim_event e = event_pop(s);
+        if (e.drop) {
+            e.drop(e.arg);
+        }
+    }
+    free(s->heap);
+    free(s->events);
+    free(s->free_slots);
+}
+
+void sim_init(struct sim *s, uint64_t seed, const struct sim_app *app)
+{
+    sim_init_events(s, seed);
+    s->app = app;
     s->nodes_count = sim_chance(s, 3) ? 5 : 3;
     s->wal_file_bytes = 16384u << rng_below(&s->rng, 5);
     s->memtable_bytes = sim_chance(s, 4) ? sim_range(s, 256 << 10, 768 << 10) : sim_range(s, 2 << 20, 6 << 20);
@@ -272,20 +290,12 @@ void sim_deinit(struct sim *s)
         }
         sim_disk_destroy(s->nodes[i].disk);
     }
-    while (s->heap_len > 0) {
-        struct sim_event e = event_pop(s);
-        if (e.drop) {
-            e.drop(e.arg);
-        }
-    }
+    sim_deinit_events(s);
     if (s->app->deinit) {
         s->app->deinit(s);
     }
     sim_check_deinit(s);
     sim_net_destroy(s);
-    free(s->heap);
-    free(s->events);
-    free(s->free_slots);
 }
 
 static void show_groups(struct sim *s)

@@ -16,7 +16,8 @@
 //   5. Once `is_done` holds, `finish`. Every share of memory on every node must then return to zero.
 //   6. `destroy`, which also follows a violation in any phase after `create`.
 #pragma once
-#include "tests/sim/sim.h"
+#include "node/base/budget.h"
+#include "tests/sim/node/run.h"
 #include <jansson.h>
 
 struct world;
@@ -59,14 +60,14 @@ struct world_workload {
 };
 enum { WORLD_SETTLE_S = 180 };
 
-// The workload of a seed. The clients define it (tests/sim/clients).
-const struct world_workload *world_workload_of(uint64_t seed);
-
 // ---- set-up: only within `create` -------------------------------------------------------------------------
 
 // Adds a line in the syntax of rabbitmq.conf to every node's configuration.
 void world_configure(struct world *w, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void world_set_nodes_count(struct world *w, uint32_t count);  // Overrides the seed's choice.
+
+// Makes the network and the disks fast and even, and gives each client socket buffers of up to that size.
+void world_set_steady(struct world *w, uint64_t client_buffer_bytes);
 
 // The kinds of fault. Each seed draws which of them it injects at random, and how often.
 enum world_fault {
@@ -109,6 +110,8 @@ uint64_t world_node_starts(const struct world *w, uint32_t node);  // 1 until it
 uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t node);
 // The node on which that queue or stream has its leader, or 0 if none is known.
 uint32_t world_queue_leader(struct world *w, const char *vhost, const char *queue);
+// The shares of memory of a worker, counted from 0, until the next event. NULL if there is no such worker.
+const struct budget *world_budget(struct world *w, uint32_t node, uint32_t worker);
 
 // ---- sockets ----------------------------------------------------------------------------------------------
 
@@ -156,6 +159,15 @@ void world_command(struct world *w, uint32_t node, json_t *request, world_answer
 // Builds a request from the words of a command line up to a NULL, such as "set_parameter", "--vhost=a",
 // "shovel", "s", "{...}". A word of the form --name=value or --name is an option.
 json_t *world_request(const char *verb, ...) __attribute__((sentinel));
+
+// ---- for unit tests ("// links: world") -------------------------------------------------------------------
+
+// Runs phase 1. Of the workload, only `create` and `destroy` are called, and they may be NULL. There are no
+// random faults. The test advances time with sim_run_until. Only one world may exist at a time.
+struct world *world_begin(uint64_t seed, const struct world_workload *workload);
+// Ends the faults, waits until every share of memory has returned to zero, and frees the world. Returns
+// false, with the text, if anything was violated since world_begin.
+bool world_end(struct world *w, char *violation, size_t violation_size);
 
 // ---- the report -------------------------------------------------------------------------------------------
 

@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the world itself checks: the laws of the engine that show in a replica's status, and memory.
+// What is promised to clients is checked by the workloads.
+#include "tests/sim/node/parts.h"
+#include <stdlib.h>
+
+// Of one replica, in the life of one process.
+struct replica_seen {
+    uint64_t replica_id, term, commit;
+};
+
+struct group_seen {
+    uint64_t leader_term;  // The highest term that had a leader.
+    uint64_t leader;       // Its node and the number of that node's start.
+    uint64_t commit;       // The highest that any leader has reported.
+};
+
+static void *find_or_add(struct map *m, uint64_t key, size_t bytes)
+{
+    void *value = map_get(m, key);
+    if (!value) {
+        value = mem_zalloc(bytes);
+        map_put(m, key, value);
+    }
+    return value;
+}
+
+static void free_values(struct map *m)
+{
+    uint32_t pos = 0;
+    for (void *value; (value = map_next(m, &pos, NULL, NULL)) != NULL;) {
+        free(value);
+    }
+    map_deinit(m);
+    map_init_u64(m);
+}
+
+static const char *check_leader(struct machine *m, uint64_t group, const struct consensus_status *st)
+{
+    struct sim *s = &m->world->sim;
+    struct group_seen *g = find_or_add(&m->world->groups, group, sizeof(*g));
+    const uint64_t me = m->starts << 8 | m->number;
+    if (st->term == g->leader_term && g->leader != me) {
+        return "another leader had the same term";
+    }
+    if (st->term > g->leader_term) {
+        sim_log(s, "node %u: leads group %llu in term %llu", m->number, (unsigned long long)group,
+                (unsigned long long)st->term);
+        s->counters.elections++;
+        g->leader_term = st->term;
+        g->leader = me;
+        if (st->last < g->commit) {
+            return "a new leader lacks committed entries";
+        }
+    }
+    if (st->commit > g->commit) {
+        s->counters.commits += st->commit - g->commit;
+        g->commit = st->commit;
+    }
+    return NULL;
+}
+
+static const char *check_replica(const struct replica_seen *before, const struct consensus_status *st)
+{
+    if (st->is_amnesiac || st->regressed > 0) {
+        return "a replica has lost durable state, though no disk was damaged";
+    }
+    if (st->term < before->term) {
+        return "the term fell";
+    }
+    if (st->commit < before->commit) {
+        return "the commit index fell";
+    }
+    if (st->commit > st->last) {
+        return "the commit index is beyond the log";
+    }
+    return st->applied > st->commit ? "entries are applied that are not committed" : NULL;
+}
+
+void kernel_saw_replica(uint64_t group, uint64_t replica_id, const struct consensus_status *st)
+{
+    struct machine *m = thread_machine();
+    struct replica_seen *seen = find_or_add(&m->replicas, group, sizeof(*seen));
+    if (seen->replica_id != replica_id) {
+        *seen = (struct replica_seen){0};
+    }
+    const char *wrong = check_replica(seen, st);
+    // A blank node has a metadata group of its own until it joins.
+    if (!wrong && st->role == ROLE_LEADER && m->world->phase != PHASE_FORMING) {
+        wrong = check_leader(m, group, st);
+    }
+    if (wrong) {
+        sim_violation(
+            &m->world->sim, "node %u group %llu: %s (term %llu, last %llu, commit %llu, applied %llu)",
+            m->number, (unsigned long long)group, wrong, (unsigned long long)st->term,
+            (unsigned long long)st->last, (unsigned long long)st->commit, (unsigned long long)st->applied);
+    }
+    *seen = (struct replica_seen){replica_id, st->term, st->commit};
+}
+
+void checks_forget_process(struct machine *m)
+{
+    free_values(&m->replicas);
+}
+
+void checks_free(struct world *w)
+{
+    free_values(&w->groups);
+}
+
+const struct budget *world_budget(struct world *w, uint32_t node, uint32_t worker)
+{
+    if (!world_node_is_up(w, node)) {
+        return NULL;
+    }
+    thread_visit(machine_of(w, node));
+    return image_budget(worker);
+}
+
+static bool is_returned(const struct budget *b, uint32_t node, uint32_t worker, struct buf *why)
+{
+    for (enum budget_kind kind = 0; kind < BUDGET_KINDS; kind++) {
+        if (b->accounts[kind].used > 0) {
+            buf_printf(why, "worker %u of node %u has %llu bytes charged to the share '%s'", worker, node,
+                       (unsigned long long)b->accounts[kind].used, budget_kind_name(kind));
+            return false;
+        }
+    }
+    return true;
+}
+
+bool checks_memory_is_returned(struct world *w, struct buf *why)
+{
+    for (uint32_t node = 1; node <= w->nodes_count; node++) {
+        for (uint32_t worker = 0; world_budget(w, node, worker); worker++) {
+            if (!is_returned(world_budget(w, node, worker), node, worker, why)) {
+                return false;
+            }
+        }
+    }
+    return true;
+}

@@ -1,0 +1,326 @@
+// SPDX-License-Identifier: Apache-2.0
+// Faults. None of them damages a disk, so none makes the loss of a confirmed, persistent message legitimate.
+//
+// A machine has an end time for each kind of fault that affects it. One function, `settle`, ends those whose
+// time has come, so faults may overlap in any way.
+#include "node/base/minmax.h"
+#include "tests/sim/node/parts.h"
+
+enum { DOWN = WORLD_KILL | WORLD_POWER_CUT | WORLD_RESTART, CUT = WORLD_CUT_OFF | WORLD_BROKEN_LINK };
+
+static const char *const fault_names[FAULT_KINDS] = {
+    "kills",         "power_cuts",  "restarts",    "pauses",    "cut_offs", "broken_links",
+    "memory_alarms", "disk_alarms", "peer_resets", "transfers", "drains",   "commands",
+};
+
+static int kind_of(uint32_t fault)
+{
+    return __builtin_ctz(fault);
+}
+
+// ---- what a workload may ask ----
+
+uint32_t world_node_faults(const struct world *w, uint32_t node)
+{
+    uint32_t faults = 0;
+    for (int kind = 0; kind < FAULT_KINDS; kind++) {
+        faults |= w->machines[node - 1].fault_until[kind] != 0 ? 1u << kind : 0;
+    }
+    return faults;
+}
+
+uint64_t world_last_fault_ns(const struct world *w, uint32_t faults, uint32_t node)
+{
+    uint64_t last = 0;
+    for (const struct machine *m = w->machines; m < w->machines + w->nodes_count; m++) {
+        for (int kind = 0; kind < FAULT_KINDS; kind++) {
+            if ((faults >> kind & 1) && (node == 0 || node == m->number)) {
+                last = max_u64(last, m->fault_until[kind] != 0 ? w->sim.now : m->fault_seen[kind]);
+            }
+        }
+    }
+    return last;
+}
+
+void world_forbid(struct world *w, uint32_t faults)
+{
+    w->forbidden |= faults;
+}
+
+bool faults_are_over(struct world *w)
+{
+    for (uint32_t node = 1; node <= w->nodes_count; node++) {
+        if (world_node_faults(w, node) != 0) {
+            return false;
+        }
+    }
+    return true;
+}
+
+// ---- ending ----
+
+static void clear(struct machine *m, uint32_t faults)
+{
+    for (int kind = 0; kind < FAULT_KINDS; kind++) {
+        if ((faults >> kind & 1) && m->fault_until[kind] != 0) {
+            sim_log(&m->world->sim, "fault: node %u has no more %s", m->number, fault_names[kind]);
+            m->fault_until[kind] = 0;
+            m->fault_seen[kind] = m->world->sim.now;
+        }
+    }
+}
+
+static void on_settle(struct sim *s, void *arg, uint64_t unused);
+
+static void on_revived(void *ctx, const json_t *answer)
+{
+    struct machine *m = ctx;
+    uint64_t *until = &m->fault_until[kind_of(WORLD_MAINTENANCE)];
+    if (*until != UINT64_MAX) {
+        return;  // The process has died meanwhile.
+    }
+    if (answer && json_integer_value(json_object_get(answer, "exit")) == 0) {
+        clear(m, WORLD_MAINTENANCE);
+    } else {
+        *until = m->world->sim.now + 500 * SIM_MS;
+        sim_at(&m->world->sim, 500 * SIM_MS, on_settle, m->world, 0);
+    }
+}
+
+static void end_fault(struct machine *m, uint32_t fault)
+{
+    if (fault == WORLD_MAINTENANCE) {
+        m->fault_until[kind_of(fault)] = UINT64_MAX;
+        world_command(m->world, m->number, world_request("revive", NULL), on_revived, m);
+        return;
+    }
+    if (fault == WORLD_RESTART && m->state == MACHINE_STOPPING) {
+        return;  // faults_node_stopped follows.
+    }
+    clear(m, fault);
+    if (fault & DOWN) {
+        machine_start(m);
+    } else if (fault == WORLD_PAUSE) {
+        m->is_paused = false;
+        threads_resume(m);
+    }
+}
+
+static bool is_due(const struct world *w, uint64_t until)
+{
+    return until != 0 && until != UINT64_MAX && (until <= w->sim.now || w->phase == PHASE_CALM);
+}
+
+static void settle(struct world *w)
+{
+    for (uint32_t a = 0; a < w->nodes_count; a++) {
+        for (uint32_t b = 0; b < w->nodes_count; b++) {
+            if (is_due(w, w->cut_until[a][b])) {
+                w->cut_until[a][b] = 0;
+            }
+        }
+        for (int kind = 0; kind < FAULT_KINDS; kind++) {
+            if (is_due(w, w->machines[a].fault_until[kind])) {
+                end_fault(&w->machines[a], 1u << kind);
+            }
+        }
+    }
+}
+
+static void on_settle(struct sim *s, void *arg, uint64_t unused)
+{
+    (void)s;
+    (void)unused;
+    settle(arg);
+}
+
+void faults_end_all(struct world *w)
+{
+    assert(w->phase == PHASE_CALM);
+    settle(w);
+}
+
+void faults_node_stopped(struct machine *m)
+{
+    clear(m, WORLD_MAINTENANCE);
+    sim_at(&m->world->sim, SIM_MS, on_settle, m->world, 0);
+}
+
+// ---- beginning ----
+
+static void mark(struct machine *m, uint32_t fault, uint64_t until)
+{
+    uint64_t *at = &m->fault_until[kind_of(fault)];
+    *at = max_u64(*at, until);
+}
+
+static void cut(struct machine *a, struct machine *b, uint32_t fault, uint64_t until)
+{
+    uint64_t(*cut_until)[WORLD_NODES_MAX] = a->world->cut_until;
+    const uint32_t i = a->number - 1, k = b->number - 1;
+    cut_until[i][k] = cut_until[k][i] = max_u64(cut_until[i][k], until);
+    if (fault == WORLD_BROKEN_LINK) {
+        mark(b, fault, until);
+    }
+}
+
+static void reset_a_connection(struct machine *m)
+{
+    struct tcp_socket *chosen = NULL;
+    uint64_t count = 0;
+    list_each(item, &m->sockets)
+    {
+        struct tcp_socket *s = list_entry(item, struct tcp_socket, link);
+        if (s->is_dialled && s->state == TCP_OPEN && sim_chance(&m->world->sim, ++count)) {
+            chosen = s;
+        }
+    }
+    if (chosen) {
+        sim_log(&m->world->sim, "fault: the connection of node %u to port %u of node %u is reset", m->number,
+                chosen->remote_port, chosen->remote->number);
+        tcp_break(chosen);
+    }
+}
+
+static bool applies(const struct machine *m, uint32_t fault, uint32_t other)
+{
+    const struct world *w = m->world;
+    if (w->phase == PHASE_CALM) {
+        return false;
+    }
+    if (fault & CUT) {
+        return w->nodes_count > 1 && other != m->number;
+    }
+    if (fault & (WORLD_MEMORY_ALARM | WORLD_DISK_ALARM)) {
+        return true;
+    }
+    if (fault & (WORLD_KILL | WORLD_POWER_CUT)) {
+        return machine_is_up(m);
+    }
+    if (fault == WORLD_MAINTENANCE && m->fault_until[kind_of(fault)] != 0) {
+        return false;
+    }
+    return m->state == MACHINE_RUNNING && (!m->is_paused || fault == WORLD_PAUSE);
+}
+
+static void begin_fault(struct machine *m, uint32_t fault, uint32_t other, uint64_t until)
+{
+    struct world *w = m->world;
+    switch (fault) {
+    case WORLD_KILL:
+    case WORLD_POWER_CUT:
+        clear(m, WORLD_RESTART | WORLD_PAUSE | WORLD_MAINTENANCE);
+        (fault == WORLD_KILL ? machine_kill : machine_cut_power)(m);
+        break;
+    case WORLD_RESTART:
+        machine_terminate(m);
+        break;
+    case WORLD_PAUSE:
+        m->is_paused = true;
+        break;
+    case WORLD_CUT_OFF:
+    case WORLD_BROKEN_LINK:
+        w->sim.counters.partitions++;
+        for (uint32_t node = 1; node <= w->nodes_count; node++) {
+            if (node != m->number && (fault == WORLD_CUT_OFF || node == other)) {
+                cut(m, machine_of(w, node), fault, until);
+            }
+        }
+        break;
+    case WORLD_PEER_RESET:
+        reset_a_connection(m);
+        break;
+    case WORLD_TRANSFER:
+        commands_move_leaders(w, m->number);
+        break;
+    case WORLD_MAINTENANCE:
+        world_command(w, m->number, world_request("drain", NULL), NULL, NULL);
+        break;
+    case WORLD_COMMANDS:
+        commands_inspect(w, m->number);
+        break;
+    default:  // The node finds an alarm when it next measures.
+        break;
+    }
+}
+
+bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32_t other,
+                  uint64_t duration_ns)
+{
+    struct machine *m = machine_of(w, node);
+    assert((fault == WORLD_BROKEN_LINK) == (other != 0));
+    if (!applies(m, fault, other)) {
+        return false;
+    }
+    const bool is_instant = fault & (WORLD_PEER_RESET | WORLD_TRANSFER | WORLD_COMMANDS);
+    duration_ns = is_instant ? 0 : min_u64(duration_ns, 600 * SIM_S);
+    sim_log(&w->sim, "fault: %s on node %u%s%s for %.3f s", fault_names[kind_of(fault)], node,
+            other ? " and " : "", other ? world_node_host(w, other) : "", (double)duration_ns / SIM_S);
+    world_count(w, fault_names[kind_of(fault)], 1);
+    const uint64_t until = w->sim.now + duration_ns;
+    begin_fault(m, fault, other, until);
+    m->fault_seen[kind_of(fault)] = w->sim.now;
+    if (!is_instant) {
+        mark(m, fault, until);
+        sim_at(&w->sim, duration_ns, on_settle, w, 0);
+    }
+    return true;
+}
+
+// ---- at random ----
+
+void faults_draw(struct world *w)
+{
+    struct sim *s = &w->sim;
+    const bool is_quiet = sim_chance(s, 10);
+    for (int kind = 0; kind < FAULT_KINDS; kind++) {
+        w->fault_every[kind] = !is_quiet && sim_chance(s, 3) ? sim_range(s, SIM_S, 6 * SIM_S) : 0;
+    }
+    w->fault_every[kind_of(WORLD_PEER_RESET)] /= 4;
+    w->fault_every[kind_of(WORLD_COMMANDS)] /= 4;
+}
+
+// Some faults end before the failure detector has a verdict, and some outlast the owners' leases.
+static uint64_t draw_duration(struct sim *s)
+{
+    const uint64_t spreads[] = {50 * SIM_MS, SIM_S, 3 * SIM_S, 3 * SIM_S, 12 * SIM_S};
+    return sim_range(s, SIM_MS, spreads[rng_below(&s->rng, sizeof(spreads) / sizeof(spreads[0]))]);
+}
+
+static void on_random_fault(struct sim *s, void *arg, uint64_t kind);
+
+static void schedule(struct world *w, int kind)
+{
+    sim_at(&w->sim, sim_range(&w->sim, SIM_MS, 2 * w->fault_every[kind]), on_random_fault, w, (uint64_t)kind);
+}
+
+static void on_random_fault(struct sim *s, void *arg, uint64_t kind)
+{
+    struct world *w = arg;
+    const enum world_fault fault = 1 << kind;
+    if (w->phase != PHASE_FAULTS) {
+        return;
+    }
+    const uint32_t node = world_any_node(w);
+    const uint32_t other = fault == WORLD_BROKEN_LINK ? node % w->nodes_count + 1 : 0;
+    const bool hits_all = (fault & DOWN) && sim_chance(s, 8);
+    for (uint32_t n = 1; n <= w->nodes_count; n++) {
+        if (n == node || hits_all) {
+            world_inject(w, fault, n, other, draw_duration(s));
+        }
+    }
+    schedule(w, (int)kind);
+}
+
+void world_begin_faults(struct world *w, uint64_t duration_ns)
+{
+    assert(w->phase == PHASE_DECLARING);
+    sim_log(&w->sim, "faults begin, for %.3f s", (double)duration_ns / SIM_S);
+    w->phase = PHASE_FAULTS;
+    w->faults_until = w->sim.now + duration_ns;
+    for (int kind = 0; kind < FAULT_KINDS; kind++) {
+        if (w->fault_every[kind] > 0 && !(w->forbidden >> kind & 1)) {
+            schedule(w, kind);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: Apache-2.0
+// These take the place of the node's drivers for the clock, randomness, the data directory, measurements of
+// the system, and the HTTP server.
+#include "node/alarm/measure.h"
+#include "node/base/cpu_clock.h"
+#include "node/base/minmax.h"
+#include "node/server/http_thread.h"
+#include "tests/sim/node/kernel.h"
+#include <stdio.h>
+
+// ---- node/base/env_system.c ----
+
+static uint64_t mono_ns(void *ctx)
+{
+    (void)ctx;
+    kernel_may_preempt();
+    return kernel_mono_ns();
+}
+
+static int64_t wall_ms(void *ctx)
+{
+    (void)ctx;
+    return kernel_wall_ms();
+}
+
+const struct clock *env_system_clock(void)
+{
+    static const struct clock clock = {.mono_ns = mono_ns, .wall_ms = wall_ms};
+    return &clock;
+}
+
+uint64_t env_system_cpu_ns(void)
+{
+    return 0;
+}
+
+void env_system_random(void *to, uint64_t bytes)
+{
+    for (uint64_t at = 0; at < bytes; at += sizeof(uint64_t)) {
+        const uint64_t value = rng_next(kernel_rng());
+        memcpy((uint8_t *)to + at, &value, min_u64(bytes - at, sizeof(value)));
+    }
+}
+
+uint64_t env_system_boot_id(char to[ENV_BOOT_ID_BYTES])
+{
+    return (uint64_t)snprintf(to, ENV_BOOT_ID_BYTES, "%s", kernel_boot_id());
+}
+
+// ---- consensus/wal/disk_posix.c ----
+
+enum rc disk_posix_open(const char *root, struct disk **out)
+{
+    (void)root;
+    *out = kernel_disk();
+    return RC_OK;
+}
+
+void disk_posix_close(struct disk *d)
+{
+    (void)d;
+}
+
+// ---- node/alarm/measure.c ----
+
+void measure_memory_total(uint64_t override_bytes, struct measured_total *out)
+{
+    *out = (struct measured_total){.bytes = override_bytes ? override_bytes : UINT64_C(4) << 30,
+                                   .source = "simulated"};
+}
+
+uint64_t measure_cpu_quota(void)
+{
+    return 1;
+}
+
+uint64_t measure_memory_used(void)
+{
+    return kernel_is_short_of_memory() ? UINT64_C(1) << 40 : 1 << 20;
+}
+
+// The limit is 1 GB. This close to it, the node looks about once a second.
+enum rc measure_disk_free(const char *path, uint64_t *out)
+{
+    (void)path;
+    *out = kernel_is_short_of_disk() ? 500000000 : 1120000000;
+    return RC_OK;
+}
+
+uint64_t measure_files_open(void)
+{
+    return 32;
+}
+
+uint64_t measure_files_listed(void)
+{
+    return measure_files_open();
+}
+
+uint64_t measure_files_max(void)
+{
+    return 1024;
+}
+
+struct measured_threads measure_threads(void)
+{
+    return (struct measured_threads){.count = 16, .max = 1024};
+}
+
+// ---- node/server/http_thread.c ----
+
+enum rc http_thread_start(struct node *n, struct http_thread **out)
+{
+    (void)n;
+    *out = NULL;
+    return RC_OK;
+}
+
+void http_thread_stop(struct http_thread *t)
+{
+    (void)t;
+}
+
+void http_thread_post(struct http_thread *t, void (*fn)(void *arg), void *arg)
+{
+    (void)t;
+    (void)fn;
+    (void)arg;
+    kernel_panic("posts to an HTTP thread that never started");
+}
+
+void http_thread_follow_plugins(struct http_thread *t, struct buf *error)
+{
+    (void)t;
+    (void)error;
+}

@@ -1,0 +1,294 @@
+// SPDX-License-Identifier: Apache-2.0
+// The C library's sockets, event descriptors and host names, for a simulated node. Machines have IPv4 only.
+#include "node/base/units.h"
+#include "tests/sim/node/image/descriptors.h"
+#include <arpa/inet.h>
+#include <errno.h>
+#include <ifaddrs.h>
+#include <netdb.h>
+#include <netinet/tcp.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
+
+// The C library declares these parameters as transparent unions.
+#define ADDRESS(parameter) (parameter).__sockaddr__
+
+enum { FIRST_FD = 3, DESCRIPTORS_MAX = 1024 };
+
+struct descriptor {
+    bool is_open;
+    struct tcp_socket *socket;  // NULL for an event descriptor.
+    uint64_t count;
+};
+
+static struct descriptor *descriptors;
+
+static int fail(int error)
+{
+    errno = error;
+    return -1;
+}
+
+static ssize_t result_of(ssize_t result)
+{
+    return result < 0 ? fail((int)-result) : result;
+}
+
+static int open_descriptor(struct tcp_socket *socket)
+{
+    descriptors = descriptors ? descriptors : mem_zalloc(DESCRIPTORS_MAX * sizeof(*descriptors));
+    for (int fd = FIRST_FD; fd < DESCRIPTORS_MAX; fd++) {
+        if (!descriptors[fd].is_open) {
+            descriptors[fd] = (struct descriptor){.is_open = true, .socket = socket};
+            return fd;
+        }
+    }
+    kernel_panic("has %d descriptors open", DESCRIPTORS_MAX);
+}
+
+static struct descriptor *descriptor_of(int fd)
+{
+    if (!descriptors || fd < FIRST_FD || fd >= DESCRIPTORS_MAX || !descriptors[fd].is_open) {
+        kernel_panic("uses the descriptor %d, which is not open", fd);
+    }
+    return &descriptors[fd];
+}
+
+struct tcp_socket *descriptor_socket(int fd)
+{
+    if (!descriptor_of(fd)->socket) {
+        kernel_panic("uses the descriptor %d as a socket", fd);
+    }
+    return descriptors[fd].socket;
+}
+
+int close(int fd)
+{
+    struct descriptor *d = descriptor_of(fd);
+    d->is_open = false;
+    if (d->socket && d->socket->watcher) {
+        kernel_panic("closes the descriptor %d while libuv watches it", fd);
+    }
+    if (d->socket) {
+        tcp_close(d->socket);
+    }
+    return 0;
+}
+
+// ---- event descriptors ----
+
+int eventfd(unsigned count, int flags)
+{
+    assert(count == 0 && flags == EFD_CLOEXEC);
+    return open_descriptor(NULL);
+}
+
+ssize_t read(int fd, void *to, size_t len)
+{
+    struct descriptor *d = descriptor_of(fd);
+    if (d->socket) {
+        return recv(fd, to, len, 0);
+    }
+    while (d->count == 0) {
+        kernel_wait(d, UINT64_MAX);
+    }
+    memcpy(to, &d->count, sizeof(d->count));
+    d->count = 0;
+    return sizeof(d->count);
+}
+
+ssize_t write(int fd, const void *from, size_t len)
+{
+    struct descriptor *d = descriptor_of(fd);
+    if (d->socket) {
+        return send(fd, from, len, 0);
+    }
+    d->count++;
+    kernel_wake(d);
+    return (ssize_t)len;
+}
+
+// ---- sockets ----
+
+int socket(int domain, int type, int protocol)
+{
+    (void)protocol;
+    if (domain == AF_INET6 || !(type & SOCK_NONBLOCK)) {
+        return fail(EAFNOSUPPORT);
+    }
+    return open_descriptor(kernel_socket());
+}
+
+int socketpair(int domain, int type, int protocol, int fds[2])
+{
+    fds[0] = socket(domain, type, protocol);
+    fds[1] = socket(domain, type, protocol);
+    tcp_pair(descriptor_socket(fds[0]), descriptor_socket(fds[1]));
+    return 0;
+}
+
+static struct sockaddr_in ipv4_of(const struct sockaddr *address)
+{
+    struct sockaddr_in in;
+    memcpy(&in, address, sizeof(in));
+    return in;
+}
+
+// The only Unix socket on which a node listens is its command socket.
+int bind(int fd, __CONST_SOCKADDR_ARG address, socklen_t len)
+{
+    (void)len;
+    const struct sockaddr_in in = ipv4_of(ADDRESS(address));
+    const uint16_t port = in.sin_family == AF_UNIX ? KERNEL_COMMAND_PORT : ntohs(in.sin_port);
+    return (int)result_of(tcp_bind(descriptor_socket(fd), port));
+}
+
+int listen(int fd, int backlog)
+{
+    (void)backlog;
+    tcp_listen(descriptor_socket(fd));
+    return 0;
+}
+
+int accept4(int fd, __SOCKADDR_ARG address, socklen_t *len, int flags)
+{
+    (void)len;
+    assert(!ADDRESS(address) && (flags & SOCK_NONBLOCK));
+    struct tcp_socket *accepted = tcp_accept(descriptor_socket(fd));
+    return accepted ? open_descriptor(accepted) : fail(EAGAIN);
+}
+
+int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t len)
+{
+    (void)len;
+    const struct sockaddr_in in = ipv4_of(ADDRESS(address));
+    return (int)result_of(tcp_connect(descriptor_socket(fd), ntohl(in.sin_addr.s_addr), ntohs(in.sin_port)));
+}
+
+ssize_t recv(int fd, void *to, size_t len, int flags)
+{
+    return result_of(tcp_receive(descriptor_socket(fd), to, len, flags & MSG_PEEK));
+}
+
+ssize_t send(int fd, const void *from, size_t len, int flags)
+{
+    (void)flags;
+    return result_of(tcp_send(descriptor_socket(fd), span_of(from, len)));
+}
+
+ssize_t sendmsg(int fd, const struct msghdr *message, int flags)
+{
+    ssize_t total = 0;
+    for (size_t i = 0; i < message->msg_iovlen; i++) {
+        const ssize_t sent = send(fd, message->msg_iov[i].iov_base, message->msg_iov[i].iov_len, flags);
+        if (sent < 0) {
+            return total > 0 ? total : -1;
+        }
+        total += sent;
+        if ((size_t)sent < message->msg_iov[i].iov_len) {
+            break;
+        }
+    }
+    return total;
+}
+
+int shutdown(int fd, int how)
+{
+    assert(how == SHUT_WR);
+    if (descriptor_socket(fd)->state != TCP_OPEN) {
+        return fail(ENOTCONN);
+    }
+    tcp_shutdown(descriptor_socket(fd));
+    return 0;
+}
+
+int setsockopt(int fd, int level, int option, const void *value, socklen_t len)
+{
+    (void)len;
+    struct tcp_socket *s = descriptor_socket(fd);
+    if (level == IPPROTO_TCP && option == TCP_USER_TIMEOUT) {
+        s->user_timeout_ns = *(const unsigned *)value * NS_PER_MS;
+    }
+    return 0;
+}
+
+int getsockopt(int fd, int level, int option, void *value, socklen_t *len)
+{
+    (void)len;
+    if (level != SOL_SOCKET || option != SO_ERROR) {
+        return fail(ENOPROTOOPT);
+    }
+    *(int *)value = tcp_take_error(descriptor_socket(fd));
+    return 0;
+}
+
+static int put_address(uint32_t address, uint16_t port, struct sockaddr *to, socklen_t *len)
+{
+    const struct sockaddr_in in = {
+        .sin_family = AF_INET, .sin_port = htons(port), .sin_addr = {htonl(address)}};
+    assert(*len >= sizeof(in));
+    memcpy(to, &in, sizeof(in));
+    *len = sizeof(in);
+    return 0;
+}
+
+int getsockname(int fd, __SOCKADDR_ARG address, socklen_t *len)
+{
+    const struct tcp_socket *s = descriptor_socket(fd);
+    return put_address(s->address, s->port, ADDRESS(address), len);
+}
+
+int getpeername(int fd, __SOCKADDR_ARG address, socklen_t *len)
+{
+    const struct tcp_socket *s = descriptor_socket(fd);
+    return s->state == TCP_OPEN ? put_address(s->remote_address, s->remote_port, ADDRESS(address), len)
+                                : fail(ENOTCONN);
+}
+
+// ---- names ----
+
+int gethostname(char *name, size_t len)
+{
+    snprintf(name, len, "n%u", kernel_node());
+    return 0;
+}
+
+static bool resolve(const char *host, struct in_addr *out)
+{
+    if (host[0] == 'n' && host[1] >= '1' && host[1] <= (char)('0' + kernel_nodes_count()) &&
+        host[2] == '\0') {
+        out->s_addr = htonl(KERNEL_ADDRESS_BASE + (uint32_t)(host[1] - '0'));
+        return true;
+    }
+    return inet_pton(AF_INET, strcmp(host, "localhost") == 0 ? "127.0.0.1" : host, out) == 1;
+}
+
+int getaddrinfo(const char *host, const char *service, const struct addrinfo *hints, struct addrinfo **out)
+{
+    (void)hints;
+    struct sockaddr_in in = {.sin_family = strcmp(host, "::") == 0 ? AF_INET6 : AF_INET,
+                             .sin_port = htons(service ? (uint16_t)atoi(service) : 0)};
+    if (in.sin_family == AF_INET && !resolve(host, &in.sin_addr)) {
+        return EAI_NONAME;
+    }
+    struct addrinfo *found = mem_zalloc(sizeof(*found) + sizeof(struct sockaddr_in6));
+    *found = (struct addrinfo){.ai_family = in.sin_family,
+                               .ai_socktype = SOCK_STREAM,
+                               .ai_addrlen = sizeof(in),
+                               .ai_addr = memcpy(found + 1, &in, sizeof(in))};
+    *out = found;
+    return 0;
+}
+
+void freeaddrinfo(struct addrinfo *found)
+{
+    free(found);
+}
+
+int getifaddrs(struct ifaddrs **out)
+{
+    (void)out;
+    return fail(ENOSYS);
+}

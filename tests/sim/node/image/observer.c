@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: Apache-2.0
+// Starts the node's own main function, and looks into the node for the world's checks. It changes nothing.
+#include "consensus/host/host_core.h"
+#include "node/base/level.h"
+#include "node/base/log.h"
+#include "node/broker/queues.h"
+#include "node/queue/queue_admin.h"
+#include "node/server/node.h"
+#include "tests/sim/node/kernel.h"
+#include <getopt.h>
+
+// The linker's --wrap option gives these names.
+// NOLINTBEGIN(bugprone-reserved-identifier)
+enum rc __real_node_create(struct node *n, struct buf *error);
+enum rc __wrap_node_create(struct node *n, struct buf *error);
+uint64_t __real_host_turn(struct host *h);
+uint64_t __wrap_host_turn(struct host *h);
+void __real_host_wal_done(struct host *h, struct wal_submission *s);
+void __wrap_host_wal_done(struct host *h, struct wal_submission *s);
+
+int main(int argc, char **argv);
+
+static struct node *node;
+static _Thread_local bool has_written;
+
+enum rc __wrap_node_create(struct node *n, struct buf *error)
+{
+    node = n;
+    return __real_node_create(n, error);
+}
+
+void __wrap_host_wal_done(struct host *h, struct wal_submission *s)
+{
+    has_written = true;
+    __real_host_wal_done(h, s);
+}
+
+static void observe_replica(void *ctx, struct group *g)
+{
+    (void)ctx;
+    if (g->replica && group_can_replicate(g)) {
+        struct consensus_status status;
+        group_status(g, &status);
+        kernel_saw_replica(group_id(g), g->replica_id, &status);
+    }
+}
+
+// Every new term and leader writes to the log, so the turns that follow a write show them all.
+uint64_t __wrap_host_turn(struct host *h)
+{
+    const uint64_t next = __real_host_turn(h);
+    if (has_written) {
+        has_written = false;
+        host_group_each(h, observe_replica, NULL);
+    }
+    return next;
+}
+// NOLINTEND(bugprone-reserved-identifier)
+
+static void on_log(void *ctx, enum log_level level, const char *line)
+{
+    static const char *const names[] = {"debug", "info", "notice", "warning", "error", "critical"};
+    (void)ctx;
+    kernel_log(names[level], line, level == LOG_CRITICAL);
+}
+
+int image_main(void)
+{
+    char *argv[] = {"warren", "--config", KERNEL_CONFIG_PATH, NULL};
+    log_set_sink(on_log, NULL);
+    optind = 0;  // Makes getopt forget the previous process.
+    return main(3, argv);
+}
+
+bool image_is_ready(void)
+{
+    if (!node || node->workers_count == 0) {
+        return false;
+    }
+    for (const struct node_worker *w = node->workers; w < node->workers + node->workers_count; w++) {
+        if (!w->shared_is_fenced || !w->shared_is_accepting || w->level != CLUSTER_LEVEL_OWN) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool image_leads(const char *vhost, const char *queue)
+{
+    if (!node || !node->workers[0].shared_is_fenced) {
+        return false;
+    }
+    struct broker_vhost *v = broker_vhost_find(node->workers[0].broker, span_str(vhost));
+    const struct broker_queue *q = v ? broker_queue_find(v, span_str(queue)) : NULL;
+    struct queue_service *queues = q ? node->workers[node_worker_of(node, q->target->group)].queues : NULL;
+    return queues && (queue_replica_leads(queues, q->target->group) ||
+                      queue_known_leader(queues, q->target) == node->cluster.identity.node_id);
+}
+
+const struct budget *image_budget(uint32_t worker)
+{
+    return node && worker < node->workers_count ? &node->workers[worker].budget : NULL;
+}

@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the world is made of. For the files of this folder only; workloads use world.h.
+#pragma once
+#include "tests/sim/node/kernel.h"
+#include "tests/sim/node/world.h"
+
+enum { FAULT_KINDS = 12, THREADS_MAX = 96, DISK_FILES_MAX = 1024 };
+static_assert(WORLD_ALL_FAULTS == (1 << FAULT_KINDS) - 1, "a bit for each kind");
+
+struct heap;
+struct sim_figures;
+struct thread;
+
+// The disk of a machine as its process sees it: operations take time.
+struct machine_disk {
+    struct disk base;
+    struct sim_disk *medium;
+    struct map open_files;  // By address, to close them when the process dies.
+};
+
+enum machine_state {
+    MACHINE_OFF,   // It answers nothing on the network.
+    MACHINE_IDLE,  // The process does not run, so connections are refused.
+    MACHINE_RUNNING,
+    MACHINE_STOPPING,  // The process was sent SIGTERM.
+};
+
+struct machine {
+    struct world *world;
+    uint32_t number;
+    char name[16], host[8], boot_id[40];
+    enum machine_state state;
+    bool is_paused;
+    uint64_t starts;
+    uint64_t clock_offset_ns;  // Its monotonic clock is this far ahead of the world's.
+    struct rng rng;
+    struct buf config;
+    struct machine_disk disk;
+    struct list sockets;
+    uint16_t next_port;
+
+    // The process.
+    struct heap *heap;
+    uint8_t *globals;  // Kept here while another node's are in place.
+    struct thread *threads[THREADS_MAX];
+    uint32_t threads_count;
+    uint64_t signals;  // Pending, by bit.
+    bool has_exited, wants_exec;
+    int exit_status;
+    char last_critical[256];
+    struct map replicas;  // checks.c: what was last seen of each, by group id.
+
+    // faults.c, by kind.
+    uint64_t fault_until[FAULT_KINDS];  // 0: it does not affect the machine.
+    uint64_t fault_seen[FAULT_KINDS];   // When it last did.
+};
+
+// How the network, the disks and the scheduler behave in this run. Times are in nanoseconds.
+struct world_physics {
+    uint64_t net_delay_min, net_delay_spread;
+    uint64_t net_slow_one_in;  // One transmission in so many takes 100 times as long.
+    uint64_t piece_one_in;     // One transmission in so many carries only a part of what waits.
+    uint64_t client_buffer_bytes, peer_buffer_bytes;  // The largest; each socket draws its own.
+    uint64_t sync_delay_min, sync_delay_spread;
+    uint64_t sync_slow_one_in;  // One sync in so many takes up to 300 ms more.
+    uint64_t preempt_one_in;    // Of the readings of the clock.
+};
+
+enum world_phase { PHASE_SET_UP, PHASE_FORMING, PHASE_DECLARING, PHASE_FAULTS, PHASE_CALM };
+
+struct world {
+    struct sim sim;
+    enum world_phase phase;
+    const struct world_workload *workload;
+    void *state;  // The workload's.
+    struct sim_figures *figures;
+    struct world_physics physics;
+    struct buf config;  // The workload's lines.
+    uint32_t nodes_count;
+    struct machine machines[WORLD_NODES_MAX];
+    struct tcp_socket *newest_socket;
+    uint16_t next_client_port;
+    struct list client_sockets, commands;
+    struct map groups;          // checks.c
+    char inspected_vhost[256];  // random_commands.c
+
+    // faults.c
+    uint32_t forbidden;
+    uint64_t fault_every[FAULT_KINDS];  // The mean time between two; 0: never.
+    uint64_t faults_until;
+    uint64_t cut_until[WORLD_NODES_MAX][WORLD_NODES_MAX];  // 0: the two reach each other.
+};
+
+static inline struct machine *machine_of(struct world *w, uint32_t node)
+{
+    assert(node >= 1 && node <= w->nodes_count);
+    return &w->machines[node - 1];
+}
+
+static inline bool machine_is_up(const struct machine *m)
+{
+    return m->state == MACHINE_RUNNING || m->state == MACHINE_STOPPING;
+}
+
+// heap.c
+struct heap *heap_of_node(uint32_t node);  // The same in every run.
+void heap_clear(struct heap *h);
+
+// thread.c
+struct machine *thread_machine(void);  // Of the running thread, or NULL.
+const char *thread_name(void);
+void threads_start_process(struct machine *m, void (*main)(void *arg));
+void threads_end_all(struct machine *m);  // Not from one of them.
+void threads_wake(struct machine *m, const void *on);
+void threads_resume(struct machine *m);  // After a pause.
+_Noreturn void thread_leave(void);       // The running thread ends.
+void thread_visit(struct machine *m);    // Puts the node's globals in place.
+
+// machine.c
+void machine_init(struct machine *m, struct world *w, uint32_t number);
+void machine_deinit(struct machine *m);
+void machine_start(struct machine *m);
+void machine_kill(struct machine *m);
+void machine_cut_power(struct machine *m);
+void machine_terminate(struct machine *m);
+void machine_reap(struct machine *m);  // The process has exited.
+bool machine_is_ready(struct machine *m);
+
+// machine_config.c
+void machine_configure_all(struct world *w);
+
+// machine_disk.c
+void machine_disk_init(struct machine_disk *d);
+void machine_disk_deinit(struct machine_disk *d);
+void machine_disk_close_files(struct machine_disk *d);
+
+// client_socket.c
+struct world_socket *client_socket_open(struct world *w, uint32_t node, uint16_t port,
+                                        const struct world_socket_handler *handler, void *ctx);
+void client_sockets_free(struct world *w);
+
+// command.c
+void commands_free(struct world *w);
+
+// faults.c
+void faults_draw(struct world *w);
+void faults_end_all(struct world *w);
+void faults_node_stopped(struct machine *m);  // After SIGTERM.
+bool faults_are_over(struct world *w);
+
+// random_commands.c
+void commands_move_leaders(struct world *w, uint32_t node);
+void commands_inspect(struct world *w, uint32_t node);
+
+// checks.c
+void checks_forget_process(struct machine *m);
+void checks_free(struct world *w);
+bool checks_memory_is_returned(struct world *w, struct buf *why);

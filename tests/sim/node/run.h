@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: Apache-2.0
+// A seed of whole nodes, as the simulator's program runs it.
+#pragma once
+#include "tests/sim/sim.h"
+#include "tests/sim/sim_figures.h"
+
+struct world_workload;
+
+// The workload of a seed. The clients define it (tests/sim/clients).
+const struct world_workload *world_workload_of(uint64_t seed);
+
+// Like sim_run. The run's named figures are added to `figures`.
+bool world_run(uint64_t seed, const struct world_workload *workload, bool is_verbose,
+               struct sim_counters *total, struct sim_figures *figures, uint64_t *trace, char *violation,
+               size_t violation_size);
