@@ -1,10 +1,11 @@
-# Warren's one build file. Targets are listed in README.md.
+# Warren's one build file. README.md has the first targets, and docs/testing.md those for tests.
 #
 # Every folder with C files becomes one archive; programs and tests link the archives they need. A unit test
 # says which on a line of its own: "// links: node/base proto" (transitive archives must be named too, leaf last
 # or first does not matter: they are linked as one group).
 #
 #   make [B=build/NAME] [SAN=address,undefined|thread]   B is the output folder, so that builds can live side by side
+#   make V=1                                             shows the commands in place of one line for each folder
 
 B       ?= build
 CC      ?= cc
@@ -12,6 +13,10 @@ PKG_CONFIG ?= pkg-config
 WERROR  ?= -Werror
 OPT     ?= -O2 -g
 SAN     ?=
+# A build uses all cores, unless -j says otherwise.
+PARALLEL = $(if $(filter -j%,$(MAKEFLAGS)),,-j$$(nproc))
+Q := $(if $(V),,@)
+say = $(if $(or $(V),$(findstring s,$(firstword -$(MAKEFLAGS)))),@:,@echo "  $(1)")
 WARN    := -Wall -Wextra -Wshadow -Wconversion -Wvla -Wno-sign-conversion $(WERROR)
 PKGS    := libuv libprotobuf-c lmdb openssl libpcre2-8 jansson libmicrohttpd libdeflate zlib cjose
 # The node loads these only if a back end for logins needs them (node/base/library.h).
@@ -54,9 +59,10 @@ UNIT_BIN := $(UNIT_SRC:%.c=$(B)/%)
 .PHONY: all programs unit-programs test-programs sanitized deps cluster cluster-stop cluster-reset test unit sim sim-faults asan tsan fuzz bench clean format tidy
 
 all: deps
-	@$(MAKE) --no-print-directory B=$(B) SAN=$(SAN) programs
+	@$(MAKE) --no-print-directory $(PARALLEL) B=$(B) SAN=$(SAN) programs
 
 programs: $(B)/warren $(B)/warrenctl $(B)/warren-migrate
+	@:
 
 deps:
 ifneq ($(HAVE_PKGS),yes)
@@ -68,16 +74,20 @@ endif
 
 TSAN_O := $(if $(filter thread,$(SAN)),$(B)/obj/tests/tsan_syscall.o)
 $(B)/warren: $(B)/obj/node/server/main.o $(TSAN_O) $(ARCHIVES) $(B)/lib/gen.a
-	$(CC) $(LDFLAGS_ALL) -o $@ $(filter %.o,$^) -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)
+	$(call say,linking $@)
+	$(Q)$(CC) $(LDFLAGS_ALL) -o $@ $(filter %.o,$^) -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)
 $(B)/warrenctl: $(B)/obj/node/ctl/warrenctl.o $(ARCHIVES) $(B)/lib/gen.a
-	$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)
+	$(call say,linking $@)
+	$(Q)$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(LIBS_ALL)
 $(B)/warren-migrate: $(B)/obj/node/migrate/main.o $(ARCHIVES) $(B)/lib/gen.a
-	$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(MIGRATE_LIBS) $(LIBS_ALL)
+	$(call say,linking $@)
+	$(Q)$(CC) $(LDFLAGS_ALL) -o $@ $< -Wl,--start-group $(ARCHIVES) $(B)/lib/gen.a -Wl,--end-group $(MIGRATE_LIBS) $(LIBS_ALL)
 
 # One archive per folder. Recreated whole, so that a removed file leaves it.
 define archive_rule
 $(B)/lib/$(subst /,-,$(1)).a: $(patsubst %.c,$(B)/obj/%.o,$(filter-out %/main.c %/warrenctl.c,$(wildcard $(1)/*.c)))
 	@mkdir -p $$(@D); rm -f $$@; $(AR) rcs $$@ $$^
+	$$(call say,compiled $(1))
 endef
 $(foreach d,$(DIRS),$(eval $(call archive_rule,$(d))))
 $(B)/lib/gen.a: $(PB_O)
@@ -86,22 +96,21 @@ $(B)/lib/gen.a: $(PB_O)
 # Generated protobuf code: never committed, compiled without our warnings.
 $(B)/gen/proto/%.pb-c.c $(B)/gen/proto/%.pb-c.h: proto/%.proto
 	@mkdir -p $(B)/gen/proto
-	protoc-c --c_out=$(B)/gen $<
+	$(Q)protoc-c --c_out=$(B)/gen $<
 $(B)/gen/proto/%.pb-c.o: $(B)/gen/proto/%.pb-c.c
-	$(CC) -std=gnu17 $(OPT) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
+	$(Q)$(CC) -std=gnu17 $(OPT) -w $(SANFLAGS) -I$(B)/gen $(PKG_CFLAGS) $(CPPFLAGS) $(CFLAGS) -c -o $@ $<
 PB_H := $(PB_C:.c=.h)
 .SECONDARY: $(PB_C) $(PB_H) $(PB_O)
 
 $(B)/obj/%.o: %.c | $(PB_H)
 	@mkdir -p $(@D)
-	$(CC) $(CFLAGS_ALL) -MMD -MP -c -o $@ $<
+	$(Q)$(CC) $(CFLAGS_ALL) -MMD -MP -c -o $@ $<
 
 # One command from nothing to a running cluster.
 cluster: all
 	@WARREN_PROTOCOLS="stomp web_stomp mqtt web_mqtt web_amqp" deploy/local-cluster start-all 3
-	@deploy/local-cluster status
-	@echo; echo "Connect with amqp://guest:guest@127.0.0.1:5672 (n1), 5673 (n2), 5674 (n3). Stop it with: make cluster-stop"
-	@echo "The web console is at http://127.0.0.1:15672 (user guest, password guest)."
+	@echo; deploy/local-cluster summary
+	@echo "Look inside with: deploy/local-cluster ctl n1 cluster_status. Stop it with: make cluster-stop"
 cluster-stop:
 	@deploy/local-cluster stop-all
 	@echo "The cluster has stopped and keeps its data. Delete that with: make cluster-reset"

@@ -7,19 +7,19 @@ console_license = $(firstword $(wildcard $(NODE_MODULES)/$(1)/LICENSE*) /usr/sha
 
 # esbuild.json keeps esbuild from following the paths in tsconfig.json, which lead to type declarations.
 $(B)/console/console.js: $(CONSOLE_SOURCES) $(CONSOLE_LIBRARIES:%=$(NODE_MODULES)/%/package.json)
-	NODE_PATH=$(NODE_MODULES) $(ESBUILD) node/console/web/main.jsx --outfile=$@ --bundle --minify --target=es2020 \
+	$(Q)NODE_PATH=$(NODE_MODULES) $(ESBUILD) node/console/web/main.jsx --outfile=$@ --bundle --minify --target=es2020 \
 	  --jsx=automatic --tsconfig=node/console/esbuild.json --define:process.env.NODE_ENV='"production"' \
 	  --log-level=warning
 $(B)/console/console.css: $(CONSOLE_SOURCES)
-	$(ESBUILD) node/console/web/style/console.css --outfile=$@ --bundle --minify --log-level=warning
+	$(Q)$(ESBUILD) node/console/web/style/console.css --outfile=$@ --bundle --minify --log-level=warning
 $(B)/console/index.html $(B)/console/icon.svg: $(B)/console/%: node/console/web/%
-	install -Dm644 $< $@
+	$(Q)install -Dm644 $< $@
 $(B)/console/licenses.txt: $(foreach l,$(CONSOLE_LIBRARIES),$(call console_license,$(l)))
 	@mkdir -p $(@D)
 	@{ $(foreach l,$(CONSOLE_LIBRARIES),printf '==== %s ====\n\n' $(l) && cat $(call console_license,$(l)) && echo &&) \
 	  true; } >$@
 $(B)/console/%.gz: $(B)/console/%
-	gzip -9n <$< >$@
+	$(Q)gzip -9n <$< >$@
 
 $(B)/obj/node/console/console.o: $(CONSOLE_FILES) $(CONSOLE_FILES:=.gz)
 $(B)/obj/node/console/console.o: CFLAGS_ALL += -DCONSOLE_DIR='"$(B)/console"' \

@@ -16,10 +16,12 @@ def test_every_node_of_make_cluster_speaks_every_protocol():
 
     def make(target):
         command = ["make", "--old-file=all", f"B={os.path.relpath(sandbox.BUILD, top)}", target]
-        subprocess.run(command, cwd=top, env=env, check=True, stdin=subprocess.DEVNULL)
+        return subprocess.check_output(command, cwd=top, env=env, stdin=subprocess.DEVNULL, text=True)
 
     try:
-        make("cluster")
+        lines = make("cluster").splitlines()
+        assert len(lines) <= 10
+        assert lines[-4].split()[:3] == ["n3@localhost", "running", str(cluster.port("n3"))]
         for node in ("n1", "n2", "n3"):
             wait_until(lambda: cluster.json(node, "cluster_status")["cluster_level"] >= 4, "level 4")
             for link in cluster.port(node, "stomp"), WebSocket(cluster.port(node, "web_stomp")):
