@@ -113,6 +113,7 @@ struct broker {
     struct broker_config config;
     struct meta_subscriber subscriber;
     struct map vhosts, users, nodes, parameters;
+    uint64_t level_hold_version;  // Of the parameter in level_hold.h; 0 if it is absent.
     struct map records;  // record.h
     struct map links;    // link_records.h
     struct list watchers;  // watch.h

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Global parameters (parameters.h).
 #include "node/broker/parameters.h"
+#include "node/broker/level_hold.h"
 #include "node/broker/record.h"
 #include <stdlib.h>
 
@@ -8,6 +9,9 @@ enum { VALUE_BYTES_MAX = META_PAYLOAD_MAX / 2, VALUE_FLAGS = JSON_ENCODE_ANY | J
 
 void parameter_told(struct broker *b, struct span name, const struct meta_change *c)
 {
+    if (span_equal(name, span_str(LEVEL_HOLD_PARAMETER))) {
+        b->level_hold_version = c->is_deleted ? 0 : c->version;
+    }
     json_decref(map_remove_bytes(&b->parameters, name));
     Warren__ParameterRecord *r =
         c->is_deleted ? NULL : warren__parameter_record__unpack(NULL, c->payload.len, c->payload.ptr);

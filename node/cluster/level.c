@@ -2,10 +2,11 @@
 // The cluster's level (base/level.h) is raised, and this node follows it.
 //
 // The leader of the metadata group proposes its program's level once every member is there and says in its hello that it
-// knows it. Until then all work by the old rules, and any node may go back to the old program. A node that has seen the
+// knows it, unless an operator holds the level (broker/level_hold.h). Until then all work by the old rules, and any node may go back to the old program. A node that has seen the
 // command keeps older programs out: of the cluster by its hello, which offers no protocol below the level, and of its data
 // directory by the identity file, whose version the level is.
 #include "node/base/log.h"
+#include "node/broker/level_hold.h"
 #include "node/cluster/cluster.h"
 
 #define AGAIN_NS (100 * 1000000ull)
@@ -56,6 +57,7 @@ static void raise_level(struct cluster *n)
 {
     struct meta_command c;
     meta_command_init(&c);
+    broker_level_hold_require(n->broker, &c);
     meta_raise_level(&c, CLUSTER_LEVEL_OWN);
     n->level.is_busy = true;
     metastore_submit(n->metastore, 0, &c, RAISE_MS, on_raised, n);
@@ -95,10 +97,10 @@ uint64_t level_turn(struct cluster *n, uint64_t now)
     }
     if (level > n->identity.level) {
         follow(n, level);
-    } else if (level < CLUSTER_LEVEL_OWN && now >= n->level.at_ns && may_raise(n)) {
+    } else if (level < CLUSTER_LEVEL_OWN && !broker_level_is_held(n->broker) && now >= n->level.at_ns && may_raise(n)) {
         // A new cluster gets here before its listeners open, so its first client already finds the level raised.
         n->level.at_ns = now + AGAIN_NS;
         raise_level(n);
     }
-    return level < CLUSTER_LEVEL_OWN ? now + AGAIN_NS : UINT64_MAX;
+    return level < CLUSTER_LEVEL_OWN && !broker_level_is_held(n->broker) ? now + AGAIN_NS : UINT64_MAX;
 }

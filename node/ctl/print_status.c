@@ -214,6 +214,9 @@ static void put_cluster_status(struct buf *out, json_t *o)
     if (json_object_get(o, "cluster_level")) {
         put_line(out, "Cluster level: %", o, "cluster_level");
     }
+    if (json_is_true(json_object_get(o, "cluster_level_is_held"))) {
+        put_line(out, "The level is held. Highest possible level: %", o, "cluster_level_possible");
+    }
     put_names(out, "Disk Nodes", "", json_object_get(o, "disk_nodes"));
     put_names(out, "Running Nodes", "", json_object_get(o, "running_nodes"));
     put_by_node(out, "Versions", json_object_get(o, "versions"), "%: RabbitMQ % (Warren %)",

@@ -33,6 +33,7 @@ struct wal_thread;
 // What the failure detector knows of another node.
 struct mgmt_peer {
     bool is_stopped;      // Its host refuses connections to it, so its process has ended.
+    uint32_t level;       // The highest cluster level that its program knows, as it last said; or 0.
     const char *refusal;  // Why one of the two nodes refuses the other, or NULL. Valid for this loop turn.
 };
 

@@ -197,4 +197,6 @@ void mgmt_look(struct mgmt *c, uint64_t group, uint32_t transfer_to, mgmt_look_f
 json_t *alarms_json(struct mgmt *c);  // New reference.
 void alarms_status(struct mgmt *c, json_t *status);
 json_t *mgmt_listeners(struct mgmt *c);      // cluster/status.c. New reference.
+// cluster/feature_flags.c: the highest level that this node and all others that have greeted it know.
+uint32_t cluster_level_possible(struct mgmt *c);
 json_t *feature_flags_json(struct mgmt *c);  // cluster/feature_flags.c. New reference.

@@ -164,7 +164,9 @@ static void match_peer(void *ctx, const struct peer_info *p)
 {
     struct peer_search *s = ctx;
     if (p->node_id == s->node_id) {
-        s->found = (struct mgmt_peer){.is_stopped = p->verdict == NODE_DEAD, .refusal = p->refusal};
+        s->found = (struct mgmt_peer){.is_stopped = p->verdict == NODE_DEAD,
+                                      .level = p->hello ? p->hello->protocol_max : 0,
+                                      .refusal = p->refusal};
     }
 }
 

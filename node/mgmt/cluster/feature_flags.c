@@ -1,7 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Feature flags, for tools that list or enable them. Warren has cluster levels instead (node/base/level.h),
-// which rise by themselves once every node knows them. Each flag shows whether the level it needs is reached.
+// which rise by themselves once every node knows them, unless an operator holds them. Each flag shows whether
+// the level it needs is reached, and enabling it by name raises a held level.
+#include "node/base/minmax.h"
+#include "node/broker/level_hold.h"
+#include "node/broker/nodes.h"
+#include "node/mgmt/cluster_view.h"
 #include "node/mgmt/listing.h"
+
+enum { RAISE_TIMEOUT_MS = 10000 };
 
 // How RabbitMQ 4.3 classes a flag. A required one cannot be off there.
 enum demand { OPTIONAL, SOFT, HARD };
@@ -94,6 +101,73 @@ static void flag_rows(struct mgmt_rows *out)
     }
 }
 
+// ---- raising the level ----
+
+struct census {
+    struct mgmt *mgmt;
+    uint32_t wanted;
+    uint32_t lowest;       // Of the levels that the nodes are known to have.
+    struct buf obstacles;  // Names each node that is down, or does not know the wanted level.
+};
+
+static void count_node(void *ctx, const struct broker_node *n)
+{
+    struct census *c = ctx;
+    if (n->node_id == c->mgmt->config.node_id) {
+        return;
+    }
+    const uint32_t level = node_view(c->mgmt, n->node_id).level;
+    if (level != 0) {
+        c->lowest = min_u32(c->lowest, level);
+    }
+    const bool is_up = node_is_up(c->mgmt, n->node_id);
+    if (!is_up || level < c->wanted) {
+        buf_printf(&c->obstacles, "%s%s %s", c->obstacles.len > 0 ? ", " : "",
+                   node_name_of(c->mgmt, n->node_id), is_up ? "runs an older version" : "is down");
+    }
+}
+
+static struct census take_census(struct mgmt *m, uint32_t wanted)
+{
+    struct census c = {.mgmt = m, .wanted = wanted, .lowest = CLUSTER_LEVEL_OWN};
+    broker_node_each(m->broker, count_node, &c);
+    return c;
+}
+
+uint32_t cluster_level_possible(struct mgmt *m)
+{
+    struct census c = take_census(m, CLUSTER_LEVEL_OWN);
+    buf_deinit(&c.obstacles);
+    return max_u32(c.lowest, metastore_level(m->metastore, 0));
+}
+
+static void on_raised(void *ctx, const struct meta_result *result)
+{
+    if (result->rc == RC_OK) {
+        mgmt_ok(ctx, NULL);
+    } else {
+        mgmt_fail(ctx, result->rc, EXIT_UNAVAILABLE, "the cluster's level was not raised: %s",
+                  rc_text(result->rc));
+    }
+}
+
+static void raise_level(struct mgmt_request *r, uint32_t level)
+{
+    struct census c = take_census(r->mgmt, level);
+    if (c.obstacles.len > 0) {
+        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
+                  "this flag needs every node upgraded and running, but %.*s",
+                  SPAN_TEXT(buf_span(&c.obstacles)));
+    } else {
+        struct meta_command command;
+        meta_command_init(&command);
+        meta_raise_level(&command, (enum cluster_level)level);
+        metastore_submit(r->mgmt->metastore, 0, &command, RAISE_TIMEOUT_MS, on_raised, r);
+        meta_command_deinit(&command);
+    }
+    buf_deinit(&c.obstacles);
+}
+
 static void enable_feature_flag(struct mgmt_request *r)
 {
     const bool is_all = strcmp(request_arg(r, 0), "all") == 0;
@@ -102,24 +176,26 @@ static void enable_feature_flag(struct mgmt_request *r)
                   "Error (argument validation): --opt-in needs the name of one flag");
         return;
     }
-    bool is_known = false, is_pending = false;
+    bool is_known = false;
+    uint32_t wanted = 0;
     for (size_t i = 0; i < FLAGS; i++) {
         if (is_all || strcmp(request_arg(r, 0), flags[i].name) == 0) {
             is_known = true;
-            is_pending |= !is_enabled(r->mgmt, &flags[i]);
+            wanted = max_u32(wanted, flags[i].level);
         }
     }
     if (!is_known) {
         mgmt_fail(r, RC_INVALID, EXIT_USAGE, "This feature flag is not supported by node %s: %.200s",
                   r->mgmt->config.node_name, request_arg(r, 0));
-    } else if (is_pending && !is_all) {
-        mgmt_fail(r, RC_CONFLICT, EXIT_UNAVAILABLE,
-                  "this flag is enabled by itself once every node is upgraded and running");
+    } else if (wanted <= metastore_level(r->mgmt->metastore, 0)) {
+        mgmt_ok(r, NULL);
+    } else if (!is_all) {
+        raise_level(r, wanted);
+    } else if (broker_level_is_held(r->mgmt->broker)) {
+        mgmt_ok(r, "The cluster's level is held by " LEVEL_HOLD_PARAMETER
+                   ", and stays as it is. Enable its flag by name to raise it");
     } else {
-        mgmt_ok(r,
-                is_pending
-                    ? "The remaining flags are enabled by themselves once every node is upgraded and running"
-                    : NULL);
+        mgmt_ok(r, "The remaining flags are enabled by themselves once every node is upgraded and running");
     }
 }
 
@@ -138,8 +214,10 @@ static const struct mgmt_op ops[] = {
     {.name = "enable_feature_flag",
      .run = enable_feature_flag,
      .usage = "FLAG|all [--opt-in] [--experimental]",
-     .help = "Checks that a feature flag is enabled. Flags are enabled automatically once every node is "
-             "upgraded; this verb exists for upgrade scripts.",
+     .help =
+         "Enables a feature flag. Flags are enabled automatically once every node is upgraded, unless the "
+         "global parameter warren_hold_level is set. Then only naming a flag raises the cluster's level, "
+         "and that cannot be undone.",
      .banner = "Enabling feature flag \"{0}\" ..."},
 };
 MGMT_SUBJECT(mgmt_feature_ops, "Nodes", ops);

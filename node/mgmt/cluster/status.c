@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/base/mem.h"
 #include "node/base/version.h"
+#include "node/broker/level_hold.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/queues.h"
@@ -265,6 +266,8 @@ static void answer_cluster_status(void *ctx)
         "feature_flags", feature_flags_json(c), "cpu_cores", "listeners", c->config.node_name,
         "metadata_leader", json_text(view.leader_node ? node_name_of(c, view.leader_node) : ""),
         "cluster_level", (json_int_t)metastore_level(c->metastore, 0));
+    json_object_set_new(o, "cluster_level_possible", json_integer(cluster_level_possible(c)));
+    json_object_set_new(o, "cluster_level_is_held", json_boolean(broker_level_is_held(c->broker)));
     for (size_t i = 0; i < json_array_size(running); i++) {
         const char *name = json_string_value(json_array_get(running, i));
         add_running_node(c, o, name, json_object_get(s->statuses, name));

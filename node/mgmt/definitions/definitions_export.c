@@ -6,6 +6,7 @@
 #include "node/base/escape.h"
 #include "node/base/log.h"
 #include "node/base/version.h"
+#include "node/broker/level_hold.h"
 #include "node/broker/parameters.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/walk.h"
@@ -167,7 +168,8 @@ static void add_global_parameters(struct broker *b, json_t *section)
     json_t *all = entry_global_parameters(b);
     for (size_t i = 0; i < json_array_size(all); i++) {
         json_t *entry = json_array_get(all, i);
-        if (strcmp(json_string_value(json_object_get(entry, "name")), DEFINITIONS_DIGEST) != 0) {
+        const char *name = json_string_value(json_object_get(entry, "name"));
+        if (strcmp(name, DEFINITIONS_DIGEST) != 0 && strcmp(name, LEVEL_HOLD_PARAMETER) != 0) {
             json_array_append(section, entry);
         }
     }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // From the text of a definitions file to a document that is ready to be checked (definitions.h).
+#include "node/broker/level_hold.h"
 #include "node/link/link.h"
 #include "node/mgmt/definitions/definitions.h"
 #include "node/mgmt/parse.h"
@@ -186,7 +187,8 @@ static const char *upgrade(enum definitions_section section, json_t *entry, bool
     case SECTION_QUEUES:
         return upgrade_queue(entry, is_skipped);
     case SECTION_GLOBAL_PARAMETERS:
-        *is_skipped = strncmp(name, "internal_", 9) == 0 || strcmp(name, DEFINITIONS_DIGEST) == 0;
+        *is_skipped = strncmp(name, "internal_", 9) == 0 || strcmp(name, DEFINITIONS_DIGEST) == 0 ||
+                      strcmp(name, LEVEL_HOLD_PARAMETER) == 0;
         return NULL;
     case SECTION_EXCHANGES: {
         enum exchange_type type;

@@ -2,6 +2,7 @@
 // doctor's rules for nodes: their membership, memory, disks and certificates.
 #include "node/alarm/alarms.h"
 #include "node/base/version.h"
+#include "node/broker/level_hold.h"
 #include "node/broker/users.h"
 #include "node/cluster/cluster.h"
 #include "node/mgmt/health/doctor.h"
@@ -408,8 +409,25 @@ static void check_cluster(struct doctor *d)
 }
 
 // Users without the monitoring tag see no details of nodes, but must learn why they cannot publish.
+static void check_level(struct doctor *d)
+{
+    struct mgmt *c = d->request->mgmt;
+    const uint32_t level = metastore_level(c->metastore, 0), possible = cluster_level_possible(c);
+    if (broker_level_is_held(c->broker) && level < possible) {
+        doctor_report(d,
+                      (struct finding){
+                          .severity = SEVERITY_NOTE,
+                          .check = "level_held",
+                          .advice = "once you no longer need a way back to the previous version, enable the "
+                                    "level's feature flag",
+                          .inspect = json_string("warrenctl list_feature_flags")},
+                      "The cluster is held at level %u, although all nodes know level %u.", level, possible);
+    }
+}
+
 void doctor_check_nodes(struct doctor *d)
 {
+    check_level(d);
     struct mgmt *c = d->request->mgmt;
     if (request_has_access(d->request, MGMT_MONITORING)) {
         check_cluster(d);

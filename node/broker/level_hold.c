@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/broker/level_hold.h"
+#include "node/broker/internal.h"
+#include "node/broker/parameters.h"
+
+bool broker_level_is_held(struct broker *b)
+{
+    return b->level_hold_version != 0 && !json_is_false(broker_parameter_find(b, LEVEL_HOLD_PARAMETER));
+}
+
+void broker_level_hold_require(struct broker *b, struct meta_command *c)
+{
+    const struct meta_path path = path_parameter(span_str(LEVEL_HOLD_PARAMETER));
+    meta_require(c, &path, b->level_hold_version != 0 ? META_IF_VERSION : META_IF_ABSENT,
+                 b->level_hold_version);
+}

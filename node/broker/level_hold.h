@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+// The global parameter with which an operator keeps the cluster's level from rising (docs/upgrading.md).
+// broker.h says on which thread these functions run.
+#pragma once
+#include "node/broker/broker.h"
+
+struct meta_command;
+
+#define LEVEL_HOLD_PARAMETER "warren_hold_level"
+
+// Whether the parameter exists and is not false.
+bool broker_level_is_held(struct broker *b);
+// Makes the command fail unless the parameter is still as this worker sees it.
+void broker_level_hold_require(struct broker *b, struct meta_command *c);

@@ -1,0 +1,149 @@
+"""While the cluster's level is held, every node can run this version and then return to 0.3.0."""
+import json
+import urllib.request
+from pathlib import Path
+
+import pytest
+
+from amqp10_client import Client as Amqp10
+from every_type import Queues
+from mqtt_raw import Mqtt
+from stomp_raw import Client as Stomp
+from waiting import wait_until
+from warren import Cluster, build, release_build
+
+HOLD = ("set_global_parameter", "warren_hold_level")
+
+
+def previous():
+    return release_build("d8922e82")
+
+
+def old_cluster(nodes):
+    return Cluster(nodes, env={"WARREN_BUILD": previous(), "WARREN_PROTOCOLS": "mqtt stomp"})
+
+
+def run(cluster, node, programs, how="stop"):
+    cluster.do(how, node)
+    cluster.do("start", node, env={"WARREN_BUILD": programs})
+    cluster.do("await", node)
+
+
+def level(cluster, node="n1"):
+    return cluster.json(node, "cluster_status")["cluster_level"]
+
+
+def hold_and_upgrade(cluster, nodes):
+    wait_until(lambda: level(cluster) == 4, "the level of 0.3.0")
+    cluster.ctl("n1", *HOLD, "true")
+    for node in nodes:
+        run(cluster, node, build)
+    cluster.env["WARREN_BUILD"] = build
+
+
+def definitions(cluster):
+    exported = json.loads(cluster.ctl("n1", "-q", "export_definitions", "-").stdout)
+    sections = ("users", "queues", "bindings", "policies")
+    return {key: sorted(map(json.dumps, exported[key])) for key in sections}
+
+
+def use_other_protocols(cluster, node):
+    with Mqtt(cluster.port(node, "mqtt"), "device", clean=False, session_expiry=3600) as device:
+        device.subscribe("plant/#", 2)
+        device.disconnect()
+    with Mqtt(cluster.port(node, "mqtt"), "sensor") as sensor:
+        sensor.publish("plant/1", b"once", qos=2, retain=True)
+    with Stomp(cluster.port(node, "stomp")).connect() as stomp:
+        stomp.call("SEND", b"stomp", destination="/queue/mixed", persistent="true")
+    with Amqp10(cluster.port(node)).open().begin() as client:
+        client.publish(client.sender("/queues/mixed"), b"\x00\x53\x75\xa0\x04amqp")
+
+
+def check_other_protocols(cluster):
+    with Mqtt(cluster.port("n1", "mqtt"), "device", clean=False, session_expiry=3600) as device:
+        assert device.receive().payload == b"once"
+    with Mqtt(cluster.port("n1", "mqtt"), "newcomer") as newcomer:
+        newcomer.subscribe("plant/1")
+        assert newcomer.receive().payload == b"once"
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        assert [channel.basic_get("mixed", auto_ack=True)[2] for _ in range(3)] == [b"stomp", b"amqp", None]
+
+
+@pytest.mark.parametrize("founders, joined", [(1, 0), (2, 1), pytest.param(3, 0, marks=pytest.mark.long)])
+def test_all_nodes_return_to_the_previous_release(tmp_path, founders, joined):
+    nodes = [f"n{i + 1}" for i in range(founders + joined)]
+    with old_cluster(founders) as cluster:
+        hold_and_upgrade(cluster, nodes[:founders])
+        for node in nodes[founders:]:
+            cluster.do("add", node)
+            cluster.nodes += 1
+        queues = Queues(cluster)
+        use_other_protocols(cluster, nodes[-1])
+        run(cluster, nodes[-1], build, "kill")
+        queues.publish(nodes[-1])
+        cluster.ctl("n1", "force_checkpoint")
+        cluster.ctl("n1", "backup", tmp_path / "backup")
+        before = definitions(cluster)
+        assert [level(cluster, node) for node in nodes] == [4] * len(nodes)
+        for node in nodes:
+            run(cluster, node, previous())
+        cluster.env["WARREN_BUILD"] = previous()
+        assert definitions(cluster) == before
+        queues.check("n1")
+        check_other_protocols(cluster)
+    with old_cluster(1) as blank:
+        wait_until(lambda: level(blank) == 4, "the level of 0.3.0")
+        blank.ctl("n1", "restore", tmp_path / "backup")
+        assert "warren_hold_level" not in blank.ctl("n1", "list_global_parameters").stdout
+        queues.cluster = blank
+        queues.check("n1")
+        check_other_protocols(blank)
+
+
+def test_only_enabling_its_flag_by_name_raises_a_held_level(tmp_path):
+    with old_cluster(3) as cluster:
+        hold_and_upgrade(cluster, ["n1", "n2"])
+        refused = cluster.ctl("n1", "enable_feature_flag", "warren_level_5", check=False)
+        assert refused.returncode != 0 and "n3@localhost" in refused.stderr and "older" in refused.stderr
+        cluster.do("stop", "n3")
+        wait_until(lambda: len(cluster.json("n1", "cluster_status")["running_nodes"]) == 2)
+        refused = cluster.ctl("n1", "enable_feature_flag", "warren_level_5", check=False)
+        assert refused.returncode != 0 and "n3@localhost" in refused.stderr and "down" in refused.stderr
+        run(cluster, "n3", build)
+        cluster.ctl("n1", "await_online_nodes", "3")
+
+        assert "is held" in cluster.ctl("n1", "enable_feature_flag", "all").stdout
+        status = cluster.json("n2", "cluster_status")
+        assert [status[f"cluster_level{key}"] for key in ("", "_possible", "_is_held")] == [4, 5, True]
+        assert {"name": "warren_level_5", "state": "disabled"} in cluster.json("n2", "list_feature_flags")
+        assert "level_held" in cluster.ctl("n2", "doctor", "--formatter", "json", check=False).stdout
+        url = f"http://127.0.0.1:{cluster.port('n2', 'prometheus')}/metrics"
+        metrics = urllib.request.urlopen(url).read()
+        assert b"\nwarren_cluster_level 4\n" in metrics and b"\nwarren_cluster_level_possible 5\n" in metrics
+
+        cluster.ctl("n2", "enable_feature_flag", "warren_level_5")
+        assert level(cluster, "n2") == 5
+        assert "warren_hold_level" in cluster.ctl("n1", "list_global_parameters").stdout
+        cluster.await_log("n3", "the cluster is at level 5")
+        cluster.do("stop", "n3")
+        files = {p: p.read_bytes() for p in Path(cluster.root, "n3").rglob("*") if p.is_file()}
+        cluster.do("start", "n3", env={"WARREN_BUILD": previous()})
+        assert cluster.do("await", "n3", check=False).returncode == 69
+        assert [p for p, content in files.items() if p.name != "LOCK" and p.read_bytes() != content] == []
+
+
+@pytest.mark.parametrize("release", [(*HOLD, "false"), ("clear_global_parameter", "warren_hold_level")])
+def test_the_level_rises_when_the_hold_ends(release):
+    with old_cluster(1) as node:
+        hold_and_upgrade(node, ["n1"])
+        assert level(node) == 4
+        node.ctl("n1", *release)
+        wait_until(lambda: level(node) == 5, "the new level")
+
+
+def test_an_import_does_not_hold_the_level(single, tmp_path):
+    document = {"global_parameters": [{"name": "warren_hold_level", "value": True}]}
+    (tmp_path / "definitions.json").write_text(json.dumps(document))
+    single.ctl("n1", "import_definitions", tmp_path / "definitions.json")
+    assert not single.json("n1", "cluster_status")["cluster_level_is_held"]
