@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+// What became of every message, and the checks of docs/guarantees.md on that.
+//
+// The ledger knows only what clients have sent and received, and when there were faults. Clients see events
+// in another order than the one in which the broker caused them: a reader that has stalled may get a first
+// delivery after another has got the second. So the checks count deliveries, and compare the order only
+// within one subscription.
+#pragma once
+#include "node/base/buf.h"
+#include "tests/sim/clients/topology.h"
+
+struct run;
+
+enum { CLIENTS_MAX = 16, MESSAGES_MAX = 2048 };
+
+enum message_state {
+    MESSAGE_UNCOMMITTED,  // It is in an open transaction, or in one that was rolled back. It must not arrive.
+    MESSAGE_FORBIDDEN,    // Its user may not publish. It must not arrive.
+    MESSAGE_WITHDRAWN,    // A will whose client has disconnected in good order. It must not arrive.
+    MESSAGE_IN_DOUBT,     // It may arrive.
+    MESSAGE_CONFIRMED,    // It must arrive.
+};
+
+// When a message that its publisher has sent again may be stored again.
+enum resending { RESEND_REPEATS, RESEND_REPEATS_AFTER_FAILURE, RESEND_NEVER_REPEATS };
+
+enum outcome {
+    OUTCOME_ACCEPT,
+    OUTCOME_REQUEUE,
+    OUTCOME_FAIL,  // It is requeued, which counts towards the delivery limit.
+    OUTCOME_DISCARD,
+};
+
+// A message in one sink.
+struct copy {
+    uint32_t deliveries;
+    uint32_t unflagged;  // The deliveries that claimed to be the first. In a stream, its offsets.
+    uint32_t failures;
+    bool is_accepted, is_discarded;  // A consumer has said so, though the broker may not have heard it.
+    uint64_t subscription;           // That of the latest delivery.
+    uint64_t sent_after_ns;          // The broker has sent some delivery after this time.
+    uint64_t final_ns;               // When the delivery arrived whose acknowledgement is final, or 0.
+};
+
+struct message {
+    uint32_t id;  // From 1, in the order of sending.
+    enum message_state state;
+    const struct route *route;
+    uint32_t publisher;  // The client's index.
+    uint32_t epoch;      // Counts the publisher's channels, sessions or connections. Order holds within one.
+    uint32_t size;
+    uint32_t sends;
+    enum resending resending;
+    bool is_persistent, is_retained;
+    bool is_fragile;  // A failure may lose it although it counts as confirmed.
+    bool is_probe;    // It is sent when the faults have ended, and must reach every sink.
+    bool is_will;
+    bool is_will_accepted;  // Its connection has got a CONNACK.
+    uint64_t sent_ns, confirmed_ns;
+    struct copy copies[SINKS_MAX];
+};
+
+// One subscription of a consumer.
+struct reading {
+    uint64_t id;
+    uint64_t started_ns;                      // When the client asked for it, or for its latest basic.get.
+    const struct message *last[CLIENTS_MAX];  // The latest first delivery from each publisher.
+    uint64_t next_offset;                     // In a stream.
+};
+
+struct delivery {
+    struct span body;
+    uint64_t tag;  // How the protocol names it.
+    bool is_redelivered;
+    bool is_settled;  // It needs no acknowledgement.
+    bool is_retained;
+    bool may_repeat_after_failure;  // Its protocol does not promise a flag then.
+    bool has_offset;
+    uint64_t offset;
+};
+
+struct ledger_sink {
+    uint64_t excused_until_ns;  // Messages that were sent until then may be lost.
+    uint64_t linger_ns;         // After a fault, the excuse lasts so much longer.
+    uint32_t open_excuses;      // While there are any, every message may be lost.
+    uint32_t failures;          // Ends of consumers that may have counted as a failed delivery.
+    struct buf offsets;         // In a stream: the message id (u32) at each offset, or 0 for none.
+    struct reading stored;      // In a stream: the order of the offsets.
+};
+
+struct ledger {
+    struct run *run;
+    struct message *messages[MESSAGES_MAX];  // By id less 1.
+    uint32_t messages_count;
+    struct ledger_sink sinks[SINKS_MAX];
+    const struct message *retained[ROUTES_MAX];  // The latest one that was confirmed.
+    uint64_t readings_count;
+};
+
+void ledger_deinit(struct ledger *l);
+
+// Adds a copy of `draft`, with the next id and the present time.
+struct message *ledger_add(struct ledger *l, const struct message *draft);
+void ledger_confirm(struct ledger *l, struct message *m);
+void ledger_withdraw(struct ledger *l, struct message *will);
+
+void ledger_start_reading(struct ledger *l, struct reading *reading, uint64_t offset);
+// Checks a delivery. Returns its message, or NULL if it has none.
+struct message *ledger_deliver(struct ledger *l, const struct sink *sink, struct reading *reading,
+                               const struct delivery *d);
+void ledger_settle(struct message *m, const struct sink *sink, enum outcome outcome);
+// The broker has promised that the delivery which arrived at `arrived_ns` was the last one.
+void ledger_finalize(struct ledger *l, struct message *m, const struct sink *sink, uint64_t arrived_ns);
+uint64_t ledger_stream_end(const struct ledger *l, const struct sink *sink);  // After the last known offset.
+
+// ---- ledger_loss.c ----
+
+// The sink may lose what has been sent so far, and what is sent until the cluster has been free of faults for
+// `linger_ns`.
+void ledger_excuse(struct ledger *l, const struct sink *sink, uint64_t linger_ns);
+// The same for an action that takes time. Calls may nest.
+void ledger_open_excuse(struct ledger *l, const struct sink *sink);
+void ledger_close_excuse(struct ledger *l, const struct sink *sink, uint64_t linger_ns);
+bool ledger_has_excuses(const struct ledger *l);  // A message that is sent now could be lost.
+// Extends the excuses during faults, and checks the deadlines of the sinks.
+void ledger_tick(struct ledger *l);
+// Whether every message has arrived that must. If not, `why` names one.
+bool ledger_is_complete(const struct ledger *l, struct buf *why);

@@ -1,0 +1,134 @@
+// SPDX-License-Identifier: Apache-2.0
+// Which messages a sink still owes its consumers. A confirmed message is owed until a consumer settles it,
+// unless the manual names a reason for which it may be lost.
+#include "tests/sim/clients/run.h"
+
+// ---- excuses ----
+
+static void extend(struct ledger_sink *state, uint64_t now)
+{
+    if (now + state->linger_ns > state->excused_until_ns) {
+        state->excused_until_ns = now + state->linger_ns;
+    }
+}
+
+void ledger_excuse(struct ledger *l, const struct sink *sink, uint64_t linger_ns)
+{
+    struct ledger_sink *state = &l->sinks[sink->index];
+    const uint64_t now = run_now(l->run);
+    if (state->excused_until_ns < now || linger_ns > state->linger_ns) {
+        state->linger_ns = linger_ns;
+    }
+    extend(state, now);
+}
+
+void ledger_open_excuse(struct ledger *l, const struct sink *sink)
+{
+    l->sinks[sink->index].open_excuses++;
+}
+
+void ledger_close_excuse(struct ledger *l, const struct sink *sink, uint64_t linger_ns)
+{
+    assert(l->sinks[sink->index].open_excuses > 0);
+    l->sinks[sink->index].open_excuses--;
+    ledger_excuse(l, sink, linger_ns);
+}
+
+bool ledger_has_excuses(const struct ledger *l)
+{
+    for (uint32_t i = 0; i < SINKS_MAX; i++) {
+        if (l->sinks[i].open_excuses > 0 || l->sinks[i].excused_until_ns >= run_now(l->run)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool may_be_lost(const struct ledger *l, const struct message *m, const struct sink *sink)
+{
+    const struct ledger_sink *state = &l->sinks[sink->index];
+    if (state->open_excuses > 0 || m->sent_ns <= state->excused_until_ns) {
+        return true;
+    }
+    const uint32_t failures = state->failures + m->copies[sink->index].failures;
+    if (sink->delivery_limit >= 0 && failures > (uint32_t)sink->delivery_limit && !m->is_probe) {
+        return true;
+    }
+    if (sink->kind == SINK_SESSION && !m->is_persistent && !m->is_probe) {
+        return true;  // It is delivered at QoS 0.
+    }
+    // A queue on the way to a sink may be a classic one.
+    const bool is_transient = !m->is_persistent && (sink->kind == SINK_CLASSIC || sink->is_forwarded);
+    return (sink->is_fragile || m->is_fragile || is_transient) && run_has_failed_since(l->run, m->sent_ns);
+}
+
+// ---- what is owed ----
+
+// Returns the sink that still owes the message, which is `sink` or the one for its dead letters, or NULL.
+static const struct sink *debtor(const struct ledger *l, const struct message *m, const struct sink *sink)
+{
+    for (; sink; sink = sink->dead_letters) {
+        const struct copy *copy = &m->copies[sink->index];
+        if (copy->is_accepted || may_be_lost(l, m, sink)) {
+            return NULL;
+        }
+        if (!copy->is_discarded) {
+            return sink;
+        }
+    }
+    return NULL;
+}
+
+static bool must_arrive(const struct message *m, const struct sink *sink)
+{
+    return (m->state == MESSAGE_CONFIRMED || m->is_probe) && route_has_sink(m->route, sink);
+}
+
+bool ledger_is_complete(const struct ledger *l, struct buf *why)
+{
+    const struct topology *t = &l->run->topology;
+    for (uint32_t i = 0; i < l->messages_count; i++) {
+        const struct message *m = l->messages[i];
+        for (uint32_t k = 0; k < t->sinks_count; k++) {
+            const struct sink *sink = must_arrive(m, &t->sinks[k]) ? debtor(l, m, &t->sinks[k]) : NULL;
+            if (sink) {
+                const char *kind = m->is_will ? "will" : m->is_probe ? "last message" : "confirmed message";
+                buf_printf(why, "%s %u is lost or stuck: %s has delivered it %u times, and nobody settled it",
+                           kind, m->id, sink->name, m->copies[sink->index].deliveries);
+                return false;
+            }
+        }
+    }
+    return true;
+}
+
+static void check_deadline(const struct ledger *l, const struct sink *sink)
+{
+    for (uint32_t i = 0; i < l->messages_count; i++) {
+        const struct message *m = l->messages[i];
+        if (m->state == MESSAGE_CONFIRMED && route_has_sink(m->route, sink) &&
+            m->copies[sink->index].deliveries == 0 && !may_be_lost(l, m, sink) &&
+            run_now(l->run) > m->confirmed_ns + sink->deadline_ns &&
+            run_is_steady_since(l->run, m->sent_ns)) {
+            sim_violation(l->run->sim, "%s has not delivered message %u of %u bytes within %u s", sink->name,
+                          m->id, m->size, (unsigned)(sink->deadline_ns / SIM_S));
+            return;
+        }
+    }
+}
+
+void ledger_tick(struct ledger *l)
+{
+    const struct topology *t = &l->run->topology;
+    const uint64_t now = run_now(l->run);
+    for (uint32_t i = 0; i < t->sinks_count; i++) {
+        struct ledger_sink *state = &l->sinks[i];
+        const bool is_excused = state->excused_until_ns > 0 && state->excused_until_ns + RUN_TICK_NS >= now;
+        if (is_excused && run_last_fault_ns(l->run) + RUN_TICK_NS >= now) {
+            extend(state, now + RUN_TICK_NS);
+        }
+        if (t->sinks[i].deadline_ns > 0) {
+            check_deadline(l, &t->sinks[i]);
+        }
+    }
+}

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: Apache-2.0
+// An operator who changes things while clients work. Each command tells the ledger what it may cost.
+#include "node/base/mem.h"
+#include "tests/sim/clients/run.h"
+
+enum { OPTION_BYTES = 48 };
+
+// A command that has timed out may take effect later, but not after the cluster has recovered.
+#define UNKNOWN_OUTCOME_NS (RUN_RECOVERY_NS + 10 * SIM_S)
+
+static void command(struct run *run, json_t *request, world_answer_fn *done, void *ctx)
+{
+    world_count(run->world, "operator_actions", 1);
+    world_command(run->world, world_any_node(run->world), request, done, ctx);
+}
+
+static json_t *queue_request(const char *verb, const struct sink *sink, const char *argument)
+{
+    char vhost[OPTION_BYTES];
+    snprintf(vhost, sizeof(vhost), "--vhost=%s", sink->vhost);
+    return world_request(verb, vhost, sink->name, argument, NULL);
+}
+
+static struct run *run_of(struct sink *sink)
+{
+    return container_of(sink - sink->index, struct run, topology.sinks[0]);
+}
+
+static void on_disruption_ended(void *ctx, const json_t *answer)
+{
+    (void)answer;
+    struct run *run = ctx;
+    run->disruptions--;
+    run->disrupted_ns = run_now(run);
+}
+
+// Runs a command that ends connections or consumers.
+static void disrupt(struct run *run, json_t *request)
+{
+    run->disruptions++;
+    command(run, request, on_disruption_ended, run);
+}
+
+// ---- purging and deleting ----
+
+static void on_purged(void *ctx, const json_t *answer)
+{
+    struct sink *sink = ctx;
+    ledger_close_excuse(&run_of(sink)->ledger, sink, run_answer_is_ok(answer) ? 0 : UNKNOWN_OUTCOME_NS);
+}
+
+static void purge(struct run *run, struct sink *sink)
+{
+    ledger_open_excuse(&run->ledger, sink);
+    command(run, queue_request("purge_queue", sink, NULL), on_purged, sink);
+}
+
+static void on_deleted(void *ctx, const json_t *answer)
+{
+    (void)answer;
+    run_import(ctx, on_disruption_ended, ctx);
+}
+
+static void delete_and_declare(struct run *run, struct sink *sink)
+{
+    if (run->deleted_sinks >> sink->index & 1) {
+        return;
+    }
+    run->deleted_sinks |= 1u << sink->index;
+    ledger_open_excuse(&run->ledger, sink);
+    run->disruptions++;
+    command(run, queue_request("delete_queue", sink, NULL), on_deleted, run);
+}
+
+static void on_restored(void *ctx, const json_t *answer)
+{
+    struct run *run = ctx;
+    run->commands_count--;
+    if (!run_answer_is_ok(answer)) {
+        return;
+    }
+    for (uint32_t i = 0; i < run->topology.sinks_count; i++) {
+        if (run->deleted_sinks >> i & 1) {
+            ledger_close_excuse(&run->ledger, &run->topology.sinks[i], RUN_SPREAD_NS);
+        }
+    }
+    run->deleted_sinks = 0;
+    run->disrupted_ns = run_now(run);
+}
+
+// The import after a deletion may have failed, or have been overtaken by it. So there is another at the end.
+void operator_tick(struct run *run)
+{
+    if (run->deleted_sinks != 0 && run->phase == RUN_RECOVERING && run->commands_count == 0 &&
+        run_is_steady_since(run, run_now(run))) {
+        run->commands_count++;
+        run_import(run, on_restored, run);
+    }
+}
+
+// ---- commands that must cost nothing ----
+
+static void change_policy(struct run *run)
+{
+    static const char *const DEFINITIONS[] = {
+        "{\"max-length\": 100000}",
+        "{\"message-ttl\": 86400000}",
+        "{\"max-length-bytes\": 1000000000, \"expires\": 86400000}",
+    };
+    const uint32_t count = sizeof(DEFINITIONS) / sizeof(DEFINITIONS[0]);
+    const uint32_t choice = run_pick(run, count + 2);
+    if (choice < count) {
+        command(run,
+                world_request("set_policy", "--apply-to=queues", "changing", "^(quorum|classic|raft|mqtt)",
+                              DEFINITIONS[choice], NULL),
+                NULL, NULL);
+    } else if (choice == count) {
+        command(run,
+                world_request("set_policy", "--apply-to=classic_queues", "changing", "^classic",
+                              "{\"consensus-engine\": \"raft\"}", NULL),
+                NULL, NULL);
+    } else {
+        command(run, world_request("clear_policy", "changing", NULL), NULL, NULL);
+    }
+}
+
+static void transfer(struct run *run, const struct sink *sink)
+{
+    const char *node = world_node_name(run->world, world_any_node(run->world));
+    const bool is_classic = sink->kind == SINK_CLASSIC || sink->kind == SINK_CLASSIC_ON_RAFT;
+    command(run, queue_request(is_classic ? "move_queue" : "transfer_leadership", sink, node), NULL, NULL);
+}
+
+// ---- links ----
+
+static uint32_t node_named(const struct run *run, const char *name)
+{
+    for (uint32_t node = 1; name && node <= world_nodes_count(run->world); node++) {
+        if (strcmp(name, world_node_name(run->world, node)) == 0) {
+            return node;
+        }
+    }
+    return 0;
+}
+
+// The rows have the link's name or id, and its node. A link is most exposed while it starts.
+static void restart_link(struct run *run, const char *verb, const json_t *answer)
+{
+    const json_t *rows = json_object_get(answer, "rows");
+    if (json_array_size(rows) == 0 || run->phase != RUN_LOADED) {
+        return;
+    }
+    const json_t *row = json_array_get(rows, run_pick(run, (uint32_t)json_array_size(rows)));
+    const char *name = json_string_value(json_array_get(row, 0));
+    if (name) {
+        disrupt(run, world_request(verb, name, NULL));
+        run_aim_fault(run, node_named(run, json_string_value(json_array_get(row, 1))), 100 * SIM_MS);
+    }
+}
+
+static void on_shovels_listed(void *ctx, const json_t *answer)
+{
+    restart_link(ctx, "restart_shovel", answer);
+}
+
+static void on_federation_listed(void *ctx, const json_t *answer)
+{
+    restart_link(ctx, "restart_federation_link", answer);
+}
+
+// ---- choosing ----
+
+static void act(struct run *run, enum operator_action action, struct sink *sink)
+{
+    const bool is_queue = sink_has_queue(sink) && sink->kind != SINK_STREAM;
+    if (action == OPERATOR_PURGE && is_queue) {
+        purge(run, sink);
+    } else if (action == OPERATOR_DELETE && is_queue) {
+        delete_and_declare(run, sink);
+    } else if (action == OPERATOR_POLICY) {
+        change_policy(run);
+    } else if (action == OPERATOR_CLOSE) {
+        disrupt(run, world_request("close_all_connections", "the operator has spoken", NULL));
+    } else if (action == OPERATOR_TRANSFER && sink_has_queue(sink)) {
+        transfer(run, sink);
+    } else if (action == OPERATOR_RESTART_LINK && run->topology.links_count > 0) {
+        command(run, world_request("shovel_status", "name", "node", NULL), on_shovels_listed, run);
+        command(run, world_request("federation_status", "id", "node", NULL), on_federation_listed, run);
+    }
+}
+
+static void on_due(struct sim *s, void *arg, uint64_t unused)
+{
+    (void)s;
+    (void)unused;
+    struct run *run = arg;
+    if (run->phase == RUN_LOADED) {
+        const uint32_t action = run_pick_bit(run, run->operator_actions);
+        struct sink *sink = &run->topology.sinks[run_pick(run, run->topology.sinks_count)];
+        act(run, (enum operator_action)action, sink);
+        operator_start(run);
+    }
+}
+
+void operator_start(struct run *run)
+{
+    if (run->operator_actions != 0) {
+        sim_at(run->sim, run_between(run, 0, run->load_ns / 2), on_due, run, 0);
+    }
+}

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+// Which workload a seed runs, and the settings that all of them vary.
+#include "tests/sim/clients/workload.h"
+
+void workload_forbid_faults(struct run *run)
+{
+    world_forbid(run->world, RUN_FAILURES | RUN_ALARMS);
+    run->aimed_faults_left = 0;
+}
+
+// The strictest checks apply only while nothing fails, so one seed in four has no failure at all.
+static struct run *prepare(struct world *w)
+{
+    static const uint32_t DISCONNECTED_TIMEOUTS_MS[] = {1000, 1000, 3000, 60000};
+    struct run *run = run_create(w);
+    world_configure(w, "heartbeat = %d", BROKER_HEARTBEAT_S);
+    world_configure(w, "consumer_disconnected_timeout = %u", DISCONNECTED_TIMEOUTS_MS[run_pick(run, 4)]);
+    world_configure(w, "stream.initial_credits = %u", run_chance(run, 2) ? 8 : 50000);
+    run->has_quorum_sessions = run_chance(run, 2);
+    world_configure(w, "mqtt.durable_queue_type = %s", run->has_quorum_sessions ? "quorum" : "classic");
+    run->load_ns = run_between(run, 3 * SIM_S, 8 * SIM_S);
+    run->large_bodies_left = run_chance(run, 4) ? 2 : 0;
+    run->aimed_faults = WORLD_KILL | WORLD_POWER_CUT | WORLD_PAUSE | WORLD_CUT_OFF | WORLD_MEMORY_ALARM;
+    run->aimed_faults_left = run_pick(run, 3);
+    run->operator_actions = run_chance(run, 2) ? run_pick(run, OPERATOR_ALL + 1) & ~OPERATOR_DELETE : 0;
+    if (run_chance(run, 4)) {
+        workload_forbid_faults(run);
+        run->operator_actions &= ~(OPERATOR_CLOSE | OPERATOR_RESTART_LINK);
+    }
+    return run;
+}
+
+#define WORKLOAD(kind)                                                                                       \
+    static void *create_##kind(struct world *w)                                                              \
+    {                                                                                                        \
+        struct run *run = prepare(w);                                                                        \
+        workload_##kind(run);                                                                                \
+        return run;                                                                                          \
+    }                                                                                                        \
+    static const struct world_workload kind = {.name = #kind,                                                \
+                                               .create = create_##kind,                                      \
+                                               .start = run_start,                                           \
+                                               .calm = run_calm,                                             \
+                                               .is_done = run_is_done,                                       \
+                                               .finish = run_finish,                                         \
+                                               .destroy = run_destroy}
+
+WORKLOAD(queues);
+WORKLOAD(links);
+WORKLOAD(devices);
+WORKLOAD(outage);
+WORKLOAD(stuck_readers);
+
+const struct world_workload *world_workload_of(uint64_t seed)
+{
+    static const struct world_workload *const TURNS[] = {
+        &queues, &queues, &links, &devices, &queues, &links, &devices, &outage,
+        &queues, &queues, &links, &devices, &queues, &links, &devices, &stuck_readers,
+    };
+    return TURNS[seed % (sizeof(TURNS) / sizeof(TURNS[0]))];
+}

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+// MQTT devices that report their state, often retained and with a will, and reconnect all the time. Their
+// subscribers are sessions, visitors, and queues that are read with other protocols.
+#include "proto/mqtt/packet.h"
+#include "tests/sim/clients/workload.h"
+
+enum {
+    ABRUPT_HABITS = HABIT_DROP | HABIT_RESET | HABIT_TAKE_OVER,
+    WILL_DELAY_S = 1,
+};
+
+static void add_device(struct run *run, struct route *route)
+{
+    struct client_style style = choose_publisher(run, route, &client_mqtt);
+    style.habits |= run_pick_bit(run, ABRUPT_HABITS);
+    style.bursts *= 2;
+    style.burst_max = 3;
+    style.mqtt.retains = run_chance(run, 2);
+    style.mqtt.has_will = !run_chance(run, 3);
+    if (style.mqtt.version == MQTT_5 && style.mqtt.is_persistent && run_chance(run, 4)) {
+        style.mqtt.will_delay_s = WILL_DELAY_S;
+    }
+    client_create(run, &style);
+}
+
+void workload_devices(struct run *run)
+{
+    struct topology *t = &run->topology;
+    for (uint64_t left = run_between(run, 1, 3); left > 0; left--) {
+        struct sink *sink = topology_sink(t, NEAR_VHOST, choose_sink_kind(run));
+        topology_subscribe(t, sink, run_chance(run, 2) ? "plant.#" : "plant.*.state");
+        add_client(run, choose_consumer(run, sink, NULL));
+        if (sink->kind == SINK_SESSION && run_chance(run, 3)) {
+            choose_intruder(run, NULL, sink);
+        }
+    }
+    for (uint64_t left = run_between(run, 1, 2); left > 0; left--) {
+        char key[TOPOLOGY_NAME_BYTES];
+        choose_key(run, key);
+        struct route *route = topology_route(t, NEAR_VHOST, TOPIC_EXCHANGE, key);
+        for (uint32_t i = 0; i < t->sinks_count; i++) {
+            route_add_sink(route, &t->sinks[i]);
+        }
+        add_device(run, route);
+    }
+}

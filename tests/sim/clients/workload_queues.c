@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+// Publishers and consumers of any protocols around one or two queues, or around a topic with several
+// subscribers. Some queues have a delivery limit, a length limit or a dead-letter queue.
+#include "tests/sim/clients/workload.h"
+
+// Consumers that only ever end in good order must not wear the limit down.
+static void add_delivery_limit(struct run *run, struct sink *sink)
+{
+    sink->delivery_limit = (int32_t)run_between(run, 1, 3);
+    sink->is_fragile = true;  // A crash of the leader may count as a failed delivery.
+    json_object_set_new(sink->arguments, "x-delivery-limit", json_integer(sink->delivery_limit));
+    struct client_style style = choose_consumer(run, sink, NULL);
+    style.habits &= HABITS_KEEPING_THE_SESSION;
+    style.takes_one = !run_chance(run, 4);
+    client_create(run, &style);
+}
+
+static void add_dead_letters(struct run *run, struct sink *sink)
+{
+    struct sink *letters = topology_sink(&run->topology, NEAR_VHOST, choose_queue_kind(run));
+    const bool is_at_least_once = sink->kind == SINK_QUORUM && run_chance(run, 2);
+    sink->dead_letters = letters;
+    letters->is_forwarded = letters->is_unordered = true;
+    letters->is_fragile = !is_at_least_once;
+    json_object_set_new(sink->arguments, "x-dead-letter-exchange", json_string(""));
+    json_object_set_new(sink->arguments, "x-dead-letter-routing-key", json_string(letters->name));
+    if (is_at_least_once) {
+        json_object_set_new(sink->arguments, "x-dead-letter-strategy", json_string("at-least-once"));
+        json_object_set_new(sink->arguments, "x-overflow", json_string("reject-publish"));
+    }
+    add_client(run, choose_consumer(run, letters, NULL));
+}
+
+static void add_length_limit(struct run *run, struct sink *sink, struct route *route)
+{
+    route->may_be_full = true;
+    json_object_set_new(sink->arguments, "x-max-length", json_integer((json_int_t)run_between(run, 4, 10)));
+    json_object_set_new(sink->arguments, "x-overflow", json_string("reject-publish"));
+}
+
+// A worker publishes on the channel on which it consumes.
+static void add_consumers(struct run *run, struct sink *sink, const struct route *route)
+{
+    for (uint64_t left = run_between(run, 1, 2); left > 0; left--) {
+        struct client_style style = choose_consumer(run, sink, NULL);
+        if (sink->dead_letters && !style.is_auto_ack) {
+            style.outcomes |= 1u << OUTCOME_DISCARD;
+        }
+        if (!route->may_be_full && run_chance(run, 4)) {
+            style.user = USER_APP;
+            style.routes[style.routes_count++] = route;
+            style.bursts = 5;
+            style.burst_max = 3;
+        }
+        client_create(run, &style);
+    }
+}
+
+static void add_queue_flow(struct run *run)
+{
+    const enum sink_kind kind = run_chance(run, 4) ? SINK_STREAM : choose_queue_kind(run);
+    struct sink *sink = topology_sink(&run->topology, NEAR_VHOST, kind);
+    struct route *route = choose_direct_route(run, NEAR_VHOST, sink->name, kind);
+    route_add_sink(route, sink);
+    if (kind == SINK_QUORUM && run_chance(run, 4)) {
+        add_delivery_limit(run, sink);
+    } else {
+        if (kind != SINK_STREAM && run_chance(run, 4)) {
+            add_dead_letters(run, sink);
+        } else if (kind != SINK_STREAM && run_chance(run, 6)) {
+            add_length_limit(run, sink, route);
+        }
+        add_consumers(run, sink, route);
+    }
+    for (uint64_t left = run_between(run, 1, 2); left > 0; left--) {
+        struct client_style style = choose_publisher(run, route, NULL);
+        // A refusal would end a transaction or a STOMP connection, which the checks take for an error.
+        if (route->may_be_full) {
+            style = choose_publisher(run, route, run_chance(run, 2) ? &client_amqp09 : &client_amqp10);
+            style.publishing = PUBLISH_CONFIRMED;
+        }
+        client_create(run, &style);
+    }
+}
+
+static void add_topic_flow(struct run *run)
+{
+    char key[TOPOLOGY_NAME_BYTES];
+    choose_key(run, key);
+    struct route *route = topology_route(&run->topology, NEAR_VHOST, TOPIC_EXCHANGE, key);
+    for (uint64_t left = run_between(run, 1, 3); left > 0; left--) {
+        struct sink *sink = topology_sink(&run->topology, NEAR_VHOST, choose_sink_kind(run));
+        topology_subscribe(&run->topology, sink, key);
+        route_add_sink(route, sink);
+        add_client(run, choose_consumer(run, sink, NULL));
+    }
+    for (uint64_t left = run_between(run, 1, 2); left > 0; left--) {
+        add_client(run, choose_publisher(run, route, NULL));
+    }
+}
+
+void workload_queues(struct run *run)
+{
+    struct topology *t = &run->topology;
+    add_queue_flow(run);
+    if (run_chance(run, 3)) {
+        add_topic_flow(run);
+    } else if (run_chance(run, 3)) {
+        add_queue_flow(run);
+    }
+    if (run_chance(run, 6)) {
+        choose_intruder(run, &t->routes[run_pick(run, t->routes_count)], NULL);
+    }
+    if (run_chance(run, 6)) {
+        choose_intruder(run, NULL, &t->sinks[run_pick(run, t->sinks_count)]);
+    }
+    if (run_chance(run, 8)) {
+        run->operator_actions |= OPERATOR_DELETE;
+    }
+}
