@@ -4,7 +4,8 @@
 QUEUE_TYPE_DIRS := node/queue $(patsubst %/,%,$(dir $(wildcard node/queue/*/*_type.c))) node/message proto/amqp09 proto/amqp10 proto/mqtt \
 	consensus/chunklog consensus/follow node/carrier proto gen
 with_queue_types = $(1) $(if $(filter node/queue% node/broker node/session node/protocol/%,$(1)),$(QUEUE_TYPE_DIRS)) \
-	$(if $(filter consensus,$(1)),consensus/follow) $(if $(filter node/session,$(1)),node/auth node/broker)
+	$(if $(filter consensus,$(1)),consensus/follow) $(if $(filter node/session,$(1)),node/auth node/broker) \
+	$(if $(filter node/protocol/%,$(1)),node/connection)
 # "// links: all" stands for every folder.
 with_all = $(if $(filter all,$(1)),$(DIRS) gen,$(call with_queue_types,$(1)))
 # "// links: world" adds the simulator's whole nodes (tests/sim/node/world.h).

@@ -17,12 +17,13 @@ static void close_socket(void *socket, bool is_abrupt)
     client_socket_close(socket, is_abrupt);
 }
 
+const struct connection_io connection_client_io = {
+    .want_flush = want_flush, .set_reading = set_reading, .close = close_socket};
+
 void connection_accept(struct connection *c, struct connection_set *set, const struct connection_ops *ops,
                        struct client_socket *socket, struct session *session)
 {
-    static const struct connection_io IO = {
-        .want_flush = want_flush, .set_reading = set_reading, .close = close_socket};
-    connection_init(c, set, ops, &IO, socket, session);
+    connection_init(c, set, ops, &connection_client_io, socket, session);
 }
 
 void connection_client_destroy(void *connection)

@@ -6,7 +6,9 @@
 #pragma once
 #include "node/connection/connection.h"
 
-// As connection_init. `c->socket` is then the struct client_socket.
+extern const struct connection_io connection_client_io;
+
+// As connection_init with that table. `c->socket` is then the struct client_socket.
 void connection_accept(struct connection *c, struct connection_set *set, const struct connection_ops *ops,
                        struct client_socket *socket, struct session *session);
 

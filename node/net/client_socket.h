@@ -78,3 +78,5 @@ void socket_opening_free(struct client_socket *s);
 // socket_output.c
 // Writes as much of the connection's output as the socket and one turn take. Returns false if it is broken.
 bool socket_write_output(struct client_socket *s);
+// Makes closing the socket reset the connection, if the client has left output unread.
+void socket_reset_if_unread(struct client_socket *s);

@@ -112,5 +112,6 @@ void client_socket_want_flush(struct client_socket *socket);
 // with unsent data of its own is only noticed once something is written to it.
 void client_socket_set_reading(struct client_socket *socket, bool is_on);
 // Writes the remaining output, unless `is_abrupt`, then destroys the connection and closes the socket. A
-// client that does not take the output within two seconds loses it.
+// client that does not take the output within two seconds loses it. Then, and with `is_abrupt`, it gets a
+// reset if the kernel still has output for it.
 void client_socket_close(struct client_socket *socket, bool is_abrupt);

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Writing a connection's output.
 #include "node/net/client_socket.h"
+#include <linux/sockios.h>
 #include <netinet/tcp.h>
+#include <sys/ioctl.h>
 
 enum {
     OUTPUT_PARTS = 64,            // Of one flush.
@@ -33,6 +35,17 @@ bool socket_write_output(struct client_socket *s)
     }
     s->has_output_left = protocol->has_output(s->connection);
     return rc == RC_OK || rc == RC_PENDING;
+}
+
+// The kernel would otherwise keep the socket for minutes, and its close would wait behind the output.
+void socket_reset_if_unread(struct client_socket *s)
+{
+    int unsent = 0;
+    if (ioctl(s->transport.fd, SIOCOUTQNSD, &unsent) == 0 && unsent > 0) {
+        const struct linger at_once = {.l_onoff = 1, .l_linger = 0};
+        // If it fails, the close is an orderly one.
+        (void)setsockopt(s->transport.fd, SOL_SOCKET, SO_LINGER, &at_once, sizeof(at_once));
+    }
 }
 
 void client_socket_acknowledge(struct client_socket *socket)

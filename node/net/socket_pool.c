@@ -63,6 +63,9 @@ static void end(struct client_socket *s)
     if (s->phase == SOCKET_GONE) {
         return;
     }
+    if (s->phase == SOCKET_ENDING && !s->is_broken) {  // It is abrupt, or its output was not taken in time.
+        socket_reset_if_unread(s);
+    }
     destroy_connection(s, SOCKET_GONE);
     socket_opening_free(s);
     tls_client_free(s->tls);

@@ -37,6 +37,23 @@ struct amqp_frame_fault {
 MUST_USE enum rc amqp_frame_read(struct span in, uint32_t payload_max, struct amqp_frame *out, size_t *used,
                                  struct amqp_frame_fault *fault);
 
+// The same in two steps. `in` has at least AMQP_FRAME_HEAD_BYTES.
+static inline uint32_t amqp_frame_payload_size(struct span in)
+{
+    struct reader r = reader_of(in);
+    (void)reader_take(&r, AMQP_FRAME_HEAD_BYTES - sizeof(uint32_t));  // The type and the channel.
+    return reader_u32be(&r);
+}
+// `whole` has the size that its head announces. Fills in `out`, and returns whether the end octet is right.
+MUST_USE static inline bool amqp_frame_open(struct span whole, struct amqp_frame *out)
+{
+    struct reader r = reader_of(whole);
+    out->type = reader_u8(&r);
+    out->channel = reader_u16be(&r);
+    out->payload = reader_str32be(&r);
+    return reader_u8(&r) == AMQP_FRAME_END;
+}
+
 // Appends a frame around what is written between the two calls.
 size_t amqp_frame_begin(struct buf *b, uint8_t type, uint16_t channel);
 void amqp_frame_end(struct buf *b, size_t at);

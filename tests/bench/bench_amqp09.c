@@ -39,7 +39,7 @@ static double seconds(void)
 
 static void drain(struct amqp09_client *c)
 {
-    amqp09_output_taken(c, amqp09_output(c).len);
+    connection_output_taken(&c->conn, stub_output(c).len);
 }
 
 static void open_connection(struct amqp09_client *c)
@@ -54,7 +54,7 @@ static void open_connection(struct amqp09_client *c)
     amqp_send_connection_open(&in, 0, &(struct amqp_connection_open){.virtual_host = span_str("/")});
     amqp_send_channel_open(&in, 1, &(struct amqp_channel_open){});
     amqp_send_confirm_select(&in, 1, &(struct amqp_confirm_select){});
-    amqp09_input(c, buf_span(&in));
+    connection_input(&c->conn, buf_span(&in));
     drain(c);
     buf_deinit(&in);
 }
@@ -77,9 +77,9 @@ static void publish_all(struct amqp09 *s, struct amqp09_client *c, uint64_t coun
     while (done < count) {
         // Reads cut frames anywhere.
         size_t cut = (size_t)(done * 7919 % in.len);
-        amqp09_turn_begin(s);
-        amqp09_input(c, span_of(in.ptr, cut));
-        amqp09_input(c, span_of(in.ptr + cut, in.len - cut));
+        stub_turn_begin(s);
+        connection_input(&c->conn, span_of(in.ptr, cut));
+        connection_input(&c->conn, span_of(in.ptr + cut, in.len - cut));
         done += batch;
         stub_settle("q", stub_session("q")->published);
         stub_turn_end(s);
@@ -101,7 +101,7 @@ static void deliver_all(struct amqp09 *s, struct amqp09_client *c, uint64_t coun
     memset(body, 'b', body_len);
     amqp_send_basic_consume(
         &in, 1, &(struct amqp_basic_consume){.queue = span_str("q"), .consumer_tag = span_str("ct")});
-    amqp09_input(c, buf_span(&in));
+    connection_input(&c->conn, buf_span(&in));
     struct queue_session *q = stub_session("q");
     q->cb->consume_done(q->ctx, q, 1, RC_OK);
     drain(c);
@@ -109,7 +109,7 @@ static void deliver_all(struct amqp09 *s, struct amqp09_client *c, uint64_t coun
     double start = seconds();
     uint64_t done = 0;
     while (done < count) {
-        amqp09_turn_begin(s);
+        stub_turn_begin(s);
         for (int i = 0; i < BATCH; i++) {
             m.number = ++done;
             q->cb->deliver(q->ctx, q, 1, &m);
@@ -120,7 +120,7 @@ static void deliver_all(struct amqp09 *s, struct amqp09_client *c, uint64_t coun
         }
         stub_turn_end(s);
         drain(c);
-        amqp09_input(c, buf_span(&in));
+        connection_input(&c->conn, buf_span(&in));
     }
     double took = seconds() - start;
     printf("deliver and ack one by one, %zu bytes: %.0f messages/s of CPU (%.2f us each)\n", body_len,
@@ -142,9 +142,8 @@ int main(int argc, char **argv)
                                    .frame_max = 131072};
     struct amqp09 *s = stub_amqp_create(&config);
     struct sink sink = {0};
-    struct amqp09_io io = {
-        .want_flush = nothing, .set_reading = nothing_reading, .close = note_close, .ctx = &sink};
-    struct amqp09_client *c = amqp09_client_create(s, &io, &(struct client_peer){.is_loopback = true});
+    static const struct connection_io io = {.want_flush = nothing, .set_reading = nothing_reading, .close = note_close};
+    struct amqp09_client *c = amqp09_client_create(s, &io, &sink, &(struct client_peer){.is_loopback = true});
     open_connection(c);
     publish_all(s, c, count, body_len);
     deliver_all(s, c, count, body_len);
@@ -152,7 +151,7 @@ int main(int argc, char **argv)
         printf("the connection failed\n");
         return 1;
     }
-    amqp09_client_destroy(c);
+    connection_detach(&c->conn);
     stub_amqp_destroy(s);
     stub_deinit();
     return 0;

@@ -231,27 +231,27 @@ static void run(struct amqp09 *s, struct amqp09_client *c, const bool *is_closed
         if (in.len > 0) {
             memcpy(exact, in.ptr, in.len);
         }
-        amqp09_input(c, span_of(exact, half));
+        connection_input(&c->conn, span_of(exact, half));
         if (!*is_closed) {
-            amqp09_input(c, span_of(exact + half, in.len - half));
+            connection_input(&c->conn, span_of(exact + half, in.len - half));
         }
         free(exact);
         in.len = 0;
-        amqp09_turn_begin(s);
+        stub_turn_begin(s);
         if (start == START_FRAMES) {
             happen(reader_u8(&r), reader_u8(&r));
         }
         if (!*is_closed && start == START_FRAMES && reader_u8(&r) == UINT8_MAX) {
-            (void)amqp09_hangup(c, cut % 3);  // It is destroyed at the end in any case.
+            (void)connection_hangup(&c->conn, cut % 3);  // It is destroyed at the end in any case.
         }
         stub_turn_end(s);
-        amqp09_output_taken(c, amqp09_output(c).len);
+        connection_output_taken(&c->conn, stub_output(c).len);
         stub.now_ns += 100000000;
-        amqp09_tick(c);
+        connection_tick(&c->conn);
         if (reader_left(&r) == 0) {
             break;
         }
-        assert(c->rest.len <= 131072 + 8);
+        assert(c->conn.in.len <= 131072 + 8);
     }
     buf_deinit(&in);
 }
@@ -274,12 +274,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                                    .max_message_size = 100000};
     struct amqp09 *s = stub_amqp_create(&config);
     bool is_closed = false;
-    struct amqp09_io io = {
-        .want_flush = nothing, .set_reading = nothing_reading, .close = note_close, .ctx = &is_closed};
-    struct amqp09_client *c = amqp09_client_create(s, &io, &(struct client_peer){.is_loopback = true});
+    static const struct connection_io io = {.want_flush = nothing, .set_reading = nothing_reading, .close = note_close};
+    struct amqp09_client *c = amqp09_client_create(s, &io, &is_closed, &(struct client_peer){.is_loopback = true});
     run(s, c, &is_closed, data[0] % STARTS, data[1], span_of(data + 2, size - 2));
-    amqp09_client_destroy(c);
-    amqp09_turn_begin(s);
+    connection_detach(&c->conn);
+    stub_turn_begin(s);
     while (stub.ops_count > 0) {
         stub_ok();
     }

@@ -8,9 +8,12 @@
 
 struct amqp09;
 struct amqp09_client;
+struct connection_set;
 
 struct amqp09_config {
     struct session_service *sessions;
+    struct connection_set *connections;
+    bool (*pass_on)(struct client_socket *socket);  // client_socket_pass_on, or NULL.
     enum metrics_protocol metrics;
     uint64_t rng_seed;  // For generated names.
     // Strings are borrowed for the life of the service.
@@ -24,8 +27,6 @@ struct amqp09_config {
     bool permits_global_qos;                      // deprecated_features.permit.global_qos
     bool has_consumers_max;                       // Whether the next field applies.
     uint32_t consumers_max;                       // Per channel.
-    uint64_t partial_bytes_max;                   // Bodies still arriving, all connections of this worker; 0:
-                                                  // the limit of BUDGET_PARTIAL.
 };
 struct amqp09 *amqp09_create(const struct amqp09_config *config);
 // All connections must have been destroyed.

@@ -34,11 +34,11 @@ struct channel *channel_create(struct amqp09_client *c, uint16_t number)
 static void waiting_changed(struct channel *ch, int64_t change)
 {
     struct amqp09_client *c = ch->connection;
-    c->waiting_bytes += (uint64_t)change;
-    amqp09_charge_input(c);
-    const bool is_over = c->waiting_bytes > budget_window(c->budget, BUDGET_INPUT, CONNECTION_WAITING_BYTES);
-    if (is_over != ((c->pauses & PAUSE_WAITING) != 0)) {
-        amqp09_set_pause(c, PAUSE_WAITING, is_over);
+    connection_keep_input(&c->conn, c->conn.kept_bytes + (uint64_t)change);
+    const bool is_over = c->conn.kept_bytes > budget_window(c->budget, BUDGET_INPUT, CONNECTION_WAITING_BYTES);
+    if (is_over != c->has_much_waiting) {
+        c->has_much_waiting = is_over;
+        amqp09_throttle(c, is_over ? 1 : -1);
     }
 }
 

@@ -16,7 +16,7 @@ static void end_work(struct channel *ch)
     if (ch->pending) {
         operation_abandon(ch->pending);
     }
-    if (ch->connection->is_peer_gone) {
+    if (amqp09_is_peer_gone(ch->connection)) {
         channel_return_unsent(ch);
     }
     channel_content_drop(ch);

@@ -55,7 +55,7 @@ static uint64_t give_tag(struct channel *ch, struct channel_queue *cq, uint32_t 
     ch->shared_unacked += consumer != 0 && cq->can_share_prefetch;
     const struct amqp09_client *c = ch->connection;
     return unacked_add(&ch->unacked, cq, consumer, number,
-                       (uint32_t)(c->send_oct + amqp09_output_waiting(c)));
+                       (uint32_t)(c->conn.sent_bytes + amqp09_unsent_bytes(c)));
 }
 
 static bool is_redelivered(const struct queue_message *m)
@@ -77,7 +77,7 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
 {
     struct channel *ch = channel_of(cq);
     struct consumer *k = channel_consumer(ch, consumer);
-    if (!k || ch->connection->state == AMQP09_LEAVING) {
+    if (!k || ch->connection->state == AMQP09_LEAVING || amqp09_is_peer_gone(ch->connection)) {
         // Nobody would take it: the consumer has been cancelled, or the client is closing the connection.
         if (k) {
             channel_consumer_revoke(ch, k);
@@ -110,7 +110,7 @@ void channel_deliver(struct channel_queue *cq, uint32_t consumer, const struct q
     if (ch->unacked.count >= CHANNEL_ALARM_UNACKED_MAX) {
         channel_check_unacked(ch);
     }
-    channel_out_done(ch);
+    connection_send_delivery(&ch->connection->conn);
 }
 
 // ---- get ----------------------------------------------------------------------------------------
@@ -138,7 +138,7 @@ void channel_get(struct channel *ch, const struct amqp_basic_get *m)
     const uint32_t method = AMQP_BASIC_GET_ID;
     struct span queue;
     char stripped[256];
-    if (ch->connection->is_peer_gone ||
+    if (amqp09_is_peer_gone(ch->connection) ||
         !channel_queue_name(ch, channel_strip(m->queue, stripped), method, &queue)) {
         return;
     }
@@ -169,7 +169,7 @@ void channel_get_done(struct channel_queue *cq, uint64_t token, enum rc rc, cons
         return;
     }
     struct buf *out = channel_out(ch);
-    if (m && ch->connection->is_peer_gone) {
+    if (m && amqp09_is_peer_gone(ch->connection)) {
         give_back(cq, 0, m);
     } else if (!m) {
         amqp_send_basic_get_empty(out, ch->number, &(struct amqp_basic_get_empty){});

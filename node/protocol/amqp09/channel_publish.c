@@ -21,6 +21,12 @@ enum { KEEP_BYTES = 2 << 10 };  // Of a channel's buffers between two messages.
 
 // ---- assembling ---------------------------------------------------------------------------------
 
+static void unfinished_changed(struct channel *ch, int64_t change)
+{
+    struct connection *conn = &ch->connection->conn;
+    connection_keep_unfinished(conn, conn->unfinished_bytes + (uint64_t)change);
+}
+
 // What of the body was gathered.
 static struct span body_span(const struct channel *ch)
 {
@@ -32,7 +38,7 @@ static void body_release(struct channel *ch)
 {
     const size_t len = ch->body.len - ch->body_room;
     if (len > 0) {
-        amqp09_partial_changed(channel_service(ch), ch->connection, -(int64_t)len);
+        unfinished_changed(ch, -(int64_t)len);
     }
     ch->body.len = 0;
     ch->body_room = 0;
@@ -62,7 +68,7 @@ static struct block *body_give(struct channel *ch, struct span *body)
         return NULL;
     }
     const size_t room = ch->body_room;
-    amqp09_partial_changed(channel_service(ch), ch->connection, -(int64_t)body->len);
+    unfinished_changed(ch, -(int64_t)body->len);
     ch->body_room = 0;
     buf_reserve(&ch->body, RECORD_ALIGN);
     struct block *b = block_adopt(&ch->body);
@@ -77,7 +83,7 @@ void channel_content_drop(struct channel *ch)
     body_release(ch);
     ch->content = CONTENT_NONE;
     if (ch->is_held && ch->properties.len > KEEP_BYTES) {
-        amqp09_partial_changed(channel_service(ch), ch->connection, -(int64_t)ch->properties.len);
+        unfinished_changed(ch, -(int64_t)ch->properties.len);
     }
     ch->is_method_held = ch->is_held = false;
     ch->held.len = 0;
@@ -109,7 +115,7 @@ void channel_hold(struct channel *ch)
     ch->is_method_held = true;
     ch->is_held = ch->content == CONTENT_BODY;
     if (properties_len > KEEP_BYTES) {
-        amqp09_partial_changed(channel_service(ch), ch->connection, (int64_t)properties_len);
+        unfinished_changed(ch, (int64_t)properties_len);
     }
 }
 
@@ -139,7 +145,7 @@ static bool has_room_for_part(struct channel *ch, size_t bytes)
     const uint64_t share = c->budget->accounts[BUDGET_PARTIAL].limit;
     uint64_t bound = share < CONNECTION_PARTIAL_BYTES ? share : CONNECTION_PARTIAL_BYTES;
     bound = bound > least ? bound : least;
-    if (c->partial_bytes + bytes > bound) {
+    if (c->conn.unfinished_bytes + bytes > bound) {
         channel_fail(ch, REPLY_RESOURCE_ERROR, PUBLISH, "more than %llu octets of unfinished messages on one connection",
                      (unsigned long long)bound);
     }
@@ -208,7 +214,7 @@ void channel_publish_body(struct channel *ch, struct span payload)
         return;
     }
     body_gather(ch, payload);
-    amqp09_partial_changed(channel_service(ch), ch->connection, (int64_t)payload.len);
+    unfinished_changed(ch, (int64_t)payload.len);
     if (got + payload.len == ch->body_size) {
         complete(ch, body_span(ch), false);
     }
@@ -222,7 +228,7 @@ static void keep(struct channel *ch, struct span body)
     if (body.len > 0 && body.ptr != body_span(ch).ptr) {
         assert(ch->body.len == 0);
         buf_span_bytes(&ch->body, body);
-        amqp09_partial_changed(channel_service(ch), ch->connection, (int64_t)body.len);
+        unfinished_changed(ch, (int64_t)body.len);
     }
     channel_hold(ch);
 }

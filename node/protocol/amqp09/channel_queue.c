@@ -9,7 +9,7 @@ void channel_queue_pause(struct channel_queue *cq)
     const struct channel *ch = channel_of(cq);
     const bool is_getting = ch->pending && ch->pending->queue == cq && ch->pending->method == AMQP_BASIC_GET_ID;
     // The client cannot acknowledge anything while it waits for basic.get.
-    const bool is_paused = ch->connection->is_out_full || (ch->has_too_many_unacked && !is_getting);
+    const bool is_paused = !connection_has_room(&ch->connection->conn) || (ch->has_too_many_unacked && !is_getting);
     // A session is resumed even without consumers, or a later consumer or a basic.get would wait for ever.
     const bool is_wanted = !is_paused || cq->consumers_count > 0 || is_getting;
     if (publisher_queue_is_open(&cq->base) && is_wanted && cq->is_paused != is_paused) {
@@ -64,7 +64,7 @@ static bool takes(void *ctx, struct queue_session *s, uint64_t bytes)
     struct channel_queue *cq = ctx;
     (void)s;
     // A session that is not paused would offer the delivery again at once.
-    return !channel_of(cq) || amqp09_takes(channel_of(cq)->connection, bytes) || !cq->is_paused;
+    return !channel_of(cq) || connection_takes(&channel_of(cq)->connection->conn, bytes) || !cq->is_paused;
 }
 
 static bool admits(void *ctx, struct queue_session *s, uint32_t consumer)

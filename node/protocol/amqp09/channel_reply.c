@@ -21,8 +21,8 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
     struct amqp09_client *c = ch->connection;
     struct queue_message converted;
     m = queue_message_converted(m, &c->service->converted, &converted);
-    if (amqp09_output_waiting(c) > REPLY_OUTPUT_BYTES ||
-        (c->is_out_full && budget_is_spent(c->budget, BUDGET_OUTPUT)) ||
+    if (connection_output_waiting(&c->conn) > REPLY_OUTPUT_BYTES ||
+        (!connection_has_room(&c->conn) && budget_is_spent(c->budget, BUDGET_OUTPUT)) ||
         !content_header_fits(m->header.len, c->frame_max)) {
         return false;
     }
@@ -32,10 +32,9 @@ static bool deliver(struct reply_consumer *base, const struct queue_message *m)
                                                          .exchange = m->exchange,
                                                          .routing_key = m->routing_key});
     amqp09_content(c, ch->number, m->header, m->body);
-    c->out_deliveries = amqp09_output_waiting(c);
     channel_count_own(ch, METRIC_DELIVER_NO_ACK, 1);
     session_observe_delivery(&c->session, ch->number, m->routing_key, m);
-    channel_out_done(ch);
+    connection_send_delivery(&c->conn);
     return true;
 }
 

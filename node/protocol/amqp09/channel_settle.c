@@ -123,7 +123,7 @@ void channel_return_unsent(struct channel *ch)
     const struct amqp09_client *c = ch->connection;
     struct unacked_entry e;
     struct run r = {.channel = ch, .how = QUEUE_UNSEEN};
-    while (unacked_take_last(&ch->unacked, (uint32_t)c->send_oct, amqp09_output_waiting(c), &e)) {
+    while (unacked_take_last(&ch->unacked, (uint32_t)c->conn.sent_bytes, amqp09_unsent_bytes(c), &e)) {
         if (r.queue == e.queue && r.consumer == e.consumer && e.number + 1 == r.first) {
             r.first = e.number;
         } else {

@@ -1,16 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Connection core: input to frames, frames to channels, framing errors.
 //
-// Input is parsed where it lies (the worker's shared read buffer); only a frame that is cut off is copied
-// into `rest` and completed there. Contents that span reads are copied by their channels when the parsing of
-// a piece of input ends (connection.held). While there is a reason to pause, nothing is parsed and the socket
-// is not read: what came already lies in `rest`, at most one read and one frame.
+// Frames are parsed where the connection has them. Contents that span reads are copied by their channels when
+// the frames of one read have been handled (amqp09_client.held).
 //
 // After an error the input is still framed, so that close-ok is recognised, but nothing else is looked at;
 // after a framing error nothing is looked at any more. In both cases the socket goes after a bounded time
 // (data-plane §1.5).
-//
-// Nothing here destroys the connection or calls it back: io.close asks the driver to.
 #include "node/protocol/amqp09/reply.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/log.h"
@@ -59,56 +55,29 @@ static const struct session_protocol protocol = {.name = "AMQP 0-9-1",
                                                  .access_changed = access_changed,
                                                  .alarms_changed = alarms_changed};
 
-struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct amqp09_io *io,
-                                     const struct client_peer *peer)
+void amqp09_move(struct amqp09_client *c, enum amqp09_state next)
 {
-    struct amqp09_client *c = mem_zalloc(sizeof(*c));
-    c->service = s;
-    c->budget = s->shared->budget;
-    c->metrics = s->config.metrics;
-    c->io = *io;
-    session_init(&c->session, s->config.sessions, &protocol, peer);
-    c->session.handshake_ms = s->config.handshake_timeout_ms;
-    c->state = AMQP09_HEADER;
-    c->need = AMQP_HEADER_BYTES;
-    c->frame_max = s->config.initial_frame_max != 0 ? s->config.initial_frame_max : INITIAL_FRAME_MAX;
-    c->payload_max = c->frame_max;
-    c->is_reading = true;
-    c->state_deadline = amqp09_later(s, s->config.handshake_timeout_ms);
-    c->beat_send_at = c->beat_check_at = c->stall_check_at = UINT64_MAX;
-    list_init(&c->resume_link);
-    list_init(&c->partial_link);
-    list_init(&c->starved_link);
-    list_init(&c->held);
-    list_init(&c->channel_list);
-    map_init_u64(&c->channels);
-    list_add_tail(&s->connections, &c->link);
-    return c;
-}
-
-void amqp09_client_destroy(struct amqp09_client *c)
-{
-    assert(!c->is_parsing);
-    c->state = AMQP09_CLOSED;
-    c->is_peer_gone = true;
-    amqp09_release(c);
-    session_end(&c->session);
-    if (c->partial_bytes > 0) {
-        amqp09_partial_changed(c->service, c, -(int64_t)c->partial_bytes);
+#define TO(state) (1u << AMQP09_##state)
+    static const uint32_t ALLOWED[] = {
+        [AMQP09_HEADER] = TO(STARTING) | TO(SILENT) | TO(CLOSED),
+        [AMQP09_STARTING] = TO(TUNING) | TO(SILENT) | TO(CLOSED),
+        [AMQP09_TUNING] = TO(OPENING) | TO(CLOSING) | TO(SILENT) | TO(CLOSED),
+        [AMQP09_OPENING] = TO(RUNNING) | TO(CLOSING) | TO(SILENT) | TO(CLOSED),
+        [AMQP09_RUNNING] = TO(LEAVING) | TO(CLOSING) | TO(CLOSED),
+        [AMQP09_LEAVING] = TO(CLOSING) | TO(SILENT) | TO(CLOSED),
+        [AMQP09_CLOSING] = TO(SILENT) | TO(CLOSED),
+        [AMQP09_SILENT] = TO(CLOSED),
+        [AMQP09_CLOSED] = 0,
+    };
+#undef TO
+    assert(ALLOWED[c->state] & (1u << next));
+    assert(c->state == AMQP09_RUNNING || c->state == AMQP09_LEAVING || list_is_empty(&c->channel_list));
+    assert(next != AMQP09_RUNNING || c->session.is_open);
+    c->state = next;
+    if (next > AMQP09_RUNNING) {  // The client's close-ok must be read.
+        connection_pause(&c->conn, PAUSE_ALARM, false);
+        connection_pause(&c->conn, PAUSE_LOGIN, false);
     }
-    list_remove(&c->link);
-    list_remove(&c->resume_link);
-    list_remove(&c->partial_link);
-    list_remove(&c->starved_link);
-    map_deinit(&c->channels);
-    buf_deinit(&c->rest);
-    budget_set(c->budget, BUDGET_INPUT, &c->input_charged, 0);
-    amqp09_output_drop(c);
-    buf_deinit(&c->client_properties);
-    buf_deinit(&c->awaited_vhost);
-    free(c->marks);
-    session_deinit(&c->session);
-    free(c);
 }
 
 const char *amqp09_state_name(const struct amqp09_client *c)
@@ -121,7 +90,7 @@ const char *amqp09_state_name(const struct amqp09_client *c)
         [AMQP09_LEAVING] = "closing",
     };
     if (c->state == AMQP09_RUNNING) {
-        return c->pauses & PAUSE_BLOCKED ? "blocked" : c->pauses || c->throttles ? "flow" : "running";
+        return c->conn.pauses & PAUSE_ALARM ? "blocked" : c->conn.pauses ? "flow" : "running";
     }
     return names[c->state];
 }
@@ -199,8 +168,8 @@ static void fail_frame(struct amqp09_client *c, enum rc rc, const struct amqp_fr
         fail_odd_frame(c, REPLY_FRAME_ERROR, fault->type, fault->payload, why);
     }
     if (c->state == AMQP09_CLOSING) {
-        c->state = AMQP09_SILENT;
-        c->state_deadline = amqp09_later(c->service, FRAME_ERROR_DELAY_MS);
+        amqp09_move(c, AMQP09_SILENT);
+        connection_finish(&c->conn, FRAME_ERROR_DELAY_MS);
     }
 }
 
@@ -385,8 +354,9 @@ void amqp09_replay(struct amqp09_client *c, uint16_t channel, struct span frames
 
 static void protocol_header(struct amqp09_client *c, const uint8_t *header)
 {
-    if (amqp_protocol_of(header) != AMQP_PROTOCOL_0_9_1 && c->io.pass_on && c->io.pass_on(c->io.ctx)) {
-        c->state = AMQP09_CLOSED;
+    const struct amqp09_config *config = &c->service->config;
+    if (amqp_protocol_of(header) != AMQP_PROTOCOL_0_9_1 && config->pass_on && config->pass_on(c->conn.socket)) {
+        amqp09_close_socket(c, false);  // The guest's protocol gets an open socket all the same.
         return;
     }
     switch (amqp_protocol_of(header)) {
@@ -406,129 +376,87 @@ static void protocol_header(struct amqp09_client *c, const uint8_t *header)
     amqp09_close_socket(c, false);
 }
 
-// ---- input --------------------------------------------------------------------------------------
+// ---- as a connection ---------------------------------------------------------------------------
 
-// Whether input is thrown away.
-static bool is_deaf(const struct amqp09_client *c)
+// A frame that is too large is refused from its head.
+static size_t frame_size(struct connection *conn, struct span input)
 {
-    return c->state == AMQP09_LEAVING || c->state == AMQP09_SILENT || c->state == AMQP09_CLOSED;
+    struct amqp09_client *c = amqp09_client_of(conn);
+    if (c->state == AMQP09_HEADER) {
+        return AMQP_HEADER_BYTES;
+    }
+    if (input.len < AMQP_FRAME_HEAD_BYTES) {
+        return AMQP_FRAME_HEAD_BYTES;
+    }
+    const uint32_t size = amqp_frame_payload_size(input);
+    if (size > c->payload_max) {
+        fail_frame(c, RC_TOO_LARGE, &(struct amqp_frame_fault){.type = input.ptr[0], .size = size});
+    }
+    return (size_t)size + AMQP_FRAME_EMPTY_BYTES;
 }
 
-// Parses whole frames from `in`; returns the bytes used. What is left is less than a frame (c->need says how
-// much is wanted), or waits because the connection paused.
-static size_t parse(struct amqp09_client *c, struct span in)
+static bool take_frame(struct connection *conn, struct span bytes)
 {
-    size_t used_all = 0;
-    while (!is_deaf(c) && !amqp09_is_paused(c)) {
-        struct span left = span_of(in.ptr + used_all, in.len - used_all);
-        size_t used = 0;
-        if (c->state == AMQP09_HEADER) {
-            if (left.len < AMQP_HEADER_BYTES) {
-                c->need = AMQP_HEADER_BYTES;
-                break;
-            }
-            used_all += AMQP_HEADER_BYTES;
-            protocol_header(c, left.ptr);
-            continue;
-        }
-        struct amqp_frame f;
-        struct amqp_frame_fault fault;
-        enum rc rc = amqp_frame_read(left, c->payload_max, &f, &used, &fault);
-        if (rc == RC_MORE) {
-            c->need = used;
-            break;
-        }
-        if (rc != RC_OK) {
-            fail_frame(c, rc, &fault);
-            break;
-        }
-        used_all += used;
+    struct amqp09_client *c = amqp09_client_of(conn);
+    struct amqp_frame f;
+    if (c->state == AMQP09_HEADER) {
+        protocol_header(c, bytes.ptr);
+    } else if (amqp_frame_open(bytes, &f)) {
         frame(c, &f);
+    } else {
+        fail_frame(c, RC_MALFORMED,
+                   &(struct amqp_frame_fault){.type = f.type, .end = bytes.ptr[bytes.len - 1], .payload = f.payload});
     }
-    if (amqp09_is_paused(c)) {
-        c->need = AMQP_FRAME_HEAD_BYTES;  // Not known: nothing was looked at.
-    }
-    hold_contents(c);  // The bytes may move or go: whoever points into them copies now.
-    if (is_deaf(c)) {
-        return in.len;
-    }
-    return used_all;
+    return true;
 }
 
-// Completes the cut-off frame in `rest` with the start of `in`; returns how much of `in` was used.
-static size_t parse_rest(struct amqp09_client *c, struct span in)
+// The bytes may move or go now, so whoever points into them makes a copy.
+static void handled(struct connection *conn)
 {
-    size_t used = 0;
-    while (c->rest.len > 0 && !amqp09_is_paused(c)) {
-        if (c->rest.len < c->need) {
-            size_t n = c->need - c->rest.len < in.len - used ? c->need - c->rest.len : in.len - used;
-            if (n == 0) {
-                break;
-            }
-            buf_bytes(&c->rest, in.ptr + used, n);
-            used += n;
-            if (c->rest.len < c->need) {
-                break;
-            }
-        }
-        // `need` grows from the head to the whole frame: then nothing is used and the loop goes on.
-        size_t n = parse(c, buf_span(&c->rest));
-        buf_consume(&c->rest, n);
-        if (is_deaf(c)) {
-            c->rest.len = 0;
-        }
-    }
-    return used;
+    hold_contents(amqp09_client_of(conn));
 }
 
-// After parsing: what a pause left behind is parsed before anything more is read, or it would grow with every
-// turn in which less is taken than a read brings.
-static void backlog_changed(struct amqp09_client *c)
+static void destroy(struct connection *conn)
 {
-    budget_trim(c->budget, BUDGET_INPUT, &c->rest);
-    amqp09_charge_input(c);
-    c->has_backlog = c->rest.len > 0 && amqp09_is_paused(c);
-    amqp09_reading_changed(c);
+    struct amqp09_client *c = amqp09_client_of(conn);
+    amqp09_close_socket(c, true);
+    session_end(&c->session);
+    connection_deinit(conn);
+    list_remove(&c->link);
+    map_deinit(&c->channels);
+    buf_deinit(&c->client_properties);
+    buf_deinit(&c->awaited_vhost);
+    free(c->marks);
+    session_deinit(&c->session);
+    free(c);
 }
 
-void amqp09_input(struct amqp09_client *c, struct span in)
+struct amqp09_client *amqp09_client_create(struct amqp09 *s, const struct connection_io *io, void *socket,
+                                           const struct client_peer *peer)
 {
-    assert(!c->is_parsing);
-    c->recv_oct += in.len;
-    session_count_bytes(&c->session, HISTORY_RECEIVED, in.len);
-    c->recv_cnt++;
-    if (is_deaf(c)) {
-        return;
-    }
-    c->is_parsing = true;
-    size_t used = parse_rest(c, in);
-    if (c->rest.len == 0) {
-        used += parse(c, span_of(in.ptr + used, in.len - used));
-    }
-    if (used < in.len && !is_deaf(c)) {
-        buf_bytes(&c->rest, in.ptr + used, in.len - used);
-    }
-    c->is_parsing = false;
-    backlog_changed(c);
-}
-
-void amqp09_resume(struct amqp09_client *c)
-{
-    list_remove(&c->resume_link);
-    if (is_deaf(c)) {
-        c->rest.len = 0;
-    }
-    if (amqp09_is_paused(c) || c->rest.len == 0) {
-        backlog_changed(c);
-        return;
-    }
-    c->is_parsing = true;
-    // Paused in the middle: `need` may be of a frame before. Whole frames are taken; a cut-off one stays.
-    size_t n = parse(c, buf_span(&c->rest));
-    buf_consume(&c->rest, n);
-    if (is_deaf(c)) {
-        c->rest.len = 0;
-    }
-    c->is_parsing = false;
-    backlog_changed(c);
+    static const struct connection_ops OPS = {.frame_size = frame_size,
+                                              .frame = take_frame,
+                                              .heartbeat = amqp09_heartbeat,
+                                              .close = amqp09_close_for,
+                                              .detached = destroy,
+                                              .handled = handled,
+                                              .room_changed = amqp09_room_changed,
+                                              .taken = amqp09_taken,
+                                              .hangup_wait_ms = amqp09_hangup_wait_ms};
+    struct amqp09_client *c = mem_zalloc(sizeof(*c));
+    c->service = s;
+    c->budget = s->shared->budget;
+    c->metrics = s->config.metrics;
+    session_init(&c->session, s->config.sessions, &protocol, peer);
+    c->session.handshake_ms = s->config.handshake_timeout_ms;
+    connection_init(&c->conn, s->config.connections, &OPS, io, socket, &c->session);
+    connection_set_timeout(&c->conn, s->config.handshake_timeout_ms);
+    c->state = AMQP09_HEADER;
+    c->frame_max = s->config.initial_frame_max != 0 ? s->config.initial_frame_max : INITIAL_FRAME_MAX;
+    c->payload_max = c->frame_max;
+    list_init(&c->held);
+    list_init(&c->channel_list);
+    map_init_u64(&c->channels);
+    list_add_tail(&s->connections, &c->link);
+    return c;
 }

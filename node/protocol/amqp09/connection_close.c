@@ -17,6 +17,7 @@ enum {
     // A leaving connection fails when no channel has moved for this long. The limit is above that of any
     // single operation, so that an operation's own error comes first.
     LEAVE_TIMEOUT_MS = 12000,
+    CONSUMER_HANGUP_MS = 1000,  // How long the input of a consumer that has gone may wait.
 };
 
 // Outlives the connection if the broker answers late.
@@ -53,11 +54,13 @@ void amqp09_close_socket(struct amqp09_client *c, bool is_abrupt)
     if (c->state == AMQP09_CLOSED) {
         return;
     }
-    c->state = AMQP09_CLOSED;
-    c->state_deadline = c->beat_send_at = c->beat_check_at = c->stall_check_at = UINT64_MAX;
-    c->is_peer_gone |= is_abrupt;
+    amqp09_move(c, AMQP09_CLOSED);
     amqp09_release(c);
-    c->io.close(c->io.ctx, c->is_peer_gone);
+    if (is_abrupt) {
+        connection_reset(&c->conn);
+    } else {
+        connection_close(&c->conn);
+    }
 }
 
 void amqp09_fail(struct amqp09_client *c, uint16_t code, uint32_t method, const char *format, ...)
@@ -76,7 +79,7 @@ void amqp09_fail(struct amqp09_client *c, uint16_t code, uint32_t method, const 
         return;
     }
     const bool was_leaving = c->state == AMQP09_LEAVING;
-    c->state = AMQP09_CLOSING;
+    amqp09_move(c, AMQP09_CLOSING);
     amqp09_release(c);
     char reply[REPLY_TEXT_BYTES + 1];
     amqp_send_connection_close(amqp09_out(c), 0,
@@ -91,8 +94,7 @@ void amqp09_fail(struct amqp09_client *c, uint16_t code, uint32_t method, const 
     }
     const uint32_t wait_s =
         c->heartbeat_s > 0 && c->heartbeat_s < CLOSE_TIMEOUT_S ? c->heartbeat_s : CLOSE_TIMEOUT_S;
-    c->state_deadline = amqp09_later(c->service, (uint64_t)wait_s * 1000);
-    amqp09_reading_changed(c);
+    connection_set_timeout(&c->conn, wait_s * 1000);
 }
 
 // ---- leaving ------------------------------------------------------------------------------------
@@ -103,15 +105,14 @@ static void answer_close(struct amqp09_client *c)
 {
     amqp_send_connection_close_ok(amqp09_out(c), 0, &(struct amqp_connection_close_ok){});
     amqp09_out_done(c);
-    if (c->is_peer_gone || c->is_hung_up) {
+    if (c->conn.peer != PEER_PRESENT) {
         amqp09_close_socket(c, false);
         return;
     }
-    c->state = AMQP09_SILENT;
-    c->state_deadline = amqp09_later(c->service, CLOSED_LINGER_MS);
+    amqp09_move(c, AMQP09_SILENT);
+    connection_finish(&c->conn, CLOSED_LINGER_MS);
     amqp09_release(c);
     session_end(&c->session);
-    amqp09_reading_changed(c);
 }
 
 static void exclusive_queues_deleted(void *ctx, const struct broker_result *r)
@@ -143,7 +144,7 @@ void amqp09_leave_go_on(struct amqp09_client *c)
 void amqp09_note_progress(struct amqp09_client *c)
 {
     if (c->state == AMQP09_LEAVING) {
-        c->state_deadline = amqp09_later(c->service, LEAVE_TIMEOUT_MS);
+        connection_finish(&c->conn, LEAVE_TIMEOUT_MS);
     }
 }
 
@@ -153,10 +154,8 @@ void amqp09_leave(struct amqp09_client *c)
         answer_close(c);
         return;
     }
-    c->state = AMQP09_LEAVING;
+    amqp09_move(c, AMQP09_LEAVING);
     amqp09_note_progress(c);
-    amqp09_reading_changed(c);
-    c->io.want_flush(c->io.ctx);  // The driver reads the new deadline.
     // Channels with nothing to work off end in this same turn, so that a message which one of them gives back
     // is not delivered to the next.
     list_each(item, &c->channel_list)
@@ -171,28 +170,80 @@ void amqp09_leave(struct amqp09_client *c)
     amqp09_leave_go_on(c);
 }
 
-bool amqp09_hangup(struct amqp09_client *c, enum hangup how)
+// ---- ends that the connection asks for ----------------------------------------------------------
+
+// Whether other clients could be waiting for this connection to end.
+static bool holds_messages(const struct amqp09_client *c)
+{
+    list_each(item, &c->channel_list)
+    {
+        const struct channel *ch = list_entry(item, struct channel, link);
+        if (ch->unacked.count > 0 || map_count(&ch->consumers) > 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+// A pause for the queues is short, and the rest of the input is read after it. An alarm may last for hours, a
+// back end may be slow, and a client that is gone will never take its output.
+uint32_t amqp09_hangup_wait_ms(const struct connection *conn)
+{
+    if (conn->pauses & (PAUSE_ALARM | PAUSE_OUTPUT | PAUSE_LOGIN)) {
+        return 0;
+    }
+    return holds_messages(amqp09_client_of(conn)) ? CONSUMER_HANGUP_MS : CONNECTION_STALL_MS;
+}
+
+static void on_hangup(struct amqp09_client *c)
+{
+    if (c->state == AMQP09_RUNNING) {
+        log_warning("connection %s: client unexpectedly closed TCP connection", c->session.name);
+        connection_stop_output(&c->conn);
+        amqp09_leave(c);
+    } else if (c->state != AMQP09_LEAVING) {  // One that is leaving may still be waiting for close-ok.
+        amqp09_close_socket(c, false);
+    }
+}
+
+static void on_timeout(struct amqp09_client *c)
 {
     if (c->state == AMQP09_LEAVING) {
-        c->is_peer_gone |= how == HANGUP_BROKEN;  // Otherwise the client may still be waiting for close-ok.
-        c->is_hung_up = true;
-        return true;
+        amqp09_fail(c, REPLY_INTERNAL_ERROR, AMQP_CONNECTION_CLOSE_ID,
+                    "what was sent before the close could not be completed in time");
+        return;
     }
-    if (c->state == AMQP09_SILENT && how == HANGUP_END_OF_INPUT) {
-        amqp09_close_socket(c, false);  // The last frames may not have been written yet.
-        return true;
+    if (c->state < AMQP09_RUNNING) {
+        log_warning("connection %s: handshake_timeout in state %s", c->session.name, amqp09_state_name(c));
     }
-    if (c->state != AMQP09_RUNNING) {
-        return how == HANGUP_UNREAD && !(c->pauses & PAUSE_LOGIN);
+    amqp09_close_socket(c, c->state != AMQP09_SILENT);
+}
+
+void amqp09_close_for(struct connection *conn, enum connection_cause cause)
+{
+    struct amqp09_client *c = amqp09_client_of(conn);
+    switch (cause) {
+    case CAUSE_HANGUP:
+        on_hangup(c);
+        break;
+    case CAUSE_TIMEOUT:
+    case CAUSE_REFUSED:
+        on_timeout(c);
+        break;
+    case CAUSE_SILENT:
+        log_warning("connection %s: missed heartbeats from client, timeout: %us", c->session.name,
+                    c->heartbeat_s);
+        amqp09_close_socket(c, true);
+        break;
+    case CAUSE_UNFINISHED:
+        amqp09_fail(c, REPLY_RESOURCE_ERROR, 0, "%s", connection_cause_text(cause));
+        break;
+    case CAUSE_UNREAD:
+    case CAUSE_STUCK:
+    case CAUSE_WITHHELD:
+        log_warning("connection %s: closing: %s (%zu bytes wait for it)", c->session.name,
+                    connection_cause_text(cause), connection_output_waiting(conn));
+        amqp09_close_socket(c, true);
+        break;
     }
-    // A pause for the queues is short, and the rest of the input is read after it. An alarm may last for
-    // hours, a back end may be slow to renew a secret, and a client that is gone will never take its output.
-    if (how == HANGUP_UNREAD && !(c->pauses & (PAUSE_BLOCKED | PAUSE_OUTPUT | PAUSE_LOGIN))) {
-        c->is_hung_up = true;
-        return true;
-    }
-    log_warning("connection %s: client unexpectedly closed TCP connection", c->session.name);
-    c->is_peer_gone = true;
-    amqp09_leave(c);
-    return true;
 }

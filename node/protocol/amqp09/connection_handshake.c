@@ -14,8 +14,10 @@
 #include <stdlib.h>
 
 enum {
-    SILENT_CLOSE_DELAY_MS = 3000,
     FRAME_MAX_LEAST = 8192,
+    // For each second of the heartbeat timeout. RabbitMQ drops a client after two to three timeouts of silence.
+    HEARTBEAT_SEND_MS = 500,
+    HEARTBEAT_SILENCE_MS = 2500,
 };
 
 // ---- start --------------------------------------------------------------------------------------
@@ -62,13 +64,13 @@ void handshake_begin(struct amqp09_client *c)
     amqp09_out_done(c);
     buf_deinit(&properties);
     buf_deinit(&mechanisms);
-    c->state = AMQP09_STARTING;
+    amqp09_move(c, AMQP09_STARTING);
 }
 
 void handshake_drop(struct amqp09_client *c)
 {
-    c->state = AMQP09_SILENT;
-    c->state_deadline = amqp09_later(c->service, SILENT_CLOSE_DELAY_MS);
+    amqp09_move(c, AMQP09_SILENT);
+    connection_refuse(&c->conn);
 }
 
 // ---- start-ok -----------------------------------------------------------------------------------
@@ -93,7 +95,7 @@ static void keep_client_properties(struct amqp09_client *c, struct span properti
 static void refuse_login(struct amqp09_client *c)
 {
     if (c->has_close_on_login_failure) {
-        c->state = AMQP09_TUNING;  // Past the states in which errors are not told.
+        amqp09_move(c, AMQP09_TUNING);  // Past the states in which errors are not told.
         amqp09_fail(
             c, REPLY_ACCESS_REFUSED, 0,
             "Login was refused using authentication mechanism %s. For details see the broker logfile.",
@@ -111,7 +113,7 @@ static void send_tune(struct amqp09_client *c)
                                                              .frame_max = config->frame_max,
                                                              .heartbeat = config->heartbeat_s});
     amqp09_out_done(c);
-    c->state = AMQP09_TUNING;
+    amqp09_move(c, AMQP09_TUNING);
 }
 
 static void answer_start_ok(struct amqp09_client *c, enum login_result result)
@@ -139,7 +141,7 @@ static void answer_update_secret(struct amqp09_client *c, enum login_result resu
     struct session_error error = {REPLY_NOT_ALLOWED, "New secret was refused by one of the backends"};
     if (result != LOGIN_OK || !session_refresh(&c->session, &error)) {
         if (result == LOGIN_OK && session_must_wait(&c->session)) {
-            amqp09_set_pause(c, PAUSE_LOGIN, true);
+            connection_pause(&c->conn, PAUSE_LOGIN, true);
         } else {
             amqp09_fail(c, error.code, AMQP_CONNECTION_UPDATE_SECRET_ID, "%s", error.text);
         }
@@ -152,7 +154,7 @@ static void answer_update_secret(struct amqp09_client *c, enum login_result resu
 void handshake_login_done(struct session *session, enum login_result result)
 {
     struct amqp09_client *c = container_of(session, struct amqp09_client, session);
-    amqp09_set_pause(c, PAUSE_LOGIN, result == LOGIN_PENDING);
+    connection_pause(&c->conn, PAUSE_LOGIN, result == LOGIN_PENDING);
     if (result != LOGIN_PENDING && c->state == AMQP09_STARTING) {
         answer_start_ok(c, result);
     } else if (result != LOGIN_PENDING && c->state == AMQP09_RUNNING) {
@@ -198,12 +200,9 @@ static void tune_ok(struct amqp09_client *c, const struct amqp_connection_tune_o
     c->heartbeat_s = m->heartbeat;
     // No limit still means: not more than a message can be.
     c->payload_max = m->frame_max == 0 ? LIMIT_MESSAGE_BYTES_MAX : m->frame_max;
-    if (c->heartbeat_s > 0) {
-        uint64_t now = amqp09_now(c->service);
-        c->beat_send_at = now + (uint64_t)c->heartbeat_s * 500000000u;
-        c->beat_check_at = now + (uint64_t)c->heartbeat_s * 1000000000u;
-    }
-    c->state = AMQP09_OPENING;
+    connection_set_heartbeats(&c->conn, c->heartbeat_s * (uint32_t)HEARTBEAT_SEND_MS,
+                              c->heartbeat_s * (uint32_t)HEARTBEAT_SILENCE_MS);
+    amqp09_move(c, AMQP09_OPENING);
 }
 
 // ---- open ---------------------------------------------------------------------------------------
@@ -219,14 +218,14 @@ static void answer_open(struct amqp09_client *c, struct span vhost)
     if (!session_open(&c->session, vhost, &error)) {
         if (session_must_wait(&c->session)) {
             buf_span_bytes(&c->awaited_vhost, vhost);
-            amqp09_set_pause(c, PAUSE_LOGIN, true);
+            connection_pause(&c->conn, PAUSE_LOGIN, true);
         } else {
             amqp09_fail(c, error.code, AMQP_CONNECTION_OPEN_ID, "%s", error.text);
         }
         return;
     }
-    c->state = AMQP09_RUNNING;
-    c->state_deadline = UINT64_MAX;
+    amqp09_move(c, AMQP09_RUNNING);
+    connection_clear_timeout(&c->conn);
     amqp_send_connection_open_ok(amqp09_out(c), 0, &(struct amqp_connection_open_ok){});
     amqp09_out_done(c);
 }
@@ -236,7 +235,7 @@ void handshake_access_answered(struct session *session)
     struct amqp09_client *c = container_of(session, struct amqp09_client, session);
     struct buf vhost = c->awaited_vhost;
     c->awaited_vhost = (struct buf){0};
-    amqp09_set_pause(c, PAUSE_LOGIN, false);
+    connection_pause(&c->conn, PAUSE_LOGIN, false);
     if (c->state == AMQP09_OPENING) {
         answer_open(c, buf_span(&vhost));
     } else if (c->state == AMQP09_RUNNING) {

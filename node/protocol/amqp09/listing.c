@@ -11,11 +11,11 @@ void amqp09_describe(const struct session *session, struct session_details *out)
         .channel_max = c->channel_max,
         .frame_max = c->frame_max,
         .heartbeat_s = c->heartbeat_s,
-        .recv_oct = c->recv_oct,
-        .recv_cnt = c->recv_cnt,
-        .send_oct = c->send_oct,
-        .send_cnt = c->send_cnt,
-        .send_pend = amqp09_output_waiting(c),
+        .recv_oct = c->conn.received_bytes,
+        .recv_cnt = c->conn.reads,
+        .send_oct = c->conn.sent_bytes,
+        .send_cnt = c->conn.writes,
+        .send_pend = connection_output_waiting(&c->conn),
         .client_properties = buf_span(&c->client_properties),
         .client_name = c->client_name,
     };
@@ -39,7 +39,7 @@ static void channel_describe(const struct channel *ch, struct channel_info *i)
         .messages_unacknowledged = ch->unacked.count,
         .messages_unconfirmed = ch->is_confirming && ch->publisher ? publisher_unconfirmed(ch->publisher) : 0,
         .state = !channel_is_open(ch)         ? "closing"
-                 : c->pauses || c->throttles  ? "flow"
+                 : c->conn.pauses             ? "flow"
                                               : "running",
     };
     channel_tx_counts(ch, &i->messages_uncommitted, &i->acks_uncommitted);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The connections of one worker. Work that callbacks put off is done at the start of a turn, in this order:
-// free released channels, let channels go on whose answer has come, parse what paused connections have left.
+// free released channels, and let channels go on whose answer has come.
 #include "node/protocol/amqp09/service.h"
 #include <stdlib.h>
 
@@ -23,13 +23,10 @@ struct amqp09 *amqp09_create(const struct amqp09_config *config)
     rng_seed(&s->rng, config->rng_seed);
     list_init(&s->connections);
     list_init(&s->ready);
-    list_init(&s->resumed);
     list_init(&s->graves);
     list_init(&s->unroutable);
     list_init(&s->asked);
     list_init(&s->granting);
-    list_init(&s->partials);
-    list_init(&s->starved);
     return s;
 }
 
@@ -80,31 +77,8 @@ void amqp09_turn_begin(struct amqp09 *s)
     while ((item = list_pop(&now))) {
         channel_go_on(list_entry(item, struct channel, ready_link));
     }
-    take(&now, &s->resumed);
-    while ((item = list_pop(&now))) {
-        amqp09_resume(list_entry(item, struct amqp09_client, resume_link));
-    }
     if (!list_is_empty(&s->asked) && amqp09_now(s) >= s->look_at) {
         look_at_asked(s);
-    }
-}
-
-static bool has_too_many_partials(const struct amqp09 *s)
-{
-    const struct budget_account *a = &s->shared->budget->accounts[BUDGET_PARTIAL];
-    return a->used > (s->config.partial_bytes_max > 0 ? s->config.partial_bytes_max : a->limit);
-}
-
-// The oldest may always go on: it makes room for the others.
-static void resume_partials(struct amqp09 *s)
-{
-    const bool is_over = has_too_many_partials(s);
-    list_each(item, &s->partials)
-    {
-        amqp09_set_pause(list_entry(item, struct amqp09_client, partial_link), PAUSE_PARTIAL, false);
-        if (is_over) {
-            break;
-        }
     }
 }
 
@@ -117,7 +91,7 @@ static uint64_t channels_turn_end(struct amqp09 *s)
     while ((item = list_pop(&now))) {
         channel_publish_retry(list_entry(item, struct channel, unroutable_link));
     }
-    if (!list_is_empty(&s->ready) || !list_is_empty(&s->resumed) || !list_is_empty(&s->graves)) {
+    if (!list_is_empty(&s->ready) || !list_is_empty(&s->graves)) {
         return 0;
     }
     const uint64_t look_at = list_is_empty(&s->asked) ? UINT64_MAX : s->look_at;
@@ -132,16 +106,9 @@ uint64_t amqp09_turn_end(struct amqp09 *s)
 {
     s->converted.body.len = 0;
     buf_shrink(&s->converted.body, CONVERTED_KEEP_BYTES);
-    if (s->has_held_partials && !budget_is_spent(s->shared->budget, BUDGET_PUBLISHES)) {
-        // Messages from other nodes count too, and nothing announces that those have ended.
-        s->has_held_partials = !list_is_empty(&s->partials) && has_too_many_partials(s);
-        resume_partials(s);
-    }
-    const uint64_t starved_at = list_is_empty(&s->starved) ? UINT64_MAX : connections_feed_starved(s);
     const uint64_t channels_at = channels_turn_end(s);
     const uint64_t grants_at = shared_prefetch_turn(s);
-    const uint64_t due = starved_at < channels_at ? starved_at : channels_at;
-    return grants_at < due ? grants_at : due;
+    return grants_at < channels_at ? grants_at : channels_at;
 }
 
 void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to)
@@ -156,25 +123,4 @@ void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to)
         to[n++] = digits[bits & 63];
     }
     to[n] = 0;
-}
-
-void amqp09_partial_changed(struct amqp09 *s, struct amqp09_client *c, int64_t change)
-{
-    budget_set(s->shared->budget, BUDGET_PARTIAL, &c->partial_bytes, c->partial_bytes + (uint64_t)change);
-    if (c->partial_bytes == 0) {
-        list_remove(&c->partial_link);
-        amqp09_set_pause(c, PAUSE_PARTIAL, false);
-    } else if (list_is_empty(&c->partial_link)) {
-        list_add_tail(&s->partials, &c->partial_link);
-    }
-    if (change < 0) {
-        resume_partials(s);
-    } else {
-        const bool is_held =
-            c->partial_bytes >= BUDGET_WINDOW_MIN && budget_is_spent(s->shared->budget, BUDGET_PUBLISHES);
-        if (is_held || (has_too_many_partials(s) && s->partials.next != &c->partial_link)) {
-            s->has_held_partials = true;
-            amqp09_set_pause(c, PAUSE_PARTIAL, true);
-        }
-    }
 }

@@ -28,7 +28,6 @@ struct amqp09 {
 
     // Put off, because it must not happen inside a callback of a queue session or of the broker.
     struct list ready;       // channel.ready_link: an answer came, waiting frames go on.
-    struct list resumed;     // connection.resume_link
     struct list graves;      // channel.link: released channels.
     struct list unroutable;  // channel.unroutable_link: publishes waiting for the projection.
 
@@ -37,12 +36,6 @@ struct amqp09 {
 
     struct list granting;      // shared_prefetch.c: channels with grants that have not been used yet.
     uint64_t grants_check_at;
-
-    struct list partials;  // connection.partial_link, oldest first.
-    bool has_held_partials;  // They were paused because a budget was spent.
-
-    struct list starved;  // connection.starved_link: a large delivery waits for BUDGET_OUTPUT, oldest first.
-    uint64_t stuck_check_at;  // When to look for the connections that use that budget up.
 
     struct buf scratch;       // Rewritten header tables.
     struct buf scratch_more;  // Rewritten properties.
@@ -59,6 +52,3 @@ static inline uint64_t amqp09_later(const struct amqp09 *s, uint64_t ms)
 }
 // Prefix and 22 characters of base64url: names made by the server. `to` takes 64 bytes.
 void amqp09_make_name(struct amqp09 *s, const char *prefix, char *to);
-// A connection's half-arrived bodies grew or shrank. Above the worker's bound all but the oldest such
-// connection pause, and all of them do while the publishes that are complete have spent their budget.
-void amqp09_partial_changed(struct amqp09 *s, struct amqp09_client *c, int64_t change);

@@ -11,6 +11,8 @@ static void *start(const struct protocol_setup *setup)
     const struct session_service_config *shared = session_service_config(setup->sessions);
     struct amqp09_config config = {
         .sessions = setup->sessions,
+        .connections = setup->connections,
+        .pass_on = client_socket_pass_on,
         .metrics = setup->metrics,
         .version = RABBITMQ_VERSION,
         .max_message_size = settings->max_message_size,

@@ -404,7 +404,7 @@ void tcp_close(struct tcp_socket *s)
     for (struct tcp_socket *waiting; s->state == TCP_LISTENING && (waiting = tcp_accept(s)) != NULL;) {
         tcp_abort(waiting);
     }
-    if (tcp_bytes_len(&s->in) > 0 || !list_is_empty(&s->backlog)) {
+    if (tcp_bytes_len(&s->in) > 0 || !list_is_empty(&s->backlog) || s->resets_at_close) {
         tcp_abort(s);
         return;
     }

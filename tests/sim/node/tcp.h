@@ -47,6 +47,7 @@ struct tcp_socket {
     bool is_dialled;  // This end has opened the connection.
     bool is_whole;    // Its bytes never arrive in pieces.
     bool is_shut, is_fin_sent, is_fin_received;
+    bool resets_at_close;      // SO_LINGER with no time.
     bool is_sending;           // An event will transmit.
     uint64_t stalled_at;       // Since when the peer is unreachable, or 0.
     uint64_t user_timeout_ns;  // TCP_USER_TIMEOUT, or 0.

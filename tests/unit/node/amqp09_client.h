@@ -45,19 +45,18 @@ static inline void client_start(struct test_client *t, const struct amqp09_confi
 {
     *t = (struct test_client){.is_reading = true, .frame_max = 131072, .chop = t->chop};
     t->service = stub_amqp_create(config);
-    struct amqp09_io io = {
-        .want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = t};
+    static const struct connection_io io = {.want_flush = io_flush, .set_reading = io_reading, .close = io_close};
     struct client_peer peer = {.host = "127.0.0.1",
                                    .peer_host = "127.0.0.1",
                                    .port = 5672,
                                    .peer_port = 40000,
                                    .is_loopback = is_loopback};
-    t->connection = amqp09_client_create(t->service, &io, &peer);
+    t->connection = amqp09_client_create(t->service, &io, t, &peer);
 }
 
 static inline void client_stop(struct test_client *t)
 {
-    amqp09_client_destroy(t->connection);
+    connection_detach(&t->connection->conn);
     stub_amqp_destroy(t->service);
     buf_deinit(&t->in);
     buf_deinit(&t->frame);
@@ -70,7 +69,7 @@ static inline void client_bytes(struct test_client *t, const void *bytes, size_t
         size_t part = n - at < step ? n - at : step;
         uint8_t *exact = malloc(part);  // Gone after the call, as the shared read buffer would be.
         memcpy(exact, (const uint8_t *)bytes + at, part);
-        amqp09_input(t->connection, span_of(exact, part));
+        connection_input(&t->connection->conn, span_of(exact, part));
         free(exact);
     }
 }
@@ -85,7 +84,7 @@ static inline void client_flush(struct test_client *t)
 static inline void turn(struct test_client *t)
 {
     for (int i = 0; i < 4; i++) {
-        amqp09_turn_begin(t->service);
+        stub_turn_begin(t->service);
         if (stub_turn_end(t->service) != 0) {
             break;
         }
@@ -102,7 +101,7 @@ static inline void turn(struct test_client *t)
 // The next frame the server wrote; fails the test if there is none.
 static struct amqp_frame next_frame(struct test_client *t)
 {
-    struct span out = amqp09_output(t->connection);
+    struct span out = stub_output(t->connection);
     struct amqp_frame f = {0};
     struct amqp_frame_fault fault;
     size_t used = 0;
@@ -112,7 +111,7 @@ static struct amqp_frame next_frame(struct test_client *t)
     t->frame.len = 0;
     buf_span_bytes(&t->frame, f.payload);
     f.payload = buf_span(&t->frame);
-    amqp09_output_taken(t->connection, used);
+    connection_output_taken(&t->connection->conn, used);
     return f;
 }
 
@@ -136,7 +135,7 @@ static struct amqp_method next_method(struct test_client *t, uint16_t channel)
 
 static inline void expect_nothing(struct test_client *t)
 {
-    struct span out = amqp09_output(t->connection);
+    struct span out = stub_output(t->connection);
     if (out.len > 0) {
         struct amqp_frame f = next_frame(t);
         struct amqp_method m = {0};

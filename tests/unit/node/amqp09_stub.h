@@ -7,6 +7,7 @@
 #include "node/protocol/amqp09/connection.h"
 #include "node/protocol/amqp09/service.h"
 #include "node/base/block.h"
+#include "node/base/minmax.h"
 #include "node/broker/nodes.h"
 #include "node/broker/parameters.h"
 #include "node/broker/route.h"
@@ -239,10 +240,14 @@ static inline void stub_sessions_destroy(struct session_service *sessions)
     session_quotas_destroy(quotas);
 }
 
+static struct connection_set stub_connections;
+
 static inline struct amqp09 *stub_amqp_create(const struct amqp09_config *config)
 {
     struct amqp09_config c = *config;
     c.sessions = stub_sessions_create();
+    c.connections = &stub_connections;
+    connection_set_init(&stub_connections, session_service_config(c.sessions)->budget, &stub_clock);
     return amqp09_create(&c);
 }
 
@@ -253,12 +258,25 @@ static inline void stub_amqp_destroy(struct amqp09 *s)
     stub_sessions_destroy(sessions);
 }
 
+static inline void stub_turn_begin(struct amqp09 *s)
+{
+    amqp09_turn_begin(s);
+    connection_set_turn(&stub_connections);
+}
+
+// The first part of the client's output.
+static inline struct span stub_output(const struct amqp09_client *c)
+{
+    struct output_part first;
+    return connection_output(&c->conn, &first, 1) == 1 ? span_of(first.ptr, first.len) : span_of(NULL, 0);
+}
+
 static inline uint64_t stub_turn_end(struct amqp09 *s)
 {
     stub_run_posts();
     session_service_turn(s->config.sessions);
     const uint64_t amqp_at = amqp09_turn_end(s), sessions_at = session_service_next(s->config.sessions);
-    return sessions_at < amqp_at ? sessions_at : amqp_at;
+    return min_u64(min_u64(sessions_at, amqp_at), connection_set_next(&stub_connections));
 }
 
 // ---- broker.h -----------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ static void pass_ms(uint64_t ms)
 {
     for (uint64_t passed = 0; passed < ms && !t->is_closed; passed += 100) {
         stub.now_ns += 100000000;
-        amqp09_tick(t->connection);
+        connection_tick(&t->connection->conn);
         turn(t);
     }
 }
@@ -137,8 +137,8 @@ START_TEST(only_deliveries_that_were_never_written_go_back_unseen)
     for (uint64_t n = 6; n <= 8; n++) {
         stub_deliver("q", 1, n, "m");
     }
-    amqp09_output_taken(t->connection, 1);
-    ck_assert(amqp09_hangup(t->connection, HANGUP_BROKEN));
+    connection_output_taken(&t->connection->conn, 1);
+    ck_assert(connection_hangup(&t->connection->conn, HANGUP_BROKEN));
     expect_log("unseen q c=1 7-8\nclose q\n");
     ck_assert(t->is_closed && t->is_abrupt);
     end();
@@ -159,7 +159,7 @@ START_TEST(a_client_that_neither_reads_nor_can_be_read_is_closed_at_a_deadline)
     }
     ck_assert(!t->is_reading);
     pass_ms(25000);
-    amqp09_output_taken(t->connection, 1);  // Any progress starts the deadline again.
+    connection_output_taken(&t->connection->conn, 1);  // Any progress starts the deadline again.
     pass_ms(25000);
     ck_assert(!t->is_closed);
     pass_ms(7000);
@@ -176,7 +176,7 @@ START_TEST(a_consumer_that_hangs_up_behind_a_full_queue_gives_its_messages_back)
     publish(t, 1, "", "q", "m");
     ck_assert(!t->is_reading);
     stub.log.len = 0;
-    ck_assert(amqp09_hangup(t->connection, HANGUP_UNREAD));
+    ck_assert(connection_hangup(&t->connection->conn, HANGUP_UNREAD));
     pass_ms(1100);
     expect_log("close q\n");
     end();

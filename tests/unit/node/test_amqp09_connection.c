@@ -30,10 +30,12 @@ static void end(void)
 
 static void pass(uint64_t ms)
 {
-    stub.now_ns += ms * 1000000;
-    if (stub.now_ns >= amqp09_deadline(t->connection)) {
-        amqp09_tick(t->connection);
+    const uint64_t until = stub.now_ns + ms * 1000000;
+    for (uint64_t at; (at = connection_deadline(&t->connection->conn)) <= until;) {
+        stub.now_ns = max_u64(stub.now_ns, at);
+        connection_tick(&t->connection->conn);
     }
+    stub.now_ns = until;
 }
 
 // ---- protocol header ----------------------------------------------------------------------------
@@ -51,7 +53,7 @@ START_TEST(a_wrong_header_is_answered_and_the_socket_closed)
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
         begin(_i);
         client_bytes(t, rows[i].bytes, 8);
-        struct span out = amqp09_output(t->connection);
+        struct span out = stub_output(t->connection);
         ck_assert_uint_eq(out.len, 8);
         ck_assert_mem_eq(out.ptr, rows[i].answer, 8);
         ck_assert(t->is_closed);
@@ -209,7 +211,7 @@ START_TEST(start_ok_above_8192_bytes_is_refused_from_its_head)
     client_bytes(t, head, sizeof(head));
     uint8_t more[4096] = {0};
     client_bytes(t, more, sizeof(more));
-    ck_assert_uint_eq(t->connection->rest.len, 0);  // Nothing of it is kept.
+    ck_assert_uint_eq(t->connection->conn.in.len, 0);  // Nothing of it is kept.
     expect_silence_then_drop();
     end();
 }
@@ -408,8 +410,8 @@ START_TEST(a_client_that_does_not_answer_our_close_is_dropped)
         EXPECT(t, 0, CONNECTION_CLOSE);
         uint64_t closed_at = stub.now_ns + rows[i].wait_ms * 1000000;
         while (!t->is_closed) {
-            stub.now_ns = amqp09_deadline(t->connection);
-            amqp09_tick(t->connection);
+            stub.now_ns = connection_deadline(&t->connection->conn);
+            connection_tick(&t->connection->conn);
         }
         ck_assert_uint_eq(stub.now_ns, closed_at);
         client_stop(t);
@@ -425,7 +427,7 @@ START_TEST(close_by_the_client_is_answered_last)
     client_channel(t, 1);
     SEND(t, 0, connection_close, .reply_code = 200, .reply_text = span_str("bye"));
     EXPECT(t, 0, CONNECTION_CLOSE_OK);
-    ck_assert(amqp09_hangup(t->connection, HANGUP_END_OF_INPUT));
+    ck_assert(connection_hangup(&t->connection->conn, HANGUP_END_OF_INPUT));
     ck_assert(t->is_closed);
     ck_assert(!t->is_abrupt);
     expect_nothing(t);
@@ -465,7 +467,7 @@ START_TEST(a_client_that_hangs_up_during_a_renewal_is_not_waited_for)
     begin(_i);
     client_open(t, "u");
     handshake_login_done(&t->connection->session, LOGIN_PENDING);
-    ck_assert(amqp09_hangup(t->connection, HANGUP_UNREAD));
+    ck_assert(connection_hangup(&t->connection->conn, HANGUP_UNREAD));
     ck_assert_int_ne(t->connection->state, AMQP09_RUNNING);
     pass(1000);
     ck_assert(t->is_closed);
@@ -480,15 +482,18 @@ START_TEST(heartbeats_go_out_every_half_interval_of_silence)
     begin(_i);
     client_login(t, "u", true);
     client_tune_and_open(t, 10, 131072, 10);
-    pass(5000);  // What was sent during the handshake counts.
+    pass(4900);
     expect_nothing(t);
-    pass(5000);
+    pass(100);  // Some clients give up if nothing has come after one whole interval.
     struct amqp_frame f = next_frame(t);
     ck_assert_uint_eq(f.type, AMQP_FRAME_HEARTBEAT);
     ck_assert_uint_eq(f.payload.len, 0);
+    pass(1000);
     client_channel(t, 1);
-    pass(5000);
+    pass(4900);
     expect_nothing(t);
+    pass(100);
+    ck_assert_uint_eq(next_frame(t).type, AMQP_FRAME_HEARTBEAT);
     end();
 }
 END_TEST
@@ -519,7 +524,8 @@ START_TEST(heartbeat_zero_switches_both_off)
     begin(_i);
     client_login(t, "u", true);
     client_tune_and_open(t, 10, 131072, 0);
-    ck_assert_uint_eq(amqp09_deadline(t->connection), UINT64_MAX);
+    pass(1000);  // A connection that was busy frees its buffers then.
+    ck_assert_uint_eq(connection_deadline(&t->connection->conn), UINT64_MAX);
     end();
 }
 END_TEST
@@ -618,7 +624,7 @@ START_TEST(random_bytes_after_a_handshake_never_grow_memory)
             client_bytes(t, bytes, rng_below(&rng, sizeof(bytes)));
             turn(t);
         }
-        ck_assert_uint_le(t->connection->rest.len, 131072 + 8);
+        ck_assert_uint_le(t->connection->conn.in.len, 131072 + 8);
         while (stub.ops_count > 0) {
             stub_ok();
         }

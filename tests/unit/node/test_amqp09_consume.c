@@ -192,7 +192,7 @@ START_TEST(too_much_waiting_on_all_channels_together_stops_the_reading_too)
         published += s->published;
     }
     ck_assert_uint_eq(published, sent);
-    ck_assert_uint_eq(t->connection->waiting_bytes, 0);
+    ck_assert_uint_eq(t->connection->conn.kept_bytes, 0);
     end();
 }
 END_TEST
@@ -474,24 +474,24 @@ START_TEST(a_large_body_is_shared_until_the_socket_has_taken_it)
         s->cb->deliver(s->ctx, s, 1, &m);
     }
     stub_deliver("q", 1, 4, "behind");
-    ck_assert_uint_eq(amqp09_output_waiting(t->connection), expected.len);
+    ck_assert_uint_eq(connection_output_waiting(&t->connection->conn), expected.len);
     ck_assert(s->is_paused);
-    ck_assert_uint_lt(t->connection->out.cap, 1 << 20);  // Not copied.
+    ck_assert_uint_lt(t->connection->conn.out.cap, 1 << 20);  // Not copied.
     block_release(block);                                // The output's owners keep it.
     ck_assert_ptr_nonnull(block_find(body.ptr));
     uint32_t size = 1;
-    while (amqp09_output_waiting(t->connection) > 0) {
-        struct iovec parts[3];
-        int count = amqp09_output_parts(t->connection, parts, 3);
+    while (connection_output_waiting(&t->connection->conn) > 0) {
+        struct output_part parts[3];
+        int count = connection_output(&t->connection->conn, parts, 3);
         size_t take = 0;
         size = size * 1103515245 + 12345;
         for (int i = 0; i < count && take < size % 300000; i++) {
             size_t left = size % 300000 - take;
-            size_t n = parts[i].iov_len < left ? parts[i].iov_len : left;
-            buf_bytes(&got, parts[i].iov_base, n);
+            size_t n = parts[i].len < left ? parts[i].len : left;
+            buf_bytes(&got, parts[i].ptr, n);
             take += n;
         }
-        amqp09_output_taken(t->connection, take);
+        connection_output_taken(&t->connection->conn, take);
     }
     ck_assert_uint_eq(got.len, expected.len);
     ck_assert_int_eq(memcmp(got.ptr, expected.ptr, got.len), 0);

@@ -11,6 +11,7 @@
 #include <check.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <poll.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -30,6 +31,7 @@ static const struct endpoint endpoint = {.protocol = &amqp09_protocol,
 static struct buf error;
 static int fd;  // The client's socket.
 static struct buf received;
+static uint16_t heartbeat_s;
 
 static void idle(uv_idle_t *handle)
 {
@@ -59,7 +61,7 @@ static void setup(void)
 static void run_turn(void)
 {
     uv_run(&loop, UV_RUN_NOWAIT);
-    amqp09_turn_begin(service);
+    stub_turn_begin(service);
     stub_turn_end(service);
     (void)socket_pool_flush(pool);  // The wish for another turn: the test takes turns anyway.
 }
@@ -128,8 +130,8 @@ static struct buf greeting(void)
     amqp_send_connection_start_ok(&in, 0,
                                   &(struct amqp_connection_start_ok){.mechanism = span_str("PLAIN"),
                                                                      .response = span_of("\0u\0secret", 9)});
-    amqp_send_connection_tune_ok(&in, 0,
-                                 &(struct amqp_connection_tune_ok){.channel_max = 10, .frame_max = 131072});
+    amqp_send_connection_tune_ok(
+        &in, 0, &(struct amqp_connection_tune_ok){.channel_max = 10, .frame_max = 131072, .heartbeat = heartbeat_s});
     amqp_send_connection_open(&in, 0, &(struct amqp_connection_open){.virtual_host = span_str("/")});
     amqp_send_channel_open(&in, 1, &(struct amqp_channel_open){});
     return in;
@@ -237,7 +239,7 @@ START_TEST(a_full_queue_holds_the_client_back_and_loses_nothing)
     struct queue_session *s = stub_session("q");
     ck_assert_uint_eq(s->published, 10);
     struct amqp09_client *c = list_entry(service->connections.next, struct amqp09_client, link);
-    ck_assert_uint_le(c->rest.len, LIMIT_CONNECTION_READ_BYTES + 131072 + 8);
+    ck_assert_uint_le(c->conn.in.len, LIMIT_CONNECTION_READ_BYTES + 131072 + 8);
     stub.service.full_after = 0;
     s->is_full = false;
     s->cb->writable(s->ctx, s);
@@ -325,6 +327,35 @@ START_TEST(a_listener_that_has_stopped_lets_its_number_go_for_good)
 }
 END_TEST
 
+// An orderly close would wait in the kernel behind the deliveries, and the client's socket would stay open.
+START_TEST(a_silent_consumer_with_unread_output_gets_a_reset)
+{
+    heartbeat_s = 10;
+    dial();
+    struct buf in = greeting();
+    amqp_send_basic_consume(&in, 1, &(struct amqp_basic_consume){.queue = span_str("q"), .consumer_tag = span_str("ct")});
+    ck_assert(send_all(buf_span(&in), 1000));
+    for (int i = 0; i < 100000 && stub.service.sessions_count == 0; i++) {
+        run_turn();
+    }
+    static char body[600001];
+    memset(body, 'z', sizeof(body) - 1);
+    for (uint64_t number = 1; number <= 10; number++) {
+        stub_deliver("q", 1, number, body);
+    }
+    for (int i = 0; i < 1000 && !list_is_empty(&service->connections); i++) {
+        stub.now_ns += 100000000;
+        connection_tick(&list_entry(service->connections.next, struct amqp09_client, link)->conn);
+        run_turn();
+    }
+    ck_assert(list_is_empty(&service->connections));
+    struct pollfd reset = {.fd = fd};
+    ck_assert_int_eq(poll(&reset, 1, 2000), 1);
+    ck_assert(reset.revents & POLLERR);
+    buf_deinit(&in);
+}
+END_TEST
+
 int main(void)
 {
     TCase *c = tcase_create("listener");
@@ -337,5 +368,6 @@ int main(void)
     tcase_add_test(c, large_deliveries_pass_a_slow_socket_whole);
     tcase_add_test(c, addresses_that_are_none_are_refused);
     tcase_add_test(c, a_listener_that_has_stopped_lets_its_number_go_for_good);
+    tcase_add_test(c, a_silent_consumer_with_unread_output_gets_a_reset);
     return suite_run("amqp09_listener", c);
 }

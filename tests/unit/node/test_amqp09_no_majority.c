@@ -9,7 +9,7 @@ static void pass_ms(uint64_t ms)
 {
     const uint64_t until = stub.now_ns + ms * 1000000u;
     while (stub.now_ns < until && !t->is_closed) {
-        amqp09_turn_begin(t->service);
+        stub_turn_begin(t->service);
         const uint64_t next = stub_turn_end(t->service);
         stub.now_ns = next > stub.now_ns && next < until ? next : next <= stub.now_ns ? stub.now_ns : until;
     }
@@ -87,9 +87,9 @@ START_TEST(all_connections_that_wait_for_the_queue_are_refused)
         stub_session("q")->is_leaderless = true;
     }
     struct test_client other = {0}, *const o = &other;
-    const struct amqp09_io io = {.want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = o};
+    static const struct connection_io io = {.want_flush = io_flush, .set_reading = io_reading, .close = io_close};
     *o = (struct test_client){.service = t->service, .is_reading = true, .frame_max = 131072};
-    o->connection = amqp09_client_create(t->service, &io, &t->connection->session.peer);
+    o->connection = amqp09_client_create(t->service, &io, o, &t->connection->session.peer);
     client_open(o, "u");
     client_channel(o, 1);
     SEND(o, 1, basic_get, .queue = span_str("q"));
@@ -97,7 +97,7 @@ START_TEST(all_connections_that_wait_for_the_queue_are_refused)
     pass_ms(10000);
     EXPECT(t, 0, CONNECTION_CLOSE);
     EXPECT(o, 0, CONNECTION_CLOSE);
-    amqp09_client_destroy(o->connection);
+    connection_detach(&o->connection->conn);
     buf_deinit(&o->in);
     buf_deinit(&o->frame);
     end();

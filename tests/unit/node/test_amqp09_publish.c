@@ -510,9 +510,9 @@ START_TEST(input_left_by_a_pause_is_parsed_before_more_is_read)
     struct queue_session *s = NULL;
     for (int rounds = 0; rounds < 200; rounds++) {
         if (t->is_reading) {
-            amqp09_input(t->connection, buf_span(&read));
+            connection_input(&t->connection->conn, buf_span(&read));
         }
-        ck_assert_uint_le(t->connection->rest.len, read.len);
+        ck_assert_uint_le(t->connection->conn.in.len, read.len);
         s = stub_session("q");
         stub.service.full_after = (uint32_t)s->published + 3;
         s->is_full = false;
@@ -558,14 +558,13 @@ END_TEST
 START_TEST(unfinished_bodies_are_bounded_and_the_oldest_goes_on)
 {
     struct amqp09_config config = client_config();
-    config.partial_bytes_max = 1000;
     begin_as(_i, "u", &config);
+    t->connection->budget->accounts[BUDGET_PARTIAL].limit = 1000;
     static struct test_client other_client;
     struct test_client *o = &other_client;
     *o = (struct test_client){.is_reading = true, .frame_max = 131072, .service = t->service};
-    struct amqp09_io io = {
-        .want_flush = io_flush, .set_reading = io_reading, .close = io_close, .ctx = o};
-    o->connection = amqp09_client_create(t->service, &io, &(struct client_peer){.is_loopback = true});
+    static const struct connection_io io = {.want_flush = io_flush, .set_reading = io_reading, .close = io_close};
+    o->connection = amqp09_client_create(t->service, &io, o, &(struct client_peer){.is_loopback = true});
     client_open(o, "u");
     client_channel(o, 1);
     static char body[901];
@@ -592,7 +591,7 @@ START_TEST(unfinished_bodies_are_bounded_and_the_oldest_goes_on)
     ck_assert_uint_eq(t->service->shared->budget->accounts[BUDGET_PARTIAL].used, 0);
     ck_assert_uint_eq(stub.service.published, 2);
     buf_deinit(&whole);
-    amqp09_client_destroy(o->connection);
+    connection_detach(&o->connection->conn);
     buf_deinit(&o->in);
     buf_deinit(&o->frame);
     end();

@@ -136,7 +136,8 @@ START_TEST(a_connection_that_closes_while_it_waits_is_not_called_back)
     if (_i == 1) {
         auth_answer(asked, AUTH_ACCEPTED);
     }
-    ck_assert(!amqp09_hangup(t->connection, HANGUP_UNREAD));
+    connection_hangup(&t->connection->conn, HANGUP_UNREAD);
+    ck_assert(t->is_closed);
     session_end(&t->connection->session);
     ck_assert_uint_eq(cancels, _i == 0);
     pass_ms(AUTH_TIMEOUT_MS);

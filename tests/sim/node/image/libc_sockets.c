@@ -5,11 +5,14 @@
 #include <arpa/inet.h>
 #include <errno.h>
 #include <ifaddrs.h>
+#include <linux/sockios.h>
 #include <netdb.h>
 #include <netinet/tcp.h>
+#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/eventfd.h>
+#include <sys/ioctl.h>
 #include <unistd.h>
 
 // The C library declares these parameters as transparent unions.
@@ -211,6 +214,22 @@ int setsockopt(int fd, int level, int option, const void *value, socklen_t len)
     if (level == IPPROTO_TCP && option == TCP_USER_TIMEOUT) {
         s->user_timeout_ns = *(const unsigned *)value * NS_PER_MS;
     }
+    if (level == SOL_SOCKET && option == SO_LINGER) {
+        const struct linger *linger = value;
+        s->resets_at_close = linger->l_onoff && linger->l_linger == 0;
+    }
+    return 0;
+}
+
+int ioctl(int fd, unsigned long request, ...)
+{
+    if (request != SIOCOUTQNSD) {
+        return fail(ENOTTY);
+    }
+    va_list args;
+    va_start(args, request);
+    *va_arg(args, int *) = (int)tcp_bytes_len(&descriptor_socket(fd)->out);
+    va_end(args);
     return 0;
 }
 
