@@ -363,9 +363,14 @@ static bool has_binding(const struct exchange *x, const struct op *op)
     return exchange_has_binding(x, op->to_queue, op->destination, span_str(leaf));
 }
 
-// Answers 406 and returns false if the type of the source does not accept the binding.
+// Answers and returns false if the destination, or the type of the source, does not accept the binding.
 static bool check_binding(struct op *op, const struct exchange *source)
 {
+    if (!op->to_queue && broker_exchange_is_reserved(&vhost_exchange(source->vhost, op->destination)->pub)) {
+        op_refuse(op, RC_DENIED, 403, "only the broker publishes to exchange '%.*s', so it cannot be a destination",
+                  SPAN_ARGS(op->destination));
+        return false;
+    }
     const enum queue_type type = op->to_queue ? vhost_queue(source->vhost, op->destination)->pub.type : 0;
     struct buf why = {0};
     const bool is_valid =

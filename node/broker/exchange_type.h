@@ -16,7 +16,11 @@ struct routing {
     struct buf sorted_headers;  // Made by the first headers exchange that meets a large table.
     bool is_cacheable;          // A type clears this if its choice depends on more than the keys.
     bool has_matched;           // The exchange that is being looked at had a binding that fits.
-    struct exchange **todo;     // Exchanges still to be looked at.
+    bool passes_topic;          // As in struct broker_route.
+    bool is_delayed;            // The exchange that is being looked at delays, or lies behind one that does.
+    const struct broker_subscribers *subscribers;
+    enum broker_passage passage;
+    struct exchange **todo;  // Exchanges still to be looked at.
     uint32_t todo_count, todo_cap;
     struct exchange *inline_todo[16];
 };

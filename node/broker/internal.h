@@ -140,7 +140,6 @@ struct broker {
     uint64_t route_number;
     const struct broker_queue **route;  // Result of the last broker_route.
     uint32_t route_count, route_cap;
-    struct buf route_topics;  // struct exchange *
     struct matcher matcher;
     struct list policy_changes;  // struct policies.in_broker
     uint32_t policy_holds;       // Turns for which later metadata may still wait for them.

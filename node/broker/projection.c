@@ -249,7 +249,6 @@ void broker_destroy(struct broker *b)
     map_deinit(&b->coming_by_node);
     matcher_deinit(&b->matcher);
     free(b->route);
-    buf_deinit(&b->route_topics);
     buf_deinit(&b->author);
     free(b);
 }

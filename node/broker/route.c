@@ -42,13 +42,25 @@ static void add_exchange(struct routing *w, struct exchange *x)
     w->todo[w->todo_count++] = x;
 }
 
+bool broker_exchange_is_reserved(const struct broker_exchange *x)
+{
+    return x->is_internal && span_starts_with(x->name, "amq.rabbitmq.");
+}
+
+static void pass_on(struct routing *w, struct exchange *to)
+{
+    if (!broker_exchange_is_reserved(&to->pub)) {
+        add_exchange(w, to);
+    }
+}
+
 void routing_follow(struct routing *w, const struct binding *b)
 {
     w->has_matched = true;
     if (b->to_queue) {
         add_queue(w->broker, b->to_queue);
     } else if (b->to_exchange) {
-        add_exchange(w, b->to_exchange);
+        pass_on(w, b->to_exchange);
     }
 }
 
@@ -63,6 +75,15 @@ static void route_default(struct routing *w, struct exchange *x)
     }
 }
 
+static void route_to_subscribers(struct routing *w, const struct exchange *x)
+{
+    w->passage = w->is_delayed ? PASSES_DELAYED : PASSES_AT_ONCE;
+    if (!w->has_matched && x->has_alternate) {
+        w->is_cacheable = false;  // Subscribers come and go without a change of the metadata.
+        w->has_matched = w->subscribers->match(w->subscribers->ctx);
+    }
+}
+
 static void route_exchange(struct routing *w, struct exchange *x)
 {
     w->has_matched = false;
@@ -71,10 +92,16 @@ static void route_exchange(struct routing *w, struct exchange *x)
     } else {
         exchange_kind(x->pub.type)->match(x, w);
     }
+    if (x->pub.type == EXCHANGE_TOPIC) {
+        w->passes_topic = true;
+        if (w->subscribers && span_equal(x->pub.name, w->subscribers->exchange)) {
+            route_to_subscribers(w, x);
+        }
+    }
     if (!w->has_matched && x->has_alternate) {
         struct exchange *alternate = vhost_exchange(x->vhost, x->alternate);
         if (alternate) {
-            add_exchange(w, alternate);
+            pass_on(w, alternate);
         }
     }
 }
@@ -85,6 +112,7 @@ static uint32_t route_delaying(struct routing *w, struct span delaying)
     struct broker *b = w->broker;
     const uint32_t immediate = b->route_count;
     b->route_number++;
+    w->is_delayed = true;
     for (struct reader r = reader_of(delaying); reader_left(&r) > 0;) {
         struct exchange *x;
         memcpy(&x, reader_take(&r, sizeof(struct exchange *)), sizeof(struct exchange *));
@@ -106,7 +134,8 @@ static uint32_t route_delaying(struct routing *w, struct span delaying)
 }
 
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x, const struct span *keys,
-                  uint32_t keys_count, struct span headers, struct span properties, struct broker_route *out)
+                  uint32_t keys_count, struct span headers, struct span properties,
+                  const struct broker_subscribers *subscribers, struct broker_route *out)
 {
     (void)v;
     struct routing w = {.broker = b,
@@ -114,12 +143,12 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
                         .keys_count = keys_count,
                         .headers = headers,
                         .properties = properties,
+                        .subscribers = subscribers,
                         .is_cacheable = true,
                         .todo_cap = 16};
     w.todo = w.inline_todo;
     b->route_number++;
     b->route_count = 0;
-    b->route_topics.len = 0;
     add_exchange(&w, container_of(x, struct exchange, pub));
     struct buf put_off = {0};
     while (w.todo_count > 0) {
@@ -127,14 +156,11 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
         if (next->pub.is_delaying) {
             buf_bytes(&put_off, &next, sizeof(struct exchange *));
         } else {
-            if (next->pub.type == EXCHANGE_TOPIC) {
-                buf_bytes(&b->route_topics, &next, sizeof(struct exchange *));
-            }
             route_exchange(&w, next);
         }
     }
     uint32_t delaying = 0;
-    const bool passes_topic = b->route_topics.len > 0 || put_off.len > 0;
+    const bool passes_topic = w.passes_topic || put_off.len > 0;
     if (put_off.len > 0) {
         delaying = route_delaying(&w, buf_span(&put_off));
         buf_deinit(&put_off);
@@ -150,8 +176,7 @@ void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_
     *out = (struct broker_route){
         .count = b->route_count, .delaying = delaying, .is_cacheable = w.is_cacheable, .queues = b->route};
     out->passes_topic = passes_topic;
-    out->topics = (const struct broker_exchange **)b->route_topics.ptr;
-    out->topics_count = (uint32_t)(b->route_topics.len / sizeof(struct exchange *));
+    out->passage = w.passage;
 }
 
 struct rng *broker_route_rng(struct broker *b)

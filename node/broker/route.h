@@ -11,6 +11,15 @@ enum {
     // milliseconds.
     BROKER_ROUTE_KEY_STEPS_MAX = 250000,
 };
+// Receivers without a queue, which count as bindings of one topic exchange.
+struct broker_subscribers {
+    struct span exchange;
+    bool (*match)(const void *ctx);  // Whether one of them wants the message. Asked only where it matters.
+    const void *ctx;
+};
+// Whether a message passes their exchange. One that does so both with and without a delay is delayed.
+enum broker_passage { PASSES_NOT, PASSES_AT_ONCE, PASSES_DELAYED };
+
 struct broker_route {
     uint32_t count;
     uint32_t delaying;  // The last so many queues are reached through an exchange that delays.
@@ -19,15 +28,16 @@ struct broker_route {
     bool passes_topic;   // It may pass a topic exchange.
     bool is_too_costly;  // The keys needed more than BROKER_ROUTE_KEY_STEPS_MAX, and the route is empty.
     const struct broker_queue **queues;  // Each once. Borrowed until the next broker_route on this worker.
-    // The topic exchanges that the message passes without a delay. Borrowed likewise.
-    const struct broker_exchange **topics;
-    uint32_t topics_count;
+    enum broker_passage passage;
 };
 // All of an exchange graph, cycle safe, alternate exchange included. `headers` is the message's header table
-// and `properties` is its header (node/message/message.h); both may be empty.
+// and `properties` is its header (node/message/message.h); both may be empty. `subscribers` may be NULL.
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
                   const struct span *keys, uint32_t keys_count, struct span headers, struct span properties,
-                  struct broker_route *out);
+                  const struct broker_subscribers *subscribers, struct broker_route *out);
+// The exchanges of events and traces take only what the broker publishes straight to them. No binding,
+// alternate exchange or dead-letter exchange leads into one.
+bool broker_exchange_is_reserved(const struct broker_exchange *x);
 // Whether the cacheable route of one key, and the permission to use it, are certainly what they were at that
 // broker_version. Queues, and bindings of direct and topic exchanges, affect only the keys that they may
 // match.

@@ -22,8 +22,9 @@ struct letter {
     uint64_t token;  // First: the key.
     uint64_t seed;   // For the random exchange types.
     uint32_t open;   // Publishes without an answer.
-    bool is_retried, has_failed, has_cycle, is_awaited, has_replied;
-    struct buf done;  // The groups (uint64_t) of the targets that are not to get it again.
+    bool is_retried, has_failed, has_cycle, is_awaited;
+    bool has_replied, has_relayed;  // Receivers without a queue have no confirm, and get it once.
+    struct buf done;                // The groups (uint64_t) of the targets that are not to get it again.
 };
 
 struct target {
@@ -59,7 +60,7 @@ static void report(struct forwarder *f, struct letter *l)
     enum queue_forwarded outcome = l->has_cycle ? QUEUE_FORWARD_CYCLE : QUEUE_FORWARDED;
     outcome = l->is_awaited ? QUEUE_FORWARD_AWAITED : l->has_failed ? QUEUE_FORWARD_FAILED : outcome;
     const bool comes_again = l->is_awaited || (l->has_failed && l->is_retried);
-    if (!comes_again || (l->done.len == 0 && !l->has_replied)) {
+    if (!comes_again || (l->done.len == 0 && !l->has_replied && !l->has_relayed)) {
         letter_free(f, l);
     }
     f->done(f->ctx, token, outcome);
@@ -131,27 +132,45 @@ static void on_ended(void *ctx, struct queue_session *session, bool is_deleted)
 
 // ---- routing ----
 
-static struct broker_route route(const struct forwarder *f, const struct stored_message *m,
-                                 struct span *headers)
+static struct publication publication_of(const struct stored_message *m)
 {
-    struct broker *b = f->service->config.broker;
-    struct broker_vhost *v = broker_vhost_find(b, buf_span(&f->vhost));
-    const struct broker_exchange *x = v ? broker_exchange_find(v, m->exchange) : NULL;
+    return (struct publication){.message = queue_publish_of(m), .headers = message_headers_of(m->header)};
+}
+
+static int64_t delay_of(const struct publication *m)
+{
+    struct publisher_route route = {0};
+    struct session_error error;
+    return publisher_find_delay(m, &route, &error) ? route.delay_ms : 0;
+}
+
+// The route passes the exchange of the relay only if the letter reaches a subscriber there.
+static struct broker_route route(const struct forwarder *f, const struct publication *m)
+{
+    struct session_service *s = f->service;
+    const struct span vhost = buf_span(&f->vhost);
+    struct broker_vhost *v = broker_vhost_find(s->config.broker, vhost);
+    const struct broker_exchange *x = v ? broker_exchange_find(v, m->message.exchange) : NULL;
     struct broker_route found = {0};
-    *headers = message_headers_of(m->header);
-    if (x) {
-        broker_route(b, v, x, m->routing_keys, m->routing_keys_count, *headers, m->header, &found);
+    if (x && !broker_exchange_is_reserved(x)) {
+        relay_route(s, v, vhost, x, m, &found);
+    }
+    if (found.passage != PASSES_NOT && !relay_has_subscriber(s, vhost, &m->message)) {
+        found.passage = PASSES_NOT;
+    }
+    if (found.passage == PASSES_DELAYED && delay_of(m) > 0 && !relay_can_delay(s, &m->message)) {
+        found.passage = PASSES_NOT;
     }
     return found;
 }
 
-static struct broker_route route_with_seed(const struct forwarder *f, const struct stored_message *m,
-                                           uint64_t seed, struct span *headers)
+static struct broker_route route_with_seed(const struct forwarder *f, const struct publication *m,
+                                           uint64_t seed)
 {
     struct rng *rng = broker_route_rng(f->service->config.broker);
     const struct rng before = *rng;
     rng_seed(rng, seed);
-    const struct broker_route found = route(f, m, headers);
+    const struct broker_route found = route(f, m);
     *rng = before;
     return found;
 }
@@ -176,9 +195,9 @@ static enum queue_reach reach_of(const struct forwarder *f, const struct broker_
 struct queue_routed dead_letter_route(void *forwarder, const struct stored_message *m)
 {
     const struct forwarder *f = forwarder;
-    struct span headers;
-    const struct broker_route found = route(f, m, &headers);
-    struct queue_routed routed = {.targets = has_reply_address(m)};
+    const struct publication publication = publication_of(m);
+    const struct broker_route found = route(f, &publication);
+    struct queue_routed routed = {.targets = has_reply_address(m) || found.passage != PASSES_NOT};
     for (uint32_t i = 0; i < found.count; i++) {
         if (message_is_cycle(m->annotations, found.queues[i]->name)) {
             routed.has_cycle = true;
@@ -241,10 +260,9 @@ static const struct queue_publish *delayed_of(struct attempt *a)
     if (!a->has_delayed) {
         a->has_delayed = true;
         a->delayed = a->plain.message;
-        struct publisher_route route = {0};
-        struct session_error error;
-        if (publisher_find_delay(&a->plain, &route, &error) && route.delay_ms > 0) {
-            publisher_mark_delayed(&a->delayed, route.delay_ms, &a->properties);
+        const int64_t delay_ms = delay_of(&a->plain);
+        if (delay_ms > 0) {
+            publisher_mark_delayed(&a->delayed, delay_ms, &a->properties);
         }
     }
     return &a->delayed;
@@ -297,7 +315,7 @@ void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64
     l->is_retried = is_retried;
     l->has_cycle = l->is_awaited = false;
     struct attempt a = {
-        .letter = l, .done_count = l->done.len / sizeof(uint64_t), .plain.message = queue_publish_of(m)};
+        .letter = l, .done_count = l->done.len / sizeof(uint64_t), .plain = publication_of(m)};
     if (a.done_count > 0) {
         qsort(l->done.ptr, a.done_count, sizeof(uint64_t), by_value);
     }
@@ -306,11 +324,16 @@ void dead_letter_forward(void *forwarder, const struct stored_message *m, uint64
     a.plain.message.is_persistent |= is_retried;
     a.plain.message.is_retried = is_retried;
     if (!l->has_replied && has_reply_address(m)) {
-        l->has_replied = true;  // A direct reply has no confirm, and is sent once.
+        l->has_replied = true;
         replies_send(f->service, buf_span(&f->vhost), &a.plain.message);
     }
-    const struct broker_route found = route_with_seed(f, m, l->seed, &a.plain.headers);
-    bool has_route = l->has_replied;
+    const struct broker_route found = route_with_seed(f, &a.plain, l->seed);
+    if (!l->has_relayed && found.passage != PASSES_NOT) {
+        l->has_relayed = true;
+        relay_publish(f->service, buf_span(&f->vhost), &a.plain.message,
+                      found.passage == PASSES_DELAYED ? delay_of(&a.plain) : 0);
+    }
+    bool has_route = l->has_replied || l->has_relayed;
     for (uint32_t i = 0; i < found.count; i++) {
         const struct broker_queue *q = found.queues[i];
         if (message_is_cycle(m->annotations, q->name)) {

@@ -91,7 +91,7 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
     const uint64_t number =
         p->config.confirmed ? confirms_add(&p->confirms, route->shared ? 1 : route->count) : 0;
     if (p->config.user.name.len > 0 || p->config.session) {
-        count_message(p, m, route->count + route->replies);
+        count_message(p, m, publisher_route_destinations(route));
         if (p->service->observer.is_tracing) {
             p->service->observer.published(p->service->observer.ctx, &p->config, route, m);
         }
@@ -99,8 +99,8 @@ uint64_t publisher_send(struct publisher *p, const struct publisher_route *route
     if (route->replies > 0) {
         replies_send(p->service, p->config.vhost, m);
     }
-    if (route->is_relayed) {
-        p->service->relay.published(p->service->relay.ctx, p->config.vhost, m);
+    if (route->relay != PASSES_NOT) {
+        relay_publish(p->service, p->config.vhost, m, route->relay == PASSES_DELAYED ? route->delay_ms : 0);
     }
     if (route->shared) {
         shared_send(p, route, m, block, number);
@@ -140,10 +140,7 @@ enum publish_status publisher_publish(struct publisher *p, const struct publicat
     *result = (struct publish_result){0};
     if (status == PUBLISH_OK) {
         struct queue_publish message = m->message;
-        const struct session_relay *relay = &p->service->relay;
-        result->routed = route.count + route.replies;
-        result->is_relayed = result->routed == 0 && route.is_relayed &&
-                             relay->may_match(relay->ctx, p->config.vhost, message.routing_keys[0]);
+        result->routed = publisher_route_destinations(&route);
         result->number = publisher_send(p, &route, &message, NULL);
     }
     return status;

@@ -56,8 +56,7 @@ enum publish_status {
                           // Or the message cannot have the delay that it asks for, or has too many keys.
 };
 struct publish_result {
-    uint32_t routed;  // Destinations that the message went to.
-    bool is_relayed;  // It has none, but may have reached a subscriber without a queue (relay.h).
+    uint32_t routed;  // Destinations that the message went to, as publisher_route_destinations counts them.
     uint64_t number;  // As `confirmed` will report it, from 1; 0 without that callback.
 };
 // Routes and publishes one message, which is copied. With any status but PUBLISH_OK nothing is published, no

@@ -10,6 +10,7 @@
 // Thread: the worker's.
 #pragma once
 #include "node/base/deque.h"
+#include "node/broker/route.h"
 #include "node/session/publisher.h"
 
 struct block;
@@ -108,8 +109,19 @@ struct publisher_route {
     uint32_t replies;   // Routing keys that are addresses of direct reply-to.
     uint32_t delaying;  // The last so many queues honour the header x-delay.
     int64_t delay_ms;   // What this message asks of them; 0: no delay.
-    bool is_relayed;    // It passes the exchange of the relay (relay.h).
+    // Whether it goes to the subscribers of the relay (relay.h), and whether they get it after `delay_ms`.
+    enum broker_passage relay;
+    bool has_only_subscribers;  // One of them wants it, and it has no other destination.
 };
+// 0 means that the message is unroutable. Subscribers without a queue count only if there is nothing else.
+static inline uint32_t publisher_route_destinations(const struct publisher_route *route)
+{
+    return route->count + route->replies + route->has_only_subscribers;
+}
+static inline bool publisher_route_is_routed(const struct publisher_route *route)
+{
+    return publisher_route_destinations(route) > 0;
+}
 // A hold keeps a shared route and its queues valid. NULL may be released.
 struct shared_route *shared_route_hold(struct shared_route *r);
 void shared_route_release(struct shared_route *r);

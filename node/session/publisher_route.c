@@ -36,7 +36,7 @@ struct cached_route {
     uint16_t exchange_len, key_len;
     uint32_t queues_count, queues_cap;
     uint32_t delaying;                // As in struct publisher_route.
-    bool is_relayed;                  // Likewise.
+    enum broker_passage relay;        // Likewise.
     bool passes_topic;                // As in struct broker_route.
     struct publisher_queue **queues;  // The array is owned. It is not used if there is `shared`.
     struct shared_route *shared;      // Held while the slot is not empty.
@@ -299,27 +299,30 @@ static void open_sessions(struct publisher *p, const struct broker_route *found,
     }
 }
 
-static bool is_relayed(const struct session_service *s, const struct broker_route *found)
-{
-    for (uint32_t i = 0; s->relay.published && i < found->topics_count; i++) {
-        if (span_equal(found->topics[i]->name, s->relay.exchange)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-static enum publish_status route_of(const struct cached_route *r, const struct publication *m,
-                                    uint32_t replies, struct publisher_route *route,
-                                    struct session_error *error)
+// Subscribers come and go, so the cache knows only whether the route passes their exchange.
+static enum publish_status route_of(struct publisher *p, const struct cached_route *r,
+                                    const struct publication *m, uint32_t replies,
+                                    struct publisher_route *route, struct session_error *error)
 {
     *route = (struct publisher_route){.queues = r->shared ? r->shared->queues : r->queues,
                                       .shared = r->shared,
                                       .count = r->queues_count,
                                       .replies = replies,
                                       .delaying = r->delaying,
-                                      .is_relayed = r->is_relayed};
-    return r->delaying == 0 || publisher_find_delay(m, route, error) ? PUBLISH_OK : PUBLISH_REFUSED;
+                                      .relay = r->relay};
+    const bool has_others = route->count + replies > 0;
+    const bool must_ask = r->relay == PASSES_DELAYED || (r->relay == PASSES_AT_ONCE && !has_others);
+    if (must_ask && !relay_has_subscriber(p->service, p->config.vhost, &m->message)) {
+        route->relay = PASSES_NOT;
+    }
+    if ((r->delaying > 0 || route->relay == PASSES_DELAYED) && !publisher_find_delay(m, route, error)) {
+        return PUBLISH_REFUSED;
+    }
+    if (route->relay == PASSES_DELAYED && route->delay_ms > 0 && !relay_can_delay(p->service, &m->message)) {
+        route->relay = PASSES_NOT;
+    }
+    route->has_only_subscribers = route->relay != PASSES_NOT && !has_others;
+    return PUBLISH_OK;
 }
 
 enum publish_status publisher_route(struct publisher *p, const struct publication *m,
@@ -339,7 +342,7 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
         slot = &p->routes[hash & (p->routes_cap - 1)];
         const bool is_live = still_holds(p, slot);
         if (is_live && is_of(slot, hash, exchange, key) && fits_budget(p, slot->queues_count, &m->message)) {
-            return route_of(slot, m, 0, route, error);
+            return route_of(p, slot, m, 0, route, error);
         }
         if (is_live && p->routes_cap < ROUTES_MOST) {
             routes_resize(p, p->routes_cap * 2);
@@ -357,17 +360,16 @@ enum publish_status publisher_route(struct publisher *p, const struct publicatio
     publisher_trim(p);
     const uint32_t replies = count_replies(&m->message);
     struct broker_route found;
-    broker_route(p->service->config.broker, source.vhost, source.exchange, m->message.routing_keys,
-                 m->message.routing_keys_count, m->headers, m->message.header, &found);
+    relay_route(p->service, source.vhost, p->config.vhost, source.exchange, m, &found);
     if (found.is_too_costly) {
         refuse_keys(&m->message, "routing", BROKER_ROUTE_KEY_STEPS_MAX, error);
         return PUBLISH_REFUSED;
     }
     open_sessions(p, &found, m, slot);
-    slot->is_relayed = is_relayed(p->service, &found);
+    slot->relay = found.passage;
     slot->passes_topic = found.passes_topic;
     if (found.is_cacheable && can_cache && replies == 0) {
         remember(p, slot, hash, exchange, key);
     }
-    return route_of(slot, m, replies, route, error);
+    return route_of(p, slot, m, replies, route, error);
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The relay lets a protocol serve subscribers that have no queue. It shows the protocol every message that
-// passes one topic exchange, and carries the protocol's packets to other workers and nodes.
+// The relay lets a protocol serve subscribers that have no queue. They are a destination of one topic
+// exchange for everything that publishes. The relay shows the protocol every message that passes that
+// exchange, and carries the protocol's packets to other workers and nodes.
 //
 // Thread: the worker's.
 #pragma once
@@ -11,8 +12,8 @@ struct session_relay {
     struct span exchange;  // Borrowed. The name applies to every vhost.
     // Runs inside a publish, so it must not publish.
     void (*published)(void *ctx, struct span vhost, const struct queue_publish *m);
-    // False if certainly no such subscriber in the cluster wants a message with this routing key.
-    bool (*may_match)(const void *ctx, struct span vhost, struct span key);
+    // Whether such a subscriber anywhere in the cluster wants the message, which then counts as routed.
+    bool (*has_subscriber)(void *ctx, struct span vhost, const struct queue_publish *m);
     void (*received)(void *ctx, uint32_t node, const Cluster__CourierHead *head, struct span payload);
     void *ctx;
 };

@@ -43,6 +43,7 @@ void session_service_destroy(struct session_service *s)
     map_deinit(&s->by_id);
     timer_heap_deinit(&s->expiries);
     timer_heap_deinit(&s->purges);
+    relay_delays_deinit(s);
     shared_sessions_deinit(s);
     auth_destroy(s->auth);  // Publishers have held grants until now.
     replies_deinit(&s->replies);
@@ -101,6 +102,7 @@ void session_service_turn(struct session_service *s)
     auth_turn(s->auth);
     timer_heap_fire(&s->expiries, now, session_expiry_due);
     timer_heap_fire(&s->purges, now, topology_purge_due);
+    relay_delays_turn(s, now);
     replies_expire(&s->replies, now);
     if (now >= s->report_at) {
         quotas_report(s, now);
@@ -119,6 +121,8 @@ uint64_t session_service_next(const struct session_service *s)
     next = login_at < next ? login_at : next;
     next = expiry_at < next ? expiry_at : next;
     next = timer_heap_next(&s->purges) < next ? timer_heap_next(&s->purges) : next;
+    const uint64_t delayed_at = timer_heap_next(&s->relay_delays.timers);
+    next = delayed_at < next ? delayed_at : next;
     const uint64_t shared_at = shared_sessions_next(s);
     next = shared_at < next ? shared_at : next;
     const uint64_t retry_at =

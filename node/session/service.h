@@ -5,6 +5,7 @@
 #include "node/session/observer.h"
 #include "node/session/publisher_shared.h"
 #include "node/session/relay.h"
+#include "node/session/relay_route.h"
 
 struct queue_publish;
 
@@ -36,6 +37,7 @@ struct session_service {
     struct courier courier;
     struct session_relay relay;        // Zeroed unless it was set.
     struct session_observer observer;  // Likewise.
+    struct relay_delays relay_delays;
     struct replies replies;
     uint64_t report_at, report_not_before;  // When quotas_report is due, and how early it may be.
 

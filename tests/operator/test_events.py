@@ -320,3 +320,25 @@ def test_a_field_that_would_nest_the_headers_too_deeply_is_void(box):
             pika.BlockingConnection(deep).close()
             event = next(channel.consume("deep", inactivity_timeout=LIMIT_S))[1]
             assert event.headers["x-opt-user"] == "guest" and event.headers["x-opt-client-properties"] is None
+
+
+@pytest.mark.parametrize("exchange", [EVENTS, TRACE])
+def test_no_client_can_forge_an_event_or_a_trace(cluster, exchange):
+    with cluster.connect("n1") as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        seen = channel.queue_declare("", exclusive=True).method.queue
+        channel.queue_bind(seen, exchange, "forged")
+        channel.exchange_declare("forger", auto_delete=True, arguments={"alternate-exchange": exchange})
+        with pytest.raises(pika.exceptions.UnroutableError):
+            channel.basic_publish("forger", "forged", b"", mandatory=True)
+        dying = channel.queue_declare("", exclusive=True, arguments={
+            "x-message-ttl": 0, "x-dead-letter-exchange": exchange, "x-dead-letter-routing-key": "forged"})
+        channel.basic_publish("", dying.method.queue, b"")
+        name = dying.method.queue
+        wait_until(lambda: cluster.queue_row("n1", name, "dropped")["dropped"].get("dead_letter_lost"),
+                   "the end of the dead letter")
+        assert channel.basic_get(seen)[0] is None
+        with pytest.raises(pika.exceptions.ChannelClosedByBroker, match="403.*only the broker publishes"):
+            connection.channel().exchange_bind(exchange, "forger", "forged")
+        channel.exchange_delete("forger")

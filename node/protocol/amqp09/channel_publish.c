@@ -391,7 +391,7 @@ static void complete(struct channel *ch, struct span body, bool is_last_try)
         channel_fail_error(ch, PUBLISH, &error);
         return;
     }
-    const bool is_unroutable = route.count + route.replies == 0;
+    const bool is_unroutable = !publisher_route_is_routed(&route);
     if (is_unroutable && !is_last_try && shared->is_current &&
         (in.exchange.len == 0 || !shared->is_current(shared->ctx))) {
         wait_for_projection(ch, body);

@@ -164,7 +164,7 @@ void channel_tx_publish(struct channel *ch, const struct client_message *m, cons
     buf_u32(b, route->shared ? keep_shared_route(tx, route->shared) : 0);
     buf_u32(b, route->count);
     buf_u32(b, route->replies);
-    buf_u8(b, route->is_relayed);
+    buf_u8(b, (uint8_t)route->relay);
     buf_u32(b, route->delaying);
     buf_u64(b, (uint64_t)route->delay_ms);
     buf_u8(b, is_returned);
@@ -196,7 +196,8 @@ static void publish_next(struct channel *ch, struct reader *r, uint32_t *own_at)
     struct publisher_route route = {.shared = shared > 0 ? ch->tx->shared[shared - 1] : NULL};
     route.count = reader_u32(r);
     route.replies = reader_u32(r);
-    route.is_relayed = reader_u8(r);
+    route.relay = reader_u8(r);
+    route.has_only_subscribers = route.relay != PASSES_NOT && route.count + route.replies == 0;
     route.delaying = reader_u32(r);
     route.delay_ms = (int64_t)reader_u64(r);
     if (route.shared) {

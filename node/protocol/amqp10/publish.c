@@ -235,7 +235,8 @@ static bool may_miss_binding(struct amqp10_link *l, const struct publication *m)
     struct publisher_route route;
     struct session_error error;
     return shared->is_current && !shared->is_current(shared->ctx) &&
-           publisher_route(l->publisher, m, &route, &error) == PUBLISH_OK && route.count + route.replies == 0;
+           publisher_route(l->publisher, m, &route, &error) == PUBLISH_OK &&
+           !publisher_route_is_routed(&route);
 }
 
 // Returns false if it must be called again after a read barrier.
@@ -282,7 +283,7 @@ static bool publish(struct amqp10_link *l, struct span message)
         amqp10_link_refuse(l, &error);
     } else if (status != PUBLISH_OK) {
         reject(l, amqp10_condition_of(&error), error.text);
-    } else if (result.routed == 0 && !result.is_relayed) {
+    } else if (result.routed == 0) {
         on_unroutable(l);
     } else if (!l->is_incoming_settled) {
         map_put(&l->unconfirmed, result.number, (void *)((uintptr_t)l->incoming_id + 1));

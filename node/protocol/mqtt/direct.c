@@ -101,7 +101,7 @@ uint64_t mqtt_direct_interests(const struct mqtt_direct *d)
     return interests;
 }
 
-bool mqtt_direct_may_match(const void *service, struct span vhost, struct span topic)
+bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct queue_publish *m)
 {
     const struct mqtt_service *s = service;
     uint64_t interests = mqtt_direct_interests(&s->direct);
@@ -109,7 +109,7 @@ bool mqtt_direct_may_match(const void *service, struct span vhost, struct span t
     for (const struct mqtt_peer *peer; (peer = map_next(&s->peers.interested, &pos, NULL, NULL));) {
         interests |= peer->interests;
     }
-    return interests & interests_in(vhost, topic);
+    return interests & interests_in(vhost, m->routing_keys[0]);
 }
 
 // ---- delivering ----

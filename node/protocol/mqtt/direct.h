@@ -30,7 +30,7 @@ void mqtt_direct_add(struct mqtt_subscription *sub);
 void mqtt_direct_remove(struct mqtt_subscription *sub);  // Harmless if it is not direct.
 uint64_t mqtt_direct_interests(const struct mqtt_direct *d);
 // False if certainly no direct subscriber in the cluster has a filter for this topic.
-bool mqtt_direct_may_match(const void *service, struct span vhost, struct span topic);
+bool mqtt_direct_has_subscriber(void *service, struct span vhost, const struct queue_publish *m);
 void mqtt_direct_publish(void *service, struct span vhost, const struct queue_publish *m);
 void mqtt_direct_receive(struct mqtt_service *s, struct span messages);
 void mqtt_direct_turn(struct mqtt_service *s);

@@ -251,7 +251,7 @@ static bool route(struct mqtt_client *c, const struct mqtt_publish *p, const str
         mqtt_close(c, MQTT_NOT_ACCEPTED, error.text);
         return true;
     }
-    const bool is_wanted = result.routed > 0 || mqtt_direct_may_match(s, c->session.vhost_name, m->topic);
+    const bool is_wanted = result.routed > 0;
     metrics_client(c->metrics, METRIC_UNROUTABLE_DROPPED, !is_wanted);
     acknowledge(c, p, result.number, is_wanted ? MQTT_SUCCESS : MQTT_NO_SUBSCRIBERS);
     return true;

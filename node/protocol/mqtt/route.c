@@ -62,7 +62,7 @@ enum rc mqtt_route(struct mqtt_service *s, struct publisher *p, const struct mqt
     if (publisher_route(p, &publication, &route, error) != PUBLISH_OK) {
         return RC_DENIED;
     }
-    result->routed = route.count + route.replies;
+    result->routed = publisher_route_destinations(&route);
     if (result->routed == 0 && may_wait && s->shared->is_current && !s->shared->is_current(s->shared->ctx)) {
         return RC_PENDING;
     }

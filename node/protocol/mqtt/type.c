@@ -95,7 +95,7 @@ static void *start(const struct protocol_setup *setup)
     s->delivered.exchange = span_str(s->settings.exchange);
     session_relay_set(s->sessions, &(struct session_relay){.exchange = span_str(s->settings.exchange),
                                                            .published = mqtt_direct_publish,
-                                                           .may_match = mqtt_direct_may_match,
+                                                           .has_subscriber = mqtt_direct_has_subscriber,
                                                            .received = mqtt_peers_receive,
                                                            .ctx = s});
     return s;

@@ -77,7 +77,7 @@ static bool publish(struct stomp_client *c, const struct client_message *in)
         return true;
     }
     const enum publish_status status = publisher_route(c->publisher, &m, &route, &error);
-    const bool is_unroutable = status == PUBLISH_OK && route.count + route.replies == 0;
+    const bool is_unroutable = status == PUBLISH_OK && !publisher_route_is_routed(&route);
     // The exchange, the queue or a binding may just have been made through another node.
     const bool may_be_behind = status == PUBLISH_NO_EXCHANGE ||
                                (is_unroutable && (in->exchange.len == 0 ||

@@ -166,7 +166,7 @@ void handle_route(struct stream_client *c, const struct stream_command *command)
     struct broker_route route = {0};
     if (exchange && command->reference.len <= CLIENT_NAME_MAX) {
         broker_route(c->server->config.broker, vhost, exchange, &command->reference, 1, span_of(NULL, 0),
-                     span_of(NULL, 0), &route);
+                     span_of(NULL, 0), NULL, &route);
     }
     struct buf names = {0};
     for (uint32_t i = 0; i < route.count; i++) {

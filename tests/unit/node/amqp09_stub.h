@@ -393,7 +393,7 @@ bool broker_allowed(struct broker *b, struct broker_caller user, struct broker_v
 // Default exchange: the queue of that name. "x": all queues. Each once.
 void broker_route(struct broker *b, struct broker_vhost *v, const struct broker_exchange *x,
                   const struct span *keys, uint32_t keys_count, struct span headers, struct span properties,
-                  struct broker_route *out)
+                  const struct broker_subscribers *subscribers, struct broker_route *out)
 {
     (void)properties;
     (void)v;

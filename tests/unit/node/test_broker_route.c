@@ -112,7 +112,7 @@ static const char *routed(const char *source, const char *key, struct span heade
     ck_assert_ptr_nonnull(x);
     struct span keys[] = {span_str(key)};
     struct broker_route out;
-    broker_route(b, vhost(), x, keys, 1, headers, span_str(""), &out);
+    broker_route(b, vhost(), x, keys, 1, headers, span_str(""), NULL, &out);
     text[0] = '\0';
     for (char c = 'a'; c <= 'z'; c++) {
         for (uint32_t i = 0; i < out.count; i++) {
@@ -148,7 +148,8 @@ START_TEST(direct_compares_keys_byte_for_byte_and_reaches_a_queue_once)
     ck_assert_str_eq(ROUTED("x", "K"), "");
     struct span keys[] = {span_str("k"), span_str("other")};
     struct broker_route out;
-    broker_route(b, vhost(), broker_exchange_find(vhost(), span_str("x")), keys, 2, span_str(""), span_str(""), &out);
+    broker_route(b, vhost(), broker_exchange_find(vhost(), span_str("x")), keys, 2, span_str(""), span_str(""),
+                 NULL, &out);
     ck_assert_uint_eq(out.count, 2);
 }
 END_TEST
@@ -506,7 +507,7 @@ START_TEST(a_route_that_is_called_unchanged_is_unchanged)
         const struct span key = span_str(keys[rng_next(&rng) % KEYS]);
         struct broker_route route;
         broker_route(b, vhost(), broker_exchange_find(vhost(), span_str(source)), &key, 1, span_str(""),
-                     span_str(""), &route);
+                     span_str(""), NULL, &route);
         char before[16];
         snprintf(before, sizeof(before), "%.15s", ROUTED(source, (const char *)key.ptr));
         const uint64_t version = broker_version(b), choice = rng_next(&rng) % 12;

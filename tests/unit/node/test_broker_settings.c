@@ -311,7 +311,7 @@ static void route_keys(char to[KEYS + 1])
         char text[16];
         const struct span key = span_of(text, snprintf(text, sizeof(text), "%d", i));
         struct broker_route route;
-        broker_route(b, v, broker_exchange_find(v, span_str("x")), &key, 1, span_str(""), span_str(""),
+        broker_route(b, v, broker_exchange_find(v, span_str("x")), &key, 1, span_str(""), span_str(""), NULL,
                      &route);
         ck_assert(route.count == 1 && route.is_cacheable);
         to[i] = (char)route.queues[0]->name.ptr[0];
