@@ -28,7 +28,7 @@ bool queue_unused_is_ending(const struct queue_replica *r)
 static uint64_t expires_at(struct queue_replica *r, const struct queue_fsm *f, uint64_t now)
 {
     struct queue_duties *d = queue_lead_duties(r);
-    const bool is_consumed = queue_fsm_has_consumers(f);
+    const bool is_consumed = queue_fsm_has_consumers(f) || f->unacked_count > 0;
     if (is_consumed || d->used_at == UINT64_MAX || d->expires_ms != f->settings.expires_ms) {
         d->expires_ms = f->settings.expires_ms;
         d->used_at = is_consumed ? UINT64_MAX : now;

@@ -344,6 +344,36 @@ START_TEST(a_declaration_renews_x_expires_and_a_listing_does_not)
 }
 END_TEST
 
+// A message that is held from a get or by a cancelled consumer, in a quorum or a classic queue.
+START_TEST(a_queue_does_not_expire_while_a_message_is_held)
+{
+    struct queue_settings settings = settings_plain();
+    settings.expires_ms = 300;
+    settings.is_classic = _i / 2;
+    const uint32_t consumer = _i % 2;
+    struct client c;
+    start(settings);
+    open_on(1, &c);
+    publish(&c, 1, -1);
+    if (consumer == 0) {
+        queue_session_get(c.session, 1, false);
+    } else {
+        consume(&c, consumer);
+        rounds(w, 100);
+        queue_session_cancel(c.session, consumer);
+    }
+    rounds(w, 1500);
+    ck_assert_uint_eq(state()->unacked_count, 1);
+    ck_assert_uint_eq(unused_calls[1], 0);
+    queue_session_settle(c.session, consumer, 1, 1, QUEUE_RELEASE);
+    rounds(w, 250);
+    ck_assert_uint_eq(unused_calls[1], 0);
+    rounds(w, 200);
+    ck_assert_uint_eq(unused_calls[1], 1);
+    world_destroy(w);
+}
+END_TEST
+
 START_TEST(a_leader_that_was_replaced_without_knowing_does_not_expire_the_queue)
 {
     struct queue_settings settings = settings_plain();
@@ -550,6 +580,7 @@ int main(void)
     tcase_add_loop_test(t, a_timeout_that_is_set_later_applies_to_what_is_already_held, 0, 2);
     tcase_add_test(t, a_queues_own_disconnected_timeout_overrides_the_nodes);
     tcase_add_loop_test(t, a_declaration_renews_x_expires_and_a_listing_does_not, 0, 2);
+    tcase_add_loop_test(t, a_queue_does_not_expire_while_a_message_is_held, 0, 4);
     tcase_add_test(t, a_leader_that_was_replaced_without_knowing_does_not_expire_the_queue);
     tcase_add_loop_test(t, a_step_of_one_wall_clock_does_not_move_a_deadline, 0, 4);
     tcase_add_loop_test(t, dead_letters_on_disk_are_forwarded_in_order_and_then_the_queue_has_no_timer,
