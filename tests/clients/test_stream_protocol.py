@@ -259,6 +259,19 @@ def test_filters_work_with_deduplication_and_on_a_replica(cluster, client):
     assert [body for _, body in got] == [b"1:a", b"2:b", b"5:None", b"6:a"]
 
 
+def test_an_empty_filter_value_is_no_value(cluster, client):
+    stream = new_stream(client)
+    client.write(0, 1, [b"stream protocol"], [""])
+    amqp_write(cluster, "n1", stream, [b"amqp"], headers={"x-stream-filter-value": ""})
+    client.write(0, 2, [b"last"], ["a"])
+    for wanted in ({"filter.0": "a", "match-unfiltered": "true"}, {"filter.0": "a", "filter.1": ""}):
+        with connect(cluster) as reader:
+            reader.subscribe(0, stream, properties=wanted)
+            assert reader.read(1)[0][1] == b"stream protocol"
+    got = amqp_read(cluster, "n1", stream, 3, **{"x-stream-filter": "a", "x-stream-match-unfiltered": True})
+    assert [body for _, body in got] == [b"stream protocol", b"amqp", b"last"]
+
+
 def test_a_sub_batch_that_lies_is_refused_or_passed_on_untouched(cluster, client):
     stream = new_stream(client)
     two = [amqp10.message(b"a"), amqp10.message(b"b")]

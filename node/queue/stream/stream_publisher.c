@@ -154,7 +154,7 @@ void stream_publish(struct stream_publisher *p, const struct stream_entry *entry
         .id = entry->id,
         .bytes = (uint32_t)bytes,
         .records = entry->is_batch ? entry->records : 1,
-        .filter_hash = entry->has_filter ? chunk_filter_hash(entry->filter) : 0,
+        .filter_hash = entry->has_filter && entry->filter.len > 0 ? chunk_filter_hash(entry->filter) : 0,
     };
     buf_bytes(&p->open_table, &row, sizeof(row));
     p->bytes += sizeof(row);

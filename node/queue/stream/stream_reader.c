@@ -344,17 +344,21 @@ struct stream_reader *stream_reader_open(struct stream_service *s, uint64_t stre
                                          const struct stream_reader_options *options,
                                          const struct stream_reader_callbacks *callbacks, void *ctx)
 {
-    struct stream_reader *r = mem_zalloc(sizeof(*r) + (options->filters_count + 1) * sizeof(r->hashes[0]));
+    struct stream_reader *r = mem_zalloc(sizeof(*r) + (options->filters_count + 2) * sizeof(r->hashes[0]));
     stream_client_init(&r->client, s, stream, &ops);
     r->callbacks = callbacks;
     r->ctx = ctx;
     r->end_query_at_ns = options->measures_lag ? 0 : UINT64_MAX;
     list_init(&r->holds);
+    bool wants_unfiltered = options->filters_count > 0 && options->match_unfiltered;
     for (uint32_t i = 0; i < options->filters_count; i++) {
         r->hashes[r->hashes_count++] = chunk_filter_hash(options->filters[i]);
+        wants_unfiltered |= options->filters[i].len == 0;
     }
-    if (options->filters_count > 0 && options->match_unfiltered) {
+    if (wants_unfiltered) {
         r->hashes[r->hashes_count++] = 0;
+        r->hashes[r->hashes_count++] =
+            chunk_filter_hash(span_str(""));  // Release 0.3.0 stored it as a value.
     }
     r->start_query = stream_query_start(s, stream, &options->start, started, r);
     return r;
