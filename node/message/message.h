@@ -33,8 +33,9 @@ struct message_encoding {
     // cannot fail, and must accept any bytes, because a backup may hold any.
     void (*convert)(const struct convert_message *in, struct convert_buffers *buffers,
                     struct convert_message *out);
-    // Whether the protocol could have published this own header and body. Any client can write what a stream
-    // keeps of them, so they are checked before they are sent as they are. NULL: they are always converted.
+    // Whether the protocol could have published this own header and body. A stream may hold any bytes from
+    // a backup or an earlier release, so they are checked before they are sent as they are. NULL: they are
+    // always converted.
     bool (*is_valid)(struct span own_header, struct span body);
     // For an encoding with its own rules for AMQP 1.0. It appends what convert_to_amqp10_with would append
     // for `converted`, which is the message in AMQP 0-9-1. NULL: the rules of AMQP 0-9-1 apply.

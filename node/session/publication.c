@@ -4,6 +4,7 @@
 //
 // Properties that are already in that form are not copied.
 #include "node/base/decimal.h"
+#include "node/message/internal.h"
 #include "node/session/publisher.h"
 #include "node/session/reply.h"
 #include "node/session/service.h"
@@ -168,6 +169,10 @@ bool publication_prepare(struct session_service *s, const struct client_message 
         return session_refuse(error, FRAME_ERROR, "cannot decode content properties");
     }
     const struct content_properties *p = &d.properties;
+    if (p->headers.len > 0) {
+        d.is_changed =
+            message_remove_internal(MESSAGE_PART_HEADERS, &d.properties.headers, &s->cleaned_headers);
+    }
     add_key(&d, in->routing_key, false);
     if (((p->flags & PROPERTY_REPLY_TO) && !read_reply_to(&d, in->reply_address, error)) ||
         ((p->flags & PROPERTY_EXPIRATION) && !read_expiration(&d, error)) ||
@@ -202,9 +207,15 @@ bool publication_prepare(struct session_service *s, const struct client_message 
 bool publication_prepare_encoded(struct session_service *s, uint8_t encoding, const struct client_message *in,
                                  struct publication *out, struct session_error *error)
 {
+    struct span body = in->body;
+    s->cleaned_body.len = 0;
+    buf_shrink(&s->cleaned_body, 0);
+    if (encoding == MESSAGE_AMQP10) {
+        message_remove_internal(MESSAGE_PART_AMQP10, &body, &s->cleaned_body);
+    }
     s->tagged.len = 0;
     message_header_begin(&s->tagged, encoding, in->properties);
-    struct convert_message parts = {in->exchange, in->routing_key, buf_span(&s->tagged), .body = in->body};
+    struct convert_message parts = {in->exchange, in->routing_key, buf_span(&s->tagged), .body = body};
     message_convert(&parts, &s->converted);
     struct client_message converted = *in;
     converted.properties = parts.header;
@@ -215,7 +226,7 @@ bool publication_prepare_encoded(struct session_service *s, uint8_t encoding, co
     if (session_service_has_level(s, CLUSTER_LEVEL_FOURTH)) {
         buf_span_bytes(&s->tagged, out->message.header);
         out->message.header = buf_span(&s->tagged);
-        out->message.body = in->body;
+        out->message.body = body;
     }
     return true;
 }

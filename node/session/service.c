@@ -52,6 +52,8 @@ void session_service_destroy(struct session_service *s)
     buf_deinit(&s->headers);
     buf_deinit(&s->properties);
     buf_deinit(&s->tagged);
+    buf_deinit(&s->cleaned_headers);
+    buf_deinit(&s->cleaned_body);
     convert_buffers_deinit(&s->converted);
     buf_deinit(&s->route_queues);
     free(s->keys);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // One consumer on a queue session of its own (subscription.h).
 #include "node/session/subscription.h"
+#include "node/message/internal.h"
 #include "node/queue/queue_modify.h"
 #include "node/session/service.h"
 #include <stdlib.h>
@@ -233,7 +234,11 @@ void subscription_modify(struct subscription *s, uint64_t number, enum queue_set
                          const struct queue_modification *m)
 {
     if (is_usable(s) && !queue_type_traits(s->type)->is_log) {
-        queue_session_modify(s->queue, SUBSCRIPTION_CONSUMER, number, number, how, m);
+        struct queue_modification allowed = *m;
+        struct buf storage = {0};
+        message_remove_internal(MESSAGE_PART_OUTCOME, &allowed.annotations, &storage);
+        queue_session_modify(s->queue, SUBSCRIPTION_CONSUMER, number, number, how, &allowed);
+        buf_deinit(&storage);
     } else {
         subscription_settle(s, number, number, how);
     }

@@ -204,7 +204,7 @@ def test_a_message_is_converted_only_when_it_leaves_by_another_protocol(nodes, q
     assert "x-opt-warren-original" not in (properties.headers or {})
 
 
-def test_an_original_that_a_stream_client_made_up_is_checked(own):
+def test_an_original_that_a_stream_client_made_up_does_not_count(own):
     def message(own_header, own_body):
         original = struct.pack("<BI", 240, len(own_header)) + own_header + b"\1" + own_body
         annotation = b"\xa3\x15x-opt-warren-original\xa0" + bytes([len(original)]) + original
@@ -217,7 +217,7 @@ def test_an_original_that_a_stream_client_made_up_is_checked(own):
         publisher.declare_publisher(1, "made-up")
         entries = [simple_entry(message(own_header, b"4A4B")) for own_header in (b"good", b"a\nERROR")]
         publisher.publish_entries(1, list(enumerate(entries)))
-        assert [client.read(), client.read()] == ["MESSAGE 1 good 4A4B", "MESSAGE 2  4a4b"]
+        assert [client.read(), client.read()] == ["MESSAGE 1  4a4b", "MESSAGE 2  4a4b"]
 
 
 def test_below_level_4_a_message_is_converted_when_it_is_published_or_restored(tmp_path):

@@ -3,6 +3,7 @@
 //
 // The id of a publish is its number minus one, cut to 32 bits.
 #include "node/link/end/amqp10.h"
+#include "node/message/internal.h"
 #include "node/message/message_amqp10.h"
 #include "proto/amqp10/sections.h"
 
@@ -105,6 +106,8 @@ static void deliver(struct amqp10_end *a, struct span message)
                              .routing_key =
                                  short_text(key.type == AMQP10_NULL ? properties[AMQP10_SUBJECT] : key),
                              .body = message};
+    struct buf cleaned = {0};
+    message_remove_internal(MESSAGE_PART_AMQP10, &m.body, &cleaned);
     ends->received_header.len = 0;
     message_header_begin(&ends->received_header, MESSAGE_AMQP10, span_of(NULL, 0));
     struct convert_message converted = {m.exchange, m.routing_key, buf_span(&ends->received_header),
@@ -113,6 +116,7 @@ static void deliver(struct amqp10_end *a, struct span message)
     buf_span_bytes(&ends->received_header, converted.header);
     m.header = buf_span(&ends->received_header);
     end_deliver(a->end, &m, header[AMQP10_DELIVERY_COUNT].number > 0);
+    buf_deinit(&cleaned);
 }
 
 static bool is_in_sequence(struct amqp10_end *a, const struct amqp10_composite *t)

@@ -3,6 +3,7 @@
 // they go to the stream as the client encoded them.
 #include "node/base/log.h"
 #include "node/base/metrics.h"
+#include "node/message/internal.h"
 #include "node/protocol/stream/client.h"
 #include "node/queue/queue_type.h"
 #include <stdlib.h>
@@ -223,6 +224,17 @@ static void reject(struct stream_client *c, const struct stream_command *command
     }
 }
 
+// The broker never looks into a compressed sub-batch, so nothing in one can count as its own.
+static void remove_internal(struct stream_wire_entry *e, struct buf *storage)
+{
+    if (!e->is_batch) {
+        message_remove_internal(MESSAGE_PART_AMQP10, &e->body, storage);
+    } else if (e->compression == STREAM_COMPRESSION_NONE &&
+               message_remove_internal(MESSAGE_PART_SUB_BATCH, &e->body, storage)) {
+        e->uncompressed_bytes = (uint32_t)e->body.len;
+    }
+}
+
 // Publishes messages from `r` on, up to the first invalid sub-batch. Returns how many.
 static uint32_t publish_valid(struct client_publisher *p, const struct stream_command *command,
                               struct reader *r)
@@ -230,6 +242,7 @@ static uint32_t publish_valid(struct client_publisher *p, const struct stream_co
     const uint32_t batch_bytes_max = p->client->server->config.sub_batch_bytes_max;
     uint32_t count = 0;
     uint64_t records = 0;
+    struct buf cleaned = {0};
     for (; count < command->messages.count; count++) {
         const size_t start = r->pos;
         struct stream_wire_message m;
@@ -238,6 +251,7 @@ static uint32_t publish_valid(struct client_publisher *p, const struct stream_co
             r->pos = start;
             break;
         }
+        remove_internal(&m.entry, &cleaned);
         stream_publish(p->publisher,
                        &(struct stream_entry){.id = m.publishing_id,
                                               .body = m.entry.body,
@@ -249,6 +263,7 @@ static uint32_t publish_valid(struct client_publisher *p, const struct stream_co
                                               .uncompressed_bytes = m.entry.uncompressed_bytes});
         records += m.entry.records;
     }
+    buf_deinit(&cleaned);
     if (records > 0) {
         metrics_received(p->client->server->config.metrics, records, r->pos / records);
         metrics_client(p->client->server->config.metrics, METRIC_RECEIVED_CONFIRM, count);
