@@ -5,15 +5,16 @@ SEEDS ?= 200
 $(eval $(call archive_rule,tests/sim))
 $(eval $(call archive_rule,tests/sim/node))
 $(eval $(call archive_rule,tests/sim/clients))
-SIM_LIBS := $(foreach d,sim sim-node sim-node-image sim-clients,$(B)/lib/tests-$(d).a) $(ARCHIVES) $(B)/lib/gen.a
+SIM_NODE_LIBS := $(filter-out %/node-console.a %/node-migrate.a %/node-perf.a,$(ARCHIVES)) $(B)/lib/gen.a
+SIM_LIBS := $(foreach d,sim sim-node sim-node-image sim-clients,$(B)/lib/tests-$(d).a) $(SIM_NODE_LIBS)
 
 # The whole node as one object, with its own C library calls, libuv and drivers (tests/sim/node/README.md). Those
 # come first, so the archives' members that they replace are left out. Only the image_ functions stay visible.
 OBJCOPY ?= objcopy
 SIM_IMAGE_O := $(patsubst %.c,$(B)/obj/%.o,$(wildcard tests/sim/node/image/*.c) node/server/main.c)
-$(B)/lib/tests-sim-node-image.a: tests/sim/node/image/image.ld $(SIM_IMAGE_O) $(ARCHIVES) $(B)/lib/gen.a
+$(B)/lib/tests-sim-node-image.a: tests/sim/node/image/image.ld $(SIM_IMAGE_O) $(SIM_NODE_LIBS)
 	$(LD) -r -T $< --wrap=node_create --wrap=host_turn --wrap=host_wal_done -o $(@:.a=.o) $(SIM_IMAGE_O) \
-	  --start-group $(ARCHIVES) $(B)/lib/gen.a --end-group
+	  --start-group $(SIM_NODE_LIBS) --end-group
 	$(OBJCOPY) --wildcard --keep-global-symbol='image_*' $(@:.a=.o)
 	@rm -f $@; $(AR) rcs $@ $(@:.a=.o) && rm $(@:.a=.o)
 

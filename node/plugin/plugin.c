@@ -176,7 +176,7 @@ plugin_set plugins_with_needs(plugin_set set)
 plugin_set plugins_with_dependants(plugin_set set)
 {
     plugin_set dependants = 0;
-    for (uint32_t i = 0; plugin_at(i); i++) {
+    for (uint32_t i = 0; set != 0 && plugin_at(i); i++) {
         dependants |= plugins_with_needs(bit(i)) & set ? bit(i) : 0;
     }
     return dependants;

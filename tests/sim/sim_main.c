@@ -25,6 +25,7 @@
 struct report {
     uint64_t seeds;
     uint64_t cost_ns;  // Of a core; of one seed.
+    uint64_t trace;    // The sum of the seeds' hashes.
     struct sim_counters counters;
     struct sim_figures figures;
 };
@@ -68,7 +69,7 @@ static void quiet(void *ctx, enum log_level level, const char *line)
     (void)line;
 }
 
-static void print_report(const struct report *r, const uint64_t *trace)
+static void print_report(const struct report *r)
 {
     const struct sim_counters *c = &r->counters;
     printf("{\"seeds\":%llu,\"events\":%llu,\"commits\":%llu,\"elections\":%llu,\"crashes\":%llu,\"torn_"
@@ -91,15 +92,13 @@ static void print_report(const struct report *r, const uint64_t *trace)
     for (uint32_t i = 0; i < r->figures.count; i++) {
         printf(",\"%s\":%llu", r->figures.all[i].name, (unsigned long long)r->figures.all[i].value);
     }
-    if (trace) {
-        printf(",\"trace\":\"%016llx\"", (unsigned long long)*trace);
-    }
-    printf("}\n");
+    printf(",\"trace\":\"%016llx\"}\n", (unsigned long long)r->trace);
 }
 
 static void add(struct report *to, const struct report *r)
 {
     to->seeds += r->seeds;
+    to->trace += r->trace;
     sim_counters_add(&to->counters, &r->counters);
     for (uint32_t i = 0; i < r->figures.count; i++) {
         sim_figures_add(&to->figures, r->figures.all[i].name, r->figures.all[i].value);
@@ -118,9 +117,10 @@ static bool runs_whole_nodes(uint64_t seed)
     return is_nodes_only || (seed % 7 == 2 && !is_streams_only && !is_repair_only && !is_engine_only);
 }
 
-static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct report *r, uint64_t *trace)
+static bool run_seed(uint64_t seed, bool is_verbose, uint64_t watched, struct report *r)
 {
     char violation[512];
+    uint64_t *trace = &r->trace;
     seed_now = seed;
     alarm(SEED_S_MAX);
     r->seeds++;
@@ -154,9 +154,8 @@ static const char *make_variables(void)
 static void run_telling(uint64_t seed, uint64_t watched)
 {
     struct report r = {0};
-    uint64_t trace;
     log_set_sink(NULL, NULL);
-    (void)run_seed(seed, true, watched, &r, &trace);
+    (void)run_seed(seed, true, watched, &r);
 }
 
 static void send_report(int fd, const struct report *r)
@@ -176,8 +175,7 @@ static void run_batch(uint64_t first, uint64_t seeds, uint64_t step, int fd)
     if (pid == 0) {
         for (uint64_t i = 0; i < seeds; i++) {
             struct report r = {0};
-            uint64_t trace;
-            (void)run_seed(first + i * step, false, 0, &r, &trace);
+            (void)run_seed(first + i * step, false, 0, &r);
             send_report(fd, &r);
             progress->done++;
         }
@@ -270,7 +268,7 @@ static int run_many(uint64_t first, uint64_t seeds, uint64_t jobs)
         printf("%llu seeds did not run\n", (unsigned long long)(seeds - total.seeds));
         total.counters.violations++;
     }
-    print_report(&total, NULL);
+    print_report(&total);
     return total.counters.violations == 0 ? 0 : 1;
 }
 
@@ -332,12 +330,11 @@ int main(int argc, char **argv)
     setvbuf(stdout, NULL, _IOLBF, 0);
     if (is_one) {
         struct report r = {0};
-        uint64_t trace = 0;
-        const bool is_ok = run_seed(seed, is_verbose, 0, &r, &trace);
+        const bool is_ok = run_seed(seed, is_verbose, 0, &r);
         if (!is_ok && !is_verbose) {
             printf("  what happened: make sim %sSEED=%llu V=1\n", make_variables(), (unsigned long long)seed);
         }
-        print_report(&r, &trace);
+        print_report(&r);
         return is_ok ? 0 : 1;
     }
     return run_many(first, seeds, jobs);

@@ -1,6 +1,7 @@
 """The simulator in short. `make sim` and `make sim-faults` run it at length."""
 import json
 import os
+from fnmatch import fnmatchcase
 
 import pytest
 
@@ -28,6 +29,33 @@ def test_a_seed_repeats_its_run(seed):
 
 def test_another_seed_is_another_run():
     assert simulate("--seed", 3)["trace"] != simulate("--seed", 4)["trace"]
+
+
+def test_the_first_seeds_of_whole_nodes_have_no_violation():
+    seeds = 16 if IS_SANITIZED else 96
+    report = simulate("--nodes", "--seeds", seeds)
+    assert report["node_seeds"] == seeds and report["crashes"] > 0 and report["partitions"] > 0
+
+
+def test_a_seed_of_whole_nodes_is_the_same_run_alone_and_after_others():
+    together = simulate("--nodes", "--seeds", 12, "--jobs", 1)
+    alone = [int(simulate("--nodes", "--seed", seed)["trace"], 16) for seed in range(1, 13)]
+    assert len(set(alone)) == 12
+    assert int(together["trace"], 16) == sum(alone) % 2**64
+
+
+def test_telling_the_story_does_not_change_the_run():
+    assert simulate("--nodes", "--seed", 1, "--verbose")["trace"] == simulate("--nodes", "--seed", 1)["trace"]
+
+
+def test_a_simulated_node_calls_nothing_that_is_not_simulated_or_known_to_be_harmless():
+    """A new system call or function of libuv needs a definition in tests/sim/node/image."""
+    with open(os.path.join(os.path.dirname(__file__), "node", "image", "harmless.txt")) as lines:
+        harmless = [word for line in lines if not line.startswith("#") for word in line.split()]
+    listed = run("nm", "--undefined-only", os.path.join(build, "lib", "tests-sim-node-image.a")).splitlines()
+    called = [line.split()[1] for line in listed if len(line.split()) == 2]
+    assert "kernel_wait" in called
+    assert [name for name in called if not any(fnmatchcase(name, pattern) for pattern in harmless)] == []
 
 
 @pytest.mark.skipif(IS_SANITIZED, reason="the fault patches are built without sanitizers")

@@ -36,7 +36,7 @@ void workload_outage(struct run *run)
 {
     world_set_nodes_count(run->world, 3);
     workload_forbid_faults(run);
-    world_forbid(run->world, WORLD_TRANSFER);
+    world_forbid(run->world, WORLD_TRANSFER | WORLD_REPLICAS);
     run->operator_actions = 0;
     run->load_ns = OUTAGE_NS;
     run->keeps_majority = true;

@@ -6,11 +6,17 @@
 #include "node/base/minmax.h"
 #include "tests/sim/node/parts.h"
 
-enum { DOWN = WORLD_KILL | WORLD_POWER_CUT | WORLD_RESTART, CUT = WORLD_CUT_OFF | WORLD_BROKEN_LINK };
+enum {
+    DOWN = WORLD_KILL | WORLD_POWER_CUT | WORLD_RESTART,
+    CUT = WORLD_CUT_OFF | WORLD_BROKEN_LINK,
+    OF_MACHINE = WORLD_MEMORY_ALARM | WORLD_DISK_ALARM | WORLD_DISK_STALL | WORLD_DISK_FULL,
+    INSTANT = WORLD_PEER_RESET | WORLD_TRANSFER | WORLD_COMMANDS | WORLD_REPLICAS,
+};
 
 static const char *const fault_names[FAULT_KINDS] = {
-    "kills",         "power_cuts",  "restarts",    "pauses",    "cut_offs", "broken_links",
-    "memory_alarms", "disk_alarms", "peer_resets", "transfers", "drains",   "commands",
+    "kills",        "power_cuts",    "restarts",    "pauses",      "cut_offs",
+    "broken_links", "memory_alarms", "disk_alarms", "peer_resets", "transfers",
+    "drains",       "commands",      "disk_stalls", "disk_fills",  "replica_changes",
 };
 
 static int kind_of(uint32_t fault)
@@ -103,6 +109,10 @@ static void end_fault(struct machine *m, uint32_t fault)
     } else if (fault == WORLD_PAUSE) {
         m->is_paused = false;
         threads_resume(m);
+    } else if (fault == WORLD_DISK_STALL) {
+        threads_wake(m, &m->disk);
+    } else if (fault == WORLD_DISK_FULL) {
+        sim_disk_set_budget(m->disk.medium, UINT64_MAX);
     }
 }
 
@@ -191,13 +201,13 @@ static bool applies(const struct machine *m, uint32_t fault, uint32_t other)
     if (fault & CUT) {
         return w->nodes_count > 1 && other != m->number;
     }
-    if (fault & (WORLD_MEMORY_ALARM | WORLD_DISK_ALARM)) {
+    if (fault & OF_MACHINE) {
         return true;
     }
     if (fault & (WORLD_KILL | WORLD_POWER_CUT)) {
         return machine_is_up(m);
     }
-    if (fault == WORLD_MAINTENANCE && m->fault_until[kind_of(fault)] != 0) {
+    if (fault == WORLD_MAINTENANCE && machine_has_fault(m, fault)) {
         return false;
     }
     return m->state == MACHINE_RUNNING && (!m->is_paused || fault == WORLD_PAUSE);
@@ -239,7 +249,13 @@ static void begin_fault(struct machine *m, uint32_t fault, uint32_t other, uint6
     case WORLD_COMMANDS:
         commands_inspect(w, m->number);
         break;
-    default:  // The node finds an alarm when it next measures.
+    case WORLD_REPLICAS:
+        commands_change_replicas(w, m->number);
+        break;
+    case WORLD_DISK_FULL:
+        sim_disk_set_budget(m->disk.medium, sim_disk_used(m->disk.medium) + sim_range(&w->sim, 0, 16 << 10));
+        break;
+    default:  // The node finds out when it next measures, or uses its disk.
         break;
     }
 }
@@ -252,7 +268,7 @@ bool world_inject(struct world *w, enum world_fault fault, uint32_t node, uint32
     if (!applies(m, fault, other)) {
         return false;
     }
-    const bool is_instant = fault & (WORLD_PEER_RESET | WORLD_TRANSFER | WORLD_COMMANDS);
+    const bool is_instant = fault & INSTANT;
     duration_ns = is_instant ? 0 : min_u64(duration_ns, 600 * SIM_S);
     sim_log(&w->sim, "fault: %s on node %u%s%s for %.3f s", fault_names[kind_of(fault)], node,
             other ? " and " : "", other ? world_node_host(w, other) : "", (double)duration_ns / SIM_S);
@@ -274,10 +290,12 @@ void faults_draw(struct world *w)
     struct sim *s = &w->sim;
     const bool is_quiet = sim_chance(s, 10);
     for (int kind = 0; kind < FAULT_KINDS; kind++) {
-        w->fault_every[kind] = !is_quiet && sim_chance(s, 3) ? sim_range(s, SIM_S, 6 * SIM_S) : 0;
+        w->fault_every[kind] = !is_quiet && sim_chance(s, 4) ? sim_range(s, SIM_S, 6 * SIM_S) : 0;
     }
     w->fault_every[kind_of(WORLD_PEER_RESET)] /= 4;
     w->fault_every[kind_of(WORLD_COMMANDS)] /= 4;
+    w->fault_every[kind_of(WORLD_TRANSFER)] /= 3;
+    w->fault_every[kind_of(WORLD_REPLICAS)] /= 3;
 }
 
 // Some faults end before the failure detector has a verdict, and some outlast the owners' leases.
@@ -285,6 +303,22 @@ static uint64_t draw_duration(struct sim *s)
 {
     const uint64_t spreads[] = {50 * SIM_MS, SIM_S, 3 * SIM_S, 3 * SIM_S, 12 * SIM_S};
     return sim_range(s, SIM_MS, spreads[rng_below(&s->rng, sizeof(spreads) / sizeof(spreads[0]))]);
+}
+
+static void on_power_lost(struct sim *s, void *arg, uint64_t unused)
+{
+    (void)unused;
+    struct machine *m = arg;
+    world_inject(m->world, WORLD_POWER_CUT, m->number, 0, draw_duration(s));
+}
+
+// Only then are there writes to lose or tear.
+void faults_sync_begins(struct machine *m, uint64_t takes_ns)
+{
+    if (m->loses_power_in_sync) {
+        m->loses_power_in_sync = false;
+        sim_at(&m->world->sim, takes_ns / 2, on_power_lost, m, 0);
+    }
 }
 
 static void on_random_fault(struct sim *s, void *arg, uint64_t kind);
@@ -305,7 +339,9 @@ static void on_random_fault(struct sim *s, void *arg, uint64_t kind)
     const uint32_t other = fault == WORLD_BROKEN_LINK ? node % w->nodes_count + 1 : 0;
     const bool hits_all = (fault & DOWN) && sim_chance(s, 8);
     for (uint32_t n = 1; n <= w->nodes_count; n++) {
-        if (n == node || hits_all) {
+        if (n == node && fault == WORLD_POWER_CUT && !hits_all && sim_chance(s, 2)) {
+            machine_of(w, n)->loses_power_in_sync = true;
+        } else if (n == node || hits_all) {
             world_inject(w, fault, n, other, draw_duration(s));
         }
     }

@@ -42,7 +42,7 @@ struct rng *kernel_rng(void);
 const char *kernel_config_text(void);
 const char *kernel_boot_id(void);
 bool kernel_is_short_of_memory(void);
-bool kernel_is_short_of_disk(void);
+uint64_t kernel_disk_free_bytes(void);
 struct tcp_socket *kernel_socket(void);
 struct disk *kernel_disk(void);
 

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // A node's machine, and the life of the process on it.
+#include "node/base/minmax.h"
 #include "tests/sim/node/parts.h"
 #include <signal.h>
 #include <stdarg.h>
 #include <stdlib.h>
 
-#define STOP_NS_MAX (30 * SIM_S)  // For an orderly stop, not counting pauses.
+#define STOP_NS_MAX (30 * SIM_S)  // For an orderly stop, on a disk that works.
 
 void machine_init(struct machine *m, struct world *w, uint32_t number)
 {
@@ -105,8 +106,13 @@ static void raise_signal(struct machine *m, int signal)
 
 static void on_stop_overdue(struct sim *s, void *arg, uint64_t starts)
 {
-    const struct machine *m = arg;
-    if (m->state == MACHINE_STOPPING && m->starts == starts) {
+    struct machine *m = arg;
+    if (m->state != MACHINE_STOPPING || m->starts != starts) {
+        return;
+    }
+    if (world_last_fault_ns(m->world, WORLD_DISK_STALL, m->number) + STOP_NS_MAX > s->now) {
+        sim_at(s, STOP_NS_MAX, on_stop_overdue, m, starts);
+    } else {
         sim_violation(s, "node %u has not ended %llu s after SIGTERM", m->number, STOP_NS_MAX / SIM_S);
     }
 }
@@ -243,12 +249,15 @@ const char *kernel_boot_id(void)
 
 bool kernel_is_short_of_memory(void)
 {
-    return thread_machine()->fault_until[__builtin_ctz(WORLD_MEMORY_ALARM)] != 0;
+    return machine_has_fault(thread_machine(), WORLD_MEMORY_ALARM);
 }
 
-bool kernel_is_short_of_disk(void)
+// The limit is 1 GB. This close to it, the node looks about once a second.
+uint64_t kernel_disk_free_bytes(void)
 {
-    return thread_machine()->fault_until[__builtin_ctz(WORLD_DISK_ALARM)] != 0;
+    const struct machine *m = thread_machine();
+    return min_u64(machine_has_fault(m, WORLD_DISK_ALARM) ? 500000000 : 1120000000,
+                   sim_disk_room(m->disk.medium));
 }
 
 struct tcp_socket *kernel_socket(void)

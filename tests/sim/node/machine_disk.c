@@ -8,6 +8,14 @@ static struct disk *medium(void)
     return sim_disk_base(thread_machine()->disk.medium);
 }
 
+static struct disk *after_stall(void)
+{
+    while (machine_has_fault(thread_machine(), WORLD_DISK_STALL)) {
+        kernel_wait(&thread_machine()->disk, UINT64_MAX);
+    }
+    return medium();
+}
+
 // Most operations that need no sync are served from the page cache at once.
 static struct disk *after_access(void)
 {
@@ -15,7 +23,7 @@ static struct disk *after_access(void)
     if (sim_chance(s, 8)) {
         kernel_sleep(sim_range(s, 10 * SIM_US, 300 * SIM_US));
     }
-    return medium();
+    return after_stall();
 }
 
 static struct disk *after_sync(void)
@@ -23,8 +31,10 @@ static struct disk *after_sync(void)
     struct world *w = thread_machine()->world;
     struct sim *s = &w->sim;
     const uint64_t stall = sim_chance(s, w->physics.sync_slow_one_in) ? sim_range(s, 0, 300 * SIM_MS) : 0;
-    kernel_sleep(sim_range(s, w->physics.sync_delay_min, w->physics.sync_delay_spread) + stall);
-    return medium();
+    const uint64_t takes_ns = sim_range(s, w->physics.sync_delay_min, w->physics.sync_delay_spread) + stall;
+    faults_sync_begins(thread_machine(), takes_ns);
+    kernel_sleep(takes_ns);
+    return after_stall();
 }
 
 static enum rc open_file(struct disk *d, const char *path, int flags, struct disk_file **out)

@@ -4,7 +4,7 @@
 #include "tests/sim/node/kernel.h"
 #include "tests/sim/node/world.h"
 
-enum { FAULT_KINDS = 12, THREADS_MAX = 96, DISK_FILES_MAX = 1024 };
+enum { FAULT_KINDS = 15, THREADS_MAX = 96 };
 static_assert(WORLD_ALL_FAULTS == (1 << FAULT_KINDS) - 1, "a bit for each kind");
 
 struct heap;
@@ -52,6 +52,7 @@ struct machine {
 
     // faults.c, by kind.
     uint64_t fault_until[FAULT_KINDS];  // 0: it does not affect the machine.
+    bool loses_power_in_sync;           // A power cut waits for the next sync.
     uint64_t fault_seen[FAULT_KINDS];   // When it last did.
 };
 
@@ -102,6 +103,11 @@ static inline bool machine_is_up(const struct machine *m)
     return m->state == MACHINE_RUNNING || m->state == MACHINE_STOPPING;
 }
 
+static inline bool machine_has_fault(const struct machine *m, enum world_fault fault)
+{
+    return m->fault_until[__builtin_ctz(fault)] != 0;
+}
+
 // heap.c
 struct heap *heap_of_node(uint32_t node);  // The same in every run.
 void heap_clear(struct heap *h);
@@ -146,10 +152,12 @@ void commands_free(struct world *w);
 void faults_draw(struct world *w);
 void faults_end_all(struct world *w);
 void faults_node_stopped(struct machine *m);  // After SIGTERM.
+void faults_sync_begins(struct machine *m, uint64_t takes_ns);
 bool faults_are_over(struct world *w);
 
 // random_commands.c
 void commands_move_leaders(struct world *w, uint32_t node);
+void commands_change_replicas(struct world *w, uint32_t node);
 void commands_inspect(struct world *w, uint32_t node);
 
 // checks.c

@@ -37,12 +37,17 @@ static const char *any_of(struct world *w, const char *const *words, size_t coun
     return words[rng_below(&w->sim.rng, count)];
 }
 
-// Returns the first cell of a random row, or NULL.
-static const char *any_name(struct world *w, const json_t *answer)
+static const json_t *any_row(struct world *w, const json_t *answer)
 {
     const json_t *rows = json_object_get(answer, "rows");
     const size_t at = json_array_size(rows) > 0 ? rng_below(&w->sim.rng, json_array_size(rows)) : 0;
-    return json_string_value(json_array_get(json_array_get(rows, at), 0));
+    return json_array_get(rows, at);
+}
+
+// Returns the first cell of a random row, or NULL.
+static const char *any_name(struct world *w, const json_t *answer)
+{
+    return json_string_value(json_array_get(any_row(w, answer), 0));
 }
 
 static void ask_in_vhost(struct world *w, json_t *request, world_answer_fn *done)
@@ -68,6 +73,21 @@ static void move_a_leader(void *ctx, const json_t *answer)
     }
 }
 
+static void change_a_replica(void *ctx, const json_t *answer)
+{
+    struct world *w = ctx;
+    const json_t *row = any_row(w, answer);
+    const char *queue = json_string_value(json_array_get(row, 0));
+    const char *type = json_string_value(json_array_get(row, 1));
+    if (!queue || !type || w->phase != PHASE_FAULTS || strcmp(type, "stream") == 0) {
+        return;
+    }
+    const char *verb = strcmp(type, "classic") == 0 ? "move_queue"
+                       : sim_chance(&w->sim, 2)     ? "add_member"
+                                                    : "delete_member";
+    ask_in_vhost(w, world_request(verb, queue, world_node_name(w, world_any_node(w)), NULL), NULL);
+}
+
 static void choose_a_vhost(void *ctx, const json_t *answer)
 {
     struct world *w = ctx;
@@ -82,7 +102,7 @@ static void list_queues(struct world *w, uint32_t node, world_answer_fn *done)
     if (sim_chance(&w->sim, 2)) {
         world_command(w, node, world_request("list_vhosts", "name", NULL), choose_a_vhost, w);
     }
-    ask_in_vhost(w, world_request("list_queues", "name", "messages", NULL), done);
+    ask_in_vhost(w, world_request("list_queues", "name", "type", "messages", NULL), done);
 }
 
 void commands_move_leaders(struct world *w, uint32_t node)
@@ -92,6 +112,11 @@ void commands_move_leaders(struct world *w, uint32_t node)
     } else {
         list_queues(w, node, move_a_leader);
     }
+}
+
+void commands_change_replicas(struct world *w, uint32_t node)
+{
+    list_queues(w, node, change_a_replica);
 }
 
 void commands_inspect(struct world *w, uint32_t node)

@@ -83,7 +83,11 @@ enum world_fault {
     WORLD_TRANSFER = 1 << 9,      // An operator moves leaders.
     WORLD_MAINTENANCE = 1 << 10,  // An operator drains a node, which closes its clients, and revives it.
     WORLD_COMMANDS = 1 << 11,     // An operator lists and inspects things.
-    WORLD_ALL_FAULTS = (1 << 12) - 1,
+    WORLD_DISK_STALL = 1 << 12,   // No operation of the node's disk ends.
+    WORLD_DISK_FULL = 1 << 13,    // Files cannot grow. That also raises the disk alarm.
+    WORLD_REPLICAS =
+        1 << 14,  // An operator moves a classic queue, or adds or removes a quorum queue's replica.
+    WORLD_ALL_FAULTS = (1 << 15) - 1,
 };
 // These kinds are not injected at random in this seed. The workload can still ask for them.
 void world_forbid(struct world *w, uint32_t faults);

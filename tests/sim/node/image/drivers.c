@@ -79,11 +79,10 @@ uint64_t measure_memory_used(void)
     return kernel_is_short_of_memory() ? UINT64_C(1) << 40 : 1 << 20;
 }
 
-// The limit is 1 GB. This close to it, the node looks about once a second.
 enum rc measure_disk_free(const char *path, uint64_t *out)
 {
     (void)path;
-    *out = kernel_is_short_of_disk() ? 500000000 : 1120000000;
+    *out = kernel_disk_free_bytes();
     return RC_OK;
 }
 

@@ -4,6 +4,7 @@
 // The store is in memory. The published one is copied whole to the simulated disk at each sync, and after
 // some commits. So a crash may fall back to any commit since the last sync, but never to a mix, as with LMDB.
 #include "metastore/kv.h"
+#include "node/base/units.h"
 #include "tests/sim/node/kernel.h"
 #include <stdlib.h>
 
@@ -14,6 +15,21 @@ enum { STORE_BYTES_MAX = 64 << 20, SAVED_COMMIT_ONE_IN = 4 };
 static struct kv_ops ops;  // Those of kv_mem.c, with the ones below in their places.
 static const struct kv_ops *memory_ops;
 static struct kv *published;
+static bool is_short, has_stopped_waiting;
+
+// Like LMDB's driver, it waits for room until the node stops.
+static enum rc write_store(struct span content)
+{
+    enum rc rc;
+    while ((rc = disk_replace(kernel_disk(), STORE_DIR, STORE_NAME, content)) == RC_NO_SPACE) {
+        is_short = true;
+        if (!kv_lmdb_pause(false)) {
+            return RC_OK;
+        }
+    }
+    is_short = false;
+    return rc;
+}
 
 static enum rc save(struct kv *kv)
 {
@@ -30,7 +46,7 @@ static enum rc save(struct kv *kv)
     assert(is_last);
     kv_copy_deinit(&copy);
     kv_abort(txn);
-    rc = rc == RC_OK ? disk_replace(kernel_disk(), STORE_DIR, STORE_NAME, buf_span(&content)) : rc;
+    rc = rc == RC_OK ? write_store(buf_span(&content)) : rc;
     buf_deinit(&content);
     return rc;
 }
@@ -85,7 +101,7 @@ static enum rc load(struct kv *kv, struct span content)
         kernel_panic("finds its metadata store damaged");
     }
     kv_copy_reader_deinit(&reader);
-    return kv_commit(txn);
+    return memory_ops->commit(txn);
 }
 
 enum rc kv_lmdb_open(const char *dir, uint64_t map_bytes, struct kv **out)
@@ -115,11 +131,9 @@ enum rc kv_lmdb_guard(enum rc (*fn)(void *ctx), void *ctx, bool *is_lost)
     return fn(ctx);
 }
 
-// The simulated disk is never full.
-
 bool kv_lmdb_is_short(void)
 {
-    return false;
+    return is_short;
 }
 
 void kv_lmdb_set_more_room(bool (*fn)(void *ctx, uint64_t bytes), void *ctx)
@@ -130,10 +144,12 @@ void kv_lmdb_set_more_room(bool (*fn)(void *ctx, uint64_t bytes), void *ctx)
 
 void kv_lmdb_stop_waiting(void)
 {
+    has_stopped_waiting = true;
 }
 
 bool kv_lmdb_pause(bool is_first)
 {
     (void)is_first;
-    return false;
+    kernel_sleep(100 * NS_PER_MS);
+    return !has_stopped_waiting;
 }
