@@ -295,7 +295,8 @@ static void declare_existing(struct op *op, const struct queue *q)
     if (!op->is_passive && op_fence_first(op)) {
         return;  // It may have been deleted through another node a moment ago.
     }
-    if (op_finds_queue_down(op, q) || (op->is_passive ? op_is_locked_out(op, q) : !check_equivalent(op, q))) {
+    if (op_finds_queue_down(op, q) ||
+        (op->is_passive ? !op->ignores_owner && op_is_locked_out(op, q) : !check_equivalent(op, q))) {
         return;
     }
     if (op->wants_counts) {
@@ -433,6 +434,7 @@ void broker_queue_declare(struct broker *b, struct broker_vhost *v, struct broke
     op->is_server_named = d->is_server_named;
     op->is_above_limit = d->is_above_limit;
     op->is_spread = d->is_spread;
+    op->ignores_owner = d->ignores_owner;
     op->restored_at_ms = d->restored_at_ms;
     op->wants_counts = d->wants_counts;
     op->connection = d->connection;

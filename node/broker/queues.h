@@ -37,6 +37,7 @@ struct broker_queue_declare {
     struct span name;
     bool is_passive, is_durable, is_exclusive, is_auto_delete;
     bool is_server_named;  // The caller generated `name` because the client sent an empty one.
+    bool ignores_owner;    // A passive declaration also finds another connection's exclusive queue.
     bool is_above_limit;   // The vhost's max-queues does not apply.
     bool is_spread;        // Such queues take turns among the nodes, unless they are replicated.
     // Unless 0, it comes from a backup at this time of the wall clock, and may use deprecated features.

@@ -25,6 +25,9 @@ bool convert_to_amqp10_with(const struct convert_message *m, struct span origina
 // Holds the result of a conversion until the next one. It starts zeroed.
 struct convert_buffers {
     struct buf header, body, table, sorted_table, texts;
+    // Only the headers in so many bytes at the start of `table` may route. The others come from properties
+    // that the sender's protocol does not route by, even if they are called CC or BCC.
+    size_t routing_bytes;
 };
 void convert_buffers_deinit(struct convert_buffers *buffers);
 

@@ -199,6 +199,7 @@ static void convert_message(struct span message, struct span stream, const uint6
     struct amqp10_sections sections;
     if (amqp10_sections_read(message, &sections) == RC_OK) {
         take_map(&c, &sections.annotations, take_annotation);
+        buffers->routing_bytes = c.table->len;
         if (sections.header.type != AMQP10_NULL) {
             take_header(&c, &sections.header);
         }

@@ -52,7 +52,7 @@ void message_convert(struct convert_message *m, struct convert_buffers *buffers)
     m->header = span_of("\0\0", 2);  // No properties.
     const struct message_encoding *encoding = encoding_find(tag);
     if (encoding) {
-        buffers->header.len = buffers->body.len = buffers->table.len = 0;
+        buffers->header.len = buffers->body.len = buffers->table.len = buffers->routing_bytes = 0;
         encoding->convert(&in, buffers, m);
     }
     if (stored.len > 0) {

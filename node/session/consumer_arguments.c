@@ -77,6 +77,16 @@ static bool read_arguments(const struct session *session, const struct broker_qu
     return true;
 }
 
+static bool has_running_replica(const struct session *session, const struct queue_target *target)
+{
+    for (uint32_t i = 0; i < target->members_count; i++) {
+        if (!queue_node_is_down(session->service->config.queues, target->members[i].node_id)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 // A log has no end, so its consumers must set the pace.
 static bool check_log_consumer(const struct session *session, const struct broker_queue *q,
                                const struct queue_consume *c, struct session_error *error)
@@ -91,6 +101,11 @@ static bool check_log_consumer(const struct session *session, const struct broke
         return session_refuse(error, 540,
                               "automatic acknowledgement not supported by %s queue '%.*s' in vhost '%.*s'",
                               type, SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name));
+    }
+    if (!has_running_replica(session, q->target)) {  // RabbitMQ's clients try again after this text.
+        return session_refuse(
+            error, 406, "%s queue '%.*s' in vhost '%.*s' does not have a running replica on the local node",
+            type, SPAN_TEXT(q->name), SPAN_TEXT(session->vhost_name));
     }
     return true;
 }

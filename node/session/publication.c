@@ -17,7 +17,8 @@ static const int64_t EXPIRATION_MAX_MS = 315360000000;  // Ten years, as in Rabb
 struct draft {
     struct session_service *service;
     struct content_properties properties;
-    uint32_t keys_count;  // In service->keys and service->bcc.
+    const struct span *routing_headers;  // Where CC and BCC are looked for. NULL: in the message's headers.
+    uint32_t keys_count;                 // In service->keys and service->bcc.
     int64_t expiry_ms;
     bool is_changed;  // The stored properties differ from the published ones.
 };
@@ -70,7 +71,7 @@ static void add_key(struct draft *d, struct span key, bool is_bcc)
 static bool read_keys(struct draft *d, const char *header, bool is_bcc, struct session_error *error)
 {
     struct table_value v, item;
-    if (!table_find(d->properties.headers, header, &v)) {
+    if (!table_find(d->routing_headers ? *d->routing_headers : d->properties.headers, header, &v)) {
         return true;
     }
     if (v.type != TABLE_ARRAY) {
@@ -150,18 +151,19 @@ static struct span stored_properties(const struct draft *d, struct span raw)
     static const char *const hidden[] = {"BCC"};
     struct session_service *s = d->service;
     s->headers.len = s->properties.len = 0;
-    table_put_sorted(&s->headers, d->properties.headers, hidden, 1);
+    table_put_sorted(&s->headers, d->properties.headers, hidden, d->routing_headers ? 0 : 1);
     struct content_properties p = d->properties;
     p.headers = buf_span(&s->headers);
     message_properties_put(&s->properties, &p);
     return buf_span(&s->properties);
 }
 
-bool publication_prepare(struct session_service *s, const struct client_message *in, struct publication *out,
-                         struct session_error *error)
+static bool prepare(struct session_service *s, const struct client_message *in,
+                    const struct span *routing_headers, struct publication *out, struct session_error *error)
 {
     struct draft d;  // Not zeroed, since this runs for every message and the reader fills in the properties.
     d.service = s;
+    d.routing_headers = routing_headers;
     d.keys_count = 0;
     d.expiry_ms = -1;
     d.is_changed = false;
@@ -203,6 +205,12 @@ bool publication_prepare(struct session_service *s, const struct client_message 
     return true;
 }
 
+bool publication_prepare(struct session_service *s, const struct client_message *in, struct publication *out,
+                         struct session_error *error)
+{
+    return prepare(s, in, NULL, out, error);
+}
+
 // A node of an earlier level would take a tag for broken properties, so until then the message is converted.
 bool publication_prepare_encoded(struct session_service *s, uint8_t encoding, const struct client_message *in,
                                  struct publication *out, struct session_error *error)
@@ -220,7 +228,8 @@ bool publication_prepare_encoded(struct session_service *s, uint8_t encoding, co
     struct client_message converted = *in;
     converted.properties = parts.header;
     converted.body = parts.body;
-    if (!publication_prepare(s, &converted, out, error)) {
+    const struct span routing_headers = span_of(s->converted.table.ptr, s->converted.routing_bytes);
+    if (!prepare(s, &converted, &routing_headers, out, error)) {
         return false;
     }
     if (session_service_has_level(s, CLUSTER_LEVEL_FOURTH)) {

@@ -73,6 +73,15 @@ static void read_fixed(struct reader *r, uint8_t format, struct amqp10_value *ou
     }
 }
 
+// Whether an array's constructor ends in a format whose values take no bytes.
+static bool has_no_width(struct span constructor)
+{
+    const uint8_t format = constructor.len > 0 ? constructor.ptr[constructor.len - 1] : FORMAT_DESCRIBED;
+    const bool is_whole =
+        constructor.len == 1 || (constructor.len > 2 && constructor.ptr[0] == FORMAT_DESCRIBED);
+    return is_whole && format >= FORMAT_NULL && format <= FORMAT_EMPTY_LIST;
+}
+
 static bool read_content(struct reader *r, uint8_t format, struct amqp10_value *out)
 {
     *out = (struct amqp10_value){.type = TYPES[format]};
@@ -87,8 +96,11 @@ static bool read_content(struct reader *r, uint8_t format, struct amqp10_value *
         struct reader inner = reader_of(out->bytes);
         out->count = read_size(&inner, format);
         out->bytes = reader_span(&inner, reader_left(&inner));
-        // An array of values without width could claim billions of items in a few bytes. No client writes
-        // one, and refusing it keeps all work proportional to the input.
+        // An array of values without width could claim billions of items in a few bytes. It is passed on
+        // without being looked into, which keeps all work proportional to the input.
+        if (out->type == AMQP10_ARRAY && out->count > out->bytes.len && has_no_width(out->bytes)) {
+            *out = (struct amqp10_value){.type = AMQP10_OTHER};
+        }
         r->is_bad |= inner.is_bad || out->count > out->bytes.len;
         r->is_bad |= out->type == AMQP10_MAP && out->count % 2 != 0;
     }

@@ -10,12 +10,39 @@ static struct span without_return(struct span line)
     return span_of(line.ptr, line.len - (line.len > 0 && line.ptr[line.len - 1] == '\r'));
 }
 
+struct span stomp_without_indent(struct span value)
+{
+    while (value.len > 0 && value.ptr[0] == ' ') {
+        value = span_of(value.ptr + 1, value.len - 1);
+    }
+    return value;
+}
+
+static struct span without_spaces(struct span text)
+{
+    while (text.len > 0 && text.ptr[text.len - 1] == ' ') {
+        text.len--;
+    }
+    return stomp_without_indent(text);
+}
+
+bool stomp_number(struct span text, uint64_t max, uint64_t *out)
+{
+    return decimal_parse(without_spaces(text), max, out);
+}
+
 // ---- finding the end ----
+
+static bool has_body(struct span command)
+{
+    return span_equal(command, span_str("SEND")) || span_equal(command, span_str("MESSAGE")) ||
+           span_equal(command, span_str("ERROR"));
+}
 
 size_t stomp_heartbeat_bytes(struct span input)
 {
     size_t n = 0;
-    while (n < input.len && (input.ptr[n] == '\n' || input.ptr[n] == '\r')) {
+    while (n < input.len && (input.ptr[n] == '\n' || input.ptr[n] == '\r' || input.ptr[n] == 0)) {
         n++;
     }
     return n;
@@ -41,14 +68,17 @@ static enum rc scan_head(struct stomp_scan *scan, struct span input)
         }
         const struct span line =
             without_return(span_of(input.ptr + scan->line_at, scan->pos - scan->line_at - 1));
+        if (scan->line_at == 0) {
+            scan->is_bodiless = !has_body(line);
+        }
         scan->line_at = scan->pos;
         if (line.len == 0) {
             scan->body_at = scan->pos;
-        } else if (!scan->has_length && span_starts_with(line, LENGTH_PREFIX)) {
+        } else if (!scan->is_bodiless && !scan->has_length && span_starts_with(line, LENGTH_PREFIX)) {
             const size_t skipped = strlen(LENGTH_PREFIX);
             scan->has_length = true;
-            if (!decimal_parse(span_of(line.ptr + skipped, line.len - skipped), INT64_MAX,
-                               &scan->body_bytes)) {
+            if (!stomp_number(span_of(line.ptr + skipped, line.len - skipped), INT64_MAX,
+                              &scan->body_bytes)) {
                 return malformed(scan, "content-length is not a number");
             }
         }
@@ -135,8 +165,9 @@ const char *stomp_frame_read(struct span bytes, enum stomp_version version, stru
     out->command = take_line(&bytes);
     out->headers_count = 0;
     // The frames that log in have no escapes. They are read again after a wait, when the version is known.
-    const bool is_escaped = version > STOMP_1_0 && !span_equal(out->command, span_str("CONNECT")) &&
-                            !span_equal(out->command, span_str("STOMP"));
+    const bool is_login =
+        span_equal(out->command, span_str("CONNECT")) || span_equal(out->command, span_str("STOMP"));
+    const bool is_escaped = version > STOMP_1_0 && !is_login;
     scratch->len = 0;
     uint32_t lines = 0;
     for (struct span line; out->command.len > 0 && (line = take_line(&bytes)).len > 0;) {
@@ -151,6 +182,9 @@ const char *stomp_frame_read(struct span bytes, enum stomp_version version, stru
             if (!unescape(&h.name, scratch) || !unescape(&h.value, scratch)) {
                 return "a header has an undefined escape sequence";
             }
+        }
+        if (version == STOMP_1_0 && !is_login) {
+            h.value = stomp_without_indent(h.value);
         }
         const bool is_new = !find(out, h.name).ptr;
         if (++lines > STOMP_HEADER_LINES_MAX || (is_new && out->headers_count == STOMP_HEADERS_MAX)) {

@@ -15,10 +15,11 @@ struct stomp_scan {
     size_t line_at;
     size_t body_at;  // 0 until the empty line is found.
     uint64_t body_bytes;
-    bool has_length;  // There is a content-length, which is in `body_bytes`.
-    const char *why;  // Explains an error.
+    bool is_bodiless;  // Its command has no body, so content-length means nothing.
+    bool has_length;   // There is a content-length, which is in `body_bytes`.
+    const char *why;   // Explains an error.
 };
-// Returns the number of line ends at the front of `input`, in bytes. They are heartbeats.
+// Returns how many bytes at the front of `input` belong to no frame: heartbeats, and further NULs.
 size_t stomp_heartbeat_bytes(struct span input);
 // Finds the size of the frame at the front of `input`, with its NUL. After RC_MORE, call it again with the
 // same `scan` and more input. RC_TOO_LARGE: the frame has more than `bytes_max`. RC_MALFORMED.
@@ -36,6 +37,11 @@ struct stomp_frame {
 // overwritten. Returns NULL, or else what is wrong with the frame.
 const char *stomp_frame_read(struct span bytes, enum stomp_version version, struct buf *scratch,
                              struct stomp_frame *out);
+// STOMP 1.0 allows spaces before a value. stomp_frame_read drops them, except in the frames that log in,
+// whose version is not known yet.
+struct span stomp_without_indent(struct span value);
+// Reads a decimal number, which may have spaces around it. Returns false if it is above `max`.
+MUST_USE bool stomp_number(struct span text, uint64_t max, uint64_t *out);
 // `ptr` is NULL if there is no such header.
 struct span stomp_header(const struct stomp_frame *f, const char *name);
 

@@ -278,6 +278,8 @@ def test_a_queue_whose_node_is_down_says_so(nodes):
         Management(home)("PUT", "/queues/far", typed("classic"))
         manage = Management(c)
         manage("PUT", "/queues/replicated", typed("quorum"))
+        single = {"arguments": {"x-queue-type": "stream", "x-initial-cluster-size": 1}}
+        assert Management(home)("PUT", "/queues/S", single).body[b"leader"] == b"n3@localhost"
         sender = c.sender("/queues/far")
         c.receiver("/queues/far")
         nodes.do("kill", "n3")
@@ -285,5 +287,9 @@ def test_a_queue_whose_node_is_down_says_so(nodes):
         error = c.publish(sender, amqp10.message(b"m")).fields[0].fields
         assert (error[0], error[2]) == (b"amqp:precondition-failed",
                                         {b"queue": b"far", b"reason": b"unavailable"})
+        c.attach(True, described("source", "/queues/S"))
+        assert c.expect("detach").fields[2].fields[:2] == [
+            b"amqp:precondition-failed",
+            b"stream queue 'S' in vhost '/' does not have a running replica on the local node"]
         nodes.do("kill", "n2")
         assert manage("DELETE", "/queues/replicated/messages").status == 503

@@ -185,6 +185,7 @@ def test_an_endless_frame_is_cut_off_early_before_the_login(connect):
     "command, headers, message",
     [
         ("SEND", {}, "Missing destination"),
+        ("SEND", {"destination": "/other/a"}, "Unknown destination"),
         *[
             ("SEND", {"destination": d}, "Invalid destination")
             for d in [
@@ -193,7 +194,6 @@ def test_an_endless_frame_is_cut_off_early_before_the_login(connect):
                 "/topic/a/b",
                 "/exchange/",
                 "/exchange/a/b/c",
-                "/other/a",
                 "/temp-queue/a",
                 "/topic/" + "k" * 256,
             ]
@@ -215,7 +215,7 @@ def test_an_endless_frame_is_cut_off_early_before_the_login(connect):
         ("SUBSCRIBE", {"destination": "/temp-queue/a", "id": 1}, "Invalid destination"),
         ("SUBSCRIBE", {"destination": "/amq/queue/missing", "id": 1}, "not_found"),
         ("SUBSCRIBE", {"destination": "/exchange/missing/k", "id": 1}, "not_found"),
-        ("SUBSCRIBE", {"destination": "/topic/a", "durable": "true"}, "Missing header"),
+        ("SUBSCRIBE", {"destination": "/topic/a", "durable": "true"}, "Missing Header"),
         *[
             ("SUBSCRIBE", {"destination": "/topic/a", "id": 1, **h}, "Invalid header")
             for h in [

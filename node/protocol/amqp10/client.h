@@ -28,6 +28,7 @@ enum {
 #define AMQP10_NOT_IMPLEMENTED "amqp:not-implemented"
 #define AMQP10_OVER_LIMIT "amqp:resource-limit-exceeded"
 #define AMQP10_PRECONDITION_FAILED "amqp:precondition-failed"
+#define AMQP10_RESOURCE_DELETED "amqp:resource-deleted"
 #define AMQP10_TOO_LARGE "amqp:link:message-size-exceeded"
 #define AMQP10_UNAUTHORIZED "amqp:unauthorized-access"
 
@@ -42,7 +43,11 @@ struct amqp10_service {
     struct amqp10_client *finishing;  // The one that may add to unfinished messages beyond their share.
     struct convert_buffers converted;
     struct buf scratch, counted_header, message;
-    uint32_t filtered_links;  // They share the time that one turn has for filters.
+    struct list
+        watched;  // amqp10_link.watched_link: senders that have published to the queue of their address.
+    uint32_t watched_count, unchecked_count;  // All of them, and those that the present pass has not reached.
+    uint64_t checked_version, next_pass_at;   // The broker's version when that pass began.
+    uint32_t filtered_links;                  // They share the time that one turn has for filters.
 };
 
 enum amqp10_state {
@@ -173,7 +178,8 @@ struct amqp10_link {
     uint32_t incoming_id;
     uint32_t accepted_first, accepted_count;  // Delivery ids that are yet to be reported.
     bool is_receiving, is_incoming_settled, is_full;
-    struct list partial_link;
+    bool is_queue_deleted;  // It is detached once its messages have their outcomes.
+    struct list partial_link, watched_link;
     uint64_t partial_bytes, progress_bytes;  // The length of `message` now, and at its last progress.
     uint32_t stalled_checks;
 
@@ -278,7 +284,7 @@ struct amqp10_writer amqp10_session_frame(struct amqp10_session *s, enum amqp10_
 void amqp10_send_flow(struct amqp10_session *s, const struct amqp10_link *l, bool is_drained);
 uint32_t amqp10_announced_window(const struct amqp10_session *s);
 void amqp10_session_open_window(struct amqp10_session *s);
-bool amqp10_session_finish(struct amqp10_session *s);  // amqp10_consume_finish for all its links.
+bool amqp10_session_finish(struct amqp10_session *s);  // amqp10_link_finish for all its links.
 void amqp10_session_stop(struct amqp10_session *s);
 void amqp10_session_fail(struct amqp10_session *s, const char *condition, const char *text);
 void amqp10_session_free(struct amqp10_session *s);
@@ -289,6 +295,9 @@ void amqp10_on_detach(struct amqp10_link *l, const struct amqp10_composite *deta
 void amqp10_link_answer(struct amqp10_link *l);
 void amqp10_link_due(struct amqp10_link *l);
 void amqp10_link_charge(struct amqp10_link *l);
+// For a link that the client ends: gives back its messages and deletes its own queue. Returns false while
+// that is under way, and the frame must then be handled again.
+bool amqp10_link_finish(struct amqp10_link *l, enum queue_end cause);
 void amqp10_link_stop(struct amqp10_link *l);
 void amqp10_link_fail(struct amqp10_link *l, const char *condition, const char *text);
 // A missing permission ends the session, and any other refusal the link.
@@ -322,6 +331,13 @@ void amqp10_publish_start(struct amqp10_link *l);
 bool amqp10_on_transfer(struct amqp10_link *l, const struct amqp10_frame *f);
 void amqp10_publish_run(struct amqp10_link *l);
 void amqp10_publish_report(struct amqp10_link *l);
+void amqp10_publish_stop(struct amqp10_link *l);
+
+// targets.c: finds the senders whose queue has been deleted.
+void amqp10_publish_watch(struct amqp10_link *l);
+void amqp10_publish_unwatch(struct amqp10_link *l);
+void amqp10_targets_check(struct amqp10_service *s);
+uint64_t amqp10_targets_next(const struct amqp10_service *s);  // When they must be checked, in monotonic ns.
 
 // consume.c
 MUST_USE bool amqp10_consume_start(struct amqp10_link *l, const struct broker_queue *q, struct span name,

@@ -248,11 +248,15 @@ static void on_lost(struct subscription *s, const struct session_error *why)
         time_out(l);
         return;
     }
+    if (why->code == 541 && l->is_log && !s->is_started) {  // RabbitMQ's clients try again after this one.
+        amqp10_link_fail(l, AMQP10_PRECONDITION_FAILED, why->text);
+        return;
+    }
     if (why->code != 404 || !s->is_started) {
         amqp10_link_fail(l, amqp10_condition_of(why), why->text);
         return;
     }
-    amqp10_link_fail(l, s->is_queue_deleted ? "amqp:resource-deleted" : AMQP10_ILLEGAL_STATE, why->text);
+    amqp10_link_fail(l, s->is_queue_deleted ? AMQP10_RESOURCE_DELETED : AMQP10_ILLEGAL_STATE, why->text);
 }
 
 static void on_activity(struct subscription *s, bool is_active)
@@ -262,6 +266,7 @@ static void on_activity(struct subscription *s, bool is_active)
         l->has_activity = true;
         l->is_active = is_active;
         amqp10_send_flow(l->session, l, false);
+        amqp10_link_due(l);
     }
 }
 

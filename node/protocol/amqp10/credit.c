@@ -141,9 +141,12 @@ static void run_rounds(struct amqp10_link *l)
         l->drain = AMQP10_DRAIN_COUNTING;
         count_ready(l);
     }
-    if (l->drain == AMQP10_DRAIN_COUNTING && l->has_count && l->available == 0) {
-        l->drain = AMQP10_DRAIN_DONE;
-    } else if (l->drain == AMQP10_DRAIN_COUNTING && l->has_count) {
+    const bool is_counted = l->drain == AMQP10_DRAIN_COUNTING && l->has_count;
+    const bool is_waiting_consumer = l->has_activity && !l->is_active;  // Another one gets all messages.
+    if ((is_counted && l->available == 0) ||
+        (is_waiting_consumer && (is_counted || l->drain == AMQP10_DRAIN_TAKING))) {
+        end_round(l, AMQP10_DRAIN_DONE);
+    } else if (is_counted) {
         grant(l, l->available < l->credit ? l->available : l->credit);
         await_deliveries(l);
     }

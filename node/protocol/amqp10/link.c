@@ -66,6 +66,7 @@ static struct amqp10_link *link_create(const struct amqp10_attach *r)
     l->message_max = r->attach->fields[ATTACH_MESSAGE_MAX].number;
     list_init(&l->due_link);
     list_init(&l->partial_link);
+    list_init(&l->watched_link);
     list_init(&l->unsettled);
     list_init(&l->stalled_link);
     list_init(&l->draining_link);
@@ -73,6 +74,29 @@ static struct amqp10_link *link_create(const struct amqp10_attach *r)
     map_init_u64(&l->unconfirmed);
     map_put(&l->session->links, l->handle, l);
     return l;
+}
+
+static void delete_own_queue(struct amqp10_link *l, struct topology_call *call)
+{
+    l->owns_queue = false;
+    topology_queue_delete(call, &l->session->client->session,
+                          (struct broker_queue_delete){.name = amqp10_key_of(&l->address)}, amqp10_answered);
+}
+
+// Deletions take effect in order, so it is enough to wait for the last one of a frame.
+bool amqp10_link_finish(struct amqp10_link *l, enum queue_end cause)
+{
+    struct topology_call *call = &l->session->client->call;
+    if (!amqp10_consume_finish(l, cause)) {
+        return false;
+    }
+    if (l->owns_queue) {
+        amqp10_publish_unwatch(l);
+        topology_abandon(call);
+        delete_own_queue(l, call);
+        return false;
+    }
+    return true;
 }
 
 void amqp10_link_stop(struct amqp10_link *l)
@@ -90,17 +114,13 @@ void amqp10_link_stop(struct amqp10_link *l)
         l->pair->pair = NULL;
         l->pair = NULL;
     }
-    if (l->publisher) {
-        publisher_destroy(l->publisher);
-        l->publisher = NULL;
-    }
+    amqp10_publish_stop(l);
     if (c->overdrawn_link == l) {
         c->overdrawn_link = NULL;
     }
     if (l->owns_queue) {
         struct topology_call call = {0};
-        topology_queue_delete(&call, &c->session,
-                              (struct broker_queue_delete){.name = amqp10_key_of(&l->address)}, NULL);
+        delete_own_queue(l, &call);
         topology_abandon(&call);
     }
     l->message.len = l->answer.len = 0;
@@ -220,7 +240,8 @@ static void write_answer(struct amqp10_link *l, const struct amqp10_attach *r, b
     amqp10_add_number(&w, AMQP10_UINT, l->handle);
     amqp10_add_flag(&w, !l->is_consumer);
     amqp10_add_number(&w, AMQP10_UBYTE, l->mode);
-    amqp10_add_number(&w, AMQP10_UBYTE, amqp10_uint(r->attach, ATTACH_RECEIVE_MODE));
+    const bool is_clients_mode = l->is_consumer || is_refused;
+    amqp10_add_number(&w, AMQP10_UBYTE, is_clients_mode ? amqp10_uint(r->attach, ATTACH_RECEIVE_MODE) : 0);
     for (int field = ATTACH_SOURCE; field <= ATTACH_TARGET; field++) {
         if ((field == ATTACH_SOURCE) != l->is_consumer) {
             amqp10_add_encoded(&w, r->attach->encoded[field]);
@@ -259,7 +280,10 @@ static bool check_fields(struct amqp10_attach *r)
     if (r->terminus.code == AMQP10_UNKNOWN) {
         return amqp10_attach_refuse(r, AMQP10_NOT_IMPLEMENTED, "transactions are not supported");
     }
-    if (amqp10_uint(a, ATTACH_RECEIVE_MODE) != 0 || a->fields[ATTACH_UNSETTLED].count > 0) {
+    // The receiver's mode means nothing if every message is sent settled.
+    const bool is_second = amqp10_uint(a, ATTACH_RECEIVE_MODE) != 0;
+    const bool is_settled = amqp10_uint(a, ATTACH_SEND_MODE) == AMQP10_SETTLED;
+    if ((is_second && !is_settled) || a->fields[ATTACH_UNSETTLED].count > 0) {
         return amqp10_attach_refuse(r, AMQP10_NOT_IMPLEMENTED,
                                     "rcv-settle-mode second and link recovery are not supported");
     }
@@ -277,11 +301,20 @@ static bool check_fields(struct amqp10_attach *r)
     return true;
 }
 
+// A browser would remove the messages that it means to look at. The durable subscribers of JMS ask for copies
+// too, but mean to consume from their own queue.
+static bool is_browser(const struct amqp10_composite *source)
+{
+    const bool is_durable_subscriber = amqp10_uint(source, TERMINUS_DURABLE) != 0 &&
+                                       span_equal(source->fields[TERMINUS_EXPIRY].bytes, span_str("never"));
+    return span_equal(source->fields[SOURCE_DISTRIBUTION].bytes, span_str("copy")) && !is_durable_subscriber;
+}
+
 // Only a log applies filters, and only those that are applied are echoed.
 static bool start_consumer(struct amqp10_link *l, struct amqp10_attach *r)
 {
     l->is_log = queue_type_traits(r->queue->type)->is_log;
-    if (!l->is_log && span_equal(r->terminus.fields[SOURCE_DISTRIBUTION].bytes, span_str("copy"))) {
+    if (!l->is_log && is_browser(&r->terminus)) {
         return amqp10_attach_refuse(r, AMQP10_NOT_IMPLEMENTED,
                                     "only a stream has the distribution mode copy");
     }

@@ -26,7 +26,8 @@ static void put_replicas(struct amqp10_request *r, const struct queue_target *ta
 }
 
 // The key "leader" is left out while the queue has none. `q->target` may be NULL.
-static void describe(struct amqp10_request *r, const struct broker_queue *q, const char *type)
+static void describe(struct amqp10_request *r, const struct broker_queue *q, const char *type,
+                     bool is_durable)
 {
     const struct broker_result *answer = &r->client->answer;
     const uint32_t leader_id = answer->is_created ? q->target->members[0].node_id : answer->leader_node;
@@ -41,7 +42,7 @@ static void describe(struct amqp10_request *r, const struct broker_queue *q, con
     const size_t at = amqp10_begin(&r->response);
     amqp10_response_text(r, "name", q->name);
     amqp10_response_text(r, "vhost", r->client->session.vhost_name);
-    amqp10_response_value(r, "durable", amqp10_number(AMQP10_BOOL, q->is_durable));
+    amqp10_response_value(r, "durable", amqp10_number(AMQP10_BOOL, is_durable));
     amqp10_response_value(r, "auto_delete", amqp10_number(AMQP10_BOOL, q->is_auto_delete));
     amqp10_response_value(r, "exclusive", amqp10_number(AMQP10_BOOL, q->is_exclusive));
     amqp10_response_text(r, "type", span_str(type));
@@ -57,17 +58,19 @@ static void describe(struct amqp10_request *r, const struct broker_queue *q, con
     amqp10_end(&r->response, at, AMQP10_MAP, 2 * (9u + (q->target != NULL) + (leader != NULL)));
 }
 
-static void describe_declared(struct amqp10_request *r)
+// An exclusive queue is never stored as durable, but the answer to its declaration repeats what was asked
+// for.
+static void describe_declared(struct amqp10_request *r, bool is_declared_durable)
 {
     if (!amqp10_request_succeeded(r)) {
         return;
     }
     const struct broker_queue *q = find(r);
     if (q) {
-        describe(r, q, queue_type_name(q->type));
+        describe(r, q, queue_type_name(q->type), q->is_durable || is_declared_durable);
     } else if (reply_is_address(r->name)) {
         describe(r, &(struct broker_queue){.name = r->name, .is_exclusive = true, .is_auto_delete = true},
-                 "rabbit_volatile_queue");
+                 "rabbit_volatile_queue", false);
     } else {
         amqp10_request_fail(r, 404, "queue '%.*s' has been deleted", SPAN_TEXT(r->name));
     }
@@ -80,7 +83,7 @@ void amqp10_queue_put(struct amqp10_request *r)
     if (c->answers > 0 && c->answer.code == 406 && strncmp(c->answer.text, "invalid arg", 11) == 0) {
         amqp10_request_fail(r, 409, "%s", c->answer.text);
     } else if (c->answers > 0) {
-        describe_declared(r);
+        describe_declared(r, amqp10_request_flag(r, "durable", &d.is_durable) && d.is_durable);
     } else if (r->name.len == 0) {
         amqp10_request_fail(r, 400, "a queue needs a name");
     } else if (span_starts_with(r->name, "amq.")) {
@@ -108,9 +111,10 @@ void amqp10_queue_get(struct amqp10_request *r)
 {
     struct amqp10_client *c = r->client;
     if (c->answers > 0) {
-        describe_declared(r);
+        describe_declared(r, false);
     } else if (!reply_is_address(r->name)) {
-        const struct broker_queue_declare d = {.name = r->name, .is_passive = true, .wants_counts = true};
+        const struct broker_queue_declare d = {
+            .name = r->name, .is_passive = true, .ignores_owner = true, .wants_counts = true};
         topology_queue_declare(&c->call, &c->session, d, amqp10_answered);
     } else if (may_look(r)) {
         topology_reply_probe(&c->call, &c->session, r->name, amqp10_answered);

@@ -5,6 +5,7 @@
 #include "node/protocol/amqp10/client.h"
 #include "node/session/publisher_queue.h"
 #include "proto/amqp10/sections.h"
+#include <stdio.h>
 
 enum {
     CREDIT_MIN = 170,
@@ -46,6 +47,10 @@ void amqp10_publish_report(struct amqp10_link *l)
 void amqp10_publish_run(struct amqp10_link *l)
 {
     amqp10_publish_report(l);
+    if (l->is_queue_deleted && map_count(&l->unconfirmed) == 0) {
+        amqp10_link_fail(l, AMQP10_RESOURCE_DELETED, "the queue has been deleted");
+        return;
+    }
     const uint32_t most =
         l->publisher ? amqp10_allowance(l->session->client, &l->received, CREDIT_MIN) : MANAGEMENT_CREDIT;
     const bool has_room = l->publisher ? !l->is_full && publisher_unconfirmed(l->publisher) < UNCONFIRMED_MAX
@@ -70,8 +75,11 @@ static void on_refused(void *ctx, uint64_t number, struct span queue, bool is_at
     amqp10_put_symbol(&info, "reason");
     amqp10_put_symbol(&info, is_at_limit ? "maxlen" : "unavailable");
     amqp10_end(&info, at, AMQP10_MAP, 4);
+    char text[UINT8_MAX + 64];
+    snprintf(text, sizeof(text), "queue '%.*s' %s", SPAN_TEXT(queue),
+             is_at_limit ? "exceeded maximum length" : "is unavailable");
     const struct fault fault = {.condition = is_at_limit ? AMQP10_OVER_LIMIT : AMQP10_PRECONDITION_FAILED,
-                                .text = is_at_limit ? "a queue is full" : "a queue is unavailable",
+                                .text = text,
                                 .info = buf_span(&info)};
     send_outcome(l, (uint32_t)(kept - 1), (uint32_t)(kept - 1), AMQP10_REJECTED, &fault);
     buf_deinit(&info);
@@ -124,6 +132,15 @@ void amqp10_publish_start(struct amqp10_link *l)
                                                                           .refused = on_refused,
                                                                           .full = on_full,
                                                                           .ctx = l});
+}
+
+void amqp10_publish_stop(struct amqp10_link *l)
+{
+    amqp10_publish_unwatch(l);
+    if (l->publisher) {
+        publisher_destroy(l->publisher);
+        l->publisher = NULL;
+    }
 }
 
 // ---- a whole message ----
@@ -215,6 +232,20 @@ static bool is_queue_missing(struct amqp10_client *c, const struct amqp10_addres
            !reply_is_address(amqp10_key_of(address));
 }
 
+static bool has_fixed_queue(const struct amqp10_link *l)
+{
+    return l->node != AMQP10_NODE_ANONYMOUS && l->address.exchange_len == 0 && !l->address.takes_subject &&
+           !reply_is_address(amqp10_key_of(&l->address));
+}
+
+static void on_exchange_deleted(struct amqp10_link *l, const struct session_error *error)
+{
+    if (!l->is_incoming_settled) {
+        send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_RELEASED, NULL);
+    }
+    amqp10_link_refuse(l, error);
+}
+
 static void on_unroutable(struct amqp10_link *l)
 {
     metrics_client(l->session->client->service->metrics,
@@ -222,9 +253,8 @@ static void on_unroutable(struct amqp10_link *l)
     if (!l->is_incoming_settled) {
         send_outcome(l, l->incoming_id, l->incoming_id, AMQP10_RELEASED, NULL);
     }
-    if (l->node != AMQP10_NODE_ANONYMOUS && !l->address.takes_subject &&
-        is_queue_missing(l->session->client, &l->address)) {
-        amqp10_link_fail(l, "amqp:resource-deleted", "the queue has been deleted");
+    if (has_fixed_queue(l) && is_queue_missing(l->session->client, &l->address)) {
+        amqp10_link_fail(l, AMQP10_RESOURCE_DELETED, "the queue has been deleted");
     }
 }
 
@@ -279,8 +309,13 @@ static bool publish(struct amqp10_link *l, struct span message)
         c->overdrawn_link = l;
         c->overdrawn_number = result.number;
     }
+    if (status == PUBLISH_OK && list_is_empty(&l->watched_link) && has_fixed_queue(l)) {
+        amqp10_publish_watch(l);
+    }
     if (status != PUBLISH_OK && error.code == 403) {
         amqp10_link_refuse(l, &error);
+    } else if (status == PUBLISH_NO_EXCHANGE && l->node != AMQP10_NODE_ANONYMOUS) {
+        on_exchange_deleted(l, &error);
     } else if (status != PUBLISH_OK) {
         reject(l, amqp10_condition_of(&error), error.text);
     } else if (result.routed == 0) {

@@ -66,7 +66,7 @@ bool amqp10_session_finish(struct amqp10_session *s)
     bool is_done = true;
     struct amqp10_link *l;
     for (uint32_t pos = 0; (l = map_next(&s->links, &pos, NULL, NULL));) {
-        is_done &= amqp10_consume_finish(l, QUEUE_END_DISCONNECTED);
+        is_done &= amqp10_link_finish(l, QUEUE_END_DISCONNECTED);
     }
     return is_done;
 }
@@ -215,7 +215,7 @@ static bool on_link_frame(struct amqp10_session *s, const struct amqp10_frame *f
         return amqp10_on_disposition(s, &f->body);
     default:
         if ((l = find_link(s, amqp10_uint(&f->body, DETACH_HANDLE)))) {
-            if (!amqp10_consume_finish(l, QUEUE_END_CANCELLED)) {
+            if (!amqp10_link_finish(l, QUEUE_END_CANCELLED)) {
                 return false;
             }
             amqp10_on_detach(l, &f->body);

@@ -18,6 +18,7 @@ static void *start(const struct protocol_setup *setup)
     s->metrics = setup->metrics;
     list_init(&s->due_clients);
     list_init(&s->due_links);
+    list_init(&s->watched);
     list_init(&s->awaiting_publishes);
     list_init(&s->awaiting_partial);
     return s;
@@ -55,6 +56,7 @@ static void turn_begin(void *service)
 static uint64_t turn_end(void *service)
 {
     struct amqp10_service *s = service;
+    amqp10_targets_check(s);
     const bool has_work = !list_is_empty(&s->due_links);
     run_links(s);
     amqp10_wake_waiting(s);
@@ -67,7 +69,7 @@ static uint64_t turn_end(void *service)
 static uint64_t next(const void *service)
 {
     const struct amqp10_service *s = service;
-    return list_is_empty(&s->due_clients) && list_is_empty(&s->due_links) ? UINT64_MAX : 0;
+    return list_is_empty(&s->due_clients) && list_is_empty(&s->due_links) ? amqp10_targets_next(s) : 0;
 }
 
 // The second name is that of a draft of the OASIS binding, which some clients still offer alone.

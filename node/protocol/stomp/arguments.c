@@ -49,9 +49,10 @@ static bool put_argument(struct stomp_client *c, const struct stomp_frame *f, co
         table_put_string(table, name, text);
         return true;
     }
-    const size_t sign = span_starts_with(text, "-");
+    const struct span digits = stomp_without_indent(text);
+    const size_t sign = span_starts_with(digits, "-");
     uint64_t number;
-    if (!decimal_parse(span_of(text.ptr + sign, text.len - sign), INT64_MAX, &number)) {
+    if (!stomp_number(span_of(digits.ptr + sign, digits.len - sign), INT64_MAX, &number)) {
         return refuse(c, name, text, "an integer");
     }
     table_put_i64(table, name, sign ? -(int64_t)number : (int64_t)number);

@@ -77,9 +77,9 @@ struct stomp_client {
     enum stomp_state state;
     enum stomp_version version;
     char session_id[32];
-    struct buf vhost;       // Until it is opened.
-    bool has_http_login;    // The login in CONNECT does not count.
-    struct buf http_login;  // Until the login starts: the user and the password as str32, or nothing.
+    struct buf vhost, user;  // As the client has named them, until the vhost is opened.
+    bool has_http_login;     // The login in CONNECT does not count.
+    struct buf http_login;   // Until the login starts: the user and the password as str32, or nothing.
 
     struct buf in;
     size_t in_pos;
@@ -109,7 +109,7 @@ struct stomp_client {
     struct publisher *publisher;  // NULL unless it is running or failing.
     bool is_publisher_full, is_blocked;
     struct stomp_receipts receipts;
-    struct map declared;       // The names of queues that a SEND has declared.
+    struct map declared;       // The names of the queues that it has declared for /queue/.
     struct map subscriptions;  // By consumer tag.
     uint64_t deliveries, unacked;
 
@@ -197,6 +197,10 @@ void stomp_random_name(const struct stomp_service *s, const char *prefix, struct
 bool stomp_name_queue(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d);
 // Starts to declare that queue.
 void stomp_declare(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d);
+
+// The same for /queue/Q, unless this connection has declared Q and it still exists.
+void stomp_declare_once(struct stomp_client *c, const struct stomp_frame *f,
+                        const struct stomp_destination *d);
 
 // ---- arguments.c ----
 // Leaves `*value` alone if the header is absent.

@@ -1,8 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // CONNECT and DISCONNECT, and what node/session asks of a STOMP connection.
 #include "node/base/decimal.h"
+#include "node/base/escape.h"
+#include "node/base/log.h"
 #include "node/base/reader.h"
 #include "node/base/version.h"
+#include "node/broker/vhosts.h"
 #include "node/config/config.h"
 #include "node/protocol/stomp/client.h"
 #include <stdio.h>
@@ -19,12 +22,9 @@ static struct stomp_client *client_of(const struct session *session)
 static struct span take_item(struct span *list)
 {
     const uint8_t *comma = memchr(list->ptr, ',', list->len);
-    struct span item = span_of(list->ptr, comma ? (size_t)(comma - list->ptr) : list->len);
+    const struct span item = span_of(list->ptr, comma ? (size_t)(comma - list->ptr) : list->len);
     *list = span_of(comma ? comma + 1 : list->ptr, comma ? list->len - item.len - 1 : 0);
-    while (item.len > 0 && item.ptr[0] == ' ') {
-        item = span_of(item.ptr + 1, item.len - 1);
-    }
-    return item;
+    return stomp_without_indent(item);
 }
 
 static bool choose_version(struct stomp_client *c, struct span offered)
@@ -37,7 +37,7 @@ static bool choose_version(struct stomp_client *c, struct span offered)
         }
     }
     if (best < 0) {
-        stomp_fail(c, "Version mismatch", "the supported versions are 1.0, 1.1 and 1.2");
+        stomp_fail(c, "Version mismatch", "Supported versions are 1.0,1.1,1.2\n");
         return false;
     }
     c->version = (enum stomp_version)best;
@@ -72,6 +72,20 @@ static void on_full(void *ctx, bool is_full)
     }
 }
 
+// The client is not told whether a vhost that it may not use exists.
+static void refuse_vhost(struct stomp_client *c, const char *reason)
+{
+    struct broker *b = c->service->shared->broker;
+    struct broker_vhost *v = broker_vhost_find(b, buf_span(&c->vhost));
+    if (v && broker_may_enter(b, session_caller(&c->session), v)) {
+        stomp_fail(c, "Bad CONNECT", "%s", reason);
+    } else {
+        log_warning("connection %s: %s", c->session.name, escape_name(span_str(reason)).text);
+        stomp_fail(c, "Bad CONNECT", "Virtual host '%s' access denied",
+                   escape_name(buf_span(&c->vhost)).text);
+    }
+}
+
 static void open_vhost(struct stomp_client *c)
 {
     struct session *session = &c->session;
@@ -79,11 +93,12 @@ static void open_vhost(struct stomp_client *c)
     if (!session_open(session, buf_span(&c->vhost), &error)) {
         c->awaits_access = session_must_wait(session);
         if (!c->awaits_access) {
-            stomp_fail(c, "Bad CONNECT", "%s", error.text);
+            refuse_vhost(c, error.text);
         }
         return;
     }
     buf_deinit(&c->vhost);
+    buf_deinit(&c->user);
     c->publisher =
         publisher_create(session->service, &(struct publisher_config){.vhost = session->vhost_name,
                                                                       .user = session_caller(session),
@@ -112,7 +127,7 @@ static void login_done(struct session *session, enum login_result result)
     if (result == LOGIN_OK) {
         open_vhost(c);
     } else {
-        stomp_fail(c, "Bad CONNECT", "the login was refused; the server's log has the reason");
+        stomp_fail(c, "Bad CONNECT", "Access refused for user '%s'", escape_name(buf_span(&c->user)).text);
     }
 }
 
@@ -140,12 +155,14 @@ static void log_in(struct stomp_client *c, struct span vhost, struct span user, 
         settings->default_vhost ? settings->default_vhost : c->service->node->default_vhost;
     buf_span_bytes(&c->vhost, vhost.ptr ? vhost : span_str(fallback));
     if (!user.ptr && settings->has_cert_login && peer->tls && peer->tls->login_name) {
+        buf_span_bytes(&c->user, span_str(peer->tls->login_name));
         login_done(&c->session, session_login_certificate(&c->session));
         return;
     }
     // The default password goes with the default user only.
     password = password.ptr ? password : span_str(user.ptr ? "" : settings->default_pass);
     user = user.ptr ? user : span_str(settings->default_user);
+    buf_span_bytes(&c->user, user);
     login_done(&c->session, session_login_password(&c->session, user, password));
 }
 
@@ -175,9 +192,15 @@ bool stomp_connect_implicitly(struct stomp_client *c)
     if (c->service->settings->has_implicit_connect) {
         start_login(c, (struct span){0}, (struct span){0}, (struct span){0});
     } else {
-        stomp_fail(c, "Illegal command", "the first frame must be CONNECT");
+        stomp_fail(c, "Illegal command", "You must log in using CONNECT first");
     }
     return c->state == STOMP_RUNNING;
+}
+
+static struct span login_header(const struct stomp_client *c, const struct stomp_frame *f, const char *name)
+{
+    const struct span value = stomp_header(f, name);
+    return c->version == STOMP_1_0 ? stomp_without_indent(value) : value;
 }
 
 bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
@@ -192,7 +215,8 @@ bool stomp_connect(struct stomp_client *c, const struct stomp_frame *f)
         return true;
     }
     if (c->step++ == 0) {
-        start_login(c, stomp_header(f, "host"), stomp_header(f, "login"), stomp_header(f, "passcode"));
+        start_login(c, login_header(c, f, "host"), login_header(c, f, "login"),
+                    login_header(c, f, "passcode"));
     }
     if (c->state != STOMP_RUNNING) {
         return false;

@@ -91,7 +91,7 @@ static bool handle(struct stomp_client *c, struct span bytes)
     }
     const struct command *command = find_command(f.command);
     if (!command) {
-        stomp_fail(c, "Bad command", "there is no command '%s'", escape_name(f.command).text);
+        stomp_fail(c, "Bad command", "Could not interpret command \"%s\"\n", escape_name(f.command).text);
         return true;
     }
     if (c->state == STOMP_STARTING && command->handle != stomp_connect && !stomp_connect_implicitly(c)) {
@@ -328,7 +328,8 @@ static void destroy(void *connection)
     }
     session_deinit(&c->session);
     struct buf *const buffers[] = {&c->in,         &c->out,        &c->error_frame,      &c->vhost,
-                                   &c->receipt_id, &c->queue_name, &c->receipts.waiting, &c->http_login};
+                                   &c->receipt_id, &c->queue_name, &c->receipts.waiting, &c->http_login,
+                                   &c->user};
     for (size_t i = 0; i < sizeof(buffers) / sizeof(buffers[0]); i++) {
         buf_deinit(buffers[i]);
     }

@@ -123,7 +123,10 @@ static struct stomp_subscription *find_delivery(struct stomp_client *c, struct s
 static bool settle(struct stomp_subscription *s, uint64_t number, enum queue_settle how)
 {
     uint64_t first = number;
-    if (s->ack == STOMP_ACK_CUMULATIVE && number > s->settled) {
+    if (s->ack == STOMP_ACK_CUMULATIVE && number <= s->settled) {
+        return true;  // A later frame has covered it. Clients with several threads send them in any order.
+    }
+    if (s->ack == STOMP_ACK_CUMULATIVE) {
         first = s->settled + 1;
         s->settled = number;
     } else if (!map_remove(&s->open, number)) {
@@ -141,7 +144,8 @@ bool stomp_acknowledge(struct stomp_client *c, const struct stomp_frame *f)
     const struct span id = stomp_header(f, name);
     bool requeues = c->service->settings->requeues_by_default;
     if (!id.ptr) {
-        stomp_fail(c, "Missing header", "%.*s must have the header '%s'", SPAN_TEXT(f->command), name);
+        stomp_fail(c, "Missing header", "\"%.*s\" must include the \"%s\" header\n", SPAN_TEXT(f->command),
+                   name);
     } else if (stomp_flag(c, f, "requeue", &requeues)) {
         const enum queue_settle how = stomp_is_word(f->command, "ACK") ? QUEUE_ACK
                                       : requeues                       ? QUEUE_RELEASE
@@ -149,7 +153,8 @@ bool stomp_acknowledge(struct stomp_client *c, const struct stomp_frame *f)
         uint64_t number;
         struct stomp_subscription *s = find_delivery(c, id, &number);
         if (!s || !settle(s, number, how)) {
-            stomp_fail(c, "precondition_failed", "no message '%s' waits for an acknowledgement",
+            stomp_fail(c, "precondition_failed",
+                       "PRECONDITION_FAILED - no message '%s' waits for an acknowledgement",
                        escape_name(id).text);
         }
     }

@@ -7,6 +7,7 @@
 #include <openssl/evp.h>
 
 static const char SUBSCRIPTION_PREFIX[] = "stomp-subscription-";
+enum { DECLARED_MAX = 1024 };   // Beyond that the names are forgotten, and the queues are declared again.
 enum { NAME_BITS_BYTES = 16 };  // Of an MD5, and of a random name.
 
 static bool cut_prefix(struct span *text, const char *prefix)
@@ -68,19 +69,46 @@ static bool parse(const struct stomp_service *s, struct span text, struct stomp_
     return text.len > 0 && read_name(text, out->key_bytes, &out->key);
 }
 
+// Applications and RabbitMQ's own tests compare these texts.
+static void refuse_destination(struct stomp_client *c, struct span command, struct span text)
+{
+    static const struct {
+        const char *prefix, *kind;
+    } kinds[] = {{"/exchange", "exchange"},
+                 {"/topic", "topic"},
+                 {"/queue", "queue"},
+                 {"/amq/queue", "amqqueue"},
+                 {"/reply-queue", "reply_queue"}};
+    for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++) {
+        struct span rest = text;
+        if (cut_prefix(&rest, kinds[i].prefix) && (rest.len == 0 || rest.ptr[0] == '/')) {
+            stomp_fail(c, "Invalid destination", "'%s' is not a valid %s destination\n%s",
+                       escape_name(rest).text, kinds[i].kind,
+                       rest.len > STOMP_NAME_MAX + 1 ? "A name may have at most 255 bytes.\n" : "");
+            return;
+        }
+    }
+    if (span_starts_with(text, "/") && !span_starts_with(text, "/temp-queue/")) {
+        stomp_fail(
+            c, "Unknown destination",
+            "'%s' is not a valid destination.\nValid destination types are: /temp-queue, /exchange, /topic, "
+            "/queue, /amq/queue, /reply-queue/.\n",
+            escape_name(text).text);
+    } else {
+        stomp_fail(c, "Invalid destination", "'%s' is not a valid destination for '%.*s'\n",
+                   escape_name(text).text, SPAN_TEXT(command));
+    }
+}
+
 bool stomp_destination_read(struct stomp_client *c, const struct stomp_frame *f,
                             struct stomp_destination *out)
 {
     const struct span text = stomp_header(f, "destination");
     if (!text.ptr) {
-        stomp_fail(c, "Missing destination", "%.*s must have the header 'destination'",
+        stomp_fail(c, "Missing destination", "\"%.*s\" must include a 'destination' header\n",
                    SPAN_TEXT(f->command));
     } else if (!parse(c->service, text, out)) {
-        stomp_fail(
-            c, "Invalid destination",
-            "'%s' is not /queue/Q, /amq/queue/Q, /reply-queue/Q, /topic/K, /exchange/X or /exchange/X/K "
-            "with names of at most 255 bytes, in which a slash is written %%2F",
-            escape_name(text).text);
+        refuse_destination(c, f->command, text);
     }
     return stomp_is_open(c);
 }
@@ -186,7 +214,7 @@ bool stomp_name_queue(struct stomp_client *c, const struct stomp_frame *f, const
     if (d->kind != STOMP_EXCHANGE) {
         buf_span_bytes(&c->queue_name, d->key);
     } else if (is_durable && !id.ptr) {
-        stomp_fail(c, "Missing header", "a durable subscription must have the header 'id'");
+        stomp_fail(c, "Missing Header", "Header 'id' is required for durable subscriptions");
     } else if (chosen.ptr) {
         buf_span_bytes(&c->queue_name, chosen);
     } else if (is_durable) {
@@ -225,4 +253,22 @@ void stomp_declare(struct stomp_client *c, const struct stomp_frame *f, const st
     q.name = buf_span(&c->queue_name);
     q.arguments = buf_span(&c->service->table);
     topology_queue_declare(&c->call, &c->session, q, stomp_answered);
+}
+
+// A queue that has been deleted is declared again, so that no message is dropped for lack of it.
+void stomp_declare_once(struct stomp_client *c, const struct stomp_frame *f,
+                        const struct stomp_destination *d)
+{
+    struct broker_vhost *v = session_vhost(&c->session);
+    if (v && map_get_bytes(&c->declared, d->key) && broker_queue_find(v, d->key)) {
+        return;
+    }
+    if (map_count(&c->declared) >= DECLARED_MAX) {
+        map_deinit(&c->declared);
+        map_init_bytes(&c->declared);
+    }
+    map_put_bytes(&c->declared, d->key, c);
+    if (stomp_name_queue(c, f, d)) {
+        stomp_declare(c, f, d);
+    }
 }

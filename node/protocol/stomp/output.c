@@ -5,6 +5,7 @@
 #include "node/base/log.h"
 #include "node/base/reader.h"
 #include "node/protocol/stomp/client.h"
+#include <ctype.h>
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -152,7 +153,11 @@ void stomp_refuse(struct stomp_client *c, uint16_t code, const char *text)
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
         name = names[i].code == code ? names[i].name : name;
     }
-    stomp_fail(c, name, "%s", text);
+    char upper[32] = {0};
+    for (size_t i = 0; name[i] && i < sizeof(upper) - 1; i++) {
+        upper[i] = (char)toupper(name[i]);
+    }
+    stomp_fail(c, name, "%s - %s", upper, text);
 }
 
 void stomp_abort(struct stomp_client *c, const char *message, const char *text)

@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 // The headers of SEND as AMQP 0-9-1 properties, and those properties as the headers of MESSAGE.
-#include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/protocol/stomp/client.h"
 #include <inttypes.h>
@@ -64,16 +63,16 @@ static const char *read_header(const struct stomp_header *h, struct content_prop
         p->flags |= is_persistent ? PROPERTY_DELIVERY_MODE : 0;
         p->delivery_mode = 2;
     } else if (stomp_is_word(h->name, "priority")) {
-        if (!decimal_parse(h->value, UINT8_MAX, &number)) {
+        if (!stomp_number(h->value, UINT8_MAX, &number)) {
             return "must be a number from 0 to 255";
         }
         p->flags |= PROPERTY_PRIORITY;
         p->priority = (uint8_t)number;
     } else if (stomp_is_word(h->name, "timestamp")) {
         p->flags |= PROPERTY_TIMESTAMP;
-        return decimal_parse(h->value, UINT64_MAX, &p->timestamp) ? NULL : "must be a number";
+        return stomp_number(h->value, UINT64_MAX, &p->timestamp) ? NULL : "must be a number";
     } else if (stomp_is_word(h->name, "message-id")) {
-        return "is not allowed on SEND; use 'amqp-message-id'";
+        return "is not allowed on 'SEND'.\n";
     } else if (h->name.len > UINT8_MAX) {
         return "has a name of more than 255 bytes";
     } else {

@@ -4,8 +4,6 @@
 #include "node/protocol/stomp/client.h"
 #include "node/session/publisher_queue.h"
 
-enum { DECLARED_MAX = 1024 };  // Beyond that the names are forgotten, and the queues are declared again.
-
 // Bits of `step`, for what has been asked of the broker.
 enum { HAS_DECLARED = 1, HAS_REPLY_QUEUE = 2, HAS_BARRIER = 4 };
 
@@ -16,24 +14,12 @@ static bool is_first(struct stomp_client *c, uint32_t step)
     return !was_done;
 }
 
-// A queue that has been deleted is declared again, so that no message is dropped for lack of it.
 static bool has_queue(struct stomp_client *c, const struct stomp_frame *f, const struct stomp_destination *d)
 {
-    struct broker_vhost *v = session_vhost(&c->session);
-    if ((c->step & HAS_DECLARED) ||
-        (v && map_get_bytes(&c->declared, d->key) && broker_queue_find(v, d->key))) {
-        return true;
+    if (is_first(c, HAS_DECLARED)) {
+        stomp_declare_once(c, f, d);
     }
-    if (map_count(&c->declared) >= DECLARED_MAX) {
-        map_deinit(&c->declared);
-        map_init_bytes(&c->declared);
-    }
-    c->step |= HAS_DECLARED;
-    map_put_bytes(&c->declared, d->key, c);
-    if (stomp_name_queue(c, f, d)) {
-        stomp_declare(c, f, d);
-    }
-    return false;
+    return stomp_is_open(c) && !topology_is_waiting(&c->call);
 }
 
 // Makes the private queue that a reply-to of the form /temp-queue/N stands for.
@@ -106,7 +92,8 @@ bool stomp_send(struct stomp_client *c, const struct stomp_frame *f)
         return false;
     }
     if (f->body.len > node->max_message_size) {
-        stomp_fail(c, "precondition_failed", "message size %zu is larger than configured max size %llu",
+        stomp_fail(c, "precondition_failed",
+                   "PRECONDITION_FAILED - message size %zu is larger than configured max size %llu",
                    f->body.len, (unsigned long long)node->max_message_size);
         return true;
     }

@@ -3,7 +3,6 @@
 //
 // A subscription's consumer tag is a prefix and a name: "T_" and its id, "Q_" and its destination if it has
 // no id, or "R_" and the /temp-queue/ destination whose replies it gets.
-#include "node/base/decimal.h"
 #include "node/base/escape.h"
 #include "node/config/config.h"
 #include "node/protocol/stomp/client.h"
@@ -167,13 +166,13 @@ static bool read_request(struct stomp_client *c, const struct stomp_frame *f, st
                                                        : STOMP_ACK_AUTO;
     if (ack.ptr && r->ack == STOMP_ACK_AUTO && !stomp_is_word(ack, "auto")) {
         stomp_fail(c, "Invalid header", "'ack' must be auto, client or client-individual");
-    } else if (prefetch.ptr && !decimal_parse(prefetch, UINT16_MAX, &r->prefetch)) {
+    } else if (prefetch.ptr && !stomp_number(prefetch, UINT16_MAX, &r->prefetch)) {
         stomp_fail(c, "Invalid header", "'prefetch-count' must be a number from 0 to 65535");
     } else if (r->id.len > STOMP_ID_MAX) {
         stomp_fail(c, "Invalid header", "a subscription needs an 'id' of at most %d bytes", STOMP_ID_MAX);
     } else if (stomp_subscription_find(c, r->prefix, r->id)) {
-        stomp_fail(c, "Duplicated subscription identifier", "there is a subscription '%s' already",
-                   escape_name(r->id).text);
+        stomp_fail(c, "Duplicated subscription identifier",
+                   "A subscription identified by '%s%s' already exists.", r->prefix, escape_name(r->id).text);
     } else if (map_count(&c->subscriptions) >= most) {
         stomp_fail(c, "not_allowed", "reached maximum (%u) of consumers per channel", most);
     }
@@ -220,11 +219,13 @@ static void take_step(struct stomp_client *c, const struct stomp_frame *f, const
     } else if (step == STEP_LOOK && !exists(c, d)) {
         topology_read_barrier(&c->call, &c->session, stomp_answered);
     } else if (step == STEP_DECLARE && may_subscribe(c, d) && d->kind != STOMP_EXISTING_QUEUE) {
-        if (exists(c, d)) {
+        if (d->kind == STOMP_QUEUE) {
+            stomp_declare_once(c, f, d);
+        } else if (exists(c, d)) {
             stomp_declare(c, f, d);
         } else {
-            stomp_fail(c, "not_found", "no exchange '%.*s' in vhost '%.*s'", SPAN_TEXT(d->exchange),
-                       SPAN_TEXT(c->session.vhost_name));
+            stomp_fail(c, "not_found", "NOT_FOUND - no exchange '%.*s' in vhost '%.*s'",
+                       SPAN_TEXT(d->exchange), SPAN_TEXT(c->session.vhost_name));
         }
     } else if (step == STEP_BIND && d->kind == STOMP_EXCHANGE) {
         topology_bind(&c->call, &c->session, binding_of(c, d), stomp_answered);
@@ -265,7 +266,7 @@ static void begin_unsubscribe(struct stomp_client *c, const struct stomp_frame *
     struct stomp_subscription *s = id.ptr ? stomp_subscription_find(c, prefix, id) : NULL;
     bool is_durable = false;
     if (!id.ptr) {
-        stomp_fail(c, "Missing destination or id", "UNSUBSCRIBE must have the header 'id'");
+        stomp_fail(c, "Missing destination or id", "UNSUBSCRIBE must include a 'destination' or 'id' header");
     } else if (!s) {
         stomp_fail(c, "No subscription found", "there is no subscription '%s'", escape_name(id).text);
     } else if (stomp_is_durable(c, f, &is_durable)) {

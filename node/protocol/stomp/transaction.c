@@ -62,9 +62,11 @@ static void transaction_free(struct stomp_client *c, struct stomp_transaction *t
 static bool read_id(struct stomp_client *c, const struct stomp_frame *f, struct span *id)
 {
     *id = stomp_header(f, "transaction");
-    if (!id->ptr || id->len > STOMP_ID_MAX) {
-        stomp_fail(c, "Missing transaction", "%.*s needs the header 'transaction', with at most %d bytes",
-                   SPAN_TEXT(f->command), STOMP_ID_MAX);
+    if (!id->ptr) {
+        stomp_fail(c, "Missing transaction", "\"%.*s\" must include a 'transaction' header\n",
+                   SPAN_TEXT(f->command));
+    } else if (id->len > STOMP_ID_MAX) {
+        stomp_fail(c, "Missing transaction", "'transaction' may have at most %d bytes", STOMP_ID_MAX);
     }
     return stomp_is_open(c);
 }
@@ -73,7 +75,7 @@ static struct stomp_transaction *find(struct stomp_client *c, const struct stomp
 {
     struct stomp_transaction *t = read_id(c, f, id) ? map_get_bytes(&c->transactions, *id) : NULL;
     if (!t) {
-        stomp_fail(c, "Bad transaction", "there is no transaction '%s'", escape_name(*id).text);
+        stomp_fail(c, "Bad transaction", "Invalid transaction identifier: \"%s\"\n", escape_name(*id).text);
     }
     return t;
 }

@@ -437,8 +437,7 @@ void queue_deliver_pump(struct queue_server_consumer *c)
         m.number = u->number;
         m.was_delivered = m.was_delivered || u->terms.was_unseen ||
                           queue_ref_index(u->ref) < queue_fsm_extra(queue_replica_state(r))->unsynced.lost_before;
-        // Until it comes back here, the counts from earlier queues stand in its headers.
-        const uint32_t earlier = u->acquired > 0 ? m.delivery_count : 0;
+        const uint32_t earlier = m.delivery_count;  // Its failures in earlier queues, which stand for both counts.
         m.acquired_count = earlier + u->acquired;
         m.delivery_count = earlier + u->failed;
         if (u->acquired > 0) {
